@@ -311,6 +311,7 @@ pub fn cast(
                 _ => return fit_string(text, to, context),
             }
         }
+        (Datum::Bpchar(s), Type::Bytea) => return parse_text(to, s, settings),
         (Datum::Bpchar(s), _) => return parse_text(to, s.trim_end_matches(' '), settings),
         (Datum::Bool(b), Type::Int4) => Datum::Int4(*b as i32),
         (Datum::Int4(v), Type::Bool) => Datum::Bool(*v != 0),

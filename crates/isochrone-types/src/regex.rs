@@ -305,7 +305,8 @@ impl<'a> Run<'a> {
                 }
                 begin = self.after(begin);
             }
-            if close >= end {
+            // PostgreSQL, too, does not look at the end once a back reference has failed before it.
+            if close >= end || self.after(close) >= end {
                 return Ok(None);
             }
             at = self.after(close);

@@ -35,7 +35,13 @@ pub fn parse_text(ty: &Type, text: &str, settings: &Settings) -> Result<Datum> {
             cast::fit_string(checked_text(text)?, ty, CastContext::Assignment)?
         }
         Type::Name => Datum::text(cast::truncate_name(checked_text(text)?)),
-        Type::InternalChar => Datum::text(first_char(checked_text(text)?)),
+        Type::InternalChar => match *text.as_bytes() {
+            [b'\\', a @ b'0'..=b'1', b @ b'0'..=b'7', c @ b'0'..=b'7'] => {
+                let code = (a - b'0') << 6 | (b - b'0') << 3 | (c - b'0');
+                Datum::text(if code == 0 { String::new() } else { char::from(code).to_string() })
+            }
+            _ => Datum::text(first_char(checked_text(text)?)),
+        },
         Type::Bytea => Datum::Bytes(parse_bytea(text)?.into()),
         Type::Date => Datum::Date(parse::parse_date(text, settings)?),
         Type::Time(p) => Datum::Time(round_micros(parse::parse_time(text, settings)?, p)),

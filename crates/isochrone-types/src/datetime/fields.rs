@@ -19,9 +19,11 @@ fn not_supported(field: &str, type_name: &str) -> Error {
 
 /// A unit's one name; `None` when unknown.
 fn unit(field: &str) -> Option<&'static str> {
-    Some(match field.to_ascii_lowercase().as_str() {
-        "microseconds" | "microsecond" | "us" | "usec" | "usecs" | "useconds" => "microseconds",
-        "milliseconds" | "millisecond" | "ms" | "msec" | "msecs" | "mseconds" => "milliseconds",
+    // The longest of them are known by their beginning.
+    let lower = field.to_ascii_lowercase();
+    Some(match lower.get(..10).unwrap_or(&lower) {
+        "microsecon" | "us" | "usec" | "usecs" | "usecond" | "useconds" => "microseconds",
+        "millisecon" | "ms" | "msec" | "msecs" | "msecond" | "mseconds" => "milliseconds",
         "second" | "seconds" | "sec" | "secs" | "s" => "second",
         "minute" | "minutes" | "min" | "mins" | "m" => "minute",
         "hour" | "hours" | "hr" | "hrs" | "h" => "hour",
@@ -38,10 +40,10 @@ fn unit(field: &str) -> Option<&'static str> {
         "doy" => "doy",
         "isoyear" => "isoyear",
         "epoch" => "epoch",
-        "julian" => "julian",
+        "j" | "jd" | "julian" => "julian",
         "timezone" => "timezone",
-        "timezone_hour" => "timezone_hour",
-        "timezone_minute" => "timezone_minute",
+        "timezone_h" => "timezone_hour",
+        "timezone_m" => "timezone_minute",
         _ => return None,
     })
 }
@@ -143,7 +145,9 @@ pub(crate) fn extract_timestamp(field: &str, ts: i64, zone: Option<&TimeZone>) -
 pub(crate) fn extract_date(field: &str, date: i32) -> Result<Option<Numeric>> {
     let u = unit(field).ok_or_else(|| not_recognized(field, "date"))?;
     if date == DATE_INFINITY || date == DATE_NEG_INFINITY {
-        return Ok(infinite_field(u, date > 0));
+        let turns = matches!(u, "day" | "month" | "quarter" | "week" | "dow" | "isodow" | "doy");
+        let field_of = infinite_field(u, date > 0);
+        return if turns || field_of.is_some() { Ok(field_of) } else { Err(not_supported(field, "date")) };
     }
     let (year, month, day) = civil_from_days(date as i64);
     let c = Civil { year, month, day, micros: 0 };
@@ -199,10 +203,10 @@ fn not_truncatable(unit: &str, field: &str, type_name: &str) -> Error {
 
 /// `date_trunc(field, timestamp)` of local time.
 pub(crate) fn trunc_timestamp(field: &str, ts: i64, type_name: &str) -> Result<i64> {
-    let u = unit(field).ok_or_else(|| not_recognized(field, type_name))?;
     if is_infinite(ts) {
         return Ok(ts);
     }
+    let u = unit(field).ok_or_else(|| not_recognized(field, type_name))?;
     let mut c = Civil::from_timestamp(ts);
     let step = match u {
         "microseconds" => return Ok(ts),
@@ -244,6 +248,9 @@ pub(crate) fn trunc_timestamp(field: &str, ts: i64, type_name: &str) -> Result<i
 /// `date_trunc(field, timestamptz)` in a zone.
 pub(crate) fn trunc_timestamptz(field: &str, ts: i64, zone: &TimeZone) -> Result<i64> {
     let name = "timestamp with time zone";
+    if is_infinite(ts) {
+        return Ok(ts);
+    }
     let small = matches!(unit(field), Some("microseconds" | "milliseconds" | "second" | "minute" | "hour"));
     let local = to_local(zone, ts)?;
     let cut = trunc_timestamp(field, local, name)?;

@@ -15,6 +15,18 @@ pub(crate) fn add(a: &Interval, b: &Interval) -> Result<Interval> {
     sum().ok_or_else(interval_out_of_range)
 }
 
+/// The difference of two intervals, part by part.
+pub(crate) fn sub(a: &Interval, b: &Interval) -> Result<Interval> {
+    let difference = || {
+        Some(Interval {
+            months: a.months.checked_sub(b.months)?,
+            days: a.days.checked_sub(b.days)?,
+            micros: a.micros.checked_sub(b.micros)?,
+        })
+    };
+    difference().ok_or_else(interval_out_of_range)
+}
+
 /// The negated interval.
 pub(crate) fn neg(a: &Interval) -> Result<Interval> {
     let n = || {

@@ -3,8 +3,8 @@
 use super::args::*;
 use super::registry::*;
 use crate::datetime::{
-    self, Civil, DAY_MICROS, EPOCH_SECONDS, SECOND_MICROS, days_from_civil, days_in_month, fields,
-    interval as ival, is_infinite,
+    self, DAY_MICROS, EPOCH_SECONDS, SECOND_MICROS, days_from_civil, days_in_month, fields, interval as ival,
+    is_infinite,
 };
 use crate::datum::{DATE_INFINITY, DATE_NEG_INFINITY};
 use crate::settings::TimeZone;
@@ -37,6 +37,25 @@ fn ts_minus_ts(x: i64, y: i64) -> Result<Datum> {
     }
     let micros = x.checked_sub(y).ok_or_else(datetime::interval_out_of_range)?;
     Ok(Datum::Interval(ival::justify_hours(&Interval { months: 0, days: 0, micros })?))
+}
+
+/// Takes an interval off what `plus` adds one to. An infinite moment stays.
+fn minus(ts: i64, v: &Interval, plus: impl Fn(i64, &Interval) -> Result<Datum>) -> Result<Datum> {
+    plus(ts, &if is_infinite(ts) { Interval::default() } else { ival::neg(v)? })
+}
+
+/// A moment in a zone that lies an interval east of Greenwich; `sign` is that of the way there.
+fn moved(v: &Interval, ts: i64, sign: i64) -> Result<i64> {
+    if is_infinite(ts) {
+        return Ok(ts);
+    }
+    if v.months != 0 || v.days != 0 {
+        return Err(Error::invalid_parameter("interval time zone must not include months or days"));
+    }
+    let east = v.micros / SECOND_MICROS * SECOND_MICROS;
+    ts.checked_add(sign * east)
+        .and_then(datetime::check_timestamp)
+        .ok_or_else(datetime::timestamp_out_of_range)
 }
 
 fn ts_plus(ts: i64, v: &Interval) -> Result<Datum> {
@@ -74,8 +93,12 @@ fn extract(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     Ok(numeric_of(field_of(a, c)?))
 }
 
+/// Of a date it is the part of its first moment.
 fn date_part(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
-    Ok(float_of(field_of(a, c)?))
+    Ok(float_of(match &a[1] {
+        Datum::Date(d) => fields::extract_timestamp(text(&a[0])?, datetime::date_to_timestamp(*d)?, None)?,
+        _ => field_of(a, c)?,
+    }))
 }
 
 fn field_overflow(what: String) -> Error {
@@ -151,16 +174,19 @@ fn age_from_today(local: i64, c: &Ctx<'_>) -> Result<Datum> {
 
 fn date_bin(a: &[Datum], ts: i64, origin: i64) -> Result<i64> {
     let v = interval(&a[0])?;
+    if is_infinite(ts) {
+        return Ok(ts);
+    }
+    if is_infinite(origin) {
+        return Err(field_overflow("origin out of range".to_owned()));
+    }
     if v.months != 0 {
         return Err(Error::unsupported("binning timestamps into intervals containing months or years"));
     }
     let step = v.days as i128 * DAY_MICROS as i128 + v.micros as i128;
     let step = i64::try_from(step).map_err(|_| datetime::interval_out_of_range())?;
     if step <= 0 {
-        return Err(Error::invalid_parameter("stride must be greater than zero"));
-    }
-    if is_infinite(ts) || is_infinite(origin) {
-        return Ok(ts);
+        return Err(field_overflow("stride must be greater than zero".to_owned()));
     }
     let diff = ts.checked_sub(origin).ok_or_else(datetime::interval_out_of_range)?;
     datetime::check_timestamp(origin + diff.div_euclid(step) * step)
@@ -179,7 +205,7 @@ pub(super) const OPERATORS: &[Sig] = &[
         ts_plus(datetime::date_to_timestamp(date(&a[1])?)?, &interval(&a[0])?)
     }),
     sig("-", &[DATE, INTERVAL], TS, |a, _| {
-        ts_plus(datetime::date_to_timestamp(date(&a[0])?)?, &ival::neg(&interval(&a[1])?)?)
+        minus(datetime::date_to_timestamp(date(&a[0])?)?, &interval(&a[1])?, ts_plus)
     }),
     sig("+", &[DATE, TIME], TS, |a, _| {
         ts_plus(
@@ -195,12 +221,14 @@ pub(super) const OPERATORS: &[Sig] = &[
     }),
     sig("+", &[TS, INTERVAL], TS, |a, _| ts_plus(timestamp(&a[0])?, &interval(&a[1])?)),
     sig("+", &[INTERVAL, TS], TS, |a, _| ts_plus(timestamp(&a[1])?, &interval(&a[0])?)),
-    sig("-", &[TS, INTERVAL], TS, |a, _| ts_plus(timestamp(&a[0])?, &ival::neg(&interval(&a[1])?)?)),
+    sig("-", &[TS, INTERVAL], TS, |a, _| minus(timestamp(&a[0])?, &interval(&a[1])?, ts_plus)),
     sig("-", &[TS, TS], INTERVAL, |a, _| ts_minus_ts(timestamp(&a[0])?, timestamp(&a[1])?)),
     sig("+", &[TZ, INTERVAL], TZ, |a, c| tz_plus(timestamptz(&a[0])?, &interval(&a[1])?, c)).stable(),
     sig("+", &[INTERVAL, TZ], TZ, |a, c| tz_plus(timestamptz(&a[1])?, &interval(&a[0])?, c)).stable(),
-    sig("-", &[TZ, INTERVAL], TZ, |a, c| tz_plus(timestamptz(&a[0])?, &ival::neg(&interval(&a[1])?)?, c))
-        .stable(),
+    sig("-", &[TZ, INTERVAL], TZ, |a, c| {
+        minus(timestamptz(&a[0])?, &interval(&a[1])?, |t, v| tz_plus(t, v, c))
+    })
+    .stable(),
     sig("-", &[TZ, TZ], INTERVAL, |a, _| ts_minus_ts(timestamptz(&a[0])?, timestamptz(&a[1])?)),
     sig("+", &[TIME, INTERVAL], TIME, |a, _| Ok(time_plus(time(&a[0])?, interval(&a[1])?.micros))),
     sig("+", &[INTERVAL, TIME], TIME, |a, _| Ok(time_plus(time(&a[1])?, interval(&a[0])?.micros))),
@@ -214,7 +242,7 @@ pub(super) const OPERATORS: &[Sig] = &[
         Ok(Datum::Interval(ival::add(&interval(&a[0])?, &interval(&a[1])?)?))
     }),
     sig("-", &[INTERVAL, INTERVAL], INTERVAL, |a, _| {
-        Ok(Datum::Interval(ival::add(&interval(&a[0])?, &ival::neg(&interval(&a[1])?)?)?))
+        Ok(Datum::Interval(ival::sub(&interval(&a[0])?, &interval(&a[1])?)?))
     }),
     sig("-", &[INTERVAL], INTERVAL, |a, _| Ok(Datum::Interval(ival::neg(&interval(&a[0])?)?))),
     sig("*", &[INTERVAL, F8], INTERVAL, |a, _| {
@@ -269,6 +297,9 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     .stable(),
     sig("date_trunc", &[TEXT, TZ, TEXT], TZ, |a, _| {
         let t = timestamptz(&a[1])?;
+        if is_infinite(t) {
+            return Ok(a[1].clone());
+        }
         let zone = TimeZone::at(text(&a[2])?, t, false)?;
         Ok(Datum::Timestamptz(fields::trunc_timestamptz(text(&a[0])?, t, &zone)?))
     })
@@ -331,16 +362,9 @@ pub(super) const FUNCTIONS: &[Sig] = &[
         Ok(Datum::Timestamp(datetime::to_local(&TimeZone::at(text(&a[0])?, t, false)?, t)?))
     }),
     sig("timezone", &[INTERVAL, TS], TZ, |a, _| {
-        let zone = TimeZone::of_interval(&interval(&a[0])?)?;
-        Ok(Datum::Timestamptz(datetime::from_local(&zone, timestamp(&a[1])?)?))
+        Ok(Datum::Timestamptz(moved(&interval(&a[0])?, timestamp(&a[1])?, -1)?))
     }),
     sig("timezone", &[INTERVAL, TZ], TS, |a, _| {
-        let zone = TimeZone::of_interval(&interval(&a[0])?)?;
-        Ok(Datum::Timestamp(datetime::to_local(&zone, timestamptz(&a[1])?)?))
+        Ok(Datum::Timestamp(moved(&interval(&a[0])?, timestamptz(&a[1])?, 1)?))
     }),
 ];
-
-/// Year, month, day and time of a local timestamp.
-pub(super) fn civil(ts: i64) -> Civil {
-    Civil::from_timestamp(ts)
-}

@@ -50,12 +50,70 @@ fn within(x: f64, ok: bool) -> Result<f64> {
     if ok || x.is_nan() { Ok(x) } else { Err(input_out_of_range()) }
 }
 
-fn degrees_exact(x: f64, f: fn(f64) -> f64, exact: &[(f64, f64)]) -> Result<f64> {
-    if x.is_infinite() {
-        return Err(input_out_of_range());
+/// One degree, as PostgreSQL writes it.
+const RADIANS_PER_DEGREE: f64 = 0.017_453_292_519_943_295;
+
+/// The sine of up to 30 degrees, exact at both ends.
+fn sine_to_30(x: f64) -> f64 {
+    (x * RADIANS_PER_DEGREE).sin() / (30.0 * RADIANS_PER_DEGREE).sin() / 2.0
+}
+
+/// The cosine of up to 60 degrees, exact at both ends.
+fn cosine_to_60(x: f64) -> f64 {
+    let drop = |x: f64| 1.0 - (x * RADIANS_PER_DEGREE).cos();
+    1.0 - drop(x) / drop(60.0) / 2.0
+}
+
+fn sind(x: f64) -> Result<f64> {
+    let x = within(x, x.is_finite())? % 360.0;
+    let (mut x, mut sign) = if x < 0.0 { (-x, -1.0) } else { (x, 1.0) };
+    if x > 180.0 {
+        (x, sign) = (360.0 - x, -sign);
     }
-    let r = x.rem_euclid(360.0);
-    Ok(exact.iter().find(|e| e.0 == r).map_or_else(|| f(x.to_radians()), |e| e.1))
+    if x > 90.0 {
+        x = 180.0 - x;
+    }
+    Ok(sign * if x <= 30.0 { sine_to_30(x) } else { cosine_to_60(90.0 - x) })
+}
+
+fn cosd(x: f64) -> Result<f64> {
+    let mut x = (within(x, x.is_finite())? % 360.0).abs();
+    let mut sign = 1.0;
+    if x > 180.0 {
+        x = 360.0 - x;
+    }
+    if x > 90.0 {
+        (x, sign) = (180.0 - x, -1.0);
+    }
+    Ok(sign * if x <= 60.0 { cosine_to_60(x) } else { sine_to_30(90.0 - x) })
+}
+
+/// From here on a square leaves no room for what is added to it.
+const LARGE: f64 = (1u64 << 28) as f64;
+
+fn asinh(x: f64) -> f64 {
+    let a = x.abs();
+    let r = if !a.is_finite() {
+        a
+    } else if a > LARGE {
+        a.ln() + std::f64::consts::LN_2
+    } else if a > 2.0 {
+        (2.0 * a + 1.0 / ((a * a + 1.0).sqrt() + a)).ln()
+    } else {
+        (a + a * a / (1.0 + (1.0 + a * a).sqrt())).ln_1p()
+    };
+    r.copysign(x)
+}
+
+fn acosh(x: f64) -> f64 {
+    if x > LARGE {
+        x.ln() + std::f64::consts::LN_2
+    } else if x > 2.0 {
+        (2.0 * x - 1.0 / (x + (x * x - 1.0).sqrt())).ln()
+    } else {
+        let t = x - 1.0;
+        (t + (2.0 * t + t * t).sqrt()).ln_1p()
+    }
 }
 
 fn gcd(a: i64, b: i64) -> i128 {
@@ -141,27 +199,6 @@ fn exp_float(x: f64) -> Result<f64> {
     checked(x.exp(), x.is_finite(), x == f64::NEG_INFINITY)
 }
 
-const SIN: &[(f64, f64)] = &[
-    (0.0, 0.0),
-    (30.0, 0.5),
-    (90.0, 1.0),
-    (150.0, 0.5),
-    (180.0, 0.0),
-    (210.0, -0.5),
-    (270.0, -1.0),
-    (330.0, -0.5),
-];
-const COS: &[(f64, f64)] = &[
-    (0.0, 1.0),
-    (60.0, 0.5),
-    (90.0, 0.0),
-    (120.0, -0.5),
-    (180.0, -1.0),
-    (240.0, -0.5),
-    (270.0, 0.0),
-    (300.0, 0.5),
-];
-
 pub(super) const FUNCTIONS: &[Sig] = &[
     sig("abs", &[I2], I2, abs_int2),
     sig("abs", &[I4], I4, abs_int4),
@@ -198,7 +235,10 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("log", &[F8], F8, float_fn!(|x| log_argument(x)?.log10())),
     sig("log10", &[NUM], NUM, num_fn!(|x| Numeric::log(&10.into(), x)?)),
     sig("log10", &[F8], F8, float_fn!(|x| log_argument(x)?.log10())),
-    sig("log", &[NUM, NUM], NUM, |a, _| Ok(Datum::Numeric(Numeric::log(numeric(&a[0])?, numeric(&a[1])?)?))),
+    sig("log", &[NUM, NUM], NUM, |a, _| {
+        let (base, x) = (numeric(&a[0])?, numeric(&a[1])?);
+        Ok(Datum::Numeric(if base.is_nan() || x.is_nan() { Numeric::NAN } else { Numeric::log(base, x)? }))
+    }),
     sig("mod", &[I2, I2], I2, |a, _| {
         Ok(Datum::Int2(rem_int(int2(&a[0])?, int2(&a[1])?, i16::wrapping_rem)?))
     }),
@@ -228,8 +268,8 @@ pub(super) const FUNCTIONS: &[Sig] = &[
         width_bucket(numeric(&a[0])?, numeric(&a[1])?, numeric(&a[2])?, int4(&a[3])?)
     }),
     sig("pi", &[], F8, |_, _| Ok(Datum::Float8(std::f64::consts::PI))),
-    sig("degrees", &[F8], F8, float_fn!(|x| x.to_degrees())),
-    sig("radians", &[F8], F8, float_fn!(|x| x.to_radians())),
+    sig("degrees", &[F8], F8, float_fn!(|x| checked(x / RADIANS_PER_DEGREE, x.is_finite(), x == 0.0)?)),
+    sig("radians", &[F8], F8, float_fn!(|x| checked(x * RADIANS_PER_DEGREE, x.is_finite(), x == 0.0)?)),
     sig("sin", &[F8], F8, float_fn!(|x| within(x, x.is_finite())?.sin())),
     sig("cos", &[F8], F8, float_fn!(|x| within(x, x.is_finite())?.cos())),
     sig("tan", &[F8], F8, float_fn!(|x| within(x, x.is_finite())?.tan())),
@@ -241,11 +281,11 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("sinh", &[F8], F8, float_fn!(|x| x.sinh())),
     sig("cosh", &[F8], F8, float_fn!(|x| x.cosh())),
     sig("tanh", &[F8], F8, float_fn!(|x| x.tanh())),
-    sig("asinh", &[F8], F8, float_fn!(|x| x.asinh())),
-    sig("acosh", &[F8], F8, float_fn!(|x| within(x, x >= 1.0)?.acosh())),
+    sig("asinh", &[F8], F8, float_fn!(|x| asinh(x))),
+    sig("acosh", &[F8], F8, float_fn!(|x| acosh(within(x, x >= 1.0)?))),
     sig("atanh", &[F8], F8, float_fn!(|x| within(x, x.abs() <= 1.0)?.atanh())),
-    sig("sind", &[F8], F8, float_fn!(|x| degrees_exact(x, f64::sin, SIN)?)),
-    sig("cosd", &[F8], F8, float_fn!(|x| degrees_exact(x, f64::cos, COS)?)),
+    sig("sind", &[F8], F8, float_fn!(|x| sind(x)?)),
+    sig("cosd", &[F8], F8, float_fn!(|x| cosd(x)?)),
     sig("random", &[], F8, |_, c| Ok(Datum::Float8(((c.random)() >> 11) as f64 / (1u64 << 53) as f64)))
         .volatile(),
     sig("gen_random_uuid", &[], UUID, |_, c| {

@@ -77,8 +77,12 @@ fn overlay(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
         Some(n) => int4(n)? as i64,
         None => char_count(new) as i64,
     };
+    let end = start as i64 + count;
+    if i32::try_from(end).is_err() {
+        return Err(Error::out_of_range("integer"));
+    }
     let from = offset(s, start as usize - 1);
-    let to = offset(s, (start as i64 - 1 + count).max(0) as usize);
+    let to = offset(s, (end - 1).max(0) as usize);
     joined(&format!("{}{new}", &s[..from]), &s[to..])
 }
 
@@ -169,15 +173,24 @@ fn split_part(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
     Ok(part.unwrap_or("").into())
 }
 
+/// The other case of a character, where that is one character.
+fn upper(c: char) -> char {
+    let mut all = c.to_uppercase();
+    match (all.next(), all.next()) {
+        (Some(u), None) => u,
+        _ => c,
+    }
+}
+
+fn lower(c: char) -> char {
+    c.to_lowercase().next().unwrap_or(c)
+}
+
 fn initcap(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
     let mut out = String::new();
     let mut inside = false;
     for c in text(&a[0])?.chars() {
-        if inside {
-            out.extend(c.to_lowercase());
-        } else {
-            out.extend(c.to_uppercase());
-        }
+        out.push(if inside { lower(c) } else { upper(c) });
         inside = c.is_alphanumeric();
     }
     Ok(out.into())
@@ -185,6 +198,9 @@ fn initcap(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
 
 fn chr(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
     let n = int4(&a[0])?;
+    if n < 0 {
+        return Err(Error::invalid_parameter("character number must be positive"));
+    }
     if n == 0 {
         return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "null character not permitted"));
     }
@@ -532,11 +548,23 @@ fn decode(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
     }))
 }
 
-fn convert_from(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
-    let encoding = text(&a[1])?;
-    if !encoding.eq_ignore_ascii_case("utf8") && !encoding.eq_ignore_ascii_case("utf-8") {
-        return Err(Error::unsupported(format!("encoding \"{encoding}\"")));
+/// Checks that an encoding is UTF-8: 0A000 for others that PostgreSQL has, 22023 for what is none.
+fn check_encoding(name: &str) -> Result<()> {
+    const OTHERS: [&str; 11] =
+        ["latin", "iso8859", "win", "windows", "koi8", "euc", "sjis", "shiftjis", "big5", "gb", "sqlascii"];
+    let plain: String =
+        name.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase();
+    match plain.as_str() {
+        "utf8" | "unicode" => Ok(()),
+        p if OTHERS.iter().any(|o| p.starts_with(o)) => {
+            Err(Error::unsupported(format!("encoding \"{name}\"")))
+        }
+        _ => Err(Error::invalid_parameter(format!("invalid encoding name \"{name}\""))),
     }
+}
+
+fn convert_from(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
+    check_encoding(text(&a[1])?)?;
     let s = std::str::from_utf8(bytes(&a[0])?).map_err(|_| {
         Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"UTF8\"")
     })?;
@@ -544,10 +572,7 @@ fn convert_from(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
 }
 
 fn convert_to(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
-    let encoding = text(&a[1])?;
-    if !encoding.eq_ignore_ascii_case("utf8") && !encoding.eq_ignore_ascii_case("utf-8") {
-        return Err(Error::unsupported(format!("encoding \"{encoding}\"")));
-    }
+    check_encoding(text(&a[1])?)?;
     Ok(Datum::bytes(text(&a[0])?.as_bytes()))
 }
 
@@ -648,8 +673,8 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("octet_length", &[BPCHAR], I4, byte_length),
     sig("octet_length", &[BYTEA], I4, byte_length),
     sig("bit_length", &[TEXT], I4, |a, _| Ok(Datum::Int4((text(&a[0])?.len() * 8) as i32))),
-    sig("lower", &[TEXT], TEXT, |a, _| Ok(text(&a[0])?.to_lowercase().into())),
-    sig("upper", &[TEXT], TEXT, |a, _| Ok(text(&a[0])?.to_uppercase().into())),
+    sig("lower", &[TEXT], TEXT, |a, _| Ok(text(&a[0])?.chars().map(lower).collect::<String>().into())),
+    sig("upper", &[TEXT], TEXT, |a, _| Ok(text(&a[0])?.chars().map(upper).collect::<String>().into())),
     sig("initcap", &[TEXT], TEXT, initcap),
     sig("substring", &[TEXT, I4], TEXT, substring),
     sig("substring", &[TEXT, I4, I4], TEXT, substring),

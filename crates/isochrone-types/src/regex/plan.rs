@@ -153,7 +153,7 @@ fn branch(items: &[Rc<Ast>]) -> Node {
 fn repeated(mut part: Node, atom: &Rc<Ast>, count: Count, wanted: u8) -> Node {
     let flags = combine(wanted, part.flags);
     let repeat = |min, max| Rc::new(Ast::Repeat(atom.clone(), Count { min, max, ..count }));
-    if matches!(part.op, Op::Back(..)) {
+    if matches!(**atom, Ast::Back(..)) {
         part.flags |= flags;
         return part;
     }
