@@ -24,7 +24,7 @@ pub const NEWEST: u32 = 2;
 pub const STAGING: u32 = 2;
 /// Columns of times and intervals have a precision, such as `timestamp(3)`. Before, it would not be looked at.
 pub const TIME_PRECISION: u32 = 2;
-/// The catalog has schemas, extensions, and sequences that cycle.
+/// The catalog has databases, schemas, extensions, and sequences that cycle.
 pub const CATALOG: u32 = 2;
 
 /// The versions that a release speaks, as a node says in handshakes.

@@ -130,6 +130,15 @@ impl TableDescriptor {
     }
 }
 
+/// A database beside the first one, which has no row.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DatabaseDescriptor {
+    /// Its oid.
+    pub oid: u32,
+    /// Name.
+    pub name: String,
+}
+
 /// A schema.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SchemaDescriptor {

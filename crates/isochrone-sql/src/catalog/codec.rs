@@ -9,17 +9,18 @@ use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 use isochrone_types::{Error, Type};
 
 use crate::descriptor::{
-    CheckDescriptor, ColumnDescriptor, ExtensionDescriptor, IndexDescriptor, IndexState, SchemaDescriptor,
-    SequenceDescriptor, TableDescriptor,
+    CheckDescriptor, ColumnDescriptor, DatabaseDescriptor, ExtensionDescriptor, IndexDescriptor, IndexState,
+    SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
 
 /// Version of the encoding written today.
 pub const VERSION: u8 = 1;
 const TABLE: u8 = 1;
 const SEQUENCE: u8 = 2;
-/// Since cluster version [`isochrone_base::version::CATALOG`], as the next.
+/// Since cluster version [`isochrone_base::version::CATALOG`], as the next two.
 const SCHEMA: u8 = 3;
 const EXTENSION: u8 = 4;
+const DATABASE: u8 = 5;
 
 /// Anything the catalog stores.
 #[derive(Clone, PartialEq, Debug)]
@@ -32,6 +33,8 @@ pub enum Descriptor {
     Schema(SchemaDescriptor),
     /// An extension.
     Extension(ExtensionDescriptor),
+    /// A database.
+    Database(DatabaseDescriptor),
 }
 
 fn put_str(out: &mut Vec<u8>, s: &str) {
@@ -138,6 +141,14 @@ pub fn encode_schema(s: &SchemaDescriptor) -> Vec<u8> {
     let mut out = vec![VERSION, SCHEMA];
     put_u64(&mut out, u64::from(s.oid));
     put_opt_str(&mut out, s.name.as_deref());
+    out
+}
+
+/// The bytes of a database.
+pub fn encode_database(d: &DatabaseDescriptor) -> Vec<u8> {
+    let mut out = vec![VERSION, DATABASE];
+    put_u64(&mut out, u64::from(d.oid));
+    put_str(&mut out, &d.name);
     out
 }
 
@@ -275,6 +286,7 @@ pub fn decode(bytes: Bytes) -> Result<Descriptor, Error> {
         TABLE => Descriptor::Table(get_table(&mut r)?),
         SEQUENCE => Descriptor::Sequence(get_sequence(&mut r)?),
         SCHEMA => Descriptor::Schema(SchemaDescriptor { oid: r.u32()?, name: get_opt_str(&mut r)? }),
+        DATABASE => Descriptor::Database(DatabaseDescriptor { oid: r.u32()?, name: get_str(&mut r)? }),
         EXTENSION => Descriptor::Extension(ExtensionDescriptor {
             oid: r.u32()?,
             name: get_str(&mut r)?,
@@ -366,6 +378,8 @@ mod tests {
             let s = SchemaDescriptor { oid: 2_200, name };
             assert_eq!(decode(encode_schema(&s).into()).unwrap(), Descriptor::Schema(s));
         }
+        let d = DatabaseDescriptor { oid: 16_400, name: "app".into() };
+        assert_eq!(decode(encode_database(&d).into()).unwrap(), Descriptor::Database(d));
         let e = ExtensionDescriptor {
             oid: 1,
             name: "uuid-ossp".into(),

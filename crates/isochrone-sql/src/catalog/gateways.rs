@@ -261,7 +261,8 @@ impl Database {
             () = self.timer().sleep(ANSWER_WAIT) => {}
         }
         let now = self.catalog().current();
-        for sequence in before.sequences().filter(|s| now.sequence_by_oid(s.oid).is_none()) {
+        let is_there = |oid: u32| now.everywhere().any(|c| c.sequence_by_oid(oid).is_some());
+        for sequence in before.everywhere().flat_map(|c| c.sequences()).filter(|s| !is_there(s.oid)) {
             self.sequences().forget(sequence.oid);
         }
         Answer::Done

@@ -127,13 +127,29 @@ impl Found {
 pub struct Names {
     /// The node's database.
     pub db: Arc<Database>,
-    /// The catalog.
+    /// The catalog of the session's database.
     pub snapshot: Arc<CatalogSnapshot>,
+    /// The name of that database.
+    pub database: Arc<str>,
     /// The search path.
     pub path: Arc<[String]>,
 }
 
 impl Names {
+    /// All databases that one can connect to: name and oid.
+    pub fn databases(&self) -> Vec<(Arc<str>, u32)> {
+        let root = self.db.catalog().current();
+        let others = root.databases().filter(|(name, _)| ***name != *self.db.name());
+        std::iter::once((self.db.name().into(), root.database))
+            .chain(others.map(|(name, oid)| (name.clone(), oid)))
+            .collect()
+    }
+
+    /// The oid of a database.
+    pub fn database_oid(&self, name: &str) -> Option<u32> {
+        self.databases().into_iter().find(|(n, _)| **n == *name).map(|(_, oid)| oid)
+    }
+
     /// Is there such a schema?
     pub fn has_schema(&self, schema: &str) -> bool {
         self.snapshot.schema_oid(schema).is_some()
@@ -162,7 +178,7 @@ impl Names {
 
     /// What the name stands for, if anything. 0A000 when it names another database.
     pub fn find(&self, name: &Name) -> Result<Option<Found>, Error> {
-        if name.database.as_ref().is_some_and(|d| *d != self.db.name()) {
+        if name.database.as_ref().is_some_and(|d| **d != *self.database) {
             let message = format!("cross-database references are not implemented: \"{name}\"");
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }

@@ -16,9 +16,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-use isochrone_base::Key;
 use isochrone_base::keyspace::COUNTER;
+use isochrone_base::{Key, version};
 use isochrone_txn::kv::{self, BoxFuture, KvStore, Lock, TxnOptions};
+use isochrone_txn::store::counter_value;
 use isochrone_types::{Error, SqlState};
 
 use super::advisory::SessionAdvisory;
@@ -58,17 +59,24 @@ fn counter_key(oid: u32, epoch: u64) -> Key {
     key
 }
 
-fn encode_state(base: i128, epoch: u64) -> Vec<u8> {
+pub(crate) fn encode_state(base: i128, epoch: u64) -> Vec<u8> {
     let mut out = base.to_be_bytes().to_vec();
     out.extend_from_slice(&epoch.to_be_bytes());
     out
 }
 
+/// At the end of a state since cluster version [`version::CATALOG`]: the value before the base was set as one that was
+/// given out.
+const CALLED: u8 = 1;
+
 fn decode_state(bytes: &[u8]) -> Result<(i128, u64), Error> {
     let bad = || Error::corrupted("the state of a sequence does not decode");
-    let (base, epoch) = bytes.split_first_chunk::<16>().ok_or_else(bad)?;
-    let epoch: [u8; 8] = epoch.try_into().map_err(|_| bad())?;
-    Ok((i128::from_be_bytes(*base), u64::from_be_bytes(epoch)))
+    let (base, rest) = bytes.split_first_chunk::<16>().ok_or_else(bad)?;
+    let (epoch, flags) = rest.split_first_chunk::<8>().ok_or_else(bad)?;
+    if !matches!(flags, [] | [CALLED]) {
+        return Err(bad());
+    }
+    Ok((i128::from_be_bytes(*base), u64::from_be_bytes(*epoch)))
 }
 
 fn value_of(sequence: &SequenceDescriptor, base: i128, n: u64) -> Result<i64, Error> {
@@ -77,7 +85,7 @@ fn value_of(sequence: &SequenceDescriptor, base: i128, n: u64) -> Result<i64, Er
     let v = base + step * i128::from(n);
     if sequence.cycle && !(min..=max).contains(&v) {
         // Indexes up to the end are used once; then the whole range, again and again.
-        let (first, end) = if step > 0 { (min, max) } else { (max, min) };
+        let (first, end): (i128, i128) = if step > 0 { (min, max) } else { (max, min) };
         let steps = |from: i128| ((end - from) * step.signum()).div_euclid(step.abs()) + 1;
         let left = i128::from(n) - steps(base).max(0);
         return Ok((first + step * left.rem_euclid(steps(first))) as i64);
@@ -120,6 +128,39 @@ impl NodeSequences {
             let s = m.entry(sequence.oid).or_insert(State { base, epoch, free: 0..0 });
             (s.base, s.epoch)
         }))
+    }
+
+    /// Where sequences stand: the last value that was given out, or the next one and false if there was none. What other
+    /// nodes have taken counts as given out.
+    pub async fn positions(&self, sequences: &[&SequenceDescriptor]) -> Result<Vec<(i64, bool)>, Error> {
+        let options =
+            TxnOptions { isolation: kv::Isolation::ReadCommitted, read_only: true, ..TxnOptions::default() };
+        let mut txn = self.store.begin(options);
+        let mut out = Vec::with_capacity(sequences.len());
+        for sequence in sequences {
+            let row = txn.get(&sequence_key(sequence.oid), Lock::None).await.map_err(kv_error)?;
+            let (base, epoch) = match &row {
+                Some(row) => decode_state(row)?,
+                None => (i128::from(sequence.start), 0),
+            };
+            let set_as_called = row.is_some_and(|r| r.get(24) == Some(&CALLED));
+            let counter = txn.get(&counter_key(sequence.oid, epoch), Lock::None).await.map_err(kv_error)?;
+            let taken = counter_value(counter.as_ref()).map_err(kv_error)?;
+            let mine = self.with(|m| {
+                m.get(&sequence.oid).filter(|s| s.epoch == epoch && s.free.end == taken).map(|s| s.free.start)
+            });
+            out.push(match mine.unwrap_or(taken) {
+                0 if set_as_called => ((base - i128::from(sequence.increment)) as i64, true),
+                0 => (base as i64, false),
+                // Past the end nothing was given out.
+                n => match value_of(sequence, base, n - 1) {
+                    Ok(last) => (last, true),
+                    Err(_) if sequence.increment > 0 => (sequence.max, true),
+                    Err(_) => (sequence.min, true),
+                },
+            });
+        }
+        Ok(out)
     }
 
     /// Takes `n` indexes out of the node's block, and fetches a new block if need be.
@@ -176,7 +217,11 @@ impl NodeSequences {
                     Some(row) => decode_state(row).map_err(|e| kv::Error::Internal(e.message.clone()))?.1,
                     None => 0,
                 };
-                txn.put(key.clone(), Some(encode_state(base, epoch + 1).into()))?;
+                let mut state = encode_state(base, epoch + 1);
+                if called && self.store.has_version(version::CATALOG) {
+                    state.push(CALLED);
+                }
+                txn.put(key.clone(), Some(state.into()))?;
                 txn.commit().await?;
                 Ok::<u64, kv::Error>(epoch + 1)
             }

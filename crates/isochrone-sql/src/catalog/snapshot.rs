@@ -1,17 +1,20 @@
 //! The catalog at one moment: immutable, shared, cheap to hold on to.
 //!
+//! The catalog of the first database is the root, and holds those of the others ([`CatalogSnapshot::of`]).
+//!
 //! A DDL transaction works on a copy of its own (the overlay) whose `stamp` no other snapshot has, so that a plan made
 //! under an overlay is never taken for one made under the committed catalog.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 
 use isochrone_base::Timestamp;
 use isochrone_types::{Error, SqlState};
 
 use crate::descriptor::{
-    ExtensionDescriptor, IndexDescriptor, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
+    DatabaseDescriptor, ExtensionDescriptor, IndexDescriptor, SchemaDescriptor, SequenceDescriptor,
+    TableDescriptor,
 };
 
 /// The schema that user objects live in.
@@ -23,6 +26,10 @@ pub const VIRTUAL_SCHEMAS: [&str; 3] = ["pg_catalog", "information_schema", "iso
 /// Their oids.
 const VIRTUAL_SCHEMA_OIDS: [u32; 3] = [11, 13_000, 13_001];
 const PLPGSQL_OID: u32 = 13_500;
+/// The oid of the database that bears the cluster's name.
+pub const FIRST_DATABASE: u32 = 5;
+/// Databases that clients look for.
+const OTHER_DATABASES: [(&str, u32); 2] = [("postgres", 6), ("template1", 1)];
 
 static NEXT_STAMP: AtomicU64 = AtomicU64::new(1);
 
@@ -56,8 +63,12 @@ pub struct TableEntry {
 pub struct CatalogSnapshot {
     /// Unique in this process: what plans are cached under.
     pub stamp: u64,
-    /// The stored version, raised by every DDL transaction.
+    /// The stored version, raised by every DDL transaction; the root's.
     pub version: u64,
+    /// The database that it is of.
+    pub database: u32,
+    /// In the root: the other databases, by oid.
+    others: BTreeMap<u32, (Arc<str>, Arc<CatalogSnapshot>)>,
     tables: BTreeMap<u32, TableEntry>,
     sequences: BTreeMap<u32, Arc<SequenceDescriptor>>,
     /// By schema and name.
@@ -69,9 +80,22 @@ pub struct CatalogSnapshot {
 
 impl Default for CatalogSnapshot {
     fn default() -> CatalogSnapshot {
+        let mut root = CatalogSnapshot::empty(FIRST_DATABASE);
+        for (name, oid) in OTHER_DATABASES {
+            root.put_database(DatabaseDescriptor { oid, name: name.to_string() });
+        }
+        root
+    }
+}
+
+impl CatalogSnapshot {
+    /// A database without anything.
+    fn empty(database: u32) -> CatalogSnapshot {
         CatalogSnapshot {
             stamp: next_stamp(),
             version: 0,
+            database,
+            others: BTreeMap::new(),
             tables: BTreeMap::new(),
             sequences: BTreeMap::new(),
             names: BTreeMap::new(),
@@ -105,6 +129,63 @@ fn names_of(table: &TableDescriptor) -> impl Iterator<Item = (&str, Object)> {
 }
 
 impl CatalogSnapshot {
+    /// In the root: the catalog of a database. One that is gone has nothing in it.
+    pub fn of(self: &Arc<CatalogSnapshot>, database: u32) -> Arc<CatalogSnapshot> {
+        static GONE: LazyLock<Arc<CatalogSnapshot>> = LazyLock::new(|| Arc::new(CatalogSnapshot::empty(0)));
+        match self.others.get(&database) {
+            _ if database == self.database => self.clone(),
+            Some((_, catalog)) => catalog.clone(),
+            None => GONE.clone(),
+        }
+    }
+
+    /// In the root: the catalogs of all databases.
+    pub fn everywhere(&self) -> impl Iterator<Item = &CatalogSnapshot> {
+        std::iter::once(self).chain(self.others.values().map(|(_, catalog)| &**catalog))
+    }
+
+    /// In the root: a new root with this catalog in place of that of its database.
+    pub fn with(&self, catalog: CatalogSnapshot) -> CatalogSnapshot {
+        if catalog.database == self.database {
+            return catalog;
+        }
+        let mut root = self.edit();
+        if let Some((_, there)) = root.others.get_mut(&catalog.database) {
+            *there = Arc::new(catalog);
+        }
+        root
+    }
+
+    /// In the root: names and oids of the other databases.
+    pub fn databases(&self) -> impl Iterator<Item = (&Arc<str>, u32)> {
+        self.others.iter().map(|(oid, (name, _))| (name, *oid))
+    }
+
+    /// In the root: adds or renames a database.
+    pub fn put_database(&mut self, database: DatabaseDescriptor) {
+        let name: Arc<str> = database.name.into();
+        match self.others.get_mut(&database.oid) {
+            Some((there, _)) => *there = name,
+            None => {
+                let catalog = Arc::new(CatalogSnapshot::empty(database.oid));
+                self.others.insert(database.oid, (name, catalog));
+            }
+        }
+    }
+
+    /// In the root: takes out a database.
+    pub fn remove_database(&mut self, oid: u32) {
+        self.others.remove(&oid);
+    }
+
+    /// In the root: the catalog of a database, to be filled; `None` for one that is gone.
+    pub fn part(&mut self, database: u32) -> Option<&mut CatalogSnapshot> {
+        if database == self.database {
+            return Some(self);
+        }
+        self.others.get_mut(&database).map(|(_, catalog)| Arc::make_mut(catalog))
+    }
+
     /// A copy to change, with a stamp of its own.
     pub fn edit(&self) -> CatalogSnapshot {
         CatalogSnapshot { stamp: next_stamp(), ..self.clone() }
@@ -295,6 +376,11 @@ impl CatalogSnapshot {
                 entry.valid_from = before.valid_from;
             }
         }
+        for (oid, (_, catalog)) in &mut self.others {
+            if let Some((_, before)) = earlier.others.get(oid) {
+                Arc::make_mut(catalog).keep_valid_from(before);
+            }
+        }
     }
 
     /// Marks the given tables as true from `ts` on: called when their DDL transaction has committed.
@@ -302,6 +388,13 @@ impl CatalogSnapshot {
         for oid in oids {
             if let Some(entry) = self.tables.get_mut(oid) {
                 entry.valid_from = ts;
+            }
+        }
+        for (_, catalog) in self.others.values_mut() {
+            if oids.iter().any(|oid| catalog.tables.contains_key(oid)) {
+                let catalog = Arc::make_mut(catalog);
+                catalog.stamp = next_stamp();
+                catalog.set_valid_from(oids, ts);
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Where the catalog's rows are, and the gateway's cached snapshot of them.
 //!
-//!     table 1, oid        a descriptor (`codec`)
+//!     table 1, oid        a descriptor (`codec`); those of another database than the first have its oid as their index
 //!     table 2             the version of the catalog: read under a lock and raised by every DDL transaction
 //!     table 3, oid        where a sequence stands (`sequences`)
 //!
@@ -22,13 +22,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use isochrone_base::keyspace::{COUNTER, index_prefix};
-use isochrone_base::{Key, KeyRange, Timestamp, Value, ordered};
+use isochrone_base::keyspace::{COUNTER, index_prefix, table_range};
+use isochrone_base::{Key, Timestamp, Value, ordered};
 use isochrone_txn::kv::{self, Isolation, KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_types::Error;
 
 use super::codec::{self, Descriptor};
-use super::snapshot::CatalogSnapshot;
+use super::snapshot::{CatalogSnapshot, FIRST_DATABASE};
 use crate::descriptor::TableDescriptor;
 use crate::session::kv_error;
 
@@ -47,9 +47,10 @@ const FENCE_ATTEMPTS_MAX: usize = 20;
 /// Rows per page when the catalog is read.
 const LOAD_PAGE_ROWS: usize = 1_000;
 
-/// The key of a descriptor.
-pub fn descriptor_key(oid: u32) -> Key {
-    let mut key = index_prefix(DESCRIPTORS, 0);
+/// The key of a descriptor in a database.
+pub fn descriptor_key(database: u32, oid: u32) -> Key {
+    let index = if database == FIRST_DATABASE { 0 } else { database };
+    let mut key = index_prefix(DESCRIPTORS, index);
     ordered::put_u64(&mut key, u64::from(oid));
     key
 }
@@ -125,29 +126,49 @@ pub async fn load(txn: &mut dyn KvTxn) -> Result<CatalogSnapshot, Error> {
     let mut snapshot = CatalogSnapshot::default();
     let version = txn.get(&version_key(), Lock::None).await.map_err(kv_error)?;
     snapshot.version = decode_version(version.as_ref())?;
-    let mut rest = Some(KeyRange::prefix(&index_prefix(DESCRIPTORS, 0)));
+    // The first database comes first, and says which others there are.
+    let mut rest = Some(table_range(DESCRIPTORS));
     while let Some(range) = rest {
         let options = ScanOptions { reverse: false, rows_max: LOAD_PAGE_ROWS };
         let page = txn.scan(&range, options).await.map_err(kv_error)?;
-        for (_, value) in page.rows {
-            match codec::decode(value)? {
+        for (key, value) in page.rows {
+            let database = match key.get(5..9).and_then(|index| index.try_into().ok()).map(u32::from_be_bytes)
+            {
+                Some(0) => FIRST_DATABASE,
+                Some(database) => database,
+                None => return Err(Error::corrupted("the key of a descriptor")),
+            };
+            let root = &mut snapshot;
+            let descriptor = codec::decode(value)?;
+            if let Descriptor::Database(d) = descriptor {
+                root.put_database(d);
+                continue;
+            }
+            let Some(snapshot) = root.part(database) else { continue };
+            match descriptor {
                 Descriptor::Table(t) => snapshot.put_table(t, Timestamp::MIN),
                 Descriptor::Sequence(s) => snapshot.put_sequence(s),
                 Descriptor::Schema(s) => snapshot.put_schema(s),
                 Descriptor::Extension(e) => snapshot.put_extension(e),
+                Descriptor::Database(_) => {}
             }
         }
         rest = page.rest;
     }
-    let (oids, ts): (Vec<u32>, _) = (snapshot.tables().map(|t| t.oid).collect(), txn.read_ts());
+    let tables = snapshot.everywhere().flat_map(CatalogSnapshot::tables);
+    let (oids, ts): (Vec<u32>, _) = (tables.map(|t| t.oid).collect(), txn.read_ts());
     // How old a descriptor is was not stored: it was true when it was read, which is all that is known.
     snapshot.set_valid_from(&oids, ts);
     Ok(snapshot)
 }
 
-/// Had the table this descriptor at the transaction's timestamp?
-pub async fn was_the_same(txn: &mut dyn KvTxn, table: &TableDescriptor) -> Result<bool, Error> {
-    let row = txn.get(&descriptor_key(table.oid), Lock::None).await.map_err(kv_error)?;
+/// Had the table of the database this descriptor at the transaction's timestamp?
+pub async fn was_the_same(
+    txn: &mut dyn KvTxn,
+    database: u32,
+    table: &TableDescriptor,
+) -> Result<bool, Error> {
+    let row = txn.get(&descriptor_key(database, table.oid), Lock::None).await.map_err(kv_error)?;
     Ok(match row.map(codec::decode).transpose()? {
         Some(Descriptor::Table(then)) => then.version == table.version && then.table_id == table.table_id,
         Some(_) | None => false,

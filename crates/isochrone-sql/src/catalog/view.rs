@@ -8,6 +8,7 @@ use isochrone_types::{Error, Type};
 use super::names::{Found, Name, Names};
 use super::snapshot::{CatalogSnapshot, Object};
 use crate::descriptor::SequenceDescriptor;
+use crate::pg_catalog::sequence::SequenceTable;
 use crate::pg_catalog::{self, SessionShared};
 use crate::relation::{CatalogView, Relation, SessionFunction};
 
@@ -50,7 +51,11 @@ impl CatalogView for SessionView {
                 self.names.snapshot.table_by_oid(oid).map(|e| Relation::Table(e.table.clone()))
             }
             Some(Found::Computed(t)) => Some(Relation::Virtual(t)),
-            Some(Found::Stored(_)) | None => None,
+            Some(Found::Stored(Object::Sequence(oid))) => {
+                let sequence = self.names.snapshot.sequence_by_oid(oid).cloned();
+                sequence.map(|s| Relation::Virtual(Arc::new(SequenceTable::new(s))))
+            }
+            Some(Found::Stored(Object::Index(..))) | None => None,
         })
     }
 

@@ -13,7 +13,7 @@ use super::create_table::{
     Parts, WantedKey, add_checks, add_owned_sequence, add_row_id, check_expressions, make_index,
 };
 use super::rewrite::{check_not_null, contains_null, find_row, rewrite_table};
-use super::{Action, DdlContext, bare_name, drop, fold, index, made_name, stored};
+use super::{Action, DdlContext, bare_name, drop, fold, index, made_name, relation, stored};
 use crate::bind::types::data_type;
 use crate::catalog::{Name, Object};
 use crate::descriptor::{IndexDescriptor, ROW_ID, TableDescriptor};
@@ -46,12 +46,38 @@ pub(super) async fn run(ctx: &mut DdlContext<'_>, alter: &AlterTable) -> Result<
         ctx.notice("42P01", format!("relation \"{}\" does not exist, skipping", name.name));
         return Ok(tag);
     }
+    if let Some(Object::Sequence(oid)) = ctx.find(&name)? {
+        return alter_sequence(ctx, oid, &name, alter).await;
+    }
     let oid = ctx.lock_named(&name).await?.oid;
     for operation in &alter.operations {
         let table = ctx.table(oid)?;
         apply(ctx, &table, operation).await?;
     }
     Ok(tag)
+}
+
+/// ALTER TABLE of a sequence: what pg_dump says of its owner, and its name.
+async fn alter_sequence(
+    ctx: &mut DdlContext<'_>,
+    oid: u32,
+    name: &Name,
+    alter: &AlterTable,
+) -> Result<String, Error> {
+    for operation in &alter.operations {
+        match operation {
+            AlterTableOperation::OwnerTo { .. } | AlterTableOperation::SetLogged => {}
+            AlterTableOperation::RenameTable { table_name } => {
+                let (RenameTableNameKind::As(n) | RenameTableNameKind::To(n)) = table_name;
+                relation::rename(ctx, oid, &Name::of(n)?.name).await?;
+            }
+            _ => {
+                let message = format!("\"{}\" is not a table", name.name);
+                return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+            }
+        }
+    }
+    Ok("ALTER TABLE".to_string())
 }
 
 async fn apply(
@@ -90,10 +116,7 @@ async fn apply(
         AlterTableOperation::RenameTable { table_name } => {
             let (RenameTableNameKind::As(n) | RenameTableNameKind::To(n)) = table_name;
             let name = bare_name(n, &table.schema)?;
-            ctx.catalog().check_free(&table.schema, &name)?;
-            let mut next = TableDescriptor::clone(table);
-            next.name = name;
-            ctx.put_table(next)
+            relation::rename(ctx, table.oid, &name).await
         }
         AlterTableOperation::RenameColumn { old_column_name, new_column_name } => {
             rename_column(ctx, table, old_column_name, new_column_name)

@@ -75,13 +75,13 @@ pub(super) fn end(ctx: &mut DdlContext<'_>, online: &OnlineIndex) -> Result<(), 
 impl Database {
     /// BU1, once. Costs a look at the cached catalog when nothing is being built.
     pub async fn clean_up(self: &Arc<Database>) -> Result<(), Error> {
-        for online in self.building() {
+        for (database, online) in self.building() {
             if self.builds().running().contains(&(online.table_oid, online.index_id))
                 || self.is_built_elsewhere(&online).await?
             {
                 continue;
             }
-            let mut session = self.connect("root", self.name()).await?;
+            let mut session = self.connect("root", &database).await?;
             session.abandon_index(&online).await?;
             tracing::info!(
                 table = online.table_oid,
@@ -92,11 +92,17 @@ impl Database {
         Ok(())
     }
 
-    fn building(&self) -> Vec<OnlineIndex> {
-        let mut found = Vec::new();
-        for table in self.catalog().current().tables() {
-            for index in table.indexes.iter().filter(|i| i.state == IndexState::Building) {
-                found.push(OnlineIndex { table_oid: table.oid, index_id: index.id });
+    /// The indexes that are being built, and the names of their databases.
+    fn building(&self) -> Vec<(Arc<str>, OnlineIndex)> {
+        let (root, mut found) = (self.catalog().current(), Vec::new());
+        let first = (Arc::from(self.name()), root.database);
+        let others = root.databases().map(|(name, oid)| (name.clone(), oid));
+        for (name, database) in std::iter::once(first).chain(others) {
+            for table in root.of(database).tables() {
+                for index in table.indexes.iter().filter(|i| i.state == IndexState::Building) {
+                    let online = OnlineIndex { table_oid: table.oid, index_id: index.id };
+                    found.push((name.clone(), online));
+                }
             }
         }
         found

@@ -182,10 +182,11 @@ pub async fn build_index_online(
     settings: &Settings,
 ) -> Result<(), Error> {
     let owner = db.next_owner();
-    let table_id = match db.catalog().current().table_by_oid(online.table_oid) {
-        Some(entry) => entry.table.table_id,
-        None => return Err(gone()),
+    let find = || {
+        let root = db.catalog().current();
+        root.everywhere().find_map(|c| c.table_by_oid(online.table_oid)).map(|e| e.table.clone())
     };
+    let table_id = find().ok_or_else(gone)?.table_id;
     let mut rest = Some(index_range(table_id, 0));
     let mut rows_max = BATCH_ROWS;
     let mut attempts = 0;
@@ -211,8 +212,7 @@ pub async fn build_index_online(
                 return Err(e);
             }
         };
-        let table = db.catalog().current().table_by_oid(online.table_oid).map(|e| e.table.clone());
-        let result = match table {
+        let result = match find() {
             Some(table) if table.table_id == table_id => {
                 batch(db, max_ts, &table, online.index_id, &range, rows_max, settings).await
             }

@@ -6,7 +6,7 @@
 //! to undo.
 //!
 //! * `create_table` CREATE TABLE; `alter` ALTER TABLE; `drop` DROP and TRUNCATE; `schema` schemas and extensions;
-//!   `sequence`; `index` CREATE INDEX
+//!   `database`; `sequence`; `index` CREATE INDEX
 //! * `stored` names in DEFAULT and CHECK
 //! * `rewrite` moves a table's rows to a new id or fills an index, in bounded batches
 //!
@@ -21,8 +21,10 @@
 mod alter;
 mod builds;
 mod create_table;
+mod database;
 mod drop;
 mod index;
+mod relation;
 mod rewrite;
 mod schema;
 mod sequence;
@@ -46,12 +48,15 @@ use crate::descriptor::{
     ExtensionDescriptor, IndexState, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
 use crate::face::Notice;
-use crate::session::{Database, Internal, kv_error};
+use crate::session::{Database, InDatabase, Internal, kv_error};
 
 pub use builds::{Build, Builds};
 pub use create_table::create_as;
+pub use database::{DatabaseStatement, run as run_database};
 pub use index::{OnlineIndex, abandon_index, build_index_online, finish_index, start_index};
+pub use relation::{AlterRelation, RelationChange, alter as alter_relation};
 pub use rewrite::{BATCH_ROWS, Loader, Target, estimate_rows, index_range};
+pub use sequence::SequenceChange;
 
 /// Longest identifier, in bytes, as in PostgreSQL.
 pub const IDENTIFIER_BYTES_MAX: usize = 63;
@@ -136,17 +141,19 @@ impl DdlState {
 /// Before COMMIT: indexes that were filled in bulk become Public.
 pub fn finish_pending(txn: &mut dyn KvTxn, state: &mut DdlState) -> Result<(), Error> {
     for (oid, id) in std::mem::take(&mut state.pending) {
-        let Some(overlay) = &state.overlay else { continue };
+        let Some(root) = state.overlay.clone() else { continue };
         // Dropped since, or made after a savepoint that was gone back to: nothing to do.
-        let Some(entry) = overlay.table_by_oid(oid) else { continue };
+        let mut found = root.everywhere().filter_map(|c| Some((c, c.table_by_oid(oid)?)));
+        let Some((overlay, entry)) = found.next() else { continue };
         let mut table = TableDescriptor::clone(&entry.table);
         let Some(index) = table.indexes.iter_mut().find(|i| i.id == id) else { continue };
         index.state = IndexState::Public;
         table.version += 1;
-        txn.put(store::descriptor_key(oid), Some(codec::encode_table(&table).into())).map_err(kv_error)?;
+        let key = store::descriptor_key(overlay.database, oid);
+        txn.put(key, Some(codec::encode_table(&table).into())).map_err(kv_error)?;
         let mut next = overlay.edit();
         next.put_table(table, Timestamp::MIN);
-        state.overlay = Some(Arc::new(next));
+        state.overlay = Some(Arc::new(root.with(next)));
     }
     Ok(())
 }
@@ -169,6 +176,8 @@ pub struct DdlContext<'a> {
     pub notices: &'a mut Vec<Notice>,
     /// The search path of the session.
     pub path: &'a Arc<[String]>,
+    /// The session's database.
+    pub database: InDatabase,
     /// The settings of the session.
     pub settings: &'a isochrone_types::Settings,
     /// Runs queries of our own.
@@ -180,9 +189,14 @@ impl DdlContext<'_> {
         self.db.store()
     }
 
-    /// The transaction's catalog as it is now.
-    pub(crate) fn catalog(&self) -> Arc<CatalogSnapshot> {
+    /// The catalogs of all databases as the transaction has them now.
+    pub(crate) fn root(&self) -> Arc<CatalogSnapshot> {
         self.state.overlay.clone().unwrap_or_else(|| self.db.catalog().current())
+    }
+
+    /// The catalog of its database.
+    pub(crate) fn catalog(&self) -> Arc<CatalogSnapshot> {
+        self.root().of(self.database.oid)
     }
 
     /// C1: locks the version of the catalog and makes the overlay, once per transaction.
@@ -190,6 +204,7 @@ impl DdlContext<'_> {
         if self.state.overlay.is_some() {
             return Ok(());
         }
+        database::check_place(self)?;
         let key = store::version_key();
         let row = self.txn.get(&key, Lock::Exclusive).await.map_err(kv_error)?;
         let version = store::decode_version(row.as_ref())?;
@@ -209,6 +224,12 @@ impl DdlContext<'_> {
 
     fn edit(&mut self, f: impl FnOnce(&mut CatalogSnapshot)) {
         let mut next = self.catalog().edit();
+        f(&mut next);
+        self.state.overlay = Some(Arc::new(self.root().with(next)));
+    }
+
+    fn edit_root(&mut self, f: impl FnOnce(&mut CatalogSnapshot)) {
+        let mut next = self.root().edit();
         f(&mut next);
         self.state.overlay = Some(Arc::new(next));
     }
@@ -234,7 +255,9 @@ impl DdlContext<'_> {
         }
         table.version += 1;
         let bytes = codec::encode_table(&table);
-        self.txn.put(store::descriptor_key(table.oid), Some(bytes.into())).map_err(kv_error)?;
+        self.txn
+            .put(store::descriptor_key(self.database.oid, table.oid), Some(bytes.into()))
+            .map_err(kv_error)?;
         self.state.changed.insert(table.oid);
         self.edit(|c| c.put_table(table, Timestamp::MIN));
         Ok(())
@@ -246,7 +269,9 @@ impl DdlContext<'_> {
             schema::check_version(self, "a sequence with CYCLE")?;
         }
         let bytes = codec::encode_sequence(&sequence);
-        self.txn.put(store::descriptor_key(sequence.oid), Some(bytes.into())).map_err(kv_error)?;
+        self.txn
+            .put(store::descriptor_key(self.database.oid, sequence.oid), Some(bytes.into()))
+            .map_err(kv_error)?;
         self.edit(|c| c.put_sequence(sequence));
         Ok(())
     }
@@ -255,7 +280,7 @@ impl DdlContext<'_> {
     pub(crate) fn put_schema(&mut self, schema: SchemaDescriptor) -> Result<(), Error> {
         let gone = schema.name.is_none() && schema.oid != PUBLIC_OID;
         let row = (!gone).then(|| codec::encode_schema(&schema).into());
-        self.txn.put(store::descriptor_key(schema.oid), row).map_err(kv_error)?;
+        self.txn.put(store::descriptor_key(self.database.oid, schema.oid), row).map_err(kv_error)?;
         self.edit(|c| c.put_schema(schema));
         Ok(())
     }
@@ -263,26 +288,28 @@ impl DdlContext<'_> {
     /// Writes an extension's descriptor (D2).
     pub(crate) fn put_extension(&mut self, extension: ExtensionDescriptor) -> Result<(), Error> {
         let row = codec::encode_extension(&extension);
-        self.txn.put(store::descriptor_key(extension.oid), Some(row.into())).map_err(kv_error)?;
+        self.txn
+            .put(store::descriptor_key(self.database.oid, extension.oid), Some(row.into()))
+            .map_err(kv_error)?;
         self.edit(|c| c.put_extension(extension));
         Ok(())
     }
 
     pub(crate) fn remove_extension_row(&mut self, oid: u32) -> Result<(), Error> {
-        self.txn.put(store::descriptor_key(oid), None).map_err(kv_error)?;
+        self.txn.put(store::descriptor_key(self.database.oid, oid), None).map_err(kv_error)?;
         self.edit(|c| c.remove_extension(oid));
         Ok(())
     }
 
     pub(crate) fn remove_table_row(&mut self, oid: u32) -> Result<(), Error> {
-        self.txn.put(store::descriptor_key(oid), None).map_err(kv_error)?;
+        self.txn.put(store::descriptor_key(self.database.oid, oid), None).map_err(kv_error)?;
         self.state.changed.insert(oid);
         self.edit(|c| c.remove_table(oid));
         Ok(())
     }
 
     pub(crate) fn remove_sequence_row(&mut self, oid: u32) -> Result<(), Error> {
-        self.txn.put(store::descriptor_key(oid), None).map_err(kv_error)?;
+        self.txn.put(store::descriptor_key(self.database.oid, oid), None).map_err(kv_error)?;
         self.txn.put(store::sequence_key(oid), None).map_err(kv_error)?;
         self.state.on_commit.push(Action::ForgetSequence(oid));
         self.edit(|c| c.remove_sequence(oid));
@@ -291,7 +318,12 @@ impl DdlContext<'_> {
 
     /// What names stand for now, in the session.
     pub(crate) fn names(&self) -> Names {
-        Names { db: self.db.clone(), snapshot: self.catalog(), path: self.path.clone() }
+        Names {
+            db: self.db.clone(),
+            snapshot: self.catalog(),
+            database: self.database.name.clone(),
+            path: self.path.clone(),
+        }
     }
 
     /// What users made under that name, if anything; 42501 for what belongs to the system.
@@ -462,18 +494,23 @@ pub async fn set_row_estimate(ctx: &mut DdlContext<'_>, oid: u32, rows: u64) -> 
     let mut table = TableDescriptor::clone(&entry.table);
     table.row_estimate = rows;
     let bytes = codec::encode_table(&table);
-    ctx.txn.put(store::descriptor_key(table.oid), Some(bytes.into())).map_err(kv_error)?;
+    ctx.txn.put(store::descriptor_key(ctx.database.oid, table.oid), Some(bytes.into())).map_err(kv_error)?;
     ctx.edit(|c| c.put_table(table, entry.valid_from));
     Ok(())
 }
 
 /// 0A000 with the statement's first words.
 pub fn unsupported(statement: &ast::Statement) -> Error {
+    Error::unsupported(first_words(statement))
+}
+
+/// What kind of statement it is.
+pub fn first_words(statement: &ast::Statement) -> String {
     let text = statement.to_string();
     let words: Vec<&str> = text
         .split_whitespace()
         .take_while(|w| w.chars().all(|c| c.is_ascii_uppercase() || c == '_'))
         .take(3)
         .collect();
-    Error::unsupported(if words.is_empty() { "this statement".to_string() } else { words.join(" ") })
+    if words.is_empty() { "this statement".to_string() } else { words.join(" ") }
 }

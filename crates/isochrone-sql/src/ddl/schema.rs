@@ -9,11 +9,12 @@ use sqlparser::ast::{
     AlterSchema, AlterSchemaOperation, CreateExtension, DropExtension, Ident, ObjectName, SchemaName,
 };
 
-use super::{DdlContext, drop, fold, stored};
+use super::relation::relocate;
+use super::{DdlContext, drop, fold};
 use crate::catalog::names::no_schema;
 use crate::catalog::snapshot::VIRTUAL_SCHEMAS;
 use crate::catalog::{Name, store};
-use crate::descriptor::{ExtensionDescriptor, SchemaDescriptor, SequenceDescriptor, TableDescriptor};
+use crate::descriptor::{ExtensionDescriptor, SchemaDescriptor};
 
 /// Extensions whose functions are built in, and their versions in PostgreSQL 15.
 const EXTENSIONS: [(&str, &str); 2] = [("pgcrypto", "1.3"), ("uuid-ossp", "1.1")];
@@ -151,34 +152,14 @@ pub(super) async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterSchema) -> Resu
     Ok(tag)
 }
 
-/// Everything in the schema says so, and so do the names in the defaults of other schemas.
+/// Everything in the schema says so, and so do the names in defaults.
 async fn rename(ctx: &mut DdlContext<'_>, oid: u32, old: &str, new: String) -> Result<(), Error> {
-    let tables: Vec<u32> = ctx.catalog().tables().map(|t| t.oid).collect();
-    let mut changed = Vec::new();
-    for table in tables {
-        let table = ctx.table(table)?;
-        let mut next = TableDescriptor::clone(&table);
-        if next.schema == old {
-            next.schema.clone_from(&new);
-        }
-        let defaults = next.columns.iter_mut().filter_map(|c| c.default.as_mut());
-        for text in defaults.chain(next.checks.iter_mut().map(|c| &mut c.expr)) {
-            *text = stored::rename_schema(text, old, &new)?;
-        }
-        if next != *table {
-            ctx.lock_table(table.oid).await?;
-            changed.push(next);
-        }
-    }
-    ctx.put_schema(SchemaDescriptor { oid, name: Some(new.clone()) })?;
-    for table in changed {
-        ctx.put_table(table)?;
-    }
-    let sequences: Vec<_> = ctx.catalog().sequences().filter(|s| s.schema == old).cloned().collect();
-    for sequence in sequences {
-        ctx.put_sequence(SequenceDescriptor { schema: new.clone(), ..SequenceDescriptor::clone(&sequence) })?;
-    }
-    Ok(())
+    let catalog = ctx.catalog();
+    let tables = catalog.tables().filter(|t| t.schema == old).map(|t| (t.oid, t.name.clone()));
+    let sequences = catalog.sequences().filter(|s| s.schema == old).map(|s| (s.oid, s.name.clone()));
+    let moved = tables.chain(sequences).map(|(oid, name)| (oid, (new.clone(), name))).collect();
+    relocate(ctx, moved).await?;
+    ctx.put_schema(SchemaDescriptor { oid, name: Some(new) })
 }
 
 /// CREATE EXTENSION.

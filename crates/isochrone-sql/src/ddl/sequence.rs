@@ -3,11 +3,13 @@
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{DataType, Expr, ObjectName, SequenceOptions, UnaryOperator, Value};
 
-use super::{DdlContext, fold};
+use super::relation::limits;
+use super::{Action, DdlContext, fold};
 use crate::bind::types::data_type;
-use crate::catalog::sequences::BLOCK;
+use crate::catalog::sequences::{BLOCK, encode_state};
 use crate::catalog::{Name, store};
 use crate::descriptor::SequenceDescriptor;
+use crate::session::kv_error;
 
 /// The DEFAULT that draws from a sequence.
 pub(super) fn nextval_of(name: &str) -> String {
@@ -49,12 +51,7 @@ pub(super) fn descriptor(
     ty: Type,
     options: &[SequenceOptions],
 ) -> Result<SequenceDescriptor, Error> {
-    let (low, high) = match ty {
-        Type::Int2 => (i64::from(i16::MIN), i64::from(i16::MAX)),
-        Type::Int4 => (i64::from(i32::MIN), i64::from(i32::MAX)),
-        Type::Int8 => (i64::MIN, i64::MAX),
-        _ => return Err(Error::invalid_parameter("sequence type must be smallint, integer, or bigint")),
-    };
+    let (low, high) = limits(ty)?;
     let mut cycle = false;
     let (mut increment, mut min, mut max, mut start, mut cache) = (1, None, None, None, BLOCK);
     for option in options {
@@ -126,22 +123,124 @@ pub(super) async fn create(
     let ty = ty.as_ref().map(data_type).transpose()?.unwrap_or(Type::Int8);
     let mut sequence = descriptor(store::new_oid(ctx.store()).await?, &schema, &name, ty, options)?;
     if let Some(owner) = owned_by {
-        let mut parts: Vec<String> = owner.0.iter().filter_map(|p| p.as_ident()).map(fold).collect();
-        match parts.pop() {
-            Some(none) if none == "none" && parts.is_empty() => {}
-            Some(column) if !parts.is_empty() => {
-                let table = ctx.named(&Name::from_parts(parts)?)?;
-                let at = table.position_of(&column).ok_or_else(|| {
-                    Error::new(
-                        SqlState::UNDEFINED_COLUMN,
-                        format!("column \"{column}\" of relation \"{}\" does not exist", table.name),
-                    )
-                })?;
-                sequence.owned_by = Some((table.oid, table.columns[at].id));
-            }
-            _ => return Err(Error::syntax("invalid OWNED BY option")),
-        }
+        let parts = owner.0.iter().filter_map(|p| p.as_ident()).map(fold).collect();
+        sequence.owned_by = owner_of(ctx, parts)?;
     }
     ctx.put_sequence(sequence)?;
     Ok(tag)
+}
+
+/// The column that OWNED BY names; `None`: NONE.
+fn owner_of(ctx: &DdlContext<'_>, mut parts: Vec<String>) -> Result<Option<(u32, u32)>, Error> {
+    match parts.pop() {
+        Some(none) if none == "none" && parts.is_empty() => Ok(None),
+        Some(column) if !parts.is_empty() => {
+            let table = ctx.named(&Name::from_parts(parts)?)?;
+            let at = table.position_of(&column).ok_or_else(|| {
+                let message = format!("column \"{column}\" of relation \"{}\" does not exist", table.name);
+                Error::new(SqlState::UNDEFINED_COLUMN, message)
+            })?;
+            Ok(Some((table.oid, table.columns[at].id)))
+        }
+        _ => Err(Error::syntax("invalid OWNED BY option")),
+    }
+}
+
+/// What ALTER SEQUENCE says; what it does not stays.
+#[derive(Clone, PartialEq, Default, Debug)]
+pub struct SequenceChange {
+    /// AS.
+    pub ty: Option<Type>,
+    /// INCREMENT BY.
+    pub increment: Option<i64>,
+    /// MINVALUE; `Some(None)`: NO MINVALUE.
+    pub min: Option<Option<i64>>,
+    /// MAXVALUE.
+    pub max: Option<Option<i64>>,
+    /// START WITH.
+    pub start: Option<i64>,
+    /// RESTART; `Some(None)`: at its start.
+    pub restart: Option<Option<i64>>,
+    /// CACHE.
+    pub cache: Option<i64>,
+    /// CYCLE.
+    pub cycle: Option<bool>,
+    /// OWNED BY: the parts of the column's name.
+    pub owned_by: Option<Vec<String>>,
+}
+
+/// ALTER SEQUENCE.
+pub(super) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceChange) -> Result<(), Error> {
+    let Some(old) = ctx.catalog().sequence_by_oid(oid).cloned() else {
+        return Err(Error::internal("a sequence is missing"));
+    };
+    let mut new = SequenceDescriptor::clone(&old);
+    if (change.increment.is_some_and(|i| i != old.increment) || change.start.is_some_and(|s| s != old.start))
+        && change.restart.is_none()
+    {
+        // Where it stands is counted in steps from its start.
+        return Err(Error::unsupported("another INCREMENT or START of a sequence without RESTART"));
+    }
+    new.increment = change.increment.unwrap_or(old.increment);
+    if new.increment == 0 {
+        return Err(Error::invalid_parameter("INCREMENT must not be zero"));
+    }
+    let up = new.increment > 0;
+    if let Some(ty) = change.ty {
+        // Bounds that were those of the old type become those of the new one.
+        let (low, high) = limits(ty)?;
+        let of_a_type = |bound: i64| {
+            [Type::Int2, Type::Int4, Type::Int8]
+                .into_iter()
+                .filter_map(|t| limits(t).ok())
+                .any(|l| l.0 == bound || l.1 == bound)
+        };
+        new.max = if up && of_a_type(old.max) { high } else { old.max };
+        new.min = if !up && of_a_type(old.min) { low } else { old.min };
+        if new.min < low || new.max > high {
+            return Err(Error::invalid_parameter(format!(
+                "the bounds of the sequence are out of range for type {ty}"
+            )));
+        }
+    }
+    if let Some(min) = change.min {
+        new.min = min.unwrap_or(if up { 1 } else { i64::MIN });
+    }
+    if let Some(max) = change.max {
+        new.max = max.unwrap_or(if up { i64::MAX } else { -1 });
+    }
+    new.start = change.start.unwrap_or(old.start);
+    if new.min > new.max || !(new.min..=new.max).contains(&new.start) {
+        let (start, min, max) = (new.start, new.min, new.max);
+        return Err(Error::invalid_parameter(format!(
+            "START value ({start}) must be within MINVALUE ({min}) and MAXVALUE ({max})"
+        )));
+    }
+    if let Some(cache) = change.cache {
+        if cache < 1 {
+            return Err(Error::invalid_parameter(format!("CACHE ({cache}) must be greater than zero")));
+        }
+        new.cache = u32::try_from(cache).unwrap_or(u32::MAX).max(BLOCK);
+    }
+    new.cycle = change.cycle.unwrap_or(old.cycle);
+    if let Some(parts) = &change.owned_by {
+        new.owned_by = owner_of(ctx, parts.clone())?;
+    }
+    if let Some(restart) = change.restart {
+        let at = restart.unwrap_or(new.start);
+        if !(new.min..=new.max).contains(&at) {
+            let (min, max) = (new.min, new.max);
+            return Err(Error::invalid_parameter(format!(
+                "RESTART value ({at}) must be within MINVALUE ({min}) and MAXVALUE ({max})"
+            )));
+        }
+        // Under a new oid, so that it goes back with the transaction.
+        new.oid = store::new_oid(ctx.store()).await?;
+        let state = encode_state(at.into(), 0);
+        ctx.txn.put(store::sequence_key(new.oid), Some(state.into())).map_err(kv_error)?;
+        ctx.db.sequences().know(new.oid, at.into(), 0);
+        ctx.state.on_rollback.push(Action::ForgetSequence(new.oid));
+        ctx.remove_sequence_row(old.oid)?;
+    }
+    ctx.put_sequence(new)
 }

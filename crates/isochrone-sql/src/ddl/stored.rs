@@ -5,6 +5,8 @@
 //!   NS1  Such a name is looked up in the schema of its table, whatever the search path is, and one of another schema is
 //!        stored with it. So an expression means the same for everybody, and for ever.
 
+use std::collections::BTreeMap;
+
 use isochrone_types::Error;
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::tokenizer::{Token, Tokenizer};
@@ -72,10 +74,7 @@ pub fn to_stored(text: &str, schema: &str, names: &Names) -> Result<String, Erro
             return Ok(None);
         }
         let oid = names.get(&Name::parse(literal)?)?.oid();
-        Ok(names.name_of(oid).map(|(s, name)| match s == schema {
-            true => quote_ident(&name),
-            false => format!("{}.{}", quote_ident(&s), quote_ident(&name)),
-        }))
+        Ok(names.name_of(oid).map(|place| written(&place, schema)))
     })
 }
 
@@ -92,16 +91,26 @@ pub fn relations(text: &str, schema: &str, names: &Names) -> Vec<u32> {
     looked.map_or_else(|_| Vec::new(), |_| found)
 }
 
-/// A stored expression after a schema got another name.
-pub fn rename_schema(text: &str, old: &str, new: &str) -> Result<String, Error> {
+/// A stored expression after relations (oids) got other schemas and names, and its table perhaps another schema.
+pub fn relocated(
+    text: &str,
+    (from, to): (&str, &str),
+    names: &Names,
+    moved: &BTreeMap<u32, (String, String)>,
+) -> Result<String, Error> {
     map_relations(text, |literal| {
         if is_number(literal) {
             return Ok(None);
         }
-        let name = Name::parse(literal)?;
-        let renamed = name.schema.as_deref() == Some(old);
-        Ok(renamed.then(|| format!("{}.{}", quote_ident(new), quote_ident(&name.name))))
+        let Some(oid) = names.find(&at_home(literal, from)?)?.map(|f| f.oid()) else { return Ok(None) };
+        let place = moved.get(&oid).cloned().or_else(|| names.name_of(oid));
+        Ok(place.map(|place| written(&place, to)))
     })
+}
+
+/// A relation as it is written for a table of the schema.
+fn written((schema, name): &(String, String), home: &str) -> String {
+    if schema == home { quote_ident(name) } else { format!("{}.{}", quote_ident(schema), quote_ident(name)) }
 }
 
 fn at_home(literal: &str, schema: &str) -> Result<Name, Error> {

@@ -12,6 +12,7 @@ pub mod functions;
 pub mod keys;
 mod privileges;
 mod rows;
+pub mod sequence;
 mod tables;
 
 use std::collections::BTreeMap;
@@ -219,8 +220,6 @@ impl VirtualTables {
 
 /// Oid of the one role.
 pub(crate) const ROLE_OID: u32 = 10;
-/// Oid of the one database.
-pub(crate) const DATABASE_OID: u32 = 5;
 
 /// A name, quoted where SQL needs it.
 pub(crate) fn quote_ident(name: &str) -> String {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, Type, aggregate, function};
 
 use super::functions::Found;
-use super::{DATABASE_OID, ROLE_OID, SessionShared};
+use super::{ROLE_OID, SessionShared};
 use crate::catalog::names::no_schema;
 use crate::catalog::{Name, Names};
 use crate::relation::SessionFunction;
@@ -166,12 +166,12 @@ fn target(
         (Kind::Schema, Some(name)) if names.has_schema(name) => Some(true),
         (Kind::Schema, Some(name)) => return Err(no_schema(name)),
         (Kind::Schema, None) => names.snapshot.schemas().any(|(_, o)| o == oid).then_some(true),
-        (Kind::Database, Some(name)) if name == names.db.name() => Some(false),
+        (Kind::Database, Some(name)) if names.database_oid(name).is_some() => Some(false),
         (Kind::Database, Some(name)) => {
             let message = format!("database \"{name}\" does not exist");
             return Err(Error::new(SqlState::INVALID_CATALOG_NAME, message));
         }
-        (Kind::Database, None) => known(oid == DATABASE_OID),
+        (Kind::Database, None) => known(names.databases().iter().any(|(_, o)| *o == oid)),
         (Kind::Function, Some(text)) => {
             if !is_function(text, names, shared)? {
                 let message = format!("function \"{text}\" does not exist");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use isochrone_types::{Category, Datum, Error, Interval, Type};
 
-use super::{Computed, DATABASE_OID, ROLE_OID, Rows, Source, format_type, keys, quote_ident};
+use super::{Computed, ROLE_OID, Rows, Source, format_type, keys, quote_ident};
 use crate::catalog::CatalogSnapshot;
 use crate::catalog::names::SYSTEM;
 use crate::catalog::snapshot::{VIRTUAL_SCHEMAS, index_oid};
@@ -485,24 +485,32 @@ pub(super) fn pg_extension(s: &Source) -> Rows {
 }
 
 pub(super) fn pg_database(s: &Source) -> Rows {
-    Ok(vec![vec![
-        o(DATABASE_OID),
-        t(s.names.db.name()),
-        o(ROLE_OID),
-        i4(6),
-        t("c"),
-        b(false),
-        b(true),
-        i4(-1),
-        NULL,
-        NULL,
-        o(1663),
-        t("C"),
-        t("C"),
-        NULL,
-        NULL,
-        NULL,
-    ]])
+    let row = |name: &str, oid: u32, template: bool, connect: bool| {
+        let (template, connect) = (b(template), b(connect));
+        let (collate, ctype) = (t("C"), t("C"));
+        vec![
+            o(oid),
+            t(name),
+            o(ROLE_OID),
+            i4(6),
+            t("c"),
+            template,
+            connect,
+            i4(-1),
+            NULL,
+            NULL,
+            o(1663),
+            collate,
+            ctype,
+            NULL,
+            NULL,
+            NULL,
+        ]
+    };
+    let known = s.names.databases().into_iter();
+    let mut out: Vec<_> = known.map(|(name, oid)| row(&name, oid, *name == *"template1", true)).collect();
+    out.push(row("template0", 4, true, false));
+    Ok(out)
 }
 
 pub(super) fn pg_roles(s: &Source) -> Rows {
@@ -589,24 +597,25 @@ fn sequence_type(q: &SequenceDescriptor) -> Type {
     }
 }
 
-pub(super) fn pg_sequences(s: &Source) -> Rows {
-    Ok(visible_sequences(&s.names.snapshot)
-        .map(|q| {
-            vec![
-                t(&q.schema),
-                t(&q.name),
-                owner(s),
-                o(sequence_type(q).oid()),
-                i8(q.start),
-                i8(q.min),
-                i8(q.max),
-                i8(q.increment),
-                b(q.cycle),
-                i8(i64::from(q.cache)),
-                NULL,
-            ]
-        })
-        .collect())
+pub(super) async fn pg_sequences(s: &Source<'_>) -> Rows {
+    let sequences: Vec<&SequenceDescriptor> = visible_sequences(&s.names.snapshot).collect();
+    let stand = s.names.db.sequences().positions(&sequences).await?;
+    let row = |(q, (last, called)): (&SequenceDescriptor, (i64, bool))| {
+        vec![
+            t(&q.schema),
+            t(&q.name),
+            owner(s),
+            o(sequence_type(q).oid()),
+            i8(q.start),
+            i8(q.min),
+            i8(q.max),
+            i8(q.increment),
+            b(q.cycle),
+            i8(i64::from(q.cache)),
+            if called { i8(last) } else { NULL },
+        ]
+    };
+    Ok(sequences.into_iter().zip(stand).map(row).collect())
 }
 
 pub(super) fn pg_sequence(s: &Source) -> Rows {
@@ -659,8 +668,8 @@ pub(super) fn pg_stat_activity(s: &Source) -> Rows {
     let row = |e: SessionEntry| {
         let wait = e.wait.map(|(wait, _)| wait.names());
         vec![
-            o(DATABASE_OID),
-            t(s.names.db.name()),
+            s.names.database_oid(&e.database).map_or(NULL, o),
+            t(&e.database),
             i4(e.pid),
             NULL,
             o(ROLE_OID),
@@ -741,7 +750,7 @@ pub(super) fn pg_stat_user_tables(s: &Source) -> Rows {
 }
 
 pub(super) fn schemata(s: &Source) -> Rows {
-    let row = |(name, _)| vec![t(s.names.db.name()), t(name), owner(s), NULL, NULL, NULL, NULL];
+    let row = |(name, _)| vec![t(&*s.names.database), t(name), owner(s), NULL, NULL, NULL, NULL];
     Ok(s.names.snapshot.schemas().map(row).collect())
 }
 
@@ -749,7 +758,7 @@ pub(super) fn info_tables(s: &Source) -> Rows {
     let row = |schema: &str, name: &str, kind: &str| {
         let insertable = if kind == "BASE TABLE" { "YES" } else { "NO" };
         vec![
-            t(s.names.db.name()),
+            t(&*s.names.database),
             t(schema),
             t(name),
             t(kind),
@@ -805,7 +814,7 @@ fn info_column(
     };
     let data_type = if data_type == "bpchar" { "character".to_string() } else { data_type };
     vec![
-        t(s.names.db.name()),
+        t(&*s.names.database),
         t(schema),
         t(table),
         t(&c.name),
@@ -819,7 +828,7 @@ fn info_column(
         radix,
         scale,
         time,
-        t(s.names.db.name()),
+        t(&*s.names.database),
         t("pg_catalog"),
         t(c.ty.name()),
         t("NO"),
@@ -845,7 +854,7 @@ pub(super) fn info_columns(s: &Source) -> Rows {
 
 pub(super) fn info_constraints(s: &Source) -> Rows {
     let row = |table: &TableDescriptor, name: &str, kind: &str| {
-        let db = || t(s.names.db.name());
+        let db = || t(&*s.names.database);
         let p = || t(&table.schema);
         vec![db(), p(), t(name), db(), p(), t(&table.name), t(kind), t("NO"), t("NO"), t("YES")]
     };
@@ -867,7 +876,7 @@ pub(super) fn info_key_columns(s: &Source) -> Rows {
         for i in indexes(x).filter(|i| i.constraint) {
             for (n, (id, _)) in i.columns.iter().enumerate() {
                 let Some(at) = x.position(*id) else { continue };
-                let db = || t(s.names.db.name());
+                let db = || t(&*s.names.database);
                 let p = || t(&x.schema);
                 out.push(vec![
                     db(),
@@ -890,7 +899,7 @@ pub(super) fn info_sequences(s: &Source) -> Rows {
     Ok(visible_sequences(&s.names.snapshot)
         .map(|q| {
             vec![
-                t(s.names.db.name()),
+                t(&*s.names.database),
                 t(&q.schema),
                 t(&q.name),
                 t(format_type(sequence_type(q).oid(), None)),

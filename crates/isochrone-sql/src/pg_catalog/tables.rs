@@ -127,7 +127,7 @@ pub(super) const TABLES: &[(&str, &str, &str, MakeRows)] = &[
         PG,
         "pg_sequences",
         "schemaname name, sequencename name, sequenceowner name, data_type regtype, start_value int8, min_value int8, max_value int8, increment_by int8, cycle bool, cache_size int8, last_value int8",
-        now!(r::pg_sequences),
+        later!(r::pg_sequences),
     ),
     (
         PG,

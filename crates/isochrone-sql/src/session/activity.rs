@@ -111,6 +111,8 @@ pub struct SessionEntry {
     pub pid: i32,
     /// User.
     pub user: String,
+    /// Database.
+    pub database: String,
     /// `application_name`.
     pub application: String,
     /// Where the client is; `None` inside of this process.
@@ -151,6 +153,7 @@ struct Shown {
 pub struct Activity {
     pid: i32,
     user: String,
+    database: String,
     started: i64,
     clock: Arc<dyn Clock>,
     cancel: Arc<CancelHandle>,
@@ -168,7 +171,13 @@ pub struct Activity {
 
 impl Activity {
     /// Of a session that begins now.
-    pub fn new(pid: i32, user: &str, clock: Arc<dyn Clock>, cancel: Arc<CancelHandle>) -> Arc<Activity> {
+    pub fn new(
+        pid: i32,
+        user: &str,
+        database: &str,
+        clock: Arc<dyn Clock>,
+        cancel: Arc<CancelHandle>,
+    ) -> Arc<Activity> {
         let now = since_2000(&*clock);
         let shown = Shown {
             application: String::new(),
@@ -182,6 +191,7 @@ impl Activity {
         Arc::new(Activity {
             pid,
             user: user.to_string(),
+            database: database.to_string(),
             started: now,
             wait_ns: AtomicU64::new(clock.monotonic_ns()),
             clock,
@@ -302,6 +312,7 @@ impl Activity {
         SessionEntry {
             pid: self.pid,
             user: self.user.clone(),
+            database: self.database.clone(),
             application: shown.application.clone(),
             client: shown.client,
             state: shown.state.name(),
@@ -354,7 +365,7 @@ mod tests {
     use super::*;
 
     fn activity() -> Arc<Activity> {
-        Activity::new(7, "ann", Arc::new(TokioClock::new(1_700_000_000_000_000)), Arc::default())
+        Activity::new(7, "ann", "isochrone", Arc::new(TokioClock::new(1_700_000_000_000_000)), Arc::default())
     }
 
     #[tokio::test(start_paused = true)]

@@ -12,9 +12,9 @@ use isochrone_txn::kv::KvStore;
 use isochrone_types::{Error, Interrupt, SqlState};
 use tokio::sync::Notify;
 
-use super::Session;
 use super::activity::{Activity, SessionEntry};
 use super::plans::PlanCache;
+use super::{InDatabase, Session};
 use crate::catalog::advisory::NodeAdvisory;
 use crate::catalog::defaults::Defaults;
 use crate::catalog::gateways::{DatabaseGateway, Freezes};
@@ -223,12 +223,6 @@ impl Database {
     /// Opens a session for a user; 3D000 for another database, 53300 when there are too many, 57P03 when the cluster cannot be
     /// reached within [`CONNECT_WAIT_MAX`].
     pub async fn connect(self: &Arc<Database>, user: &str, database: &str) -> Result<Session, Error> {
-        if database != self.name {
-            return Err(Error::new(
-                SqlState::INVALID_CATALOG_NAME,
-                format!("database \"{database}\" does not exist"),
-            ));
-        }
         let ready = async {
             self.settle().await?;
             self.defaults.now(&self.store).await
@@ -238,6 +232,16 @@ impl Database {
             ready = ready => ready?,
             () = self.env.timer.sleep(CONNECT_WAIT_MAX) => return Err(lost_contact()),
         };
+        let root = self.catalog.current();
+        let oid = match database == self.name {
+            true => Some(root.database),
+            false => root.databases().find(|(name, _)| ***name == *database).map(|(_, oid)| oid),
+        };
+        let oid = oid.ok_or_else(|| {
+            let message = format!("database \"{database}\" does not exist");
+            Error::new(SqlState::INVALID_CATALOG_NAME, message)
+        })?;
+        let database = InDatabase { oid, name: database.into() };
         let pid = {
             let sessions = self.sessions.lock().expect("no panic while the lock is held");
             if sessions.len() >= SESSIONS_MAX {
@@ -252,9 +256,9 @@ impl Database {
             pid
         };
         let cancel = Arc::new(CancelHandle::default());
-        let activity = Activity::new(pid, user, self.env.clock.clone(), cancel.clone());
+        let activity = Activity::new(pid, user, &database.name, self.env.clock.clone(), cancel.clone());
         self.sessions.lock().expect("no panic while the lock is held").insert(pid, activity.clone());
-        let mut session = Session::new(self.clone(), pid, user, cancel, activity);
+        let mut session = Session::new(self.clone(), pid, user, database, cancel, activity);
         for (name, value) in defaults {
             // A newer version may have set what this one does not know.
             if let Err(error) = session.set_initial(&name, &value) {

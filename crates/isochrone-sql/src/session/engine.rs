@@ -247,7 +247,7 @@ impl Session {
             let Some(entry) = snapshot.table_by_oid(*oid) else { continue };
             if read_ts < entry.valid_from && txn.fixed {
                 // Rows of then may have other columns. The descriptor of then says whether they have.
-                if !catalog::store::was_the_same(&mut *txn.kv, &entry.table).await? {
+                if !catalog::store::was_the_same(&mut *txn.kv, snapshot.database, &entry.table).await? {
                     return Err(Error::unsupported(format!(
                         "reading table \"{}\" as of before its last change by DDL",
                         entry.table.name

@@ -20,6 +20,7 @@ mod as_of;
 mod copy_in;
 mod cursor;
 mod database;
+mod definitions;
 mod engine;
 mod error;
 mod online_index;
@@ -49,6 +50,7 @@ pub use portal::{Portal, Step};
 
 use crate::catalog::advisory::{Claims, SessionAdvisory};
 use crate::catalog::sequences::SessionSequences;
+use crate::catalog::snapshot::FIRST_DATABASE;
 use crate::catalog::{CatalogSnapshot, Names, SessionView};
 use crate::face::{Notice, TxnStatus};
 use crate::pg_catalog::SessionShared;
@@ -61,9 +63,19 @@ pub const NAMED_MAX: usize = 10_000;
 /// Notices kept for the client; later ones are dropped.
 const NOTICES_MAX: usize = 1_000;
 
+/// The database that a session is in.
+#[derive(Clone, Debug)]
+pub struct InDatabase {
+    /// Its oid.
+    pub oid: u32,
+    /// Its name when the session began.
+    pub name: Arc<str>,
+}
+
 /// One client's session. Not shared: one call at a time.
 pub struct Session {
     db: Arc<Database>,
+    database: InDatabase,
     pid: i32,
     cancel: Arc<CancelHandle>,
     activity: Arc<Activity>,
@@ -111,6 +123,7 @@ impl Session {
         db: Arc<Database>,
         pid: i32,
         user: &str,
+        database: InDatabase,
         cancel: Arc<CancelHandle>,
         activity: Arc<Activity>,
     ) -> Session {
@@ -120,7 +133,7 @@ impl Session {
         let info = SessionInfo {
             current_user: user.to_string(),
             session_user: user.to_string(),
-            current_database: db.name().to_string(),
+            current_database: database.name.to_string(),
             current_schema: crate::catalog::snapshot::PUBLIC.to_string(),
         };
         let shared = Arc::new(SessionShared::new(pid, &settings));
@@ -132,6 +145,7 @@ impl Session {
             advisory,
             seat: Seat::new(db.processors(), &cancel),
             db,
+            database,
             pid,
             cancel,
             activity,
@@ -249,22 +263,28 @@ impl Session {
 
     /// The catalog as this session sees it now: its own changes, or the committed one.
     fn snapshot(&self) -> Arc<CatalogSnapshot> {
-        match self.txn.as_ref().and_then(|t| t.ddl.overlay.clone()) {
+        let root = match self.txn.as_ref().and_then(|t| t.ddl.overlay.clone()) {
             Some(overlay) => overlay,
             None => self.db.catalog().current(),
-        }
+        };
+        root.of(self.database.oid)
     }
 
     fn stamp(&self) -> u64 {
         match self.txn.as_ref().and_then(|t| t.ddl.overlay.as_ref()) {
-            Some(overlay) => overlay.stamp,
-            None => self.db.catalog().stamp(),
+            None if self.database.oid == FIRST_DATABASE => self.db.catalog().stamp(),
+            _ => self.snapshot().stamp,
         }
     }
 
     /// What names stand for in this session now.
     fn names(&self) -> Names {
-        Names { db: self.db.clone(), snapshot: self.snapshot(), path: self.settings.path().clone() }
+        Names {
+            db: self.db.clone(),
+            snapshot: self.snapshot(),
+            database: self.database.name.clone(),
+            path: self.settings.path().clone(),
+        }
     }
 
     /// The view that execution uses.

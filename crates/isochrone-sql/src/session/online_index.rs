@@ -20,13 +20,12 @@ const CLEANING_MAX_LATE: Duration = Duration::from_millis(300);
 
 impl Session {
     pub(super) async fn create_index_online(&mut self, create: &ast::CreateIndex) -> Result<String, Error> {
-        let tree = ast::Statement::CreateIndex(create.clone());
         let tag = "CREATE INDEX".to_string();
-        let made = self.ddl_step(&tree, Job::StartIndex(create)).await?;
+        let made = self.ddl_step(Job::StartIndex(create)).await?;
         let Made::Index(Some((online, build))) = made else { return Ok(tag) };
         let eval = self.settings.eval().clone();
         let built = match ddl::build_index_online(&self.db.clone(), &online, &eval).await {
-            Ok(()) => self.ddl_step(&tree, Job::FinishIndex(&online)).await,
+            Ok(()) => self.ddl_step(Job::FinishIndex(&online)).await,
             Err(e) => Err(e),
         };
         drop(build);
@@ -35,8 +34,7 @@ impl Session {
 
     /// Removes an index that nobody builds any more.
     pub(crate) async fn abandon_index(&mut self, online: &ddl::OnlineIndex) -> Result<(), Error> {
-        let tree = ast::Statement::Commit { chain: false, end: false, modifier: None };
-        self.ddl_step(&tree, Job::AbandonIndex(online)).await.map(|_| ())
+        self.ddl_step(Job::AbandonIndex(online)).await.map(|_| ())
     }
 
     /// After DDL has failed: what it left behind goes.

@@ -288,8 +288,26 @@ impl Session {
                 self.after_set();
                 tag("RESET")
             }
+            Statement::Database(statement) => {
+                let alone = self.status == TxnStatus::Idle && last && self.txn.is_none();
+                if !alone && statement.tag() != "ALTER DATABASE" {
+                    return Err(Error::new(
+                        SqlState::ACTIVE_SQL_TRANSACTION,
+                        format!("{} cannot run inside a transaction block", statement.tag()),
+                    ));
+                }
+                self.with_ddl(Job::Database(statement)).await.map(|made| Outcome::Complete(made.tag()))
+            }
+            Statement::AlterRelation(alter) => {
+                self.with_ddl(Job::AlterRelation(alter)).await.map(|made| Outcome::Complete(made.tag()))
+            }
             Statement::AlterDatabase { name, change } => {
                 if name != self.db.name() {
+                    if self.names().database_oid(name).is_some() {
+                        return Err(Error::unsupported(
+                            "ALTER DATABASE .. SET of another database than the first",
+                        ));
+                    }
                     return Err(Error::new(
                         SqlState::INVALID_CATALOG_NAME,
                         format!("database \"{name}\" does not exist"),
@@ -620,11 +638,11 @@ impl Session {
         {
             return self.create_index_online(create).await;
         }
-        self.with_ddl(tree, Job::Statement(tree)).await.map(Made::tag)
+        self.with_ddl(Job::Statement(tree)).await.map(Made::tag)
     }
 
     /// Gives a piece of DDL what it works on.
-    async fn with_ddl(&mut self, tree: &ast::Statement, job: Job<'_>) -> Result<Made, Error> {
+    async fn with_ddl(&mut self, job: Job<'_>) -> Result<Made, Error> {
         let lock_wait = self.table_lock_wait();
         let path = self.settings.path().clone();
         self.transaction();
@@ -640,10 +658,9 @@ impl Session {
         };
         let txn = self.txn.as_mut().expect("it was just begun");
         if txn.read_only {
-            let word = ddl::unsupported(tree).message.replace(" is not supported", "");
             return Err(Error::new(
                 SqlState::READ_ONLY_SQL_TRANSACTION,
-                format!("cannot execute {word} in a read-only transaction"),
+                format!("cannot execute {} in a read-only transaction", job.word()),
             ));
         }
         if txn.isolation == isochrone_txn::kv::Isolation::ReadCommitted {
@@ -658,6 +675,7 @@ impl Session {
             lock_wait,
             notices: &mut notices,
             path: &path,
+            database: self.database.clone(),
             settings: &eval,
             query: &query,
         };
@@ -680,8 +698,7 @@ impl Session {
             .iter()
             .map(|c| (c.name.clone(), c.ty))
             .collect();
-        let tree = ast::Statement::CreateTable(create.clone());
-        let made = self.with_ddl(&tree, Job::CreateAs(create, columns)).await?.table();
+        let made = self.with_ddl(Job::CreateAs(create, columns)).await?.table();
         let no_data = create.with_data.as_ref().is_some_and(|w| !w.data);
         let Some(table) = made.filter(|_| !no_data) else { return Ok("CREATE TABLE AS".to_string()) };
         let insert = format!("INSERT INTO {} {source}", table.sql_name());
@@ -697,10 +714,10 @@ impl Session {
     }
 
     /// One transaction of its own for a step of an online statement.
-    pub(super) async fn ddl_step(&mut self, tree: &ast::Statement, job: Job<'_>) -> Result<Made, Error> {
+    pub(super) async fn ddl_step(&mut self, job: Job<'_>) -> Result<Made, Error> {
         let mut attempt = 0;
         loop {
-            let result = self.with_ddl(tree, job.clone()).await;
+            let result = self.with_ddl(job.clone()).await;
             let result = match result {
                 Ok(value) => self.commit().await.map(|_| value),
                 Err(e) => Err(e),
@@ -830,17 +847,7 @@ impl Session {
             if rows.abs_diff(table.row_estimate) * 10 <= table.row_estimate {
                 continue;
             }
-            let tree = ast::Statement::Analyze(ast::Analyze {
-                table_name: None,
-                partitions: None,
-                for_columns: false,
-                columns: Vec::new(),
-                cache_metadata: false,
-                noscan: false,
-                compute_statistics: false,
-                has_table_keyword: false,
-            });
-            self.ddl_step(&tree, Job::RowEstimate(table.oid, rows)).await?;
+            self.ddl_step(Job::RowEstimate(table.oid, rows)).await?;
         }
         Ok(())
     }
@@ -894,6 +901,8 @@ pub(super) enum Job<'a> {
     FinishIndex(&'a ddl::OnlineIndex),
     AbandonIndex(&'a ddl::OnlineIndex),
     RowEstimate(u32, u64),
+    Database(&'a ddl::DatabaseStatement),
+    AlterRelation(&'a ddl::AlterRelation),
 }
 
 /// What a [`Job`] gives.
@@ -905,6 +914,18 @@ pub(super) enum Made {
 }
 
 impl Job<'_> {
+    /// The statement's first words.
+    fn word(&self) -> String {
+        match self {
+            Job::Statement(tree) => ddl::first_words(tree),
+            Job::CreateAs(..) => "CREATE TABLE AS".to_string(),
+            Job::StartIndex(_) | Job::FinishIndex(_) | Job::AbandonIndex(_) => "CREATE INDEX".to_string(),
+            Job::RowEstimate(..) => "ANALYZE".to_string(),
+            Job::Database(statement) => statement.tag().to_string(),
+            Job::AlterRelation(alter) => format!("ALTER {}", alter.kind),
+        }
+    }
+
     async fn run(self, ctx: &mut DdlContext<'_>) -> Result<Made, Error> {
         Ok(match self {
             Job::Statement(tree) => Made::Tag(ddl::run(ctx, tree).await?),
@@ -918,6 +939,8 @@ impl Job<'_> {
                 ddl::abandon_index(ctx, online).await?;
                 Made::Nothing
             }
+            Job::AlterRelation(alter) => Made::Tag(ddl::alter_relation(ctx, alter).await?),
+            Job::Database(statement) => Made::Tag(ddl::run_database(ctx, statement).await?),
             Job::RowEstimate(oid, rows) => {
                 ddl::set_row_estimate(ctx, oid, rows).await?;
                 Made::Nothing
@@ -955,6 +978,8 @@ fn retryable(statement: &Statement, alone: bool) -> bool {
     matches!(
         statement,
         Statement::Ddl(_)
+            | Statement::Database(_)
+            | Statement::AlterRelation(_)
             | Statement::Copy(_)
             | Statement::Explain(_)
             | Statement::Execute { .. }

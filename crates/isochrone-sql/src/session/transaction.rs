@@ -852,8 +852,9 @@ fn publish(
 }
 
 async fn restart_sequence(db: &Arc<Database>, oid: u32) {
-    let Some(sequence) = db.catalog().current().sequence_by_oid(oid).cloned() else { return };
-    if let Err(e) = db.sequences().restart(&sequence).await {
+    let root = db.catalog().current();
+    let Some(sequence) = root.everywhere().find_map(|c| c.sequence_by_oid(oid)) else { return };
+    if let Err(e) = db.sequences().restart(sequence).await {
         tracing::warn!(error = %e, sequence = %sequence.name, "a sequence was not restarted");
     }
 }

@@ -14,10 +14,11 @@ use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
 use super::as_of::{self, AsOf};
-use super::script;
+use super::{definitions, script};
 use crate::catalog::Name;
 use crate::catalog::defaults::Change;
 use crate::copy::CopyOptions;
+use crate::ddl::{AlterRelation, DatabaseStatement};
 use crate::parse;
 use crate::pg_catalog::quote_ident;
 use crate::stack::Tree;
@@ -130,6 +131,10 @@ pub enum Statement {
     },
     /// RESET; `None`: ALL.
     Reset(Option<String>),
+    /// CREATE, ALTER and DROP DATABASE, but for settings.
+    Database(DatabaseStatement),
+    /// ALTER of a relation that the parser does not know.
+    AlterRelation(Box<AlterRelation>),
     /// ALTER DATABASE .. SET, RESET.
     AlterDatabase {
         /// The database.
@@ -270,7 +275,7 @@ impl<'a> Tokens<'a> {
     }
 
     /// The next token's word in lower case, if it is an unquoted word.
-    fn peek_word(&self) -> Option<String> {
+    pub(super) fn peek_word(&self) -> Option<String> {
         self.word_at(0)
     }
 
@@ -296,7 +301,7 @@ impl<'a> Tokens<'a> {
         is
     }
 
-    fn expect(&mut self, words: &[&str]) -> Result<(), Error> {
+    pub(super) fn expect(&mut self, words: &[&str]) -> Result<(), Error> {
         if self.eat(words) { Ok(()) } else { Err(self.unexpected()) }
     }
 
@@ -337,7 +342,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    fn name(&mut self) -> Result<Name, Error> {
+    pub(super) fn name(&mut self) -> Result<Name, Error> {
         let mut parts = vec![self.ident()?];
         while self.eat_token(&Token::Period) {
             parts.push(self.ident()?);
@@ -345,7 +350,7 @@ impl<'a> Tokens<'a> {
         Name::from_parts(parts)
     }
 
-    fn number(&mut self) -> Result<u64, Error> {
+    pub(super) fn number(&mut self) -> Result<u64, Error> {
         match self.peek() {
             Some(Token::Number(n, _)) => match n.parse() {
                 Ok(n) => {
@@ -478,9 +483,12 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
             | "reassign"
             | "refresh"
     );
-    let splits =
-        word == "alter" && (has_word(text, "split") || has_word(text, "shard") || alters_database(text));
-    if !(by_hand || splits) {
+    let second = text.split_whitespace().nth(1).unwrap_or_default().to_ascii_lowercase();
+    let database = matches!(word.as_str(), "create" | "alter" | "drop") && second == "database";
+    let splits = word == "alter"
+        && (second == "sequence" || ["split", "shard", "schema"].iter().any(|w| has_word(text, w)))
+        && second != "schema";
+    if !(by_hand || splits || database) {
         if let Some(feature) = unsupported_object(text) {
             return Err(Error::unsupported(feature));
         }
@@ -559,9 +567,22 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
         "checkpoint" => Statement::Accepted("CHECKPOINT"),
         "alter" if t.eat(&["shard"]) => transfer_leader(&mut t)?,
         "alter" if t.eat(&["database"]) => alter_database(&mut t)?,
-        "alter" => match split_at(&mut t)? {
-            Some(s) => s,
-            None => return parse_full(text),
+        "create" | "drop" => {
+            t.expect(&["database"])?;
+            Statement::Database(match word.as_str() {
+                "create" => definitions::create_database(&mut t)?,
+                _ => definitions::drop_database(&mut t)?,
+            })
+        }
+        "alter" => match definitions::alter_relation(&mut t)? {
+            Some(alter) => Statement::AlterRelation(Box::new(alter)),
+            None => {
+                t.at = 1;
+                match split_at(&mut t)? {
+                    Some(s) => s,
+                    None => return parse_full(text),
+                }
+            }
         },
         "unlisten" => {
             let _ = t.eat_token(&Token::Mul) || t.ident().is_ok();
@@ -580,14 +601,16 @@ fn has_word(text: &str, word: &str) -> bool {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').any(|w| w.eq_ignore_ascii_case(word))
 }
 
-/// ALTER DATABASE in a form that we have.
-fn alters_database(text: &str) -> bool {
-    let mut words = text.split_whitespace().map(str::to_ascii_lowercase).skip(1);
-    words.next().is_some_and(|w| w == "database") && words.nth(1).is_some_and(|w| w == "set" || w == "reset")
-}
-
+/// ALTER DATABASE.
 fn alter_database(t: &mut Tokens) -> Result<Statement, Error> {
     let name = t.ident()?;
+    if t.eat(&["rename", "to"]) {
+        return Ok(Statement::Database(DatabaseStatement::Rename { name, to: t.ident()? }));
+    }
+    if t.eat(&["owner", "to"]) || t.eat(&["with"]) || t.eat(&["connection"]) || t.eat(&["refresh"]) {
+        t.at = t.tokens.len();
+        return Ok(Statement::Database(DatabaseStatement::Keep { name }));
+    }
     let statement = if t.eat(&["set"]) {
         set(t)?
     } else if t.eat(&["reset"]) {

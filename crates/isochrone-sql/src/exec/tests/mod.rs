@@ -88,7 +88,7 @@ impl Sequences for MapSequences {
 }
 
 fn activity() -> Arc<Activity> {
-    Activity::new(1, "root", Arc::new(TokioClock::new(0)), Arc::default())
+    Activity::new(1, "root", "isochrone", Arc::new(TokioClock::new(0)), Arc::default())
 }
 
 /// Rows as text.

@@ -23,7 +23,10 @@ async fn psql_lists() {
         > SELECT d.datname as "Name", pg_catalog.pg_get_userbyid(d.datdba) as "Owner", pg_catalog.pg_encoding_to_char(d.encoding) as "Encoding", d.datcollate as "Collate", d.datctype as "Ctype", d.daticulocale as "ICU Locale", CASE d.datlocprovider WHEN 'c' THEN 'libc' WHEN 'i' THEN 'icu' END AS "Locale Provider", pg_catalog.array_to_string(d.datacl, E'\n') AS "Access privileges" FROM pg_catalog.pg_database d ORDER BY 1;
         columns: Name|Owner|Encoding|Collate|Ctype|ICU Locale|Locale Provider|Access privileges
         isochrone|root|UTF8|C|C|∅|libc|∅
-        SELECT 1
+        postgres|root|UTF8|C|C|∅|libc|∅
+        template0|root|UTF8|C|C|∅|libc|∅
+        template1|root|UTF8|C|C|∅|libc|∅
+        SELECT 4
         > SELECT n.nspname AS "Name", pg_catalog.pg_get_userbyid(n.nspowner) AS "Owner" FROM pg_catalog.pg_namespace n WHERE n.nspname !~ '^pg_' AND n.nspname <> 'information_schema' ORDER BY 1;
         columns: Name|Owner
         isochrone|root

@@ -9,6 +9,7 @@ mod as_of;
 mod catalog;
 mod concurrency;
 mod copy;
+mod databases;
 mod ddl;
 mod defaults;
 mod depth;

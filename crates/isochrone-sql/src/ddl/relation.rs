@@ -1,0 +1,149 @@
+//! What happens to relations as a whole: other names, other schemas, ALTER SEQUENCE.
+
+use std::collections::BTreeMap;
+
+use isochrone_types::{Error, SqlState, Type};
+
+use super::sequence::{self, SequenceChange};
+use super::{DdlContext, stored};
+use crate::catalog::names::no_schema;
+use crate::catalog::{Name, Object};
+use crate::descriptor::{SequenceDescriptor, TableDescriptor};
+
+/// ALTER of a relation, in the forms that the parser does not know.
+#[derive(Clone, PartialEq, Debug)]
+pub struct AlterRelation {
+    /// `TABLE`, `SEQUENCE`.
+    pub kind: &'static str,
+    /// IF EXISTS.
+    pub if_exists: bool,
+    /// Which.
+    pub name: Name,
+    /// How.
+    pub change: RelationChange,
+}
+
+/// See [`AlterRelation`].
+#[derive(Clone, PartialEq, Debug)]
+pub enum RelationChange {
+    /// SET SCHEMA.
+    Schema(String),
+    /// RENAME TO.
+    Name(String),
+    /// OWNER TO, SET LOGGED: there is one role, and every relation is logged.
+    Nothing,
+    /// The options of a sequence.
+    Sequence(SequenceChange),
+}
+
+/// Runs it.
+pub async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterRelation) -> Result<String, Error> {
+    let tag = format!("ALTER {}", alter.kind);
+    ctx.begin().await?;
+    let name = &alter.name;
+    let Some(object) = ctx.find(name)? else {
+        if alter.if_exists {
+            ctx.notice("00000", format!("relation \"{}\" does not exist, skipping", name.name));
+            return Ok(tag);
+        }
+        return Err(ctx.names().missing(name));
+    };
+    let oid = match object {
+        Object::Sequence(oid) => oid,
+        Object::Table(oid) if alter.kind == "TABLE" => oid,
+        _ => {
+            let message = format!("\"{}\" is not a {}", name.name, alter.kind.to_lowercase());
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
+    };
+    match &alter.change {
+        RelationChange::Nothing => {}
+        RelationChange::Schema(schema) => set_schema(ctx, oid, schema).await?,
+        RelationChange::Name(new) => rename(ctx, oid, new).await?,
+        RelationChange::Sequence(change) => sequence::alter(ctx, oid, change).await?,
+    }
+    Ok(tag)
+}
+
+/// Gives a table or sequence another name in its schema.
+pub(super) async fn rename(ctx: &mut DdlContext<'_>, oid: u32, new: &str) -> Result<(), Error> {
+    let Some(schema) = ctx.catalog().name_of(oid).map(|(schema, _)| schema.to_string()) else {
+        return Err(Error::internal("a relation is missing in the catalog"));
+    };
+    ctx.catalog().check_free(&schema, new)?;
+    relocate(ctx, BTreeMap::from([(oid, (schema, new.to_string()))])).await
+}
+
+/// A table goes with its indexes and the sequences that it owns.
+async fn set_schema(ctx: &mut DdlContext<'_>, oid: u32, schema: &str) -> Result<(), Error> {
+    let catalog = ctx.catalog();
+    if !ctx.names().has_schema(schema) {
+        return Err(no_schema(schema));
+    }
+    ctx.names().schema_for(&Name { schema: Some(schema.to_string()), ..Name::default() })?;
+    let table = catalog.table_by_oid(oid).map(|e| e.table.clone());
+    if let Some(sequence) = catalog.sequence_by_oid(oid).filter(|s| s.owned_by.is_some()) {
+        let message = format!("cannot move owned sequence \"{}\" into another schema", sequence.name);
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    let owned = catalog.sequences().filter(|s| s.owned_by.is_some_and(|(t, _)| t == oid)).map(|s| s.oid);
+    let mut moved = BTreeMap::new();
+    for oid in owned.chain([oid]) {
+        let Some((from, name)) = catalog.name_of(oid) else { continue };
+        if from == schema {
+            return Ok(());
+        }
+        catalog.check_free(schema, name)?;
+        moved.insert(oid, (schema.to_string(), name.to_string()));
+    }
+    if let Some(table) = table {
+        let primary = (!table.has_row_id()).then_some(&table.primary);
+        for index in primary.into_iter().chain(&table.indexes) {
+            catalog.check_free(schema, &index.name)?;
+        }
+    }
+    relocate(ctx, moved).await
+}
+
+/// Gives relations (oids) their new schemas and names, there and in the expressions that name them.
+pub(super) async fn relocate(
+    ctx: &mut DdlContext<'_>,
+    moved: BTreeMap<u32, (String, String)>,
+) -> Result<(), Error> {
+    let names = ctx.names();
+    let mut changed = Vec::new();
+    for table in names.snapshot.tables() {
+        let mut next = TableDescriptor::clone(table);
+        if let Some((schema, name)) = moved.get(&table.oid) {
+            next.schema.clone_from(schema);
+            next.name.clone_from(name);
+        }
+        let defaults = next.columns.iter_mut().filter_map(|c| c.default.as_mut());
+        for text in defaults.chain(next.checks.iter_mut().map(|c| &mut c.expr)) {
+            *text = stored::relocated(text, (&table.schema, &next.schema), &names, &moved)?;
+        }
+        if next != **table {
+            changed.push(next);
+        }
+    }
+    for table in changed {
+        ctx.lock_table(table.oid).await?;
+        ctx.put_table(table)?;
+    }
+    for (oid, (schema, name)) in moved {
+        if let Some(sequence) = names.snapshot.sequence_by_oid(oid) {
+            ctx.put_sequence(SequenceDescriptor { schema, name, ..SequenceDescriptor::clone(sequence) })?;
+        }
+    }
+    Ok(())
+}
+
+/// The integer type of a sequence.
+pub(super) fn limits(ty: Type) -> Result<(i64, i64), Error> {
+    match ty {
+        Type::Int2 => Ok((i64::from(i16::MIN), i64::from(i16::MAX))),
+        Type::Int4 => Ok((i64::from(i32::MIN), i64::from(i32::MAX))),
+        Type::Int8 => Ok((i64::MIN, i64::MAX)),
+        _ => Err(Error::invalid_parameter("sequence type must be smallint, integer, or bigint")),
+    }
+}

@@ -1,0 +1,86 @@
+//! Databases beside the first one.
+
+use super::*;
+
+async fn client(db: &Arc<Database>, database: &str) -> Client {
+    Client { session: db.connect("root", database).await.expect("the database is there") }
+}
+
+#[tokio::test]
+async fn databases_share_nothing() {
+    let db = database();
+    let mut c = Client::new(&db).await;
+    golden(
+        &mut c,
+        "
+        > CREATE TABLE t (id serial, place text DEFAULT 'first'); INSERT INTO t DEFAULT VALUES
+        CREATE TABLE
+        INSERT 0 1
+        > CREATE DATABASE app WITH OWNER = root ENCODING 'UTF8' TEMPLATE template0 CONNECTION LIMIT -1
+        CREATE DATABASE
+        > CREATE DATABASE app
+        ERROR 42P04 database \"app\" already exists
+        > CREATE DATABASE other TEMPLATE isochrone
+        ERROR 0A000 a template database with tables is not supported
+        > BEGIN; CREATE DATABASE other
+        BEGIN
+        ERROR 25001 CREATE DATABASE cannot run inside a transaction block
+        (Failed)
+        > ROLLBACK
+        ROLLBACK
+        ",
+    )
+    .await;
+    let mut a = client(&db, "app").await;
+    golden(
+        &mut a,
+        "
+        > SELECT current_database(), current_schema()
+        columns: current_database|current_schema
+        app|public
+        SELECT 1
+        > SELECT * FROM t
+        ERROR 42P01 relation \"t\" does not exist
+        > CREATE TABLE t (place text DEFAULT 'second'); INSERT INTO t DEFAULT VALUES; CREATE INDEX ti ON t (place)
+        CREATE TABLE
+        INSERT 0 1
+        CREATE INDEX
+        > CREATE SCHEMA s; CREATE TABLE s.u (id serial PRIMARY KEY); INSERT INTO s.u DEFAULT VALUES
+        CREATE SCHEMA
+        CREATE TABLE
+        INSERT 0 1
+        > ALTER TABLE t ADD COLUMN n int DEFAULT 7
+        ALTER TABLE
+        > SELECT * FROM t
+        columns: place|n
+        second|7
+        SELECT 1
+        > SELECT table_catalog, table_name FROM information_schema.tables WHERE table_schema IN ('public', 's') ORDER BY 2
+        columns: table_catalog|table_name
+        app|t
+        app|u
+        SELECT 2
+        > SELECT * FROM isochrone.public.t
+        ERROR 0A000 cross-database references are not implemented: \"isochrone.public.t\"
+        > DROP DATABASE app
+        ERROR 55006 cannot drop the currently open database
+        ",
+    )
+    .await;
+    assert_eq!(a.copy("copy t from stdin", b"x\t1\ny\t2\n", 3).await, "COPY 2");
+    assert_eq!(c.rows("select place from t").await, ["first"]);
+    assert!(c.run("drop database app").await.starts_with("ERROR 55006"));
+    // As another gateway reads it.
+    let other = database_over(db.store().clone());
+    let mut b = client(&other, "app").await;
+    assert_eq!(b.rows("select place from t order by 1").await, ["second", "x", "y"]);
+    assert_eq!(b.rows("insert into s.u default values returning id > 1").await, ["t"]);
+    drop((a, b));
+    c.ok("alter database app rename to shop").await;
+    assert_eq!(client(&db, "shop").await.rows("select count(*) from t").await, ["3"]);
+    c.ok("drop database shop").await;
+    c.ok("drop database if exists shop").await;
+    assert!(db.connect("root", "shop").await.is_err_and(|e| e.sqlstate.code() == "3D000"));
+    c.ok("create database shop").await;
+    assert!(client(&db, "shop").await.run("select * from t").await.starts_with("ERROR 42P01"));
+}
