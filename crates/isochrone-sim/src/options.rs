@@ -92,6 +92,8 @@ pub enum Fault {
     /// All clocks are set by the same, and put right again after a while: the nodes share a machine, or a time server. Not while a
     /// cluster is being upgraded: the release before follows such clocks.
     ClocksSet,
+    /// Sessions come that compute for long, read slowly, and leave in the middle of everything.
+    Guests,
 }
 
 /// What the number of a fault counts.
@@ -143,6 +145,7 @@ impl Fault {
         (Fault::Sleep, "sleep"),
         (Fault::ClockSet, "clock-set"),
         (Fault::ClocksSet, "clocks-set"),
+        (Fault::Guests, "guests"),
     ];
 
     /// Its name on the command line.
@@ -185,6 +188,7 @@ impl Fault {
                 | Fault::Tuning
                 | Fault::Sleep
                 | Fault::ClocksSet
+                | Fault::Guests
         )
     }
 

@@ -6,6 +6,7 @@
 mod append;
 mod bank;
 pub mod custom;
+mod guests;
 mod register;
 mod split;
 mod sql;
@@ -182,6 +183,9 @@ pub(crate) async fn load(world: &Arc<World>, node: &Arc<Gateway>, life: u64) -> 
     if world.options.rate(Fault::Transfer) > 0 {
         tasks.push(Box::pin(mover(world.clone(), node.clone(), life)));
     }
+    if world.options.rate(Fault::Guests) > 0 {
+        tasks.push(Box::pin(guests::come(world.clone(), node.clone(), life)));
+    }
     if world.options.rate(Fault::Split) > 0 {
         tasks.push(Box::pin(split::splitter(world.clone(), node.clone(), life)));
     }
@@ -267,6 +271,10 @@ pub(crate) async fn settle(
     if is_there(world, Workload::Register) {
         at("writes all registers");
         register::touch_all(world, node).await?;
+    }
+    if world.options.rate(Fault::Guests) > 0 {
+        at("writes what guests wrote");
+        guests::touch_all(node).await?;
     }
     at("waits for its own prepares to go");
     no_prepares(node).await;

@@ -47,19 +47,30 @@ impl Client {
 
     /// Runs a statement; integers only as parameters. A COMMIT that rolled back is an error, as drivers make it one.
     pub(crate) async fn run(&mut self, sql: &str, params: &[i64]) -> Result<Vec<Vec<Datum>>, Error> {
+        let mut rows = Rows::default();
+        self.run_into(sql, params, &mut rows).await?;
+        Ok(rows.0)
+    }
+
+    /// The same, for whoever takes the rows as they come.
+    pub(crate) async fn run_into(
+        &mut self,
+        sql: &str,
+        params: &[i64],
+        sink: &mut dyn RowSink,
+    ) -> Result<(), Error> {
         let session = &mut self.0;
         let result = async {
             let types = vec![Some(Type::Int8); params.len()];
             let prepared = session.parse(sql, &types).await?;
             let mut portal = session.bind(&prepared, params.iter().map(|n| Datum::Int8(*n)).collect())?;
-            let mut rows = Rows::default();
-            let outcome = session.execute(&mut portal, 0, true, &mut rows).await?;
+            let outcome = session.execute(&mut portal, 0, true, sink).await?;
             match outcome {
                 Outcome::Complete(tag) if sql == "COMMIT" && tag == "ROLLBACK" => Err(Error::new(
                     SqlState::IN_FAILED_SQL_TRANSACTION,
                     "the transaction had failed and was rolled back",
                 )),
-                _ => Ok(rows.0),
+                _ => Ok(()),
             }
         }
         .await;

@@ -196,9 +196,9 @@ pub struct VirtualTables {
     schemas: BTreeMap<&'static str, BTreeMap<&'static str, Arc<Computed>>>,
 }
 
-impl VirtualTables {
+impl Default for VirtualTables {
     /// All there are.
-    pub fn new() -> VirtualTables {
+    fn default() -> VirtualTables {
         let mut schemas: BTreeMap<&'static str, BTreeMap<&'static str, Arc<Computed>>> = BTreeMap::new();
         for (i, (schema, name, columns, make)) in tables::TABLES.iter().enumerate() {
             let oid = tables::fixed_oid(name).unwrap_or(12_000 + i as u32);
@@ -207,7 +207,9 @@ impl VirtualTables {
         }
         VirtualTables { schemas }
     }
+}
 
+impl VirtualTables {
     /// A table by schema and name.
     pub fn get(&self, schema: &str, name: &str) -> Option<Arc<Computed>> {
         self.schemas.get(schema)?.get(name).cloned()

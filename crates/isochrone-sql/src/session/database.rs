@@ -149,7 +149,7 @@ impl Database {
             locks: TableLocks::default(),
             freezes: Freezes::default(),
             plans: PlanCache::default(),
-            virtual_tables: VirtualTables::new(),
+            virtual_tables: VirtualTables::default(),
             processors: Arc::default(),
             builds: Builds::default(),
             sessions: Mutex::default(),

@@ -487,7 +487,8 @@ impl Session {
         let (cancel, timer) = (&self.cancel, self.db.timer());
         let committed = Arc::<OnceLock<Option<Timestamp>>>::default();
         // A change of the schema has more to wait for.
-        let durable = txn.ddl.overlay.is_none().then(|| txn.committed.clone()).unwrap_or_default();
+        let durable =
+            if txn.ddl.overlay.is_none() { txn.committed.clone() } else { kv::Committed::default() };
         let finishing = finish(self.db.clone(), cancel.clone(), txn, committed.clone());
         let patience = async {
             cancel.asked().await;
