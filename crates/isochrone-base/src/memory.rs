@@ -1,35 +1,70 @@
 //! Memory that clients' work holds, counted against one budget a node.
 //!
-//!     Budget (a node)  ◀── Account (a statement, a transaction's writes, a connection's answers ..)
+//!     Budget (a node)  ◀── Account (a statement, a transaction's writes, a connection's messages ..)
+//!         │
+//!         └──▶ Process (what the operating system says that this process really holds)
 //!
 //! Who keeps bytes for a client asks its account first and gives them back when they are gone; an account that is dropped
-//! gives back everything.
+//! gives back everything. Who makes a large value that lives for a moment only asks [`Budget::admit`].
 //!
 //! Invariants
 //!   MEM1  The sum of what all accounts hold never passes the budget's limit.
 //!   MEM2  No account holds more than its share, so that one statement cannot take everything.
+//!   MEM3  The last eighth of the limit is for accounts that hold at most [`SMALL_BYTES`]: small statements go on beside large
+//!         ones.
+//!   MEM4  Where the process can be asked, nothing large begins while it holds more than its own limit: that covers what
+//!         nobody counts, such as copies on their way to the log and what the allocator keeps.
 //!
 //! Failure: [`OutOfMemory`], and nothing is taken. Whoever asked gives up its work (53200), never the process.
 //! What is counted is what callers say: about the bytes, not the allocator's view of them.
 
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Accounts take from the budget in steps of so many bytes, so that small ones cost no atomic operation each.
+/// Accounts take from the budget in steps of so many bytes, and in smaller ones until they hold that: so most calls cost no
+/// atomic operation.
 pub const GRAIN_BYTES: usize = 64 << 10;
+/// An account that holds at most this is a small one (MEM3), and nobody asks the process for it.
+pub const SMALL_BYTES: usize = 1 << 20;
+
+/// What the operating system knows of this process.
+pub trait Process: Send + Sync {
+    /// Bytes that it holds now.
+    fn bytes(&self) -> usize;
+    /// Gives back what is free inside of it, if that was not tried just before; the bytes that it holds then.
+    fn trim(&self) -> usize;
+}
 
 /// What a node may hold for its clients. See the module.
-#[derive(Debug)]
 pub struct Budget {
     limit: usize,
     share: usize,
     used: AtomicUsize,
+    /// MEM4, with its limit.
+    process: Option<(Box<dyn Process>, usize)>,
 }
 
 impl Budget {
     /// `limit`: bytes of all accounts together. `share`: bytes of one.
     pub fn new(limit: usize, share: usize) -> Arc<Budget> {
-        Arc::new(Budget { limit, share: share.min(limit), used: AtomicUsize::new(0) })
+        Arc::new(Budget { limit, share: share.min(limit), used: AtomicUsize::new(0), process: None })
+    }
+
+    /// As [`Budget::new`], for a process that may hold `process_max` bytes in all.
+    pub fn of_process(
+        limit: usize,
+        share: usize,
+        process: Box<dyn Process>,
+        process_max: usize,
+    ) -> Arc<Budget> {
+        let process = Some((process, process_max));
+        Arc::new(Budget { limit, share: share.min(limit), used: AtomicUsize::new(0), process })
+    }
+
+    /// One that refuses nothing.
+    pub fn unlimited() -> Arc<Budget> {
+        Budget::new(usize::MAX, usize::MAX)
     }
 
     /// Bytes that all accounts may hold together.
@@ -49,14 +84,48 @@ impl Budget {
 
     /// An account that holds nothing yet.
     pub fn account(self: &Arc<Budget>) -> Account {
-        Account { budget: self.clone(), held: 0, taken: 0 }
+        Account { budget: self.clone(), held: 0, taken: 0, gauge: None }
     }
 
-    fn take(&self, bytes: usize) -> Result<(), OutOfMemory> {
-        let free = |used: usize| used.checked_add(bytes).filter(|n| *n <= self.limit);
+    /// As [`Budget::account`]; what it holds is also seen in `gauge`, which several may share.
+    pub fn account_in(self: &Arc<Budget>, gauge: &Arc<AtomicUsize>) -> Account {
+        Account { budget: self.clone(), held: 0, taken: 0, gauge: Some(gauge.clone()) }
+    }
+
+    /// Is there room for a value of so many bytes that nobody keeps? Takes nothing.
+    pub fn admit(&self, bytes: usize) -> Result<(), OutOfMemory> {
+        let limit = self.limit_for_large();
+        if self.used().checked_add(bytes).is_none_or(|n| n > limit) {
+            return Err(OutOfMemory { asked: bytes, limit, of: Bound::Node });
+        }
+        self.ask_process(bytes)
+    }
+
+    /// MEM3.
+    fn limit_for_large(&self) -> usize {
+        self.limit - self.limit / 8
+    }
+
+    /// MEM4.
+    fn ask_process(&self, bytes: usize) -> Result<(), OutOfMemory> {
+        let Some((process, limit)) = &self.process else { return Ok(()) };
+        let fits = |held: usize| held.saturating_add(bytes) <= *limit;
+        if fits(process.bytes()) || fits(process.trim()) {
+            return Ok(());
+        }
+        Err(OutOfMemory { asked: bytes, limit: *limit, of: Bound::Process })
+    }
+
+    fn take(&self, bytes: usize, held: usize) -> Result<(), OutOfMemory> {
+        let small = held <= SMALL_BYTES;
+        let limit = if small { self.limit } else { self.limit_for_large() };
+        if !small {
+            self.ask_process(bytes)?;
+        }
+        let free = |used: usize| used.checked_add(bytes).filter(|n| *n <= limit);
         match self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, free) {
             Ok(_) => Ok(()),
-            Err(_) => Err(OutOfMemory { asked: bytes, limit: self.limit, of_the_node: true }),
+            Err(_) => Err(OutOfMemory { asked: bytes, limit, of: Bound::Node }),
         }
     }
 
@@ -65,16 +134,68 @@ impl Budget {
     }
 }
 
+impl fmt::Debug for Budget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Budget { limit, share, used, process } = self;
+        let process_max = process.as_ref().map(|(_, max)| max);
+        f.debug_struct("Budget")
+            .field("limit", limit)
+            .field("share", share)
+            .field("used", used)
+            .field("process_max", &process_max)
+            .finish()
+    }
+}
+
+/// Which bound would have been passed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Bound {
+    /// That of one account: a statement, or the writes of a transaction.
+    Share,
+    /// That of all accounts of the node.
+    Node,
+    /// That of the process.
+    Process,
+}
+
+impl fmt::Display for Bound {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Bound::Share => "one statement or transaction may hold, a part of --memory",
+            Bound::Node => "all statements of this node may hold together, a part of --memory",
+            Bound::Process => "this node's process may hold, which follows from --memory",
+        })
+    }
+}
+
 /// There is no room for so many more bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{asked} more bytes do not fit the limit of {limit} bytes of {}", if *.of_the_node { "this node" } else { "one statement" })]
+#[error("{} more would pass the {} that {of}", Size(*.asked), Size(*.limit))]
 pub struct OutOfMemory {
     /// Bytes that were asked for.
     pub asked: usize,
     /// The bound that would have been passed.
     pub limit: usize,
-    /// It is the node's bound, not that of one account.
-    pub of_the_node: bool,
+    /// Whose bound that is.
+    pub of: Bound,
+}
+
+impl OutOfMemory {
+    /// What clients are told to do about it.
+    pub const HINT: &str = "Work in smaller steps, or give the node more memory with --memory.";
+}
+
+/// Bytes for people.
+struct Size(usize);
+
+impl fmt::Display for Size {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            n if n < 10 << 10 => write!(f, "{n} bytes"),
+            n if n < 10 << 20 => write!(f, "{} KiB", n >> 10),
+            n => write!(f, "{} MiB", n >> 20),
+        }
+    }
 }
 
 /// What one piece of work holds. See the module.
@@ -84,6 +205,8 @@ pub struct Account {
     held: usize,
     /// Of the budget: `held`, rounded up.
     taken: usize,
+    /// Where others see what is taken.
+    gauge: Option<Arc<AtomicUsize>>,
 }
 
 impl Account {
@@ -101,12 +224,35 @@ impl Account {
     #[cold]
     fn take(&mut self, held: usize, asked: usize) -> Result<(), OutOfMemory> {
         if held > self.budget.share {
-            return Err(OutOfMemory { asked, limit: self.budget.share, of_the_node: false });
+            return Err(OutOfMemory { asked, limit: self.budget.share, of: Bound::Share });
         }
-        let taken = held.div_ceil(GRAIN_BYTES) * GRAIN_BYTES;
-        self.budget.take(taken - self.taken)?;
-        self.taken = taken;
+        // What holds little takes little: there may be very many such accounts.
+        let taken = match held {
+            0..GRAIN_BYTES => held.next_power_of_two().max(1 << 10),
+            _ => held.div_ceil(GRAIN_BYTES) * GRAIN_BYTES,
+        };
+        self.budget.take(taken - self.taken, held)?;
+        self.set_taken(taken);
         Ok(())
+    }
+
+    fn set_taken(&mut self, taken: usize) {
+        if let Some(gauge) = &self.gauge {
+            // Modulo 2^64, so that the sum is right in whatever order.
+            gauge.fetch_add(taken.wrapping_sub(self.taken), Ordering::Relaxed);
+        }
+        self.taken = taken;
+    }
+
+    /// Holds so many bytes now, whatever it held before.
+    pub fn set(&mut self, bytes: usize) -> Result<(), OutOfMemory> {
+        match bytes.checked_sub(self.held) {
+            Some(more) => self.grow(more),
+            None => {
+                self.shrink(self.held - bytes);
+                Ok(())
+            }
+        }
     }
 
     /// Gives so many bytes back; more than it holds counts as all.
@@ -117,7 +263,7 @@ impl Account {
         if self.taken - self.held > 2 * GRAIN_BYTES {
             let taken = (self.held / GRAIN_BYTES + 1) * GRAIN_BYTES;
             self.budget.give(self.taken - taken);
-            self.taken = taken;
+            self.set_taken(taken);
         }
     }
 
@@ -135,6 +281,7 @@ impl Account {
 impl Drop for Account {
     fn drop(&mut self) {
         self.budget.give(self.taken);
+        self.set_taken(0);
     }
 }
 
@@ -149,7 +296,7 @@ mod tests {
         a.grow(6 * GRAIN_BYTES).unwrap();
         b.grow(4 * GRAIN_BYTES).unwrap();
         let refused = b.grow(1).unwrap_err();
-        assert!(refused.of_the_node && refused.limit == budget.limit());
+        assert!(refused.of == Bound::Node && refused.limit == budget.limit());
         assert_eq!((b.held(), budget.used()), (4 * GRAIN_BYTES, 10 * GRAIN_BYTES));
         drop(a);
         b.grow(1).unwrap();
@@ -162,10 +309,73 @@ mod tests {
         let budget = Budget::new(100 * GRAIN_BYTES, 2 * GRAIN_BYTES);
         let mut a = budget.account();
         a.grow(2 * GRAIN_BYTES).unwrap();
-        assert!(!a.grow(1).unwrap_err().of_the_node);
+        assert_eq!(a.grow(1).unwrap_err().of, Bound::Share);
         assert!(a.grow(usize::MAX).is_err());
         a.shrink(usize::MAX);
         a.grow(1).unwrap();
+    }
+
+    #[test]
+    fn mem3_small_accounts_have_room_beside_large_ones() {
+        let budget = Budget::new(16 * SMALL_BYTES, 16 * SMALL_BYTES);
+        let mut large = budget.account();
+        large.grow(14 * SMALL_BYTES).unwrap();
+        let refused = large.grow(1).unwrap_err();
+        assert_eq!((refused.of, refused.limit), (Bound::Node, 14 * SMALL_BYTES));
+        assert!(budget.admit(1).is_err());
+        let mut small = budget.account();
+        small.grow(SMALL_BYTES).unwrap();
+        assert!(small.grow(1).is_err());
+    }
+
+    struct Grown(Arc<AtomicUsize>);
+
+    impl Process for Grown {
+        fn bytes(&self) -> usize {
+            self.0.load(Ordering::Relaxed)
+        }
+        fn trim(&self) -> usize {
+            self.0.fetch_sub(1, Ordering::Relaxed) - 1
+        }
+    }
+
+    #[test]
+    fn mem4_nothing_large_begins_in_a_process_that_is_full() {
+        let held = Arc::new(AtomicUsize::new(0));
+        let process = Box::new(Grown(held.clone()));
+        let budget = Budget::of_process(usize::MAX, usize::MAX, process, 100 * SMALL_BYTES);
+        let mut a = budget.account();
+        a.grow(2 * SMALL_BYTES).unwrap();
+        held.store(100 * SMALL_BYTES + 1, Ordering::Relaxed);
+        // What can be given back is given back.
+        budget.admit(0).unwrap();
+        held.store(101 * SMALL_BYTES, Ordering::Relaxed);
+        assert_eq!(budget.admit(1).unwrap_err().of, Bound::Process);
+        assert_eq!(a.grow(SMALL_BYTES).unwrap_err().limit, 100 * SMALL_BYTES);
+        budget.account().grow(SMALL_BYTES).unwrap();
+    }
+
+    #[test]
+    fn a_gauge_shows_what_several_accounts_hold() {
+        let (budget, gauge) = (Budget::unlimited(), Arc::new(AtomicUsize::new(0)));
+        let (mut a, mut b) = (budget.account_in(&gauge), budget.account_in(&gauge));
+        a.set(5 * GRAIN_BYTES).unwrap();
+        b.set(GRAIN_BYTES).unwrap();
+        assert_eq!(gauge.load(Ordering::Relaxed), 6 * GRAIN_BYTES);
+        a.set(0).unwrap();
+        drop(b);
+        assert!(gauge.load(Ordering::Relaxed) <= GRAIN_BYTES);
+        drop(a);
+        assert_eq!((gauge.load(Ordering::Relaxed), budget.used()), (0, 0));
+    }
+
+    #[test]
+    fn a_refusal_names_the_limit() {
+        let refused = Budget::new(64 << 20, 32 << 20).account().grow(40 << 20).unwrap_err();
+        assert_eq!(
+            refused.to_string(),
+            "40 MiB more would pass the 32 MiB that one statement or transaction may hold, a part of --memory"
+        );
     }
 
     #[test]

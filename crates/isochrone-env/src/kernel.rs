@@ -1,4 +1,5 @@
-//! The system calls for clocks that neither `std` nor a safe crate in our tree has. All of this crate's `unsafe`.
+//! The calls of system and C library for clocks and memory that neither `std` nor a safe crate in our tree has. All of this
+//! crate's `unsafe`.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -28,6 +29,34 @@ const SINCE_BOOT: libc::clockid_t = libc::CLOCK_MONOTONIC;
 pub(crate) fn since_boot_ns() -> u64 {
     let now = read(SINCE_BOOT).expect("every kernel that we run on has this clock");
     u64::try_from(now).expect("it has not run for 500 years")
+}
+
+/// Bytes of a page, in which the kernel counts memory.
+pub(crate) fn page_bytes() -> usize {
+    // SAFETY: it reads a constant of the system.
+    let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
+    usize::try_from(bytes).unwrap_or(4_096)
+}
+
+/// Gives the system back what the allocator keeps of freed memory.
+pub(crate) fn trim_heap() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    // SAFETY: glibc's allocator locks itself; only memory that is free is given back.
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
+
+/// From now on blocks of so many bytes are mapped apart and go back to the system as soon as they are freed. (By itself glibc
+/// raises that bound to 32 MiB as such blocks come and go.)
+pub(crate) fn map_apart(bytes_min: i32) {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    // SAFETY: it sets a number of glibc's allocator, under its lock.
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, bytes_min);
+    }
+    #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+    let _ = bytes_min;
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ mod chrony;
 pub mod clocks;
 pub mod fake;
 mod kernel;
+pub mod memory;
 pub mod os;
 pub mod random;
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isochrone_base::memory::Account;
 use isochrone_sql::face::{Notice, Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_sql::session::{Database, Portal, Prepared, Session as SqlSession, Step};
 use isochrone_types::settings::Settings;
@@ -51,6 +52,9 @@ impl Session for SqlSession {
                 why = too_long => why,
             }
         }))
+    }
+    fn account(&self) -> Account {
+        self.activity().account()
     }
     fn settings(&self) -> &Settings {
         SqlSession::settings(self)

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use isochrone_base::memory::{Account, Budget};
 pub use isochrone_sql::face::ScriptSink;
 use isochrone_sql::face::{Notice, Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_types::settings::Settings;
@@ -63,6 +64,10 @@ pub trait Session: Send + 'static {
     fn ends(&self, idle: bool) -> Option<IdleEnd> {
         let _ = idle;
         None
+    }
+    /// An account for what the connection holds for its client: large messages, answers, parameters.
+    fn account(&self) -> Account {
+        Budget::unlimited().account()
     }
     /// The settings that text output depends on.
     fn settings(&self) -> &Settings;

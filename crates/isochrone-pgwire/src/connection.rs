@@ -321,8 +321,9 @@ pub(crate) fn is_over(e: &Error) -> bool {
 }
 
 impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
-    pub(crate) fn new(out: Output<W>, session: S) -> Connection<W, S> {
-        Connection { out, session, names: Names::default(), skipping: false }
+    pub(crate) fn new(mut out: Output<W>, session: S) -> Connection<W, S> {
+        out.memory = Some(session.account());
+        Connection { out, names: Names::new(session.account()), session, skipping: false }
     }
 
     /// Handles one message.
@@ -331,6 +332,19 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
         link: &mut Link<R>,
         frame: Frame,
     ) -> Result<(), Failure> {
+        if let (Some(refused), false) = (frame.refused, self.skipping) {
+            let e = Error::from(refused);
+            match frame.tag {
+                b'Q' => return self.query(link, Err(e)).await,
+                b'P' | b'B' => {
+                    self.error(&e);
+                    self.skipping = true;
+                    return Ok(());
+                }
+                // What a client still sends after a COPY has failed.
+                _ => {}
+            }
+        }
         let body = link.input.body(frame);
         let result = match frame.tag {
             b'X' => return Err(Failure::Closed),

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isochrone_base::memory::Account;
 use isochrone_sql::face::{Outcome, OutputColumn, TxnStatus};
 use isochrone_types::binary::parse_binary;
 use isochrone_types::settings::Settings;
@@ -54,10 +55,13 @@ pub(crate) struct Names<S: Session> {
     statement_bytes: usize,
     /// Sum over `portals`.
     portal_bytes: usize,
+    /// Pays for parameters. (Statements pay for themselves.)
+    memory: Account,
 }
 
-impl<S: Session> Default for Names<S> {
-    fn default() -> Names<S> {
+impl<S: Session> Names<S> {
+    /// None yet.
+    pub(crate) fn new(memory: Account) -> Names<S> {
         Names {
             unnamed_statement: None,
             statements: BTreeMap::new(),
@@ -65,11 +69,10 @@ impl<S: Session> Default for Names<S> {
             portals: BTreeMap::new(),
             statement_bytes: 0,
             portal_bytes: 0,
+            memory,
         }
     }
-}
 
-impl<S: Session> Names<S> {
     /// A simple query begins.
     pub(crate) fn drop_unnamed(&mut self) {
         self.unnamed_statement = None;
@@ -83,6 +86,7 @@ impl<S: Session> Names<S> {
             self.portals.clear();
             self.portal_bytes = 0;
         }
+        self.memory.shrink(usize::MAX);
     }
 
     fn drop_statement(&mut self, name: &str) {
@@ -283,6 +287,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, text).into());
         }
         let statement = Arc::clone(names.statement(bind.statement)?);
+        names.memory.set(names.portal_bytes + bind.parameters.len()).map_err(Error::from)?;
         let session = &mut self.session;
         let values = parameters(&bind, &statement.parameters, session.settings())?;
         let formats = result_formats(bind.result_formats, statement.types.len())?;

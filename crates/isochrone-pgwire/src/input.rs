@@ -1,16 +1,19 @@
 //! The receiving side: one buffer, filled with whatever the socket has, cut into frames.
 //!
 //! A frame's length is checked against the bound of its type as soon as its five bytes of header are there; the
-//! buffer grows with what has been received, never by what is announced.
+//! buffer grows with what has been received, never by what is announced. A large message is counted before its body is
+//! received; one that the node has no room for is thrown away as it comes, and answered with 53200.
 
 use std::io;
 
+use isochrone_base::memory::{Account, OutOfMemory};
 use isochrone_types::{Error, SqlState};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::error::{Failure, protocol};
 use crate::limits::{
-    DATA_FRAME_BYTES_MAX, IDLE_BYTES, READ_BYTES_MAX, SMALL_FRAME_BYTES_MAX, STATEMENT_FRAME_BYTES_MAX,
+    COUNTED_BYTES_MIN, DATA_FRAME_BYTES_MAX, IDLE_BYTES, READ_BYTES_MAX, SMALL_FRAME_BYTES_MAX,
+    STATEMENT_FRAME_BYTES_MAX,
 };
 
 /// A complete frame in the buffer: valid until the next [`Input::fill`].
@@ -20,6 +23,8 @@ pub(crate) struct Frame {
     pub tag: u8,
     start: usize,
     end: usize,
+    /// There is no room for its body, which is not here.
+    pub refused: Option<OutOfMemory>,
 }
 
 /// The socket's reading half and its buffer.
@@ -32,6 +37,10 @@ pub(crate) struct Input<R> {
     missing: usize,
     /// How much the last read brought.
     last_read: usize,
+    /// Bytes of a refused body that are still to come.
+    discard: usize,
+    /// Pays for large messages, once somebody is logged in.
+    pub memory: Option<Account>,
 }
 
 /// The largest body of a message of this type; `None` when no client may send it after startup.
@@ -46,7 +55,7 @@ fn body_bytes_max(tag: u8) -> Option<usize> {
 
 impl<R: AsyncRead + Unpin> Input<R> {
     pub(crate) fn new(reader: R) -> Input<R> {
-        Input { reader, buf: Vec::new(), pos: 0, missing: 0, last_read: 0 }
+        Input { reader, buf: Vec::new(), pos: 0, missing: 0, last_read: 0, discard: 0, memory: None }
     }
 
     /// The body of a frame.
@@ -73,6 +82,11 @@ impl<R: AsyncRead + Unpin> Input<R> {
     /// The next frame, if it is complete.
     #[inline]
     pub(crate) fn frame(&mut self) -> Result<Option<Frame>, Failure> {
+        if self.discard > 0 {
+            let n = self.discard.min(self.buf.len() - self.pos);
+            self.pos += n;
+            self.discard -= n;
+        }
         let rest = &self.buf[self.pos..];
         let [tag, a, b, c, d, ..] = *rest else {
             self.missing = 0;
@@ -100,11 +114,19 @@ impl<R: AsyncRead + Unpin> Input<R> {
         let end = start + body;
         if end > self.buf.len() {
             self.missing = end - self.buf.len();
+            if body >= COUNTED_BYTES_MIN
+                && let Some(memory) = &mut self.memory
+                && let Err(refused) = memory.set(body)
+            {
+                self.discard = std::mem::take(&mut self.missing);
+                self.pos = self.buf.len();
+                return Ok(Some(Frame { tag, start: self.pos, end: self.pos, refused: Some(refused) }));
+            }
             return Ok(None);
         }
         self.missing = 0;
         self.pos = end;
-        Ok(Some(Frame { tag, start, end }))
+        Ok(Some(Frame { tag, start, end, refused: None }))
     }
 
     /// Reads once, as much as the socket has and the buffer takes; 0 at the end of the stream. Cancel safe.
@@ -115,6 +137,9 @@ impl<R: AsyncRead + Unpin> Input<R> {
         }
         let capacity = self.buf.capacity();
         let want = if self.buf.is_empty() {
+            if let Some(memory) = &mut self.memory {
+                memory.shrink(usize::MAX);
+            }
             if capacity > IDLE_BYTES && self.last_read < capacity / 4 {
                 // A large message or a burst is over: an idle connection keeps little.
                 self.buf = Vec::new();

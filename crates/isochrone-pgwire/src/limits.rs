@@ -27,6 +27,8 @@ pub const NAME_BYTES_MAX: usize = 4_096;
 pub const OUT_BYTES_HIGH: usize = 64 << 10;
 /// Buffer capacity that an idle connection keeps, in bytes, for each direction.
 pub const IDLE_BYTES: usize = 4 << 10;
+/// Messages and answers from here on are counted against the node's memory, in bytes. Past what it has: 53200.
+pub const COUNTED_BYTES_MIN: usize = 64 << 10;
 /// Largest amount read from the socket at once, in bytes.
 pub const READ_BYTES_MAX: usize = 64 << 10;
 /// Largest answer, one row with its frame, in bytes: its length is a 32-bit signed number. Past it: 54000.

@@ -17,9 +17,11 @@ use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
+use isochrone_base::memory::Account;
+use isochrone_types::Error;
 use tokio::io::AsyncWrite;
 
-use crate::limits::{IDLE_BYTES, OUT_BYTES_HIGH};
+use crate::limits::{COUNTED_BYTES_MIN, IDLE_BYTES, OUT_BYTES_HIGH};
 
 /// The socket's writing half and what it is to write (O1).
 struct Wire<W> {
@@ -77,6 +79,8 @@ pub(crate) struct Output<W> {
     sent: bool,
     /// May the wire have something left to write?
     writing: bool,
+    /// Pays for large answers, once somebody is logged in.
+    pub memory: Option<Account>,
     /// Locked for single polls only, never across a wait; there are two users only while [`Output::drive`] runs.
     wire: Arc<Mutex<Wire<W>>>,
 }
@@ -94,7 +98,17 @@ impl<W: AsyncWrite + Unpin + Send> Output<W> {
             mark: 0,
             sent: false,
             writing: false,
+            memory: None,
             wire: Arc::new(Mutex::new(Wire { writer, bytes: Vec::new(), at: 0, written: 0 })),
+        }
+    }
+
+    /// Before so many bytes are appended: 53200 if they are many, and the node has no room for them.
+    #[inline]
+    pub(crate) fn make_room(&mut self, bytes: usize) -> Result<(), Error> {
+        match &mut self.memory {
+            Some(memory) if bytes >= COUNTED_BYTES_MIN => Ok(memory.set(self.buf.len() + bytes)?),
+            _ => Ok(()),
         }
     }
 
@@ -122,6 +136,9 @@ impl<W: AsyncWrite + Unpin + Send> Output<W> {
             } else if spare.capacity() > self.buf.capacity() {
                 self.buf = spare;
             }
+        }
+        if let Some(memory) = &mut self.memory {
+            memory.shrink(usize::MAX);
         }
         self.due = false;
         Ok(())

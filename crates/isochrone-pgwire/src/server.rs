@@ -20,7 +20,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 
-use crate::backend::Backend;
+use crate::backend::{Backend, Session as _};
 use crate::cancel::CancelKeys;
 use crate::connection::{Connection, Link, Login, Peer, Phase, Shared, login, serve};
 use crate::encode::{self, Severity};
@@ -281,6 +281,7 @@ pub(crate) async fn run<R, W, B>(
     drop(login_permit);
     shared.metrics.connections.increment(1.0);
     let Login { session, key, permit } = login;
+    link.input.memory = Some(session.account());
     let mut connection = Connection::new(out, session);
     let failure = match guarded(serve(&mut link, &mut connection)).await {
         Ok(Ok(never)) => match never {},

@@ -100,6 +100,11 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
                     return Err(why.into());
                 }
             };
+            if let Some(refused) = frame.refused {
+                let e = Error::from(refused);
+                self.session.copy_fail(&e).await;
+                return Err(e.into());
+            }
             let body = link.input.body(frame);
             let session = &mut self.session;
             let refused = match frame.tag {

@@ -76,6 +76,7 @@ impl<W: AsyncWrite + Unpin + Send> RowSink for WireSink<'_, W> {
             let text = format!("a row of {} values for {} columns", row.len(), self.types.len());
             return Err(Error::internal(text));
         }
+        self.out.make_room(row.iter().map(Datum::extent).sum())?;
         let out = &mut self.out.buf;
         let from = out.len();
         let n = (row.len() as u16).to_be_bytes();
@@ -101,6 +102,7 @@ impl<W: AsyncWrite + Unpin + Send> RowSink for WireSink<'_, W> {
     }
 
     fn copy_data(&mut self, data: &[u8]) -> Result<(), Error> {
+        self.out.make_room(data.len())?;
         let from = self.out.buf.len();
         encode::copy_data(&mut self.out.buf, data);
         self.check_size(from)

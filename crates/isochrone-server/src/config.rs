@@ -7,8 +7,11 @@ use std::time::Duration;
 use isochrone_api::address;
 /// The values of `--clock` and `--clock-error-max`.
 pub use isochrone_env::clocks::{Source, duration};
+/// The value of `--memory`.
+pub use isochrone_env::memory::parse_size as size;
 
 use crate::cluster::{CLOCK_ERROR_MAX, OFFSET_MAX};
+pub use crate::memory::MEMORY_BYTES_MIN;
 
 /// Where rows live.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -32,7 +35,10 @@ pub struct NodeConfig {
     pub wal_segment_bytes: u64,
     /// The log is flushed out of (and truncated) when it holds more than this, in bytes. Default 512 MiB.
     pub wal_bytes_max: u64,
-    /// Block cache of the LSM tree, in bytes. Default 128 MiB.
+    /// Memory that the node may use, in bytes: caches, memtables and all that clients' statements hold; what does not fit is
+    /// refused (53200). At least [`MEMORY_BYTES_MIN`]. Default 0: half of what the machine or the control group has.
+    pub memory_bytes: u64,
+    /// Of that, the block cache of the LSM tree, in bytes. Default 0: a quarter.
     pub cache_bytes: u64,
     /// Old versions are kept this long. Default 25 h.
     pub gc_ttl: Duration,
@@ -46,6 +52,18 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
+    /// Refuses settings that cannot work, and says why.
+    pub fn validate(&self) -> Result<(), String> {
+        if self.memory_bytes != 0 && self.memory_bytes < MEMORY_BYTES_MIN {
+            return Err(format!(
+                "--memory {}: a node needs at least {} MB",
+                self.memory_bytes,
+                MEMORY_BYTES_MIN >> 20
+            ));
+        }
+        Ok(())
+    }
+
     /// The defaults for a directory.
     pub fn new(data_dir: impl Into<PathBuf>) -> NodeConfig {
         NodeConfig {
@@ -53,7 +71,8 @@ impl NodeConfig {
             storage: Storage::Lsm,
             wal_segment_bytes: 64 << 20,
             wal_bytes_max: 512 << 20,
-            cache_bytes: 128 << 20,
+            memory_bytes: 0,
+            cache_bytes: 0,
             gc_ttl: Duration::from_secs(25 * 3600),
             trust_cut_log: false,
             tick: Duration::from_millis(100),
@@ -112,6 +131,7 @@ impl ServerConfig {
 
     /// Refuses settings that would do harm, or cannot work, and says why.
     pub fn validate(&self) -> Result<(), String> {
+        self.node.validate()?;
         for (what, address) in [("--sql", self.sql), ("--http", self.http), ("--cluster", self.cluster)] {
             if !address.ip().is_loopback() && !self.insecure {
                 return Err(format!(
@@ -208,6 +228,9 @@ mod tests {
         assert!(narrow.contains("does not serve"), "{narrow}");
         assert!(refused(|c| c.join = vec!["7433".into()]).contains("--join: \"7433\" is not an address"));
         assert!(refused(|c| c.advertise = Some("here".into())).contains("--advertise"));
+        assert!(
+            refused(|c| c.node.memory_bytes = 1 << 20).contains("--memory 1048576: a node needs at least")
+        );
         let unspecified = refused(|c| {
             (c.cluster, c.insecure, c.join) = (open, true, join.clone());
         });

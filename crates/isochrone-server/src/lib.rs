@@ -7,6 +7,7 @@
 //!     machine, services   adapters between the crates
 //!     readiness what a node answers before it serves
 //!     datadir, config, http
+//!     memory    what each part of a node may hold
 #![forbid(unsafe_code)]
 
 pub mod cluster;
@@ -14,6 +15,7 @@ pub mod config;
 pub mod datadir;
 pub mod http;
 mod machine;
+pub mod memory;
 pub mod node;
 mod readiness;
 pub mod running;

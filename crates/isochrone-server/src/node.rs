@@ -536,6 +536,14 @@ impl Node {
         all.extend(self.cluster.router.held());
         all.push(self.cluster.incoming.held());
         all.push(self.store.coordinator().held());
+        let memory = &self.env.memory;
+        all.push(Held {
+            what: "clients.memory",
+            entries: 0,
+            entries_max: usize::MAX,
+            bytes: memory.used(),
+            bytes_max: memory.limit(),
+        });
         all
     }
 

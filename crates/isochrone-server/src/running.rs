@@ -32,6 +32,7 @@ use crate::cluster::snapshots::ToPeers;
 use crate::config::{NodeConfig, Storage};
 use crate::datadir::{self, DirLock, Identity};
 use crate::http::Health;
+use crate::memory::Parts;
 use crate::node::{Assembled, Node, NodeParts, Tuning};
 
 /// A node's place in the world.
@@ -105,7 +106,9 @@ impl Running {
     /// # Errors
     /// Also when the directory belongs to a cluster of several nodes.
     pub async fn open(config: &NodeConfig) -> anyhow::Result<Running> {
-        let env = isochrone_env::os::env(0).context("cannot read entropy")?;
+        config.validate().map_err(anyhow::Error::msg)?;
+        let mut env = isochrone_env::os::env(0).context("cannot read entropy")?;
+        env.memory = Parts::of(config).budget();
         let lock = datadir::lock(&config.data_dir)?;
         let identity = datadir::create_alone(&env, &config.data_dir)?;
         if !identity.is_alone() {
@@ -384,7 +387,8 @@ async fn leave_service(node: Arc<Node>, stopping: watch::Receiver<bool>) {
 async fn open_engine(env: &Env, config: &NodeConfig, path: &Path) -> isochrone_storage::Result<LsmEngine> {
     let mut waited = Duration::ZERO;
     loop {
-        let lsm = LsmConfig { cache_bytes: config.cache_bytes, ..LsmConfig::default() };
+        let Parts { cache, memtable, .. } = Parts::of(config);
+        let lsm = LsmConfig { cache_bytes: cache, memtable_bytes: memtable, ..LsmConfig::default() };
         match LsmEngine::open(path, lsm) {
             Err(isochrone_storage::Error::Locked(..)) if waited < ENGINE_WAIT_MAX => {
                 env.timer.sleep(ENGINE_POLL).await;

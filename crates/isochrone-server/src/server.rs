@@ -26,6 +26,7 @@ use crate::cluster::{OFFSET_MAX, addresses};
 use crate::config::{ServerConfig, Source};
 use crate::datadir;
 use crate::http;
+use crate::memory::Parts;
 use crate::readiness::Readiness;
 use crate::running::{Place, Running};
 
@@ -129,6 +130,14 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     let (address, sql_at) = (config.advertised(cluster_address), sql_address.to_string());
     let clock = clock(&config).map_err(anyhow::Error::msg)?;
     let mut env = isochrone_env::os::env(0).context("cannot read entropy")?;
+    let memory = Parts::of(&config.node);
+    tracing::info!(
+        total_mib = memory.total >> 20,
+        clients_mib = memory.clients >> 20,
+        cache_mib = memory.cache >> 20,
+        "memory"
+    );
+    env.memory = memory.budget_of_process();
     // A node alone is by definition right about the time.
     env.clock = Arc::new(Exact(clock.clone()));
     let bootstrap = Arc::new(Bootstrap::new(env.clone(), dir.clone(), address.clone(), listed)?);

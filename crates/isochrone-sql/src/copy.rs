@@ -217,6 +217,11 @@ impl CopyReader {
         self.line
     }
 
+    /// Bytes that wait for the end of their line.
+    pub fn waiting(&self) -> usize {
+        self.buf.len() - self.at
+    }
+
     /// More data.
     pub fn feed(&mut self, data: &[u8]) {
         if self.at > 0 && (self.at > 64 << 10 || self.at == self.buf.len()) {

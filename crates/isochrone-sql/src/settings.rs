@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::hash::Fnv64;
+use isochrone_base::memory::Budget;
 use isochrone_txn::kv::Isolation;
 use isochrone_types::{ByteaOutput, DateOrder, Error, IntervalStyle, SqlState, TimeZone};
 
@@ -599,6 +600,7 @@ impl Settings {
             },
             transaction_time: self.eval.transaction_time,
             interrupt: self.eval.interrupt.clone(),
+            memory: self.eval.memory.clone(),
         };
         let mut hash = Fnv64::default();
         for name in ["TimeZone", "DateStyle", "IntervalStyle", "extra_float_digits", "bytea_output"] {
@@ -629,6 +631,11 @@ impl Settings {
     /// What stops functions of the running statement.
     pub fn set_interrupt(&mut self, interrupt: isochrone_types::Interrupt) {
         self.eval.interrupt = interrupt;
+    }
+
+    /// What functions ask for room.
+    pub fn set_memory(&mut self, memory: Arc<Budget>) {
+        self.eval.memory = memory;
     }
 
     /// Sets the start of the transaction, in microseconds since 2000.

@@ -14,7 +14,7 @@ use isochrone_clock::Hlc;
 use isochrone_env::{Random, Timer};
 use isochrone_shard::api::{self, BoxFuture, ReadSpan, ShardClient};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::config::Config;
 use crate::kv::{Error, KvTxn, TxnOptions};
@@ -30,6 +30,23 @@ pub const CLOCK_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Who waits for a clock looks at it at least this often: it may have been set.
 const CLOCK_LOOK_EVERY: Duration = Duration::from_millis(100);
 
+/// On its way into the logs a staged piece is there several times. So much of the memory that transactions may hold is under
+/// way at once, one part in so many; other pieces wait.
+const STAGED_PART: usize = 8;
+
+/// Counts the bytes of staged pieces that are under way, in KiB.
+struct Staging {
+    room: Semaphore,
+    kib: u32,
+}
+
+impl Staging {
+    fn new(bytes: usize) -> Staging {
+        let kib = (bytes >> 10).clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
+        Staging { room: Semaphore::new(kib), kib: u32::try_from(kib).unwrap_or(u32::MAX) }
+    }
+}
+
 /// See the module.
 pub struct Coordinator {
     pub(crate) client: Arc<dyn ShardClient>,
@@ -41,6 +58,7 @@ pub struct Coordinator {
     pub(crate) metrics: Metrics,
     pub(crate) runtime: Handle,
     pub(crate) unfinished: Arc<Semaphore>,
+    staging: Staging,
     broken: OnceLock<(&'static str, String)>,
 }
 
@@ -64,6 +82,7 @@ impl Coordinator {
             metrics: Metrics::new(),
             runtime: Handle::current(),
             unfinished: Arc::new(Semaphore::new(config.unfinished_max)),
+            staging: Staging::new(config.memory.limit() / STAGED_PART),
             broken: OnceLock::new(),
             config,
         }))
@@ -99,6 +118,13 @@ impl Coordinator {
     /// The first answer that cannot be, if there ever was one: the invariant's id, and what was seen.
     pub fn broken(&self) -> Option<&(&'static str, String)> {
         self.broken.get()
+    }
+
+    /// Waits until a staged piece of so many bytes may leave. One that is larger than all the room goes alone.
+    pub(crate) async fn room_to_stage(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
+        let kib = u32::try_from(bytes >> 10).unwrap_or(u32::MAX).saturating_add(1).min(self.staging.kib);
+        // Nobody closes it.
+        self.staging.room.acquire_many(kib).await.ok()
     }
 
     /// Commits of several pieces that are under way.

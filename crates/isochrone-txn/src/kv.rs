@@ -2,10 +2,11 @@
 //!
 //! [`KvTxn`] and [`KvStore`] are small enough to be faked in a test; the real ones stand in this crate, on shards.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use isochrone_base::memory::OutOfMemory;
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId, Value};
 pub use isochrone_shard::api::{BoxFuture, LockMode};
 
@@ -89,6 +90,8 @@ pub struct TxnOptions {
     pub external: Option<ClockWaits>,
     /// Of a transaction that writes.
     pub committed: Committed,
+    /// Where others see how much memory the transaction holds.
+    pub memory: Option<Arc<AtomicUsize>>,
 }
 
 impl TxnOptions {
@@ -108,6 +111,7 @@ impl Default for TxnOptions {
             snapshot: Snapshot::Now,
             external: None,
             committed: Committed::default(),
+            memory: None,
         }
     }
 }
@@ -132,7 +136,7 @@ pub enum Error {
     TooLarge(String),
     /// 53200: the memory of the node, or the share of one transaction, does not hold it. Nothing happened.
     #[error("out of memory: {0}")]
-    OutOfMemory(String),
+    OutOfMemory(OutOfMemory),
     /// 25006: a write in a read-only transaction.
     #[error("cannot write in a read-only transaction")]
     ReadOnly,

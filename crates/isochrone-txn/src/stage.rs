@@ -128,7 +128,10 @@ enum End {
 async fn send(coordinator: &Coordinator, piece: Piece) -> Result<(usize, End), Error> {
     let at = piece.piece as usize;
     let client = &coordinator.client;
+    let bytes = piece.writes.iter().map(|w| w.key.len() + w.value.as_ref().map_or(0, Bytes::len)).sum();
+    let room = coordinator.room_to_stage(bytes).await;
     let answer = coordinator.answer(|| client.prepare(piece.clone()), || moved(coordinator, &piece)).await;
+    drop(room);
     match answer {
         Ok(Prepared::Staged) => return Ok((at, End::Staged)),
         Ok(Prepared::Refused(why)) => return Err(Error::Serialization(why)),

@@ -117,7 +117,10 @@ impl Txn {
         }
         Txn {
             id: coordinator.new_txn_id(),
-            memory: coordinator.config.memory.account(),
+            memory: match &options.memory {
+                Some(gauge) => coordinator.config.memory.account_in(gauge),
+                None => coordinator.config.memory.account(),
+            },
             staged: None,
             staged_bytes: 0,
             uncertain_to,
@@ -209,7 +212,7 @@ impl Txn {
             self.memory.shrink(held - now);
             return Ok(());
         }
-        self.memory.grow(now - held).map_err(|e| Error::OutOfMemory(e.to_string()))
+        self.memory.grow(now - held).map_err(Error::OutOfMemory)
     }
 
     /// R5: T moves up to `to`; what was read before is validated up to it. The read under way is not part of that:

@@ -191,6 +191,17 @@ impl Datum {
         }
     }
 
+    /// About how many bytes lie behind the value, at once: items of an array count alike.
+    #[inline]
+    pub fn extent(&self) -> usize {
+        match self {
+            Datum::Text(s) | Datum::Bpchar(s) => s.len(),
+            Datum::Bytes(b) => b.len(),
+            Datum::Array(a) => a.items.len() * size_of::<Datum>(),
+            _ => 0,
+        }
+    }
+
     /// Bytes of memory that the value holds, its own 24 included: for budgets.
     pub fn memory_bytes(&self) -> usize {
         size_of::<Datum>()

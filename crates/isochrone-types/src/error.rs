@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+use isochrone_base::memory::OutOfMemory;
+
 /// A result whose error is an SQL [`Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -28,6 +30,15 @@ impl fmt::Display for SqlState {
 impl fmt::Debug for SqlState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.0)
+    }
+}
+
+impl From<OutOfMemory> for Error {
+    #[cold]
+    fn from(e: OutOfMemory) -> Error {
+        Error::new(SqlState::OUT_OF_MEMORY, "out of memory")
+            .with_detail(format!("{e}."))
+            .with_hint(OutOfMemory::HINT)
     }
 }
 

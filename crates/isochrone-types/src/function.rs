@@ -28,6 +28,8 @@ use registry::{P, Sig};
 
 /// Longest string that a function makes, in bytes. More is 54000.
 pub const RESULT_BYTES_MAX: usize = 64 << 20;
+/// From here on a value is asked room for before it is made, in bytes.
+const LARGE_BYTES: usize = 1 << 20;
 
 /// A function's code. The arguments have the types that resolution said; a strict function is never called with a
 /// NULL.
@@ -62,12 +64,17 @@ pub struct ResolvedFunction {
 }
 
 impl ResolvedFunction {
-    /// Calls the function; answers NULL for a NULL argument of a strict one. 57014 when the statement is to end.
+    /// Calls the function; answers NULL for a NULL argument of a strict one. 57014 when the statement is to end, 53200 when
+    /// an argument is large and the node has no room for another value like it.
     #[inline]
     pub fn call(&self, args: &[Datum], ctx: &EvalContext<'_>) -> Result<Datum> {
         ctx.settings.interrupt.check()?;
         if self.strict && args.iter().any(Datum::is_null) {
             return Ok(Datum::Null);
+        }
+        let bytes = args.iter().map(Datum::extent).fold(0, usize::saturating_add);
+        if bytes >= LARGE_BYTES {
+            ctx.settings.memory.admit(bytes)?;
         }
         (self.func)(args, ctx)
     }

@@ -2,6 +2,7 @@
 
 pub use crate::datetime::TimeZone;
 use crate::error::{Error, Result, SqlState};
+use isochrone_base::memory::Budget;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -141,6 +142,8 @@ pub struct Settings {
     pub transaction_time: i64,
     /// Set when the running statement is to stop.
     pub interrupt: Interrupt,
+    /// What the node may hold: functions ask it before they make a large value.
+    pub memory: Arc<Budget>,
 }
 
 impl Default for Settings {
@@ -153,6 +156,7 @@ impl Default for Settings {
             interval_style: IntervalStyle::Postgres,
             transaction_time: 0,
             interrupt: Interrupt::default(),
+            memory: Budget::unlimited(),
         }
     }
 }

@@ -9,6 +9,9 @@
 //! One process has a directory open at a time. What `commit`, `execute` or `query` returned `Ok` for is on fsynced
 //! storage. Dropping a [`Database`] loses nothing; [`Database::close`] makes the next start quick.
 //!
+//! By default the database uses up to half of the memory that the machine or the control group has; a program with other plans
+//! says less in [`NodeConfig::memory_bytes`]. Statements that need more are refused (53200).
+//!
 //! Must be used inside a tokio runtime with time enabled, whose threads have [`STACK_BYTES_MIN`] of stack, as they do unless
 //! told otherwise. Statements that need more bring it along.
 #![forbid(unsafe_code)]
@@ -19,7 +22,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub use convert::FromDatum;
-use isochrone_server::{NodeConfig, Running};
+use isochrone_base::memory::Account;
+pub use isochrone_server::NodeConfig;
+use isochrone_server::Running;
 use isochrone_sql::face::{Outcome, OutputColumn, RowSink};
 pub use isochrone_sql::parse::STACK_BYTES_MIN;
 use isochrone_sql::session::{self, Session};
@@ -158,14 +163,16 @@ impl Transaction {
     }
 }
 
-/// Collects rows in memory.
-#[derive(Default)]
+/// Collects rows in memory, which counts as the statement's.
 struct Collect {
     rows: Vec<Vec<Datum>>,
+    memory: Account,
 }
 
 impl RowSink for Collect {
     fn row(&mut self, row: &[Datum]) -> Result<(), Error> {
+        let bytes = row.iter().map(Datum::memory_bytes).sum::<usize>();
+        self.memory.grow(bytes + size_of::<Vec<Datum>>())?;
         self.rows.push(row.to_vec());
         Ok(())
     }
@@ -183,6 +190,7 @@ impl RowSink for Collect {
     }
     fn reset(&mut self) {
         self.rows.clear();
+        self.memory.shrink(usize::MAX);
     }
 }
 
@@ -191,7 +199,7 @@ async fn run(session: &mut Session, sql: &str, params: &[Datum]) -> Result<(u64,
     let prepared = session.parse(sql, &types).await?;
     let columns: Arc<[OutputColumn]> = prepared.columns().unwrap_or_default().into();
     let mut portal = session.bind(&prepared, params.to_vec())?;
-    let mut sink = Collect::default();
+    let mut sink = Collect { rows: Vec::new(), memory: session.activity().account() };
     let outcome = session.execute(&mut portal, 0, true, &mut sink).await?;
     session.sync().await?;
     let count = match outcome {

@@ -97,6 +97,10 @@ struct StartArgs {
     /// For tests: the wall clock is off by the milliseconds in this file, which is read again and again. Needs --insecure.
     #[arg(long, value_name = "FILE", hide = true)]
     unsafe_clock_offset_file: Option<PathBuf>,
+    /// Memory that this node may use, such as 512MB or 8GB: caches and what statements hold. Statements that need more are
+    /// refused. [default: half of what the machine or the control group has]
+    #[arg(long, value_name = "SIZE", value_parser = isochrone_server::config::size)]
+    memory: Option<u64>,
     /// Where rows live.
     #[arg(long, value_enum, default_value = "lsm")]
     storage: StorageArg,
@@ -180,6 +184,7 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
         StorageArg::Lsm => Storage::Lsm,
         StorageArg::Memory => Storage::Memory,
     };
+    config.node.memory_bytes = args.memory.unwrap_or(0);
     if let Some(bytes) = args.wal_bytes_max {
         config.node.wal_bytes_max = bytes;
     }

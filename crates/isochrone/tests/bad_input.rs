@@ -55,6 +55,17 @@ fn an_address_others_can_reach_needs_a_word() {
 }
 
 #[test]
+fn a_memory_that_is_none() {
+    let dir = tempfile::tempdir().unwrap();
+    for (size, answer) in [("much", "is not a size"), ("1MB", "needs at least 64 MB")] {
+        let out = isochrone().args(["start", "--memory", size, "--data"]).arg(dir.path()).output().unwrap();
+        assert!(!out.status.success());
+        let text = String::from_utf8_lossy(&out.stderr);
+        assert!(text.contains(answer), "{size}: {text}");
+    }
+}
+
+#[test]
 fn words_that_make_no_sense_are_answered_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");

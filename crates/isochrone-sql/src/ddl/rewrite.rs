@@ -29,7 +29,7 @@ use crate::session::kv_error;
 /// Rows per batch.
 pub const BATCH_ROWS: usize = 2_000;
 /// Bytes of keys and values per batch, about.
-pub const BATCH_BYTES: usize = 8 << 20;
+pub const BATCH_BYTES: usize = 1 << 20;
 /// Rows that a load into a fresh table keeps for the transaction's buffer before it goes on in bulk.
 pub const STAGED_ROWS_MAX: usize = 5_000;
 /// And bytes of them.

@@ -4,6 +4,8 @@ use isochrone_types::Datum;
 
 /// Rows of one batch, about: operators stop filling a batch when it has so many.
 pub const BATCH_ROWS: usize = 1024;
+/// Bytes of one batch, about: where values are read or computed, a batch ends with the row that passes this.
+pub const BATCH_BYTES: usize = 1 << 20;
 
 /// Some rows, by column. Without columns there are still rows.
 #[derive(Clone, Debug, Default)]
@@ -48,6 +50,14 @@ impl Batch {
     /// A column.
     pub fn column(&self, column: usize) -> &[Datum] {
         &self.columns[column]
+    }
+
+    /// Cuts off the rows from `at` on.
+    pub fn split_off(&mut self, at: usize) -> Batch {
+        let columns = self.columns.iter_mut().map(|c| c.split_off(at)).collect();
+        let len = self.len - at;
+        self.len = at;
+        Batch { columns, len }
     }
 
     /// Adds a column.

@@ -21,7 +21,7 @@ use super::batch::{BATCH_ROWS, Batch};
 use super::eval::{RowRef, eval};
 use super::ops::Op;
 use super::table::TableWriter;
-use super::{Exec, collect, kv_error};
+use super::{Exec, ROW_BYTES, collect, kv_error};
 use crate::descriptor::TableDescriptor;
 use crate::plan::expr::Expr;
 use crate::plan::node::Exprs;
@@ -233,7 +233,9 @@ async fn insert(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                 continue;
             }
             if p.conflict.is_some() {
-                touched.insert(p.writer.rows.key(&row)?);
+                let key = p.writer.rows.key(&row)?;
+                x.state.charge(key.len() + ROW_BYTES)?;
+                touched.insert(key);
             }
             insert_row(&p.writer, &row, x).await?;
             changed += 1;
@@ -417,20 +419,45 @@ async fn lock_target(
     Ok(Some((now, changed)))
 }
 
-/// A row to write.
-struct Change {
+/// A row that is written when everything was read: as it is stored, which is a fraction of what its values take.
+struct Later {
     key: Key,
+    /// For its index entries; empty if those stay.
     old: Vec<Datum>,
-    new: Vec<Datum>,
+    /// Its key, if that changes, and the rest of it.
+    new: (Option<Key>, Value),
+}
+
+impl Later {
+    fn new(p: &UpdatePlan, key: Key, old: Vec<Datum>, new: &[Datum]) -> Result<Later, Error> {
+        let codec = &p.writer.rows;
+        let new_key = if p.moves { Some(codec.key(new)?).filter(|k| *k != key) } else { None };
+        let old = if p.indexes.is_empty() { Vec::new() } else { old };
+        Ok(Later { key, old, new: (new_key, codec.value(new)?) })
+    }
+
+    fn bytes(&self) -> usize {
+        let (new_key, new) = &self.new;
+        let keys = self.key.len() + new_key.as_ref().map_or(0, Key::len);
+        size_of::<Later>() + keys + new.len() + self.old.iter().map(Datum::memory_bytes).sum::<usize>()
+    }
+
+    async fn write(self, p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(), Error> {
+        let (new_key, new) = &self.new;
+        let new = p.writer.rows.decode(new_key.as_ref().unwrap_or(&self.key), new)?;
+        replace_row(&p.writer, &p.indexes, p.moves, &self.key, &self.old, &new, x).await
+    }
 }
 
 async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
     let mut returned = Returned::new(p.returning.as_ref());
     let mut changed = 0;
     let mut seen: FxHashSet<Key> = FxHashSet::default();
-    let mut pending: Vec<Change> = Vec::new();
+    let mut later: Vec<Later> = Vec::new();
     let mut op = Op::new(&p.input);
     while let Some(b) = op.next(&p.input, x).await? {
+        // Written only when the batch was read: see X3.
+        let mut now = Vec::new();
         for r in 0..b.len() {
             x.pause(1).await?;
             let mut input = b.row(r);
@@ -440,7 +467,7 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                 if !seen.insert(key.clone()) {
                     continue;
                 }
-                x.state.charge(key.len() + 48)?;
+                x.state.charge(key.len() + ROW_BYTES)?;
             }
             let (old, moved) = if p.locked {
                 (found, false)
@@ -467,35 +494,39 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                 returned.add(p.returning.as_ref(), &input, x).await?;
             }
             changed += 1;
-            if !p.streaming {
-                x.state.charge(
-                    key.len() + old.iter().chain(&new).map(Datum::memory_bytes).sum::<usize>() + 96,
-                )?;
+            if p.streaming {
+                now.push((key, old, new));
+            } else {
+                let change = Later::new(p, key, old, &new)?;
+                x.state.charge(change.bytes())?;
+                later.push(change);
             }
-            pending.push(Change { key, old, new });
         }
-        if p.streaming {
-            write_changes(p, &mut pending, x).await?;
+        for (key, old, new) in now {
+            replace_row(&p.writer, &p.indexes, p.moves, &key, &old, &new, x).await?;
         }
     }
-    write_changes(p, &mut pending, x).await?;
+    drop(op);
+    for change in later {
+        let bytes = change.bytes();
+        change.write(p, x).await?;
+        // From here on the transaction holds it.
+        x.state.release(bytes);
+    }
     Ok((changed, returned.finish()))
-}
-
-async fn write_changes(p: &UpdatePlan, pending: &mut Vec<Change>, x: &mut Exec<'_>) -> Result<(), Error> {
-    for c in pending.drain(..) {
-        replace_row(&p.writer, &p.indexes, p.moves, &c.key, &c.old, &c.new, x).await?;
-    }
-    Ok(())
 }
 
 async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
     let mut returned = Returned::new(p.returning.as_ref());
     let mut changed = 0;
     let mut seen: FxHashSet<Key> = FxHashSet::default();
-    let mut pending: Vec<(Key, Vec<Datum>)> = Vec::new();
+    // Rows that go when everything was read, with what their index entries are made of.
+    let mut later: Vec<(Key, Vec<Datum>)> = Vec::new();
+    let bytes =
+        |key: &Key, old: &[Datum]| key.len() + ROW_BYTES + old.iter().map(Datum::memory_bytes).sum::<usize>();
     let mut op = Op::new(&p.input);
     while let Some(b) = op.next(&p.input, x).await? {
+        let mut now = Vec::new();
         for r in 0..b.len() {
             x.pause(1).await?;
             let mut input = b.row(r);
@@ -505,7 +536,7 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                 if !seen.insert(key.clone()) {
                     continue;
                 }
-                x.state.charge(key.len() + 48)?;
+                x.state.charge(key.len() + ROW_BYTES)?;
             }
             let (old, moved) = if p.locked {
                 (found, false)
@@ -522,19 +553,23 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
             }
             returned.add(p.returning.as_ref(), &input, x).await?;
             changed += 1;
-            if !p.streaming {
-                x.state.charge(key.len() + old.iter().map(Datum::memory_bytes).sum::<usize>() + 72)?;
+            if p.streaming {
+                now.push((key, old));
+            } else {
+                let old = if p.writer.indexes.is_empty() { Vec::new() } else { old };
+                x.state.charge(bytes(&key, &old))?;
+                later.push((key, old));
             }
-            pending.push((key, old));
         }
-        if p.streaming {
-            for (key, old) in pending.drain(..) {
-                remove_row(&p.writer, key, &old, x).await?;
-            }
+        for (key, old) in now {
+            remove_row(&p.writer, key, &old, x).await?;
         }
     }
-    for (key, old) in pending.drain(..) {
+    drop(op);
+    for (key, old) in later {
+        let bytes = bytes(&key, &old);
         remove_row(&p.writer, key, &old, x).await?;
+        x.state.release(bytes);
     }
     Ok((changed, returned.finish()))
 }

@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, cast, compare};
 use rustc_hash::FxHashSet;
 
-use super::batch::Batch;
+use super::batch::{BATCH_BYTES, Batch};
 use crate::plan::expr::{Expr, Function, Kind, QuantOp, SubKind};
 use crate::relation::Sequences;
 
@@ -344,6 +344,32 @@ pub fn eval_batch(e: &Expr, batch: &Batch, cx: &EvalCx<'_>) -> Result<Vec<Datum>
         Kind::Slot(s) => Ok(batch.column(*s).to_vec()),
         Kind::Const(d) => Ok(vec![d.clone(); batch.len()]),
         _ => (0..batch.len()).map(|r| eval(e, RowRef::Batch(batch, r), cx)).collect(),
+    }
+}
+
+/// As [`eval_batch`], for the rows from `range` on until the values are too many bytes for one batch: at least one row.
+pub fn eval_some(
+    e: &Expr,
+    batch: &Batch,
+    range: std::ops::Range<usize>,
+    cx: &EvalCx<'_>,
+) -> Result<Vec<Datum>, Error> {
+    match &e.kind {
+        Kind::Slot(s) => Ok(batch.column(*s)[range].to_vec()),
+        Kind::Const(d) => Ok(vec![d.clone(); range.len()]),
+        _ => {
+            let mut out = Vec::with_capacity(range.len());
+            let mut bytes = 0;
+            for r in range {
+                let value = eval(e, RowRef::Batch(batch, r), cx)?;
+                bytes += value.extent();
+                out.push(value);
+                if bytes >= BATCH_BYTES {
+                    break;
+                }
+            }
+            Ok(out)
+        }
     }
 }
 

@@ -50,7 +50,7 @@ pub(crate) async fn run(
     if !plan.subs.is_empty() || !plan.ctes.is_empty() || plan.outers > 0 {
         return Ok(None);
     }
-    let mut state = State { params: params.to_vec(), ..State::default() };
+    let mut state = State::new(plan, params.to_vec(), context.activity.account());
     let mut x = Exec {
         txn: &mut *context.txn,
         store: context.store,

@@ -4,17 +4,19 @@ use isochrone_types::{Datum, Error, hash};
 use rustc_hash::{FxHashMap, FxHasher};
 use std::hash::Hasher;
 
-use super::batch::{BATCH_ROWS, Batch};
+use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use super::eval::{RowRef, eval_batch, eval_true};
 use super::ops::Op;
 use super::scan::ScanRun;
-use super::{BATCH_WORK, Exec, collect};
-use crate::plan::expr::Expr;
+use super::{BATCH_WORK, Exec};
+use crate::plan::expr::{Expr, Kind};
 use crate::plan::node::{Node, NodeOp};
 use crate::plan::rel::JoinKind;
 
 /// No further row in a chain.
 const NONE: u32 = u32::MAX;
+/// What a row costs in a [`HashIndex`] beside its keys: the map is half empty after it has grown.
+const CHAIN_BYTES: usize = 40;
 /// Pairs of rows looked at between two pauses.
 const CANDIDATES_MAX: usize = 1 << 16;
 
@@ -76,20 +78,28 @@ impl JoinRun {
         x: &mut Exec<'_>,
     ) -> Result<(), Error> {
         let mut all = Batch::empty(right.cols.len());
-        for b in collect(right, x).await? {
+        let mut op = Op::new(right);
+        while let Some(b) = op.next(right, x).await? {
+            x.state.charge(b.memory_bytes())?;
             all.append(b);
         }
+        drop(op);
         if u32::try_from(all.len()).is_err() || all.len() as u32 == NONE {
             return Err(Error::new(
                 isochrone_types::SqlState::PROGRAM_LIMIT_EXCEEDED,
                 "a join's side has too many rows",
             ));
         }
+        x.state.charge(all.len())?;
         if !keys.is_empty() {
-            let cx = x.cx();
+            x.state.charge(all.len() * (keys.len() * size_of::<Datum>() + CHAIN_BYTES))?;
             let mut columns = Vec::new();
             for k in keys {
-                columns.push(eval_batch(k, &all, &cx)?);
+                let column = eval_batch(k, &all, &x.cx())?;
+                if !matches!(k.kind, Kind::Slot(_)) {
+                    x.state.charge(column.iter().map(Datum::extent).sum())?;
+                }
+                columns.push(column);
             }
             let mut heads: FxHashMap<u64, u32> = FxHashMap::default();
             let mut next = vec![NONE; all.len()];
@@ -100,7 +110,6 @@ impl JoinRun {
                     next[r] = heads.insert(h, r as u32).unwrap_or(NONE);
                 }
             }
-            x.state.charge(all.len() * (24 * columns.len() + 20))?;
             self.index = Some(HashIndex { heads, next, keys: columns });
         }
         if kind == JoinKind::Full {
@@ -256,7 +265,8 @@ impl LookupRun {
             return Err(Error::internal("a join's state does not fit its node"));
         };
         let mut out = Batch::empty(left.cols.len() + scan.columns.len());
-        while out.len() < BATCH_ROWS {
+        let mut bytes = 0;
+        while out.len() < BATCH_ROWS && bytes < BATCH_BYTES {
             if self.batch.is_none() {
                 let Some(b) = self.left.next(left, x).await? else { break };
                 self.batch = Some(b);
@@ -288,7 +298,9 @@ impl LookupRun {
                             continue;
                         }
                         self.matched = true;
-                        out.push_row(batch.row(row).into_iter().chain(found.row(r)));
+                        let right = found.row(r);
+                        bytes += right.iter().map(Datum::extent).sum::<usize>();
+                        out.push_row(batch.row(row).into_iter().chain(right));
                     }
                 }
                 None => {

@@ -8,8 +8,8 @@
 //! * `dml` INSERT, UPDATE, DELETE; `fast` the short way for statements on one row
 //!
 //! Invariants
-//!   X1  Rows kept by sorts, hash tables and materialised results are charged; past [`MEMORY_BYTES_MAX`] the
-//!       statement fails with 53200.
+//!   X1  Rows kept by sorts, hash tables and materialised results are charged to the statement's account before more
+//!       come; what does not fit fails with 53200. Batches under way hold [`batch::BATCH_BYTES`] at most, and one row.
 //!   X2  The cancel flag is looked at once per batch of every operator, and per row of loops without batches (57014).
 //!   X3  A changing statement never meets its own changes: it writes only after it has read, unless what it reads
 //!       next cannot contain what it wrote.
@@ -32,6 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use isochrone_base::Value;
+use isochrone_base::memory::Account;
 use isochrone_txn::kv::{KvStore, KvTxn, Lock};
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 use rustc_hash::FxHashSet;
@@ -48,9 +49,6 @@ use crate::stack::{Deep, Depth, Tree};
 use batch::Batch;
 use eval::{EvalCx, RowRef, SubAnswer, eval};
 use ops::Op;
-
-/// Memory that one execution may hold; more is 53200.
-pub const MEMORY_BYTES_MAX: usize = 256 << 20;
 
 /// What an execution works on.
 pub struct ExecContext<'a> {
@@ -71,36 +69,45 @@ pub struct ExecContext<'a> {
 }
 
 /// What an execution keeps between calls.
-#[derive(Default)]
 pub(crate) struct State {
     params: Vec<Datum>,
     outers: Vec<Datum>,
     subs: Vec<Option<SubAnswer>>,
     ctes: Vec<Option<Arc<Vec<Batch>>>>,
-    memory: usize,
+    memory: Account,
     stats: Option<Vec<NodeStats>>,
     /// Work since the last pause (X4).
     work: u32,
 }
 
 impl State {
+    fn new(plan: &Plan, params: Vec<Datum>, memory: Account) -> State {
+        State {
+            params,
+            outers: vec![Datum::Null; plan.outers],
+            subs: (0..plan.subs.len()).map(|_| None).collect(),
+            ctes: (0..plan.ctes.len()).map(|_| None).collect(),
+            memory,
+            stats: None,
+            work: 0,
+        }
+    }
+
     /// Accounts for memory (X1).
     pub fn charge(&mut self, bytes: usize) -> Result<(), Error> {
-        self.memory += bytes;
-        if self.memory > MEMORY_BYTES_MAX {
-            return Err(Error::new(SqlState::OUT_OF_MEMORY, "out of memory").with_detail(format!(
-                "The statement needs more than {} MiB for sorting, hashing or intermediate results.",
-                MEMORY_BYTES_MAX >> 20
-            )));
-        }
-        Ok(())
+        Ok(self.memory.grow(bytes)?)
     }
 
     /// Gives memory back.
     pub fn release(&mut self, bytes: usize) {
-        self.memory = self.memory.saturating_sub(bytes);
+        self.memory.shrink(bytes);
     }
 }
+
+/// What a row costs beside its values where it is kept by itself, in a list or a set.
+pub(crate) const ROW_BYTES: usize = 64;
+/// Bytes given to a sink before it is asked whether it takes more.
+const SINK_BYTES: usize = 64 << 10;
 
 /// Calls a function for some expressions.
 type Visit<'v> = dyn Fn(&mut dyn FnMut(&Expr)) + Sync + 'v;
@@ -208,8 +215,9 @@ impl Exec<'_> {
                 }
                 continue;
             }
-            charged += b.memory_bytes();
-            self.state.charge(b.memory_bytes())?;
+            let bytes = b.memory_bytes() + b.len() * ROW_BYTES;
+            charged += bytes;
+            self.state.charge(bytes)?;
             for r in 0..b.len() {
                 rows.push(sub.slots.iter().map(|s| b.get(*s, r).clone()).collect());
             }
@@ -231,6 +239,8 @@ impl Exec<'_> {
                 SubAnswer::Value(Datum::array(*element, items))
             }
             SubKind::In | SubKind::Quantified(..) => {
+                // The set has the rows once more.
+                self.state.charge(rows.len() * (sub.slots.len() * size_of::<Datum>() + ROW_BYTES))?;
                 let has_null = rows.iter().any(|r| r.iter().any(Datum::is_null));
                 let set: FxHashSet<Vec<Datum>> =
                     rows.iter().filter(|r| !r.iter().any(Datum::is_null)).cloned().collect();
@@ -303,21 +313,14 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    /// A fresh execution. `params` are converted to the types of [`Plan::params`]; fewer is 08P01 when one is missed.
-    pub fn new(plan: Arc<Plan>, params: Vec<Datum>) -> Cursor {
+    /// A fresh execution, which holds its rows on `memory`. `params` are converted to the types of [`Plan::params`]; fewer is
+    /// 08P01 when one is missed.
+    pub fn new(plan: Arc<Plan>, params: Vec<Datum>, memory: Account) -> Cursor {
         let progress = match &plan.kind {
             PlanKind::Query { node, .. } => Progress::Query(Tree::new(plan.depth(), || Op::new(node))),
             _ => Progress::Waiting,
         };
-        let state = State {
-            params,
-            outers: vec![Datum::Null; plan.outers],
-            subs: (0..plan.subs.len()).map(|_| None).collect(),
-            ctes: (0..plan.ctes.len()).map(|_| None).collect(),
-            memory: 0,
-            stats: None,
-            work: 0,
-        };
+        let state = State::new(&plan, params, memory);
         Cursor { plan, state, progress, rest: None, emitted: 0, begun: false, done: false }
     }
 
@@ -436,12 +439,25 @@ impl Cursor {
                 self.emitted -= rest.len() as u64;
                 self.rest = Some(rest);
             }
+            // A client that reads slowly holds it for long.
+            let held = batch.memory_bytes();
+            self.state.charge(held)?;
+            let mut bytes = 0;
             for r in 0..batch.len() {
                 row.clear();
                 row.extend((0..batch.width()).map(|c| batch.get(c, r).clone()));
                 sink.row(&row)?;
+                bytes += row.iter().map(Datum::extent).sum::<usize>();
+                if bytes >= SINK_BYTES {
+                    bytes = 0;
+                    let _slow = context.activity.waits_for(Wait::ClientWrite);
+                    sink.ready().await?;
+                }
             }
+            row.clear();
             given += batch.len() as u64;
+            drop(batch);
+            self.state.release(held);
             let slow = context.activity.waits_for(Wait::ClientWrite);
             sink.ready().await?;
             drop(slow);
@@ -465,7 +481,7 @@ pub async fn run_to_sink(
     {
         return Ok(outcome);
     }
-    Cursor::new(plan.clone(), params).run_to_sink(context, sink, 0).await
+    Cursor::new(plan.clone(), params, context.activity.account()).run_to_sink(context, sink, 0).await
 }
 
 /// Collects the rows of a node, charged.

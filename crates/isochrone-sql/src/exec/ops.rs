@@ -7,12 +7,12 @@ use isochrone_txn::kv::{self, BoxFuture};
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type, cast, resolve_operator};
 use rustc_hash::FxHashSet;
 
-use super::batch::{BATCH_ROWS, Batch};
-use super::eval::{RowRef, eval, eval_batch, eval_filter, sub_value};
+use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
+use super::eval::{RowRef, eval, eval_filter, eval_some, sub_value};
 use super::join::{JoinRun, LookupRun};
 use super::scan::ScanRun;
 use super::sort::{AggregateRun, SetOpRun, SortRun};
-use super::{BATCH_WORK, Exec, collect, kv_error};
+use super::{BATCH_WORK, Exec, ROW_BYTES, collect, kv_error};
 use crate::parse_locks::RowWait;
 use crate::plan::expr::Expr;
 use crate::plan::node::{ApplyItem, LockTarget, Node, NodeOp};
@@ -32,6 +32,8 @@ enum Run {
     Values(usize),
     Function(Option<FunctionRun>),
     Input(Box<Op>),
+    /// With rows of the input that did not fit the last batch.
+    Compute(Box<Op>, Option<Batch>),
     Lock(Box<Op>, Option<Batch>, usize),
     Join(Box<JoinRun>),
     Lookup(Box<LookupRun>),
@@ -52,8 +54,9 @@ impl Op {
             NodeOp::Virtual { .. } => Run::Virtual(None),
             NodeOp::Values { .. } => Run::Values(0),
             NodeOp::Function { .. } => Run::Function(None),
-            NodeOp::Filter { input, .. } | NodeOp::Project { input, .. } | NodeOp::Apply { input, .. } => {
-                Run::Input(Box::new(Op::new(input)))
+            NodeOp::Filter { input, .. } => Run::Input(Box::new(Op::new(input))),
+            NodeOp::Project { input, .. } | NodeOp::Apply { input, .. } => {
+                Run::Compute(Box::new(Op::new(input)), None)
             }
             NodeOp::Lock { input, .. } => Run::Lock(Box::new(Op::new(input)), None, 0),
             NodeOp::HashJoin { left, .. } | NodeOp::LoopJoin { left, .. } => {
@@ -145,12 +148,17 @@ impl Op {
                 x.reserve(reserve, end - *at).await?;
                 let cx = x.cx();
                 let mut batch = Batch::empty(node.cols.len());
+                let mut bytes = 0;
                 for row in &rows[*at..end] {
                     let values =
                         row.iter().map(|e| eval(e, RowRef::NONE, &cx)).collect::<Result<Vec<_>, _>>()?;
+                    bytes += values.iter().map(Datum::extent).sum::<usize>();
                     batch.push_row(values);
+                    *at += 1;
+                    if bytes >= BATCH_BYTES {
+                        break;
+                    }
                 }
-                *at = end;
                 Ok(Some(batch))
             }
             (Run::Function(run), NodeOp::Function { function, args, ty, ordinality, .. }) => {
@@ -184,35 +192,71 @@ impl Op {
                 }
                 Ok(None)
             }
-            (Run::Input(input), NodeOp::Project { input: source, exprs, reserve }) => {
-                let Some(b) = input.next(source, x).await? else { return Ok(None) };
+            (Run::Compute(input, rest), NodeOp::Project { input: source, exprs, reserve }) => {
+                let next = match rest.take() {
+                    Some(b) => Some(b),
+                    None => input.next(source, x).await?,
+                };
+                let Some(mut b) = next else { return Ok(None) };
                 x.reserve(reserve, b.len()).await?;
                 let cx = x.cx();
-                if !reserve.is_empty() {
+                let (out, done) = if reserve.is_empty() {
+                    let mut columns: Vec<Vec<Datum>> = Vec::with_capacity(exprs.len());
+                    let mut done = b.len();
+                    for e in exprs {
+                        let column = eval_some(e, &b, 0..done, &cx)?;
+                        done = column.len();
+                        columns.push(column);
+                    }
+                    for c in &mut columns {
+                        c.truncate(done);
+                    }
+                    (Batch::from_columns(columns, done), done)
+                } else {
                     // Sequences are taken from row by row, from left to right.
                     let mut out = Batch::empty(exprs.len());
-                    for r in 0..b.len() {
-                        let row = RowRef::Batch(&b, r);
+                    let mut bytes = 0;
+                    while out.len() < b.len() && bytes < BATCH_BYTES {
+                        let row = RowRef::Batch(&b, out.len());
                         let values =
                             exprs.iter().map(|e| eval(e, row, &cx)).collect::<Result<Vec<_>, _>>()?;
+                        bytes += values.iter().map(Datum::extent).sum::<usize>();
                         out.push_row(values);
                     }
-                    return Ok(Some(out));
+                    let done = out.len();
+                    (out, done)
+                };
+                if done < b.len() {
+                    *rest = Some(b.split_off(done));
                 }
-                let mut columns = Vec::with_capacity(exprs.len());
-                for e in exprs {
-                    columns.push(eval_batch(e, &b, &cx)?);
-                }
-                Ok(Some(Batch::from_columns(columns, b.len())))
+                Ok(Some(out))
             }
-            (Run::Input(input), NodeOp::Apply { input: source, items }) => {
-                let Some(mut b) = input.next(source, x).await? else { return Ok(None) };
-                for item in items {
-                    let mut column = Vec::with_capacity(b.len());
-                    for r in 0..b.len() {
-                        column.push(apply_item(item, RowRef::Batch(&b, r), x).await?);
+            (Run::Compute(input, rest), NodeOp::Apply { input: source, items }) => {
+                let next = match rest.take() {
+                    Some(b) => Some(b),
+                    None => input.next(source, x).await?,
+                };
+                let Some(mut b) = next else { return Ok(None) };
+                let mut columns: Vec<Vec<Datum>> = vec![Vec::new(); items.len()];
+                let (mut done, mut bytes) = (0, 0);
+                while done < b.len() && bytes < BATCH_BYTES {
+                    let mut values = Vec::with_capacity(items.len());
+                    for item in items {
+                        // An item may use those before it.
+                        let value = apply_item(item, RowRef::Mixed(&b, done, &values), x).await?;
+                        bytes += value.extent();
+                        values.push(value);
                     }
-                    b.push_column(column);
+                    for (c, v) in columns.iter_mut().zip(values) {
+                        c.push(v);
+                    }
+                    done += 1;
+                }
+                if done < b.len() {
+                    *rest = Some(b.split_off(done));
+                }
+                for c in columns {
+                    b.push_column(c);
                 }
                 Ok(Some(b))
             }
@@ -247,7 +291,7 @@ impl Op {
                     let mut keep = Vec::with_capacity(b.len());
                     for r in 0..b.len() {
                         let key: Vec<Datum> = on.iter().map(|s| b.get(*s, r).clone()).collect();
-                        let bytes = key.iter().map(Datum::memory_bytes).sum::<usize>() + 32;
+                        let bytes = key.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES;
                         let new = seen.insert(key);
                         if new {
                             x.state.charge(bytes)?;
@@ -359,11 +403,11 @@ pub(crate) async fn apply_item(item: &ApplyItem, row: RowRef<'_>, x: &mut Exec<'
             for ((k, _), v) in binds.iter().zip(values) {
                 x.state.outers[*k] = v;
             }
-            let before = x.state.memory;
+            let before = x.state.memory.held();
             let answer = x.run_sub(*sub, kind).await?;
             let value = sub_value(kind, &left_values, &answer, &x.cx())?;
             // What the subquery held is gone with it.
-            let held = x.state.memory.saturating_sub(before);
+            let held = x.state.memory.held().saturating_sub(before);
             x.state.release(held);
             Ok(value)
         }
@@ -470,6 +514,8 @@ enum FunctionState {
         add: isochrone_types::ResolvedFunction,
     },
     Items(std::vec::IntoIter<Datum>),
+    /// The next item of an array.
+    Unnest(Arc<isochrone_types::Array>, usize),
 }
 
 impl FunctionRun {
@@ -478,9 +524,9 @@ impl FunctionRun {
         let values = args.iter().map(|e| eval(e, RowRef::NONE, &cx)).collect::<Result<Vec<_>, _>>()?;
         let zero = || Error::invalid_parameter("step size cannot equal zero");
         let state = match function {
-            SetFunction::Scalar => FunctionState::Items(values.into_iter().collect::<Vec<_>>().into_iter()),
+            SetFunction::Scalar => FunctionState::Items(values.into_iter()),
             SetFunction::Unnest => match values.first() {
-                Some(Datum::Array(a)) => FunctionState::Items(a.items.clone().into_iter()),
+                Some(Datum::Array(a)) => FunctionState::Unnest(a.clone(), 0),
                 _ => FunctionState::Done,
             },
             SetFunction::RegexpMatches => {
@@ -545,6 +591,10 @@ impl FunctionRun {
         match &mut self.state {
             FunctionState::Done => Ok(None),
             FunctionState::Items(items) => Ok(items.next()),
+            FunctionState::Unnest(array, at) => {
+                *at += 1;
+                Ok(array.items.get(*at - 1).cloned())
+            }
             FunctionState::Int { next, last, step, narrow } => {
                 let past = if *step > 0 { *next > *last } else { *next < *last };
                 if past {

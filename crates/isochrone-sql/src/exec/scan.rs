@@ -8,7 +8,7 @@ use isochrone_txn::kv::{Lock, ScanOptions};
 use isochrone_types::key::encode_key;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
-use super::batch::{BATCH_ROWS, Batch};
+use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use super::eval::{RowRef, eval, eval_true};
 use super::{BATCH_WORK, Exec, kv_error};
 use crate::plan::expr::Expr;
@@ -25,6 +25,8 @@ pub(crate) struct ScanRun {
     opened: bool,
     points: VecDeque<Key>,
     ranges: VecDeque<KeyRange>,
+    /// Of the last page, what did not fit a batch.
+    rows: std::vec::IntoIter<(Bytes, Value)>,
     page: usize,
 }
 
@@ -151,19 +153,29 @@ impl ScanRun {
             self.open(scan, row, x)?;
         }
         let mut out = Batch::empty(scan.columns.len());
+        let mut bytes = 0;
         while out.is_empty() {
             x.pause(BATCH_WORK).await?;
             if !self.points.is_empty() {
-                while out.len() < BATCH_ROWS {
+                while out.len() < BATCH_ROWS && bytes < BATCH_BYTES {
                     let Some(key) = self.points.pop_front() else { break };
                     let found = match scan.peek {
                         true => x.txn.peek(&key).await,
                         false => x.txn.get(&key, scan.lock).await,
                     };
                     let Some(value) = found.map_err(kv_error)? else { continue };
-                    self.take(scan, &key, value, &mut out, x).await?;
+                    bytes += self.take(scan, &key, value, &mut out, x).await?;
                 }
                 continue;
+            }
+            while out.len() < BATCH_ROWS
+                && bytes < BATCH_BYTES
+                && let Some((key, value)) = self.rows.next()
+            {
+                bytes += self.take(scan, &key, value, &mut out, x).await?;
+            }
+            if !out.is_empty() {
+                break;
             }
             let Some(range) = self.ranges.pop_front() else { return Ok(None) };
             let options = ScanOptions { reverse: scan.reverse, rows_max: self.page };
@@ -176,14 +188,12 @@ impl ScanRun {
             if let Some(rest) = page.rest {
                 self.ranges.push_front(rest);
             }
-            for (key, value) in page.rows {
-                self.take(scan, &key, value, &mut out, x).await?;
-            }
+            self.rows = page.rows.into_iter();
         }
         Ok(Some(out))
     }
 
-    /// Decodes a row of the key space and keeps it if it satisfies the filter.
+    /// Decodes a row of the key space and keeps it if it satisfies the filter. Gives its bytes, if so.
     async fn take(
         &mut self,
         scan: &Scan,
@@ -191,7 +201,7 @@ impl ScanRun {
         value: Value,
         out: &mut Batch,
         x: &mut Exec<'_>,
-    ) -> Result<(), Error> {
+    ) -> Result<usize, Error> {
         let row = if scan.index == 0 || scan.covering {
             scan.reader.decode(key, &value)?
         } else {
@@ -203,7 +213,7 @@ impl ScanRun {
             };
             match found.map_err(kv_error)? {
                 // The entry was read at another moment than the row.
-                None if scan.peek => return Ok(()),
+                None if scan.peek => return Ok(0),
                 Some(v) => scan.reader.decode(&primary, &v)?,
                 None => {
                     return Err(Error::new(
@@ -216,10 +226,11 @@ impl ScanRun {
         if let Some(f) = &scan.filter
             && !eval_true(f, RowRef::Slice(&row), &x.cx())?
         {
-            return Ok(());
+            return Ok(0);
         }
+        let bytes = row.iter().map(Datum::extent).sum();
         out.push_row(row);
-        Ok(())
+        Ok(bytes)
     }
 }
 

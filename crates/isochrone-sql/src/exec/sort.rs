@@ -6,11 +6,11 @@ use std::collections::VecDeque;
 use isochrone_types::{AggState, Datum, Error, Interrupt, compare};
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::Exec;
 use super::batch::{BATCH_ROWS, Batch};
 use super::eval::{RowRef, eval, eval_batch, eval_true};
 use super::ops::{Op, limit_values};
-use crate::plan::expr::Expr;
+use super::{Exec, ROW_BYTES};
+use crate::plan::expr::{Expr, Kind};
 use crate::plan::node::{AggregateNode, Node, SortNodeKey};
 use crate::plan::rel::SetOpKind;
 
@@ -39,7 +39,14 @@ fn compare_keys<'d>(
 /// A sort in progress.
 #[derive(Default)]
 pub(crate) struct SortRun {
-    sorted: Option<VecDeque<Batch>>,
+    sorted: Option<Sorted>,
+}
+
+/// Rows, and the order in which they come out.
+struct Sorted {
+    rows: Batch,
+    order: Vec<u32>,
+    at: usize,
 }
 
 impl SortRun {
@@ -60,7 +67,14 @@ impl SortRun {
             };
             self.sorted = Some(sort(input, keys, wanted, x).await?);
         }
-        Ok(self.sorted.as_mut().and_then(VecDeque::pop_front))
+        let Some(sorted) = &mut self.sorted else { return Ok(None) };
+        let end = (sorted.at + BATCH_ROWS).min(sorted.order.len());
+        if sorted.at == end {
+            return Ok(None);
+        }
+        let batch = sorted.rows.gather(&sorted.order[sorted.at..end]);
+        sorted.at = end;
+        Ok(Some(batch))
     }
 }
 
@@ -120,21 +134,30 @@ async fn sort(
     keys: &[SortNodeKey],
     wanted: Option<usize>,
     x: &mut Exec<'_>,
-) -> Result<VecDeque<Batch>, Error> {
+) -> Result<Sorted, Error> {
     let mut op = Op::new(input);
     let mut all = Batch::empty(input.cols.len());
     let mut columns: Vec<Vec<Datum>> = vec![Vec::new(); keys.len()];
     let mut charged = 0;
     if wanted == Some(0) {
-        return Ok(VecDeque::new());
+        return Ok(Sorted { rows: all, order: Vec::new(), at: 0 });
     }
+    // What lies behind the value of a column is there once.
+    let key_bytes = |k: &SortNodeKey, values: &[Datum]| {
+        let behind = match k.expr.kind {
+            Kind::Slot(_) => 0,
+            _ => values.iter().map(Datum::extent).sum(),
+        };
+        std::mem::size_of_val(values) + behind
+    };
     while let Some(b) = op.next(input, x).await? {
-        let mut bytes = b.memory_bytes();
+        // Twice four bytes for the order.
+        let mut bytes = b.memory_bytes() + 8 * b.len();
         {
             let cx = x.cx();
             for (c, k) in columns.iter_mut().zip(keys) {
                 let values = eval_batch(&k.expr, &b, &cx)?;
-                bytes += values.iter().map(Datum::memory_bytes).sum::<usize>();
+                bytes += key_bytes(k, &values);
                 c.extend(values);
             }
         }
@@ -152,7 +175,8 @@ async fn sort(
                 *c = index.iter().map(|r| c[*r as usize].clone()).collect();
             }
             x.state.release(charged);
-            charged = all.memory_bytes() + columns.iter().flatten().map(Datum::memory_bytes).sum::<usize>();
+            charged = all.memory_bytes() + 8 * all.len();
+            charged += columns.iter().zip(keys).map(|(c, k)| key_bytes(k, c)).sum::<usize>();
             x.state.charge(charged)?;
         }
     }
@@ -160,27 +184,55 @@ async fn sort(
     if let Some(n) = wanted {
         index.truncate(n);
     }
-    let interrupt = &x.eval.settings.interrupt;
-    index.chunks(BATCH_ROWS).map(|c| interrupt.check().map(|()| all.gather(c))).collect()
+    Ok(Sorted { rows: all, order: index, at: 0 })
 }
+
+/// Bytes after which a grouping pays for what it keeps: a row may bring large values.
+const UNPAID_BYTES: usize = 256 << 10;
 
 /// One group's aggregates.
 struct Group {
     key: Vec<Datum>,
     states: Vec<AggState>,
+    /// Empty where no aggregate is DISTINCT.
     distinct: Vec<FxHashSet<Vec<Datum>>>,
-    /// Arguments and sort keys of aggregates with ORDER BY.
+    /// Arguments and sort keys of aggregates with ORDER BY; empty where there are none.
     ordered: Vec<Vec<(Vec<Datum>, Vec<Datum>)>>,
 }
 
 impl Group {
     fn new(key: Vec<Datum>, aggregates: &[AggregateNode]) -> Group {
+        let for_all = |wanted: bool| if wanted { aggregates.len() } else { 0 };
+        let distinct = for_all(aggregates.iter().any(|a| a.distinct));
+        let ordered = for_all(aggregates.iter().any(|a| !a.order.is_empty()));
         Group {
             key,
             states: aggregates.iter().map(|a| a.spec.init()).collect(),
-            distinct: aggregates.iter().map(|_| FxHashSet::default()).collect(),
-            ordered: aggregates.iter().map(|_| Vec::new()).collect(),
+            distinct: (0..distinct).map(|_| FxHashSet::default()).collect(),
+            ordered: (0..ordered).map(|_| Vec::new()).collect(),
         }
+    }
+
+    /// What a group costs before it has seen a row: itself, its key in the map of keys, its lists.
+    fn bytes(key: &[Datum], aggregates: &[AggregateNode]) -> usize {
+        2 * (key.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES)
+            + size_of::<Group>()
+            + aggregates.len() * (size_of::<AggState>() + ROW_BYTES)
+    }
+}
+
+/// What an aggregate keeps of a row, if that grows with the rows or is large.
+fn kept(a: &AggregateNode, state: &AggState, args: &[Datum]) -> usize {
+    match a.spec.name {
+        // The text grows, and is copied once.
+        "string_agg" => 2 * args.iter().map(Datum::extent).sum::<usize>(),
+        // Its list is half empty after it has grown.
+        "array_agg" => args.iter().map(|d| d.memory_bytes() + size_of::<Datum>()).sum(),
+        "min" | "max" => {
+            let new = args.iter().map(Datum::extent).sum::<usize>();
+            new.saturating_sub(state.memory_bytes())
+        }
+        _ => 0,
     }
 }
 
@@ -221,60 +273,56 @@ async fn group(
     let mut args: Vec<Datum> = Vec::new();
     while let Some(b) = op.next(input, x).await? {
         let mut bytes = 0;
-        {
+        for r in 0..b.len() {
+            if bytes >= UNPAID_BYTES {
+                x.state.charge(std::mem::take(&mut bytes))?;
+            }
             let cx = x.cx();
-            for r in 0..b.len() {
-                let row = RowRef::Batch(&b, r);
-                let at = if keys.is_empty() {
-                    0
-                } else {
-                    key.clear();
-                    for k in keys {
-                        key.push(eval(k, row, &cx)?);
-                    }
-                    match by_key.get(&key) {
-                        Some(at) => *at,
-                        None => {
-                            bytes += 2 * key.iter().map(Datum::memory_bytes).sum::<usize>()
-                                + aggregates.len() * 96
-                                + 128;
-                            groups.push(Group::new(key.clone(), aggregates));
-                            by_key.insert(key.clone(), groups.len() - 1);
-                            groups.len() - 1
-                        }
-                    }
-                };
-                let g = &mut groups[at];
-                for (i, a) in aggregates.iter().enumerate() {
-                    if let Some(f) = &a.filter
-                        && !eval_true(f, row, &cx)?
-                    {
-                        continue;
-                    }
-                    args.clear();
-                    for e in &a.args {
-                        args.push(eval(e, row, &cx)?);
-                    }
-                    if a.distinct {
-                        if g.distinct[i].contains(&args) {
-                            continue;
-                        }
-                        bytes += args.iter().map(Datum::memory_bytes).sum::<usize>() + 48;
-                        g.distinct[i].insert(args.clone());
-                    }
-                    if !a.order.is_empty() {
-                        let by =
-                            a.order.iter().map(|k| eval(&k.expr, row, &cx)).collect::<Result<Vec<_>, _>>()?;
-                        bytes += args.iter().chain(&by).map(Datum::memory_bytes).sum::<usize>() + 48;
-                        g.ordered[i].push((args.clone(), by));
-                        continue;
-                    }
-                    // What grows with the rows is paid for by the row.
-                    if matches!(a.spec.name, "string_agg" | "array_agg") {
-                        bytes += args.iter().map(Datum::memory_bytes).sum::<usize>();
-                    }
-                    g.states[i].update(&args)?;
+            let row = RowRef::Batch(&b, r);
+            let at = if keys.is_empty() {
+                0
+            } else {
+                key.clear();
+                for k in keys {
+                    key.push(eval(k, row, &cx)?);
                 }
+                match by_key.get(&key) {
+                    Some(at) => *at,
+                    None => {
+                        bytes += Group::bytes(&key, aggregates);
+                        groups.push(Group::new(key.clone(), aggregates));
+                        by_key.insert(key.clone(), groups.len() - 1);
+                        groups.len() - 1
+                    }
+                }
+            };
+            let g = &mut groups[at];
+            for (i, a) in aggregates.iter().enumerate() {
+                if let Some(f) = &a.filter
+                    && !eval_true(f, row, &cx)?
+                {
+                    continue;
+                }
+                args.clear();
+                for e in &a.args {
+                    args.push(eval(e, row, &cx)?);
+                }
+                if a.distinct {
+                    if g.distinct[i].contains(&args) {
+                        continue;
+                    }
+                    bytes += args.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES;
+                    g.distinct[i].insert(args.clone());
+                }
+                if !a.order.is_empty() {
+                    let by =
+                        a.order.iter().map(|k| eval(&k.expr, row, &cx)).collect::<Result<Vec<_>, _>>()?;
+                    bytes += args.iter().chain(&by).map(Datum::memory_bytes).sum::<usize>() + 2 * ROW_BYTES;
+                    g.ordered[i].push((args.clone(), by));
+                    continue;
+                }
+                bytes += kept(a, &g.states[i], &args);
+                g.states[i].update(&args)?;
             }
         }
         if bytes > 0 {
@@ -362,10 +410,18 @@ impl SetOpRun {
         if self.seen.is_none() {
             let mut seen: FxHashMap<Vec<Datum>, usize> = FxHashMap::default();
             while let Some(b) = self.right.next(right, x).await? {
-                x.state.charge(b.memory_bytes())?;
+                let mut bytes = 0;
                 for r in 0..b.len() {
-                    *seen.entry(b.row(r)).or_default() += 1;
+                    let row = b.row(r);
+                    match seen.get_mut(&row) {
+                        Some(n) => *n += 1,
+                        None => {
+                            bytes += row.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES;
+                            seen.insert(row, 1);
+                        }
+                    }
                 }
+                x.state.charge(bytes)?;
             }
             self.seen = Some(seen);
         }
@@ -409,7 +465,7 @@ impl SetOpRun {
         let mut keep = Vec::with_capacity(b.len());
         for r in 0..b.len() {
             let row = b.row(r);
-            let bytes = row.iter().map(Datum::memory_bytes).sum::<usize>() + 32;
+            let bytes = row.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES;
             let new = self.emitted.insert(row);
             if new {
                 x.state.charge(bytes)?;

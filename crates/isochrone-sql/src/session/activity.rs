@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use isochrone_base::memory::{Account, Budget};
 use isochrone_env::Clock;
 
 use super::{CancelHandle, EPOCH_2000_US};
@@ -159,6 +160,7 @@ pub struct Activity {
     cancel: Arc<CancelHandle>,
     shown: Mutex<Shown>,
     memory: Arc<AtomicUsize>,
+    budget: Arc<Budget>,
     /// Nanoseconds of the polls that have ended.
     ran_ns: AtomicU64,
     /// The monotonic clock when the running poll began; 0: none runs.
@@ -177,6 +179,7 @@ impl Activity {
         database: &str,
         clock: Arc<dyn Clock>,
         cancel: Arc<CancelHandle>,
+        budget: Arc<Budget>,
     ) -> Arc<Activity> {
         let now = since_2000(&*clock);
         let shown = Shown {
@@ -198,6 +201,7 @@ impl Activity {
             cancel,
             shown: Mutex::new(shown),
             memory: Arc::default(),
+            budget,
             ran_ns: AtomicU64::new(0),
             poll_ns: AtomicU64::new(0),
             wait: AtomicU64::new(Wait::ClientRead as u64),
@@ -211,6 +215,11 @@ impl Activity {
     /// Bytes that the session holds: see the file's head.
     pub fn memory(&self) -> &Arc<AtomicUsize> {
         &self.memory
+    }
+
+    /// An account for something that the session holds.
+    pub fn account(&self) -> Account {
+        self.budget.account_in(&self.memory)
     }
 
     /// How to break off its statement.
@@ -365,7 +374,14 @@ mod tests {
     use super::*;
 
     fn activity() -> Arc<Activity> {
-        Activity::new(7, "ann", "isochrone", Arc::new(TokioClock::new(1_700_000_000_000_000)), Arc::default())
+        Activity::new(
+            7,
+            "ann",
+            "isochrone",
+            Arc::new(TokioClock::new(1_700_000_000_000_000)),
+            Arc::default(),
+            Budget::unlimited(),
+        )
     }
 
     #[tokio::test(start_paused = true)]

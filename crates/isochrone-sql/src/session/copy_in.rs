@@ -6,6 +6,7 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use isochrone_base::memory::Account;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 
 use super::engine::Planned;
@@ -17,6 +18,9 @@ use crate::descriptor::{ColumnDescriptor, TableDescriptor, quoted};
 use crate::exec::{ExecContext, run_to_sink};
 use crate::face::{Outcome, TxnStatus};
 use crate::relation::{CatalogView, Sequences};
+
+/// Lines from here on are counted against the session's memory.
+const LONG_LINE_BYTES: usize = 256 << 10;
 
 /// Where a column that COPY does not name gets its value.
 enum Fill {
@@ -40,6 +44,18 @@ pub struct CopyIn {
     way: Way,
     rows: u64,
     last: bool,
+    /// Pays for long lines.
+    memory: Account,
+}
+
+impl CopyIn {
+    /// Takes some bytes, unless they belong to a line that the session has no room for: the line, and its values.
+    fn feed(&mut self, data: &[u8]) -> Result<(), Error> {
+        let line = self.reader.waiting() + data.len();
+        self.memory.set(if line >= LONG_LINE_BYTES { 2 * line } else { 0 })?;
+        self.reader.feed(data);
+        Ok(())
+    }
 }
 
 fn not_null(table: &TableDescriptor, column: &ColumnDescriptor, line: u64) -> Error {
@@ -123,6 +139,7 @@ impl Session {
             way,
             rows: 0,
             last,
+            memory: self.activity.account(),
         }));
         Ok(Outcome::CopyIn { columns: n })
     }
@@ -165,9 +182,12 @@ impl Session {
         let Some(mut copy) = self.copy.take() else {
             return Err(Error::new(SqlState::PROTOCOL_VIOLATION, "no COPY is in progress"));
         };
-        copy.reader.feed(data);
         let (activity, seat, cancel) = (self.activity.clone(), self.seat.clone(), self.cancel.clone());
-        let work = seat.run(cancel.guard(self.take_rows(&mut copy, false)));
+        let fed = copy.feed(data);
+        let work = seat.run(cancel.guard(async {
+            fed?;
+            self.take_rows(&mut copy, false).await
+        }));
         let result = activity.watch(pin!(work)).await;
         match result {
             Ok(()) => self.copy = Some(copy),

@@ -1,15 +1,17 @@
 //! SQL cursors: DECLARE, FETCH, MOVE, CLOSE. Forward only.
 //!
 //! A cursor is a portal with a name. One WITH HOLD keeps its rows, all of them, in memory when its transaction
-//! commits, and is bounded by [`HELD_ROWS_MAX`].
+//! commits, and is bounded by [`HELD_ROWS_MAX`] and by the memory that a statement may hold.
 
 use std::sync::Arc;
 
+use isochrone_base::memory::Account;
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::portal::{Portal, PortalState};
 use super::utility::{Fetch, Statement};
 use super::{NAMED_MAX, Session, utility};
+use crate::exec::ROW_BYTES;
 use crate::face::{OutputColumn, RowSink, TxnStatus};
 use isochrone_txn::kv::BoxFuture;
 
@@ -22,6 +24,8 @@ pub(super) struct Cursor {
     hold: bool,
     /// Which of the session's, counted as they are declared.
     number: u64,
+    /// Rows that it holds.
+    _memory: Option<Account>,
 }
 
 impl Cursor {
@@ -36,6 +40,8 @@ impl Cursor {
 pub(super) struct Rows {
     pub rows: Vec<Vec<Datum>>,
     pub max: usize,
+    /// Pays for them, where they may be many.
+    pub memory: Option<Account>,
 }
 
 impl RowSink for Rows {
@@ -45,6 +51,9 @@ impl RowSink for Rows {
                 SqlState::PROGRAM_LIMIT_EXCEEDED,
                 format!("more than {} rows cannot be kept here", self.max),
             ));
+        }
+        if let Some(memory) = &mut self.memory {
+            memory.grow(row.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES)?;
         }
         self.rows.push(row.to_vec());
         Ok(())
@@ -68,6 +77,9 @@ impl RowSink for Rows {
 
     fn reset(&mut self) {
         self.rows.clear();
+        if let Some(memory) = &mut self.memory {
+            memory.shrink(usize::MAX);
+        }
     }
 }
 
@@ -98,14 +110,18 @@ impl Session {
             return Err(Error::syntax("DECLARE CURSOR needs a query"));
         }
         let mut portal = Portal { prepared, params: Arc::from([]), state: PortalState::Start };
+        let mut memory = None;
         if hold {
             // Read now: what other transactions do later must not show.
-            let mut rows = Rows { max: HELD_ROWS_MAX, ..Rows::default() };
+            let account = self.activity.account();
+            let mut rows = Rows { max: HELD_ROWS_MAX, memory: Some(account), ..Rows::default() };
             self.run_query(&mut portal, 0, &mut rows).await?;
             portal.state = PortalState::Rows(rows.rows, 0, String::new());
+            memory = rows.memory;
         }
         self.declared += 1;
-        self.cursors.insert(name.to_string(), Cursor { portal, hold, number: self.declared });
+        self.cursors
+            .insert(name.to_string(), Cursor { portal, hold, number: self.declared, _memory: memory });
         Ok(())
     }
 

@@ -256,7 +256,8 @@ impl Database {
             pid
         };
         let cancel = Arc::new(CancelHandle::default());
-        let activity = Activity::new(pid, user, &database.name, self.env.clock.clone(), cancel.clone());
+        let (clock, memory) = (self.env.clock.clone(), self.env.memory.clone());
+        let activity = Activity::new(pid, user, &database.name, clock, cancel.clone(), memory);
         self.sessions.lock().expect("no panic while the lock is held").insert(pid, activity.clone());
         let mut session = Session::new(self.clone(), pid, user, database, cancel, activity);
         for (name, value) in defaults {

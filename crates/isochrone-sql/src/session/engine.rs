@@ -8,7 +8,7 @@ use isochrone_types::{Datum, Error, EvalContext, SessionInfo, Settings, SqlState
 use sqlparser::ast;
 
 use super::as_of::{self, AsOf};
-use super::plans::{PlanRef, Prepared};
+use super::plans::{self, PlanRef, Prepared};
 use super::portal::{Portal, PortalState};
 use super::utility::{self, Explain, Statement};
 use super::{Activity, CancelHandle, Database, Session, cursor, run};
@@ -192,6 +192,7 @@ impl Session {
                 params: p.plan.params().to_vec(),
                 columns: p.plan.columns().map(<[_]>::to_vec),
                 plan: Some(p.clone()),
+                memory: plans::account(&prepared.text, &self.db.env().memory)?,
             }));
         }
         Ok(p)
@@ -307,7 +308,8 @@ impl Session {
                     self.count_statement();
                     return Ok(run::outcome(ran));
                 }
-                let cursor = Cursor::new(planned.plan.clone(), portal.params.to_vec());
+                let params = portal.params.to_vec();
+                let cursor = Cursor::new(planned.plan.clone(), params, self.activity.account());
                 Box::new(Running { cursor, planned, owner: self.owner() })
             }
             PortalState::Running(r) => r,
@@ -418,7 +420,7 @@ impl Session {
         }
         self.admit(&planned, false).await?;
         let began = self.db.env().clock.monotonic_ns();
-        let cursor = Cursor::new(planned.plan.clone(), Vec::new());
+        let cursor = Cursor::new(planned.plan.clone(), Vec::new(), self.activity.account());
         let mut running = Running { cursor, planned: planned.clone(), owner: self.owner() };
         running.cursor.analyze();
         let mut nothing = Nothing;

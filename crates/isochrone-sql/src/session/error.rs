@@ -18,8 +18,7 @@ pub fn kv_error(e: kv::Error) -> Error {
         kv::Error::Unknown(_) => Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message)
             .with_hint("Check whether the transaction's effects are there before repeating it."),
         kv::Error::TooLarge(_) => Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message),
-        kv::Error::OutOfMemory(_) => Error::new(SqlState::OUT_OF_MEMORY, message)
-            .with_hint("Work in smaller steps, or give the node more memory with --memory."),
+        kv::Error::OutOfMemory(why) => why.into(),
         kv::Error::ReadOnly => Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message),
         kv::Error::SnapshotTooOld(_) => Error::new(SqlState("72000"), message),
         kv::Error::Unavailable(_) => Error::new(SqlState::CANNOT_CONNECT_NOW, message),
@@ -45,6 +44,7 @@ pub fn survives_savepoint(e: &Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use isochrone_base::memory::Budget;
     use std::time::Duration;
 
     #[test]
@@ -55,7 +55,7 @@ mod tests {
             (kv::Error::LockTimeout(Duration::from_secs(1)), "55P03"),
             (kv::Error::Unknown("x".into()), "40003"),
             (kv::Error::TooLarge("x".into()), "54000"),
-            (kv::Error::OutOfMemory("x".into()), "53200"),
+            (kv::Error::OutOfMemory(Budget::new(1, 1).account().grow(2).expect_err("too much")), "53200"),
             (kv::Error::ReadOnly, "25006"),
             (kv::Error::SnapshotTooOld("x".into()), "72000"),
             (kv::Error::Unavailable("x".into()), "57P03"),

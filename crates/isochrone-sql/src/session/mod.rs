@@ -130,6 +130,7 @@ impl Session {
         let mut settings = Settings::default();
         settings.set_fixed("session_authorization", user);
         settings.set_interrupt(cancel.interrupt());
+        settings.set_memory(db.env().memory.clone());
         let info = SessionInfo {
             current_user: user.to_string(),
             session_user: user.to_string(),

@@ -3,11 +3,15 @@
 //! A plan holds for one snapshot of the catalog (its stamp) and for settings that mean the same (their fingerprint);
 //! both are part of its key, so that a change of the catalog makes old plans unreachable, and they go as the least
 //! recently used.
+//!
+//! What statements take in memory is estimated from their texts ([`statement_bytes`]), counted against the node's budget for
+//! as long as they live, and the cache has a small part of that.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::hash::Fnv64;
+use isochrone_base::memory::{Account, Budget, OutOfMemory};
 use isochrone_types::Type;
 use rustc_hash::FxHashMap;
 
@@ -18,6 +22,35 @@ use crate::face::OutputColumn;
 pub const PLANS_MAX: usize = 4_096;
 /// Longer statements (bulk inserts) are not worth keeping.
 pub const CACHED_TEXT_BYTES_MAX: usize = 16 << 10;
+
+/// The cache has one part in so many of the memory that clients' work may take.
+const CACHE_PART: usize = 16;
+/// What a name, a literal, an operator and their like take in the parser's tree and in the plan, about.
+const PIECE_BYTES: usize = 700;
+/// Texts from here on are asked room for before they are parsed.
+pub(super) const LONG_TEXT_BYTES: usize = 16 << 10;
+
+/// About how much memory a statement of this text takes while it is kept or runs, in bytes.
+pub fn statement_bytes(text: &str) -> usize {
+    let mut quoted = false;
+    let mut pieces = 4;
+    for b in text.bytes() {
+        match b {
+            b'\'' => quoted = !quoted,
+            _ if quoted => {}
+            b',' | b'(' | b'+' | b'-' | b'*' | b'/' | b'=' | b'<' | b'>' | b'|' | b'%' | b'.' => pieces += 1,
+            _ => {}
+        }
+    }
+    3 * text.len() + pieces * PIECE_BYTES
+}
+
+/// An account that holds what a statement of this text takes.
+pub fn account(text: &str, budget: &Arc<Budget>) -> Result<Account, OutOfMemory> {
+    let mut account = budget.account();
+    account.grow(statement_bytes(text))?;
+    Ok(account)
+}
 
 /// A plan and what it holds for.
 #[derive(Clone)]
@@ -44,6 +77,8 @@ pub struct Prepared {
     pub columns: Option<Vec<OutputColumn>>,
     /// The plan of a query.
     pub plan: Option<PlanRef>,
+    /// What it takes.
+    pub memory: Account,
 }
 
 impl Prepared {
@@ -66,8 +101,29 @@ struct Entry {
 /// See the file's head.
 #[derive(Default)]
 pub struct PlanCache {
-    entries: Mutex<FxHashMap<u64, Entry>>,
+    entries: Mutex<Entries>,
     clock: AtomicU64,
+}
+
+#[derive(Default)]
+struct Entries {
+    map: FxHashMap<u64, Entry>,
+    /// Sum of what they take.
+    bytes: usize,
+}
+
+impl Entries {
+    /// The least recently used eighth goes, and at least one.
+    fn evict(&mut self) {
+        let mut ages: Vec<u64> = self.map.values().map(|e| e.used).collect();
+        if ages.is_empty() {
+            return;
+        }
+        let at = ages.len() / 8;
+        let limit = *ages.select_nth_unstable(at).1;
+        self.map.retain(|_, e| e.used > limit);
+        self.bytes = self.map.values().map(|e| e.prepared.memory.held()).sum();
+    }
 }
 
 fn key(text: &str, declared: &[Option<Type>], stamp: u64, fingerprint: u64) -> u64 {
@@ -95,7 +151,7 @@ impl PlanCache {
         }
         let key = key(text, declared, stamp, fingerprint);
         let mut entries = self.entries.lock().expect("no panic while the lock is held");
-        let entry = entries.get_mut(&key)?;
+        let entry = entries.map.get_mut(&key)?;
         let p = &entry.prepared;
         let same = *p.text == *text
             && p.declared == declared
@@ -116,18 +172,23 @@ impl PlanCache {
         let key = key(&prepared.text, &prepared.declared, plan.stamp, plan.fingerprint);
         let used = self.clock.fetch_add(1, Ordering::Relaxed);
         let mut entries = self.entries.lock().expect("no panic while the lock is held");
-        if entries.len() >= PLANS_MAX {
-            let mut ages: Vec<u64> = entries.values().map(|e| e.used).collect();
-            let (_, limit, _) = ages.select_nth_unstable(PLANS_MAX / 8);
-            let limit = *limit;
-            entries.retain(|_, e| e.used > limit);
+        let own = prepared.memory.held();
+        let most = prepared.memory.budget().limit() / CACHE_PART;
+        if own > most {
+            return;
         }
-        entries.insert(key, Entry { prepared: prepared.clone(), used });
+        while entries.map.len() >= PLANS_MAX || entries.bytes + own > most {
+            entries.evict();
+        }
+        entries.bytes += own;
+        if let Some(old) = entries.map.insert(key, Entry { prepared: prepared.clone(), used }) {
+            entries.bytes -= old.prepared.memory.held();
+        }
     }
 
     /// How many there are.
     pub fn len(&self) -> usize {
-        self.entries.lock().expect("no panic while the lock is held").len()
+        self.entries.lock().expect("no panic while the lock is held").map.len()
     }
 
     /// None at all?
@@ -137,6 +198,6 @@ impl PlanCache {
 
     /// DISCARD PLANS.
     pub fn clear(&self) {
-        self.entries.lock().expect("no panic while the lock is held").clear();
+        *self.entries.lock().expect("no panic while the lock is held") = Entries::default();
     }
 }

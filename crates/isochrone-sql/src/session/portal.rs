@@ -3,10 +3,11 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use isochrone_base::memory::Account;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::engine::Running;
-use super::plans::Prepared;
+use super::plans::{self, Prepared};
 use super::utility::{self, Statement};
 use super::{Session, script};
 use crate::face::{Outcome, OutputColumn, RowSink, ScriptSink, TxnStatus};
@@ -51,6 +52,8 @@ pub struct Step {
     pub(super) text: Arc<str>,
     /// `None`: a query whose plan is cached.
     pub(super) statement: Option<Arc<Statement>>,
+    /// What it takes until it runs.
+    pub(super) memory: Account,
 }
 
 impl Session {
@@ -83,6 +86,14 @@ impl Session {
         e
     }
 
+    /// Refuses a long text whose tree would not fit, before it is made.
+    fn room_to_parse(&self, text: &str) -> Result<(), Error> {
+        if text.len() >= plans::LONG_TEXT_BYTES {
+            self.db.env().memory.admit(plans::statement_bytes(text))?;
+        }
+        Ok(())
+    }
+
     async fn prepare_text(&mut self, text: &str, declared: &[Option<Type>]) -> Result<Arc<Prepared>, Error> {
         let is_query = script::is_query(text);
         if is_query {
@@ -95,6 +106,7 @@ impl Session {
                 return Ok(found);
             }
         }
+        self.room_to_parse(text)?;
         let statement = if text.is_empty() { None } else { Some(Arc::new(utility::parse_statement(text)?)) };
         self.check_failed(statement.as_deref())?;
         if statement.as_ref().is_some_and(|s| s.needs_catalog()) {
@@ -123,8 +135,10 @@ impl Session {
         statement: Option<Arc<Statement>>,
         declared: Vec<Option<Type>>,
     ) -> Result<Arc<Prepared>, Error> {
+        // Not the session's: others may use it as well.
+        let memory = plans::account(&text, &self.db.env().memory)?;
         let mut prepared =
-            Prepared { text, statement, declared, params: Vec::new(), columns: None, plan: None };
+            Prepared { text, statement, declared, params: Vec::new(), columns: None, plan: None, memory };
         let mut shareable = false;
         match prepared.statement.as_deref() {
             Some(Statement::Query(tree)) => {
@@ -223,6 +237,7 @@ impl Session {
     /// Cuts a script into its statements; an error of syntax anywhere means that none runs.
     pub fn script(&mut self, sql: &str) -> Result<Vec<Step>, Error> {
         let mut steps = Vec::new();
+        self.room_to_parse(sql).map_err(|e| self.fail_with(e))?;
         for range in script::split(sql) {
             let text = &sql[range.clone()];
             let cached = script::is_query(text)
@@ -244,7 +259,11 @@ impl Session {
                     Err(e) => return Err(self.fail_with(e)),
                 }
             };
-            steps.push(Step { text: text.into(), statement });
+            let mut memory = self.activity.account();
+            if statement.is_some() {
+                memory.grow(plans::statement_bytes(text)).map_err(|e| self.fail_with(e.into()))?;
+            }
+            steps.push(Step { text: text.into(), statement, memory });
         }
         Ok(steps)
     }
@@ -273,6 +292,8 @@ impl Session {
         last: bool,
         sink: &mut dyn ScriptSink,
     ) -> Result<Outcome, Error> {
+        // The statement holds what it takes itself.
+        drop(step.memory);
         let statement = match step.statement {
             Some(s) => {
                 self.check_failed(Some(&s))?;

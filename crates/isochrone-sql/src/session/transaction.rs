@@ -129,6 +129,7 @@ impl Session {
                 max_ts,
                 snapshot,
                 external: waits.clone(),
+                memory: Some(self.activity.memory().clone()),
                 ..TxnOptions::default()
             };
             let committed = options.committed.clone();

@@ -1,7 +1,7 @@
 //! Taking arguments apart. Resolution guarantees the types, so a mismatch is a fault of ours (XX000).
 
-use super::RESULT_BYTES_MAX;
-use crate::{Array, Datum, Error, Interval, Numeric, Result, SqlState};
+use super::{LARGE_BYTES, RESULT_BYTES_MAX};
+use crate::{Array, Datum, Error, EvalContext, Interval, Numeric, Result, SqlState};
 
 #[cold]
 fn mismatch(d: &Datum, want: &str) -> Error {
@@ -52,6 +52,28 @@ pub(super) fn array(d: &Datum) -> Result<&Array> {
         Datum::Array(a) => Ok(a),
         other => Err(mismatch(other, "an array")),
     }
+}
+
+/// As [`check_length`], for a result that may be much longer than the arguments: 53200 when the node has no room for it.
+pub(super) fn check_room(bytes: usize, c: &EvalContext<'_>) -> Result<usize> {
+    check_length(bytes)?;
+    if bytes >= LARGE_BYTES {
+        // Once as it grows, once as it stays.
+        c.settings.memory.admit(2 * bytes)?;
+    }
+    Ok(bytes)
+}
+
+/// What a short text takes in an array, in bytes: its place, its length and counts, what the allocator adds.
+const ITEM_BYTES: usize = 64;
+
+/// Refuses an array of so many short texts that the node has no room for, before it is made. 53200.
+pub(super) fn check_items(items: usize, c: &EvalContext<'_>) -> Result<()> {
+    let bytes = items.saturating_mul(ITEM_BYTES);
+    if bytes >= LARGE_BYTES {
+        c.settings.memory.admit(bytes)?;
+    }
+    Ok(())
 }
 
 /// Refuses a result that would be too long, before it is made. 54000.

@@ -16,8 +16,8 @@ fn shown(d: &Datum, ctx: &Ctx<'_>, long_bool: bool) -> String {
     }
 }
 
-fn joined(x: &str, y: &str) -> Result<Datum> {
-    let mut s = String::with_capacity(check_length(x.len() + y.len())?);
+fn joined(x: &str, y: &str, c: &Ctx<'_>) -> Result<Datum> {
+    let mut s = String::with_capacity(check_room(x.len() + y.len(), c)?);
     s.push_str(x);
     s.push_str(y);
     Ok(s.into())
@@ -68,7 +68,7 @@ fn substring_bytes(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
     Ok(Datum::bytes(&b[from..to]))
 }
 
-fn overlay(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
+fn overlay(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let (s, new, start) = (text(&a[0])?, text(&a[1])?, int4(&a[2])?);
     if start <= 0 {
         return Err(negative_length());
@@ -83,7 +83,7 @@ fn overlay(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
     }
     let from = offset(s, start as usize - 1);
     let to = offset(s, (end - 1).max(0) as usize);
-    joined(&format!("{}{new}", &s[..from]), &s[to..])
+    joined(&format!("{}{new}", &s[..from]), &s[to..], c)
 }
 
 fn left(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
@@ -98,16 +98,16 @@ fn right(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
     Ok(s[offset(s, drop as usize)..].into())
 }
 
-fn pad(a: &[Datum], at_left: bool) -> Result<Datum> {
+fn pad(a: &[Datum], at_left: bool, c: &Ctx<'_>) -> Result<Datum> {
     let (s, n) = (text(&a[0])?, int4(&a[1])?.max(0) as usize);
     let fill = a.get(2).map(text).transpose()?.unwrap_or(" ");
     let have = char_count(s);
     if have >= n || fill.is_empty() {
         return Ok(s[..offset(s, n)].into());
     }
-    check_length(s.len() + (n - have) * 4)?;
+    check_room(s.len() + (n - have) * 4, c)?;
     let filling: String = fill.chars().cycle().take(n - have).collect();
-    if at_left { joined(&filling, s) } else { joined(s, &filling) }
+    if at_left { joined(&filling, s, c) } else { joined(s, &filling, c) }
 }
 
 fn trim(a: &[Datum], at_left: bool, at_right: bool) -> Result<Datum> {
@@ -129,14 +129,14 @@ fn position(needle: &str, s: &str) -> i32 {
     s.find(needle).map_or(0, |at| char_count(&s[..at]) as i32 + 1)
 }
 
-fn replace(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
+fn replace(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let (s, from, to) = (text(&a[0])?, text(&a[1])?, text(&a[2])?);
     if from.is_empty() {
         return Ok(a[0].clone());
     }
     if to.len() > from.len() {
         let n = s.matches(from).count();
-        check_length(s.len() + n * (to.len() - from.len()))?;
+        check_room(s.len() + n * (to.len() - from.len()), c)?;
     }
     Ok(s.replace(from, to).into())
 }
@@ -154,9 +154,9 @@ fn translate(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
     Ok(out.into())
 }
 
-fn repeat(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
+fn repeat(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let (s, n) = (text(&a[0])?, int4(&a[1])?.max(0) as usize);
-    check_length(s.len().saturating_mul(n))?;
+    check_room(s.len().saturating_mul(n), c)?;
     Ok(s.repeat(n).into())
 }
 
@@ -467,7 +467,7 @@ fn format(a: &[Datum], ctx: &Ctx<'_>) -> Result<Datum> {
             _ => shown(d, ctx, false),
         };
         let blanks = width.unwrap_or(0).saturating_sub(char_count(&value));
-        check_length(out.len() + value.len() + blanks)?;
+        check_room(out.len() + value.len() + blanks, ctx)?;
         if minus {
             out.push_str(&value);
         }
@@ -613,7 +613,7 @@ fn md5(input: &[u8]) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-fn string_to_array(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
+fn string_to_array(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     if a[0].is_null() {
         return Ok(Datum::Null);
     }
@@ -623,6 +623,12 @@ fn string_to_array(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
         _ => None,
     };
     let item = |p: &str| if Some(p) == null { Datum::Null } else { p.into() };
+    let pieces = match a[1].as_str() {
+        None => char_count(s),
+        Some("") => 1,
+        Some(sep) => s.matches(sep).count() + 1,
+    };
+    check_items(pieces, c)?;
     let items = match &a[1] {
         _ if s.is_empty() => Vec::new(),
         Datum::Null => s.chars().map(|c| item(&c.to_string())).collect(),
@@ -635,9 +641,9 @@ fn string_to_array(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
 }
 
 pub(super) const OPERATORS: &[Sig] = &[
-    sig("||", &[TEXT, TEXT], TEXT, |a, _| joined(text(&a[0])?, text(&a[1])?)),
-    sig("||", &[TEXT, P::NonArray], TEXT, |a, c| joined(text(&a[0])?, &shown(&a[1], c, true))).stable(),
-    sig("||", &[P::NonArray, TEXT], TEXT, |a, c| joined(&shown(&a[0], c, true), text(&a[1])?)).stable(),
+    sig("||", &[TEXT, TEXT], TEXT, |a, c| joined(text(&a[0])?, text(&a[1])?, c)),
+    sig("||", &[TEXT, P::NonArray], TEXT, |a, c| joined(text(&a[0])?, &shown(&a[1], c, true), c)).stable(),
+    sig("||", &[P::NonArray, TEXT], TEXT, |a, c| joined(&shown(&a[0], c, true), text(&a[1])?, c)).stable(),
     sig("||", &[BYTEA, BYTEA], BYTEA, |a, _| {
         let (x, y) = (bytes(&a[0])?, bytes(&a[1])?);
         check_length(x.len() + y.len())?;
@@ -688,10 +694,10 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("overlay", &[TEXT, TEXT, I4, I4], TEXT, overlay),
     sig("left", &[TEXT, I4], TEXT, left),
     sig("right", &[TEXT, I4], TEXT, right),
-    sig("lpad", &[TEXT, I4], TEXT, |a, _| pad(a, true)),
-    sig("lpad", &[TEXT, I4, TEXT], TEXT, |a, _| pad(a, true)),
-    sig("rpad", &[TEXT, I4], TEXT, |a, _| pad(a, false)),
-    sig("rpad", &[TEXT, I4, TEXT], TEXT, |a, _| pad(a, false)),
+    sig("lpad", &[TEXT, I4], TEXT, |a, c| pad(a, true, c)),
+    sig("lpad", &[TEXT, I4, TEXT], TEXT, |a, c| pad(a, true, c)),
+    sig("rpad", &[TEXT, I4], TEXT, |a, c| pad(a, false, c)),
+    sig("rpad", &[TEXT, I4, TEXT], TEXT, |a, c| pad(a, false, c)),
     sig("ltrim", &[TEXT], TEXT, |a, _| trim(a, true, false)),
     sig("ltrim", &[TEXT, TEXT], TEXT, |a, _| trim(a, true, false)),
     sig("rtrim", &[TEXT], TEXT, |a, _| trim(a, false, true)),

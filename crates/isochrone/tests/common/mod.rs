@@ -37,17 +37,28 @@ impl Server {
     }
 
     pub fn start_with(dir: &Path, more: &[&str]) -> Server {
-        Server::launch(dir, more)
+        Server::launch(isochrone(), dir, more)
             .unwrap_or_else(|text| panic!("the server ended before it was ready: {text}"))
     }
 
     /// What it printed on standard error, when it ends before it is ready.
     pub fn try_start(dir: &Path) -> Result<Server, String> {
-        Server::launch(dir, &[])
+        Server::launch(isochrone(), dir, &[])
     }
 
-    fn launch(dir: &Path, more: &[&str]) -> Result<Server, String> {
-        let mut child = isochrone()
+    /// As [`Server::start`], in the control group of this directory.
+    pub fn start_in_group(group: &Path, dir: &Path) -> Server {
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-c", r#"echo $$ > "$0" && exec "$@""#])
+            .arg(group.join("cgroup.procs"))
+            .arg(executable());
+        Server::launch(shell, dir, &[])
+            .unwrap_or_else(|text| panic!("the server ended before it was ready: {text}"))
+    }
+
+    fn launch(mut command: Command, dir: &Path, more: &[&str]) -> Result<Server, String> {
+        let mut child = command
             .args(["start", "--data"])
             .arg(dir)
             .args(["--sql", "127.0.0.1:0", "--http", "127.0.0.1:0", "--cluster", "127.0.0.1:0"])

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
+use isochrone_base::memory::Budget;
 use isochrone_env::fake::TokioClock;
 use isochrone_txn::fake::FakeStore;
 use isochrone_txn::kv::{BoxFuture, Isolation, KvStore, KvTxn, TxnOptions};
@@ -88,7 +89,14 @@ impl Sequences for MapSequences {
 }
 
 fn activity() -> Arc<Activity> {
-    Activity::new(1, "root", "isochrone", Arc::new(TokioClock::new(0)), Arc::default())
+    Activity::new(
+        1,
+        "root",
+        "isochrone",
+        Arc::new(TokioClock::new(0)),
+        Arc::default(),
+        Budget::new(1 << 30, 256 << 20),
+    )
 }
 
 /// Rows as text.
@@ -418,7 +426,7 @@ impl Db {
             random: &|| 7,
         };
         let cancel = AtomicBool::new(false);
-        let mut cursor = Cursor::new(plan.clone(), Vec::new());
+        let mut cursor = Cursor::new(plan.clone(), Vec::new(), activity().account());
         cursor.analyze();
         let mut context = ExecContext {
             txn: txn.as_mut(),

@@ -15,6 +15,7 @@ mod defaults;
 mod depth;
 mod gateways;
 mod locks;
+mod memory;
 mod names;
 mod privileges;
 mod schemas;
@@ -105,12 +106,16 @@ pub fn database_on(store: FakeStore) -> Arc<Database> {
 }
 
 pub fn database_over(store: Arc<dyn KvStore>) -> Arc<Database> {
+    database_with(store, Budget::new(1 << 30, 256 << 20))
+}
+
+pub fn database_with(store: Arc<dyn KvStore>, memory: Arc<Budget>) -> Arc<Database> {
     let env = Env {
         disk: Arc::new(MemDisk::new()),
         clock: Arc::new(TokioClock::new(1_700_000_000_000_000)),
         random: Arc::new(SplitMix64::new(7)),
         timer: Arc::new(TokioTimer),
-        memory: Budget::new(1 << 30, 256 << 20),
+        memory,
     };
     Database::new(store, env, "isochrone")
 }

@@ -1,0 +1,110 @@
+//! One number for the memory of a node, and what each of its parts gets.
+//!
+//!     memory ── 1/4          block cache
+//!            ── 1/32 (x 6)   a memtable: one is written, others are flushed, and writes wait while those are too many
+//!            ── the rest     clients: statements, transactions, messages (`isochrone_base::memory`)
+//!
+//! The process may hold half as much again, for what nobody counts: copies on their way to log and sockets, stacks, and what
+//! the allocator keeps. By default that leaves a quarter of the machine to everybody else, the page cache first.
+
+use std::sync::Arc;
+
+use isochrone_base::memory::Budget;
+use isochrone_env::memory::{ThisProcess, available};
+
+use crate::config::NodeConfig;
+
+/// Least memory of a node, in bytes.
+pub const MEMORY_BYTES_MIN: u64 = 64 << 20;
+/// What a node assumes where nobody says what the machine has.
+const UNKNOWN_BYTES: u64 = 2 << 30;
+/// Bounds of a memtable: below the first, the tree is made of crumbs; above the second, a restart takes long.
+const MEMTABLE_BYTES: (u64, u64) = (1 << 20, 32 << 20);
+/// Memtables that the engine may hold at once, as its module says.
+const MEMTABLES: u64 = 6;
+
+/// What the parts of a node may hold, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Parts {
+    /// All of it.
+    pub total: u64,
+    /// Block cache of the LSM tree.
+    pub cache: u64,
+    /// A memtable.
+    pub memtable: u64,
+    /// All clients' work together.
+    pub clients: u64,
+    /// The process with all that nobody counts.
+    pub process: u64,
+}
+
+impl Parts {
+    /// What the settings say, or follows from the machine.
+    pub fn of(config: &NodeConfig) -> Parts {
+        Parts::new(config.memory_bytes, config.cache_bytes, available())
+    }
+
+    fn new(total: u64, cache: u64, available: Option<u64>) -> Parts {
+        let machine = available.unwrap_or(UNKNOWN_BYTES);
+        let total = match total {
+            0 => (machine / 2).max(MEMORY_BYTES_MIN),
+            total => total,
+        };
+        let cache = if cache == 0 { total / 4 } else { cache };
+        let memtable = (total / 32).clamp(MEMTABLE_BYTES.0, MEMTABLE_BYTES.1);
+        let clients = total.saturating_sub(cache + MEMTABLES * memtable).max(total / 4);
+        // The kernel ends who comes too near to the limit, and its own pages count as well.
+        let process = (total + total / 2).min(machine - machine / 8).max(total);
+        Parts { total, cache, memtable, clients, process }
+    }
+
+    /// The budget of a node inside of another program, whose other memory is not ours to judge.
+    pub fn budget(&self) -> Arc<Budget> {
+        Budget::new(bytes(self.clients), bytes(self.clients / 2))
+    }
+
+    /// The budget of a node that has its process for itself.
+    pub fn budget_of_process(&self) -> Arc<Budget> {
+        match ThisProcess::open() {
+            Ok(process) => Budget::of_process(
+                bytes(self.clients),
+                bytes(self.clients / 2),
+                Box::new(process),
+                bytes(self.process),
+            ),
+            Err(error) => {
+                tracing::warn!(%error, "what this process holds in memory cannot be read, only what is counted is bounded");
+                self.budget()
+            }
+        }
+    }
+}
+
+fn bytes(n: u64) -> usize {
+    usize::try_from(n).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_fit_the_whole() {
+        for machine in [256u64 << 20, 512 << 20, 2 << 30, 16 << 30, 1 << 40] {
+            let p = Parts::new(0, 0, Some(machine));
+            assert_eq!(p.total, machine / 2);
+            assert!(p.cache + MEMTABLES * p.memtable + p.clients <= p.total, "{p:?}");
+            assert!(p.clients >= p.total / 2 && p.total < p.process && p.process < machine, "{p:?}");
+        }
+    }
+
+    #[test]
+    fn what_is_said_counts() {
+        let p = Parts::new(1 << 30, 100 << 20, Some(1 << 30));
+        assert_eq!((p.total, p.cache, p.memtable), (1 << 30, 100 << 20, 32 << 20));
+        assert_eq!(p.process, 1 << 30);
+        assert_eq!(Parts::new(0, 0, Some(1 << 20)).total, MEMORY_BYTES_MIN);
+        // A cache that takes everything leaves clients something all the same.
+        assert_eq!(Parts::new(1 << 30, 1 << 30, None).clients, 256 << 20);
+    }
+}
