@@ -18,6 +18,7 @@ mod math;
 mod numbers;
 mod regexp;
 mod registry;
+pub mod sets;
 mod strings;
 #[cfg(test)]
 mod tests;

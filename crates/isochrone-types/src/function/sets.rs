@@ -1,0 +1,172 @@
+//! Functions that return sets: rows of one or more columns, made as they are asked for.
+//!
+//! A table of [`SetSig`] that stands in [`TABLES`] offers its functions to FROM and to select lists. Calls are resolved
+//! as those of scalar functions are. All are strict: a NULL argument gives no rows.
+
+use super::args::array;
+use super::registry::{BOOL, I4, I8, INTERVAL, NUM, P, Sig, TEXT, TEXTS, TS, TZ, sig};
+use super::{Choice, choose, finish, fits, resolve_function, resolve_operator};
+use crate::{Datum, Error, EvalContext, Interval, Result, SqlState, Type};
+
+/// The rows of one call. Each invocation appends the values of the next row, or answers false at the end, after which it
+/// is not invoked again.
+pub type SetRows = Box<dyn FnMut(&mut Vec<Datum>, &EvalContext<'_>) -> Result<bool> + Send + Sync>;
+
+/// The code of a set-returning function; it never sees a NULL.
+pub type SetFn = fn(&[Datum], &EvalContext<'_>) -> Result<SetRows>;
+
+/// The set-returning function that a call means.
+#[derive(Clone, Debug)]
+pub struct SetFunction {
+    /// Its name.
+    pub name: &'static str,
+    /// The type that each argument must be cast to (implicitly).
+    pub arg_types: Vec<Type>,
+    /// Names and types of its columns. One with an empty name is called after the function or its alias.
+    pub columns: Vec<(&'static str, Type)>,
+    /// Begins a call.
+    pub open: SetFn,
+}
+
+/// A row of a table: name, arguments, columns, code.
+pub(super) struct SetSig(pub &'static str, pub &'static [P], pub &'static [(&'static str, P)], pub SetFn);
+
+const TABLES: &[&[SetSig]] = &[FUNCTIONS];
+
+const FUNCTIONS: &[SetSig] = &[
+    SetSig("generate_series", &[I4, I4], &[("", I4)], integer_series),
+    SetSig("generate_series", &[I4, I4, I4], &[("", I4)], integer_series),
+    SetSig("generate_series", &[I8, I8], &[("", I8)], integer_series),
+    SetSig("generate_series", &[I8, I8, I8], &[("", I8)], integer_series),
+    SetSig("generate_series", &[NUM, NUM], &[("", NUM)], numeric_series),
+    SetSig("generate_series", &[NUM, NUM, NUM], &[("", NUM)], numeric_series),
+    SetSig("generate_series", &[TZ, TZ, INTERVAL], &[("", TZ)], |a, _| {
+        time_series(a, Type::Timestamptz(None))
+    }),
+    SetSig("generate_series", &[TS, TS, INTERVAL], &[("", TS)], |a, _| time_series(a, Type::Timestamp(None))),
+    SetSig("generate_subscripts", &[P::Array, I4], &[("", I4)], subscripts),
+    SetSig("generate_subscripts", &[P::Array, I4, BOOL], &[("", I4)], subscripts),
+    SetSig("unnest", &[P::Array], &[("", P::Element)], |a, _| elements(a[0].clone())),
+    SetSig("regexp_matches", &[TEXT, TEXT], &[("", TEXTS)], matches),
+    SetSig("regexp_matches", &[TEXT, TEXT, TEXT], &[("", TEXTS)], matches),
+    SetSig("regexp_split_to_table", &[TEXT, TEXT], &[("", TEXT)], split),
+    SetSig("regexp_split_to_table", &[TEXT, TEXT, TEXT], &[("", TEXT)], split),
+];
+
+impl SetSig {
+    /// For resolution: a scalar function with the same arguments.
+    fn scalar(&self, result: P) -> Sig {
+        sig(self.0, self.1, result, |_, _| Err(Error::internal("a set was called for as a value")))
+    }
+
+    fn resolve(&self, args: &[Type]) -> Option<SetFunction> {
+        if self.1.len() != args.len() || !args.iter().zip(self.1).all(|(a, p)| fits(*a, *p)) {
+            return None;
+        }
+        let arg_types = finish(&self.scalar(BOOL), args)?.arg_types;
+        let columns = self.2.iter().map(|(name, p)| Some((*name, finish(&self.scalar(*p), args)?.result)));
+        Some(SetFunction { name: self.0, arg_types, columns: columns.collect::<Option<_>>()?, open: self.3 })
+    }
+}
+
+fn named(name: &str) -> impl Iterator<Item = &'static SetSig> {
+    TABLES.iter().copied().flatten().filter(move |s| s.0 == name)
+}
+
+/// Is there a set-returning function of this name?
+pub fn is_set_function(name: &str) -> bool {
+    named(name).next().is_some()
+}
+
+/// The set-returning function that a call means; of several that fit equally well, the first. 42883 when there is none.
+pub fn resolve_set_function(name: &str, args: &[Type]) -> Result<SetFunction> {
+    let scalars: Vec<Sig> = named(name).map(|s| s.scalar(BOOL)).collect();
+    let mut fitting = named(name).filter_map(|s| s.resolve(args));
+    let found = match choose(&scalars, args) {
+        Choice::One(best) => fitting.find(|f| f.arg_types == best.arg_types),
+        Choice::None | Choice::Several => fitting.next(),
+    };
+    found.ok_or_else(|| {
+        let types: Vec<String> = args.iter().map(|t| t.base_sql_name()).collect();
+        Error::new(
+            SqlState::UNDEFINED_FUNCTION,
+            format!("function {name}({}) does not exist", types.join(", ")),
+        )
+    })
+}
+
+/// The rows of an iterator.
+pub(super) fn rows<const N: usize>(
+    mut rows: impl Iterator<Item = [Datum; N]> + Send + Sync + 'static,
+) -> SetRows {
+    Box::new(move |out, _| Ok(rows.next().map(|row| out.extend(row)).is_some()))
+}
+
+fn elements(of: Datum) -> Result<SetRows> {
+    Ok(rows((0..).map_while(move |i: usize| Some([array(&of).ok()?.items.get(i)?.clone()]))))
+}
+
+fn matches(a: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {
+    Ok(rows(super::regexp_matches(a, c)?.into_iter().map(|groups| [groups])))
+}
+
+fn split(a: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {
+    elements(resolve_function("regexp_split_to_array", &[Type::Text; 3][..a.len()])?.call(a, c)?)
+}
+
+fn subscripts(a: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {
+    let bound = |name| resolve_function(name, &[Type::Array(&Type::Int4), Type::Int4])?.call(&a[..2], c);
+    let (lower, upper) = (bound("array_lower")?, bound("array_upper")?);
+    match a.get(2).is_some_and(Datum::is_true) {
+        true => integer_series(&[upper, lower, Datum::Int4(-1)], c),
+        false => integer_series(&[lower, upper], c),
+    }
+}
+
+fn zero_step() -> Error {
+    Error::invalid_parameter("step size cannot equal zero")
+}
+
+fn integer_series(a: &[Datum], _: &EvalContext<'_>) -> Result<SetRows> {
+    let (last, step) = (a[1].as_i64().unwrap_or(0), a.get(2).and_then(Datum::as_i64).unwrap_or(1));
+    if step == 0 {
+        return Err(zero_step());
+    }
+    let narrow = matches!(a[0], Datum::Int4(_));
+    let all = std::iter::successors(a[0].as_i64(), move |n| n.checked_add(step));
+    let within = all.take_while(move |n| if step > 0 { *n <= last } else { *n >= last });
+    Ok(rows(within.map(move |n| [if narrow { Datum::Int4(n as i32) } else { Datum::Int8(n) }])))
+}
+
+fn numeric_series(a: &[Datum], _: &EvalContext<'_>) -> Result<SetRows> {
+    for (d, name) in a.iter().zip(["start value", "stop value", "step size"]) {
+        if let Datum::Numeric(n) = d
+            && !n.is_finite()
+        {
+            let what = if n.is_nan() { "NaN" } else { "infinity" };
+            return Err(Error::invalid_parameter(format!("{name} cannot be {what}")));
+        }
+    }
+    let step = a.get(2).cloned().unwrap_or(Datum::Numeric(1i64.into()));
+    series(a, step, Datum::Numeric(0i64.into()), [Type::Numeric(None); 2])
+}
+
+fn time_series(a: &[Datum], ty: Type) -> Result<SetRows> {
+    series(a, a[2].clone(), Datum::Interval(Interval::default()), [ty, Type::Interval(None)])
+}
+
+fn series(a: &[Datum], step: Datum, zero: Datum, [ty, step_ty]: [Type; 2]) -> Result<SetRows> {
+    if step == zero {
+        return Err(zero_step());
+    }
+    let add = resolve_operator("+", Some(&ty), &step_ty)?;
+    let (mut next, last, up) = (a[0].clone(), a[1].clone(), step > zero);
+    Ok(Box::new(move |out, c| {
+        let within = if up { next <= last } else { next >= last };
+        if within {
+            let following = add.call(&[next.clone(), step.clone()], c)?;
+            out.push(std::mem::replace(&mut next, following));
+        }
+        Ok(within)
+    }))
+}
