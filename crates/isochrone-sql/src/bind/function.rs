@@ -97,12 +97,14 @@ impl Binder<'_> {
             }
             ("nextval" | "currval", [a]) => {
                 let oid = self.sequence_argument(a)?;
+                self.sequences.push(oid);
                 let kind = if name == "nextval" { Kind::NextVal(oid) } else { Kind::CurrVal(oid) };
                 return Ok(Expr::new(kind, Type::Int8));
             }
             ("lastval", []) => return Ok(Expr::new(Kind::LastVal, Type::Int8)),
             ("setval", [a, v] | [a, v, _]) => {
                 let oid = self.sequence_argument(a)?;
+                self.sequences.push(oid);
                 let v = self.expr(v)?;
                 let v = self.coerce(v, Type::Int8)?;
                 let called = match exprs.get(2) {

@@ -132,6 +132,8 @@ pub struct Binder<'a> {
     pub(crate) cte_scope: Vec<usize>,
     /// Tables by instance: descriptor and column ids.
     pub(crate) instances: Vec<(Arc<TableDescriptor>, Vec<ColId>)>,
+    /// Oids of the sequences that it uses.
+    pub(crate) sequences: Vec<u32>,
     /// A literal was read whose meaning depends on settings or the time.
     pub settings_dependent: bool,
     /// Joins of the queries that are being bound.
@@ -163,6 +165,7 @@ impl<'a> Binder<'a> {
             ctes: Vec::new(),
             cte_scope: Vec::new(),
             instances: Vec::new(),
+            sequences: Vec::new(),
             settings_dependent: false,
             joins: 0,
             stored: None,

@@ -59,7 +59,7 @@ fn counter_key(oid: u32, epoch: u64) -> Key {
     key
 }
 
-pub(crate) fn encode_state(base: i128, epoch: u64) -> Vec<u8> {
+fn encode_state(base: i128, epoch: u64) -> Vec<u8> {
     let mut out = base.to_be_bytes().to_vec();
     out.extend_from_slice(&epoch.to_be_bytes());
     out
@@ -178,7 +178,7 @@ impl NodeSequences {
             if let Some(range) = got {
                 return Ok((epoch, range));
             }
-            let block = n.max(u64::from(sequence.cache.max(1)));
+            let block = n.max(u64::from(sequence.cache.max(BLOCK)));
             let first =
                 self.store.add_counter(counter_key(sequence.oid, epoch), block).await.map_err(kv_error)?;
             self.with(|m| {
@@ -196,7 +196,7 @@ impl NodeSequences {
     }
 
     /// setval: the next value is `value`, or the one after it.
-    async fn set(&self, sequence: &SequenceDescriptor, value: i64, called: bool) -> Result<(), Error> {
+    pub async fn set(&self, sequence: &SequenceDescriptor, value: i64, called: bool) -> Result<(), Error> {
         if value < sequence.min || value > sequence.max {
             return Err(Error::new(
                 SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
@@ -335,8 +335,11 @@ impl Sequences for SessionSequences {
 
     fn reserve<'a>(&'a self, sequence: u32, n: usize) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let have = self.with(|m| {
-                m.reserved.get(&sequence).map_or(0, |q| q.iter().map(|(_, r)| r.end - r.start).sum::<u64>())
+            // S2: what was reserved before a setval does not count.
+            let epoch = self.node.with(|m| m.get(&sequence).map(|s| s.epoch));
+            let have: u64 = self.with(|m| {
+                let ranges = m.reserved.get(&sequence).into_iter().flatten();
+                ranges.filter(|(e, _)| Some(*e) == epoch).map(|(_, r)| r.end - r.start).sum()
             });
             let need = (n as u64).saturating_sub(have);
             if need == 0 {

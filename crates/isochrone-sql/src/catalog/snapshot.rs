@@ -165,7 +165,8 @@ impl CatalogSnapshot {
     pub fn put_database(&mut self, database: DatabaseDescriptor) {
         let name: Arc<str> = database.name.into();
         match self.others.get_mut(&database.oid) {
-            Some((there, _)) => *there = name,
+            // Plans know the name: they need another stamp.
+            Some(there) => *there = (name, Arc::new(there.1.edit())),
             None => {
                 let catalog = Arc::new(CatalogSnapshot::empty(database.oid));
                 self.others.insert(database.oid, (name, catalog));
@@ -184,6 +185,14 @@ impl CatalogSnapshot {
             return Some(self);
         }
         self.others.get_mut(&database).map(|(_, catalog)| Arc::make_mut(catalog))
+    }
+
+    /// Is the database as CREATE DATABASE makes it?
+    pub fn is_untouched(&self) -> bool {
+        let new = CatalogSnapshot::empty(self.database);
+        self.names.values().all(BTreeMap::is_empty)
+            && self.schemas == new.schemas
+            && self.extensions == new.extensions
     }
 
     /// A copy to change, with a stamp of its own.

@@ -3,6 +3,8 @@
 //! The first one bears the cluster's name. `postgres` and `template1` are there from the start, for clients that look for
 //! them. A new database begins empty: there are no templates to copy tables from.
 
+use std::time::Duration;
+
 use isochrone_base::version;
 use isochrone_types::{Error, SqlState};
 
@@ -12,6 +14,9 @@ use crate::catalog::snapshot::{FIRST_DATABASE, PUBLIC_OID};
 use crate::catalog::{codec, store};
 use crate::descriptor::DatabaseDescriptor;
 use crate::session::kv_error;
+
+/// A client that has just left may still have its session: so often, and so far apart, sessions are looked for.
+const LEAVING: (usize, Duration) = (50, Duration::from_millis(20));
 
 /// CREATE, ALTER and DROP DATABASE.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -57,7 +62,7 @@ impl DatabaseStatement {
     }
 }
 
-fn missing(name: &str) -> Error {
+pub(super) fn missing(name: &str) -> Error {
     Error::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
 }
 
@@ -69,7 +74,6 @@ fn in_use(message: String) -> Error {
 pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Result<String, Error> {
     let tag = statement.tag();
     ctx.begin().await?;
-    let find = |ctx: &DdlContext<'_>, name: &str| ctx.names().database_oid(name);
     match statement {
         DatabaseStatement::Create { name, template } => {
             check_free(ctx, name)?;
@@ -81,8 +85,8 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Res
                     let message = format!("template database \"{template}\" does not exist");
                     return Err(Error::new(SqlState::INVALID_CATALOG_NAME, message));
                 }
-                Some(source) if ctx.root().of(source).tables().next().is_some() => {
-                    return Err(Error::unsupported("a template database with tables"));
+                Some(source) if !ctx.root().of(source).is_untouched() => {
+                    return Err(Error::unsupported("a template database with objects"));
                 }
                 _ => {}
             }
@@ -96,6 +100,7 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Res
             let oid = find(ctx, name).ok_or_else(|| missing(name))?;
             check_free(ctx, to)?;
             check_made(ctx, oid, name, "rename")?;
+            check_unused(ctx, name).await?;
             put(ctx, DatabaseDescriptor { oid, name: to.clone() })?;
         }
         DatabaseStatement::Drop { name, if_exists, force } => {
@@ -107,14 +112,10 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Res
                 return Ok(tag.to_string());
             };
             check_made(ctx, oid, name, "drop")?;
-            let mut sessions = ctx.db.sessions();
-            sessions.retain(|s| s.database == *name);
             if *force {
-                sessions.drain(..).for_each(|s| s.cancel.terminate());
-            }
-            if !sessions.is_empty() {
-                let message = format!("database \"{name}\" is being accessed by other users");
-                return Err(in_use(message));
+                ctx.db.sessions().iter().filter(|s| s.database == *name).for_each(|s| s.cancel.terminate());
+            } else {
+                check_unused(ctx, name).await?;
             }
             drop_database(ctx, oid).await?;
         }
@@ -122,8 +123,27 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Res
     Ok(tag.to_string())
 }
 
+/// In the transaction's catalog: the gateway's may not have heard of the last change yet.
+fn find(ctx: &DdlContext<'_>, name: &str) -> Option<u32> {
+    if name == ctx.db.name() {
+        return Some(FIRST_DATABASE);
+    }
+    ctx.root().databases().find(|(n, _)| ***n == *name).map(|(_, oid)| oid)
+}
+
+/// 55006 while a session of this gateway is connected to the database.
+async fn check_unused(ctx: &mut DdlContext<'_>, name: &str) -> Result<(), Error> {
+    for _ in 0..LEAVING.0 {
+        if ctx.db.sessions().iter().all(|s| s.database != name) {
+            return Ok(());
+        }
+        ctx.db.timer().sleep(LEAVING.1).await;
+    }
+    Err(in_use(format!("database \"{name}\" is being accessed by other users")))
+}
+
 fn check_free(ctx: &DdlContext<'_>, name: &str) -> Result<(), Error> {
-    if name == "template0" || ctx.names().database_oid(name).is_some() {
+    if name == "template0" || find(ctx, name).is_some() {
         let message = format!("database \"{name}\" already exists");
         return Err(Error::new(SqlState::DUPLICATE_DATABASE, message));
     }

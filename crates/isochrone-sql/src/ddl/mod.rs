@@ -214,6 +214,10 @@ impl DdlContext<'_> {
             read.keep_valid_from(&base);
             base = Arc::new(read);
         }
+        if base.of(self.database.oid).database != self.database.oid {
+            // It was dropped through another gateway.
+            return Err(database::missing(&self.database.name));
+        }
         let next = version + 1;
         self.txn.put(key, Some(next.to_be_bytes().to_vec().into())).map_err(kv_error)?;
         let mut overlay = base.edit();
@@ -357,6 +361,13 @@ impl DdlContext<'_> {
 
     /// D1: the table, locked against everybody else.
     pub(crate) async fn lock_table(&mut self, oid: u32) -> Result<Arc<TableDescriptor>, Error> {
+        self.lock(oid).await?;
+        // C1 keeps other DDL away since `begin`, so the descriptor cannot have changed while we waited.
+        self.table(oid)
+    }
+
+    /// Waits for the transactions that use a relation, on all gateways, and keeps new ones away.
+    pub(crate) async fn lock(&mut self, oid: u32) -> Result<(), Error> {
         self.locked.insert(oid);
         self.db.locks().exclusive(oid, self.owner, self.lock_wait, self.db.timer()).await?;
         if !self.state.made.contains(&oid) {
@@ -364,8 +375,7 @@ impl DdlContext<'_> {
             let hold = self.state.hold.get_or_insert_with(|| Hold::new(self.db, id));
             hold.add(oid, self.lock_wait).await?;
         }
-        // C1 keeps other DDL away since `begin`, so the descriptor cannot have changed while we waited.
-        self.table(oid)
+        Ok(())
     }
 
     /// In long work on locked tables, now and then: do other gateways still keep them, and is the statement to go on?

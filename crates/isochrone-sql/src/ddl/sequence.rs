@@ -6,10 +6,9 @@ use sqlparser::ast::{DataType, Expr, ObjectName, SequenceOptions, UnaryOperator,
 use super::relation::limits;
 use super::{Action, DdlContext, fold};
 use crate::bind::types::data_type;
-use crate::catalog::sequences::{BLOCK, encode_state};
+
 use crate::catalog::{Name, store};
 use crate::descriptor::SequenceDescriptor;
-use crate::session::kv_error;
 
 /// The DEFAULT that draws from a sequence.
 pub(super) fn nextval_of(name: &str) -> String {
@@ -53,7 +52,7 @@ pub(super) fn descriptor(
 ) -> Result<SequenceDescriptor, Error> {
     let (low, high) = limits(ty)?;
     let mut cycle = false;
-    let (mut increment, mut min, mut max, mut start, mut cache) = (1, None, None, None, BLOCK);
+    let (mut increment, mut min, mut max, mut start, mut cache) = (1, None, None, None, 1);
     for option in options {
         match option {
             SequenceOptions::IncrementBy(e, _) => increment = number(e)?,
@@ -65,7 +64,7 @@ pub(super) fn descriptor(
                 if n < 1 {
                     return Err(Error::invalid_parameter(format!("CACHE ({n}) must be greater than zero")));
                 }
-                cache = u32::try_from(n).unwrap_or(u32::MAX).max(BLOCK);
+                cache = u32::try_from(n).unwrap_or(u32::MAX);
             }
             // The parser says whether there is a NO.
             SequenceOptions::Cycle(no) => cycle = !no,
@@ -175,12 +174,6 @@ pub(super) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceC
         return Err(Error::internal("a sequence is missing"));
     };
     let mut new = SequenceDescriptor::clone(&old);
-    if (change.increment.is_some_and(|i| i != old.increment) || change.start.is_some_and(|s| s != old.start))
-        && change.restart.is_none()
-    {
-        // Where it stands is counted in steps from its start.
-        return Err(Error::unsupported("another INCREMENT or START of a sequence without RESTART"));
-    }
     new.increment = change.increment.unwrap_or(old.increment);
     if new.increment == 0 {
         return Err(Error::invalid_parameter("INCREMENT must not be zero"));
@@ -220,14 +213,21 @@ pub(super) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceC
         if cache < 1 {
             return Err(Error::invalid_parameter(format!("CACHE ({cache}) must be greater than zero")));
         }
-        new.cache = u32::try_from(cache).unwrap_or(u32::MAX).max(BLOCK);
+        new.cache = u32::try_from(cache).unwrap_or(u32::MAX);
     }
     new.cycle = change.cycle.unwrap_or(old.cycle);
     if let Some(parts) = &change.owned_by {
         new.owned_by = owner_of(ctx, parts.clone())?;
     }
-    if let Some(restart) = change.restart {
-        let at = restart.unwrap_or(new.start);
+    // Where it stands is counted in steps from a base: with other steps or bounds it needs a new base.
+    let course = |s: &SequenceDescriptor| (s.start, s.increment, s.min, s.max, s.cycle);
+    if change.restart.is_some() || course(&old) != course(&new) {
+        // Nobody draws from it until the transaction ends.
+        ctx.lock(oid).await?;
+        let (at, called) = match change.restart {
+            Some(at) => (at.unwrap_or(new.start), false),
+            None => ctx.db.sequences().positions(&[&old]).await?.pop().unwrap_or((old.start, false)),
+        };
         if !(new.min..=new.max).contains(&at) {
             let (min, max) = (new.min, new.max);
             return Err(Error::invalid_parameter(format!(
@@ -236,9 +236,7 @@ pub(super) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceC
         }
         // Under a new oid, so that it goes back with the transaction.
         new.oid = store::new_oid(ctx.store()).await?;
-        let state = encode_state(at.into(), 0);
-        ctx.txn.put(store::sequence_key(new.oid), Some(state.into())).map_err(kv_error)?;
-        ctx.db.sequences().know(new.oid, at.into(), 0);
+        ctx.db.sequences().set(&new, at, called).await?;
         ctx.state.on_rollback.push(Action::ForgetSequence(new.oid));
         ctx.remove_sequence_row(old.oid)?;
     }

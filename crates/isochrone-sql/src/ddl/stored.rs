@@ -57,6 +57,11 @@ fn map_relations(
             let cast = if cast { "" } else { "::regclass" };
             out.push_str(&format!("'{}'{cast}", new.replace('\'', "''")));
             copied = to;
+            // The parser prints the type in capitals.
+            if text[to..].starts_with("::REGCLASS") {
+                out.push_str("::regclass");
+                copied += "::regclass".len();
+            }
         }
     }
     out.push_str(&text[copied..]);

@@ -112,7 +112,7 @@ impl Plan {
         self.settings_dependent
     }
 
-    /// Oids of the tables it touches.
+    /// Oids of the tables and sequences that it touches.
     pub fn tables(&self) -> &[u32] {
         &self.tables
     }
@@ -170,9 +170,6 @@ fn prepare_here(
     for id in 0..planner.cte_count() {
         planner.plan_cte(id)?;
     }
-    let mut tables: Vec<u32> = planner.binder.instances.iter().map(|(t, _)| t.oid).collect();
-    tables.sort_unstable();
-    tables.dedup();
     let (kind, columns, read_only) = match bound {
         Bound::Query(q) => {
             let locks = {
@@ -215,6 +212,10 @@ fn prepare_here(
         }
     };
     let build::Parts { ctes, subs, outers, nodes } = planner.finish();
+    let mut tables: Vec<u32> = binder.instances.iter().map(|(t, _)| t.oid).collect();
+    tables.extend(&binder.sequences);
+    tables.sort_unstable();
+    tables.dedup();
     Ok(Arc::new(Plan {
         tree: Tree::new(depth, || PlanTree { kind, ctes, subs }),
         params: binder.param_types(),

@@ -242,6 +242,8 @@ impl Database {
             Error::new(SqlState::INVALID_CATALOG_NAME, message)
         })?;
         let database = InDatabase { oid, name: database.into() };
+        // Only the first database has defaults.
+        let defaults = defaults.into_iter().filter(|_| oid == root.database);
         let pid = {
             let sessions = self.sessions.lock().expect("no panic while the lock is held");
             if sessions.len() >= SESSIONS_MAX {

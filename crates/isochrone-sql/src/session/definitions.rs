@@ -26,6 +26,10 @@ pub(super) fn create_database(t: &mut Tokens) -> Result<DatabaseStatement, Error
             "encoding" if !["utf8", "utf-8", "unicode", "default", "6"].contains(&lower.as_str()) => {
                 return Err(Error::unsupported(format!("database encoding {value}")));
             }
+            "connection" if !minus => return Err(Error::unsupported("CONNECTION LIMIT")),
+            "allow_connections" if crate::settings::parse_bool(&lower) != Some(true) => {
+                return Err(Error::unsupported("ALLOW_CONNECTIONS false"));
+            }
             "lc_collate" | "locale" | "lc_ctype" | "icu_locale" | "locale_provider" | "strategy" => {}
             "owner" | "encoding" | "template" | "tablespace" | "connection" | "allow_connections"
             | "is_template" | "oid" | "collation_version" => {}

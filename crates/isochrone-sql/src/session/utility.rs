@@ -607,7 +607,10 @@ fn alter_database(t: &mut Tokens) -> Result<Statement, Error> {
     if t.eat(&["rename", "to"]) {
         return Ok(Statement::Database(DatabaseStatement::Rename { name, to: t.ident()? }));
     }
-    if t.eat(&["owner", "to"]) || t.eat(&["with"]) || t.eat(&["connection"]) || t.eat(&["refresh"]) {
+    if ["with", "connection", "allow_connections", "is_template"].iter().any(|w| t.eat(&[w])) {
+        return Err(Error::unsupported("changing the options of a database"));
+    }
+    if t.eat(&["owner", "to"]) || t.eat(&["refresh"]) {
         t.at = t.tokens.len();
         return Ok(Statement::Database(DatabaseStatement::Keep { name }));
     }

@@ -21,7 +21,7 @@ async fn databases_share_nothing() {
         > CREATE DATABASE app
         ERROR 42P04 database \"app\" already exists
         > CREATE DATABASE other TEMPLATE isochrone
-        ERROR 0A000 a template database with tables is not supported
+        ERROR 0A000 a template database with objects is not supported
         > BEGIN; CREATE DATABASE other
         BEGIN
         ERROR 25001 CREATE DATABASE cannot run inside a transaction block
@@ -83,4 +83,32 @@ async fn databases_share_nothing() {
     assert!(db.connect("root", "shop").await.is_err_and(|e| e.sqlstate.code() == "3D000"));
     c.ok("create database shop").await;
     assert!(client(&db, "shop").await.run("select * from t").await.starts_with("ERROR 42P01"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn gateways_that_have_not_heard_yet() {
+    let db = database();
+    let other = database_over(db.store().clone());
+    let (mut here, mut there) = (Client::new(&db).await, Client::new(&other).await);
+    here.ok("create database app").await;
+    assert!(there.run("create database app").await.starts_with("ERROR 42P04"));
+    let mut inside = client(&db, "app").await;
+    assert!(here.run("alter database app rename to shop").await.starts_with("ERROR 55006"));
+    there.ok("drop database app").await;
+    assert!(inside.run("create schema s").await.starts_with("ERROR 3D000"));
+}
+
+#[tokio::test]
+async fn plans_and_defaults_stay_in_their_database() {
+    let db = database();
+    let mut first = Client::new(&db).await;
+    first.ok("alter database isochrone set lock_timeout = '5s'").await;
+    let mut second = client(&db, "postgres").await;
+    assert_eq!(second.rows("show lock_timeout").await, ["0"]);
+    first.ok("create table t as select 1 as a").await;
+    second.ok("create table t as select 2 as a").await;
+    for _ in 0..2 {
+        assert_eq!(first.rows("select a from t").await, ["1"]);
+        assert_eq!(second.rows("select a from t").await, ["2"]);
+    }
 }

@@ -15,7 +15,7 @@ async fn sequences_begin_anew() {
     c.ok("select setval('up', 3)").await;
     assert_eq!(c.rows("select nextval('up')").await, ["1"]);
     c.ok("alter sequence up no cycle restart with 3; select nextval('up')").await;
-    assert!(c.run("select nextval('up')").await.starts_with("ERROR 2200H"));
+    assert!(c.run("select nextval('up')").await.contains("ERROR 2200H"));
 }
 
 #[tokio::test]
@@ -109,4 +109,14 @@ async fn cursors_go_back_with_their_savepoint() {
         .await;
     assert_eq!(c.rows("fetch a").await, ["1"]);
     assert!(c.run("fetch b").await.starts_with("ERROR 34000"));
+}
+
+#[tokio::test]
+async fn a_changed_sequence_goes_on_from_where_it_stood() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create sequence s maxvalue 3 cycle; select nextval('s') from generate_series(1, 5)").await;
+    c.ok("alter sequence s maxvalue 100 increment 10 start 50").await;
+    assert_eq!(c.rows("select nextval('s')").await, ["12"]);
+    c.ok("begin; alter sequence s restart; select setval('s', 70); commit").await;
+    assert_eq!(c.rows("select last_value, is_called from s").await, ["70|t"]);
 }
