@@ -6,6 +6,8 @@
 //! Keys of an index entry: `index_prefix(table id, index id)`, the index columns, then, unless the index is unique
 //! and no column is NULL, the primary key columns. Value: the primary key columns in key encoding.
 
+use std::collections::BTreeMap;
+
 use isochrone_types::{Datum, Type};
 
 /// An identifier in quotes.
@@ -28,15 +30,52 @@ pub struct ColumnDescriptor {
     pub ty: Type,
     /// NOT NULL.
     pub not_null: bool,
-    /// DEFAULT, as SQL text, parsed and bound when a plan is made.
+    /// DEFAULT, or what [`Generated`] says, as SQL text, parsed and bound when a plan is made.
     pub default: Option<String>,
     /// What rows written before the column existed read as (ADD COLUMN .. DEFAULT constant).
     pub missing: Option<Datum>,
     /// Not shown by `*` and not insertable (the row id).
     pub hidden: bool,
+    /// GENERATED.
+    pub generated: Generated,
+    /// COMMENT ON COLUMN.
+    pub comment: Option<String>,
+}
+
+/// How a column gets its values by itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Generated {
+    /// By its DEFAULT, if it has one.
+    Never,
+    /// BY DEFAULT AS IDENTITY: its default draws from a sequence that it owns.
+    ByDefault,
+    /// ALWAYS AS IDENTITY: the same, and other values are refused.
+    Always,
+    /// ALWAYS AS (..) STORED: its default is an expression over the other columns.
+    Stored,
 }
 
 impl ColumnDescriptor {
+    /// A visible column without constraints or a default.
+    pub fn new(id: u32, name: String, ty: Type) -> ColumnDescriptor {
+        ColumnDescriptor {
+            id,
+            name,
+            ty,
+            not_null: false,
+            default: None,
+            missing: None,
+            hidden: false,
+            generated: Generated::Never,
+            comment: None,
+        }
+    }
+
+    /// Is it GENERATED .. AS IDENTITY?
+    pub fn is_identity(&self) -> bool {
+        matches!(self.generated, Generated::ByDefault | Generated::Always)
+    }
+
     /// The query for the value of a DEFAULT, but for the type's modifier: that is for the assignment to apply, which
     /// refuses what is too long and cuts nothing.
     pub fn default_query(&self, default: &str) -> String {
@@ -45,16 +84,17 @@ impl ColumnDescriptor {
 }
 
 /// How far an index is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum IndexState {
     /// Written by DML, not read yet: being filled.
     Building,
     /// Written and read.
+    #[default]
     Public,
 }
 
 /// A secondary index, or the primary key (id 0).
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct IndexDescriptor {
     /// Within the table; 0 is the primary key.
     pub id: u32,
@@ -62,25 +102,128 @@ pub struct IndexDescriptor {
     pub name: String,
     /// No two rows with equal columns (NULLs are not equal).
     pub unique: bool,
-    /// Column ids and direction (true: descending), in order.
+    /// Column ids and direction (true: descending), in order. Id 0 is an expression: see [`IndexDescriptor::expression`].
     pub columns: Vec<(u32, bool)>,
     /// See [`IndexState`].
     pub state: IndexState,
     /// Made by a UNIQUE or PRIMARY KEY constraint rather than CREATE INDEX.
     pub constraint: bool,
+    /// What else was said of the keys, by their position in `columns`.
+    pub keys: BTreeMap<usize, KeyOptions>,
+    /// WHERE, as SQL text: other rows have no entry.
+    pub predicate: Option<String>,
+    /// Column ids of INCLUDE. Entries do not hold them: they are read from the row.
+    pub include: Vec<u32>,
+    /// NULLS NOT DISTINCT.
+    pub nulls_equal: bool,
+    /// USING hash. It is ordered like the others.
+    pub hash: bool,
+    /// COMMENT ON INDEX.
+    pub comment: Option<String>,
+    /// COMMENT ON CONSTRAINT.
+    pub constraint_comment: Option<String>,
+}
+
+/// A key of an index, beside its column and direction.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct KeyOptions {
+    /// SQL text and type of an expression.
+    pub expression: Option<(String, Type)>,
+    /// An operator class that is not the type's default. All of them order alike, since text sorts by code points.
+    pub class: Option<String>,
+    /// ASC NULLS FIRST or DESC NULLS LAST. Entries keep the default order, so the index does not give this one.
+    pub nulls_flipped: bool,
+}
+
+impl IndexDescriptor {
+    /// Text and type of the n-th key, if it is an expression.
+    pub fn expression(&self, n: usize) -> Option<&(String, Type)> {
+        self.keys.get(&n)?.expression.as_ref()
+    }
+
+    /// The texts of its expressions and its predicate.
+    pub fn texts(&self) -> impl Iterator<Item = &String> {
+        self.keys.values().filter_map(|k| k.expression.as_ref().map(|(text, _)| text)).chain(&self.predicate)
+    }
+
+    /// Has every row an entry, made of columns only?
+    pub fn is_plain(&self) -> bool {
+        self.texts().next().is_none()
+    }
+}
+
+/// What becomes of the rows that refer to a key when that key goes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReferentialAction {
+    /// An error, unless the key is back or the rows are gone when the constraint is checked.
+    NoAction,
+    /// An error, at the end of the statement.
+    Restrict,
+    /// They are deleted, or get the new key.
+    Cascade,
+    /// Their columns become NULL.
+    SetNull,
+    /// Their columns get their defaults.
+    SetDefault,
+}
+
+/// A foreign key, kept by the referencing table (the child).
+#[derive(Clone, PartialEq, Debug)]
+pub struct ForeignKeyDescriptor {
+    /// Its oid.
+    pub oid: u32,
+    /// Name.
+    pub name: String,
+    /// Oid of the referenced table.
+    pub parent: u32,
+    /// Id of the unique index there.
+    pub parent_index: u32,
+    /// Column ids in child and parent, in the order of the definition.
+    pub columns: Vec<(u32, u32)>,
+    /// ON DELETE.
+    pub on_delete: ReferentialAction,
+    /// The child's columns that ON DELETE SET .. names; empty: all.
+    pub delete_sets: Vec<u32>,
+    /// ON UPDATE.
+    pub on_update: ReferentialAction,
+    /// MATCH FULL.
+    pub match_full: bool,
+    /// DEFERRABLE.
+    pub deferrable: bool,
+    /// INITIALLY DEFERRED.
+    pub deferred: bool,
+    /// Rows older than the constraint were not checked.
+    pub not_valid: bool,
+    /// COMMENT ON CONSTRAINT.
+    pub comment: Option<String>,
+}
+
+/// The comment on an object that has a descriptor of its own.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CommentDescriptor {
+    /// Oid of the object.
+    pub oid: u32,
+    /// Oid of the system catalog that lists it.
+    pub class: u32,
+    /// The comment.
+    pub text: String,
 }
 
 /// A CHECK constraint.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct CheckDescriptor {
     /// Name.
     pub name: String,
     /// The condition as SQL text.
     pub expr: String,
+    /// Rows older than the constraint were not checked.
+    pub not_valid: bool,
+    /// COMMENT ON CONSTRAINT.
+    pub comment: Option<String>,
 }
 
 /// A table.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct TableDescriptor {
     /// Its oid; stays the same over TRUNCATE.
     pub oid: u32,
@@ -100,6 +243,8 @@ pub struct TableDescriptor {
     pub indexes: Vec<IndexDescriptor>,
     /// CHECK constraints.
     pub checks: Vec<CheckDescriptor>,
+    /// Its foreign keys.
+    pub foreign_keys: Vec<ForeignKeyDescriptor>,
     /// Next column id.
     pub next_column_id: u32,
     /// Next index id.
@@ -117,6 +262,37 @@ impl TableDescriptor {
     /// The position in `columns` of a name.
     pub fn position_of(&self, name: &str) -> Option<usize> {
         self.columns.iter().position(|c| c.name == name)
+    }
+
+    /// The column with this id.
+    pub fn column(&self, id: u32) -> Option<&ColumnDescriptor> {
+        self.columns.iter().find(|c| c.id == id)
+    }
+
+    /// The indexes that users see: the primary key, if it has one, and the secondary ones.
+    pub fn named_indexes(&self) -> impl Iterator<Item = &IndexDescriptor> {
+        (!self.has_row_id()).then_some(&self.primary).into_iter().chain(&self.indexes)
+    }
+
+    /// The same, to change them.
+    pub fn named_indexes_mut(&mut self) -> impl Iterator<Item = &mut IndexDescriptor> {
+        (!self.has_row_id()).then_some(&mut self.primary).into_iter().chain(&mut self.indexes)
+    }
+
+    /// The names of its constraints.
+    pub fn constraint_names(&self) -> impl Iterator<Item = &String> {
+        let keys = self.named_indexes().filter(|i| i.constraint).map(|i| &i.name);
+        keys.chain(self.checks.iter().map(|c| &c.name)).chain(self.foreign_keys.iter().map(|k| &k.name))
+    }
+
+    /// The texts of all its stored expressions.
+    pub fn texts_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        let defaults = self.columns.iter_mut().filter_map(|c| c.default.as_mut());
+        let indexes = self.indexes.iter_mut().flat_map(|i| {
+            let keys = i.keys.values_mut().filter_map(|k| k.expression.as_mut().map(|(text, _)| text));
+            keys.chain(&mut i.predicate)
+        });
+        defaults.chain(self.checks.iter_mut().map(|c| &mut c.expr)).chain(indexes)
     }
 
     /// Schema and name, as SQL takes them anywhere.

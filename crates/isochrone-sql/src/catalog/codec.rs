@@ -4,13 +4,15 @@
 //! order of the structs, varints and length-prefixed strings of `isochrone_base::codec`. A reader that meets a version
 //! or a kind it does not know refuses the row (XX001): it never guesses.
 
+mod records;
+
 use isochrone_base::Bytes;
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 use isochrone_types::{Error, Type};
 
 use crate::descriptor::{
-    CheckDescriptor, ColumnDescriptor, DatabaseDescriptor, ExtensionDescriptor, IndexDescriptor, IndexState,
-    SchemaDescriptor, SequenceDescriptor, TableDescriptor,
+    CheckDescriptor, ColumnDescriptor, CommentDescriptor, DatabaseDescriptor, ExtensionDescriptor,
+    IndexDescriptor, IndexState, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
 
 /// Version of the encoding written today.
@@ -21,6 +23,7 @@ const SEQUENCE: u8 = 2;
 const SCHEMA: u8 = 3;
 const EXTENSION: u8 = 4;
 const DATABASE: u8 = 5;
+const COMMENT: u8 = 8;
 
 /// Anything the catalog stores.
 #[derive(Clone, PartialEq, Debug)]
@@ -35,6 +38,8 @@ pub enum Descriptor {
     Extension(ExtensionDescriptor),
     /// A database.
     Database(DatabaseDescriptor),
+    /// A comment.
+    Comment(CommentDescriptor),
 }
 
 fn put_str(out: &mut Vec<u8>, s: &str) {
@@ -108,6 +113,23 @@ pub fn encode_table(t: &TableDescriptor) -> Vec<u8> {
     put_u64(&mut out, u64::from(t.next_column_id));
     put_u64(&mut out, u64::from(t.next_index_id));
     put_u64(&mut out, t.row_estimate);
+    records::put(&mut out, t);
+    out
+}
+
+/// Does the table need cluster version [`isochrone_base::version::CATALOG`]?
+pub fn has_records(t: &TableDescriptor) -> bool {
+    let mut out = Vec::new();
+    records::put(&mut out, t);
+    !out.is_empty()
+}
+
+/// The bytes of a comment.
+pub fn encode_comment(c: &CommentDescriptor) -> Vec<u8> {
+    let mut out = vec![VERSION, COMMENT];
+    put_u64(&mut out, u64::from(c.oid));
+    put_u64(&mut out, u64::from(c.class));
+    put_str(&mut out, &c.text);
     out
 }
 
@@ -203,6 +225,7 @@ fn get_index(r: &mut Reader) -> Result<IndexDescriptor, DecodeError> {
         columns,
         state: if flags & 2 != 0 { IndexState::Building } else { IndexState::Public },
         constraint: flags & 4 != 0,
+        ..Default::default()
     })
 }
 
@@ -221,7 +244,13 @@ fn get_column(r: &mut Reader) -> Result<ColumnDescriptor, Error> {
     } else {
         None
     };
-    Ok(ColumnDescriptor { id, name, ty, not_null: flags & 1 != 0, default, missing, hidden: flags & 2 != 0 })
+    Ok(ColumnDescriptor {
+        not_null: flags & 1 != 0,
+        default,
+        missing,
+        hidden: flags & 2 != 0,
+        ..ColumnDescriptor::new(id, name, ty)
+    })
 }
 
 fn get_table(r: &mut Reader) -> Result<TableDescriptor, Error> {
@@ -234,7 +263,7 @@ fn get_table(r: &mut Reader) -> Result<TableDescriptor, Error> {
     let primary = get_index(r)?;
     let indexes = (0..r.count(4)?).map(|_| get_index(r)).collect::<Result<_, _>>()?;
     let checks = (0..r.count(2)?)
-        .map(|_| Ok(CheckDescriptor { name: get_str(r)?, expr: get_str(r)? }))
+        .map(|_| Ok(CheckDescriptor { name: get_str(r)?, expr: get_str(r)?, ..Default::default() }))
         .collect::<Result<_, DecodeError>>()?;
     Ok(TableDescriptor {
         oid,
@@ -249,6 +278,7 @@ fn get_table(r: &mut Reader) -> Result<TableDescriptor, Error> {
         next_column_id: r.u32()?,
         next_index_id: r.u32()?,
         row_estimate: r.u64()?,
+        foreign_keys: Vec::new(),
     })
 }
 
@@ -283,7 +313,10 @@ pub fn decode(bytes: Bytes) -> Result<Descriptor, Error> {
         return Err(Error::corrupted(format!("descriptor of unknown version {version}")));
     }
     let d = match kind {
-        TABLE => Descriptor::Table(get_table(&mut r)?),
+        TABLE => Descriptor::Table(records::get(get_table(&mut r)?, &mut r)?),
+        COMMENT => {
+            Descriptor::Comment(CommentDescriptor { oid: r.u32()?, class: r.u32()?, text: get_str(&mut r)? })
+        }
         SEQUENCE => Descriptor::Sequence(get_sequence(&mut r)?),
         SCHEMA => Descriptor::Schema(SchemaDescriptor { oid: r.u32()?, name: get_opt_str(&mut r)? }),
         DATABASE => Descriptor::Database(DatabaseDescriptor { oid: r.u32()?, name: get_str(&mut r)? }),
@@ -321,6 +354,8 @@ mod tests {
                     default: Some("nextval('s')".into()),
                     missing: None,
                     hidden: false,
+                    generated: crate::descriptor::Generated::Never,
+                    comment: None,
                 },
                 ColumnDescriptor {
                     id: 4,
@@ -330,6 +365,8 @@ mod tests {
                     default: None,
                     missing: Some(Datum::text("x")),
                     hidden: true,
+                    generated: crate::descriptor::Generated::Never,
+                    comment: None,
                 },
             ],
             primary: IndexDescriptor {
@@ -339,6 +376,7 @@ mod tests {
                 columns: vec![(1, true)],
                 state: IndexState::Public,
                 constraint: true,
+                ..Default::default()
             },
             indexes: vec![IndexDescriptor {
                 id: 3,
@@ -347,11 +385,13 @@ mod tests {
                 columns: vec![(4, false), (1, false)],
                 state: IndexState::Building,
                 constraint: false,
+                ..Default::default()
             }],
-            checks: vec![CheckDescriptor { name: "c".into(), expr: "id > 0".into() }],
+            checks: vec![CheckDescriptor { name: "c".into(), expr: "id > 0".into(), ..Default::default() }],
             next_column_id: 5,
             next_index_id: 4,
             row_estimate: 12,
+            foreign_keys: Vec::new(),
         }
     }
 

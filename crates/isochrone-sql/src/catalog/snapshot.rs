@@ -5,7 +5,7 @@
 //! A DDL transaction works on a copy of its own (the overlay) whose `stamp` no other snapshot has, so that a plan made
 //! under an overlay is never taken for one made under the committed catalog.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 
@@ -13,8 +13,8 @@ use isochrone_base::Timestamp;
 use isochrone_types::{Error, SqlState};
 
 use crate::descriptor::{
-    DatabaseDescriptor, ExtensionDescriptor, IndexDescriptor, SchemaDescriptor, SequenceDescriptor,
-    TableDescriptor,
+    CommentDescriptor, DatabaseDescriptor, ExtensionDescriptor, ForeignKeyDescriptor, IndexDescriptor,
+    SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
 
 /// The schema that user objects live in.
@@ -76,6 +76,9 @@ pub struct CatalogSnapshot {
     /// Those that users have made, and `public`: names and oids.
     schemas: BTreeMap<String, u32>,
     extensions: BTreeMap<u32, ExtensionDescriptor>,
+    comments: BTreeMap<u32, Arc<CommentDescriptor>>,
+    /// Oids of parent and child of every foreign key.
+    references: BTreeSet<(u32, u32)>,
 }
 
 impl Default for CatalogSnapshot {
@@ -99,6 +102,8 @@ impl CatalogSnapshot {
             tables: BTreeMap::new(),
             sequences: BTreeMap::new(),
             names: BTreeMap::new(),
+            comments: BTreeMap::new(),
+            references: BTreeSet::new(),
             schemas: BTreeMap::from([(PUBLIC.to_string(), PUBLIC_OID)]),
             extensions: BTreeMap::from([(PLPGSQL_OID, plpgsql())]),
         }
@@ -122,8 +127,7 @@ pub fn index_oid(table_oid: u32, index_id: u32) -> u32 {
 
 /// The names that a table takes in its schema: its own and those of its indexes.
 fn names_of(table: &TableDescriptor) -> impl Iterator<Item = (&str, Object)> {
-    let primary = (!table.has_row_id()).then_some(&table.primary);
-    let indexes = primary.into_iter().chain(&table.indexes);
+    let indexes = table.named_indexes();
     let own = [(table.name.as_str(), Object::Table(table.oid))];
     own.into_iter().chain(indexes.map(|i| (i.name.as_str(), Object::Index(table.oid, i.id))))
 }
@@ -231,6 +235,33 @@ impl CatalogSnapshot {
             let table = self.tables.get(&table).map(|e| &e.table);
             table.is_some_and(|t| t.position(column).is_some_and(|at| t.columns[at].hidden))
         })
+    }
+
+    /// The foreign keys that refer to a table, each with its own table.
+    pub fn referring(
+        &self,
+        parent: u32,
+    ) -> impl Iterator<Item = (&Arc<TableDescriptor>, &ForeignKeyDescriptor)> {
+        let children = self
+            .references
+            .range((parent, 0)..=(parent, u32::MAX))
+            .filter_map(|(_, child)| self.tables.get(child));
+        children.flat_map(move |e| {
+            e.table.foreign_keys.iter().filter(move |k| k.parent == parent).map(|k| (&e.table, k))
+        })
+    }
+
+    /// The comments on whole objects, by their oids.
+    pub fn comments(&self) -> &BTreeMap<u32, Arc<CommentDescriptor>> {
+        &self.comments
+    }
+
+    /// Sets or removes the comment on an object.
+    pub fn put_comment(&mut self, oid: u32, comment: Option<CommentDescriptor>) {
+        match comment {
+            Some(comment) => self.comments.insert(oid, Arc::new(comment)),
+            None => self.comments.remove(&oid),
+        };
     }
 
     /// All extensions.
@@ -350,6 +381,7 @@ impl CatalogSnapshot {
         for (name, object) in names_of(&table) {
             names.insert(name.to_string(), object);
         }
+        self.references.extend(table.foreign_keys.iter().map(|k| (k.parent, table.oid)));
         self.tables.insert(table.oid, TableEntry { table: Arc::new(table), valid_from });
     }
 
@@ -364,6 +396,9 @@ impl CatalogSnapshot {
     /// Takes out a table and its indexes' names.
     pub fn remove_table(&mut self, oid: u32) {
         if let Some(TableEntry { table, .. }) = self.tables.remove(&oid) {
+            for key in &table.foreign_keys {
+                self.references.remove(&(key.parent, oid));
+            }
             self.forget_names(&table.schema, names_of(&table).map(|(name, _)| name));
         }
     }

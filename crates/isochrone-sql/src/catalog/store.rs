@@ -55,6 +55,13 @@ pub fn descriptor_key(database: u32, oid: u32) -> Key {
     key
 }
 
+/// The key of the comment on an object.
+pub fn comment_key(database: u32, oid: u32) -> Key {
+    let mut key = descriptor_key(database, oid);
+    key.push(b'c');
+    key
+}
+
 /// The key of the catalog's version.
 pub fn version_key() -> Key {
     index_prefix(VERSION, 0)
@@ -150,6 +157,7 @@ pub async fn load(txn: &mut dyn KvTxn) -> Result<CatalogSnapshot, Error> {
                 Descriptor::Sequence(s) => snapshot.put_sequence(s),
                 Descriptor::Schema(s) => snapshot.put_schema(s),
                 Descriptor::Extension(e) => snapshot.put_extension(e),
+                Descriptor::Comment(c) => snapshot.put_comment(c.oid, Some(c)),
                 Descriptor::Database(_) => {}
             }
         }

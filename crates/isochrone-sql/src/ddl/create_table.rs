@@ -125,15 +125,7 @@ impl Parts {
                 format!("column name \"{name}\" conflicts with a system column name"),
             ));
         }
-        let mut column = ColumnDescriptor {
-            id: 0,
-            name: name.clone(),
-            ty: Type::Unknown,
-            not_null: false,
-            default: None,
-            missing: None,
-            hidden: false,
-        };
+        let mut column = ColumnDescriptor::new(0, name.clone(), Type::Unknown);
         match serial_type(&def.data_type) {
             Some(ty) => {
                 column.ty = ty;
@@ -277,7 +269,15 @@ pub(super) fn make_index(
         }
         out.push((column.id, *descending));
     }
-    Ok(IndexDescriptor { id, name, unique, columns: out, state: IndexState::Public, constraint })
+    Ok(IndexDescriptor {
+        id,
+        name,
+        unique,
+        columns: out,
+        state: IndexState::Public,
+        constraint,
+        ..Default::default()
+    })
 }
 
 /// Adds the hidden row id and its sequence, and makes it the primary key.
@@ -298,13 +298,10 @@ pub(super) async fn add_row_id(ctx: &mut DdlContext<'_>, table: &mut TableDescri
         owned_by: Some((table.oid, id)),
     })?;
     table.columns.push(ColumnDescriptor {
-        id,
-        name: ROW_ID.to_string(),
-        ty: Type::Int8,
         not_null: true,
         default: Some(sequence::nextval_of(&name)),
-        missing: None,
         hidden: true,
+        ..ColumnDescriptor::new(id, ROW_ID.to_string(), Type::Int8)
     });
     table.primary = IndexDescriptor {
         id: 0,
@@ -313,6 +310,7 @@ pub(super) async fn add_row_id(ctx: &mut DdlContext<'_>, table: &mut TableDescri
         columns: vec![(id, false)],
         state: IndexState::Public,
         constraint: false,
+        ..Default::default()
     };
     Ok(())
 }
@@ -375,7 +373,7 @@ pub(super) fn add_checks(
             }
         };
         names.insert(name.clone());
-        table.checks.push(CheckDescriptor { name, expr });
+        table.checks.push(CheckDescriptor { name, expr, ..Default::default() });
     }
     Ok(())
 }
@@ -471,6 +469,7 @@ pub(super) async fn create_from_parts(
         columns: Vec::new(),
         state: IndexState::Public,
         constraint: true,
+        ..Default::default()
     };
     let mut table = TableDescriptor {
         oid,
@@ -485,6 +484,7 @@ pub(super) async fn create_from_parts(
         checks: Vec::new(),
         next_index_id: 1,
         row_estimate: 0,
+        foreign_keys: Vec::new(),
     };
     for (i, c) in table.columns.iter_mut().enumerate() {
         c.id = i as u32 + 1;
@@ -582,15 +582,7 @@ pub async fn create_as(
             return Err(duplicate_column(&name));
         }
         let ty = if ty == Type::Unknown { Type::Text } else { ty };
-        parts.columns.push(ColumnDescriptor {
-            id: 0,
-            name,
-            ty,
-            not_null: false,
-            default: None,
-            missing: None,
-            hidden: false,
-        });
+        parts.columns.push(ColumnDescriptor::new(0, name, ty));
     }
     let name = Name::of(&create.name)?;
     create_from_parts(ctx, name, parts, create.if_not_exists).await

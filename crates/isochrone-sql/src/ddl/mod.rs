@@ -257,6 +257,9 @@ impl DdlContext<'_> {
                 c.ty
             )));
         }
+        if codec::has_records(&table) {
+            schema::check_version(self, "this definition of a table")?;
+        }
         table.version += 1;
         let bytes = codec::encode_table(&table);
         self.txn

@@ -499,15 +499,7 @@ pub(super) fn columns(text: &str) -> Vec<ColumnDescriptor> {
         .enumerate()
         .map(|(i, column)| {
             let (name, t) = column.split_once(' ').expect("each column has a name and a type");
-            ColumnDescriptor {
-                id: i as u32 + 1,
-                name: name.to_string(),
-                ty: ty(t),
-                not_null: false,
-                default: None,
-                missing: None,
-                hidden: false,
-            }
+            ColumnDescriptor::new(i as u32 + 1, name.to_string(), ty(t))
         })
         .collect()
 }

@@ -679,7 +679,9 @@ impl Session {
             settings: &eval,
             query: &query,
         };
-        let result = job.run(&mut ctx).await;
+        // Boxed, so that the future of every other statement stays small.
+        let work: isochrone_txn::kv::BoxFuture<'_, _> = Box::pin(job.run(&mut ctx));
+        let result = work.await;
         self.notices.extend(notices);
         self.view = None;
         result

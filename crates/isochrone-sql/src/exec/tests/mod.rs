@@ -180,6 +180,8 @@ impl Db {
                 default: None,
                 missing: None,
                 hidden: false,
+                generated: crate::descriptor::Generated::Never,
+                comment: None,
             };
             for o in &c.options {
                 match &o.option {
@@ -190,6 +192,7 @@ impl Db {
                     ColumnOption::Check(e) => checks.push(CheckDescriptor {
                         name: format!("{name}_{}_check", column.name),
                         expr: e.expr.to_string(),
+                        ..Default::default()
                     }),
                     _ => {}
                 }
@@ -223,6 +226,8 @@ impl Db {
                 default: Some(format!("nextval('{sequence}')")),
                 missing: None,
                 hidden: true,
+                generated: crate::descriptor::Generated::Never,
+                comment: None,
             });
             primary.push(id);
         }
@@ -233,6 +238,7 @@ impl Db {
             columns: columns.into_iter().map(|c| (c, false)).collect(),
             state: IndexState::Public,
             constraint: true,
+            ..Default::default()
         };
         let table = TableDescriptor {
             oid,
@@ -254,6 +260,7 @@ impl Db {
             checks,
             next_index_id: 100,
             row_estimate: 0,
+            foreign_keys: Vec::new(),
         };
         self.catalog.tables.insert(name, Arc::new(table));
     }
@@ -277,6 +284,7 @@ impl Db {
             columns,
             state: IndexState::Public,
             constraint: false,
+            ..Default::default()
         });
         table.next_index_id += 1;
         self.catalog.tables.insert(name, Arc::new(table));

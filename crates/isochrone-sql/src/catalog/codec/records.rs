@@ -1,0 +1,173 @@
+//! Tagged records behind a table's descriptor, since cluster version [`isochrone_base::version::CATALOG`].
+//!
+//! A record is written only where it says something, so a table without such features keeps the bytes of version 1. An
+//! unknown tag, or a record of a part that the table lacks, is refused. The layout: `docs/formats/catalog.md`.
+
+use isochrone_base::codec::{DecodeError, Reader, put_u64};
+
+use super::{get_opt_str, get_str, get_type, put_opt_str, put_str, put_type};
+use crate::descriptor::{
+    ForeignKeyDescriptor, Generated, IndexDescriptor, KeyOptions, ReferentialAction, TableDescriptor,
+};
+
+const COLUMN: u8 = 1;
+const INDEX: u8 = 2;
+const CHECK: u8 = 3;
+const FOREIGN_KEY: u8 = 4;
+
+/// By their stored numbers.
+const GENERATED: [Generated; 4] =
+    [Generated::Never, Generated::ByDefault, Generated::Always, Generated::Stored];
+const ACTIONS: [ReferentialAction; 5] = {
+    use ReferentialAction::*;
+    [NoAction, Restrict, Cascade, SetNull, SetDefault]
+};
+
+fn put_choice<T: PartialEq>(out: &mut Vec<u8>, all: &[T], value: T) {
+    out.push(all.iter().position(|v| *v == value).expect("the list has every value") as u8);
+}
+
+fn get_choice<T: Copy>(r: &mut Reader, all: &[T]) -> Result<T, DecodeError> {
+    all.get(usize::from(r.u8()?)).copied().ok_or(DecodeError::Invalid("choice"))
+}
+
+fn put_flags<const N: usize>(out: &mut Vec<u8>, flags: [bool; N]) {
+    out.push(flags.iter().rev().fold(0, |byte, flag| (byte << 1) | u8::from(*flag)));
+}
+
+fn get_flags<const N: usize>(r: &mut Reader) -> Result<[bool; N], DecodeError> {
+    let byte = r.u8()?;
+    if byte >> N != 0 {
+        return Err(DecodeError::Invalid("flags"));
+    }
+    Ok(std::array::from_fn(|n| (byte >> n) & 1 == 1))
+}
+
+fn put_ids(out: &mut Vec<u8>, ids: &[u32]) {
+    put_u64(out, ids.len() as u64);
+    ids.iter().for_each(|id| put_u64(out, u64::from(*id)));
+}
+
+fn get_ids(r: &mut Reader) -> Result<Vec<u32>, DecodeError> {
+    (0..r.count(1)?).map(|_| r.u32()).collect()
+}
+
+/// Appends the records of a table.
+pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
+    // All of a record that says nothing is zero.
+    let mut record = |tag: u8, position: usize, write: &dyn Fn(&mut Vec<u8>)| {
+        let mut body = Vec::new();
+        write(&mut body);
+        if body.iter().any(|byte| *byte != 0) {
+            out.push(tag);
+            put_u64(out, position as u64);
+            out.extend(body);
+        }
+    };
+    for (n, column) in table.columns.iter().enumerate() {
+        record(COLUMN, n, &|out| {
+            put_choice(out, &GENERATED, column.generated);
+            put_opt_str(out, column.comment.as_deref());
+        });
+    }
+    for (n, index) in std::iter::once(&table.primary).chain(&table.indexes).enumerate() {
+        record(INDEX, n, &|out| put_index(out, index));
+    }
+    for (n, check) in table.checks.iter().enumerate() {
+        record(CHECK, n, &|out| {
+            put_flags(out, [check.not_valid]);
+            put_opt_str(out, check.comment.as_deref());
+        });
+    }
+    for (n, key) in table.foreign_keys.iter().enumerate() {
+        record(FOREIGN_KEY, n, &|out| put_foreign_key(out, key));
+    }
+}
+
+/// Completes a table with the records up to the end of the row.
+pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDescriptor, DecodeError> {
+    let misplaced = || DecodeError::Invalid("record of a table");
+    while r.remaining() > 0 {
+        match (r.u8()?, r.u32()? as usize) {
+            (COLUMN, n) => {
+                let column = table.columns.get_mut(n).ok_or_else(misplaced)?;
+                column.generated = get_choice(r, &GENERATED)?;
+                column.comment = get_opt_str(r)?;
+            }
+            (INDEX, 0) => get_index(r, &mut table.primary)?,
+            (INDEX, n) => get_index(r, table.indexes.get_mut(n - 1).ok_or_else(misplaced)?)?,
+            (CHECK, n) => {
+                let check = table.checks.get_mut(n).ok_or_else(misplaced)?;
+                [check.not_valid] = get_flags(r)?;
+                check.comment = get_opt_str(r)?;
+            }
+            (FOREIGN_KEY, n) if n == table.foreign_keys.len() => table.foreign_keys.push(get_foreign_key(r)?),
+            _ => return Err(misplaced()),
+        }
+    }
+    Ok(table)
+}
+
+fn put_index(out: &mut Vec<u8>, index: &IndexDescriptor) {
+    put_flags(out, [index.nulls_equal, index.hash]);
+    for text in [&index.predicate, &index.comment, &index.constraint_comment] {
+        put_opt_str(out, text.as_deref());
+    }
+    put_ids(out, &index.include);
+    put_u64(out, index.keys.len() as u64);
+    for (n, key) in &index.keys {
+        put_u64(out, *n as u64);
+        put_flags(out, [key.nulls_flipped, key.expression.is_some()]);
+        put_opt_str(out, key.class.as_deref());
+        if let Some((text, ty)) = &key.expression {
+            put_str(out, text);
+            put_type(out, *ty);
+        }
+    }
+}
+
+fn get_index(r: &mut Reader, index: &mut IndexDescriptor) -> Result<(), DecodeError> {
+    [index.nulls_equal, index.hash] = get_flags(r)?;
+    for text in [&mut index.predicate, &mut index.comment, &mut index.constraint_comment] {
+        *text = get_opt_str(r)?;
+    }
+    index.include = get_ids(r)?;
+    for _ in 0..r.count(3)? {
+        let (n, [nulls_flipped, computed], class) = (r.u32()?, get_flags(r)?, get_opt_str(r)?);
+        let expression = if computed { Some((get_str(r)?, get_type(r)?)) } else { None };
+        index.keys.insert(n as usize, KeyOptions { expression, class, nulls_flipped });
+    }
+    Ok(())
+}
+
+fn put_foreign_key(out: &mut Vec<u8>, key: &ForeignKeyDescriptor) {
+    put_flags(out, [key.match_full, key.deferrable, key.deferred, key.not_valid]);
+    put_str(out, &key.name);
+    let head = [key.oid, key.parent, key.parent_index, key.columns.len() as u32];
+    for number in head.into_iter().chain(key.columns.iter().flat_map(|(child, parent)| [*child, *parent])) {
+        put_u64(out, u64::from(number));
+    }
+    put_choice(out, &ACTIONS, key.on_delete);
+    put_ids(out, &key.delete_sets);
+    put_choice(out, &ACTIONS, key.on_update);
+    put_opt_str(out, key.comment.as_deref());
+}
+
+fn get_foreign_key(r: &mut Reader) -> Result<ForeignKeyDescriptor, DecodeError> {
+    let [match_full, deferrable, deferred, not_valid] = get_flags(r)?;
+    Ok(ForeignKeyDescriptor {
+        match_full,
+        deferrable,
+        deferred,
+        not_valid,
+        name: get_str(r)?,
+        oid: r.u32()?,
+        parent: r.u32()?,
+        parent_index: r.u32()?,
+        columns: (0..r.count(2)?).map(|_| Ok((r.u32()?, r.u32()?))).collect::<Result<_, DecodeError>>()?,
+        on_delete: get_choice(r, &ACTIONS)?,
+        delete_sets: get_ids(r)?,
+        on_update: get_choice(r, &ACTIONS)?,
+        comment: get_opt_str(r)?,
+    })
+}
