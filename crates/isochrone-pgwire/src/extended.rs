@@ -177,7 +177,7 @@ pub(crate) fn deallocated(text: &str) -> Option<String> {
 
 fn datum(ty: &Type, binary: bool, bytes: &[u8], settings: &Settings) -> Result<Datum, Error> {
     if binary {
-        return parse_binary(ty, bytes);
+        return parse_binary(ty, bytes, settings);
     }
     let text = frontend::utf8(bytes)?;
     if bytes.contains(&0) {

@@ -88,11 +88,8 @@ impl<W: AsyncWrite + Unpin + Send> RowSink for WireSink<'_, W> {
             }
             let at = out.len();
             out.extend_from_slice(&[0; 4]);
-            if self.formats.binary(i) {
-                write_binary(datum, ty, out);
-            } else {
-                write_text(datum, ty, self.settings, out);
-            }
+            let write = if self.formats.binary(i) { write_binary } else { write_text };
+            write(datum, ty, self.settings, out).inspect_err(|_| out.truncate(from))?;
             let len = out.len() - at - 4;
             // A sum past the bound is refused below, whatever was patched in here.
             out[at..at + 4].copy_from_slice(&(len as u32).to_be_bytes());

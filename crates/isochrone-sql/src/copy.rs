@@ -484,7 +484,7 @@ impl CopyWriter {
     }
 
     /// One row.
-    pub fn row(&mut self, row: &[Datum], settings: &Settings, out: &mut Vec<u8>) {
+    pub fn row(&mut self, row: &[Datum], settings: &Settings, out: &mut Vec<u8>) -> Result<(), Error> {
         for (i, datum) in row.iter().enumerate() {
             if i > 0 {
                 out.push(self.options.delimiter);
@@ -494,10 +494,11 @@ impl CopyWriter {
                 continue;
             }
             self.text.clear();
-            isochrone_types::text::write_text(datum, &self.types[i], settings, &mut self.text);
+            isochrone_types::text::write_text(datum, &self.types[i], settings, &mut self.text)?;
             self.field(out, row.len() == 1);
         }
         out.push(b'\n');
+        Ok(())
     }
 
     fn field(&self, out: &mut Vec<u8>, alone: bool) {

@@ -29,6 +29,18 @@ pub fn key_loses(ty: Type) -> bool {
     }
 }
 
+/// Older releases read arrays of one dimension from 1 only: 0A000 for others while one may be in the cluster.
+pub fn check_forms(row: &[Datum], store: &dyn isochrone_txn::kv::KvStore) -> Result<(), Error> {
+    if row.iter().any(|d| matches!(d, Datum::Array(a) if !a.is_plain()))
+        && !store.has_version(isochrone_base::version::CATALOG)
+    {
+        return Err(Error::unsupported(
+            "storing an array of several dimensions or with bounds before the upgrade is finished",
+        ));
+    }
+    Ok(())
+}
+
 /// A key column: position in the row, type, descending.
 type KeyColumn = (usize, Type, bool);
 

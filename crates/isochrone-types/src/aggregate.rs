@@ -5,7 +5,9 @@
 //! and `array_agg`, and in the last digits by sums of floats.
 
 use crate::datetime::interval as ival;
-use crate::{CastContext, Datum, Error, Interval, Numeric, Result, SqlState, Type, cast, compare};
+use crate::{
+    CastContext, Datum, Error, Interval, Numeric, Result, Settings, SqlState, Type, array, cast, compare,
+};
 use std::cmp::Ordering;
 
 /// Most bytes that a `string_agg`, and most elements that an `array_agg` collects. More is 54000.
@@ -81,7 +83,8 @@ enum Acc {
     Squares(Box<(Numeric, Numeric)>),
 }
 
-const NAMES: &[&str] = &[
+/// The names of all aggregates.
+pub const NAMES: &[&str] = &[
     "count",
     "sum",
     "avg",
@@ -158,7 +161,7 @@ fn one_argument(name: &str, t: Type) -> Option<(Type, Kind, Type)> {
         ("bit_xor", Type::Int2 | Type::Int4 | Type::Int8) => (base, BitXor, base),
         ("array_agg", _) => {
             let t = if base == Type::Unknown { Type::Text } else { t };
-            (t, ArrayAgg(t.base()), t.array_of()?)
+            (t, ArrayAgg(t.base()), t.element().unwrap_or(t).array_of()?)
         }
         ("stddev" | "stddev_samp", _) => return spread(true, true),
         ("stddev_pop", _) => return spread(false, true),
@@ -323,7 +326,9 @@ impl AggState {
             (Kind::Min | Kind::Max, d) => {
                 let wanted = if self.kind == Kind::Min { Ordering::Less } else { Ordering::Greater };
                 match &mut self.acc {
-                    Acc::Value(best) if compare(d, best) != wanted => {}
+                    // Of equal values the later one stays, as in PostgreSQL; of `char(n)` the earlier.
+                    Acc::Value(best)
+                        if compare(best, d) == wanted || (matches!(d, Datum::Bpchar(_)) && best == d) => {}
                     acc => *acc = Acc::Value(d.clone()),
                 }
             }
@@ -349,6 +354,14 @@ impl AggState {
                     acc => *acc = Acc::Text(piece.to_vec()),
                 }
             }
+            (Kind::ArrayAgg(t), Datum::Null) if t.element().is_some() => {
+                return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "cannot accumulate null arrays"));
+            }
+            (Kind::ArrayAgg(_), Datum::Array(a)) if !self.stacks(a) => {
+                return Err(array::subscript_error(
+                    "cannot accumulate empty arrays, or arrays of different dimensions",
+                ));
+            }
             (Kind::ArrayAgg(_), d) => match &mut self.acc {
                 Acc::Items(items) => {
                     if items.len() * size_of::<Datum>() > COLLECTED_MAX {
@@ -360,9 +373,13 @@ impl AggState {
             },
             (Kind::AvgFloat | Kind::Spread { .. }, Datum::Float8(v)) => match &mut self.acc {
                 Acc::Spread(s) => {
+                    let finite = s.sum.is_finite() && v.is_finite();
                     s.add(*v);
-                    if s.sum.is_infinite() && v.is_finite() && (s.sum - v).is_finite() {
-                        return Err(overflow());
+                    if s.sum.is_infinite() || s.squares.is_infinite() {
+                        if finite {
+                            return Err(overflow());
+                        }
+                        s.squares = f64::NAN;
                     }
                 }
                 acc => {
@@ -381,6 +398,16 @@ impl AggState {
             (_, d) => return Err(mismatch(d)),
         }
         Ok(())
+    }
+
+    /// May this array follow those that were collected?
+    fn stacks(&self, a: &crate::Array) -> bool {
+        match &self.acc {
+            Acc::Items(items) => {
+                matches!(&items[0], Datum::Array(first) if first.dimensions() == a.dimensions())
+            }
+            _ => !a.items.is_empty(),
+        }
     }
 
     fn fold_bool(&mut self, v: bool, f: fn(bool, bool) -> bool) {
@@ -444,7 +471,7 @@ impl AggState {
     }
 
     /// The result: NULL for no rows, but 0 for counts.
-    pub fn finish(self) -> Result<Datum> {
+    pub fn finish(self, settings: &Settings) -> Result<Datum> {
         let n = self.count;
         Ok(match (self.kind, self.acc) {
             (Kind::Count | Kind::CountAll, _) => Datum::Int8(n),
@@ -465,7 +492,9 @@ impl AggState {
             (_, Acc::Text(v)) => {
                 Datum::from(String::from_utf8(v).map_err(|_| Error::internal("string_agg of bytes"))?)
             }
-            (Kind::ArrayAgg(t), Acc::Items(items)) => Datum::array(t, items),
+            (Kind::ArrayAgg(t), Acc::Items(items)) => {
+                array::construct(t, items.into_iter().map(Ok), settings)?
+            }
             (_, Acc::Items(_)) => Datum::Null,
             (Kind::AvgFloat, Acc::Spread(s)) => Datum::Float8(s.sum / s.n),
             (Kind::Spread { sample, root, .. }, Acc::Spread(s)) => {
@@ -528,7 +557,7 @@ mod tests {
         }
         let [mut a, b] = states;
         a.merge(b).unwrap();
-        let d = a.finish().unwrap();
+        let d = a.finish(&Settings::default()).unwrap();
         (!d.is_null()).then(|| to_text(&d, &spec.result, &s))
     }
 
@@ -577,7 +606,7 @@ mod tests {
         for v in ["a", "b"] {
             s.update(&[v.into(), ", ".into()]).unwrap();
         }
-        assert_eq!(s.finish().unwrap(), "a, b".into());
+        assert_eq!(s.finish(&Settings::default()).unwrap(), "a, b".into());
         assert!(aggregate("nosuch", &[]).unwrap().is_none());
         assert_eq!(aggregate("sum", &[Type::Text]).unwrap_err().sqlstate, SqlState::UNDEFINED_FUNCTION);
     }

@@ -2,6 +2,7 @@
 //!
 //! All lengths are checked before anything is read or allocated: wrong bytes are 22P03, never a panic.
 
+use crate::array::{self, Dimension, Items};
 use crate::cast;
 use crate::datetime::{
     DATE_MAX, DATE_MIN, DAY_MICROS, check_timestamp, date_out_of_range, is_infinite,
@@ -11,10 +12,8 @@ use crate::datum::{DATE_INFINITY, DATE_NEG_INFINITY};
 use crate::error::{Error, Result, SqlState};
 use crate::numeric::{self, SCALE_MAX};
 use crate::text::checked_text;
-use crate::{CastContext, Datum, Interval, Numeric, Type};
-
-/// Most elements of an array that is read.
-pub const ARRAY_ITEMS_MAX: usize = 1 << 24;
+use crate::work::reserve;
+use crate::{CastContext, Datum, Interval, Numeric, Settings, Type};
 
 #[cold]
 fn bad(ty: &Type) -> Error {
@@ -43,7 +42,7 @@ fn utf8(bytes: &[u8]) -> Result<&str> {
 
 /// Reads a value from its binary form. 22P03 when the bytes are none of the type. A modifier is applied as on
 /// assignment.
-pub fn parse_binary(ty: &Type, bytes: &[u8]) -> Result<Datum> {
+pub fn parse_binary(ty: &Type, bytes: &[u8], settings: &Settings) -> Result<Datum> {
     Ok(match *ty {
         Type::Int4 => Datum::Int4(i32::from_be_bytes(fixed(ty, bytes)?)),
         Type::Int8 => Datum::Int8(i64::from_be_bytes(fixed(ty, bytes)?)),
@@ -97,7 +96,7 @@ pub fn parse_binary(ty: &Type, bytes: &[u8]) -> Result<Datum> {
             Datum::Oid(u32::from_be_bytes(fixed(ty, bytes)?))
         }
         Type::Void => Datum::Null,
-        Type::Array(element) => parse_array(ty, element, bytes)?,
+        Type::Array(element) => parse_array(ty, *element, bytes, settings)?,
     })
 }
 
@@ -116,7 +115,7 @@ fn take_i32(ty: &Type, bytes: &mut &[u8]) -> Result<i32> {
     Ok(i32::from_be_bytes(fixed(ty, take(ty, bytes, 4)?)?))
 }
 
-fn parse_array(ty: &Type, element: &'static Type, bytes: &[u8]) -> Result<Datum> {
+fn parse_array(ty: &Type, element: Type, bytes: &[u8], settings: &Settings) -> Result<Datum> {
     let mut rest = bytes;
     let dimensions = take_i32(ty, &mut rest)?;
     let _has_nulls = take_i32(ty, &mut rest)?;
@@ -124,24 +123,15 @@ fn parse_array(ty: &Type, element: &'static Type, bytes: &[u8]) -> Result<Datum>
     if oid != element.oid() {
         return Err(Error::new(SqlState::DATATYPE_MISMATCH, "wrong element type"));
     }
-    let mut items = Vec::new();
-    match dimensions {
-        0 => {}
-        1 => {
-            let n = take_i32(ty, &mut rest)?;
-            let _lower_bound = take_i32(ty, &mut rest)?;
-            let n = usize::try_from(n).ok().filter(|n| *n <= ARRAY_ITEMS_MAX && *n * 4 <= rest.len());
-            for _ in 0..n.ok_or_else(|| bad(ty))? {
-                let length = take_i32(ty, &mut rest)?;
-                items.push(match usize::try_from(length) {
-                    Ok(n) => parse_binary(element, take(ty, &mut rest, n)?)?,
-                    Err(_) => Datum::Null,
-                });
-            }
-        }
-        _ => return Err(Error::unsupported("an array of several dimensions")),
-    }
-    if rest.is_empty() { Ok(Datum::array(*element, items)) } else { Err(bad(ty)) }
+    array::check_dimensions(usize::try_from(dimensions).map_err(|_| bad(ty))?)?;
+    let dimension = |_| Ok(Dimension { length: take_i32(ty, &mut rest)?, lower: take_i32(ty, &mut rest)? });
+    let dimensions = (0..dimensions).map(dimension).collect::<Result<Vec<_>>>()?;
+    let item = |_| match usize::try_from(take_i32(ty, &mut rest)?) {
+        Ok(n) => parse_binary(&element, take(ty, &mut rest, n)?, settings),
+        Err(_) => Ok(Datum::Null),
+    };
+    let items = Items::of((0..array::count(&dimensions)?).map(item), settings)?;
+    if rest.is_empty() { items.shaped(element, dimensions) } else { Err(bad(ty)) }
 }
 
 const NUMERIC_NEGATIVE: u16 = 0x4000;
@@ -176,6 +166,11 @@ fn parse_numeric(ty: &Type, bytes: &[u8]) -> Result<Numeric> {
     }
     // The last of the digits stands for 10 ^ (4 * (weight - n + 1)).
     let exponent = 4 * (weight as i64 + 1) - 1;
+    // Digits beyond the scale are cut off.
+    digits.truncate((exponent + 1 + i64::from(scale)).max(0) as usize);
+    if digits.is_empty() {
+        return Ok(Numeric::from_parts(0, scale));
+    }
     Ok(Numeric::from_scientific(sign == NUMERIC_NEGATIVE, exponent, &digits)?.trunc(scale as i32))
 }
 
@@ -184,7 +179,9 @@ fn write_numeric(v: &Numeric, out: &mut Vec<u8>) {
         out.extend_from_slice(&(n as u16).to_be_bytes());
         out.extend_from_slice(&(weight as i16).to_be_bytes());
         out.extend_from_slice(&sign.to_be_bytes());
-        out.extend_from_slice(&v.scale().to_be_bytes());
+        // PostgreSQL sends a scale of 32 with the infinities.
+        let scale = if v.is_finite() || v.is_nan() { v.scale() } else { 32 };
+        out.extend_from_slice(&scale.to_be_bytes());
     };
     if !v.is_finite() {
         let sign = match v.signum() {
@@ -212,8 +209,9 @@ fn write_numeric(v: &Numeric, out: &mut Vec<u8>) {
     debug_assert!(weight <= numeric::WEIGHT_DIGITS_MAX / 4);
 }
 
-/// Appends the binary form of a value, without a length in front; nothing for NULL.
-pub fn write_binary(datum: &Datum, ty: &Type, out: &mut Vec<u8>) {
+/// Appends the binary form of a value, without a length in front; nothing for NULL. A large one may end half written,
+/// with 57014, 53200 or 54000.
+pub fn write_binary(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec<u8>) -> Result<()> {
     match datum {
         Datum::Null => {}
         Datum::Bool(b) => out.push(*b as u8),
@@ -240,26 +238,24 @@ pub fn write_binary(datum: &Datum, ty: &Type, out: &mut Vec<u8>) {
         Datum::Uuid(u) => out.extend_from_slice(u),
         Datum::Oid(v) => out.extend_from_slice(&v.to_be_bytes()),
         Datum::Array(a) => {
-            let dimensions = !a.items.is_empty() as i32;
+            let dimensions = a.dimensions().len() as i32;
             out.extend_from_slice(&dimensions.to_be_bytes());
             out.extend_from_slice(&(a.items.iter().any(Datum::is_null) as i32).to_be_bytes());
             out.extend_from_slice(&a.element.oid().to_be_bytes());
-            if dimensions == 0 {
-                return;
-            }
-            out.extend_from_slice(&(a.items.len() as i32).to_be_bytes());
-            out.extend_from_slice(&1i32.to_be_bytes());
-            for item in &a.items {
-                if item.is_null() {
-                    out.extend_from_slice(&(-1i32).to_be_bytes());
-                    continue;
-                }
-                let at = out.len();
-                out.extend_from_slice(&[0; 4]);
-                write_binary(item, &a.element, out);
-                let n = (out.len() - at - 4) as i32;
-                out[at..at + 4].copy_from_slice(&n.to_be_bytes());
-            }
+            out.extend(a.dimensions().iter().flat_map(|d| [d.length, d.lower]).flat_map(i32::to_be_bytes));
+            a.items.iter().try_for_each(|item| write_part(item, &a.element, settings, out))?;
         }
     }
+    Ok(())
+}
+
+/// Appends a value behind its length.
+fn write_part(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec<u8>) -> Result<()> {
+    reserve(out, datum.memory_bytes(), settings)?;
+    let at = out.len();
+    out.extend_from_slice(&[0; 4]);
+    write_binary(datum, ty, settings, out)?;
+    let n = if datum.is_null() { -1 } else { (out.len() - at - 4) as i32 };
+    out[at..at + 4].copy_from_slice(&n.to_be_bytes());
+    Ok(())
 }

@@ -3,10 +3,12 @@
 //!
 //! Any type converts to text on assignment and from text explicitly, through its text form.
 
+use crate::array::Items;
 use crate::datetime::{self, DAY_MICROS, parse_interval::cut_interval, round_micros, round_stamp};
 use crate::datum::{DATE_INFINITY, DATE_NEG_INFINITY};
 use crate::error::{Error, Result, SqlState};
-use crate::text::{NAME_BYTES_MAX, first_char, parse_text, to_text};
+use crate::text::{NAME_BYTES_MAX, first_char, parse_text, try_to_text};
+use crate::work::admit;
 use crate::{Category, Datum, Interval, Numeric, Settings, Type};
 
 /// Where a conversion may happen by itself (`pg_cast.castcontext`).
@@ -142,7 +144,7 @@ pub(crate) fn fit_string(s: &str, ty: &Type, context: CastContext) -> Result<Dat
         Type::Char(_) if chars < limit => {
             let mut padded = String::with_capacity(cut.len() + limit - chars);
             padded.push_str(cut);
-            padded.extend(std::iter::repeat_n(' ', limit - chars));
+            padded.push_str(&" ".repeat(limit - chars));
             Datum::Bpchar(padded.into())
         }
         Type::Char(_) => Datum::Bpchar(cut.into()),
@@ -277,6 +279,8 @@ pub fn cast(
     }
     // Text forms of large values take long.
     settings.interrupt.check()?;
+    let padding = if let Type::Char(Some(n)) = to { *n as usize } else { 0 };
+    admit(datum.extent() + 2 * padding, settings)?;
     let zone = &settings.time_zone;
     Ok(match (&datum, *to) {
         (Datum::Text(s), Type::Varchar(_) | Type::Char(_)) => {
@@ -359,14 +363,12 @@ pub fn cast(
             if a.element == *element {
                 return Ok(datum);
             }
-            let mut items = Vec::with_capacity(a.items.len());
-            for i in &a.items {
-                items.push(cast(i.clone(), &a.element, element, context, settings)?);
-            }
-            Datum::array(*element, items)
+            let items = a.items.iter().map(|i| cast(i.clone(), &a.element, element, context, settings));
+            Items::of(items, settings)?.shaped(*element, a.dimensions().to_vec())?
         }
         (_, Type::Text | Type::Varchar(_) | Type::Char(_) | Type::Name) => {
-            let text = to_text(&datum, from, settings);
+            let text = try_to_text(&datum, from, settings)?;
+            admit(text.len(), settings)?;
             match to {
                 Type::Name => Datum::text(truncate_name(&text)),
                 _ => return fit_string(&text, to, context),

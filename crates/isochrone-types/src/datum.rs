@@ -4,6 +4,7 @@
 //! itself and is the largest number, blanks at the end of `character(n)` do not count, `-0` equals `0`, numerics of
 //! equal value are equal whatever their scale, intervals compare by their length with months of 30 days.
 
+use crate::array::Array;
 use crate::numeric::Numeric;
 use crate::types::Type;
 use std::cmp::Ordering;
@@ -36,15 +37,6 @@ impl Interval {
         let days = self.months as i128 * 30 + self.days as i128;
         days * 86_400_000_000 + self.micros as i128
     }
-}
-
-/// An array of one dimension with lower bound 1.
-#[derive(Clone, Debug)]
-pub struct Array {
-    /// The type of the elements.
-    pub element: Type,
-    /// The elements; NULLs allowed.
-    pub items: Vec<Datum>,
 }
 
 /// A value or NULL. Which variant a type uses is said by each; a value of a type is never in another variant.
@@ -104,7 +96,7 @@ impl Datum {
 
     /// An array value.
     pub fn array(element: Type, items: Vec<Datum>) -> Datum {
-        Datum::Array(Arc::new(Array { element, items }))
+        Datum::Array(Arc::new(Array::new(element, items)))
     }
 
     /// Is it NULL?
@@ -191,13 +183,14 @@ impl Datum {
         }
     }
 
-    /// About how many bytes lie behind the value, at once: items of an array count alike.
+    /// About how many bytes lie behind the value, at once.
     #[inline]
     pub fn extent(&self) -> usize {
         match self {
             Datum::Text(s) | Datum::Bpchar(s) => s.len(),
             Datum::Bytes(b) => b.len(),
-            Datum::Array(a) => a.items.len() * size_of::<Datum>(),
+            Datum::Array(a) => a.bytes,
+            Datum::Numeric(n) => n.heap_bytes(),
             _ => 0,
         }
     }
@@ -209,7 +202,7 @@ impl Datum {
                 Datum::Text(s) | Datum::Bpchar(s) => s.len() + 16,
                 Datum::Bytes(b) => b.len() + 16,
                 Datum::Numeric(n) => n.heap_bytes(),
-                Datum::Array(a) => 48 + a.items.iter().map(Datum::memory_bytes).sum::<usize>(),
+                Datum::Array(a) => size_of::<Array>() + 32 + a.bytes,
                 _ => 0,
             }
     }
@@ -289,7 +282,7 @@ fn compare_other(a: &Datum, b: &Datum) -> Ordering {
                     o => return o,
                 }
             }
-            x.items.len().cmp(&y.items.len())
+            x.items.len().cmp(&y.items.len()).then_with(|| x.shape().cmp(y.shape()))
         }
         (x, y) => match (x.as_i64(), y.as_i64()) {
             (Some(i), Some(j)) if x.rank() == y.rank() => i.cmp(&j),

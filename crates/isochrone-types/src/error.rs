@@ -77,6 +77,7 @@ sqlstates! {
     CONNECTION_FAILURE "08006" "connection_failure",
     PROTOCOL_VIOLATION "08P01" "protocol_violation",
     CARDINALITY_VIOLATION "21000" "cardinality_violation",
+    DATA_EXCEPTION "22000" "data_exception",
     STRING_DATA_RIGHT_TRUNCATION "22001" "string_data_right_truncation",
     NUMERIC_VALUE_OUT_OF_RANGE "22003" "numeric_value_out_of_range",
     NULL_VALUE_NOT_ALLOWED "22004" "null_value_not_allowed",
@@ -255,9 +256,15 @@ impl Error {
     /// An error with a code and a message.
     #[cold]
     pub fn new(sqlstate: SqlState, message: impl Into<String>) -> Error {
+        /// Messages quote input, which may be of any length.
+        const MESSAGE_BYTES_MAX: usize = 1 << 20;
+        let mut message = message.into();
+        if message.len() > MESSAGE_BYTES_MAX {
+            message = format!("{}...", &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]);
+        }
         Error(Box::new(ErrorFields {
             sqlstate,
-            message: message.into(),
+            message,
             detail: None,
             hint: None,
             position: None,

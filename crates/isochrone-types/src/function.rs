@@ -11,6 +11,7 @@ use std::sync::LazyLock;
 
 mod args;
 mod arrays;
+mod bytes;
 mod compare;
 mod dates;
 mod like;
@@ -24,13 +25,12 @@ mod strings;
 mod tests;
 mod to_char;
 
+pub use arrays::array_subscript;
 pub use regexp::regexp_matches;
 use registry::{P, Sig};
 
 /// Longest string that a function makes, in bytes. More is 54000.
 pub const RESULT_BYTES_MAX: usize = 64 << 20;
-/// From here on a value is asked room for before it is made, in bytes.
-const LARGE_BYTES: usize = 1 << 20;
 
 /// A function's code. The arguments have the types that resolution said; a strict function is never called with a
 /// NULL.
@@ -74,10 +74,15 @@ impl ResolvedFunction {
             return Ok(Datum::Null);
         }
         let bytes = args.iter().map(Datum::extent).fold(0, usize::saturating_add);
-        if bytes >= LARGE_BYTES {
-            ctx.settings.memory.admit(bytes)?;
+        crate::work::admit(bytes, ctx.settings)?;
+        let mut result = (self.func)(args, ctx);
+        // Values do not tell a function their exact types: a NULL tells none.
+        if let Ok(Datum::Array(a)) = &mut result
+            && let Some(element) = self.result.element().filter(|e| *e != a.element)
+        {
+            std::sync::Arc::make_mut(a).element = element;
         }
-        (self.func)(args, ctx)
+        result
     }
 }
 
@@ -107,6 +112,7 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
     for table in [
         math::FUNCTIONS,
         strings::FUNCTIONS,
+        bytes::FUNCTIONS,
         dates::FUNCTIONS,
         like::FUNCTIONS,
         regexp::FUNCTIONS,

@@ -84,8 +84,18 @@ fn encode(datum: &Datum, ty: &Type, out: &mut Vec<u8>) -> Result<()> {
             out.extend_from_slice(&v.to_be_bytes())
         }
         (Datum::Array(a), Type::Array(element)) => {
+            if !a.is_plain() {
+                return Err(Error::unsupported(
+                    "an array of several dimensions or with explicit bounds in a key",
+                ));
+            }
+            // What is too long is refused by the caller.
+            let end = out.len() + KEY_BYTES_MAX;
             for i in &a.items {
                 encode(i, element, out)?;
+                if out.len() > end {
+                    break;
+                }
             }
             out.push(ARRAY_END);
         }

@@ -12,10 +12,11 @@
 //! Nothing here parses SQL, knows a catalog, reads a clock or does I/O: what a function needs of the session comes in
 //! an [`EvalContext`]. Text sorts as bytes (the C collation).
 //!
-//! Missing: composite types, enums, ranges, json; arrays of more than one dimension; localised output.
+//! Missing: composite types, enums, ranges, json; localised output.
 #![forbid(unsafe_code)]
 
 pub mod aggregate;
+pub mod array;
 pub mod binary;
 pub mod cast;
 pub mod datetime;
@@ -32,10 +33,12 @@ pub mod row;
 pub mod settings;
 pub mod text;
 pub mod types;
+mod work;
 
 pub use aggregate::{AggState, AggregateSpec};
+pub use array::Array;
 pub use cast::{CastContext, CastKind, can_cast, cast, cast_kind, common_type};
-pub use datum::{Array, Datum, Interval, compare, hash, is_distinct};
+pub use datum::{Datum, Interval, compare, hash, is_distinct};
 pub use error::{Error, Result, SqlState};
 pub use function::{ResolvedFunction, ScalarFn, Volatility, resolve_function, resolve_operator};
 pub use numeric::Numeric;

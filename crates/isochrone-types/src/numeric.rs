@@ -201,7 +201,7 @@ impl Numeric {
     pub fn neg(&self) -> Numeric {
         match &self.0 {
             Repr::Small { m, scale } => Numeric::new_i128(-(*m as i128), *scale),
-            Repr::Big(b) => Numeric::new_big(-b.m.clone(), b.scale).expect("as many digits as before"),
+            Repr::Big(b) => Numeric::unchecked(-b.m.clone(), b.scale),
             Repr::NaN => Numeric::NAN,
             Repr::PosInf => Numeric::NEG_INFINITY,
             Repr::NegInf => Numeric::INFINITY,
@@ -451,9 +451,14 @@ impl Numeric {
             let q = if half_up { div_round(&m, &p) } else { m / p };
             if digits < 0 { q * pow10(-digits as u32) } else { q }
         };
+        Numeric::unchecked(m, shown)
+    }
+
+    /// For a value of about as many digits as one that was checked.
+    fn unchecked(m: BigInt, scale: u16) -> Numeric {
         match m.to_i64() {
-            Some(m) => Numeric::from_parts(m, shown),
-            None => Numeric(Repr::Big(Arc::new(Big { m, scale: shown }))),
+            Some(m) => Numeric::from_parts(m, scale),
+            None => Numeric(Repr::Big(Arc::new(Big { m, scale }))),
         }
     }
 
@@ -475,7 +480,7 @@ impl Numeric {
             None => self.clone(),
             Some((m, scale)) => {
                 let (m, scale) = strip_zeros(m, scale, 0);
-                Numeric::new_big(m, scale).expect("no more digits than before")
+                Numeric::unchecked(m, scale)
             }
         }
     }
@@ -614,7 +619,7 @@ impl Numeric {
         {
             return Err(invalid());
         }
-        if exponent.abs() > i32::MAX as i64 / 2 {
+        if exponent.unsigned_abs() > i32::MAX as u64 / 2 {
             return Err(overflow());
         }
         let scale = fraction.len() as i64 - exponent;
@@ -633,27 +638,13 @@ impl Numeric {
             }
             return Err(overflow());
         }
-        let mut text = String::with_capacity(digits + 1);
-        text.push_str(whole);
-        text.push_str(fraction);
-        // What is beyond the largest scale is rounded away.
-        let mut excess = (shown - SCALE_MAX as i64).max(0);
-        if excess > text.len() as i64 {
-            return Ok(Numeric::from_parts(0, SCALE_MAX));
+        if shown > SCALE_MAX as i64 {
+            return Err(overflow());
         }
-        // One digit more decides about rounding; reading millions would take hours.
-        if excess > 1 {
-            text.truncate(text.len() - (excess as usize - 1));
-            excess = 1;
-        }
-        let mut m: BigInt = text.parse().map_err(|_| invalid())?;
-        if pad > 0 {
-            m *= pow10(pad as u32);
-        }
-        if excess > 0 {
-            m = div_round(&m, &pow10(excess as u32));
-        }
-        Numeric::new_big(if negative { -m } else { m }, shown.min(SCALE_MAX as i64) as u16)
+        // Reading millions of zeros would take long.
+        let fraction = if whole.is_empty() { fraction.trim_start_matches('0') } else { fraction };
+        let m = parse_digits(format!("0{whole}{fraction}").as_bytes()) * pow10(pad as u32);
+        Numeric::new_big(if negative { -m } else { m }, shown as u16)
     }
 
     /// Appends the text form.
@@ -724,21 +715,32 @@ fn write_digits(negative: bool, digits: &[u8], scale: usize, out: &mut Vec<u8>) 
 }
 
 fn decimal_digits(m: &BigInt) -> usize {
-    m.magnitude().to_string().len()
+    // The bits leave two possibilities at most.
+    let [least, most] =
+        [m.bits().saturating_sub(1), m.bits()].map(|b| (b as f64 * std::f64::consts::LOG10_2) as usize + 1);
+    if least == most || m.magnitude() < pow10(least as u32).magnitude() { least } else { most }
+}
+
+/// Reads ASCII digits, many by halves: one by one takes quadratic time.
+fn parse_digits(digits: &[u8]) -> BigInt {
+    if digits.len() <= 4_000 {
+        return BigInt::parse_bytes(digits, 10).unwrap_or_default();
+    }
+    let (high, low) = digits.split_at(digits.len() / 2);
+    parse_digits(high) * pow10(low.len() as u32) + parse_digits(low)
 }
 
 fn strip_zeros(mut m: BigInt, mut scale: u16, least: u16) -> (BigInt, u16) {
     if m.is_zero() {
         return (m, least);
     }
-    let ten = BigInt::from(10);
-    while scale > least {
-        let (q, r) = m.div_rem(&ten);
-        if !r.is_zero() {
-            break;
+    for zeros in (0..14).rev().map(|bit| 1u16 << bit) {
+        if scale >= least + zeros && m.trailing_zeros() >= Some(zeros.into()) {
+            let (q, r) = m.div_rem(&pow10(zeros.into()));
+            if r.is_zero() {
+                (m, scale) = (q, scale - zeros);
+            }
         }
-        m = q;
-        scale -= 1;
     }
     (m, scale)
 }

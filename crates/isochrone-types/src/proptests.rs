@@ -121,8 +121,8 @@ proptest! {
             prop_assert_eq!(text::to_text(&back.unwrap(), &t, &s), text);
         }
         let mut bytes = Vec::new();
-        binary::write_binary(&d, &t, &mut bytes);
-        let back = binary::parse_binary(&t, &bytes).unwrap();
+        binary::write_binary(&d, &t, &Settings::default(), &mut bytes).unwrap();
+        let back = binary::parse_binary(&t, &bytes, &Settings::default()).unwrap();
         let s = Settings::default();
         prop_assert_eq!(text::to_text(&back, &t, &s), text::to_text(&d, &t, &s));
     }
@@ -148,7 +148,7 @@ proptest! {
 
     #[test]
     fn bad_bytes_and_texts_are_errors(t in scalar_types(), b: Vec<u8>, s in ".{0,12}", r in "[-0-9:./ TZ+a-z{},\"\\\\]{0,20}") {
-        let _ = binary::parse_binary(&t, &b);
+        let _ = binary::parse_binary(&t, &b, &Settings::default());
         let _ = text::parse_text(&t, &s, &Settings::default());
         let _ = text::parse_text(&t, &r, &Settings::default());
     }

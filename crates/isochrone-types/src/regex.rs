@@ -8,7 +8,7 @@
 //! Failure: 2201B for what is no expression or too large a one, 0A000 for the syntax that [`parse`] lacks, 57014 when
 //! the statement ends.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 
 use crate::error::Result;
 use crate::{Error, Interrupt};
@@ -29,8 +29,6 @@ use set::{CharSet, Partition, class};
 const DEPTH_MAX: usize = 200;
 /// Most groups, back references and non-greedy quantifiers. More is 2201B.
 const PARTS_MAX: usize = 500;
-/// Steps between two looks at the interrupt.
-const STEPS_BETWEEN_CHECKS: u32 = 4096;
 
 /// How an expression is read.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -95,17 +93,18 @@ pub(crate) struct Regex {
 
 impl Regex {
     /// Reads an expression.
-    pub fn new(pattern: &str, options: Options) -> Result<Regex> {
-        let mut parsed = parse::parse(pattern, options)?;
+    pub fn new(pattern: &str, options: Options, interrupt: &Interrupt) -> Result<Regex> {
+        let mut parsed = parse::parse(pattern, options, interrupt)?;
         let plain = parsed.sets.len();
         let words = class("word").filter(|_| parsed.words).cloned().unwrap_or_default();
         let lines = if parsed.lines { CharSet::of('\n') } else { CharSet::default() };
         parsed.sets.extend([words, lines]);
-        let partition = Partition::new(&parsed.sets);
+        let partition = Partition::new(&parsed.sets, interrupt)?;
         let kinds =
             Kinds { word: partition.members[plain].clone(), newline: partition.members[plain + 1].clone() };
         let mut looks = Vec::new();
         for l in parsed.looks {
+            interrupt.check()?;
             let machine = RefCell::new(Machine::new(&l.ast, !l.ahead, &partition)?);
             looks.push(Look { ahead: l.ahead, positive: l.positive, machine });
         }
@@ -134,7 +133,7 @@ struct Run<'a> {
     regex: &'a Regex,
     text: &'a str,
     interrupt: &'a Interrupt,
-    steps: Cell<u32>,
+
     /// For conditions behind: all places where their texts end, as bits.
     ends: RefCell<Vec<Option<Vec<u64>>>>,
 }
@@ -142,13 +141,13 @@ struct Run<'a> {
 impl<'a> Run<'a> {
     fn new(regex: &'a Regex, text: &'a str, interrupt: &'a Interrupt) -> Run<'a> {
         let ends = RefCell::new(vec![None; regex.looks.len()]);
-        Run { regex, text, interrupt, steps: Cell::new(0), ends }
+        Run { regex, text, interrupt, ends }
     }
 
     #[inline]
     fn check(&self) -> Result<()> {
-        self.steps.set(self.steps.get().wrapping_add(1));
-        if self.steps.get().is_multiple_of(STEPS_BETWEEN_CHECKS) { self.interrupt.check() } else { Ok(()) }
+        // At every step: one may visit all states.
+        self.interrupt.check()
     }
 
     fn after(&self, at: Place) -> Place {

@@ -9,10 +9,10 @@
 //!
 //! Failure: bytes that are no row are XX001; nothing panics and no length is believed before it is checked.
 
+use crate::array::Dimension;
 use crate::error::{Error, Result};
 use crate::{Array, Datum, Interval, Numeric, Type};
 use isochrone_base::codec::DecodeError;
-use std::sync::Arc;
 
 const VERSION: u8 = 1;
 
@@ -41,6 +41,8 @@ mod tag {
     pub const OID: u8 = 19;
     /// length, then: oid of the element type, elements as tag and payload
     pub const ARRAY: u8 = 20;
+    /// as ARRAY, with the number of dimensions and the lower bound and length of each behind the oid
+    pub const SHAPED_ARRAY: u8 = 21;
 }
 
 #[inline]
@@ -135,8 +137,14 @@ fn put_value(d: &Datum, out: &mut Vec<u8>) {
         Datum::Array(a) => {
             let mut inner = Vec::new();
             put_varint(&mut inner, a.element.oid() as u64);
+            if !a.is_plain() {
+                inner.push(a.dimensions().len() as u8);
+                inner.extend(
+                    a.dimensions().iter().flat_map(|d| [d.lower, d.length]).flat_map(i32::to_le_bytes),
+                );
+            }
             a.items.iter().for_each(|i| put_value(i, &mut inner));
-            put_bytes(out, tag::ARRAY, &inner);
+            put_bytes(out, if a.is_plain() { tag::ARRAY } else { tag::SHAPED_ARRAY }, &inner);
         }
     }
 }
@@ -254,26 +262,34 @@ fn take_value(input: &mut &[u8]) -> Result<Datum> {
         }),
         tag::UUID => Datum::Uuid(take_array(input)?),
         tag::OID => Datum::Oid(u32::from_le_bytes(take_array(input)?)),
-        tag::ARRAY => take_array_value(input)?,
+        tag::ARRAY | tag::SHAPED_ARRAY => take_array_value(input, t == tag::SHAPED_ARRAY)?,
         _ => return Err(invalid("tag of a value")),
     })
 }
 
-fn take_array_value(input: &mut &[u8]) -> Result<Datum> {
+fn take_array_value(input: &mut &[u8], shaped: bool) -> Result<Datum> {
     let mut inner = take_bytes(input)?;
     let oid = u32::try_from(take_varint(&mut inner)?).map_err(|_| invalid("element type"))?;
     let element = Type::from_oid(oid)
         .filter(|t| !matches!(t, Type::Array(_)))
         .ok_or_else(|| invalid("element type"))?;
+    let mut dimensions = Vec::new();
+    for _ in 0..if shaped { take_array::<1>(&mut inner)?[0] } else { 0 } {
+        let mut number = || take_array(&mut inner).map(i32::from_le_bytes);
+        dimensions.push(Dimension { lower: number()?, length: number()? });
+    }
     let mut items = Vec::new();
     while let Some(t) = inner.first() {
         // Elements are no arrays: the depth is bounded.
-        if *t == tag::ARRAY {
+        if matches!(*t, tag::ARRAY | tag::SHAPED_ARRAY) {
             return Err(invalid("array in an array"));
         }
         items.push(take_value(&mut inner)?);
     }
-    Ok(Datum::Array(Arc::new(Array { element, items })))
+    if !shaped {
+        return Ok(Datum::array(element, items));
+    }
+    Array::new(element, items).shaped(dimensions).map_err(|_| invalid("dimensions"))
 }
 
 fn skip_value(input: &mut &[u8]) -> Result<(), DecodeError> {
@@ -291,7 +307,7 @@ fn skip_value(input: &mut &[u8]) -> Result<(), DecodeError> {
         tag::FLOAT4 | tag::OID => 4,
         tag::FLOAT8 | tag::TIME | tag::TIMESTAMP | tag::TIMESTAMPTZ => 8,
         tag::INTERVAL | tag::UUID => 16,
-        tag::TEXT | tag::BPCHAR | tag::BYTES | tag::NUMERIC_BIG | tag::ARRAY => {
+        tag::TEXT | tag::BPCHAR | tag::BYTES | tag::NUMERIC_BIG | tag::ARRAY | tag::SHAPED_ARRAY => {
             usize::try_from(take_varint(input)?).map_err(|_| DecodeError::Invalid("length"))?
         }
         _ => return Err(DecodeError::Invalid("tag of a value")),

@@ -8,7 +8,8 @@ use crate::cast;
 use crate::datetime::{format, parse, parse_interval, round_micros, round_stamp};
 use crate::error::{Error, Result, SqlState};
 use crate::settings::{ByteaOutput, Settings};
-use crate::{Array, CastContext, Datum, Numeric, Type};
+use crate::work::{STEP_BYTES, admit, reserve};
+use crate::{CastContext, Datum, Numeric, Type, array};
 
 /// Longest `name`, in bytes.
 pub const NAME_BYTES_MAX: usize = 63;
@@ -16,6 +17,7 @@ pub const NAME_BYTES_MAX: usize = 63;
 /// Reads a value from text. 22P02 and its kin when the text is no value of the type. A modifier is applied as on
 /// assignment (too long a varchar is 22001, unless only blanks are too many).
 pub fn parse_text(ty: &Type, text: &str, settings: &Settings) -> Result<Datum> {
+    admit(text.len(), settings)?;
     Ok(match *ty {
         Type::Int4 => Datum::Int4(parse_int(text, "integer", i32::MIN as i64, i32::MAX as i64)? as i32),
         Type::Int8 => Datum::Int8(parse_int(text, "bigint", i64::MIN, i64::MAX)?),
@@ -42,7 +44,7 @@ pub fn parse_text(ty: &Type, text: &str, settings: &Settings) -> Result<Datum> {
             }
             _ => Datum::text(first_char(checked_text(text)?)),
         },
-        Type::Bytea => Datum::Bytes(parse_bytea(text)?.into()),
+        Type::Bytea => Datum::Bytes(parse_bytea(text, settings)?.into()),
         Type::Date => Datum::Date(parse::parse_date(text, settings)?),
         Type::Time(p) => Datum::Time(round_micros(parse::parse_time(text, settings)?, p)),
         Type::Timestamp(p) => Datum::Timestamp(round_stamp(parse::parse_timestamp(text, settings)?, p)?),
@@ -65,7 +67,7 @@ pub fn parse_text(ty: &Type, text: &str, settings: &Settings) -> Result<Datum> {
             _ => return Err(Error::unsupported(format!("a name as {} here", ty.name()))),
         },
         Type::Void => Datum::Null,
-        Type::Array(element) => parse_array(element, text, settings)?,
+        Type::Array(element) => array::text::parse(*element, text, settings)?,
     })
 }
 
@@ -99,7 +101,7 @@ pub(crate) fn checked_text(text: &str) -> Result<&str> {
     Ok(text)
 }
 
-fn is_space(c: char) -> bool {
+pub(crate) fn is_space(c: char) -> bool {
     c.is_ascii_whitespace() || c == '\x0b'
 }
 
@@ -191,11 +193,12 @@ fn hex_digit(b: u8) -> Option<u8> {
 }
 
 /// Reads pairs of hexadecimal digits, with blanks between pairs.
-pub(crate) fn parse_hex(text: &str) -> Result<Vec<u8>> {
+pub(crate) fn parse_hex(text: &str, settings: &Settings) -> Result<Vec<u8>> {
     let mut out = Vec::with_capacity(text.len() / 2);
     let bytes = text.as_bytes();
     let mut i = 0;
     while i < bytes.len() {
+        settings.interrupt.check()?;
         if bytes[i].is_ascii_whitespace() {
             i += 1;
             continue;
@@ -216,11 +219,12 @@ pub(crate) fn parse_hex(text: &str) -> Result<Vec<u8>> {
 }
 
 /// Reads the escape form of bytes: `\\` and `\ooo`.
-pub(crate) fn parse_escape(text: &str) -> Result<Vec<u8>> {
+pub(crate) fn parse_escape(text: &str, settings: &Settings) -> Result<Vec<u8>> {
     let mut out = Vec::with_capacity(text.len());
     let b = text.as_bytes();
     let mut i = 0;
     while i < b.len() {
+        settings.interrupt.check()?;
         if b[i] != b'\\' {
             out.push(b[i]);
             i += 1;
@@ -240,10 +244,10 @@ pub(crate) fn parse_escape(text: &str) -> Result<Vec<u8>> {
     Ok(out)
 }
 
-fn parse_bytea(text: &str) -> Result<Vec<u8>> {
+fn parse_bytea(text: &str, settings: &Settings) -> Result<Vec<u8>> {
     match text.strip_prefix("\\x") {
-        Some(hex) => parse_hex(hex),
-        None => parse_escape(text),
+        Some(hex) => parse_hex(hex, settings),
+        None => parse_escape(text, settings),
     }
 }
 
@@ -268,85 +272,9 @@ fn parse_uuid(text: &str) -> Result<[u8; 16]> {
     if i == b.len() { Ok(out) } else { Err(bad()) }
 }
 
-fn malformed_array(text: &str) -> Error {
-    Error::new(SqlState::INVALID_TEXT_REPRESENTATION, format!("malformed array literal: \"{text}\""))
-}
-
-fn parse_array(element: &'static Type, text: &str, settings: &Settings) -> Result<Datum> {
-    let bad = || malformed_array(text);
-    let t = text.trim_matches(is_space);
-    let inner = t
-        .strip_prefix('{')
-        .ok_or_else(|| {
-            if t.starts_with('[') {
-                Error::unsupported("an array with explicit bounds")
-            } else {
-                bad().with_detail("Array value must start with \"{\" or dimension information.")
-            }
-        })?
-        .strip_suffix('}')
-        .ok_or_else(bad)?;
-    let mut items = Vec::new();
-    if inner.trim_matches(is_space).is_empty() {
-        return Ok(Datum::array(*element, items));
-    }
-    let mut chars = inner.chars().peekable();
-    loop {
-        while chars.next_if(|c| is_space(*c)).is_some() {}
-        let mut value = String::new();
-        // Blanks at the end do not count, unless escaped.
-        let mut kept = 0;
-        let mut quoted = false;
-        let more = loop {
-            match chars.next() {
-                None => break false,
-                Some(',') => break true,
-                Some('"') if !quoted && value.is_empty() => {
-                    quoted = true;
-                    loop {
-                        match chars.next().ok_or_else(bad)? {
-                            '"' => break,
-                            '\\' => value.push(chars.next().ok_or_else(bad)?),
-                            c => value.push(c),
-                        }
-                    }
-                    kept = value.len();
-                }
-                Some('{') => return Err(Error::unsupported("an array of several dimensions")),
-                Some('}' | '"') => return Err(bad()),
-                Some(c) if is_space(c) => {
-                    if !quoted {
-                        value.push(c);
-                    }
-                }
-                Some(_) if quoted => return Err(bad()),
-                Some('\\') => {
-                    value.push(chars.next().ok_or_else(bad)?);
-                    kept = value.len();
-                }
-                Some(c) => {
-                    value.push(c);
-                    kept = value.len();
-                }
-            }
-        };
-        value.truncate(kept);
-        if !quoted && value.is_empty() {
-            return Err(bad());
-        }
-        items.push(if !quoted && value.eq_ignore_ascii_case("null") {
-            Datum::Null
-        } else {
-            parse_text(element, &value, settings)?
-        });
-        if !more {
-            return Ok(Datum::array(*element, items));
-        }
-    }
-}
-
-/// Appends the text form of a value; nothing for NULL (the caller says NULL in its own way).
-pub fn write_text(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec<u8>) {
+/// Appends the text form of a value; nothing for NULL (the caller says NULL in its own way). A large one may
+/// end half written, with 57014, 53200 or 54000.
+pub fn write_text(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec<u8>) -> Result<()> {
     match datum {
         Datum::Null => {}
         Datum::Bool(b) => out.push(if *b { b't' } else { b'f' }),
@@ -357,13 +285,14 @@ pub fn write_text(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec<u
         Datum::Float8(v) => write_f64(*v, settings.extra_float_digits, out),
         Datum::Numeric(n) => n.write(out),
         Datum::Text(s) | Datum::Bpchar(s) => out.extend_from_slice(s.as_bytes()),
-        Datum::Bytes(b) => match settings.bytea_output {
-            ByteaOutput::Hex => {
-                out.extend_from_slice(b"\\x");
-                write_hex(b, out);
+        Datum::Bytes(b) => {
+            let hex = settings.bytea_output == ByteaOutput::Hex;
+            out.extend_from_slice(if hex { b"\\x" } else { b"" });
+            for piece in b.chunks(STEP_BYTES) {
+                reserve(out, 4 * piece.len(), settings)?;
+                if hex { write_hex(piece, out) } else { write_escape(piece, out) }
             }
-            ByteaOutput::Escape => write_escape(b, out),
-        },
+        }
         Datum::Date(d) => format::write_date(*d, out),
         Datum::Time(t) => format::write_time(*t, out),
         Datum::Timestamp(t) => format::write_timestamp(*t, out),
@@ -379,16 +308,51 @@ pub fn write_text(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec<u
             Type::Regclass | Type::Regproc if *v == 0 => out.push(b'-'),
             _ => write_int(*v as i64, out),
         },
-        Datum::Array(a) => write_array(a, settings, out),
+        Datum::Array(a) => array::text::write(a, settings, out)?,
     }
+    Ok(())
 }
 
-/// The text form as a string; empty for NULL.
-pub fn to_text(datum: &Datum, ty: &Type, settings: &Settings) -> String {
+/// The text form as a string; empty for NULL. Fails as [`write_text`] does.
+pub fn try_to_text(datum: &Datum, ty: &Type, settings: &Settings) -> Result<String> {
     let mut out = Vec::new();
-    write_text(datum, ty, settings, &mut out);
-    // Every writer appends UTF-8.
-    String::from_utf8(out).unwrap_or_else(|e| String::from_utf8_lossy(e.as_bytes()).into_owned())
+    write_text(datum, ty, settings, &mut out)?;
+    String::from_utf8(out).map_err(|_| Error::internal("a text form is no UTF-8"))
+}
+
+/// The text form for a message: `...` stands for a large value that cannot be written now.
+pub fn to_text(datum: &Datum, ty: &Type, settings: &Settings) -> String {
+    try_to_text(datum, ty, settings).unwrap_or_else(|_| "...".to_owned())
+}
+
+/// Appends a part of an array (`{}`) or a row (`()`), in quotes where it needs them between these brackets.
+pub(crate) fn write_quoted(
+    text: &[u8],
+    brackets: [u8; 2],
+    settings: &Settings,
+    out: &mut Vec<u8>,
+) -> Result<()> {
+    let in_array = brackets[0] == b'{';
+    let special = |b: &u8| {
+        is_space(*b as char) || matches!(b, b'"' | b'\\' | b',') || *b == brackets[0] || *b == brackets[1]
+    };
+    let mut quote = text.is_empty() || (in_array && text.eq_ignore_ascii_case(b"null"));
+    for piece in text.chunks(STEP_BYTES) {
+        reserve(out, piece.len(), settings)?;
+        quote = quote || piece.iter().any(special);
+    }
+    out.extend(quote.then_some(b'"'));
+    for piece in text.chunks(STEP_BYTES) {
+        reserve(out, 2 * piece.len() + 2, settings)?;
+        for &b in piece {
+            if matches!(b, b'"' | b'\\') {
+                out.push(if in_array { b'\\' } else { b });
+            }
+            out.push(b);
+        }
+    }
+    out.extend(quote.then_some(b'"'));
+    Ok(())
 }
 
 fn write_int(v: i64, out: &mut Vec<u8>) {
@@ -515,34 +479,4 @@ fn write_f32(v: f32, extra_digits: i32, out: &mut Vec<u8>) {
     } else {
         write_shortest(&format!("{v:e}"), 6, out);
     }
-}
-
-fn write_array(a: &Array, settings: &Settings, out: &mut Vec<u8>) {
-    out.push(b'{');
-    for (i, item) in a.items.iter().enumerate() {
-        if i > 0 {
-            out.push(b',');
-        }
-        if item.is_null() {
-            out.extend_from_slice(b"NULL");
-            continue;
-        }
-        let text = to_text(item, &a.element, settings);
-        let quote = text.is_empty()
-            || text.eq_ignore_ascii_case("null")
-            || text.chars().any(|c| is_space(c) || matches!(c, '"' | '\\' | '{' | '}' | ','));
-        if !quote {
-            out.extend_from_slice(text.as_bytes());
-            continue;
-        }
-        out.push(b'"');
-        for b in text.bytes() {
-            if matches!(b, b'"' | b'\\') {
-                out.push(b'\\');
-            }
-            out.push(b);
-        }
-        out.push(b'"');
-    }
-    out.push(b'}');
 }

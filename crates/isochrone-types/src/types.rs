@@ -1,7 +1,7 @@
 //! The types: their oids, names, lengths, modifiers and categories, as in PostgreSQL's `pg_type`.
 //!
-//! A [`Type`] carries its modifier (`varchar(10)`, `numeric(5,2)`); [`Type::base`] drops it. Arrays have one
-//! dimension and elements without modifiers. Missing: composite types, domains, enums, ranges.
+//! A [`Type`] carries its modifier (`varchar(10)`, `numeric(5,2)`); [`Type::base`] drops it. The elements
+//! of arrays have no modifiers. Missing: composite types, domains, enums, ranges.
 
 use std::fmt;
 
@@ -65,7 +65,7 @@ pub enum Type {
     Unknown,
     /// No value
     Void,
-    /// An array of one dimension; the element has no modifier
+    /// An array of any dimensions; the element has no modifier
     Array(&'static Type),
 }
 

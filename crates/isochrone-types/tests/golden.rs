@@ -69,7 +69,7 @@ fn answer(kind: &str, name: &str, args: &[(Type, &str)], s: &Settings) -> Result
             for v in values {
                 state.update(&[cast(v, &types[0], &spec.arg_types[0], CastContext::Implicit, s)?])?;
             }
-            (state.finish()?, spec.result)
+            (state.finish(s)?, spec.result)
         }
         other => panic!("kind {other}"),
     };

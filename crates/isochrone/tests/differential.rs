@@ -1,26 +1,32 @@
-//! Every operator, cast and function that we have, with edge values of each argument, here and on PostgreSQL 15:
+//! Every operator, cast, function and aggregate that we have, with edge values of each argument, here and on
+//! PostgreSQL 15; the binary form of every type; and the statements of `differential/*.sql`.
 //!
-//!     DIFFERENTIAL_POSTGRES="host=127.0.0.1 port=5432 user=postgres dbname=postgres" \
-//!         cargo test -p isochrone --test differential -- --nocapture
+//!     cargo test -p isochrone --test differential -- --nocapture
 //!
-//! Without that address the test says so and passes. Answers are compared as text, errors by SQLSTATE. A difference fails
-//! the test unless `differential_known.txt` has it with a reason; a line there that nothing needs fails it too.
-//! `DIFFERENTIAL_ONLY` limits the run to signatures that begin so.
+//! The tests start an installed PostgreSQL 15 in a temporary directory; without one they say so and pass.
+//! `DIFFERENTIAL_POSTGRES="host=127.0.0.1 user=postgres"` names a running one instead, of the locale C.UTF-8.
+//! `DIFFERENTIAL_ONLY` limits the run to signatures that contain this text.
+//!
+//! Answers are compared as text, errors by SQLSTATE. A difference fails the test unless `differential_known.txt` has it
+//! with a reason; a line there that nothing needs fails it too.
 
 mod common;
+#[path = "differential/postgres.rs"]
+mod postgres;
 
 use std::collections::BTreeMap;
 
 use common::Server;
 use isochrone_types::function::signatures;
-use isochrone_types::{CastContext, Type, can_cast};
-use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
+use isochrone_types::{CastContext, Type, aggregate, can_cast};
+use postgres::Postgres;
+use tokio_postgres::types::{self as wire, FromSql, IsNull, ToSql, private::BytesMut};
+use tokio_postgres::{Client, Config, SimpleQueryMessage};
 
 /// Most combinations of arguments that a signature is tried with.
 const COMBINATIONS_MAX: usize = 250;
-/// Questions in one statement. One that fails is asked again in parts.
-const BATCH: usize = 64;
-const CONNECTIONS: usize = 4;
+/// Questions in one statement.
+const BATCH: usize = 32;
 
 /// Edge values of a type.
 fn values(ty: Type) -> &'static [&'static str] {
@@ -103,16 +109,43 @@ fn values(ty: Type) -> &'static [&'static str] {
         Type::Uuid => &["00000000-0000-0000-0000-000000000000", "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"],
         Type::Oid => &["0", "25", "4294967295"],
         Type::Array(Type::Text) => &["{}", "{a}", "{a,NULL,\"b c\"}", "{\"\",NULL}"],
-        Type::Array(_) => &["{}", "{1}", "{1,2,3}", "{2,NULL,2}"],
+        Type::Array(_) => &["{}", "{1}", "{1,2,3}", "{2,NULL,2}", "[0:2]={1,2,3}", "{{1,2,3},{4,5,6}}"],
         _ => &[],
     }
 }
 
-/// A literal, and NULL.
+/// What an argument of a function means more by than by the edge values of its type, parted by `|`.
+fn words(function: &str, at: usize, ty: Type) -> Option<&'static str> {
+    Some(match (function, at, ty) {
+        ("extract" | "date_part" | "date_trunc", 0, _) => {
+            "microseconds|ms|second|minute|hour|DAY|week|month|quarter|year|decade|century|millennium|dow|isodow|doy|\
+             isoyear|epoch|julian|timezone|timezone_hour|timezone_minute|x"
+        }
+        ("timezone", 0, Type::Text) | ("date_trunc", 2, _) => "UTC|America/New_York|MSK|+05:30|abc3|nowhere",
+        ("encode" | "decode", 1, _) => "hex|base64|escape|x",
+        ("convert_from" | "convert_to", 1, _) => "UTF8|x",
+        ("to_char", 1, _) => {
+            "|YYYY-MM-DD HH24:MI:SS.US|FMDay DDth Mon IW|999,990.99|FM0009.90|S9.9|9.99EEEE|RN"
+        }
+        ("format", 0, _) => "|%s|%I %%|%L|%5s.|%-5s.|%1$s%1$L|%2$s|%|%x",
+        // PostgreSQL takes seconds to repeat nothing two billion times.
+        ("repeat", 1, _) => "0|1|-1|5",
+        _ => return None,
+    })
+}
+
+fn quoted<'a>(values: impl Iterator<Item = &'a str>, ty: Type) -> Vec<String> {
+    values.map(|v| format!("'{}'::{ty}", v.replace('\'', "''"))).chain([format!("NULL::{ty}")]).collect()
+}
+
+/// The edge values as literals, and NULL.
 fn literals(ty: Type) -> Vec<String> {
-    let name = ty.sql_name();
-    let quoted = values(ty).iter().map(|v| format!("'{}'::{name}", v.replace('\'', "''")));
-    quoted.chain([format!("NULL::{name}")]).collect()
+    quoted(values(ty).iter().copied(), ty)
+}
+
+fn types() -> Vec<Type> {
+    let arrays = [Type::Int4, Type::Text].into_iter().filter_map(Type::array_of);
+    Type::all_scalar().chain(arrays).filter(|t| !values(*t).is_empty()).collect()
 }
 
 /// Texts that some type reads, or refuses.
@@ -146,6 +179,13 @@ const INPUTS: &[&str] = &[
     "{1, \"2\" ,NULL}",
     "{{1},{2}}",
     "{1",
+    "{{1},{2,3}}",
+    "[2]={1,2}",
+    "[2:1]={1}",
+    "{1,}",
+    "{N\\ULL, a b }",
+    "{{{{{{{1}}}}}}}",
+    "{{}}",
     "now-",
     "epoch",
     "today x",
@@ -178,38 +218,44 @@ const INPUTS: &[&str] = &[
 /// A question: the signature it belongs to, and the expression.
 type Question = (String, String);
 
-fn combinations(args: &[Type]) -> Vec<Vec<String>> {
-    let lists: Vec<Vec<String>> = args.iter().map(|t| literals(*t)).collect();
+fn combinations(function: &str, args: &[Type]) -> Vec<Vec<String>> {
+    let list =
+        |(i, t): (usize, &Type)| words(function, i, *t).map_or(literals(*t), |w| quoted(w.split('|'), *t));
+    let lists: Vec<Vec<String>> = args.iter().enumerate().map(list).collect();
     let all: usize = lists.iter().map(Vec::len).product();
-    // A stride that has no factor in common with the lengths meets every value.
-    let step = if all > COMBINATIONS_MAX { (all / COMBINATIONS_MAX) | 1 } else { 1 };
     let pick = |mut n: usize| lists.iter().map(|l| (l[n % l.len()].clone(), n /= l.len()).0).collect();
-    (0..all).step_by(step).map(pick).collect()
+    // A prime stride meets every value of every argument.
+    (0..all.min(COMBINATIONS_MAX)).map(|i| pick(i * 2_654_435_761 % all)).collect()
 }
 
 fn questions() -> Vec<Question> {
     let mut out = Vec::new();
     let named = |types: &[Type]| types.iter().map(|t| t.sql_name()).collect::<Vec<_>>().join(", ");
     for s in signatures() {
-        let special = |t: &Type| matches!(t, Type::Regclass | Type::Regproc | Type::Regtype);
-        // Without arguments it tells of the session or the time.
-        if s.args.is_empty() || s.args.iter().any(special) {
+        // Without arguments it tells of the session or the time. The other two are keywords, not functions.
+        if s.args.is_empty() || matches!(s.name, "trim" | "current_timestamp") {
             continue;
         }
-        for values in combinations(&s.args) {
+        for (i, values) in combinations(s.name, &s.args).into_iter().enumerate() {
             let call = match (s.operator, values.as_slice()) {
                 (true, [a, b]) => format!("({a}) {} ({b})", s.name),
                 (true, _) => format!("{} ({})", s.name, values.join(", ")),
                 _ => format!("pg_catalog.{}({})", s.name, values.join(", ")),
             };
             let kind = if s.operator { "operator " } else { "" };
-            out.push((format!("{kind}{}({})", s.name, named(&s.args)), call));
+            let signature = format!("{kind}{}({})", s.name, named(&s.args));
+            if i == 0 {
+                out.push((signature.clone(), type_of(&call)));
+            }
+            out.push((signature, call));
         }
     }
-    let types: Vec<Type> = Type::all_scalar().filter(|t| !values(*t).is_empty()).collect();
+    let types = types();
     for from in &types {
-        for to in types.iter().filter(|to| *to != from && can_cast(from, to, CastContext::Explicit)) {
-            for value in literals(*from) {
+        aggregates(*from, &mut out);
+        for to in types.iter().filter(|to| *to != from) {
+            let tried = if can_cast(from, to, CastContext::Explicit) { usize::MAX } else { 1 };
+            for value in literals(*from).into_iter().take(tried) {
                 out.push((format!("cast {from} to {to}"), format!("({value})::{}", to.sql_name())));
             }
         }
@@ -221,59 +267,89 @@ fn questions() -> Vec<Question> {
     out
 }
 
-/// The answers of one statement; `Err` is the SQLSTATE.
-async fn ask(client: &Client, questions: &[Question]) -> Result<Vec<String>, String> {
-    // As text, in one type for all.
-    let list: Vec<String> = questions.iter().map(|q| format!("({})::text", q.1)).collect();
-    let messages = client.simple_query(&format!("SELECT {}", list.join(", "))).await;
-    match messages {
-        Ok(messages) => {
-            let row = messages.into_iter().find_map(|m| match m {
-                SimpleQueryMessage::Row(r) => Some(r),
-                _ => None,
-            });
-            let row = row.expect("a row");
-            Ok((0..row.len()).map(|i| row.get(i).unwrap_or("<NULL>").to_owned()).collect())
+/// The type of an expression, which is not evaluated.
+fn type_of(expression: &str) -> String {
+    format!("pg_typeof(CASE WHEN false THEN {expression} END)")
+}
+
+/// Every aggregate over runs of one, two and four edge values.
+fn aggregates(ty: Type, out: &mut Vec<Question>) {
+    let rows: Vec<String> = literals(ty).iter().map(|v| format!("({v})")).collect();
+    for name in aggregate::NAMES {
+        let two = *name == "string_agg" || name.ends_with("object_agg");
+        let (args, types) = if two { ("v, v", vec![ty, ty]) } else { ("v", vec![ty]) };
+        let over =
+            |rows: &[String]| format!("(SELECT {name}({args}) FROM (VALUES {}) t(v))", rows.join(", "));
+        let signature = format!("aggregate {name}({ty})");
+        out.push((signature.clone(), type_of(&over(&rows))));
+        if aggregate::aggregate(name, &types).is_ok() {
+            out.extend([1, 2, 4].iter().flat_map(|n| rows.windows(*n)).map(|r| (signature.clone(), over(r))));
         }
-        Err(e) => Err(e
-            .code()
-            .unwrap_or_else(|| panic!("the connection broke at {questions:?}: {e}"))
-            .code()
-            .to_owned()),
     }
 }
 
-async fn answers(config: Config, questions: Vec<Question>) -> Vec<String> {
-    let (client, connection) = config.connect(NoTls).await.expect("a connection");
-    tokio::spawn(connection);
+async fn connect(config: &Config) -> Client {
+    let client = common::connect(config).await.expect("a connection");
     client.batch_execute("SET TIME ZONE 'Europe/Berlin'").await.expect("a setting");
-    let mut out = Vec::with_capacity(questions.len());
-    let mut parts: Vec<&[Question]> = questions.chunks(BATCH).rev().collect();
+    client
+}
+
+/// The values of all rows; `Err` is the SQLSTATE behind a `!`.
+async fn ask(client: &Client, statement: &str) -> Result<Vec<String>, String> {
+    let messages = client.simple_query(statement).await.map_err(|e| {
+        format!("!{}", e.code().unwrap_or_else(|| panic!("the connection broke at {statement}: {e}")).code())
+    })?;
+    let mut out = Vec::new();
+    for message in messages {
+        if let SimpleQueryMessage::Row(row) = message {
+            out.extend((0..row.len()).map(|i| row.get(i).unwrap_or("<NULL>").to_owned()));
+        }
+    }
+    Ok(out)
+}
+
+async fn their_answers(client: &Client, questions: &[Question]) -> Vec<String> {
+    let function = "CREATE FUNCTION pg_temp.answer(q text, OUT a text) LANGUAGE plpgsql AS $$ BEGIN
+        EXECUTE 'SELECT CASE WHEN num_nulls(v) = 0 THEN concat(v) ELSE ''<NULL>'' END FROM (SELECT ' || q || ') t(v)' INTO a;
+        EXCEPTION WHEN OTHERS THEN a := '!' || SQLSTATE; END $$";
+    client.batch_execute(function).await.expect("a function");
+    let mut out = Vec::new();
+    for part in questions.chunks(1_000) {
+        let texts: Vec<&str> = part.iter().map(|q| q.1.as_str()).collect();
+        let rows = client.query("SELECT pg_temp.answer(q) FROM unnest($1::text[]) q", &[&texts]).await;
+        out.extend(rows.expect("answers").iter().map(|r| r.get::<_, String>(0)));
+    }
+    out
+}
+
+/// What is to succeed is asked in batches; a batch that fails is asked again, one by one.
+async fn our_answers(client: &Client, questions: &[Question], want: &[String]) -> Vec<String> {
+    let (failing, fine): (Vec<usize>, Vec<usize>) = (0..want.len()).partition(|i| want[*i].starts_with('!'));
+    let mut parts: Vec<&[usize]> = fine.chunks(BATCH).chain(failing.chunks(1)).collect();
+    let mut out = vec![String::new(); want.len()];
     while let Some(part) = parts.pop() {
-        match ask(&client, part).await {
-            Ok(more) => out.extend(more),
-            Err(code) if part.len() == 1 => out.push(format!("!{code}")),
-            Err(_) => {
-                let (first, second) = part.split_at(part.len() / 2);
-                parts.extend([second, first]);
-            }
+        let list: Vec<&str> = part.iter().map(|i| questions[*i].1.as_str()).collect();
+        match ask(client, &format!("SELECT {}", list.join(",\n"))).await {
+            Ok(answers) => part.iter().zip(answers).for_each(|(i, a)| out[*i] = a),
+            Err(code) if part.len() == 1 => out[part[0]] = code,
+            Err(_) => parts.extend(part.chunks(1)),
         }
     }
     out
 }
 
-async fn all_answers(config: &Config, questions: &[Question]) -> Vec<String> {
-    let size = questions.len().div_ceil(CONNECTIONS).max(1);
-    let tasks: Vec<_> =
-        questions.chunks(size).map(|c| tokio::spawn(answers(config.clone(), c.to_vec()))).collect();
-    let mut out = Vec::with_capacity(questions.len());
-    for t in tasks {
-        out.extend(t.await.expect("the answers"));
-    }
-    out
+/// Runs a test with connections to PostgreSQL and to a new node.
+fn with_both(test: impl AsyncFnOnce(Client, Client)) {
+    let Some(postgres) = Postgres::start() else {
+        return println!("skipped: PostgreSQL 15 is not installed");
+    };
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = Server::start(dir.path());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(async { test(connect(&postgres.config).await, connect(&server.config()).await).await });
 }
 
-/// Signature, PostgreSQL's answer, ours, and the reason; `*` stands for anything.
+/// Question, PostgreSQL's answer, ours, and the reason; `*` stands for anything.
 fn known() -> Vec<[&'static str; 4]> {
     include_str!("differential_known.txt")
         .lines()
@@ -289,34 +365,29 @@ fn fits(pattern: &str, text: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == text,
         Some((head, tail)) => {
-            text.len() >= head.len() + tail.len() && text.starts_with(head) && text.ends_with(tail)
+            let Some(rest) = text.strip_prefix(head) else { return false };
+            (0..=rest.len()).filter_map(|at| rest.get(at..)).any(|rest| fits(tail, rest))
         }
     }
 }
 
 #[test]
 fn answers_are_postgresqls_or_known_to_differ() {
-    let Ok(address) = std::env::var("DIFFERENTIAL_POSTGRES") else {
-        println!("skipped: DIFFERENTIAL_POSTGRES names no server");
-        return;
-    };
-    let dir = tempfile::tempdir().expect("a directory");
-    let server = Server::start(dir.path());
+    with_both(compare_answers);
+}
+
+async fn compare_answers(theirs: Client, ours: Client) {
     let only = std::env::var("DIFFERENTIAL_ONLY").unwrap_or_default();
-    let questions: Vec<Question> = questions().into_iter().filter(|q| q.0.starts_with(&only)).collect();
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let (want, got) = runtime.block_on(async {
-        let postgres: Config = address.parse().expect("an address");
-        let ours = server.config();
-        tokio::join!(all_answers(&postgres, &questions), all_answers(&ours, &questions))
-    });
+    let questions: Vec<Question> = questions().into_iter().filter(|q| q.0.contains(&only)).collect();
+    let want = their_answers(&theirs, &questions).await;
+    let got = our_answers(&ours, &questions, &want).await;
     let known = known();
     let mut needed = vec![false; known.len()];
     let mut wrong: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (((signature, question), want), got) in
         questions.iter().zip(&want).zip(&got).filter(|((_, w), g)| w != g)
     {
-        let reason = known.iter().position(|k| fits(k[0], signature) && fits(k[1], want) && fits(k[2], got));
+        let reason = known.iter().position(|k| fits(k[0], question) && fits(k[1], want) && fits(k[2], got));
         match reason {
             Some(i) => needed[i] = true,
             None => wrong.entry(signature).or_default().push(format!("{question}\t{want}\t{got}")),
@@ -331,4 +402,78 @@ fn answers_are_postgresqls_or_known_to_differ() {
         known.iter().zip(&needed).filter(|(_, n)| !**n && only.is_empty()).map(|k| k.0).collect();
     assert!(wrong.is_empty(), "answers differ");
     assert!(idle.is_empty(), "nothing needs these lines any more: {idle:?}");
+}
+
+/// A value of any type in its binary form.
+#[derive(Debug, PartialEq)]
+struct Binary(Vec<u8>);
+
+type WireError = Box<dyn std::error::Error + Sync + Send>;
+
+impl FromSql<'_> for Binary {
+    fn from_sql(_: &wire::Type, raw: &[u8]) -> Result<Binary, WireError> {
+        Ok(Binary(raw.to_vec()))
+    }
+
+    fn accepts(_: &wire::Type) -> bool {
+        true
+    }
+}
+
+impl ToSql for Binary {
+    fn to_sql(&self, _: &wire::Type, out: &mut BytesMut) -> Result<IsNull, WireError> {
+        out.extend_from_slice(&self.0);
+        Ok(IsNull::No)
+    }
+
+    fn accepts(_: &wire::Type) -> bool {
+        true
+    }
+
+    wire::to_sql_checked!();
+}
+
+#[test]
+fn binary_forms_are_postgresqls() {
+    with_both(async |theirs, ours| {
+        let mut wrong = Vec::new();
+        for ty in types() {
+            for value in literals(ty) {
+                let row = theirs.query_one(&format!("SELECT {value}"), &[]).await.expect(&value);
+                let want: Option<Binary> = row.get(0);
+                let row = ours.query_one(&format!("SELECT {value}, $1::{ty}"), &[&want]).await.expect(&value);
+                let got: [Option<Binary>; 2] = [row.get(0), row.get(1)];
+                if got.iter().any(|g| *g != want) {
+                    wrong.push(format!("{value}\t{want:?}\t{got:?}"));
+                }
+            }
+        }
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    });
+}
+
+/// A line of a script is a statement when it ends in a semicolon, else expressions that are parted by ` ; `.
+#[test]
+fn scripts_answer_as_postgresql_does() {
+    with_both(async |theirs, ours| {
+        let dir =
+            std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/differential")).expect("scripts");
+        let mut wrong = Vec::new();
+        for path in
+            dir.map(|f| f.expect("a file").path()).filter(|p| p.extension().is_some_and(|e| e == "sql"))
+        {
+            let script = std::fs::read_to_string(path).expect("a script");
+            for line in script.lines().filter(|l| !l.is_empty() && !l.starts_with("--")) {
+                for part in line.split(" ; ") {
+                    let statement =
+                        if line.ends_with(';') { part.to_owned() } else { format!("SELECT {part}") };
+                    let (want, got) = (ask(&theirs, &statement).await, ask(&ours, &statement).await);
+                    if want != got {
+                        wrong.push(format!("{statement}\n  {want:?}\n  {got:?}"));
+                    }
+                }
+            }
+        }
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    });
 }

@@ -15,6 +15,8 @@ use crate::plan::expr::{Comparison, Expr, Function, HashedList, Kind, QuantOp, S
 
 /// Constant IN lists longer than this are hashed.
 const LIST_HASHED_FROM: usize = 8;
+/// Larger results are not kept as constants: plans are cached, and charged by their text.
+const FOLDED_BYTES_MAX: usize = 1 << 20;
 
 /// Wider rows are compared without an expression that nests as deep as they are wide.
 const ROW_NESTED_MAX: usize = 8;
@@ -104,11 +106,11 @@ impl Binder<'_> {
                 let b = self.operator("<=", x, high, None)?;
                 Ok(Expr::and(vec![a, b]).negated(*negated))
             }
-            ast::Expr::Like { negated, any: false, expr, pattern, escape_char } => {
-                self.like("~~", "!~~", *negated, expr, pattern, escape_char.as_deref())
+            ast::Expr::Like { negated, any, expr, pattern, escape_char } => {
+                self.like(if *negated { "!~~" } else { "~~" }, *any, expr, pattern, escape_char.as_deref())
             }
-            ast::Expr::ILike { negated, any: false, expr, pattern, escape_char } => {
-                self.like("~~*", "!~~*", *negated, expr, pattern, escape_char.as_deref())
+            ast::Expr::ILike { negated, any, expr, pattern, escape_char } => {
+                self.like(if *negated { "!~~*" } else { "~~*" }, *any, expr, pattern, escape_char.as_deref())
             }
             ast::Expr::SimilarTo { negated, expr, pattern, escape_char } => {
                 let x = self.expr(expr)?;
@@ -135,19 +137,17 @@ impl Binder<'_> {
                     return self.call(if text { to_oid } else { to_name }, vec![e], span);
                 }
                 let ty = data_type(ty)?;
-                if let (ast::Expr::Array(a), Type::Array(_)) = (strip(expr), ty)
-                    && a.elem.is_empty()
-                {
-                    return Ok(Expr::constant(
-                        Datum::array(ty.element().unwrap_or(Type::Text), Vec::new()),
-                        ty,
-                    ));
-                }
-                let e = self.expr(expr)?;
+                let e = match strip(expr) {
+                    ast::Expr::Array(a) => self.array(&a.elem, ty.element())?,
+                    _ => self.expr(expr)?,
+                };
                 self.cast_to(e, ty, CastContext::Explicit)
             }
             ast::Expr::TypedString(t) => {
-                let ty = data_type(&t.data_type)?;
+                // In front of a literal, `char` has any length.
+                let any_length =
+                    matches!(t.data_type, ast::DataType::Char(None) | ast::DataType::Character(None));
+                let ty = if any_length { Type::Char(None) } else { data_type(&t.data_type)? };
                 let s = t
                     .value
                     .value
@@ -237,28 +237,8 @@ impl Binder<'_> {
                 let sub = Sub { kind: SubKind::Scalar, left: Vec::new(), rel: query.rel, cols: vec![col] };
                 Ok(Expr::new(Kind::Sub(Box::new(sub)), ty))
             }
-            ast::Expr::Array(a) => self.array(&a.elem),
-            ast::Expr::CompoundFieldAccess { root, access_chain } => {
-                let mut e = self.expr(root)?;
-                for access in access_chain {
-                    let ast::AccessExpr::Subscript(ast::Subscript::Index { index }) = access else {
-                        return Err(Error::unsupported("composite field access or an array slice"));
-                    };
-                    let index = self.expr(index)?;
-                    let index = self.coerce(index, Type::Int4)?;
-                    let Some(element) = e.ty.element() else {
-                        return Err(Error::new(
-                            SqlState::DATATYPE_MISMATCH,
-                            format!(
-                                "cannot subscript type {} because it does not support subscripting",
-                                e.ty
-                            ),
-                        ));
-                    };
-                    e = Expr::new(Kind::Subscript(Box::new([e, index])), element);
-                }
-                Ok(e)
-            }
+            ast::Expr::Array(a) => self.array(&a.elem, None),
+            ast::Expr::CompoundFieldAccess { root, access_chain } => self.access(root, access_chain),
             ast::Expr::Tuple(_) => Err(Error::unsupported("a row value here")),
             other => {
                 let name = format!("{other:?}");
@@ -562,7 +542,9 @@ impl Binder<'_> {
                 })
                 .collect();
             // An error is raised when, and only if, the expression is evaluated.
-            if let Ok(v) = self.fold(|cx| f.call(&values, cx)) {
+            if let Ok(v) = self.fold(|cx| f.call(&values, cx))
+                && v.extent() <= FOLDED_BYTES_MAX
+            {
                 return Expr::constant(v, ty);
             }
         }
@@ -572,19 +554,30 @@ impl Binder<'_> {
     fn like(
         &mut self,
         op: &str,
-        not_op: &str,
-        negated: bool,
+        any: bool,
         expr: &ast::Expr,
         pattern: &ast::Expr,
         escape: Option<&ast::Expr>,
     ) -> Result<Expr, Error> {
+        // The parser takes `ALL (..)` for a call.
+        let quantified = match pattern {
+            ast::Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(l), .. })
+                if l.args.len() == 1 && name_parts(name)? == ["all"] =>
+            {
+                Some(super::function::argument(&l.args[0])?)
+            }
+            _ => any.then_some(pattern),
+        };
+        if let (Some(patterns), None) = (quantified, escape) {
+            return self.quantified(expr, &BinaryOperator::Custom(op.to_owned()), patterns, !any);
+        }
         let x = self.expr(expr)?;
         let mut p = self.expr(pattern)?;
         if let Some(escape) = escape {
             let e = self.expr(escape)?;
             p = self.call("like_escape", vec![p, e], Span::empty())?;
         }
-        self.operator(if negated { not_op } else { op }, x, p, None)
+        self.operator(op, x, p, None)
     }
 
     fn is_test(&mut self, e: &ast::Expr, test: Option<bool>, negated: bool) -> Result<Expr, Error> {
@@ -777,28 +770,6 @@ impl Binder<'_> {
         Ok(Expr::new(Kind::Case(branches, other), ty))
     }
 
-    fn array(&mut self, items: &[ast::Expr]) -> Result<Expr, Error> {
-        let items = items.iter().map(|e| self.expr(e)).collect::<Result<Vec<_>, _>>()?;
-        if items.is_empty() {
-            return Err(Error::new(SqlState::INDETERMINATE_DATATYPE, "cannot determine type of empty array")
-                .with_hint("Explicitly cast to the desired type, for example ARRAY[]::integer[]."));
-        }
-        let ty = common_type(&items.iter().map(|i| i.ty).collect::<Vec<_>>(), "ARRAY")?.base();
-        let array = ty.array_of().ok_or_else(|| Error::unsupported("arrays of arrays"))?;
-        let items = items.into_iter().map(|i| self.coerce(i, ty)).collect::<Result<Vec<_>, _>>()?;
-        if items.iter().all(|i| matches!(i.kind, Kind::Const(_))) {
-            let values = items
-                .into_iter()
-                .map(|i| match i.kind {
-                    Kind::Const(d) => d,
-                    _ => Datum::Null,
-                })
-                .collect();
-            return Ok(Expr::constant(Datum::array(ty, values), array));
-        }
-        Ok(Expr::new(Kind::Array(ty, items), array))
-    }
-
     /// Converts as operators and functions convert their operands.
     pub(crate) fn coerce(&mut self, e: Expr, ty: Type) -> Result<Expr, Error> {
         self.cast_to(e, ty, CastContext::Implicit)
@@ -915,6 +886,7 @@ impl Binder<'_> {
             };
             if (d.is_null() || !(dated(e.ty) || dated(ty)))
                 && let Ok(v) = cast(d.clone(), &e.ty, &ty, context, self.settings)
+                && v.extent() <= FOLDED_BYTES_MAX.max(d.extent())
             {
                 return Ok(Expr::constant(v, ty));
             }

@@ -13,6 +13,7 @@
 //! What is not supported is 0A000 with its name. Missing: window functions, LATERAL, recursive WITH, grouping sets,
 //! composite values, aggregates of an outer query's columns.
 
+mod containers;
 mod dml;
 mod expr;
 mod from;

@@ -136,8 +136,7 @@ pub fn data_type(t: &DataType) -> Result<Type, Error> {
         }
         DataType::Regclass => Type::Regclass,
         DataType::Array(ArrayElemTypeDef::SquareBracket(e, _) | ArrayElemTypeDef::Qualified(e, _)) => {
-            let e = data_type(e)?;
-            e.base().array_of().ok_or_else(|| Error::unsupported("arrays of arrays"))?
+            super::containers::array_over(data_type(e)?)?
         }
         DataType::Custom(name, modifiers) => {
             let parts = name_parts(name)?;
@@ -161,6 +160,13 @@ pub fn data_type(t: &DataType) -> Result<Type, Error> {
             };
             match (ty, modifiers.as_slice()) {
                 (ty, []) => ty,
+                (Type::Numeric(_), [p]) => numeric(&ExactNumberInfo::Precision(number(p)? as u64))?,
+                (Type::Numeric(_), [p, s]) => {
+                    numeric(&ExactNumberInfo::PrecisionAndScale(number(p)? as u64, number(s)?))?
+                }
+                (Type::Time(_) | Type::Timestamp(_) | Type::Timestamptz(_), [p]) => {
+                    ty.with_typmod(digits(number(p)? as u64).into())
+                }
                 (Type::Char(_), [n]) => Type::Char(Some(number(n)?.clamp(1, CHARACTERS_MAX as i64) as u32)),
                 (Type::Varchar(_), [n]) => {
                     Type::Varchar(Some(number(n)?.clamp(1, CHARACTERS_MAX as i64) as u32))

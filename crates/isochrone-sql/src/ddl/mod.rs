@@ -257,6 +257,10 @@ impl DdlContext<'_> {
                 c.ty
             )));
         }
+        table
+            .columns
+            .iter()
+            .try_for_each(|c| crate::rows::check_forms(c.missing.as_slice(), &**self.store()))?;
         if codec::has_records(&table) {
             schema::check_version(self, "this definition of a table")?;
         }

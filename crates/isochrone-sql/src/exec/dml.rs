@@ -94,6 +94,7 @@ pub(crate) fn check_row(
     x: &Exec<'_>,
 ) -> Result<(), Error> {
     let table = &writer.table;
+    crate::rows::check_forms(row, &**x.store)?;
     for p in &writer.not_null {
         if row[*p].is_null() {
             let column = &table.columns[*p].name;

@@ -121,6 +121,7 @@ fn quantified<'v>(
 ) -> Result<Datum, Error> {
     let mut unknown = false;
     for v in values {
+        cx.eval.settings.interrupt.check()?;
         match quant(op, l, v, cx)? {
             None => unknown = true,
             Some(b) if b != all => return Ok(Datum::Bool(b)),
@@ -195,6 +196,7 @@ pub fn eval_ref<'a>(e: &'a Expr, row: RowRef<'a>, cx: &'a EvalCx<'_>) -> Result<
                 return Ok(Cow::Owned(Datum::Null));
             }
             let r = eval_ref(&two[1], row, cx)?;
+            cx.eval.settings.interrupt.check()?;
             if r.is_null() { Datum::Null } else { Datum::Bool(op.holds(compare(&l, &r))) }
         }
         Kind::Call(f, args) => match args.as_slice() {
@@ -281,6 +283,7 @@ pub fn eval_ref<'a>(e: &'a Expr, row: RowRef<'a>, cx: &'a EvalCx<'_>) -> Result<
             }
             let mut unknown = false;
             for i in list {
+                cx.eval.settings.interrupt.check()?;
                 let w = eval_ref(i, row, cx)?;
                 if w.is_null() {
                     unknown = true;
@@ -308,16 +311,15 @@ pub fn eval_ref<'a>(e: &'a Expr, row: RowRef<'a>, cx: &'a EvalCx<'_>) -> Result<
                 _ => Datum::Null,
             }
         }
-        Kind::Array(element, items) => {
-            let values = items.iter().map(|i| eval(i, row, cx)).collect::<Result<Vec<_>, _>>()?;
-            Datum::array(*element, values)
-        }
+        Kind::Array(element, items) => isochrone_types::array::construct(
+            *element,
+            items.iter().map(|i| eval(i, row, cx)),
+            cx.eval.settings,
+        )?,
         Kind::Subscript(two) => {
             let (a, i) = (eval_ref(&two[0], row, cx)?, eval_ref(&two[1], row, cx)?);
-            match (&*a, i.as_i64()) {
-                (Datum::Array(a), Some(i)) => {
-                    usize::try_from(i - 1).ok().and_then(|i| a.items.get(i)).cloned().unwrap_or_default()
-                }
+            match &*a {
+                Datum::Array(a) => a.get(std::slice::from_ref(&i)).cloned().unwrap_or_default(),
                 _ => Datum::Null,
             }
         }

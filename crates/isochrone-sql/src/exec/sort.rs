@@ -322,6 +322,7 @@ async fn group(
                     continue;
                 }
                 bytes += kept(a, &g.states[i], &args);
+                cx.eval.settings.interrupt.check()?;
                 g.states[i].update(&args)?;
             }
         }
@@ -343,10 +344,11 @@ async fn group(
                 let rows = std::mem::take(&mut g.ordered[i]);
                 let by = |r: u32| rows[r as usize].1.iter();
                 for r in sorted(rows.len(), interrupt, |a, b| compare_keys(order, by(a), by(b)))? {
+                    interrupt.check()?;
                     state.update(&rows[r as usize].0)?;
                 }
             }
-            row.push(state.finish()?);
+            row.push(state.finish(x.eval.settings)?);
         }
         batch.push_row(row);
         if batch.len() == BATCH_ROWS {

@@ -27,7 +27,9 @@ fn is_typed(parser: &Parser, word: &Word) -> bool {
                 && *next(3) == Token::RParen
                 && is_string(next(4))
         }
-        Keyword::NoKeyword => is_string(next(1)) && Type::from_sql_name(&word.value.to_lowercase()).is_some(),
+        Keyword::NoKeyword | Keyword::NAME => {
+            is_string(next(1)) && Type::from_sql_name(&word.value.to_lowercase()).is_some()
+        }
         _ => false,
     }
 }

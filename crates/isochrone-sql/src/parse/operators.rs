@@ -26,7 +26,7 @@ use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator};
 use sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
 use super::literals;
 
@@ -80,6 +80,15 @@ impl Dialect for Grammar {
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
         if let Some(literal) = literals::parse(parser) {
             return Some(literal);
+        }
+        // Behind a schema's name, a keyword such as SUBSTRING is the name of a function.
+        let next = |n| &parser.peek_nth_token_ref(n).token;
+        if matches!(next(0), Token::Word(_))
+            && *next(1) == Token::Period
+            && *next(3) == Token::LParen
+            && matches!(next(2), Token::Word(w) if w.keyword != Keyword::NoKeyword)
+        {
+            return Some(parser.parse_object_name(false).and_then(|name| parser.parse_function(name)));
         }
         let other = self.prec_value(Precedence::PgOther);
         let (op, precedence) = match &parser.peek_token_ref().token {
@@ -245,8 +254,32 @@ pub(super) fn ends_operand(token: &Token) -> bool {
     }
 }
 
+/// Signs at the end of an operator belong to the operand (`a>=-1`), unless it has a character that SQL's own lack.
+fn split_signs(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    fn signed(t: &TokenWithSpan) -> Option<&str> {
+        let Token::CustomBinaryOperator(op) = &t.token else { return None };
+        (op.ends_with(['+', '-']) && op.chars().all(|c| "+-*/<>=".contains(c))).then_some(op)
+    }
+    if !tokens.iter().any(|t| signed(t).is_some()) {
+        return tokens;
+    }
+    let mut out = Vec::with_capacity(tokens.len() + 1);
+    for t in tokens {
+        let Some(op) = signed(&t) else {
+            out.push(t);
+            continue;
+        };
+        let (head, signs) = op.split_at(op.trim_end_matches(['+', '-']).len());
+        let head = Tokenizer::new(&Grammar, head).tokenize().unwrap_or_else(|_| vec![t.token.clone()]);
+        let signs = signs.chars().map(|c| if c == '+' { Token::Plus } else { Token::Minus });
+        out.extend(head.into_iter().chain(signs).map(|token| TokenWithSpan { token, span: t.span }));
+    }
+    out
+}
+
 /// ISNULL and NOTNULL behind an operand become IS NULL and IS NOT NULL, which the parser knows.
 pub(super) fn rewrite(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+    let tokens = split_signs(tokens);
     let test = |token: &Token| match token {
         Token::Word(w) if w.quote_style.is_none() && w.value.eq_ignore_ascii_case("isnull") => Some(false),
         Token::Word(w) if w.quote_style.is_none() && w.value.eq_ignore_ascii_case("notnull") => Some(true),

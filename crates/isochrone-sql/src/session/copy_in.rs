@@ -331,6 +331,7 @@ impl Session {
                 if let Some((column, _)) = wrong {
                     return Err(not_null(&copy.table, column, copy.reader.line()));
                 }
+                crate::rows::check_forms(&row, &**self.db.store())?;
                 if loader.push(row) {
                     self.flush(loader, false).await?;
                 }

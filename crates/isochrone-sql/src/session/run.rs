@@ -1025,7 +1025,7 @@ struct Lines<'a> {
 impl RowSink for Lines<'_> {
     fn row(&mut self, row: &[Datum]) -> Result<(), Error> {
         self.out.clear();
-        self.writer.row(row, &self.settings, &mut self.out);
+        self.writer.row(row, &self.settings, &mut self.out)?;
         self.rows += 1;
         self.sink.copy_data(&self.out)
     }

@@ -55,7 +55,7 @@ pub(crate) fn div(a: &Interval, divisor: f64) -> Result<Interval> {
 fn scale(a: &Interval, f: impl Fn(f64) -> f64) -> Result<Interval> {
     let round6 = |v: f64| (v * 1e6).round_ties_even() / 1e6;
     let (months, days) = (f(a.months as f64), f(a.days as f64));
-    let in_range = |v: f64| v.is_finite() && v.abs() <= i32::MAX as f64;
+    let in_range = |v: f64| (i32::MIN as f64..=i32::MAX as f64).contains(&v);
     if !in_range(months) || !in_range(days) {
         return Err(interval_out_of_range());
     }
@@ -156,11 +156,13 @@ pub(crate) fn add_to_timestamptz(ts: i64, v: &Interval, zone: &TimeZone) -> Resu
     if is_infinite(ts) {
         return Ok(ts);
     }
-    let moved = if v.months == 0 && v.days == 0 {
-        ts
-    } else {
-        from_local(zone, add_months_days(to_local(zone, ts)?, v)?)?
-    };
+    // Months and days are two steps: each may land in an hour that the zone skips.
+    let mut moved = ts;
+    for step in [Interval { days: 0, ..*v }, Interval { months: 0, ..*v }] {
+        if step.months != 0 || step.days != 0 {
+            moved = from_local(zone, add_months_days(to_local(zone, moved)?, &step)?)?;
+        }
+    }
     moved.checked_add(v.micros).and_then(check_timestamp).ok_or_else(timestamp_out_of_range)
 }
 

@@ -1,6 +1,7 @@
 //! Taking arguments apart. Resolution guarantees the types, so a mismatch is a fault of ours (XX000).
 
-use super::{LARGE_BYTES, RESULT_BYTES_MAX};
+pub(super) use crate::array::Items;
+pub(super) use crate::work::{Text, check_length};
 use crate::{Array, Datum, Error, EvalContext, Interval, Numeric, Result, SqlState};
 
 #[cold]
@@ -54,35 +55,19 @@ pub(super) fn array(d: &Datum) -> Result<&Array> {
     }
 }
 
-/// As [`check_length`], for a result that may be much longer than the arguments: 53200 when the node has no room for it.
+/// Refuses a result that is made at once: 54000 when it is too long, 53200 when the node has no room for it and its copy.
 pub(super) fn check_room(bytes: usize, c: &EvalContext<'_>) -> Result<usize> {
-    check_length(bytes)?;
-    if bytes >= LARGE_BYTES {
-        // Once as it grows, once as it stays.
-        c.settings.memory.admit(2 * bytes)?;
-    }
+    crate::work::admit(2 * check_length(bytes)?, c.settings)?;
     Ok(bytes)
 }
 
-/// What a short text takes in an array, in bytes: its place, its length and counts, what the allocator adds.
-const ITEM_BYTES: usize = 64;
-
-/// Refuses an array of so many short texts that the node has no room for, before it is made. 53200.
-pub(super) fn check_items(items: usize, c: &EvalContext<'_>) -> Result<()> {
-    let bytes = items.saturating_mul(ITEM_BYTES);
-    if bytes >= LARGE_BYTES {
-        c.settings.memory.admit(bytes)?;
-    }
-    Ok(())
-}
-
-/// Refuses a result that would be too long, before it is made. 54000.
-pub(super) fn check_length(bytes: usize) -> Result<usize> {
-    if bytes > RESULT_BYTES_MAX {
-        return Err(Error::new(
+/// A template, or the name of a unit, a zone or an encoding: read in one go, so 54000 when it is long.
+pub(super) fn short_text(d: &Datum) -> Result<&str> {
+    const BYTES_MAX: usize = 16 << 10;
+    Some(text(d)?).filter(|s| s.len() <= BYTES_MAX).ok_or_else(|| {
+        Error::new(
             SqlState::PROGRAM_LIMIT_EXCEEDED,
-            format!("requested length too large: a string has at most {RESULT_BYTES_MAX} bytes"),
-        ));
-    }
-    Ok(bytes)
+            format!("a template or name has at most {BYTES_MAX} bytes"),
+        )
+    })
 }

@@ -79,7 +79,7 @@ fn numeric_of(n: Option<Numeric>) -> Datum {
 }
 
 fn field_of(a: &[Datum], c: &Ctx<'_>) -> Result<Option<Numeric>> {
-    let field = text(&a[0])?;
+    let field = short_text(&a[0])?;
     match &a[1] {
         Datum::Timestamp(t) => fields::extract_timestamp(field, *t, None),
         Datum::Timestamptz(t) => fields::extract_timestamp(field, *t, Some(&c.settings.time_zone)),
@@ -96,7 +96,9 @@ fn extract(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 /// Of a date it is the part of its first moment.
 fn date_part(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     Ok(float_of(match &a[1] {
-        Datum::Date(d) => fields::extract_timestamp(text(&a[0])?, datetime::date_to_timestamp(*d)?, None)?,
+        Datum::Date(d) => {
+            fields::extract_timestamp(short_text(&a[0])?, datetime::date_to_timestamp(*d)?, None)?
+        }
         _ => field_of(a, c)?,
     }))
 }
@@ -189,7 +191,8 @@ fn date_bin(a: &[Datum], ts: i64, origin: i64) -> Result<i64> {
         return Err(field_overflow("stride must be greater than zero".to_owned()));
     }
     let diff = ts.checked_sub(origin).ok_or_else(datetime::interval_out_of_range)?;
-    datetime::check_timestamp(origin + diff.div_euclid(step) * step)
+    ts.checked_sub(diff.rem_euclid(step))
+        .and_then(datetime::check_timestamp)
         .ok_or_else(datetime::timestamp_out_of_range)
 }
 
@@ -288,11 +291,11 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("date_part", &[TEXT, INTERVAL], F8, date_part),
     sig("date_trunc", &[TEXT, TS], TS, |a, _| {
         let name = "timestamp without time zone";
-        Ok(Datum::Timestamp(fields::trunc_timestamp(text(&a[0])?, timestamp(&a[1])?, name)?))
+        Ok(Datum::Timestamp(fields::trunc_timestamp(short_text(&a[0])?, timestamp(&a[1])?, name)?))
     }),
     sig("date_trunc", &[TEXT, TZ], TZ, |a, c| {
         let zone = &c.settings.time_zone;
-        Ok(Datum::Timestamptz(fields::trunc_timestamptz(text(&a[0])?, timestamptz(&a[1])?, zone)?))
+        Ok(Datum::Timestamptz(fields::trunc_timestamptz(short_text(&a[0])?, timestamptz(&a[1])?, zone)?))
     })
     .stable(),
     sig("date_trunc", &[TEXT, TZ, TEXT], TZ, |a, _| {
@@ -300,12 +303,12 @@ pub(super) const FUNCTIONS: &[Sig] = &[
         if is_infinite(t) {
             return Ok(a[1].clone());
         }
-        let zone = TimeZone::at(text(&a[2])?, t, false)?;
-        Ok(Datum::Timestamptz(fields::trunc_timestamptz(text(&a[0])?, t, &zone)?))
+        let zone = TimeZone::at(short_text(&a[2])?, t, false)?;
+        Ok(Datum::Timestamptz(fields::trunc_timestamptz(short_text(&a[0])?, t, &zone)?))
     })
     .stable(),
     sig("date_trunc", &[TEXT, INTERVAL], INTERVAL, |a, _| {
-        Ok(Datum::Interval(fields::trunc_interval(text(&a[0])?, &interval(&a[1])?)?))
+        Ok(Datum::Interval(fields::trunc_interval(short_text(&a[0])?, &interval(&a[1])?)?))
     }),
     sig("date_bin", &[INTERVAL, TS, TS], TS, |a, _| {
         Ok(Datum::Timestamp(date_bin(a, timestamp(&a[1])?, timestamp(&a[2])?)?))
@@ -355,11 +358,17 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("to_timestamp", &[F8], TZ, to_timestamp),
     sig("timezone", &[TEXT, TS], TZ, |a, _| {
         let t = timestamp(&a[1])?;
-        Ok(Datum::Timestamptz(datetime::from_local(&TimeZone::at(text(&a[0])?, t, true)?, t)?))
+        if is_infinite(t) {
+            return Ok(Datum::Timestamptz(t));
+        }
+        Ok(Datum::Timestamptz(datetime::from_local(&TimeZone::at(short_text(&a[0])?, t, true)?, t)?))
     }),
     sig("timezone", &[TEXT, TZ], TS, |a, _| {
         let t = timestamptz(&a[1])?;
-        Ok(Datum::Timestamp(datetime::to_local(&TimeZone::at(text(&a[0])?, t, false)?, t)?))
+        if is_infinite(t) {
+            return Ok(Datum::Timestamp(t));
+        }
+        Ok(Datum::Timestamp(datetime::to_local(&TimeZone::at(short_text(&a[0])?, t, false)?, t)?))
     }),
     sig("timezone", &[INTERVAL, TS], TZ, |a, _| {
         Ok(Datum::Timestamptz(moved(&interval(&a[0])?, timestamp(&a[1])?, -1)?))

@@ -2,6 +2,7 @@
 
 use super::args::*;
 use super::registry::*;
+use super::strings::lower_case;
 use crate::{Datum, Error, EvalContext, Interrupt, Result, SqlState, Type};
 
 /// LIKE looks whether the statement is to end after so many steps.
@@ -30,9 +31,7 @@ pub(super) fn like(s: &[u8], p: &[u8], interrupt: &Interrupt) -> Result<bool> {
         }
         let step = match p.get(j) {
             Some(b'%') => {
-                while p.get(j) == Some(&b'%') {
-                    j += 1;
-                }
+                j += 1;
                 if j == p.len() {
                     return Ok(true);
                 }
@@ -44,7 +43,7 @@ pub(super) fn like(s: &[u8], p: &[u8], interrupt: &Interrupt) -> Result<bool> {
                 j += 1;
                 true
             }
-            Some(b'\\') => match p.get(j + 1) {
+            Some(b'\\') if i < s.len() => match p.get(j + 1) {
                 None => {
                     return Err(Error::new(
                         SqlState::INVALID_ESCAPE_SEQUENCE,
@@ -88,8 +87,8 @@ fn not_like(a: &[Datum], c: &EvalContext<'_>) -> Result<Datum> {
 }
 
 fn ilike(a: &[Datum], c: &EvalContext<'_>) -> Result<bool> {
-    let (s, p) = (text(&a[0])?.to_lowercase(), text(&a[1])?.to_lowercase());
-    like(s.as_bytes(), p.as_bytes(), &c.settings.interrupt)
+    let (s, p) = (lower_case(&a[0], c)?, lower_case(&a[1], c)?);
+    like(text(&s)?.as_bytes(), text(&p)?.as_bytes(), &c.settings.interrupt)
 }
 
 fn is_ilike(a: &[Datum], c: &EvalContext<'_>) -> Result<Datum> {
@@ -101,7 +100,7 @@ fn not_ilike(a: &[Datum], c: &EvalContext<'_>) -> Result<Datum> {
 }
 
 /// Rewrites a pattern with another escape character (or none, when empty) into one with backslash.
-fn like_escape(a: &[Datum], _: &EvalContext<'_>) -> Result<Datum> {
+fn like_escape(a: &[Datum], ctx: &EvalContext<'_>) -> Result<Datum> {
     let (pattern, escape) = (text(&a[0])?, text(&a[1])?);
     let mut chars = escape.chars();
     let escape = chars.next();
@@ -112,21 +111,21 @@ fn like_escape(a: &[Datum], _: &EvalContext<'_>) -> Result<Datum> {
     if escape == Some('\\') {
         return Ok(a[0].clone());
     }
-    let mut out = String::with_capacity(pattern.len());
+    let mut out = Text::new(ctx.settings);
     let mut escaped = false;
     for c in pattern.chars() {
         if Some(c) == escape && !escaped {
-            out.push('\\');
+            out.push("\\")?;
             escaped = true;
             continue;
         }
         if c == '\\' && !escaped {
-            out.push('\\');
+            out.push("\\")?;
         }
-        out.push(c);
+        out.push_char(c)?;
         escaped = false;
     }
-    Ok(out.into())
+    out.finish()
 }
 
 const NAME: P = P::T(Type::Name);

@@ -227,17 +227,25 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("power", &[F8, F8], F8, power_float),
     sig("pow", &[NUM, NUM], NUM, power_numeric),
     sig("pow", &[F8, F8], F8, power_float),
-    sig("exp", &[NUM], NUM, num_fn!(|x| x.exp()?)),
+    sig("exp", &[NUM], NUM, |a, c| Ok(numeric(&a[0])?.exp(&c.settings.interrupt)?.into())),
     sig("exp", &[F8], F8, float_fn!(|x| exp_float(x)?)),
-    sig("ln", &[NUM], NUM, num_fn!(|x| x.ln()?)),
+    sig("ln", &[NUM], NUM, |a, c| Ok(numeric(&a[0])?.ln(&c.settings.interrupt)?.into())),
     sig("ln", &[F8], F8, float_fn!(|x| log_argument(x)?.ln())),
-    sig("log", &[NUM], NUM, num_fn!(|x| Numeric::log(&10.into(), x)?)),
+    sig("log", &[NUM], NUM, |a, c| {
+        Ok(Numeric::log(&10.into(), numeric(&a[0])?, &c.settings.interrupt)?.into())
+    }),
     sig("log", &[F8], F8, float_fn!(|x| log_argument(x)?.log10())),
-    sig("log10", &[NUM], NUM, num_fn!(|x| Numeric::log(&10.into(), x)?)),
+    sig("log10", &[NUM], NUM, |a, c| {
+        Ok(Numeric::log(&10.into(), numeric(&a[0])?, &c.settings.interrupt)?.into())
+    }),
     sig("log10", &[F8], F8, float_fn!(|x| log_argument(x)?.log10())),
-    sig("log", &[NUM, NUM], NUM, |a, _| {
+    sig("log", &[NUM, NUM], NUM, |a, c| {
         let (base, x) = (numeric(&a[0])?, numeric(&a[1])?);
-        Ok(Datum::Numeric(if base.is_nan() || x.is_nan() { Numeric::NAN } else { Numeric::log(base, x)? }))
+        Ok(Datum::Numeric(if base.is_nan() || x.is_nan() {
+            Numeric::NAN
+        } else {
+            Numeric::log(base, x, &c.settings.interrupt)?
+        }))
     }),
     sig("mod", &[I2, I2], I2, |a, _| {
         Ok(Datum::Int2(rem_int(int2(&a[0])?, int2(&a[1])?, i16::wrapping_rem)?))

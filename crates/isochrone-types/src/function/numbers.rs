@@ -129,8 +129,8 @@ pub(super) fn power_float(a: &[Datum], _: &crate::EvalContext<'_>) -> Result<Dat
     Ok(Datum::Float8(power_f(float8(&a[0])?, float8(&a[1])?)?))
 }
 
-pub(super) fn power_numeric(a: &[Datum], _: &crate::EvalContext<'_>) -> Result<Datum> {
-    Ok(Datum::Numeric(numeric(&a[0])?.power(numeric(&a[1])?)?))
+pub(super) fn power_numeric(a: &[Datum], c: &crate::EvalContext<'_>) -> Result<Datum> {
+    Ok(Datum::Numeric(numeric(&a[0])?.power(numeric(&a[1])?, &c.settings.interrupt)?))
 }
 
 pub(super) fn sqrt_float(a: &[Datum], _: &crate::EvalContext<'_>) -> Result<Datum> {

@@ -16,7 +16,12 @@ thread_local! {
     static CACHE: RefCell<Vec<(String, Options, Regex)>> = const { RefCell::new(Vec::new()) };
 }
 
-fn with_regex<R>(pattern: &str, options: Options, f: impl FnOnce(&Regex) -> Result<R>) -> Result<R> {
+fn with_regex<R>(
+    pattern: &str,
+    options: Options,
+    ctx: &Ctx<'_>,
+    f: impl FnOnce(&Regex) -> Result<R>,
+) -> Result<R> {
     // Out of the cache while it is used: other work may come by on this thread.
     let known = CACHE.with_borrow_mut(|c| {
         let i = c.iter().position(|c| c.1 == options && c.0 == pattern)?;
@@ -24,7 +29,11 @@ fn with_regex<R>(pattern: &str, options: Options, f: impl FnOnce(&Regex) -> Resu
     });
     let entry = match known {
         Some(entry) => entry,
-        None => (pattern.to_owned(), options, Regex::new(pattern, options)?),
+        None => (
+            check_pattern(pattern)?.to_owned(),
+            options,
+            Regex::new(pattern, options, &ctx.settings.interrupt)?,
+        ),
     };
     let result = f(&entry.2);
     CACHE.with_borrow_mut(|c| {
@@ -34,6 +43,18 @@ fn with_regex<R>(pattern: &str, options: Options, f: impl FnOnce(&Regex) -> Resu
         c.push(entry);
     });
     result
+}
+
+/// Refuses a pattern that is far too long for the states that one may have, before it is read. 2201B.
+fn check_pattern(pattern: &str) -> Result<&str> {
+    const BYTES_MAX: usize = 256 << 10;
+    if pattern.len() > BYTES_MAX {
+        return Err(Error::new(
+            SqlState::INVALID_REGULAR_EXPRESSION,
+            "invalid regular expression: regular expression is too complex",
+        ));
+    }
+    Ok(pattern)
 }
 
 /// The letters of a flags argument; and whether `g` was among them.
@@ -51,7 +72,7 @@ fn flags(letters: &str) -> Result<(Options, bool)> {
 
 /// The flags of a function that has no use for `g`.
 fn flags_of(a: &[Datum], at: usize, function: &str) -> Result<Options> {
-    match flags(a.get(at).map_or(Ok(""), text)?)? {
+    match flags(a.get(at).map_or(Ok(""), short_text)?)? {
         (_, true) => {
             Err(Error::invalid_parameter(format!("{function}() does not support the \"global\" option")))
         }
@@ -61,7 +82,7 @@ fn flags_of(a: &[Datum], at: usize, function: &str) -> Result<Options> {
 
 fn matches(a: &[Datum], insensitive: bool, c: &Ctx<'_>) -> Result<bool> {
     let options = Options { insensitive, ..Options::default() };
-    with_regex(text(&a[1])?, options, |r| r.is_match(text(&a[0])?, &c.settings.interrupt))
+    with_regex(text(&a[1])?, options, c, |r| r.is_match(text(&a[0])?, &c.settings.interrupt))
 }
 
 /// One match after the other.
@@ -80,6 +101,7 @@ impl<'a> Matches<'a> {
 
     fn next(&mut self) -> Result<Option<(usize, usize, Groups)>> {
         let Some(from) = self.next else { return Ok(None) };
+        self.interrupt.check()?;
         let found = self.regex.find(self.text, from, self.interrupt)?;
         let Some(groups) = found else {
             self.next = None;
@@ -99,7 +121,8 @@ fn start_at(a: &[Datum], at: usize, s: &str) -> Result<Option<usize>> {
     if n < 1 {
         return Err(positive("start", n));
     }
-    Ok(s.char_indices().map(|c| c.0).chain([s.len()]).nth(n as usize - 1))
+    let before = n as usize - 1;
+    Ok((before == 0 || before <= s.chars().count()).then(|| super::strings::offset(s, before)))
 }
 
 fn positive(name: &str, n: i32) -> Error {
@@ -115,8 +138,8 @@ fn number(a: &[Datum], at: usize, name: &str, least: i32, default: i32) -> Resul
 /// Replaces the `n`th match, or with 0 all of them.
 fn replace(a: &[Datum], options: Options, from: Option<usize>, n: i32, c: &Ctx<'_>) -> Result<Datum> {
     let (s, with) = (text(&a[0])?, text(&a[2])?);
-    with_regex(text(&a[1])?, options, |r| {
-        let mut out = String::new();
+    with_regex(text(&a[1])?, options, c, |r| {
+        let mut out = Text::new(c.settings);
         let (mut at, mut count) = (0, 0);
         let mut matches = Matches::new(r, s, from, c);
         while let Some((start, end, groups)) = matches.next()? {
@@ -124,39 +147,32 @@ fn replace(a: &[Datum], options: Options, from: Option<usize>, n: i32, c: &Ctx<'
             if n > 0 && count < n {
                 continue;
             }
-            out.push_str(&s[at..start]);
+            out.push(&s[at..start])?;
             at = end;
             let group = |i: usize| groups.get(i).copied().flatten().map_or("", |(from, to)| &s[from..to]);
-            let mut parts = with.split('\\');
-            out.push_str(parts.next().unwrap_or(""));
-            while let Some(part) = parts.next() {
-                let first = part.chars().next();
-                match first {
-                    Some(d @ '1'..='9') => out.push_str(group(d as usize - '0' as usize)),
-                    Some('&') => out.push_str(group(0)),
-                    // Two of them are one.
-                    None => {
-                        out.push('\\');
-                        out.push_str(parts.next().unwrap_or(""));
-                        continue;
-                    }
-                    Some(_) => out.push('\\'),
-                }
-                out.push_str(if matches!(first, Some('1'..='9' | '&')) { &part[1..] } else { part });
+            let mut rest = with;
+            while let Some((plain, behind)) = rest.split_once('\\') {
+                let (part, used) = match behind.bytes().next() {
+                    Some(d @ b'1'..=b'9') => (group(usize::from(d - b'0')), 1),
+                    Some(b'&') => (group(0), 1),
+                    next => ("\\", usize::from(next == Some(b'\\'))),
+                };
+                out.push(plain)?;
+                out.push(part)?;
+                rest = &behind[used..];
             }
-            check_length(out.len())?;
+            out.push(rest)?;
             if n > 0 {
                 break;
             }
         }
-        out.push_str(&s[at..]);
-        check_length(out.len())?;
-        Ok(out.into())
+        out.push(&s[at..])?;
+        out.finish()
     })
 }
 
 fn regexp_replace(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
-    let letters = a.get(3).map_or(Ok(""), text)?;
+    let letters = a.get(3).map_or(Ok(""), short_text)?;
     if letters.starts_with(|c: char| c.is_ascii_digit()) {
         return Err(Error::invalid_parameter(format!("invalid regular expression option: \"{letters}\"")).with_hint(
             "If you meant to use regexp_replace() with a start parameter, cast the fourth argument to integer explicitly.",
@@ -169,23 +185,22 @@ fn regexp_replace(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 fn regexp_replace_from(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let from = start_at(a, 3, text(&a[0])?)?;
     let n = number(a, 4, "n", 0, 1)?;
-    let (options, _) = flags(a.get(5).map_or(Ok(""), text)?)?;
+    let (options, _) = flags(a.get(5).map_or(Ok(""), short_text)?)?;
     replace(a, options, from, n, c)
 }
 
 /// The groups of a match as texts; without groups the whole.
-fn texts(s: &str, groups: &Groups) -> Datum {
+fn texts(s: &str, groups: &Groups, c: &Ctx<'_>) -> Result<Datum> {
     let from = usize::from(groups.len() > 1);
-    let items =
-        groups[from..].iter().map(|g| g.map_or(Datum::Null, |(from, to)| s[from..to].into())).collect();
-    Datum::array(Type::Text, items)
+    Items::of(groups[from..].iter().map(|g| Ok(g.map(|(from, to)| &s[from..to]).into())), c.settings)?
+        .finish(Type::Text)
 }
 
 fn regexp_match(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let s = text(&a[0])?;
     let options = flags_of(a, 2, "regexp_match")?;
-    with_regex(text(&a[1])?, options, |r| {
-        Ok(r.find(s, 0, &c.settings.interrupt)?.map_or(Datum::Null, |g| texts(s, &g)))
+    with_regex(text(&a[1])?, options, c, |r| {
+        r.find(s, 0, &c.settings.interrupt)?.map_or(Ok(Datum::Null), |g| texts(s, &g, c))
     })
 }
 
@@ -195,43 +210,43 @@ pub fn regexp_matches(a: &[Datum], c: &EvalContext<'_>) -> Result<Vec<Datum>> {
         return Ok(Vec::new());
     }
     let s = text(&a[0])?;
-    let (options, global) = flags(a.get(2).map_or(Ok(""), text)?)?;
-    with_regex(text(&a[1])?, options, |r| {
-        let mut out = Vec::new();
+    let (options, global) = flags(a.get(2).map_or(Ok(""), short_text)?)?;
+    with_regex(text(&a[1])?, options, c, |r| {
+        let mut out = Items::new(c.settings);
         let mut matches = Matches::new(r, s, Some(0), c);
         while let Some((_, _, groups)) = matches.next()? {
-            out.push(texts(s, &groups));
+            out.push(texts(s, &groups, c)?)?;
             if !global {
                 break;
             }
         }
-        Ok(out)
+        Ok(out.items)
     })
 }
 
 fn regexp_split(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let s = text(&a[0])?;
     let options = flags_of(a, 2, "regexp_split_to_array")?;
-    with_regex(text(&a[1])?, options, |r| {
-        let mut out = Vec::new();
+    with_regex(text(&a[1])?, options, c, |r| {
+        let mut out = Items::new(c.settings);
         let (mut at, mut before) = (0, 0);
         let mut matches = Matches::new(r, s, Some(0), c);
         while let Some((start, end, _)) = matches.next()? {
             // Nothing parts the text only between two characters.
             if start < s.len() && end > before {
-                out.push(s[at..start].into());
+                out.push(s[at..start].into())?;
                 at = end;
             }
             before = end;
         }
-        out.push(s[at..].into());
-        Ok(Datum::array(Type::Text, out))
+        out.push(s[at..].into())?;
+        out.finish(Type::Text)
     })
 }
 
 fn regexp_like(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let options = flags_of(a, 2, "regexp_like")?;
-    let found = with_regex(text(&a[1])?, options, |r| r.is_match(text(&a[0])?, &c.settings.interrupt))?;
+    let found = with_regex(text(&a[1])?, options, c, |r| r.is_match(text(&a[0])?, &c.settings.interrupt))?;
     Ok(Datum::Bool(found))
 }
 
@@ -239,7 +254,7 @@ fn regexp_count(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let s = text(&a[0])?;
     let from = start_at(a, 2, s)?;
     let options = flags_of(a, 3, "regexp_count")?;
-    with_regex(text(&a[1])?, options, |r| {
+    with_regex(text(&a[1])?, options, c, |r| {
         let mut matches = Matches::new(r, s, from, c);
         let mut n = 0;
         while matches.next()?.is_some() {
@@ -253,7 +268,7 @@ fn regexp_count(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 fn nth(a: &[Datum], options: Options, n: i32, group: i32, c: &Ctx<'_>) -> Result<Option<(usize, usize)>> {
     let s = text(&a[0])?;
     let from = start_at(a, 2, s)?;
-    with_regex(text(&a[1])?, options, |r| {
+    with_regex(text(&a[1])?, options, c, |r| {
         let mut matches = Matches::new(r, s, from, c);
         for _ in 1..n {
             if matches.next()?.is_none() {
@@ -290,7 +305,7 @@ fn regexp_substr(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 
 /// The first match, or its first group.
 fn substring_of(s: &str, pattern: &str, c: &Ctx<'_>) -> Result<Datum> {
-    with_regex(pattern, Options::default(), |r| {
+    with_regex(pattern, Options::default(), c, |r| {
         let found = r.find(s, 0, &c.settings.interrupt)?;
         Ok(found
             .and_then(|g| g[usize::from(g.len() > 1)])
@@ -307,7 +322,7 @@ fn similar(pattern: &str, escape: &str) -> Result<String> {
         return Err(Error::new(SqlState::INVALID_ESCAPE_SEQUENCE, "invalid escape string")
             .with_hint("Escape string must be empty or one character."));
     }
-    let mut out = String::with_capacity(pattern.len() + 8);
+    let mut out = String::with_capacity(check_pattern(pattern)?.len() + 8);
     out.push_str("^(?:");
     let (mut escaped, mut in_class, mut quotes) = (false, false, 0);
     for c in pattern.chars() {

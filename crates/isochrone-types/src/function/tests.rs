@@ -56,7 +56,8 @@ fn no_function_panics_and_every_result_is_of_its_type() {
                 Ok(d) if !d.is_null() => {
                     let natural = d.natural_type();
                     let want = some_type(sig.result).base();
-                    let alone = args.iter().all(Datum::is_null) && matches!(natural, Type::Array(_));
+                    // A NULL tells no type; `ResolvedFunction::call` supplies it.
+                    let alone = args.iter().any(Datum::is_null) && matches!(d, Datum::Array(_));
                     let same = natural == want || (natural == Type::Text && want == Type::Name) || alone;
                     assert!(same, "{} {args:?} gave {d:?}", sig.name);
                     // Dates and times stay in range: they print.
@@ -103,4 +104,82 @@ fn large_arguments_give_what_small_ones_do() {
         assert_eq!(call("@>", &[array(small), array(large.clone())], &settings).unwrap(), false.into());
         assert_eq!(call("&&", &[array(large), array(-100_000..0)], &settings).unwrap(), false.into());
     }
+}
+
+/// Asks to stop at the tenth look at the interrupt.
+struct Impatient(crate::Interrupt, std::sync::atomic::AtomicU32);
+
+impl crate::Turns for Impatient {
+    fn pass_on(&self) {
+        if self.1.fetch_add(1, std::sync::atomic::Ordering::Relaxed) < 10 {
+            self.0.set_due(true)
+        } else {
+            self.0.ask()
+        }
+    }
+}
+
+#[test]
+fn long_calls_look_at_the_interrupt_again_and_again() {
+    let (long, a, b) = (Datum::text("a".repeat(1 << 20)), Datum::text("a"), Datum::text("b"));
+    let many = Datum::array(Type::Int4, (0..1_000).map(Datum::Int4).collect());
+    let number = Datum::Numeric(format!("2.{}", "3".repeat(900)).parse().unwrap());
+    for (names, args) in [
+        ("upper lower initcap reverse md5 quote_ident quote_literal format concat", vec![long.clone()]),
+        ("strpos string_to_array like_escape ~ ~~* regexp_count", vec![long.clone(), b.clone()]),
+        ("ltrim rtrim regexp_count regexp_split_to_array", vec![long.clone(), a.clone()]),
+        ("replace translate regexp_replace", vec![long.clone(), a.clone(), b.clone()]),
+        ("split_part", vec![long.clone(), b, 2.into()]),
+        ("decode", vec![long, "hex".into()]),
+        ("encode", vec![Datum::bytes([0; 1 << 12]), "hex".into()]),
+        ("repeat lpad rpad", vec![a.clone(), (1 << 20).into()]),
+        ("|| @> &&", vec![many.clone(), many.clone()]),
+        ("array_append array_remove array_position", vec![many.clone(), (-1).into()]),
+        ("array_to_string", vec![many, a]),
+        ("exp ln log", vec![number.clone()]),
+        ("power log", vec![number.clone(), number]),
+    ] {
+        for name in names.split(' ') {
+            let settings = crate::Settings::default();
+            let turns: std::sync::Arc<dyn crate::Turns> =
+                std::sync::Arc::new(Impatient(settings.interrupt.clone(), 0.into()));
+            settings.interrupt.set_turns(std::sync::Arc::downgrade(&turns));
+            settings.interrupt.set_due(true);
+            assert_eq!(
+                call(name, &args, &settings).err().map(|e| e.sqlstate),
+                Some(SqlState::QUERY_CANCELED),
+                "{name}"
+            );
+        }
+    }
+}
+
+#[test]
+fn results_far_larger_than_their_arguments_ask_for_memory() {
+    let settings = crate::Settings {
+        memory: isochrone_base::memory::Budget::new(4 << 20, 3 << 20),
+        ..Default::default()
+    };
+    let times = |s: &str, n| Datum::text(s.repeat(n));
+    let (long, ints) = (times("a", 100_000), |v: i32, n| Datum::array(Type::Int4, vec![v.into(); n]));
+    for (name, args) in [
+        ("replace", vec![long.clone(), "a".into(), long.clone()]),
+        ("regexp_replace", vec![long.clone(), ".*".into(), times("\\&", 100_000)]),
+        ("regexp_split_to_array", vec![long.clone(), "".into()]),
+        ("string_to_array", vec![long.clone(), "a".into()]),
+        ("format", vec![times("%1$s", 1_000), long.clone()]),
+        ("format", vec!["%50000000s".into(), "".into()]),
+        ("lpad", vec!["".into(), 50_000_000.into()]),
+        ("array_fill", vec![long.clone(), ints(1_000, 1)]),
+        ("array_to_string", vec![ints(1, 1_000), long]),
+    ] {
+        assert_eq!(
+            call(name, &args, &settings).err().map(|e| e.sqlstate),
+            Some(SqlState::OUT_OF_MEMORY),
+            "{name}"
+        );
+    }
+    let tiny = Datum::array(Type::Numeric(None), vec![crate::Numeric::from_parts(1, 16_000).into(); 1_000]);
+    assert_eq!(call("concat", &[tiny], &settings).err().map(|e| e.sqlstate), Some(SqlState::OUT_OF_MEMORY));
+    assert_eq!(settings.memory.used(), 0);
 }

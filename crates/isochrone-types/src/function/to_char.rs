@@ -13,7 +13,7 @@ use number::Value;
 type Ctx<'a> = EvalContext<'a>;
 
 fn stamp_to_char(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
-    let (t, template) = (timestamp(&a[0])?, text(&a[1])?);
+    let (t, template) = (timestamp(&a[0])?, short_text(&a[1])?);
     Ok(if is_infinite(t) || template.is_empty() {
         Datum::Null
     } else {
@@ -22,7 +22,7 @@ fn stamp_to_char(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
 }
 
 fn zoned_to_char(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
-    let (t, template) = (timestamptz(&a[0])?, text(&a[1])?);
+    let (t, template) = (timestamptz(&a[0])?, short_text(&a[1])?);
     if is_infinite(t) || template.is_empty() {
         return Ok(Datum::Null);
     }
@@ -39,7 +39,7 @@ fn number_to_char(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
         Datum::Float8(v) => Value::Float(*v, f64::DIGITS as usize),
         d => Value::Numeric(numeric(d)?.clone()),
     };
-    Ok(number::format(value, text(&a[1])?)?.into())
+    Ok(number::format(value, short_text(&a[1])?)?.into())
 }
 
 pub(super) const FUNCTIONS: &[Sig] = &[

@@ -4,6 +4,7 @@
 //! from an exact rounding only when the guard digits are all 9 or all 0.
 
 use super::*;
+use crate::Interrupt;
 
 /// Guard digits of the series.
 const GUARD: u32 = 12;
@@ -16,7 +17,7 @@ fn clamp_scale(rscale: i64, dscale: u16) -> u16 {
 }
 
 /// exp(x) of a fixed-point number with `p` digits, |x| of moderate size.
-fn exp_fixed(x: &BigInt, p: u32) -> BigInt {
+fn exp_fixed(x: &BigInt, p: u32, interrupt: &Interrupt) -> Result<BigInt> {
     let one = pow10(p);
     // Halve until small, so that the series is short; square as often afterwards.
     let mut halvings = 0u32;
@@ -30,18 +31,20 @@ fn exp_fixed(x: &BigInt, p: u32) -> BigInt {
     let mut term = one.clone();
     let mut n = 1u32;
     while !term.is_zero() {
+        interrupt.check()?;
         term = term * &y / &one / n;
         sum += &term;
         n += 1;
     }
     for _ in 0..halvings {
         sum = &sum * &sum / &one;
+        interrupt.check()?;
     }
-    sum
+    Ok(sum)
 }
 
 /// ln(m / 10^scale) with `p` digits after the point; the argument is positive.
-fn ln_fixed(m: &BigInt, scale: u16, p: u32) -> BigInt {
+fn ln_fixed(m: &BigInt, scale: u16, p: u32, interrupt: &Interrupt) -> Result<BigInt> {
     let work = p + 16;
     let one = pow10(work);
     // x = f * 10^e with f in [1, 10)
@@ -49,19 +52,20 @@ fn ln_fixed(m: &BigInt, scale: u16, p: u32) -> BigInt {
     let e = digits - 1 - scale as i64;
     let shift = work as i64 - (digits - 1);
     let f = if shift >= 0 { m * pow10(shift as u32) } else { m / pow10(-shift as u32) };
-    let ln_f = ln_near_one(&f, work, &one);
-    let ln_10 = ln_near_one(&(&one * 10), work, &one);
-    (ln_f + ln_10 * e) / pow10(16)
+    let ln_f = ln_near_one(&f, &one, interrupt)?;
+    let ln_10 = if e == 0 { BigInt::zero() } else { ln_near_one(&(&one * 10), &one, interrupt)? };
+    Ok((ln_f + ln_10 * e) / pow10(16))
 }
 
 /// ln of a fixed-point number in [0.1, 10], by square roots and the series of atanh.
-fn ln_near_one(f: &BigInt, work: u32, one: &BigInt) -> BigInt {
+fn ln_near_one(f: &BigInt, one: &BigInt, interrupt: &Interrupt) -> Result<BigInt> {
     let mut f = f.clone();
     let mut doublings = 0u32;
     let near = one / 20;
     while (&f - one).abs() > near {
         f = (&f * one).sqrt();
         doublings += 1;
+        interrupt.check()?;
     }
     let y = (&f - one) * one / (&f + one);
     let y2 = &y * &y / one;
@@ -69,12 +73,12 @@ fn ln_near_one(f: &BigInt, work: u32, one: &BigInt) -> BigInt {
     let mut power = y;
     let mut n = 1u32;
     while !power.is_zero() {
+        interrupt.check()?;
         sum += &power / n;
         power = power * &y2 / one;
         n += 2;
     }
-    let _ = work;
-    (sum * 2u32) << doublings
+    Ok((sum * 2u32) << doublings)
 }
 
 impl Numeric {
@@ -125,18 +129,18 @@ impl Numeric {
     }
 
     /// e to the power of the value. 22003 when the result is too large.
-    pub fn exp(&self) -> Result<Numeric> {
+    pub fn exp(&self, interrupt: &Interrupt) -> Result<Numeric> {
         if !self.is_finite() {
             return Ok(if self.signum() < 0 { Numeric::ZERO } else { self.clone() });
         }
         let x = self.to_f64();
-        let weight = (x / LN_10).clamp(-2000.0, 2000.0) as i64;
+        let weight = (x / LN_10).clamp(-3000.0, 3000.0) as i64;
         let rscale = clamp_scale(SIG_DIGITS_MIN - weight, self.scale());
         if x.abs() >= 6_000.0 {
             return if x > 0.0 { Err(overflow()) } else { Ok(Numeric::from_parts(0, rscale)) };
         }
         let p = (rscale as i64 + weight.max(0) + GUARD as i64 + 8) as u32;
-        Numeric::from_fixed(exp_fixed(&self.fixed(p), p), p, rscale)
+        Numeric::from_fixed(exp_fixed(&self.fixed(p), p, interrupt)?, p, rscale)
     }
 
     fn check_log_argument(&self) -> Result<()> {
@@ -164,16 +168,16 @@ impl Numeric {
     }
 
     /// The natural logarithm. 2201E unless positive.
-    pub fn ln(&self) -> Result<Numeric> {
+    pub fn ln(&self, interrupt: &Interrupt) -> Result<Numeric> {
         self.check_log_argument()?;
         let Some((m, s)) = self.big_parts() else { return Ok(self.clone()) };
         let rscale = clamp_scale(SIG_DIGITS_MIN - self.ln_weight(), self.scale());
         let p = rscale as u32 + GUARD;
-        Numeric::from_fixed(ln_fixed(&m, s, p), p, rscale)
+        Numeric::from_fixed(ln_fixed(&m, s, p, interrupt)?, p, rscale)
     }
 
     /// The logarithm to a base. 2201E unless both are positive; 22012 for base 1.
-    pub fn log(base: &Numeric, value: &Numeric) -> Result<Numeric> {
+    pub fn log(base: &Numeric, value: &Numeric, interrupt: &Interrupt) -> Result<Numeric> {
         base.check_log_argument()?;
         value.check_log_argument()?;
         let (Some((bm, bs)), Some((vm, vs))) = (base.big_parts(), value.big_parts()) else {
@@ -187,17 +191,17 @@ impl Numeric {
         };
         let weight = value.ln_weight() - base.ln_weight();
         let rscale = clamp_scale(SIG_DIGITS_MIN - weight, base.scale().max(value.scale()));
-        let p = (rscale as i64 + weight.abs() + GUARD as i64 + 8) as u32;
-        let d = ln_fixed(&bm, bs, p);
+        let p = (rscale as i64 + weight.abs() - base.ln_weight().min(0) + GUARD as i64 + 8) as u32;
+        let d = ln_fixed(&bm, bs, p, interrupt)?;
         if d.is_zero() {
             return Err(Error::division_by_zero());
         }
-        let q = ln_fixed(&vm, vs, p) * pow10(p) / d;
+        let q = ln_fixed(&vm, vs, p, interrupt)? * pow10(p) / d;
         Numeric::from_fixed(q, p, rscale)
     }
 
     /// `self ^ exponent`. 2201F for a negative base with a fraction, or zero with a negative power; 22003.
-    pub fn power(&self, exponent: &Numeric) -> Result<Numeric> {
+    pub fn power(&self, exponent: &Numeric, interrupt: &Interrupt) -> Result<Numeric> {
         let bad = |m| Err(Error::new(SqlState::INVALID_ARGUMENT_FOR_POWER_FUNCTION, m));
         if self.is_nan() || exponent.is_nan() {
             let one = (exponent.is_zero() && !exponent.is_nan()) || (*self == Numeric::ONE && !self.is_nan());
@@ -220,7 +224,7 @@ impl Numeric {
             });
         }
         if whole && let Some(n) = exponent.to_i64().and_then(|n| i32::try_from(n).ok()) {
-            return self.power_int(n);
+            return self.power_int(n, interrupt);
         }
         if self.is_zero() {
             return Ok(Numeric::from_parts(0, SIG_DIGITS_MIN as u16));
@@ -228,7 +232,12 @@ impl Numeric {
         let negative = self.signum() < 0 && exponent.rem(&2.into())?.signum() != 0;
         let base = self.abs();
         let ln10 = if base.to_f64().is_normal() { base.to_f64().log10() } else { base.exponent() as f64 };
-        let weight = exponent.to_f64() * ln10;
+        // A double cannot tell a base near 1 from 1.
+        let weight = if ln10.abs() < 1e-9 {
+            base.sub(&Numeric::ONE)?.mul(exponent)?.to_f64() / LN_10
+        } else {
+            exponent.to_f64() * ln10
+        };
         if weight > WEIGHT_DIGITS_MAX as f64 {
             return Err(overflow());
         }
@@ -245,14 +254,14 @@ impl Numeric {
             ));
         }
         let Some((m, s)) = base.big_parts() else { return Ok(Numeric::NAN) };
-        let x = ln_fixed(&m, s, p + exponent.exponent().max(0) as u32) * exponent.fixed(p)
+        let x = ln_fixed(&m, s, p + exponent.exponent().max(0) as u32, interrupt)? * exponent.fixed(p)
             / pow10(p + exponent.exponent().max(0) as u32);
-        let r = Numeric::from_fixed(exp_fixed(&x, p), p, rscale)?;
+        let r = Numeric::from_fixed(exp_fixed(&x, p, interrupt)?, p, rscale)?;
         Ok(if negative { r.neg() } else { r })
     }
 
     /// The scale is 16 digits or the base's, as PostgreSQL chooses up to its version 15.
-    fn power_int(&self, n: i32) -> Result<Numeric> {
+    fn power_int(&self, n: i32, interrupt: &Interrupt) -> Result<Numeric> {
         let Some((m, s)) = self.big_parts() else { return Ok(Numeric::NAN) };
         let weight = if self.is_zero() {
             0.0
@@ -279,6 +288,7 @@ impl Numeric {
             if excess > 0 { (m / pow10(excess as u32), s - excess as i64) } else { (m, s) }
         };
         while k > 0 {
+            interrupt.check()?;
             if k & 1 == 1 {
                 result = cut((&result.0 * &square.0, result.1 + square.1));
             }

@@ -115,10 +115,9 @@ proptest! {
 }
 
 #[test]
-fn a_long_fraction_is_rounded_without_being_read() {
-    let scale = usize::from(SCALE_MAX);
-    let long = |kept: &str, cut: &str| format!("0.{}{kept}{}", "0".repeat(scale - 1), cut.repeat(3_000_000));
-    for (text, last) in [(long("1", "49"), "1"), (long("1", "50"), "2"), (long("9", "99"), "10")] {
-        assert_eq!(n(&text), n(&format!("{last}e-{scale}")));
-    }
+fn a_long_fraction_is_refused_without_being_read() {
+    assert_eq!(
+        Numeric::parse(&format!("0.{}", "7".repeat(1 << 20))).unwrap_err().sqlstate,
+        SqlState::NUMERIC_VALUE_OUT_OF_RANGE
+    );
 }

@@ -88,6 +88,7 @@ fn bad_count() -> Error {
 
 struct Parser {
     chars: Vec<char>,
+    interrupt: crate::Interrupt,
     at: usize,
     options: Options,
     depth: usize,
@@ -112,8 +113,9 @@ enum Escape {
 }
 
 /// Reads an expression.
-pub(super) fn parse(pattern: &str, options: Options) -> Result<Parsed> {
+pub(super) fn parse(pattern: &str, options: Options, interrupt: &crate::Interrupt) -> Result<Parsed> {
     let mut p = Parser {
+        interrupt: interrupt.clone(),
         chars: pattern.chars().collect(),
         at: 0,
         options,
@@ -129,7 +131,9 @@ pub(super) fn parse(pattern: &str, options: Options) -> Result<Parsed> {
     p.prefixes()?;
     let ast = if p.options.literal {
         let rest: Vec<char> = p.chars[p.at..].to_vec();
-        Rc::new(Ast::Concat(rest.into_iter().map(|c| p.char_atom(c)).collect()))
+        Rc::new(Ast::Concat(
+            rest.into_iter().map(|c| interrupt.check().map(|()| p.char_atom(c))).collect::<Result<_>>()?,
+        ))
     } else {
         let ast = p.alternatives()?;
         if p.at < p.chars.len() {
@@ -275,6 +279,12 @@ impl Parser {
 
     /// An atom with its quantifier, or a condition.
     fn item(&mut self) -> Result<Rc<Ast>> {
+        /// Most different sets of characters; a class such as `\w` takes kilobytes.
+        const SETS_MAX: usize = 2_048;
+        self.interrupt.check()?;
+        if self.sets.len() > SETS_MAX {
+            return Err(invalid("regular expression is too complex"));
+        }
         let c = self.peek().ok_or_else(|| invalid("unexpected end"))?;
         self.at += 1;
         let lines = self.options.line_anchors;
@@ -539,6 +549,7 @@ impl Parser {
 
     /// A character, or `None` for a class that was added.
     fn element(&mut self, set: &mut CharSet) -> Result<Option<char>> {
+        self.interrupt.check()?;
         let c = self.peek().ok_or_else(|| invalid("brackets [] not balanced"))?;
         self.at += 1;
         if c == '\\' {

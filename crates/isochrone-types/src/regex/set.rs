@@ -176,7 +176,7 @@ pub(super) struct Partition {
 }
 
 impl Partition {
-    pub fn new(sets: &[CharSet]) -> Partition {
+    pub fn new(sets: &[CharSet], interrupt: &crate::Interrupt) -> crate::Result<Partition> {
         let mut cuts: Vec<u32> = vec![0];
         for r in sets.iter().flat_map(CharSet::ranges) {
             cuts.extend([r.0, r.1 + 1]);
@@ -188,6 +188,12 @@ impl Partition {
         let mut members: Vec<Vec<bool>> = vec![Vec::new(); sets.len()];
         let mut starts = Vec::with_capacity(cuts.len());
         for cut in cuts {
+            /// Most sets times classes; a pair takes two bytes.
+            const PAIRS_MAX: usize = 1 << 22;
+            interrupt.check()?;
+            if numbers.len() * sets.len() > PAIRS_MAX || numbers.len() >= usize::from(u16::MAX) {
+                return Err(super::parse::invalid("regular expression is too complex"));
+            }
             let within: Vec<bool> = sets.iter().map(|s| s.contains(cut)).collect();
             let next = numbers.len() as u16;
             let number = *numbers.entry(within.clone()).or_insert_with(|| {
@@ -200,7 +206,7 @@ impl Partition {
         for c in 0..128 {
             out.ascii[c as usize] = out.search(c);
         }
-        out
+        Ok(out)
     }
 
     fn search(&self, c: u32) -> u16 {

@@ -3,7 +3,7 @@ use super::*;
 /// The groups of every match, as `regexp_matches(.., 'g')` shows them; `!` before an error's code.
 fn all(pattern: &str, text: &str) -> String {
     let interrupt = Interrupt::default();
-    let regex = match Regex::new(pattern, Options::default()) {
+    let regex = match Regex::new(pattern, Options::default(), &Interrupt::default()) {
         Ok(r) => r,
         Err(e) => return format!("!{}", e.sqlstate.code()),
     };
@@ -49,12 +49,12 @@ fn a_match_over_a_large_text_ends_when_it_is_asked_to() {
     let interrupt = Interrupt::default();
     interrupt.ask();
     for pattern in ["(a*)*b", "(a|aa)+\\1b", "(?=a*b)a", "a*?b"] {
-        let regex = Regex::new(pattern, Options::default()).expect("an expression");
+        let regex = Regex::new(pattern, Options::default(), &Interrupt::default()).expect("an expression");
         let e = regex.find(&text, 0, &interrupt).expect_err("it was asked to end");
         assert_eq!(e.sqlstate.code(), "57014", "{pattern}");
     }
     interrupt.clear();
-    let regex = Regex::new("(a|b)*c?$", Options::default()).expect("an expression");
+    let regex = Regex::new("(a|b)*c?$", Options::default(), &Interrupt::default()).expect("an expression");
     let groups = regex.find(&text, 0, &interrupt).expect("no interrupt").expect("a match");
     assert_eq!(groups, [Some((0, 200_000)), Some((199_999, 200_000))]);
 }
@@ -63,7 +63,7 @@ fn a_match_over_a_large_text_ends_when_it_is_asked_to() {
 fn large_and_deep_expressions_are_refused() {
     for pattern in ["(".repeat(300) + &")".repeat(300), "(a)".repeat(600), "((a{200}){200}){200}".to_owned()]
     {
-        let e = Regex::new(&pattern, Options::default()).err().expect("too complex");
+        let e = Regex::new(&pattern, Options::default(), &Interrupt::default()).err().expect("too complex");
         assert_eq!(e.sqlstate.code(), "2201B");
     }
 }

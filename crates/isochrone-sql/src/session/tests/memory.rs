@@ -31,7 +31,7 @@ const TOO_LARGE: &[&str] = &[
     "declare c cursor with hold for select g from generate_series(1, 900000) g",
     "select * from (values (1, repeat('x', 9000000)), (2, repeat('y', 9000000)), (3, repeat('z', 9000000))) v order by 1",
     "select repeat('x', 50000000)",
-    "select lpad('x', 12000000)",
+    "select lpad('x', 60000000)",
     "select format('%30000000s', 'x')",
     "select replace(repeat('x', 1000000), 'x', repeat('y', 50))",
 ];

@@ -306,7 +306,9 @@ pub(super) fn format(value: Value, template: &str) -> Result<String> {
             Value::Numeric(n) => scientific(n, t.after),
         });
     }
-    let digits = if t.roman.is_some() {
+    let digits = if let (Some(_), Value::Float(v, _)) = (&t.roman, &value) {
+        roman(v.round_ties_even() as i64)
+    } else if t.roman.is_some() {
         let n = as_numeric(&value).round(0);
         if !finite {
             return Err(Error::unsupported("a Roman number that is not finite"));
@@ -321,7 +323,7 @@ pub(super) fn format(value: Value, template: &str) -> Result<String> {
         match value {
             Value::Float(v, kept) => {
                 let v = v * 10f64.powi(shift as i32);
-                let whole = format!("{:.0}", v.abs()).len();
+                let whole = if v.is_infinite() { "Infinity".len() } else { format!("{:.0}", v.abs()).len() };
                 t.after = if whole >= kept { 0 } else { t.after.min(kept - whole) };
                 if v.is_finite() { format!("{v:.*}", t.after) } else { Numeric::from_f64(v).to_string() }
             }

@@ -46,7 +46,7 @@ fn pattern(text: &str) -> Option<(&'static str, Case)> {
         return Some((c.1, Case::Capital));
     }
     PATTERNS.iter().find_map(|p| {
-        let start = text.get(..p.len())?;
+        let start = text.get(..p.len()).filter(|s| s.eq_ignore_ascii_case(p))?;
         if start == *p {
             Some((*p, Case::Upper))
         } else {

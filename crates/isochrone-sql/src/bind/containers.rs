@@ -1,0 +1,107 @@
+//! Binding of values that hold others: constructors of arrays, subscripts and slices.
+
+use isochrone_types::{CastContext, Datum, Error, SqlState, Type, array, common_type, function};
+use sqlparser::ast::{self, AccessExpr, Subscript};
+
+use super::Binder;
+use crate::plan::expr::{Expr, Function, Kind};
+
+impl Binder<'_> {
+    /// `ARRAY[..]`. Inside a cast, `element` is the type that its elements are cast to.
+    pub(super) fn array(&mut self, items: &[ast::Expr], element: Option<Type>) -> Result<Expr, Error> {
+        let bind = |e: &ast::Expr| match e {
+            ast::Expr::Array(inner) => self.array(&inner.elem, element),
+            e => self.expr(e),
+        };
+        let items = items.iter().map(bind).collect::<Result<Vec<_>, _>>()?;
+        let types: Vec<Type> = items.iter().map(|i| i.ty).collect();
+        let (ty, context) = match element {
+            Some(e) if types.iter().any(|t| t.element().is_some()) => (array_over(e)?, CastContext::Explicit),
+            Some(e) => (e, CastContext::Explicit),
+            None if items.is_empty() => {
+                return Err(Error::new(
+                    SqlState::INDETERMINATE_DATATYPE,
+                    "cannot determine type of empty array",
+                )
+                .with_hint("Explicitly cast to the desired type, for example ARRAY[]::integer[]."));
+            }
+            None => (common_type(&types, "ARRAY")?.base(), CastContext::Implicit),
+        };
+        let items = items.into_iter().map(|i| self.cast_to(i, ty, context)).collect::<Result<Vec<_>, _>>()?;
+        let constant = |e: &Expr| if let Kind::Const(d) = &e.kind { Some(Ok(d.clone())) } else { None };
+        let kind = match items.iter().map(constant).collect::<Option<Vec<_>>>() {
+            Some(values) => Kind::Const(array::construct(ty, values, self.settings)?),
+            None => Kind::Array(ty, items),
+        };
+        Ok(Expr::new(kind, array_over(ty)?))
+    }
+
+    /// `t.a[1][2]`, `(e)[1:2]`.
+    pub(super) fn access(&mut self, root: &ast::Expr, mut chain: &[AccessExpr]) -> Result<Expr, Error> {
+        let mut e = match root {
+            // The names in front are those of a column.
+            ast::Expr::Identifier(first) => {
+                let mut names = vec![first.clone()];
+                while let [AccessExpr::Dot(ast::Expr::Identifier(name)), rest @ ..] = chain {
+                    names.push(name.clone());
+                    chain = rest;
+                }
+                self.expr(&ast::Expr::CompoundIdentifier(names))?
+            }
+            root => self.expr(root)?,
+        };
+        for run in
+            chain.chunk_by(|a, b| matches!((a, b), (AccessExpr::Subscript(_), AccessExpr::Subscript(_))))
+        {
+            e = match &run[0] {
+                AccessExpr::Dot(_) => return Err(Error::unsupported("composite field access")),
+                AccessExpr::Subscript(_) => self.subscripts(e, run)?,
+            };
+        }
+        Ok(e)
+    }
+
+    fn subscripts(&mut self, e: Expr, run: &[AccessExpr]) -> Result<Expr, Error> {
+        let sliced = run.iter().any(|a| matches!(a, AccessExpr::Subscript(Subscript::Slice { .. })));
+        let Some(f) = function::array_subscript(e.ty, run.len() << usize::from(sliced), sliced) else {
+            let message = format!("cannot subscript type {} because it does not support subscripting", e.ty);
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+        };
+        array::check_dimensions(run.len())?;
+        let mut args = vec![e];
+        for access in run {
+            let (lower, first, upper) = match access {
+                AccessExpr::Subscript(Subscript::Index { index }) => (None, 1, Some(index)),
+                AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, stride: None }) => {
+                    (lower_bound.as_ref(), i32::MIN, upper_bound.as_ref())
+                }
+                _ => return Err(Error::syntax("syntax error at or near \":\"")),
+            };
+            if sliced {
+                args.push(self.subscript(lower, first)?);
+            }
+            args.push(self.subscript(upper, i32::MAX)?);
+        }
+        let ty = f.result;
+        Ok(match <Box<[Expr; 2]>>::try_from(args) {
+            Ok(two) => Expr::new(Kind::Subscript(two), ty),
+            Err(args) => self.make_call(Function::Builtin(f), args, ty),
+        })
+    }
+
+    fn subscript(&mut self, e: Option<&ast::Expr>, omitted: i32) -> Result<Expr, Error> {
+        let Some(e) = e else { return Ok(Expr::constant(Datum::Int4(omitted), Type::Int4)) };
+        let e = self.expr(e)?;
+        if !isochrone_types::can_cast(&e.ty, &Type::Int4, CastContext::Assignment) {
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, "array subscript must have type integer"));
+        }
+        self.cast_to(e, Type::Int4, CastContext::Assignment)
+    }
+}
+
+/// The type of an array of such values; of arrays, their own.
+pub(super) fn array_over(ty: Type) -> Result<Type, Error> {
+    ty.element().unwrap_or(ty).array_of().ok_or_else(|| {
+        Error::new(SqlState::UNDEFINED_OBJECT, format!("could not find array type for data type {ty}"))
+    })
+}

@@ -1,0 +1,162 @@
+//! Bytes as text and back: encodings and digests.
+
+use super::args::*;
+use super::registry::*;
+use crate::text::{checked_text, parse_escape, parse_hex, write_escape, write_hex};
+use crate::{Datum, Error, EvalContext, Result, SqlState};
+use std::sync::LazyLock;
+
+type Ctx<'a> = EvalContext<'a>;
+
+const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+
+fn encode(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let write: fn(&[u8], &mut Vec<u8>) = match short_text(&a[1])?.to_ascii_lowercase().as_str() {
+        "hex" => write_hex,
+        "base64" => write_base64,
+        // Only zero, high bytes and the backslash are escaped here.
+        "escape" => |b, out| {
+            for &x in b {
+                if x == 0 || x >= 0x80 || x == b'\\' { write_escape(&[x], out) } else { out.push(x) }
+            }
+        },
+        other => return Err(Error::invalid_parameter(format!("unrecognized encoding: \"{other}\""))),
+    };
+    let (mut out, mut line) = (Text::new(c.settings), Vec::new());
+    for piece in bytes(&a[0])?.chunks(LINE_BYTES) {
+        line.clear();
+        write(piece, &mut line);
+        out.push(&String::from_utf8_lossy(&line))?;
+    }
+    out.finish()
+}
+
+/// Bytes that one line of base64 stands for.
+const LINE_BYTES: usize = 57;
+
+fn write_base64(line: &[u8], out: &mut Vec<u8>) {
+    for chunk in line.chunks(3) {
+        let n = chunk.iter().fold(0u32, |n, x| n << 8 | *x as u32) << (8 * (3 - chunk.len()));
+        out.extend(
+            (0..4).map(|k| if k <= chunk.len() { BASE64[(n >> (18 - 6 * k) & 63) as usize] } else { b'=' }),
+        );
+    }
+    out.extend((line.len() == LINE_BYTES).then_some(b'\n'));
+}
+
+fn decode(a: &[Datum], ctx: &Ctx<'_>) -> Result<Datum> {
+    let s = text(&a[0])?;
+    Ok(Datum::bytes(match short_text(&a[1])?.to_ascii_lowercase().as_str() {
+        "hex" => parse_hex(s, ctx.settings)?,
+        "escape" => parse_escape(s, ctx.settings)?,
+        "base64" => {
+            let mut out = Vec::with_capacity(s.len() / 4 * 3);
+            let (mut n, mut have, mut padding) = (0u32, 0, 0);
+            for c in s.bytes().filter(|c| !c.is_ascii_whitespace()) {
+                ctx.settings.interrupt.check()?;
+                let digit = match (c, BASE64.iter().position(|d| *d == c)) {
+                    (b'=', _) if have >= 2 => {
+                        padding += 1;
+                        0
+                    }
+                    (_, Some(d)) if padding == 0 => d as u32,
+                    _ => {
+                        return Err(Error::invalid_parameter(format!(
+                            "invalid symbol \"{}\" found while decoding base64 sequence",
+                            c as char
+                        )));
+                    }
+                };
+                n = n << 6 | digit;
+                have += 1;
+                if have == 4 {
+                    out.extend_from_slice(&n.to_be_bytes()[1..4 - padding.min(2)]);
+                    (n, have) = (0, 0);
+                }
+            }
+            if have != 0 {
+                return Err(Error::invalid_parameter("invalid base64 end sequence")
+                    .with_hint("Input data is missing padding, is truncated, or is otherwise corrupted."));
+            }
+            out
+        }
+        other => return Err(Error::invalid_parameter(format!("unrecognized encoding: \"{other}\""))),
+    }))
+}
+
+/// Checks that an encoding is UTF-8: 0A000 for others that PostgreSQL has, 22023 for what is none.
+fn check_encoding(name: &str) -> Result<()> {
+    const OTHERS: [&str; 11] =
+        ["latin", "iso8859", "win", "windows", "koi8", "euc", "sjis", "shiftjis", "big5", "gb", "sqlascii"];
+    let plain: String =
+        name.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase();
+    match plain.as_str() {
+        "utf8" | "unicode" => Ok(()),
+        p if OTHERS.iter().any(|o| p.starts_with(o)) => {
+            Err(Error::unsupported(format!("encoding \"{name}\"")))
+        }
+        _ => Err(Error::invalid_parameter(format!("invalid encoding name \"{name}\""))),
+    }
+}
+
+fn convert_from(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
+    check_encoding(short_text(&a[1])?)?;
+    let s = std::str::from_utf8(bytes(&a[0])?).map_err(|_| {
+        Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"UTF8\"")
+    })?;
+    Ok(checked_text(s)?.into())
+}
+
+fn convert_to(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
+    check_encoding(short_text(&a[1])?)?;
+    Ok(Datum::bytes(text(&a[0])?.as_bytes()))
+}
+
+/// The MD5 digest in hexadecimal.
+fn md5(input: &[u8], ctx: &Ctx<'_>) -> Result<Datum> {
+    const SHIFTS: [[u32; 4]; 4] = [[7, 12, 17, 22], [5, 9, 14, 20], [4, 11, 16, 23], [6, 10, 15, 21]];
+    static SINES: LazyLock<[u32; 64]> =
+        LazyLock::new(|| std::array::from_fn(|i| ((i as f64 + 1.0).sin().abs() * 4_294_967_296.0) as u32));
+    let table = &*SINES;
+    let mut state: [u32; 4] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
+    let (blocks, rest) = input.as_chunks::<64>();
+    let mut data = rest.to_vec();
+    data.push(0x80);
+    while data.len() % 64 != 56 {
+        data.push(0);
+    }
+    data.extend_from_slice(&(input.len() as u64).wrapping_mul(8).to_le_bytes());
+    for block in blocks.iter().chain(data.as_chunks().0) {
+        ctx.settings.interrupt.check()?;
+        let words: [u32; 16] = std::array::from_fn(|i| u32::from_le_bytes(block.as_chunks().0[i]));
+        let [mut a, mut b, mut c, mut d] = state;
+        for i in 0..64 {
+            let (f, g) = match i / 16 {
+                0 => ((b & c) | (!b & d), i),
+                1 => ((d & b) | (!d & c), (5 * i + 1) % 16),
+                2 => (b ^ c ^ d, (3 * i + 5) % 16),
+                _ => (c ^ (b | !d), 7 * i % 16),
+            };
+            let sum = f.wrapping_add(a).wrapping_add(table[i]).wrapping_add(words[g]);
+            (a, d, c) = (d, c, b);
+            b = b.wrapping_add(sum.rotate_left(SHIFTS[i / 16][i % 4]));
+        }
+        for (s, v) in state.iter_mut().zip([a, b, c, d]) {
+            *s = s.wrapping_add(v);
+        }
+    }
+    let mut out = Vec::new();
+    for s in state {
+        write_hex(&s.to_le_bytes(), &mut out);
+    }
+    Ok(Datum::text(String::from_utf8_lossy(&out)))
+}
+
+pub(super) const FUNCTIONS: &[Sig] = &[
+    sig("md5", &[TEXT], TEXT, |a, c| md5(text(&a[0])?.as_bytes(), c)),
+    sig("md5", &[BYTEA], TEXT, |a, c| md5(bytes(&a[0])?, c)),
+    sig("encode", &[BYTEA, TEXT], TEXT, encode),
+    sig("decode", &[TEXT, TEXT], BYTEA, decode),
+    sig("convert_from", &[BYTEA, TEXT], TEXT, convert_from),
+    sig("convert_to", &[TEXT, TEXT], BYTEA, convert_to),
+];

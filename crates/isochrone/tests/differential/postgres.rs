@@ -1,0 +1,79 @@
+//! A PostgreSQL 15 to compare with: the one that `DIFFERENTIAL_POSTGRES` names, or a temporary one.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::Command;
+
+use tempfile::TempDir;
+use tokio_postgres::Config;
+
+/// Where Debian, Red Hat and Homebrew install it.
+const PLACES: [&str; 3] =
+    ["/usr/lib/postgresql/15/bin", "/usr/pgsql-15/bin", "/opt/homebrew/opt/postgresql@15/bin"];
+
+pub struct Postgres {
+    pub config: Config,
+    _temporary: Option<Temporary>,
+}
+
+/// Listens on a socket in its directory only, and stops when it is dropped.
+struct Temporary {
+    tools: &'static Path,
+    dir: TempDir,
+    /// PostgreSQL refuses to run as root.
+    root: bool,
+}
+
+impl Postgres {
+    /// `None` when none is named or installed.
+    pub fn start() -> Option<Postgres> {
+        if let Ok(address) = std::env::var("DIFFERENTIAL_POSTGRES") {
+            return Some(Postgres { config: address.parse().expect("an address"), _temporary: None });
+        }
+        let tools = PLACES.into_iter().map(Path::new).find(|p| p.join("initdb").exists())?;
+        // Not below TMPDIR: another user must reach it, and the path of a socket is short.
+        let dir = tempfile::tempdir_in("/tmp").expect("a directory");
+        let root = dir.path().metadata().expect("the directory is there").uid() == 0;
+        if root {
+            run(Command::new("chown").arg("nobody").arg(dir.path()));
+        }
+        let server = Temporary { tools, dir, root };
+        run(server.tool("initdb").args([
+            "-N",
+            "-U",
+            "root",
+            "-A",
+            "trust",
+            "-E",
+            "UTF8",
+            "--locale=C.UTF-8",
+        ]));
+        let options = format!("-h '' -p 5432 -k {} -F -c timezone=UTC", server.dir.path().display());
+        run(server.tool("pg_ctl").args(["-o", &options, "-l", "log", "-w", "start"]));
+        let mut config = Config::new();
+        config.host_path(server.dir.path()).user("root").dbname("postgres");
+        Some(Postgres { config, _temporary: Some(server) })
+    }
+}
+
+impl Temporary {
+    fn tool(&self, name: &str) -> Command {
+        let mut command = Command::new(if self.root { "runuser" } else { "env" });
+        if self.root {
+            command.args(["-u", "nobody", "--"]);
+        }
+        command.arg(self.tools.join(name)).args(["-D", "data"]).current_dir(self.dir.path());
+        command
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        let _ = self.tool("pg_ctl").args(["-m", "immediate", "-w", "stop"]).output();
+    }
+}
+
+fn run(command: &mut Command) {
+    let output = command.output().expect("the program starts");
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+}

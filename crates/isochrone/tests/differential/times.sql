@@ -1,0 +1,8 @@
+-- Time zones, far years and precisions.
+SET TIME ZONE 5.5 ; SELECT timestamptz '2020-01-01 12:00+00', current_setting('timezone') ; SET TIME ZONE '-03:30' ; SELECT timestamptz '2020-01-01 12:00+00' ; SET TIME ZONE INTERVAL '-08:00' HOUR TO MINUTE ; SELECT timestamptz '2020-01-01 12:00';
+SET TIME ZONE 'CET-1CEST,M3.5.0,M10.5.0/3' ; SELECT timestamptz '2020-07-01 12:00+00', timestamptz '2020-03-29 02:30', timestamptz '12000-07-01' ; SET TIME ZONE '<+0545>-5:45' ; SELECT to_char(timestamptz '2020-07-01', 'TZ OF') ; SET TIME ZONE 'utc+3' ; SELECT timestamptz 'epoch' ; SET TIME ZONE 200;
+SET TIME ZONE 'america/sao_paulo' ; SHOW timezone ; SELECT date '2018-11-04'::timestamptz, timestamptz '1900-01-01', timestamptz '9999-12-31 23:59:59-12', date_trunc('day', timestamptz '2018-11-04 12:00') ; SET TIME ZONE 'Europe/Berlin';
+timestamp '9999-12-31 23:59:59.9999999' ; timestamptz '10000-06-01' ; date '9999-12-31' + 1 ; timestamp '2020-01-01' AT TIME ZONE '-7' ; timestamp 'epoch' AT TIME ZONE 'UTC' AT TIME ZONE 'EST' ; time 'allballs' ; date '2020-01-01' = timestamptz '2020-01-01'
+interval(1) '1.26 s' ; interval '1.567' second(2) ; '1 2:03:04.56'::interval day to minute ; interval '1:02' minute to second ; interval '14' month ; '1.5 years'::interval year ; timestamp(0) '2020-01-01 00:00:00.5' ; '23:59:59.9'::time(0) ; '2020-01-01 00:00:00.5'::pg_catalog.timestamptz(0) ; '1.239'::pg_catalog.numeric(4,2)
+char(3) 'abcd' ; char 'abc' ; 'abc'::char ; varchar(2) 'abc' ; 'a'::char(3) || 'b' ; 'a'::char(3) = 'a ' ; 123::char(2) ; timestamptz '2024-02-29 02:30' + interval '1 mon 2 days' ; timestamptz '2024-01-31 02:30' + interval '2 mon 1 day'
+SET intervalstyle = iso_8601 ; SELECT interval '1 year -2 days 3.5 s', interval '0' ; RESET intervalstyle;
