@@ -11,6 +11,7 @@
 //! Missing: PostgreSQL's own wording for most syntax errors (`syntax error at or near` is given where the parser says
 //! which token it met).
 
+pub(crate) mod clauses;
 mod depth;
 mod literals;
 mod operators;
@@ -132,7 +133,7 @@ fn on_its_stack<R>(
 }
 
 fn statements(tokens: Vec<TokenWithSpan>, depth: Depth, places: &Places) -> Result<Vec<Parsed>, Error> {
-    let tokens = crate::parse_locks::rewrite(tokens);
+    let tokens = clauses::rewrite(crate::parse_locks::rewrite(tokens))?;
 
     // One forward pass turns token locations into bytes, so that long scripts cost linear time.
     let mut offsets = OffsetCursor::new(places.text);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_types::{Error, SqlState, Type, common_type};
+use isochrone_types::{Error, SqlState, common_type};
 use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
 
 use super::function::argument;
@@ -22,31 +22,42 @@ pub(crate) type Item = (Rel, Vec<Entry>);
 impl Binder<'_> {
     /// Binds a list of FROM items, cross joined.
     pub(crate) fn bind_from(&mut self, from: &[ast::TableWithJoins]) -> Result<Item, Error> {
-        let mut result: Option<Item> = None;
-        for t in from {
-            let (rel, entries) = self.table_with_joins(t)?;
-            result = Some(match result {
-                None => (rel, entries),
-                Some((left, mut left_entries)) => {
-                    self.one_more_join()?;
-                    check_aliases(&left_entries, &entries)?;
-                    left_entries.extend(entries);
-                    let joined = Rel::Join {
-                        kind: JoinKind::Inner,
-                        left: Box::new(left),
-                        right: Box::new(rel),
-                        on: Vec::new(),
-                    };
-                    (joined, left_entries)
-                }
-            });
+        let Some((first, others)) = from.split_first() else { return Ok((Rel::One, Vec::new())) };
+        let (mut rel, mut entries) = self.table_with_joins(first)?;
+        for t in others {
+            let (right, more) = self.right_of(&mut entries, |b| b.table_with_joins(t))?;
+            self.one_more_join()?;
+            check_aliases(&entries, &more)?;
+            let lateral = refers_to(&right, &entries);
+            entries.extend(more);
+            rel = joined(JoinKind::Inner, lateral, rel, right, Vec::new());
         }
-        let (rel, entries) = result.unwrap_or((Rel::One, Vec::new()));
         Ok((rel, entries))
     }
 
+    /// Binds an item to whose lateral parts these names are visible.
+    fn right_of(
+        &mut self,
+        left: &mut Vec<Entry>,
+        bind: impl FnOnce(&mut Self) -> Result<Item, Error>,
+    ) -> Result<Item, Error> {
+        self.scope().lateral.push(std::mem::take(left));
+        let item = bind(self);
+        *left = self.scope().lateral.pop().unwrap_or_default();
+        item
+    }
+
+    /// Binds something with the names of the items to its left in sight.
+    pub(super) fn laterally<R>(
+        &mut self,
+        bind: impl FnOnce(&mut Self) -> Result<R, Error>,
+    ) -> Result<R, Error> {
+        let entries = self.scope().lateral.concat();
+        self.with_entries(entries, "FROM clause of their own query level", bind)
+    }
+
     /// Each join stands on those before it, and a subquery's on those around it.
-    fn one_more_join(&mut self) -> Result<(), Error> {
+    pub(super) fn one_more_join(&mut self) -> Result<(), Error> {
         self.joins += 1;
         if self.joins > JOINS_MAX {
             return Err(too_many(format!("more than {JOINS_MAX} joins in a query")));
@@ -57,7 +68,7 @@ impl Binder<'_> {
     pub(crate) fn table_with_joins(&mut self, t: &ast::TableWithJoins) -> Result<Item, Error> {
         let mut item = self.table_factor(&t.relation)?;
         for j in &t.joins {
-            let right = self.table_factor(&j.relation)?;
+            let right = self.right_of(&mut item.1, |b| b.table_factor(&j.relation))?;
             item = self.join(item, right, &j.join_operator)?;
         }
         Ok(item)
@@ -76,6 +87,13 @@ impl Binder<'_> {
         let (right_rel, right_entries) = right;
         self.one_more_join()?;
         check_aliases(&left_entries, &right_entries)?;
+        let lateral = refers_to(&right_rel, &left_entries);
+        if lateral && (swap || kind == JoinKind::Full) {
+            return Err(Error::new(
+                SqlState::INVALID_COLUMN_REFERENCE,
+                "a LATERAL reference needs an INNER or LEFT join",
+            ));
+        }
         let mut merged = Vec::new();
         let mut on = Vec::new();
         let mut projected = Vec::new();
@@ -159,7 +177,7 @@ impl Binder<'_> {
             e
         }));
         let (l, r) = if swap { (right_rel, left_rel) } else { (left_rel, right_rel) };
-        let mut rel = Rel::Join { kind, left: Box::new(l), right: Box::new(r), on };
+        let mut rel = joined(kind, lateral, l, r, on);
         if !projected.is_empty() {
             let mut seen = BTreeSet::new();
             let mut exprs: Vec<_> =
@@ -215,24 +233,13 @@ impl Binder<'_> {
                 self.function_item("unnest", &args, *with_ordinality, alias.as_ref())
             }
             TableFactor::Derived { lateral, subquery, alias, .. } => {
-                if *lateral {
-                    return Err(Error::unsupported("LATERAL"));
-                }
-                // Names of this FROM are not visible inside.
-                let query = self.query(subquery, false)?;
+                let query = match lateral {
+                    true => self.laterally(|b| b.query(subquery, false))?,
+                    false => self.query(subquery, false)?,
+                };
                 let qualifier = alias.as_ref().map(|a| Arc::from(ident(&a.name)));
-                let mut entries: Vec<Entry> = query
-                    .out
-                    .iter()
-                    .map(|o| Entry {
-                        schema: None,
-                        qualifier: qualifier.clone(),
-                        name: o.name.as_str().into(),
-                        col: o.col,
-                        bare: true,
-                        visible: true,
-                    })
-                    .collect();
+                let mut entries: Vec<Entry> =
+                    query.out.iter().map(|o| Entry::derived(qualifier.as_ref(), &o.name, o.col)).collect();
                 rename(&mut entries, alias.as_ref())?;
                 Ok((query.rel, entries))
             }
@@ -258,24 +265,12 @@ impl Binder<'_> {
         let table = Name::of(name)?;
         let shown: Arc<str> = alias.map_or_else(|| table.name.as_str().into(), |a| ident(&a.name).into());
         if table.schema.is_none()
-            && let Some(&id) = self.cte_scope.iter().rev().find(|&&id| self.ctes[id].name == table.name)
+            && let Some(query) = self.with_query(&table.name, &shown)?
         {
-            let out: Vec<(String, Type)> = self.ctes[id].out.iter().map(|o| (o.name.clone(), o.ty)).collect();
-            let cols: Vec<_> = out.iter().map(|(n, t)| self.new_col(n, *t)).collect();
-            let mut entries: Vec<Entry> = out
-                .iter()
-                .zip(&cols)
-                .map(|((n, _), &col)| Entry {
-                    schema: None,
-                    qualifier: Some(shown.clone()),
-                    name: n.as_str().into(),
-                    col,
-                    bare: true,
-                    visible: true,
-                })
-                .collect();
+            let mut entries: Vec<Entry> =
+                query.out.iter().map(|o| Entry::derived(Some(&shown), &o.name, o.col)).collect();
             rename(&mut entries, alias)?;
-            return Ok((Rel::Cte { id, cols, alias: shown }, entries));
+            return Ok((query.rel, entries));
         }
         match self.catalog.relation(&table)? {
             Some(Relation::Table(t)) => {
@@ -286,8 +281,7 @@ impl Binder<'_> {
             }
             Some(Relation::Virtual(t)) => {
                 let schema: Option<Arc<str>> = alias.is_none().then(|| t.schema().into());
-                let columns: Vec<(String, Type, bool)> =
-                    t.columns().iter().map(|c| (c.name.clone(), c.ty, c.hidden)).collect();
+                let columns: Vec<_> = t.columns().iter().map(|c| (c.name.clone(), c.ty, c.hidden)).collect();
                 let cols: Vec<_> = columns.iter().map(|(n, ty, _)| self.new_col(n, *ty)).collect();
                 let mut entries: Vec<Entry> = columns
                     .iter()
@@ -311,40 +305,23 @@ impl Binder<'_> {
             }
         }
     }
+}
 
-    fn function_item(
-        &mut self,
-        name: &str,
-        args: &[&ast::Expr],
-        ordinality: bool,
-        alias: Option<&ast::TableAlias>,
-    ) -> Result<Item, Error> {
-        // Names of this FROM would make it lateral, which we lack: they are not in sight.
-        let bound = self.with_entries(Vec::new(), "functions in FROM", |b| {
-            args.iter().map(|a| b.expr(a)).collect::<Result<Vec<_>, _>>()
-        })?;
-        let rel = self.set_function(name, bound, ordinality)?;
-        let shown: Arc<str> = alias.map_or_else(|| name.into(), |a| ident(&a.name).into());
-        let mut entries: Vec<Entry> = rel
-            .output()
-            .iter()
-            .enumerate()
-            .map(|(i, &col)| Entry {
-                schema: None,
-                qualifier: Some(shown.clone()),
-                name: if i == 0 { shown.clone() } else { "ordinality".into() },
-                col,
-                bare: true,
-                visible: true,
-            })
-            .collect();
-        rename(&mut entries, alias)?;
-        Ok((rel, entries))
+fn refers_to(rel: &Rel, entries: &[Entry]) -> bool {
+    if matches!(rel, Rel::Table { .. }) {
+        return false;
     }
+    let free = rel.free();
+    !free.is_empty() && entries.iter().any(|e| free.contains(&e.col))
+}
+
+pub(super) fn joined(kind: JoinKind, lateral: bool, left: Rel, right: Rel, on: Vec<Expr>) -> Rel {
+    let (left, right) = (Box::new(left), Box::new(right));
+    if lateral { Rel::Lateral { kind, left, right, on } } else { Rel::Join { kind, left, right, on } }
 }
 
 /// `AS t (a, b)`.
-fn rename(entries: &mut [Entry], alias: Option<&ast::TableAlias>) -> Result<(), Error> {
+pub(super) fn rename(entries: &mut [Entry], alias: Option<&ast::TableAlias>) -> Result<(), Error> {
     let Some(alias) = alias else { return Ok(()) };
     let count = entries.iter().filter(|e| e.visible).count();
     if alias.columns.len() > count {

@@ -9,28 +9,13 @@ use sqlparser::tokenizer::Span;
 use super::Binder;
 use crate::catalog::advisory::Mode;
 use crate::plan::expr::{Expr, Function, Kind, Sub, SubKind};
-use crate::plan::rel::{Aggregate, Rel, SetFunction, SortKey};
+use crate::plan::rel::{Aggregate, SortKey};
 use crate::relation::AdvisoryCall;
-
-/// Functions that return sets, which FROM and the select list may call.
-pub(crate) fn is_set_function(name: &str) -> bool {
-    matches!(name, "generate_series" | "unnest" | "regexp_matches" | "regexp_split_to_table")
-}
 
 impl Binder<'_> {
     pub(crate) fn function(&mut self, f: &ast::Function) -> Result<Expr, Error> {
         let name = self.function_name(&f.name)?;
         let span = sqlparser::ast::Spanned::span(&f.name);
-        if let (Some(_), Some(stored)) = (&f.over, &self.stored) {
-            let message = format!("window functions are not allowed in {}", stored.plural());
-            return Err(Error::new(SqlState::WINDOWING_ERROR, message));
-        }
-        if f.over.is_some() {
-            return Err(Error::unsupported(format!("window function {name}")));
-        }
-        if !f.within_group.is_empty() {
-            return Err(Error::unsupported("WITHIN GROUP"));
-        }
         if f.null_treatment.is_some() {
             return Err(Error::unsupported("IGNORE NULLS"));
         }
@@ -56,8 +41,28 @@ impl Binder<'_> {
                 (&l.args, matches!(l.duplicate_treatment, Some(ast::DuplicateTreatment::Distinct)), order)
             }
         };
+        if !f.within_group.is_empty() {
+            if distinct || !order.is_empty() {
+                return Err(Error::syntax("cannot use DISTINCT or ORDER BY with WITHIN GROUP"));
+            }
+            return self.ordered_set_call(&name, f, args, span);
+        }
+        if let Some(over) = &f.over {
+            if distinct || !order.is_empty() {
+                return Err(Error::unsupported("DISTINCT or ORDER BY in the arguments of a window function"));
+            }
+            return self
+                .window_call(&name, args, f.filter.as_deref(), over)
+                .map_err(|e| if e.position.is_some() { e } else { self.at(e, span) });
+        }
+        if super::window::is_window_function(&name) {
+            let message = format!("window function {name} requires an OVER clause");
+            return Err(self.at(Error::new(SqlState::WRONG_OBJECT_TYPE, message), span));
+        }
         if aggregate::is_aggregate(&name) {
-            return self.aggregate_call(&name, args, distinct, order, f.filter.as_deref(), span);
+            return self.aggregate_call(span, |b| {
+                b.aggregate_parts(&name, args, distinct, order, f.filter.as_deref())
+            });
         }
         if distinct || !order.is_empty() || f.filter.is_some() {
             let what = if distinct {
@@ -73,6 +78,16 @@ impl Binder<'_> {
             ));
         }
         let exprs = args.iter().map(argument).collect::<Result<Vec<_>, _>>()?;
+        self.plain_call(name, exprs, span)
+    }
+
+    /// A call that has nothing but arguments.
+    pub(super) fn plain_call(
+        &mut self,
+        name: String,
+        exprs: Vec<&ast::Expr>,
+        span: Span,
+    ) -> Result<Expr, Error> {
         match (name.as_str(), exprs.as_slice()) {
             ("coalesce", [_, ..]) => {
                 let items = self.same_type(&exprs, "COALESCE")?;
@@ -101,6 +116,7 @@ impl Binder<'_> {
                 let kind = if name == "nextval" { Kind::NextVal(oid) } else { Kind::CurrVal(oid) };
                 return Ok(Expr::new(kind, Type::Int8));
             }
+            ("grouping", [_, ..]) => return self.grouping_call(&exprs),
             ("lastval", []) => return Ok(Expr::new(Kind::LastVal, Type::Int8)),
             ("setval", [a, v] | [a, v, _]) => {
                 let oid = self.sequence_argument(a)?;
@@ -130,29 +146,8 @@ impl Binder<'_> {
         for e in exprs {
             bound.push(self.expr(e)?);
         }
-        if is_set_function(&name) {
-            let allowed = self.scopes.last().is_some_and(|s| s.set_functions_allowed && !s.in_aggregate);
-            if !allowed {
-                return Err(Error::new(
-                    SqlState::FEATURE_NOT_SUPPORTED,
-                    "set-returning functions are not allowed here",
-                ));
-            }
-            let rel = self.set_function(&name, bound, false)?;
-            let Rel::Function { cols, args, .. } = &rel else {
-                return Err(Error::internal("a set function is a function"));
-            };
-            let col = cols[0];
-            let mut used = std::collections::BTreeSet::new();
-            args.iter().for_each(|a| a.columns(&mut used));
-            if self.scope().entries.iter().any(|e| used.contains(&e.col)) {
-                return Err(Error::unsupported("a set-returning function of the query's own columns"));
-            }
-            if !self.scope().set_functions.is_empty() {
-                return Err(Error::unsupported("more than one set-returning function in a select list"));
-            }
-            self.scope().set_functions.push(rel);
-            return Ok(self.col_expr(col));
+        if function::sets::is_set_function(&name) {
+            return self.set_function_value(&name, bound);
         }
         self.call(&name, bound, span)
     }
@@ -226,101 +221,7 @@ impl Binder<'_> {
             let arg = args.into_iter().next().expect("there is one");
             return self.cast_to(arg, ty, CastContext::Explicit);
         }
-        let list: Vec<String> = types.iter().map(|t| t.base_sql_name()).collect();
-        let error = Error::new(
-            SqlState::UNDEFINED_FUNCTION,
-            format!("function {name}({}) does not exist", list.join(", ")),
-        )
-        .with_hint("No function matches the given name and argument types. You might need to add explicit type casts.");
-        Err(self.at(error, span))
-    }
-
-    /// Makes the relation of a set-returning function.
-    pub(crate) fn set_function(
-        &mut self,
-        name: &str,
-        args: Vec<Expr>,
-        ordinality: bool,
-    ) -> Result<Rel, Error> {
-        let (function, args, ty) = match (name, args.len()) {
-            ("generate_series", 2 | 3) => {
-                let types: Vec<Type> = args.iter().map(|a| a.ty).collect();
-                let dated = types[..2]
-                    .iter()
-                    .any(|t| matches!(t, Type::Timestamp(_) | Type::Timestamptz(_) | Type::Date));
-                if dated {
-                    if args.len() != 3 {
-                        return Err(Error::new(
-                            SqlState::UNDEFINED_FUNCTION,
-                            "function generate_series of timestamps needs an interval",
-                        ));
-                    }
-                    let ty = if types[..2].iter().any(|t| matches!(t, Type::Timestamp(_))) {
-                        Type::Timestamp(None)
-                    } else {
-                        Type::Timestamptz(None)
-                    };
-                    let mut it = args.into_iter();
-                    let mut out = Vec::new();
-                    for t in [ty, ty, Type::Interval(None)] {
-                        let a = it.next().expect("three arguments");
-                        out.push(self.coerce(a, t)?);
-                    }
-                    (SetFunction::SeriesTime, out, ty)
-                } else {
-                    let mut ty = common_type(&types, "generate_series")?.base();
-                    if matches!(ty, Type::Text | Type::Int2) {
-                        ty = Type::Int4;
-                    }
-                    let function = match ty {
-                        Type::Int4 | Type::Int8 => SetFunction::SeriesInt,
-                        Type::Numeric(_) => SetFunction::SeriesNumeric,
-                        _ => {
-                            return Err(Error::new(
-                                SqlState::UNDEFINED_FUNCTION,
-                                format!("function generate_series({ty}, {ty}) does not exist"),
-                            ));
-                        }
-                    };
-                    let mut out = Vec::new();
-                    for a in args {
-                        out.push(self.coerce(a, ty)?);
-                    }
-                    (function, out, ty)
-                }
-            }
-            ("unnest", 1) => {
-                let Some(element) = args[0].ty.element() else {
-                    return Err(Error::new(
-                        SqlState::UNDEFINED_FUNCTION,
-                        format!("function unnest({}) does not exist", args[0].ty),
-                    ));
-                };
-                (SetFunction::Unnest, args, element)
-            }
-            ("regexp_split_to_table", 2 | 3) => {
-                let call = self.call("regexp_split_to_array", args, Span::empty())?;
-                (SetFunction::Unnest, vec![call], Type::Text)
-            }
-            ("regexp_matches", 2 | 3) => {
-                let args = args.into_iter().map(|a| self.coerce(a, Type::Text)).collect::<Result<_, _>>()?;
-                (SetFunction::RegexpMatches, args, Type::Array(&Type::Text))
-            }
-            ("generate_series" | "unnest", _) => {
-                return Err(Error::unsupported(format!("{name} with {} arguments", args.len())));
-            }
-            _ => {
-                let call = self.call(name, args, Span::empty())?;
-                let call = self.known(call)?;
-                let ty = call.ty;
-                (SetFunction::Scalar, vec![call], ty)
-            }
-        };
-        let mut cols = vec![self.new_col(name, ty)];
-        if ordinality {
-            cols.push(self.new_col("ordinality", Type::Int8));
-        }
-        Ok(Rel::Function { function, name: name.into(), args, cols })
+        Err(self.at(no_function(name, &args), span))
     }
 
     fn same_type(&mut self, args: &[&ast::Expr], what: &str) -> Result<Vec<Expr>, Error> {
@@ -373,58 +274,69 @@ impl Binder<'_> {
         Err(Error::unsupported("a sequence named by an expression"))
     }
 
-    fn aggregate_call(
+    /// The value of the aggregate that `bind` makes.
+    pub(super) fn aggregate_call(
         &mut self,
-        name: &str,
-        args: &[FunctionArg],
-        distinct: bool,
-        order: Vec<&ast::OrderByExpr>,
-        filter: Option<&ast::Expr>,
         span: Span,
+        bind: impl FnOnce(&mut Self) -> Result<Aggregate, Error>,
     ) -> Result<Expr, Error> {
-        let Some(scope) = self.scopes.last() else {
+        if self.scopes.is_empty() {
             return Err(Error::new(SqlState::GROUPING_ERROR, "aggregate functions are not allowed here"));
-        };
-        if let Some(clause) = scope.no_aggregates {
-            let error = Error::new(
-                SqlState::GROUPING_ERROR,
-                format!("aggregate functions are not allowed in {clause}"),
-            );
-            return Err(self.at(error, span));
         }
-        if scope.in_aggregate {
-            let error = Error::new(SqlState::GROUPING_ERROR, "aggregate function calls cannot be nested");
-            return Err(self.at(error, span));
-        }
-        self.scope().in_aggregate = true;
-        let bound = self.aggregate_parts(name, args, distinct, order, filter);
-        self.scope().in_aggregate = false;
+        let nested = std::mem::replace(&mut self.scope().in_aggregate, true);
+        let bound = bind(self);
+        self.scope().in_aggregate = nested;
         let aggregate = bound?;
-
-        let mut used = std::collections::BTreeSet::new();
-        aggregate.args.iter().for_each(|a| a.columns(&mut used));
-        let local =
-            self.scopes.last().expect("a scope is open").entries.iter().any(|e| used.contains(&e.col));
-        let outer = self.scopes.len() > 1
-            && self.scopes[..self.scopes.len() - 1]
-                .iter()
-                .any(|s| s.entries.iter().any(|e| used.contains(&e.col)));
-        if outer && !local {
-            return Err(Error::unsupported("an aggregate of an outer query's columns"));
+        let inputs =
+            aggregate.args.iter().chain(&aggregate.filter).chain(aggregate.order.iter().map(|k| &k.expr));
+        let level = self.aggregate_level(inputs).map_err(|e| self.at(e, span))?;
+        if let Some((col, _)) = self.scopes[level].aggregates.iter().find(|(_, a)| *a == aggregate) {
+            return Ok(self.col_expr(*col));
         }
-        if !aggregate.args.iter().any(Expr::is_volatile) {
-            let scope = self.scope();
-            if let Some((col, _)) = scope.aggregates.iter().find(|(_, a)| *a == aggregate) {
-                let col = *col;
-                return Ok(self.col_expr(col));
-            }
-        }
-        let col = self.new_col(name, aggregate.spec.result);
-        self.scope().aggregates.push((col, aggregate));
+        let col = self.new_col(aggregate.spec.name, aggregate.spec.result);
+        self.scopes[level].aggregates.push((col, aggregate));
         Ok(self.col_expr(col))
     }
 
-    fn aggregate_parts(
+    /// The scope that an aggregate of these belongs to: the innermost one whose columns they use. 42803 if none may
+    /// stand there.
+    pub(super) fn aggregate_level<'e>(&self, inputs: impl Iterator<Item = &'e Expr>) -> Result<usize, Error> {
+        let mut used = std::collections::BTreeSet::new();
+        inputs.for_each(|e| e.columns(&mut used));
+        let nests = |s: &super::Scope| {
+            s.aggregates.iter().map(|a| a.0).chain(s.groupings.iter().map(|g| g.0)).any(|c| used.contains(&c))
+        };
+        let level =
+            self.scopes.iter().rposition(|s| nests(s) || s.entries.iter().any(|e| used.contains(&e.col)));
+        let level = level.unwrap_or(self.scopes.len() - 1);
+        let scope = &self.scopes[level];
+        let message = match scope.no_aggregates {
+            Some(clause) => format!("aggregate functions are not allowed in {clause}"),
+            None if scope.in_aggregate || nests(scope) => {
+                "aggregate function calls cannot be nested".to_owned()
+            }
+            None => return Ok(level),
+        };
+        Err(Error::new(SqlState::GROUPING_ERROR, message))
+    }
+
+    /// The keys of an ORDER BY in a call or a window.
+    pub(super) fn sort_keys<'e>(
+        &mut self,
+        order: impl IntoIterator<Item = &'e ast::OrderByExpr>,
+    ) -> Result<Vec<SortKey>, Error> {
+        let mut keys = Vec::new();
+        for o in order {
+            let e = self.expr(&o.expr)?;
+            let e = self.known(e)?;
+            let (desc, nulls_first) = super::query::direction(&o.options)?;
+            keys.push(SortKey { expr: e, desc, nulls_first });
+        }
+        super::check_list(keys.len())?;
+        Ok(keys)
+    }
+
+    pub(super) fn aggregate_parts(
         &mut self,
         name: &str,
         args: &[FunctionArg],
@@ -456,13 +368,7 @@ impl Binder<'_> {
             coerced.push(self.coerce(a, *t)?);
         }
         let filter = filter.map(|f| self.condition(f, "FILTER")).transpose()?;
-        let mut keys = Vec::new();
-        for o in order {
-            let e = self.expr(&o.expr)?;
-            let e = self.known(e)?;
-            let (desc, nulls_first) = super::query::direction(&o.options)?;
-            keys.push(SortKey { expr: e, desc, nulls_first });
-        }
+        let keys = self.sort_keys(order)?;
         if distinct && !keys.is_empty() && !keys.iter().all(|k| coerced.contains(&k.expr)) {
             return Err(Error::new(
                 SqlState::INVALID_COLUMN_REFERENCE,
@@ -471,6 +377,13 @@ impl Binder<'_> {
         }
         Ok(Aggregate { spec, args: coerced, distinct, filter, order: keys })
     }
+}
+
+/// 42883.
+pub(super) fn no_function<'e>(name: &str, args: impl IntoIterator<Item = &'e Expr>) -> Error {
+    let list: Vec<String> = args.into_iter().map(|a| a.ty.base_sql_name()).collect();
+    Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {name}({}) does not exist", list.join(", ")))
+.with_hint("No function matches the given name and argument types. You might need to add explicit type casts.")
 }
 
 fn is_type(name: &str) -> bool {

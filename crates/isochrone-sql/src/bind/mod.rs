@@ -2,7 +2,8 @@
 //! settled here, once; nothing later looks at names or infers types.
 //!
 //! * [`expr`](self) operands and operators, coercion, functions, subqueries
-//! * `query` SELECT, set operations, WITH, grouping, ordering; `from` the FROM clause
+//! * `query` SELECT, set operations, ordering; `from` the FROM clause; `with`; `grouping`
+//! * `window` window functions; `sets` set-returning functions; `ordered_set` WITHIN GROUP
 //! * `dml` INSERT, UPDATE, DELETE
 //! * `types` type names
 //!
@@ -10,16 +11,20 @@
 //!   B1  What leaves the binder has no `unknown` type: literals and parameters got one from their context, or text.
 //!   B2  A column id is unique in the statement ([`crate::plan::rel`] R1).
 //!
-//! What is not supported is 0A000 with its name. Missing: window functions, LATERAL, recursive WITH, grouping sets,
-//! composite values, aggregates of an outer query's columns.
+//! What is not supported is 0A000 with its name.
 
 mod containers;
 mod dml;
 mod expr;
 mod from;
 mod function;
+mod grouping;
+mod ordered_set;
 mod query;
+mod sets;
 pub mod types;
+mod window;
+mod with;
 
 use std::sync::Arc;
 
@@ -32,7 +37,7 @@ use crate::catalog::names::{SYSTEM, no_schema};
 use crate::descriptor::TableDescriptor;
 use crate::parse::Places;
 use crate::plan::expr::{ColId, Expr};
-use crate::plan::rel::{Aggregate, OutCol, Rel};
+use crate::plan::rel::{Aggregate, OutCol, Rel, SetCall};
 use crate::relation::CatalogView;
 use crate::stack::Depth;
 
@@ -45,6 +50,9 @@ const TARGETS_MAX: usize = 1_664;
 
 /// Joins or WITH queries in a row that [`Depth::Shallow`] holds.
 const SHALLOW_ROW_MAX: usize = 12;
+
+/// Nodes that WITH queries, named windows and grouping sets may add to those of the text; more are 54001.
+const EXPANDED_MAX: usize = 500_000;
 
 /// A bound statement.
 pub enum Bound {
@@ -83,8 +91,6 @@ pub struct ColInfo {
 
 /// A WITH query.
 pub struct CteDef {
-    /// Name.
-    pub name: String,
     /// The query.
     pub rel: Rel,
     /// Its columns.
@@ -105,6 +111,25 @@ pub(crate) struct Entry {
     pub visible: bool,
 }
 
+impl Entry {
+    /// Is it the alias of a function, which stands for its value where no column has that name?
+    fn is_alias(&self) -> bool {
+        self.qualifier.is_none() && !self.visible
+    }
+
+    /// A column of something that is no table.
+    pub fn derived(qualifier: Option<&Arc<str>>, name: &str, col: ColId) -> Entry {
+        Entry {
+            schema: None,
+            qualifier: qualifier.cloned(),
+            name: name.into(),
+            col,
+            bare: true,
+            visible: true,
+        }
+    }
+}
+
 /// The names and aggregates of one query level.
 #[derive(Default)]
 pub(crate) struct Scope {
@@ -113,9 +138,14 @@ pub(crate) struct Scope {
     /// Why aggregates are not allowed here.
     pub no_aggregates: Option<&'static str>,
     pub in_aggregate: bool,
-    /// Functions returning sets that the select list called.
-    pub set_functions: Vec<Rel>,
+    /// Names of the FROM items to the left of the one that is being bound.
+    pub lateral: Vec<Vec<Entry>>,
+    /// Calls of GROUPING, and their arguments.
+    pub groupings: Vec<(ColId, Vec<Expr>)>,
+    /// Functions returning sets that the select list called, inner ones first.
+    pub set_functions: Vec<(ColId, SetCall)>,
     pub set_functions_allowed: bool,
+    pub windows: window::Windows,
 }
 
 /// Binds one statement.
@@ -129,8 +159,12 @@ pub struct Binder<'a> {
     pub(crate) scopes: Vec<Scope>,
     /// All WITH queries, by number.
     pub ctes: Vec<CteDef>,
-    /// Numbers of those in sight, innermost last.
-    pub(crate) cte_scope: Vec<usize>,
+    /// Those in sight, innermost last.
+    cte_scope: Vec<(String, with::Source)>,
+    /// WITH queries so far, shared or not.
+    cte_count: usize,
+    /// Nodes that were copied where a name stands for a tree.
+    expanded: usize,
     /// Tables by instance: descriptor and column ids.
     pub(crate) instances: Vec<(Arc<TableDescriptor>, Vec<ColId>)>,
     /// Oids of the sequences that it uses.
@@ -165,6 +199,8 @@ impl<'a> Binder<'a> {
             scopes: Vec::new(),
             ctes: Vec::new(),
             cte_scope: Vec::new(),
+            cte_count: 0,
+            expanded: 0,
             instances: Vec::new(),
             sequences: Vec::new(),
             settings_dependent: false,
@@ -269,7 +305,7 @@ impl<'a> Binder<'a> {
             let mut found: Option<ColId> = None;
             for e in &scope.entries {
                 let fits = match qualifier {
-                    None => e.bare,
+                    None => e.bare && !e.is_alias(),
                     Some(q) => {
                         let same = e.qualifier.as_deref() == Some(q)
                             && schema.is_none_or(|s| e.schema.as_deref() == Some(s));
@@ -292,10 +328,14 @@ impl<'a> Binder<'a> {
                 return Ok(col);
             }
         }
+        let mut entries = self.scopes.iter().rev().flat_map(|s| &s.entries);
+        if qualifier.is_none()
+            && let Some(e) = entries.find(|e| e.is_alias() && *e.name == *name)
+        {
+            return Ok(e.col);
+        }
         let error = match qualifier {
             Some(q) if !qualifier_seen => {
-                let known = self.scopes.iter().any(|s| !s.entries.is_empty());
-                let _ = known;
                 Error::new(SqlState::UNDEFINED_TABLE, format!("missing FROM-clause entry for table \"{q}\""))
             }
             Some(q) => Error::new(SqlState::UNDEFINED_COLUMN, format!("column {q}.{name} does not exist")),
@@ -321,6 +361,15 @@ impl<'a> Binder<'a> {
     /// What is bound stands on so many joins or WITH queries, which a comma may part in the text.
     pub(crate) fn stands_on(&mut self, others: usize) -> Result<(), Error> {
         if others > SHALLOW_ROW_MAX { self.needs(Depth::Deep) } else { Ok(()) }
+    }
+
+    /// Counts nodes that the text does not spell out.
+    fn expands(&mut self, nodes: usize) -> Result<(), Error> {
+        self.expanded += nodes;
+        if self.expanded > EXPANDED_MAX {
+            return Err(too_many(format!("the statement expands to more than {EXPANDED_MAX} nodes")));
+        }
+        self.settings.interrupt.check()
     }
 
     /// The relation that a literal names (`regclass`): its oid.

@@ -1,28 +1,26 @@
-//! Binding of queries: WITH, SELECT, VALUES, set operations, grouping, ordering, limits, FOR UPDATE.
+//! Binding of queries: SELECT, VALUES, set operations, ordering, limits, FOR UPDATE.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_txn::kv::Lock;
 use isochrone_types::{Error, SqlState, Type, common_type};
-use sqlparser::ast::{self, Distinct, GroupByExpr, LimitClause, OrderByKind, SelectItem, SetExpr};
+use sqlparser::ast::{self, Distinct, LimitClause, OrderByKind, SelectItem, SetExpr};
 
 use super::expr::strip;
-use super::{Binder, BoundQuery, CteDef, Entry, Scope, check_list, ident, qualified_name, too_many};
+use super::{Binder, BoundQuery, Entry, Scope, check_list, ident, qualified_name};
 use crate::descriptor::TableDescriptor;
 use crate::parse_locks::{LockWish, RowWait, wish, words};
 use crate::plan::expr::{ColId, Expr, Kind};
 use crate::plan::rel::{JoinKind, OutCol, Rel, SetOpKind, SortKey};
 
-/// WITH queries of a statement, each of which may read the one before it; more are 54001.
-const CTES_MAX: usize = 2_000;
-
 /// The parts of a query around its body.
-struct Around<'q> {
+pub(super) struct Around<'q> {
     order: Vec<&'q ast::OrderByExpr>,
     limit: Option<&'q ast::Expr>,
     offset: Option<&'q ast::Expr>,
     locks: &'q [ast::LockClause],
+    ties: bool,
 }
 
 /// Descending? NULLs first?
@@ -90,6 +88,12 @@ impl Lockable {
                 }
                 self.look(input, nullable);
             }
+            Rel::Lateral { kind, left, right, .. } => {
+                // A changed row would have to be joined again.
+                self.outer = true;
+                self.look(left, nullable);
+                self.look(right, nullable || *kind != JoinKind::Inner);
+            }
             Rel::Sort { input, .. } | Rel::Lock { input, .. } => self.look(input, nullable),
             Rel::Cte { alias, .. } => self.ctes.push(alias.clone()),
             Rel::One | Rel::Virtual { .. } | Rel::Values { .. } | Rel::Function { .. } => {}
@@ -97,6 +101,9 @@ impl Lockable {
             | Rel::Aggregate { .. }
             | Rel::Distinct { .. }
             | Rel::Limit { .. }
+            | Rel::Window { .. }
+            | Rel::Recursive { .. }
+            | Rel::WorkTable { .. }
             | Rel::SetOp { .. } => self.opaque = true,
         }
     }
@@ -151,6 +158,16 @@ fn lock_rows(mut rel: Rel, clauses: &[ast::LockClause]) -> Result<Rel, Error> {
 impl Binder<'_> {
     /// Binds a query. With `keep_unknown`, columns of untyped literals stay `unknown`: the caller gives them a type.
     pub fn query(&mut self, q: &ast::Query, keep_unknown: bool) -> Result<BoundQuery, Error> {
+        self.query_of(q, keep_unknown, None)
+    }
+
+    /// As [`Binder::query`]; `recursive` is its own place among the WITH queries in sight, if it is a UNION that may read itself.
+    pub(super) fn query_of(
+        &mut self,
+        q: &ast::Query,
+        keep_unknown: bool,
+        recursive: Option<(usize, &ast::TableAlias)>,
+    ) -> Result<BoundQuery, Error> {
         if let Some(stored) = &self.stored {
             let message = format!("cannot use subquery in {}", stored.singular());
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -164,7 +181,8 @@ impl Binder<'_> {
         }
         let visible = self.cte_scope.len();
         self.with_clause(q.with.as_ref())?;
-        let mut around = Around { order: Vec::new(), limit: None, offset: None, locks: &q.locks };
+        let mut around =
+            Around { order: Vec::new(), limit: None, offset: None, locks: &q.locks, ties: false };
         if let Some(o) = &q.order_by {
             match &o.kind {
                 OrderByKind::Expressions(keys) => around.order.extend(keys),
@@ -187,61 +205,29 @@ impl Binder<'_> {
         }
         let one = ast::Expr::value(ast::Value::Number("1".to_owned(), false));
         if let Some(f) = &q.fetch {
-            if f.with_ties || f.percent {
-                return Err(Error::unsupported("FETCH FIRST WITH TIES or PERCENT"));
+            if f.percent {
+                return Err(Error::unsupported("FETCH FIRST PERCENT"));
             }
-            around.limit = Some(f.quantity.as_ref().unwrap_or(&one));
+            if f.with_ties && around.order.is_empty() {
+                return Err(Error::syntax("WITH TIES cannot be specified without ORDER BY clause"));
+            }
+            if f.with_ties && q.locks.iter().any(|l| l.nonblock == Some(ast::NonBlock::SkipLocked)) {
+                return Err(Error::syntax("SKIP LOCKED and WITH TIES options cannot be used together"));
+            }
+            around.ties = f.with_ties;
+            around.limit = Some(f.quantity.as_ref().or(around.limit).unwrap_or(&one));
         }
-        let result = self.body(&q.body, Some(&around), keep_unknown);
+        let result = match recursive {
+            Some((place, alias)) => {
+                self.recursive_union(q, place, alias).and_then(|union| self.ordered(union, &q.body, &around))
+            }
+            None => self.body(&q.body, Some(&around), keep_unknown),
+        };
         self.cte_scope.truncate(visible);
         result
     }
 
-    /// Brings the WITH queries in sight.
-    pub(crate) fn with_clause(&mut self, with: Option<&ast::With>) -> Result<(), Error> {
-        let Some(with) = with else { return Ok(()) };
-        if with.recursive {
-            return Err(Error::unsupported("WITH RECURSIVE"));
-        }
-        for cte in &with.cte_tables {
-            if matches!(cte.query.body.as_ref(), SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_))
-            {
-                return Err(Error::unsupported("a data-modifying statement in WITH"));
-            }
-            self.one_more_cte()?;
-            let mut query = self.query(&cte.query, false)?;
-            if !query.rel.free().is_empty() {
-                return Err(Error::unsupported("a WITH query that refers to an outer query"));
-            }
-            let name = ident(&cte.alias.name);
-            if cte.alias.columns.len() > query.out.len() {
-                return Err(Error::new(
-                    SqlState::INVALID_COLUMN_REFERENCE,
-                    format!(
-                        "WITH query \"{name}\" has {} columns available but {} columns specified",
-                        query.out.len(),
-                        cte.alias.columns.len()
-                    ),
-                ));
-            }
-            for (o, c) in query.out.iter_mut().zip(&cte.alias.columns) {
-                o.name = ident(&c.name);
-            }
-            self.ctes.push(CteDef { name, rel: query.rel, out: query.out });
-            self.cte_scope.push(self.ctes.len() - 1);
-        }
-        Ok(())
-    }
-
-    /// A WITH query may read the one before it, and so on.
-    fn one_more_cte(&mut self) -> Result<(), Error> {
-        if self.ctes.len() >= CTES_MAX {
-            return Err(too_many(format!("more than {CTES_MAX} WITH queries")));
-        }
-        self.stands_on(self.ctes.len())
-    }
-
-    fn body(
+    pub(super) fn body(
         &mut self,
         body: &SetExpr,
         around: Option<&Around>,
@@ -265,46 +251,19 @@ impl Binder<'_> {
             }
             SetExpr::Values(v) => self.values(v, keep_unknown)?,
             SetExpr::SetOperation { .. } => self.set_operations(body)?,
-            SetExpr::Table(t) => {
-                let name = t.table_name.clone().unwrap_or_default();
-                let mut parts = Vec::new();
-                if let Some(s) = &t.schema_name {
-                    parts.push(ast::Ident::new(s));
-                }
-                parts.push(ast::Ident::new(name));
-                let factor = ast::TableFactor::Table {
-                    name: ast::ObjectName::from(parts),
-                    alias: None,
-                    args: None,
-                    with_hints: Vec::new(),
-                    version: None,
-                    with_ordinality: false,
-                    partitions: Vec::new(),
-                    json_path: None,
-                    sample: None,
-                    index_hints: Vec::new(),
-                };
-                self.scopes.push(Scope::default());
-                let item =
-                    self.table_with_joins(&ast::TableWithJoins { relation: factor, joins: Vec::new() });
-                self.scopes.pop();
-                let (rel, entries) = item?;
-                let out = entries
-                    .iter()
-                    .filter(|e| e.visible)
-                    .map(|e| OutCol {
-                        name: e.name.to_string(),
-                        col: e.col,
-                        ty: self.cols[e.col as usize].ty,
-                    })
-                    .collect();
-                BoundQuery { rel, out }
-            }
+            SetExpr::Table(_) => return Err(Error::unsupported("TABLE in this place")),
             SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_) => {
                 return Err(Error::unsupported("a data-modifying statement here"));
             }
         };
-        let Some(around) = around else { return Ok(query) };
+        match around {
+            Some(around) => self.ordered(query, body, around),
+            None => Ok(query),
+        }
+    }
+
+    /// ORDER BY and LIMIT of what is no SELECT.
+    fn ordered(&mut self, query: BoundQuery, body: &SetExpr, around: &Around) -> Result<BoundQuery, Error> {
         if let Some(lock) = around.locks.first() {
             let text = match body {
                 SetExpr::Values(_) => "cannot be applied to VALUES",
@@ -332,7 +291,7 @@ impl Binder<'_> {
         if !keys.is_empty() {
             rel = Rel::Sort { input: Box::new(rel), keys };
         }
-        rel = self.limits(rel, around)?;
+        rel = self.limits(rel, around, &[])?;
         Ok(BoundQuery { rel, out })
     }
 
@@ -371,7 +330,8 @@ impl Binder<'_> {
         }
     }
 
-    fn limits(&mut self, rel: Rel, around: &Around) -> Result<Rel, Error> {
+    /// LIMIT and OFFSET, which must not use the query's `own` columns.
+    fn limits(&mut self, rel: Rel, around: &Around, own: &[ColId]) -> Result<Rel, Error> {
         let mut bind = |e: Option<&ast::Expr>, clause: &'static str| -> Result<Option<Expr>, Error> {
             let Some(e) = e else { return Ok(None) };
             if let ast::Expr::Identifier(i) = e
@@ -380,7 +340,7 @@ impl Binder<'_> {
                 return Ok(None);
             }
             self.scopes.push(Scope { no_aggregates: Some(clause), ..Scope::default() });
-            let bound = self.expr(e).and_then(|e| self.coerce_limit(e, clause));
+            let bound = self.expr(e).and_then(|e| self.coerce_limit(e, clause, own));
             self.scopes.pop();
             bound.map(Some)
         };
@@ -389,11 +349,19 @@ impl Binder<'_> {
         if limit.is_none() && offset.is_none() {
             return Ok(rel);
         }
-        Ok(Rel::Limit { input: Box::new(rel), limit, offset })
+        let mut sort = &rel;
+        while let Rel::Lock { input, .. } | Rel::Distinct { input, .. } = sort {
+            sort = input;
+        }
+        let ties = match sort {
+            Rel::Sort { keys, .. } if around.ties => keys.iter().map(|k| k.expr.clone()).collect(),
+            _ => Vec::new(),
+        };
+        Ok(Rel::Limit { input: Box::new(rel), limit, offset, ties })
     }
 
-    fn coerce_limit(&mut self, e: Expr, clause: &str) -> Result<Expr, Error> {
-        if e.any(&|e| matches!(e.kind, Kind::Col(_))) {
+    pub(super) fn coerce_limit(&mut self, e: Expr, clause: &str, own: &[ColId]) -> Result<Expr, Error> {
+        if e.refers_to(own) {
             return Err(Error::new(
                 SqlState::INVALID_COLUMN_REFERENCE,
                 format!("argument of {clause} must not contain variables"),
@@ -481,7 +449,7 @@ impl Binder<'_> {
     }
 
     /// One operation over all arms, in pairs, in pairs of pairs and so on.
-    fn set_operation(
+    pub(super) fn set_operation(
         &mut self,
         op: SetOpKind,
         all: bool,
@@ -625,7 +593,6 @@ impl Binder<'_> {
             (s.prewhere.is_some(), "PREWHERE"),
             (!s.connect_by.is_empty(), "CONNECT BY"),
             (!s.cluster_by.is_empty() || !s.distribute_by.is_empty() || !s.sort_by.is_empty(), "CLUSTER BY"),
-            (!s.named_window.is_empty(), "WINDOW"),
             (s.qualify.is_some(), "QUALIFY"),
             (s.value_table_mode.is_some() || s.exclude.is_some(), "this form of SELECT"),
         ] {
@@ -648,6 +615,7 @@ impl Binder<'_> {
         keep_unknown: bool,
     ) -> Result<BoundQuery, Error> {
         let (mut rel, entries) = self.bind_from(&s.from)?;
+        let own: Vec<ColId> = entries.iter().map(|e| e.col).collect();
         self.scope().entries = entries;
 
         let mut predicates = Vec::new();
@@ -658,34 +626,15 @@ impl Binder<'_> {
             e.into_conjuncts(&mut predicates);
         }
 
-        self.scope().set_functions_allowed = true;
-        let mut items = self.select_items(&s.projection, keep_unknown)?;
-        self.scope().set_functions_allowed = false;
-
-        // GROUP BY
-        let mut group = Vec::new();
-        let mut grouped = false;
-        match &s.group_by {
-            GroupByExpr::All(_) => return Err(Error::unsupported("GROUP BY ALL")),
-            GroupByExpr::Expressions(exprs, modifiers) => {
-                if !modifiers.is_empty() {
-                    return Err(Error::unsupported("ROLLUP, CUBE and GROUPING SETS"));
-                }
-                check_list(exprs.len())?;
-                for e in exprs {
-                    grouped = true;
-                    let bound = self.group_key(e, &items)?;
-                    if !group.contains(&bound) {
-                        group.push(bound);
-                    }
-                }
-            }
-        }
         let mut having = Vec::new();
         if let Some(h) = &s.having {
-            grouped = true;
             self.condition(h, "HAVING")?.into_conjuncts(&mut having);
         }
+        self.scope().set_functions_allowed = true;
+        self.window_clause(&s.named_window)?;
+        let mut items = self.select_items(&s.projection, keep_unknown)?;
+        let group = self.group_by(&s.group_by, &items)?;
+        let grouped = group.is_some() || s.having.is_some();
 
         // ORDER BY
         let mut order = Vec::new();
@@ -748,9 +697,10 @@ impl Binder<'_> {
             }
         };
 
-        let set_functions = std::mem::take(&mut self.scope().set_functions);
-        let aggregates = std::mem::take(&mut self.scope().aggregates);
-        let grouping = grouped || !aggregates.is_empty();
+        let mut set_functions = std::mem::take(&mut self.scope().set_functions);
+        super::sets::refuse_conditional(&set_functions, &items)?;
+        let mut windows = self.scope().windows.take();
+        let grouping = grouped || !self.scope().aggregates.is_empty() || !self.scope().groupings.is_empty();
         let locks = around.map_or(&[][..], |a| a.locks);
         if let Some(lock) = locks.first() {
             let lock = wish(lock)?.lock;
@@ -763,6 +713,9 @@ impl Binder<'_> {
             if grouping {
                 return Err(not_lockable(lock, "is not allowed with aggregate functions"));
             }
+            if !windows.is_empty() {
+                return Err(not_lockable(lock, "is not allowed with window functions"));
+            }
             if !set_functions.is_empty() {
                 let text = "is not allowed with set-returning functions in the target list";
                 return Err(not_lockable(lock, text));
@@ -772,36 +725,26 @@ impl Binder<'_> {
             rel = Rel::Filter { input: Box::new(rel), predicates: predicates.clone() };
         }
         if grouping {
-            if !set_functions.is_empty() {
-                return Err(Error::unsupported("a set-returning function in a grouped query"));
-            }
-            let local: BTreeSet<ColId> = self.scope().entries.iter().map(|e| e.col).collect();
-            let mut keys: Vec<(ColId, Expr)> = Vec::new();
-            for e in group {
-                let col = match e.kind {
-                    Kind::Col(c) if local.contains(&c) => c,
-                    _ => self.new_col("?column?", e.ty),
-                };
-                keys.push((col, e));
-            }
-            for (_, e) in items.iter_mut() {
-                self.regroup(e, &mut keys, &local)?;
-            }
-            for e in having.iter_mut().chain(&mut distinct_on) {
-                self.regroup(e, &mut keys, &local)?;
-            }
-            for (k, _) in order.iter_mut() {
-                self.regroup(&mut k.expr, &mut keys, &local)?;
-            }
-            rel = Rel::Aggregate { input: Box::new(rel), keys, aggregates };
+            let group = group.unwrap_or_default();
+            let early = super::sets::take_needed(&mut set_functions, group.keys.iter());
+            let local = own.iter().copied().chain(early.iter().map(|(col, _)| *col)).collect();
+            rel = self.expand_sets(rel, early)?;
+            let mut above: Vec<&mut Expr> = having.iter_mut().chain(&mut distinct_on).collect();
+            above.extend(items.iter_mut().map(|(_, e)| e));
+            above.extend(order.iter_mut().map(|(k, _)| &mut k.expr));
+            above.extend(windows.iter_mut().flat_map(|w| w.exprs_mut()));
+            above.extend(set_functions.iter_mut().flat_map(|(_, call)| &mut call.args));
+            rel = self.group(rel, group, above, &local)?;
             if !having.is_empty() {
                 rel = Rel::Filter { input: Box::new(rel), predicates: having };
             }
         }
-        for f in set_functions {
-            rel =
-                Rel::Join { kind: JoinKind::Inner, left: Box::new(rel), right: Box::new(f), on: Vec::new() };
+        let early = super::sets::take_needed(&mut set_functions, windows.iter().flat_map(|w| w.exprs()));
+        rel = self.expand_sets(rel, early)?;
+        for window in windows {
+            rel = Rel::Window { input: Box::new(rel), window: Box::new(window) };
         }
+        rel = self.expand_sets(rel, set_functions)?;
 
         // Output columns: a plain column of this level keeps its id.
         let inside: BTreeSet<ColId> = rel.output().into_iter().collect();
@@ -879,7 +822,7 @@ impl Binder<'_> {
                 rel = Rel::Distinct { input: Box::new(rel), on };
             }
             if let Some(a) = around {
-                rel = self.limits(rel, a)?;
+                rel = self.limits(rel, a, &own)?;
             }
             return Ok(BoundQuery { rel, out });
         }
@@ -890,7 +833,7 @@ impl Binder<'_> {
             rel = lock_rows(rel, locks)?;
         }
         if let Some(a) = around {
-            rel = self.limits(rel, a)?;
+            rel = self.limits(rel, a, &own)?;
         }
         if computed {
             rel = Rel::Project { input: Box::new(rel), exprs };
@@ -899,6 +842,9 @@ impl Binder<'_> {
     }
 
     fn extra_column(&mut self, exprs: &mut Vec<(ColId, Expr)>, e: Expr, inside: &BTreeSet<ColId>) -> Expr {
+        if let Some((col, _)) = exprs.iter().find(|(_, other)| *other == e) {
+            return Expr::col(*col, e.ty);
+        }
         let col = match e.kind {
             Kind::Col(c) if inside.contains(&c) => c,
             _ => self.new_col("?column?", e.ty),
@@ -953,14 +899,14 @@ impl Binder<'_> {
                         e.qualifier.as_deref() == Some(&*q)
                             && (schema.is_none() || e.schema.as_deref() == schema.as_deref())
                     };
-                    let entries: Vec<(String, ColId)> = self
-                        .scope()
-                        .entries
+                    let scope = self.scopes.iter().rfind(|s| s.entries.iter().any(is_meant));
+                    let entries: Vec<(String, ColId)> = scope
                         .iter()
+                        .flat_map(|s| &s.entries)
                         .filter(|e| e.visible && is_meant(e))
                         .map(|e| (e.name.to_string(), e.col))
                         .collect();
-                    if !self.scope().entries.iter().any(is_meant) {
+                    if scope.is_none() {
                         let error = Error::new(
                             SqlState::UNDEFINED_TABLE,
                             format!("missing FROM-clause entry for table \"{q}\""),
@@ -974,105 +920,6 @@ impl Binder<'_> {
         }
         check_list(items.len())?;
         Ok(items)
-    }
-
-    /// GROUP BY: a number, a column of FROM, a name of the select list, an expression; in this order.
-    fn group_key(&mut self, e: &ast::Expr, items: &[(String, Expr)]) -> Result<Expr, Error> {
-        match strip(e) {
-            ast::Expr::Value(v) => {
-                if let ast::Value::Number(n, _) = &v.value {
-                    return match n.parse::<usize>() {
-                        Ok(i) if i >= 1 && i <= items.len() => Ok(items[i - 1].1.clone()),
-                        _ => Err(Error::new(
-                            SqlState::INVALID_COLUMN_REFERENCE,
-                            format!("GROUP BY position {n} is not in select list"),
-                        )),
-                    };
-                }
-            }
-            ast::Expr::Identifier(i) => {
-                let name = ident(i);
-                let local = self.scope().entries.iter().any(|e| e.bare && *e.name == *name);
-                if !local && let Some((_, e)) = items.iter().find(|(n, _)| *n == name) {
-                    return Ok(e.clone());
-                }
-            }
-            ast::Expr::Rollup(_) | ast::Expr::Cube(_) | ast::Expr::GroupingSets(_) => {
-                return Err(Error::unsupported("ROLLUP, CUBE and GROUPING SETS"));
-            }
-            _ => {}
-        }
-        self.scope().no_aggregates = Some("GROUP BY");
-        let bound = self.expr(e).and_then(|e| self.known(e));
-        self.scope().no_aggregates = None;
-        bound
-    }
-
-    /// Replaces group keys in an expression above the grouping; columns that are none are an error, unless the
-    /// primary key of their table is grouped by.
-    fn regroup(
-        &mut self,
-        e: &mut Expr,
-        keys: &mut Vec<(ColId, Expr)>,
-        local: &BTreeSet<ColId>,
-    ) -> Result<(), Error> {
-        if let Some((col, k)) = keys.iter().find(|(_, k)| k == e) {
-            *e = Expr::col(*col, k.ty);
-            return Ok(());
-        }
-        let mut error = None;
-        if let Kind::Col(c) = e.kind {
-            if local.contains(&c) {
-                return self.dependent_key(c, keys);
-            }
-            return Ok(());
-        }
-        e.children_mut(&mut |child| {
-            if error.is_none() {
-                error = self.regroup(child, keys, local).err();
-            }
-        });
-        if let Kind::Sub(sub) = &e.kind
-            && error.is_none()
-        {
-            for c in sub.rel.free().intersection(local) {
-                error = error.or(self.dependent_key(*c, keys).err());
-            }
-        }
-        error.map_or(Ok(()), Err)
-    }
-
-    fn dependent_key(&mut self, col: ColId, keys: &mut Vec<(ColId, Expr)>) -> Result<(), Error> {
-        if keys.iter().any(|(c, _)| *c == col) {
-            return Ok(());
-        }
-        let info = &self.cols[col as usize];
-        if let Some(instance) = info.instance {
-            let (table, cols) = &self.instances[instance];
-            let covered = !table.has_row_id()
-                && table.primary.columns.iter().all(|(id, _)| {
-                    table.position(*id).is_some_and(|p| keys.iter().any(|(c, _)| *c == cols[p]))
-                });
-            if covered {
-                keys.push((col, self.col_expr(col)));
-                return Ok(());
-            }
-        }
-        let shown = self
-            .scopes
-            .last()
-            .and_then(|s| s.entries.iter().find(|e| e.col == col))
-            .map(|e| match &e.qualifier {
-                Some(q) => format!("{q}.{}", e.name),
-                None => e.name.to_string(),
-            })
-            .unwrap_or_else(|| info.name.to_string());
-        Err(Error::new(
-            SqlState::GROUPING_ERROR,
-            format!(
-                "column \"{shown}\" must appear in the GROUP BY clause or be used in an aggregate function"
-            ),
-        ))
     }
 }
 

@@ -5,6 +5,7 @@
 //! suspended and resumed.
 //!
 //! * [`eval`] expressions; `ops` operators; `scan` reading tables; `join`; `sort` (sorting, grouping, set operations)
+//! * `function` set-returning functions; `window`; `repeat` lateral joins and recursion; `spool` rows that are read again
 //! * `dml` INSERT, UPDATE, DELETE; `fast` the short way for statements on one row
 //!
 //! Invariants
@@ -20,13 +21,17 @@ pub mod batch;
 mod dml;
 pub mod eval;
 mod fast;
+mod function;
 mod join;
 mod ops;
+mod repeat;
 mod scan;
 mod sort;
+mod spool;
 pub mod table;
 #[cfg(test)]
 mod tests;
+mod window;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,7 +40,7 @@ use isochrone_base::Value;
 use isochrone_base::memory::Account;
 use isochrone_txn::kv::{KvStore, KvTxn, Lock};
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
-use rustc_hash::FxHashSet;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::face::RowSink;
 use crate::plan::expr::{Expr, Kind, SubKind};
@@ -73,7 +78,12 @@ pub(crate) struct State {
     params: Vec<Datum>,
     outers: Vec<Datum>,
     subs: Vec<Option<SubAnswer>>,
-    ctes: Vec<Option<Arc<Vec<Batch>>>>,
+    /// By the number of the node that fills them.
+    spools: FxHashMap<usize, Box<spool::Spool>>,
+    /// Of the recursive unions in progress.
+    work_tables: FxHashMap<usize, Vec<Batch>>,
+    /// The part of `memory` that stays until the execution ends, in bytes.
+    lasting: usize,
     memory: Account,
     stats: Option<Vec<NodeStats>>,
     /// Work since the last pause (X4).
@@ -86,7 +96,9 @@ impl State {
             params,
             outers: vec![Datum::Null; plan.outers],
             subs: (0..plan.subs.len()).map(|_| None).collect(),
-            ctes: (0..plan.ctes.len()).map(|_| None).collect(),
+            spools: FxHashMap::default(),
+            work_tables: FxHashMap::default(),
+            lasting: 0,
             memory,
             stats: None,
             work: 0,
@@ -96,6 +108,21 @@ impl State {
     /// Accounts for memory (X1).
     pub fn charge(&mut self, bytes: usize) -> Result<(), Error> {
         Ok(self.memory.grow(bytes)?)
+    }
+
+    /// Bytes that go with the operators that hold them.
+    fn transient(&self) -> usize {
+        self.memory.held().saturating_sub(self.lasting)
+    }
+
+    /// What was charged since [`State::transient`] said `before` outlives the operators that are running.
+    fn keep_since(&mut self, before: usize) {
+        self.lasting = self.memory.held().saturating_sub(before);
+    }
+
+    /// Gives back what was charged since [`State::transient`] said `before`, unless it was kept.
+    fn release_since(&mut self, before: usize) {
+        self.release(self.transient().saturating_sub(before));
     }
 
     /// Gives memory back.
@@ -194,23 +221,26 @@ impl Exec<'_> {
         });
         for (n, kind) in needed {
             if self.state.subs[n].is_none() {
+                let before = self.state.transient();
                 let answer = self.run_sub(n, &kind).await?;
+                self.state.keep_since(before);
                 self.state.subs[n] = Some(answer);
             }
         }
         Ok(())
     }
 
-    /// Runs a subquery with the outer columns as they are bound now.
+    /// Runs a subquery with the outer columns as they are bound now. Only its answer stays charged.
     pub async fn run_sub(&mut self, number: usize, kind: &SubKind) -> Result<SubAnswer, Error> {
         let plan = self.plan;
         let sub = &plan.subs[number];
-        let mut op = Op::new(&sub.node);
+        let mut op = repeat::Scoped::new(&sub.node);
         let mut rows: Vec<Vec<Datum>> = Vec::new();
         let mut charged = 0;
         while let Some(b) = op.next(&sub.node, self).await? {
             if matches!(kind, SubKind::Exists) {
                 if !b.is_empty() {
+                    op.close(self);
                     return Ok(SubAnswer::Value(Datum::Bool(true)));
                 }
                 continue;
@@ -222,6 +252,7 @@ impl Exec<'_> {
                 rows.push(sub.slots.iter().map(|s| b.get(*s, r).clone()).collect());
             }
         }
+        op.close(self);
         Ok(match kind {
             SubKind::Exists => SubAnswer::Value(Datum::Bool(false)),
             SubKind::Scalar => {

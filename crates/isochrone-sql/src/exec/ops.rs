@@ -1,22 +1,24 @@
 //! The operators. Each keeps its state here; what it is to do it reads from its node at every call.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use isochrone_txn::kv::{self, BoxFuture};
-use isochrone_types::{CastContext, Datum, Error, SqlState, Type, cast, resolve_operator};
+use isochrone_types::{Datum, Error, SqlState};
 use rustc_hash::FxHashSet;
 
 use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use super::eval::{RowRef, eval, eval_filter, eval_some, sub_value};
+use super::function::FunctionRun;
 use super::join::{JoinRun, LookupRun};
+use super::repeat::{LateralRun, RecursiveRun};
 use super::scan::ScanRun;
 use super::sort::{AggregateRun, SetOpRun, SortRun};
-use super::{BATCH_WORK, Exec, ROW_BYTES, collect, kv_error};
+use super::spool::{self, HashLookupRun};
+use super::window::WindowRun;
+use super::{BATCH_WORK, Exec, ROW_BYTES, kv_error};
 use crate::parse_locks::RowWait;
 use crate::plan::expr::Expr;
 use crate::plan::node::{ApplyItem, LockTarget, Node, NodeOp};
-use crate::plan::rel::SetFunction;
 use crate::relation::VirtualContext;
 
 /// An operator in progress.
@@ -40,7 +42,14 @@ enum Run {
     Aggregate(Box<AggregateRun>),
     Distinct(Box<Op>, FxHashSet<Vec<Datum>>),
     Sort(Box<SortRun>),
-    Limit(Box<Op>, Option<(Option<u64>, u64)>),
+    /// Rows still to give and to skip; for WITH TIES the keys of the last row within the limit.
+    Limit(Box<Op>, Option<(Option<u64>, u64)>, Option<Vec<Datum>>),
+    OneTimeFilter(Box<Op>, Option<bool>),
+    HashLookup(Option<Box<HashLookupRun>>),
+    Lateral(Box<LateralRun>),
+    Recursive(Box<RecursiveRun>),
+    WorkTable(usize),
+    Window(Box<WindowRun>),
     SetOp(Box<SetOpRun>),
     Cte(usize),
 }
@@ -66,7 +75,13 @@ impl Op {
             NodeOp::Aggregate { .. } => Run::Aggregate(Box::default()),
             NodeOp::Distinct { input, .. } => Run::Distinct(Box::new(Op::new(input)), FxHashSet::default()),
             NodeOp::Sort { .. } => Run::Sort(Box::default()),
-            NodeOp::Limit { input, .. } => Run::Limit(Box::new(Op::new(input)), None),
+            NodeOp::Limit { input, .. } => Run::Limit(Box::new(Op::new(input)), None, None),
+            NodeOp::OneTimeFilter { input, .. } => Run::OneTimeFilter(Box::new(Op::new(input)), None),
+            NodeOp::HashLookup { .. } => Run::HashLookup(None),
+            NodeOp::Lateral { left, .. } => Run::Lateral(Box::new(LateralRun::new(left))),
+            NodeOp::Recursive { left, .. } => Run::Recursive(Box::new(RecursiveRun::new(left))),
+            NodeOp::WorkTable(_) => Run::WorkTable(0),
+            NodeOp::Window { input, .. } => Run::Window(WindowRun::new(input)),
             NodeOp::SetOp { left, right, .. } => {
                 Run::SetOp(Box::new(SetOpRun::new(Op::new(left), Op::new(right))))
             }
@@ -161,26 +176,37 @@ impl Op {
                 }
                 Ok(Some(batch))
             }
-            (Run::Function(run), NodeOp::Function { function, args, ty, ordinality, .. }) => {
+            (Run::Function(run), NodeOp::Function { calls, reserve, items }) => {
                 let run = match run {
                     Some(r) => r,
-                    None => run.insert(FunctionRun::open(*function, args, *ty, x)?),
+                    None => run.insert(FunctionRun::open(calls, reserve, items, x).await?),
                 };
-                let mut values = Vec::new();
-                let mut numbers = Vec::new();
-                while values.len() < BATCH_ROWS {
-                    let Some(v) = run.next(x)? else { break };
-                    run.number += 1;
-                    numbers.push(Datum::Int8(run.number));
-                    values.push(v);
-                }
-                if values.is_empty() {
-                    return Ok(None);
-                }
-                let len = values.len();
-                let columns = if *ordinality { vec![values, numbers] } else { vec![values] };
-                Ok(Some(Batch::from_columns(columns, len)))
+                run.next(calls, node.cols.len(), x)
             }
+            (Run::OneTimeFilter(input, holds), NodeOp::OneTimeFilter { input: source, condition }) => {
+                if holds.is_none() {
+                    *holds = Some(x.exprs(condition, &[]).await?.iter().all(Datum::is_true));
+                }
+                if *holds == Some(true) { input.next(source, x).await } else { Ok(None) }
+            }
+            (Run::HashLookup(run), NodeOp::HashLookup { input, keys, values }) => {
+                let run = match run {
+                    Some(r) => r,
+                    None => run.insert(Box::new(HashLookupRun::open(input, values, x)?)),
+                };
+                run.next(input, keys, x).await
+            }
+            (Run::Lateral(run), NodeOp::Lateral { kind, left, right, binds }) => {
+                run.next(*kind, left, right, binds, x).await
+            }
+            (Run::Recursive(run), NodeOp::Recursive { all, left, right, work }) => {
+                run.next(*all, left, right, *work, x).await
+            }
+            (Run::WorkTable(at), NodeOp::WorkTable(work)) => {
+                *at += 1;
+                Ok(x.state.work_tables.get(work).and_then(|batches| batches.get(*at - 1)).cloned())
+            }
+            (Run::Window(run), NodeOp::Window { input, window }) => run.next(input, window, x).await,
             (Run::Input(input), NodeOp::Filter { input: source, predicate, reserve }) => {
                 while let Some(mut b) = input.next(source, x).await? {
                     x.reserve(reserve, b.len()).await?;
@@ -283,22 +309,12 @@ impl Op {
             }
             (Run::Join(run), NodeOp::HashJoin { .. } | NodeOp::LoopJoin { .. }) => run.next(node, x).await,
             (Run::Lookup(run), NodeOp::LookupJoin { .. }) => run.next(node, x).await,
-            (Run::Aggregate(run), NodeOp::Aggregate { input, keys, aggregates }) => {
-                run.next(input, keys, aggregates, x).await
+            (Run::Aggregate(run), NodeOp::Aggregate { input, keys, aggregates, sets }) => {
+                run.next(input, keys, aggregates, sets, x).await
             }
             (Run::Distinct(input, seen), NodeOp::Distinct { input: source, on }) => {
                 while let Some(mut b) = input.next(source, x).await? {
-                    let mut keep = Vec::with_capacity(b.len());
-                    for r in 0..b.len() {
-                        let key: Vec<Datum> = on.iter().map(|s| b.get(*s, r).clone()).collect();
-                        let bytes = key.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES;
-                        let new = seen.insert(key);
-                        if new {
-                            x.state.charge(bytes)?;
-                        }
-                        keep.push(new);
-                    }
-                    b.retain(&keep);
+                    retain_new(&mut b, on, seen, x)?;
                     if !b.is_empty() {
                         return Ok(Some(b));
                     }
@@ -308,24 +324,27 @@ impl Op {
             (Run::Sort(run), NodeOp::Sort { input, keys, top }) => {
                 run.next(input, keys, top.as_ref(), x).await
             }
-            (Run::Limit(input, left), NodeOp::Limit { input: source, limit, offset }) => {
+            (Run::Limit(input, left, last), NodeOp::Limit { input: source, limit, offset, ties }) => {
                 let (rest, skip) = match left {
                     Some(l) => l,
                     None => left.insert(limit_values(limit.as_ref(), offset.as_ref(), x)?),
                 };
                 loop {
-                    if *rest == Some(0) {
+                    if *rest == Some(0) && last.is_none() {
                         return Ok(None);
                     }
                     let Some(mut b) = input.next(source, x).await? else { return Ok(None) };
                     let from = (*skip).min(b.len() as u64);
                     *skip -= from;
-                    let to = match rest {
+                    let mut to = match rest {
                         Some(n) => (from + *n).min(b.len() as u64),
                         None => b.len() as u64,
                     };
                     if let Some(n) = rest {
                         *n -= to - from;
+                    }
+                    if *rest == Some(0) && !ties.is_empty() {
+                        to = end_of_ties(&b, to as usize, ties, last, x)? as u64;
                     }
                     if to > from {
                         if from > 0 || to < b.len() as u64 {
@@ -339,22 +358,57 @@ impl Op {
                 run.next(*op, *all, left, right, x).await
             }
             (Run::Cte(at), NodeOp::Cte { id, slots, .. }) => {
-                if x.state.ctes[*id].is_none() {
-                    let plan = x.plan;
-                    let source =
-                        plan.ctes[*id].as_ref().ok_or_else(|| Error::internal("a WITH query has no plan"))?;
-                    let batches = collect(source, x).await?;
-                    x.state.ctes[*id] = Some(Arc::new(batches));
-                }
-                let batches = x.state.ctes[*id].as_ref().map(Arc::clone).unwrap_or_default();
-                let Some(b) = batches.get(*at) else { return Ok(None) };
-                *at += 1;
-                let columns = slots.iter().map(|s| b.column(*s).to_vec()).collect();
-                Ok(Some(Batch::from_columns(columns, b.len())))
+                let source =
+                    x.plan.ctes[*id].as_ref().ok_or_else(|| Error::internal("a WITH query has no plan"))?;
+                spool::read(source, slots, at, x).await
             }
             _ => Err(Error::internal("an operator's state does not fit its node")),
         }
     }
+}
+
+/// Where the rows end that tie with `last`, or else with the row before `end`. `last` is set while more may follow.
+fn end_of_ties(
+    b: &Batch,
+    mut end: usize,
+    ties: &[Expr],
+    last: &mut Option<Vec<Datum>>,
+    x: &Exec<'_>,
+) -> Result<usize, Error> {
+    let keys = |r| eval_all(ties, RowRef::Batch(b, r), x);
+    let wanted = last.take().map_or_else(|| keys(end - 1), Ok)?;
+    while end < b.len() && keys(end)? == wanted {
+        end += 1;
+    }
+    *last = (end == b.len()).then_some(wanted);
+    Ok(end)
+}
+
+/// The values of expressions for a row.
+pub(super) fn eval_all(exprs: &[Expr], row: RowRef<'_>, x: &Exec<'_>) -> Result<Vec<Datum>, Error> {
+    let cx = x.cx();
+    exprs.iter().map(|e| eval(e, row, &cx)).collect()
+}
+
+/// Drops the rows whose values in these slots were seen before.
+pub(super) fn retain_new(
+    b: &mut Batch,
+    slots: &[usize],
+    seen: &mut FxHashSet<Vec<Datum>>,
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    let mut keep = Vec::with_capacity(b.len());
+    for r in 0..b.len() {
+        let key: Vec<Datum> = slots.iter().map(|s| b.get(*s, r).clone()).collect();
+        let bytes = key.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES;
+        let new = seen.insert(key);
+        if new {
+            x.state.charge(bytes)?;
+        }
+        keep.push(new);
+    }
+    b.retain(&keep);
+    Ok(())
 }
 
 /// LIMIT and OFFSET as numbers.
@@ -403,12 +457,11 @@ pub(crate) async fn apply_item(item: &ApplyItem, row: RowRef<'_>, x: &mut Exec<'
             for ((k, _), v) in binds.iter().zip(values) {
                 x.state.outers[*k] = v;
             }
-            let before = x.state.memory.held();
+            let before = x.state.transient();
             let answer = x.run_sub(*sub, kind).await?;
             let value = sub_value(kind, &left_values, &answer, &x.cx())?;
             // What the subquery held is gone with it.
-            let held = x.state.memory.held().saturating_sub(before);
-            x.state.release(held);
+            x.state.release_since(before);
             Ok(value)
         }
         ApplyItem::SetVal { sequence, value, called } => {
@@ -489,133 +542,4 @@ pub(crate) async fn lock_row(
         }
     }
     Ok(Some(row))
-}
-
-/// A set-returning function in progress.
-struct FunctionRun {
-    state: FunctionState,
-    number: i64,
-}
-
-enum FunctionState {
-    Done,
-    Int {
-        next: i64,
-        last: i64,
-        step: i64,
-        narrow: bool,
-    },
-    /// Anything with `+` and an order.
-    Step {
-        next: Datum,
-        last: Datum,
-        step: Datum,
-        up: bool,
-        add: isochrone_types::ResolvedFunction,
-    },
-    Items(std::vec::IntoIter<Datum>),
-    /// The next item of an array.
-    Unnest(Arc<isochrone_types::Array>, usize),
-}
-
-impl FunctionRun {
-    fn open(function: SetFunction, args: &[Expr], ty: Type, x: &Exec<'_>) -> Result<FunctionRun, Error> {
-        let cx = x.cx();
-        let values = args.iter().map(|e| eval(e, RowRef::NONE, &cx)).collect::<Result<Vec<_>, _>>()?;
-        let zero = || Error::invalid_parameter("step size cannot equal zero");
-        let state = match function {
-            SetFunction::Scalar => FunctionState::Items(values.into_iter()),
-            SetFunction::Unnest => match values.first() {
-                Some(Datum::Array(a)) => FunctionState::Unnest(a.clone(), 0),
-                _ => FunctionState::Done,
-            },
-            SetFunction::RegexpMatches => {
-                FunctionState::Items(isochrone_types::function::regexp_matches(&values, x.eval)?.into_iter())
-            }
-            _ if values.iter().any(Datum::is_null) => FunctionState::Done,
-            SetFunction::SeriesInt => {
-                let number = |i: usize| values.get(i).and_then(Datum::as_i64);
-                let (Some(next), Some(last)) = (number(0), number(1)) else {
-                    return Err(Error::internal("generate_series has no numbers"));
-                };
-                let step = number(2).unwrap_or(1);
-                if step == 0 {
-                    return Err(zero());
-                }
-                FunctionState::Int { next, last, step, narrow: ty == Type::Int4 }
-            }
-            SetFunction::SeriesNumeric | SetFunction::SeriesTime => {
-                let mut it = values.into_iter();
-                let (next, last) = (it.next().unwrap_or_default(), it.next().unwrap_or_default());
-                let (step, nothing) = match function {
-                    SetFunction::SeriesNumeric => {
-                        let convert = |n: i32| {
-                            cast(
-                                Datum::Int4(n),
-                                &Type::Int4,
-                                &Type::Numeric(None),
-                                CastContext::Implicit,
-                                x.eval.settings,
-                            )
-                        };
-                        (it.next().map_or_else(|| convert(1), Ok)?, convert(0)?)
-                    }
-                    _ => {
-                        (it.next().unwrap_or_default(), Datum::Interval(isochrone_types::Interval::default()))
-                    }
-                };
-                for (d, name) in [(&next, "start value"), (&last, "stop value"), (&step, "step size")] {
-                    if let Datum::Numeric(n) = d
-                        && !n.is_finite()
-                    {
-                        let what = if n.is_nan() { "NaN" } else { "infinity" };
-                        return Err(Error::invalid_parameter(format!("{name} cannot be {what}")));
-                    }
-                }
-                if step == nothing {
-                    return Err(zero());
-                }
-                let step_ty = if function == SetFunction::SeriesTime {
-                    Type::Interval(None)
-                } else {
-                    Type::Numeric(None)
-                };
-                let add = resolve_operator("+", Some(&ty), &step_ty)?;
-                FunctionState::Step { next, last, up: step > nothing, step, add }
-            }
-        };
-        Ok(FunctionRun { state, number: 0 })
-    }
-
-    fn next(&mut self, x: &Exec<'_>) -> Result<Option<Datum>, Error> {
-        match &mut self.state {
-            FunctionState::Done => Ok(None),
-            FunctionState::Items(items) => Ok(items.next()),
-            FunctionState::Unnest(array, at) => {
-                *at += 1;
-                Ok(array.items.get(*at - 1).cloned())
-            }
-            FunctionState::Int { next, last, step, narrow } => {
-                let past = if *step > 0 { *next > *last } else { *next < *last };
-                if past {
-                    return Ok(None);
-                }
-                let value = *next;
-                let narrow = *narrow;
-                match next.checked_add(*step) {
-                    Some(n) => *next = n,
-                    None => self.state = FunctionState::Done,
-                }
-                Ok(Some(if narrow { Datum::Int4(value as i32) } else { Datum::Int8(value) }))
-            }
-            FunctionState::Step { next, last, step, up, add } => {
-                let past = if *up { *next > *last } else { *next < *last };
-                if past {
-                    return Ok(None);
-                }
-                let following = add.call(&[next.clone(), step.clone()], x.eval)?;
-                Ok(Some(std::mem::replace(next, following)))
-            }
-        }
-    }
 }

@@ -12,7 +12,7 @@ use super::ops::{Op, limit_values};
 use super::{Exec, ROW_BYTES};
 use crate::plan::expr::{Expr, Kind};
 use crate::plan::node::{AggregateNode, Node, SortNodeKey};
-use crate::plan::rel::SetOpKind;
+use crate::plan::rel::{GroupingSet, SetOpKind};
 
 fn compare_keys<'d>(
     keys: &[SortNodeKey],
@@ -248,10 +248,11 @@ impl AggregateRun {
         input: &Node,
         keys: &[Expr],
         aggregates: &[AggregateNode],
+        sets: &[GroupingSet],
         x: &mut Exec<'_>,
     ) -> Result<Option<Batch>, Error> {
         if self.result.is_none() {
-            self.result = Some(group(input, keys, aggregates, x).await?);
+            self.result = Some(group(input, keys, aggregates, sets, x).await?);
         }
         Ok(self.result.as_mut().and_then(VecDeque::pop_front))
     }
@@ -261,6 +262,7 @@ async fn group(
     input: &Node,
     keys: &[Expr],
     aggregates: &[AggregateNode],
+    sets: &[GroupingSet],
     x: &mut Exec<'_>,
 ) -> Result<VecDeque<Batch>, Error> {
     let mut op = Op::new(input);
@@ -269,11 +271,22 @@ async fn group(
     if keys.is_empty() {
         groups.push(Group::new(Vec::new(), aggregates));
     }
+    // An empty grouping set has its row even if no row comes.
+    for key in sets.iter().filter_map(|set| set.iter().cloned().collect::<Option<Vec<Datum>>>()) {
+        x.state.charge(Group::bytes(&key, aggregates))?;
+        by_key.insert(key.clone(), groups.len());
+        groups.push(Group::new(key, aggregates));
+    }
+    let all_keys = [GroupingSet::new()];
+    let sets = if sets.is_empty() { &all_keys } else { sets };
     let mut key: Vec<Datum> = Vec::new();
     let mut args: Vec<Datum> = Vec::new();
     while let Some(b) = op.next(input, x).await? {
         let mut bytes = 0;
-        for r in 0..b.len() {
+        for (r, set) in (0..b.len()).flat_map(|r| sets.iter().map(move |set| (r, set))) {
+            if !set.is_empty() {
+                x.eval.settings.interrupt.check()?;
+            }
             if bytes >= UNPAID_BYTES {
                 x.state.charge(std::mem::take(&mut bytes))?;
             }
@@ -283,8 +296,11 @@ async fn group(
                 0
             } else {
                 key.clear();
-                for k in keys {
-                    key.push(eval(k, row, &cx)?);
+                for (i, k) in keys.iter().enumerate() {
+                    key.push(match set.get(i) {
+                        Some(Some(constant)) => constant.clone(),
+                        _ => eval(k, row, &cx)?,
+                    });
                 }
                 match by_key.get(&key) {
                     Some(at) => *at,

@@ -9,7 +9,8 @@ use super::expr::{ColId, Expr, Kind, SubKind};
 use super::node::{
     AggregateNode, ApplyItem, Exprs, LockTarget, Node, NodeOp, Reserve, SortNodeKey, SubPlan, VirtualRef,
 };
-use super::rel::{JoinKind, Rel, SetOpKind, SortKey};
+use super::rel::{GroupingSet, JoinKind, Rel, SetOpKind, SortKey};
+use super::simplify::simplify;
 use crate::bind::{Binder, Bound};
 use crate::parse_locks::RowWait;
 
@@ -39,7 +40,12 @@ pub(crate) struct Planner<'p, 'a> {
     pub binder: &'p mut Binder<'a>,
     ctes: Vec<Option<Node>>,
     subs: Vec<SubPlan>,
-    outer: BTreeMap<ColId, usize>,
+    /// Outer columns so far.
+    pub outers: usize,
+    /// What is being planned may run many times in one execution.
+    pub repeated: bool,
+    /// Something locks rows.
+    pub locks: bool,
     nodes: usize,
     pub used: BTreeSet<ColId>,
     /// First columns of the tables that are read for SKIP LOCKED.
@@ -72,7 +78,9 @@ impl<'p, 'a> Planner<'p, 'a> {
             binder,
             ctes: Vec::new(),
             subs: Vec::new(),
-            outer: BTreeMap::new(),
+            outers: 0,
+            repeated: false,
+            locks: false,
             nodes: 0,
             used: BTreeSet::new(),
             peeked: BTreeSet::new(),
@@ -85,7 +93,7 @@ impl<'p, 'a> Planner<'p, 'a> {
     }
 
     pub fn finish(self) -> Parts {
-        Parts { ctes: self.ctes, subs: self.subs, outers: self.outer.len(), nodes: self.nodes }
+        Parts { ctes: self.ctes, subs: self.subs, outers: self.outers, nodes: self.nodes }
     }
 
     pub fn cte_count(&self) -> usize {
@@ -95,29 +103,7 @@ impl<'p, 'a> Planner<'p, 'a> {
     /// Notes every column that anything in the statement refers to: scans decode no others.
     pub fn collect_used(&mut self, bound: &Bound) {
         let mut used = BTreeSet::new();
-        let mut add_rel = |r: &Rel| {
-            r.visit(&mut |e| {
-                if let Kind::Col(c) = e.kind {
-                    used.insert(c);
-                }
-            });
-            r.visit_rels(&mut |r| match r {
-                Rel::Distinct { on, .. } => used.extend(on),
-                Rel::SetOp { left_cols, right_cols, cols, .. } => {
-                    used.extend(left_cols);
-                    used.extend(right_cols);
-                    used.extend(cols);
-                }
-                Rel::Lock { table, cols, .. } => {
-                    for (id, _) in &table.primary.columns {
-                        if let Some(p) = table.position(*id) {
-                            used.insert(cols[p]);
-                        }
-                    }
-                }
-                _ => {}
-            });
-        };
+        let mut add_rel = |r: &Rel| note_used(r, &mut used);
         for c in &self.binder.ctes {
             add_rel(&c.rel);
         }
@@ -154,31 +140,13 @@ impl<'p, 'a> Planner<'p, 'a> {
         }
         for e in exprs {
             e.columns(&mut used);
-            e.visit(&mut |e| {
+            e.visit_own(&mut |e| {
                 if let Kind::Sub(s) = &e.kind {
                     used.extend(&s.cols);
+                    note_used(&s.rel, &mut used);
                 }
             });
         }
-        // Subqueries' outputs are referred to by their place.
-        let mut subs = BTreeSet::new();
-        let mut add_subs = |r: &Rel| {
-            r.visit(&mut |e| {
-                if let Kind::Sub(s) = &e.kind {
-                    subs.extend(s.cols.iter().copied());
-                }
-            })
-        };
-        for c in &self.binder.ctes {
-            add_subs(&c.rel);
-        }
-        match bound {
-            Bound::Query(q) => add_subs(&q.rel),
-            Bound::Insert(i) => add_subs(&i.source),
-            Bound::Update(u) => add_subs(&u.rel),
-            Bound::Delete(d) => add_subs(&d.rel),
-        }
-        used.extend(subs);
         for c in &self.binder.ctes {
             used.extend(c.out.iter().map(|o| o.col));
         }
@@ -199,7 +167,17 @@ impl<'p, 'a> Planner<'p, 'a> {
     }
 
     pub fn node(&mut self, op: NodeOp, cols: Vec<ColId>, rows: f64, cost: f64) -> Node {
-        Node { id: self.new_id(), op, cols, rows: rows.max(1.0), cost, order: Vec::new() }
+        let mut node = Node {
+            id: self.new_id(),
+            op,
+            cols,
+            rows: rows.max(1.0),
+            cost,
+            order: Vec::new(),
+            invariant: false,
+        };
+        node.invariant = self.repeated && super::correlated::is_invariant(&node);
+        node
     }
 
     /// Plans a tree whose output must satisfy the predicates.
@@ -210,14 +188,17 @@ impl<'p, 'a> Planner<'p, 'a> {
                 self.filter(node, predicates)
             }
             Rel::Filter { input, predicates: more } => {
-                predicates.extend(more);
+                let above = std::mem::replace(&mut predicates, simplify(more));
+                predicates.extend(above);
                 self.plan(*input, predicates, hint)
             }
             Rel::Table { .. } | Rel::Join { .. } => self.plan_joins(rel, predicates, hint),
             Rel::Virtual { table, cols, alias } => {
                 let columns: Vec<usize> = (0..cols.len()).filter(|p| self.used.contains(&cols[*p])).collect();
                 let out: Vec<ColId> = columns.iter().map(|p| cols[*p]).collect();
-                let (plain, rest) = split_subqueries(predicates);
+                let (below, mut rest) = self.split_at_lookup(predicates);
+                let (plain, subs) = split_subqueries(below);
+                rest.extend(subs);
                 let filter =
                     if plain.is_empty() { None } else { Some(self.physical(Expr::and(plain), &out)?) };
                 let op = NodeOp::Virtual { table: VirtualRef(table), alias, columns, filter };
@@ -229,19 +210,33 @@ impl<'p, 'a> Planner<'p, 'a> {
                 let mut physical = Vec::with_capacity(rows.len());
                 for r in rows {
                     // Subqueries in VALUES see no row: only enclosing queries.
-                    physical.push(
-                        r.into_iter().map(|e| self.physical_in_values(e)).collect::<Result<Vec<_>, _>>()?,
-                    );
+                    physical
+                        .push(r.into_iter().map(|e| self.physical(e, &[])).collect::<Result<Vec<_>, _>>()?);
                 }
                 let reserve = physical.iter().map(|r| reserve(r.iter())).fold(Vec::new(), max_reserve);
                 let node = self.node(NodeOp::Values { rows: physical, reserve }, cols, count, count);
                 self.filter(node, predicates)
             }
-            Rel::Function { function, name, args, cols } => {
-                let ty = self.binder.cols[cols[0] as usize].ty;
-                let ordinality = cols.len() > 1;
-                let args = args.into_iter().map(|e| self.physical(e, &[])).collect::<Result<Vec<_>, _>>()?;
-                let op = NodeOp::Function { function, name, args, ty, ordinality };
+            Rel::Lateral { kind, left, right, on } => self.lateral(kind, *left, *right, on, predicates, hint),
+            Rel::Window { input, window } => self.window(*input, window, predicates),
+            Rel::Recursive { all, left, right, sides, work, cols } => {
+                let node = self.recursive(all, [left, right], sides, work, cols)?;
+                self.filter(node, predicates)
+            }
+            Rel::WorkTable { work, cols } => {
+                let Kind::Outer(work) = work.kind else {
+                    return Err(Error::internal("a work table is read outside its union"));
+                };
+                let node = self.node(NodeOp::WorkTable(work), cols, 10.0, 10.0);
+                self.filter(node, predicates)
+            }
+            Rel::Function { mut calls, cols } => {
+                let (mut row, mut items) = (Vec::new(), Vec::new());
+                for e in calls.iter_mut().flat_map(|c| &mut c.args) {
+                    self.lift(e, &mut row, &mut items)?;
+                }
+                let reserve = reserve(calls.iter().flat_map(|c| &c.args));
+                let op = NodeOp::Function { calls, reserve, items };
                 let node = self.node(op, cols, ROWS_UNKNOWN, ROWS_UNKNOWN);
                 self.filter(node, predicates)
             }
@@ -289,16 +284,17 @@ impl<'p, 'a> Planner<'p, 'a> {
                 let node = self.project(input, cols, exprs)?;
                 self.filter(node, above)
             }
-            Rel::Aggregate { input, keys, aggregates } => {
+            Rel::Aggregate { input, keys, aggregates, sets } => {
                 let mut below = Vec::new();
                 let mut above = Vec::new();
                 for p in predicates {
                     let mut cols = BTreeSet::new();
                     p.columns(&mut cols);
                     // Only columns that the grouping passes on; without keys the one row would be lost.
-                    let passes = cols.iter().all(|c| {
-                        keys.iter().any(|(k, e)| k == c && matches!(e.kind, Kind::Col(x) if x == *c))
-                    });
+                    let passes = sets.is_empty()
+                        && cols.iter().all(|c| {
+                            keys.iter().any(|(k, e)| k == c && matches!(e.kind, Kind::Col(x) if x == *c))
+                        });
                     if !keys.is_empty() && !cols.is_empty() && passes && !p.has_subquery() && !p.is_volatile()
                     {
                         below.push(p);
@@ -306,7 +302,7 @@ impl<'p, 'a> Planner<'p, 'a> {
                         above.push(p);
                     }
                 }
-                let node = self.aggregate(*input, below, keys, aggregates)?;
+                let node = self.aggregate(*input, below, keys, aggregates, sets)?;
                 self.filter(node, above)
             }
             Rel::Distinct { input, on } => {
@@ -338,11 +334,11 @@ impl<'p, 'a> Planner<'p, 'a> {
                 let node = self.sort(*input, predicates, keys, hint, None)?;
                 Ok(node)
             }
-            Rel::Limit { input, limit, offset } => {
+            Rel::Limit { input, limit, offset, mut ties } => {
                 let limit = limit.map(|e| self.physical(e, &[])).transpose()?;
                 let offset = offset.map(|e| self.physical(e, &[])).transpose()?;
                 let first = Hint { first_rows: limit.is_some(), ..hint.clone() };
-                let top = limit.clone().map(|l| (l, offset.clone()));
+                let top = limit.clone().filter(|_| ties.is_empty()).map(|l| (l, offset.clone()));
                 let input = match *input {
                     Rel::Sort { input, keys } => self.sort(*input, Vec::new(), keys, &first, top)?,
                     Rel::Project { input, exprs } => {
@@ -350,6 +346,7 @@ impl<'p, 'a> Planner<'p, 'a> {
                     }
                     other => self.plan(other, Vec::new(), &first)?,
                 };
+                let input = self.attach(input, &mut ties)?;
                 let rows = match &limit {
                     Some(Expr { kind: Kind::Const(d), .. }) => d.as_i64().unwrap_or(100) as f64,
                     Some(_) => 100.0,
@@ -357,21 +354,18 @@ impl<'p, 'a> Planner<'p, 'a> {
                 };
                 let (cols, order) = (input.cols.clone(), input.order.clone());
                 let (rows, cost) = (rows.min(input.rows), input.cost);
-                let mut node =
-                    self.node(NodeOp::Limit { input: Box::new(input), limit, offset }, cols, rows, cost);
+                let mut node = self.node(
+                    NodeOp::Limit { input: Box::new(input), limit, offset, ties },
+                    cols,
+                    rows,
+                    cost,
+                );
                 node.order = order;
                 self.filter(node, predicates)
             }
             Rel::SetOp { op, all, left, left_cols, right, right_cols, cols } => {
-                let mut sides = Vec::new();
-                for (rel, side) in [(*left, left_cols), (*right, right_cols)] {
-                    let node = self.plan(rel, Vec::new(), &Hint::default())?;
-                    let exprs: Vec<Expr> = side.iter().map(|c| self.col(*c)).collect();
-                    let exact = node.cols == side;
-                    sides.push(if exact { node } else { self.project(node, side, exprs)? });
-                }
-                let right = sides.pop().expect("two sides were planned");
-                let left = sides.pop().expect("two sides were planned");
+                let left = self.plan_columns(*left, left_cols)?;
+                let right = self.plan_columns(*right, right_cols)?;
                 let rows = match op {
                     SetOpKind::Union => left.rows + right.rows,
                     _ => left.rows,
@@ -398,6 +392,7 @@ impl<'p, 'a> Planner<'p, 'a> {
                 self.filter(node, predicates)
             }
             Rel::Lock { input, table, cols, predicates: conditions, lock, wait, outer } => {
+                self.locks = true;
                 if wait == RowWait::Skip {
                     self.peeked.extend(cols.first());
                 }
@@ -417,11 +412,18 @@ impl<'p, 'a> Planner<'p, 'a> {
         }
     }
 
+    /// Plans a tree so that exactly these columns come out.
+    pub fn plan_columns(&mut self, rel: Rel, cols: Vec<ColId>) -> Result<Node, Error> {
+        let node = self.plan(rel, Vec::new(), &Hint::default())?;
+        let exprs = cols.iter().map(|c| self.col(*c)).collect();
+        if node.cols == cols { Ok(node) } else { self.project(node, cols, exprs) }
+    }
+
     pub fn col(&self, c: ColId) -> Expr {
         Expr::col(c, self.binder.cols.get(c as usize).map_or(Type::Bool, |i| i.ty))
     }
 
-    fn sort(
+    pub fn sort(
         &mut self,
         input: Rel,
         predicates: Vec<Expr>,
@@ -438,12 +440,30 @@ impl<'p, 'a> Planner<'p, 'a> {
             first_rows: hint.first_rows,
             lock: hint.lock,
         };
-        let mut node = self.plan(input, predicates, &inner)?;
+        let node = self.plan(input, predicates, &inner)?;
+        self.sorted(node, keys, top)
+    }
+
+    /// Puts a sort on a node, unless its rows come in that order.
+    fn sorted(
+        &mut self,
+        mut node: Node,
+        keys: Vec<SortKey>,
+        top: Option<(Expr, Option<Expr>)>,
+    ) -> Result<Node, Error> {
+        // Only a scan knows that a column has no NULLs: outer joins and grouping sets add them.
+        let mut source = &node;
+        while let Some(input) = source.inputs().first()
+            && !matches!(source.op, NodeOp::Sort { .. })
+        {
+            source = input;
+        }
+        let scanned = matches!(source.op, NodeOp::Scan(_));
         let ordered = keys.len() <= node.order.len()
             && keys.iter().zip(&node.order).all(|(k, (c, desc, nulls_first))| {
                 matches!(k.expr.kind, Kind::Col(x) if x == *c)
                     && k.desc == *desc
-                    && (k.nulls_first == *nulls_first || self.never_null(*c))
+                    && (k.nulls_first == *nulls_first || scanned && self.never_null(*c))
             });
         if ordered || keys.is_empty() {
             return Ok(node);
@@ -486,6 +506,7 @@ impl<'p, 'a> Planner<'p, 'a> {
         below: Vec<Expr>,
         keys: Vec<(ColId, Expr)>,
         aggregates: Vec<(ColId, super::rel::Aggregate)>,
+        sets: Vec<GroupingSet>,
     ) -> Result<Node, Error> {
         // min and max of an indexed column read one end of the index.
         let mut node = None;
@@ -511,7 +532,12 @@ impl<'p, 'a> Planner<'p, 'a> {
             if candidate.order.first().is_some_and(|(x, d, _)| *x == c && *d == desc) {
                 let one = Expr::constant(Datum::Int8(1), Type::Int8);
                 let (cols, cost) = (candidate.cols.clone(), candidate.cost);
-                let op = NodeOp::Limit { input: Box::new(candidate), limit: Some(one), offset: None };
+                let op = NodeOp::Limit {
+                    input: Box::new(candidate),
+                    limit: Some(one),
+                    offset: None,
+                    ties: Vec::new(),
+                };
                 node = Some(self.node(op, cols, 1.0, cost));
             }
         }
@@ -545,8 +571,14 @@ impl<'p, 'a> Planner<'p, 'a> {
         }
         let rows = if keys.is_empty() { 1.0 } else { (input.rows / 10.0).max(1.0) };
         let cost = input.cost + input.rows;
-        let op = NodeOp::Aggregate { input: Box::new(input), keys: key_exprs, aggregates: nodes };
+        let op = NodeOp::Aggregate { input: Box::new(input), keys: key_exprs, aggregates: nodes, sets };
         Ok(self.node(op, cols, rows, cost))
+    }
+
+    /// Puts an operator on a node that keeps its columns, order and estimates.
+    pub fn over(&mut self, input: Node, op: impl FnOnce(Box<Node>) -> NodeOp) -> Node {
+        let (cols, rows, cost, order) = (input.cols.clone(), input.rows, input.cost, input.order.clone());
+        Node { order, ..self.node(op(Box::new(input)), cols, rows, cost) }
     }
 
     /// Puts a projection on a node.
@@ -564,6 +596,18 @@ impl<'p, 'a> Planner<'p, 'a> {
 
     /// Puts a filter on a node: what needs subqueries after what does not.
     pub fn filter(&mut self, mut node: Node, predicates: Vec<Expr>) -> Result<Node, Error> {
+        if predicates.is_empty() {
+            return Ok(node);
+        }
+        let (once, mut predicates): (Vec<Expr>, Vec<Expr>) =
+            predicates.into_iter().partition(|p| !p.refers_to(&node.cols) && !p.is_volatile());
+        if node.invariant {
+            (node, predicates) = self.hash_lookup(node, predicates)?;
+        }
+        if !once.is_empty() {
+            let condition = self.exprs(vec![Expr::and(once)], &[])?;
+            node = self.over(node, |input| NodeOp::OneTimeFilter { input, condition });
+        }
         let (plain, subs) = split_subqueries(predicates);
         for group in [plain, subs] {
             if group.is_empty() {
@@ -628,15 +672,6 @@ impl<'p, 'a> Planner<'p, 'a> {
         Ok(e)
     }
 
-    fn physical_in_values(&mut self, e: Expr) -> Result<Expr, Error> {
-        self.physical(e, &[])
-    }
-
-    fn outer_index(&mut self, c: ColId) -> usize {
-        let next = self.outer.len();
-        *self.outer.entry(c).or_insert(next)
-    }
-
     /// Replaces columns by slots and subqueries by their values or by columns of an Apply.
     fn lift(&mut self, e: &mut Expr, cols: &mut Vec<ColId>, items: &mut Vec<ApplyItem>) -> Result<(), Error> {
         let mut error = None;
@@ -670,30 +705,17 @@ impl<'p, 'a> Planner<'p, 'a> {
                 let free = sub.rel.free();
                 let mut correlated = !free.is_empty();
                 sub.rel.visit(&mut |e| correlated |= matches!(e.kind, Kind::Outer(_)));
-                let mut binds = Vec::new();
-                let mut map = BTreeMap::new();
-                for c in free {
-                    let k = self.outer_index(c);
-                    map.insert(c, k);
-                    let ty = self.col(c).ty;
-                    binds.push((k, Expr::new(Kind::Slot(slot(cols, c)?), ty)));
-                }
-                if !map.is_empty() {
-                    sub.rel.rewrite(&mut |e| {
-                        if let Kind::Col(c) = e.kind
-                            && let Some(k) = map.get(&c)
-                        {
-                            e.kind = Kind::Outer(*k);
-                        }
-                    });
-                }
+                let outers = self.make_outer(free);
+                outers.replace_in(&mut sub.rel);
+                let value = |(k, s): (usize, usize)| (k, Expr::new(Kind::Slot(s), self.col(cols[s]).ty));
+                let binds = outers.binds(cols)?.into_iter().map(value).collect();
                 let rel = match sub.kind {
                     // One row decides EXISTS; two decide that a scalar has too many.
                     SubKind::Exists => limited(sub.rel, 1),
                     SubKind::Scalar => limited(sub.rel, 2),
                     _ => sub.rel,
                 };
-                let node = self.plan(rel, Vec::new(), &Hint::default())?;
+                let node = self.repeating(correlated, |p| p.plan(rel, Vec::new(), &Hint::default()))?;
                 let slots = match sub.kind {
                     SubKind::Exists => Vec::new(),
                     _ => sub.cols.iter().map(|c| slot(&node.cols, *c)).collect::<Result<_, _>>()?,
@@ -726,8 +748,39 @@ impl<'p, 'a> Planner<'p, 'a> {
     }
 }
 
+/// Adds the columns that anything in the tree refers to, by id or by place.
+fn note_used(r: &Rel, used: &mut BTreeSet<ColId>) {
+    r.visit(&mut |e| match &e.kind {
+        Kind::Col(c) => used.extend([c]),
+        Kind::Sub(s) => used.extend(&s.cols),
+        _ => {}
+    });
+    r.visit_rels(&mut |r| match r {
+        Rel::Distinct { on, .. } => used.extend(on),
+        Rel::SetOp { left_cols, right_cols, cols, .. } => {
+            used.extend(left_cols);
+            used.extend(right_cols);
+            used.extend(cols);
+        }
+        Rel::Recursive { sides, .. } => used.extend(sides.iter().flatten()),
+        Rel::Lock { table, cols, .. } => {
+            for (id, _) in &table.primary.columns {
+                if let Some(p) = table.position(*id) {
+                    used.insert(cols[p]);
+                }
+            }
+        }
+        _ => {}
+    });
+}
+
 fn limited(rel: Rel, n: i64) -> Rel {
-    Rel::Limit { input: Box::new(rel), limit: Some(Expr::constant(Datum::Int8(n), Type::Int8)), offset: None }
+    Rel::Limit {
+        input: Box::new(rel),
+        limit: Some(Expr::constant(Datum::Int8(n), Type::Int8)),
+        offset: None,
+        ties: Vec::new(),
+    }
 }
 
 fn max_reserve(mut a: Reserve, b: Reserve) -> Reserve {

@@ -188,7 +188,9 @@ fn update_lock(table: &TableDescriptor, mut changed: impl FnMut(usize) -> bool) 
 fn scan_of(node: &Node) -> Option<&super::node::Scan> {
     match &node.op {
         NodeOp::Scan(s) => Some(s),
-        NodeOp::Filter { input, .. } | NodeOp::Apply { input, .. } => scan_of(input),
+        NodeOp::Filter { input, .. } | NodeOp::Apply { input, .. } | NodeOp::OneTimeFilter { input, .. } => {
+            scan_of(input)
+        }
         _ => None,
     }
 }

@@ -1,5 +1,6 @@
 //! Plans as text, in the manner of PostgreSQL's EXPLAIN.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use isochrone_types::{Settings, text};
@@ -25,6 +26,8 @@ struct Printer<'a> {
     stats: Option<&'a [NodeStats]>,
     lines: Vec<String>,
     settings: Settings,
+    /// WITH queries that were printed.
+    shown: BTreeSet<usize>,
 }
 
 /// The plan's lines.
@@ -42,7 +45,8 @@ fn print(plan: &Plan, stats: Option<&[NodeStats]>) -> Vec<String> {
 }
 
 fn lines(plan: &Plan, stats: Option<&[NodeStats]>) -> Vec<String> {
-    let mut p = Printer { plan, stats, lines: Vec::new(), settings: Settings::default() };
+    let mut p =
+        Printer { plan, stats, lines: Vec::new(), settings: Settings::default(), shown: BTreeSet::new() };
     match &plan.kind {
         PlanKind::Query { node, .. } => p.node(node, 0),
         PlanKind::Insert(i) => {
@@ -131,7 +135,15 @@ impl Printer<'_> {
                 }
             }
             NodeOp::Values { .. } => "Values Scan".to_owned(),
-            NodeOp::Function { name, .. } => format!("Function Scan on {name}"),
+            NodeOp::Function { calls, .. } => match calls.iter().find_map(|c| c.function.as_ref()) {
+                Some(f) => format!("Function Scan on {}", f.name),
+                None => "Function Scan".to_owned(),
+            },
+            NodeOp::OneTimeFilter { .. } => "Result".to_owned(),
+            NodeOp::HashLookup { .. } => "Hash Lookup".to_owned(),
+            NodeOp::Recursive { .. } => "Recursive Union".to_owned(),
+            NodeOp::WorkTable(_) => "WorkTable Scan".to_owned(),
+            NodeOp::Window { .. } => "WindowAgg".to_owned(),
             NodeOp::Filter { .. } => "Filter".to_owned(),
             NodeOp::Project { .. } => "Project".to_owned(),
             NodeOp::HashJoin { kind, .. } => match kind {
@@ -144,7 +156,7 @@ impl Printer<'_> {
                 JoinKind::Left => "Nested Loop Left Join".to_owned(),
                 JoinKind::Full => "Nested Loop Full Join".to_owned(),
             },
-            NodeOp::LookupJoin { kind, .. } => match kind {
+            NodeOp::LookupJoin { kind, .. } | NodeOp::Lateral { kind, .. } => match kind {
                 JoinKind::Left => "Nested Loop Left Join".to_owned(),
                 _ => "Nested Loop".to_owned(),
             },
@@ -175,6 +187,17 @@ impl Printer<'_> {
             NodeOp::Filter { predicate, input, .. } => {
                 let text = self.expr(predicate, &self.names(&input.cols));
                 self.detail(depth, format!("Filter: {text}"));
+            }
+            NodeOp::OneTimeFilter { condition, .. } => {
+                let text =
+                    self.expr(&condition.exprs[0], &vec!["(SubPlan)".to_owned(); condition.items.len()]);
+                self.detail(depth, format!("One-Time Filter: {text}"));
+            }
+            NodeOp::HashLookup { keys, values, .. } => {
+                let names = self.names(&n.cols);
+                let equal = |(k, v)| format!("{} = {}", self.expr(k, &names), self.logical(v));
+                let list: Vec<String> = keys.iter().zip(values).map(equal).collect();
+                self.detail(depth, format!("Hash Cond: ({})", list.join(" AND ")));
             }
             NodeOp::Virtual { filter: Some(f), .. } => {
                 let text = self.expr(f, &self.names(&n.cols));
@@ -221,13 +244,11 @@ impl Printer<'_> {
             self.line(depth + 1, format!("{title}{counts}"));
             self.scan_details(scan, depth + 1);
         }
-        if let NodeOp::Apply { items, .. } = &n.op {
-            for i in items {
-                if let ApplyItem::Sub { sub, .. } = i {
-                    self.detail(depth, format!("SubPlan {sub}"));
-                    let plan = self.plan;
-                    self.node(&plan.subs[*sub].node, depth + 1);
-                }
+        for i in n.items() {
+            if let ApplyItem::Sub { sub, .. } = i {
+                self.detail(depth, format!("SubPlan {sub}"));
+                let plan = self.plan;
+                self.node(&plan.subs[*sub].node, depth + 1);
             }
         }
         let mut initial = Vec::new();
@@ -245,6 +266,7 @@ impl Printer<'_> {
         }
         if let NodeOp::Cte { id, .. } = &n.op
             && let Some(Some(source)) = self.plan.ctes.get(*id)
+            && self.shown.insert(*id)
         {
             self.detail(depth, format!("CTE {id}"));
             self.node(source, depth + 1);

@@ -415,6 +415,16 @@ impl Expr {
         found
     }
 
+    /// Does it refer to one of these columns?
+    pub fn refers_to(&self, cols: &[ColId]) -> bool {
+        self.any(&|e| matches!(e.kind, Kind::Col(c) if cols.contains(&c)))
+    }
+
+    /// Does it refer to a column that an enclosing operator binds?
+    pub fn has_outer(&self) -> bool {
+        self.any(&|e| matches!(e.kind, Kind::Outer(_)))
+    }
+
     /// Does it contain a subquery (before or after physical planning)?
     pub fn has_subquery(&self) -> bool {
         self.any(&|e| matches!(e.kind, Kind::Sub(_) | Kind::SubValue(..)))
@@ -444,7 +454,7 @@ impl Expr {
     }
 }
 
-/// Structural equality: the same computation. Subqueries are never equal.
+/// Structural equality: the same computation. A subquery equals only its copies.
 impl PartialEq for Expr {
     fn eq(&self, other: &Expr) -> bool {
         if self.ty != other.ty {
@@ -452,11 +462,12 @@ impl PartialEq for Expr {
         }
         match (&self.kind, &other.kind) {
             (Kind::Const(a), Kind::Const(b)) => {
-                // Equal numerics may print differently.
+                // Equal numerics, intervals and the like may print differently.
                 std::mem::discriminant(a) == std::mem::discriminant(b)
                     && a == b
-                    && !matches!(a, Datum::Numeric(_) | Datum::Interval(_) | Datum::Bpchar(_))
-                    || matches!((a, b), (Datum::Numeric(x), Datum::Numeric(y)) if format!("{x:?}") == format!("{y:?}"))
+                    && (a.as_i64().is_some()
+                        || matches!(a, Datum::Text(_))
+                        || format!("{a:?}") == format!("{b:?}"))
             }
             (Kind::Col(a), Kind::Col(b)) => a == b,
             (Kind::Slot(a), Kind::Slot(b))
@@ -477,6 +488,19 @@ impl PartialEq for Expr {
             (Kind::Distinct(a), Kind::Distinct(b)) | (Kind::Subscript(a), Kind::Subscript(b)) => a == b,
             (Kind::Case(a, c), Kind::Case(b, d)) => a == b && c == d,
             (Kind::InList(a, c), Kind::InList(b, d)) => a == b && c == d,
+            (Kind::InSet(a, c), Kind::InSet(b, d)) => {
+                a == b && c.has_null == d.has_null && c.values == d.values
+            }
+            (Kind::Quantified(p, c, a), Kind::Quantified(q, d, b)) => {
+                c == d
+                    && a == b
+                    && match (p, q) {
+                        (QuantOp::Compare(p), QuantOp::Compare(q)) => p == q,
+                        (QuantOp::Call(p), QuantOp::Call(q)) => p.name() == q.name(),
+                        _ => false,
+                    }
+            }
+            (Kind::Sub(a), Kind::Sub(b)) => !a.cols.is_empty() && a.cols == b.cols && a.left == b.left,
             _ => false,
         }
     }

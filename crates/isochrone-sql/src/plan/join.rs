@@ -11,6 +11,7 @@ use super::build::{Hint, Planner, reduce_join, selectivity, split_subqueries};
 use super::expr::{ColId, Comparison, Expr, Kind};
 use super::node::{Node, NodeOp};
 use super::rel::{JoinKind, Rel};
+use super::simplify::simplify;
 
 /// Relations that are put in order together: of a larger join, parts are planned by themselves.
 const LEAVES_MAX: usize = 128;
@@ -125,6 +126,14 @@ impl Planner<'_, '_> {
         hint: &Hint,
     ) -> Result<Node, Error> {
         let access = self.access(t, predicates, &BTreeSet::new(), hint);
+        if self.repeated && !access.point && !access.consumed.iter().any(|i| predicates[*i].has_outer()) {
+            // No index serves the correlation: a hash table may.
+            let (below, above) = self.split_at_lookup(predicates.to_vec());
+            if !above.is_empty() {
+                let node = self.plan_table(t, &below, hint)?;
+                return self.filter(node, above);
+            }
+        }
         let rest: Vec<Expr> = predicates
             .iter()
             .enumerate()
@@ -243,7 +252,7 @@ impl Planner<'_, '_> {
         }
         let mut right_preds = Vec::new();
         let mut join_on = Vec::new();
-        for p in on {
+        for p in simplify(on) {
             let mut cols = BTreeSet::new();
             p.columns(&mut cols);
             let movable = kind == JoinKind::Left
@@ -329,6 +338,19 @@ impl Planner<'_, '_> {
                 return Ok(node);
             }
         }
+        // A side that is the same at each opening is hashed once for all of them.
+        let hashable = on.iter().any(|p| equates(p, &left.cols, &right.cols));
+        if kind == JoinKind::Inner && hashable && left.invariant && !right.invariant {
+            return self.join_by_row(kind, right, left, on);
+        }
+        let correlated = || {
+            on.iter().any(|p| {
+                p.any(&|e| matches!(&e.kind, Kind::Sub(s) if e.has_outer() || !s.rel.free().is_empty()))
+            })
+        };
+        if kind != JoinKind::Full && (hashable && right.invariant && !left.invariant || correlated()) {
+            return self.join_by_row(kind, left, right, on);
+        }
         // Equalities between the sides become hash keys.
         let (mut left_keys, mut right_keys, mut residual) = (Vec::new(), Vec::new(), Vec::new());
         for p in on {
@@ -406,6 +428,13 @@ impl Planner<'_, '_> {
     }
 }
 
+/// Is it an equality between something of one side and something of the other?
+fn equates(p: &Expr, left: &[ColId], right: &[ColId]) -> bool {
+    let Kind::Compare(Comparison::Eq, two) = &p.kind else { return false };
+    let sides = [&two[0], &two[1]].map(|e| (e.refers_to(left), e.refers_to(right)));
+    !p.has_subquery() && sides.contains(&(true, false)) && sides.contains(&(false, true))
+}
+
 /// How many relations [`flatten`] could find at most.
 fn relations(rel: &Rel) -> usize {
     match rel {
@@ -420,10 +449,10 @@ fn flatten(rel: Rel, leaves: &mut Vec<Rel>, conditions: &mut Vec<Expr>) {
         Rel::Join { kind: JoinKind::Inner, left, right, on } => {
             flatten(*left, leaves, conditions);
             flatten(*right, leaves, conditions);
-            conditions.extend(on);
+            conditions.extend(simplify(on));
         }
         Rel::Filter { input, predicates } => {
-            conditions.extend(predicates);
+            conditions.extend(simplify(predicates));
             flatten(*input, leaves, conditions);
         }
         Rel::Join { kind, left, right, on } => match reduce_join(kind, &left, &right, conditions) {

@@ -3,20 +3,24 @@
 //! * [`expr`], [`rel`] what the binder makes
 //! * `build` relational trees to [`node`]s, predicates pushed down; `join` order and method of joins; `access` keys
 //!   and ranges of indexes from predicates
+//! * `simplify` conditions; `correlated` what runs once for each row of something else; [`window`] window functions
 //! * `dml` INSERT, UPDATE, DELETE
 //! * `explain` plans as text
 //!
 //! Statistics are one number per table, its row estimate; selectivities are PostgreSQL's defaults in spirit.
-//! Missing: column statistics, decorrelation of subqueries, merge joins, parallel plans, evaluation at the shards.
+//! Missing: column statistics, semi joins, merge joins, parallel plans, evaluation at the shards.
 
 mod access;
 mod build;
+mod correlated;
 mod dml;
 mod explain;
 pub mod expr;
 mod join;
 pub mod node;
 pub mod rel;
+mod simplify;
+pub mod window;
 
 use std::sync::Arc;
 
@@ -172,15 +176,6 @@ fn prepare_here(
     }
     let (kind, columns, read_only) = match bound {
         Bound::Query(q) => {
-            let locks = {
-                let mut locks = false;
-                let mut look = |r: &rel::Rel| locks |= matches!(r, rel::Rel::Lock { .. });
-                q.rel.visit_rels(&mut look);
-                for c in &planner.binder.ctes {
-                    c.rel.visit_rels(&mut look);
-                }
-                locks
-            };
             let columns = q
                 .out
                 .iter()
@@ -196,7 +191,7 @@ fn prepare_here(
                 .collect();
             let node = planner.plan(q.rel, Vec::new(), &build::Hint::default())?;
             let slots = q.out.iter().map(|o| build::slot(&node.cols, o.col)).collect::<Result<_, _>>()?;
-            (PlanKind::Query { node: Box::new(node), slots }, Some(columns), !locks)
+            (PlanKind::Query { node: Box::new(node), slots }, Some(columns), !planner.locks)
         }
         Bound::Insert(i) => {
             let columns = dml::returning_columns(&planner, i.returning.as_deref());

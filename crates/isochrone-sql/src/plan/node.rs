@@ -8,10 +8,11 @@
 use std::sync::Arc;
 
 use isochrone_txn::kv::Lock;
-use isochrone_types::{AggregateSpec, Type};
+use isochrone_types::AggregateSpec;
 
 use super::expr::{ColId, Expr, SubKind};
-use super::rel::{JoinKind, SetFunction, SetOpKind};
+use super::rel::{GroupingSet, JoinKind, SetCall, SetOpKind};
+use super::window::Window;
 use crate::descriptor::TableDescriptor;
 use crate::exec::table::TableReader;
 use crate::parse_locks::RowWait;
@@ -32,6 +33,8 @@ pub struct Node {
     pub cost: f64,
     /// How the output is ordered: column, descending, NULLs first.
     pub order: Vec<(ColId, bool, bool)>,
+    /// It may be opened many times in one execution, and gives the same rows each time.
+    pub invariant: bool,
 }
 
 /// A key column of a lookup.
@@ -180,18 +183,61 @@ pub enum NodeOp {
         /// Sequences per row.
         reserve: Reserve,
     },
-    /// A set-returning function.
+    /// The rows of functions side by side, and their number if the node has a column more.
     Function {
         /// Which.
-        function: SetFunction,
-        /// Name.
-        name: Arc<str>,
-        /// Arguments.
-        args: Vec<Expr>,
-        /// Type of the value.
-        ty: Type,
-        /// With ordinality.
-        ordinality: bool,
+        calls: Vec<SetCall>,
+        /// Sequences that the arguments take from.
+        reserve: Reserve,
+        /// What the arguments need first.
+        items: Vec<ApplyItem>,
+    },
+    /// All rows or none, by a condition that needs no row.
+    OneTimeFilter {
+        /// Input.
+        input: Box<Node>,
+        /// The condition.
+        condition: Exprs,
+    },
+    /// The rows of an invariant input that have a key, from a hash table that lasts for the execution.
+    HashLookup {
+        /// Input.
+        input: Box<Node>,
+        /// Over the input.
+        keys: Vec<Expr>,
+        /// What they must equal; constant for one opening.
+        values: Vec<Expr>,
+    },
+    /// Runs the right side for each row of the left side.
+    Lateral {
+        /// Inner or Left.
+        kind: JoinKind,
+        /// Outer side.
+        left: Box<Node>,
+        /// Inner side.
+        right: Box<Node>,
+        /// Outer columns to bind, and their slots on the left.
+        binds: Vec<(usize, usize)>,
+    },
+    /// A recursive union; both sides have the output's columns in order.
+    Recursive {
+        /// Duplicates stay.
+        all: bool,
+        /// The non-recursive term.
+        left: Box<Node>,
+        /// The recursive term.
+        right: Box<Node>,
+        /// Number of its work table.
+        work: usize,
+    },
+    /// Reads the work table of this number.
+    WorkTable(usize),
+    /// Adds the values of window functions to rows that come in the window's order.
+    Window {
+        /// Input.
+        input: Box<Node>,
+        /// The window and its functions.
+        window: Box<Window>,
     },
     /// Keeps rows.
     Filter {
@@ -260,6 +306,8 @@ pub enum NodeOp {
         keys: Vec<Expr>,
         /// Aggregates.
         aggregates: Vec<AggregateNode>,
+        /// Grouping sets; empty: one, of all keys.
+        sets: Vec<GroupingSet>,
     },
     /// First row of each kind.
     Distinct {
@@ -285,6 +333,8 @@ pub enum NodeOp {
         limit: Option<Expr>,
         /// After.
         offset: Option<Expr>,
+        /// Rows that equal the last one in these come out too.
+        ties: Vec<Expr>,
     },
     /// Set operations; both sides have the output's columns in order.
     SetOp {
@@ -418,7 +468,14 @@ impl Node {
             NodeOp::Scan(s) => s.visit(f),
             NodeOp::Virtual { filter, .. } => filter.iter().for_each(f),
             NodeOp::Values { rows, .. } => rows.iter().flatten().for_each(f),
-            NodeOp::Function { args, .. } => args.iter().for_each(f),
+            NodeOp::Function { calls, items, .. } => {
+                items.iter().for_each(|i| i.visit(f));
+                calls.iter().flat_map(|c| &c.args).for_each(f);
+            }
+            NodeOp::OneTimeFilter { condition, .. } => condition.visit(f),
+            NodeOp::HashLookup { keys, values, .. } => keys.iter().chain(values).for_each(f),
+            NodeOp::Window { window, .. } => window.exprs().for_each(f),
+            NodeOp::Lateral { .. } | NodeOp::Recursive { .. } | NodeOp::WorkTable(_) => {}
             NodeOp::Filter { predicate, .. } => f(predicate),
             NodeOp::Project { exprs, .. } => exprs.iter().for_each(f),
             NodeOp::HashJoin { left_keys, right_keys, residual, .. } => {
@@ -443,9 +500,18 @@ impl Node {
                     o.iter().for_each(f);
                 }
             }
-            NodeOp::Limit { limit, offset, .. } => limit.iter().chain(offset).for_each(f),
+            NodeOp::Limit { limit, offset, ties, .. } => limit.iter().chain(offset).chain(ties).for_each(f),
             NodeOp::Apply { items, .. } => items.iter().for_each(|i| i.visit(f)),
             NodeOp::Lock { target, .. } => target.recheck.visit(f),
+        }
+    }
+
+    /// What it runs beside its inputs, before it evaluates its expressions.
+    pub fn items(&self) -> &[ApplyItem] {
+        match &self.op {
+            NodeOp::Apply { items, .. } | NodeOp::Function { items, .. } => items,
+            NodeOp::OneTimeFilter { condition, .. } => &condition.items,
+            _ => &[],
         }
     }
 
@@ -457,6 +523,7 @@ impl Node {
             | NodeOp::Virtual { .. }
             | NodeOp::Values { .. }
             | NodeOp::Function { .. }
+            | NodeOp::WorkTable(_)
             | NodeOp::Cte { .. } => Vec::new(),
             NodeOp::Filter { input, .. }
             | NodeOp::Project { input, .. }
@@ -465,10 +532,15 @@ impl Node {
             | NodeOp::Sort { input, .. }
             | NodeOp::Limit { input, .. }
             | NodeOp::Apply { input, .. }
+            | NodeOp::OneTimeFilter { input, .. }
+            | NodeOp::HashLookup { input, .. }
+            | NodeOp::Window { input, .. }
             | NodeOp::Lock { input, .. } => vec![input],
             NodeOp::LookupJoin { left, .. } => vec![left],
             NodeOp::HashJoin { left, right, .. }
             | NodeOp::LoopJoin { left, right, .. }
+            | NodeOp::Lateral { left, right, .. }
+            | NodeOp::Recursive { left, right, .. }
             | NodeOp::SetOp { left, right, .. } => vec![left, right],
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Invariants
 //!   R1  A column id is made by exactly one place of the tree; references to ids that nothing below makes belong to
-//!       an enclosing query.
+//!       an enclosing query, or to the left side of a [`Rel::Lateral`]. Copies of a subtree share the ids inside them.
 //!   R2  [`Rel::Aggregate`] gives a group key that is a plain column the id of that column, so that subqueries may
 //!       go on referring to it.
 
@@ -10,9 +10,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_txn::kv::Lock;
-use isochrone_types::{AggregateSpec, Type};
+use isochrone_types::function::sets::SetFunction;
+use isochrone_types::{AggregateSpec, Datum, Type};
 
 use super::expr::{ColId, Expr, Kind};
+use super::window::Window;
 use crate::descriptor::TableDescriptor;
 use crate::parse_locks::RowWait;
 use crate::relation::VirtualTable;
@@ -75,21 +77,23 @@ pub struct SortKey {
     pub nulls_first: bool,
 }
 
-/// Functions that return sets.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SetFunction {
-    /// generate_series over integers of one type.
-    SeriesInt,
-    /// generate_series over numeric.
-    SeriesNumeric,
-    /// generate_series over timestamps with an interval.
-    SeriesTime,
-    /// unnest of an array.
-    Unnest,
-    /// regexp_matches: the groups of every match.
-    RegexpMatches,
-    /// A scalar function: one row.
-    Scalar,
+/// One grouping set: for each group key, the constant that stands in its place, if one does.
+pub type GroupingSet = Vec<Option<Datum>>;
+
+/// A function as a source of rows.
+#[derive(Clone, Debug)]
+pub struct SetCall {
+    /// Which; `None`: one row, which is the arguments.
+    pub function: Option<SetFunction>,
+    /// Arguments.
+    pub args: Vec<Expr>,
+}
+
+impl SetCall {
+    /// Columns of its rows.
+    pub fn width(&self) -> usize {
+        self.function.as_ref().map_or(self.args.len(), |f| f.columns.len())
+    }
 }
 
 /// A relational tree.
@@ -122,16 +126,52 @@ pub enum Rel {
         /// Rows of expressions.
         rows: Vec<Vec<Expr>>,
     },
-    /// A function in FROM.
+    /// The rows of functions side by side; NULLs stand for those that have ended.
     Function {
         /// Which.
-        function: SetFunction,
-        /// Its name.
-        name: Arc<str>,
-        /// Arguments.
-        args: Vec<Expr>,
-        /// Output: the value, and with ordinality its number.
+        calls: Vec<SetCall>,
+        /// Output: their columns, and with ordinality the row's number.
         cols: Vec<ColId>,
+    },
+    /// A join whose right side refers to the columns of its left side.
+    Lateral {
+        /// Inner or Left.
+        kind: JoinKind,
+        /// Left side.
+        left: Box<Rel>,
+        /// Right side.
+        right: Box<Rel>,
+        /// Conditions, all of which must hold.
+        on: Vec<Expr>,
+    },
+    /// A recursive union.
+    Recursive {
+        /// Keep duplicates.
+        all: bool,
+        /// The non-recursive term.
+        left: Box<Rel>,
+        /// The recursive term.
+        right: Box<Rel>,
+        /// Columns of the two.
+        sides: [Vec<ColId>; 2],
+        /// Stands for the work table: what reads that is correlated with this column.
+        work: ColId,
+        /// Output.
+        cols: Vec<ColId>,
+    },
+    /// The rows that the last iteration of a recursive union added.
+    WorkTable {
+        /// The union's `work` column.
+        work: Box<Expr>,
+        /// Output.
+        cols: Vec<ColId>,
+    },
+    /// Adds the values of window functions.
+    Window {
+        /// Input.
+        input: Box<Rel>,
+        /// The window and its functions.
+        window: Box<Window>,
     },
     /// A join.
     Join {
@@ -166,6 +206,8 @@ pub enum Rel {
         keys: Vec<(ColId, Expr)>,
         /// Aggregates.
         aggregates: Vec<(ColId, Aggregate)>,
+        /// Each row is grouped once for each of these; empty: once, by all keys.
+        sets: Vec<GroupingSet>,
     },
     /// The first row for each value of `on`.
     Distinct {
@@ -189,6 +231,8 @@ pub enum Rel {
         limit: Option<Expr>,
         /// After so many.
         offset: Option<Expr>,
+        /// WITH TIES: rows that equal the last one in these come out too.
+        ties: Vec<Expr>,
     },
     /// Set operations.
     SetOp {
@@ -249,9 +293,13 @@ impl Rel {
             | Rel::Table { .. }
             | Rel::Virtual { .. }
             | Rel::Values { .. }
-            | Rel::Function { .. } => {}
-            Rel::Cte { .. } => {}
-            Rel::Join { left, right, .. } | Rel::SetOp { left, right, .. } => {
+            | Rel::Function { .. }
+            | Rel::WorkTable { .. }
+            | Rel::Cte { .. } => {}
+            Rel::Join { left, right, .. }
+            | Rel::SetOp { left, right, .. }
+            | Rel::Lateral { left, right, .. }
+            | Rel::Recursive { left, right, .. } => {
                 f(left);
                 f(right);
             }
@@ -261,6 +309,7 @@ impl Rel {
             | Rel::Distinct { input, .. }
             | Rel::Sort { input, .. }
             | Rel::Limit { input, .. }
+            | Rel::Window { input, .. }
             | Rel::Lock { input, .. } => f(input),
         }
     }
@@ -272,9 +321,13 @@ impl Rel {
             | Rel::Table { .. }
             | Rel::Virtual { .. }
             | Rel::Values { .. }
-            | Rel::Function { .. } => {}
-            Rel::Cte { .. } => {}
-            Rel::Join { left, right, .. } | Rel::SetOp { left, right, .. } => {
+            | Rel::Function { .. }
+            | Rel::WorkTable { .. }
+            | Rel::Cte { .. } => {}
+            Rel::Join { left, right, .. }
+            | Rel::SetOp { left, right, .. }
+            | Rel::Lateral { left, right, .. }
+            | Rel::Recursive { left, right, .. } => {
                 f(left);
                 f(right);
             }
@@ -284,6 +337,7 @@ impl Rel {
             | Rel::Distinct { input, .. }
             | Rel::Sort { input, .. }
             | Rel::Limit { input, .. }
+            | Rel::Window { input, .. }
             | Rel::Lock { input, .. } => f(input),
         }
     }
@@ -292,10 +346,12 @@ impl Rel {
     pub fn exprs_mut(&mut self, f: &mut dyn FnMut(&mut Expr)) {
         match self {
             Rel::One | Rel::Table { .. } | Rel::Virtual { .. } | Rel::Cte { .. } => {}
-            Rel::Distinct { .. } | Rel::SetOp { .. } => {}
+            Rel::Distinct { .. } | Rel::Recursive { .. } | Rel::SetOp { .. } => {}
+            Rel::WorkTable { work, .. } => f(work),
             Rel::Values { rows, .. } => rows.iter_mut().flatten().for_each(f),
-            Rel::Function { args, .. } => args.iter_mut().for_each(f),
-            Rel::Join { on, .. } => on.iter_mut().for_each(f),
+            Rel::Function { calls, .. } => calls.iter_mut().flat_map(|c| &mut c.args).for_each(f),
+            Rel::Window { window, .. } => window.exprs_mut().for_each(f),
+            Rel::Join { on, .. } | Rel::Lateral { on, .. } => on.iter_mut().for_each(f),
             Rel::Filter { predicates, .. } | Rel::Lock { predicates, .. } => {
                 predicates.iter_mut().for_each(f)
             }
@@ -309,10 +365,7 @@ impl Rel {
                 }
             }
             Rel::Sort { keys, .. } => keys.iter_mut().for_each(|k| f(&mut k.expr)),
-            Rel::Limit { limit, offset, .. } => {
-                limit.iter_mut().for_each(&mut *f);
-                offset.iter_mut().for_each(&mut *f);
-            }
+            Rel::Limit { limit, offset, ties, .. } => limit.iter_mut().chain(offset).chain(ties).for_each(f),
         }
     }
 
@@ -320,10 +373,12 @@ impl Rel {
     pub fn exprs(&self, f: &mut dyn FnMut(&Expr)) {
         match self {
             Rel::One | Rel::Table { .. } | Rel::Virtual { .. } | Rel::Cte { .. } => {}
-            Rel::Distinct { .. } | Rel::SetOp { .. } => {}
+            Rel::Distinct { .. } | Rel::Recursive { .. } | Rel::SetOp { .. } => {}
+            Rel::WorkTable { work, .. } => f(work),
             Rel::Values { rows, .. } => rows.iter().flatten().for_each(f),
-            Rel::Function { args, .. } => args.iter().for_each(f),
-            Rel::Join { on, .. } => on.iter().for_each(f),
+            Rel::Function { calls, .. } => calls.iter().flat_map(|c| &c.args).for_each(f),
+            Rel::Window { window, .. } => window.exprs().for_each(f),
+            Rel::Join { on, .. } | Rel::Lateral { on, .. } => on.iter().for_each(f),
             Rel::Filter { predicates, .. } | Rel::Lock { predicates, .. } => predicates.iter().for_each(f),
             Rel::Project { exprs, .. } => exprs.iter().for_each(|(_, e)| f(e)),
             Rel::Aggregate { keys, aggregates, .. } => {
@@ -335,10 +390,7 @@ impl Rel {
                 }
             }
             Rel::Sort { keys, .. } => keys.iter().for_each(|k| f(&k.expr)),
-            Rel::Limit { limit, offset, .. } => {
-                limit.iter().for_each(&mut *f);
-                offset.iter().for_each(&mut *f);
-            }
+            Rel::Limit { limit, offset, ties, .. } => limit.iter().chain(offset).chain(ties).for_each(f),
         }
     }
 
@@ -376,8 +428,11 @@ impl Rel {
             | Rel::Values { cols, .. }
             | Rel::Function { cols, .. }
             | Rel::Cte { cols, .. }
+            | Rel::Recursive { cols, .. }
+            | Rel::WorkTable { cols, .. }
             | Rel::SetOp { cols, .. } => cols.clone(),
-            Rel::Join { left, right, .. } => {
+            Rel::Window { input, window } => input.output().into_iter().chain(window.cols()).collect(),
+            Rel::Join { left, right, .. } | Rel::Lateral { left, right, .. } => {
                 let mut out = left.output();
                 out.extend(right.output());
                 out
@@ -402,7 +457,10 @@ impl Rel {
             | Rel::Values { cols, .. }
             | Rel::Function { cols, .. }
             | Rel::Cte { cols, .. }
+            | Rel::WorkTable { cols, .. }
             | Rel::SetOp { cols, .. } => out.extend(cols),
+            Rel::Recursive { cols, work, .. } => out.extend(cols.iter().chain([work])),
+            Rel::Window { window, .. } => out.extend(window.cols()),
             Rel::Project { exprs, .. } => out.extend(exprs.iter().map(|(c, _)| *c)),
             Rel::Aggregate { keys, aggregates, .. } => {
                 out.extend(keys.iter().map(|(c, _)| *c));

@@ -18,6 +18,7 @@ mod locks;
 mod memory;
 mod names;
 mod privileges;
+mod queries;
 mod schemas;
 mod sequences;
 mod startup;

@@ -1,0 +1,101 @@
+//! Queries against what PostgreSQL 15 answers, and what they cost.
+//!
+//! In the files of `queries/`, each `> statement` is followed by its rows, or by `ERROR` and a code.
+
+use super::*;
+
+async fn as_recorded(file: &str) {
+    let path = format!("{}/src/session/tests/queries/{file}.txt", env!("CARGO_MANIFEST_DIR"));
+    #[allow(clippy::disallowed_methods, reason = "a test reads its own cases")]
+    let script = std::fs::read_to_string(path).unwrap();
+    let mut c = Client::new(&database()).await;
+    let mut wrong = String::new();
+    for case in script.split("\n> ").skip(1) {
+        let (sql, want) = case.split_once('\n').unwrap_or((case, ""));
+        let out = c.run(sql).await;
+        let aside = |l: &&str| ["NOTICE", "(In", "columns: "].iter().any(|start| l.starts_with(start));
+        let got = match out.find("ERROR ") {
+            Some(at) => out[at..at + 11].to_owned(),
+            None => {
+                out.lines().filter(|l| !aside(l) && !l.starts_with("SELECT ")).collect::<Vec<_>>().join("; ")
+            }
+        };
+        if got.trim() != want.trim() {
+            writeln!(
+                wrong,
+                "> {sql}\nwant {want}\ngot  {got}\n{}",
+                out.find("ERROR").map_or("", |at| &out[at..])
+            )
+            .unwrap();
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong}");
+}
+
+#[tokio::test]
+async fn subqueries_lateral_and_recursion() {
+    as_recorded("correlated").await;
+}
+
+#[tokio::test]
+async fn windows_and_groups() {
+    as_recorded("windows").await;
+}
+
+async fn numbers(statement_bytes: usize) -> Client {
+    let mut c = Client::new(&database_with(
+        Arc::new(FakeStore::default()),
+        Budget::new(1 << 30, statement_bytes as _),
+    ))
+    .await;
+    c.ok("CREATE TABLE n (i int, g int)").await;
+    for from in (0..4000).step_by(200) {
+        c.ok(&format!("INSERT INTO n SELECT {from} + i, i % 10 FROM generate_series(1, 200) i")).await;
+    }
+    c
+}
+
+#[tokio::test]
+async fn equalities_keep_the_work_linear() {
+    let mut c = numbers(256 << 20).await;
+    for sql in [
+        "SELECT 1 FROM n x, n y WHERE (x.i = y.i AND x.g = 1) OR (y.i = x.i AND y.g = 2)",
+        "SELECT 1 FROM n a WHERE EXISTS (SELECT FROM n c WHERE a.g = c.g AND NOT EXISTS (SELECT FROM n d WHERE a.i = d.i))",
+        "SELECT 1 FROM n a WHERE i IN (SELECT i FROM n b WHERE b.g = a.g)",
+        "SELECT (SELECT max(c.g) FROM n b JOIN n c ON c.i = b.i + 1 WHERE b.i = a.i) FROM n a",
+        "SELECT 1 FROM n a, LATERAL (SELECT g FROM n b WHERE b.i = a.i LIMIT 1) l",
+        "WITH RECURSIVE r(i) AS (SELECT 1 UNION ALL SELECT n.i + 1 FROM n JOIN r USING (i)) TABLE r",
+    ] {
+        let plan = c.rows(&format!("EXPLAIN ANALYZE {sql}")).await.join("\n");
+        assert!(plan.contains("Hash Cond"), "{plan}");
+        for line in plan.lines().filter(|l| l.contains("loops=")) {
+            let count = |name| {
+                line.rsplit_once(name).unwrap().1.split([' ', ')']).next().unwrap().parse::<u64>().unwrap()
+            };
+            assert!(
+                count("rows=") <= 10_000 && (count("loops=") <= 2 || !line.contains("Seq Scan")),
+                "{plan}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn repeated_runs_give_their_memory_back() {
+    let mut c = numbers(512 << 10).await;
+    let sorted = "SELECT DISTINCT s FROM generate_series(i, i + 9) s ORDER BY 1";
+    for (sql, want) in [
+        (format!("SELECT count(*) FROM n WHERE 0 < ALL ({sorted})"), "4000"),
+        (format!("SELECT count(*) FROM n, LATERAL ({sorted}) l"), "40000"),
+        // The hash table does not fit, and is given up in the middle of a lookup.
+        ("SELECT sum((SELECT count(*) FROM generate_series(1, 30000) b WHERE b % 5 = a)) FROM generate_series(0, 4) a".to_owned(), "30000"),
+    ] {
+        assert_eq!(c.rows(&sql).await, [want]);
+    }
+    for sql in [
+        "WITH RECURSIVE r(i) AS (SELECT 1 UNION ALL SELECT i FROM r) SELECT count(*) FROM r",
+        "SELECT sum(i) OVER () FROM generate_series(1, 100000) i",
+    ] {
+        assert!(c.run(sql).await.contains("ERROR 53200"), "{sql}");
+    }
+}
