@@ -10,17 +10,19 @@
 //! Invariants
 //!   MEM1  The sum of what all accounts hold never passes the budget's limit.
 //!   MEM2  No account holds more than its share, so that one statement cannot take everything.
-//!   MEM3  The last eighth of the limit is for accounts that hold at most [`SMALL_BYTES`]: small statements go on beside large
-//!         ones.
+//!   MEM3  The last eighth of the limit is for sessions that hold at most [`SMALL_BYTES`], and the last quarter of that for
+//!         those that hold at most [`GRAIN_BYTES`]: small statements go on beside large ones.
 //!   MEM4  Where the process can be asked, nothing large begins while it holds more than its own limit: that covers what
-//!         nobody counts, such as copies on their way to the log and what the allocator keeps.
+//!         nobody counts, such as copies on their way to the log and what the allocator keeps. Values that other threads
+//!         were admitted to build count as held.
 //!
 //! Failure: [`OutOfMemory`], and nothing is taken. Whoever asked gives up its work (53200), never the process.
 //! What is counted is what callers say: about the bytes, not the allocator's view of them.
 
+use std::cell::Cell;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// Accounts take from the budget in steps of so many bytes, and in smaller ones until they hold that: so most calls cost no
 /// atomic operation.
@@ -43,12 +45,26 @@ pub struct Budget {
     used: AtomicUsize,
     /// MEM4, with its limit.
     process: Option<(Box<dyn Process>, usize)>,
+    /// The sum of [`ADMITTED`] over all threads.
+    admitted: AtomicUsize,
+    /// See [`Budget::had_large_work`].
+    large_work: AtomicBool,
+}
+
+thread_local! {
+    /// Bytes of the value that this thread was last admitted to build. Only the one budget of the process uses it.
+    static ADMITTED: Cell<usize> = const { Cell::new(0) };
 }
 
 impl Budget {
     /// `limit`: bytes of all accounts together. `share`: bytes of one.
     pub fn new(limit: usize, share: usize) -> Arc<Budget> {
-        Arc::new(Budget { limit, share: share.min(limit), used: AtomicUsize::new(0), process: None })
+        Budget::with(limit, share, None)
+    }
+
+    fn with(limit: usize, share: usize, process: Option<(Box<dyn Process>, usize)>) -> Arc<Budget> {
+        let (used, admitted, large_work) = Default::default();
+        Arc::new(Budget { limit, share: share.min(limit), used, process, admitted, large_work })
     }
 
     /// As [`Budget::new`], for a process that may hold `process_max` bytes in all.
@@ -58,8 +74,7 @@ impl Budget {
         process: Box<dyn Process>,
         process_max: usize,
     ) -> Arc<Budget> {
-        let process = Some((process, process_max));
-        Arc::new(Budget { limit, share: share.min(limit), used: AtomicUsize::new(0), process })
+        Budget::with(limit, share, Some((process, process_max)))
     }
 
     /// One that refuses nothing.
@@ -92,13 +107,59 @@ impl Budget {
         Account { budget: self.clone(), held: 0, taken: 0, gauge: Some(gauge.clone()) }
     }
 
-    /// Is there room for a value of so many bytes that nobody keeps? Takes nothing.
+    /// Is there room for a value of so many bytes that nobody keeps? The process keeps that room for this thread until its
+    /// next call, or until [`Budget::settle`].
     pub fn admit(&self, bytes: usize) -> Result<(), OutOfMemory> {
         let limit = self.limit_for_large();
         if self.used().checked_add(bytes).is_none_or(|n| n > limit) {
             return Err(OutOfMemory { asked: bytes, limit, of: Bound::Node });
         }
-        self.ask_process(bytes)
+        if self.process.is_none() {
+            return Ok(());
+        }
+        self.settle();
+        ADMITTED.set(bytes);
+        self.admitted.fetch_add(bytes, Ordering::SeqCst);
+        self.ask_process(bytes).inspect_err(|_| self.settle())
+    }
+
+    /// May a session that keeps so many prepared statements keep one more? Each is small, but many of them must stay out of the
+    /// room for small statements (MEM3).
+    pub fn admit_another(&self, kept: usize) -> Result<(), OutOfMemory> {
+        const FEW: usize = 16;
+        let limit = self.limit - self.limit / 16;
+        if kept >= FEW && self.used() > limit {
+            return Err(OutOfMemory { asked: GRAIN_BYTES, limit, of: Bound::Node });
+        }
+        Ok(())
+    }
+
+    /// What this thread was admitted to build is built, or given up.
+    #[inline]
+    pub fn settle(&self) {
+        if ADMITTED.get() > 0 && self.process.is_some() {
+            self.admitted.fetch_sub(ADMITTED.take(), Ordering::SeqCst);
+        }
+    }
+
+    /// The bytes that the process holds above its limit, if it does.
+    pub fn overrun(&self) -> Option<OutOfMemory> {
+        let (process, limit) = self.process.as_ref()?;
+        let asked = process.bytes().checked_sub(*limit)?;
+        self.large_work.store(true, Ordering::Relaxed);
+        Some(OutOfMemory { asked, limit: *limit, of: Bound::Process })
+    }
+
+    /// Has anybody asked for more than [`SMALL_BYTES`] since the last call?
+    pub fn had_large_work(&self) -> bool {
+        self.large_work.swap(false, Ordering::Relaxed)
+    }
+
+    /// Returns freed memory to the operating system. Blocks for milliseconds.
+    pub fn trim(&self) {
+        if let Some((process, _)) = &self.process {
+            process.trim();
+        }
     }
 
     /// MEM3.
@@ -109,7 +170,9 @@ impl Budget {
     /// MEM4.
     fn ask_process(&self, bytes: usize) -> Result<(), OutOfMemory> {
         let Some((process, limit)) = &self.process else { return Ok(()) };
-        let fits = |held: usize| held.saturating_add(bytes) <= *limit;
+        self.large_work.store(true, Ordering::Relaxed);
+        let others = self.admitted.load(Ordering::SeqCst).saturating_sub(ADMITTED.get());
+        let fits = |held: usize| (held + others).saturating_add(bytes) <= *limit;
         if fits(process.bytes()) || fits(process.trim()) {
             return Ok(());
         }
@@ -117,11 +180,15 @@ impl Budget {
     }
 
     fn take(&self, bytes: usize, held: usize) -> Result<(), OutOfMemory> {
-        let small = held <= SMALL_BYTES;
-        let limit = if small { self.limit } else { self.limit_for_large() };
-        if !small {
+        let limit = if held <= GRAIN_BYTES {
+            self.limit
+        } else if held <= SMALL_BYTES {
+            // In whole grains, as accounts take them.
+            self.limit - self.limit / 32 / GRAIN_BYTES * GRAIN_BYTES
+        } else {
             self.ask_process(bytes)?;
-        }
+            self.limit_for_large()
+        };
         let free = |used: usize| used.checked_add(bytes).filter(|n| *n <= limit);
         match self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, free) {
             Ok(_) => Ok(()),
@@ -136,7 +203,7 @@ impl Budget {
 
 impl fmt::Debug for Budget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Budget { limit, share, used, process } = self;
+        let Budget { limit, share, used, process, .. } = self;
         let process_max = process.as_ref().map(|(_, max)| max);
         f.debug_struct("Budget")
             .field("limit", limit)
@@ -231,7 +298,8 @@ impl Account {
             0..GRAIN_BYTES => held.next_power_of_two().max(1 << 10),
             _ => held.div_ceil(GRAIN_BYTES) * GRAIN_BYTES,
         };
-        self.budget.take(taken - self.taken, held)?;
+        let beside = self.gauge.as_ref().map_or(0, |g| g.load(Ordering::Relaxed).saturating_sub(self.taken));
+        self.budget.take(taken - self.taken, held.saturating_add(beside))?;
         self.set_taken(taken);
         Ok(())
     }
@@ -326,6 +394,26 @@ mod tests {
         let mut small = budget.account();
         small.grow(SMALL_BYTES).unwrap();
         assert!(small.grow(1).is_err());
+    }
+
+    #[test]
+    fn mem3_many_small_accounts_of_one_session_are_large() {
+        let budget = Budget::new(16 * SMALL_BYTES, 16 * SMALL_BYTES);
+        let gauge = Arc::default();
+        let accounts = std::iter::repeat_with(|| budget.account_in(&gauge));
+        let _held: Vec<_> = accounts.map_while(|mut a| a.grow(GRAIN_BYTES).ok().map(|()| a)).collect();
+        assert_eq!(budget.used(), 14 * SMALL_BYTES);
+    }
+
+    #[test]
+    fn mem4_two_threads_are_not_admitted_to_the_same_room() {
+        let budget = Budget::of_process(1 << 30, 1 << 30, Box::new(Grown(Arc::default())), 100 << 20);
+        let elsewhere = || std::thread::scope(|s| s.spawn(|| budget.admit(60 << 20)).join().unwrap());
+        budget.admit(60 << 20).unwrap();
+        budget.admit(60 << 20).unwrap();
+        assert_eq!(elsewhere().unwrap_err().of, Bound::Process);
+        budget.settle();
+        elsewhere().unwrap();
     }
 
     struct Grown(Arc<AtomicUsize>);

@@ -249,6 +249,8 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
                 "too many prepared statements: at most {STATEMENTS_MAX} of {STATEMENTS_BYTES_MAX} bytes are possible"
             );
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, text).into());
+        } else {
+            names.memory.budget().admit_another(names.statements.len()).map_err(Error::from)?;
         }
         let (oids, _) = parse.types.as_chunks::<4>();
         let oids: Vec<u32> = oids.iter().map(|b| u32::from_be_bytes(*b)).collect();

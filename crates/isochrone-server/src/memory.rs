@@ -8,6 +8,7 @@
 //! the allocator keeps. By default that leaves a quarter of the machine to everybody else, the page cache first.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use isochrone_base::memory::Budget;
 use isochrone_env::memory::{ThisProcess, available};
@@ -76,6 +77,21 @@ impl Parts {
                 tracing::warn!(%error, "what this process holds in memory cannot be read, only what is counted is bounded");
                 self.budget()
             }
+        }
+    }
+}
+
+/// Returns freed memory to the operating system 1, 2, 4 .. 32 seconds after large work: a large commit frees its last bytes
+/// long after its client was answered. Never ends.
+pub(crate) async fn trim_after_large_work(budget: Arc<Budget>) {
+    const QUIET_SECONDS_MAX: u32 = 32;
+    let mut quiet = QUIET_SECONDS_MAX;
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        quiet = if budget.had_large_work() { 0 } else { quiet.saturating_add(1) };
+        if quiet.is_power_of_two() && quiet <= QUIET_SECONDS_MAX {
+            let budget = budget.clone();
+            drop(tokio::task::spawn_blocking(move || budget.trim()));
         }
     }
 }

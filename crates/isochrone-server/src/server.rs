@@ -91,11 +91,8 @@ impl SessionThreads {
         Ok(SessionThreads(Some(runtime)))
     }
 
-    fn spawn<F>(&self, work: F) -> tokio::task::JoinHandle<F::Output>
-    where
-        F: Future<Output: Send + 'static> + Send + 'static,
-    {
-        self.0.as_ref().expect("it is taken by drop only").spawn(work)
+    fn handle(&self) -> &tokio::runtime::Handle {
+        self.0.as_ref().expect("it is taken by drop only").handle()
     }
 }
 
@@ -208,14 +205,17 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     let node = running.node().clone();
     let database = Database::new(node.store.clone(), node.env.clone(), DATABASE);
     let processors = std::thread::available_parallelism().map_or(1, |n| n.get());
-    database.processors().share(processors).context("cannot start the thread that hands processors on")?;
     let sessions = SessionThreads::start(processors).context("cannot start the threads of sessions")?;
-    sessions.spawn(Database::keep_clean(std::sync::Arc::downgrade(&database)));
+    let scheduled =
+        database.processors().share(processors, sessions.handle().clone(), node.env.memory.clone());
+    scheduled.context("cannot start the scheduler's thread")?;
+    sessions.handle().spawn(crate::memory::trim_after_large_work(node.env.memory.clone()));
+    sessions.handle().spawn(Database::keep_clean(std::sync::Arc::downgrade(&database)));
     let server = pgwire::Server::new(wire, database, std::sync::Arc::new(TokioTimer), pgwire::os_secrets())?;
     drop(serves);
     let sql = turning_away.await.context("answering SQL clients panicked")??;
     readiness.serves(running.health());
-    let sql = sessions.spawn({
+    let sql = sessions.handle().spawn({
         let end = stopped(stopping);
         async move { server.serve(sql, end).await }
     });

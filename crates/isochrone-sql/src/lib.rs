@@ -9,6 +9,7 @@
 
 pub mod bind;
 pub mod catalog;
+mod compile;
 pub mod copy;
 pub mod ddl;
 pub mod descriptor;

@@ -22,7 +22,7 @@ use isochrone_base::limits::STATEMENT_BYTES_MAX;
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast::{Expr, Statement};
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer, TokenizerError};
 
 use operators::Grammar;
 
@@ -99,13 +99,24 @@ pub fn parse_expression(text: &str) -> Result<Tree<Expr>, Error> {
     })
 }
 
+/// The tokens of a text; of a run of blanks and comments only the first.
+pub(crate) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, TokenizerError> {
+    let mut tokens = Vec::new();
+    Tokenizer::new(&Grammar, text).tokenize_with_location_into_buf_with_mapper(&mut tokens, |token| {
+        crate::compile::step();
+        token
+    })?;
+    tokens.dedup_by(|a, b| matches!((&a.token, &b.token), (Token::Whitespace(_), Token::Whitespace(_))));
+    Ok(tokens)
+}
+
 /// Cuts the text into tokens, and parses them on the stack that they need.
 fn on_its_stack<R>(
     places: &Places,
     parse: impl Fn(Vec<TokenWithSpan>, Depth) -> Result<R, Error>,
 ) -> Result<R, Error> {
     let tokens = || {
-        let tokens = Tokenizer::new(&Grammar, places.text).tokenize_with_location().map_err(|e| {
+        let tokens = tokenize(places.text).map_err(|e| {
             let error = Error::syntax(lower_first(&e.message));
             match places.position(e.location) {
                 Some(p) => error.with_position(p),
@@ -142,6 +153,7 @@ fn statements(tokens: Vec<TokenWithSpan>, depth: Depth, places: &Places) -> Resu
     let mut start = None;
     let mut end = 0;
     for token in tokens {
+        crate::compile::step();
         match &token.token {
             Token::SemiColon => {
                 if let Some(s) = start.take() {

@@ -1,128 +1,166 @@
-//! Who computes: the sessions of a node share its processors in turns, so that no statement keeps the others waiting.
+//! The scheduler: the sessions of a node share its processors in turns, so that no statement keeps the others waiting.
 //!
 //!     a statement is polled ─► has its session computed for long, lately?
 //!                               no:  it runs
-//!                               yes: it waits for one of a few permits, first come first served, and then runs
-//!                                    until it waits for something else, or until its turn is over
+//!                               yes: it waits for one of a few [`permits`], and then runs until it waits for
+//!                                    something else, or until its turn is over
 //!
-//! A thread looks every [`TICK`] which sessions compute. A poll that it finds again at the next tick is due
+//! A monitor thread samples every [`TICK`] which sessions compute. A poll that it finds again at the next tick is due
 //! ([`Interrupt::set_due`]): the executor returns from it at the next batch of rows. Code that cannot return (inside a function
 //! call) calls [`Interrupt::check`], which waits in [`Turns::pass_on`] and gives the runtime another thread meanwhile.
 //!
 //! Invariants
 //!   TU1  At most as many sessions that have computed for long run at once as there are permits.
-//!   TU2  A runtime with more threads than permits has a free one within some ticks, whatever its sessions compute: each
-//!        thread that is taken for longer belongs to a session with a permit, or is replaced.
+//!   TU2  A runtime with more threads than permits has a free one within some ticks, whatever its sessions compute, and that
+//!        thread watches sockets and timers.
+//!   MEM5 When the process is well above its memory limit and still grows, the long statements that run are ended (53200).
+//!        This bounds what no account counts.
 //!
 //! Failure: what neither returns nor checks keeps its thread and its permit until it is done. Before [`Processors::share`]
-//! nobody looks (embedded databases, the simulator), and statements return after so many rows.
+//! there is no monitor (embedded databases, the simulator), and statements return after so many rows.
+
+mod permits;
 
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::thread::Thread;
 use std::time::Duration;
 
+use isochrone_base::memory::{Budget, SMALL_BYTES};
 use isochrone_types::{Interrupt, Turns};
-use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::Semaphore;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
 use crate::session::CancelHandle;
+use permits::{Permit, Permits};
 
-/// How often it is looked who computes; about the length of a turn.
-pub const TICK: Duration = Duration::from_millis(5);
+/// The monitor's period while long statements run; about the length of a turn.
+pub const TICK: Duration = Duration::from_micros(500);
+/// Its period while only short ones do.
+const SLOW_TICK: Duration = Duration::from_millis(4);
+/// Its period while nothing runs. The next statement wakes it.
+const IDLE_TICK: Duration = Duration::from_millis(500);
+/// After so many slow ticks without a statement the node is idle.
+const IDLE_TICKS: u32 = 250;
 /// A session that was found computing so often needs a permit. Halved with every statement.
 const LIGHT_TICKS: u32 = 2;
 /// More than this is not held against a session when its next statement begins.
-const SPENT_TICKS_MAX: u32 = 16;
-/// After so many ticks at which nobody computed, nobody looks until somebody does.
-const IDLE_TICKS: u32 = 200;
-/// Texts from here on are parsed and planned on a thread that the runtime can do without, in bytes.
-const LONG_TEXT_BYTES: usize = 16 << 10;
+const SPENT_TICKS_MAX: u32 = 32;
+/// The node is busy while short statements are polled once a tick for each processor, on average over so many ticks.
+const LOAD_TICKS: u64 = 64;
+/// MEM5 acts one part in so many above the limit, so that accounts are refused first.
+const OVERRUN_PART: usize = 16;
 
 /// The processors of a node. See the module.
 #[derive(Default)]
 pub struct Processors {
-    /// Permits; `None` within: they are not shared.
-    permits: OnceLock<Arc<Semaphore>>,
+    shared: OnceLock<Shared>,
+    /// With the count of polls that the last tick saw.
     seats: Mutex<Vec<(Weak<Seat>, u64)>>,
-    looker: OnceLock<Thread>,
-    asleep: AtomicBool,
+    idle: AtomicBool,
+}
+
+struct Shared {
+    permits: Arc<Permits>,
+    memory: Arc<Budget>,
+    monitor: Thread,
 }
 
 impl Processors {
-    /// From now on so many sessions that compute for long run at once. The sessions' runtime must have more threads than
-    /// that. Once; an error when the thread that looks cannot be started.
-    pub fn share(self: &Arc<Processors>, permits: usize) -> std::io::Result<()> {
-        if self.permits.set(Arc::new(Semaphore::new(permits.max(1)))).is_err() {
-            return Ok(());
-        }
-        let this = Arc::downgrade(self);
-        let thread = std::thread::Builder::new().name("turns".into()).spawn(move || look(&this))?;
-        let _once = self.looker.set(thread.thread().clone());
+    /// From now on `count` sessions that compute for long run at once. Sessions must run on `runtime`, which must have more
+    /// threads than that. An error when the monitor thread cannot be started.
+    ///
+    /// # Panics
+    /// When called twice.
+    pub fn share(
+        self: &Arc<Self>,
+        count: usize,
+        runtime: Handle,
+        memory: Arc<Budget>,
+    ) -> std::io::Result<()> {
+        let (this, count) = (Arc::downgrade(self), count.max(1));
+        let thread = std::thread::Builder::new()
+            .name("scheduler".into())
+            .spawn(move || monitor(&this, count, &runtime))?;
+        let shared = Shared { permits: Permits::new(count), memory, monitor: thread.thread().clone() };
+        assert!(self.shared.set(shared).is_ok(), "processors are shared once");
         Ok(())
     }
 
-    /// Runs work on a text that cannot be broken off, on a thread that the runtime can do without if the text is long.
-    pub(crate) fn aside<R>(&self, text: &str, work: impl FnOnce() -> R) -> R {
-        if text.len() < LONG_TEXT_BYTES || self.permits.get().is_none() || !can_step_aside() {
-            return work();
-        }
-        tokio::task::block_in_place(work)
-    }
-
-    fn seats(&self) -> std::sync::MutexGuard<'_, Vec<(Weak<Seat>, u64)>> {
+    fn seats(&self) -> MutexGuard<'_, Vec<(Weak<Seat>, u64)>> {
         self.seats.lock().expect("no panic while the lock is held")
     }
 
-    /// Looks once; true: somebody computes.
-    fn tick(&self) -> bool {
-        let mut busy = false;
+    /// The sessions that compute for long right now, and how often the others were polled since the last sample.
+    fn sample(&self) -> (Vec<Arc<Seat>>, u64) {
+        let (mut long, mut short_polls) = (Vec::new(), 0);
         self.seats().retain_mut(|(seat, seen)| {
             let Some(seat) = seat.upgrade() else { return false };
             let polls = seat.polls.load(Ordering::Relaxed);
-            if polls % 2 == 1 {
-                busy = true;
-                seat.spent.fetch_add(1, Ordering::Relaxed);
-                if polls == *seen {
+            let (running, since) = (polls % 2 == 1, polls - std::mem::replace(seen, polls));
+            if running {
+                seat.spent.store(seat.spent().saturating_add(1), Ordering::Relaxed);
+                if since == 0 {
                     seat.interrupt.set_due(true);
                 }
             }
-            *seen = polls;
+            if seat.spent() < LIGHT_TICKS {
+                short_polls += since.div_ceil(2);
+            } else if running {
+                long.push(seat);
+            }
             true
         });
-        busy
+        (long, short_polls)
     }
 }
 
-fn look(processors: &Weak<Processors>) {
-    let mut idle = 0;
+fn monitor(processors: &Weak<Processors>, count: usize, runtime: &Handle) {
+    let (mut period, mut idle_ticks, mut load, mut overrun_min) = (SLOW_TICK, 0u32, 0, 0);
     loop {
-        std::thread::park_timeout(if idle > IDLE_TICKS { 20 * TICK } else { TICK });
+        std::thread::park_timeout(period);
         let Some(processors) = processors.upgrade() else { return };
-        // Woken by a session that began to work.
-        let woken = idle > IDLE_TICKS && !processors.asleep.load(Ordering::Relaxed);
-        idle = if processors.tick() || woken { 0 } else { idle + 1 };
-        processors.asleep.store(idle > IDLE_TICKS, Ordering::Relaxed);
+        let Some(shared) = processors.shared.get() else { continue };
+        let (long, short_polls) = processors.sample();
+        load = load + short_polls * LOAD_TICKS - load / LOAD_TICKS;
+        let queued = shared.permits.tick(load >= count as u64 * LOAD_TICKS * LOAD_TICKS);
+        if !long.is_empty() {
+            // TU2: the thread that computes may have been the one that watched sockets and timers. Any other one that is
+            // woken takes that over.
+            drop(runtime.spawn(async {}));
+            // MEM5.
+            match shared.memory.overrun().filter(|o| o.asked > o.limit / OVERRUN_PART) {
+                Some(overrun) if overrun.asked > overrun_min + SMALL_BYTES => {
+                    long.iter().for_each(|seat| seat.cancel.out_of_memory(overrun));
+                    overrun_min = overrun.asked;
+                }
+                other => overrun_min = overrun_min.min(other.map_or(0, |o| o.asked)),
+            }
+        }
+        let computing = queued || !long.is_empty();
+        idle_ticks = if computing || short_polls > 0 { 0 } else { idle_ticks.saturating_add(1) };
+        period = match idle_ticks {
+            _ if computing => TICK,
+            0..IDLE_TICKS => SLOW_TICK,
+            // One more sample after the flag is set finds whoever began without seeing it.
+            _ if !processors.idle.swap(true, Ordering::Relaxed) => SLOW_TICK,
+            _ => IDLE_TICK,
+        };
     }
-}
-
-/// Can this thread be replaced in its runtime?
-fn can_step_aside() -> bool {
-    Handle::try_current().is_ok_and(|h| h.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
 
 /// A session's place among those who compute.
 pub struct Seat {
     processors: Arc<Processors>,
     interrupt: Interrupt,
-    cancel: Weak<CancelHandle>,
-    /// Counted up when a poll begins and when it ends: odd while one runs.
+    cancel: Arc<CancelHandle>,
+    /// Counted up when it begins to compute and when it stops: odd while it does.
     polls: AtomicU64,
     /// Ticks at which it was found computing, lately.
     spent: AtomicU32,
-    holds: AtomicBool,
+    permit: Mutex<Option<Permit>>,
 }
 
 impl Seat {
@@ -131,15 +169,15 @@ impl Seat {
         let seat = Arc::new(Seat {
             processors: processors.clone(),
             interrupt: cancel.interrupt(),
-            cancel: Arc::downgrade(cancel),
+            cancel: cancel.clone(),
             polls: AtomicU64::new(0),
             spent: AtomicU32::new(0),
-            holds: AtomicBool::new(false),
+            permit: Mutex::default(),
         });
         let turns: Weak<Seat> = Arc::downgrade(&seat);
         seat.interrupt.set_turns(turns);
-        // Who looks also throws out the seats of sessions that are gone.
-        if processors.permits.get().is_some() {
+        // The monitor also removes the seats of sessions that are gone.
+        if processors.shared.get().is_some() {
             processors.seats().push((Arc::downgrade(&seat), 0));
         }
         seat
@@ -148,96 +186,93 @@ impl Seat {
     /// Runs a piece of the session's work, with turns for others (TU1).
     pub(crate) async fn run<F: Future>(&self, work: F) -> F::Output {
         let mut work = pin!(work);
-        let mut waiting: Option<Pin<Box<dyn Future<Output = ()> + Send + '_>>> = None;
-        self.spent.store(self.spent.load(Ordering::Relaxed).min(SPENT_TICKS_MAX) / 2, Ordering::Relaxed);
+        let mut waiting = None;
+        if self.spent() > 0 {
+            self.spent.store(self.spent().min(SPENT_TICKS_MAX) / 2, Ordering::Relaxed);
+            // A script or pipeline of short statements never waits by itself.
+            tokio::task::yield_now().await;
+        }
         poll_fn(|cx| {
-            if waiting.is_none() && !self.may_run() {
-                waiting = Some(Box::pin(self.turn()));
+            if waiting.is_none() {
+                waiting = self.queue().map(|request| Box::pin(self.turn(request)));
             }
             if let Some(turn) = &mut waiting {
                 std::task::ready!(turn.as_mut().poll(cx));
                 waiting = None;
             }
-            let _poll = Running::new(self);
-            work.as_mut().poll(cx)
+            self.compute(|| work.as_mut().poll(cx))
         })
         .await
     }
 
-    /// Takes a permit if one is needed and free. False: it has to be waited for.
-    fn may_run(&self) -> bool {
-        if self.spent.load(Ordering::Relaxed) < LIGHT_TICKS || self.interrupt.is_asked() {
-            return true;
+    /// Runs work that cannot wait. If it takes long, it gets its turns in [`Interrupt::check`]. Calls do not nest.
+    pub(crate) fn compute<R>(&self, work: impl FnOnce() -> R) -> R {
+        let Some(shared) = self.processors.shared.get() else { return work() };
+        self.polls.fetch_add(1, Ordering::Relaxed);
+        let idle = &self.processors.idle;
+        if idle.load(Ordering::Relaxed) && idle.swap(false, Ordering::Relaxed) {
+            shared.monitor.unpark();
         }
-        let Some(permits) = self.processors.permits.get() else { return true };
-        match permits.try_acquire() {
-            Ok(permit) => {
-                permit.forget();
-                self.holds.store(true, Ordering::Relaxed);
-                true
-            }
-            Err(_) => false,
+        let _running = Running(self, shared);
+        work()
+    }
+
+    fn spent(&self) -> u32 {
+        self.spent.load(Ordering::Relaxed)
+    }
+
+    fn hold(&self, permit: Option<Permit>) {
+        *self.permit.lock().expect("no panic while the lock is held") = permit;
+    }
+
+    /// Takes a permit if one is needed and free. `Some`: it has to be waited for.
+    fn queue(&self) -> Option<oneshot::Receiver<Permit>> {
+        if self.spent() < LIGHT_TICKS || self.interrupt.is_asked() {
+            return None;
         }
+        let mut request = self.processors.shared.get()?.permits.request(self.spent());
+        let Ok(permit) = request.try_recv() else { return Some(request) };
+        self.hold(Some(permit));
+        None
     }
 
     /// Waits for a permit. What is broken off does not need one: it ends.
-    async fn turn(&self) {
-        let (Some(permits), Some(cancel)) = (self.processors.permits.get(), self.cancel.upgrade()) else {
-            return;
-        };
+    async fn turn(&self, request: oneshot::Receiver<Permit>) {
         tokio::select! {
             biased;
-            () = cancel.asked() => {}
-            permit = permits.acquire() => {
-                permit.expect("this semaphore is never closed").forget();
-                self.holds.store(true, Ordering::Relaxed);
-            }
-        }
-    }
-
-    fn give_back(&self) {
-        if self.holds.swap(false, Ordering::Relaxed)
-            && let Some(permits) = self.processors.permits.get()
-        {
-            permits.add_permits(1);
+            () = self.cancel.asked() => {}
+            permit = request => self.hold(permit.ok()),
         }
     }
 }
 
 impl Turns for Seat {
     fn pass_on(&self) {
-        // In another kind of runtime there is nobody who could take over.
-        if !can_step_aside() {
+        // The monitor may have marked a poll that has ended since.
+        if self.polls.load(Ordering::Relaxed).is_multiple_of(2) {
             return;
         }
-        self.give_back();
-        if !self.may_run() {
-            tokio::task::block_in_place(|| Handle::current().block_on(self.turn()));
-        }
+        self.hold(None);
+        let Some(request) = self.queue() else {
+            // The task that this thread woke last, such as the statement's timer, lies in a slot that no other thread
+            // steals from. A newer one pushes it out.
+            return drop(tokio::spawn(async {}));
+        };
+        self.polls.fetch_add(1, Ordering::Relaxed);
+        tokio::task::block_in_place(|| Handle::current().block_on(self.turn(request)));
+        self.polls.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// A poll that runs.
-struct Running<'a>(&'a Seat);
-
-impl<'a> Running<'a> {
-    fn new(seat: &'a Seat) -> Running<'a> {
-        seat.polls.fetch_add(1, Ordering::Relaxed);
-        if seat.processors.asleep.load(Ordering::Relaxed)
-            && seat.processors.asleep.swap(false, Ordering::Relaxed)
-            && let Some(looker) = seat.processors.looker.get()
-        {
-            looker.unpark();
-        }
-        Running(seat)
-    }
-}
+/// Ends [`Seat::compute`], after a panic as well.
+struct Running<'a>(&'a Seat, &'a Shared);
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
         self.0.polls.fetch_add(1, Ordering::Relaxed);
         self.0.interrupt.set_due(false);
-        self.0.give_back();
+        self.0.hold(None);
+        self.1.memory.settle();
     }
 }
 
@@ -251,7 +286,7 @@ mod tests {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(3).enable_all().build().unwrap();
         let processors = Arc::<Processors>::default();
-        processors.share(1).unwrap();
+        processors.share(1, runtime.handle().clone(), Budget::unlimited()).unwrap();
         let sessions: Vec<_> = (0..12).map(|_| Arc::<CancelHandle>::default()).collect();
         let steps: Arc<Vec<AtomicU64>> = Arc::new(sessions.iter().map(|_| AtomicU64::new(0)).collect());
         let work = sessions.iter().enumerate().map(|(i, cancel)| {
@@ -280,6 +315,6 @@ mod tests {
             };
             tokio::time::timeout(Duration::from_secs(60), answer).await.expect("somebody is kept waiting");
         });
-        assert_eq!(processors.permits.get().unwrap().available_permits(), 1);
+        assert!(!processors.shared.get().unwrap().permits.tick(false), "every permit is back");
     }
 }

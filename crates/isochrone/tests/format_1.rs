@@ -70,7 +70,8 @@ async fn check_cluster(dir: &Path, addresses: &[String]) {
         gateways.push(node.ready(PATIENCE).await.unwrap().sql);
     }
     gateways.iter().copied().for_each(check);
-    let finish = common::isochrone().args(["upgrade", "finish", "--cluster", &addresses[0]]).output().unwrap();
+    let finish =
+        common::isochrone().args(["upgrade", "finish", "--cluster", &addresses[0]]).output().unwrap();
     assert!(finish.status.success(), "{finish:?}");
     gateways.into_iter().for_each(check);
     for node in nodes {

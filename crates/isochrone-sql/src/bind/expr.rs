@@ -38,6 +38,7 @@ fn comparable(a: Type, b: Type) -> bool {
 impl Binder<'_> {
     /// Binds an expression; literals and parameters may come out `unknown`.
     pub(crate) fn expr(&mut self, e: &ast::Expr) -> Result<Expr, Error> {
+        crate::compile::build(1);
         match e {
             ast::Expr::Identifier(i) => self.column_name(None, None, i),
             ast::Expr::CompoundIdentifier(parts) => match parts.as_slice() {
@@ -545,6 +546,7 @@ impl Binder<'_> {
             if let Ok(v) = self.fold(|cx| f.call(&values, cx))
                 && v.extent() <= FOLDED_BYTES_MAX
             {
+                crate::compile::folded(values.iter().map(Datum::memory_bytes).sum(), v.memory_bytes());
                 return Expr::constant(v, ty);
             }
         }

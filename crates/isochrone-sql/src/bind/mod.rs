@@ -234,6 +234,7 @@ impl<'a> Binder<'a> {
     }
 
     pub(crate) fn new_col(&mut self, name: &str, ty: Type) -> ColId {
+        crate::compile::build(1);
         self.cols.push(ColInfo { name: name.into(), ty, table_oid: 0, attnum: 0, instance: None });
         (self.cols.len() - 1) as ColId
     }
@@ -244,6 +245,7 @@ impl<'a> Binder<'a> {
 
     /// Column ids for a table's columns.
     pub(crate) fn table_cols(&mut self, table: &Arc<TableDescriptor>) -> Vec<ColId> {
+        crate::compile::build(table.columns.len());
         let instance = self.instances.len();
         let cols: Vec<ColId> = table
             .columns
@@ -300,6 +302,7 @@ impl<'a> Binder<'a> {
         name: &str,
         span: Span,
     ) -> Result<ColId, Error> {
+        crate::compile::step();
         let mut qualifier_seen = false;
         for scope in self.scopes.iter().rev() {
             let mut found: Option<ColId> = None;

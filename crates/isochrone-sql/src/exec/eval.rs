@@ -102,6 +102,7 @@ pub fn call(f: &Function, args: &[Datum], cx: &EvalCx<'_>) -> Result<Datum, Erro
 }
 
 fn quant(op: &QuantOp, l: &Datum, r: &Datum, cx: &EvalCx<'_>) -> Result<Option<bool>, Error> {
+    cx.eval.settings.interrupt.check()?;
     if l.is_null() || r.is_null() {
         return Ok(None);
     }
@@ -155,6 +156,7 @@ pub fn sub_value(
             if !left_null && !has_null {
                 return Ok(Datum::Bool(false));
             }
+            cx.eval.settings.interrupt.check()?;
             // NULLs: unknown, unless every row differs in a column where neither side is NULL.
             let open =
                 rows.iter().any(|r| r.iter().zip(left).all(|(a, b)| a.is_null() || b.is_null() || a == b));
@@ -191,6 +193,7 @@ pub fn eval_ref<'a>(e: &'a Expr, row: RowRef<'a>, cx: &'a EvalCx<'_>) -> Result<
             return Ok(Cow::Borrowed(d));
         }
         Kind::Compare(op, two) => {
+            cx.eval.settings.interrupt.check()?;
             let l = eval_ref(&two[0], row, cx)?;
             if l.is_null() {
                 return Ok(Cow::Owned(Datum::Null));
@@ -358,7 +361,7 @@ pub fn eval_some(
 ) -> Result<Vec<Datum>, Error> {
     match &e.kind {
         Kind::Slot(s) => Ok(batch.column(*s)[range].to_vec()),
-        Kind::Const(d) => Ok(vec![d.clone(); range.len()]),
+        Kind::Const(d) => Ok(vec![d.clone(); range.len().min(BATCH_BYTES / d.memory_bytes() + 1)]),
         _ => {
             let mut out = Vec::with_capacity(range.len());
             let mut bytes = 0;

@@ -470,8 +470,8 @@ impl Cursor {
                 self.emitted -= rest.len() as u64;
                 self.rest = Some(rest);
             }
-            // A client that reads slowly holds it for long.
-            let held = batch.memory_bytes();
+            // A client that reads slowly holds it for long. A single row is gone before the first wait.
+            let held = if batch.len() > 1 { batch.memory_bytes() } else { 0 };
             self.state.charge(held)?;
             let mut bytes = 0;
             for r in 0..batch.len() {
@@ -479,7 +479,7 @@ impl Cursor {
                 row.extend((0..batch.width()).map(|c| batch.get(c, r).clone()));
                 sink.row(&row)?;
                 bytes += row.iter().map(Datum::extent).sum::<usize>();
-                if bytes >= SINK_BYTES {
+                if bytes >= SINK_BYTES && r + 1 < batch.len() {
                     bytes = 0;
                     let _slow = context.activity.waits_for(Wait::ClientWrite);
                     sink.ready().await?;

@@ -85,9 +85,10 @@ impl ScanRun {
                 },
             };
             several = true;
-            let mut next = Vec::with_capacity(prefixes.len() * values.len());
+            let mut next = Vec::new();
             for p in &prefixes {
                 for d in &values {
+                    x.eval.settings.interrupt.check()?;
                     let Some(d) = narrow(d.clone(), *ty).filter(|d| !d.is_null()) else { continue };
                     let mut key = p.clone();
                     encode_key(&d, ty, *desc, &mut key)?;

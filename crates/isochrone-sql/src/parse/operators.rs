@@ -49,6 +49,8 @@ macro_rules! as_in_postgres {
 
 impl Dialect for Grammar {
     fn dialect(&self) -> TypeId {
+        // The parser asks this at nearly every step.
+        crate::compile::step();
         TypeId::of::<PostgreSqlDialect>()
     }
 
@@ -78,6 +80,8 @@ impl Dialect for Grammar {
     }
 
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+        // A node of the parser's tree is as large as several of ours.
+        crate::compile::build(4);
         if let Some(literal) = literals::parse(parser) {
             return Some(literal);
         }

@@ -54,6 +54,7 @@ pub(crate) struct Planner<'p, 'a> {
 
 /// The slot of a column; XX000 when it is not there.
 pub(crate) fn slot(cols: &[ColId], col: ColId) -> Result<usize, Error> {
+    crate::compile::step();
     cols.iter()
         .position(|c| *c == col)
         .ok_or_else(|| Error::internal(format!("column {col} is missing in the input of an operator")))
@@ -162,6 +163,7 @@ impl<'p, 'a> Planner<'p, 'a> {
     }
 
     pub fn new_id(&mut self) -> usize {
+        crate::compile::step();
         self.nodes += 1;
         self.nodes - 1
     }

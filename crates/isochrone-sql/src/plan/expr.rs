@@ -20,12 +20,19 @@ use crate::relation::SessionFunction;
 pub type ColId = u32;
 
 /// A typed expression.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Expr {
     /// What it does.
     pub kind: Kind,
     /// The type of its value.
     pub ty: Type,
+}
+
+impl Clone for Expr {
+    fn clone(&self) -> Expr {
+        crate::compile::build(1);
+        Expr { kind: self.kind.clone(), ty: self.ty }
+    }
 }
 
 /// Code of a call.
@@ -293,6 +300,7 @@ impl Expr {
 
     /// Calls `f` on every direct operand, not on subqueries' relations.
     pub fn children_mut(&mut self, f: &mut dyn FnMut(&mut Expr)) {
+        crate::compile::step();
         match &mut self.kind {
             Kind::Const(_)
             | Kind::Col(_)
@@ -335,6 +343,7 @@ impl Expr {
 
     /// Calls `f` on every direct operand.
     pub fn children(&self, f: &mut dyn FnMut(&Expr)) {
+        crate::compile::step();
         match &self.kind {
             Kind::Const(_)
             | Kind::Col(_)
@@ -457,6 +466,7 @@ impl Expr {
 /// Structural equality: the same computation. A subquery equals only its copies.
 impl PartialEq for Expr {
     fn eq(&self, other: &Expr) -> bool {
+        crate::compile::step();
         if self.ty != other.ty {
             return false;
         }

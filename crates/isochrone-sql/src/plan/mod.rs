@@ -75,6 +75,8 @@ pub struct Plan {
     pub outers: usize,
     /// How many nodes there are.
     pub nodes: usize,
+    /// Bytes that it takes beyond the estimate from its text: copied expressions, folded constants.
+    pub extra_bytes: usize,
     read_only: bool,
     settings_dependent: bool,
     tables: Vec<u32>,
@@ -152,7 +154,8 @@ pub fn prepare(
     let on = |depth: Depth| {
         depth.run(|| {
             let mut binder = Binder::new(catalog, settings, source, param_types, depth);
-            let plan = prepare_here(statement, &mut binder, depth);
+            let plan =
+                crate::compile::bounded(source, settings, || prepare_here(statement, &mut binder, depth));
             (plan, binder.needs_depth)
         })
     };
@@ -217,6 +220,7 @@ fn prepare_here(
         columns,
         outers,
         nodes,
+        extra_bytes: crate::compile::bytes(),
         read_only,
         settings_dependent: binder.settings_dependent,
         tables,

@@ -288,6 +288,7 @@ impl std::fmt::Debug for Rel {
 impl Rel {
     /// Calls `f` on each direct input.
     pub fn inputs_mut(&mut self, f: &mut dyn FnMut(&mut Rel)) {
+        crate::compile::step();
         match self {
             Rel::One
             | Rel::Table { .. }
@@ -316,6 +317,7 @@ impl Rel {
 
     /// Calls `f` on each direct input.
     pub fn inputs(&self, f: &mut dyn FnMut(&Rel)) {
+        crate::compile::step();
         match self {
             Rel::One
             | Rel::Table { .. }
@@ -421,6 +423,7 @@ impl Rel {
 
     /// The columns that come out.
     pub fn output(&self) -> Vec<ColId> {
+        crate::compile::step();
         match self {
             Rel::One => Vec::new(),
             Rel::Table { cols, .. }

@@ -10,7 +10,7 @@ use isochrone_base::memory::Account;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 
 use super::engine::Planned;
-use super::utility::{self, Copy, CopySource};
+use super::utility::{Copy, CopySource};
 use super::{Session, cursor};
 use crate::copy::{CopyReader, Fields, check_count, check_header};
 use crate::ddl::{Loader, Target};
@@ -98,7 +98,7 @@ impl Session {
         } else {
             format!("INSERT INTO {} ({}) VALUES ({})", table.sql_name(), list.join(", "), marks.join(", "))
         };
-        let statement = utility::parse_statement(&sql)?;
+        let statement = self.parse_text(&sql)?;
         let prepared = self.prepare_statement(sql.as_str().into(), Some(Arc::new(statement)), Vec::new())?;
         let planned = self.lock_plan(&prepared).await?;
         let dirty = self.transaction().ddl.dirty.contains(&table.oid);

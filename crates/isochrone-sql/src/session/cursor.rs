@@ -10,7 +10,7 @@ use isochrone_types::{Datum, Error, SqlState};
 
 use super::portal::{Portal, PortalState};
 use super::utility::{Fetch, Statement};
-use super::{NAMED_MAX, Session, utility};
+use super::{NAMED_MAX, Session};
 use crate::exec::ROW_BYTES;
 use crate::face::{OutputColumn, RowSink, TxnStatus};
 use isochrone_txn::kv::BoxFuture;
@@ -101,7 +101,7 @@ impl Session {
                 "DECLARE CURSOR can only be used in transaction blocks",
             ));
         }
-        let statement = utility::parse_statement(body)?;
+        let statement = self.parse_text(body)?;
         if !matches!(statement, Statement::Query(_)) {
             return Err(Error::syntax("DECLARE CURSOR needs a query"));
         }

@@ -42,6 +42,8 @@ pub struct CancelHandle {
     pub(super) asked: Interrupt,
     /// It was `statement_timeout` that asked.
     pub(super) by_timeout: AtomicBool,
+    /// It was the lack of memory.
+    pub(super) by_memory: Mutex<Option<isochrone_base::memory::OutOfMemory>>,
     /// The session is to end: no statement of it runs any more.
     pub(super) terminated: AtomicBool,
     pub(super) notify: Notify,

@@ -143,8 +143,7 @@ impl Session {
             // Literals such as 'now' are read while binding.
             self.settings.set_transaction_time(self.db.now());
         }
-        let (processors, settings) = (self.db.processors(), self.settings.eval());
-        let planned = processors.aside(text, || make_plan(tree, text, &view, declared, settings))?;
+        let planned = make_plan(tree, text, &view, declared, self.settings.eval())?;
         let bound = view.is_session_bound() || planned.depends_on_settings();
         let reference = PlanRef { plan: planned, stamp, fingerprint: self.settings.fingerprint() };
         Ok((reference, bound))
@@ -168,7 +167,7 @@ impl Session {
         }
         let Some(Statement::Query(tree)) = prepared.statement.as_deref() else {
             // It was found by its text, without its tree.
-            let Statement::Query(tree) = utility::parse_statement(&prepared.text)? else {
+            let Statement::Query(tree) = self.parse_text(&prepared.text)? else {
                 return Err(Error::internal("a plan of something that is not a query"));
             };
             return self.plan(&tree, &prepared.text, &prepared.declared).map(|(p, _)| p);
@@ -192,7 +191,7 @@ impl Session {
                 params: p.plan.params().to_vec(),
                 columns: p.plan.columns().map(<[_]>::to_vec),
                 plan: Some(p.clone()),
-                memory: plans::account(&prepared.text, &self.db.env().memory)?,
+                memory: plans::account(&prepared.text, Some(&p), &self.db.env().memory)?,
             }));
         }
         Ok(p)

@@ -25,30 +25,27 @@ pub const CACHED_TEXT_BYTES_MAX: usize = 16 << 10;
 
 /// The cache has one part in so many of the memory that clients' work may take.
 const CACHE_PART: usize = 16;
-/// What a name, a literal, an operator and their like take in the parser's tree and in the plan, about.
-const PIECE_BYTES: usize = 700;
-/// Texts from here on are asked room for before they are parsed.
-pub(super) const LONG_TEXT_BYTES: usize = 16 << 10;
+/// What a token takes in the parser's tree and in the plan, a blank in the list of tokens, and a query block, about.
+const TOKEN_BYTES: usize = 320;
+const BLANK_BYTES: usize = 96;
+const BLOCK_BYTES: usize = 6 << 10;
 
-/// About how much memory a statement of this text takes while it is kept or runs, in bytes.
+/// About how much memory a statement of this text takes while it is parsed, kept or run, in bytes.
 pub fn statement_bytes(text: &str) -> usize {
-    let mut quoted = false;
-    let mut pieces = 4;
-    for b in text.bytes() {
-        match b {
-            b'\'' => quoted = !quoted,
-            _ if quoted => {}
-            b',' | b'(' | b'+' | b'-' | b'*' | b'/' | b'=' | b'<' | b'>' | b'|' | b'%' | b'.' => pieces += 1,
-            _ => {}
-        }
-    }
-    3 * text.len() + pieces * PIECE_BYTES
+    let token = |token: &[u8]| match token {
+        [c] if c.is_ascii_whitespace() => BLANK_BYTES,
+        word if word.eq_ignore_ascii_case(b"select") || word.eq_ignore_ascii_case(b"join") => BLOCK_BYTES,
+        _ => TOKEN_BYTES,
+    };
+    size_of::<sqlparser::ast::Statement>()
+        + 3 * text.len()
+        + super::script::tokens(text).map(token).sum::<usize>()
 }
 
-/// An account that holds what a statement of this text takes.
-pub fn account(text: &str, budget: &Arc<Budget>) -> Result<Account, OutOfMemory> {
+/// An account that holds what a statement of this text takes, with its plan. It is no session's: others may use the statement.
+pub fn account(text: &str, plan: Option<&PlanRef>, budget: &Arc<Budget>) -> Result<Account, OutOfMemory> {
     let mut account = budget.account();
-    account.grow(statement_bytes(text))?;
+    account.grow(statement_bytes(text) + plan.map_or(0, |p| p.plan.extra_bytes))?;
     Ok(account)
 }
 

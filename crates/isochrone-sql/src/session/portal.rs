@@ -10,11 +10,15 @@ use super::engine::Running;
 use super::plans::{self, Prepared};
 use super::utility::{self, Statement};
 use super::{Session, script};
+use crate::compile;
 use crate::face::{Outcome, OutputColumn, RowSink, ScriptSink, TxnStatus};
 
 /// How often a query of a script is prepared again because its columns changed while it waited for its tables; then the
 /// client hears that they did (0A000).
 const COLUMNS_ATTEMPTS_MAX: usize = 10;
+
+/// Bytes of trees that a script keeps from its syntax check; later statements are parsed twice.
+const SCRIPT_TREE_BYTES_MAX: usize = 256 << 10;
 
 /// A statement with its parameters, on its way.
 pub struct Portal {
@@ -50,19 +54,21 @@ impl Portal {
 /// One statement of a script.
 pub struct Step {
     pub(super) text: Arc<str>,
-    /// `None`: a query whose plan is cached.
-    pub(super) statement: Option<Arc<Statement>>,
-    /// What it takes until it runs.
-    pub(super) memory: Account,
+    /// Its tree and what that takes. `None`: its plan is cached, or it is parsed again when it runs.
+    parsed: Option<(Arc<Statement>, Account)>,
+    /// Its deadline has run since the script arrived.
+    first: bool,
+    /// In the last step: what the list of steps takes.
+    script: Option<Account>,
 }
 
 impl Session {
     /// Prepares one statement (Parse). Types: what the client said of its parameters.
     pub async fn parse(&mut self, sql: &str, param_types: &[Option<Type>]) -> Result<Arc<Prepared>, Error> {
-        let pieces = script::split(sql);
-        let text = match pieces.as_slice() {
-            [] => "",
-            [range] => &sql[range.clone()],
+        let mut pieces = script::statements(sql);
+        let text = match (pieces.next(), pieces.next()) {
+            (None, _) => "",
+            (Some(range), None) => &sql[range],
             _ => {
                 return Err(self
                     .fail_with(Error::syntax("cannot insert multiple commands into a prepared statement")));
@@ -83,15 +89,20 @@ impl Session {
 
     fn fail_with(&mut self, e: Error) -> Error {
         self.failed(&e);
-        e
+        self.cancel.explain(e)
     }
 
-    /// Refuses a long text whose tree would not fit, before it is made.
-    fn room_to_parse(&self, text: &str) -> Result<(), Error> {
-        if text.len() >= plans::LONG_TEXT_BYTES {
-            self.db.env().memory.admit(plans::statement_bytes(text))?;
-        }
-        Ok(())
+    /// Parses one statement within the bounds on time and memory.
+    pub(super) fn parse_text(&self, text: &str) -> Result<Statement, Error> {
+        self.parse_counted(text).map(|(statement, _)| statement)
+    }
+
+    /// The account holds what the tree takes, from before it is made.
+    fn parse_counted(&self, text: &str) -> Result<(Statement, Account), Error> {
+        compile::bounded(text, self.settings.eval(), || {
+            let memory = plans::account(text, None, &self.db.env().memory)?;
+            Ok((utility::parse_statement(text)?, memory))
+        })
     }
 
     async fn prepare_text(&mut self, text: &str, declared: &[Option<Type>]) -> Result<Arc<Prepared>, Error> {
@@ -106,8 +117,7 @@ impl Session {
                 return Ok(found);
             }
         }
-        self.room_to_parse(text)?;
-        let statement = if text.is_empty() { None } else { Some(Arc::new(utility::parse_statement(text)?)) };
+        let statement = if text.is_empty() { None } else { Some(Arc::new(self.parse_text(text)?)) };
         self.check_failed(statement.as_deref())?;
         if statement.as_ref().is_some_and(|s| s.needs_catalog()) {
             self.settle().await?;
@@ -135,8 +145,7 @@ impl Session {
         statement: Option<Arc<Statement>>,
         declared: Vec<Option<Type>>,
     ) -> Result<Arc<Prepared>, Error> {
-        // Not the session's: others may use it as well.
-        let memory = plans::account(&text, &self.db.env().memory)?;
+        let memory = plans::account(&text, None, &self.db.env().memory)?;
         let mut prepared =
             Prepared { text, statement, declared, params: Vec::new(), columns: None, plan: None, memory };
         let mut shareable = false;
@@ -145,6 +154,7 @@ impl Session {
                 let (plan, bound) = self.plan(tree, &prepared.text, &prepared.declared)?;
                 prepared.params = plan.plan.params().to_vec();
                 prepared.columns = plan.plan.columns().map(<[OutputColumn]>::to_vec);
+                prepared.memory.grow(plan.plan.extra_bytes)?;
                 prepared.plan = Some(plan);
                 let overlay = self.txn.as_ref().is_some_and(|t| t.ddl.overlay.is_some());
                 shareable = !bound && !overlay;
@@ -184,9 +194,11 @@ impl Session {
         last: bool,
         sink: &mut dyn RowSink,
     ) -> Result<Outcome, Error> {
+        self.begin_statement();
+        let begun = self.begins(&portal.prepared.text);
         let (activity, seat) = (self.activity.clone(), self.seat.clone());
         let work = async {
-            let result = match self.begins(&portal.prepared.text) {
+            let result = match begun {
                 Ok(()) => self.run_portal(portal, rows_max, last, sink).await,
                 Err(e) => Err(e),
             };
@@ -195,11 +207,12 @@ impl Session {
         activity.watch(pin!(seat.run(work))).await
     }
 
-    /// A statement begins, unless the session is to end.
+    /// A statement begins, unless it was broken off already.
     fn begins(&mut self, text: &Arc<str>) -> Result<(), Error> {
-        self.cancel.check()?;
+        if self.cancel.is_asked() {
+            return Err(self.cancel.error());
+        }
         self.activity.begins(text);
-        self.begin_statement();
         Ok(())
     }
 
@@ -213,7 +226,7 @@ impl Session {
             self.end_statement();
             self.stands();
         }
-        result
+        result.map_err(|e| self.cancel.explain(e))
     }
 
     /// Sync: the implicit transaction of a pipeline ends.
@@ -221,7 +234,8 @@ impl Session {
         if self.status == TxnStatus::Idle && self.txn.is_some() {
             self.begin_statement();
             let activity = self.activity.clone();
-            let result = activity.watch(pin!(self.commit())).await;
+            let seat = self.seat.clone();
+            let result = activity.watch(pin!(seat.run(self.commit()))).await;
             self.end_statement();
             self.stands();
             return result.map(|_| ());
@@ -236,34 +250,40 @@ impl Session {
 
     /// Cuts a script into its statements; an error of syntax anywhere means that none runs.
     pub fn script(&mut self, sql: &str) -> Result<Vec<Step>, Error> {
+        self.begin_statement();
+        let steps = self.seat.compute(|| compile::bounded(sql, self.settings.eval(), || self.steps(sql)));
+        steps.map_err(|e| {
+            self.end_statement();
+            self.fail_with(e)
+        })
+    }
+
+    fn steps(&self, sql: &str) -> Result<Vec<Step>, Error> {
         let mut steps = Vec::new();
-        self.room_to_parse(sql).map_err(|e| self.fail_with(e))?;
-        for range in script::split(sql) {
+        let mut memory = self.db.env().memory.account();
+        let mut tree_bytes = 0;
+        for range in script::statements(sql) {
             let text = &sql[range.clone()];
             let cached = script::is_query(text)
                 && self.db.plans().get(text, &[], self.stamp(), self.settings.fingerprint()).is_some();
-            let statement = if cached {
-                None
-            } else {
-                let parsed =
-                    self.db.processors().aside(text, || utility::parse_statement(text)).map_err(|mut e| {
-                        // The position is one of the statement; the client knows the script.
-                        if let Some(p) = e.position.take() {
-                            let before = sql[..range.start].chars().count() as u32;
-                            e.position = Some(p + before);
-                        }
-                        e
-                    });
-                match parsed {
-                    Ok(s) => Some(Arc::new(s)),
-                    Err(e) => return Err(self.fail_with(e)),
-                }
-            };
-            let mut memory = self.activity.account();
-            if statement.is_some() {
-                memory.grow(plans::statement_bytes(text)).map_err(|e| self.fail_with(e.into()))?;
+            let mut step = Step { text: text.into(), parsed: None, first: steps.is_empty(), script: None };
+            if !cached {
+                let (statement, account) = self.parse_counted(text).map_err(|mut e| {
+                    // The position is one of the statement; the client knows the script.
+                    e.position = e.position.map(|p| p + sql[..range.start].chars().count() as u32);
+                    e
+                })?;
+                tree_bytes += account.held();
+                step.parsed = (step.first || tree_bytes <= SCRIPT_TREE_BYTES_MAX)
+                    .then(|| (Arc::new(statement), account));
             }
-            steps.push(Step { text: text.into(), statement, memory });
+            if !step.first {
+                memory.grow(2 * size_of::<Step>() + text.len())?;
+            }
+            steps.push(step);
+        }
+        if let Some(last) = steps.last_mut() {
+            last.script = Some(memory);
         }
         Ok(steps)
     }
@@ -275,9 +295,14 @@ impl Session {
         last: bool,
         sink: &mut dyn ScriptSink,
     ) -> Result<Outcome, Error> {
+        // A cancel request that came between two statements of a script is for the script.
+        if !step.first && !self.cancel.is_requested() {
+            self.begin_statement();
+        }
+        let begun = self.begins(&step.text);
         let (activity, seat) = (self.activity.clone(), self.seat.clone());
         let work = async {
-            let result = match self.begins(&step.text) {
+            let result = match begun {
                 Ok(()) => self.run_step(step, last, sink).await,
                 Err(e) => Err(e),
             };
@@ -292,10 +317,8 @@ impl Session {
         last: bool,
         sink: &mut dyn ScriptSink,
     ) -> Result<Outcome, Error> {
-        // The statement holds what it takes itself.
-        drop(step.memory);
-        let statement = match step.statement {
-            Some(s) => {
+        let statement = match step.parsed {
+            Some((s, _memory)) => {
                 self.check_failed(Some(&s))?;
                 if s.needs_catalog() {
                     self.settle().await?;
@@ -308,7 +331,7 @@ impl Session {
                 if let (Some(prepared), true) = (found, self.status != TxnStatus::Failed) {
                     return self.run_prepared(prepared, last, sink).await;
                 }
-                let s = Arc::new(utility::parse_statement(&step.text)?);
+                let s = Arc::new(self.parse_text(&step.text)?);
                 self.check_failed(Some(&s))?;
                 s
             }
@@ -350,7 +373,7 @@ impl Session {
             let cancel = self.cancel.clone();
             match cancel.guard(self.lock_plan(&prepared)).await {
                 Err(e) if e.sqlstate == SqlState::FEATURE_NOT_SUPPORTED => {
-                    let statement = utility::parse_statement(&prepared.text)?;
+                    let statement = self.parse_text(&prepared.text)?;
                     let text = prepared.text.clone();
                     prepared = self.prepare_statement(text, Some(Arc::new(statement)), Vec::new())?;
                 }

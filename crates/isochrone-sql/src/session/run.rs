@@ -11,7 +11,7 @@ use super::engine::{self, Ran};
 use super::plans::Prepared;
 use super::portal::{Portal, PortalState};
 use super::utility::{Copy, CopySource, Discard, Explain, Modes, Statement};
-use super::{NAMED_MAX, Session, utility};
+use super::{NAMED_MAX, Session};
 use crate::catalog::{Found, Name, Object};
 use crate::copy::CopyWriter;
 use crate::ddl::{self, DdlContext};
@@ -544,7 +544,8 @@ impl Session {
         if self.prepared.len() >= NAMED_MAX {
             return Err(Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many prepared statements"));
         }
-        let statement = utility::parse_statement(body)?;
+        self.db.env().memory.admit_another(self.prepared.len())?;
+        let statement = self.parse_text(body)?;
         if !matches!(statement, Statement::Query(_)) {
             return Err(Error::syntax("PREPARE needs a query, INSERT, UPDATE or DELETE"));
         }
@@ -575,7 +576,7 @@ impl Session {
 
     /// Runs a query of our own in the session's transaction and keeps its rows.
     pub(super) async fn query_rows(&mut self, sql: &str) -> Result<Vec<Vec<Datum>>, Error> {
-        let statement = utility::parse_statement(sql)?;
+        let statement = self.parse_text(sql)?;
         let prepared = self.prepare_statement(sql.into(), Some(Arc::new(statement)), Vec::new())?;
         let mut portal = Portal { prepared, params: Arc::from([]), state: PortalState::Start };
         let mut rows = super::cursor::Rows { max: SMALL_ROWS_MAX, ..Default::default() };
@@ -690,7 +691,7 @@ impl Session {
     async fn create_table_as(&mut self, create: &ast::CreateTable) -> Result<String, Error> {
         let Some(query) = &create.query else { return Err(Error::internal("there is a query")) };
         let source = query.to_string();
-        let statement = utility::parse_statement(&source)?;
+        let statement = self.parse_text(&source)?;
         let prepared =
             self.prepare_statement(source.as_str().into(), Some(Arc::new(statement)), Vec::new())?;
         let columns = prepared
@@ -704,7 +705,7 @@ impl Session {
         let no_data = create.with_data.as_ref().is_some_and(|w| !w.data);
         let Some(table) = made.filter(|_| !no_data) else { return Ok("CREATE TABLE AS".to_string()) };
         let insert = format!("INSERT INTO {} {source}", table.sql_name());
-        let statement = utility::parse_statement(&insert)?;
+        let statement = self.parse_text(&insert)?;
         let prepared =
             self.prepare_statement(insert.as_str().into(), Some(Arc::new(statement)), Vec::new())?;
         let mut portal = Portal { prepared, params: Arc::from([]), state: PortalState::Start };
@@ -739,7 +740,7 @@ impl Session {
     }
 
     async fn explain(&mut self, explain: &Explain, last: bool) -> Result<Vec<Vec<Datum>>, Error> {
-        let statement = utility::parse_statement(&explain.body)?;
+        let statement = self.parse_text(&explain.body)?;
         let Statement::Query(_) = &statement else {
             return Err(Error::unsupported("EXPLAIN of this statement"));
         };
@@ -868,7 +869,7 @@ impl Session {
                 format!("SELECT {} FROM {}", list.join(", "), table.sql_name())
             }
         };
-        let statement = utility::parse_statement(&sql)?;
+        let statement = self.parse_text(&sql)?;
         if !matches!(statement, Statement::Query(_)) {
             return Err(Error::syntax("COPY needs a query"));
         }

@@ -8,39 +8,43 @@ use std::ops::Range;
 /// The byte ranges of the statements of a script, without surrounding blanks, comments in front, and semicolons.
 /// Empty statements are left out. An open string or comment ends with the script: the parser says what is wrong.
 pub fn split(sql: &str) -> Vec<Range<usize>> {
-    let b = sql.as_bytes();
-    let mut out = Vec::new();
-    let mut start = skip_blank(b, 0);
-    let mut i = start;
-    while i < b.len() {
-        match b[i] {
-            b';' => {
-                push(sql, &mut out, start, i);
-                start = skip_blank(b, i + 1);
-                i = start;
-            }
-            b'\'' => {
-                let escapes = i > 0
-                    && matches!(b[i - 1], b'e' | b'E')
-                    && (i < 2 || !(b[i - 2].is_ascii_alphanumeric() || b[i - 2] == b'_'));
-                i = end_of_quote(b, i, b'\'', escapes);
-            }
-            b'"' => i = end_of_quote(b, i, b'"', false),
-            b'$' if i == 0 || !is_name(b[i - 1]) => i = end_of_dollar(b, i),
-            b'-' if b.get(i + 1) == Some(&b'-') => i = end_of_line(b, i),
-            b'/' if b.get(i + 1) == Some(&b'*') => i = end_of_comment(b, i),
-            _ => i += 1,
-        }
-    }
-    push(sql, &mut out, start, b.len());
-    out
+    statements(sql).collect()
 }
 
-fn push(sql: &str, out: &mut Vec<Range<usize>>, start: usize, end: usize) {
-    let end = end.max(start);
-    let text = sql[start..end].trim_end();
-    if !text.is_empty() {
-        out.push(start..start + text.len());
+/// As [`split`], one at a time.
+pub fn statements(sql: &str) -> impl Iterator<Item = Range<usize>> {
+    let (b, mut i) = (sql.as_bytes(), 0);
+    let pieces = std::iter::from_fn(move || {
+        let start = Some(skip_blank(b, i)).filter(|start| *start < b.len())?;
+        let mut end = start;
+        while b.get(end).is_some_and(|c| *c != b';') {
+            end = end_of_token(b, end);
+        }
+        i = end + 1;
+        Some(start..start + sql[start..end].trim_end().len())
+    });
+    pieces.filter(|range| !range.is_empty())
+}
+
+/// Words, strings, comments and single other bytes: about the tokens that the parser will see.
+pub(super) fn tokens(sql: &str) -> impl Iterator<Item = &[u8]> {
+    let (b, mut i) = (sql.as_bytes(), 0);
+    std::iter::from_fn(move || {
+        let start = Some(i).filter(|i| *i < b.len())?;
+        i = end_of_token(b, start);
+        Some(&b[start..i])
+    })
+}
+
+fn end_of_token(b: &[u8], i: usize) -> usize {
+    crate::compile::step();
+    match b[i] {
+        b'e' | b'E' if b.get(i + 1) == Some(&b'\'') => end_of_quote(b, i + 1, b'\'', true),
+        quote @ (b'\'' | b'"') => end_of_quote(b, i, quote, false),
+        b'$' if i == 0 || !is_name(b[i - 1]) => end_of_dollar(b, i),
+        b'-' if b.get(i + 1) == Some(&b'-') => end_of_line(b, i),
+        b'/' if b.get(i + 1) == Some(&b'*') => end_of_comment(b, i),
+        _ => i + b[i..].iter().take_while(|c| is_name(**c)).count().max(1),
     }
 }
 

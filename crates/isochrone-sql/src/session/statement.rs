@@ -11,11 +11,12 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
+use std::sync::{Arc, MutexGuard};
 use std::task::Poll;
 use std::time::Duration;
 
+use isochrone_base::memory::OutOfMemory;
 use isochrone_txn::kv::BoxFuture;
 use isochrone_types::{Error, SqlState};
 
@@ -30,6 +31,7 @@ impl CancelHandle {
         let mut number = self.statement.lock().expect("no panic while the lock is held");
         *number += 1;
         self.by_timeout.store(false, Ordering::Release);
+        *self.by_memory() = None;
         self.asked.clear();
         // Either `terminate` asks after this, or its word is seen here.
         fence(Ordering::SeqCst);
@@ -51,15 +53,41 @@ impl CancelHandle {
         self.notify.notify_waiters();
     }
 
+    fn by_memory(&self) -> MutexGuard<'_, Option<OutOfMemory>> {
+        self.by_memory.lock().expect("no panic while the lock is held")
+    }
+
+    /// Ends the running statement with 53200, unless it is committing.
+    pub(crate) fn out_of_memory(&self, overrun: OutOfMemory) {
+        let _same_statement = self.statement.lock().expect("no panic while the lock is held");
+        if self.shields.load(Ordering::Relaxed) == 0 {
+            *self.by_memory() = Some(overrun);
+            self.cancel();
+        }
+    }
+
+    /// Was the statement broken off by anything but its own deadline?
+    pub(super) fn is_requested(&self) -> bool {
+        self.is_asked() && !self.by_timeout.load(Ordering::Acquire)
+    }
+
+    /// Gives an error that only says "interrupted" its reason.
+    pub(super) fn explain(&self, e: Error) -> Error {
+        if self.is_asked() && e.sqlstate == SqlState::QUERY_CANCELED { self.error() } else { e }
+    }
+
     pub(super) fn why(&self) -> &'static str {
         if self.by_timeout.load(Ordering::Acquire) { "statement timeout" } else { "user request" }
     }
 
-    /// 57014, with the reason; 57P01 for a session that is to end.
+    /// 57014, with the reason; 53200 for lack of memory; 57P01 for a session that is to end.
     pub(super) fn error(&self) -> Error {
         if self.terminated.load(Ordering::Acquire) {
             let text = "terminating connection due to administrator command";
             return Error::new(SqlState::ADMIN_SHUTDOWN, text);
+        }
+        if let Some(overrun) = *self.by_memory() {
+            return overrun.into();
         }
         Error::new(SqlState::QUERY_CANCELED, format!("canceling statement due to {}", self.why()))
     }

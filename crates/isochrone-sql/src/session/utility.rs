@@ -9,9 +9,8 @@ use isochrone_base::{NodeId, ShardId};
 use isochrone_txn::kv::Isolation;
 use isochrone_types::{Error, IntervalFields, IntervalModifier, SqlState, Type};
 use sqlparser::ast;
-use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::as_of::{self, AsOf};
 use super::{definitions, script};
@@ -250,7 +249,7 @@ pub(super) struct Tokens<'a> {
 
 impl<'a> Tokens<'a> {
     pub(super) fn new(text: &'a str) -> Result<Tokens<'a>, Error> {
-        let tokens = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location().map_err(|e| {
+        let tokens = parse::tokenize(text).map_err(|e| {
             // The full parser words this, with the position.
             match parse::parse(text) {
                 Err(e) => e,
