@@ -76,7 +76,7 @@ impl<W: AsyncWrite + Unpin + Send> RowSink for WireSink<'_, W> {
             let text = format!("a row of {} values for {} columns", row.len(), self.types.len());
             return Err(Error::internal(text));
         }
-        self.out.make_room(row.iter().map(Datum::extent).sum())?;
+        self.out.make_room(row.iter().map(Datum::memory_bytes).sum())?;
         let out = &mut self.out.buf;
         let from = out.len();
         let n = (row.len() as u16).to_be_bytes();

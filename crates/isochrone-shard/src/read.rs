@@ -209,12 +209,17 @@ impl Shard {
         rows_max: usize,
         bytes_max: usize,
     ) -> Result<Page, Error> {
+        /// Deleted rows that one page passes: it takes a bounded time, and may be empty.
+        const SKIPS_MAX: usize = 4_096;
         let snapshot = self.engine.snapshot();
-        let mut rows = mvcc::scan_at(&snapshot, here, who.ts, reverse);
+        let mut rows = mvcc::scan_at(&snapshot, here, who.ts, reverse).skipping_at_most(SKIPS_MAX);
         let mut page = Page::default();
         let mut bytes = 0;
         while page.rows.len() < rows_max.max(1) && bytes < bytes_max.max(1) {
             let Some(row) = rows.next() else {
+                if rows.stopped_at().is_some() {
+                    break;
+                }
                 self.certain(who, rows.newest_seen())?;
                 page.newest = rows.newest_seen().min(who.ts);
                 return Ok(page);
@@ -225,7 +230,7 @@ impl Shard {
         }
         self.certain(who, rows.newest_seen())?;
         page.newest = rows.newest_seen().min(who.ts);
-        let last = &page.rows.last().expect("the loop ran at least once").0;
+        let last = rows.stopped_at().or(page.rows.last().map(|row| &row.0)).expect("a key was looked at");
         let rest = if reverse {
             KeyRange { start: here.start.clone(), end: last.to_vec() }
         } else {

@@ -32,6 +32,8 @@ pub struct WriteBuffer {
     bytes: usize,
     /// What each put replaced. Kept only from the first savepoint on: a transaction without savepoints pays nothing.
     undo: Vec<(Key, Option<Option<Value>>)>,
+    /// Keys and values in `undo`.
+    undo_bytes: usize,
     marked: bool,
     /// From this undo record on, records hold what was written, and the entries what was there before.
     hidden: Option<usize>,
@@ -59,7 +61,7 @@ impl WriteBuffer {
 
     /// Bytes that it takes in memory, about.
     pub fn held(&self) -> usize {
-        self.bytes + (self.writes.len() + self.undo.len()) * WRITE_BYTES
+        self.bytes + self.undo_bytes + (self.writes.len() + self.undo.len()) * WRITE_BYTES
     }
 
     /// The write of a key, if there is one; `Some(None)` is a deletion.
@@ -98,6 +100,7 @@ impl WriteBuffer {
     pub fn take(&mut self) -> BTreeMap<Key, Option<Value>> {
         self.show();
         self.bytes = 0;
+        self.undo_bytes = 0;
         self.undo.clear();
         std::mem::take(&mut self.writes)
     }
@@ -127,6 +130,7 @@ impl WriteBuffer {
         self.bytes = bytes;
         if self.marked {
             let old = self.writes.insert(key.clone(), value);
+            self.undo_bytes += weight(&key, old.as_ref().and_then(Option::as_ref));
             self.undo.push((key, old));
         } else {
             self.writes.insert(key, value);
@@ -145,6 +149,7 @@ impl WriteBuffer {
         self.show();
         while self.undo.len() > savepoint.0 {
             let Some((key, old)) = self.undo.pop() else { break };
+            self.undo_bytes -= weight(&key, old.as_ref().and_then(Option::as_ref));
             if let Some(now) = self.writes.get(&key) {
                 self.bytes -= weight(&key, now.as_ref());
             }

@@ -23,6 +23,11 @@ pub struct Staging {
 }
 
 impl Staging {
+    /// Point reads after which a transaction reads ahead: it is on its way to being large.
+    pub(crate) fn read_ahead_after(&self) -> usize {
+        self.rows_min / 16
+    }
+
     /// Pieces resolved at once. Fewer than are staged at once: whoever writes beside it waits behind each of them, and nobody
     /// waits for the last one.
     pub(crate) fn resolves(&self) -> usize {

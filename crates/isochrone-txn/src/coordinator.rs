@@ -293,7 +293,16 @@ impl Coordinator {
         spans: Vec<ReadSpan>,
         ts: Timestamp,
     ) -> BoxFuture<'_, Result<(), api::Error>> {
+        /// Spans in one request: the shard is locked while it records them.
+        const SPANS_MAX: usize = 4_096;
         Box::pin(async move {
+            if spans.len() > SPANS_MAX {
+                for some in spans.chunks(SPANS_MAX) {
+                    self.validate(txn, some.to_vec(), ts).await?;
+                    tokio::task::yield_now().await;
+                }
+                return Ok(());
+            }
             let split = || self.by_shard(spans.clone()).len() > 1;
             let answer = self.answer(|| self.client.validate(txn, spans.clone(), ts), split).await;
             match answer {

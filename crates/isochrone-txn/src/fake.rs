@@ -501,6 +501,12 @@ impl KvTxn for FakeTxn {
         }
     }
 
+    fn restart(&mut self, isolation: Isolation) {
+        (self.buffer, self.points, self.spans) = Default::default();
+        self.options.isolation = isolation;
+        self.read_ts = self.shared.lock().tick();
+    }
+
     fn set_max_ts(&mut self, max_ts: Timestamp) {
         self.options.max_ts = max_ts;
     }

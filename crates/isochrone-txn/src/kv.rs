@@ -220,6 +220,9 @@ pub trait KvTxn: Send {
     fn read_ts(&self) -> Timestamp;
     /// A statement begins: at READ COMMITTED the snapshot moves to now.
     fn begin_statement(&mut self);
+    /// Forgets all reads, writes and savepoints, and takes a new snapshot at this level. Row locks stay. Only for transactions
+    /// at [`Snapshot::Now`] that have not staged, and of which no client has seen anything.
+    fn restart(&mut self, isolation: Isolation);
     /// From now on the commit timestamp may not pass this ([`TxnOptions::max_ts`]): at COMMIT the query layer raises it
     /// to the end of a schema lease that was prolonged meanwhile, or lowers it to the end of what a schema change holds.
     fn set_max_ts(&mut self, max_ts: Timestamp);

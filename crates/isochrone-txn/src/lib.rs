@@ -24,6 +24,7 @@ pub mod fake;
 mod heartbeat;
 pub mod kv;
 mod metrics;
+mod read_ahead;
 mod readset;
 pub mod recovery;
 pub mod retry;

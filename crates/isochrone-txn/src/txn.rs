@@ -47,6 +47,7 @@ use crate::buffer::{WriteBuffer, covered};
 use crate::commit::{stage_if_large, unlock};
 use crate::coordinator::{Coordinator, not_committed};
 use crate::kv::{Error, Isolation, KvTxn, Lock, Page, Savepoint, ScanOptions, Snapshot, TxnOptions};
+use crate::read_ahead::{self, ReadAhead};
 use crate::readset::ReadSet;
 use crate::stage::Staged;
 
@@ -70,6 +71,7 @@ pub(crate) struct Txn {
     statement_ts: Timestamp,
     pub(crate) buffer: WriteBuffer,
     pub(crate) reads: ReadSet,
+    ahead: ReadAhead,
     /// Asked for (X3), and the strongest mode granted.
     pub(crate) locks: BTreeMap<Key, Option<LockMode>>,
     failed: Option<Error>,
@@ -130,6 +132,7 @@ impl Txn {
             statement_ts: read_ts,
             buffer: WriteBuffer::default(),
             reads: ReadSet::default(),
+            ahead: ReadAhead::default(),
             locks: BTreeMap::new(),
             failed,
             not_before,
@@ -291,7 +294,24 @@ impl Txn {
         Ok(seen.map(|s| s.value))
     }
 
+    /// The row at the snapshot, if a scan that was or is now made for its neighbours as well can say.
+    async fn read_ahead(&mut self, key: &[u8]) -> Option<Option<Seen>> {
+        if let known @ Some(_) = self.ahead.get(key, self.read_ts) {
+            return known;
+        }
+        let (range, rows) = self.ahead.plan(key, self.coordinator.config.staging.read_ahead_after())?;
+        let who = self.who(self.read_ts, self.uncertain_to);
+        // An error may be about another row. If it is about this one, the point read meets it too.
+        let page =
+            self.coordinator.client.scan(who, &range, false, rows, read_ahead::PAGE_BYTES_MAX).await.ok()?;
+        self.ahead.fill(&range, self.read_ts, page);
+        self.ahead.get(key, self.read_ts)
+    }
+
     async fn read_at_snapshot(&mut self, key: &[u8]) -> Result<(Option<Seen>, Timestamp), Error> {
+        if let Some(seen) = self.read_ahead(key).await {
+            return Ok((seen, self.read_ts));
+        }
         for _ in 0..MOVES_MAX {
             let who = self.who(self.read_ts, self.uncertain_to);
             let client = &self.coordinator.client;
@@ -400,6 +420,8 @@ impl Txn {
                 Some(rest) if page.rows.is_empty() => range = rest,
                 _ => return Ok(page),
             }
+            // Millions of deleted rows may follow.
+            tokio::task::yield_now().await;
         }
     }
 
@@ -460,6 +482,13 @@ impl KvTxn for Txn {
             (self.read_ts, self.uncertain_to) = self.now();
             self.statement_ts = self.read_ts;
         }
+    }
+
+    fn restart(&mut self, isolation: Isolation) {
+        (self.buffer, self.reads, self.ahead) = Default::default();
+        self.options.isolation = isolation;
+        (self.read_ts, self.uncertain_to) = self.now();
+        self.statement_ts = self.read_ts;
     }
 
     fn uncertain_to(&self) -> Timestamp {

@@ -83,3 +83,38 @@ async fn a_hundred_shards_in_one_transaction() {
     let (min, max): (i32, i32) = (sums.get(0), sums.get(1));
     assert!(min == max && (min == 4 || (min == 3 && !acknowledged)), "{min} {max} {acknowledged}");
 }
+
+#[tokio::test]
+async fn an_update_of_all_rows_succeeds_beside_writers_of_single_ones() {
+    const ROWS: i64 = 30_000;
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path());
+    let client = server.connect().await;
+    let table = "CREATE TABLE t (id int8 PRIMARY KEY, v int); INSERT INTO t SELECT g, 0 FROM generate_series";
+    client.batch_execute(&format!("{table}(1, {ROWS}) g")).await.unwrap();
+    let (done, watching) = tokio::sync::watch::channel(false);
+    let mut writers = tokio::task::JoinSet::new();
+    for writer in 0..4 {
+        let (client, done) = (server.connect().await, watching.clone());
+        writers.spawn(async move {
+            let mut n = 0;
+            while !*done.borrow() {
+                let id = (4 * n + writer) * 7_919 % ROWS + 1;
+                n += client.execute("UPDATE t SET v = v + 1 WHERE id = $1", &[&id]).await.unwrap() as i64;
+            }
+            n
+        });
+    }
+    assert_eq!(client.execute("UPDATE t SET v = v + 1", &[]).await.unwrap(), ROWS as u64);
+    done.send(true).unwrap();
+    let singles: i64 = writers.join_all().await.into_iter().sum();
+    let sum: i64 = client.query_one("SELECT sum(v) FROM t", &[]).await.unwrap().get(0);
+    assert_eq!(sum, ROWS + singles);
+
+    // Scans go on behind more deleted rows than one page passes, in both directions.
+    client.batch_execute("DELETE FROM t WHERE id NOT IN (10000, 20000)").await.unwrap();
+    for (order, expected) in [("ASC", [10_000i64, 20_000]), ("DESC", [20_000, 10_000])] {
+        let rows = client.query(&format!("SELECT id FROM t ORDER BY id {order}"), &[]).await.unwrap();
+        assert_eq!(rows.iter().map(|r| r.get(0)).collect::<Vec<i64>>(), expected);
+    }
+}

@@ -478,7 +478,7 @@ impl Cursor {
                 row.clear();
                 row.extend((0..batch.width()).map(|c| batch.get(c, r).clone()));
                 sink.row(&row)?;
-                bytes += row.iter().map(Datum::extent).sum::<usize>();
+                bytes += row.iter().map(Datum::memory_bytes).sum::<usize>();
                 if bytes >= SINK_BYTES && r + 1 < batch.len() {
                     bytes = 0;
                     let _slow = context.activity.waits_for(Wait::ClientWrite);

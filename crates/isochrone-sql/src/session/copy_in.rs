@@ -216,7 +216,7 @@ impl Session {
         let (seat, cancel) = (self.seat.clone(), self.cancel.clone());
         let mut result = seat.run(cancel.guard(self.finish_copy(&mut copy))).await;
         if result.is_ok() && last && self.status == TxnStatus::Idle {
-            result = self.commit().await.map(|_| copy.rows);
+            result = seat.run(self.commit()).await.map(|_| copy.rows);
         }
         self.end_statement();
         match result {

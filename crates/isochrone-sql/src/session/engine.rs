@@ -324,6 +324,37 @@ impl Session {
         Ok(run::outcome(ran))
     }
 
+    /// Before an UPDATE or DELETE of many rows is run again after a conflict: locks its rows, then takes the snapshot.
+    ///
+    /// Rows ahead of a long scan keep changing after its snapshot, so every attempt would fail. A dry run at READ COMMITTED
+    /// locks each row in its newest version; all else of it is thrown away, like any attempt (X2).
+    pub(super) async fn lock_rows_first(&mut self, portal: &Portal) -> Result<(), Error> {
+        let planned = self.lock_plan(&portal.prepared).await?;
+        let scans = match &planned.kind {
+            PlanKind::Update(p) => !p.locked,
+            PlanKind::Delete(p) => !p.locked,
+            _ => false,
+        };
+        if !scans {
+            return Ok(());
+        }
+        self.admit(&planned, false).await?;
+        let txn = self.transaction();
+        let level = txn.isolation;
+        if level == Isolation::ReadCommitted || txn.fixed {
+            return Ok(());
+        }
+        txn.kv.restart(Isolation::ReadCommitted);
+        let dry_run = self.run_whole(&planned, portal.params.to_vec(), &mut Nothing).await;
+        self.transaction().kv.restart(level);
+        self.claims.undo_statement().await;
+        match dry_run {
+            Err(e) if e.is_retryable() || e.sqlstate == SqlState::LOCK_NOT_AVAILABLE => Err(e),
+            // Whether the data is wrong is for the real run to say.
+            _ => Ok(()),
+        }
+    }
+
     fn count_statement(&mut self) {
         if let Some(txn) = &mut self.txn {
             txn.statements += 1;

@@ -138,7 +138,11 @@ impl Session {
             let first = fresh && self.txn.as_ref().is_none_or(|t| t.statements == 0);
             let mut attempt = 0;
             loop {
-                let result = self.run_query(portal, rows_max, sink).await;
+                let locked = if attempt > 0 { Box::pin(self.lock_rows_first(portal)).await } else { Ok(()) };
+                let result = match locked {
+                    Ok(()) => self.run_query(portal, rows_max, sink).await,
+                    Err(e) => Err(e),
+                };
                 let result = match result {
                     Ok(outcome)
                         if (last || self.ends_with_its_statement())

@@ -183,9 +183,21 @@ pub struct MvccScan {
     ts: Timestamp,
     newer: u64,
     newest_seen: Timestamp,
+    skips_left: usize,
+    stopped_at: Option<Bytes>,
 }
 
 impl MvccScan {
+    /// Ends the scan early when it has passed more than so many keys without a visible row, such as deleted ones.
+    pub fn skipping_at_most(self, keys: usize) -> MvccScan {
+        MvccScan { skips_left: keys, ..self }
+    }
+
+    /// The last key that it looked at, if it ended early.
+    pub fn stopped_at(&self) -> Option<&Bytes> {
+        self.stopped_at.as_ref()
+    }
+
     /// Rows passed so far whose newest version is above the timestamp: each cost a seek.
     pub fn newer(&self) -> u64 {
         self.newer
@@ -207,11 +219,21 @@ impl MvccScan {
             self.newer += 1;
             match history_at(&*self.snapshot, &key, self.ts)? {
                 Some(older) => older,
-                None => return Ok(None),
+                None => return Ok(self.skip_key(key)),
             }
         };
-        let value = value_of(&*self.snapshot, &key, held)?;
-        Ok(value.map(|value| Row { key, ts, value }))
+        Ok(match value_of(&*self.snapshot, &key, held)? {
+            Some(value) => Some(Row { key, ts, value }),
+            None => self.skip_key(key),
+        })
+    }
+
+    fn skip_key(&mut self, key: Bytes) -> Option<Row> {
+        match self.skips_left.checked_sub(1) {
+            Some(left) => self.skips_left = left,
+            None => (self.rows, self.stopped_at) = (None, Some(key)),
+        }
+        None
     }
 }
 
@@ -237,7 +259,15 @@ impl Iterator for MvccScan {
 /// or below `ts` come straight from the data space; the history is only asked for the others, one by one.
 pub fn scan_at(snapshot: &Arc<dyn Snapshot>, range: &KeyRange, ts: Timestamp, reverse: bool) -> MvccScan {
     let rows = (!range.is_empty()).then(|| snapshot.scan(&Space::Data.range(range), reverse));
-    MvccScan { snapshot: snapshot.clone(), rows, ts, newer: 0, newest_seen: Timestamp::MIN }
+    MvccScan {
+        snapshot: snapshot.clone(),
+        rows,
+        ts,
+        newer: 0,
+        newest_seen: Timestamp::MIN,
+        skips_left: usize::MAX,
+        stopped_at: None,
+    }
 }
 
 /// Bytes that a range of user keys takes with its history, approximately.

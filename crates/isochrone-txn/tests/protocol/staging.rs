@@ -202,3 +202,32 @@ async fn memory_is_counted() {
     assert!(txn.commit().await.unwrap() > Timestamp::MIN);
     assert_eq!(memory.used(), 0);
 }
+
+/// RA1, RA2: reads in key order cost few requests, see what point reads see, and conflict with nothing else.
+#[tokio::test(start_paused = true)]
+async fn a_large_transaction_reads_ahead() {
+    let key = |n: u32| format!("one index {n:04}").into_bytes();
+    let (world, n) = setup(&[&key(300)]);
+    let write = async |keys: Vec<u32>| {
+        let mut txn = n.coordinator.begin(TxnOptions::default());
+        keys.into_iter().for_each(|k| txn.put(key(k), Some(key(k).into())).unwrap());
+        txn.commit().await.unwrap();
+        settle().await;
+    };
+    write((0..600).step_by(3).collect()).await;
+    for (isolation, late) in [(Isolation::Serializable, 700), (Isolation::ReadCommitted, 701)] {
+        world.forget_trace();
+        let mut txn = n.coordinator.begin(TxnOptions { isolation, ..TxnOptions::default() });
+        for k in 0..600 {
+            assert_eq!(txn.get(&key(k), Lock::None).await.unwrap(), (k % 3 == 0).then(|| key(k).into()));
+        }
+        assert!(world.kinds().len() < 20, "{:?}", world.kinds());
+        write(vec![late]).await;
+        if isolation == Isolation::ReadCommitted {
+            txn.begin_statement();
+            assert!(txn.get(&key(late), Lock::None).await.unwrap().is_some());
+        }
+        txn.put(key(1), None).unwrap();
+        txn.commit().await.unwrap();
+    }
+}

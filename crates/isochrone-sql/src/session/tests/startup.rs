@@ -88,6 +88,9 @@ impl KvTxn for SlowTxn {
     fn begin_statement(&mut self) {
         self.0.begin_statement();
     }
+    fn restart(&mut self, isolation: isochrone_txn::kv::Isolation) {
+        self.0.restart(isolation);
+    }
     fn set_max_ts(&mut self, max_ts: Timestamp) {
         self.0.set_max_ts(max_ts);
     }
