@@ -93,6 +93,7 @@ fn external_now(coordinator: &Coordinator, now: Timestamp) -> (Timestamp, Timest
 
 impl Txn {
     pub(crate) fn new(coordinator: Arc<Coordinator>, options: TxnOptions) -> Txn {
+        let clock_is_set = coordinator.clock.is_set();
         // R25: the clock was told of every commit this node acknowledged, so now is above them.
         let now = coordinator.clock.now();
         let (mut not_before, mut failed) = (None, None);
@@ -113,6 +114,10 @@ impl Txn {
                 (settled, settled)
             }
         };
+        // H7: until then `now` is only the highest timestamp in this node's logs, and a snapshot there would be stale.
+        if !clock_is_set {
+            failed = Some(Error::Unavailable("this node's clock was not compared with the others yet".into()));
+        }
         let mut options = TxnOptions { read_only: options.refuses_writes(), ..options };
         if matches!(options.snapshot, Snapshot::At(_)) {
             options.external = None;
