@@ -83,6 +83,17 @@ pub trait CatalogView: Send + Sync {
     }
 }
 
+/// A function that may wait, and so is called by an operator rather than inside an expression.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum WaitingCall {
+    /// One on advisory locks.
+    Advisory(AdvisoryCall),
+    /// `pg_sleep`, `pg_sleep_for` or `pg_sleep_until`, by the type of the argument.
+    Sleep,
+    /// `pg_terminate_backend` with a timeout.
+    Terminate,
+}
+
 /// A call of a function on advisory locks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AdvisoryCall {

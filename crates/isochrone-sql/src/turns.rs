@@ -33,7 +33,7 @@ use isochrone_types::{Interrupt, Turns};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use crate::session::CancelHandle;
+use crate::session::activity::{Activity, Wait};
 use permits::{Permit, Permits};
 
 /// The monitor's period while long statements run; about the length of a turn.
@@ -133,7 +133,7 @@ fn monitor(processors: &Weak<Processors>, count: usize, runtime: &Handle) {
             // MEM5.
             match shared.memory.overrun().filter(|o| o.asked > o.limit / OVERRUN_PART) {
                 Some(overrun) if overrun.asked > overrun_min + SMALL_BYTES => {
-                    long.iter().for_each(|seat| seat.cancel.out_of_memory(overrun));
+                    long.iter().for_each(|seat| seat.activity.cancel().out_of_memory(overrun));
                     overrun_min = overrun.asked;
                 }
                 other => overrun_min = overrun_min.min(other.map_or(0, |o| o.asked)),
@@ -155,7 +155,7 @@ fn monitor(processors: &Weak<Processors>, count: usize, runtime: &Handle) {
 pub struct Seat {
     processors: Arc<Processors>,
     interrupt: Interrupt,
-    cancel: Arc<CancelHandle>,
+    activity: Arc<Activity>,
     /// Counted up when it begins to compute and when it stops: odd while it does.
     polls: AtomicU64,
     /// Ticks at which it was found computing, lately.
@@ -164,12 +164,12 @@ pub struct Seat {
 }
 
 impl Seat {
-    /// For a session whose statements are broken off by `cancel`.
-    pub(crate) fn new(processors: &Arc<Processors>, cancel: &Arc<CancelHandle>) -> Arc<Seat> {
+    /// For a new session.
+    pub(crate) fn new(processors: &Arc<Processors>, activity: &Arc<Activity>) -> Arc<Seat> {
         let seat = Arc::new(Seat {
             processors: processors.clone(),
-            interrupt: cancel.interrupt(),
-            cancel: cancel.clone(),
+            interrupt: activity.cancel().interrupt(),
+            activity: activity.clone(),
             polls: AtomicU64::new(0),
             spent: AtomicU32::new(0),
             permit: Mutex::default(),
@@ -238,9 +238,10 @@ impl Seat {
 
     /// Waits for a permit. What is broken off does not need one: it ends.
     async fn turn(&self, request: oneshot::Receiver<Permit>) {
+        let _wait = self.activity.waits_for(Wait::Processor);
         tokio::select! {
             biased;
-            () = self.cancel.asked() => {}
+            () = self.activity.cancel().asked() => {}
             permit = request => self.hold(permit.ok()),
         }
     }
@@ -259,7 +260,8 @@ impl Turns for Seat {
             return drop(tokio::spawn(async {}));
         };
         self.polls.fetch_add(1, Ordering::Relaxed);
-        tokio::task::block_in_place(|| Handle::current().block_on(self.turn(request)));
+        self.activity
+            .blocked(|| tokio::task::block_in_place(|| Handle::current().block_on(self.turn(request))));
         self.polls.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -279,6 +281,7 @@ impl Drop for Running<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::session::CancelHandle;
 
     /// Far more sessions than threads compute without ever returning to the runtime.
     #[test]
@@ -290,8 +293,10 @@ mod tests {
         let sessions: Vec<_> = (0..12).map(|_| Arc::<CancelHandle>::default()).collect();
         let steps: Arc<Vec<AtomicU64>> = Arc::new(sessions.iter().map(|_| AtomicU64::new(0)).collect());
         let work = sessions.iter().enumerate().map(|(i, cancel)| {
+            let clock = Arc::new(isochrone_env::os::OsClock::new(0));
+            let activity = Activity::new(1, "root", "isochrone", clock, cancel.clone(), Budget::unlimited());
             let (seat, interrupt, steps) =
-                (Seat::new(&processors, cancel), cancel.interrupt(), steps.clone());
+                (Seat::new(&processors, &activity), cancel.interrupt(), steps.clone());
             runtime.spawn(async move {
                 let compute = async {
                     while interrupt.check().is_ok() {

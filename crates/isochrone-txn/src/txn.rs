@@ -116,7 +116,8 @@ impl Txn {
         };
         // H7: until then `now` is only the highest timestamp in this node's logs, and a snapshot there would be stale.
         if !clock_is_set {
-            failed = Some(Error::Unavailable("this node's clock was not compared with the others yet".into()));
+            failed =
+                Some(Error::Unavailable("this node's clock was not compared with the others yet".into()));
         }
         let mut options = TxnOptions { read_only: options.refuses_writes(), ..options };
         if matches!(options.snapshot, Snapshot::At(_)) {

@@ -162,7 +162,9 @@ async fn two_hundred_clients_do_not_end_a_small_node() {
     let sql = "SELECT pg_terminate_backend(pid) FROM isochrone.sessions WHERE pid <> pg_backend_pid()";
     client.batch_execute(sql).await.expect("a small statement fits");
     let mut ends: BTreeMap<String, usize> = BTreeMap::new();
-    while let Some(some) = heavy.join_next().await {
+    while let Some(some) =
+        tokio::time::timeout(common::cluster::PATIENCE, heavy.join_next()).await.expect("all end")
+    {
         for (end, n) in some.expect("a client goes on") {
             *ends.entry(end).or_default() += n;
         }
@@ -175,7 +177,8 @@ async fn two_hundred_clients_do_not_end_a_small_node() {
     assert!(ends.keys().all(|end| expected.contains(&end.as_str())), "{ends:?}");
     assert!(beside > alone / 2.0, "{beside:.0} point reads a second beside the others, {alone:.0} alone");
 
-    // Everything was given back.
+    // Everything is given back when the last session is gone.
+    client.batch_execute(&sql.replace("(pid)", "(pid, 30000)")).await.expect("a small statement fits");
     let held = "SELECT coalesce(sum(memory), 0)::bigint FROM isochrone.sessions";
     let held: i64 = client.query_one(held, &[]).await.expect("a small statement fits").get(0);
     assert!(held < 4 << 20, "{held} bytes are still held");

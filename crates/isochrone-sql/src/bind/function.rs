@@ -1,16 +1,14 @@
 //! Binding of function calls: special forms, aggregates, sequences, set-returning functions, the registries.
 
 use isochrone_types::{
-    CastContext, Datum, Error, SqlState, Type, aggregate, can_cast, common_type, function, resolve_function,
+    CastContext, Datum, Error, SqlState, Type, aggregate, common_type, function, resolve_function,
 };
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 use sqlparser::tokenizer::Span;
 
 use super::Binder;
-use crate::catalog::advisory::Mode;
 use crate::plan::expr::{Expr, Function, Kind, Sub, SubKind};
 use crate::plan::rel::{Aggregate, SortKey};
-use crate::relation::AdvisoryCall;
 
 impl Binder<'_> {
     pub(crate) fn function(&mut self, f: &ast::Function) -> Result<Expr, Error> {
@@ -129,10 +127,8 @@ impl Binder<'_> {
                 };
                 return Ok(Expr::new(Kind::SetVal(oid, Box::new([v, called])), Type::Int8));
             }
-            (advisory, _) if advisory.starts_with("pg_") && advisory.contains("_advisory_") => {
-                if let Some(call) = advisory_call(advisory, exprs.len()) {
-                    return self.advisory(call, &name, &exprs, span);
-                }
+            _ if let Some(signature) = super::waiting::signature(&name, exprs.len()) => {
+                return self.waiting_call(signature, &name, &exprs, span);
             }
             ("pg_typeof", [a]) => {
                 let e = self.expr(a)?;
@@ -150,28 +146,6 @@ impl Binder<'_> {
             return self.set_function_value(&name, bound);
         }
         self.call(&name, bound, span)
-    }
-
-    /// A function on advisory locks: on one bigint, or two ints.
-    fn advisory(
-        &mut self,
-        call: AdvisoryCall,
-        name: &str,
-        exprs: &[&ast::Expr],
-        span: Span,
-    ) -> Result<Expr, Error> {
-        let number = if exprs.len() == 1 { Type::Int8 } else { Type::Int4 };
-        let args = exprs.iter().map(|e| self.expr(e)).collect::<Result<Vec<_>, _>>()?;
-        let fits = |a: &Expr| can_cast(&a.ty, &number, CastContext::Implicit);
-        if !args.iter().all(fits) {
-            return self.call(name, args, span); // there is no such function, in PostgreSQL's words
-        }
-        let args = args.into_iter().map(|a| self.coerce(a, number)).collect::<Result<Vec<_>, _>>()?;
-        let ty = match call {
-            AdvisoryCall::Lock { wait: true, .. } | AdvisoryCall::UnlockAll => Type::Void,
-            _ => Type::Bool,
-        };
-        Ok(Expr::new(Kind::Advisory(call, args), ty))
     }
 
     /// A call of a scalar function by name.
@@ -396,26 +370,4 @@ pub(crate) fn argument(a: &FunctionArg) -> Result<&ast::Expr, Error> {
         FunctionArg::Unnamed(_) => Err(Error::unsupported("* as an argument of this function")),
         _ => Err(Error::unsupported("named arguments")),
     }
-}
-
-/// The function on advisory locks of this name, with so many arguments.
-fn advisory_call(name: &str, args: usize) -> Option<AdvisoryCall> {
-    if name == "pg_advisory_unlock_all" {
-        return (args == 0).then_some(AdvisoryCall::UnlockAll);
-    }
-    if !(1..=2).contains(&args) {
-        return None;
-    }
-    let (name, mode) = match name.strip_suffix("_shared") {
-        Some(name) => (name, Mode::Shared),
-        None => (name, Mode::Exclusive),
-    };
-    Some(match name {
-        "pg_advisory_lock" => AdvisoryCall::Lock { mode, transaction: false, wait: true },
-        "pg_advisory_xact_lock" => AdvisoryCall::Lock { mode, transaction: true, wait: true },
-        "pg_try_advisory_lock" => AdvisoryCall::Lock { mode, transaction: false, wait: false },
-        "pg_try_advisory_xact_lock" => AdvisoryCall::Lock { mode, transaction: true, wait: false },
-        "pg_advisory_unlock" => AdvisoryCall::Unlock { mode },
-        _ => return None,
-    })
 }

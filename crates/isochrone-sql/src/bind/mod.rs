@@ -23,6 +23,7 @@ mod ordered_set;
 mod query;
 mod sets;
 pub mod types;
+mod waiting;
 mod window;
 mod with;
 

@@ -170,6 +170,8 @@ pub struct DdlContext<'a> {
     pub owner: Owner,
     /// Tables locked by this transaction.
     pub locked: &'a mut BTreeSet<u32>,
+    /// What others see of the session.
+    pub activity: &'a crate::session::Activity,
     /// Longest wait for a table lock.
     pub lock_wait: Duration,
     /// For the client.
@@ -376,6 +378,7 @@ impl DdlContext<'_> {
     /// Waits for the transactions that use a relation, on all gateways, and keeps new ones away.
     pub(crate) async fn lock(&mut self, oid: u32) -> Result<(), Error> {
         self.locked.insert(oid);
+        let _wait = self.activity.waits_for(crate::session::activity::Wait::Table);
         self.db.locks().exclusive(oid, self.owner, self.lock_wait, self.db.timer()).await?;
         if !self.state.made.contains(&oid) {
             let id = self.txn.id();

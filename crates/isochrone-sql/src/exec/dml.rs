@@ -402,7 +402,7 @@ async fn lock_target(
     input: &mut [Datum],
     x: &mut Exec<'_>,
 ) -> Result<Option<(Vec<Datum>, bool)>, Error> {
-    let Some(value) = x.txn.get(key, lock).await.map_err(kv_error)? else { return Ok(None) };
+    let Some(value) = x.get_locked(key, lock).await? else { return Ok(None) };
     let now = writer.rows.decode(key, &value)?;
     let mut changed = false;
     for (p, s) in slots.iter().enumerate() {

@@ -31,6 +31,7 @@ mod spool;
 pub mod table;
 #[cfg(test)]
 mod tests;
+mod waiting;
 mod window;
 
 use std::sync::Arc;
@@ -172,7 +173,7 @@ impl Exec<'_> {
 
     /// The newest value of a key, locked; waits for who holds it.
     pub async fn get_locked(&mut self, key: &[u8], lock: Lock) -> Result<Option<Value>, Error> {
-        let _wait = self.activity.waits_for(Wait::Row);
+        let _wait = (lock != Lock::None).then(|| self.activity.waits_for(Wait::Row));
         self.txn.get(key, lock).await.map_err(kv_error)
     }
 

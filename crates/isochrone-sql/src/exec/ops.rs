@@ -480,8 +480,7 @@ pub(crate) async fn apply_item(item: &ApplyItem, row: RowRef<'_>, x: &mut Exec<'
                 let cx = x.cx();
                 args.iter().map(|e| eval(e, row, &cx)).collect::<Result<Vec<_>, _>>()?
             };
-            let locks = x.sequences.advisory();
-            locks.ok_or_else(|| Error::unsupported("an advisory lock in this place"))?.call(*call, args).await
+            call.run(args, x).await
         }
     }
 }
@@ -503,7 +502,7 @@ pub(crate) async fn lock_row(
     let codec = crate::rows::RowCodec::new(table)?;
     let key = codec.key(&full)?;
     let found = match target.wait {
-        RowWait::Wait => x.txn.get(&key, target.lock).await,
+        RowWait::Wait => Ok(x.get_locked(&key, target.lock).await?),
         RowWait::Skip | RowWait::Fail => x.txn.try_get(&key, target.lock).await,
     };
     let value = match found {

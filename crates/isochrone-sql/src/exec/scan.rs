@@ -162,7 +162,7 @@ impl ScanRun {
                     let Some(key) = self.points.pop_front() else { break };
                     let found = match scan.peek {
                         true => x.txn.peek(&key).await,
-                        false => x.txn.get(&key, scan.lock).await,
+                        false => Ok(x.get_locked(&key, scan.lock).await?),
                     };
                     let Some(value) = found.map_err(kv_error)? else { continue };
                     bytes += self.take(scan, &key, value, &mut out, x).await?;

@@ -251,7 +251,7 @@ pub enum Kind {
     /// setval(sequence, value, is_called); evaluated by an Apply.
     SetVal(u32, Box<[Expr; 2]>),
     /// A function on advisory locks; evaluated by an Apply.
-    Advisory(crate::relation::AdvisoryCall, Vec<Expr>),
+    Advisory(crate::relation::WaitingCall, Vec<Expr>),
 }
 
 impl Expr {

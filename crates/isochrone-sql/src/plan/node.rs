@@ -123,7 +123,7 @@ pub enum ApplyItem {
     /// A function on advisory locks.
     Advisory {
         /// Which.
-        call: crate::relation::AdvisoryCall,
+        call: crate::relation::WaitingCall,
         /// Its arguments.
         args: Vec<Expr>,
     },

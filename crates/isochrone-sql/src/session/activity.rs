@@ -49,10 +49,12 @@ pub enum Wait {
     Commit,
     /// The answer of a shard.
     Shard,
+    /// Its turn on a processor.
+    Processor,
 }
 
 impl Wait {
-    const ALL: [Wait; 9] = [
+    const ALL: [Wait; 10] = [
         Wait::ClientRead,
         Wait::ClientWrite,
         Wait::Table,
@@ -62,6 +64,7 @@ impl Wait {
         Wait::Retry,
         Wait::Commit,
         Wait::Shard,
+        Wait::Processor,
     ];
 
     /// `wait_event_type` and `wait_event`: PostgreSQL's where it has the same wait.
@@ -76,6 +79,7 @@ impl Wait {
             Wait::Retry => ("Timeout", "ConflictRetry"),
             Wait::Commit => ("IPC", "ShardCommit"),
             Wait::Shard => ("IPC", "ShardReply"),
+            Wait::Processor => ("IPC", "ProcessorTurn"),
         }
     }
 }
@@ -276,7 +280,7 @@ impl Activity {
             self.poll_ns.store(began.max(1), Relaxed);
             let poll = work.as_mut().poll(cx);
             let now = self.clock.monotonic_ns();
-            self.ran_ns.fetch_add(now.saturating_sub(began), Relaxed);
+            self.ran_ns.fetch_add(now.saturating_sub(self.poll_ns.load(Relaxed)), Relaxed);
             let wait = self.wait.load(Relaxed);
             // A named wait goes on although a timer or a cancel woke the session; shards answer many times.
             if named != Some(wait) || wait & 0xff == Wait::Shard as u64 {
@@ -289,13 +293,16 @@ impl Activity {
         .await
     }
 
-    /// How long the session has kept its thread without a pause: who computes lets others run after some milliseconds.
-    /// Zero outside of [`Activity::watch`].
-    pub fn on_thread(&self) -> Duration {
-        match self.poll_ns.load(Relaxed) {
-            0 => Duration::ZERO,
-            began => Duration::from_nanos(self.clock.monotonic_ns().saturating_sub(began)),
+    /// Blocks the thread in `wait`, in the middle of a poll: that is no time on a processor.
+    pub(crate) fn blocked(&self, wait: impl FnOnce()) {
+        let (began, now) = (self.poll_ns.swap(0, Relaxed), self.clock.monotonic_ns());
+        self.wait_ns.store(now, Relaxed);
+        if began == 0 {
+            return wait();
         }
+        self.ran_ns.fetch_add(now.saturating_sub(began), Relaxed);
+        wait();
+        self.poll_ns.store(self.clock.monotonic_ns().max(1), Relaxed);
     }
 
     /// Waits until the guard is dropped are for this.

@@ -376,7 +376,7 @@ impl Database {
         self.session(pid).map(|s| s.cancel().terminate()).is_some()
     }
 
-    fn session(&self, pid: i32) -> Option<Arc<Activity>> {
+    pub(crate) fn session(&self, pid: i32) -> Option<Arc<Activity>> {
         self.sessions.lock().expect("no panic while the lock is held").get(&pid).cloned()
     }
 

@@ -7,6 +7,7 @@ use isochrone_txn::kv::{Isolation, KvTxn};
 use isochrone_types::{Datum, Error, EvalContext, SessionInfo, Settings, SqlState, Type};
 use sqlparser::ast;
 
+use super::activity::Wait;
 use super::as_of::{self, AsOf};
 use super::plans::{self, PlanRef, Prepared};
 use super::portal::{Portal, PortalState};
@@ -209,7 +210,9 @@ impl Session {
             // The transaction begins, and takes its snapshot, only when the tables are locked.
             for oid in reference.plan.tables() {
                 if !self.holds(*oid) {
+                    let waiting = self.activity.waits_for(Wait::Table);
                     db.locks().shared(*oid, owner, wait, db.timer()).await?;
+                    drop(waiting);
                     self.keep_locks(*oid);
                 }
             }

@@ -144,7 +144,7 @@ impl Session {
             sequences: Arc::new(SessionSequences::new(db.sequences().clone(), advisory.clone())),
             claims,
             advisory,
-            seat: Seat::new(db.processors(), &cancel),
+            seat: Seat::new(db.processors(), &activity),
             db,
             database,
             pid,

@@ -672,6 +672,7 @@ impl Session {
             txn.kv.begin_statement();
         }
         let mut ctx = DdlContext {
+            activity: &self.activity,
             db: &db,
             txn: &mut *txn.kv,
             state: &mut txn.ddl,

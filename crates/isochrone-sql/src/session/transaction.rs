@@ -15,6 +15,7 @@ use isochrone_base::{KeyRange, Timestamp};
 use isochrone_txn::kv::{self, BoxFuture, ClockWaits, Isolation, KvTxn, Savepoint, Snapshot, TxnOptions};
 use isochrone_types::{Error, SqlState};
 
+use super::activity::Wait;
 use super::engine::Planned;
 use super::statement::COMMIT_PATIENCE;
 use super::{AsOf, CancelHandle, Database, Session, kv_error, survives_savepoint};
@@ -438,6 +439,8 @@ impl Session {
             true => Err(self.cancel.error()),
             false => crate::ddl::finish_pending(&mut *txn.kv, &mut txn.ddl),
         };
+        let activity = self.activity.clone();
+        let _wait = activity.waits_for(Wait::Commit);
         let staged = match ready {
             // What takes long can be broken off; the commit behind it is short.
             Ok(()) => {
@@ -653,6 +656,7 @@ impl Session {
         let most = BACKOFF_MIN.saturating_mul(1 << attempt.min(16)).min(BACKOFF_MAX).as_micros() as u64;
         let wait = self.db.env().random.next_u64() % (most + 1);
         if attempt > 0 {
+            let _wait = self.activity.waits_for(Wait::Retry);
             self.db.timer().sleep(Duration::from_micros(wait)).await;
         }
     }

@@ -1,0 +1,75 @@
+//! Binding of the functions that may wait: advisory locks, `pg_sleep` and their like. 42883 for other argument types.
+
+use isochrone_types::{CastContext, Error, Type, can_cast};
+use sqlparser::ast;
+use sqlparser::tokenizer::Span;
+
+use super::Binder;
+use crate::catalog::advisory::Mode;
+use crate::plan::expr::{Expr, Kind};
+use crate::relation::{AdvisoryCall, WaitingCall};
+
+/// The call, its argument types and its result type.
+type Signature = (WaitingCall, &'static [Type], Type);
+
+/// The waiting function of this name with so many arguments.
+pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
+    Some(match (name, args) {
+        ("pg_sleep", 1) => (WaitingCall::Sleep, &[Type::Float8], Type::Void),
+        ("pg_sleep_for", 1) => (WaitingCall::Sleep, &[Type::Interval(None)], Type::Void),
+        ("pg_sleep_until", 1) => (WaitingCall::Sleep, &[Type::Timestamptz(None)], Type::Void),
+        ("pg_terminate_backend", 2) => (WaitingCall::Terminate, &[Type::Int4, Type::Int8], Type::Bool),
+        _ => {
+            let call = advisory_call(name, args)?;
+            let result = match call {
+                AdvisoryCall::Lock { wait: true, .. } | AdvisoryCall::UnlockAll => Type::Void,
+                _ => Type::Bool,
+            };
+            (
+                WaitingCall::Advisory(call),
+                if args == 1 { &[Type::Int8] } else { &[Type::Int4; 2][..args] },
+                result,
+            )
+        }
+    })
+}
+
+impl Binder<'_> {
+    pub(super) fn waiting_call(
+        &mut self,
+        (call, types, result): Signature,
+        name: &str,
+        exprs: &[&ast::Expr],
+        span: Span,
+    ) -> Result<Expr, Error> {
+        let args = exprs.iter().map(|e| self.expr(e)).collect::<Result<Vec<_>, _>>()?;
+        if !args.iter().zip(types).all(|(a, ty)| can_cast(&a.ty, ty, CastContext::Implicit)) {
+            return self.call(name, args, span); // there is no such function, in PostgreSQL's words
+        }
+        let args =
+            args.into_iter().zip(types).map(|(a, ty)| self.coerce(a, *ty)).collect::<Result<_, _>>()?;
+        Ok(Expr::new(Kind::Advisory(call, args), result))
+    }
+}
+
+/// The function on advisory locks of this name, with so many arguments.
+fn advisory_call(name: &str, args: usize) -> Option<AdvisoryCall> {
+    if name == "pg_advisory_unlock_all" {
+        return (args == 0).then_some(AdvisoryCall::UnlockAll);
+    }
+    if !(1..=2).contains(&args) {
+        return None;
+    }
+    let (name, mode) = match name.strip_suffix("_shared") {
+        Some(name) => (name, Mode::Shared),
+        None => (name, Mode::Exclusive),
+    };
+    Some(match name {
+        "pg_advisory_lock" => AdvisoryCall::Lock { mode, transaction: false, wait: true },
+        "pg_advisory_xact_lock" => AdvisoryCall::Lock { mode, transaction: true, wait: true },
+        "pg_try_advisory_lock" => AdvisoryCall::Lock { mode, transaction: false, wait: false },
+        "pg_try_advisory_xact_lock" => AdvisoryCall::Lock { mode, transaction: true, wait: false },
+        "pg_advisory_unlock" => AdvisoryCall::Unlock { mode },
+        _ => return None,
+    })
+}

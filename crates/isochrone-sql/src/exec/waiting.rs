@@ -1,0 +1,60 @@
+//! Functions that wait. They hold no thread meanwhile, and end with their statement (cancel, timeout).
+
+use std::time::Duration;
+
+use isochrone_types::{Datum, Error, SqlState};
+
+use super::Exec;
+use crate::relation::WaitingCall;
+use crate::session::activity::Wait;
+
+/// Longest sleep, in microseconds: a year. It also stands for infinity.
+const SLEEP_US_MAX: i128 = 365 * 86_400 * 1_000_000;
+/// How often `pg_terminate_backend` looks whether the session is gone, in milliseconds.
+const TERMINATE_POLL_MS: u64 = 10;
+
+impl WaitingCall {
+    /// For EXPLAIN and errors.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            WaitingCall::Advisory(_) => "pg_advisory",
+            WaitingCall::Sleep => "pg_sleep",
+            WaitingCall::Terminate => "pg_terminate_backend",
+        }
+    }
+
+    pub(super) async fn run(self, args: Vec<Datum>, x: &mut Exec<'_>) -> Result<Datum, Error> {
+        let no_session = || Error::unsupported(format!("{} in this place", self.name()));
+        if let WaitingCall::Advisory(call) = self {
+            let _wait = x.activity.waits_for(Wait::Advisory);
+            return x.sequences.advisory().ok_or_else(no_session)?.call(call, args).await;
+        }
+        let db = &x.catalog.names().ok_or_else(no_session)?.db;
+        let _wait = x.activity.waits_for(Wait::Sleep);
+        let micros = match args[..] {
+            [Datum::Float8(seconds)] => (seconds * 1e6).ceil() as i128,
+            [Datum::Interval(interval)] => interval.span(),
+            [Datum::Timestamptz(until)] => i128::from(until) - i128::from(db.now()),
+            [Datum::Int4(pid), Datum::Int8(timeout_ms)] => {
+                let negative =
+                    |_| Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "\"timeout\" must not be negative");
+                let polls = u64::try_from(timeout_ms).map_err(negative)?.div_ceil(TERMINATE_POLL_MS);
+                if !db.terminate(pid) {
+                    return Ok(Datum::Bool(false));
+                }
+                for _ in 0..polls {
+                    db.timer().sleep(Duration::from_millis(TERMINATE_POLL_MS)).await;
+                    if db.session(pid).is_none() {
+                        return Ok(Datum::Bool(true));
+                    }
+                }
+                return Ok(Datum::Bool(polls == 0));
+            }
+            _ => return Ok(Datum::Null),
+        };
+        if micros > 0 {
+            db.timer().sleep(Duration::from_micros(micros.min(SLEEP_US_MAX) as u64)).await;
+        }
+        Ok(Datum::text(""))
+    }
+}
