@@ -15,8 +15,6 @@ use crate::plan::expr::{Comparison, Expr, Function, HashedList, Kind, QuantOp, S
 
 /// Constant IN lists longer than this are hashed.
 const LIST_HASHED_FROM: usize = 8;
-/// Larger results are not kept as constants: plans are cached, and charged by their text.
-const FOLDED_BYTES_MAX: usize = 1 << 20;
 
 /// Wider rows are compared without an expression that nests as deep as they are wide.
 const ROW_NESTED_MAX: usize = 8;
@@ -543,9 +541,7 @@ impl Binder<'_> {
                 })
                 .collect();
             // An error is raised when, and only if, the expression is evaluated.
-            if let Ok(v) = self.fold(|cx| f.call(&values, cx))
-                && v.extent() <= FOLDED_BYTES_MAX
-            {
+            if let Ok(v) = self.fold(|cx| f.call(&values, cx)) {
                 crate::compile::folded(values.iter().map(Datum::memory_bytes).sum(), v.memory_bytes());
                 return Expr::constant(v, ty);
             }
@@ -888,8 +884,8 @@ impl Binder<'_> {
             };
             if (d.is_null() || !(dated(e.ty) || dated(ty)))
                 && let Ok(v) = cast(d.clone(), &e.ty, &ty, context, self.settings)
-                && v.extent() <= FOLDED_BYTES_MAX.max(d.extent())
             {
+                crate::compile::folded(d.memory_bytes(), v.memory_bytes());
                 return Ok(Expr::constant(v, ty));
             }
         }

@@ -177,14 +177,36 @@ pub struct Binder<'a> {
     /// The stored expression that is being bound, if one is.
     pub(crate) stored: Option<Stored>,
     /// The stack that this runs on.
-    depth: Depth,
+    /// The stack that it runs on.
+    pub(crate) depth: Depth,
     /// It is not enough: nothing was bound.
     pub(crate) needs_depth: bool,
 }
 
 impl<'a> Binder<'a> {
-    /// A binder for a statement whose tree's locations are those of `source`, on a stack for that depth.
-    pub fn new(
+    /// Calls `bind` with a binder for a tree whose locations are those of `source`: on a stack for that depth, and within the
+    /// bounds of `crate::compile`. Calls it again on a larger stack if a stored expression is deeper than the statement.
+    pub(crate) fn run<R>(
+        catalog: &'a dyn CatalogView,
+        settings: &'a Settings,
+        source: &'a str,
+        param_types: &[Option<Type>],
+        depth: Depth,
+        bind: impl Fn(&mut Binder<'a>) -> Result<R, Error>,
+    ) -> Result<R, Error> {
+        let on = |depth: Depth| {
+            depth.run(|| {
+                let mut binder = Binder::new(catalog, settings, source, param_types, depth);
+                (crate::compile::bounded(source, settings, || bind(&mut binder)), binder.needs_depth)
+            })
+        };
+        match on(depth) {
+            (Err(_), true) => on(Depth::Deep).0,
+            (result, _) => result,
+        }
+    }
+
+    fn new(
         catalog: &'a dyn CatalogView,
         settings: &'a Settings,
         source: &'a str,
@@ -479,16 +501,7 @@ pub fn check_stored(
     settings: &Settings,
     table: &Arc<TableDescriptor>,
 ) -> Result<(), Error> {
-    let on = |depth: Depth| {
-        depth.run(|| {
-            let mut binder = Binder::new(catalog, settings, "", &[], depth);
-            (binder.check_table(table), binder.needs_depth)
-        })
-    };
-    match on(Depth::Shallow) {
-        (Err(_), true) => on(Depth::Deep).0,
-        (result, _) => result,
-    }
+    Binder::run(catalog, settings, "", &[], Depth::Shallow, |binder| binder.check_table(table))
 }
 
 /// 54001.

@@ -354,7 +354,7 @@ impl CallRun {
                 pieces => {
                     let mut state = spec.init();
                     pieces.into_iter().try_for_each(|rows| p.add(&mut state, call, rows, x))?;
-                    state.finish()?
+                    state.finish(x.eval.settings)?
                 }
             },
         })
@@ -393,8 +393,8 @@ impl CallRun {
         self.covered.end = frame.end;
         self.suffixes.truncate(self.covered.start - frame.start);
         let value = match self.suffixes.last().cloned() {
-            Some(mut state) => state.merge(running.clone()).and_then(|()| state.finish())?,
-            None => running.clone().finish()?,
+            Some(mut state) => state.merge(running.clone()).and_then(|()| state.finish(x.eval.settings))?,
+            None => running.clone().finish(x.eval.settings)?,
         };
         self.last = Some((frame, value.clone()));
         Ok(value)

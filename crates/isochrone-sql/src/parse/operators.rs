@@ -81,7 +81,7 @@ impl Dialect for Grammar {
 
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
         // A node of the parser's tree is as large as several of ours.
-        crate::compile::build(4);
+        crate::compile::build(6);
         if let Some(literal) = literals::parse(parser) {
             return Some(literal);
         }

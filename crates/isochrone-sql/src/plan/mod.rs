@@ -151,19 +151,10 @@ pub fn prepare(
     param_types: &[Option<Type>],
     settings: &Settings,
 ) -> Result<Arc<Plan>, Error> {
-    let on = |depth: Depth| {
-        depth.run(|| {
-            let mut binder = Binder::new(catalog, settings, source, param_types, depth);
-            let plan =
-                crate::compile::bounded(source, settings, || prepare_here(statement, &mut binder, depth));
-            (plan, binder.needs_depth)
-        })
-    };
-    match on(statement.depth()) {
-        // A default or a check is deeper than the statement.
-        (Err(_), true) => on(Depth::Deep).0,
-        (plan, _) => plan,
-    }
+    Binder::run(catalog, settings, source, param_types, statement.depth(), |binder| {
+        let depth = binder.depth;
+        prepare_here(statement, binder, depth)
+    })
 }
 
 fn prepare_here(

@@ -82,6 +82,8 @@ pub struct Session {
     /// Of the running statement.
     deadline: Option<statement::Deadline>,
     seat: Arc<Seat>,
+    /// How long the next refusal for memory is held back.
+    refusal_delay: std::time::Duration,
     settings: Settings,
     info: SessionInfo,
     shared: Arc<SessionShared>,
@@ -151,6 +153,7 @@ impl Session {
             cancel,
             activity,
             deadline: None,
+            refusal_delay: std::time::Duration::ZERO,
             settings,
             info,
             shared,

@@ -2,10 +2,12 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use isochrone_base::memory::Account;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
+use super::activity::Wait;
 use super::engine::Running;
 use super::plans::{self, Prepared};
 use super::utility::{self, Statement};
@@ -17,6 +19,8 @@ use crate::face::{Outcome, OutputColumn, RowSink, ScriptSink, TxnStatus};
 /// client hears that they did (0A000).
 const COLUMNS_ATTEMPTS_MAX: usize = 10;
 
+/// Least and most of the delay in [`Session::back_off`].
+const REFUSAL_DELAY: (Duration, Duration) = (Duration::from_millis(4), Duration::from_millis(500));
 /// Bytes of trees that a script keeps from its syntax check; later statements are parsed twice.
 const SCRIPT_TREE_BYTES_MAX: usize = 256 << 10;
 
@@ -218,15 +222,36 @@ impl Session {
 
     /// What follows from how a statement ended.
     async fn ended(&mut self, result: Result<Outcome, Error>) -> Result<Outcome, Error> {
+        let result = result.map_err(|e| self.cancel.explain(e));
         if let Err(e) = &result {
             self.failed(e);
             self.claims.settled().await;
+        }
+        if result.as_ref().is_err_and(|e| e.sqlstate == SqlState::OUT_OF_MEMORY) {
+            self.back_off().await;
+        } else {
+            self.refusal_delay /= 2;
         }
         if !matches!(result, Ok(Outcome::CopyIn { .. })) {
             self.end_statement();
             self.stands();
         }
-        result.map_err(|e| self.cancel.explain(e))
+        result
+    }
+
+    /// Delays the answer to a session that is refused for memory again and again: clients that retry at once would take the
+    /// processors from the work that fits. The first refusal is answered at once.
+    async fn back_off(&mut self) {
+        let next = (self.refusal_delay * 8).clamp(REFUSAL_DELAY.0, REFUSAL_DELAY.1);
+        let delay = std::mem::replace(&mut self.refusal_delay, next);
+        if !delay.is_zero() {
+            let _wait = self.activity.waits_for(Wait::Retry);
+            tokio::select! {
+                biased;
+                () = self.cancel.asked() => {}
+                () = self.db.timer().sleep(delay) => {}
+            }
+        }
     }
 
     /// Sync: the implicit transaction of a pipeline ends.
