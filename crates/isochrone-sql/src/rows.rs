@@ -25,6 +25,7 @@ pub fn key_loses(ty: Type) -> bool {
     match ty {
         Type::Numeric(_) | Type::Char(_) | Type::Interval(_) | Type::Float4 | Type::Float8 => true,
         Type::Array(e) => key_loses(*e),
+        Type::Citext => true,
         _ => false,
     }
 }

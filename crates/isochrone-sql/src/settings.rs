@@ -600,6 +600,7 @@ impl Settings {
             },
             transaction_time: self.eval.transaction_time,
             interrupt: self.eval.interrupt.clone(),
+            catalog: self.eval.catalog.clone(),
             memory: self.eval.memory.clone(),
         };
         let mut hash = Fnv64::default();

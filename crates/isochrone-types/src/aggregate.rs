@@ -38,6 +38,7 @@ enum Kind {
     StringAgg,
     BytesAgg,
     ArrayAgg(Type),
+    Json { object: bool, binary: bool },
     Spread { numeric: bool, sample: bool, root: bool },
 }
 
@@ -98,6 +99,10 @@ pub const NAMES: &[&str] = &[
     "bit_xor",
     "string_agg",
     "array_agg",
+    "json_agg",
+    "jsonb_agg",
+    "json_object_agg",
+    "jsonb_object_agg",
     "stddev",
     "stddev_samp",
     "stddev_pop",
@@ -144,12 +149,16 @@ fn one_argument(name: &str, t: Type) -> Option<(Type, Kind, Type)> {
             (Type::Interval(None), AvgInterval, Type::Interval(None))
         }
         // There is no min or max of boolean, uuid or bytea in PostgreSQL.
-        ("min" | "max", Type::Bool | Type::Uuid | Type::Bytea | Type::Void) => return None,
+        (
+            "min" | "max",
+            Type::Bool | Type::Uuid | Type::Bytea | Type::Void | Type::Json | Type::Jsonb | Type::Record,
+        ) => return None,
         ("min" | "max", _) => {
             // Kept with its modifier: the result is one of the values.
             let t = match base {
                 Type::Unknown | Type::Varchar(_) | Type::Name | Type::InternalChar => Type::Text,
-                Type::Regclass | Type::Regtype | Type::Regproc => Type::Oid,
+                t if t.is_reg() => Type::Oid,
+                Type::Cidr => Type::Inet,
                 _ => t,
             };
             (t, if name == "min" { Min } else { Max }, t.base())
@@ -177,6 +186,18 @@ fn one_argument(name: &str, t: Type) -> Option<(Type, Kind, Type)> {
 pub fn aggregate(name: &str, args: &[Type]) -> Result<Option<AggregateSpec>> {
     let Some(name) = NAMES.iter().find(|n| **n == name) else { return Ok(None) };
     let found = match args {
+        _ if name.starts_with("json") => {
+            let (object, binary) = (name.contains("object"), name.starts_with("jsonb"));
+            let types = args
+                .iter()
+                .map(|t| if *t == Type::Unknown || t.is_reg() { Type::Text } else { *t })
+                .collect();
+            (args.len() == 1 + usize::from(object)).then_some((
+                types,
+                Kind::Json { object, binary },
+                if binary { Type::Jsonb } else { Type::Json },
+            ))
+        }
         [] if *name == "count" => Some((Vec::new(), Kind::CountAll, Type::Int8)),
         [t] => {
             if *t == Type::Unknown && matches!(*name, "sum" | "avg" | "bit_and" | "bit_or" | "bit_xor") {
@@ -280,7 +301,7 @@ impl AggState {
             return Ok(());
         }
         let d = &args[0];
-        if d.is_null() && !matches!(self.kind, Kind::ArrayAgg(_)) {
+        if d.is_null() && !matches!(self.kind, Kind::ArrayAgg(_) | Kind::Json { .. }) {
             return Ok(());
         }
         self.count += 1;
@@ -362,14 +383,14 @@ impl AggState {
                     "cannot accumulate empty arrays, or arrays of different dimensions",
                 ));
             }
-            (Kind::ArrayAgg(_), d) => match &mut self.acc {
+            (Kind::ArrayAgg(_) | Kind::Json { .. }, _) => match &mut self.acc {
                 Acc::Items(items) => {
                     if items.len() * size_of::<Datum>() > COLLECTED_MAX {
                         return Err(too_long());
                     }
-                    items.push(d.clone());
+                    items.extend_from_slice(args);
                 }
-                acc => *acc = Acc::Items(vec![d.clone()]),
+                acc => *acc = Acc::Items(args.to_vec()),
             },
             (Kind::AvgFloat | Kind::Spread { .. }, Datum::Float8(v)) => match &mut self.acc {
                 Acc::Spread(s) => {
@@ -494,6 +515,10 @@ impl AggState {
             }
             (Kind::ArrayAgg(t), Acc::Items(items)) => {
                 array::construct(t, items.into_iter().map(Ok), settings)?
+            }
+            (Kind::Json { object, binary }, Acc::Items(items)) => {
+                let write = if object { crate::json::write::object_of } else { crate::json::write::array_of };
+                write(&items, true, binary, settings)?
             }
             (_, Acc::Items(_)) => Datum::Null,
             (Kind::AvgFloat, Acc::Spread(s)) => Datum::Float8(s.sum / s.n),

@@ -88,6 +88,11 @@ impl Array {
         Ok(Datum::Array(Arc::new(self)))
     }
 
+    /// The same elements from subscript 0 on, as `int2vector` and `oidvector` have them.
+    pub fn to_vector(&self) -> Result<Datum> {
+        self.clone().shaped(vec![Dimension { lower: 0, length: self.items.len() as i32 }])
+    }
+
     /// Outermost first; an empty array has none.
     pub fn dimensions(&self) -> &[Dimension] {
         &self.dimensions

@@ -11,7 +11,7 @@ use crate::datetime::{
 use crate::datum::{DATE_INFINITY, DATE_NEG_INFINITY};
 use crate::error::{Error, Result, SqlState};
 use crate::numeric::{self, SCALE_MAX};
-use crate::text::checked_text;
+use crate::text::{checked_text, parse_text};
 use crate::work::reserve;
 use crate::{CastContext, Datum, Interval, Numeric, Settings, Type};
 
@@ -92,9 +92,35 @@ pub fn parse_binary(ty: &Type, bytes: &[u8], settings: &Settings) -> Result<Datu
             Datum::Interval(cut_interval(&v, m))
         }
         Type::Uuid => Datum::Uuid(fixed(ty, bytes)?),
-        Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc => {
+        Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole => {
             Datum::Oid(u32::from_be_bytes(fixed(ty, bytes)?))
         }
+        Type::Json | Type::Citext | Type::Enum(_) => parse_text(ty, utf8(bytes)?, settings)?,
+        Type::Jsonb => {
+            parse_text(ty, utf8(bytes.strip_prefix(&[JSONB_VERSION]).ok_or_else(|| bad(ty))?)?, settings)?
+        }
+        Type::Record => return Err(Error::unsupported("input of anonymous composite types")),
+        Type::Timetz(p) => {
+            let (time, west) = bytes.split_at_checked(8).ok_or_else(|| bad(ty))?;
+            match (parse_binary(&Type::Time(p), time, settings)?, i32::from_be_bytes(fixed(ty, west)?)) {
+                (Datum::Time(t), west) if west.unsigned_abs() < 16 * 3600 => Datum::Timetz(t, -west),
+                _ => {
+                    return Err(Error::new(
+                        SqlState::INVALID_TIME_ZONE_DISPLACEMENT_VALUE,
+                        "time zone displacement out of range",
+                    ));
+                }
+            }
+        }
+        Type::Inet | Type::Cidr => match (bytes, bytes.len()) {
+            ([2, prefix, _, 4, address @ ..], 8) | ([3, prefix, _, 16, address @ ..], 20) => Datum::Inet(
+                crate::inet::Inet::new(address, *prefix, *ty == Type::Cidr).ok_or_else(|| bad(ty))?,
+            ),
+            _ => return Err(bad(ty)),
+        },
+        Type::Int2Vector => parse_array(ty, Type::Int2, bytes, settings)?,
+        Type::OidVector => parse_array(ty, Type::Oid, bytes, settings)?,
+        Type::EnumArray(oid) => parse_array(ty, Type::Enum(oid), bytes, settings)?,
         Type::Void => Datum::Null,
         Type::Array(element) => parse_array(ty, *element, bytes, settings)?,
     })
@@ -134,6 +160,7 @@ fn parse_array(ty: &Type, element: Type, bytes: &[u8], settings: &Settings) -> R
     if rest.is_empty() { items.shaped(element, dimensions) } else { Err(bad(ty)) }
 }
 
+const JSONB_VERSION: u8 = 1;
 const NUMERIC_NEGATIVE: u16 = 0x4000;
 const NUMERIC_NAN: u16 = 0xc000;
 const NUMERIC_INFINITY: u16 = 0xd000;
@@ -224,7 +251,25 @@ pub fn write_binary(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec
         Datum::Text(s) if *ty == Type::InternalChar => {
             out.push(s.chars().next().map_or(0, |c| c as u32 as u8))
         }
-        Datum::Text(s) | Datum::Bpchar(s) => out.extend_from_slice(s.as_bytes()),
+        Datum::Text(s) | Datum::Bpchar(s) | Datum::Citext(s) | Datum::Json(s) => {
+            out.extend_from_slice(s.as_bytes())
+        }
+        Datum::Jsonb(s) => {
+            out.push(JSONB_VERSION);
+            out.extend_from_slice(s.as_bytes());
+        }
+        Datum::Timetz(t, east) => out.extend(t.to_be_bytes().into_iter().chain((-east).to_be_bytes())),
+        Datum::Inet(v) => out.extend(
+            [if v.width == 32 { 2 } else { 3 }, v.prefix, v.cidr.into(), v.width / 8].iter().chain(v.bytes()),
+        ),
+        Datum::Enum(ty, order) => settings.catalog.write_label(*ty, *order, out)?,
+        Datum::Record(r) => {
+            out.extend_from_slice(&(r.values().len() as i32).to_be_bytes());
+            for (value, (_, ty)) in r.values().iter().zip(r.fields().iter()) {
+                out.extend_from_slice(&ty.oid().to_be_bytes());
+                write_part(value, ty, settings, out)?;
+            }
+        }
         Datum::Bytes(b) => out.extend_from_slice(b),
         Datum::Date(v) => out.extend_from_slice(&v.to_be_bytes()),
         Datum::Time(v) | Datum::Timestamp(v) | Datum::Timestamptz(v) => {

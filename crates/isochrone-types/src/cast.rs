@@ -7,6 +7,7 @@ use crate::array::Items;
 use crate::datetime::{self, DAY_MICROS, parse_interval::cut_interval, round_micros, round_stamp};
 use crate::datum::{DATE_INFINITY, DATE_NEG_INFINITY};
 use crate::error::{Error, Result, SqlState};
+use crate::json::Kind;
 use crate::text::{NAME_BYTES_MAX, first_char, parse_text, try_to_text};
 use crate::work::admit;
 use crate::{Category, Datum, Interval, Numeric, Settings, Type};
@@ -57,9 +58,16 @@ pub fn cast_kind(from: &Type, to: &Type) -> Option<CastKind> {
     if let (Some(a), Some(b)) = (number_rank(from), number_rank(to)) {
         return Some(if a < b { Implicit } else { Assignment });
     }
-    let is_oid = |t| matches!(t, Oid | Regclass | Regtype | Regproc);
+    let is_oid = |t: Type| t == Oid || t.is_reg();
     Some(match (from, to) {
-        (Array(a), Array(b)) => return cast_kind(a, b),
+        (a, Array(_) | EnumArray(_)) if a.element().is_some() => {
+            return cast_kind(&a.element()?, &to.element()?);
+        }
+        (Citext, Text | Varchar(_)) | (Cidr, Inet) | (Time(_), Timetz(_)) => Implicit,
+        (Json, Jsonb) | (Jsonb, Json) | (Inet, Cidr) | (Timetz(_), Time(_)) | (Timestamptz(_), Timetz(_)) => {
+            Assignment
+        }
+        (Jsonb, b) if b == Bool || number_rank(b).is_some() => Explicit,
         (Text | Varchar(_) | Char(_), Text | Varchar(_) | Char(_)) => Implicit,
         (Name, Text) => Implicit,
         (Name, Varchar(_) | Char(_)) => Assignment,
@@ -78,8 +86,8 @@ pub fn cast_kind(from: &Type, to: &Type) -> Option<CastKind> {
         (a, Int4 | Int8) if is_oid(a) => Assignment,
         (Text | Varchar(_), Regclass) => Implicit,
         (Void, _) | (_, Void | Unknown) => return None,
-        (_, Text | Varchar(_) | Char(_) | Name) => Assignment,
-        (Text | Varchar(_) | Char(_) | Name, _) => Explicit,
+        (_, Text | Varchar(_) | Char(_) | Name | Citext) => Assignment,
+        (Text | Varchar(_) | Char(_) | Name | Citext, _) => Explicit,
         _ => return None,
     })
 }
@@ -98,14 +106,17 @@ pub fn can_cast(from: &Type, to: &Type, context: CastContext) -> bool {
 pub fn is_immutable(from: &Type, to: &Type) -> bool {
     let zoned = |t: Type| match t {
         Type::Array(e) => matches!(e, Type::Timestamptz(_)),
-        t => matches!(t, Type::Timestamptz(_)),
+        t => matches!(t, Type::Timestamptz(_) | Type::Timetz(_)),
     };
     if from.same_base(*to) {
         return true;
     }
     // Reading and writing of dates look at the settings; so does anything between timestamptz and local time.
     let by_text = from.is_string() || to.is_string() || *from == Type::Unknown;
-    let is_date = |t: &Type| t.element().unwrap_or(*t).category() == Category::DateTime;
+    let is_date = |t: &Type| {
+        let t = t.element().unwrap_or(*t);
+        matches!(t.category(), Category::DateTime | Category::Enum) || t.is_reg()
+    };
     let looks_at_settings = zoned(*from) || zoned(*to) || (by_text && (is_date(from) || is_date(to)));
     !looks_at_settings
 }
@@ -125,6 +136,7 @@ pub(crate) fn fit_string(s: &str, ty: &Type, context: CastContext) -> Result<Dat
     let limit = match ty {
         Type::Varchar(Some(n)) | Type::Char(Some(n)) => *n as usize,
         Type::Char(None) => return Ok(Datum::Bpchar(s.into())),
+        Type::Citext => return Ok(Datum::Citext(s.into())),
         _ => return Ok(Datum::Text(s.into())),
     };
     // Most strings have fewer bytes than the limit has characters.
@@ -241,7 +253,12 @@ fn cast_number(datum: &Datum, to: Type) -> Result<Option<Datum>> {
                 Type::Float4 => Datum::Float4(v as f32),
                 Type::Float8 => Datum::Float8(v as f64),
                 Type::Numeric(m) => Datum::Numeric(with_modifier(v.into(), m)?),
-                Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc => match datum {
+                Type::Oid
+                | Type::Regclass
+                | Type::Regtype
+                | Type::Regproc
+                | Type::Regnamespace
+                | Type::Regrole => match datum {
                     Datum::Int8(v) => Datum::Oid(u32::try_from(*v).map_err(|_| Error::out_of_range("OID"))?),
                     _ => Datum::Oid(v as u32),
                 },
@@ -283,6 +300,36 @@ pub fn cast(
     admit(datum.extent() + 2 * padding, settings)?;
     let zone = &settings.time_zone;
     Ok(match (&datum, *to) {
+        (Datum::Citext(s), _) => return cast(Datum::Text(s.clone()), &Type::Text, to, context, settings),
+        (Datum::Json(s), Type::Jsonb) => parse_text(to, s, settings)?,
+        (Datum::Jsonb(s), Type::Json) => Datum::Json(s.clone()),
+        (Datum::Jsonb(s), t) if t == Type::Bool || number_rank(t).is_some() => {
+            match (Kind::of(s), t == Type::Bool) {
+                (Kind::Boolean, true) => Datum::Bool(&**s == "true"),
+                (Kind::Number, false) => {
+                    cast(Numeric::parse(s)?.into(), &Type::Numeric(None), to, context, settings)?
+                }
+                (kind, _) => {
+                    return Err(Error::invalid_parameter(format!(
+                        "cannot cast jsonb {} to type {to}",
+                        kind.name()
+                    )));
+                }
+            }
+        }
+        (Datum::Inet(v), Type::Inet) => Datum::Inet(v.with(v.bits(), v.prefix)),
+        (Datum::Inet(v), Type::Cidr) => Datum::Inet(v.network()),
+        (Datum::Inet(v), Type::Text | Type::Varchar(_) | Type::Char(_) | Type::Citext) => {
+            fit_string(&format!("{}/{}", v.host(), v.prefix), to, context)?
+        }
+        (Datum::Timetz(t, _), Type::Time(p)) => Datum::Time(round_micros(*t, p)),
+        (Datum::Timetz(t, east), Type::Timetz(p)) => Datum::Timetz(round_micros(*t, p), *east),
+        (Datum::Time(_), Type::Timetz(_)) => parse_text(to, &try_to_text(&datum, from, settings)?, settings)?,
+        (Datum::Timestamptz(t), Type::Timetz(_)) if datetime::is_infinite(*t) => Datum::Null,
+        (Datum::Timestamptz(t), Type::Timetz(p)) => Datum::Timetz(
+            round_micros(datetime::to_local(zone, *t)?.rem_euclid(DAY_MICROS), p),
+            zone.offset_at(*t),
+        ),
         (Datum::Text(s), Type::Varchar(_) | Type::Char(_)) => {
             let fits = matches!(to, Type::Varchar(None));
             return if fits { Ok(datum) } else { fit_string(s, to, context) };
@@ -323,10 +370,13 @@ pub fn cast(
             let b = i8::try_from(*v).map_err(|_| Error::out_of_range("\"char\""))? as u8;
             Datum::text(if b == 0 { String::new() } else { (b as char).to_string() })
         }
-        (Datum::Oid(_), Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc) => datum,
+        (
+            Datum::Oid(_),
+            Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole,
+        ) => datum,
         (Datum::Oid(v), Type::Int4) => Datum::Int4(*v as i32),
         (Datum::Oid(v), Type::Int8) => Datum::Int8(*v as i64),
-        (Datum::Bool(b), Type::Text | Type::Varchar(_) | Type::Char(_)) => {
+        (Datum::Bool(b), Type::Citext | Type::Text | Type::Varchar(_) | Type::Char(_)) => {
             return fit_string(if *b { "true" } else { "false" }, to, context);
         }
         (Datum::Date(_), Type::Date) => datum,
@@ -359,14 +409,14 @@ pub fn cast(
             Datum::Interval(cut_interval(&Interval { months: 0, days: 0, micros: *t }, m))
         }
         (Datum::Interval(v), Type::Time(p)) => Datum::Time(round_micros(v.micros.rem_euclid(DAY_MICROS), p)),
-        (Datum::Array(a), Type::Array(element)) => {
+        (Datum::Array(a), t) if let Some(element) = &t.element() => {
             if a.element == *element {
                 return Ok(datum);
             }
             let items = a.items.iter().map(|i| cast(i.clone(), &a.element, element, context, settings));
             Items::of(items, settings)?.shaped(*element, a.dimensions().to_vec())?
         }
-        (_, Type::Text | Type::Varchar(_) | Type::Char(_) | Type::Name) => {
+        (_, Type::Citext | Type::Text | Type::Varchar(_) | Type::Char(_) | Type::Name) => {
             let text = try_to_text(&datum, from, settings)?;
             admit(text.len(), settings)?;
             match to {

@@ -81,6 +81,20 @@ pub enum Datum {
     Oid(u32),
     /// an array
     Array(Arc<Array>),
+    /// json: valid JSON, as it was written
+    Json(Arc<str>),
+    /// jsonb: in the canonical form of [`crate::json`]
+    Jsonb(Arc<str>),
+    /// citext
+    Citext(Arc<str>),
+    /// timetz: as time, and the seconds that its zone lies east of Greenwich
+    Timetz(i64, i32),
+    /// inet, cidr
+    Inet(crate::inet::Inet),
+    /// an enum: the oid of its type, and its label's place in the order
+    Enum(u32, f32),
+    /// record
+    Record(Arc<crate::record::Record>),
 }
 
 impl Datum {
@@ -145,7 +159,7 @@ impl Datum {
     #[inline]
     pub fn as_str(&self) -> Option<&str> {
         match self {
-            Datum::Text(s) | Datum::Bpchar(s) => Some(s),
+            Datum::Text(s) | Datum::Bpchar(s) | Datum::Citext(s) => Some(s),
             _ => None,
         }
     }
@@ -179,6 +193,14 @@ impl Datum {
             Datum::Interval(_) => Type::Interval(None),
             Datum::Uuid(_) => Type::Uuid,
             Datum::Oid(_) => Type::Oid,
+            Datum::Json(_) => Type::Json,
+            Datum::Jsonb(_) => Type::Jsonb,
+            Datum::Citext(_) => Type::Citext,
+            Datum::Timetz(..) => Type::Timetz(None),
+            Datum::Inet(v) if v.cidr => Type::Cidr,
+            Datum::Inet(_) => Type::Inet,
+            Datum::Enum(ty, _) => Type::Enum(*ty),
+            Datum::Record(_) => Type::Record,
             Datum::Array(a) => a.element.array_of().unwrap_or(Type::Unknown),
         }
     }
@@ -187,9 +209,12 @@ impl Datum {
     #[inline]
     pub fn extent(&self) -> usize {
         match self {
-            Datum::Text(s) | Datum::Bpchar(s) => s.len(),
+            Datum::Text(s) | Datum::Bpchar(s) | Datum::Citext(s) | Datum::Json(s) | Datum::Jsonb(s) => {
+                s.len()
+            }
             Datum::Bytes(b) => b.len(),
             Datum::Array(a) => a.bytes,
+            Datum::Record(r) => r.bytes,
             Datum::Numeric(n) => n.heap_bytes(),
             _ => 0,
         }
@@ -199,10 +224,13 @@ impl Datum {
     pub fn memory_bytes(&self) -> usize {
         size_of::<Datum>()
             + match self {
-                Datum::Text(s) | Datum::Bpchar(s) => s.len() + 16,
+                Datum::Text(s) | Datum::Bpchar(s) | Datum::Citext(s) | Datum::Json(s) | Datum::Jsonb(s) => {
+                    s.len() + 16
+                }
                 Datum::Bytes(b) => b.len() + 16,
                 Datum::Numeric(n) => n.heap_bytes(),
                 Datum::Array(a) => size_of::<Array>() + 32 + a.bytes,
+                Datum::Record(r) => 80 + r.bytes,
                 _ => 0,
             }
     }
@@ -224,7 +252,14 @@ impl Datum {
             Datum::Uuid(_) => 11,
             Datum::Oid(_) => 12,
             Datum::Array(_) => 13,
-            Datum::Null => 14,
+            Datum::Json(_) => 14,
+            Datum::Jsonb(_) => 15,
+            Datum::Citext(_) => 16,
+            Datum::Timetz(..) => 17,
+            Datum::Inet(_) => 18,
+            Datum::Enum(..) => 19,
+            Datum::Record(_) => 20,
+            Datum::Null => 21,
         }
     }
 }
@@ -235,6 +270,16 @@ fn compare_f64(a: f64, b: f64) -> Ordering {
         Some(o) => o,
         None => a.is_nan().cmp(&b.is_nan()),
     }
+}
+
+/// What a `citext` is compared by.
+pub(crate) fn folded(s: &str) -> impl Iterator<Item = char> {
+    s.chars().map(|c| c.to_lowercase().next().unwrap_or(c))
+}
+
+/// What a `timetz` is compared by: the time at Greenwich, then the seconds west of it.
+pub(crate) fn at_greenwich(micros: i64, east: i32) -> (i64, i32) {
+    (micros - i64::from(east) * 1_000_000, -east)
 }
 
 fn trim_blanks(s: &str) -> &str {
@@ -275,6 +320,13 @@ fn compare_other(a: &Datum, b: &Datum) -> Ordering {
         (Datum::Interval(x), Datum::Interval(y)) => x.span().cmp(&y.span()),
         (Datum::Uuid(x), Datum::Uuid(y)) => x.cmp(y),
         (Datum::Oid(x), Datum::Oid(y)) => x.cmp(y),
+        (Datum::Json(x), Datum::Json(y)) => x.cmp(y),
+        (Datum::Jsonb(x), Datum::Jsonb(y)) => crate::json::compare(x, y),
+        (Datum::Citext(x), Datum::Citext(y)) => folded(x).cmp(folded(y)),
+        (Datum::Timetz(x, e), Datum::Timetz(y, f)) => at_greenwich(*x, *e).cmp(&at_greenwich(*y, *f)),
+        (Datum::Inet(x), Datum::Inet(y)) => x.rank().cmp(&y.rank()),
+        (Datum::Enum(_, x), Datum::Enum(_, y)) => x.total_cmp(y),
+        (Datum::Record(x), Datum::Record(y)) => x.values().cmp(y.values()),
         (Datum::Array(x), Datum::Array(y)) => {
             for (i, j) in x.items.iter().zip(&y.items) {
                 match compare(i, j) {
@@ -316,6 +368,13 @@ pub fn hash(d: &Datum, h: &mut impl Hasher) {
         Datum::Time(v) | Datum::Timestamp(v) | Datum::Timestamptz(v) => h.write_i64(*v),
         Datum::Interval(v) => h.write_i128(v.span()),
         Datum::Uuid(v) => h.write(v),
+        Datum::Json(s) => s.hash(h),
+        Datum::Jsonb(s) => crate::json::hash(s, h),
+        Datum::Citext(s) => folded(s).for_each(|c| c.hash(h)),
+        Datum::Timetz(t, east) => (t, east).hash(h),
+        Datum::Inet(v) => v.rank().hash(h),
+        Datum::Enum(_, order) => h.write_u32(order.to_bits()),
+        Datum::Record(r) => r.values().hash(h),
         Datum::Oid(v) => h.write_i64(*v as i64),
         Datum::Array(a) => {
             h.write_usize(a.items.len());

@@ -43,7 +43,15 @@ pub fn misfit(datum: &Datum, ty: &Type) -> Option<Misfit> {
         | (Datum::Bytes(_), Type::Bytea)
         | (Datum::Interval(_), Type::Interval(None))
         | (Datum::Uuid(_), Type::Uuid)
-        | (Datum::Oid(_), Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc) => None,
+        | (
+            Datum::Oid(_),
+            Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole,
+        )
+        | (Datum::Json(_), Type::Json)
+        | (Datum::Jsonb(_), Type::Jsonb)
+        | (Datum::Record(_), Type::Record) => None,
+        (Datum::Inet(_) | Datum::Enum(..), _) if datum.natural_type() == *ty => None,
+        (Datum::Citext(s), Type::Citext) => range(!s.contains('\0')),
         (Datum::Text(s), Type::Text | Type::Varchar(None) | Type::Unknown) => range(!s.contains('\0')),
         (Datum::Text(s), Type::Varchar(Some(n))) => {
             range(!s.contains('\0')).or(modifier(characters_at_most(s, *n)))
@@ -59,7 +67,7 @@ pub fn misfit(datum: &Datum, ty: &Type) -> Option<Misfit> {
             range((DATE_MIN..=DATE_MAX).contains(d) || *d == DATE_INFINITY || *d == DATE_NEG_INFINITY)
         }
         (Datum::Interval(v), Type::Interval(m)) => modifier(cut_interval(v, *m) == *v),
-        (Datum::Time(t), Type::Time(p)) => {
+        (Datum::Time(t), Type::Time(p)) | (Datum::Timetz(t, -604_800..=604_800), Type::Timetz(p)) => {
             range((0..=DAY_MICROS).contains(t)).or(modifier(round_micros(*t, *p) == *t))
         }
         (Datum::Timestamp(t), Type::Timestamp(p)) | (Datum::Timestamptz(t), Type::Timestamptz(p)) => {
@@ -67,8 +75,8 @@ pub fn misfit(datum: &Datum, ty: &Type) -> Option<Misfit> {
             range(infinite || check_timestamp(*t).is_some())
                 .or(modifier(infinite || round_micros(*t, *p) == *t))
         }
-        (Datum::Array(a), Type::Array(element)) => {
-            if a.element.same_base(**element) {
+        (Datum::Array(a), t) if let Some(element) = &t.element() => {
+            if a.element.same_base(*element) {
                 a.items.iter().find_map(|i| misfit(i, element))
             } else {
                 Some(Misfit::Type)

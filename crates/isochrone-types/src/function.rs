@@ -14,8 +14,10 @@ mod arrays;
 mod bytes;
 mod compare;
 mod dates;
+mod json;
 mod like;
 mod math;
+mod network;
 mod numbers;
 mod regexp;
 mod registry;
@@ -101,7 +103,11 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
         like::OPERATORS,
         regexp::OPERATORS,
         arrays::OPERATORS,
-    ] {
+        network::OPERATORS,
+    ]
+    .into_iter()
+    .chain(json::OPERATORS.iter().copied())
+    {
         for s in table {
             operators.entry(s.name).or_default().push(*s);
         }
@@ -118,7 +124,11 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
         regexp::FUNCTIONS,
         arrays::FUNCTIONS,
         to_char::FUNCTIONS,
-    ] {
+        network::FUNCTIONS,
+    ]
+    .into_iter()
+    .chain(json::FUNCTIONS.iter().copied())
+    {
         for s in table {
             functions.entry(s.name).or_default().push(*s);
         }
@@ -131,9 +141,9 @@ fn fits(from: Type, p: P) -> bool {
     match p {
         P::T(t) => cast::can_cast(&from, &t, CastContext::Implicit),
         P::Any => true,
-        P::NonArray => !matches!(from, Type::Array(_)),
-        P::Element => !matches!(from, Type::Array(_)),
-        P::Array => matches!(from, Type::Array(_)) || from == Type::Unknown,
+        P::NonArray | P::Element => from.element().is_none(),
+        P::Enum => matches!(from, Type::Enum(_) | Type::Unknown),
+        P::Array => from.element().is_some() || from == Type::Unknown,
     }
 }
 
@@ -151,8 +161,8 @@ fn element_of(sig: &Sig, args: &[Type]) -> Option<Type> {
     let mut elements = Vec::new();
     for (i, a) in args.iter().enumerate() {
         match (sig.arg(i), *a) {
-            (P::Array, Type::Array(e)) => elements.push(*e),
-            (P::Element, t) if t != Type::Unknown => elements.push(t.base()),
+            (P::Array, t) => elements.extend(t.element()),
+            (P::Element | P::Enum, t) if t != Type::Unknown => elements.push(t.base()),
             _ => {}
         }
     }
@@ -160,20 +170,17 @@ fn element_of(sig: &Sig, args: &[Type]) -> Option<Type> {
 }
 
 fn finish(sig: &Sig, args: &[Type]) -> Option<ResolvedFunction> {
-    let polymorphic = (0..args.len()).any(|i| matches!(sig.arg(i), P::Array | P::Element));
+    let polymorphic = (0..args.len()).any(|i| matches!(sig.arg(i), P::Array | P::Element | P::Enum));
     let element = if polymorphic { Some(element_of(sig, args)?) } else { None };
     let place = |p: P, given: Type| -> Option<Type> {
         Some(match p {
             P::T(t) if t == given.base() => given,
             P::T(t) => t,
             P::Any | P::NonArray => {
-                if given == Type::Unknown {
-                    Type::Text
-                } else {
-                    given
-                }
+                // The value of a `regclass` does not tell that it is shown as a name.
+                if given == Type::Unknown || given.is_reg() { Type::Text } else { given }
             }
-            P::Element => element?,
+            P::Element | P::Enum => element?,
             P::Array => element?.array_of()?,
         })
     };
@@ -313,6 +320,12 @@ pub fn resolve_operator(op: &str, left: Option<&Type>, right: &Type) -> Result<R
 /// 42883 when there is none, 42725 when there are several.
 pub fn resolve_function(name: &str, args: &[Type]) -> Result<ResolvedFunction> {
     let none: &[Sig] = &[];
+    // These would ignore case in PostgreSQL.
+    if matches!(args, [Type::Citext, Type::Citext | Type::Unknown, ..])
+        && (name.starts_with("regexp_") || matches!(name, "replace" | "split_part" | "strpos" | "translate"))
+    {
+        return Err(Error::unsupported(format!("{name} of citext")).with_hint("Cast the arguments to text."));
+    }
     let sigs = TABLES.functions.get(name).map_or(none, |v| v);
     let describe = || {
         let types: Vec<String> = args.iter().map(|t| t.base_sql_name()).collect();
@@ -349,7 +362,7 @@ pub struct Signature {
 pub fn signatures() -> Vec<Signature> {
     let place = |p: &P| match p {
         P::T(t) => *t,
-        P::Any | P::NonArray | P::Element => Type::Int4,
+        P::Any | P::NonArray | P::Element | P::Enum => Type::Int4,
         P::Array => Type::Array(&Type::Int4),
     };
     let mut all = Vec::new();

@@ -80,10 +80,25 @@ fn encode(datum: &Datum, ty: &Type, out: &mut Vec<u8>) -> Result<()> {
             out.extend_from_slice(&((v.span() as u128) ^ (1 << 127)).to_be_bytes());
         }
         (Datum::Uuid(u), Type::Uuid) => out.extend_from_slice(u),
-        (Datum::Oid(v), Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc) => {
-            out.extend_from_slice(&v.to_be_bytes())
+        (
+            Datum::Oid(v),
+            Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole,
+        ) => out.extend_from_slice(&v.to_be_bytes()),
+        (Datum::Citext(s), Type::Citext) => ordered::put_bytes(
+            out,
+            crate::datum::folded(s).take(KEY_BYTES_MAX).collect::<String>().as_bytes(),
+        ),
+        (Datum::Enum(_, order), Type::Enum(_)) => ordered::put_f64(out, f64::from(*order)),
+        (Datum::Timetz(t, east), Type::Timetz(_)) => {
+            let (t, west) = crate::datum::at_greenwich(*t, *east);
+            ordered::put_i64(out, t);
+            ordered::put_i32(out, west);
         }
-        (Datum::Array(a), Type::Array(element)) => {
+        (Datum::Inet(v), Type::Inet | Type::Cidr) => {
+            out.extend([&[v.width], v.network().bytes(), &[v.prefix], v.bytes()].concat())
+        }
+        (_, t) if !t.is_ordered() => return Err(Error::unsupported(format!("a key of type {t}"))),
+        (Datum::Array(a), t) if let Some(element) = &t.element() => {
             if !a.is_plain() {
                 return Err(Error::unsupported(
                     "an array of several dimensions or with explicit bounds in a key",
@@ -196,18 +211,31 @@ fn decode(ty: &Type, input: &mut &[u8]) -> Result<Datum> {
             })
         }
         Type::Uuid => Datum::Uuid(take(input)?),
-        Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc => {
+        Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole => {
             Datum::Oid(u32::from_be_bytes(take(input)?))
         }
-        Type::Array(element) => {
+        Type::Citext => Datum::Citext(take_str(input)?.into()),
+        Type::Enum(oid) => Datum::Enum(*oid, ordered::take_f64(input)? as f32),
+        Type::Timetz(_) => {
+            let (t, east) = (ordered::take_i64(input)?, ordered::take_i32(input)?.wrapping_neg());
+            Datum::Timetz(t.wrapping_add(i64::from(east) * 1_000_000), east)
+        }
+        Type::Inet | Type::Cidr => {
+            let n = usize::from(take::<1>(input)?[0] / 8);
+            let value = input
+                .split_off(..2 * n + 1)
+                .and_then(|b| crate::inet::Inet::new(&b[n + 1..], b[n], *ty == Type::Cidr));
+            Datum::Inet(value.ok_or(DecodeError::Invalid("address in a key"))?)
+        }
+        t if let Some(element) = &t.element() => {
             let mut items = Vec::new();
             while input.first() != Some(&ARRAY_END) {
                 items.push(decode(element, input)?);
             }
             take::<1>(input)?;
-            Datum::array(**element, items)
+            Datum::array(*element, items)
         }
-        Type::Void => return Err(Error::internal("void in a key")),
+        _ => return Err(DecodeError::Invalid("type of a key").into()),
     })
 }
 

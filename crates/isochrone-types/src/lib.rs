@@ -9,25 +9,29 @@
 //! * [`key`] encodes a value so that bytes compare as values do; [`row`] encodes the columns of a row.
 //! * [`Error`] is the one SQL error up to the wire, [`SqlState`] the table of its codes.
 //!
-//! Nothing here parses SQL, knows a catalog, reads a clock or does I/O: what a function needs of the session comes in
+//! Nothing here parses SQL, holds a catalog, reads a clock or does I/O: what a function needs of the session comes in
 //! an [`EvalContext`]. Text sorts as bytes (the C collation).
 //!
-//! Missing: composite types, enums, ranges, json; localised output.
+//! Missing: named composite types, domains, ranges; localised output.
 #![forbid(unsafe_code)]
 
 pub mod aggregate;
 pub mod array;
 pub mod binary;
 pub mod cast;
+pub mod catalog;
 pub mod datetime;
 pub mod datum;
 pub mod error;
 pub mod fit;
 pub mod function;
+pub mod inet;
+pub mod json;
 pub mod key;
 pub mod numeric;
 #[cfg(test)]
 mod proptests;
+pub mod record;
 mod regex;
 pub mod row;
 pub mod settings;

@@ -6,8 +6,7 @@ use proptest::prelude::*;
 
 /// Any type that values can have.
 pub(crate) fn scalar_types() -> impl Strategy<Value = Type> {
-    let mut all: Vec<Type> =
-        Type::all_scalar().filter(|t| !matches!(t, Type::Void | Type::Unknown)).collect();
+    let mut all: Vec<Type> = Type::all_scalar().filter(|t| t.is_ordered()).collect();
     all.extend([
         Type::Char(Some(4)),
         Type::Varchar(Some(6)),
@@ -89,13 +88,21 @@ pub(crate) fn value(t: Type) -> BoxedStrategy<Datum> {
         .prop_map(|(months, days, micros)| Datum::Interval(Interval { months, days, micros }))
         .boxed(),
         Type::Uuid => any::<[u8; 16]>().prop_map(Datum::Uuid).boxed(),
-        Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc => {
+        Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole => {
             any::<u32>().prop_map(Datum::Oid).boxed()
         }
         Type::Array(e) => {
             proptest::collection::vec(value(*e), 0..4).prop_map(move |items| Datum::array(*e, items)).boxed()
         }
-        Type::Void => Just(Datum::Null).boxed(),
+        Type::Citext => "[aAbÉé]{0,3}".prop_map(|s| Datum::Citext(s.into())).boxed(),
+Type::Timetz(_) => (0..=DAY_MICROS, -57_599..57_599).prop_map(|(t, east)| Datum::Timetz(t, east)).boxed(),
+Type::Enum(oid) => (-3i8..3).prop_map(move |n| Datum::Enum(oid, n.into())).boxed(),
+Type::Inet | Type::Cidr => r"([01]\.[0-9]\.0\.[01]|[1f]::[01])/[12][0-9]".prop_map(move |s| {
+let v = inet::Inet::parse(&s, false).unwrap();
+Datum::Inet(if t == Type::Cidr { v.network() } else { v })
+}).boxed(),
+Type::Json | Type::Jsonb => r#"\[(1,|"a",|\[\],){0,3}null\]|\{"[abé]":(1|null|\{"a":\[2\]\})\}|1\.0|"b""#.prop_map(move |s| text::parse_text(&t, &s, &Settings::default()).unwrap()).boxed(),
+_ => Just(Datum::Null).boxed(),
     };
     prop_oneof![15 => some, 1 => Just(Datum::Null)].boxed()
 }

@@ -43,6 +43,11 @@ mod tag {
     pub const ARRAY: u8 = 20;
     /// as ARRAY, with the number of dimensions and the lower bound and length of each behind the oid
     pub const SHAPED_ARRAY: u8 = 21;
+    pub const JSON: u8 = 22;
+    pub const JSONB: u8 = 23;
+    pub const CITEXT: u8 = 24;
+    /// length, then: oid of the type, the value as in a key
+    pub const AS_KEY: u8 = 25;
 }
 
 #[inline]
@@ -104,6 +109,16 @@ fn put_value(d: &Datum, out: &mut Vec<u8>) {
         Datum::Text(s) => put_bytes(out, tag::TEXT, s.as_bytes()),
         Datum::Bpchar(s) => put_bytes(out, tag::BPCHAR, s.as_bytes()),
         Datum::Bytes(b) => put_bytes(out, tag::BYTES, b),
+        Datum::Json(s) => put_bytes(out, tag::JSON, s.as_bytes()),
+        Datum::Jsonb(s) => put_bytes(out, tag::JSONB, s.as_bytes()),
+        Datum::Citext(s) => put_bytes(out, tag::CITEXT, s.as_bytes()),
+        Datum::Timetz(..) | Datum::Inet(_) | Datum::Enum(..) | Datum::Record(_) => {
+            let (ty, mut inner) = (d.natural_type(), Vec::new());
+            put_varint(&mut inner, ty.oid().into());
+            // Only a record has no such form, and no column has that type.
+            let _record = crate::key::encode_key(d, &ty, false, &mut inner);
+            put_bytes(out, tag::AS_KEY, &inner);
+        }
         Datum::Date(v) => {
             out.push(tag::DATE);
             put_zigzag(out, *v as i64);
@@ -261,6 +276,17 @@ fn take_value(input: &mut &[u8]) -> Result<Datum> {
             micros: i64::from_le_bytes(take_array(input)?),
         }),
         tag::UUID => Datum::Uuid(take_array(input)?),
+        tag::JSON => Datum::Json(take_str(input)?.into()),
+        tag::JSONB => Datum::Jsonb(take_str(input)?.into()),
+        tag::CITEXT => Datum::Citext(take_str(input)?.into()),
+        tag::AS_KEY => {
+            let mut inner = take_bytes(input)?;
+            let ty = u32::try_from(take_varint(&mut inner)?)
+                .ok()
+                .and_then(Type::from_oid)
+                .ok_or_else(|| invalid("type"))?;
+            crate::key::decode_key(&ty, false, &mut inner)?
+        }
         tag::OID => Datum::Oid(u32::from_le_bytes(take_array(input)?)),
         tag::ARRAY | tag::SHAPED_ARRAY => take_array_value(input, t == tag::SHAPED_ARRAY)?,
         _ => return Err(invalid("tag of a value")),
@@ -307,7 +333,7 @@ fn skip_value(input: &mut &[u8]) -> Result<(), DecodeError> {
         tag::FLOAT4 | tag::OID => 4,
         tag::FLOAT8 | tag::TIME | tag::TIMESTAMP | tag::TIMESTAMPTZ => 8,
         tag::INTERVAL | tag::UUID => 16,
-        tag::TEXT | tag::BPCHAR | tag::BYTES | tag::NUMERIC_BIG | tag::ARRAY | tag::SHAPED_ARRAY => {
+        tag::TEXT | tag::BPCHAR | tag::BYTES | tag::NUMERIC_BIG | tag::ARRAY..=tag::AS_KEY => {
             usize::try_from(take_varint(input)?).map_err(|_| DecodeError::Invalid("length"))?
         }
         _ => return Err(DecodeError::Invalid("tag of a value")),

@@ -144,6 +144,8 @@ pub struct Settings {
     pub interrupt: Interrupt,
     /// What the node may hold: functions ask it before they make a large value.
     pub memory: Arc<Budget>,
+    /// Where names of objects and labels of enums are looked up.
+    pub catalog: crate::catalog::CurrentCatalog,
 }
 
 impl Default for Settings {
@@ -157,6 +159,7 @@ impl Default for Settings {
             transaction_time: 0,
             interrupt: Interrupt::default(),
             memory: Budget::unlimited(),
+            catalog: Default::default(),
         }
     }
 }

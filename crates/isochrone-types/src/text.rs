@@ -2,7 +2,7 @@
 //!
 //! Output is exact: floats print their shortest form that reads back the same, numerics all their digits.
 //! Dates print in ISO style only. Reading accepts what PostgreSQL accepts but for what the modules of
-//! [`crate::datetime`] list; names of tables (`regclass`) are the catalog's business: here only numbers are read.
+//! [`crate::datetime`] list; names of tables (`regclass`) and labels of enums come from [`crate::catalog`].
 
 use crate::cast;
 use crate::datetime::{format, parse, parse_interval, round_micros, round_stamp};
@@ -54,18 +54,29 @@ pub fn parse_text(ty: &Type, text: &str, settings: &Settings) -> Result<Datum> {
         Type::Interval(m) => Datum::Interval(parse_interval::parse_interval(text, m)?),
         Type::Uuid => Datum::Uuid(parse_uuid(text)?),
         Type::Oid => Datum::Oid(parse_oid(text, "oid")?),
-        Type::Regtype => match text.trim().as_bytes().first() {
-            Some(b'0'..=b'9') => Datum::Oid(parse_oid(text, "regtype")?),
-            Some(b'-') if text.trim() == "-" => Datum::Oid(0),
-            _ => Datum::Oid(parse_regtype(text)?),
-        },
-        Type::Regclass | Type::Regproc => match text.trim() {
-            "-" => Datum::Oid(0),
-            t if t.bytes().all(|b| b.is_ascii_digit()) && !t.is_empty() => {
-                Datum::Oid(parse_oid(t, ty.name())?)
-            }
-            _ => return Err(Error::unsupported(format!("a name as {} here", ty.name()))),
-        },
+        Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole => {
+            Datum::Oid(match text.trim() {
+                "-" => 0,
+                t if t.bytes().all(|b| b.is_ascii_digit()) && !t.is_empty() => parse_oid(t, ty.name())?,
+                name => settings.catalog.oid(*ty, name)?,
+            })
+        }
+        Type::Int2Vector | Type::OidVector => {
+            let element = if *ty == Type::OidVector { Type::Oid } else { Type::Int2 };
+            let items = text.split_ascii_whitespace().map(|t| parse_text(&element, t, settings));
+            array::Items::of(items, settings)?.finish_from(element, 0)?
+        }
+        Type::Json => crate::json::read::json(text, settings)?,
+        Type::Jsonb => crate::json::read::jsonb(text, settings)?,
+        Type::Citext => Datum::Citext(checked_text(text)?.into()),
+        Type::Timetz(p) => {
+            let (micros, east) = parse::parse_timetz(text, settings)?;
+            Datum::Timetz(round_micros(micros, p), east)
+        }
+        Type::Inet | Type::Cidr => Datum::Inet(crate::inet::Inet::parse(text, *ty == Type::Cidr)?),
+        Type::Enum(oid) => settings.catalog.read_label(oid, text)?,
+        Type::EnumArray(oid) => array::text::parse(Type::Enum(oid), text, settings)?,
+        Type::Record => return Err(Error::unsupported("input of anonymous composite types")),
         Type::Void => Datum::Null,
         Type::Array(element) => array::text::parse(*element, text, settings)?,
     })
@@ -79,7 +90,7 @@ pub(crate) fn first_char(s: &str) -> &str {
     }
 }
 
-fn parse_regtype(text: &str) -> Result<u32> {
+pub(crate) fn parse_regtype(text: &str) -> Result<u32> {
     let lower = text.trim().to_ascii_lowercase();
     let name = match lower.split_once('(') {
         Some((head, _)) => head.trim_end().to_owned(),
@@ -284,7 +295,9 @@ pub fn write_text(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec<u
         Datum::Float4(v) => write_f32(*v, settings.extra_float_digits, out),
         Datum::Float8(v) => write_f64(*v, settings.extra_float_digits, out),
         Datum::Numeric(n) => n.write(out),
-        Datum::Text(s) | Datum::Bpchar(s) => out.extend_from_slice(s.as_bytes()),
+        Datum::Text(s) | Datum::Bpchar(s) | Datum::Citext(s) | Datum::Json(s) | Datum::Jsonb(s) => {
+            out.extend_from_slice(s.as_bytes())
+        }
         Datum::Bytes(b) => {
             let hex = settings.bytea_output == ByteaOutput::Hex;
             out.extend_from_slice(if hex { b"\\x" } else { b"" });
@@ -299,15 +312,22 @@ pub fn write_text(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec<u
         Datum::Timestamptz(t) => format::write_timestamptz(*t, &settings.time_zone, out),
         Datum::Interval(v) => format::write_interval(v, settings, out),
         Datum::Uuid(u) => write_uuid(u, out),
-        Datum::Oid(v) => match ty {
-            Type::Regtype => match Type::from_oid(*v) {
-                Some(t) => out.extend_from_slice(t.base_sql_name().as_bytes()),
-                None if *v == 0 => out.push(b'-'),
-                None => write_int(*v as i64, out),
-            },
-            Type::Regclass | Type::Regproc if *v == 0 => out.push(b'-'),
-            _ => write_int(*v as i64, out),
-        },
+        Datum::Oid(v) if ty.is_reg() => out.extend_from_slice(settings.catalog.name(*ty, *v).as_bytes()),
+        Datum::Oid(v) => write_int(*v as i64, out),
+        Datum::Timetz(t, east) => {
+            format::write_time(*t, out);
+            format::write_offset(*east, out);
+        }
+        Datum::Inet(v) => out.extend_from_slice(v.to_string().as_bytes()),
+        Datum::Enum(ty, order) => settings.catalog.write_label(*ty, *order, out)?,
+        Datum::Record(r) => r.write(settings, out)?,
+        Datum::Array(a) if matches!(ty, Type::Int2Vector | Type::OidVector) => {
+            for (i, item) in a.items.iter().enumerate() {
+                reserve(out, 16, settings)?;
+                out.extend((i > 0).then_some(b' '));
+                write_text(item, &a.element, settings, out)?;
+            }
+        }
         Datum::Array(a) => array::text::write(a, settings, out)?,
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! The types: their oids, names, lengths, modifiers and categories, as in PostgreSQL's `pg_type`.
 //!
 //! A [`Type`] carries its modifier (`varchar(10)`, `numeric(5,2)`); [`Type::base`] drops it. The elements
-//! of arrays have no modifiers. Missing: composite types, domains, enums, ranges.
+//! of arrays have no modifiers. Missing: named composite types, domains, ranges.
 
 use std::fmt;
 
@@ -12,6 +12,8 @@ mod interval;
 /// Most digits behind the point of seconds: microseconds.
 pub const SECOND_DIGITS_MAX: u8 = 6;
 
+/// Oids of enums (even) and of their arrays (the next one): an oid tells its kind without a catalog.
+pub const ENUM_OIDS: std::ops::Range<u32> = 1 << 28..1 << 29;
 /// An SQL type with its modifier.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Type {
@@ -61,6 +63,32 @@ pub enum Type {
     Regtype,
     /// regproc: the oid of a function
     Regproc,
+    /// regnamespace: the oid of a schema
+    Regnamespace,
+    /// regrole: the oid of a role
+    Regrole,
+    /// int2vector: the catalog's array of smallint, from 0
+    Int2Vector,
+    /// oidvector: the catalog's array of oid, from 0
+    OidVector,
+    /// json
+    Json,
+    /// jsonb
+    Jsonb,
+    /// time with time zone, timetz(p)
+    Timetz(Option<u8>),
+    /// inet
+    Inet,
+    /// cidr
+    Cidr,
+    /// citext: text that compares without case
+    Citext,
+    /// record: a row of any fields
+    Record,
+    /// The enum with this oid; its name and labels are the catalog's
+    Enum(u32),
+    /// An array of the enum with this oid
+    EnumArray(u32),
     /// A literal whose type is not yet known
     Unknown,
     /// No value
@@ -78,6 +106,10 @@ pub enum Category {
     Boolean,
     /// `D`
     DateTime,
+    /// `E`
+    Enum,
+    /// `I`
+    Network,
     /// `N`
     Numeric,
     /// `P`
@@ -101,6 +133,8 @@ impl Category {
             Category::Array => 'A',
             Category::Boolean => 'B',
             Category::DateTime => 'D',
+            Category::Enum => 'E',
+            Category::Network => 'I',
             Category::Numeric => 'N',
             Category::Pseudo => 'P',
             Category::String => 'S',
@@ -139,6 +173,17 @@ const TABLE: &[Row] = &[
     (Type::Regclass, 2205, 2210, 4, "regclass", "regclass"),
     (Type::Regtype, 2206, 2211, 4, "regtype", "regtype"),
     (Type::Regproc, 24, 1008, 4, "regproc", "regproc"),
+    (Type::Regnamespace, 4089, 4090, 4, "regnamespace", "regnamespace"),
+    (Type::Regrole, 4096, 4097, 4, "regrole", "regrole"),
+    (Type::Int2Vector, 22, 0, -1, "int2vector", "int2vector"),
+    (Type::OidVector, 30, 0, -1, "oidvector", "oidvector"),
+    (Type::Json, 114, 199, -1, "json", "json"),
+    (Type::Jsonb, 3802, 3807, -1, "jsonb", "jsonb"),
+    (Type::Timetz(None), 1266, 1270, 12, "timetz", "time with time zone"),
+    (Type::Inet, 869, 1041, -1, "inet", "inet"),
+    (Type::Cidr, 650, 651, -1, "cidr", "cidr"),
+    (Type::Citext, 13_600, 13_601, -1, "citext", "citext"),
+    (Type::Record, 2249, 2287, -1, "record", "record"),
     (Type::Unknown, 705, 0, -2, "unknown", "unknown"),
     (Type::Void, 2278, 0, 4, "void", "void"),
 ];
@@ -167,6 +212,7 @@ impl Type {
             Type::Varchar(_) => Type::Varchar(None),
             Type::Char(_) => Type::Char(None),
             Type::Time(_) => Type::Time(None),
+            Type::Timetz(_) => Type::Timetz(None),
             Type::Timestamp(_) => Type::Timestamp(None),
             Type::Timestamptz(_) => Type::Timestamptz(None),
             Type::Interval(_) => Type::Interval(None),
@@ -180,14 +226,38 @@ impl Type {
     }
 
     fn row(self) -> &'static Row {
-        let base = self.base();
-        TABLE.iter().find(|r| r.0 == base).expect("every scalar type has a row in the table")
+        match self.base() {
+            Type::Enum(_) => &(Type::Enum(0), 0, 0, 4, "enum", "enum"),
+            Type::EnumArray(_) => &(Type::EnumArray(0), 0, 0, -1, "_enum", "enum[]"),
+            base => TABLE.iter().find(|r| r.0 == base).expect("every scalar type has a row in the table"),
+        }
+    }
+
+    /// Is it an enum or an array of one, whose name only a catalog knows?
+    pub fn is_user_defined(self) -> bool {
+        matches!(self, Type::Enum(_) | Type::EnumArray(_))
+    }
+
+    /// Is it an oid that is shown as a name, such as `regclass`?
+    pub fn is_reg(self) -> bool {
+        matches!(self, Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole)
+    }
+
+    /// The cluster version from which columns may have this type.
+    pub fn since(self) -> u32 {
+        match self {
+            Type::Array(e) => e.since(),
+            t if (Type::Regnamespace..Type::Unknown).contains(&t) => isochrone_base::version::CATALOG,
+            _ => isochrone_base::version::OLDEST,
+        }
     }
 
     /// `pg_type.oid`.
     pub fn oid(self) -> u32 {
         match self {
             Type::Array(e) => e.row().2,
+            Type::Enum(oid) => oid,
+            Type::EnumArray(oid) => oid + 1,
             Type::Int4 => 23,
             Type::Int8 => 20,
             Type::Text => 25,
@@ -199,6 +269,7 @@ impl Type {
     pub fn array_oid(self) -> u32 {
         match self {
             Type::Array(_) => 0,
+            Type::Enum(oid) => oid + 1,
             other => other.row().2,
         }
     }
@@ -207,6 +278,9 @@ impl Type {
     pub fn from_oid(oid: u32) -> Option<Type> {
         if oid == 0 {
             return None;
+        }
+        if ENUM_OIDS.contains(&oid) {
+            return Some(if oid & 1 == 0 { Type::Enum(oid) } else { Type::EnumArray(oid - 1) });
         }
         TABLE.iter().find_map(|r| {
             if r.1 == oid {
@@ -228,6 +302,7 @@ impl Type {
     pub fn array_of(self) -> Option<Type> {
         match self {
             Type::Array(_) => None,
+            Type::Enum(oid) => Some(Type::EnumArray(oid)),
             other => {
                 let row = other.row();
                 (row.2 != 0).then_some(Type::Array(&row.0))
@@ -239,6 +314,9 @@ impl Type {
     pub fn element(self) -> Option<Type> {
         match self {
             Type::Array(e) => Some(*e),
+            Type::EnumArray(oid) => Some(Type::Enum(oid)),
+            Type::Int2Vector => Some(Type::Int2),
+            Type::OidVector => Some(Type::Oid),
             _ => None,
         }
     }
@@ -253,33 +331,10 @@ impl Type {
 
     /// `pg_type.typname`, such as `int4` or `_int4`.
     pub fn name(self) -> &'static str {
+        static ARRAYS: std::sync::LazyLock<Vec<String>> =
+            std::sync::LazyLock::new(|| TABLE.iter().map(|r| format!("_{}", r.4)).collect());
         match self {
-            Type::Array(e) => match *e {
-                Type::Bool => "_bool",
-                Type::Int2 => "_int2",
-                Type::Int4 => "_int4",
-                Type::Int8 => "_int8",
-                Type::Float4 => "_float4",
-                Type::Float8 => "_float8",
-                Type::Numeric(_) => "_numeric",
-                Type::Text => "_text",
-                Type::Varchar(_) => "_varchar",
-                Type::Char(_) => "_bpchar",
-                Type::Name => "_name",
-                Type::InternalChar => "_char",
-                Type::Bytea => "_bytea",
-                Type::Date => "_date",
-                Type::Time(_) => "_time",
-                Type::Timestamp(_) => "_timestamp",
-                Type::Timestamptz(_) => "_timestamptz",
-                Type::Interval(_) => "_interval",
-                Type::Uuid => "_uuid",
-                Type::Oid => "_oid",
-                Type::Regclass => "_regclass",
-                Type::Regtype => "_regtype",
-                Type::Regproc => "_regproc",
-                Type::Unknown | Type::Void | Type::Array(_) => "record",
-            },
+            Type::Array(e) => TABLE.iter().position(|r| r.0 == e.base()).map_or("anyarray", |i| &ARRAYS[i]),
             other => other.row().4,
         }
     }
@@ -294,6 +349,7 @@ impl Type {
             Type::Time(Some(p)) => format!("time({p}) without time zone"),
             Type::Timestamp(Some(p)) => format!("timestamp({p}) without time zone"),
             Type::Timestamptz(Some(p)) => format!("timestamp({p}) with time zone"),
+            Type::Timetz(Some(p)) => format!("time({p}) with time zone"),
             Type::Interval(Some(m)) => m.sql_name(),
             Type::Array(e) => match *e {
                 Type::Char(None) => "character[]".to_owned(),
@@ -316,7 +372,10 @@ impl Type {
         match self {
             Type::Numeric(Some((p, s))) => (((p as i32) << 16) | (s as i32 & 0x7ff)) + 4,
             Type::Varchar(Some(n)) | Type::Char(Some(n)) => n as i32 + 4,
-            Type::Time(Some(p)) | Type::Timestamp(Some(p)) | Type::Timestamptz(Some(p)) => i32::from(p),
+            Type::Time(Some(p))
+            | Type::Timetz(Some(p))
+            | Type::Timestamp(Some(p))
+            | Type::Timestamptz(Some(p)) => i32::from(p),
             Type::Interval(Some(m)) => m.typmod(),
             _ => -1,
         }
@@ -335,6 +394,7 @@ impl Type {
             Type::Varchar(_) => Type::Varchar(length),
             Type::Char(_) => Type::Char(length),
             Type::Time(_) => Type::Time(digits),
+            Type::Timetz(_) => Type::Timetz(digits),
             Type::Timestamp(_) => Type::Timestamp(digits),
             Type::Timestamptz(_) => Type::Timestamptz(digits),
             Type::Interval(_) => Type::Interval(IntervalModifier::from_typmod(typmod)),
@@ -378,15 +438,21 @@ impl Type {
             | Type::Oid
             | Type::Regclass
             | Type::Regtype
-            | Type::Regproc => Category::Numeric,
-            Type::Text | Type::Varchar(_) | Type::Char(_) | Type::Name => Category::String,
+            | Type::Regproc
+            | Type::Regnamespace
+            | Type::Regrole => Category::Numeric,
+            Type::Text | Type::Varchar(_) | Type::Char(_) | Type::Name | Type::Citext => Category::String,
             Type::InternalChar => Category::Internal,
-            Type::Date | Type::Time(_) | Type::Timestamp(_) | Type::Timestamptz(_) => Category::DateTime,
+            Type::Date | Type::Time(_) | Type::Timetz(_) | Type::Timestamp(_) | Type::Timestamptz(_) => {
+                Category::DateTime
+            }
             Type::Interval(_) => Category::Timespan,
-            Type::Bytea | Type::Uuid => Category::User,
+            Type::Bytea | Type::Uuid | Type::Json | Type::Jsonb => Category::User,
+            Type::Inet | Type::Cidr => Category::Network,
+            Type::Enum(_) => Category::Enum,
             Type::Unknown => Category::Unknown,
-            Type::Void => Category::Pseudo,
-            Type::Array(_) => Category::Array,
+            Type::Void | Type::Record => Category::Pseudo,
+            Type::Array(_) | Type::EnumArray(_) | Type::Int2Vector | Type::OidVector => Category::Array,
         }
     }
 
@@ -394,7 +460,13 @@ impl Type {
     pub fn is_preferred(self) -> bool {
         matches!(
             self,
-            Type::Bool | Type::Float8 | Type::Text | Type::Timestamptz(_) | Type::Interval(_) | Type::Oid
+            Type::Bool
+                | Type::Float8
+                | Type::Text
+                | Type::Timestamptz(_)
+                | Type::Interval(_)
+                | Type::Oid
+                | Type::Inet
         )
     }
 
@@ -408,9 +480,21 @@ impl Type {
         matches!(self, Type::Int2 | Type::Int4 | Type::Int8)
     }
 
-    /// Can values be sorted and be part of a key? True for all but `void` and `unknown`.
+    /// Can values be part of a key?
     pub fn is_ordered(self) -> bool {
-        !matches!(self, Type::Void | Type::Unknown)
+        match self {
+            Type::Array(e) => e.is_ordered(),
+            t => !matches!(
+                t,
+                Type::Void
+                    | Type::Unknown
+                    | Type::Json
+                    | Type::Jsonb
+                    | Type::Record
+                    | Type::Int2Vector
+                    | Type::OidVector
+            ),
+        }
     }
 }
 

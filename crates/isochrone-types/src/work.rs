@@ -174,9 +174,18 @@ impl<'a> Text<'a> {
         &self.text
     }
 
-    /// The value, which is a copy.
-    pub fn finish(self) -> Result<Datum> {
+    pub fn truncate(&mut self, bytes: usize) {
+        self.room.held -= self.text.len() - bytes;
+        self.text.truncate(bytes);
+    }
+
+    /// The text as values hold it, which is a copy.
+    pub fn shared(self) -> Result<std::sync::Arc<str>> {
         admit(self.text.len(), self.room.settings)?;
         Ok(self.text.into())
+    }
+
+    pub fn finish(self) -> Result<Datum> {
+        self.shared().map(Datum::Text)
     }
 }

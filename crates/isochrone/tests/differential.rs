@@ -108,7 +108,36 @@ fn values(ty: Type) -> &'static [&'static str] {
         ],
         Type::Uuid => &["00000000-0000-0000-0000-000000000000", "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"],
         Type::Oid => &["0", "25", "4294967295"],
-        Type::Array(Type::Text) => &["{}", "{a}", "{a,NULL,\"b c\"}", "{\"\",NULL}"],
+        Type::Json | Type::Jsonb => &[
+            "null",
+            "true",
+            "1",
+            " 1.50e1 ",
+            r#""a""#,
+            r#""\u00e4\n\"\ud83d\ude00""#,
+            "[]",
+            "{}",
+            r#"["a", 1.0]"#,
+            r#"[1,"a", [2, null], {"a":null}]"#,
+            r#"{"a":1}"#,
+            r#"{"abc":null, "a": 1, "1":{}, "a" : [1, {"a": 2}]}"#,
+        ],
+        Type::Timetz(_) => &["00:00+00", "01:00+01", "24:00-15:59", "12:34:56.789+05:30"],
+        Type::Inet => &[
+            "0.0.0.0/0",
+            "10.1.2.3",
+            "10.1.2.3/8",
+            "10.0.0.0/9",
+            "::1",
+            "::ffff:1.2.3.4",
+            "::1.2.3.4",
+            "2001:db8:0:0:1::1/33",
+        ],
+        Type::Cidr => &["10/8", "192.168.1", "10.1.2.3", "2001:db8::/32"],
+        Type::Citext => &["", "a", "A", "aBC", "Äb", "B"],
+        Type::Array(Type::Text) => {
+            &["{}", "{a}", "{-1}", "{9}", "{a,1,a}", "{2,-9}", "{a,NULL,\"b c\"}", "{\"\",NULL}"]
+        }
         Type::Array(_) => &["{}", "{1}", "{1,2,3}", "{2,NULL,2}", "[0:2]={1,2,3}", "{{1,2,3},{4,5,6}}"],
         _ => &[],
     }
@@ -130,6 +159,9 @@ fn words(function: &str, at: usize, ty: Type) -> Option<&'static str> {
         ("format", 0, _) => "|%s|%I %%|%L|%5s.|%-5s.|%1$s%1$L|%2$s|%|%x",
         // PostgreSQL takes seconds to repeat nothing two billion times.
         ("repeat", 1, _) => "0|1|-1|5",
+        // PostgreSQL 15 wraps around on overflow, where we refuse.
+        ("make_interval", 6, _) => "0|-2.5|0.0000015|NaN",
+        ("make_interval", ..) => "0|1|-1|13|100000",
         _ => return None,
     })
 }
@@ -213,6 +245,19 @@ const INPUTS: &[&str] = &[
     "a0eebc999c0b4ef8bb6d6bb9bd380a11",
     "{a0eebc99-9c0b4ef8-bb6d6bb9-bd380a11}",
     "äöü",
+    "[1,]",
+    "[1 2]",
+    "01",
+    r#"{"a":1,}"#,
+    r#"{"a"}"#,
+    r#""a\""#,
+    r#""\u0000""#,
+    r#""\ud83d""#,
+    r#""\x""#,
+    "1.2.3.4/33",
+    "1.2.3.4/8",
+    "1.2/16",
+    "1::2::3",
 ];
 
 /// A question: the signature it belongs to, and the expression.
@@ -290,7 +335,7 @@ fn aggregates(ty: Type, out: &mut Vec<Question>) {
 
 async fn connect(config: &Config) -> Client {
     let client = common::connect(config).await.expect("a connection");
-    client.batch_execute("SET TIME ZONE 'Europe/Berlin'").await.expect("a setting");
+    client.batch_execute("SELECT pg_advisory_xact_lock(1); CREATE EXTENSION IF NOT EXISTS citext; SET TIME ZONE 'Europe/Berlin'").await.expect("a setting");
     client
 }
 

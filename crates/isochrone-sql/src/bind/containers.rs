@@ -54,7 +54,11 @@ impl Binder<'_> {
             chain.chunk_by(|a, b| matches!((a, b), (AccessExpr::Subscript(_), AccessExpr::Subscript(_))))
         {
             e = match &run[0] {
-                AccessExpr::Dot(_) => return Err(Error::unsupported("composite field access")),
+                AccessExpr::Dot(ast::Expr::Identifier(name)) => self.field(e, &super::ident(name))?,
+                AccessExpr::Dot(other) => {
+                    return Err(Error::unsupported(format!("field {other} of a row value")));
+                }
+                AccessExpr::Subscript(_) if e.ty == Type::Jsonb => self.jsonb_subscripts(e, run)?,
                 AccessExpr::Subscript(_) => self.subscripts(e, run)?,
             };
         }
@@ -87,6 +91,27 @@ impl Binder<'_> {
             Ok(two) => Expr::new(Kind::Subscript(two), ty),
             Err(args) => self.make_call(Function::Builtin(f), args, ty),
         })
+    }
+
+    /// They are a path.
+    fn jsonb_subscripts(&mut self, e: Expr, run: &[AccessExpr]) -> Result<Expr, Error> {
+        let mut args = vec![e];
+        for access in run {
+            let step = match access {
+                AccessExpr::Subscript(Subscript::Index { index }) => Some(self.expr(index)?),
+                _ => None,
+            };
+            let Some(step) =
+                step.filter(|s| s.ty.is_string() || matches!(s.ty, Type::Unknown | Type::Int2 | Type::Int4))
+            else {
+                return Err(Error::new(
+                    SqlState::DATATYPE_MISMATCH,
+                    "a subscript of jsonb is one integer or text",
+                ));
+            };
+            args.push(self.cast_to(step, Type::Text, CastContext::Explicit)?);
+        }
+        self.call("jsonb_extract_path", args, sqlparser::tokenizer::Span::empty())
     }
 
     fn subscript(&mut self, e: Option<&ast::Expr>, omitted: i32) -> Result<Expr, Error> {

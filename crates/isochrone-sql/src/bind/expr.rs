@@ -9,7 +9,6 @@ use rustc_hash::FxHashSet;
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator, Value};
 use sqlparser::tokenizer::Span;
 
-use super::types::data_type;
 use super::{Binder, ident, name_parts};
 use crate::plan::expr::{Comparison, Expr, Function, HashedList, Kind, QuantOp, Sub, SubKind};
 
@@ -24,7 +23,7 @@ fn comparable(a: Type, b: Type) -> bool {
     let text = |t: Type| {
         matches!(t, Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar | Type::Unknown)
     };
-    let oid = |t: Type| matches!(t, Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc);
+    let oid = |t: Type| t == Type::Oid || t.is_reg();
     let float = |t: Type| matches!(t, Type::Float4 | Type::Float8);
     a.same_base(b)
         || (a.is_integer() && b.is_integer())
@@ -49,14 +48,8 @@ impl Binder<'_> {
             ast::Expr::Value(v) => self.literal(&v.value, v.span),
             ast::Expr::BinaryOp { .. } => self.binary_chain(e),
             ast::Expr::UnaryOp { op, expr } => self.unary(*op, expr),
-            ast::Expr::IsNull(e) => {
-                let e = self.expr(e)?;
-                Ok(Expr::new(Kind::IsNull(Box::new(e)), Type::Bool))
-            }
-            ast::Expr::IsNotNull(e) => {
-                let e = self.expr(e)?;
-                Ok(Expr::new(Kind::IsNull(Box::new(e)), Type::Bool).negated(true))
-            }
+            ast::Expr::IsNull(e) => self.null_test(e, false),
+            ast::Expr::IsNotNull(e) => self.null_test(e, true),
             ast::Expr::IsTrue(e) => self.is_test(e, Some(true), false),
             ast::Expr::IsNotTrue(e) => self.is_test(e, Some(true), true),
             ast::Expr::IsFalse(e) => self.is_test(e, Some(false), false),
@@ -67,12 +60,8 @@ impl Binder<'_> {
             ast::Expr::IsNotDistinctFrom(a, b) => self.distinct_from(a, b, true),
             ast::Expr::InList { expr, list, negated } => self.in_list(expr, list, *negated),
             ast::Expr::InSubquery { expr, subquery, negated } => {
-                let left = match strip(expr) {
-                    ast::Expr::Tuple(items) => {
-                        items.iter().map(|e| self.expr(e)).collect::<Result<Vec<_>, _>>()?
-                    }
-                    e => vec![self.expr(e)?],
-                };
+                let left = self.expr(expr)?;
+                let left = super::rows::constructed(&left).map(<[_]>::to_vec).unwrap_or_else(|| vec![left]);
                 let query = self.query(subquery, true)?;
                 if query.out.len() != left.len() {
                     return Err(Error::syntax(if query.out.len() > left.len() {
@@ -128,14 +117,7 @@ impl Binder<'_> {
                 if !matches!(kind, ast::CastKind::Cast | ast::CastKind::DoubleColon) {
                     return Err(Error::unsupported("TRY_CAST"));
                 }
-                if let Some((to_name, to_oid)) = oid_alias(ty) {
-                    // No types of their own: from an oid they give the name, from a name the oid.
-                    let e = self.expr(expr)?;
-                    let text = e.ty.is_string() || e.ty == Type::Unknown;
-                    let span = sqlparser::ast::Spanned::span(expr.as_ref());
-                    return self.call(if text { to_oid } else { to_name }, vec![e], span);
-                }
-                let ty = data_type(ty)?;
+                let ty = self.data_type(ty)?;
                 let e = match strip(expr) {
                     ast::Expr::Array(a) => self.array(&a.elem, ty.element())?,
                     _ => self.expr(expr)?,
@@ -146,7 +128,7 @@ impl Binder<'_> {
                 // In front of a literal, `char` has any length.
                 let any_length =
                     matches!(t.data_type, ast::DataType::Char(None) | ast::DataType::Character(None));
-                let ty = if any_length { Type::Char(None) } else { data_type(&t.data_type)? };
+                let ty = if any_length { Type::Char(None) } else { self.data_type(&t.data_type)? };
                 let s = t
                     .value
                     .value
@@ -217,7 +199,7 @@ impl Binder<'_> {
                 }
                 self.expr(expr)
             }
-            ast::Expr::Function(f) => self.function(f),
+            ast::Expr::Function(f) => self.special_call(f).transpose().unwrap_or_else(|| self.function(f)),
             ast::Expr::Case { operand, conditions, else_result, .. } => {
                 self.case(operand.as_deref(), conditions, else_result.as_deref())
             }
@@ -238,7 +220,11 @@ impl Binder<'_> {
             }
             ast::Expr::Array(a) => self.array(&a.elem, None),
             ast::Expr::CompoundFieldAccess { root, access_chain } => self.access(root, access_chain),
-            ast::Expr::Tuple(_) => Err(Error::unsupported("a row value here")),
+            ast::Expr::Tuple(items) => {
+                let items = items.iter().map(|e| self.expr(e)).collect::<Result<_, _>>()?;
+                super::rows::construct(items)
+            }
+            ast::Expr::QualifiedWildcard(name, _) => self.wildcard_row(name),
             other => {
                 let name = format!("{other:?}");
                 let name: String = name.chars().take_while(|c| c.is_alphanumeric()).collect();
@@ -274,6 +260,12 @@ impl Binder<'_> {
         match self.resolve(s.as_deref(), q.as_deref(), &n, qualifier.unwrap_or(name).span) {
             Ok(col) => Ok(self.col_expr(col)),
             Err(e) => {
+                if q.is_none()
+                    && e.sqlstate == SqlState::UNDEFINED_COLUMN
+                    && let Some(row) = self.whole_row(&n)
+                {
+                    return Ok(row);
+                }
                 // The few functions that PostgreSQL calls without parentheses.
                 let bare = matches!(
                     n.as_str(),
@@ -378,14 +370,6 @@ impl Binder<'_> {
             spine.push((op, right.as_ref()));
             at = left;
         }
-        // Row comparisons take both sides unbound.
-        if let (ast::Expr::Tuple(l), Some((op, right))) = (at, spine.last())
-            && let ast::Expr::Tuple(r) = strip(right)
-        {
-            let first = self.row_comparison(l, op, r)?;
-            spine.pop();
-            return self.fold_chain(first, spine);
-        }
         let first = self.expr(at)?;
         self.fold_chain(first, spine)
     }
@@ -425,22 +409,14 @@ impl Binder<'_> {
         Ok(acc)
     }
 
-    fn row_comparison(
-        &mut self,
-        l: &[ast::Expr],
-        op: &BinaryOperator,
-        r: &[ast::Expr],
-    ) -> Result<Expr, Error> {
+    fn row_comparison(&mut self, l: &[Expr], symbol: &str, r: &[Expr]) -> Result<Expr, Error> {
         if l.len() != r.len() {
             return Err(Error::syntax("unequal number of entries in row expressions"));
         }
-        super::check_list(l.len())?;
-        let symbol = operator_symbol(op)?;
-        let mut pairs = Vec::new();
-        for (a, b) in l.iter().zip(r) {
-            pairs.push((self.expr(a)?, self.expr(b)?));
-        }
-        match symbol.as_str() {
+        let pairs: Vec<_> = l.iter().cloned().zip(r.iter().cloned()).collect();
+        // Rows inside rows compare as values.
+        let pairs: Vec<_> = pairs.into_iter().map(|(a, b)| (super::rows::opaque(a), b)).collect();
+        match symbol {
             "=" | "<>" => {
                 let mut items = Vec::new();
                 for (a, b) in pairs {
@@ -450,14 +426,14 @@ impl Binder<'_> {
             }
             "<" | "<=" | ">" | ">=" => {
                 if pairs.len() > ROW_NESTED_MAX {
-                    return self.wide_row_comparison(pairs, &symbol);
+                    return self.wide_row_comparison(pairs, symbol);
                 }
                 // (a, b) < (c, d): a < c OR (a = c AND b < d)
                 let strict = &symbol[..1];
                 let mut result: Option<Expr> = None;
                 for (i, (a, b)) in pairs.iter().cloned().enumerate().rev() {
                     let last = i + 1 == pairs.len();
-                    let op = if last { symbol.as_str() } else { strict };
+                    let op = if last { symbol } else { strict };
                     let less = self.operator(op, a.clone(), b.clone(), None)?;
                     result = Some(match result {
                         None => less,
@@ -491,6 +467,9 @@ impl Binder<'_> {
 
     /// Makes `l op r`.
     pub(crate) fn operator(&mut self, op: &str, l: Expr, r: Expr, span: Option<Span>) -> Result<Expr, Error> {
+        if let (Some(l), Some(r)) = (super::rows::constructed(&l), super::rows::constructed(&r)) {
+            return self.row_comparison(l, op, r);
+        }
         let f = resolve_operator(op, Some(&l.ty), &r.ty).map_err(|e| match span {
             Some(s) => self.at(e, s),
             None => e,
@@ -590,23 +569,31 @@ impl Binder<'_> {
 
     fn distinct_from(&mut self, a: &ast::Expr, b: &ast::Expr, negated: bool) -> Result<Expr, Error> {
         let (a, b) = (self.expr(a)?, self.expr(b)?);
-        let (a, b) = self.equal_operands(a, b)?;
-        Ok(Expr::new(Kind::Distinct(Box::new([a, b])), Type::Bool).negated(negated))
+        let mut distinct = |a, b| {
+            Ok::<_, Error>(Expr::new(Kind::Distinct(Box::new(self.equal_operands(a, b)?.into())), Type::Bool))
+        };
+        let e = match (super::rows::constructed(&a), super::rows::constructed(&b)) {
+            (Some(a), Some(b)) if a.len() != b.len() => {
+                return Err(Error::syntax("unequal number of entries in row expressions"));
+            }
+            (Some(a), Some(b)) => Expr::new(
+                Kind::Or(
+                    a.iter().zip(b).map(|(a, b)| distinct(a.clone(), b.clone())).collect::<Result<_, _>>()?,
+                ),
+                Type::Bool,
+            ),
+            _ => distinct(a, b)?,
+        };
+        Ok(e.negated(negated))
     }
 
     fn in_list(&mut self, expr: &ast::Expr, list: &[ast::Expr], negated: bool) -> Result<Expr, Error> {
-        if let ast::Expr::Tuple(left) = strip(expr) {
-            let mut items = Vec::new();
-            for item in list {
-                let ast::Expr::Tuple(right) = strip(item) else {
-                    return Err(Error::unsupported("IN between a row and a value that is no row"));
-                };
-                items.push(self.row_comparison(left, &BinaryOperator::Eq, right)?);
-            }
-            return Ok(Expr::new(Kind::Or(items), Type::Bool).negated(negated));
-        }
         let x = self.expr(expr)?;
         let items = list.iter().map(|e| self.expr(e)).collect::<Result<Vec<_>, _>>()?;
+        if x.ty == Type::Record {
+            let each = items.into_iter().map(|item| self.operator("=", x.clone(), item, None));
+            return Ok(Expr::new(Kind::Or(each.collect::<Result<_, _>>()?), Type::Bool).negated(negated));
+        }
         if items.len() == 1 && items[0].ty != Type::Unknown {
             let item = items.into_iter().next().expect("there is one");
             return Ok(self.operator("=", x, item, None)?.negated(negated));
@@ -770,7 +757,10 @@ impl Binder<'_> {
 
     /// Converts as operators and functions convert their operands.
     pub(crate) fn coerce(&mut self, e: Expr, ty: Type) -> Result<Expr, Error> {
-        self.cast_to(e, ty, CastContext::Implicit)
+        // Functions of any type take a `regclass` as its name.
+        let context =
+            if e.ty.is_reg() && ty == Type::Text { CastContext::Assignment } else { CastContext::Implicit };
+        self.cast_to(e, ty, context)
     }
 
     /// Converts as values are assigned to a column.
@@ -798,23 +788,18 @@ impl Binder<'_> {
         if e.ty == ty || ty == Type::Unknown {
             return Ok(e);
         }
+        // In a stored expression a name is not looked up by the session's path alone.
+        if let (Kind::Const(Datum::Text(name)), Type::Regclass) = (&e.kind, ty)
+            && name.trim().parse::<u32>().is_err()
+            && name.trim() != "-"
+        {
+            return Ok(Expr::constant(Datum::Oid(self.relation_oid(name.trim())?), ty));
+        }
         if e.ty == Type::Unknown {
             match &e.kind {
                 Kind::Const(Datum::Null) => return Ok(Expr::constant(Datum::Null, ty)),
                 Kind::Const(d) => {
-                    if matches!(ty, Type::Regclass | Type::Regtype | Type::Regproc) {
-                        return self.reg_cast(e, ty);
-                    }
-                    if matches!(
-                        ty,
-                        Type::Timestamptz(_)
-                            | Type::Timestamp(_)
-                            | Type::Date
-                            | Type::Time(_)
-                            | Type::Interval(_)
-                    ) {
-                        self.settings_dependent = true;
-                    }
+                    self.settings_dependent |= is_dated(ty) || ty == Type::Regrole;
                     let s = d.as_str().unwrap_or_default();
                     let value = match context {
                         // An explicit cast cuts what is too long. An interval's fields say what its numbers mean.
@@ -851,37 +836,13 @@ impl Binder<'_> {
                 format!("cannot cast type {} to {}", e.ty.base_sql_name(), ty.base_sql_name()),
             ));
         }
-        if matches!(ty, Type::Regclass | Type::Regtype | Type::Regproc) && e.ty.is_string() {
-            return self.reg_cast(e, ty);
-        }
-        // The other way, too: the name of an oid is the catalog's.
-        if e.ty == Type::Regclass
-            && ty.is_string()
-            && let Some(f) = self.catalog.function("regclass_out", &[Type::Oid])
-        {
-            let name = Expr::new(
-                Kind::Call(Arc::new(Function::Session("regclass_out".to_owned(), f)), vec![e]),
-                Type::Text,
-            );
-            return self.cast_to(name, ty, context);
-        }
         // Only a modifier is dropped: the value stays.
         if e.ty.same_base(ty) && ty == ty.base() {
             e.ty = ty;
             return Ok(e);
         }
         if let Kind::Const(d) = &e.kind {
-            let dated = |t: Type| {
-                matches!(
-                    t,
-                    Type::Timestamptz(_)
-                        | Type::Timestamp(_)
-                        | Type::Date
-                        | Type::Time(_)
-                        | Type::Interval(_)
-                        | Type::Bytea
-                )
-            };
+            let dated = |t: Type| is_dated(t) || matches!(t, Type::Bytea | Type::Regrole);
             if (d.is_null() || !(dated(e.ty) || dated(ty)))
                 && let Ok(v) = cast(d.clone(), &e.ty, &ty, context, self.settings)
             {
@@ -890,30 +851,6 @@ impl Binder<'_> {
             }
         }
         Ok(Expr::new(Kind::Cast(Box::new(e), context), ty))
-    }
-
-    /// Text to regclass and its kin. Names are the catalog's: for values that are not constant it is asked for a
-    /// function with the name of the type (`regclass(text)`).
-    fn reg_cast(&mut self, e: Expr, ty: Type) -> Result<Expr, Error> {
-        if let Kind::Const(d) = &e.kind {
-            let name = d.as_str().unwrap_or_default().trim().to_owned();
-            if let Ok(oid) = name.parse::<u32>() {
-                return Ok(Expr::constant(Datum::Oid(oid), ty));
-            }
-            if ty == Type::Regtype
-                && let Some(t) = Type::from_sql_name(name.trim_start_matches("pg_catalog."))
-            {
-                return Ok(Expr::constant(Datum::Oid(t.oid()), ty));
-            }
-            if ty == Type::Regclass && name != "-" {
-                return Ok(Expr::constant(Datum::Oid(self.relation_oid(&name)?), ty));
-            }
-        }
-        let Some(f) = self.catalog.function(ty.name(), &[Type::Text]) else {
-            return Err(Error::unsupported(format!("a cast to {ty}")));
-        };
-        let arg = self.coerce(e, Type::Text)?;
-        Ok(Expr::new(Kind::Call(Arc::new(Function::Session(ty.name().to_owned(), f)), vec![arg]), ty))
     }
 }
 
@@ -940,12 +877,8 @@ fn operator_symbol(op: &BinaryOperator) -> Result<String, Error> {
     })
 }
 
-/// The functions behind casts to `regnamespace` and `regrole`.
-fn oid_alias(ty: &ast::DataType) -> Option<(&'static str, &'static str)> {
-    let ast::DataType::Custom(name, _) = ty else { return None };
-    match name_parts(name).ok()?.pop()?.as_str() {
-        "regnamespace" => Some(("regnamespace_out", "to_regnamespace")),
-        "regrole" => Some(("pg_get_userbyid", "to_regrole")),
-        _ => None,
-    }
+/// Do the text forms of this type depend on settings or the time?
+fn is_dated(ty: Type) -> bool {
+    use isochrone_types::Category::{DateTime, Timespan};
+    matches!(ty.element().unwrap_or(ty).category(), DateTime | Timespan)
 }

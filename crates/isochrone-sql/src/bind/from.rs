@@ -94,6 +94,11 @@ impl Binder<'_> {
                 "a LATERAL reference needs an INNER or LEFT join",
             ));
         }
+        for (entries, inner) in [(&left_entries, swap), (&right_entries, !swap)] {
+            if kind == JoinKind::Full || (kind == JoinKind::Left && inner) {
+                self.outer_joined.extend(entries.iter().map(|e| e.col));
+            }
+        }
         let mut merged = Vec::new();
         let mut on = Vec::new();
         let mut projected = Vec::new();

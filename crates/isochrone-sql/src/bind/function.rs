@@ -322,10 +322,7 @@ impl Binder<'_> {
         for a in args {
             match a {
                 FunctionArg::Unnamed(FunctionArgExpr::Wildcard) if name == "count" && args.len() == 1 => {}
-                a => {
-                    let e = argument(a)?;
-                    bound.push(self.expr(e)?);
-                }
+                a => bound.push(self.argument(a)?),
             }
         }
         if name == "count" && args.is_empty() {

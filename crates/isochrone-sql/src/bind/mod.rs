@@ -21,6 +21,7 @@ mod function;
 mod grouping;
 mod ordered_set;
 mod query;
+mod rows;
 mod sets;
 pub mod types;
 mod waiting;
@@ -158,6 +159,8 @@ pub struct Binder<'a> {
     /// By column id.
     pub cols: Vec<ColInfo>,
     pub(crate) scopes: Vec<Scope>,
+    /// Columns that an outer join fills with NULL where it finds no row.
+    outer_joined: std::collections::BTreeSet<ColId>,
     /// All WITH queries, by number.
     pub ctes: Vec<CteDef>,
     /// Those in sight, innermost last.
@@ -220,6 +223,7 @@ impl<'a> Binder<'a> {
             params: param_types.iter().map(|t| t.filter(|t| *t != Type::Unknown)).collect(),
             cols: Vec::new(),
             scopes: Vec::new(),
+            outer_joined: Default::default(),
             ctes: Vec::new(),
             cte_scope: Vec::new(),
             cte_count: 0,

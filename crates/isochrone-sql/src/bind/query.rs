@@ -954,7 +954,14 @@ fn output_name(e: &ast::Expr) -> Option<String> {
         ast::Expr::Identifier(i) => Some(ident(i)),
         ast::Expr::CompoundIdentifier(parts) => parts.last().map(ident),
         ast::Expr::Nested(e) | ast::Expr::Collate { expr: e, .. } => output_name(e),
-        ast::Expr::CompoundFieldAccess { root, .. } => output_name(root),
+        ast::Expr::CompoundFieldAccess { root, access_chain } => {
+            let field = access_chain
+                .iter()
+                .rev()
+                .find_map(|a| if let ast::AccessExpr::Dot(e) = a { Some(e) } else { None });
+            output_name(field.unwrap_or(root))
+        }
+        ast::Expr::Tuple(_) => Some("row".to_owned()),
         ast::Expr::Function(f) => super::name_parts(&f.name).ok()?.pop(),
         ast::Expr::Cast { expr, data_type, .. } => strong_name(expr).or_else(|| {
             super::types::data_type(data_type).ok().map(|t| match t {

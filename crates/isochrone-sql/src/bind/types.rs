@@ -8,6 +8,7 @@ use sqlparser::ast::{
 
 use super::name_parts;
 use crate::catalog::names::SYSTEM;
+use crate::catalog::{Name, Names};
 
 /// Longest varchar and char, as in PostgreSQL.
 const CHARACTERS_MAX: u64 = 10_485_760;
@@ -95,7 +96,47 @@ pub(crate) fn interval_qualifier(i: &ast::Interval) -> Result<Option<IntervalMod
     Ok(IntervalModifier::new(Some(fields), precision.map(digits)))
 }
 
-/// The type a name means; 42704 when there is none, 0A000 for PostgreSQL's types that we lack.
+/// As [`data_type`], with the types that users have defined.
+pub fn resolve_type(t: &DataType, names: &Names) -> Result<Type, Error> {
+    match t {
+        DataType::Array(ArrayElemTypeDef::SquareBracket(e, _) | ArrayElemTypeDef::Qualified(e, _)) => {
+            super::containers::array_over(resolve_type(e, names)?)
+        }
+        t => data_type(t).or_else(|error| {
+            let name = Name::parse(&t.to_string()).ok();
+            name.and_then(|n| names.find_enum(&n)).map(|e| Type::Enum(e.oid)).ok_or(error)
+        }),
+    }
+}
+
+/// The type that a text names, as `regtype` reads it.
+pub fn type_from_text(text: &str, names: &Names) -> Result<Type, Error> {
+    match &*crate::parse::parse_expression(&format!("NULL::{text}"))? {
+        ast::Expr::Cast { expr, data_type, .. }
+            if matches!(**expr, ast::Expr::Value(_))
+                && text.matches('[').count() <= isochrone_types::array::DIMENSIONS_MAX =>
+        {
+            resolve_type(data_type, names)
+        }
+        _ => Err(Error::syntax(format!("invalid type name \"{text}\""))),
+    }
+}
+
+impl super::Binder<'_> {
+    /// A stored expression looks in the schema of its table first.
+    pub(crate) fn data_type(&self, t: &DataType) -> Result<Type, Error> {
+        match (self.catalog.names(), &self.stored) {
+            (None, _) => data_type(t),
+            (Some(names), None) => resolve_type(t, names),
+            (Some(names), Some(stored)) => {
+                let path = [&stored.schema].into_iter().chain(&*names.path).cloned().collect();
+                resolve_type(t, &Names { path, ..names.clone() })
+            }
+        }
+    }
+}
+
+/// The built-in type a name means; 42704 when there is none, 0A000 for PostgreSQL's types that we lack.
 pub fn data_type(t: &DataType) -> Result<Type, Error> {
     Ok(match t {
         DataType::Character(l) | DataType::Char(l) => Type::Char(Some(length("char", l)?.unwrap_or(1))),
@@ -123,6 +164,7 @@ pub fn data_type(t: &DataType) -> Result<Type, Error> {
             }
         },
         DataType::Date => Type::Date,
+        DataType::Time(p, TimezoneInfo::WithTimeZone | TimezoneInfo::Tz) => Type::Timetz(p.map(digits)),
         DataType::Time(p, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => Type::Time(p.map(digits)),
         DataType::Timestamp(p, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => {
             Type::Timestamp(p.map(digits))
@@ -141,7 +183,8 @@ pub fn data_type(t: &DataType) -> Result<Type, Error> {
         DataType::Custom(name, modifiers) => {
             let parts = name_parts(name)?;
             let last = parts.last().map(String::as_str).unwrap_or_default();
-            if parts.len() > 1 && parts[parts.len() - 2] != SYSTEM {
+            // What an extension brings may be named by any schema.
+            if parts.len() > 1 && parts[parts.len() - 2] != SYSTEM && last != "citext" {
                 let message = format!("type \"{}\" does not exist", parts.join("."));
                 return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
             }
@@ -151,8 +194,8 @@ pub fn data_type(t: &DataType) -> Result<Type, Error> {
                 return Ok(Type::InternalChar);
             }
             let ty = Type::from_sql_name(last).ok_or_else(|| match last {
-                "json" | "jsonb" | "xml" | "inet" | "cidr" | "macaddr" | "money" | "timetz" | "bit"
-                | "varbit" | "tsvector" | "tsquery" | "hstore" => Error::unsupported(format!("type {last}")),
+                "jsonpath" | "xml" | "macaddr" | "money" | "bit" | "varbit" | "tsvector" | "tsquery"
+                | "hstore" => Error::unsupported(format!("type {last}")),
                 _ => Error::new(SqlState::UNDEFINED_OBJECT, format!("type \"{last}\" does not exist")),
             })?;
             let number = |m: &String| {

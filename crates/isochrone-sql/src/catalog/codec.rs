@@ -24,6 +24,7 @@ const SCHEMA: u8 = 3;
 const EXTENSION: u8 = 4;
 const DATABASE: u8 = 5;
 const COMMENT: u8 = 8;
+const ENUM: u8 = 12;
 
 /// Anything the catalog stores.
 #[derive(Clone, PartialEq, Debug)]
@@ -36,6 +37,8 @@ pub enum Descriptor {
     Schema(SchemaDescriptor),
     /// An extension.
     Extension(ExtensionDescriptor),
+    /// An enum.
+    Enum(super::types::EnumDescriptor),
     /// A database.
     Database(DatabaseDescriptor),
     /// A comment.
@@ -174,6 +177,37 @@ pub fn encode_database(d: &DatabaseDescriptor) -> Vec<u8> {
     out
 }
 
+/// The bytes of an enum.
+pub fn encode_enum(e: &super::types::EnumDescriptor) -> Vec<u8> {
+    let mut out = vec![VERSION, ENUM];
+    put_u64(&mut out, e.oid.into());
+    put_u64(&mut out, e.schema.into());
+    put_str(&mut out, &e.name);
+    put_u64(&mut out, e.labels.len() as u64);
+    for label in &*e.labels {
+        put_u64(&mut out, label.oid.into());
+        put_u64(&mut out, label.order.to_bits().into());
+        put_str(&mut out, &label.name);
+    }
+    out
+}
+
+fn get_enum(r: &mut Reader) -> Result<super::types::EnumDescriptor, DecodeError> {
+    let (oid, schema, name, n) = (r.u32()?, r.u32()?, get_str(r)?, r.u32()?);
+    let label = |_| {
+        Ok(isochrone_types::catalog::Label {
+            oid: r.u32()?,
+            order: f32::from_bits(r.u32()?),
+            name: get_str(r)?,
+        })
+    };
+    Ok(super::types::EnumDescriptor {
+        oid,
+        schema,
+        name,
+        labels: (0..n).map(label).collect::<Result<_, DecodeError>>()?,
+    })
+}
 /// The bytes of an extension.
 pub fn encode_extension(e: &ExtensionDescriptor) -> Vec<u8> {
     let mut out = vec![VERSION, EXTENSION];
@@ -320,6 +354,7 @@ pub fn decode(bytes: Bytes) -> Result<Descriptor, Error> {
         SEQUENCE => Descriptor::Sequence(get_sequence(&mut r)?),
         SCHEMA => Descriptor::Schema(SchemaDescriptor { oid: r.u32()?, name: get_opt_str(&mut r)? }),
         DATABASE => Descriptor::Database(DatabaseDescriptor { oid: r.u32()?, name: get_str(&mut r)? }),
+        ENUM => Descriptor::Enum(get_enum(&mut r)?),
         EXTENSION => Descriptor::Extension(ExtensionDescriptor {
             oid: r.u32()?,
             name: get_str(&mut r)?,

@@ -75,6 +75,8 @@ pub struct CatalogSnapshot {
     names: BTreeMap<String, BTreeMap<String, Object>>,
     /// Those that users have made, and `public`: names and oids.
     schemas: BTreeMap<String, u32>,
+    /// Enums by oid.
+    pub enums: BTreeMap<u32, Arc<super::types::EnumDescriptor>>,
     extensions: BTreeMap<u32, ExtensionDescriptor>,
     comments: BTreeMap<u32, Arc<CommentDescriptor>>,
     /// Oids of parent and child of every foreign key.
@@ -99,6 +101,7 @@ impl CatalogSnapshot {
             version: 0,
             database,
             others: BTreeMap::new(),
+            enums: BTreeMap::new(),
             tables: BTreeMap::new(),
             sequences: BTreeMap::new(),
             names: BTreeMap::new(),
@@ -196,6 +199,7 @@ impl CatalogSnapshot {
         let new = CatalogSnapshot::empty(self.database);
         self.names.values().all(BTreeMap::is_empty)
             && self.schemas == new.schemas
+            && self.enums.is_empty()
             && self.extensions == new.extensions
     }
 

@@ -157,6 +157,7 @@ pub async fn load(txn: &mut dyn KvTxn) -> Result<CatalogSnapshot, Error> {
                 Descriptor::Sequence(s) => snapshot.put_sequence(s),
                 Descriptor::Schema(s) => snapshot.put_schema(s),
                 Descriptor::Extension(e) => snapshot.put_extension(e),
+                Descriptor::Enum(e) => _ = snapshot.enums.insert(e.oid, e.into()),
                 Descriptor::Comment(c) => snapshot.put_comment(c.oid, Some(c)),
                 Descriptor::Database(_) => {}
             }

@@ -14,7 +14,7 @@ use super::create_table::{
 };
 use super::rewrite::{check_not_null, contains_null, find_row, rewrite_table};
 use super::{Action, DdlContext, bare_name, drop, fold, index, made_name, relation, stored};
-use crate::bind::types::data_type;
+use crate::bind::types::resolve_type;
 use crate::catalog::{Name, Object};
 use crate::descriptor::{IndexDescriptor, ROW_ID, TableDescriptor};
 
@@ -292,7 +292,7 @@ async fn add_column(
         return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
     }
     let mut parts = Parts::default();
-    parts.column(def)?;
+    parts.column(def, &ctx.names())?;
     parts.store_names(&table.schema, &ctx.names())?;
     let mut column = parts.columns.pop().ok_or_else(|| Error::internal("no column was made"))?;
     let volatile = !parts.sequences.is_empty()
@@ -337,7 +337,7 @@ async fn add_column(
     Ok(())
 }
 
-async fn drop_column(
+pub(super) async fn drop_column(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
     name: &str,
@@ -510,7 +510,7 @@ async fn set_type(
     ty: &DataType,
     using: &Option<Expr>,
 ) -> Result<(), Error> {
-    let to = data_type(ty)?;
+    let to = resolve_type(ty, &ctx.names())?;
     let column = &table.columns[at];
     let from = column.ty;
     let mut context = CastContext::Assignment;

@@ -11,7 +11,7 @@ use sqlparser::ast::{
 };
 
 use super::{DdlContext, fold, made_name, sequence, stored};
-use crate::bind::types::data_type;
+use crate::bind::types::resolve_type;
 use crate::catalog::{Name, Names, store};
 use crate::descriptor::{
     CheckDescriptor, ColumnDescriptor, IndexDescriptor, IndexState, ROW_ID, SequenceDescriptor,
@@ -114,7 +114,7 @@ impl Parts {
     }
 
     /// Takes a column definition. The column's id is set later.
-    pub fn column(&mut self, def: &ColumnDef) -> Result<(), Error> {
+    pub fn column(&mut self, def: &ColumnDef, names: &Names) -> Result<(), Error> {
         let name = fold(&def.name);
         if self.columns.iter().any(|c| c.name == name) {
             return Err(duplicate_column(&name));
@@ -132,7 +132,7 @@ impl Parts {
                 column.not_null = true;
                 self.sequences.push((name.clone(), ty, Vec::new()));
             }
-            None => column.ty = data_type(&def.data_type)?,
+            None => column.ty = resolve_type(&def.data_type, names)?,
         }
         if matches!(column.ty, Type::Unknown | Type::Void) {
             return Err(Error::new(
@@ -431,7 +431,7 @@ pub(super) async fn run(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Resul
     let mut parts = Parts::default();
     check_columns(create.columns.len())?;
     for def in &create.columns {
-        parts.column(def)?;
+        parts.column(def, &ctx.names())?;
     }
     for constraint in &create.constraints {
         parts.constraint(constraint)?;

@@ -39,6 +39,7 @@ pub(super) async fn run(
         ObjectType::Index => "index",
         ObjectType::Sequence => "sequence",
         ObjectType::Schema => return schema::drop(ctx, if_exists, names, cascade).await,
+        ObjectType::Type => return super::enums::drop(ctx, if_exists, names, cascade).await,
         other => return Err(Error::unsupported(format!("DROP {other}"))),
     };
     ctx.begin().await?;

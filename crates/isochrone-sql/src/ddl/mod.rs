@@ -23,6 +23,7 @@ mod builds;
 mod create_table;
 mod database;
 mod drop;
+mod enums;
 mod index;
 mod relation;
 mod rewrite;
@@ -242,6 +243,7 @@ impl DdlContext<'_> {
 
     /// Writes a table's descriptor (D2).
     pub(crate) fn put_table(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
+        enums::check_columns(self, &table)?;
         let precise = |t: Type| {
             matches!(
                 t,
@@ -484,6 +486,8 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &ast::Statement) -> Result
             schema::create(ctx, schema_name, *if_not_exists).await
         }
         ast::Statement::AlterSchema(alter) => schema::alter(ctx, alter).await,
+        ast::Statement::CreateType { name, representation } => enums::create(ctx, name, representation).await,
+        ast::Statement::AlterType(alter) => enums::alter(ctx, alter).await,
         ast::Statement::CreateExtension(create) => schema::create_extension(ctx, create).await,
         ast::Statement::DropExtension(drop) => schema::drop_extension(ctx, drop).await,
         ast::Statement::Truncate(truncate) => drop::truncate(ctx, truncate).await,

@@ -41,6 +41,9 @@ pub async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterRelation) -> Result<St
     let tag = format!("ALTER {}", alter.kind);
     ctx.begin().await?;
     let name = &alter.name;
+    if alter.kind == "TYPE" {
+        return super::enums::relocate(ctx, name, &alter.change).map(|()| tag);
+    }
     let Some(object) = ctx.find(name)? else {
         if alter.if_exists {
             ctx.notice("00000", format!("relation \"{}\" does not exist, skipping", name.name));

@@ -17,7 +17,7 @@ use crate::catalog::{Name, store};
 use crate::descriptor::{ExtensionDescriptor, SchemaDescriptor};
 
 /// Extensions whose functions are built in, and their versions in PostgreSQL 15.
-const EXTENSIONS: [(&str, &str); 2] = [("pgcrypto", "1.3"), ("uuid-ossp", "1.1")];
+const EXTENSIONS: [(&str, &str); 3] = [("citext", "1.6"), ("pgcrypto", "1.3"), ("uuid-ossp", "1.1")];
 
 /// V1: older releases do not read what these statements write.
 pub(super) fn check_version(ctx: &DdlContext<'_>, what: &str) -> Result<(), Error> {
@@ -122,6 +122,7 @@ pub(super) async fn drop(
     }
     drop::drop_relations(ctx, &relations, cascade).await?;
     for oid in schemas {
+        super::enums::drop_in_schema(ctx, oid, cascade).await?;
         ctx.put_schema(SchemaDescriptor { oid, name: None })?;
     }
     Ok(tag)
@@ -182,7 +183,7 @@ pub(super) async fn create_extension(
             SqlState::FEATURE_NOT_SUPPORTED,
             format!("extension \"{name}\" is not available"),
         )
-        .with_hint("The extensions that there are: pgcrypto, plpgsql, uuid-ossp."));
+        .with_hint("The extensions that there are: citext, pgcrypto, plpgsql, uuid-ossp."));
     };
     let wanted = create.schema.as_ref().map(fold);
     let schema = match wanted {

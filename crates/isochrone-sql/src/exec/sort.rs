@@ -227,7 +227,9 @@ fn kept(a: &AggregateNode, state: &AggState, args: &[Datum]) -> usize {
         // The text grows, and is copied once.
         "string_agg" => 2 * args.iter().map(Datum::extent).sum::<usize>(),
         // Its list is half empty after it has grown.
-        "array_agg" => args.iter().map(|d| d.memory_bytes() + size_of::<Datum>()).sum(),
+        name if name == "array_agg" || name.starts_with("json") => {
+            args.iter().map(|d| d.memory_bytes() + size_of::<Datum>()).sum()
+        }
         "min" | "max" => {
             let new = args.iter().map(Datum::extent).sum::<usize>();
             new.saturating_sub(state.memory_bytes())

@@ -1,7 +1,6 @@
 //! Strings with a type in front that the parser's own grammar reads otherwise: `interval(0) '1.5 s'` loses its digits
 //! there, and a name that is no keyword (`name 'x'`, `oid '1'`) would be a column.
 
-use isochrone_types::Type;
 use sqlparser::ast::{CastKind, DataType, Expr, ObjectName};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
@@ -27,9 +26,7 @@ fn is_typed(parser: &Parser, word: &Word) -> bool {
                 && *next(3) == Token::RParen
                 && is_string(next(4))
         }
-        Keyword::NoKeyword | Keyword::NAME => {
-            is_string(next(1)) && Type::from_sql_name(&word.value.to_lowercase()).is_some()
-        }
+        Keyword::NoKeyword | Keyword::NAME => is_string(next(1)),
         _ => false,
     }
 }

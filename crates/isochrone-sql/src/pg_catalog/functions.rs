@@ -152,9 +152,18 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             };
             found(vec![Oid], Bool, true, false, Arc::new(call))
         }
+        ("pg_type_is_visible", 1) => {
+            let names = names.clone();
+            found(
+                vec![Oid],
+                Bool,
+                true,
+                false,
+                Arc::new(move |a, _| Ok(Type::from_oid(oid(&a[0])).map(|t| names.is_type_visible(t)).into())),
+            )
+        }
         (
-            "pg_type_is_visible"
-            | "pg_function_is_visible"
+            "pg_function_is_visible"
             | "pg_operator_is_visible"
             | "pg_collation_is_visible"
             | "pg_opclass_is_visible"
@@ -182,9 +191,12 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             Text,
             false,
             false,
-            Arc::new(|a, _| {
+            Arc::new(|a, c| {
                 if a[0].is_null() {
                     return Ok(Datum::Null);
+                }
+                if Type::from_oid(oid(&a[0])).is_some_and(Type::is_user_defined) {
+                    return Ok(c.settings.catalog.name(Type::Regtype, oid(&a[0])).into());
                 }
                 let typmod = a[1].as_i64().and_then(|v| i32::try_from(v).ok());
                 Ok(format_type(oid(&a[0]), typmod).into())
@@ -319,77 +331,13 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                 }),
             )
         }
-        ("to_regtype", 1) => found(
-            vec![Text],
-            Type::Regtype,
-            true,
-            false,
-            Arc::new(|a, _| {
-                let ty = Type::from_sql_name(a[0].as_str().unwrap_or_default());
-                Ok(ty.map_or(Datum::Null, |t| Datum::Oid(t.oid())))
-            }),
-        ),
-        ("to_regrole", 1) => found(
-            vec![Text],
-            Oid,
-            true,
-            false,
-            Arc::new(|a, c| {
-                let known = a[0].as_str() == Some(c.session.current_user.as_str());
-                Ok(if known { Datum::Oid(ROLE_OID) } else { Datum::Null })
-            }),
-        ),
-        ("to_regnamespace", 1) => {
-            let catalog = catalog.clone();
-            let call = move |a: &[Datum], _: &EvalContext| {
-                let name = NameOf::parse(a[0].as_str().unwrap_or_default())?.name;
-                Ok(catalog.schema_oid(&name).map_or(Datum::Null, Datum::Oid))
+        ("to_regtype" | "to_regrole" | "to_regnamespace" | "to_regproc", 1) => {
+            let ty = Type::from_sql_name(&name["to_".len()..])?;
+            let call = move |a: &[Datum], c: &EvalContext| {
+                Ok(isochrone_types::text::parse_text(&ty, a[0].as_str().unwrap_or_default(), c.settings)
+                    .unwrap_or_default())
             };
-            found(vec![Text], Oid, true, false, Arc::new(call))
-        }
-        // The two that a cast between regclass and text needs from the catalog.
-        ("regclass", 1) if args[0].is_string() || args[0] == Type::Unknown => {
-            let names = names.clone();
-            found(
-                vec![Text],
-                Type::Regclass,
-                true,
-                false,
-                Arc::new(move |a, _| {
-                    let name = a[0].as_str().unwrap_or_default();
-                    match name.parse::<u32>() {
-                        Ok(n) => Ok(Datum::Oid(n)),
-                        Err(_) if name == "-" => Ok(Datum::Oid(0)),
-                        Err(_) => names.get(&NameOf::parse(name)?).map(|f| Datum::Oid(f.oid())),
-                    }
-                }),
-            )
-        }
-        ("regclass_out", 1) => {
-            let names = names.clone();
-            found(
-                vec![Oid],
-                Text,
-                true,
-                false,
-                Arc::new(move |a, _| {
-                    let id = oid(&a[0]);
-                    Ok(match names.shown(id) {
-                        Some(name) => name.into(),
-                        None if id == 0 => Datum::text("-"),
-                        None => id.to_string().into(),
-                    })
-                }),
-            )
-        }
-        ("regnamespace_out", 1) => {
-            let catalog = catalog.clone();
-            let call = move |a: &[Datum], _: &EvalContext| {
-                let id = oid(&a[0]);
-                let name = catalog.schemas().find(|(_, oid)| *oid == id).map(|(name, _)| quote_ident(name));
-                Ok(name.unwrap_or_else(|| id.to_string()).into())
-            };
-            found(vec![Oid], Text, true, false, Arc::new(call))
+            found(vec![Text], ty, true, false, Arc::new(call))
         }
         (
             "pg_get_viewdef"

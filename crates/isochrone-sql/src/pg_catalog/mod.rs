@@ -14,6 +14,7 @@ mod privileges;
 mod rows;
 pub mod sequence;
 mod tables;
+pub(crate) mod types;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -179,7 +180,7 @@ impl VirtualTable for Computed {
         Box::pin(async move {
             let names = context.catalog.names().ok_or_else(|| Error::internal("there is no session"))?;
             let source = Source { context, names };
-            let rows = (self.make)(&source).await?;
+            let rows = types::with_vectors((self.make)(&source).await?, &self.columns)?;
             debug_assert!(
                 rows.iter().all(|r| r.len() == self.columns.len()),
                 "{}.{}",

@@ -807,8 +807,10 @@ fn info_column(
         Type::Interval(m) => i4(i32::from(m.and_then(|m| m.digits()).unwrap_or(6))),
         _ => NULL,
     };
-    let data_type = if matches!(c.ty, Type::Array(_)) {
+    let data_type = if c.ty.element().is_some() {
         "ARRAY".to_string()
+    } else if c.ty.is_user_defined() || c.ty == Type::Citext {
+        "USER-DEFINED".to_string()
     } else {
         format_type(c.ty.base().oid(), None)
     };
@@ -829,8 +831,8 @@ fn info_column(
         scale,
         time,
         t(&*s.names.database),
-        t("pg_catalog"),
-        t(c.ty.name()),
+        t(s.names.type_name(c.ty).0),
+        t(s.names.type_name(c.ty).1),
         t("NO"),
         t("NEVER"),
         t(if VIRTUAL_SCHEMAS.contains(&schema) { "NO" } else { "YES" }),

@@ -63,7 +63,7 @@ pub(super) const TABLES: &[(&str, &str, &str, MakeRows)] = &[
         PG,
         "pg_type",
         "oid oid, typname name, typnamespace oid, typowner oid, typlen int2, typbyval bool, typtype char, typcategory char, typispreferred bool, typisdefined bool, typdelim char, typrelid oid, typsubscript regproc, typelem oid, typarray oid, typinput regproc, typoutput regproc, typreceive regproc, typsend regproc, typmodin regproc, typmodout regproc, typanalyze regproc, typalign char, typstorage char, typnotnull bool, typbasetype oid, typtypmod int4, typndims int4, typcollation oid, typdefaultbin text, typdefault text, typacl text[]",
-        now!(r::pg_type),
+        now!(super::types::pg_type),
     ),
     (
         PG,
@@ -75,7 +75,7 @@ pub(super) const TABLES: &[(&str, &str, &str, MakeRows)] = &[
     (
         PG,
         "pg_index",
-        "indexrelid oid, indrelid oid, indnatts int2, indnkeyatts int2, indisunique bool, indnullsnotdistinct bool, indisprimary bool, indisexclusion bool, indimmediate bool, indisclustered bool, indisvalid bool, indcheckxmin bool, indisready bool, indislive bool, indisreplident bool, indkey int2[], indcollation oid[], indclass oid[], indoption int2[], indexprs text, indpred text",
+        "indexrelid oid, indrelid oid, indnatts int2, indnkeyatts int2, indisunique bool, indnullsnotdistinct bool, indisprimary bool, indisexclusion bool, indimmediate bool, indisclustered bool, indisvalid bool, indcheckxmin bool, indisready bool, indislive bool, indisreplident bool, indkey int2vector, indcollation oidvector, indclass oidvector, indoption int2vector, indexprs text, indpred text",
         now!(r::pg_index),
     ),
     (
@@ -163,8 +163,8 @@ pub(super) const TABLES: &[(&str, &str, &str, MakeRows)] = &[
     (
         PG,
         "pg_proc",
-        "oid oid, proname name, pronamespace oid, proowner oid, prolang oid, procost float4, prorows float4, provariadic oid, prosupport regproc, prokind char, prosecdef bool, proleakproof bool, proisstrict bool, proretset bool, provolatile char, proparallel char, pronargs int2, pronargdefaults int2, prorettype oid, proargtypes oid[], proallargtypes oid[], proargmodes text[], proargnames text[], proargdefaults text, protrftypes oid[], prosrc text, probin text, prosqlbody text, proconfig text[], proacl text[]",
-        empty,
+        "oid oid, proname name, pronamespace oid, proowner oid, prolang oid, procost float4, prorows float4, provariadic oid, prosupport regproc, prokind char, prosecdef bool, proleakproof bool, proisstrict bool, proretset bool, provolatile char, proparallel char, pronargs int2, pronargdefaults int2, prorettype oid, proargtypes oidvector, proallargtypes oid[], proargmodes text[], proargnames text[], proargdefaults text, protrftypes oid[], prosrc text, probin text, prosqlbody text, proconfig text[], proacl text[]",
+        now!(super::types::pg_proc),
     ),
     (
         PG,
@@ -276,7 +276,12 @@ pub(super) const TABLES: &[(&str, &str, &str, MakeRows)] = &[
         empty,
     ),
     (PG, "pg_rules", "schemaname name, tablename name, rulename name, definition text", empty),
-    (PG, "pg_enum", "oid oid, enumtypid oid, enumsortorder float4, enumlabel name", empty),
+    (
+        PG,
+        "pg_enum",
+        "oid oid, enumtypid oid, enumsortorder float4, enumlabel name",
+        now!(super::types::pg_enum),
+    ),
     (
         PG,
         "pg_range",

@@ -57,6 +57,7 @@ pub(super) fn alter_relation(t: &mut Tokens) -> Result<Option<AlterRelation>, Er
     let kind = match t.peek_word().as_deref() {
         Some("table") => "TABLE",
         Some("sequence") => "SEQUENCE",
+        Some("type") => "TYPE",
         _ => return Ok(None),
     };
     t.next();
@@ -72,6 +73,8 @@ pub(super) fn alter_relation(t: &mut Tokens) -> Result<Option<AlterRelation>, Er
     } else if t.eat(&["owner", "to"]) {
         t.ident()?;
         RelationChange::Nothing
+    } else if kind == "TYPE" {
+        return Ok(None);
     } else if t.eat(&["set", "logged"]) || t.eat(&["set", "unlogged"]) {
         RelationChange::Nothing
     } else {

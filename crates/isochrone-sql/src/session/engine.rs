@@ -138,6 +138,7 @@ impl Session {
         text: &str,
         declared: &[Option<Type>],
     ) -> Result<(PlanRef, bool), Error> {
+        self.share_names();
         let view = SessionView::new(self.names(), self.shared.clone());
         let stamp = crate::relation::CatalogView::version(&view);
         if self.txn.is_none() && self.status == crate::face::TxnStatus::Idle {

@@ -204,6 +204,7 @@ impl Session {
 
     /// The settings that text forms depend on.
     pub fn settings(&self) -> &isochrone_types::Settings {
+        self.share_names();
         self.settings.eval()
     }
 
@@ -291,8 +292,15 @@ impl Session {
         }
     }
 
+    /// Lets text forms (`regclass`, enums) see the catalog as the session has it now.
+    fn share_names(&self) {
+        let names = || crate::catalog::types::SessionNames(self.names(), self.info.current_user.clone());
+        self.settings.eval().catalog.set([self.stamp(), self.settings.fingerprint()], names);
+    }
+
     /// The view that execution uses.
     fn view(&mut self) -> Arc<SessionView> {
+        self.share_names();
         let stamp = self.stamp();
         use crate::relation::CatalogView;
         match &self.view {

@@ -648,6 +648,7 @@ impl Session {
 
     /// Gives a piece of DDL what it works on.
     async fn with_ddl(&mut self, job: Job<'_>) -> Result<Made, Error> {
+        self.share_names();
         let lock_wait = self.table_lock_wait();
         let path = self.settings.path().clone();
         self.transaction();

@@ -642,7 +642,7 @@ fn unsupported_object(text: &str) -> Option<String> {
     }
     let object = words.next()?;
     let second = words.next().unwrap_or_default();
-    if object == "schema" || object == "extension" && verb != "alter" {
+    if object == "schema" || object == "type" || object == "extension" && verb != "alter" {
         return None;
     }
     let what = match object.as_str() {

@@ -167,6 +167,16 @@ pub(crate) fn extract_time(field: &str, micros: i64) -> Result<Numeric> {
     }
 }
 
+/// `extract(field from timetz)`, in a zone that lies `east` seconds from Greenwich.
+pub(crate) fn extract_timetz(field: &str, micros: i64, east: i64) -> Result<Numeric> {
+    match unit(field) {
+        Some("timezone") => Ok(east.into()),
+        Some("timezone_hour") => Ok((east / 3600).into()),
+        Some("timezone_minute") => Ok((east / 60 % 60).into()),
+        Some("epoch") => extract_time(field, micros - east * SECOND_MICROS),
+        _ => extract_time(field, micros),
+    }
+}
 /// `extract(field from interval)`
 pub(crate) fn extract_interval(field: &str, v: &Interval) -> Result<Numeric> {
     let u = unit(field).ok_or_else(|| not_recognized(field, "interval"))?;

@@ -791,13 +791,7 @@ pub(crate) fn parse_timestamptz(text: &str, settings: &Settings) -> Result<i64> 
         Moment::Epoch => Ok(EPOCH_DAYS * DAY_MICROS),
         Moment::Local { days, micros } => {
             let local = days.saturating_mul(DAY_MICROS).saturating_add(micros);
-            let east = match zone {
-                Some(Zone::Offset(east)) => east,
-                Some(Zone::Named(z)) => i64::from(z.offset_at_local(local)),
-                Some(Zone::Moving(a)) => i64::from(a.offset(local, true)),
-                None => i64::from(settings.time_zone.offset_at_local(local)),
-            };
-            stamp(days, micros, east).ok_or_else(|| out_of_range("timestamp", text))
+            stamp(days, micros, east(zone, local, settings)).ok_or_else(|| out_of_range("timestamp", text))
         }
     }
 }
@@ -810,4 +804,25 @@ pub(crate) fn parse_time(text: &str, settings: &Settings) -> Result<i64> {
             Err(Error::new(SqlState::INVALID_DATETIME_FORMAT, format!("invalid time: \"{text}\"")))
         }
     }
+}
+
+/// Seconds east of Greenwich at a local time: in the zone of a text, or the session's.
+fn east(zone: Option<Zone>, local: i64, settings: &Settings) -> i64 {
+    match zone {
+        Some(Zone::Offset(east)) => east,
+        Some(Zone::Named(z)) => i64::from(z.offset_at_local(local)),
+        Some(Zone::Moving(a)) => i64::from(a.offset(local, true)),
+        None => i64::from(settings.time_zone.offset_at_local(local)),
+    }
+}
+
+/// Reads a time of day and its offset: on the date of the text, or today.
+pub(crate) fn parse_timetz(text: &str, settings: &Settings) -> Result<(i64, i32)> {
+    let micros = parse_time(text, settings)?;
+    let today = to_local(&settings.time_zone, settings.transaction_time)?.div_euclid(DAY_MICROS) * DAY_MICROS;
+    let dated = parse_timestamp(text, settings).ok().filter(|t| t.rem_euclid(DAY_MICROS) == micros);
+    Ok((
+        micros,
+        east(read("time", text, settings, true)?.1, dated.unwrap_or(today + micros), settings) as i32,
+    ))
 }

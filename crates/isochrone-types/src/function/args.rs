@@ -27,6 +27,7 @@ getter!(float4, Float4, f32);
 getter!(float8, Float8, f64);
 getter!(date, Date, i32);
 getter!(time, Time, i64);
+getter!(inet, Inet, crate::inet::Inet);
 getter!(timestamp, Timestamp, i64);
 getter!(timestamptz, Timestamptz, i64);
 getter!(interval, Interval, Interval);

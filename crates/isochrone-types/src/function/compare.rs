@@ -62,6 +62,12 @@ const PAIRS: &[&[P]] = &[
     &[TZ, TZ],
     &[INTERVAL, INTERVAL],
     &[UUID, UUID],
+    &[JSONB, JSONB],
+    &[RECORD, RECORD],
+    &[INET, INET],
+    &[CITEXT, CITEXT],
+    &[TIMETZ, TIMETZ],
+    &[P::Enum, P::Enum],
     &[P::T(Type::Oid), P::T(Type::Oid)],
     &[P::Array, P::Array],
 ];

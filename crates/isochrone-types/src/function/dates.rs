@@ -70,6 +70,30 @@ fn time_plus(t: i64, micros: i64) -> Datum {
     Datum::Time((t as i128 + micros as i128).rem_euclid(DAY_MICROS as i128) as i64)
 }
 
+fn timetz(d: &Datum) -> Result<(i64, i32)> {
+    if let Datum::Timetz(t, east) = d {
+        Ok((*t, *east))
+    } else {
+        Err(Error::internal("a timetz was expected"))
+    }
+}
+
+fn timetz_plus(d: &Datum, v: &Datum, sign: i64) -> Result<Datum> {
+    let (t, east) = timetz(d)?;
+    Ok(Datum::Timetz((t + interval(v)?.micros % DAY_MICROS * sign).rem_euclid(DAY_MICROS), east))
+}
+
+fn timetz_in_zone(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let ((t, east), now) = (timetz(&a[1])?, c.settings.transaction_time);
+    let there = TimeZone::at(short_text(&a[0])?, now, false)?.offset_at(now);
+    Ok(Datum::Timetz((t + i64::from(there - east) * SECOND_MICROS).rem_euclid(DAY_MICROS), there))
+}
+
+fn current_time(_: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let (zone, now) = (&c.settings.time_zone, c.settings.transaction_time);
+    Ok(Datum::Timetz(datetime::to_local(zone, now)?.rem_euclid(DAY_MICROS), zone.offset_at(now)))
+}
+
 fn float_of(n: Option<Numeric>) -> Datum {
     n.map_or(Datum::Null, |n| Datum::Float8(n.to_f64()))
 }
@@ -85,6 +109,7 @@ fn field_of(a: &[Datum], c: &Ctx<'_>) -> Result<Option<Numeric>> {
         Datum::Timestamptz(t) => fields::extract_timestamp(field, *t, Some(&c.settings.time_zone)),
         Datum::Date(d) => fields::extract_date(field, *d),
         Datum::Time(t) => fields::extract_time(field, *t).map(Some),
+        Datum::Timetz(t, east) => fields::extract_timetz(field, *t, i64::from(*east)).map(Some),
         d => fields::extract_interval(field, &interval(d)?).map(Some),
     }
 }
@@ -139,6 +164,21 @@ fn make_stamp(a: &[Datum]) -> Result<i64> {
         .and_then(|d| d.checked_add(t))
         .and_then(datetime::check_timestamp)
         .ok_or_else(datetime::timestamp_out_of_range)
+}
+
+fn make_interval(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
+    let two = |at: usize, factor: i64| {
+        Ok::<_, Error>(i64::from(int4(&a[at])?) * factor + i64::from(int4(&a[at + 1])?))
+    };
+    let seconds = float8(&a[6])?;
+    let micros = i128::from(two(4, 60)? * 60) * 1_000_000;
+    let micros = micros.saturating_add((seconds * 1e6).round_ties_even() as i128);
+    match (two(0, 12)?.try_into(), two(2, 7)?.try_into(), micros.try_into()) {
+        (Ok(months), Ok(days), Ok(micros)) if seconds.is_finite() => {
+            Ok(Datum::Interval(Interval { months, days, micros }))
+        }
+        _ => Err(datetime::interval_out_of_range()),
+    }
 }
 
 fn to_timestamp(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
@@ -201,6 +241,9 @@ pub(super) const OPERATORS: &[Sig] = &[
     sig("+", &[I4, DATE], DATE, |a, _| date_plus(date(&a[1])?, int4(&a[0])? as i64)),
     sig("-", &[DATE, I4], DATE, |a, _| date_plus(date(&a[0])?, -(int4(&a[1])? as i64))),
     sig("-", &[DATE, DATE], I4, date_minus_date),
+    sig("+", &[TIMETZ, INTERVAL], TIMETZ, |a, _| timetz_plus(&a[0], &a[1], 1)),
+    sig("+", &[INTERVAL, TIMETZ], TIMETZ, |a, _| timetz_plus(&a[1], &a[0], 1)),
+    sig("-", &[TIMETZ, INTERVAL], TIMETZ, |a, _| timetz_plus(&a[0], &a[1], -1)),
     sig("+", &[DATE, INTERVAL], TS, |a, _| {
         ts_plus(datetime::date_to_timestamp(date(&a[0])?)?, &interval(&a[1])?)
     }),
@@ -279,6 +322,10 @@ pub(super) const FUNCTIONS: &[Sig] = &[
         Ok(Datum::Time(local.rem_euclid(DAY_MICROS)))
     })
     .stable(),
+    sig("current_time", &[], TIMETZ, current_time).stable(),
+    sig("timezone", &[TEXT, TIMETZ], TIMETZ, timetz_in_zone).stable(),
+    sig("date_part", &[TEXT, TIMETZ], F8, date_part),
+    sig("extract", &[TEXT, TIMETZ], NUM, extract),
     sig("extract", &[TEXT, TS], NUM, extract),
     sig("extract", &[TEXT, TZ], NUM, extract).stable(),
     sig("extract", &[TEXT, DATE], NUM, extract),
@@ -347,6 +394,7 @@ pub(super) const FUNCTIONS: &[Sig] = &[
         Ok(Datum::Interval(ival::justify_interval(&interval(&a[0])?)?))
     }),
     sig("make_date", &[I4, I4, I4], DATE, make_date),
+    sig("make_interval", &[I4, I4, I4, I4, I4, I4, F8], INTERVAL, make_interval),
     sig("make_time", &[I4, I4, F8], TIME, |a, _| {
         Ok(Datum::Time(make_clock(int4(&a[0])?, int4(&a[1])?, float8(&a[2])?)?))
     }),

@@ -131,6 +131,8 @@ fn like_escape(a: &[Datum], ctx: &EvalContext<'_>) -> Result<Datum> {
 const NAME: P = P::T(Type::Name);
 
 pub(super) const OPERATORS: &[Sig] = &[
+    sig("~~", &[CITEXT, TEXT], BOOL, is_ilike),
+    sig("!~~", &[CITEXT, TEXT], BOOL, not_ilike),
     sig("~~", &[TEXT, TEXT], BOOL, is_like),
     sig("~~", &[BPCHAR, TEXT], BOOL, is_like),
     sig("~~", &[NAME, TEXT], BOOL, is_like),

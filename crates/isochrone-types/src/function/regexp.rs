@@ -376,6 +376,7 @@ macro_rules! operators {
         &[$(
             sig($name, &[TEXT, TEXT], BOOL, |a, c| Ok(Datum::Bool(matches(a, $insensitive, c)? != $negated))),
             sig($name, &[BPCHAR, TEXT], BOOL, |a, c| Ok(Datum::Bool(matches(a, $insensitive, c)? != $negated))),
+            sig($name, &[CITEXT, TEXT], BOOL, |a, c| Ok(Datum::Bool(matches(a, true, c)? != $negated))),
             sig($name, &[NAME, TEXT], BOOL, |a, c| Ok(Datum::Bool(matches(a, $insensitive, c)? != $negated))),
         )*]
     };

@@ -14,6 +14,8 @@ pub(super) enum P {
     NonArray,
     /// The element type that the call agrees on.
     Element,
+    /// As `Element`, but an enum.
+    Enum,
     /// The array type over it.
     Array,
 }
@@ -48,6 +50,11 @@ pub(super) const INTERVAL: P = P::T(Type::Interval(None));
 pub(super) const UUID: P = P::T(Type::Uuid);
 pub(super) const TEXTS: P = P::T(Type::Array(&Type::Text));
 
+pub(super) const JSONB: P = P::T(Type::Jsonb);
+pub(super) const RECORD: P = P::T(Type::Record);
+pub(super) const INET: P = P::T(Type::Inet);
+pub(super) const CITEXT: P = P::T(Type::Citext);
+pub(super) const TIMETZ: P = P::T(Type::Timetz(None));
 /// An immutable, strict function.
 pub(super) const fn sig(name: &'static str, args: &'static [P], result: P, func: ScalarFn) -> Sig {
     Sig { name, args, result, strict: true, variadic: false, volatility: Volatility::Immutable, func }

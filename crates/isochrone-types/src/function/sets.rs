@@ -31,7 +31,7 @@ pub struct SetFunction {
 /// A row of a table: name, arguments, columns, code.
 pub(super) struct SetSig(pub &'static str, pub &'static [P], pub &'static [(&'static str, P)], pub SetFn);
 
-const TABLES: &[&[SetSig]] = &[FUNCTIONS];
+const TABLES: &[&[SetSig]] = &[super::json::JSON_SETS, super::json::JSONB_SETS, FUNCTIONS];
 
 const FUNCTIONS: &[SetSig] = &[
     SetSig("generate_series", &[I4, I4], &[("", I4)], integer_series),

@@ -14,6 +14,7 @@ type Ctx<'a> = EvalContext<'a>;
 fn shown<'a>(d: &'a Datum, ctx: &Ctx<'_>, long_bool: bool) -> Result<Cow<'a, str>> {
     Ok(match d {
         Datum::Bool(b) if long_bool => b.to_string().into(),
+        Datum::Inet(v) if long_bool => format!("{}/{}", v.host(), v.prefix).into(),
         Datum::Text(s) | Datum::Bpchar(s) => Cow::Borrowed(s),
         d => try_to_text(d, &d.natural_type(), ctx.settings)?.into(),
     })

@@ -12,6 +12,7 @@ fn every_function_resolves_with_its_own_types() {
                         P::T(t) => *t,
                         P::Any | P::NonArray | P::Element => Type::Int4,
                         P::Array => Type::Array(&Type::Int4),
+                        P::Enum => Type::Enum(crate::types::ENUM_OIDS.start),
                     })
                     .collect();
                 assert!(matches!(choose(sigs, &args), Choice::One(_)), "{s:?}");
@@ -25,6 +26,7 @@ fn some_type(p: P) -> Type {
         P::T(t) => t,
         P::Any | P::NonArray | P::Element => Type::Int4,
         P::Array => Type::Array(&Type::Int4),
+        P::Enum => Type::Enum(crate::types::ENUM_OIDS.start),
     }
 }
 
@@ -182,4 +184,23 @@ fn results_far_larger_than_their_arguments_ask_for_memory() {
     let tiny = Datum::array(Type::Numeric(None), vec![crate::Numeric::from_parts(1, 16_000).into(); 1_000]);
     assert_eq!(call("concat", &[tiny], &settings).err().map(|e| e.sqlstate), Some(SqlState::OUT_OF_MEMORY));
     assert_eq!(settings.memory.used(), 0);
+}
+
+#[test]
+fn values_nest_only_so_deep() {
+    let settings = crate::Settings::default();
+    let nested = |ty, n| crate::text::parse_text(&ty, &("[".repeat(n) + &"]".repeat(n)), &settings);
+    let too_deep = |r: Result<Datum>| assert_eq!(r.unwrap_err().sqlstate, SqlState::STATEMENT_TOO_COMPLEX);
+    too_deep(nested(Type::Json, 100_000));
+    let deepest = nested(Type::Jsonb, crate::json::DEPTH_MAX).unwrap();
+    assert!(call("@>", &[deepest.clone(), deepest.clone()], &settings).unwrap().is_true());
+    too_deep(call("jsonb_build_array", &[deepest], &settings));
+    let wrap = |row, _| {
+        crate::record::construct(
+            [("f1".into(), Type::Array(&Type::Record))].into(),
+            vec![Datum::array(Type::Record, vec![row])],
+            &settings,
+        )
+    };
+    too_deep((0..100).try_fold(Datum::Null, wrap));
 }

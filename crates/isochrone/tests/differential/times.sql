@@ -6,3 +6,4 @@ timestamp '9999-12-31 23:59:59.9999999' ; timestamptz '10000-06-01' ; date '9999
 interval(1) '1.26 s' ; interval '1.567' second(2) ; '1 2:03:04.56'::interval day to minute ; interval '1:02' minute to second ; interval '14' month ; '1.5 years'::interval year ; timestamp(0) '2020-01-01 00:00:00.5' ; '23:59:59.9'::time(0) ; '2020-01-01 00:00:00.5'::pg_catalog.timestamptz(0) ; '1.239'::pg_catalog.numeric(4,2)
 char(3) 'abcd' ; char 'abc' ; 'abc'::char ; varchar(2) 'abc' ; 'a'::char(3) || 'b' ; 'a'::char(3) = 'a ' ; 123::char(2) ; timestamptz '2024-02-29 02:30' + interval '1 mon 2 days' ; timestamptz '2024-01-31 02:30' + interval '2 mon 1 day'
 SET intervalstyle = iso_8601 ; SELECT interval '1 year -2 days 3.5 s', interval '0' ; RESET intervalstyle;
+make_interval(secs := 86400) ; make_interval(1, days => 2 + 1) ; make_interval() ; make_interval(x => 1) ; time(1) with time zone '2020-07-01 12:00:00.26 America/New_York'

@@ -206,7 +206,7 @@ async fn what_is_not_supported_says_so() {
         ("create table f (a int, foreign key (a) references t (a))", "foreign key"),
         ("create temp table f (a int)", "temporary"),
         ("create view v as select 1", "CREATE VIEW"),
-        ("create type e as enum ('a')", "CREATE TYPE"),
+        ("create type e as (a int)", "CREATE TYPE"),
         ("create function f() returns int language sql as 'select 1'", "CREATE FUNCTION"),
         ("create trigger x before insert on t execute function f()", "CREATE TRIGGER"),
         ("create extension x", "extension \"x\""),

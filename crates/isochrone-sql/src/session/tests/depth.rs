@@ -59,6 +59,9 @@ impl Shape {
 const SHAPES: &[Shape] = &[
     // Inside each other.
     shape("brackets", "select ", "(", "1", ")", ""),
+    shape("subscripts of jsonb", "select ('[]'::jsonb)", "[0]", "", "", ""),
+    slow(shape("fields of rows", "select ", "(row(", "1", ")).f1", "")),
+    slow(shape("slices", "select ", "(", "array[1]", ")[1:1]", "")),
     shape("brackets and operators", "select ", "1 + (", "1", ")", ""),
     slow(shape("all precedences", "select ", "(true or true and not 1 < 1 + 1 * 1 ^ (", "1", "))::int", "")),
     slow(shape("scalar subqueries", "select ", "(select ", "1", ")", "")),
