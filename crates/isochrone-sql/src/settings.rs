@@ -109,7 +109,7 @@ const SETTINGS: &[Setting] = &[
     s("idle_session_timeout", "0", Kind::Duration),
     r("in_hot_standby", "off", Kind::Fixed),
     r("integer_datetimes", "on", Kind::Fixed),
-    r("IntervalStyle", "postgres", Kind::Enum(&["postgres", "iso_8601"])),
+    r("IntervalStyle", "postgres", Kind::Enum(&["postgres", "postgres_verbose", "sql_standard", "iso_8601"])),
     r("is_superuser", "on", Kind::Fixed),
     s("jit", "off", Kind::Bool),
     s("join_collapse_limit", "8", I32),
@@ -315,9 +315,6 @@ fn normalise(setting: &Setting, old: &str, value: &str) -> Result<String, Error>
                 _ => lower.as_str(),
             };
             if !words.contains(&word) {
-                if name == "IntervalStyle" && ["sql_standard", "postgres_verbose"].contains(&word) {
-                    return Err(Error::unsupported(format!("IntervalStyle {word}")));
-                }
                 let mut e = bad();
                 e.hint = Some(format!("Available values: {}.", words.join(", ")));
                 return Err(e);
@@ -593,10 +590,11 @@ impl Settings {
             } else {
                 ByteaOutput::Hex
             },
-            interval_style: if get("IntervalStyle") == "iso_8601" {
-                IntervalStyle::Iso8601
-            } else {
-                IntervalStyle::Postgres
+            interval_style: match &get("IntervalStyle")[..] {
+                "iso_8601" => IntervalStyle::Iso8601,
+                "sql_standard" => IntervalStyle::SqlStandard,
+                "postgres_verbose" => IntervalStyle::PostgresVerbose,
+                _ => IntervalStyle::Postgres,
             },
             transaction_time: self.eval.transaction_time,
             interrupt: self.eval.interrupt.clone(),

@@ -232,6 +232,7 @@ fn choose(sigs: &[Sig], args: &[Type]) -> Choice {
     }
     if left.len() > 1 && args.contains(&Type::Unknown) {
         // Untyped literals: text where some candidate takes it, otherwise the one category that all agree on.
+        let all = left.clone();
         for (i, _) in args.iter().enumerate().filter(|(_, a)| **a == Type::Unknown) {
             let category = |s: &Sig| match s.arg(i) {
                 P::T(t) => t.category(),
@@ -250,6 +251,9 @@ fn choose(sigs: &[Sig], args: &[Type]) -> Choice {
                 if left.iter().any(|(s, _)| is_preferred(s)) {
                     left.retain(|(s, _)| is_preferred(s));
                 }
+            } else {
+                left = all;
+                break;
             }
         }
         if left.len() > 1 {

@@ -36,6 +36,10 @@ pub enum IntervalStyle {
     Postgres,
     /// `P1Y2M3DT4H5M6S`
     Iso8601,
+    /// `+1-2 +3 +4:05:06`. In input, a minus in front that is the only sign counts for all fields.
+    SqlStandard,
+    /// `@ 1 year 2 mons 3 days 4 hours 5 mins 6 secs`
+    PostgresVerbose,
 }
 
 /// Who hands processors on, as work that never waits sees it.

@@ -51,7 +51,15 @@ pub fn parse_text(ty: &Type, text: &str, settings: &Settings) -> Result<Datum> {
         Type::Timestamptz(p) => {
             Datum::Timestamptz(round_stamp(parse::parse_timestamptz(text, settings)?, p)?)
         }
-        Type::Interval(m) => Datum::Interval(parse_interval::parse_interval(text, m)?),
+        Type::Interval(m) => Datum::Interval(match text.trim_start().strip_prefix('-') {
+            Some(rest)
+                if settings.interval_style == crate::IntervalStyle::SqlStandard
+                    && !rest.split_whitespace().any(|f| f.starts_with(['+', '-'])) =>
+            {
+                crate::datetime::interval::neg(&parse_interval::parse_interval(rest, m)?)?
+            }
+            _ => parse_interval::parse_interval(text, m)?,
+        }),
         Type::Uuid => Datum::Uuid(parse_uuid(text)?),
         Type::Oid => Datum::Oid(parse_oid(text, "oid")?),
         Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole => {

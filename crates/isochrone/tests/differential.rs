@@ -159,6 +159,14 @@ fn words(function: &str, at: usize, ty: Type) -> Option<&'static str> {
         ("format", 0, _) => "|%s|%I %%|%L|%5s.|%-5s.|%1$s%1$L|%2$s|%|%x",
         // PostgreSQL takes seconds to repeat nothing two billion times.
         ("repeat", 1, _) => "0|1|-1|5",
+        ("to_date" | "to_timestamp", 0, Type::Text) => {
+            "|2024-02-29|2023-02-29| 2024/1/5  13:04:05.25 -03:30|20240105|05 Dec 00|1 4 99|2024-03-31T02:30|12:30 am|x|-44 3 15|99999999999"
+        }
+        ("to_date" | "to_timestamp", 1, _) => {
+            "|YYYY-MM-DD|YYYYMMDD|YYYY-MM-DD HH24:MI:SS.MS TZH:TZM|YYYY MM DD HH24 MI SS FF1|DD Mon YY|MM/DD/YYY|HH:MI PM|YYYY-MM-DD\"T\"HH24:MI|FXYYYY MM|IYYY IW ID|YYYY DDD|YYYY WW|IYYY MM|J|CC YY|SSSS"
+        }
+        ("to_number", 0, _) => "|12|-12.345|1,234.50|$1,234.5|<5>|12.5-| 4 2|1234567|.5|x",
+        ("to_number", 1, _) => "|999|9,999.99|L9G999D99|999PR|99.9S|99.9MI|S99.99|FM0000|99th",
         // PostgreSQL 15 wraps around on overflow, where we refuse.
         ("make_interval", 6, _) => "0|-2.5|0.0000015|NaN",
         ("make_interval", ..) => "0|1|-1|13|100000",

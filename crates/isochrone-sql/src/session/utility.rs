@@ -485,7 +485,9 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
     let second = text.split_whitespace().nth(1).unwrap_or_default().to_ascii_lowercase();
     let database = matches!(word.as_str(), "create" | "alter" | "drop") && second == "database";
     let splits = word == "alter"
-        && (second == "sequence" || ["split", "shard", "schema"].iter().any(|w| has_word(text, w)))
+        && (second == "sequence"
+            || second == "type"
+            || ["split", "shard", "schema"].iter().any(|w| has_word(text, w)))
         && second != "schema";
     if !(by_hand || splits || database) {
         if let Some(feature) = unsupported_object(text) {

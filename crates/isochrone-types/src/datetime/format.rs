@@ -118,6 +118,8 @@ pub(crate) fn write_interval(v: &Interval, settings: &Settings, out: &mut Vec<u8
     let text = match settings.interval_style {
         IntervalStyle::Postgres => postgres(v),
         IntervalStyle::Iso8601 => iso_8601(v),
+        IntervalStyle::SqlStandard => sql_standard(v),
+        IntervalStyle::PostgresVerbose => verbose(v),
     };
     out.extend_from_slice(text.as_bytes());
 }
@@ -182,4 +184,38 @@ fn iso_8601(v: &Interval) -> String {
         }
     }
     s
+}
+
+fn sql_standard(v: &Interval) -> String {
+    let (h, m, sec, us) = clock_parts(v.micros);
+    let (months, days) = (v.months.unsigned_abs(), v.days.unsigned_abs());
+    let (years, clock) =
+        (format!("{}-{}", months / 12, months % 12), format!("{h}:{m:02}:{sec:02}{}", fraction(us)));
+    let signs = [v.months.into(), v.days.into(), v.micros].map(i64::signum);
+    let minus = if signs.contains(&-1) { "-" } else { "" };
+    match signs {
+        [0, 0, 0] => "0".to_owned(),
+        [_, 0, 0] => format!("{minus}{years}"),
+        [0, 0, _] => format!("{minus}{clock}"),
+        [0, d, t] if d * t >= 0 => format!("{minus}{days} {clock}"),
+        _ => {
+            let [a, b, c] = signs.map(|s| if s < 0 { '-' } else { '+' });
+            format!("{a}{years} {b}{days} {c}{clock}")
+        }
+    }
+}
+
+fn verbose(v: &Interval) -> String {
+    let (h, m, sec, us) = clock_parts(v.micros);
+    let date = [(v.months / 12, "year"), (v.months % 12, "mon"), (v.days, "day")]
+        .map(|(n, unit)| (n < 0, n.unsigned_abs().to_string(), unit));
+    let clock = [(h, 0, "hour"), (m, 0, "min"), (sec, us, "sec")]
+        .map(|(n, us, unit)| (v.micros < 0, format!("{n}{}", fraction(us)), unit));
+    let (mut s, mut ago) = ("@".to_owned(), None);
+    for (negative, n, unit) in date.into_iter().chain(clock).filter(|part| part.1 != "0") {
+        let minus = if negative == *ago.get_or_insert(negative) { "" } else { "-" };
+        let plural = if n == "1" && (minus.is_empty() || unit == "sec") { "" } else { "s" };
+        s += &format!(" {minus}{n} {unit}{plural}");
+    }
+    s + ago.map_or(" 0", |ago| if ago { " ago" } else { "" })
 }

@@ -275,6 +275,14 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("width_bucket", &[NUM, NUM, NUM, I4], I4, |a, _| {
         width_bucket(numeric(&a[0])?, numeric(&a[1])?, numeric(&a[2])?, int4(&a[3])?)
     }),
+    sig("num_nulls", &[P::Any], I4, |a, _| Ok(Datum::Int4(a.iter().filter(|d| d.is_null()).count() as i32)))
+        .with_nulls()
+        .variadic(),
+    sig("num_nonnulls", &[P::Any], I4, |a, _| {
+        Ok(Datum::Int4(a.iter().filter(|d| !d.is_null()).count() as i32))
+    })
+    .with_nulls()
+    .variadic(),
     sig("pi", &[], F8, |_, _| Ok(Datum::Float8(std::f64::consts::PI))),
     sig("degrees", &[F8], F8, float_fn!(|x| checked(x / RADIANS_PER_DEGREE, x.is_finite(), x == 0.0)?)),
     sig("radians", &[F8], F8, float_fn!(|x| checked(x * RADIANS_PER_DEGREE, x.is_finite(), x == 0.0)?)),

@@ -1,4 +1,4 @@
-//! `to_char`: values by a template.
+//! `to_char`, and its inverses `to_date`, `to_timestamp` and `to_number`: values by a template.
 
 use super::args::*;
 use super::registry::*;
@@ -6,6 +6,7 @@ use crate::datetime::{self, is_infinite};
 use crate::{Datum, EvalContext, Result};
 
 mod number;
+mod read_stamp;
 mod stamp;
 
 use number::Value;
@@ -42,7 +43,31 @@ fn number_to_char(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
     Ok(number::format(value, short_text(&a[1])?)?.into())
 }
 
+fn read_date(a: &[Datum]) -> Result<(i32, i64, Option<i64>)> {
+    let (days, micros, east) = read_stamp::read(short_text(&a[0])?, short_text(&a[1])?)?;
+    let date = i32::try_from(days).ok().filter(|d| (datetime::DATE_MIN..=datetime::DATE_MAX).contains(d));
+    Ok((date.ok_or_else(datetime::date_out_of_range)?, micros, east))
+}
+
+fn to_timestamp(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let (date, micros, east) = read_date(a)?;
+    let local = datetime::date_to_timestamp(date)? + micros;
+    match east {
+        Some(east) => datetime::check_timestamp(local - east * datetime::SECOND_MICROS)
+            .ok_or_else(datetime::timestamp_out_of_range),
+        None => datetime::from_local(&c.settings.time_zone, local),
+    }
+    .map(Datum::Timestamptz)
+}
+
 pub(super) const FUNCTIONS: &[Sig] = &[
+    sig("to_date", &[TEXT, TEXT], DATE, |a, _| Ok(Datum::Date(read_date(a)?.0))).stable(),
+    sig("to_timestamp", &[TEXT, TEXT], TZ, to_timestamp).stable(),
+    sig("to_number", &[TEXT, TEXT], NUM, |a, _| match short_text(&a[1])? {
+        "" => Ok(Datum::Null),
+        template => number::read(text(&a[0])?, template).map(Datum::Numeric),
+    })
+    .stable(),
     sig("to_char", &[TS, TEXT], TEXT, stamp_to_char).stable(),
     sig("to_char", &[TZ, TEXT], TEXT, zoned_to_char).stable(),
     sig("to_char", &[I4, TEXT], TEXT, number_to_char).stable(),

@@ -109,7 +109,7 @@ async fn drivers_start_up() {
         SELECT 1
         > select 't'::regclass::oid = (select oid from pg_class where relname = 't'), 't'::regclass::text as name, 11::oid::regnamespace::text as schema, 'public'::regnamespace as oid
         columns: ?column?|name|schema|oid
-        t|t|pg_catalog|2200
+        t|t|pg_catalog|public
         SELECT 1
         > select column_name, data_type, is_nullable from information_schema.columns where table_name = 't' order by ordinal_position
         columns: column_name|data_type|is_nullable

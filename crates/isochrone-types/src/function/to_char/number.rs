@@ -532,3 +532,46 @@ impl<'a> Printer<'a> {
         self.sign_done = true;
     }
 }
+
+/// `to_number`: reads by a template, a character for each of its places. 22P02 when no digit is found.
+pub(super) fn read(text: &str, template: &str) -> Result<Numeric> {
+    let t = Template::parse(template)?;
+    if t.scientific || t.roman.is_some() || t.shift.is_some() {
+        return Err(Error::unsupported("EEEE, RN or V in to_number"));
+    }
+    let (mut rest, mut digits, mut sign) = (text.chars().peekable(), String::new(), None);
+    let is_sign = |c: &char| matches!(c, '+' | '-');
+    let is_filler = |c: &char| !matches!(c, '0'..='9' | '.' | ',' | '+' | '-');
+    for piece in &t.pieces {
+        match piece {
+            Piece::Place(_) | Piece::Point => {
+                rest.next_if_eq(&' ');
+                if sign.is_none() && digits.is_empty() {
+                    sign = rest.next_if(|c| is_sign(c) || (t.brackets && *c == '<'));
+                }
+                match (rest.next(), digits.find('.')) {
+                    (Some(c @ '0'..='9'), point) if point.is_none_or(|at| digits.len() - at <= t.after) => {
+                        digits.push(c)
+                    }
+                    (Some('.'), None) if t.point => digits.push('.'),
+                    (c, _) if t.plus || t.minus => sign = sign.or(c.filter(is_sign)),
+                    _ => {}
+                }
+                if t.anchor != Anchor::None && sign.is_none() && !digits.is_empty() {
+                    sign = rest.next_if(is_sign);
+                }
+            }
+            Piece::Comma => _ = rest.next_if_eq(&','),
+            Piece::Minus | Piece::Plus | Piece::OwnSign => {
+                sign = rest.next_if(|c| is_sign(c) || is_filler(c)).filter(is_sign).or(sign)
+            }
+            Piece::Currency => _ = rest.next_if(is_filler),
+            Piece::Ordinal(_) => _ = (rest.next_if(is_filler), rest.next_if(is_filler)),
+            Piece::Char(_) => _ = rest.next(),
+            Piece::Silent | Piece::Roman(_) => {}
+        }
+    }
+    let n = Numeric::parse(&digits)?;
+    let n = n.apply_typmod(t.before as u16 + n.scale(), n.scale() as i16)?;
+    Ok(if matches!(sign, Some('-' | '<')) { n.neg() } else { n })
+}

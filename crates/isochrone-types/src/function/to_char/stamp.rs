@@ -7,7 +7,7 @@ use crate::Result;
 use crate::datetime::{Civil, civil_from_days, day_of_week, days_from_civil, fields::iso_week};
 use crate::function::args::check_length;
 
-const MONTHS: [&str; 12] = [
+pub(super) const MONTHS: [&str; 12] = [
     "January",
     "February",
     "March",
@@ -21,8 +21,10 @@ const MONTHS: [&str; 12] = [
     "November",
     "December",
 ];
-const DAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
-const ROMAN: [&str; 12] = ["I", "II", "III", "IV", "V", "VI", "VII", "VIII", "IX", "X", "XI", "XII"];
+pub(super) const DAYS: [&str; 7] =
+    ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
+pub(super) const ROMAN: [&str; 12] =
+    ["I", "II", "III", "IV", "V", "VI", "VII", "VIII", "IX", "X", "XI", "XII"];
 
 /// In upper case; the longer first where one begins like another. All of them exist in lower case too.
 const PATTERNS: &[&str] = &[
@@ -35,13 +37,13 @@ const PATTERNS: &[&str] = &[
 const CAPITALS: &[(&str, &str)] = &[("Month", "MONTH"), ("Mon", "MON"), ("Day", "DAY"), ("Dy", "DY")];
 
 #[derive(Clone, Copy, PartialEq)]
-enum Case {
+pub(super) enum Case {
     Upper,
     Capital,
     Lower,
 }
 
-fn pattern(text: &str) -> Option<(&'static str, Case)> {
+pub(super) fn pattern(text: &str) -> Option<(&'static str, Case)> {
     if let Some(c) = CAPITALS.iter().find(|c| text.starts_with(c.0)) {
         return Some((c.1, Case::Capital));
     }
