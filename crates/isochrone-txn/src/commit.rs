@@ -191,7 +191,7 @@ fn to_validate(txn: &Txn, written: &BTreeMap<Key, Option<Value>>) -> Vec<ReadSpa
 }
 
 /// W.
-fn writes(txn: &Txn, written: BTreeMap<Key, Option<Value>>) -> impl Iterator<Item = Write> {
+fn writes(txn: &Txn, written: BTreeMap<Key, Option<Value>>) -> impl ExactSizeIterator<Item = Write> {
     let seen = |key: &Key| match txn.locks.contains_key(key) && bank::has("lock-trusted") {
         true => None,
         false => txn.reads.seen(key),

@@ -34,9 +34,9 @@ use crate::coordinator::{Coordinator, not_committed};
 use crate::heartbeat::Heartbeat;
 use crate::kv::Error;
 
-/// Time to stage a transaction, beside the deadline that every piece has: a second for so many bytes. A disk that writes less
-/// is refused.
-const BYTES_A_SECOND: usize = 1 << 20;
+/// Time to stage a transaction, beside the deadline that every piece has: so much for each piece's worth of bytes and of rows.
+/// Far more than a busy node needs; a slower transaction is refused.
+const TIME_A_PIECE: Duration = Duration::from_millis(500);
 /// Pieces that get their timestamps at a time.
 const FIXES_MAX: usize = 64;
 
@@ -163,20 +163,23 @@ async fn send(coordinator: &Coordinator, piece: Piece) -> Result<(usize, End), E
 pub(crate) async fn stage(
     coordinator: &Arc<Coordinator>,
     txn: TxnId,
-    writes: impl Iterator<Item = Write>,
+    writes: impl ExactSizeIterator<Item = Write>,
     bytes: usize,
     validate: Vec<ReadSpan>,
 ) -> Result<Staged, Error> {
-    let time = coordinator.config.deadline + Duration::from_secs((bytes / BYTES_A_SECOND) as u64);
+    let staging = &coordinator.config.staging;
+    let pieces = bytes / staging.piece_bytes.max(1) + writes.len() / staging.piece_rows;
+    let time = coordinator.config.deadline + TIME_A_PIECE * u32::try_from(pieces).unwrap_or(u32::MAX);
     let now = coordinator.clock.now();
     let deadline = now.plus_micros(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
     let mut staged = Staged { coordinator: coordinator.clone(), sent: Vec::new(), validate, heartbeat: None };
     let mut rest = Rest { again: VecDeque::new(), writes: writes.peekable() };
     let mut numbers = 0..;
+    let mut anchored = false;
     let mut under_way = FuturesUnordered::new();
     loop {
         // The anchor goes alone: whoever meets another piece finds its record.
-        let room = if staged.heartbeat.is_some() { coordinator.config.staging.parallel } else { 1 };
+        let room = if anchored { staging.parallel } else { 1 };
         while under_way.len() < room {
             let writes = rest.cut(coordinator);
             let (Some(first), Some(last)) = (writes.first(), writes.last()) else { break };
@@ -185,6 +188,10 @@ pub(crate) async fn stage(
             let id = PieceId { txn, piece: no, key: first.key.clone(), deadline };
             staged.sent.push(Sent { id, last: last.key.clone() });
             let anchor = &staged.sent[0].id;
+            if !anchored {
+                // Not only behind the answer: a session may wait for long until it is polled again.
+                staged.heartbeat = Some(Heartbeat::begin(coordinator, anchor.clone()));
+            }
             let mut pieces = vec![PieceRef { piece: anchor.piece, key: anchor.key.clone() }];
             pieces.extend((anchor.piece != no).then_some(own));
             let piece = Piece {
@@ -204,11 +211,7 @@ pub(crate) async fn stage(
         }
         match under_way.next().await {
             None => return Ok(staged),
-            Some(Ok((_, End::Staged))) => {
-                if staged.heartbeat.is_none() {
-                    staged.heartbeat = Some(Heartbeat::begin(coordinator, staged.sent[0].id.clone()));
-                }
-            }
+            Some(Ok((_, End::Staged))) => anchored = true,
             Some(Ok((no, End::Split(writes)))) => {
                 staged.sent.retain(|s| s.id.piece as usize != no);
                 rest.again.extend(writes);

@@ -16,7 +16,8 @@ use super::{Gateway, Heard, goes_on, gone, rest};
 use crate::options::Fault;
 use crate::world::{Found, World};
 
-const ROWS: u64 = 300;
+/// Few: with one row a piece on a slow disk, every node must still write them all in the time that SIM8 allows.
+const ROWS: u64 = 20;
 const POINTS: i64 = 100;
 /// Guests leave after this at the latest.
 const STAY_MS_MAX: u64 = 4_000;
@@ -73,10 +74,10 @@ async fn compute(client: &mut Client, random: &SplitMix64) -> Result<Result<(), 
 async fn read_slowly(client: &mut Client, random: &SplitMix64) -> Result<Result<(), Found>, Error> {
     let mut slow = Slow { random, rows: 0, points: 0, read: 0 };
     client
-        .run_into("SELECT g.points, repeat('x', 100) FROM guests g, generate_series(1, 20)", &[], &mut slow)
+        .run_into("SELECT g.points, repeat('x', 100) FROM guests g, generate_series(1, 300)", &[], &mut slow)
         .await?;
     let (rows, points) = (slow.rows, slow.points);
-    if (rows, points) == (20 * ROWS as i64, 20 * ROWS as i64 * POINTS) {
+    if (rows, points) == (300 * ROWS as i64, 300 * ROWS as i64 * POINTS) {
         return Ok(Ok(()));
     }
     Ok(Err(Found::new("SIM1", format!("a slow reader got {rows} rows with {points} points"))))
