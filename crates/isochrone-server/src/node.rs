@@ -230,7 +230,8 @@ impl Node {
         let id = identity.node;
         let alone = identity.is_alone();
         let clock = Arc::new(Hlc::new(env.clock.clone(), Timestamp::MIN));
-        let open = || Shards::open(engine.clone(), id, clock.clone(), tuning.shard.clone());
+        let config = isochrone_shard::Config { memory: env.memory.clone(), ..tuning.shard.clone() };
+        let open = || Shards::open(engine.clone(), id, clock.clone(), config.clone());
         let mut shards = open()?;
         let staging = Staging { disk: env.disk.clone(), dir: snapshots.clone() };
         reinstall(&shards, &staging, &log)?;

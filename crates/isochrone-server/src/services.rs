@@ -317,7 +317,15 @@ impl NodeServices for Services {
         let (log, node) = (self.log.clone(), self.node);
         Box::pin(async move {
             // Reads whole segments: not on a thread that serves others.
-            let read = tokio::task::spawn_blocking(move || newest_records(&log, node, max)).await;
+            const SEGMENT_BYTES: usize = 64 << 20;
+            let budget = &self.local.shards().config().memory;
+            let mut memory = budget.account();
+            memory.grow(SEGMENT_BYTES.min(budget.share())).map_err(Error::OutOfMemory)?;
+            let read = tokio::task::spawn_blocking(move || {
+                let _memory = memory;
+                newest_records(&log, node, max)
+            })
+            .await;
             read.map_err(|e| Error::Internal(e.to_string()))?
         })
     }

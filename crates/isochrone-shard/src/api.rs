@@ -281,6 +281,9 @@ pub enum Error {
     /// The node's storage has stopped; nothing more will be acknowledged until it is restarted.
     #[error("storage stopped: {0}")]
     Stopped(String),
+    /// The node that was asked has no room for a large value. Nothing was done.
+    #[error(transparent)]
+    OutOfMemory(isochrone_base::memory::OutOfMemory),
 }
 
 fn led_by(leader: Option<NodeId>) -> String {

@@ -1,9 +1,11 @@
 //! The times that a shard lives by. All are about speed and how soon things are cleaned up; none is needed for safety.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::LogIndex;
 use isochrone_base::ids::INIT_INDEX;
+use isochrone_base::memory::Budget;
 
 /// Settings of a node's shards.
 #[derive(Clone, Debug)]
@@ -38,6 +40,8 @@ pub struct Config {
     /// The right half of a split begins its log behind this index. Default [`INIT_INDEX`]; 0 only under a log layer
     /// that cannot begin anywhere but at the first index.
     pub born_at: LogIndex,
+    /// Pays for large values that clients read. Default: no limit.
+    pub memory: Arc<Budget>,
 }
 
 impl Default for Config {
@@ -56,6 +60,7 @@ impl Default for Config {
             tombstones_crowded: 200_000,
             floor_lag_crowded: Duration::from_secs(5),
             born_at: INIT_INDEX,
+            memory: Budget::unlimited(),
         }
     }
 }

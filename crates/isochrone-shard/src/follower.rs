@@ -227,7 +227,7 @@ impl Shard {
             }
             self.may_follow(&mut g, who, &KeyRange::point(key))?;
         }
-        let version = mvcc::get_at(&*self.engine, key, who.ts).map_err(storage)?;
+        let version = mvcc::get_at(&self.reader(), key, who.ts).map_err(storage)?;
         self.followed(who)?;
         Ok(version.and_then(|v| v.value.map(|value| Seen { value, ts: v.ts })))
     }

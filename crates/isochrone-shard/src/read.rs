@@ -14,8 +14,10 @@
 //! prepare that the reader meets first and waits for. The clock is looked at under the mutex, after what was resolved
 //! meanwhile has moved it. So where clocks agree the window costs nothing, however wide their error bounds are.
 
+use std::sync::Arc;
+
 use isochrone_base::{KeyRange, Timestamp, TxnId, bank};
-use isochrone_storage::mvcc;
+use isochrone_storage::{Counted, Reader, Snapshot, mvcc};
 
 use crate::api::{Error, Page, ReadAs, ReadSpan, Seen};
 use crate::shard::{Blocked, Inner, Shard, Standing};
@@ -33,7 +35,10 @@ pub(crate) enum Step<T> {
 }
 
 pub(crate) fn storage(e: isochrone_storage::Error) -> Error {
-    Error::Stopped(e.to_string())
+    match e {
+        isochrone_storage::Error::OutOfMemory(e) => Error::OutOfMemory(e),
+        e => Error::Stopped(e.to_string()),
+    }
 }
 
 fn stops(who: ReadAs) -> impl Fn(&Standing) -> bool {
@@ -65,6 +70,11 @@ fn met(g: &mut Inner, who: ReadAs, hash: u64, by: &Standing) -> Result<Blocked, 
 }
 
 impl Shard {
+    /// The engine, for reads of clients.
+    pub(crate) fn reader(&self) -> impl Reader {
+        Counted(&*self.engine, &self.config.memory)
+    }
+
     fn may_read(&self, g: &mut Inner, ts: Timestamp) -> Result<Result<u64, Step<()>>, Error> {
         let Some(term) = self.served(g)? else { return Ok(Err(Step::Blocked(self.wait_serving(g)))) };
         if ts < g.repl.gc_threshold {
@@ -105,18 +115,18 @@ impl Shard {
             (who, term)
         };
         let version = if who.uncertain_to > who.ts {
-            let newest = mvcc::get_newest(&*self.engine, key).map_err(storage)?;
+            let newest = mvcc::get_newest(&self.reader(), key).map_err(storage)?;
             match newest {
                 Some(v) if v.ts > who.ts => {
                     if mvcc::changed_in(&*self.engine, key, who.ts, who.uncertain_to).map_err(storage)? {
                         return Err(Error::Uncertain(v.ts.min(who.uncertain_to)));
                     }
-                    mvcc::get_at(&*self.engine, key, who.ts).map_err(storage)?
+                    mvcc::get_at(&self.reader(), key, who.ts).map_err(storage)?
                 }
                 newest => newest,
             }
         } else {
-            mvcc::get_at(&*self.engine, key, who.ts).map_err(storage)?
+            mvcc::get_at(&self.reader(), key, who.ts).map_err(storage)?
         };
         if let Some(blocked) = self.still_serving(term, who.ts)? {
             return Ok(Step::Blocked(blocked));
@@ -175,7 +185,7 @@ impl Shard {
         if !unchanged {
             // Something became visible since: the span is recorded now, so that what is read now stays. (What is
             // in the engine and not yet counted in `visible` still stands on its keys, S2.)
-            let rest = page.rest.take();
+            let rest = std::mem::take(&mut page).rest;
             page = self.page(who, &looked_at, reverse, rows_max, bytes_max)?;
             page.rest = join(page.rest, rest, reverse);
         }
@@ -211,7 +221,8 @@ impl Shard {
     ) -> Result<Page, Error> {
         /// Deleted rows that one page passes: it takes a bounded time, and may be empty.
         const SKIPS_MAX: usize = 4_096;
-        let snapshot = self.engine.snapshot();
+        let snapshot: Arc<dyn Snapshot> =
+            Arc::new(Counted(self.engine.snapshot(), self.config.memory.clone()));
         let mut rows = mvcc::scan_at(&snapshot, here, who.ts, reverse).skipping_at_most(SKIPS_MAX);
         let mut page = Page::default();
         let mut bytes = 0;

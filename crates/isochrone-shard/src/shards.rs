@@ -164,6 +164,11 @@ pub struct Shards {
 }
 
 impl Shards {
+    /// The settings that they were opened with.
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
     /// The shards of a new cluster: system and catalog in the first, user tables in the second (design D17), all with
     /// the same voters.
     pub fn initial(voters: &[NodeId]) -> Vec<NewShard> {

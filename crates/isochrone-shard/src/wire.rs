@@ -13,6 +13,7 @@
 use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put_u64};
+use isochrone_base::memory::{Bound, OutOfMemory};
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, PieceNo, ShardId, Timestamp, TxnId, Value};
 
 use crate::api::{
@@ -543,6 +544,16 @@ fn put_error(out: &mut Vec<u8>, e: &Error) {
             out.push(9);
             put_text(out, why);
         }
+        Error::OutOfMemory(e) => {
+            out.push(11);
+            put_u64(out, e.asked as u64);
+            put_u64(out, e.limit as u64);
+            out.push(match e.of {
+                Bound::Share => 0,
+                Bound::Node => 1,
+                Bound::Process => 2,
+            });
+        }
         Error::Stopped(why) => {
             out.push(10);
             put_text(out, why);
@@ -562,6 +573,16 @@ fn take_error(r: &mut Reader) -> Result<Error, DecodeError> {
         8 => Error::Ambiguous(take_text(r)?),
         9 => Error::Invalid(take_text(r)?),
         10 => Error::Stopped(take_text(r)?),
+        11 => Error::OutOfMemory(OutOfMemory {
+            asked: usize::try_from(r.u64()?).unwrap_or(usize::MAX),
+            limit: usize::try_from(r.u64()?).unwrap_or(usize::MAX),
+            of: match r.u8()? {
+                0 => Bound::Share,
+                1 => Bound::Node,
+                2 => Bound::Process,
+                _ => return Err(DecodeError::Invalid("kind of a memory limit")),
+            },
+        }),
         _ => return Err(DecodeError::Invalid("kind of a shard error")),
     })
 }
@@ -572,6 +593,7 @@ impl Response {
         match self {
             Response::Prepared(Prepared::Staged)
             | Response::Anchor(AnchorReply::Alive)
+            | Response::Error(Error::OutOfMemory(_))
             | Response::Record(Record::Staged) => VERSION_STAGED,
             _ => VERSION,
         }
@@ -842,6 +864,11 @@ mod tests {
             ts().prop_map(Error::Uncertain),
             ".*".prop_map(Error::Conflict),
             Just(Error::Deadlock),
+            any::<(usize, usize)>().prop_map(|(asked, limit)| Error::OutOfMemory(OutOfMemory {
+                asked,
+                limit,
+                of: Bound::Node
+            })),
             any::<u64>().prop_map(|ns| Error::LockTimeout(Duration::from_nanos(ns))),
             (ts(), ts()).prop_map(|(ts, threshold)| Error::BelowThreshold { ts, threshold }),
             ".*".prop_map(Error::NotServed),

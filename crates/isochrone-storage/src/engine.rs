@@ -9,8 +9,11 @@
 //! on until memory is full, every later flush repeats the first error. There is no retry: after a failed fsync
 //! nobody knows what the disk holds.
 
+use std::borrow::Borrow;
+use std::ops::Deref;
 use std::sync::Arc;
 
+use isochrone_base::memory::Budget;
 use isochrone_base::{Bytes, ClusterVersion, KeyRange};
 
 use crate::{Result, WriteBatch};
@@ -36,7 +39,36 @@ pub trait Reader: Send + Sync {
     /// All keys of the range with their values, ascending, or descending if `reverse`. An engine scans the state
     /// that is the latest at the time of the call. Opening a scan costs microseconds: for one key use [`Reader::get`].
     fn scan(&self, range: &KeyRange, reverse: bool) -> ScanIter;
+
+    /// What pays for large values that are put together from this reader's rows; see [`Counted`].
+    fn budget(&self) -> Option<&Arc<Budget>> {
+        None
+    }
 }
+
+/// A reader for clients: a large value counts against the budget for as long as it lives, and is refused where there is no
+/// room ([`crate::Error::OutOfMemory`]).
+pub struct Counted<R, B>(pub R, pub B);
+
+impl<R, B> Reader for Counted<R, B>
+where
+    R: Deref<Target: Reader> + Send + Sync,
+    B: Borrow<Arc<Budget>> + Send + Sync,
+{
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        self.0.get(key)
+    }
+
+    fn scan(&self, range: &KeyRange, reverse: bool) -> ScanIter {
+        self.0.scan(range, reverse)
+    }
+
+    fn budget(&self) -> Option<&Arc<Budget>> {
+        Some(self.1.borrow())
+    }
+}
+
+impl Snapshot for Counted<Arc<dyn Snapshot>, Arc<Budget>> {}
 
 /// A fixed published state. Holding one keeps overwritten data in memory and on disk: seconds, not hours.
 pub trait Snapshot: Reader {}

@@ -29,6 +29,9 @@ pub enum Error {
     /// A flush or compaction failed earlier. What was flushed before is durable, nothing more will be.
     #[error("storage stopped after a failed flush or compaction: {0}")]
     Poisoned(Arc<Error>),
+    /// There is no room for a large value that a client reads. Nothing is wrong with the engine.
+    #[error(transparent)]
+    OutOfMemory(#[from] isochrone_base::memory::OutOfMemory),
     /// The directory holds something else.
     #[error("{path} is not a storage directory of isochrone: {why}")]
     NotOurs {

@@ -356,5 +356,6 @@ pub(crate) fn not_committed(error: api::Error) -> Error {
         api::Error::NotServed(why) | api::Error::Ambiguous(why) => Error::Unavailable(why),
         api::Error::Invalid(why) => Error::Internal(why),
         api::Error::Stopped(why) => Error::Stopped(why),
+        api::Error::OutOfMemory(e) => Error::OutOfMemory(e),
     }
 }

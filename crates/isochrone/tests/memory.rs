@@ -23,9 +23,10 @@ const ROWS: u64 = 10_000;
 /// Who reads single rows.
 const POINT_READERS: usize = 8;
 /// Who asks for millions of rows and takes a few in a second.
-const SLOW_READERS: usize = 150;
+const SLOW_READERS: usize = 142;
 /// Statements, each with its number of clients; `$n` becomes a number that was not used before.
-const HEAVY: [(usize, &str); 9] = [
+const HEAVY: [(usize, &str); 10] = [
+    (8, "SELECT v FROM big WHERE id = -1"),
     (6, "SELECT g, md5(g::text) FROM generate_series(1, 3000000) g ORDER BY 2"),
     (6, "SELECT g, count(*) FROM generate_series(1, 3000000) g GROUP BY g"),
     (6, "SELECT count(*) FROM generate_series(1, 3000000) a JOIN generate_series(1, 3000000) b ON a = b"),
@@ -143,7 +144,7 @@ async fn two_hundred_clients_do_not_end_a_small_node() {
     let client = server.connect().await;
     let tables = format!(
         "CREATE TABLE k (id int PRIMARY KEY, v int); CREATE TABLE big (id int PRIMARY KEY, v text);
-         INSERT INTO k SELECT g, g FROM generate_series(1, {ROWS}) g"
+         INSERT INTO k SELECT g, g FROM generate_series(1, {ROWS}) g; INSERT INTO big VALUES (-1, repeat('x', 40000000))"
     );
     client.batch_execute(&tables).await.expect("small tables fit");
     let alone = point_reads(&server, Duration::from_secs(3)).await;

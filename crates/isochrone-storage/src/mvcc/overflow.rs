@@ -13,6 +13,7 @@
 //! 2. `id` tells the values of one key apart. It is the commit timestamp.
 
 use isochrone_base::codec::DecodeError;
+use isochrone_base::memory::{Account, Budget, SMALL_BYTES};
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, limits, ordered, range::prefix_end};
 
 use super::Space;
@@ -27,6 +28,18 @@ pub(super) struct Overflow {
     pub(super) id: Timestamp,
     /// Length of the value.
     pub(super) bytes: u64,
+}
+
+/// A value that was put together, and what pays for it.
+struct Assembled {
+    bytes: Vec<u8>,
+    _memory: Option<Account>,
+}
+
+impl AsRef<[u8]> for Assembled {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 /// What all parts of a key's values begin with.
@@ -109,6 +122,13 @@ impl Overflow {
     pub(super) fn read<R: Reader + ?Sized>(self, reader: &R, key: &[u8]) -> Result<Option<Bytes>> {
         let prefix = self.prefix(key);
         let length = usize::try_from(self.bytes).unwrap_or(usize::MAX);
+        let mut memory = reader.budget().filter(|_| length > SMALL_BYTES).map(Budget::account);
+        if let Some(account) = &mut memory {
+            // Whoever reads it decodes it, or sends it to another node: one more copy.
+            account.budget().admit(length.saturating_mul(2))?;
+            account.budget().settle();
+            account.grow(length)?;
+        }
         let mut out = Vec::with_capacity(length.min(limits::VALUE_BYTES_MAX));
         for (number, row) in (0u32..).zip(reader.scan(&KeyRange::prefix(&prefix), false)) {
             let (physical, part) = row?;
@@ -117,6 +137,6 @@ impl Overflow {
             }
             out.extend_from_slice(&part);
         }
-        Ok((out.len() == length).then(|| out.into()))
+        Ok((out.len() == length).then(|| Bytes::from_owner(Assembled { bytes: out, _memory: memory })))
     }
 }
