@@ -89,7 +89,7 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
 }
 
 /// Nanoseconds between two tries to give memory back: one takes milliseconds.
-const TRIM_EVERY_NS: u64 = 1_000_000_000;
+const TRIM_EVERY_NS: u64 = 200_000_000;
 
 /// This process, as Linux counts it.
 pub struct ThisProcess {

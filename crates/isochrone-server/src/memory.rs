@@ -81,15 +81,19 @@ impl Parts {
     }
 }
 
-/// Returns freed memory to the operating system 1, 2, 4 .. 32 seconds after large work: a large commit frees its last bytes
-/// long after its client was answered. Never ends.
+/// Returns freed memory to the operating system. The allocator keeps it for the thread that had it, while a commit moves its
+/// bytes from thread to thread, long after its client was answered. So this trims whenever the process is above its limit, and
+/// about 1, 2, 4 .. 32 seconds after large work. Never ends.
 pub(crate) async fn trim_after_large_work(budget: Arc<Budget>) {
-    const QUIET_SECONDS_MAX: u32 = 32;
-    let mut quiet = QUIET_SECONDS_MAX;
+    const TICKS_A_SECOND: u32 = 16;
+    const QUIET_TICKS_MAX: u32 = 32 * TICKS_A_SECOND;
+    let mut quiet = QUIET_TICKS_MAX;
     loop {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        let ticks = if quiet < QUIET_TICKS_MAX { 1 } else { TICKS_A_SECOND / 2 };
+        tokio::time::sleep(Duration::from_secs(1) * ticks / TICKS_A_SECOND).await;
         quiet = if budget.had_large_work() { 0 } else { quiet.saturating_add(1) };
-        if quiet.is_power_of_two() && quiet <= QUIET_SECONDS_MAX {
+        let due = quiet.is_power_of_two() && (TICKS_A_SECOND..=QUIET_TICKS_MAX).contains(&quiet);
+        if due || budget.overrun().is_some() {
             let budget = budget.clone();
             drop(tokio::task::spawn_blocking(move || budget.trim()));
         }

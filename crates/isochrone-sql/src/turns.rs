@@ -50,6 +50,8 @@ const LIGHT_TICKS: u32 = 2;
 const SPENT_TICKS_MAX: u32 = 32;
 /// The node is busy while short statements are polled once a tick for each processor, on average over so many ticks.
 const LOAD_TICKS: u64 = 64;
+/// MEM5 spares work that has used up fewer turns: the kernel may only have kept its thread waiting.
+const LONG_TURNS: u32 = 4;
 /// MEM5 acts one part in so many above the limit, so that accounts are refused first.
 const OVERRUN_PART: usize = 16;
 
@@ -102,7 +104,8 @@ impl Processors {
             let (running, since) = (polls % 2 == 1, polls - std::mem::replace(seen, polls));
             if running {
                 seat.spent.store(seat.spent().saturating_add(1), Ordering::Relaxed);
-                if since == 0 {
+                if since == 0 && !seat.interrupt.is_due() {
+                    seat.turns.fetch_add(1, Ordering::Relaxed);
                     seat.interrupt.set_due(true);
                 }
             }
@@ -133,7 +136,8 @@ fn monitor(processors: &Weak<Processors>, count: usize, runtime: &Handle) {
             // MEM5.
             match shared.memory.overrun().filter(|o| o.asked > o.limit / OVERRUN_PART) {
                 Some(overrun) if overrun.asked > overrun_min + SMALL_BYTES => {
-                    long.iter().for_each(|seat| seat.activity.cancel().out_of_memory(overrun));
+                    let guilty = long.iter().filter(|seat| seat.turns.load(Ordering::Relaxed) >= LONG_TURNS);
+                    guilty.for_each(|seat| seat.activity.cancel().out_of_memory(overrun));
                     overrun_min = overrun.asked;
                 }
                 other => overrun_min = overrun_min.min(other.map_or(0, |o| o.asked)),
@@ -160,6 +164,8 @@ pub struct Seat {
     polls: AtomicU64,
     /// Ticks at which it was found computing, lately.
     spent: AtomicU32,
+    /// Turns that its present work has used up.
+    turns: AtomicU32,
     permit: Mutex<Option<Permit>>,
 }
 
@@ -172,6 +178,7 @@ impl Seat {
             activity: activity.clone(),
             polls: AtomicU64::new(0),
             spent: AtomicU32::new(0),
+            turns: AtomicU32::new(0),
             permit: Mutex::default(),
         });
         let turns: Weak<Seat> = Arc::downgrade(&seat);
@@ -187,6 +194,7 @@ impl Seat {
     pub(crate) async fn run<F: Future>(&self, work: F) -> F::Output {
         let mut work = pin!(work);
         let mut waiting = None;
+        self.turns.store(0, Ordering::Relaxed);
         if self.spent() > 0 {
             self.spent.store(self.spent().min(SPENT_TICKS_MAX) / 2, Ordering::Relaxed);
             // A script or pipeline of short statements never waits by itself.

@@ -297,6 +297,7 @@ impl Session {
             let given = end - *at;
             for row in &rows[*at..end] {
                 sink.row(row)?;
+                sink.ready().await?;
             }
             *at = end;
             return Ok(Outcome::Complete(format!("SELECT {given}")));
