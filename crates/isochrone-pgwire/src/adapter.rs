@@ -53,6 +53,9 @@ impl Session for SqlSession {
             }
         }))
     }
+    fn cursor(&self, name: &str) -> Option<Vec<OutputColumn>> {
+        self.cursor_columns(name).ok().flatten()
+    }
     fn account(&self) -> Account {
         self.activity().account()
     }

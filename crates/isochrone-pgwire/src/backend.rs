@@ -86,6 +86,10 @@ pub trait Session: Send + 'static {
     fn parameter_types(statement: &Self::Statement) -> Vec<Type>;
     /// The columns of its result; `None` when it has no rows.
     fn columns(statement: &Self::Statement) -> Option<&[OutputColumn]>;
+    /// The columns of the SQL cursor of this name, which clients describe as a portal.
+    fn cursor(&self, _name: &str) -> Option<Vec<OutputColumn>> {
+        None
+    }
     /// Gives a statement its parameters, as many as it has, each of its type or NULL.
     fn bind(
         &mut self,

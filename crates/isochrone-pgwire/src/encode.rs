@@ -68,6 +68,7 @@ pub(crate) fn error(out: &mut Vec<u8>, severity: Severity, e: &Error) {
             (b't', &e.table),
             (b'c', &e.column),
             (b'n', &e.constraint),
+            (b'R', &e.routine.map(str::to_owned)),
         ];
         for (tag, text) in optional {
             if let Some(text) = text {

@@ -314,10 +314,12 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
                 encode::parameter_description(out, &statement.parameters);
                 describe_rows(out, S::columns(&statement.inner), |_| false);
             }
-            (Target::Portal, name) => {
-                let portal = self.names.portal(name)?;
-                describe_rows(out, S::columns(&portal.statement.inner), |i| portal.formats.binary(i));
-            }
+            (Target::Portal, name) => match self.names.portal(name) {
+                Ok(portal) => {
+                    describe_rows(out, S::columns(&portal.statement.inner), |i| portal.formats.binary(i))
+                }
+                Err(none) => describe_rows(out, Some(&self.session.cursor(name).ok_or(none)?), |_| false),
+            },
         }
         Ok(())
     }

@@ -219,6 +219,8 @@ pub struct ErrorFields {
     pub column: Option<String>,
     /// The constraint that was violated.
     pub constraint: Option<String>,
+    /// PostgreSQL's routine for this error, where drivers act on its name.
+    pub routine: Option<&'static str>,
 }
 
 /// An SQL error: one word wide, so that results stay small.
@@ -272,6 +274,7 @@ impl Error {
             table: None,
             column: None,
             constraint: None,
+            routine: None,
         }))
     }
 
@@ -303,6 +306,12 @@ impl Error {
     /// Names the column concerned.
     pub fn with_column(mut self, column: impl Into<String>) -> Error {
         self.0.column = Some(column.into());
+        self
+    }
+
+    /// Names the routine; see [`ErrorFields::routine`].
+    pub fn with_routine(mut self, routine: &'static str) -> Error {
+        self.0.routine = Some(routine);
         self
     }
 

@@ -120,6 +120,9 @@ impl Dialect for Grammar {
         left: &Expr,
         precedence: u8,
     ) -> Option<Result<Expr, ParserError>> {
+        if let Some(list) = list_of_subqueries(parser, left) {
+            return Some(list);
+        }
         let line = match left {
             Expr::BinaryOp { op, .. } if is_comparison(op) => Precedence::Eq,
             Expr::Like { .. } | Expr::ILike { .. } | Expr::SimilarTo { .. } | Expr::Between { .. } => {
@@ -181,6 +184,33 @@ impl Dialect for Grammar {
         supports_comma_separated_trim supports_xml_expressions supports_aliased_function_args
         supports_comment_optimizer_hint
     }
+}
+
+/// `[NOT] IN ((SELECT ..), ..)`: the parser takes the first item for the whole subquery, and fails behind it.
+fn list_of_subqueries(parser: &mut Parser, left: &Expr) -> Option<Result<Expr, ParserError>> {
+    let is = |token: &Token, keyword| matches!(token, Token::Word(w) if w.keyword == keyword);
+    let all = (parser.index()..).map(|i| &parser.token_at(i).token);
+    let mut tokens =
+        all.filter(|t| !matches!(t, Token::Whitespace(_))).take_while(|t| **t != Token::EOF).peekable();
+    let negated = tokens.next_if(|t| is(t, Keyword::NOT)).is_some();
+    tokens.next_if(|t| is(t, Keyword::IN))?;
+    tokens.next_if_eq(&&Token::LParen)?;
+    tokens.next_if_eq(&&Token::LParen)?;
+    tokens.next_if(|t| is(t, Keyword::SELECT))?;
+    let mut open = 1;
+    while open > 0 {
+        match tokens.next()? {
+            Token::LParen => open += 1,
+            Token::RParen => open -= 1,
+            _ => {}
+        }
+    }
+    tokens.next_if(|t| !matches!(t, Token::RParen | Token::Word(_)))?;
+    (0..2 + usize::from(negated)).for_each(|_| parser.advance_token());
+    Some(parser.parse_comma_separated(Parser::parse_expr).and_then(|list| {
+        parser.expect_token(&Token::RParen)?;
+        Ok(Expr::InList { expr: Box::new(left.clone()), list, negated })
+    }))
 }
 
 fn is_comparison(op: &BinaryOperator) -> bool {

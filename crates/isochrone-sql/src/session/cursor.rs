@@ -3,13 +3,11 @@
 //! A cursor is a portal with a name. One WITH HOLD keeps its rows, all of them, in memory when its transaction
 //! commits, and is bounded by [`HELD_ROWS_MAX`] and by the memory that a statement may hold.
 
-use std::sync::Arc;
-
 use isochrone_base::memory::Account;
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::portal::{Portal, PortalState};
-use super::utility::{Fetch, Statement};
+use super::utility::Fetch;
 use super::{NAMED_MAX, Session};
 use crate::exec::ROW_BYTES;
 use crate::face::{OutputColumn, RowSink, TxnStatus};
@@ -88,7 +86,13 @@ fn unknown(name: &str) -> Error {
 }
 
 impl Session {
-    pub(super) async fn declare(&mut self, name: &str, hold: bool, body: &str) -> Result<(), Error> {
+    pub(super) async fn declare(
+        &mut self,
+        name: &str,
+        hold: bool,
+        body: &str,
+        outer: &Portal,
+    ) -> Result<(), Error> {
         if self.cursors.contains_key(name) {
             return Err(Error::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
         }
@@ -101,15 +105,11 @@ impl Session {
                 "DECLARE CURSOR can only be used in transaction blocks",
             ));
         }
-        let statement = self.parse_text(body)?;
-        if !matches!(statement, Statement::Query(_)) {
-            return Err(Error::syntax("DECLARE CURSOR needs a query"));
-        }
-        let prepared = self.prepare_statement(body.into(), Some(Arc::new(statement)), Vec::new())?;
+        let prepared = self.prepare_inner(body, "DECLARE", outer.parameter_types())?;
         if prepared.columns.is_none() {
             return Err(Error::syntax("DECLARE CURSOR needs a query"));
         }
-        let mut portal = Portal { prepared, params: Arc::from([]), state: PortalState::Start };
+        let mut portal = Portal { prepared, params: outer.params.clone(), state: PortalState::Start };
         let mut memory = None;
         if hold {
             // Read now: what other transactions do later must not show.
@@ -125,7 +125,8 @@ impl Session {
         Ok(())
     }
 
-    pub(super) fn cursor_columns(&self, name: &str) -> Result<Option<Vec<OutputColumn>>, Error> {
+    /// The columns of a cursor that DECLARE made; 34000 when there is none.
+    pub fn cursor_columns(&self, name: &str) -> Result<Option<Vec<OutputColumn>>, Error> {
         self.cursors.get(name).map(|c| c.portal.prepared.columns.clone()).ok_or_else(|| unknown(name))
     }
 

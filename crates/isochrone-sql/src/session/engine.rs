@@ -448,6 +448,7 @@ impl Session {
         &mut self,
         prepared: &Arc<Prepared>,
         explain: &Explain,
+        params: Vec<Datum>,
     ) -> Result<Vec<String>, Error> {
         let planned = self.lock_plan(prepared).await?;
         if !explain.analyze {
@@ -455,7 +456,7 @@ impl Session {
         }
         self.admit(&planned, false).await?;
         let began = self.db.env().clock.monotonic_ns();
-        let cursor = Cursor::new(planned.plan.clone(), Vec::new(), self.activity.account());
+        let cursor = Cursor::new(planned.plan.clone(), params, self.activity.account());
         let mut running = Running { cursor, planned: planned.clone(), owner: self.owner() };
         running.cursor.analyze();
         let mut nothing = Nothing;
@@ -487,7 +488,8 @@ fn check_same(prepared: &Prepared, plan: &Plan) -> Result<(), Error> {
         c.map(|c| c.iter().map(|c| c.ty).collect())
     };
     if types(prepared.columns()) != types(plan.columns()) {
-        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type"));
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type")
+            .with_routine("RevalidateCachedQuery"));
     }
     Ok(())
 }

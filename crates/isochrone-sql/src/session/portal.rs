@@ -49,6 +49,10 @@ impl Portal {
         &self.prepared
     }
 
+    pub(super) fn parameter_types(&self) -> Vec<Option<Type>> {
+        self.prepared.params.iter().copied().map(Some).collect()
+    }
+
     /// The columns of its result.
     pub fn columns(&self) -> Option<&[OutputColumn]> {
         self.prepared.columns()
@@ -163,7 +167,17 @@ impl Session {
                 let overlay = self.txn.as_ref().is_some_and(|t| t.ddl.overlay.is_some());
                 shareable = !bound && !overlay;
             }
-            Some(other) => prepared.columns = self.describe(other)?,
+            Some(other) => {
+                prepared.columns = self.describe(other)?;
+                let inner = match other {
+                    Statement::Declare { body, .. } => Some((body, "DECLARE")),
+                    Statement::Explain(explain) => Some((&explain.body, "EXPLAIN")),
+                    _ => None,
+                };
+                if let Some((body, of)) = inner.filter(|(body, _)| body.contains('$')) {
+                    prepared.params = self.prepare_inner(body, of, prepared.declared.clone())?.params.clone();
+                }
+            }
             None => {}
         }
         let prepared = Arc::new(prepared);
@@ -171,6 +185,22 @@ impl Session {
             self.db.plans().put(&prepared);
         }
         Ok(prepared)
+    }
+
+    /// Plans the query inside a DECLARE or EXPLAIN, whose parameters are those of the whole statement.
+    pub(super) fn prepare_inner(
+        &mut self,
+        body: &str,
+        of: &str,
+        declared: Vec<Option<Type>>,
+    ) -> Result<Arc<Prepared>, Error> {
+        let statement @ Statement::Query(_) = self.parse_text(body)? else {
+            return Err(match of {
+                "DECLARE" => Error::syntax("DECLARE CURSOR needs a query"),
+                _ => Error::unsupported(format!("{of} of this statement")),
+            });
+        };
+        self.prepare_statement(body.into(), Some(Arc::new(statement)), declared)
     }
 
     /// Gives a statement its parameters (Bind).

@@ -376,7 +376,7 @@ impl Session {
                 Ok(Outcome::Complete(tag.to_string()))
             }
             Statement::Explain(explain) => {
-                let rows = self.explain(explain, last).await?;
+                let rows = self.explain(explain, portal, last).await?;
                 self.start_rows(portal, rows, "EXPLAIN", rows_max, sink).await
             }
             Statement::Vacuum { analyze, tables } => {
@@ -402,7 +402,7 @@ impl Session {
             Statement::Copy(copy) if copy.from => self.copy_from(copy, last).await,
             Statement::Copy(copy) => self.copy_to(copy, sink).await,
             Statement::Declare { name, hold, body } => {
-                self.declare(name, *hold, body).await?;
+                self.declare(name, *hold, body, portal).await?;
                 tag("DECLARE CURSOR")
             }
             Statement::Fetch { name, fetch, skip } => {
@@ -745,17 +745,14 @@ impl Session {
         }
     }
 
-    async fn explain(&mut self, explain: &Explain, last: bool) -> Result<Vec<Vec<Datum>>, Error> {
-        let statement = self.parse_text(&explain.body)?;
-        let Statement::Query(_) = &statement else {
-            return Err(Error::unsupported("EXPLAIN of this statement"));
-        };
-        let prepared =
-            self.prepare_statement(explain.body.as_str().into(), Some(Arc::new(statement)), Vec::new())?;
-        if !prepared.params.is_empty() {
-            return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
-        }
-        let mut lines = Box::pin(self.explain_plan(&prepared, explain)).await?;
+    async fn explain(
+        &mut self,
+        explain: &Explain,
+        outer: &Portal,
+        last: bool,
+    ) -> Result<Vec<Vec<Datum>>, Error> {
+        let prepared = self.prepare_inner(&explain.body, "EXPLAIN", outer.parameter_types())?;
+        let mut lines = Box::pin(self.explain_plan(&prepared, explain, outer.params.to_vec())).await?;
         // Where COMMIT waits for the clock (R24), it belongs to what the statement costs: it comes before the answer.
         let waits = self.txn.as_ref().and_then(|t| t.waits.clone());
         if let Some(waits) = waits.filter(|_| explain.analyze && last && self.status == TxnStatus::Idle) {
