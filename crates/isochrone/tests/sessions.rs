@@ -1,4 +1,5 @@
 //! Sessions of a real node beside each other: none keeps the others waiting, and each can be seen and ended.
+#![allow(clippy::disallowed_methods, reason = "measures a real process")]
 
 mod common;
 
