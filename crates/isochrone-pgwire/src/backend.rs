@@ -19,7 +19,7 @@ use isochrone_types::{Datum, Error, Type};
 pub struct ClientInfo {
     /// The user's name.
     pub user: String,
-    /// The database's name: exists.
+    /// The database's name. The backend answers 3D000 if it has none of that name.
     pub database: String,
     /// Where it is, if it came over a socket.
     pub address: Option<SocketAddr>,

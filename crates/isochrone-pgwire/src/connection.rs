@@ -255,7 +255,6 @@ where
             .with_hint("Connect from the same machine, or start the server with --insecure."),
         ));
     }
-    startup::check_database(&client.database).map_err(Failure::Fatal)?;
     let permit = Arc::clone(&shared.connections).try_acquire_owned().map_err(|_| {
         Failure::Fatal(Error::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already"))
     })?;

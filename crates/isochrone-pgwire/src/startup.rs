@@ -10,9 +10,6 @@ use crate::error::protocol;
 use crate::frontend::Reader;
 use crate::limits::STARTUP_PACKET_BYTES_MAX;
 
-/// The one database there is.
-pub(crate) const DATABASE: &str = "isochrone";
-
 const CANCEL_REQUEST: i32 = (1234 << 16) | 5678;
 const SSL_REQUEST: i32 = (1234 << 16) | 5679;
 const GSSENC_REQUEST: i32 = (1234 << 16) | 5680;
@@ -105,19 +102,10 @@ fn startup(version: i32, mut r: Reader<'_>) -> Result<Startup, Error> {
             "no PostgreSQL user name specified in startup packet",
         ));
     }
-    // As in PostgreSQL, the database defaults to the user's name; it is then refused like any other name.
+    // As in PostgreSQL, the database defaults to the user's name.
     startup.client.database =
         database.filter(|d| !d.is_empty()).unwrap_or_else(|| startup.client.user.clone());
     Ok(startup)
-}
-
-/// 3D000 unless it is the database there is.
-pub(crate) fn check_database(name: &str) -> Result<(), Error> {
-    if name == DATABASE {
-        return Ok(());
-    }
-    Err(Error::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
-        .with_hint(format!("The database of this server is named \"{DATABASE}\".")))
 }
 
 /// `-c name=value`, `-cname=value` and `--name=value`, separated by blanks; a backslash quotes the next character.
@@ -204,8 +192,6 @@ mod tests {
         let (Packet::Startup(s), _) = packet(&framed(3 << 16, b"user\0root\0\0")).unwrap().unwrap() else {
             panic!("not a startup")
         };
-        let refused = check_database(&s.client.database).unwrap_err();
-        assert_eq!(refused.sqlstate, SqlState::INVALID_CATALOG_NAME);
-        check_database(DATABASE).unwrap();
+        assert_eq!(s.client.database, s.client.user);
     }
 }

@@ -34,13 +34,7 @@ async fn login_and_negotiation() {
     assert_eq!(c.ask(&newer).await[..2], ["v 196608 _pq_.x ", "R 0"]);
 
     let mut c = Client::connect(server.addr).await;
-    assert_eq!(
-        c.login("other").await,
-        [
-            "E FATAL 3D000 database \"other\" does not exist [HThe database of this server is named \"isochrone\".]",
-            "closed"
-        ]
-    );
+    assert_eq!(c.login("other").await[0], "R 0", "the backend says which databases there are");
     let mut c = Client::connect(server.addr).await;
     let refused = c.ask(&startup(3 << 16, &[("user", "nobody"), ("database", "isochrone")])).await;
     assert_eq!(refused, ["E FATAL 28000 role \"nobody\" does not exist", "closed"]);

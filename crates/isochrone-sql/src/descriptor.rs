@@ -146,6 +146,11 @@ impl IndexDescriptor {
         self.keys.values().filter_map(|k| k.expression.as_ref().map(|(text, _)| text)).chain(&self.predicate)
     }
 
+    /// Ids of its keys (0: an expression), then of the included columns.
+    pub fn column_ids(&self) -> impl Iterator<Item = u32> {
+        self.columns.iter().map(|c| c.0).chain(self.include.iter().copied())
+    }
+
     /// Has every row an entry, made of columns only?
     pub fn is_plain(&self) -> bool {
         self.texts().next().is_none()
@@ -196,6 +201,13 @@ pub struct ForeignKeyDescriptor {
     pub not_valid: bool,
     /// COMMENT ON CONSTRAINT.
     pub comment: Option<String>,
+}
+
+impl ForeignKeyDescriptor {
+    /// ON DELETE or ON UPDATE.
+    pub fn action(&self, deleted: bool) -> ReferentialAction {
+        if deleted { self.on_delete } else { self.on_update }
+    }
 }
 
 /// The comment on an object that has a descriptor of its own.
@@ -277,6 +289,27 @@ impl TableDescriptor {
     /// The same, to change them.
     pub fn named_indexes_mut(&mut self) -> impl Iterator<Item = &mut IndexDescriptor> {
         (!self.has_row_id()).then_some(&mut self.primary).into_iter().chain(&mut self.indexes)
+    }
+
+    /// The types of the keys of one of its indexes.
+    pub fn key_types(&self, index: &IndexDescriptor) -> impl Iterator<Item = Type> {
+        index
+            .columns
+            .iter()
+            .enumerate()
+            .filter_map(|(n, (id, _))| index.expression(n).map(|e| e.1).or(self.column(*id).map(|c| c.ty)))
+    }
+
+    /// Name and comment of a constraint.
+    pub fn constraint_mut(&mut self, name: &str) -> Option<(&mut String, &mut Option<String>)> {
+        let keys = std::iter::once(&mut self.primary)
+            .chain(&mut self.indexes)
+            .filter(|i| i.constraint)
+            .map(|i| (&mut i.name, &mut i.constraint_comment));
+        let checks = self.checks.iter_mut().map(|c| (&mut c.name, &mut c.comment));
+        keys.chain(checks)
+            .chain(self.foreign_keys.iter_mut().map(|k| (&mut k.name, &mut k.comment)))
+            .find(|(n, _)| *n == name)
     }
 
     /// The names of its constraints.

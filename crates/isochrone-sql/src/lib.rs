@@ -19,6 +19,7 @@ pub mod parse;
 mod parse_locks;
 pub mod pg_catalog;
 pub mod plan;
+pub mod references;
 pub mod relation;
 pub mod rows;
 pub mod session;

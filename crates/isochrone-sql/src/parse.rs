@@ -14,6 +14,7 @@
 pub(crate) mod clauses;
 mod depth;
 mod literals;
+pub(crate) mod marks;
 mod operators;
 
 use std::ops::Range;
@@ -145,6 +146,7 @@ fn on_its_stack<R>(
 
 fn statements(tokens: Vec<TokenWithSpan>, depth: Depth, places: &Places) -> Result<Vec<Parsed>, Error> {
     let tokens = clauses::rewrite(crate::parse_locks::rewrite(tokens))?;
+    let tokens = marks::rewrite(tokens, places.text);
 
     // One forward pass turns token locations into bytes, so that long scripts cost linear time.
     let mut offsets = OffsetCursor::new(places.text);
@@ -255,7 +257,7 @@ fn parse_location(at: &str) -> Option<Location> {
 }
 
 /// Locations to bytes for locations that only grow.
-struct OffsetCursor<'a> {
+pub(crate) struct OffsetCursor<'a> {
     text: &'a str,
     byte: usize,
     line: u64,
@@ -263,11 +265,11 @@ struct OffsetCursor<'a> {
 }
 
 impl<'a> OffsetCursor<'a> {
-    fn new(text: &'a str) -> Self {
+    pub fn new(text: &'a str) -> Self {
         OffsetCursor { text, byte: 0, line: 1, column: 1 }
     }
 
-    fn byte(&mut self, at: Location) -> usize {
+    pub fn byte(&mut self, at: Location) -> usize {
         for c in self.text[self.byte..].chars() {
             if (self.line, self.column) >= (at.line, at.column) {
                 break;

@@ -7,6 +7,7 @@
 //!   W3  Every value of a row is one of its column's type, modifier included: [`RowCodec::value`] makes no bytes of others,
 //!       and all that writes rows gets them from there. Rows that older versions damaged are found by [`damage`].
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::keyspace::index_prefix;
@@ -15,9 +16,11 @@ use isochrone_base::{Key, Value};
 use isochrone_types::fit::{Misfit, misfit};
 use isochrone_types::key::{decode_key, encode_key};
 use isochrone_types::row::{decode_row, encode_row};
-use isochrone_types::{Datum, Error, SqlState, Type};
+use isochrone_types::{Datum, Error, Settings, SqlState, Type};
 
+use crate::bind::formula::{Formula, Yields};
 use crate::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
+use crate::relation::CatalogView;
 
 /// Does the key encoding of a type forget something that equality does not see? Such key columns are stored in the
 /// value, too.
@@ -153,6 +156,12 @@ impl RowCodec {
         Ok(out.into())
     }
 
+    /// 23505 for a row whose primary key another row has. `creating`: the key is being made.
+    pub fn violation(&self, row: &[Datum], settings: &Settings, creating: bool) -> Error {
+        let values = self.key.iter().map(|(at, ty, _)| (row[*at].clone(), *ty));
+        unique_violation(&self.table, &self.table.primary, values, settings, creating)
+    }
+
     /// The whole row.
     pub fn decode(&self, key: &[u8], value: &[u8]) -> Result<Vec<Datum>, Error> {
         let mut row = self.absent.clone();
@@ -167,63 +176,127 @@ impl RowCodec {
     }
 }
 
+/// Where a key of an index comes from.
+#[derive(Clone, Debug)]
+enum KeySource {
+    Column(usize),
+    Computed(Formula),
+}
+
 /// Encodes the entries of an index.
 #[derive(Clone, Debug)]
 pub struct IndexCodec {
-    name: String,
-    unique: bool,
+    table: Arc<TableDescriptor>,
+    /// Position in the table's indexes.
+    at: usize,
     prefix: Key,
-    columns: Vec<KeyColumn>,
+    keys: Vec<(KeySource, Type, bool)>,
+    predicate: Option<Formula>,
 }
 
 impl IndexCodec {
-    /// For an index of a table.
-    pub fn new(table: &TableDescriptor, index: &IndexDescriptor) -> Result<IndexCodec, Error> {
+    /// For the secondary index at this position.
+    pub fn new(
+        table: &Arc<TableDescriptor>,
+        at: usize,
+        catalog: &dyn CatalogView,
+    ) -> Result<IndexCodec, Error> {
+        let index = &table.indexes[at];
+        let key =
+            |(n, (id, descending)): (usize, &(u32, bool))| match (index.expression(n), table.position(*id)) {
+                (Some((text, ty)), _) => Ok((
+                    KeySource::Computed(Formula::fixed(catalog, table, text, Yields::Any(*ty))?),
+                    *ty,
+                    *descending,
+                )),
+                (None, Some(at)) => Ok((KeySource::Column(at), table.columns[at].ty, *descending)),
+                (None, None) => Err(Error::internal("a key column is missing")),
+            };
         Ok(IndexCodec {
-            name: index.name.clone(),
-            unique: index.unique,
+            table: table.clone(),
+            at,
             prefix: index_prefix(table.table_id, index.id),
-            columns: key_columns(table, index)?,
+            keys: index.columns.iter().enumerate().map(key).collect::<Result<_, _>>()?,
+            predicate: index
+                .predicate
+                .as_ref()
+                .map(|text| Formula::fixed(catalog, table, text, Yields::Condition))
+                .transpose()?,
         })
     }
 
-    /// The entry of a row; the third says whether another row with this key is a violation.
-    pub fn entry(&self, rows: &RowCodec, row: &[Datum]) -> Result<(Key, Value, bool), Error> {
+    /// Positions of the columns that decide an entry, beside the primary key.
+    pub fn reads(&self) -> BTreeSet<usize> {
+        let keys = self.keys.iter().flat_map(|(source, ..)| match source {
+            KeySource::Column(at) => BTreeSet::from([*at]),
+            KeySource::Computed(formula) => formula.reads(),
+        });
+        keys.chain(self.predicate.iter().flat_map(Formula::reads)).collect()
+    }
+
+    /// The entry of a row, if it has one; the third says whether another row with this key is a violation.
+    pub fn entry(
+        &self,
+        rows: &RowCodec,
+        row: &[Datum],
+        settings: &Settings,
+    ) -> Result<Option<(Key, Value, bool)>, Error> {
+        if let Some(predicate) = &self.predicate
+            && !predicate.compute(row, settings)?.is_true()
+        {
+            return Ok(None);
+        }
+        let index = &self.table.indexes[self.at];
         let mut key = self.prefix.clone();
-        let mut unique = self.unique;
-        for (at, ty, descending) in &self.columns {
-            unique &= !row[*at].is_null();
-            if misfit(&row[*at], ty) == Some(Misfit::Type) {
-                let column = &rows.table.columns[*at];
-                return Err(refused(&rows.table, column, damage(column, &row[*at]).unwrap_or_default()));
-            }
-            encode_key(&row[*at], ty, *descending, &mut key)?;
+        let mut unique = index.unique;
+        for (source, ty, descending) in &self.keys {
+            let value = match source {
+                KeySource::Column(at) if misfit(&row[*at], ty) == Some(Misfit::Type) => {
+                    let column = &rows.table.columns[*at];
+                    return Err(refused(&rows.table, column, damage(column, &row[*at]).unwrap_or_default()));
+                }
+                KeySource::Column(at) => &row[*at],
+                KeySource::Computed(formula) => &formula.compute(row, settings)?,
+            };
+            unique &= index.nulls_equal || !value.is_null();
+            encode_key(value, ty, *descending, &mut key)?;
         }
         let mut primary = Vec::new();
         rows.key_suffix(row, &mut primary)?;
         if !unique {
             key.extend_from_slice(&primary);
         }
-        check_length(&key, &self.name)?;
-        Ok((key, primary.into(), unique))
+        check_length(&key, &index.name)?;
+        Ok(Some((key, primary.into(), unique)))
+    }
+
+    /// 23505 for a row whose entry another row has. `creating`: the index is being made.
+    pub fn violation(&self, row: &[Datum], settings: &Settings, creating: bool) -> Error {
+        let values = self.keys.iter().map(|(source, ty, _)| match source {
+            KeySource::Column(at) => (row[*at].clone(), *ty),
+            KeySource::Computed(formula) => (formula.compute(row, settings).unwrap_or_default(), *ty),
+        });
+        unique_violation(&self.table, &self.table.indexes[self.at], values, settings, creating)
     }
 }
 
-/// 23505 for a row whose key another row has.
-pub fn unique_violation(
+fn unique_violation(
     table: &TableDescriptor,
     index: &IndexDescriptor,
-    row: &[Datum],
-    settings: &isochrone_types::Settings,
+    values: impl Iterator<Item = (Datum, Type)>,
+    settings: &Settings,
     creating: bool,
 ) -> Error {
-    let columns: Vec<&ColumnDescriptor> =
-        index.columns.iter().filter_map(|(id, _)| table.position(*id).map(|at| &table.columns[at])).collect();
-    let names: Vec<&str> = columns.iter().map(|c| c.name.as_str()).collect();
-    let values: Vec<String> = columns
-        .iter()
-        .filter_map(|c| table.position(c.id).map(|at| (c, at)))
-        .map(|(c, at)| isochrone_types::text::to_text(&row[at], &c.ty, settings))
+    let name = |n: usize| {
+        index.expression(n).map(|(text, _)| text).or(table.column(index.columns[n].0).map(|c| &c.name))
+    };
+    let names: Vec<&str> = (0..index.columns.len()).filter_map(name).map(String::as_str).collect();
+    let values: Vec<String> = values
+        .map(
+            |(v, ty)| {
+                if v.is_null() { "null".into() } else { isochrone_types::text::to_text(&v, &ty, settings) }
+            },
+        )
         .collect();
     let (message, verb) = if creating {
         (format!("could not create unique index \"{}\"", index.name), "is duplicated")

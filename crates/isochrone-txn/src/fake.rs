@@ -339,6 +339,12 @@ impl FakeStore {
         }
     }
 
+    /// Forgets all row locks, as a new leaseholder does.
+    pub fn lose_locks(&self) {
+        self.shared.lock().locks.clear();
+        self.shared.unlocked.notify_waiters();
+    }
+
     /// The newest committed rows of a range, for assertions.
     pub fn rows(&self, range: &KeyRange) -> Vec<(Key, Value)> {
         let state = self.shared.lock();
@@ -363,6 +369,7 @@ struct FakeTxn {
     points: BTreeMap<Key, Timestamp>,
     spans: Vec<(KeyRange, Timestamp)>,
     locked: BTreeSet<Key>,
+    pins: Vec<(KeyRange, Timestamp)>,
 }
 
 impl FakeTxn {
@@ -378,6 +385,9 @@ impl FakeTxn {
             if self.seen(key).is_some_and(|seen| state.newest(key) > seen) {
                 return fail(key);
             }
+        }
+        if let Some((range, _)) = self.pins.iter().find(|(range, seen)| state.changed(range, *seen)) {
+            return fail(&range.start);
         }
         if self.options.isolation == Isolation::Serializable {
             for (key, seen) in &self.points {
@@ -410,7 +420,6 @@ impl FakeTxn {
                     let holders = state.locks.entry(key.to_vec()).or_default();
                     let held = holders.entry(self.id).or_insert(mode);
                     *held = mode.max(*held);
-                    self.locked.insert(key.to_vec());
                     return Ok(());
                 }
                 if wait_max.is_zero() {
@@ -443,6 +452,7 @@ impl FakeTxn {
                 return Err(Error::ReadOnly);
             }
             self.lock(key, mode, wait_max).await?;
+            self.locked.insert(key.to_vec());
             let mut state = self.shared.lock();
             if state.newest(key) > self.read_ts {
                 if self.options.isolation != Isolation::ReadCommitted
@@ -532,6 +542,18 @@ impl KvTxn for FakeTxn {
     ) -> BoxFuture<'a, Result<Page, Error>> {
         let page = self.shared.lock().scan(range, self.read_ts, options);
         Box::pin(std::future::ready(Ok(self.buffer.overlay(range, page, options))))
+    }
+
+    fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let Some(mode) = lock.mode() else { return Ok(()) };
+            self.lock(key, mode, self.options.lock_wait_max).await
+        })
+    }
+
+    fn pin(&mut self, range: KeyRange) -> Result<(), Error> {
+        self.pins.push((range, self.read_ts));
+        Ok(())
     }
 
     fn set_lock_wait_max(&mut self, wait_max: Duration) {
@@ -639,6 +661,7 @@ impl KvStore for FakeStore {
             points: BTreeMap::new(),
             spans: Vec::new(),
             locked: BTreeSet::new(),
+            pins: Vec::new(),
         })
     }
 

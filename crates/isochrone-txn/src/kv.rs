@@ -245,6 +245,11 @@ pub trait KvTxn: Send {
         range: &'a KeyRange,
         options: ScanOptions,
     ) -> BoxFuture<'a, Result<Page, Error>>;
+    /// Takes a row's lock without reading the row. It orders who waits for whom; nothing is validated for it.
+    fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>>;
+    /// Puts a range into V at every level: the writes commit only if nobody else has written there (deletions of absent keys
+    /// count) above the present [`KvTxn::read_ts`]. Savepoints do not undo it.
+    fn pin(&mut self, range: KeyRange) -> Result<(), Error>;
     /// Where the uncertainty window of the snapshot ends (R5): nothing above it was acknowledged before the snapshot was
     /// taken. Without a window, the snapshot itself.
     fn uncertain_to(&self) -> Timestamp {

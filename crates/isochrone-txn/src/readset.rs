@@ -14,6 +14,7 @@
 //!   S3  At most [`READ_SET_BYTES_MAX`] (about). Past it, neighbours are joined into wider spans with the lowest `seen`
 //!       of their parts: more is validated than was read, never less.
 //!   S4  A row that was written is known up to when it was read before the write; a later read is hidden by the write.
+//!   S5  A pinned range is in V at every level, with the `seen` of its first pin. It gives no write a `seen`.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -50,6 +51,9 @@ pub(crate) struct ReadSet {
     spans: BTreeMap<Key, Span>,
     /// Locked points that were joined (S3). They do not overlap.
     locked_spans: BTreeMap<Key, Span>,
+    /// S5: by start and end.
+    pins: BTreeMap<(Key, Key), Timestamp>,
+    pin_bytes: usize,
     base: Timestamp,
     pending: Option<KeyRange>,
     bytes: usize,
@@ -83,6 +87,8 @@ impl ReadSet {
             points: BTreeMap::new(),
             spans: BTreeMap::new(),
             locked_spans: BTreeMap::new(),
+            pins: BTreeMap::new(),
+            pin_bytes: 0,
             base: Timestamp::MIN,
             pending: None,
             bytes: 0,
@@ -98,7 +104,23 @@ impl ReadSet {
 
     /// Bytes that it takes in memory, about.
     pub fn held(&self) -> usize {
-        self.bytes
+        self.bytes + self.pin_bytes
+    }
+
+    /// S5.
+    pub fn pin(&mut self, KeyRange { start, end }: KeyRange, seen: Timestamp) {
+        let bytes = start.len() + end.len() + ITEM_BYTES;
+        self.pins.entry((start, end)).or_insert_with(|| {
+            self.pin_bytes += bytes;
+            seen
+        });
+    }
+
+    fn pinned(&self) -> impl Iterator<Item = ReadSpan> {
+        self.pins.iter().map(|((start, end), seen)| ReadSpan {
+            range: KeyRange { start: start.clone(), end: end.clone() },
+            seen: *seen,
+        })
     }
 
     /// A read begins. Until `point` or `span` reports its end, it counts as abandoned.
@@ -236,7 +258,7 @@ impl ReadSet {
     /// V for SERIALIZABLE, without rows that are written: their `seen` travels with the write (R11.5).
     pub fn all_but(&self, written: impl Fn(&[u8]) -> bool) -> Vec<ReadSpan> {
         let mut out = self.items(|_, key| key.is_none_or(|k| !written(k)));
-        out.extend(self.joined_locked());
+        out.extend(self.joined_locked().chain(self.pinned()));
         out
     }
 
@@ -246,7 +268,7 @@ impl ReadSet {
         let mut out: Vec<ReadSpan> = points
             .map(|(k, p)| ReadSpan { range: KeyRange::point(k), seen: p.seen.max(self.base) })
             .collect();
-        out.extend(self.joined_locked());
+        out.extend(self.joined_locked().chain(self.pinned()));
         out
     }
 

@@ -7,9 +7,9 @@
 //!
 //! | level | snapshot | `seen` of a write | V at COMMIT |
 //! |---|---|---|---|
-//! | READ COMMITTED | each statement | the newest read of the row, or the one under its lock | locked rows |
-//! | REPEATABLE READ | one | the snapshot, where the row was read | locked rows |
-//! | SERIALIZABLE | one | the same | everything read |
+//! | READ COMMITTED | each statement | the newest read of the row, or the one under its lock | locked rows, pins |
+//! | REPEATABLE READ | one | the snapshot, where the row was read | locked rows, pins |
+//! | SERIALIZABLE | one | the same | everything read, pins |
 //!
 //! Invariants
 //!   X1  A read is in the read set before its request leaves; abandoned, it stays there (R7).
@@ -553,6 +553,25 @@ impl KvTxn for Txn {
             self.start().await?;
             self.scan_at(range, options, false).await.map_err(|e| self.fail(e))
         })
+    }
+
+    fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            self.start().await?;
+            self.count()?;
+            if self.options.read_only {
+                return Err(Error::ReadOnly);
+            }
+            // A row of its own (an INSERT) nobody else can lock.
+            let inserted = self.buffer.get(key).is_some() && !self.locks.contains_key(key);
+            let Some(mode) = lock.mode().filter(|_| !inserted) else { return Ok(()) };
+            self.lock(key, mode, self.options.lock_wait_max).await.map_err(|e| self.fail(e))
+        })
+    }
+
+    fn pin(&mut self, range: KeyRange) -> Result<(), Error> {
+        self.reads.pin(range, self.read_ts);
+        self.count()
     }
 
     fn set_lock_wait_max(&mut self, wait_max: Duration) {

@@ -30,6 +30,7 @@ mod to_char;
 pub use arrays::array_subscript;
 pub use regexp::regexp_matches;
 use registry::{P, Sig};
+pub use strings::RESERVED;
 
 /// Longest string that a function makes, in bytes. More is 54000.
 pub const RESULT_BYTES_MAX: usize = 64 << 20;

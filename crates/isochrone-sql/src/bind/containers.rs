@@ -66,6 +66,14 @@ impl Binder<'_> {
     }
 
     fn subscripts(&mut self, e: Expr, run: &[AccessExpr]) -> Result<Expr, Error> {
+        // A name is also a row of characters, counted from 0.
+        if let (Type::Name, [AccessExpr::Subscript(Subscript::Index { index })]) = (e.ty, run) {
+            let (one, index) = (Expr::constant(Datum::Int4(1), Type::Int4), self.subscript(Some(index), 0)?);
+            let args = vec![self.coerce(e, Type::Text)?, self.operator("+", index, one.clone(), None)?, one];
+            let substr = function::resolve_function("substr", &[Type::Text, Type::Int4, Type::Int4])?;
+            let character = self.make_call(Function::Builtin(substr), args, Type::Text);
+            return self.cast_to(character, Type::InternalChar, CastContext::Explicit);
+        }
         let sliced = run.iter().any(|a| matches!(a, AccessExpr::Subscript(Subscript::Slice { .. })));
         let Some(f) = function::array_subscript(e.ty, run.len() << usize::from(sliced), sliced) else {
             let message = format!("cannot subscript type {} because it does not support subscripting", e.ty);

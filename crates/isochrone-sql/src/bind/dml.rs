@@ -8,7 +8,8 @@ use sqlparser::ast::{self, AssignmentTarget, FromTable, OnConflictAction, OnInse
 use super::from::check_aliases;
 use super::{Binder, Entry, Scope, Stored, ident, name_parts};
 use crate::catalog::Name;
-use crate::descriptor::TableDescriptor;
+use crate::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use crate::parse::marks::OVERRIDING;
 use crate::plan::expr::{ColId, Expr};
 use crate::plan::rel::{JoinKind, Rel};
 use crate::relation::Relation;
@@ -31,6 +32,8 @@ pub struct BoundInsert {
     pub checks: Vec<(String, Expr)>,
     /// ON CONFLICT.
     pub conflict: Option<BoundConflict>,
+    /// The system column `xmax` in RETURNING: 0 for a row that was inserted, and not updated.
+    pub xmax: ColId,
     /// RETURNING.
     pub returning: Option<Vec<(String, Expr)>>,
 }
@@ -110,7 +113,7 @@ impl Binder<'_> {
         }
     }
 
-    fn position(&self, table: &TableDescriptor, name: &ast::Ident) -> Result<usize, Error> {
+    pub(super) fn position(&self, table: &TableDescriptor, name: &ast::Ident) -> Result<usize, Error> {
         let n = ident(name);
         table.position_of(&n).filter(|&p| !table.columns[p].hidden).ok_or_else(|| {
             let error = Error::new(
@@ -161,10 +164,15 @@ impl Binder<'_> {
         let table = self.target(name)?;
         let cols = self.table_cols(&table);
         let mut targets: Vec<usize> = Vec::new();
+        let mut overriding = None;
         for c in &i.columns {
             let [ast::ObjectNamePart::Identifier(id)] = c.0.as_slice() else {
                 return Err(Error::unsupported("a qualified column in INSERT"));
             };
+            if let Some(whose) = id.value.strip_prefix(OVERRIDING) {
+                overriding = Some(whose);
+                continue;
+            }
             let p = self.position(&table, id)?;
             if targets.contains(&p) {
                 return Err(Error::new(
@@ -178,13 +186,30 @@ impl Binder<'_> {
         if !explicit {
             targets = (0..table.columns.len()).filter(|&p| !table.columns[p].hidden).collect();
         }
-        let (source, source_cols) = match &i.source {
+        let (source, mut source_cols) = match &i.source {
             None => {
                 targets.clear();
                 (Rel::One, Vec::new())
             }
             Some(q) => self.insert_source(q, &table, &mut targets, explicit)?,
         };
+        for n in (0..targets.len()).rev() {
+            let column = &table.columns[targets[n]];
+            let defaulted = || matches!(i.source.as_ref().map(|q| &*q.body), Some(SetExpr::Values(v)) if v.rows.iter().all(|r| r.content.get(n).is_some_and(is_default)));
+            match (column.generated, overriding) {
+                (Generated::Always, None) | (Generated::Stored, _) if !defaulted() => {
+                    return Err(generated(
+                        format!("cannot insert a non-DEFAULT value into column \"{}\"", column.name),
+                        column,
+                    ));
+                }
+                (Generated::Always | Generated::ByDefault, Some("user")) if !defaulted() => {
+                    targets.remove(n);
+                    source_cols.remove(n);
+                }
+                _ => {}
+            }
+        }
         let mut defaults = Vec::new();
         for p in 0..table.columns.len() {
             if !targets.contains(&p) {
@@ -201,8 +226,27 @@ impl Binder<'_> {
             Some(OnInsert::OnConflict(c)) => Some(self.on_conflict(c, &table, &cols, &alias)?),
             Some(_) => return Err(Error::unsupported("ON DUPLICATE KEY UPDATE")),
         };
-        let returning = self.returning(i.returning.as_ref(), Self::table_entries(&table, &cols, &alias))?;
-        Ok(BoundInsert { table, cols, source, source_cols, targets, defaults, checks, conflict, returning })
+        let mut entries = Self::table_entries(&table, &cols, &alias);
+        let xmax = self.new_col("xmax", Type::Int8);
+        entries.extend(entries.first().cloned().map(|e| Entry {
+            name: "xmax".into(),
+            col: xmax,
+            visible: false,
+            ..e
+        }));
+        let returning = self.returning(i.returning.as_ref(), entries)?;
+        Ok(BoundInsert {
+            xmax,
+            table,
+            cols,
+            source,
+            source_cols,
+            targets,
+            defaults,
+            checks,
+            conflict,
+            returning,
+        })
     }
 
     fn insert_source(
@@ -285,10 +329,7 @@ impl Binder<'_> {
         table: &Arc<TableDescriptor>,
         p: usize,
     ) -> Result<Expr, Error> {
-        if let ast::Expr::Identifier(i) = e
-            && i.quote_style.is_none()
-            && i.value.eq_ignore_ascii_case("default")
-        {
+        if is_default(e) {
             return self.default_of(table, p);
         }
         let column = &table.columns[p];
@@ -306,31 +347,7 @@ impl Binder<'_> {
     ) -> Result<BoundConflict, Error> {
         let index = match &c.conflict_target {
             None => None,
-            Some(ast::ConflictTarget::Columns(names)) => {
-                let mut wanted = Vec::new();
-                for n in names {
-                    let p = self.position(table, n)?;
-                    wanted.push(table.columns[p].id);
-                }
-                wanted.sort_unstable();
-                wanted.dedup();
-                let matches = |columns: &[(u32, bool)]| {
-                    let mut ids: Vec<u32> = columns.iter().map(|(id, _)| *id).collect();
-                    ids.sort_unstable();
-                    ids == wanted
-                };
-                let found = if !table.has_row_id() && matches(&table.primary.columns) {
-                    Some(0)
-                } else {
-                    table.indexes.iter().position(|i| i.unique && matches(&i.columns)).map(|i| i + 1)
-                };
-                Some(found.ok_or_else(|| {
-                    Error::new(
-                        SqlState::INVALID_COLUMN_REFERENCE,
-                        "there is no unique or exclusion constraint matching the ON CONFLICT specification",
-                    )
-                })?)
-            }
+            Some(ast::ConflictTarget::Columns(names)) => Some(self.arbiter(names, table, cols, alias)?),
             Some(ast::ConflictTarget::OnConstraint(name)) => {
                 let name = name_parts(name)?.pop().unwrap_or_default();
                 let found = if table.primary.name == name && !table.has_row_id() {
@@ -423,6 +440,13 @@ impl Binder<'_> {
                         "multiple assignments to same column \"{}\"",
                         table.columns[p].name
                     )));
+                }
+                let column = &table.columns[p];
+                if matches!(column.generated, Generated::Always | Generated::Stored) && !is_default(value) {
+                    return Err(generated(
+                        format!("column \"{}\" can only be updated to DEFAULT", column.name),
+                        column,
+                    ));
                 }
                 let e = self.value_or_default(value, table, p)?;
                 set.push((p, e));
@@ -525,4 +549,19 @@ impl Binder<'_> {
         let (rel, predicates, returning) = result?;
         Ok(BoundDelete { table, cols, rel, predicates, returning })
     }
+}
+
+fn is_default(e: &ast::Expr) -> bool {
+    matches!(e, ast::Expr::Identifier(i) if i.quote_style.is_none() && i.value.eq_ignore_ascii_case("default"))
+}
+
+/// 428C9.
+fn generated(message: String, column: &ColumnDescriptor) -> Error {
+    let kind = if column.is_identity() {
+        "an identity column defined as GENERATED ALWAYS"
+    } else {
+        "a generated column"
+    };
+    Error::new(SqlState::GENERATED_ALWAYS, message)
+        .with_detail(format!("Column \"{}\" is {kind}.", column.name))
 }

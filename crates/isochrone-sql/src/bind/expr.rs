@@ -258,7 +258,10 @@ impl Binder<'_> {
         let (s, q) = (schema.map(ident), qualifier.map(ident));
         let n = ident(name);
         match self.resolve(s.as_deref(), q.as_deref(), &n, qualifier.unwrap_or(name).span) {
-            Ok(col) => Ok(self.col_expr(col)),
+            Ok(col) => {
+                self.references.extend(self.stored.is_some().then_some((name.span, col)));
+                Ok(self.col_expr(col))
+            }
             Err(e) => {
                 if q.is_none()
                     && e.sqlstate == SqlState::UNDEFINED_COLUMN

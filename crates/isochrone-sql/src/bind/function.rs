@@ -245,7 +245,7 @@ impl Binder<'_> {
                 _ => break,
             }
         }
-        Err(Error::unsupported("a sequence named by an expression"))
+        self.computed_sequence(at)
     }
 
     /// The value of the aggregate that `bind` makes.

@@ -13,9 +13,11 @@
 //!
 //! What is not supported is 0A000 with its name.
 
+mod conflict;
 mod containers;
 mod dml;
 mod expr;
+pub mod formula;
 mod from;
 mod function;
 mod grouping;
@@ -173,6 +175,10 @@ pub struct Binder<'a> {
     pub(crate) instances: Vec<(Arc<TableDescriptor>, Vec<ColId>)>,
     /// Oids of the sequences that it uses.
     pub(crate) sequences: Vec<u32>,
+    /// Oids of the tables that referential actions may change.
+    pub(crate) cascades: Vec<u32>,
+    /// Where stored expressions name columns.
+    pub(crate) references: Vec<(Span, ColId)>,
     /// A literal was read whose meaning depends on settings or the time.
     pub settings_dependent: bool,
     /// Joins of the queries that are being bound.
@@ -230,6 +236,8 @@ impl<'a> Binder<'a> {
             expanded: 0,
             instances: Vec::new(),
             sequences: Vec::new(),
+            cascades: Vec::new(),
+            references: Vec::new(),
             settings_dependent: false,
             joins: 0,
             stored: None,
@@ -468,7 +476,8 @@ impl<'a> Binder<'a> {
     /// The default of a column, as an expression of its type; NULL without one.
     pub(crate) fn default_of(&mut self, table: &TableDescriptor, position: usize) -> Result<Expr, Error> {
         let column = &table.columns[position];
-        match &column.default {
+        // A generated column is computed when its row is whole.
+        match column.default.as_ref().filter(|_| column.generated != crate::descriptor::Generated::Stored) {
             None => Ok(Expr::constant(Datum::Null, column.ty)),
             Some(text) => {
                 let e = self.stored_expr(text, Stored::of(table, true), Vec::new())?;
@@ -491,11 +500,15 @@ impl Stored {
     }
 
     pub fn singular(&self) -> &'static str {
-        if self.is_default { "DEFAULT expression" } else { "check constraint" }
+        if self.is_default { "DEFAULT expression" } else { "check constraint, index or generated column" }
     }
 
     pub fn plural(&self) -> &'static str {
-        if self.is_default { "DEFAULT expressions" } else { "check constraints" }
+        if self.is_default {
+            "DEFAULT expressions"
+        } else {
+            "check constraints, indexes or generated columns"
+        }
     }
 }
 

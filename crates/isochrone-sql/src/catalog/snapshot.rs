@@ -25,7 +25,8 @@ pub const PUBLIC_OID: u32 = 2_200;
 pub const VIRTUAL_SCHEMAS: [&str; 3] = ["pg_catalog", "information_schema", "isochrone"];
 /// Their oids.
 const VIRTUAL_SCHEMA_OIDS: [u32; 3] = [11, 13_000, 13_001];
-const PLPGSQL_OID: u32 = 13_500;
+/// The oid of the extension that is built in.
+pub const PLPGSQL_OID: u32 = 13_500;
 /// The oid of the database that bears the cluster's name.
 pub const FIRST_DATABASE: u32 = 5;
 /// Databases that clients look for.
@@ -241,6 +242,14 @@ impl CatalogSnapshot {
         })
     }
 
+    /// Does the sequence give the values of an identity column?
+    pub fn is_identity(&self, sequence: &SequenceDescriptor) -> bool {
+        sequence
+            .owned_by
+            .and_then(|(table, column)| self.tables.get(&table)?.table.column(column))
+            .is_some_and(|c| c.is_identity())
+    }
+
     /// The foreign keys that refer to a table, each with its own table.
     pub fn referring(
         &self,
@@ -367,7 +376,7 @@ impl CatalogSnapshot {
         if free(base) {
             return base.to_string();
         }
-        (1u64..).map(|i| format!("{base}{i}")).find(|n| free(n)).expect("some number is not taken")
+        (1u64..).map(|i| crate::ddl::numbered(base, i)).find(|n| free(n)).expect("some number is not taken")
     }
 
     fn forget_names(&mut self, schema: &str, names: impl Iterator<Item = impl AsRef<str>>) {

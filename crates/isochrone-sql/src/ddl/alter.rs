@@ -3,38 +3,80 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_types::{CastContext, Datum, Error, SqlState, Type, fit};
+use isochrone_types::{Datum, Error, SqlState};
 use sqlparser::ast::{
-    AlterColumnOperation, AlterIndexOperation, AlterTable, AlterTableOperation, ColumnDef, DataType, Expr,
-    Ident, ObjectName, RenameTableNameKind, TableConstraint,
+    self, AlterTable, AlterTableOperation, ConstraintUsingIndex, DropBehavior, RenameTableNameKind,
+    TableConstraint,
 };
 
 use super::create_table::{
-    Parts, WantedKey, add_checks, add_owned_sequence, add_row_id, check_expressions, make_index,
+    Parts, WantedKey, add_checks, add_row_id, check_expressions, constraint_name, immediate, make_index,
 };
-use super::rewrite::{check_not_null, contains_null, find_row, rewrite_table};
-use super::{Action, DdlContext, bare_name, drop, fold, index, made_name, relation, stored};
-use crate::bind::types::resolve_type;
+use super::rewrite::{Reader, contains_null, fill_index, rewrite_table};
+use super::{Action, ColumnChange, DdlContext, bare_name, column, drop, fold, foreign_key, index, relation};
+use crate::bind::formula::Yields;
 use crate::catalog::{Name, Object};
-use crate::descriptor::{IndexDescriptor, ROW_ID, TableDescriptor};
+use crate::descriptor::{CheckDescriptor, IndexState, ROW_ID, TableDescriptor};
+use crate::stack::Deep;
 
-/// Functions whose value differs from row to row: such a DEFAULT cannot be computed once for all rows.
-const VOLATILE: &[&str] =
-    &["nextval", "random", "gen_random_uuid", "uuid_generate_v4", "clock_timestamp", "timeofday", "setval"];
-
-fn undefined_column(table: &TableDescriptor, name: &str) -> Error {
-    Error::new(
-        SqlState::UNDEFINED_COLUMN,
-        format!("column \"{name}\" of relation \"{}\" does not exist", table.name),
-    )
+/// An action of an ALTER TABLE in which the parser does not know all.
+#[derive(Clone, PartialEq, Debug)]
+pub enum TableChange {
+    /// The text of one that it knows.
+    ForParser(String),
+    /// Storage parameters, CLUSTER ON and their like, which have nothing to tune here.
+    Tuning,
+    /// ALTER CONSTRAINT: its name, DEFERRABLE if that was said, INITIALLY DEFERRED.
+    Deferral(String, Option<bool>, bool),
+    /// ALTER COLUMN.
+    Column(String, Box<ColumnChange>),
 }
 
-fn column_at(table: &TableDescriptor, name: &str) -> Result<usize, Error> {
-    table
-        .columns
-        .iter()
-        .position(|c| c.name == name && !c.hidden)
-        .ok_or_else(|| undefined_column(table, name))
+/// Runs them.
+pub(super) async fn change(
+    ctx: &mut DdlContext<'_>,
+    name: &Name,
+    changes: &[TableChange],
+) -> Result<(), Error> {
+    let oid = lock(ctx, name).await?;
+    for change in changes {
+        let table = ctx.table(oid)?;
+        match change {
+            TableChange::Tuning => {}
+            TableChange::Column(name, change) => column::change(ctx, &table, name, change).await?,
+            TableChange::Deferral(name, deferrable, deferred) => {
+                ctx.state.deferred.refuse("ALTER TABLE", &table, true)?;
+                let mut next = TableDescriptor::clone(&table);
+                let key = next
+                    .foreign_keys
+                    .iter_mut()
+                    .find(|k| k.name == *name)
+                    .ok_or_else(|| other_constraint(&table, name, "foreign key"))?;
+                (key.deferrable, key.deferred) =
+                    (foreign_key::deferrable(*deferrable, *deferred)?, *deferred);
+                ctx.put_table(next)?;
+            }
+            TableChange::ForParser(text) => {
+                let sql = format!("ALTER TABLE {} {text}", table.sql_name());
+                let parsed = crate::compile::bounded(&sql, ctx.settings, || crate::parse::parse(&sql))
+                    .map_err(|mut e| {
+                        e.position = None;
+                        e
+                    })?;
+                let Some(ast::Statement::AlterTable(alter)) = parsed.first().map(|p| &*p.statement) else {
+                    return Err(Error::syntax("an action of ALTER TABLE was expected"));
+                };
+                Deep::new(run(ctx, alter)).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn lock(ctx: &mut DdlContext<'_>, name: &Name) -> Result<u32, Error> {
+    let table = ctx.lock_named(name).await?;
+    ctx.state.deferred.refuse("ALTER TABLE", &table, false)?;
+    Ok(table.oid)
 }
 
 /// ALTER TABLE.
@@ -49,7 +91,14 @@ pub(super) async fn run(ctx: &mut DdlContext<'_>, alter: &AlterTable) -> Result<
     if let Some(Object::Sequence(oid)) = ctx.find(&name)? {
         return alter_sequence(ctx, oid, &name, alter).await;
     }
-    let oid = ctx.lock_named(&name).await?.oid;
+    if let (
+        Some(Object::Index(table, id)),
+        [AlterTableOperation::RenameTable { table_name: RenameTableNameKind::To(new) }],
+    ) = (ctx.find(&name)?, &alter.operations[..])
+    {
+        return rename_index(ctx, table, id, &Name::of(new)?.name).await.map(|()| tag);
+    }
+    let oid = lock(ctx, &name).await?;
     for operation in &alter.operations {
         let table = ctx.table(oid)?;
         apply(ctx, &table, operation).await?;
@@ -87,31 +136,41 @@ async fn apply(
 ) -> Result<(), Error> {
     match operation {
         AlterTableOperation::AddConstraint { constraint, not_valid } => {
-            if *not_valid {
-                return Err(Error::unsupported("NOT VALID"));
-            }
-            add_constraint(ctx, table, constraint).await
+            add_constraint(ctx, table, constraint, *not_valid).await
         }
         AlterTableOperation::AddColumn { if_not_exists, column_def, column_position, .. } => {
             if column_position.is_some() {
                 return Err(Error::unsupported("a position for ADD COLUMN"));
             }
-            add_column(ctx, table, *if_not_exists, column_def).await
+            column::add(ctx, table, *if_not_exists, column_def).await
         }
         AlterTableOperation::DropColumn { column_names, if_exists, drop_behavior, .. } => {
-            let _ = drop_behavior;
             for name in column_names {
                 let table = ctx.table(table.oid)?;
-                drop_column(ctx, &table, &fold(name), *if_exists).await?;
+                column::remove(
+                    ctx,
+                    &table,
+                    &fold(name),
+                    *if_exists,
+                    *drop_behavior == Some(DropBehavior::Cascade),
+                )
+                .await?;
             }
             Ok(())
         }
-        AlterTableOperation::DropConstraint { if_exists, name, .. } => {
-            drop_constraint(ctx, table, &fold(name), *if_exists).await
+        AlterTableOperation::DropConstraint { if_exists, name, drop_behavior } => {
+            drop_constraint(
+                ctx,
+                table,
+                &fold(name),
+                *if_exists,
+                *drop_behavior == Some(DropBehavior::Cascade),
+            )
+            .await
         }
         AlterTableOperation::DropPrimaryKey { .. } => {
             let name = table.primary.name.clone();
-            drop_constraint(ctx, table, &name, false).await
+            drop_constraint(ctx, table, &name, false, false).await
         }
         AlterTableOperation::RenameTable { table_name } => {
             let (RenameTableNameKind::As(n) | RenameTableNameKind::To(n)) = table_name;
@@ -119,27 +178,21 @@ async fn apply(
             relation::rename(ctx, table.oid, &name).await
         }
         AlterTableOperation::RenameColumn { old_column_name, new_column_name } => {
-            rename_column(ctx, table, old_column_name, new_column_name)
+            column::rename(ctx, table, &fold(old_column_name), fold(new_column_name))
         }
         AlterTableOperation::RenameConstraint { old_name, new_name } => {
             let (old, new) = (fold(old_name), fold(new_name));
             rename_constraint(ctx, table, &old, new)
         }
         AlterTableOperation::AlterColumn { column_name, op } => {
-            alter_column(ctx, table, &fold(column_name), op).await
+            column::alter(ctx, table, &fold(column_name), op).await
         }
         // There is one role and one place for tables: these have nothing to change.
         AlterTableOperation::OwnerTo { .. }
         | AlterTableOperation::ReplicaIdentity { .. }
         | AlterTableOperation::SetLogged
         | AlterTableOperation::SetOptionsParens { .. } => Ok(()),
-        AlterTableOperation::ValidateConstraint { name } => {
-            let name = fold(name);
-            if table.checks.iter().any(|c| c.name == name) {
-                return Ok(());
-            }
-            Err(no_constraint(table, &name))
-        }
+        AlterTableOperation::ValidateConstraint { name } => validate(ctx, table, &fold(name)).await,
         other => {
             let text = other.to_string();
             let words: Vec<&str> =
@@ -149,7 +202,18 @@ async fn apply(
     }
 }
 
-fn no_constraint(table: &TableDescriptor, name: &str) -> Error {
+/// 42809 for a constraint that is not of this kind, 42704 if there is none.
+fn other_constraint(table: &TableDescriptor, name: &str, kind: &str) -> Error {
+    if !table.constraint_names().any(|n| n == name) {
+        return no_constraint(table, name);
+    }
+    Error::new(
+        SqlState::WRONG_OBJECT_TYPE,
+        format!("constraint \"{name}\" of relation \"{}\" is not a {kind} constraint", table.name),
+    )
+}
+
+pub(super) fn no_constraint(table: &TableDescriptor, name: &str) -> Error {
     Error::new(
         SqlState::UNDEFINED_OBJECT,
         format!("constraint \"{name}\" of relation \"{}\" does not exist", table.name),
@@ -157,7 +221,10 @@ fn no_constraint(table: &TableDescriptor, name: &str) -> Error {
 }
 
 /// A copy of the table under a fresh id, for a rewrite.
-async fn fresh_copy(ctx: &mut DdlContext<'_>, table: &TableDescriptor) -> Result<TableDescriptor, Error> {
+pub(super) async fn fresh_copy(
+    ctx: &mut DdlContext<'_>,
+    table: &TableDescriptor,
+) -> Result<TableDescriptor, Error> {
     let mut next = TableDescriptor::clone(table);
     next.table_id = ctx.fresh_table_id().await?;
     ctx.state.on_commit.push(Action::ClearTable(table.table_id));
@@ -168,41 +235,160 @@ async fn add_constraint(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
     constraint: &TableConstraint,
+    not_valid: bool,
 ) -> Result<(), Error> {
+    match constraint {
+        TableConstraint::Check(_) | TableConstraint::ForeignKey(_) => {}
+        _ if not_valid => return Err(Error::unsupported("NOT VALID for this kind of constraint")),
+        TableConstraint::PrimaryKeyUsingIndex(using) => return adopt_index(ctx, table, using, true).await,
+        TableConstraint::UniqueUsingIndex(using) => return adopt_index(ctx, table, using, false).await,
+        _ => {}
+    }
     let mut parts = Parts::default();
     parts.constraint(constraint)?;
     parts.store_names(&table.schema, &ctx.names())?;
-    for key in parts.keys.drain(..) {
+    add_constraints(ctx, table.oid, parts, not_valid).await
+}
+
+/// Adds constraints to a locked table, and checks its rows against them.
+pub(super) async fn add_constraints(
+    ctx: &mut DdlContext<'_>,
+    oid: u32,
+    parts: Parts,
+    not_valid: bool,
+) -> Result<(), Error> {
+    for key in parts.keys {
+        let table = ctx.table(oid)?;
         if key.primary {
-            add_primary_key(ctx, table, key).await?;
+            add_primary_key(ctx, &table, key).await?;
         } else {
-            add_unique(ctx, table, key).await?;
+            let (table, id) = index::add(ctx, &table, make_index(ctx, &table, key)?).await?;
+            fill_index(ctx, &table, id).await?;
         }
     }
     if !parts.checks.is_empty() {
-        let mut next = TableDescriptor::clone(table);
-        let before = next.checks.len();
-        add_checks(&mut next, parts.checks)?;
-        let added: Vec<(String, String)> =
-            next.checks[before..].iter().map(|c| (c.name.clone(), c.expr.clone())).collect();
-        ctx.put_table(next.clone())?;
+        let table = ctx.table(oid)?;
+        let mut next = TableDescriptor::clone(&table);
+        add_checks(ctx, &mut next, parts.checks, not_valid)?;
         check_expressions(ctx, &next)?;
-        for (name, expr) in added {
-            let sql = format!("SELECT 1 FROM {} WHERE NOT ({expr}) LIMIT 1", table.sql_name());
-            if !ctx.query_rows(&sql, &table.schema).await?.is_empty() {
-                return Err(Error::new(
-                    SqlState::CHECK_VIOLATION,
-                    format!(
-                        "check constraint \"{name}\" of relation \"{}\" is violated by some row",
-                        table.name
-                    ),
-                )
-                .with_table(table.schema.clone(), table.name.clone())
-                .with_constraint(name));
+        for check in &next.checks[table.checks.len()..] {
+            verify_check(ctx, &table, check).await?;
+        }
+        ctx.put_table(next)?;
+    }
+    for key in &parts.foreign_keys {
+        foreign_key::add(ctx, oid, key, not_valid).await?;
+    }
+    Ok(())
+}
+
+/// 23514 if a row of the locked table fails a check that is not NOT VALID.
+pub(super) async fn verify_check(
+    ctx: &mut DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    check: &CheckDescriptor,
+) -> Result<(), Error> {
+    if check.not_valid {
+        return Ok(());
+    }
+    let (condition, names) = (ctx.formula(table, &check.expr, Yields::Condition)?, ctx.names());
+    let mut reader = Reader::new(ctx, table)?;
+    while let Some(rows) = reader.next(ctx).await? {
+        for row in rows {
+            if ctx.query.eval(&condition, &row, &names, ctx.settings).await?.as_bool() == Some(false) {
+                let message = format!(
+                    "check constraint \"{}\" of relation \"{}\" is violated by some row",
+                    check.name, table.name
+                );
+                return Err(Error::new(SqlState::CHECK_VIOLATION, message)
+                    .with_table(table.schema.clone(), table.name.clone())
+                    .with_constraint(check.name.clone()));
             }
         }
     }
     Ok(())
+}
+
+/// VALIDATE CONSTRAINT.
+async fn validate(ctx: &mut DdlContext<'_>, table: &Arc<TableDescriptor>, name: &str) -> Result<(), Error> {
+    let mut next = TableDescriptor::clone(table);
+    if let Some(check) = next.checks.iter_mut().find(|c| c.name == name) {
+        if std::mem::take(&mut check.not_valid) {
+            verify_check(ctx, table, check).await?;
+        }
+    } else {
+        let key = next
+            .foreign_keys
+            .iter_mut()
+            .find(|k| k.name == name)
+            .ok_or_else(|| other_constraint(table, name, "foreign key or check"))?;
+        if std::mem::take(&mut key.not_valid) {
+            foreign_key::verify(ctx, table.oid, key).await?;
+        }
+    }
+    ctx.put_table(next)
+}
+
+/// ADD PRIMARY KEY or UNIQUE, USING INDEX. Rows are stored by their primary key, so for that the table is rewritten.
+async fn adopt_index(
+    ctx: &mut DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    using: &ConstraintUsingIndex,
+    primary: bool,
+) -> Result<(), Error> {
+    immediate(&using.characteristics)?;
+    let old = fold(&using.index_name);
+    let mut next = TableDescriptor::clone(table);
+    let index = next
+        .named_indexes_mut()
+        .find(|i| i.name == old)
+        .ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, format!("index \"{old}\" does not exist")))?;
+    if index.constraint
+        || index.state != IndexState::Public && !ctx.state.pending.contains(&(table.oid, index.id))
+    {
+        return Err(Error::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            format!("index \"{old}\" is not valid, or belongs to a constraint"),
+        ));
+    }
+    if !index.unique
+        || !index.is_plain()
+        || !index.keys.is_empty()
+        || index.columns.iter().any(|(_, descending)| *descending)
+    {
+        return Err(Error::new(
+            SqlState::WRONG_OBJECT_TYPE,
+            format!("\"{old}\" is not a unique index on plain columns"),
+        ));
+    }
+    let name = constraint_name(table, Some(using.name.as_ref().map_or(old.clone(), fold)), "")?;
+    if name != old {
+        ctx.catalog().check_free(&table.schema, &name)?;
+    }
+    if !primary {
+        (index.name, index.constraint) = (name, true);
+        return ctx.put_table(next);
+    }
+    let children: BTreeSet<u32> = ctx.catalog().referring(table.oid).map(|(child, _)| child.oid).collect();
+    for child in children {
+        let mut child = TableDescriptor::clone(&*ctx.lock_table(child).await?);
+        child
+            .foreign_keys
+            .iter_mut()
+            .filter(|k| (k.parent, k.parent_index) == (table.oid, index.id))
+            .for_each(|k| k.parent_index = 0);
+        ctx.put_table(child)?;
+    }
+    let column = |id: &u32| table.column(*id).map(|c| c.name.clone());
+    let key = WantedKey {
+        name: Some(name),
+        columns: index.columns.iter().filter_map(|(id, _)| column(id)).collect(),
+        primary,
+        include: index.include.iter().filter_map(column).collect(),
+        nulls_equal: false,
+    };
+    drop::remove_index(ctx, &ctx.table(table.oid)?, index.id)?;
+    add_primary_key(ctx, &ctx.table(table.oid)?, key).await
 }
 
 /// ADD PRIMARY KEY: the rows move to a new id, sorted by their new key, in bounded batches.
@@ -211,21 +397,7 @@ async fn add_primary_key(
     table: &Arc<TableDescriptor>,
     key: WantedKey,
 ) -> Result<(), Error> {
-    if !table.has_row_id() {
-        return Err(Error::new(
-            SqlState::INVALID_TABLE_DEFINITION,
-            format!("multiple primary keys for table \"{}\" are not allowed", table.name),
-        ));
-    }
-    let name = match key.name {
-        Some(name) => {
-            ctx.catalog().check_free(&table.schema, &name)?;
-            name
-        }
-        None => ctx.catalog().free_name(&table.schema, &made_name(&table.name, "", "pkey"), &[]),
-    };
-    let columns: Vec<(String, bool)> = key.columns.into_iter().map(|c| (c, false)).collect();
-    let primary = make_index(table, 0, name, true, true, &columns)?;
+    let primary = make_index(ctx, table, key)?;
     let key_at: Vec<usize> = primary.columns.iter().filter_map(|(id, _)| table.position(*id)).collect();
     let hidden = table
         .columns
@@ -249,123 +421,9 @@ async fn add_primary_key(
         row.remove(hidden);
         Ok(row)
     };
-    let rows = rewrite_table(ctx, table, &next, &map).await?;
+    let rows = rewrite_table(ctx, table, &next, None, &map).await?;
     let mut next = TableDescriptor::clone(&next);
     next.row_estimate = rows;
-    ctx.put_table(next)
-}
-
-async fn add_unique(
-    ctx: &mut DdlContext<'_>,
-    table: &Arc<TableDescriptor>,
-    key: WantedKey,
-) -> Result<(), Error> {
-    let joined = key.columns.join("_");
-    let name = match key.name {
-        Some(name) => {
-            ctx.catalog().check_free(&table.schema, &name)?;
-            name
-        }
-        None => ctx.catalog().free_name(&table.schema, &made_name(&table.name, &joined, "key"), &[]),
-    };
-    let columns: Vec<(String, bool)> = key.columns.into_iter().map(|c| (c, false)).collect();
-    index::add_filled(ctx, table, name, &columns).await
-}
-
-fn mentions(text: &str, word: &str) -> bool {
-    text.split(|c: char| !c.is_alphanumeric() && c != '_').any(|w| w.eq_ignore_ascii_case(word))
-}
-
-async fn add_column(
-    ctx: &mut DdlContext<'_>,
-    table: &Arc<TableDescriptor>,
-    if_not_exists: bool,
-    def: &ColumnDef,
-) -> Result<(), Error> {
-    let name = fold(&def.name);
-    if table.position_of(&name).is_some() {
-        let message = format!("column \"{name}\" of relation \"{}\" already exists", table.name);
-        if if_not_exists {
-            ctx.notice("42701", format!("{message}, skipping"));
-            return Ok(());
-        }
-        return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
-    }
-    let mut parts = Parts::default();
-    parts.column(def, &ctx.names())?;
-    parts.store_names(&table.schema, &ctx.names())?;
-    let mut column = parts.columns.pop().ok_or_else(|| Error::internal("no column was made"))?;
-    let volatile = !parts.sequences.is_empty()
-        || column.default.as_ref().is_some_and(|d| VOLATILE.iter().any(|f| mentions(d, f)));
-    let empty = !find_row(ctx, table, &|_| true).await?;
-    if volatile && !empty {
-        return Err(Error::unsupported(
-            "ADD COLUMN with a DEFAULT that differs from row to row, on a table with rows",
-        ));
-    }
-    let mut next = TableDescriptor::clone(table);
-    column.id = next.next_column_id;
-    next.next_column_id += 1;
-    if let (false, Some(default)) = (empty, &column.default) {
-        let value = ctx.query_rows(&column.default_query(default), &table.schema).await?.pop();
-        let value = value.and_then(|mut row| row.pop()).unwrap_or_default();
-        column.missing = Some(fit::to_type(value, &column.ty, ctx.settings)?).filter(|v| !v.is_null());
-    }
-    if column.not_null && column.missing.is_none() && !empty {
-        return Err(Error::new(
-            SqlState::NOT_NULL_VIOLATION,
-            format!("column \"{name}\" of relation \"{}\" contains null values", table.name),
-        ));
-    }
-    // The row id stays last, so that positions of visible columns match what clients count.
-    let at = next.columns.iter().position(|c| c.hidden).unwrap_or(next.columns.len());
-    next.columns.insert(at, column);
-    for (column, ty, options) in &parts.sequences {
-        add_owned_sequence(ctx, &mut next, column, *ty, options).await?;
-    }
-    add_checks(&mut next, parts.checks)?;
-    ctx.put_table(next.clone())?;
-    check_expressions(ctx, &next)?;
-    for key in parts.keys {
-        let table = ctx.table(table.oid)?;
-        if key.primary {
-            add_primary_key(ctx, &table, key).await?;
-        } else {
-            add_unique(ctx, &table, key).await?;
-        }
-    }
-    Ok(())
-}
-
-pub(super) async fn drop_column(
-    ctx: &mut DdlContext<'_>,
-    table: &Arc<TableDescriptor>,
-    name: &str,
-    if_exists: bool,
-) -> Result<(), Error> {
-    let at = match column_at(table, name) {
-        Ok(at) => at,
-        Err(_) if if_exists => {
-            ctx.notice(
-                "00000",
-                format!("column \"{name}\" of relation \"{}\" does not exist, skipping", table.name),
-            );
-            return Ok(());
-        }
-        Err(e) => return Err(e),
-    };
-    let id = table.columns[at].id;
-    if table.primary.columns.iter().any(|(c, _)| *c == id) {
-        return Err(Error::unsupported("dropping a column of the primary key"));
-    }
-    drop::drop_owned(ctx, table, Some(id))?;
-    let mut next = TableDescriptor::clone(table);
-    next.columns.remove(at);
-    for index in next.indexes.extract_if(.., |i| i.columns.iter().any(|(c, _)| *c == id)) {
-        ctx.state.on_commit.push(Action::ClearIndex(table.table_id, index.id));
-    }
-    next.checks.retain(|c| !mentions(&c.expr, name));
-    // What rows still store under the id is never read: ids are not used again.
     ctx.put_table(next)
 }
 
@@ -374,65 +432,47 @@ async fn drop_constraint(
     table: &Arc<TableDescriptor>,
     name: &str,
     if_exists: bool,
+    cascade: bool,
 ) -> Result<(), Error> {
-    if table.checks.iter().any(|c| c.name == name) {
+    if !table.constraint_names().any(|n| n == name) {
+        return ctx.skip_if(if_exists, no_constraint(table, name));
+    }
+    let Some(id) = table.named_indexes().find(|i| i.name == name && i.constraint).map(|i| i.id) else {
         let mut next = TableDescriptor::clone(table);
         next.checks.retain(|c| c.name != name);
+        next.foreign_keys.retain(|k| k.name != name);
         return ctx.put_table(next);
+    };
+    let what = format!("constraint {name} on {}", drop::described(ctx, table.oid));
+    foreign_key::drop_referring(ctx, table.oid, &what, cascade, |_, key| key.parent_index == id).await?;
+    if id == 0 {
+        drop_primary_key(ctx, table.oid).await
+    } else {
+        drop::remove_index(ctx, &ctx.table(table.oid)?, id)
     }
-    if let Some(index) = table.indexes.iter().find(|i| i.name == name && i.constraint) {
-        return drop::remove_index(ctx, table, index.id);
-    }
-    if table.primary.name == name && !table.has_row_id() {
-        let mut next = fresh_copy(ctx, table).await?;
-        add_row_id(ctx, &mut next).await?;
-        // Rows get ids in the order of their old keys; the sequence goes on above them.
-        let sequence = next.columns.last().map(|c| (next.oid, c.id));
-        let next = Arc::new(next);
-        let count = std::sync::atomic::AtomicI64::new(0);
-        let map = move |mut row: Vec<Datum>| {
-            row.push(Datum::Int8(count.fetch_add(1, std::sync::atomic::Ordering::Relaxed) + 1));
-            Ok(row)
-        };
-        let rows = rewrite_table(ctx, table, &next, &map).await?;
-        let made = ctx.catalog().sequences().find(|s| s.owned_by == sequence).cloned();
-        if let Some(made) = made {
-            let mut made = crate::descriptor::SequenceDescriptor::clone(&made);
-            made.start = rows as i64 + 1;
-            ctx.put_sequence(made)?;
-        }
-        return ctx.put_table(TableDescriptor::clone(&next));
-    }
-    if if_exists {
-        ctx.notice(
-            "00000",
-            format!("constraint \"{name}\" of relation \"{}\" does not exist, skipping", table.name),
-        );
-        return Ok(());
-    }
-    Err(no_constraint(table, name))
 }
 
-fn rename_column(
-    ctx: &mut DdlContext<'_>,
-    table: &Arc<TableDescriptor>,
-    old: &Ident,
-    new: &Ident,
-) -> Result<(), Error> {
-    let (old, new) = (fold(old), fold(new));
-    let at = column_at(table, &old)?;
-    if table.position_of(&new).is_some() {
-        return Err(Error::new(
-            SqlState::DUPLICATE_COLUMN,
-            format!("column \"{new}\" of relation \"{}\" already exists", table.name),
-        ));
+/// Moves the rows of a locked table under hidden row ids.
+pub(super) async fn drop_primary_key(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
+    let table = &ctx.table(oid)?;
+    let mut next = fresh_copy(ctx, table).await?;
+    add_row_id(ctx, &mut next).await?;
+    // Rows get ids in the order of their old keys; the sequence goes on above them.
+    let sequence = next.columns.last().map(|c| (next.oid, c.id));
+    let next = Arc::new(next);
+    let count = std::sync::atomic::AtomicI64::new(0);
+    let map = move |mut row: Vec<Datum>| {
+        row.push(Datum::Int8(count.fetch_add(1, std::sync::atomic::Ordering::Relaxed) + 1));
+        Ok(row)
+    };
+    let rows = rewrite_table(ctx, table, &next, None, &map).await?;
+    let made = ctx.catalog().sequences().find(|s| s.owned_by == sequence).cloned();
+    if let Some(made) = made {
+        let mut made = crate::descriptor::SequenceDescriptor::clone(&made);
+        made.start = rows as i64 + 1;
+        ctx.put_sequence(made)?;
     }
-    if table.checks.iter().any(|c| mentions(&c.expr, &old)) {
-        return Err(Error::unsupported("renaming a column that a CHECK constraint uses"));
-    }
-    let mut next = TableDescriptor::clone(table);
-    next.columns[at].name = new;
-    ctx.put_table(next)
+    ctx.put_table(TableDescriptor::clone(&next))
 }
 
 fn rename_constraint(
@@ -442,153 +482,30 @@ fn rename_constraint(
     new: String,
 ) -> Result<(), Error> {
     let mut next = TableDescriptor::clone(table);
-    if let Some(check) = next.checks.iter_mut().find(|c| c.name == old) {
-        check.name = new;
-        return ctx.put_table(next);
+    let (name, _) = next.constraint_mut(old).ok_or_else(|| no_constraint(table, old))?;
+    if table.named_indexes().any(|i| i.constraint && i.name == old) {
+        ctx.catalog().check_free(&table.schema, &new)?;
     }
-    ctx.catalog().check_free(&table.schema, &new)?;
-    let found: Option<&mut IndexDescriptor> = if next.primary.name == old && !table.has_row_id() {
-        Some(&mut next.primary)
-    } else {
-        next.indexes.iter_mut().find(|i| i.name == old && i.constraint)
-    };
-    match found {
-        Some(index) => {
-            index.name = new;
-            ctx.put_table(next)
-        }
-        None => Err(no_constraint(table, old)),
-    }
-}
-
-async fn alter_column(
-    ctx: &mut DdlContext<'_>,
-    table: &Arc<TableDescriptor>,
-    name: &str,
-    op: &AlterColumnOperation,
-) -> Result<(), Error> {
-    let at = column_at(table, name)?;
-    let mut next = TableDescriptor::clone(table);
-    match op {
-        AlterColumnOperation::SetDefault { value } => {
-            let default = stored::to_stored(&value.to_string(), &table.schema, &ctx.names())?;
-            next.columns[at].default = Some(default);
-            ctx.put_table(next.clone())?;
-            check_expressions(ctx, &next)
-        }
-        AlterColumnOperation::DropDefault => {
-            next.columns[at].default = None;
-            ctx.put_table(next)
-        }
-        AlterColumnOperation::SetNotNull => {
-            check_not_null(ctx, table, &BTreeSet::from([at])).await?;
-            next.columns[at].not_null = true;
-            ctx.put_table(next)
-        }
-        AlterColumnOperation::DropNotNull => {
-            if table.primary.columns.iter().any(|(id, _)| *id == table.columns[at].id) {
-                return Err(Error::new(
-                    SqlState::INVALID_TABLE_DEFINITION,
-                    format!("column \"{name}\" is in a primary key"),
-                ));
-            }
-            next.columns[at].not_null = false;
-            ctx.put_table(next)
-        }
-        AlterColumnOperation::SetDataType { data_type, using, .. } => {
-            set_type(ctx, table, at, data_type, using).await
-        }
-        AlterColumnOperation::AddGenerated { .. } => Err(Error::unsupported("ALTER COLUMN .. ADD GENERATED")),
-    }
-}
-
-/// ALTER COLUMN TYPE: a rewrite that casts, as an assignment would.
-async fn set_type(
-    ctx: &mut DdlContext<'_>,
-    table: &Arc<TableDescriptor>,
-    at: usize,
-    ty: &DataType,
-    using: &Option<Expr>,
-) -> Result<(), Error> {
-    let to = resolve_type(ty, &ctx.names())?;
-    let column = &table.columns[at];
-    let from = column.ty;
-    let mut context = CastContext::Assignment;
-    if let Some(using) = using {
-        // `USING col::type` says no more than an explicit cast.
-        let plain = using.to_string().to_lowercase().replace(['"', ' ', '(', ')'], "");
-        let shown = ty.to_string().to_lowercase().replace([' ', '(', ')'], "");
-        let name = column.name.to_lowercase();
-        if plain != name && plain != format!("{name}::{shown}") {
-            return Err(Error::unsupported("ALTER COLUMN TYPE .. USING with an expression"));
-        }
-        context = CastContext::Explicit;
-    }
-    if !isochrone_types::cast::can_cast(&from, &to, context) {
-        return Err(Error::new(
-            SqlState::DATATYPE_MISMATCH,
-            format!("column \"{}\" cannot be cast automatically to type {to}", column.name),
-        )
-        .with_hint(format!("You might need to specify \"USING {}::{to}\".", column.name)));
-    }
-    if table.checks.iter().any(|c| mentions(&c.expr, &column.name)) {
-        return Err(Error::unsupported("changing the type of a column that a CHECK constraint uses"));
-    }
-    let widens = match (from, to) {
-        (a, b) if a == b => true,
-        (Type::Varchar(_), Type::Text | Type::Varchar(None)) => true,
-        (Type::Text, Type::Varchar(None)) => true,
-        (Type::Varchar(Some(a)), Type::Varchar(Some(b))) => a <= b,
-        _ => false,
-    };
-    if widens {
-        let mut next = TableDescriptor::clone(table);
-        next.columns[at].ty = to;
-        return ctx.put_table(next);
-    }
-    let mut next = fresh_copy(ctx, table).await?;
-    next.columns[at].ty = to;
-    if let Some(missing) = next.columns[at].missing.take() {
-        next.columns[at].missing = Some(isochrone_types::cast(missing, &from, &to, context, ctx.settings)?);
-    }
-    let next = Arc::new(next);
-    let settings = ctx.settings.clone();
-    let map = move |mut row: Vec<Datum>| {
-        let old = std::mem::take(&mut row[at]);
-        row[at] = isochrone_types::cast(old, &from, &to, context, &settings)?;
-        Ok(row)
-    };
-    rewrite_table(ctx, table, &next, &map).await?;
-    ctx.put_table(TableDescriptor::clone(&next))?;
-    check_expressions(ctx, &next)
+    *name = constraint_name(table, Some(new), "")?;
+    ctx.put_table(next)
 }
 
 /// ALTER INDEX .. RENAME TO.
-pub(super) async fn alter_index(
+pub(super) async fn rename_index(
     ctx: &mut DdlContext<'_>,
-    name: &ObjectName,
-    operation: &AlterIndexOperation,
-) -> Result<String, Error> {
-    let AlterIndexOperation::RenameIndex { index_name } = operation;
-    let old = Name::of(name)?;
-    ctx.begin().await?;
-    let (oid, id) = match ctx.find(&old)? {
-        Some(Object::Index(oid, id)) => (oid, id),
-        Some(_) => {
-            let message = format!("\"{}\" is not an index", old.name);
-            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
-        }
-        None => return Err(ctx.names().missing(&old)),
-    };
-    let table = ctx.lock_table(oid).await?;
-    let new = bare_name(index_name, &table.schema)?;
-    ctx.catalog().check_free(&table.schema, &new)?;
+    table: u32,
+    id: u32,
+    new: &str,
+) -> Result<(), Error> {
+    let table = ctx.lock_table(table).await?;
+    ctx.catalog().check_free(&table.schema, new)?;
     let mut next = TableDescriptor::clone(&table);
-    if id == 0 {
-        next.primary.name = new;
-    } else if let Some(index) = next.indexes.iter_mut().find(|i| i.id == id) {
-        index.name = new;
+    for index in next.named_indexes_mut().filter(|i| i.id == id) {
+        index.name = if index.constraint {
+            constraint_name(&table, Some(new.to_string()), "")?
+        } else {
+            new.to_string()
+        };
     }
-    ctx.put_table(next)?;
-    Ok("ALTER INDEX".to_string())
+    ctx.put_table(next)
 }

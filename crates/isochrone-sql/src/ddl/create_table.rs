@@ -1,27 +1,32 @@
 //! CREATE TABLE. CREATE TABLE AS is split by the session: the table first, then an INSERT .. SELECT into it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::limits::COLUMNS_MAX;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{
-    self, ColumnDef, ColumnOption, CreateTable, CreateTableOptions, DataType, Expr, GeneratedAs, Ident,
-    IndexColumn, ObjectNamePart, SequenceOptions, TableConstraint,
+    self, ColumnDef, ColumnOption, CreateTable, CreateTableOptions, DataType, Expr, ForeignKeyConstraint,
+    GeneratedAs, Ident, IndexColumn, ObjectNamePart, TableConstraint,
 };
 
-use super::{DdlContext, fold, made_name, sequence, stored};
+use super::{
+    DdlContext, SequenceChange, expressions, fold, foreign_key, index_keys, made_name, numbered, sequence,
+    stored,
+};
+use crate::bind::formula::Yields;
 use crate::bind::types::resolve_type;
 use crate::catalog::{Name, Names, store};
 use crate::descriptor::{
-    CheckDescriptor, ColumnDescriptor, IndexDescriptor, IndexState, ROW_ID, SequenceDescriptor,
+    CheckDescriptor, ColumnDescriptor, Generated, IndexDescriptor, IndexState, ROW_ID, SequenceDescriptor,
     TableDescriptor,
 };
+use crate::parse::marks::NULLS_EQUAL;
 
 /// Row ids a node takes at once: every insert needs one, and a block costs a commit.
 const ROW_ID_BLOCK: u32 = 1_024;
-/// PRIMARY KEY and UNIQUE constraints of a CREATE TABLE; more are 54000.
-const KEYS_MAX: usize = 1_000;
+/// PRIMARY KEY and UNIQUE constraints of a CREATE TABLE, and foreign keys of a table; more are 54000.
+pub(super) const KEYS_MAX: usize = 1_000;
 /// CHECK constraints of a table; every INSERT binds them all. More are 54000.
 const CHECKS_MAX: usize = 2_000;
 /// Columns of an index, as in PostgreSQL.
@@ -40,10 +45,13 @@ pub(super) fn serial_type(ty: &DataType) -> Option<Type> {
 }
 
 /// A key that a constraint asks for.
+#[derive(Default)]
 pub(super) struct WantedKey {
     pub name: Option<String>,
     pub columns: Vec<String>,
     pub primary: bool,
+    pub include: Vec<String>,
+    pub nulls_equal: bool,
 }
 
 /// A column's parts, before the table exists.
@@ -51,63 +59,88 @@ pub(super) struct WantedKey {
 pub(super) struct Parts {
     pub columns: Vec<ColumnDescriptor>,
     pub keys: Vec<WantedKey>,
-    /// Name if given, the column it stands at, condition.
-    pub checks: Vec<(Option<String>, Option<String>, String)>,
-    /// Column name, its integer type, options of its sequence.
-    pub sequences: Vec<(String, Type, Vec<SequenceOptions>)>,
+    /// Name if given, condition.
+    pub checks: Vec<(Option<String>, String)>,
+    /// Column name, options of its sequence.
+    pub sequences: Vec<(String, SequenceChange)>,
+    pub foreign_keys: Vec<ForeignKeyConstraint>,
 }
 
 /// Refuses constraints that are put off.
-fn immediate(c: &Option<ast::ConstraintCharacteristics>) -> Result<(), Error> {
+pub(super) fn immediate(c: &Option<ast::ConstraintCharacteristics>) -> Result<(), Error> {
     match c {
         Some(c) if c.deferrable == Some(true) || c.initially == Some(ast::DeferrableInitial::Deferred) => {
-            Err(Error::unsupported("deferrable constraints"))
+            Err(Error::unsupported("a deferrable PRIMARY KEY or UNIQUE constraint"))
         }
         _ => Ok(()),
     }
 }
 
-/// The columns of a constraint or index: names and direction.
-pub(super) fn index_columns(columns: &[IndexColumn]) -> Result<Vec<(String, bool)>, Error> {
-    if columns.len() > INDEX_COLUMNS_MAX {
+pub(super) fn check_key_count(columns: usize) -> Result<(), Error> {
+    if columns > INDEX_COLUMNS_MAX {
         return Err(Error::new(
             SqlState::TOO_MANY_COLUMNS,
             format!("cannot use more than {INDEX_COLUMNS_MAX} columns in an index"),
         ));
     }
-    let mut out = Vec::with_capacity(columns.len());
-    for c in columns {
-        let Expr::Identifier(ident) = &c.column.expr else {
-            return Err(Error::unsupported("an index on an expression"));
-        };
-        let descending = c.column.options.sort == Some(ast::OrderBySort::Desc);
-        if let Some(ast::OrderBySort::Using(_)) = &c.column.options.sort {
-            return Err(Error::syntax("an index has no USING in its columns"));
-        }
-        // Ours sort NULLs last ascending and first descending, as PostgreSQL's default is.
-        if c.column.options.nulls_first.is_some_and(|first| first != descending) {
-            return Err(Error::unsupported("NULLS FIRST or LAST other than the default of an index"));
-        }
-        if let Some(class) = &c.operator_class {
-            return Err(Error::unsupported(format!("operator class {class}")));
-        }
-        out.push((fold(ident), descending));
-    }
-    Ok(out)
+    Ok(())
 }
 
 fn key_names(columns: &[IndexColumn]) -> Result<Vec<String>, Error> {
-    index_columns(columns)?
-        .into_iter()
-        .map(|(n, desc)| if desc { Err(Error::syntax("a constraint has no direction")) } else { Ok(n) })
-        .collect()
+    let name = |c: &IndexColumn| match &c.column.expr {
+        Expr::Identifier(name)
+            if c.column.options.sort != Some(ast::OrderBySort::Desc) && c.operator_class.is_none() =>
+        {
+            Ok(fold(name))
+        }
+        _ => Err(Error::syntax("a constraint takes the names of columns only")),
+    };
+    columns.iter().map(name).collect()
+}
+
+pub(super) fn check_ordered(ty: Type) -> Result<(), Error> {
+    if ty.is_ordered() {
+        return Ok(());
+    }
+    Err(Error::new(
+        SqlState::UNDEFINED_OBJECT,
+        format!("data type {ty} has no default operator class for access method \"btree\""),
+    ))
+}
+
+/// Takes the collations that sort by code points.
+pub(super) fn check_collation(collation: &ast::ObjectName) -> Result<(), Error> {
+    let name = Name::of(collation)?.name.to_lowercase();
+    if ["c", "posix", "default", "ucs_basic"].contains(&name.as_str()) {
+        Ok(())
+    } else {
+        Err(Error::unsupported(format!("collation {name}")))
+    }
+}
+
+pub(super) fn check_identity_type(ty: Type) -> Result<(), Error> {
+    if ty.is_integer() {
+        Ok(())
+    } else {
+        Err(Error::invalid_parameter("identity column type must be smallint, integer, or bigint"))
+    }
+}
+
+pub(super) fn check_column_name(name: &str) -> Result<(), Error> {
+    if [ROW_ID, "ctid", "xmin", "xmax", "cmin", "cmax", "tableoid"].contains(&name) {
+        return Err(Error::new(
+            SqlState::DUPLICATE_COLUMN,
+            format!("column name \"{name}\" conflicts with a system column name"),
+        ));
+    }
+    Ok(())
 }
 
 impl Parts {
     /// Makes the names in defaults and checks those of a table in the schema.
     pub fn store_names(&mut self, schema: &str, names: &Names) -> Result<(), Error> {
         let defaults = self.columns.iter_mut().filter_map(|c| c.default.as_mut());
-        for text in defaults.chain(self.checks.iter_mut().map(|(_, _, text)| text)) {
+        for text in defaults.chain(self.checks.iter_mut().map(|(_, text)| text)) {
             *text = stored::to_stored(text, schema, names)?;
         }
         Ok(())
@@ -119,18 +152,13 @@ impl Parts {
         if self.columns.iter().any(|c| c.name == name) {
             return Err(duplicate_column(&name));
         }
-        if name == ROW_ID || ["ctid", "xmin", "xmax", "cmin", "cmax", "tableoid"].contains(&name.as_str()) {
-            return Err(Error::new(
-                SqlState::DUPLICATE_COLUMN,
-                format!("column name \"{name}\" conflicts with a system column name"),
-            ));
-        }
+        check_column_name(&name)?;
         let mut column = ColumnDescriptor::new(0, name.clone(), Type::Unknown);
         match serial_type(&def.data_type) {
             Some(ty) => {
                 column.ty = ty;
                 column.not_null = true;
-                self.sequences.push((name.clone(), ty, Vec::new()));
+                self.sequences.push((name.clone(), SequenceChange::default()));
             }
             None => column.ty = resolve_type(&def.data_type, names)?,
         }
@@ -146,10 +174,12 @@ impl Parts {
             match &option.option {
                 ColumnOption::Null => null = true,
                 ColumnOption::NotNull => column.not_null = true,
+                ColumnOption::Default(_) | ColumnOption::Generated { .. }
+                    if column.default.is_some() || self.sequences.iter().any(|(n, _)| *n == name) =>
+                {
+                    return Err(Error::syntax(format!("multiple default values for column \"{name}\"")));
+                }
                 ColumnOption::Default(expr) => {
-                    if column.default.is_some() || self.sequences.iter().any(|(n, ..)| *n == name) {
-                        return Err(Error::syntax(format!("multiple default values for column \"{name}\"")));
-                    }
                     let null_default = matches!(expr, Expr::Value(v) if v.value == ast::Value::Null);
                     column.default = (!null_default).then(|| expr.to_string());
                 }
@@ -157,40 +187,46 @@ impl Parts {
                     immediate(&c.characteristics)?;
                     column.not_null = true;
                     let columns = vec![name.clone()];
-                    self.keys.push(WantedKey { name: constraint_name, columns, primary: true });
+                    self.keys.push(WantedKey {
+                        name: constraint_name,
+                        columns,
+                        primary: true,
+                        ..WantedKey::default()
+                    });
                 }
                 ColumnOption::Unique(c) => {
                     immediate(&c.characteristics)?;
                     let columns = vec![name.clone()];
-                    self.keys.push(WantedKey { name: constraint_name, columns, primary: false });
+                    self.keys.push(WantedKey { name: constraint_name, columns, ..WantedKey::default() });
                 }
                 ColumnOption::Check(c) => {
-                    self.checks.push((constraint_name, Some(name.clone()), c.expr.to_string()));
+                    self.checks.push((constraint_name, c.expr.to_string()));
                 }
-                ColumnOption::ForeignKey(_) => return Err(Error::unsupported("a foreign key (REFERENCES)")),
-                ColumnOption::Generated { generated_as, sequence_options, generation_expr, .. } => {
-                    if generation_expr.is_some() || *generated_as == GeneratedAs::ExpStored {
-                        return Err(Error::unsupported("a generated column"));
-                    }
-                    if !column.ty.is_integer() {
-                        return Err(Error::invalid_parameter(
-                            "identity column type must be smallint, integer, or bigint",
-                        ));
-                    }
+                ColumnOption::ForeignKey(key) => self.foreign_keys.push(ForeignKeyConstraint {
+                    name: option.name.clone(),
+                    columns: vec![def.name.clone()],
+                    ..key.clone()
+                }),
+                ColumnOption::Generated { generation_expr: Some(expr), .. } => {
+                    (column.generated, column.default) = (Generated::Stored, Some(expr.to_string()));
+                }
+                ColumnOption::Generated { generated_as, sequence_options, .. } => {
+                    check_identity_type(column.ty)?;
                     column.not_null = true;
+                    column.generated = if *generated_as == GeneratedAs::Always {
+                        Generated::Always
+                    } else {
+                        Generated::ByDefault
+                    };
                     self.sequences.push((
                         name.clone(),
-                        column.ty,
-                        sequence_options.clone().unwrap_or_default(),
+                        sequence::options(sequence_options.as_deref().unwrap_or_default())?,
                     ));
                 }
-                ColumnOption::Collation(c) => {
-                    let c = c.to_string().to_lowercase().replace('"', "");
-                    if !["c", "posix", "default", "pg_catalog.c", "pg_catalog.default"].contains(&c.as_str())
-                    {
-                        return Err(Error::unsupported(format!("collation {c}")));
-                    }
-                }
+                ColumnOption::Collation(c) => match self.keys.last_mut() {
+                    Some(key) if Name::of(c)?.name == NULLS_EQUAL => key.nulls_equal = true,
+                    _ => check_collation(c)?,
+                },
                 other => return Err(Error::unsupported(format!("the column option {other}"))),
             }
         }
@@ -209,20 +245,30 @@ impl Parts {
             TableConstraint::PrimaryKey(c) => {
                 immediate(&c.characteristics)?;
                 let name = c.name.as_ref().map(fold);
-                self.keys.push(WantedKey { name, columns: key_names(&c.columns)?, primary: true });
+                self.keys.push(WantedKey {
+                    name,
+                    columns: key_names(&c.columns)?,
+                    primary: true,
+                    include: c.include.iter().map(fold).collect(),
+                    nulls_equal: false,
+                });
             }
             TableConstraint::Unique(c) => {
                 immediate(&c.characteristics)?;
-                if c.nulls_distinct == ast::NullsDistinctOption::NotDistinct {
-                    return Err(Error::unsupported("NULLS NOT DISTINCT"));
-                }
+                let nulls_equal = c.nulls_distinct == ast::NullsDistinctOption::NotDistinct;
                 let name = c.name.as_ref().map(fold);
-                self.keys.push(WantedKey { name, columns: key_names(&c.columns)?, primary: false });
+                self.keys.push(WantedKey {
+                    name,
+                    columns: key_names(&c.columns)?,
+                    primary: false,
+                    include: c.include.iter().map(fold).collect(),
+                    nulls_equal,
+                });
             }
             TableConstraint::Check(c) => {
-                self.checks.push((c.name.as_ref().map(fold), None, c.expr.to_string()));
+                self.checks.push((c.name.as_ref().map(fold), c.expr.to_string()));
             }
-            TableConstraint::ForeignKey(_) => return Err(Error::unsupported("a foreign key (REFERENCES)")),
+            TableConstraint::ForeignKey(key) => self.foreign_keys.push(key.clone()),
             TableConstraint::Exclude(_) => return Err(Error::unsupported("an exclusion constraint")),
             TableConstraint::PrimaryKeyUsingIndex(_) | TableConstraint::UniqueUsingIndex(_) => {
                 return Err(Error::unsupported("a constraint USING INDEX"));
@@ -241,43 +287,87 @@ pub(super) fn undefined_key_column(name: &str) -> Error {
     Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" named in key does not exist"))
 }
 
-/// An index over columns of a table, by name.
+/// The index of a PRIMARY KEY or UNIQUE constraint, with id 0. The table need not be in the catalog yet.
 pub(super) fn make_index(
+    ctx: &DdlContext<'_>,
     table: &TableDescriptor,
-    id: u32,
-    name: String,
-    unique: bool,
-    constraint: bool,
-    columns: &[(String, bool)],
+    key: WantedKey,
 ) -> Result<IndexDescriptor, Error> {
-    let mut out: Vec<(u32, bool)> = Vec::with_capacity(columns.len());
-    for (column, descending) in columns {
-        let column = table
-            .columns
-            .iter()
-            .find(|c| c.name == *column && !c.hidden)
-            .ok_or_else(|| undefined_key_column(column))?;
-        if out.iter().any(|(id, _)| *id == column.id) {
-            let message = format!("column \"{}\" appears twice in key", column.name);
-            return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
-        }
-        if !column.ty.is_ordered() {
+    check_key_count(key.columns.len() + key.include.len())?;
+    if key.primary && !table.has_row_id() && !table.primary.columns.is_empty() {
+        return Err(Error::new(
+            SqlState::INVALID_TABLE_DEFINITION,
+            format!("multiple primary keys for table \"{}\" are not allowed", table.name),
+        ));
+    }
+    let column = |name: &String| index_keys::column(table, name).map_err(|_| undefined_key_column(name));
+    let mut columns = Vec::new();
+    for name in &key.columns {
+        let (id, ty) = column(name)?;
+        check_ordered(ty)?;
+        if columns.contains(&(id, false)) {
             return Err(Error::new(
-                SqlState::UNDEFINED_OBJECT,
-                format!("data type {} has no default operator class for access method \"btree\"", column.ty),
+                SqlState::DUPLICATE_COLUMN,
+                format!("column \"{name}\" appears twice in key"),
             ));
         }
-        out.push((column.id, *descending));
+        columns.push((id, false));
     }
+    let include = key.include.iter().map(|name| Ok(column(name)?.0)).collect::<Result<_, Error>>()?;
+    let name = match key.name {
+        Some(name) if name == table.name || table.named_indexes().any(|i| i.name == name) => {
+            return Err(Error::new(SqlState::DUPLICATE_TABLE, format!("relation \"{name}\" already exists")));
+        }
+        Some(name) => {
+            ctx.catalog().check_free(&table.schema, &name)?;
+            constraint_name(table, Some(name), "")?
+        }
+        None => {
+            let made = if key.primary {
+                made_name(&table.name, "", "pkey")
+            } else {
+                made_name(&table.name, &[key.columns, key.include].concat().join("_"), "key")
+            };
+            ctx.catalog().free_name(
+                &table.schema,
+                &made,
+                &table.constraint_names().cloned().collect::<Vec<_>>(),
+            )
+        }
+    };
     Ok(IndexDescriptor {
-        id,
         name,
-        unique,
-        columns: out,
-        state: IndexState::Public,
-        constraint,
-        ..Default::default()
+        unique: true,
+        constraint: true,
+        columns,
+        include,
+        nulls_equal: key.nulls_equal,
+        ..IndexDescriptor::default()
     })
+}
+
+/// The given name (42710 if the table has such a constraint), or a free one like `made`.
+pub(super) fn constraint_name(
+    table: &TableDescriptor,
+    given: Option<String>,
+    made: &str,
+) -> Result<String, Error> {
+    let taken: BTreeSet<&str> = table.constraint_names().map(String::as_str).collect();
+    match given {
+        Some(name) if taken.contains(&*name) => Err(Error::new(
+            SqlState::DUPLICATE_OBJECT,
+            format!("constraint \"{name}\" for relation \"{}\" already exists", table.name),
+        )),
+        Some(name) => Ok(name),
+        None if !taken.contains(made) => Ok(made.to_string()),
+        None => {
+            let first = taken.iter().filter(|name| name.starts_with(made)).count() as u64;
+            Ok((first..)
+                .map(|n| numbered(made, n))
+                .find(|name| !taken.contains(&**name))
+                .expect("some number is not taken"))
+        }
+    }
 }
 
 /// Adds the hidden row id and its sequence, and makes it the primary key.
@@ -320,13 +410,31 @@ pub(super) async fn add_owned_sequence(
     ctx: &mut DdlContext<'_>,
     table: &mut TableDescriptor,
     column: &str,
-    ty: Type,
-    options: &[SequenceOptions],
+    name: Option<&Name>,
+    options: &SequenceChange,
 ) -> Result<(), Error> {
-    let name = ctx.catalog().free_name(&table.schema, &made_name(&table.name, column, "seq"), &[]);
+    let name = match name {
+        Some(name) if name.schema.as_ref().is_some_and(|s| *s != table.schema) => {
+            return Err(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "the sequence must be in the schema of its table",
+            ));
+        }
+        Some(name) => ctx.catalog().check_free(&table.schema, &name.name).map(|()| name.name.clone())?,
+        None => ctx.catalog().free_name(&table.schema, &made_name(&table.name, column, "seq"), &[]),
+    };
     let at = table.position_of(column).ok_or_else(|| Error::internal("a serial column is missing"))?;
-    let mut sequence =
-        sequence::descriptor(store::new_oid(ctx.store()).await?, &table.schema, &name, ty, options)?;
+    let mut sequence = sequence::descriptor(
+        store::new_oid(ctx.store()).await?,
+        &table.schema,
+        &name,
+        table.columns[at].ty,
+        options,
+    )?;
+    // Until an upgrade is finished, an identity is stored as the older release does it: as a serial column.
+    if !ctx.store().has_version(isochrone_base::version::CATALOG) {
+        table.columns[at].generated = Generated::Never;
+    }
     sequence.owned_by = Some((table.oid, table.columns[at].id));
     table.columns[at].default = Some(sequence::nextval_of(&name));
     table.columns[at].not_null = true;
@@ -335,8 +443,10 @@ pub(super) async fn add_owned_sequence(
 
 /// Names for the check constraints of a table, and their descriptors.
 pub(super) fn add_checks(
+    ctx: &DdlContext<'_>,
     table: &mut TableDescriptor,
-    checks: Vec<(Option<String>, Option<String>, String)>,
+    checks: Vec<(Option<String>, String)>,
+    not_valid: bool,
 ) -> Result<(), Error> {
     if table.checks.len() + checks.len() > CHECKS_MAX {
         return Err(Error::new(
@@ -344,36 +454,12 @@ pub(super) fn add_checks(
             format!("tables can have at most {CHECKS_MAX} check constraints"),
         ));
     }
-    let mut names: BTreeSet<String> = table.checks.iter().map(|c| c.name.clone()).collect();
-    // The number from which names of one kind may be free.
-    let mut next: BTreeMap<String, u64> = BTreeMap::new();
-    for (name, column, expr) in checks {
-        let name = match name {
-            Some(n) if names.contains(&n) => {
-                return Err(Error::new(
-                    SqlState::DUPLICATE_OBJECT,
-                    format!("constraint \"{n}\" for relation \"{}\" already exists", table.name),
-                ));
-            }
-            Some(n) => n,
-            None => {
-                let base = made_name(&table.name, column.as_deref().unwrap_or(""), "check");
-                if names.contains(&base) {
-                    let from = next.entry(base.clone()).or_insert(1);
-                    loop {
-                        let name = format!("{base}{from}");
-                        *from += 1;
-                        if !names.contains(&name) {
-                            break name;
-                        }
-                    }
-                } else {
-                    base
-                }
-            }
-        };
-        names.insert(name.clone());
-        table.checks.push(CheckDescriptor { name, expr, ..Default::default() });
+    let shared = Arc::new(table.clone());
+    for (name, expr) in checks {
+        let reads = Vec::from_iter(ctx.formula(&shared, &expr, Yields::Any(Type::Bool))?.reads());
+        let column = if let [only] = reads[..] { &shared.columns[only].name } else { "" };
+        let name = constraint_name(table, name, &made_name(&table.name, column, "check"))?;
+        table.checks.push(CheckDescriptor { name, expr, not_valid, comment: None });
     }
     Ok(())
 }
@@ -414,7 +500,7 @@ fn refuse(create: &CreateTable) -> Result<(), Error> {
     Ok(())
 }
 
-fn check_columns(columns: usize) -> Result<(), Error> {
+pub(super) fn check_columns(columns: usize) -> Result<(), Error> {
     if columns > COLUMNS_MAX {
         return Err(Error::new(
             SqlState::TOO_MANY_COLUMNS,
@@ -462,15 +548,7 @@ pub(super) async fn create_from_parts(
     let oid = store::new_oid(ctx.store()).await?;
     ctx.state.made.insert(oid);
     let table_id = ctx.fresh_table_id().await?;
-    let no_key = IndexDescriptor {
-        id: 0,
-        name: String::new(),
-        unique: true,
-        columns: Vec::new(),
-        state: IndexState::Public,
-        constraint: true,
-        ..Default::default()
-    };
+
     let mut table = TableDescriptor {
         oid,
         table_id,
@@ -479,7 +557,7 @@ pub(super) async fn create_from_parts(
         version: 0,
         next_column_id: parts.columns.len() as u32 + 1,
         columns: parts.columns,
-        primary: no_key,
+        primary: IndexDescriptor::default(),
         indexes: Vec::new(),
         checks: Vec::new(),
         next_index_id: 1,
@@ -489,8 +567,8 @@ pub(super) async fn create_from_parts(
     for (i, c) in table.columns.iter_mut().enumerate() {
         c.id = i as u32 + 1;
     }
-    for (column, ty, options) in &parts.sequences {
-        add_owned_sequence(ctx, &mut table, column, *ty, options).await?;
+    for (column, options) in &parts.sequences {
+        add_owned_sequence(ctx, &mut table, column, None, options).await?;
     }
     if parts.keys.len() > KEYS_MAX {
         return Err(Error::new(
@@ -498,68 +576,38 @@ pub(super) async fn create_from_parts(
             format!("CREATE TABLE can have at most {KEYS_MAX} keys"),
         ));
     }
-    let mut has_primary = false;
-    let mut names: Vec<String> = vec![table.name.clone()];
+    parts.keys.sort_by_key(|key| !key.primary);
     for key in parts.keys {
-        add_key(ctx, &mut table, key, &mut has_primary, &mut names)?;
+        add_key(ctx, &mut table, key)?;
     }
-    if !has_primary {
+    if table.primary.columns.is_empty() {
         add_row_id(ctx, &mut table).await?;
     }
-    add_checks(&mut table, parts.checks)?;
-    ctx.put_table(table.clone())?;
+    let columns = 0..table.columns.len();
+    expressions::settle_generated(ctx, &mut table, columns)?;
+    add_checks(ctx, &mut table, parts.checks, false)?;
     check_expressions(ctx, &table)?;
+    ctx.put_table(table.clone())?;
+    for key in &parts.foreign_keys {
+        foreign_key::add(ctx, oid, key, false).await?;
+    }
     Ok(Some(table))
 }
 
-fn add_key(
-    ctx: &DdlContext<'_>,
-    table: &mut TableDescriptor,
-    key: WantedKey,
-    has_primary: &mut bool,
-    names: &mut Vec<String>,
-) -> Result<(), Error> {
-    let columns: Vec<(String, bool)> = key.columns.into_iter().map(|c| (c, false)).collect();
-    let name = match key.name {
-        Some(n) => {
-            ctx.catalog().check_free(&table.schema, &n)?;
-            if names.contains(&n) {
-                return Err(Error::new(
-                    SqlState::DUPLICATE_TABLE,
-                    format!("relation \"{n}\" already exists"),
-                ));
-            }
-            n
-        }
-        None if key.primary => {
-            ctx.catalog().free_name(&table.schema, &made_name(&table.name, "", "pkey"), names)
-        }
-        None => {
-            let joined = columns.iter().map(|(c, _)| c.as_str()).collect::<Vec<_>>().join("_");
-            ctx.catalog().free_name(&table.schema, &made_name(&table.name, &joined, "key"), names)
-        }
+fn add_key(ctx: &DdlContext<'_>, table: &mut TableDescriptor, key: WantedKey) -> Result<(), Error> {
+    let (primary, named) = (key.primary, key.name.is_some());
+    let index = make_index(ctx, table, key)?;
+    let same = |i: &IndexDescriptor| {
+        (&i.columns, &i.include, i.nulls_equal) == (&index.columns, &index.include, index.nulls_equal)
     };
-    names.push(name.clone());
-    if key.primary {
-        if *has_primary {
-            return Err(Error::new(
-                SqlState::INVALID_TABLE_DEFINITION,
-                format!("multiple primary keys for table \"{}\" are not allowed", table.name),
-            ));
+    if primary {
+        for column in &mut table.columns {
+            column.not_null |= index.columns.contains(&(column.id, false));
         }
-        *has_primary = true;
-        table.primary = make_index(table, 0, name, true, true, &columns)?;
-        for (id, _) in table.primary.columns.clone() {
-            if let Some(at) = table.position(id) {
-                table.columns[at].not_null = true;
-            }
-        }
-    } else {
-        let index = make_index(table, table.next_index_id, name, true, true, &columns)?;
-        if !table.indexes.iter().any(|i| i.columns == index.columns && i.constraint) {
-            table.next_index_id += 1;
-            table.indexes.push(index);
-        }
+        table.primary = index;
+    } else if !table.indexes.iter().any(same) && (named || !same(&table.primary)) {
+        table.indexes.push(IndexDescriptor { id: table.next_index_id, ..index });
+        table.next_index_id += 1;
     }
     Ok(())
 }

@@ -195,6 +195,7 @@ async fn drop_content(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
     rows.extend(catalog.extensions().map(|e| e.oid));
     drop::drop_relations(ctx, &relations, true).await?;
     for oid in rows {
+        ctx.put_comment(oid, None)?;
         ctx.txn.put(store::descriptor_key(ctx.database.oid, oid), None).map_err(kv_error)?;
     }
     Ok(())

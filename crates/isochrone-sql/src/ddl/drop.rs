@@ -1,15 +1,16 @@
 //! DROP and TRUNCATE. The rows of what is dropped are removed after COMMIT, in the background, in bounded steps.
 //!
-//! What depends on what: a default on the sequence that it draws from, a sequence on the column that owns it, everything on its
-//! schema. RESTRICT, the default, refuses while anything depends on what goes; CASCADE drops that, too.
+//! What depends on what: a default on the sequence that it draws from, a sequence on the column that owns it, a foreign key
+//! on the parent's index, everything on its schema.
+//! RESTRICT, the default, refuses while anything depends on what goes; CASCADE drops that, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_types::{Error, SqlState};
-use sqlparser::ast::{ObjectName, ObjectType, Truncate, TruncateIdentityOption};
+use sqlparser::ast::{CascadeOption, ObjectName, ObjectType, Truncate, TruncateIdentityOption};
 
-use super::{Action, DdlContext, schema, stored};
+use super::{Action, DdlContext, foreign_key, schema, stored};
 use crate::catalog::names::no_schema;
 use crate::catalog::{Name, Object};
 use crate::descriptor::TableDescriptor;
@@ -56,7 +57,7 @@ pub(super) async fn run(
         };
         match (kind, object) {
             (ObjectType::Table, Object::Table(oid)) => relations.push(oid),
-            (ObjectType::Index, Object::Index(oid, id)) => drop_index(ctx, oid, id).await?,
+            (ObjectType::Index, Object::Index(oid, id)) => drop_index(ctx, oid, id, cascade).await?,
             (ObjectType::Sequence, Object::Sequence(oid)) => relations.push(oid),
             _ => {
                 return Err(Error::new(
@@ -104,6 +105,11 @@ pub(super) async fn drop_relations(
             continue;
         }
         let table = ctx.lock_table(oid).await?;
+        ctx.state.deferred.refuse("DROP TABLE", &table, false)?;
+        foreign_key::drop_referring(ctx, oid, &described(ctx, oid), cascade, |child, _| {
+            !going.contains(&child)
+        })
+        .await?;
         let owned = owned_sequences(ctx, &table, None);
         sequences.extend(owned.into_iter().map(|s| (s, oid)));
     }
@@ -119,7 +125,7 @@ pub(super) async fn drop_relations(
             }
             let found = ctx.lock_table(table).await?;
             let Some(at) = found.position(column) else { continue };
-            if !cascade || found.columns[at].hidden {
+            if !cascade || found.columns[at].hidden || found.columns[at].is_identity() {
                 return Err(Error::new(
                     SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
                     format!("cannot drop {} because other objects depend on it", described(ctx, *dropped)),
@@ -150,7 +156,30 @@ pub(super) async fn drop_relations(
     Ok(())
 }
 
-fn owned_sequences(ctx: &DdlContext<'_>, table: &TableDescriptor, column: Option<u32>) -> Vec<u32> {
+/// 2BP01, or with `cascade` a notice that `dependent` goes with `what`.
+pub(super) fn depended_on(
+    ctx: &mut DdlContext<'_>,
+    what: &str,
+    dependent: &str,
+    cascade: bool,
+) -> Result<(), Error> {
+    if !cascade {
+        return Err(Error::new(
+            SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
+            format!("cannot drop {what} because other objects depend on it"),
+        )
+        .with_detail(format!("{dependent} depends on {what}"))
+        .with_hint("Use DROP ... CASCADE to drop the dependent objects too."));
+    }
+    ctx.notice("00000", format!("drop cascades to {dependent}"));
+    Ok(())
+}
+
+pub(super) fn owned_sequences(
+    ctx: &DdlContext<'_>,
+    table: &TableDescriptor,
+    column: Option<u32>,
+) -> Vec<u32> {
     ctx.catalog()
         .sequences()
         .filter(|s| s.owned_by.is_some_and(|(t, c)| t == table.oid && column.is_none_or(|id| id == c)))
@@ -170,7 +199,7 @@ pub(super) fn drop_owned(
     Ok(())
 }
 
-async fn drop_index(ctx: &mut DdlContext<'_>, oid: u32, id: u32) -> Result<(), Error> {
+async fn drop_index(ctx: &mut DdlContext<'_>, oid: u32, id: u32, cascade: bool) -> Result<(), Error> {
     let table = ctx.lock_table(oid).await?;
     let name = &table.name;
     let index = table.indexes.iter().find(|i| i.id == id);
@@ -188,7 +217,9 @@ async fn drop_index(ctx: &mut DdlContext<'_>, oid: u32, id: u32) -> Result<(), E
         )
         .with_hint(format!("You can drop constraint {constraint} on table {name} instead.")));
     }
-    remove_index(ctx, &table, id)
+    let what = format!("index {}", index.map_or("", |i| &i.name));
+    foreign_key::drop_referring(ctx, oid, &what, cascade, |_, key| key.parent_index == id).await?;
+    remove_index(ctx, &ctx.table(oid)?, id)
 }
 
 /// Takes an index out of a locked table.
@@ -207,12 +238,30 @@ pub(super) fn remove_index(
 /// TRUNCATE: the table gets a new id; the old rows go after COMMIT.
 pub(super) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> Result<String, Error> {
     ctx.begin().await?;
+    let mut going = BTreeSet::new();
     for target in &truncate.table_names {
         let name = Name::of(&target.name)?;
         if truncate.if_exists && ctx.find(&name)?.is_none() {
             continue;
         }
-        let table = ctx.lock_named(&name).await?;
+        going.insert(ctx.named(&name)?.oid);
+    }
+    let mut todo = going.clone();
+    while let Some(oid) = todo.pop_first() {
+        let table = ctx.lock_table(oid).await?;
+        ctx.state.deferred.refuse("TRUNCATE", &table, false)?;
+        for (child, _) in ctx.catalog().referring(oid).filter(|(child, _)| going.insert(child.oid)) {
+            if truncate.cascade != Some(CascadeOption::Cascade) {
+                return Err(Error::new(
+                    SqlState::FEATURE_NOT_SUPPORTED,
+                    "cannot truncate a table referenced in a foreign key constraint",
+                )
+                .with_detail(format!("Table \"{}\" references \"{}\".", child.name, table.name))
+                .with_hint("Truncate both in one statement, or use CASCADE."));
+            }
+            ctx.notice("00000", format!("truncate cascades to table \"{}\"", child.name));
+            todo.insert(child.oid);
+        }
         let mut next = TableDescriptor::clone(&table);
         next.table_id = ctx.fresh_table_id().await?;
         next.row_estimate = 0;

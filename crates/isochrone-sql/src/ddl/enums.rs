@@ -255,7 +255,7 @@ async fn remove(ctx: &mut DdlContext<'_>, e: &EnumDescriptor, cascade: bool) -> 
         }
         ctx.notice("00000", format!("drop cascades to {dependent}"));
         let table = ctx.lock_table(table.oid).await?;
-        super::alter::drop_column(ctx, &table, &column, false).await?;
+        super::column::remove(ctx, &table, &column, false, true).await?;
     }
     ctx.txn.put(store::descriptor_key(ctx.database.oid, e.oid), None).map_err(kv_error)?;
     ctx.edit(|c| _ = c.enums.remove(&e.oid));

@@ -25,17 +25,18 @@ use std::sync::Arc;
 use isochrone_base::{KeyRange, Timestamp};
 use isochrone_txn::kv::{self, Isolation, Lock, ScanOptions, TxnOptions};
 use isochrone_types::{Error, Settings, SqlState};
-use sqlparser::ast::{CreateIndex, IndexType};
+use sqlparser::ast::CreateIndex;
 
 use super::builds::{self, Build};
-use super::create_table::{index_columns, make_index};
+
 use super::drop::remove_index;
 use super::rewrite::{BATCH_ROWS, fill_index, index_range};
-use super::{Action, DdlContext, bare_name, made_name};
+use super::{Action, DdlContext, bare_name, index_keys};
 use crate::catalog::locks::{Owner, TABLE_LOCK_WAIT_MAX};
 use crate::catalog::{Name, store};
-use crate::descriptor::{IndexState, TableDescriptor};
-use crate::rows::{IndexCodec, RowCodec, unique_violation};
+use crate::descriptor::{IndexDescriptor, IndexState, TableDescriptor};
+use crate::relation::CatalogView;
+use crate::rows::{IndexCodec, RowCodec};
 use crate::session::{Database, kv_error};
 
 /// How often one batch is tried again before the statement gives up with 40001.
@@ -56,23 +57,10 @@ async fn prepare(
     create: &CreateIndex,
     state: IndexState,
 ) -> Result<Option<(Arc<TableDescriptor>, u32)>, Error> {
-    if create.predicate.is_some() {
-        return Err(Error::unsupported("a partial index (WHERE)"));
-    }
-    if !create.include.is_empty() {
-        return Err(Error::unsupported("an index with INCLUDE"));
-    }
-    if create.nulls_distinct == Some(false) {
-        return Err(Error::unsupported("NULLS NOT DISTINCT"));
-    }
-    match &create.using {
-        None | Some(IndexType::BTree) => {}
-        Some(other) => return Err(Error::unsupported(format!("index access method {other}"))),
-    }
-    let columns = index_columns(&create.columns)?;
     ctx.begin().await?;
     let table = ctx.named(&Name::of(&create.table_name)?)?;
     let schema = &table.schema;
+    let index = index_keys::describe(ctx, &table, create)?;
     let name = match &create.name {
         Some(name) => {
             let name = bare_name(name, schema)?;
@@ -85,31 +73,26 @@ async fn prepare(
             }
             name
         }
-        None => {
-            let joined = columns.iter().map(|(c, _)| c.as_str()).collect::<Vec<_>>().join("_");
-            ctx.catalog().free_name(schema, &made_name(&table.name, &joined, "idx"), &[])
-        }
+        None => index.name.clone(),
     };
     let table = ctx.lock_table(table.oid).await?;
-    let mut next = TableDescriptor::clone(&table);
+    ctx.state.deferred.refuse("CREATE INDEX", &table, false)?;
+    add(ctx, &table, IndexDescriptor { name, state, ..index }).await.map(Some)
+}
+
+/// Gives an index its id and adds it to a locked table, empty.
+pub(super) async fn add(
+    ctx: &mut DdlContext<'_>,
+    table: &TableDescriptor,
+    index: IndexDescriptor,
+) -> Result<(Arc<TableDescriptor>, u32), Error> {
+    let mut next = table.clone();
     let id = store::new_index_id(ctx.store(), table.oid, next.next_index_id).await?;
     next.next_index_id = id + 1;
-    let mut index =
-        make_index(&table, id, name, create.unique, false, &columns).map_err(|e| match e.sqlstate {
-            SqlState::UNDEFINED_COLUMN => {
-                let missing = columns
-                    .iter()
-                    .find(|(c, _)| table.position_of(c).is_none())
-                    .map_or("", |(c, _)| c.as_str());
-                Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{missing}\" does not exist"))
-            }
-            _ => e,
-        })?;
-    index.state = state;
-    next.indexes.push(index);
+    next.indexes.push(IndexDescriptor { id, ..index });
     ctx.state.on_rollback.push(Action::ClearIndex(table.table_id, id));
     ctx.put_table(next)?;
-    Ok(Some((ctx.table(table.oid)?, id)))
+    Ok((ctx.table(table.oid)?, id))
 }
 
 /// CREATE INDEX inside of a transaction block.
@@ -124,23 +107,6 @@ pub(super) async fn run(ctx: &mut DdlContext<'_>, create: &CreateIndex) -> Resul
         fill_index(ctx, &table, id).await?;
     }
     Ok("CREATE INDEX".to_string())
-}
-
-/// Adds an index to a locked table and fills it (ALTER TABLE ADD UNIQUE).
-pub(super) async fn add_filled(
-    ctx: &mut DdlContext<'_>,
-    table: &Arc<TableDescriptor>,
-    name: String,
-    columns: &[(String, bool)],
-) -> Result<(), Error> {
-    let mut next = TableDescriptor::clone(table);
-    let id = store::new_index_id(ctx.store(), table.oid, next.next_index_id).await?;
-    next.next_index_id = id + 1;
-    next.indexes.push(make_index(table, id, name, true, true, columns)?);
-    ctx.state.on_rollback.push(Action::ClearIndex(table.table_id, id));
-    ctx.put_table(next)?;
-    let table = ctx.table(table.oid)?;
-    fill_index(ctx, &table, id).await
 }
 
 /// Step 1.
@@ -179,6 +145,7 @@ fn changes_too_fast() -> Error {
 pub async fn build_index_online(
     db: &Arc<Database>,
     online: &OnlineIndex,
+    catalog: &dyn CatalogView,
     settings: &Settings,
 ) -> Result<(), Error> {
     let owner = db.next_owner();
@@ -214,7 +181,9 @@ pub async fn build_index_online(
         };
         let result = match find() {
             Some(table) if table.table_id == table_id => {
-                batch(db, max_ts, &table, online.index_id, &range, rows_max, settings).await
+                let at = table.indexes.iter().position(|i| i.id == online.index_id).ok_or_else(gone)?;
+                batch(db, max_ts, &table, &IndexCodec::new(&table, at, catalog)?, &range, rows_max, settings)
+                    .await
             }
             // TRUNCATE or a rewrite: whatever is under the new id was written with the index.
             Some(table) if table.indexes.iter().any(|i| i.id == online.index_id) => Ok(None),
@@ -242,14 +211,12 @@ async fn batch(
     db: &Arc<Database>,
     max_ts: Timestamp,
     table: &Arc<TableDescriptor>,
-    index_id: u32,
+    codec: &IndexCodec,
     range: &KeyRange,
     rows_max: usize,
     settings: &Settings,
 ) -> Result<Option<KeyRange>, Error> {
-    let index = table.indexes.iter().find(|i| i.id == index_id).ok_or_else(gone)?;
     let rows = RowCodec::new(table)?;
-    let codec = IndexCodec::new(table, index)?;
     let options = TxnOptions { isolation: Isolation::Serializable, max_ts, ..TxnOptions::default() };
     let mut txn = db.store().begin(options);
     let page = txn.scan(range, ScanOptions { reverse: false, rows_max }).await.map_err(kv_error)?;
@@ -259,10 +226,10 @@ async fn batch(
             txn.get(key, Lock::Exclusive).await.map_err(kv_error)?;
         }
         let row = rows.decode(key, value)?;
-        let (entry, primary, unique) = codec.entry(&rows, &row)?;
+        let Some((entry, primary, unique)) = codec.entry(&rows, &row, settings)? else { continue };
         match txn.get(&entry, Lock::None).await.map_err(kv_error)? {
             Some(there) if there == primary => continue,
-            Some(_) if unique => return Err(unique_violation(table, index, &row, settings, true)),
+            Some(_) if unique => return Err(codec.violation(&row, settings, true)),
             _ => txn.put(entry, Some(primary)).map_err(kv_error)?,
         }
     }

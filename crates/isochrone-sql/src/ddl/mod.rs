@@ -7,24 +7,30 @@
 //!
 //! * `create_table` CREATE TABLE; `alter` ALTER TABLE; `drop` DROP and TRUNCATE; `schema` schemas and extensions;
 //!   `database`; `sequence`; `index` CREATE INDEX
-//! * `stored` names in DEFAULT and CHECK
+//! * `column` ALTER TABLE on columns; `foreign_key`; `index_keys` what an index is on; `comment`
+//! * `stored` relations that expressions name; `expressions` the columns that they use
 //! * `rewrite` moves a table's rows to a new id or fills an index, in bounded batches
 //!
 //! Invariants
 //!   D1  A descriptor is changed only while its table's exclusive lock is held, on this gateway and on all others
-//!       ([`crate::catalog::gateways`]), or in a table made by the same transaction. Row estimates are an exception.
+//!       ([`crate::catalog::gateways`]), or in a table made by the same transaction. Row estimates and comments are exceptions.
 //!   D2  The overlay and the rows written say the same.
 //!
-//! Not supported, and refused by name (0A000): foreign keys, inheritance, partitions, temporary tables, generated
-//! columns, exclusion constraints, partial and expression indexes, views, types, functions, triggers.
+//! Not supported, and refused by name (0A000): inheritance, partitions, temporary tables, deferrable
+//! unique keys, exclusion constraints, views, types, functions, triggers.
 
 mod alter;
 mod builds;
+mod column;
+mod comment;
 mod create_table;
 mod database;
 mod drop;
 mod enums;
+mod expressions;
+mod foreign_key;
 mod index;
+mod index_keys;
 mod relation;
 mod rewrite;
 mod schema;
@@ -37,8 +43,8 @@ use std::time::Duration;
 
 use isochrone_base::Timestamp;
 use isochrone_base::version::TIME_PRECISION;
-use isochrone_txn::kv::{Isolation, KvStore, KvTxn, Lock, TxnOptions};
-use isochrone_types::{Datum, Error, SqlState, Type};
+use isochrone_txn::kv::{Isolation, KvStore, KvTxn, Lock};
+use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{self, Ident, ObjectName};
 
 use crate::catalog::gateways::Hold;
@@ -49,9 +55,13 @@ use crate::descriptor::{
     ExtensionDescriptor, IndexState, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
 use crate::face::Notice;
+use crate::references::{Deferred, DeferredMark};
 use crate::session::{Database, InDatabase, Internal, kv_error};
 
+pub use alter::TableChange;
 pub use builds::{Build, Builds};
+pub use column::ColumnChange;
+pub use comment::{Comment, CommentOn, run as comment};
 pub use create_table::create_as;
 pub use database::{DatabaseStatement, run as run_database};
 pub use index::{OnlineIndex, abandon_index, build_index_online, finish_index, start_index};
@@ -61,9 +71,6 @@ pub use sequence::SequenceChange;
 
 /// Longest identifier, in bytes, as in PostgreSQL.
 pub const IDENTIFIER_BYTES_MAX: usize = 63;
-
-/// Rows a query of our own may give.
-const QUERY_ROWS_MAX: usize = 10_000;
 
 /// Something to do when a transaction has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -97,6 +104,8 @@ pub struct DdlState {
     pub hold: Option<Hold>,
     /// Tables (oids) that DML of this transaction wrote through its buffer.
     pub dirty: BTreeSet<u32>,
+    /// Checks of foreign keys that wait for COMMIT.
+    pub deferred: Deferred,
     /// The transaction's level.
     pub isolation: Isolation,
     /// After COMMIT.
@@ -111,6 +120,7 @@ pub struct DdlMark {
     overlay: Option<Arc<CatalogSnapshot>>,
     changed: BTreeSet<u32>,
     fresh: BTreeSet<u32>,
+    deferred: DeferredMark,
     on_commit: usize,
     on_rollback: usize,
 }
@@ -122,6 +132,7 @@ impl DdlState {
             overlay: self.overlay.clone(),
             changed: self.changed.clone(),
             fresh: self.fresh.clone(),
+            deferred: self.deferred.mark(),
             on_commit: self.on_commit.len(),
             on_rollback: self.on_rollback.len(),
         }
@@ -136,6 +147,7 @@ impl DdlState {
         self.overlay = mark.overlay;
         self.changed = mark.changed;
         self.fresh = mark.fresh;
+        self.deferred.restore(mark.deferred);
     }
 }
 
@@ -293,6 +305,9 @@ impl DdlContext<'_> {
 
     /// Writes a schema's descriptor (D2). Only `public` leaves a row when it is dropped.
     pub(crate) fn put_schema(&mut self, schema: SchemaDescriptor) -> Result<(), Error> {
+        if schema.name.is_none() {
+            self.put_comment(schema.oid, None)?;
+        }
         let gone = schema.name.is_none() && schema.oid != PUBLIC_OID;
         let row = (!gone).then(|| codec::encode_schema(&schema).into());
         self.txn.put(store::descriptor_key(self.database.oid, schema.oid), row).map_err(kv_error)?;
@@ -311,12 +326,14 @@ impl DdlContext<'_> {
     }
 
     pub(crate) fn remove_extension_row(&mut self, oid: u32) -> Result<(), Error> {
+        self.put_comment(oid, None)?;
         self.txn.put(store::descriptor_key(self.database.oid, oid), None).map_err(kv_error)?;
         self.edit(|c| c.remove_extension(oid));
         Ok(())
     }
 
     pub(crate) fn remove_table_row(&mut self, oid: u32) -> Result<(), Error> {
+        self.put_comment(oid, None)?;
         self.txn.put(store::descriptor_key(self.database.oid, oid), None).map_err(kv_error)?;
         self.state.changed.insert(oid);
         self.edit(|c| c.remove_table(oid));
@@ -324,6 +341,7 @@ impl DdlContext<'_> {
     }
 
     pub(crate) fn remove_sequence_row(&mut self, oid: u32) -> Result<(), Error> {
+        self.put_comment(oid, None)?;
         self.txn.put(store::descriptor_key(self.database.oid, oid), None).map_err(kv_error)?;
         self.txn.put(store::sequence_key(oid), None).map_err(kv_error)?;
         self.state.on_commit.push(Action::ForgetSequence(oid));
@@ -403,20 +421,27 @@ impl DdlContext<'_> {
         entry.map(|e| e.table.clone()).ok_or_else(|| Error::internal("a table is missing in the catalog"))
     }
 
-    /// The rows of a small query of our own over locked tables, with the names of the schema.
-    pub(crate) async fn query_rows(&mut self, sql: &str, schema: &str) -> Result<Vec<Vec<Datum>>, Error> {
-        let names = Names { path: [schema.to_string()].into(), ..self.names() };
-        // Moves the snapshot of READ COMMITTED behind the locks; at SERIALIZABLE the reads are validated.
-        self.txn.begin_statement();
-        if self.state.isolation == Isolation::RepeatableRead {
-            let mut fresh = self.store().begin(TxnOptions {
-                isolation: Isolation::RepeatableRead,
-                read_only: true,
-                ..TxnOptions::default()
-            });
-            return self.query.rows(sql, &names, &mut *fresh, self.settings, QUERY_ROWS_MAX).await;
+    /// Writes a change that means nothing to transactions that run: no lock, and no new moment from which the table holds.
+    fn annotate(&mut self, table: TableDescriptor) -> Result<(), Error> {
+        let valid_from = self.catalog().table_by_oid(table.oid).map_or(Timestamp::MIN, |e| e.valid_from);
+        self.txn
+            .put(
+                store::descriptor_key(self.database.oid, table.oid),
+                Some(codec::encode_table(&table).into()),
+            )
+            .map_err(kv_error)?;
+        self.edit(|c| c.put_table(table, valid_from));
+        Ok(())
+    }
+
+    /// IF EXISTS and IF NOT EXISTS: the error becomes a notice.
+    fn skip_if(&mut self, skip: bool, error: Error) -> Result<(), Error> {
+        if !skip {
+            return Err(error);
         }
-        self.query.rows(sql, &names, &mut *self.txn, self.settings, QUERY_ROWS_MAX).await
+        let code = if error.sqlstate == SqlState::DUPLICATE_COLUMN { "42701" } else { "00000" };
+        self.notice(code, format!("{}, skipping", error.message));
+        Ok(())
     }
 
     pub(crate) fn notice(&mut self, sqlstate: &'static str, message: String) {
@@ -472,13 +497,19 @@ pub(crate) fn made_name(table: &str, columns: &str, suffix: &str) -> String {
     if b.is_empty() { format!("{a}_{suffix}") } else { format!("{a}_{b}_{suffix}") }
 }
 
+/// A name of [`made_name`] with a number behind its suffix, cut so that it still fits.
+pub(crate) fn numbered(name: &str, number: u64) -> String {
+    let (head, suffix) = name.rsplit_once('_').unwrap_or((name, ""));
+    made_name(head, "", &format!("{suffix}{number}"))
+}
+
 /// Runs one DDL statement in the session's transaction; gives its command tag.
 pub async fn run(ctx: &mut DdlContext<'_>, statement: &ast::Statement) -> Result<String, Error> {
     match statement {
         ast::Statement::CreateTable(create) => create_table::run(ctx, create).await,
         ast::Statement::CreateIndex(create) => index::run(ctx, create).await,
         ast::Statement::AlterTable(alter) => alter::run(ctx, alter).await,
-        ast::Statement::AlterIndex { name, operation } => alter::alter_index(ctx, name, operation).await,
+
         ast::Statement::Drop { object_type, if_exists, names, cascade, .. } => {
             drop::run(ctx, *object_type, *if_exists, names, *cascade).await
         }
@@ -514,13 +545,7 @@ pub async fn set_row_estimate(ctx: &mut DdlContext<'_>, oid: u32, rows: u64) -> 
     ctx.begin().await?;
     let catalog = ctx.catalog();
     let Some(entry) = catalog.table_by_oid(oid) else { return Ok(()) };
-    // Means nothing to transactions that run: no lock, and no new moment from which the table holds.
-    let mut table = TableDescriptor::clone(&entry.table);
-    table.row_estimate = rows;
-    let bytes = codec::encode_table(&table);
-    ctx.txn.put(store::descriptor_key(ctx.database.oid, table.oid), Some(bytes.into())).map_err(kv_error)?;
-    ctx.edit(|c| c.put_table(table, entry.valid_from));
-    Ok(())
+    ctx.annotate(TableDescriptor { row_estimate: rows, ..TableDescriptor::clone(&entry.table) })
 }
 
 /// 0A000 with the statement's first words.

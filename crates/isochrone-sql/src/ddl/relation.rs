@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::sequence::{self, SequenceChange};
-use super::{DdlContext, stored};
+use super::{DdlContext, TableChange, expressions, stored};
 use crate::catalog::names::no_schema;
 use crate::catalog::{Name, Object};
 use crate::descriptor::{SequenceDescriptor, TableDescriptor};
@@ -13,7 +13,7 @@ use crate::descriptor::{SequenceDescriptor, TableDescriptor};
 /// ALTER of a relation, in the forms that the parser does not know.
 #[derive(Clone, PartialEq, Debug)]
 pub struct AlterRelation {
-    /// `TABLE`, `SEQUENCE`.
+    /// `TABLE`, `SEQUENCE`, `INDEX`.
     pub kind: &'static str,
     /// IF EXISTS.
     pub if_exists: bool,
@@ -32,6 +32,8 @@ pub enum RelationChange {
     Name(String),
     /// OWNER TO, SET LOGGED: there is one role, and every relation is logged.
     Nothing,
+    /// Actions on a table.
+    Table(Vec<TableChange>),
     /// The options of a sequence.
     Sequence(SequenceChange),
 }
@@ -52,6 +54,15 @@ pub async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterRelation) -> Result<St
         return Err(ctx.names().missing(name));
     };
     let oid = match object {
+        Object::Index(table, id) if alter.kind == "INDEX" => {
+            return match &alter.change {
+                RelationChange::Name(new) => {
+                    super::alter::rename_index(ctx, table, id, new).await.map(|()| tag)
+                }
+                RelationChange::Nothing => Ok(tag),
+                _ => Err(Error::syntax("an index is in the schema of its table")),
+            };
+        }
         Object::Sequence(oid) => oid,
         Object::Table(oid) if alter.kind == "TABLE" => oid,
         _ => {
@@ -61,6 +72,7 @@ pub async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterRelation) -> Result<St
     };
     match &alter.change {
         RelationChange::Nothing => {}
+        RelationChange::Table(changes) => super::alter::change(ctx, name, changes).await?,
         RelationChange::Schema(schema) => set_schema(ctx, oid, schema).await?,
         RelationChange::Name(new) => rename(ctx, oid, new).await?,
         RelationChange::Sequence(change) => sequence::alter(ctx, oid, change).await?,
@@ -120,10 +132,11 @@ pub(super) async fn relocate(
         if let Some((schema, name)) = moved.get(&table.oid) {
             next.schema.clone_from(schema);
             next.name.clone_from(name);
+            expressions::follow_names(ctx, table, &mut next)?;
         }
-        let defaults = next.columns.iter_mut().filter_map(|c| c.default.as_mut());
-        for text in defaults.chain(next.checks.iter_mut().map(|c| &mut c.expr)) {
-            *text = stored::relocated(text, (&table.schema, &next.schema), &names, &moved)?;
+        let schema = next.schema.clone();
+        for text in next.texts_mut() {
+            *text = stored::relocated(text, (&table.schema, &schema), &names, &moved)?;
         }
         if next != **table {
             changed.push(next);

@@ -22,8 +22,10 @@ use isochrone_txn::kv::{Isolation, KvStore, KvTxn, Lock, ScanOptions, TxnOptions
 use isochrone_types::{Datum, Error, Settings, SqlState};
 
 use super::DdlContext;
+use crate::bind::formula::Formula;
 use crate::descriptor::{IndexState, TableDescriptor};
-use crate::rows::{IndexCodec, RowCodec, unique_violation};
+use crate::relation::CatalogView;
+use crate::rows::{IndexCodec, RowCodec};
 use crate::session::kv_error;
 
 /// Rows per batch.
@@ -67,8 +69,7 @@ pub enum Target {
 /// See the file's head.
 pub struct Loader {
     rows_codec: RowCodec,
-    /// Position in `table.indexes` and codec.
-    indexes: Vec<(usize, IndexCodec)>,
+    indexes: Vec<IndexCodec>,
     with_rows: bool,
     mode: Mode,
     creating: bool,
@@ -86,14 +87,19 @@ type Entry = (Key, Value, Option<(usize, Option<usize>)>);
 
 impl Loader {
     /// For a table.
-    pub fn new(table: &Arc<TableDescriptor>, target: Target, settings: &Settings) -> Result<Loader, Error> {
+    pub fn new(
+        table: &Arc<TableDescriptor>,
+        target: Target,
+        catalog: &dyn CatalogView,
+        settings: &Settings,
+    ) -> Result<Loader, Error> {
         let wanted = |id: u32| match target {
             Target::Index(only) => only == id,
             _ => true,
         };
         let mut indexes = Vec::new();
-        for (i, index) in table.indexes.iter().enumerate().filter(|(_, x)| wanted(x.id)) {
-            indexes.push((i, IndexCodec::new(table, index)?));
+        for (i, _) in table.indexes.iter().enumerate().filter(|(_, x)| wanted(x.id)) {
+            indexes.push(IndexCodec::new(table, i, catalog)?);
         }
         Ok(Loader {
             rows_codec: RowCodec::new(table)?,
@@ -197,9 +203,11 @@ impl Loader {
             if self.with_rows {
                 out.push((self.rows_codec.key(row)?, self.rows_codec.value(row)?, Some((n, None))));
             }
-            for (i, codec) in &self.indexes {
-                let (key, value, unique) = codec.entry(&self.rows_codec, row)?;
-                out.push((key, value, unique.then_some((n, Some(*i)))));
+            for (i, codec) in self.indexes.iter().enumerate() {
+                let Some((key, value, unique)) = codec.entry(&self.rows_codec, row, &self.settings)? else {
+                    continue;
+                };
+                out.push((key, value, unique.then_some((n, Some(i)))));
             }
         }
         out.sort_by(|a, b| a.0.cmp(&b.0));
@@ -248,12 +256,10 @@ impl Loader {
     }
 
     fn violation(&self, (row, index): (usize, Option<usize>)) -> Error {
-        let table = self.rows_codec.table();
-        let index = match index {
-            None => &table.primary,
-            Some(i) => &table.indexes[i],
-        };
-        unique_violation(table, index, &self.batch[row], &self.settings, self.creating)
+        match index {
+            None => self.rows_codec.violation(&self.batch[row], &self.settings, self.creating),
+            Some(i) => self.indexes[i].violation(&self.batch[row], &self.settings, self.creating),
+        }
     }
 }
 
@@ -264,7 +270,7 @@ fn can_use_fresh(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Result<bool, 
     if !dirty {
         return Ok(true);
     }
-    if ctx.state.loaded.contains(&table.table_id) {
+    if ctx.state.loaded.contains(&table.table_id) && ctx.state.isolation != Isolation::ReadCommitted {
         return Err(Error::unsupported(
             "changing a table that the same transaction has both loaded by COPY and written otherwise",
         ));
@@ -277,38 +283,82 @@ fn can_use_fresh(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Result<bool, 
     Ok(false)
 }
 
-/// Feeds every row of `old` through `map` into `loader`.
+/// Reads a locked table as it will be at COMMIT.
+pub(super) struct Reader {
+    codec: RowCodec,
+    /// A snapshot from behind the lock; `None`: the transaction's own, for the sake of its writes.
+    fresh: Option<Box<dyn KvTxn>>,
+    rest: Option<KeyRange>,
+}
+
+impl Reader {
+    pub fn new(ctx: &mut DdlContext<'_>, table: &Arc<TableDescriptor>) -> Result<Reader, Error> {
+        let options =
+            TxnOptions { isolation: Isolation::RepeatableRead, read_only: true, ..TxnOptions::default() };
+        let fresh = can_use_fresh(ctx, table)?.then(|| ctx.store().begin(options));
+        // At READ COMMITTED this moves the snapshot behind the lock; at SERIALIZABLE reads are validated at COMMIT.
+        ctx.txn.begin_statement();
+        Ok(Reader { codec: RowCodec::new(table)?, fresh, rest: Some(index_range(table.table_id, 0)) })
+    }
+
+    /// The next rows, [`BATCH_ROWS`] at most.
+    pub async fn next(&mut self, ctx: &mut DdlContext<'_>) -> Result<Option<Vec<Vec<Datum>>>, Error> {
+        let Some(range) = self.rest.take() else { return Ok(None) };
+        ctx.check_hold()?;
+        let txn: &mut dyn KvTxn = match &mut self.fresh {
+            Some(fresh) => &mut **fresh,
+            None => &mut *ctx.txn,
+        };
+        let page =
+            txn.scan(&range, ScanOptions { reverse: false, rows_max: BATCH_ROWS }).await.map_err(kv_error)?;
+        self.rest = page.rest;
+        if self.rest.is_some() {
+            tokio::task::yield_now().await;
+        }
+        page.rows.iter().map(|(key, value)| self.codec.decode(key, value)).collect::<Result<_, _>>().map(Some)
+    }
+
+    /// Has an index (0: the table itself) this key?
+    pub async fn has_entry(
+        &mut self,
+        ctx: &mut DdlContext<'_>,
+        index: u32,
+        key: &[u8],
+    ) -> Result<bool, Error> {
+        ctx.check_hold()?;
+        if let Some(fresh) = &mut self.fresh {
+            let found = fresh.get(key, Lock::None).await.map_err(kv_error)?.is_some();
+            // The entries of an index that this transaction made may be in its buffer.
+            let made_here = || {
+                ctx.state.on_rollback.contains(&super::Action::ClearIndex(self.codec.table().table_id, index))
+            };
+            if found || !made_here() {
+                return Ok(found);
+            }
+        }
+        Ok(ctx.txn.get(key, Lock::None).await.map_err(kv_error)?.is_some())
+    }
+}
+
+/// Feeds every row of `old`, with the value of `computed` behind its columns, through `map` into `loader`.
 async fn feed(
     ctx: &mut DdlContext<'_>,
     old: &Arc<TableDescriptor>,
     loader: &mut Loader,
+    computed: Option<&Formula>,
     map: &(dyn Fn(Vec<Datum>) -> Result<Vec<Datum>, Error> + Send + Sync),
 ) -> Result<(), Error> {
-    let codec = RowCodec::new(old)?;
-    let store = ctx.store().clone();
-    let fresh = can_use_fresh(ctx, old)?;
-    let mut reader = store.begin(TxnOptions {
-        isolation: Isolation::RepeatableRead,
-        read_only: true,
-        ..TxnOptions::default()
-    });
-    if !fresh {
-        // At READ COMMITTED this moves the snapshot behind the lock; at SERIALIZABLE the scan is validated at COMMIT.
-        ctx.txn.begin_statement();
-    }
-    let mut rest = Some(index_range(old.table_id, 0));
-    while let Some(range) = rest {
-        ctx.check_hold()?;
-        let options = ScanOptions { reverse: false, rows_max: BATCH_ROWS };
-        let txn = if fresh { &mut *reader } else { &mut *ctx.txn };
-        let page = txn.scan(&range, options).await.map_err(kv_error)?;
-        for (key, value) in page.rows {
-            let row = map(codec.decode(&key, &value)?)?;
-            if loader.push(row) {
+    let (store, names) = (ctx.store().clone(), ctx.names());
+    let mut reader = Reader::new(ctx, old)?;
+    while let Some(rows) = reader.next(ctx).await? {
+        for mut row in rows {
+            if let Some(formula) = computed {
+                row.push(ctx.query.eval(formula, &row, &names, ctx.settings).await?);
+            }
+            if loader.push(map(row)?) {
                 loader.flush(&store, &mut *ctx.txn, false).await?;
             }
         }
-        rest = page.rest;
     }
     loader.flush(&store, &mut *ctx.txn, true).await
 }
@@ -318,10 +368,15 @@ pub(super) async fn rewrite_table(
     ctx: &mut DdlContext<'_>,
     old: &Arc<TableDescriptor>,
     new: &Arc<TableDescriptor>,
+    computed: Option<&Formula>,
     map: &(dyn Fn(Vec<Datum>) -> Result<Vec<Datum>, Error> + Send + Sync),
 ) -> Result<u64, Error> {
-    let mut loader = Loader::new(new, Target::Fresh { empty: true }, ctx.settings)?.creating();
-    feed(ctx, old, &mut loader, map).await?;
+    // Checks that wait would not see rows that are written in bulk.
+    ctx.state.deferred.refuse("ALTER TABLE", old, true)?;
+    let mut loader =
+        Loader::new(new, Target::Fresh { empty: true }, &ctx.query.view(ctx.names()), ctx.settings)?
+            .creating();
+    feed(ctx, old, &mut loader, computed, map).await?;
     if loader.is_bulk() {
         ctx.state.loaded.insert(new.table_id);
     } else {
@@ -337,8 +392,8 @@ pub(super) async fn fill_index(
     table: &Arc<TableDescriptor>,
     index: u32,
 ) -> Result<(), Error> {
-    let mut loader = Loader::new(table, Target::Index(index), ctx.settings)?;
-    feed(ctx, table, &mut loader, &Ok).await?;
+    let mut loader = Loader::new(table, Target::Index(index), &ctx.query.view(ctx.names()), ctx.settings)?;
+    feed(ctx, table, &mut loader, None, &Ok).await?;
     if loader.is_bulk() {
         let mut next = TableDescriptor::clone(table);
         for i in next.indexes.iter_mut().filter(|i| i.id == index) {
@@ -356,28 +411,11 @@ pub(super) async fn find_row(
     table: &Arc<TableDescriptor>,
     wrong: &(dyn Fn(&[Datum]) -> bool + Send + Sync),
 ) -> Result<bool, Error> {
-    let codec = RowCodec::new(table)?;
-    let fresh = can_use_fresh(ctx, table)?;
-    let mut reader = ctx.store().begin(TxnOptions {
-        isolation: Isolation::RepeatableRead,
-        read_only: true,
-        ..TxnOptions::default()
-    });
-    if !fresh {
-        ctx.txn.begin_statement();
-    }
-    let mut rest = Some(index_range(table.table_id, 0));
-    while let Some(range) = rest {
-        ctx.check_hold()?;
-        let options = ScanOptions { reverse: false, rows_max: BATCH_ROWS };
-        let txn = if fresh { &mut *reader } else { &mut *ctx.txn };
-        let page = txn.scan(&range, options).await.map_err(kv_error)?;
-        for (key, value) in page.rows {
-            if wrong(&codec.decode(&key, &value)?) {
-                return Ok(true);
-            }
+    let mut reader = Reader::new(ctx, table)?;
+    while let Some(rows) = reader.next(ctx).await? {
+        if rows.iter().any(|row| wrong(row)) {
+            return Ok(true);
         }
-        rest = page.rest;
     }
     Ok(false)
 }

@@ -8,7 +8,7 @@ use super::{Action, DdlContext, fold};
 use crate::bind::types::data_type;
 
 use crate::catalog::{Name, store};
-use crate::descriptor::SequenceDescriptor;
+use crate::descriptor::{CommentDescriptor, SequenceDescriptor};
 
 /// The DEFAULT that draws from a sequence.
 pub(super) fn nextval_of(name: &str) -> String {
@@ -42,34 +42,46 @@ fn number(expr: &Expr) -> Result<i64, Error> {
     })
 }
 
+/// What the parser has read.
+pub(super) fn options(parsed: &[SequenceOptions]) -> Result<SequenceChange, Error> {
+    let mut options = SequenceChange::default();
+    for option in parsed {
+        match option {
+            SequenceOptions::IncrementBy(e, _) => options.increment = Some(number(e)?),
+            SequenceOptions::MinValue(e) => options.min = Some(e.as_ref().map(number).transpose()?),
+            SequenceOptions::MaxValue(e) => options.max = Some(e.as_ref().map(number).transpose()?),
+            SequenceOptions::StartWith(e, _) => options.start = Some(number(e)?),
+            SequenceOptions::Cache(e) => options.cache = Some(number(e)?),
+            // The parser says whether there is a NO.
+            SequenceOptions::Cycle(no) => options.cycle = Some(!no),
+        }
+    }
+    Ok(options)
+}
+
+fn cache_size(n: i64) -> Result<u32, Error> {
+    if n < 1 {
+        return Err(Error::invalid_parameter(format!("CACHE ({n}) must be greater than zero")));
+    }
+    Ok(u32::try_from(n).unwrap_or(u32::MAX))
+}
+
 /// A sequence with these options.
 pub(super) fn descriptor(
     oid: u32,
     schema: &str,
     name: &str,
     ty: Type,
-    options: &[SequenceOptions],
+    options: &SequenceChange,
 ) -> Result<SequenceDescriptor, Error> {
     let (low, high) = limits(ty)?;
-    let mut cycle = false;
-    let (mut increment, mut min, mut max, mut start, mut cache) = (1, None, None, None, 1);
-    for option in options {
-        match option {
-            SequenceOptions::IncrementBy(e, _) => increment = number(e)?,
-            SequenceOptions::MinValue(e) => min = e.as_ref().map(number).transpose()?,
-            SequenceOptions::MaxValue(e) => max = e.as_ref().map(number).transpose()?,
-            SequenceOptions::StartWith(e, _) => start = Some(number(e)?),
-            SequenceOptions::Cache(e) => {
-                let n = number(e)?;
-                if n < 1 {
-                    return Err(Error::invalid_parameter(format!("CACHE ({n}) must be greater than zero")));
-                }
-                cache = u32::try_from(n).unwrap_or(u32::MAX);
-            }
-            // The parser says whether there is a NO.
-            SequenceOptions::Cycle(no) => cycle = !no,
-        }
-    }
+    let (min, max, start) =
+        (options.min.flatten(), options.max.flatten(), options.restart.flatten().or(options.start));
+    let (increment, cycle, cache) = (
+        options.increment.unwrap_or(1),
+        options.cycle == Some(true),
+        cache_size(options.cache.unwrap_or(1))?,
+    );
     if increment == 0 {
         return Err(Error::invalid_parameter("INCREMENT must not be zero"));
     }
@@ -120,7 +132,8 @@ pub(super) async fn create(
         return Err(e);
     }
     let ty = ty.as_ref().map(data_type).transpose()?.unwrap_or(Type::Int8);
-    let mut sequence = descriptor(store::new_oid(ctx.store()).await?, &schema, &name, ty, options)?;
+    let mut sequence =
+        descriptor(store::new_oid(ctx.store()).await?, &schema, &name, ty, &self::options(options)?)?;
     if let Some(owner) = owned_by {
         let parts = owner.0.iter().filter_map(|p| p.as_ident()).map(fold).collect();
         sequence.owned_by = owner_of(ctx, parts)?;
@@ -209,14 +222,15 @@ pub(super) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceC
             "START value ({start}) must be within MINVALUE ({min}) and MAXVALUE ({max})"
         )));
     }
-    if let Some(cache) = change.cache {
-        if cache < 1 {
-            return Err(Error::invalid_parameter(format!("CACHE ({cache}) must be greater than zero")));
-        }
-        new.cache = u32::try_from(cache).unwrap_or(u32::MAX);
-    }
+    new.cache = change.cache.map_or(Ok(old.cache), cache_size)?;
     new.cycle = change.cycle.unwrap_or(old.cycle);
     if let Some(parts) = &change.owned_by {
+        if ctx.catalog().is_identity(&old) {
+            return Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "cannot change ownership of identity sequence",
+            ));
+        }
         new.owned_by = owner_of(ctx, parts.clone())?;
     }
     // Where it stands is counted in steps from a base: with other steps or bounds it needs a new base.
@@ -238,6 +252,12 @@ pub(super) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceC
         new.oid = store::new_oid(ctx.store()).await?;
         ctx.db.sequences().set(&new, at, called).await?;
         ctx.state.on_rollback.push(Action::ForgetSequence(new.oid));
+        let comment = ctx
+            .catalog()
+            .comments()
+            .get(&old.oid)
+            .map(|c| CommentDescriptor { oid: new.oid, ..CommentDescriptor::clone(c) });
+        ctx.put_comment(new.oid, comment)?;
         ctx.remove_sequence_row(old.oid)?;
     }
     ctx.put_sequence(new)

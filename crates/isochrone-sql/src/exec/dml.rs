@@ -21,14 +21,13 @@ use super::batch::{BATCH_ROWS, Batch};
 use super::eval::{RowRef, eval};
 use super::ops::Op;
 use super::table::TableWriter;
-use super::{Exec, ROW_BYTES, collect, kv_error};
+use super::{Exec, ROW_BYTES, cascade, collect, kv_error};
 use crate::descriptor::TableDescriptor;
 use crate::plan::expr::Expr;
 use crate::plan::node::Exprs;
 use crate::plan::{
     ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, Plan, PlanKind, UpdatePlan,
 };
-use crate::rows::unique_violation;
 
 /// Rows of RETURNING, in batches.
 struct Returned {
@@ -86,14 +85,18 @@ fn failing_row(row: &[Datum], table: &TableDescriptor, x: &Exec<'_>) -> String {
     format!("Failing row contains ({}).", values.join(", "))
 }
 
-/// NOT NULL and CHECK.
+/// Computes the generated columns; then NOT NULL and CHECK.
 pub(crate) fn check_row(
     writer: &TableWriter,
     checks: &[(String, Expr)],
-    row: &[Datum],
+    row: &mut [Datum],
     x: &Exec<'_>,
 ) -> Result<(), Error> {
     let table = &writer.table;
+
+    for (at, formula) in &writer.generated {
+        row[*at] = formula.eval(row, x.eval, x.sequences)?;
+    }
     crate::rows::check_forms(row, &**x.store)?;
     for p in &writer.not_null {
         if row[*p].is_null() {
@@ -126,16 +129,11 @@ pub(crate) fn check_row(
 
 /// Writes a new row and its index entries. The primary key was checked by the caller.
 async fn put_row(writer: &TableWriter, key: Key, row: &[Datum], x: &mut Exec<'_>) -> Result<(), Error> {
-    for (n, codec) in writer.indexes.iter().enumerate() {
-        let (entry, value, unique) = codec.entry(&writer.rows, row)?;
+    cascade::note_child(writer, None, row, x)?;
+    for codec in &writer.indexes {
+        let Some((entry, value, unique)) = codec.entry(&writer.rows, row, x.eval.settings)? else { continue };
         if unique && x.txn.get(&entry, Lock::None).await.map_err(kv_error)?.is_some() {
-            return Err(unique_violation(
-                &writer.table,
-                &writer.table.indexes[n],
-                row,
-                x.eval.settings,
-                false,
-            ));
+            return Err(codec.violation(row, x.eval.settings, false));
         }
         x.txn.put(entry, Some(value)).map_err(kv_error)?;
     }
@@ -146,7 +144,7 @@ async fn put_row(writer: &TableWriter, key: Key, row: &[Datum], x: &mut Exec<'_>
 pub(crate) async fn insert_row(writer: &TableWriter, row: &[Datum], x: &mut Exec<'_>) -> Result<(), Error> {
     let key = writer.rows.key(row)?;
     if !writer.table.has_row_id() && x.txn.get(&key, Lock::None).await.map_err(kv_error)?.is_some() {
-        return Err(unique_violation(&writer.table, &writer.table.primary, row, x.eval.settings, false));
+        return Err(writer.rows.violation(row, x.eval.settings, false));
     }
     put_row(writer, key, row, x).await
 }
@@ -168,10 +166,7 @@ async fn conflicting(
         if conflict.index.is_some_and(|i| i != n + 1) {
             continue;
         }
-        let (entry, _, unique) = codec.entry(&writer.rows, row)?;
-        if !unique {
-            continue;
-        }
+        let Some((entry, _, true)) = codec.entry(&writer.rows, row, x.eval.settings)? else { continue };
         if let Some(suffix) = x.txn.get(&entry, Lock::None).await.map_err(kv_error)? {
             return Ok(Some(primary_key(&writer.table, &suffix)));
         }
@@ -204,7 +199,7 @@ async fn insert(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
             x.pause(1).await?;
             let defaults =
                 if p.defaults.exprs.is_empty() { Vec::new() } else { x.exprs(&p.defaults, &[]).await? };
-            let row: Vec<Datum> = p
+            let mut row: Vec<Datum> = p
                 .columns
                 .iter()
                 .map(|c| match c {
@@ -212,7 +207,7 @@ async fn insert(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                     InsertColumn::Default(n) => defaults[*n].clone(),
                 })
                 .collect();
-            check_row(&p.writer, &p.checks, &row, x)?;
+            check_row(&p.writer, &p.checks, &mut row, x)?;
             if let Some(c) = &p.conflict
                 && let Some(key) = conflicting(&p.writer, c, &row, x).await?
             {
@@ -221,7 +216,9 @@ async fn insert(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                     ConflictAction::Update { set, exprs, filtered } => {
                         let action = (&set[..], exprs, *filtered);
                         let new = update_conflicting(p, key, &row, action, (&mut touched, before), x).await?;
-                        if let Some(new) = new {
+                        if let Some(mut new) = new {
+                            // `xmax`: the transaction that locked the row.
+                            new.push(Datum::Int8(i64::from((x.txn.id().0 as i32 & i32::MAX).max(1))));
                             changed += 1;
                             if before.is_some() {
                                 put_off(&mut later, new, x)?;
@@ -239,6 +236,8 @@ async fn insert(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                 touched.insert(key);
             }
             insert_row(&p.writer, &row, x).await?;
+            row.extend(p.returning.is_some().then_some(Datum::Int8(0))); // `xmax`
+
             changed += 1;
             if before.is_some() {
                 put_off(&mut later, row, x)?;
@@ -255,6 +254,7 @@ async fn insert(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
         }
         x.txn.show();
     }
+    cascade::finish(&p.writer, x).await?;
     Ok((changed, returned.finish()))
 }
 
@@ -304,7 +304,7 @@ async fn update_conflicting(
     for (at, v) in set.iter().zip(values) {
         new[*at] = v;
     }
-    check_row(&p.writer, &p.checks, &new, x)?;
+    check_row(&p.writer, &p.checks, &mut new, x)?;
     let all: Vec<usize> = (1..=p.writer.indexes.len()).collect();
     replace_row(&p.writer, &all, true, &key, &old, &new, x).await?;
     Ok(Some(new))
@@ -312,14 +312,16 @@ async fn update_conflicting(
 
 /// Locks the index entries of a row that changed after the statement's snapshot: they may lie in a range that was
 /// read before the change, and count as read now, by whoever holds the row.
-async fn refresh_entries(
+pub(super) async fn refresh_entries(
     writer: &TableWriter,
     indexes: impl Iterator<Item = usize>,
     row: &[Datum],
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
     for n in indexes {
-        let (entry, _, _) = writer.indexes[n - 1].entry(&writer.rows, row)?;
+        let Some((entry, ..)) = writer.indexes[n - 1].entry(&writer.rows, row, x.eval.settings)? else {
+            continue;
+        };
         x.txn.get(&entry, Lock::Exclusive).await.map_err(kv_error)?;
     }
     Ok(())
@@ -335,18 +337,13 @@ pub(crate) async fn replace_row(
     new: &[Datum],
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
+    cascade::note_parent(writer, old_key, old, Some(new), x).await?;
     let mut new_key = None;
     if moves {
         let key = writer.rows.key(new)?;
         if key != old_key {
             if x.txn.get(&key, Lock::None).await.map_err(kv_error)?.is_some() {
-                return Err(unique_violation(
-                    &writer.table,
-                    &writer.table.primary,
-                    new,
-                    x.eval.settings,
-                    false,
-                ));
+                return Err(writer.rows.violation(new, x.eval.settings, false));
             }
             x.txn.put(old_key.to_vec(), None).map_err(kv_error)?;
             new_key = Some(key);
@@ -354,26 +351,22 @@ pub(crate) async fn replace_row(
     }
     for n in indexes {
         let codec = &writer.indexes[n - 1];
-        let (old_entry, old_value, _) = codec.entry(&writer.rows, old)?;
-        let (entry, value, unique) = codec.entry(&writer.rows, new)?;
-        if old_entry == entry {
-            if old_value != value {
-                x.txn.put(entry, Some(value)).map_err(kv_error)?;
-            }
+        let before = codec.entry(&writer.rows, old, x.eval.settings)?;
+        let after = codec.entry(&writer.rows, new, x.eval.settings)?;
+        if before == after {
             continue;
         }
-        if unique && x.txn.get(&entry, Lock::None).await.map_err(kv_error)?.is_some() {
-            return Err(unique_violation(
-                &writer.table,
-                &writer.table.indexes[n - 1],
-                new,
-                x.eval.settings,
-                false,
-            ));
+        let stays = before.as_ref().map(|e| &e.0) == after.as_ref().map(|e| &e.0);
+        if let Some((entry, ..)) = before.filter(|_| !stays) {
+            x.txn.put(entry, None).map_err(kv_error)?;
         }
-        x.txn.put(old_entry, None).map_err(kv_error)?;
+        let Some((entry, value, unique)) = after else { continue };
+        if unique && !stays && x.txn.get(&entry, Lock::None).await.map_err(kv_error)?.is_some() {
+            return Err(codec.violation(new, x.eval.settings, false));
+        }
         x.txn.put(entry, Some(value)).map_err(kv_error)?;
     }
+    cascade::note_child(writer, Some((old, new_key.is_some())), new, x)?;
     let value = writer.rows.value(new)?;
     x.txn.put(new_key.unwrap_or_else(|| old_key.to_vec()), Some(value)).map_err(kv_error)
 }
@@ -385,8 +378,9 @@ pub(crate) async fn remove_row(
     old: &[Datum],
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
+    cascade::note_parent(writer, &key, old, None, x).await?;
     for codec in &writer.indexes {
-        let (entry, _, _) = codec.entry(&writer.rows, old)?;
+        let Some((entry, ..)) = codec.entry(&writer.rows, old, x.eval.settings)? else { continue };
         x.txn.put(entry, None).map_err(kv_error)?;
     }
     x.txn.put(key, None).map_err(kv_error)
@@ -423,7 +417,7 @@ async fn lock_target(
 /// A row that is written when everything was read: as it is stored, which is a fraction of what its values take.
 struct Later {
     key: Key,
-    /// For its index entries; empty if those stay.
+    /// For its index entries and foreign keys; empty if those stay.
     old: Vec<Datum>,
     /// Its key, if that changes, and the rest of it.
     new: (Option<Key>, Value),
@@ -433,7 +427,7 @@ impl Later {
     fn new(p: &UpdatePlan, key: Key, old: Vec<Datum>, new: &[Datum]) -> Result<Later, Error> {
         let codec = &p.writer.rows;
         let new_key = if p.moves { Some(codec.key(new)?).filter(|k| *k != key) } else { None };
-        let old = if p.indexes.is_empty() { Vec::new() } else { old };
+        let old = if p.indexes.is_empty() && !p.writer.is_linked() { Vec::new() } else { old };
         Ok(Later { key, old, new: (new_key, codec.value(new)?) })
     }
 
@@ -483,7 +477,7 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
             for (at, v) in p.set.iter().zip(values) {
                 new[*at] = v;
             }
-            check_row(&p.writer, &p.checks, &new, x)?;
+            check_row(&p.writer, &p.checks, &mut new, x)?;
             if moved {
                 refresh_entries(&p.writer, p.indexes.iter().copied(), &old, x).await?;
                 refresh_entries(&p.writer, p.indexes.iter().copied(), &new, x).await?;
@@ -514,6 +508,7 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
         // From here on the transaction holds it.
         x.state.release(bytes);
     }
+    cascade::finish(&p.writer, x).await?;
     Ok((changed, returned.finish()))
 }
 
@@ -557,7 +552,7 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
             if p.streaming {
                 now.push((key, old));
             } else {
-                let old = if p.writer.indexes.is_empty() { Vec::new() } else { old };
+                let old = if p.writer.indexes.is_empty() && !p.writer.is_linked() { Vec::new() } else { old };
                 x.state.charge(bytes(&key, &old))?;
                 later.push((key, old));
             }
@@ -572,5 +567,6 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
         remove_row(&p.writer, key, &old, x).await?;
         x.state.release(bytes);
     }
+    cascade::finish(&p.writer, x).await?;
     Ok((changed, returned.finish()))
 }

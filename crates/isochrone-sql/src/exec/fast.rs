@@ -8,7 +8,7 @@ use isochrone_types::key::encode_key;
 use isochrone_types::{Datum, Error};
 
 use super::eval::{RowRef, eval, eval_true};
-use super::{Exec, ExecContext, RunOutcome, State, dml, kv_error};
+use super::{Exec, ExecContext, RunOutcome, State, cascade, dml, kv_error};
 use crate::face::RowSink;
 use crate::plan::node::{KeyPart, Node, NodeOp, Scan};
 use crate::plan::{InsertColumn, Plan, PlanKind};
@@ -59,6 +59,7 @@ pub(crate) async fn run(
         sequences: context.sequences,
         cancel: context.cancel,
         activity: context.activity,
+        deferred: &mut *context.deferred,
         plan,
         state: &mut state,
     };
@@ -137,13 +138,14 @@ pub(crate) async fn run(
                     new[*at] = eval(e, row, &cx)?;
                 }
             }
-            dml::check_row(&u.writer, &u.checks, &new, &x)?;
-            let old: Vec<Datum> = if u.indexes.is_empty() {
+            dml::check_row(&u.writer, &u.checks, &mut new, &x)?;
+            let old: Vec<Datum> = if u.indexes.is_empty() && !u.writer.is_linked() {
                 Vec::new()
             } else {
                 u.slots.iter().map(|s| input[*s].clone()).collect()
             };
             dml::replace_row(&u.writer, &u.indexes, u.moves, &key, &old, &new, &mut x).await?;
+            cascade::finish(&u.writer, &mut x).await?;
             done(1)
         }
         PlanKind::Insert(i) => {
@@ -166,8 +168,9 @@ pub(crate) async fn run(
                     row.push(eval(e, RowRef::NONE, &cx)?);
                 }
             }
-            dml::check_row(&i.writer, &i.checks, &row, &x)?;
+            dml::check_row(&i.writer, &i.checks, &mut row, &x)?;
             dml::insert_row(&i.writer, &row, &mut x).await?;
+            cascade::finish(&i.writer, &mut x).await?;
             done(1)
         }
         PlanKind::Delete(_) => Ok(None),

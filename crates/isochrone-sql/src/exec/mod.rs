@@ -18,6 +18,7 @@
 //!       clients and the node's own duties must not wait for its end ([`Exec::pause`], [`crate::turns`]).
 
 pub mod batch;
+mod cascade;
 mod dml;
 pub mod eval;
 mod fast;
@@ -47,6 +48,7 @@ use crate::face::RowSink;
 use crate::plan::expr::{Expr, Kind, SubKind};
 use crate::plan::node::{Exprs, Node, Reserve};
 use crate::plan::{NodeStats, Plan, PlanKind};
+use crate::references::Deferred;
 use crate::relation::{CatalogView, Sequences};
 use crate::session::Activity;
 use crate::session::activity::Wait;
@@ -55,6 +57,7 @@ use crate::stack::{Deep, Depth, Tree};
 use batch::Batch;
 use eval::{EvalCx, RowRef, SubAnswer, eval};
 use ops::Op;
+pub(crate) use scan::narrow;
 
 /// What an execution works on.
 pub struct ExecContext<'a> {
@@ -70,6 +73,8 @@ pub struct ExecContext<'a> {
     pub sequences: &'a dyn Sequences,
     /// Set when the client cancels.
     pub cancel: &'a AtomicBool,
+    /// The transaction's deferred checks.
+    pub deferred: &'a mut Deferred,
     /// What others see of the session.
     pub activity: &'a Activity,
 }
@@ -87,6 +92,7 @@ pub(crate) struct State {
     lasting: usize,
     memory: Account,
     stats: Option<Vec<NodeStats>>,
+    noted: cascade::Noted,
     /// Work since the last pause (X4).
     work: u32,
 }
@@ -102,6 +108,7 @@ impl State {
             lasting: 0,
             memory,
             stats: None,
+            noted: cascade::Noted::default(),
             work: 0,
         }
     }
@@ -154,6 +161,7 @@ pub(crate) struct Exec<'a> {
     pub sequences: &'a dyn Sequences,
     pub cancel: &'a AtomicBool,
     pub activity: &'a Activity,
+    pub deferred: &'a mut Deferred,
     pub plan: &'a Plan,
     pub state: &'a mut State,
 }
@@ -407,6 +415,7 @@ impl Cursor {
             sequences: context.sequences,
             cancel: context.cancel,
             activity: context.activity,
+            deferred: &mut *context.deferred,
             plan: &plan,
             state: &mut self.state,
         };

@@ -1,5 +1,6 @@
 //! Rows of tables as the executor reads and writes them: only the wanted columns are decoded.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_base::keyspace::index_prefix;
@@ -7,7 +8,11 @@ use isochrone_types::key::decode_key;
 use isochrone_types::row::decode_row;
 use isochrone_types::{Datum, Error, Type};
 
-use crate::descriptor::TableDescriptor;
+use crate::bind::formula::{Formula, Yields};
+use crate::descriptor::{Generated, IndexDescriptor, TableDescriptor};
+use crate::plan::Cascade;
+use crate::references::Link;
+use crate::relation::CatalogView;
 use crate::rows::{IndexCodec, RowCodec, key_loses};
 
 /// A key column and where it goes, if anywhere.
@@ -55,11 +60,15 @@ impl TableReader {
             let to = columns.iter().position(|c| *c == p).filter(|_| !key_loses(ty));
             Ok((ty, to))
         };
-        let list = |columns: &[(u32, bool)]| -> Result<Vec<KeyColumn>, Error> {
-            columns.iter().map(|(id, desc)| place(*id).map(|(ty, to)| (ty, *desc, to))).collect()
+        let list = |index: &IndexDescriptor| -> Result<Vec<KeyColumn>, Error> {
+            let key = |(n, (id, desc)): (usize, &(u32, bool))| match index.expression(n) {
+                Some((_, ty)) => Ok((*ty, *desc, None)),
+                None => place(*id).map(|(ty, to)| (ty, *desc, to)),
+            };
+            index.columns.iter().enumerate().map(key).collect()
         };
-        let primary = list(&table.primary.columns)?;
-        let own = list(&descriptor.columns)?;
+        let primary = list(&table.primary)?;
+        let own = list(descriptor)?;
         let in_key = |p: usize| {
             !key_loses(table.columns[p].ty)
                 && table.primary.columns.iter().any(|(id, _)| *id == table.columns[p].id)
@@ -125,19 +134,54 @@ pub struct TableWriter {
     pub indexes: Vec<IndexCodec>,
     /// Positions of columns that may not be NULL.
     pub not_null: Vec<usize>,
+    /// Generated columns, by position.
+    pub generated: Vec<(usize, Formula)>,
+    /// Its own foreign keys that the statement concerns.
+    pub parents: Vec<Arc<Link>>,
+    /// Those that refer to it.
+    pub children: Vec<Arc<Link>>,
+    /// In the writer of a statement's own table: all tables that referential actions may change, by oid.
+    pub cascades: BTreeMap<u32, Cascade>,
 }
 
 impl TableWriter {
-    /// For a table.
-    pub fn new(table: &Arc<TableDescriptor>) -> Result<TableWriter, Error> {
+    /// For a table. The planner adds its foreign keys.
+    pub fn new(table: &Arc<TableDescriptor>, catalog: &dyn CatalogView) -> Result<TableWriter, Error> {
+        let mut generated = Vec::new();
+        for (at, column) in table.columns.iter().enumerate() {
+            if let (Generated::Stored, Some(text)) = (column.generated, &column.default) {
+                generated.push((at, Formula::fixed(catalog, table, text, Yields::Column(column))?));
+            }
+        }
         let primary: Vec<u32> = table.primary.columns.iter().map(|(id, _)| *id).collect();
         Ok(TableWriter {
             rows: RowCodec::new(table)?,
-            indexes: table.indexes.iter().map(|i| IndexCodec::new(table, i)).collect::<Result<_, _>>()?,
+            indexes: (0..table.indexes.len())
+                .map(|at| IndexCodec::new(table, at, catalog))
+                .collect::<Result<_, _>>()?,
             not_null: (0..table.columns.len())
                 .filter(|p| table.columns[*p].not_null || primary.contains(&table.columns[*p].id))
                 .collect(),
             table: table.clone(),
+            generated,
+            parents: Vec::new(),
+            children: Vec::new(),
+            cascades: BTreeMap::new(),
         })
+    }
+
+    /// These positions, and those of the generated columns that change with them.
+    pub fn with_generated(&self, mut changed: BTreeSet<usize>) -> BTreeSet<usize> {
+        for (at, formula) in &self.generated {
+            if !formula.reads().is_disjoint(&changed) {
+                changed.insert(*at);
+            }
+        }
+        changed
+    }
+
+    /// Do foreign keys look at the rows that are changed?
+    pub fn is_linked(&self) -> bool {
+        !self.parents.is_empty() || !self.children.is_empty()
     }
 }

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use isochrone_types::{Datum, Error, EvalContext, Numeric, SqlState, Type};
 
-use super::rows::{constraint_definition, index_definition};
 use super::{ROLE_OID, SessionShared, format_type, quote_ident};
 use crate::catalog::{Name as NameOf, Names};
-use crate::ddl::stored::to_shown;
+
 use crate::descriptor::SequenceDescriptor;
 use crate::relation::{SessionCall, SessionFunction};
 use crate::session::FOLLOWER_READ_LAG_US;
@@ -20,7 +19,7 @@ pub struct Found {
     pub session_bound: bool,
 }
 
-fn found(
+pub(super) fn found(
     args: Vec<Type>,
     result: Type,
     strict: bool,
@@ -30,7 +29,7 @@ fn found(
     Some(Found { function: SessionFunction { args, result, strict, stable: true, call }, session_bound })
 }
 
-fn oid(d: &Datum) -> u32 {
+pub(super) fn oid(d: &Datum) -> u32 {
     d.as_i64().and_then(|v| u32::try_from(v).ok()).unwrap_or(0)
 }
 
@@ -50,7 +49,7 @@ fn size_pretty(bytes: i64) -> String {
 pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared>) -> Option<Found> {
     use Type::{Bool, Int4, Int8, Name, Oid, Text};
     let n = args.len();
-    let (catalog, db) = (&names.snapshot, &names.db);
+    let db = &names.db;
     let constant = |args: Vec<Type>, result: Type, value: Datum| {
         found(args, result, false, false, Arc::new(move |_, _| Ok(value.clone())))
     };
@@ -202,50 +201,11 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                 Ok(format_type(oid(&a[0]), typmod).into())
             }),
         ),
-        ("pg_get_expr", 2 | 3) => {
-            let types = if n == 2 { vec![Text, Oid] } else { vec![Text, Oid, Bool] };
-            let names = names.clone();
-            let call = move |a: &[Datum], _: &EvalContext| {
-                let table = names.snapshot.table_by_oid(oid(&a[1]));
-                let text = a[0].as_str().unwrap_or_default();
-                Ok(table.map_or_else(|| a[0].clone(), |e| to_shown(text, &e.table.schema, &names).into()))
+        ("acldefault", 2) => {
+            let call = |a: &[Datum], c: &EvalContext| {
+                default_acl(a[0].as_str().unwrap_or_default(), &c.session.current_user)
             };
-            found(types, Text, true, false, Arc::new(call))
-        }
-        ("pg_get_indexdef", 1 | 3) => {
-            let catalog = catalog.clone();
-            let types = if n == 1 { vec![Oid] } else { vec![Oid, Int4, Bool] };
-            found(
-                types,
-                Text,
-                true,
-                false,
-                Arc::new(move |a, _| {
-                    let Some((table, index)) = catalog.index_by_oid(oid(&a[0])) else {
-                        return Ok(Datum::Null);
-                    };
-                    let column = a.get(1).and_then(Datum::as_i64).unwrap_or(0);
-                    if column > 0 {
-                        let id = index.columns.get(column as usize - 1).map(|(id, _)| *id);
-                        let at = id.and_then(|id| table.position(id));
-                        return Ok(at.map_or(Datum::Null, |at| quote_ident(&table.columns[at].name).into()));
-                    }
-                    Ok(index_definition(table, index).into())
-                }),
-            )
-        }
-        ("pg_get_constraintdef", 1 | 2) => {
-            let catalog = catalog.clone();
-            let types = if n == 1 { vec![Oid] } else { vec![Oid, Bool] };
-            found(
-                types,
-                Text,
-                true,
-                false,
-                Arc::new(move |a, _| {
-                    Ok(constraint_definition(&catalog, oid(&a[0])).map_or(Datum::Null, Datum::from))
-                }),
-            )
+            found(vec![Type::InternalChar, Oid], Text.array_of()?, true, false, Arc::new(call))
         }
         ("pg_get_serial_sequence", 2) => {
             let names = names.clone();
@@ -276,11 +236,6 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                 }),
             )
         }
-        ("obj_description", 1 | 2) => {
-            let types = if n == 1 { vec![Oid] } else { vec![Oid, Name] };
-            constant(types, Text, Datum::Null)
-        }
-        ("col_description", 2) => constant(vec![Oid, Int4], Text, Datum::Null),
         ("shobj_description", 2) => constant(vec![Oid, Name], Text, Datum::Null),
         ("pg_encoding_to_char", 1) => found(
             vec![Int4],
@@ -308,7 +263,15 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             1 | 2,
         ) => {
             // Sizes are of shards, which tables share: no table has one of its own.
-            let types = if n == 1 { vec![Oid] } else { vec![Oid, Text] };
+            let object = match name {
+                "pg_database_size" | "pg_tablespace_size"
+                    if args[0].is_string() || args[0] == Type::Unknown =>
+                {
+                    Name
+                }
+                _ => Type::Regclass,
+            };
+            let types = if n == 1 { vec![object] } else { vec![object, Text] };
             constant(types, Int8, Datum::Int8(0))
         }
         ("pg_size_pretty", 1) => found(
@@ -376,6 +339,31 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             Some(f)
         }
         ("row_security_active", 1) => constant(vec![Oid], Bool, Datum::Bool(false)),
-        _ => super::privileges::find(name, args, names, shared),
+        _ => super::definitions::find(name, n, names, shared)
+            .or_else(|| super::privileges::find(name, args, names, shared)),
     }
+}
+
+/// The rights of everybody and of the owner on a new object of this kind.
+fn default_acl(kind: &str, owner: &str) -> Result<Datum, Error> {
+    let (public, own) = match kind {
+        "c" => ("", ""),
+        "r" => ("", "arwdDxt"),
+        "s" => ("", "rwU"),
+        "d" => ("Tc", "CTc"),
+        "f" => ("X", "X"),
+        "l" | "T" => ("U", "U"),
+        "L" => ("", "rw"),
+        "n" => ("", "UC"),
+        "p" => ("", "sA"),
+        "t" => ("", "C"),
+        "F" | "S" => ("", "U"),
+        _ => return Err(Error::invalid_parameter(format!("\"{kind}\" stands for no kind of object"))),
+    };
+    let owner = quote_ident(owner);
+    let items = [("", public), (&owner, own)].into_iter().filter(|(_, rights)| !rights.is_empty());
+    Ok(Datum::array(
+        Type::Text,
+        items.map(|(who, rights)| format!("{who}={rights}/{owner}").into()).collect(),
+    ))
 }

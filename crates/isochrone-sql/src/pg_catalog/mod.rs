@@ -5,11 +5,15 @@
 //! transaction's catalog. Tables for things we do not have are there, with PostgreSQL's columns, and empty: clients
 //! ask for them and take "none" for an answer.
 //!
-//! Not here: most statistics views, dependencies, access rights (everybody may do everything).
+//! Not here: the counters of statistics views, access rights (everybody may do everything).
 
+mod constraints;
 mod damage;
+mod definitions;
+pub mod deparse;
 pub mod functions;
 pub mod keys;
+pub mod opclass;
 mod privileges;
 mod rows;
 pub mod sequence;
@@ -160,7 +164,28 @@ pub struct Computed {
     pub(crate) name: &'static str,
     pub(crate) oid: u32,
     columns: Vec<ColumnDescriptor>,
+    /// Which column each value of a row of `make` belongs to.
+    places: Vec<usize>,
     make: MakeRows,
+}
+
+impl Computed {
+    /// Is it a table in PostgreSQL, and not a view? Those have oids that never change.
+    fn is_catalog(&self) -> bool {
+        self.oid < 10_000
+    }
+
+    /// Its columns but `tableoid`, which is the last.
+    fn visible(&self) -> impl Iterator<Item = &ColumnDescriptor> {
+        self.columns.iter().filter(|c| !c.hidden)
+    }
+
+    fn complete(&self, given: Vec<Datum>) -> Vec<Datum> {
+        let mut row = vec![Datum::Null; self.columns.len()];
+        row[self.columns.len() - 1] = Datum::Oid(self.oid);
+        self.places.iter().zip(given).for_each(|(at, value)| row[*at] = value);
+        row
+    }
 }
 
 impl VirtualTable for Computed {
@@ -180,14 +205,9 @@ impl VirtualTable for Computed {
         Box::pin(async move {
             let names = context.catalog.names().ok_or_else(|| Error::internal("there is no session"))?;
             let source = Source { context, names };
-            let rows = types::with_vectors((self.make)(&source).await?, &self.columns)?;
-            debug_assert!(
-                rows.iter().all(|r| r.len() == self.columns.len()),
-                "{}.{}",
-                self.schema,
-                self.name
-            );
-            Ok(rows)
+            let rows = (self.make)(&source).await?;
+            debug_assert!(rows.iter().all(|r| r.len() == self.places.len()), "{}.{}", self.schema, self.name);
+            types::with_vectors(rows.into_iter().map(|row| self.complete(row)).collect(), &self.columns)
         })
     }
 }
@@ -201,10 +221,8 @@ impl Default for VirtualTables {
     /// All there are.
     fn default() -> VirtualTables {
         let mut schemas: BTreeMap<&'static str, BTreeMap<&'static str, Arc<Computed>>> = BTreeMap::new();
-        for (i, (schema, name, columns, make)) in tables::TABLES.iter().enumerate() {
-            let oid = tables::fixed_oid(name).unwrap_or(12_000 + i as u32);
-            let table = Computed { schema, name, oid, columns: tables::columns(columns), make: *make };
-            schemas.entry(schema).or_default().insert(name, Arc::new(table));
+        for table in tables::all() {
+            schemas.entry(table.schema).or_default().insert(table.name, Arc::new(table));
         }
         VirtualTables { schemas }
     }
@@ -223,19 +241,19 @@ impl VirtualTables {
 
 /// Oid of the one role.
 pub(crate) const ROLE_OID: u32 = 10;
+/// Oids of system catalogs.
+pub(crate) const PG_CLASS: u32 = 1259;
+pub(crate) const PG_NAMESPACE: u32 = 2615;
+pub(crate) const PG_EXTENSION: u32 = 3079;
 
 /// A name, quoted where SQL needs it.
 pub(crate) fn quote_ident(name: &str) -> String {
     let plain = name.starts_with(|c: char| c.is_ascii_lowercase() || c == '_')
         && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
-    let reserved = [
-        "user", "order", "group", "table", "select", "from", "where", "all", "and", "or", "end", "desc",
-        "asc", "default", "check", "primary", "unique", "to", "limit", "offset",
-    ];
-    if plain && !reserved.contains(&name) {
+    if plain && isochrone_types::function::RESERVED.binary_search(&name).is_err() {
         name.to_string()
     } else {
-        format!("\"{}\"", name.replace('"', "\"\""))
+        crate::descriptor::quoted(name)
     }
 }
 

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use isochrone_types::{Category, Datum, Error, Interval, Type};
 
-use super::{Computed, ROLE_OID, Rows, Source, format_type, keys, quote_ident};
+use super::definitions::{index_definition, node};
+use super::{Computed, ROLE_OID, Rows, Source, format_type, keys};
+use super::{constraints, deparse, opclass};
 use crate::catalog::CatalogSnapshot;
 use crate::catalog::names::SYSTEM;
 use crate::catalog::snapshot::{VIRTUAL_SCHEMAS, index_oid};
-use crate::ddl::stored::to_shown;
 use crate::descriptor::{
-    ExtensionDescriptor, IndexDescriptor, IndexState, SequenceDescriptor, TableDescriptor,
+    ColumnDescriptor, ExtensionDescriptor, Generated, IndexDescriptor, IndexState, SequenceDescriptor,
+    TableDescriptor,
 };
 use crate::session::{EPOCH_2000_US, SessionEntry, kv_error};
 use crate::settings::{SERVER_VERSION, Settings};
@@ -19,42 +21,50 @@ use crate::settings::{SERVER_VERSION, Settings};
 const WAL_ROWS_MAX: usize = 100_000;
 const HEAP_AM: u32 = 2;
 const BTREE_AM: u32 = 403;
+const HASH_AM: u32 = 405;
 const DEFAULT_COLLATION: u32 = 100;
 
 pub(super) fn version() -> String {
     format!("PostgreSQL {SERVER_VERSION} on {}, 64-bit", std::env::consts::ARCH)
 }
 
-fn t(s: impl AsRef<str>) -> Datum {
+pub(super) fn t(s: impl AsRef<str>) -> Datum {
     Datum::text(s)
 }
-fn b(v: bool) -> Datum {
+pub(super) fn b(v: bool) -> Datum {
     Datum::Bool(v)
 }
-fn o(v: u32) -> Datum {
+pub(super) fn o(v: u32) -> Datum {
     Datum::Oid(v)
 }
-fn i2(v: i16) -> Datum {
+pub(super) fn i2(v: i16) -> Datum {
     Datum::Int2(v)
 }
-fn i4(v: i32) -> Datum {
+pub(super) fn i4(v: i32) -> Datum {
     Datum::Int4(v)
 }
 fn i8(v: i64) -> Datum {
     Datum::Int8(v)
 }
-const NULL: Datum = Datum::Null;
+pub(super) fn yes(v: bool) -> Datum {
+    t(if v { "YES" } else { "NO" })
+}
+pub(super) const NULL: Datum = Datum::Null;
 
-fn visible_sequences(c: &CatalogSnapshot) -> impl Iterator<Item = &SequenceDescriptor> {
+pub(super) fn visible_sequences(c: &CatalogSnapshot) -> impl Iterator<Item = &SequenceDescriptor> {
     c.sequences().map(|s| &**s).filter(|s| !c.is_row_id(s.oid))
 }
 
-fn indexes(t: &TableDescriptor) -> impl Iterator<Item = &IndexDescriptor> {
-    (!t.has_row_id()).then_some(&t.primary).into_iter().chain(&t.indexes)
+fn collation(ty: Type) -> Datum {
+    o(match ty.element().unwrap_or(ty) {
+        Type::Name => 950,
+        ty if ty.category() == Category::String => DEFAULT_COLLATION,
+        _ => 0,
+    })
 }
 
 fn numbers(t: &TableDescriptor, index: &IndexDescriptor) -> Vec<Datum> {
-    index.columns.iter().map(|(id, _)| i2(attnum(t, *id))).collect()
+    index.column_ids().map(|id| i2(attnum(t, id))).collect()
 }
 
 /// A column's number as clients see it: its id.
@@ -62,7 +72,7 @@ fn attnum(_: &TableDescriptor, id: u32) -> i16 {
     i16::try_from(id).unwrap_or(i16::MAX)
 }
 
-fn schema_oid(s: &Source, schema: &str) -> Datum {
+pub(super) fn schema_oid(s: &Source, schema: &str) -> Datum {
     o(s.names.snapshot.schema_oid(schema).unwrap_or(0))
 }
 
@@ -123,12 +133,13 @@ fn class_row(
 }
 
 pub(super) fn pg_class(s: &Source) -> Rows {
+    const RELHASTRIGGERS: usize = 20;
     let mut out = Vec::new();
     for table in s.names.snapshot.tables() {
-        let n = table.columns.iter().filter(|c| !c.hidden).count();
+        let n = last_attnum(table) as usize;
         let estimate = if table.row_estimate == 0 { -1.0 } else { table.row_estimate as f32 };
-        let has_index = indexes(table).next().is_some();
-        out.push(class_row(
+        let has_index = table.named_indexes().next().is_some();
+        let mut row = class_row(
             table.oid,
             &table.name,
             schema_oid(s, &table.schema),
@@ -138,18 +149,22 @@ pub(super) fn pg_class(s: &Source) -> Rows {
             has_index,
             n,
             table.checks.len(),
-        ));
-        for i in indexes(table) {
+        );
+        // Tools look for foreign keys only where there are triggers, as PostgreSQL makes them of those.
+        row[RELHASTRIGGERS] =
+            b(!table.foreign_keys.is_empty() || s.names.snapshot.referring(table.oid).next().is_some());
+        out.push(row);
+        for i in table.named_indexes() {
             let oid = index_oid(table.oid, i.id);
             out.push(class_row(
                 oid,
                 &i.name,
                 schema_oid(s, &table.schema),
                 "i",
-                BTREE_AM,
+                if i.hash { HASH_AM } else { BTREE_AM },
                 0.0,
                 false,
-                i.columns.len(),
+                i.column_ids().count(),
                 0,
             ));
         }
@@ -158,9 +173,18 @@ pub(super) fn pg_class(s: &Source) -> Rows {
         out.push(class_row(q.oid, &q.name, schema_oid(s, &q.schema), "S", 0, 1.0, false, 3, 0));
     }
     for v in s.names.db.virtual_tables().all() {
-        let kind =
-            if v.schema == "pg_catalog" && super::tables::fixed_oid(v.name).is_some() { "r" } else { "v" };
-        out.push(class_row(v.oid, v.name, schema_oid(s, v.schema), kind, 0, 0.0, false, v.columns.len(), 0));
+        let kind = if v.is_catalog() { "r" } else { "v" };
+        out.push(class_row(
+            v.oid,
+            v.name,
+            schema_oid(s, v.schema),
+            kind,
+            0,
+            0.0,
+            false,
+            v.visible().count(),
+            0,
+        ));
     }
     Ok(out)
 }
@@ -187,11 +211,7 @@ pub(super) fn pg_type(s: &Source) -> Rows {
             Type::Name => Type::InternalChar.oid(),
             _ => 0,
         };
-        let collation = match ty {
-            Type::Name => 950,
-            _ if ty.category() == Category::String => DEFAULT_COLLATION,
-            _ => 0,
-        };
+
         let kind = if ty.category() == Category::Pseudo || ty == Type::Unknown { "p" } else { "b" };
         out.push(vec![
             o(ty.oid()),
@@ -222,7 +242,7 @@ pub(super) fn pg_type(s: &Source) -> Rows {
             o(0),
             i4(-1),
             i4(0),
-            o(collation),
+            collation(ty),
             NULL,
             NULL,
             NULL,
@@ -238,7 +258,6 @@ pub(super) fn pg_type(s: &Source) -> Rows {
 }
 
 fn attribute(rel: u32, name: &str, ty: Type, num: i16, not_null: bool, default: bool) -> Vec<Datum> {
-    let collation = if ty.category() == Category::String { DEFAULT_COLLATION } else { 0 };
     vec![
         o(rel),
         t(name),
@@ -261,7 +280,7 @@ fn attribute(rel: u32, name: &str, ty: Type, num: i16, not_null: bool, default: 
         b(false),
         b(true),
         i4(0),
-        o(collation),
+        collation(ty),
         NULL,
         NULL,
         NULL,
@@ -269,19 +288,58 @@ fn attribute(rel: u32, name: &str, ty: Type, num: i16, not_null: bool, default: 
     ]
 }
 
+fn last_attnum(table: &TableDescriptor) -> u32 {
+    table.columns.iter().rfind(|c| !c.hidden).map_or(0, |c| c.id)
+}
+
+/// Column numbers have no gaps: those of dropped columns, and of the hidden row id, are shown as dropped.
+fn table_attribute(table: &TableDescriptor, id: u32) -> Vec<Datum> {
+    const ATTTYPID: usize = 2;
+    const ATTIDENTITY: usize = 16;
+    const ATTGENERATED: usize = 17;
+    const ATTISDROPPED: usize = 18;
+    let Some(c) = table.column(id).filter(|c| !c.hidden) else {
+        let mut row = attribute(
+            table.oid,
+            &format!("........pg.dropped.{id}........"),
+            Type::Int4,
+            attnum(table, id),
+            false,
+            false,
+        );
+        (row[ATTTYPID], row[ATTISDROPPED]) = (o(0), b(true));
+        return row;
+    };
+    let mut row = attribute(
+        table.oid,
+        &c.name,
+        c.ty,
+        attnum(table, id),
+        c.not_null,
+        c.default.is_some() && !c.is_identity(),
+    );
+    match c.generated {
+        Generated::Never => {}
+        Generated::ByDefault => row[ATTIDENTITY] = t("d"),
+        Generated::Always => row[ATTIDENTITY] = t("a"),
+        Generated::Stored => row[ATTGENERATED] = t("s"),
+    }
+    row
+}
+
 pub(super) fn pg_attribute(s: &Source) -> Rows {
     let mut out = Vec::new();
     for table in s.names.snapshot.tables() {
-        for c in table.columns.iter().filter(|c| !c.hidden) {
-            let num = attnum(table, c.id);
-            out.push(attribute(table.oid, &c.name, c.ty, num, c.not_null, c.default.is_some()));
-        }
-        for i in indexes(table) {
-            for (n, (id, _)) in i.columns.iter().enumerate() {
-                let Some(at) = table.position(*id) else { continue };
-                let c = &table.columns[at];
-                let oid = index_oid(table.oid, i.id);
-                out.push(attribute(oid, &c.name, c.ty, n as i16 + 1, false, false));
+        out.extend((1..=last_attnum(table)).map(|id| table_attribute(table, id)));
+        for i in table.named_indexes() {
+            for (n, id) in i.column_ids().enumerate() {
+                let column = table
+                    .column(id)
+                    .map(|c| (c.name.as_str(), c.ty))
+                    .or(i.expression(n).map(|e| ("expr", e.1)));
+                out.extend(column.map(|(name, ty)| {
+                    attribute(index_oid(table.oid, i.id), name, ty, n as i16 + 1, false, false)
+                }));
             }
         }
     }
@@ -295,14 +353,14 @@ pub(super) fn pg_attribute(s: &Source) -> Rows {
         }
     }
     for v in s.names.db.virtual_tables().all() {
-        for c in &v.columns {
+        for c in v.visible() {
             out.push(attribute(v.oid, &c.name, c.ty, c.id as i16, false, false));
         }
     }
     Ok(out)
 }
 
-fn default_oid(table: u32, column: u32) -> u32 {
+pub(super) fn default_oid(table: u32, column: u32) -> u32 {
     (1 << 31) | ((table.wrapping_sub(16_384) & 0xf_ffff) << 11) | (column & 0x7ff)
 }
 
@@ -310,12 +368,12 @@ pub(super) fn pg_attrdef(s: &Source) -> Rows {
     let mut out = Vec::new();
     for table in s.names.snapshot.tables() {
         for c in table.columns.iter().filter(|c| !c.hidden) {
-            if let Some(default) = &c.default {
+            if c.default.is_some() && !c.is_identity() {
                 out.push(vec![
                     o(default_oid(table.oid, c.id)),
                     o(table.oid),
                     i2(attnum(table, c.id)),
-                    t(default),
+                    node("DEFAULT", table.oid, c.id),
                 ]);
             }
         }
@@ -324,29 +382,35 @@ pub(super) fn pg_attrdef(s: &Source) -> Rows {
 }
 
 pub(super) fn pg_index(s: &Source) -> Rows {
+    let known = opclass::all();
     let mut out = Vec::new();
     for table in s.names.snapshot.tables() {
-        for i in indexes(table) {
+        for i in table.named_indexes() {
             let n = i.columns.len();
             let public = i.state == IndexState::Public;
-            let collations = i
-                .columns
-                .iter()
-                .map(|(id, _)| {
-                    let text = table
-                        .position(*id)
-                        .is_some_and(|at| table.columns[at].ty.category() == Category::String);
-                    o(if text { DEFAULT_COLLATION } else { 0 })
-                })
-                .collect();
-            let options = i.columns.iter().map(|(_, desc)| i2(if *desc { 3 } else { 0 })).collect();
+            let collations = table.key_types(i).map(collation).collect();
+            let class = |(n, ty)| {
+                let named = i
+                    .keys
+                    .get(&n)
+                    .and_then(|k| k.class.as_ref())
+                    .and_then(|name| known.iter().find(|c| c.name == *name));
+                o(named.map_or_else(|| opclass::default_of(ty).oid, |c| c.oid))
+            };
+            let classes = table.key_types(i).enumerate().map(class).collect();
+            let option = |n: usize| {
+                let descending = i.columns[n].1;
+                i2(i16::from(descending)
+                    + 2 * i16::from(descending != i.keys.get(&n).is_some_and(|k| k.nulls_flipped)))
+            };
+            let options = (0..n).map(option).collect();
             out.push(vec![
                 o(index_oid(table.oid, i.id)),
                 o(table.oid),
-                i2(n as i16),
+                i2((n + i.include.len()) as i16),
                 i2(n as i16),
                 b(i.unique),
-                b(false),
+                b(i.nulls_equal),
                 b(i.id == 0),
                 b(false),
                 b(true),
@@ -358,122 +422,31 @@ pub(super) fn pg_index(s: &Source) -> Rows {
                 b(false),
                 Datum::array(Type::Int2, numbers(table, i)),
                 Datum::array(Type::Oid, collations),
-                Datum::array(Type::Oid, vec![o(0); n]),
+                Datum::array(Type::Oid, classes),
                 Datum::array(Type::Int2, options),
-                NULL,
-                NULL,
+                if i.column_ids().any(|id| id == 0) { node("KEYS", table.oid, i.id) } else { NULL },
+                i.predicate.as_ref().map_or(NULL, |_| node("PREDICATE", table.oid, i.id)),
             ]);
         }
     }
     Ok(out)
 }
 
-/// Oid of a constraint: that of its index with another mark, or one of a check.
-fn key_constraint_oid(table: u32, index: u32) -> u32 {
-    index_oid(table, index) | (1 << 31)
-}
-
-fn check_constraint_oid(table: u32, n: usize) -> u32 {
-    (3 << 30) | ((table.wrapping_sub(16_384) & 0x1f_ffff) << 8) | ((n as u32) & 0xff) | (1 << 29)
-}
-
-/// CREATE INDEX, as `pg_get_indexdef` says it.
-pub(super) fn index_definition(table: &TableDescriptor, index: &IndexDescriptor) -> String {
-    format!(
-        "CREATE {}INDEX {} ON {}.{} USING btree ({})",
-        if index.unique { "UNIQUE " } else { "" },
-        quote_ident(&index.name),
-        quote_ident(&table.schema),
-        quote_ident(&table.name),
-        column_list(table, index, true)
-    )
-}
-
-fn column_list(table: &TableDescriptor, index: &IndexDescriptor, direction: bool) -> String {
-    let parts: Vec<String> = index
-        .columns
-        .iter()
-        .filter_map(|(id, desc)| {
-            let at = table.position(*id)?;
-            let name = quote_ident(&table.columns[at].name);
-            Some(if *desc && direction { format!("{name} DESC") } else { name })
-        })
-        .collect();
-    parts.join(", ")
-}
-
-/// What `pg_get_constraintdef` says.
-pub(super) fn constraint_definition(catalog: &CatalogSnapshot, oid: u32) -> Option<String> {
-    for table in catalog.tables() {
-        for i in indexes(table).filter(|i| i.constraint) {
-            if key_constraint_oid(table.oid, i.id) == oid {
-                let word = if i.id == 0 { "PRIMARY KEY" } else { "UNIQUE" };
-                return Some(format!("{word} ({})", column_list(table, i, false)));
-            }
-        }
-        for (n, check) in table.checks.iter().enumerate() {
-            if check_constraint_oid(table.oid, n) == oid {
-                return Some(format!("CHECK ({})", check.expr));
-            }
-        }
-    }
-    None
-}
-
-fn constraint_row(
-    s: &Source,
-    table: &TableDescriptor,
-    oid: u32,
-    name: &str,
-    kind: &str,
-    index: u32,
-    (key, expr): (Datum, Datum),
-) -> Vec<Datum> {
-    vec![
-        o(oid),
-        t(name),
-        schema_oid(s, &table.schema),
-        t(kind),
-        b(false),
-        b(false),
-        b(true),
-        o(table.oid),
-        o(0),
-        o(index),
-        o(0),
-        o(0),
-        t(" "),
-        t(" "),
-        t(" "),
-        b(true),
-        i4(0),
-        b(kind != "c"),
-        key,
-        NULL,
-        NULL,
-        NULL,
-        NULL,
-        NULL,
-        NULL,
-        expr,
-    ]
-}
-
-pub(super) fn pg_constraint(s: &Source) -> Rows {
-    let mut out = Vec::new();
-    for table in s.names.snapshot.tables() {
-        for i in indexes(table).filter(|i| i.constraint) {
-            let (oid, index) = (key_constraint_oid(table.oid, i.id), index_oid(table.oid, i.id));
-            let key = Datum::array(Type::Int2, numbers(table, i));
-            let kind = if i.id == 0 { "p" } else { "u" };
-            out.push(constraint_row(s, table, oid, &i.name, kind, index, (key, NULL)));
-        }
-        for (n, check) in table.checks.iter().enumerate() {
-            let oid = check_constraint_oid(table.oid, n);
-            out.push(constraint_row(s, table, oid, &check.name, "c", 0, (NULL, t(&check.expr))));
-        }
-    }
-    Ok(out)
+pub(super) fn pg_opclass(s: &Source) -> Rows {
+    let row = |c: opclass::Class| {
+        vec![
+            o(c.oid),
+            o(BTREE_AM),
+            t(c.name),
+            schema_oid(s, SYSTEM),
+            o(ROLE_OID),
+            o(0),
+            o(c.ty.oid()),
+            b(c.default),
+            o(0),
+        ]
+    };
+    Ok(opclass::all().into_iter().map(row).collect())
 }
 
 pub(super) fn pg_extension(s: &Source) -> Rows {
@@ -540,7 +513,11 @@ pub(super) fn pg_user(s: &Source) -> Rows {
 }
 
 pub(super) fn pg_am(_: &Source) -> Rows {
-    Ok(vec![vec![o(HEAP_AM), t("heap"), o(0), t("t")], vec![o(BTREE_AM), t("btree"), o(0), t("i")]])
+    Ok(vec![
+        vec![o(HEAP_AM), t("heap"), o(0), t("t")],
+        vec![o(BTREE_AM), t("btree"), o(0), t("i")],
+        vec![o(HASH_AM), t("hash"), o(0), t("i")],
+    ])
 }
 
 pub(super) fn pg_collation(s: &Source) -> Rows {
@@ -568,11 +545,11 @@ pub(super) fn pg_tables(s: &Source) -> Rows {
         .snapshot
         .tables()
         .map(|x| {
-            let has = indexes(x).next().is_some();
+            let has = x.named_indexes().next().is_some();
             vec![t(&x.schema), t(&x.name), owner(s), NULL, b(has), b(false), b(false), b(false)]
         })
         .collect();
-    for v in s.names.db.virtual_tables().all().filter(|v| super::tables::fixed_oid(v.name).is_some()) {
+    for v in s.names.db.virtual_tables().all().filter(|v| v.is_catalog()) {
         let no = || b(false);
         out.push(vec![t(v.schema), t(v.name), owner(s), NULL, no(), no(), no(), no()]);
     }
@@ -582,8 +559,14 @@ pub(super) fn pg_tables(s: &Source) -> Rows {
 pub(super) fn pg_indexes(s: &Source) -> Rows {
     let mut out = Vec::new();
     for x in s.names.snapshot.tables() {
-        for i in indexes(x) {
-            out.push(vec![t(&x.schema), t(&x.name), t(&i.name), NULL, t(index_definition(x, i))]);
+        for i in x.named_indexes() {
+            out.push(vec![
+                t(&x.schema),
+                t(&x.name),
+                t(&i.name),
+                NULL,
+                t(index_definition(s.context.catalog, x, i, false)),
+            ]);
         }
     }
     Ok(out)
@@ -725,12 +708,32 @@ pub(super) fn pg_tablespace(_: &Source) -> Rows {
 }
 
 pub(super) fn pg_depend(s: &Source) -> Rows {
-    // What ORMs look for: the sequence of a SERIAL column.
-    Ok(visible_sequences(&s.names.snapshot)
-        .filter_map(|q| {
-            let (table, column) = q.owned_by?;
-            let class = o(1259);
-            Some(vec![class.clone(), o(q.oid), i4(0), class, o(table), i4(column as i32), t("a")])
+    Ok(constraints::dependencies(s))
+}
+
+/// Statistics views name their objects; counters that are not kept are NULL.
+pub(super) fn table_statistics(s: &Source) -> Rows {
+    Ok(s.names.snapshot.tables().map(|x| vec![o(x.oid), t(&x.schema), t(&x.name)]).collect())
+}
+
+pub(super) fn index_statistics(s: &Source) -> Rows {
+    Ok(s.names
+        .snapshot
+        .tables()
+        .flat_map(|x| {
+            x.named_indexes()
+                .map(|i| vec![o(x.oid), o(index_oid(x.oid, i.id)), t(&x.schema), t(&x.name), t(&i.name)])
+        })
+        .collect())
+}
+
+pub(super) fn pg_stat_database(s: &Source) -> Rows {
+    let sessions = s.names.db.sessions();
+    Ok(s.names
+        .databases()
+        .iter()
+        .map(|(name, oid)| {
+            vec![o(*oid), t(name), i4(sessions.iter().filter(|e| *e.database == **name).count() as i32)]
         })
         .collect())
 }
@@ -780,13 +783,25 @@ pub(super) fn info_tables(s: &Source) -> Rows {
     Ok(out)
 }
 
-fn info_column(
-    s: &Source,
-    schema: &str,
-    table: &str,
-    n: usize,
-    c: &crate::descriptor::ColumnDescriptor,
-) -> Vec<Datum> {
+fn info_column(s: &Source, schema: &str, table: &str, n: usize, c: &ColumnDescriptor) -> Vec<Datum> {
+    let catalog = &s.names.snapshot;
+    let stored = catalog.table(schema, table).map(|e| &e.table);
+    let expression = |generated| {
+        c.default
+            .as_ref()
+            .zip(stored)
+            .filter(|_| c.generated == generated)
+            .map_or(NULL, |(text, table)| t(deparse::shown(s.context.catalog, table, text, c.ty, false)))
+    };
+    let identity = c.default.as_ref().filter(|_| c.is_identity()).and_then(|text| {
+        catalog.sequence_by_oid(crate::ddl::stored::relations(text, schema, s.names).pop()?)
+    });
+    let option = |get: fn(&SequenceDescriptor) -> i64| identity.map_or(NULL, |q| t(get(q).to_string()));
+    let octets = match c.ty {
+        Type::Varchar(Some(n)) | Type::Char(Some(n)) => i4(4 * n as i32),
+        Type::Text | Type::Varchar(None) | Type::Char(None) => i4(1 << 30),
+        _ => NULL,
+    };
     let length = match c.ty {
         Type::Varchar(Some(n)) | Type::Char(Some(n)) => i4(n as i32),
         _ => NULL,
@@ -821,11 +836,11 @@ fn info_column(
         t(table),
         t(&c.name),
         i4(n as i32),
-        c.default.as_ref().map_or(NULL, |d| t(to_shown(d, schema, s.names))),
+        expression(Generated::Never),
         t(if c.not_null { "NO" } else { "YES" }),
         t(data_type),
         length,
-        NULL,
+        octets,
         precision,
         radix,
         scale,
@@ -833,8 +848,17 @@ fn info_column(
         t(&*s.names.database),
         t(s.names.type_name(c.ty).0),
         t(s.names.type_name(c.ty).1),
-        t("NO"),
-        t("NEVER"),
+        t(n.to_string()),
+        yes(false),
+        yes(c.is_identity()),
+        identity.map_or(NULL, |_| t(if c.generated == Generated::Always { "ALWAYS" } else { "BY DEFAULT" })),
+        option(|q| q.start),
+        option(|q| q.increment),
+        option(|q| q.max),
+        option(|q| q.min),
+        yes(identity.is_some_and(|q| q.cycle)),
+        t(if c.generated == Generated::Stored { "ALWAYS" } else { "NEVER" }),
+        expression(Generated::Stored),
         t(if VIRTUAL_SCHEMAS.contains(&schema) { "NO" } else { "YES" }),
     ]
 }
@@ -842,56 +866,13 @@ fn info_column(
 pub(super) fn info_columns(s: &Source) -> Rows {
     let mut out = Vec::new();
     for x in s.names.snapshot.tables() {
-        for (n, c) in x.columns.iter().filter(|c| !c.hidden).enumerate() {
-            out.push(info_column(s, &x.schema, &x.name, n + 1, c));
+        for c in x.columns.iter().filter(|c| !c.hidden) {
+            out.push(info_column(s, &x.schema, &x.name, c.id as usize, c));
         }
     }
     for v in s.names.db.virtual_tables().all() {
-        for (n, c) in v.columns.iter().enumerate() {
+        for (n, c) in v.visible().enumerate() {
             out.push(info_column(s, v.schema, v.name, n + 1, c));
-        }
-    }
-    Ok(out)
-}
-
-pub(super) fn info_constraints(s: &Source) -> Rows {
-    let row = |table: &TableDescriptor, name: &str, kind: &str| {
-        let db = || t(&*s.names.database);
-        let p = || t(&table.schema);
-        vec![db(), p(), t(name), db(), p(), t(&table.name), t(kind), t("NO"), t("NO"), t("YES")]
-    };
-    let mut out = Vec::new();
-    for x in s.names.snapshot.tables() {
-        for i in indexes(x).filter(|i| i.constraint) {
-            out.push(row(x, &i.name, if i.id == 0 { "PRIMARY KEY" } else { "UNIQUE" }));
-        }
-        for c in &x.checks {
-            out.push(row(x, &c.name, "CHECK"));
-        }
-    }
-    Ok(out)
-}
-
-pub(super) fn info_key_columns(s: &Source) -> Rows {
-    let mut out = Vec::new();
-    for x in s.names.snapshot.tables() {
-        for i in indexes(x).filter(|i| i.constraint) {
-            for (n, (id, _)) in i.columns.iter().enumerate() {
-                let Some(at) = x.position(*id) else { continue };
-                let db = || t(&*s.names.database);
-                let p = || t(&x.schema);
-                out.push(vec![
-                    db(),
-                    p(),
-                    t(&i.name),
-                    db(),
-                    p(),
-                    t(&x.name),
-                    t(&x.columns[at].name),
-                    i4(n as i32 + 1),
-                    NULL,
-                ]);
-            }
         }
     }
     Ok(out)
@@ -899,6 +880,7 @@ pub(super) fn info_key_columns(s: &Source) -> Rows {
 
 pub(super) fn info_sequences(s: &Source) -> Rows {
     Ok(visible_sequences(&s.names.snapshot)
+        .filter(|q| !s.names.snapshot.is_identity(q))
         .map(|q| {
             vec![
                 t(&*s.names.database),

@@ -1,12 +1,16 @@
 //! The list of computed tables: schema, name, columns as text, and what makes the rows.
 //!
+//! `relations.txt` has the oids and all columns of those that PostgreSQL 15 has. A column that is only there is NULL, and a
+//! table that is only there is empty.
+//!
 //! Types PostgreSQL has and we lack are shown as their nearest kin: int2vector and oidvector as arrays, node trees,
 //! access lists and xids as text.
 
 use isochrone_types::Type;
 
+use super::constraints as c;
 use super::rows as r;
-use super::{MakeRows, Rows, Source};
+use super::{Computed, MakeRows, Rows, Source};
 use crate::descriptor::ColumnDescriptor;
 
 fn empty<'a>(_: &'a Source<'a>) -> isochrone_txn::kv::BoxFuture<'a, Rows> {
@@ -35,23 +39,45 @@ const PG: &str = "pg_catalog";
 const INFO: &str = "information_schema";
 const OWN: &str = "isochrone";
 
-/// Oids that clients know by heart.
-pub(super) fn fixed_oid(name: &str) -> Option<u32> {
-    Some(match name {
-        "pg_type" => 1247,
-        "pg_attribute" => 1249,
-        "pg_proc" => 1255,
-        "pg_class" => 1259,
-        "pg_database" => 1262,
-        "pg_namespace" => 2615,
-        "pg_constraint" => 2606,
-        "pg_attrdef" => 2604,
-        "pg_index" => 2610,
-        _ => return None,
-    })
+const TABLE_NAMES: &str = "relid oid, schemaname name, relname name";
+const INDEX_NAMES: &str = "relid oid, indexrelid oid, schemaname name, relname name, indexrelname name";
+/// Tables that PostgreSQL does not have get oids from here on.
+const OWN_OIDS: u32 = 15_000;
+
+/// Every computed table.
+pub(super) fn all() -> Vec<Computed> {
+    let parse = |line: &'static str| {
+        let mut words = line.splitn(4, ' ');
+        Some((words.next()?, words.next()?, words.next()?.parse().ok()?, words.next()?))
+    };
+    let mut listed: Vec<_> = include_str!("relations.txt")
+        .lines()
+        .filter(|l| !l.starts_with('#'))
+        .map(|l| parse(l).expect("a line has four parts"))
+        .collect();
+    for (oid, (schema, name, columns, _)) in (OWN_OIDS..).zip(TABLES) {
+        if !listed.iter().any(|l| (l.0, l.1) == (*schema, *name)) {
+            listed.push((schema, name, oid, columns));
+        }
+    }
+    let table = |(schema, name, oid, text)| {
+        let made = TABLES.iter().find(|t| (t.0, t.1) == (schema, name));
+        let (given, mut columns) = (made.map(|t| columns(t.2)).unwrap_or_default(), columns(text));
+        let places: Vec<usize> = given
+            .iter()
+            .map(|g| columns.iter().position(|c| c.name == g.name).expect("PostgreSQL has the column"))
+            .collect();
+        given.iter().zip(&places).for_each(|(g, at)| columns[*at].ty = g.ty);
+        columns.push(ColumnDescriptor {
+            hidden: true,
+            ..ColumnDescriptor::new(0, "tableoid".to_string(), Type::Oid)
+        });
+        Computed { schema, name, oid, columns, places, make: made.map_or(empty, |t| t.3) }
+    };
+    listed.into_iter().map(table).collect()
 }
 
-pub(super) const TABLES: &[(&str, &str, &str, MakeRows)] = &[
+const TABLES: &[(&str, &str, &str, MakeRows)] = &[
     (
         PG,
         "pg_class",
@@ -82,7 +108,7 @@ pub(super) const TABLES: &[(&str, &str, &str, MakeRows)] = &[
         PG,
         "pg_constraint",
         "oid oid, conname name, connamespace oid, contype char, condeferrable bool, condeferred bool, convalidated bool, conrelid oid, contypid oid, conindid oid, conparentid oid, confrelid oid, confupdtype char, confdeltype char, confmatchtype char, conislocal bool, coninhcount int4, connoinherit bool, conkey int2[], confkey int2[], conpfeqop oid[], conppeqop oid[], conffeqop oid[], confdelsetcols int2[], conexclop oid[], conbin text",
-        now!(r::pg_constraint),
+        now!(c::pg_constraint),
     ),
     (
         PG,
@@ -103,7 +129,6 @@ pub(super) const TABLES: &[(&str, &str, &str, MakeRows)] = &[
         "usename name, usesysid oid, usecreatedb bool, usesuper bool, userepl bool, usebypassrls bool, passwd text, valuntil timestamptz, useconfig text[]",
         now!(r::pg_user),
     ),
-    (PG, "pg_auth_members", "roleid oid, member oid, grantor oid, admin_option bool", empty),
     (PG, "pg_am", "oid oid, amname name, amhandler regproc, amtype char", now!(r::pg_am)),
     (
         PG,
@@ -168,32 +193,16 @@ pub(super) const TABLES: &[(&str, &str, &str, MakeRows)] = &[
     ),
     (
         PG,
-        "pg_language",
-        "oid oid, lanname name, lanowner oid, lanispl bool, lanpltrusted bool, lanplcallfoid oid, laninline oid, lanvalidator oid, lanacl text[]",
-        empty,
-    ),
-    (
-        PG,
-        "pg_operator",
-        "oid oid, oprname name, oprnamespace oid, oprowner oid, oprkind char, oprcanmerge bool, oprcanhash bool, oprleft oid, oprright oid, oprresult oid, oprcom oid, oprnegate oid, oprcode regproc, oprrest regproc, oprjoin regproc",
-        empty,
-    ),
-    (
-        PG,
         "pg_opclass",
         "oid oid, opcmethod oid, opcname name, opcnamespace oid, opcowner oid, opcfamily oid, opcintype oid, opcdefault bool, opckeytype oid",
-        empty,
+        now!(r::pg_opclass),
     ),
-    (PG, "pg_opfamily", "oid oid, opfmethod oid, opfname name, opfnamespace oid, opfowner oid", empty),
     (
         PG,
-        "pg_cast",
-        "oid oid, castsource oid, casttarget oid, castfunc oid, castcontext char, castmethod char",
-        empty,
+        "pg_description",
+        "objoid oid, classoid oid, objsubid int4, description text",
+        now!(c::pg_description),
     ),
-    (PG, "pg_aggregate", "aggfnoid regproc, aggkind char, aggnumdirectargs int2", empty),
-    (PG, "pg_description", "objoid oid, classoid oid, objsubid int4, description text", empty),
-    (PG, "pg_shdescription", "objoid oid, classoid oid, description text", empty),
     (
         PG,
         "pg_depend",
@@ -202,91 +211,15 @@ pub(super) const TABLES: &[(&str, &str, &str, MakeRows)] = &[
     ),
     (
         PG,
-        "pg_shdepend",
-        "dbid oid, classid oid, objid oid, objsubid int4, refclassid oid, refobjid oid, deptype char",
-        empty,
-    ),
-    (PG, "pg_inherits", "inhrelid oid, inhparent oid, inhseqno int4, inhdetachpending bool", empty),
-    (
-        PG,
-        "pg_partitioned_table",
-        "partrelid oid, partstrat char, partnatts int2, partdefid oid, partattrs int2[], partclass oid[], partcollation oid[], partexprs text",
-        empty,
-    ),
-    (
-        PG,
-        "pg_policy",
-        "oid oid, polname name, polrelid oid, polcmd char, polpermissive bool, polroles oid[], polqual text, polwithcheck text",
-        empty,
-    ),
-    (
-        PG,
-        "pg_policies",
-        "schemaname name, tablename name, policyname name, permissive text, roles name[], cmd text, qual text, with_check text",
-        empty,
-    ),
-    (
-        PG,
-        "pg_publication",
-        "oid oid, pubname name, pubowner oid, puballtables bool, pubinsert bool, pubupdate bool, pubdelete bool, pubtruncate bool, pubviaroot bool",
-        empty,
-    ),
-    (PG, "pg_publication_rel", "oid oid, prpubid oid, prrelid oid, prqual text, prattrs int2[]", empty),
-    (PG, "pg_publication_namespace", "oid oid, pnpubid oid, pnnspid oid", empty),
-    (
-        PG,
-        "pg_publication_tables",
-        "pubname name, schemaname name, tablename name, attnames name[], rowfilter text",
-        empty,
-    ),
-    (
-        PG,
-        "pg_subscription",
-        "oid oid, subdbid oid, subname name, subowner oid, subenabled bool, subconninfo text, subslotname name, subpublications text[]",
-        empty,
-    ),
-    (
-        PG,
-        "pg_statistic_ext",
-        "oid oid, stxrelid oid, stxname name, stxnamespace oid, stxowner oid, stxstattarget int4, stxkeys int2[], stxkind text[], stxexprs text",
-        empty,
-    ),
-    (
-        PG,
-        "pg_stats",
-        "schemaname name, tablename name, attname name, inherited bool, null_frac float4, avg_width int4, n_distinct float4",
-        empty,
-    ),
-    (
-        PG,
-        "pg_trigger",
-        "oid oid, tgrelid oid, tgparentid oid, tgname name, tgfoid oid, tgtype int2, tgenabled char, tgisinternal bool, tgconstrrelid oid, tgconstrindid oid, tgconstraint oid, tgdeferrable bool, tginitdeferred bool, tgnargs int2, tgattr int2[], tgargs bytea, tgqual text, tgoldtable name, tgnewtable name",
-        empty,
-    ),
-    (
-        PG,
-        "pg_event_trigger",
-        "oid oid, evtname name, evtevent name, evtowner oid, evtfoid oid, evtenabled char, evttags text[]",
-        empty,
-    ),
-    (
-        PG,
         "pg_rewrite",
         "oid oid, rulename name, ev_class oid, ev_type char, ev_enabled char, is_instead bool, ev_qual text, ev_action text",
         empty,
     ),
-    (PG, "pg_rules", "schemaname name, tablename name, rulename name, definition text", empty),
     (
         PG,
         "pg_enum",
         "oid oid, enumtypid oid, enumsortorder float4, enumlabel name",
         now!(super::types::pg_enum),
-    ),
-    (
-        PG,
-        "pg_range",
-        "rngtypid oid, rngsubtype oid, rngmultitypid oid, rngcollation oid, rngsubopc oid, rngcanonical regproc, rngsubdiff regproc",
-        empty,
     ),
     (
         PG,
@@ -296,55 +229,9 @@ pub(super) const TABLES: &[(&str, &str, &str, MakeRows)] = &[
     ),
     (
         PG,
-        "pg_available_extensions",
-        "name name, default_version text, installed_version text, comment text",
-        empty,
-    ),
-    (PG, "pg_foreign_table", "ftrelid oid, ftserver oid, ftoptions text[]", empty),
-    (
-        PG,
-        "pg_foreign_server",
-        "oid oid, srvname name, srvowner oid, srvfdw oid, srvtype text, srvversion text, srvacl text[], srvoptions text[]",
-        empty,
-    ),
-    (
-        PG,
-        "pg_foreign_data_wrapper",
-        "oid oid, fdwname name, fdwowner oid, fdwhandler oid, fdwvalidator oid, fdwacl text[], fdwoptions text[]",
-        empty,
-    ),
-    (PG, "pg_user_mapping", "oid oid, umuser oid, umserver oid, umoptions text[]", empty),
-    (
-        PG,
-        "pg_default_acl",
-        "oid oid, defaclrole oid, defaclnamespace oid, defaclobjtype char, defaclacl text[]",
-        empty,
-    ),
-    (PG, "pg_db_role_setting", "setdatabase oid, setrole oid, setconfig text[]", empty),
-    (PG, "pg_largeobject_metadata", "oid oid, lomowner oid, lomacl text[]", empty),
-    (
-        PG,
         "pg_locks",
         "locktype text, database oid, relation oid, page int4, tuple int2, virtualxid text, transactionid text, classid oid, objid oid, objsubid int2, virtualtransaction text, pid int4, mode text, granted bool, fastpath bool, waitstart timestamptz",
         later!(r::pg_locks),
-    ),
-    (
-        PG,
-        "pg_prepared_xacts",
-        "transaction text, gid text, prepared timestamptz, owner name, database name",
-        empty,
-    ),
-    (
-        PG,
-        "pg_replication_slots",
-        "slot_name name, plugin name, slot_type text, datoid oid, database name, temporary bool, active bool, active_pid int4, restart_lsn text, confirmed_flush_lsn text",
-        empty,
-    ),
-    (
-        PG,
-        "pg_stat_replication",
-        "pid int4, usesysid oid, usename name, application_name text, state text, sync_state text",
-        empty,
     ),
     (
         PG,
@@ -352,20 +239,12 @@ pub(super) const TABLES: &[(&str, &str, &str, MakeRows)] = &[
         "relid oid, schemaname name, relname name, seq_scan int8, seq_tup_read int8, idx_scan int8, idx_tup_fetch int8, n_tup_ins int8, n_tup_upd int8, n_tup_del int8, n_live_tup int8, n_dead_tup int8",
         now!(r::pg_stat_user_tables),
     ),
-    (PG, "pg_timezone_names", "name text, abbrev text, utc_offset interval, is_dst bool", empty),
-    (PG, "pg_ts_config", "oid oid, cfgname name, cfgnamespace oid, cfgowner oid, cfgparser oid", empty),
-    (
-        PG,
-        "pg_ts_dict",
-        "oid oid, dictname name, dictnamespace oid, dictowner oid, dicttemplate oid, dictinitoption text",
-        empty,
-    ),
-    (
-        PG,
-        "pg_conversion",
-        "oid oid, conname name, connamespace oid, conowner oid, conforencoding int4, contoencoding int4, conproc regproc, condefault bool",
-        empty,
-    ),
+    (PG, "pg_stat_all_tables", TABLE_NAMES, now!(r::table_statistics)),
+    (PG, "pg_statio_all_tables", TABLE_NAMES, now!(r::table_statistics)),
+    (PG, "pg_statio_user_tables", TABLE_NAMES, now!(r::table_statistics)),
+    (PG, "pg_stat_all_indexes", INDEX_NAMES, now!(r::index_statistics)),
+    (PG, "pg_stat_user_indexes", INDEX_NAMES, now!(r::index_statistics)),
+    (PG, "pg_stat_database", "datid oid, datname name, numbackends int4", now!(r::pg_stat_database)),
     (
         INFO,
         "schemata",
@@ -381,32 +260,44 @@ pub(super) const TABLES: &[(&str, &str, &str, MakeRows)] = &[
     (
         INFO,
         "columns",
-        "table_catalog name, table_schema name, table_name name, column_name name, ordinal_position int4, column_default text, is_nullable text, data_type text, character_maximum_length int4, character_octet_length int4, numeric_precision int4, numeric_precision_radix int4, numeric_scale int4, datetime_precision int4, udt_catalog name, udt_schema name, udt_name name, is_identity text, is_generated text, is_updatable text",
+        "table_catalog name, table_schema name, table_name name, column_name name, ordinal_position int4, column_default text, is_nullable text, data_type text, character_maximum_length int4, character_octet_length int4, numeric_precision int4, numeric_precision_radix int4, numeric_scale int4, datetime_precision int4, udt_catalog name, udt_schema name, udt_name name, dtd_identifier name, is_self_referencing text, is_identity text, identity_generation text, identity_start text, identity_increment text, identity_maximum text, identity_minimum text, identity_cycle text, is_generated text, generation_expression text, is_updatable text",
         now!(r::info_columns),
     ),
     (
         INFO,
         "table_constraints",
-        "constraint_catalog name, constraint_schema name, constraint_name name, table_catalog name, table_schema name, table_name name, constraint_type text, is_deferrable text, initially_deferred text, enforced text",
-        now!(r::info_constraints),
+        "constraint_catalog name, constraint_schema name, constraint_name name, table_catalog name, table_schema name, table_name name, constraint_type text, is_deferrable text, initially_deferred text, enforced text, nulls_distinct text",
+        now!(c::table_constraints),
+    ),
+    (
+        INFO,
+        "check_constraints",
+        "constraint_catalog name, constraint_schema name, constraint_name name, check_clause text",
+        now!(c::check_constraints),
+    ),
+    (
+        INFO,
+        "constraint_table_usage",
+        "table_catalog name, table_schema name, table_name name, constraint_catalog name, constraint_schema name, constraint_name name",
+        now!(c::constraint_table_usage),
     ),
     (
         INFO,
         "key_column_usage",
         "constraint_catalog name, constraint_schema name, constraint_name name, table_catalog name, table_schema name, table_name name, column_name name, ordinal_position int4, position_in_unique_constraint int4",
-        now!(r::info_key_columns),
+        now!(c::key_column_usage),
     ),
     (
         INFO,
         "referential_constraints",
         "constraint_catalog name, constraint_schema name, constraint_name name, unique_constraint_catalog name, unique_constraint_schema name, unique_constraint_name name, match_option text, update_rule text, delete_rule text",
-        empty,
+        now!(c::referential_constraints),
     ),
     (
         INFO,
         "constraint_column_usage",
         "table_catalog name, table_schema name, table_name name, column_name name, constraint_catalog name, constraint_schema name, constraint_name name",
-        empty,
+        now!(c::constraint_column_usage),
     ),
     (
         INFO,
@@ -418,18 +309,6 @@ pub(super) const TABLES: &[(&str, &str, &str, MakeRows)] = &[
         INFO,
         "views",
         "table_catalog name, table_schema name, table_name name, view_definition text, check_option text, is_updatable text",
-        empty,
-    ),
-    (
-        INFO,
-        "routines",
-        "specific_name name, routine_catalog name, routine_schema name, routine_name name, routine_type text, data_type text",
-        empty,
-    ),
-    (
-        INFO,
-        "triggers",
-        "trigger_catalog name, trigger_schema name, trigger_name name, event_manipulation text, event_object_table name",
         empty,
     ),
     (

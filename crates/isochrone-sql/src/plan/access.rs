@@ -11,9 +11,12 @@ use isochrone_types::{Datum, Error, Type};
 
 use super::build::{Hint, Planner, ROWS_UNKNOWN, selectivity};
 use super::expr::{ColId, Comparison, Expr, Kind, QuantOp};
+use super::implies::{implies, normal};
 use super::node::{KeyPart, Scan, Span};
+use crate::bind::formula::{Formula, Yields};
 use crate::descriptor::{IndexDescriptor, IndexState, TableDescriptor};
 use crate::exec::table::TableReader;
+use crate::references::alike;
 use crate::rows::key_loses;
 
 /// A table as the planner meets it.
@@ -42,17 +45,16 @@ pub(crate) struct Access {
     pub uses_outer: bool,
 }
 
-/// May values of `value` be looked up in a key column of type `column`?
-fn lookup_type(column: Type, value: Type) -> bool {
-    let text = |t: Type| matches!(t, Type::Text | Type::Varchar(_));
-    column.same_base(value) || (column.is_integer() && value.is_integer()) || (text(column) && text(value))
+/// Stands for the n-th key of an index where that is an expression.
+fn computed_key(n: usize) -> ColId {
+    ColId::MAX - n as ColId
 }
 
 /// The column, seen through conversions that do not change which rows are found.
 fn as_column(e: &Expr) -> Option<ColId> {
     match &e.kind {
         Kind::Col(c) => Some(*c),
-        Kind::Cast(inner, _) if lookup_type(inner.ty, e.ty) && e.ty == e.ty.base() => as_column(inner),
+        Kind::Cast(inner, _) if alike(inner.ty, e.ty) && e.ty == e.ty.base() => as_column(inner),
         _ => None,
     }
 }
@@ -75,6 +77,8 @@ enum Form<'e> {
 
 /// Part of the rows expected in each range of an OR: who writes many wants few rows of each.
 const OR_SPAN_SELECTIVITY: f64 = 0.01;
+/// Part of the rows expected in a partial index.
+const PARTIAL_SELECTIVITY: f64 = 0.1;
 
 /// The column and the ranges that an OR says exactly: each arm an equality, a list, or bounds, of the same column.
 fn spans_of<'e>(
@@ -141,15 +145,14 @@ fn terms<'e>(
         let [l, r] = two.as_ref();
         [(l, r, *op), (r, l, op.flipped())].into_iter().find_map(|(a, b, op)| {
             let col = as_column(a)?;
-            (table_cols.contains(&col) && constant(b) && lookup_type(type_of(col), b.ty))
-                .then_some((col, op, b))
+            (table_cols.contains(&col) && constant(b) && alike(type_of(col), b.ty)).then_some((col, op, b))
         })
     };
     let listed = |e: &'e Expr| -> Option<(ColId, &'e [Expr])> {
         let Kind::InList(e, list) = &e.kind else { return None };
         let col = as_column(e)?;
         let usable =
-            table_cols.contains(&col) && list.iter().all(|i| constant(i) && lookup_type(type_of(col), i.ty));
+            table_cols.contains(&col) && list.iter().all(|i| constant(i) && alike(type_of(col), i.ty));
         usable.then_some((col, list.as_slice()))
     };
     let mut out = Vec::new();
@@ -173,7 +176,7 @@ fn terms<'e>(
             Kind::InSet(e, set) => {
                 if let Some(col) = as_column(e)
                     && table_cols.contains(&col)
-                    && lookup_type(type_of(col), e.ty)
+                    && alike(type_of(col), e.ty)
                 {
                     let mut values: Vec<&Datum> = set.values.iter().collect();
                     values.sort();
@@ -186,7 +189,7 @@ fn terms<'e>(
                 if let Some(col) = as_column(l)
                     && table_cols.contains(&col)
                     && constant(array)
-                    && array.ty.element().is_some_and(|e| lookup_type(type_of(col), e))
+                    && array.ty.element().is_some_and(|e| alike(type_of(col), e))
                 {
                     out.push(Term { number, col, form: Form::Array(array) });
                 }
@@ -211,7 +214,7 @@ impl Planner<'_, '_> {
         let table_cols: BTreeSet<ColId> = t.cols.iter().copied().collect();
         let binder = &self.binder;
         let type_of = |c: ColId| binder.cols[c as usize].ty;
-        let terms = terms(predicates, &table_cols, available, &type_of);
+        let plain_terms = terms(predicates, &table_cols, available, &type_of);
         let all: f64 = predicates.iter().map(selectivity).product();
         let needed: BTreeSet<usize> = (0..t.cols.len()).filter(|p| self.used.contains(&t.cols[*p])).collect();
 
@@ -221,8 +224,32 @@ impl Planner<'_, '_> {
             if index.state != IndexState::Public {
                 continue;
             }
-            let candidate = self.access_by(t, number, index, &terms, total, all, &needed, hint);
-            if number != 0 && candidate.parts.is_empty() && candidate.spans.is_empty() {
+            let candidate = if index.is_plain() {
+                self.access_by(t, number, index, &plain_terms, total, all, &needed, hint)
+            } else {
+                let Some(predicates) = self.in_terms_of(t, index, predicates) else { continue };
+                let cols =
+                    t.cols.iter().copied().chain(index.keys.keys().map(|n| computed_key(*n))).collect();
+                let type_of = |c: ColId| {
+                    index.expression((ColId::MAX - c) as usize).map_or_else(|| type_of(c), |(_, ty)| *ty)
+                };
+                let part = if index.predicate.is_some() { PARTIAL_SELECTIVITY } else { 1.0 };
+                self.access_by(
+                    t,
+                    number,
+                    index,
+                    &terms(&predicates, &cols, available, &type_of),
+                    (total * part).max(1.0),
+                    all / part,
+                    &needed,
+                    hint,
+                )
+            };
+            if number != 0
+                && index.predicate.is_none()
+                && candidate.parts.is_empty()
+                && candidate.spans.is_empty()
+            {
                 let ordered = satisfies(&candidate.order, hint);
                 if !(candidate.covering || ordered && hint.first_rows) {
                     continue;
@@ -243,6 +270,34 @@ impl Planner<'_, '_> {
             }
         }
         best.expect("the primary key is always a way")
+    }
+
+    /// The predicates, with [`computed_key`] in place of the index's expressions; `None`: the index may lack rows for them.
+    fn in_terms_of(&self, t: &TableRef, index: &IndexDescriptor, predicates: &[Expr]) -> Option<Vec<Expr>> {
+        if predicates.is_empty() {
+            return None;
+        }
+        let bind = |text: &str, yields| {
+            Formula::fixed(self.binder.catalog, &t.table, text, yields).ok()?.over(&t.cols).map(normal)
+        };
+        let mut predicates: Vec<Expr> = predicates.iter().cloned().map(normal).collect();
+        if let Some(text) = &index.predicate
+            && !implies(&predicates, &bind(text, Yields::Condition)?)
+        {
+            return None;
+        }
+        for n in index.keys.keys() {
+            let Some((text, ty)) = index.expression(*n) else { continue };
+            let key = bind(text, Yields::Any(*ty))?;
+            for predicate in &mut predicates {
+                predicate.rewrite(&mut |e| {
+                    if *e == key {
+                        e.kind = Kind::Col(computed_key(*n));
+                    }
+                });
+            }
+        }
+        Some(predicates)
     }
 
     #[expect(clippy::too_many_arguments, reason = "what one candidate is judged by")]
@@ -267,8 +322,7 @@ impl Planner<'_, '_> {
         let mut fixed = BTreeSet::new();
         let width = index.columns.len();
         for (i, (id, _)) in index.columns.iter().enumerate() {
-            let Some(position) = table.position(*id) else { break };
-            let col = t.cols[position];
+            let col = table.position(*id).map_or(computed_key(i), |at| t.cols[at]);
             let of_column = terms.iter().filter(|x| x.col == col);
             let equal = of_column.clone().find(|x| matches!(x.form, Form::Compare(Comparison::Eq, _)));
             let several = of_column.clone().find(|x| !matches!(x.form, Form::Compare(..) | Form::Spans(_)));
@@ -347,7 +401,10 @@ impl Planner<'_, '_> {
             if number != 0 {
                 columns.extend(table.primary.columns.iter().copied());
             }
-            for (id, desc) in columns {
+            for (i, (id, desc)) in columns.into_iter().enumerate() {
+                if fixed.contains(&computed_key(i)) {
+                    continue;
+                }
                 let Some(p) = table.position(id) else { break };
                 let col = t.cols[p];
                 if !fixed.contains(&col) && !order.iter().any(|(c, _, _)| *c == col) {

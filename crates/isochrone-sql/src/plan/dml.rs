@@ -9,6 +9,7 @@ use isochrone_txn::kv::Lock;
 use isochrone_types::Error;
 
 use super::build::{Hint, Planner, slot};
+use super::cascade::Changes;
 use super::expr::{ColId, Expr, Kind};
 use super::node::{Exprs, Node, NodeOp};
 use super::rel::Rel;
@@ -175,10 +176,12 @@ fn subquery_reads<'e>(exprs: impl Iterator<Item = &'e Expr>, table: &TableDescri
 }
 
 /// How an UPDATE of these columns locks its rows: NO KEY UPDATE, unless the primary key or a unique index has one of them.
-fn update_lock(table: &TableDescriptor, mut changed: impl FnMut(usize) -> bool) -> Lock {
-    let unique = table.indexes.iter().filter(|i| i.unique).flat_map(|i| &i.columns);
-    let mut keys = table.primary.columns.iter().chain(unique);
-    match keys.any(|(id, _)| table.position(*id).is_some_and(&mut changed)) {
+/// Where children hold rows FOR KEY SHARE, the stronger lock is taken only once a referenced key does change.
+fn update_lock(planner: &Planner, table: &TableDescriptor, changed: &BTreeSet<usize>) -> Lock {
+    let referenced =
+        planner.binder.catalog.names().is_some_and(|n| n.snapshot.referring(table.oid).next().is_some());
+    let mut keys = table.named_indexes().filter(|i| i.unique && i.is_plain()).flat_map(|i| &i.columns);
+    match !referenced && keys.any(|(id, _)| table.position(*id).is_some_and(|at| changed.contains(&at))) {
         true => Lock::Exclusive,
         false => Lock::NoKeyUpdate,
     }
@@ -196,7 +199,11 @@ fn scan_of(node: &Node) -> Option<&super::node::Scan> {
 }
 
 impl Planner<'_, '_> {
-    fn checks(&mut self, checks: Vec<(String, Expr)>, cols: &[ColId]) -> Result<Vec<(String, Expr)>, Error> {
+    pub(super) fn checks(
+        &mut self,
+        checks: Vec<(String, Expr)>,
+        cols: &[ColId],
+    ) -> Result<Vec<(String, Expr)>, Error> {
         checks.into_iter().map(|(n, e)| Ok((n, self.physical(e, cols)?))).collect()
     }
 
@@ -225,6 +232,8 @@ impl Planner<'_, '_> {
         }
         let defaults = self.exprs(defaults, &[])?;
         let checks = self.checks(i.checks, &i.cols)?;
+        let mut writer = TableWriter::new(&i.table, self.binder.catalog)?;
+        let mut changes = Changes { inserts: true, ..Changes::default() };
         let conflict = match i.conflict {
             None => None,
             Some(c) => Some(ConflictPlan {
@@ -232,7 +241,8 @@ impl Planner<'_, '_> {
                 lock: match &c.action {
                     BoundConflictAction::Nothing => Lock::None,
                     BoundConflictAction::Update { set, .. } => {
-                        update_lock(&i.table, |p| set.iter().any(|(s, _)| *s == p))
+                        changes.updates = writer.with_generated(set.iter().map(|(p, _)| *p).collect());
+                        update_lock(self, &i.table, &changes.updates)
                     }
                 },
                 action: match c.action {
@@ -250,10 +260,13 @@ impl Planner<'_, '_> {
         };
         let returning = match i.returning {
             None => None,
-            Some(items) => Some(self.exprs(items.into_iter().map(|(_, e)| e).collect(), &i.cols)?),
+            Some(items) => Some(
+                self.exprs(items.into_iter().map(|(_, e)| e).collect(), &[&i.cols[..], &[i.xmax]].concat())?,
+            ),
         };
+        self.link(&mut writer, &changes)?;
         Ok(InsertPlan {
-            writer: TableWriter::new(&i.table)?,
+            writer,
             source,
             columns,
             defaults,
@@ -276,8 +289,10 @@ impl Planner<'_, '_> {
                 .chain(u.returning.iter().flatten().map(|(_, e)| e)),
             &table,
         );
-        let changed: BTreeSet<usize> = u.set.iter().map(|(p, _)| *p).collect();
-        let lock = update_lock(&table, |p| changed.contains(&p));
+        let mut writer = TableWriter::new(&table, self.binder.catalog)?;
+        let changed = writer.with_generated(u.set.iter().map(|(p, _)| *p).collect());
+        self.link(&mut writer, &Changes { updates: changed.clone(), ..Changes::default() })?;
+        let lock = update_lock(self, &table, &changed);
         let input = self.plan(u.rel, Vec::new(), &Hint { lock, ..Hint::default() })?;
         let slots = u.cols.iter().map(|c| slot(&input.cols, *c)).collect::<Result<Vec<_>, _>>()?;
         let touches = |columns: &[(u32, bool)]| {
@@ -285,7 +300,7 @@ impl Planner<'_, '_> {
         };
         let moves = touches(&table.primary.columns);
         let indexes: Vec<usize> = (0..table.indexes.len())
-            .filter(|n| moves || touches(&table.indexes[*n].columns))
+            .filter(|n| moves || !writer.indexes[*n].reads().is_disjoint(&changed))
             .map(|n| n + 1)
             .collect();
         let scan = scan_of(&input);
@@ -303,7 +318,7 @@ impl Planner<'_, '_> {
             Some(items) => Some(self.exprs(items.into_iter().map(|(_, e)| e).collect(), &input.cols)?),
         };
         Ok(UpdatePlan {
-            writer: TableWriter::new(&table)?,
+            writer,
             input,
             slots,
             locked,
@@ -333,8 +348,10 @@ impl Planner<'_, '_> {
             None => None,
             Some(items) => Some(self.exprs(items.into_iter().map(|(_, e)| e).collect(), &input.cols)?),
         };
+        let mut writer = TableWriter::new(&table, self.binder.catalog)?;
+        self.link(&mut writer, &Changes { deletes: true, ..Changes::default() })?;
         Ok(DeletePlan {
-            writer: TableWriter::new(&table)?,
+            writer,
             input,
             slots,
             locked,

@@ -12,10 +12,12 @@
 
 mod access;
 mod build;
+mod cascade;
 mod correlated;
 mod dml;
 mod explain;
 pub mod expr;
+pub(crate) mod implies;
 mod join;
 pub mod node;
 pub mod rel;
@@ -32,6 +34,7 @@ use crate::face::OutputColumn;
 use crate::relation::CatalogView;
 use crate::stack::{Depth, Tree};
 
+pub use cascade::Cascade;
 pub use dml::{ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, UpdatePlan};
 pub use explain::{NodeStats, explain, explain_analyze};
 use node::{Node, SubPlan};
@@ -80,6 +83,8 @@ pub struct Plan {
     read_only: bool,
     settings_dependent: bool,
     tables: Vec<u32>,
+    /// Oids of the tables that referential actions may change.
+    pub cascades: Vec<u32>,
     /// Names of columns by id, for EXPLAIN.
     names: Vec<Arc<str>>,
 }
@@ -214,6 +219,7 @@ fn prepare_here(
         extra_bytes: crate::compile::bytes(),
         read_only,
         settings_dependent: binder.settings_dependent,
+        cascades: std::mem::take(&mut binder.cascades),
         tables,
         names: binder.cols.iter().map(|c| c.name.clone()).collect(),
     }))

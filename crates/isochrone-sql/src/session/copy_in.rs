@@ -1,7 +1,8 @@
 //! COPY FROM STDIN: data as the client sends it, rows into the table.
 //!
 //! Rows whose missing columns are constants, NULL or sequence values go through a [`Loader`]; a table with CHECK
-//! constraints or other defaults takes them one by one through an INSERT's plan.
+//! constraints, foreign keys, generated columns or other defaults takes them one by one through an INSERT's plan. Foreign keys
+//! are checked at the end.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use super::utility::{Copy, CopySource};
 use super::{Session, cursor};
 use crate::copy::{CopyReader, Fields, check_count, check_header};
 use crate::ddl::{Loader, Target};
-use crate::descriptor::{ColumnDescriptor, TableDescriptor, quoted};
+use crate::descriptor::{ColumnDescriptor, Generated, TableDescriptor, quoted};
 use crate::exec::{ExecContext, run_to_sink};
 use crate::face::{Outcome, TxnStatus};
 use crate::relation::{CatalogView, Sequences};
@@ -77,11 +78,7 @@ impl Session {
             return Err(Error::syntax("a query cannot be copied into"));
         };
         let table = self.table_named(name)?;
-        let names: Vec<String> = if names.is_empty() {
-            table.columns.iter().filter(|c| !c.hidden).map(|c| c.name.clone()).collect()
-        } else {
-            names.clone()
-        };
+        let names = copied_columns(&table, names)?;
         for (i, n) in names.iter().enumerate() {
             if names[..i].contains(n) {
                 return Err(Error::new(
@@ -96,7 +93,12 @@ impl Session {
         let sql = if names.is_empty() {
             format!("INSERT INTO {} DEFAULT VALUES", table.sql_name())
         } else {
-            format!("INSERT INTO {} ({}) VALUES ({})", table.sql_name(), list.join(", "), marks.join(", "))
+            format!(
+                "INSERT INTO {} ({}) OVERRIDING SYSTEM VALUE VALUES ({})",
+                table.sql_name(),
+                list.join(", "),
+                marks.join(", ")
+            )
         };
         let statement = self.parse_text(&sql)?;
         let prepared = self.prepare_statement(sql.as_str().into(), Some(Arc::new(statement)), Vec::new())?;
@@ -107,8 +109,11 @@ impl Session {
         let columns: Vec<usize> = names.iter().filter_map(|n| table.position_of(n)).collect();
         let fill = self.fill(&table, &columns).await?;
         let settings = self.settings.eval().clone();
+        let view = self.view();
         let ddl = &mut self.transaction().ddl;
-        let fresh = ddl.fresh.contains(&table.table_id);
+        // Checks of foreign keys would not see rows that are written in bulk.
+        let fresh =
+            ddl.fresh.contains(&table.table_id) && view.snapshot().referring(table.oid).next().is_none();
         let loaded = ddl.loaded.contains(&table.table_id);
         let way = match fill {
             Some(fill) => {
@@ -116,7 +121,7 @@ impl Session {
                     ddl.dirty.remove(&table.oid);
                 }
                 let target = if fresh && !dirty { Target::Fresh { empty: !loaded } } else { Target::Visible };
-                let mut loader = Box::new(Loader::new(&table, target, &settings)?);
+                let mut loader = Box::new(Loader::new(&table, target, &*view, &settings)?);
                 if loaded && !dirty {
                     loader.go_bulk();
                 }
@@ -127,7 +132,10 @@ impl Session {
                     "COPY into a table with such constraints or defaults that the same transaction has loaded",
                 ));
             }
-            None => Way::Insert(planned),
+            None => {
+                ddl.deferred.begin_copy();
+                Way::Insert(planned)
+            }
         };
         let n = columns.len();
         self.copy = Some(Box::new(CopyIn {
@@ -150,7 +158,10 @@ impl Session {
         table: &Arc<TableDescriptor>,
         columns: &[usize],
     ) -> Result<Option<Vec<(usize, Fill)>>, Error> {
-        if !table.checks.is_empty() {
+        if !table.checks.is_empty()
+            || !table.foreign_keys.is_empty()
+            || table.columns.iter().any(|c| c.generated == Generated::Stored)
+        {
             return Ok(None);
         }
         let mut fill = Vec::new();
@@ -250,6 +261,7 @@ impl Session {
                 ddl.dirty.insert(copy.table.oid);
             }
         }
+        self.check_deferred(false).await?;
         if let Some(txn) = &mut self.txn {
             txn.statements += 1;
         }
@@ -356,6 +368,7 @@ impl Session {
         let catalog: &dyn CatalogView = &*view;
         let mut context = ExecContext {
             txn: &mut *txn.kv,
+            deferred: &mut txn.ddl.deferred,
             store: db.store(),
             catalog,
             eval: &eval,
@@ -372,4 +385,17 @@ impl Session {
 fn at_line(e: Error, copy: &CopyIn, ahead: u64) -> Error {
     let place = format!("COPY {}, line {}", copy.table.name, copy.reader.line() + ahead);
     if e.detail.is_none() { e.with_detail(place) } else { e }
+}
+
+/// The columns that a COPY means, in either direction: those named, or all that are not generated.
+pub(super) fn copied_columns(table: &TableDescriptor, named: &[String]) -> Result<Vec<String>, Error> {
+    let generated = |c: &ColumnDescriptor| c.generated == Generated::Stored;
+    if let Some(column) = table.columns.iter().find(|c| generated(c) && named.contains(&c.name)) {
+        return Err(Error::new(
+            SqlState::INVALID_COLUMN_REFERENCE,
+            format!("column \"{}\" is a generated column", column.name),
+        ));
+    }
+    let all = table.columns.iter().filter(|c| !c.hidden && !generated(c)).map(|c| c.name.clone());
+    Ok(if named.is_empty() { all.collect() } else { named.to_vec() })
 }

@@ -242,6 +242,7 @@ impl Database {
         let oid = oid.ok_or_else(|| {
             let message = format!("database \"{database}\" does not exist");
             Error::new(SqlState::INVALID_CATALOG_NAME, message)
+                .with_hint(format!("The database of this server is named \"{}\".", self.name))
         })?;
         let database = InDatabase { oid, name: database.into() };
         // Only the first database has defaults.

@@ -1,10 +1,19 @@
-//! DDL that the parser does not know, from its tokens: databases, ALTER SEQUENCE, SET SCHEMA.
+//! DDL that the parser does not know, from its tokens: databases, COMMENT, ALTER SEQUENCE, ALTER INDEX and some forms of
+//! ALTER TABLE.
 
-use isochrone_types::{Error, Type};
+use isochrone_types::{Error, SqlState, Type};
 use sqlparser::tokenizer::Token;
 
 use super::utility::{Tokens, type_named};
-use crate::ddl::{AlterRelation, DatabaseStatement, RelationChange, SequenceChange};
+use crate::catalog::Name;
+use crate::ddl::{
+    AlterRelation, ColumnChange, Comment, CommentOn, DatabaseStatement, RelationChange, SequenceChange,
+    TableChange,
+};
+use crate::descriptor::Generated;
+
+/// Actions of an ALTER TABLE in which the parser does not know all; more are 54000.
+const ACTIONS_MAX: usize = 200;
 
 /// `CREATE DATABASE name [WITH] [option [=] value] ..`
 pub(super) fn create_database(t: &mut Tokens) -> Result<DatabaseStatement, Error> {
@@ -52,10 +61,11 @@ pub(super) fn drop_database(t: &mut Tokens) -> Result<DatabaseStatement, Error> 
     Ok(DatabaseStatement::Drop { name, if_exists, force })
 }
 
-/// ALTER SEQUENCE, and ALTER TABLE .. SET SCHEMA; `None`: something else.
+/// ALTER of a relation; `None`: it is for the parser.
 pub(super) fn alter_relation(t: &mut Tokens) -> Result<Option<AlterRelation>, Error> {
     let kind = match t.peek_word().as_deref() {
         Some("table") => "TABLE",
+        Some("index") => "INDEX",
         Some("sequence") => "SEQUENCE",
         Some("type") => "TYPE",
         _ => return Ok(None),
@@ -67,7 +77,8 @@ pub(super) fn alter_relation(t: &mut Tokens) -> Result<Option<AlterRelation>, Er
     let change = if t.eat(&["set", "schema"]) {
         RelationChange::Schema(t.ident()?)
     } else if kind == "TABLE" {
-        return Ok(None);
+        let Some(changes) = table_changes(t)? else { return Ok(None) };
+        RelationChange::Table(changes)
     } else if t.eat(&["rename", "to"]) {
         RelationChange::Name(t.ident()?)
     } else if t.eat(&["owner", "to"]) {
@@ -76,6 +87,11 @@ pub(super) fn alter_relation(t: &mut Tokens) -> Result<Option<AlterRelation>, Er
     } else if kind == "TYPE" {
         return Ok(None);
     } else if t.eat(&["set", "logged"]) || t.eat(&["set", "unlogged"]) {
+        RelationChange::Nothing
+    } else if kind == "INDEX" {
+        if !tuning(t)? {
+            return Err(Error::unsupported("this form of ALTER INDEX"));
+        }
         RelationChange::Nothing
     } else {
         RelationChange::Sequence(sequence_options(t)?)
@@ -91,45 +107,221 @@ fn integer(t: &mut Tokens) -> Result<i64, Error> {
 
 fn sequence_options(t: &mut Tokens) -> Result<SequenceChange, Error> {
     let mut change = SequenceChange::default();
-    if t.peek().is_none() {
-        return Err(t.unexpected());
-    }
-    while t.peek().is_some() {
-        if t.eat(&["as"]) {
-            let ty: Type = type_named(&t.ident()?)?;
-            change.ty = Some(ty);
-        } else if t.eat(&["increment"]) {
-            let _ = t.eat(&["by"]);
-            change.increment = Some(integer(t)?);
-        } else if t.eat(&["no", "minvalue"]) {
-            change.min = Some(None);
-        } else if t.eat(&["minvalue"]) {
-            change.min = Some(Some(integer(t)?));
-        } else if t.eat(&["no", "maxvalue"]) {
-            change.max = Some(None);
-        } else if t.eat(&["maxvalue"]) {
-            change.max = Some(Some(integer(t)?));
-        } else if t.eat(&["start"]) {
-            let _ = t.eat(&["with"]);
-            change.start = Some(integer(t)?);
-        } else if t.eat(&["restart"]) {
-            let with = t.eat(&["with"]) || matches!(t.peek(), Some(Token::Number(..) | Token::Minus));
-            change.restart = Some(if with { Some(integer(t)?) } else { None });
-        } else if t.eat(&["cache"]) {
-            change.cache = Some(integer(t)?);
-        } else if t.eat(&["no", "cycle"]) {
-            change.cycle = Some(false);
-        } else if t.eat(&["cycle"]) {
-            change.cycle = Some(true);
-        } else if t.eat(&["owned", "by"]) {
-            let mut parts = vec![t.ident()?];
-            while t.eat_token(&Token::Period) {
-                parts.push(t.ident()?);
-            }
-            change.owned_by = Some(parts);
-        } else {
-            return Err(t.unexpected());
+    loop {
+        sequence_option(t, &mut change)?;
+        if t.peek().is_none() {
+            return Ok(change);
         }
     }
-    Ok(change)
+}
+
+fn sequence_option(t: &mut Tokens, change: &mut SequenceChange) -> Result<(), Error> {
+    if t.eat(&["as"]) {
+        let ty: Type = type_named(&t.ident()?)?;
+        change.ty = Some(ty);
+    } else if t.eat(&["increment"]) {
+        let _ = t.eat(&["by"]);
+        change.increment = Some(integer(t)?);
+    } else if t.eat(&["no", "minvalue"]) {
+        change.min = Some(None);
+    } else if t.eat(&["minvalue"]) {
+        change.min = Some(Some(integer(t)?));
+    } else if t.eat(&["no", "maxvalue"]) {
+        change.max = Some(None);
+    } else if t.eat(&["maxvalue"]) {
+        change.max = Some(Some(integer(t)?));
+    } else if t.eat(&["start"]) {
+        let _ = t.eat(&["with"]);
+        change.start = Some(integer(t)?);
+    } else if t.eat(&["restart"]) {
+        let with = t.eat(&["with"]) || matches!(t.peek(), Some(Token::Number(..) | Token::Minus));
+        change.restart = Some(if with { Some(integer(t)?) } else { None });
+    } else if t.eat(&["cache"]) {
+        change.cache = Some(integer(t)?);
+    } else if t.eat(&["no", "cycle"]) {
+        change.cycle = Some(false);
+    } else if t.eat(&["cycle"]) {
+        change.cycle = Some(true);
+    } else if t.eat(&["owned", "by"]) {
+        change.owned_by = Some(dotted(t)?);
+    } else {
+        return Err(t.unexpected());
+    }
+    Ok(())
+}
+
+fn dotted(t: &mut Tokens) -> Result<Vec<String>, Error> {
+    let mut parts = vec![t.ident()?];
+    while t.eat_token(&Token::Period) {
+        parts.push(t.ident()?);
+    }
+    Ok(parts)
+}
+
+/// The actions of ALTER TABLE; `None`: the parser knows them all.
+fn table_changes(t: &mut Tokens) -> Result<Option<Vec<TableChange>>, Error> {
+    let mut actions = Vec::new();
+    loop {
+        let from = t.position_now();
+        let change = table_change(t)?;
+        if change.is_none() {
+            t.rewind(from);
+            skip_action(t);
+        }
+        actions.push((change, from..t.position_now()));
+        if !t.eat_token(&Token::Comma) {
+            break;
+        }
+    }
+    if actions.iter().all(|(change, _)| change.is_none()) {
+        return Ok(None);
+    }
+    if actions.len() > ACTIONS_MAX {
+        return Err(Error::new(
+            SqlState::PROGRAM_LIMIT_EXCEEDED,
+            format!("this ALTER TABLE can have at most {ACTIONS_MAX} actions"),
+        ));
+    }
+    Ok(Some(
+        actions
+            .into_iter()
+            .map(|(change, tokens)| {
+                change.unwrap_or_else(|| TableChange::ForParser(t.source(tokens).to_string()))
+            })
+            .collect(),
+    ))
+}
+
+/// Goes to the next comma outside of brackets, or to the end.
+fn skip_action(t: &mut Tokens) {
+    let mut depth = 0i64;
+    while let Some(token) = t.peek() {
+        match token {
+            Token::Comma if depth == 0 => break,
+            Token::LParen | Token::LBracket => depth += 1,
+            Token::RParen | Token::RBracket => depth -= 1,
+            _ => {}
+        }
+        t.next();
+    }
+}
+
+/// Takes what tunes PostgreSQL's heap or its statistics.
+fn tuning(t: &mut Tokens) -> Result<bool, Error> {
+    let from = t.position_now();
+    if t.eat(&["set", "statistics"]) {
+        integer(t)?;
+    } else if t.eat(&["set", "storage"]) || t.eat(&["set", "compression"]) || t.eat(&["cluster", "on"]) {
+        t.ident()?;
+    } else if t.eat(&["set", "without", "cluster"])
+        || t.eat(&["set", "without", "oids"])
+        || t.eat(&["set", "unlogged"])
+        || t.eat(&["set", "tablespace", "pg_default"])
+    {
+    } else if (t.eat(&["set"]) || t.eat(&["reset"])) && t.eat_token(&Token::LParen) {
+        while !t.eat_token(&Token::RParen) {
+            t.next().ok_or_else(|| t.unexpected())?;
+        }
+    } else {
+        t.rewind(from);
+    }
+    Ok(t.position_now() > from)
+}
+
+fn table_change(t: &mut Tokens) -> Result<Option<TableChange>, Error> {
+    if tuning(t)? {
+        return Ok(Some(TableChange::Tuning));
+    }
+    if t.eat(&["alter", "constraint"]) {
+        let (name, mut deferrable, mut deferred) = (t.ident()?, None, false);
+        loop {
+            if t.eat(&["deferrable"]) {
+                deferrable = Some(true);
+            } else if t.eat(&["not", "deferrable"]) {
+                deferrable = Some(false);
+            } else if t.eat(&["initially", "deferred"]) {
+                deferred = true;
+            } else if !t.eat(&["initially", "immediate"]) {
+                return Ok(Some(TableChange::Deferral(name, deferrable, deferred)));
+            }
+        }
+    }
+    if !t.eat(&["alter"]) {
+        return Ok(None);
+    }
+    let _ = t.eat(&["column"]);
+    let column = t.ident()?;
+    Ok(column_change(t)?.map(|change| TableChange::Column(column, Box::new(change))))
+}
+
+fn column_change(t: &mut Tokens) -> Result<Option<ColumnChange>, Error> {
+    let kind = |t: &mut Tokens| {
+        if t.eat(&["always"]) {
+            Ok(Generated::Always)
+        } else {
+            t.expect(&["by", "default"]).map(|()| Generated::ByDefault)
+        }
+    };
+    let mut options = SequenceChange::default();
+    Ok(Some(if tuning(t)? {
+        ColumnChange::Tuning
+    } else if t.eat(&["drop", "identity"]) {
+        ColumnChange::DropIdentity(t.eat(&["if", "exists"]))
+    } else if t.eat(&["drop", "expression"]) {
+        ColumnChange::DropExpression(t.eat(&["if", "exists"]))
+    } else if t.eat(&["add", "generated"]) {
+        let (kind, mut name) = (kind(t)?, None);
+        t.expect(&["as", "identity"])?;
+        let listed = t.eat_token(&Token::LParen);
+        while listed && !t.eat_token(&Token::RParen) {
+            if t.eat(&["sequence", "name"]) {
+                name = Some(t.name()?);
+            } else {
+                sequence_option(t, &mut options)?;
+            }
+        }
+        ColumnChange::AddIdentity(kind, name, options)
+    } else {
+        let (from, mut generated) = (t.position_now(), None);
+        loop {
+            let option = t.word_at(1).is_some_and(|w| !["default", "not", "data"].contains(&w.as_str()));
+            if t.eat(&["set", "generated"]) {
+                generated = Some(kind(t)?);
+            } else if t.peek_word().as_deref() == Some("restart") || option && t.eat(&["set"]) {
+                sequence_option(t, &mut options)?;
+            } else if t.position_now() == from {
+                return Ok(None);
+            } else {
+                break ColumnChange::SetIdentity(generated, options);
+            }
+        }
+    }))
+}
+
+/// `COMMENT ON kind name IS text`
+pub(super) fn comment(t: &mut Tokens) -> Result<Comment, Error> {
+    t.expect(&["on"])?;
+    let kind = t.ident()?;
+    let on = match kind.as_str() {
+        "table" | "index" | "sequence" | "view" => CommentOn::Relation(kind, t.name()?),
+        "schema" => CommentOn::Schema(t.ident()?),
+        "extension" => CommentOn::Extension(t.ident()?),
+        "column" => {
+            let mut parts = dotted(t)?;
+            let column = parts.pop().unwrap_or_default();
+            CommentOn::Column(Name::from_parts(parts)?, column)
+        }
+        "constraint" => {
+            let name = t.ident()?;
+            t.expect(&["on"])?;
+            CommentOn::Constraint(t.name()?, name)
+        }
+        _ => return Err(Error::unsupported(format!("COMMENT ON {}", kind.to_uppercase()))),
+    };
+    t.expect(&["is"])?;
+    let text = t.string();
+    if text.is_none() {
+        t.expect(&["null"])?;
+    }
+    Ok(Comment { on, text: text.filter(|text| !text.is_empty()) })
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use isochrone_txn::kv::{Isolation, KvTxn};
+use isochrone_txn::kv::Isolation;
 use isochrone_types::{Datum, Error, EvalContext, SessionInfo, Settings, SqlState, Type};
 use sqlparser::ast;
 
@@ -11,8 +11,8 @@ use super::activity::Wait;
 use super::as_of::{self, AsOf};
 use super::plans::{self, PlanRef, Prepared};
 use super::portal::{Portal, PortalState};
-use super::utility::{self, Explain, Statement};
-use super::{Activity, CancelHandle, Database, Session, cursor, run};
+use super::utility::{Explain, Statement};
+use super::{Database, Session, run};
 use crate::catalog::sequences::SessionSequences;
 use crate::catalog::{self, Names, SessionView};
 use crate::exec::{Cursor, ExecContext, run_to_sink};
@@ -74,59 +74,18 @@ pub fn make_plan(
     Ok(Arc::new(Planned { plan, writes, as_of }))
 }
 
-/// Runs queries of our own for DDL.
+/// What DDL needs of its session to bind and evaluate expressions.
 pub struct Internal {
     pub(super) db: Arc<Database>,
     pub(super) shared: Arc<SessionShared>,
     pub(super) info: SessionInfo,
     pub(super) sequences: Arc<SessionSequences>,
-    pub(super) cancel: Arc<CancelHandle>,
-    pub(super) activity: Arc<Activity>,
 }
 
 impl Internal {
     /// A view in which names mean this.
     pub fn view(&self, names: Names) -> SessionView {
         SessionView::new(names, self.shared.clone())
-    }
-
-    /// The rows of a query with these names, in this transaction.
-    pub async fn rows(
-        &self,
-        sql: &str,
-        names: &Names,
-        txn: &mut dyn KvTxn,
-        settings: &Settings,
-        max: usize,
-    ) -> Result<Vec<Vec<Datum>>, Error> {
-        let view = self.view(names.clone());
-        let Statement::Query(tree) = utility::parse_statement(sql)? else {
-            return Err(Error::syntax("not a query"));
-        };
-        let planned = make_plan(&tree, sql, &view, &[], settings)?;
-        self.sequences.set_catalog(&names.snapshot);
-        let mut rows = cursor::Rows { max, ..Default::default() };
-        let now = self.db.now();
-        let db = self.db.clone();
-        let (clock, random) = (|| db.now(), || db.env().random.next_u64());
-        let eval = EvalContext {
-            settings,
-            session: &self.info,
-            statement_time: now,
-            clock: &clock,
-            random: &random,
-        };
-        let mut context = ExecContext {
-            txn,
-            store: self.db.store(),
-            catalog: &view,
-            eval: &eval,
-            sequences: &*self.sequences,
-            cancel: self.cancel.flag(),
-            activity: &self.activity,
-        };
-        run_to_sink(&planned.plan, Vec::new(), &mut context, &mut rows).await?;
-        Ok(rows.rows)
     }
 }
 
@@ -268,7 +227,10 @@ impl Session {
                 .with_hint("The transaction might succeed if retried."));
             }
             let loaded = txn.ddl.loaded.contains(&entry.table.table_id);
-            if loaded && !loading && txn.isolation != Isolation::ReadCommitted {
+            if loaded
+                && !(loading && planned.writes == Some(*oid))
+                && txn.isolation != Isolation::ReadCommitted
+            {
                 return Err(Error::unsupported(format!(
                     "using table \"{}\" in the transaction that loaded or rewrote it, above READ COMMITTED,",
                     entry.table.name
@@ -279,6 +241,7 @@ impl Session {
         if let Some(oid) = planned.writes {
             txn.ddl.dirty.insert(oid);
         }
+        txn.ddl.dirty.extend(&planned.cascades);
         self.shared.set_snapshot(read_ts);
         self.shared.set_transaction(self.characteristics());
         Ok(())
@@ -386,6 +349,7 @@ impl Session {
         let txn = self.txn.as_mut().ok_or_else(|| Error::internal("a query runs in a transaction"))?;
         let mut context = ExecContext {
             txn: &mut *txn.kv,
+            deferred: &mut txn.ddl.deferred,
             store: db.store(),
             catalog: &*view,
             eval: &eval,
@@ -420,6 +384,7 @@ impl Session {
         })?;
         let mut context = ExecContext {
             txn: &mut *txn.kv,
+            deferred: &mut txn.ddl.deferred,
             store: db.store(),
             catalog: &*view,
             eval: &eval,

@@ -29,6 +29,7 @@ mod portal;
 mod run;
 pub mod script;
 mod statement;
+mod tables;
 mod transaction;
 pub mod utility;
 

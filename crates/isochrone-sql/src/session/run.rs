@@ -305,6 +305,13 @@ impl Session {
             Statement::AlterRelation(alter) => {
                 self.with_ddl(Job::AlterRelation(alter)).await.map(|made| Outcome::Complete(made.tag()))
             }
+            Statement::Comment(comment) => {
+                self.with_ddl(Job::Comment(comment)).await.and_then(|_| tag("COMMENT"))
+            }
+            Statement::SetConstraints(names, deferred) => {
+                self.set_constraints(names, *deferred, last).await.and_then(|()| tag("SET CONSTRAINTS"))
+            }
+            Statement::Lock(lock) => self.lock_tables(lock, last).await.and_then(|()| tag("LOCK TABLE")),
             Statement::AlterDatabase { name, change } => {
                 if name != self.db.name() {
                     if self.names().database_oid(name).is_some() {
@@ -647,7 +654,7 @@ impl Session {
     }
 
     /// Gives a piece of DDL what it works on.
-    async fn with_ddl(&mut self, job: Job<'_>) -> Result<Made, Error> {
+    pub(super) async fn with_ddl(&mut self, job: Job<'_>) -> Result<Made, Error> {
         self.share_names();
         let lock_wait = self.table_lock_wait();
         let path = self.settings.path().clone();
@@ -659,8 +666,6 @@ impl Session {
             shared,
             info: self.info.clone(),
             sequences: self.sequences.clone(),
-            cancel: self.cancel.clone(),
-            activity: self.activity.clone(),
         };
         let txn = self.txn.as_mut().expect("it was just begun");
         if txn.read_only {
@@ -864,11 +869,8 @@ impl Session {
             CopySource::Query(text) => text.clone(),
             CopySource::Table(name, columns) => {
                 let table = self.table_named(name)?;
-                let list: Vec<String> = if columns.is_empty() {
-                    table.columns.iter().filter(|c| !c.hidden).map(|c| quoted(&c.name)).collect()
-                } else {
-                    columns.iter().map(|c| quoted(c)).collect()
-                };
+                let list: Vec<String> =
+                    super::copy_in::copied_columns(&table, columns)?.iter().map(|c| quoted(c)).collect();
                 format!("SELECT {} FROM {}", list.join(", "), table.sql_name())
             }
         };
@@ -907,6 +909,8 @@ pub(super) enum Job<'a> {
     FinishIndex(&'a ddl::OnlineIndex),
     AbandonIndex(&'a ddl::OnlineIndex),
     RowEstimate(u32, u64),
+    Comment(&'a ddl::Comment),
+    Lock(&'a Name),
     Database(&'a ddl::DatabaseStatement),
     AlterRelation(&'a ddl::AlterRelation),
 }
@@ -926,6 +930,8 @@ impl Job<'_> {
             Job::Statement(tree) => ddl::first_words(tree),
             Job::CreateAs(..) => "CREATE TABLE AS".to_string(),
             Job::StartIndex(_) | Job::FinishIndex(_) | Job::AbandonIndex(_) => "CREATE INDEX".to_string(),
+            Job::Comment(_) => "COMMENT".to_string(),
+            Job::Lock(_) => "LOCK TABLE".to_string(),
             Job::RowEstimate(..) => "ANALYZE".to_string(),
             Job::Database(statement) => statement.tag().to_string(),
             Job::AlterRelation(alter) => format!("ALTER {}", alter.kind),
@@ -947,6 +953,11 @@ impl Job<'_> {
             }
             Job::AlterRelation(alter) => Made::Tag(ddl::alter_relation(ctx, alter).await?),
             Job::Database(statement) => Made::Tag(ddl::run_database(ctx, statement).await?),
+            Job::Comment(comment) => ddl::comment(ctx, comment).await.map(|()| Made::Nothing)?,
+            Job::Lock(name) => {
+                ctx.begin().await?;
+                ctx.lock_named(name).await.map(|_| Made::Nothing)?
+            }
             Job::RowEstimate(oid, rows) => {
                 ddl::set_row_estimate(ctx, oid, rows).await?;
                 Made::Nothing
@@ -986,6 +997,8 @@ fn retryable(statement: &Statement, alone: bool) -> bool {
         Statement::Ddl(_)
             | Statement::Database(_)
             | Statement::AlterRelation(_)
+            | Statement::Comment(_)
+            | Statement::Lock(_)
             | Statement::Copy(_)
             | Statement::Explain(_)
             | Statement::Execute { .. }

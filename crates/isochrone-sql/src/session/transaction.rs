@@ -414,6 +414,12 @@ impl Session {
             self.rollback();
             return Err(e);
         }
+        if self.status != TxnStatus::Failed
+            && let Err(e) = self.check_deferred(true).await
+        {
+            self.rollback();
+            return Err(e);
+        }
         let result = self.commit_transaction().await;
         self.claims.back_to(0);
         self.claims.settled().await;

@@ -134,6 +134,12 @@ pub enum Statement {
     Database(DatabaseStatement),
     /// ALTER of a relation that the parser does not know.
     AlterRelation(Box<AlterRelation>),
+    /// COMMENT ON.
+    Comment(Box<crate::ddl::Comment>),
+    /// SET CONSTRAINTS: which (empty: ALL), and whether DEFERRED.
+    SetConstraints(Vec<Name>, bool),
+    /// LOCK TABLE.
+    Lock(super::tables::LockTables),
     /// ALTER DATABASE .. SET, RESET.
     AlterDatabase {
         /// The database.
@@ -330,10 +336,7 @@ impl<'a> Tokens<'a> {
     pub(super) fn ident(&mut self) -> Result<String, Error> {
         match self.peek() {
             Some(Token::Word(w)) => {
-                let name = match w.quote_style {
-                    Some(_) => w.value.clone(),
-                    None => w.value.to_lowercase(),
-                };
+                let name = crate::ddl::fold(&w.to_ident(sqlparser::tokenizer::Span::empty()));
                 self.at += 1;
                 Ok(name)
             }
@@ -376,6 +379,16 @@ impl<'a> Tokens<'a> {
         self.tokens.get(index).and_then(|t| self.places.byte(t.span.start)).unwrap_or(self.text.len())
     }
 
+    /// Goes back to where so many tokens were taken.
+    pub(super) fn rewind(&mut self, at: usize) {
+        self.at = at;
+    }
+
+    /// The text of these tokens.
+    pub(super) fn source(&self, tokens: std::ops::Range<usize>) -> &str {
+        &self.text[self.byte(tokens.start)..self.byte(tokens.end)]
+    }
+
     /// How many tokens were taken.
     pub(super) fn position_now(&self) -> usize {
         self.at
@@ -398,7 +411,7 @@ impl<'a> Tokens<'a> {
     }
 
     /// The text between brackets, the opening one being next, cut at the commas of the first level.
-    fn bracketed(&mut self) -> Result<Vec<String>, Error> {
+    pub(super) fn bracketed(&mut self) -> Result<Vec<String>, Error> {
         self.expect_token(&Token::LParen)?;
         let mut parts = Vec::new();
         let mut from = self.at;
@@ -485,8 +498,7 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
     let second = text.split_whitespace().nth(1).unwrap_or_default().to_ascii_lowercase();
     let database = matches!(word.as_str(), "create" | "alter" | "drop") && second == "database";
     let splits = word == "alter"
-        && (second == "sequence"
-            || second == "type"
+        && (["table", "index", "sequence", "type"].contains(&second.as_str())
             || ["split", "shard", "schema"].iter().any(|w| has_word(text, w)))
         && second != "schema";
     if !(by_hand || splits || database) {
@@ -589,7 +601,8 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
             let _ = t.eat_token(&Token::Mul) || t.ident().is_ok();
             Statement::Accepted("UNLISTEN")
         }
-        "lock" => return Err(Error::unsupported("LOCK TABLE")),
+        "lock" => super::tables::lock(&mut t)?,
+        "comment" => Statement::Comment(Box::new(definitions::comment(&mut t)?)),
         "do" => return Err(Error::unsupported("DO")),
         "load" => return Err(Error::unsupported("LOAD")),
         other => return Err(Error::unsupported(other.to_uppercase())),
@@ -840,9 +853,7 @@ fn set(t: &mut Tokens) -> Result<Statement, Error> {
         return Ok(Statement::SetCharacteristics(modes(t)?));
     }
     if t.eat(&["constraints"]) {
-        // There are no deferrable constraints that it could mean.
-        t.at = t.tokens.len();
-        return Ok(Statement::Accepted("SET CONSTRAINTS"));
+        return super::tables::set_constraints(t);
     }
     let local = t.eat(&["local"]);
     if !local {

@@ -34,6 +34,7 @@ pub(super) struct SetSig(pub &'static str, pub &'static [P], pub &'static [(&'st
 const TABLES: &[&[SetSig]] = &[super::json::JSON_SETS, super::json::JSONB_SETS, FUNCTIONS];
 
 const FUNCTIONS: &[SetSig] = &[
+    SetSig("pg_options_to_table", &[TEXTS], &[("option_name", TEXT), ("option_value", TEXT)], options),
     SetSig("generate_series", &[I4, I4], &[("", I4)], integer_series),
     SetSig("generate_series", &[I4, I4, I4], &[("", I4)], integer_series),
     SetSig("generate_series", &[I8, I8], &[("", I8)], integer_series),
@@ -121,6 +122,19 @@ fn subscripts(a: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {
         true => integer_series(&[upper, lower, Datum::Int4(-1)], c),
         false => integer_series(&[lower, upper], c),
     }
+}
+
+/// `name=value`, or a name alone.
+fn options(a: &[Datum], _: &EvalContext<'_>) -> Result<SetRows> {
+    let list = a[0].clone();
+    Ok(rows((0..).map_while(move |i: usize| {
+        let item = array(&list).ok()?.items.get(i)?;
+        Some(
+            item.as_str()
+                .and_then(|s| s.split_once('='))
+                .map_or([item.clone(), Datum::Null], |(name, value)| [name, value].map(Datum::text)),
+        )
+    })))
 }
 
 fn zero_step() -> Error {

@@ -264,7 +264,7 @@ fn quote_identifier(s: &str, c: &Ctx<'_>) -> Result<Datum> {
 }
 
 /// PostgreSQL's reserved words and those that cannot be function or type names, sorted.
-const RESERVED: &[&str] = &[
+pub const RESERVED: &[&str] = &[
     "all",
     "analyse",
     "analyze",

@@ -349,6 +349,7 @@ impl Db {
         let cancel = AtomicBool::new(false);
         let mut sink = TextSink::default();
         let mut context = ExecContext {
+            deferred: &mut Default::default(),
             txn,
             store: &self.store,
             catalog: &self.catalog,
@@ -437,6 +438,7 @@ impl Db {
         let mut cursor = Cursor::new(plan.clone(), Vec::new(), activity().account());
         cursor.analyze();
         let mut context = ExecContext {
+            deferred: &mut Default::default(),
             txn: txn.as_mut(),
             store: &self.store,
             catalog: &self.catalog,

@@ -188,7 +188,7 @@ async fn alter_table() {
         5000000000
         SELECT 1
         > alter table u drop column id
-        ERROR 0A000 dropping a column of the primary key is not supported
+        ALTER TABLE
         > alter table nope add column x int
         ERROR 42P01 relation \"nope\" does not exist
         ",
@@ -202,21 +202,19 @@ async fn what_is_not_supported_says_so() {
     let mut c = Client::new(&db).await;
     c.ok("create table t (a int primary key)").await;
     for (sql, feature) in [
-        ("create table f (a int references t)", "foreign key"),
-        ("create table f (a int, foreign key (a) references t (a))", "foreign key"),
+        ("create table f (a int references t match partial)", "MATCH PARTIAL"),
+        ("create table f (a int unique deferrable)", "deferrable"),
         ("create temp table f (a int)", "temporary"),
         ("create view v as select 1", "CREATE VIEW"),
         ("create type e as (a int)", "CREATE TYPE"),
         ("create function f() returns int language sql as 'select 1'", "CREATE FUNCTION"),
         ("create trigger x before insert on t execute function f()", "CREATE TRIGGER"),
         ("create extension x", "extension \"x\""),
-        ("create index on t (a) where a > 1", "partial index"),
-        ("create index on t ((a + 1))", "index on an expression"),
+        ("create index on t using gist (a)", "access method"),
         ("create table f (a int) partition by range (a)", "partition"),
-        ("create table f (a int generated always as (1) stored)", "generated column"),
-        ("comment on table t is 'x'", "COMMENT"),
+        ("comment on role root is 'x'", "COMMENT"),
         ("listen x", "LISTEN"),
-        ("lock table t", "LOCK TABLE"),
+        ("lock table t nowait", "LOCK TABLE"),
         ("grant select on t to root", "GRANT"),
         ("create materialized view v as select 1", "MATERIALIZED VIEW"),
     ] {

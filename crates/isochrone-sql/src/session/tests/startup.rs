@@ -79,6 +79,12 @@ impl KvStore for Slow {
 }
 
 impl KvTxn for SlowTxn {
+    fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), KvError>> {
+        self.0.queue_for(key, lock)
+    }
+    fn pin(&mut self, range: KeyRange) -> Result<(), KvError> {
+        self.0.pin(range)
+    }
     fn id(&self) -> isochrone_base::TxnId {
         self.0.id()
     }

@@ -1,0 +1,115 @@
+//! COMMENT ON. The comment on a part of a table is in the table's descriptor; any other has a row of its own. Either way it
+//! follows its object through renames, and goes with it.
+
+use isochrone_types::{Error, SqlState};
+
+use super::alter::no_constraint;
+use super::column::column_at;
+use super::{DdlContext, schema};
+use crate::catalog::names::no_schema;
+use crate::catalog::{Name, Object, codec, store};
+use crate::descriptor::{CommentDescriptor, TableDescriptor};
+use crate::pg_catalog::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE};
+use crate::session::kv_error;
+
+/// Every gateway keeps all comments in memory; a longer one is 54000.
+const COMMENT_BYTES_MAX: usize = 64 << 10;
+
+/// COMMENT ON.
+#[derive(Clone, Debug)]
+pub struct Comment {
+    /// The object.
+    pub on: CommentOn,
+    /// `None` removes the comment.
+    pub text: Option<String>,
+}
+
+/// What can have a comment.
+#[derive(Clone, Debug)]
+pub enum CommentOn {
+    /// A relation, and its kind in lower case.
+    Relation(String, Name),
+    /// A column of a table.
+    Column(Name, String),
+    /// A constraint of a table.
+    Constraint(Name, String),
+    /// A schema.
+    Schema(String),
+    /// An extension.
+    Extension(String),
+}
+
+/// Runs it.
+pub async fn run(ctx: &mut DdlContext<'_>, comment: &Comment) -> Result<(), Error> {
+    let text = comment.text.clone();
+    if text.as_ref().is_some_and(|text| text.len() > COMMENT_BYTES_MAX) {
+        return Err(Error::new(
+            SqlState::PROGRAM_LIMIT_EXCEEDED,
+            format!("a comment can have at most {COMMENT_BYTES_MAX} bytes"),
+        ));
+    }
+    ctx.begin().await?;
+    schema::check_version(ctx, "COMMENT")?;
+    let (class, oid) = match &comment.on {
+        CommentOn::Schema(name) => {
+            (PG_NAMESPACE, ctx.catalog().schema_oid(name).ok_or_else(|| no_schema(name))?)
+        }
+        CommentOn::Extension(name) => {
+            let oid = ctx.catalog().extensions().find(|e| e.name == *name).map(|e| e.oid);
+            (
+                PG_EXTENSION,
+                oid.ok_or_else(|| {
+                    Error::new(SqlState::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist"))
+                })?,
+            )
+        }
+        CommentOn::Relation(kind, name) => {
+            match (kind.as_str(), ctx.find(name)?.ok_or_else(|| ctx.names().missing(name))?) {
+                ("table", Object::Table(oid)) | ("sequence", Object::Sequence(oid)) => (PG_CLASS, oid),
+                ("index", Object::Index(oid, id)) => {
+                    let mut table = TableDescriptor::clone(&*ctx.table(oid)?);
+                    table
+                        .named_indexes_mut()
+                        .filter(|i| i.id == id)
+                        .for_each(|i| i.comment.clone_from(&text));
+                    return ctx.annotate(table);
+                }
+                _ => {
+                    return Err(Error::new(
+                        SqlState::WRONG_OBJECT_TYPE,
+                        format!(
+                            "\"{}\" is not {} {kind}",
+                            name.name,
+                            if kind == "index" { "an" } else { "a" }
+                        ),
+                    ));
+                }
+            }
+        }
+        CommentOn::Column(table, name) => {
+            let mut table = TableDescriptor::clone(&*ctx.named(table)?);
+            let at = column_at(&table, name)?;
+            table.columns[at].comment = text;
+            return ctx.annotate(table);
+        }
+        CommentOn::Constraint(table, name) => {
+            let mut table = TableDescriptor::clone(&*ctx.named(table)?);
+            let missing = no_constraint(&table, name);
+            *table.constraint_mut(name).ok_or(missing)?.1 = text;
+            return ctx.annotate(table);
+        }
+    };
+    ctx.put_comment(oid, text.map(|text| CommentDescriptor { oid, class, text }))
+}
+
+impl DdlContext<'_> {
+    /// Writes or removes the comment on an object (D2).
+    pub(crate) fn put_comment(&mut self, oid: u32, comment: Option<CommentDescriptor>) -> Result<(), Error> {
+        if comment.is_some() || self.catalog().comments().contains_key(&oid) {
+            let row = comment.as_ref().map(|c| codec::encode_comment(c).into());
+            self.txn.put(store::comment_key(self.database.oid, oid), row).map_err(kv_error)?;
+            self.edit(|c| c.put_comment(oid, comment));
+        }
+        Ok(())
+    }
+}

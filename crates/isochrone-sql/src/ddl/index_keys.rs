@@ -1,0 +1,157 @@
+//! From what CREATE INDEX says to the descriptor of an index, and the name that PostgreSQL would give it.
+
+use std::sync::Arc;
+
+use isochrone_types::{Error, SqlState, Type};
+use sqlparser::ast::{CreateIndex, Expr, IndexColumn, IndexType, OrderBySort};
+
+use super::create_table::{check_collation, check_key_count, check_ordered};
+use super::{DdlContext, fold, made_name};
+use crate::bind::formula::Yields;
+use crate::catalog::Name;
+use crate::descriptor::{IndexDescriptor, KeyOptions, TableDescriptor};
+use crate::pg_catalog::opclass;
+use crate::references::alike;
+
+/// The index, with the name that it gets if the statement gives none. Its id is not set.
+pub(super) fn describe(
+    ctx: &DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    create: &CreateIndex,
+) -> Result<IndexDescriptor, Error> {
+    check_key_count(create.columns.len() + create.include.len())?;
+    let hash = match &create.using {
+        None | Some(IndexType::BTree) => false,
+        Some(IndexType::Hash) if !create.unique && create.columns.len() + create.include.len() == 1 => true,
+        Some(other) => return Err(Error::unsupported(format!("this index with access method {other}"))),
+    };
+    let mut index = IndexDescriptor {
+        unique: create.unique,
+        nulls_equal: create.nulls_distinct == Some(false),
+        hash,
+        ..IndexDescriptor::default()
+    };
+    let mut words = Vec::new();
+    for key in &create.columns {
+        words.push(add_key(ctx, table, key, &mut index)?);
+    }
+    for name in create.include.iter().map(fold) {
+        index.include.push(column(table, &name)?.0);
+        words.push(name);
+    }
+    if let Some(predicate) = &create.predicate {
+        index.predicate =
+            Some(ctx.immutable(table, &predicate.to_string(), Yields::Condition, "index predicate")?.0);
+    }
+    let numbered = |(n, word): (usize, &String)| match words[..n].iter().filter(|w| *w == word).count() {
+        0 => word.clone(),
+        before => format!("{word}{before}"),
+    };
+    let joined = words.iter().enumerate().map(numbered).collect::<Vec<_>>().join("_");
+    index.name = ctx.catalog().free_name(&table.schema, &made_name(&table.name, &joined, "idx"), &[]);
+    Ok(index)
+}
+
+/// Id and type of a column.
+pub(super) fn column(table: &TableDescriptor, name: &str) -> Result<(u32, Type), Error> {
+    table
+        .columns
+        .iter()
+        .find(|c| c.name == name && !c.hidden)
+        .map(|c| (c.id, c.ty))
+        .ok_or_else(|| Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
+}
+
+/// Gives the key's part in the name of the index.
+fn add_key(
+    ctx: &DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    key: &IndexColumn,
+    index: &mut IndexDescriptor,
+) -> Result<String, Error> {
+    let order = &key.column.options;
+    if let Some(OrderBySort::Using(_)) = order.sort {
+        return Err(Error::syntax("an index has no USING in its columns"));
+    }
+    let descending = order.sort == Some(OrderBySort::Desc);
+    let mut options = KeyOptions {
+        nulls_flipped: order.nulls_first.is_some_and(|first| first != descending),
+        ..KeyOptions::default()
+    };
+    let mut expr = &key.column.expr;
+    loop {
+        expr = match expr {
+            Expr::Nested(inner) => inner,
+            Expr::Collate { expr, collation } => check_collation(collation).map(|()| expr)?,
+            _ => break,
+        };
+    }
+    let (id, ty) = match expr {
+        Expr::Identifier(name) => column(table, &fold(name))?,
+        _ => (
+            0,
+            options
+                .expression
+                .insert(ctx.immutable(
+                    table,
+                    &expr.to_string(),
+                    Yields::Any(Type::Text),
+                    "index expression",
+                )?)
+                .1,
+        ),
+    };
+    check_ordered(ty)?;
+    if let Some(class) = &key.operator_class {
+        let name = Name::of(class)?.name;
+        check_class(&name, ty)?;
+        options.class = Some(name).filter(|name| *name != opclass::default_of(ty).name);
+    }
+    if options != KeyOptions::default() {
+        index.keys.insert(index.columns.len(), options);
+    }
+    index.columns.push((id, descending));
+    while let Expr::Cast { expr: inner, .. } | Expr::Nested(inner) = expr {
+        expr = inner;
+    }
+    Ok(match expr {
+        Expr::Identifier(name) => fold(name),
+        Expr::Function(f) => Name::of(&f.name)?.name,
+        _ => "expr".to_string(),
+    })
+}
+
+fn check_class(name: &str, ty: Type) -> Result<(), Error> {
+    match opclass::all().into_iter().find(|c| c.name == name) {
+        _ if name == opclass::default_of(ty).name => Ok(()),
+        Some(class) if ty.is_string() && (alike(class.ty, ty) || class.ty == Type::Char(None)) => Ok(()),
+        Some(_) => Err(Error::new(
+            SqlState::DATATYPE_MISMATCH,
+            format!("operator class \"{name}\" does not accept data type {}", ty.base()),
+        )),
+        None => Err(Error::new(
+            SqlState::UNDEFINED_OBJECT,
+            format!("operator class \"{name}\" does not exist for access method \"btree\""),
+        )),
+    }
+}
+
+/// A column has another type: the indexes are checked as if they were new.
+pub(super) fn retype(ctx: &DdlContext<'_>, table: &mut TableDescriptor) -> Result<(), Error> {
+    let shared = Arc::new(table.clone());
+    for index in table.named_indexes_mut() {
+        if let Some(text) = &mut index.predicate {
+            *text = ctx.immutable(&shared, text, Yields::Condition, "index predicate")?.0;
+        }
+        for key in index.keys.values_mut().filter_map(|k| k.expression.as_mut()) {
+            *key = ctx.immutable(&shared, &key.0, Yields::Any(Type::Text), "index expression")?;
+        }
+        for (n, ty) in shared.key_types(index).enumerate() {
+            check_ordered(ty)?;
+            if let Some(class) = index.keys.get(&n).and_then(|k| k.class.as_ref()) {
+                check_class(class, ty)?;
+            }
+        }
+    }
+    Ok(())
+}

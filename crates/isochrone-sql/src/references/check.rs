@@ -1,0 +1,379 @@
+//! The checks of foreign keys. Whichever side was changed, a key is in order if the parent has it or no child does; so a
+//! check needs only the key, and can wait while rows come and go.
+//!
+//! At READ COMMITTED checks move the snapshot to the present; they run when the statement has read all it needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use isochrone_base::memory::Account;
+use isochrone_base::{Key, KeyRange};
+use isochrone_txn::kv::{KvTxn, Lock, ScanOptions};
+use isochrone_types::{Datum, Error, Settings, SqlState};
+
+use super::{Link, Values, guard, weight};
+use crate::catalog::CatalogSnapshot;
+use crate::ddl::{BATCH_ROWS, index_range};
+use crate::descriptor::{ForeignKeyDescriptor, TableDescriptor};
+use crate::session::activity::Wait;
+use crate::session::{Activity, kv_error};
+
+/// Reads between two turns for other sessions.
+const PAUSE_READS: usize = 256;
+/// What a list of deferred keys costs beside them, in bytes, about.
+const LIST_BYTES: usize = 400;
+
+/// Which table's change asks for a check.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Side {
+    /// A key was taken away.
+    Parent,
+    /// A row was given a key.
+    Child,
+}
+
+/// Keys to check, by side and oid of the foreign key.
+pub type Checks = BTreeMap<(Side, u32), (Arc<Link>, BTreeSet<Values>)>;
+
+/// Takes a key and the key of a child row that has it.
+type Visit<'v> = dyn FnMut(&Values, Key) -> Result<ControlFlow<()>, Error> + Send + 'v;
+
+/// Reads for foreign keys in a transaction that holds the locks of their tables.
+pub struct Checker<'a> {
+    txn: &'a mut dyn KvTxn,
+    settings: &'a Settings,
+    activity: &'a Activity,
+    reads: usize,
+}
+
+impl<'a> Checker<'a> {
+    /// In this transaction.
+    pub fn new(txn: &'a mut dyn KvTxn, settings: &'a Settings, activity: &'a Activity) -> Checker<'a> {
+        Checker { txn, settings, activity, reads: 0 }
+    }
+
+    async fn pause(&mut self, reads: usize) -> Result<(), Error> {
+        self.reads += reads;
+        if self.reads >= PAUSE_READS || self.settings.interrupt.is_due() {
+            self.reads = 0;
+            tokio::task::yield_now().await;
+        }
+        self.settings.interrupt.check()
+    }
+
+    /// 23503 unless each key has a parent or no child.
+    pub async fn check(&mut self, link: &Link, side: Side, keys: BTreeSet<Values>) -> Result<(), Error> {
+        let mut missing = BTreeSet::new();
+        for values in keys {
+            self.pause(1).await?;
+            if !self.hold_parent(link, &values).await? {
+                missing.insert(values);
+            }
+        }
+        self.refuse_children(link, side, &missing).await
+    }
+
+    /// Has the parent this key? Then it has it at commit (FK2).
+    async fn hold_parent(&mut self, link: &Link, values: &[Datum]) -> Result<bool, Error> {
+        let Some(key) = link.parent_key(values)? else { return Ok(false) };
+        let row = match link.parents.index_id {
+            0 => Some(key.clone()),
+            _ => self.txn.peek(&key).await.map_err(kv_error)?.map(|value| link.parents.row(&key, &value)),
+        };
+        if let Some(row) = row {
+            let _wait = self.activity.waits_for(Wait::Row);
+            self.txn.queue_for(&row, Lock::KeyShare).await.map_err(kv_error)?;
+        }
+        self.txn.begin_statement();
+        // The client may hear that it is absent: that is an ordinary read.
+        if self.txn.peek(&key).await.map_err(kv_error)?.is_none()
+            && self.txn.get(&key, Lock::None).await.map_err(kv_error)?.is_none()
+        {
+            return Ok(false);
+        }
+        self.txn.pin(KeyRange::point(&guard(&key))).map_err(kv_error)?;
+        if link.is_unindexed() {
+            let mut mark = link.marks(&key).start;
+            mark.extend(self.txn.id().0.to_be_bytes());
+            self.txn.put(mark, None).map_err(kv_error)?;
+        }
+        Ok(true)
+    }
+
+    /// 23503 if a child has one of the keys. Otherwise none has at commit (FK3).
+    pub async fn refuse_children(
+        &mut self,
+        link: &Link,
+        side: Side,
+        keys: &BTreeSet<Values>,
+    ) -> Result<(), Error> {
+        while !keys.is_empty() {
+            let mut found = None;
+            self.children(link, keys, side == Side::Parent, &mut |values, row| {
+                found = Some((values.clone(), row));
+                Ok(ControlFlow::Break(()))
+            })
+            .await?;
+            let Some((values, row)) = found else { break };
+            // Somebody may be deleting it.
+            let _wait = self.activity.waits_for(Wait::Row);
+            self.txn.queue_for(&row, Lock::KeyShare).await.map_err(kv_error)?;
+            self.txn.begin_statement();
+            if let Some(value) = self.txn.get(&row, Lock::None).await.map_err(kv_error)?
+                && link.of_child(&link.child_rows.decode(&row, &value)?, self.settings)?.as_ref()
+                    == Some(&values)
+            {
+                return Err(link.violation(side, &values, self.settings));
+            }
+        }
+        Ok(())
+    }
+
+    /// Visits the children of the keys. `pin`: where the visit went to its end, no other child is there at commit.
+    pub async fn children(
+        &mut self,
+        link: &Link,
+        keys: &BTreeSet<Values>,
+        pin: bool,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), Error> {
+        let Some(index) = &link.children else { return self.scan_children(link, keys, pin, visit).await };
+        for values in keys {
+            let Some(span) = index.prefix(values)?.map(|p| KeyRange::prefix(&p)) else { continue };
+            self.txn.begin_statement();
+            let mut rest = Some(span.clone());
+            while let Some(range) = rest {
+                // If the snapshot moves between two pages, the earlier ones are validated up to it.
+                let page = self
+                    .txn
+                    .scan(&range, ScanOptions { reverse: false, rows_max: if pin { 1 } else { BATCH_ROWS } })
+                    .await
+                    .map_err(kv_error)?;
+                self.pause(1 + page.rows.len()).await?;
+                for (key, value) in &page.rows {
+                    if visit(values, index.row(key, value))?.is_break() {
+                        return Ok(());
+                    }
+                }
+                rest = page.rest;
+            }
+            if pin {
+                self.txn.pin(span).map_err(kv_error)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Without an index: one pass over the table for all keys. It is not validated; the marks are, from before it began.
+    async fn scan_children(
+        &mut self,
+        link: &Link,
+        keys: &BTreeSet<Values>,
+        pin: bool,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), Error> {
+        let options = ScanOptions { reverse: false, rows_max: BATCH_ROWS };
+        self.txn.begin_statement();
+        for values in keys.iter().filter(|_| pin) {
+            let Some(marks) = link.parent_key(values)?.map(|key| link.marks(&key)) else { continue };
+            // Finds nothing, but moves the snapshot above marks that may have been acknowledged (R5).
+            self.txn.peek_scan(&marks, options).await.map_err(kv_error)?;
+            self.txn.pin(marks).map_err(kv_error)?;
+            self.pause(1).await?;
+        }
+        let mut rest = Some(index_range(link.child.table_id, 0));
+        while let Some(range) = rest {
+            let page = self.txn.peek_scan(&range, options).await.map_err(kv_error)?;
+            self.pause(1 + page.rows.len()).await?;
+            for (key, value) in &page.rows {
+                if let Some(values) = link.of_child(&link.child_rows.decode(key, value)?, self.settings)?
+                    && keys.contains(&values)
+                    && visit(&values, key.to_vec())?.is_break()
+                {
+                    return Ok(());
+                }
+            }
+            rest = page.rest;
+        }
+        Ok(())
+    }
+}
+
+/// What SET CONSTRAINTS said: deferred or not.
+#[derive(Clone, Default, Debug)]
+struct Modes {
+    all: Option<bool>,
+    named: BTreeMap<u32, bool>,
+}
+
+impl Modes {
+    fn defer(&self, key: &ForeignKeyDescriptor) -> bool {
+        key.deferrable && self.named.get(&key.oid).copied().or(self.all).unwrap_or(key.deferred)
+    }
+}
+
+/// The keys that one statement left for one foreign key.
+#[derive(Debug)]
+struct Waiting {
+    oid: u32,
+    child: u32,
+    parent: u32,
+    side: Side,
+    keys: BTreeSet<Values>,
+    /// The round that checked them. They are kept, since a savepoint may undo what made them right.
+    checked: Option<u64>,
+}
+
+/// The checks that a transaction has put off. They are charged to its session's memory until it ends.
+#[derive(Default)]
+pub struct Deferred {
+    modes: Modes,
+    waiting: Vec<Waiting>,
+    rounds: u64,
+    memory: Option<Account>,
+    /// COPY runs: all checks wait for its end, and join the lists from this one on.
+    copying: Option<usize>,
+}
+
+impl std::fmt::Debug for Deferred {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.waiting.fmt(f)
+    }
+}
+
+/// A state of [`Deferred`], for savepoints.
+#[derive(Clone, Debug)]
+pub struct DeferredMark {
+    modes: Modes,
+    waiting: usize,
+    rounds: u64,
+    bytes: usize,
+}
+
+impl Deferred {
+    /// Must checks of this foreign key wait?
+    pub fn defers(&self, key: &ForeignKeyDescriptor) -> bool {
+        self.copying.is_some() || self.modes.defer(key)
+    }
+
+    /// Was nothing put off?
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.copying.is_none()
+    }
+
+    /// The statements until the next [`Deferred::check`] are the rows of one COPY.
+    pub fn begin_copy(&mut self) {
+        self.copying = Some(self.waiting.len());
+    }
+
+    /// SET CONSTRAINTS, by oids; `None`: ALL.
+    pub fn set(&mut self, oids: Option<Vec<u32>>, deferred: bool) {
+        match oids {
+            None => self.modes = Modes { all: Some(deferred), named: BTreeMap::new() },
+            Some(oids) => self.modes.named.extend(oids.into_iter().map(|oid| (oid, deferred))),
+        }
+    }
+
+    /// Keeps keys for later; 53200 when they do not fit.
+    pub fn add(
+        &mut self,
+        link: &Link,
+        side: Side,
+        keys: BTreeSet<Values>,
+        activity: &Activity,
+    ) -> Result<(), Error> {
+        let memory = self.memory.get_or_insert_with(|| activity.account());
+        let (oid, end) = (link.key.oid, self.waiting.len());
+        let at = (self.copying.unwrap_or(end)..end).find(|at| self.waiting[*at].oid == oid).unwrap_or(end);
+        if at == end {
+            memory.grow(LIST_BYTES)?;
+            self.waiting.push(Waiting {
+                oid,
+                child: link.child.oid,
+                parent: link.parent.oid,
+                side,
+                keys: BTreeSet::new(),
+                checked: None,
+            });
+        }
+        for values in keys {
+            // They are copied when they are checked.
+            let bytes = 2 * weight(&values);
+            if self.waiting[at].keys.insert(values) {
+                memory.grow(bytes)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the checks that need not wait any more, or `all`.
+    pub async fn check(
+        &mut self,
+        checker: &mut Checker<'_>,
+        catalog: &CatalogSnapshot,
+        all: bool,
+    ) -> Result<(), Error> {
+        self.copying = None;
+        self.rounds += 1;
+        let mut due = BTreeMap::new();
+        for waiting in self.waiting.iter_mut().filter(|w| w.checked.is_none()) {
+            checker.pause(1).await?;
+            // The constraint may have been dropped.
+            if let Some(child) = catalog.table_by_oid(waiting.child).map(|e| &e.table)
+                && let Some(key) = child.foreign_keys.iter().find(|k| k.oid == waiting.oid)
+            {
+                if !all && self.modes.defer(key) {
+                    continue;
+                }
+                due.entry((waiting.side, key.oid))
+                    .or_insert((child, key, BTreeSet::new()))
+                    .2
+                    .extend(waiting.keys.iter().cloned());
+            }
+            waiting.checked = Some(self.rounds);
+        }
+        for ((side, _), (child, key, keys)) in due {
+            checker.check(&*Link::new(catalog, child, key)?, side, keys).await?;
+        }
+        Ok(())
+    }
+
+    /// 55006 if checks wait because of changes to the table; with `either`, also if they will only read it.
+    pub fn refuse(&self, command: &str, table: &TableDescriptor, either: bool) -> Result<(), Error> {
+        let concerns = |w: &Waiting| {
+            w.child == table.oid && (either || w.side == Side::Child)
+                || w.parent == table.oid && (either || w.side == Side::Parent)
+        };
+        if self.waiting.iter().any(|w| w.checked.is_none() && concerns(w)) {
+            let message =
+                format!("cannot {command} \"{}\" because it has pending trigger events", table.name);
+            return Err(Error::new(SqlState::OBJECT_IN_USE, message));
+        }
+        Ok(())
+    }
+
+    /// A mark to come back to.
+    pub fn mark(&self) -> DeferredMark {
+        DeferredMark {
+            modes: self.modes.clone(),
+            waiting: self.waiting.len(),
+            rounds: self.rounds,
+            bytes: self.memory.as_ref().map_or(0, Account::held),
+        }
+    }
+
+    /// ROLLBACK TO: what was checked since is to be checked again.
+    pub fn restore(&mut self, mark: DeferredMark) {
+        (self.modes, self.copying) = (mark.modes, None);
+        self.waiting.truncate(mark.waiting);
+        if self.rounds != mark.rounds {
+            for waiting in &mut self.waiting {
+                waiting.checked = waiting.checked.filter(|round| *round <= mark.rounds);
+            }
+        }
+        if let Some(memory) = &mut self.memory {
+            memory.shrink(memory.held().saturating_sub(mark.bytes));
+        }
+    }
+}

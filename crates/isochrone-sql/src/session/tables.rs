@@ -1,0 +1,182 @@
+//! What a transaction says about its tables: SET CONSTRAINTS with the checks that it defers, and LOCK TABLE.
+//!
+//! Tables have two lock modes ([`crate::catalog::locks`]). ACCESS SHARE, ROW SHARE and ROW EXCLUSIVE are the shared one; all
+//! others are ACCESS EXCLUSIVE, and wait for schema changes as a schema change does.
+
+use std::time::Duration;
+
+use isochrone_txn::kv::BoxFuture;
+use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState};
+use sqlparser::tokenizer::Token;
+
+use super::run::Job;
+use super::utility::{Statement, Tokens};
+use super::{Internal, Session};
+use crate::bind::formula::Formula;
+use crate::catalog::{Name, Names};
+use crate::face::TxnStatus;
+use crate::references::Checker;
+use crate::relation::Sequences;
+
+/// LOCK TABLE.
+#[derive(Clone, Debug)]
+pub struct LockTables {
+    tables: Vec<Name>,
+    exclusive: bool,
+    nowait: bool,
+}
+
+fn names(t: &mut Tokens) -> Result<Vec<Name>, Error> {
+    let mut names = Vec::new();
+    loop {
+        let _ = t.eat(&["only"]);
+        names.push(t.name()?);
+        if !t.eat_token(&Token::Comma) {
+            return Ok(names);
+        }
+    }
+}
+
+/// `SET CONSTRAINTS {ALL | name, ..} {DEFERRED | IMMEDIATE}`
+pub(super) fn set_constraints(t: &mut Tokens) -> Result<Statement, Error> {
+    let names = if t.eat(&["all"]) { Vec::new() } else { names(t)? };
+    let deferred = t.eat(&["deferred"]);
+    if !deferred {
+        t.expect(&["immediate"])?;
+    }
+    Ok(Statement::SetConstraints(names, deferred))
+}
+
+/// `LOCK [TABLE] name, .. [IN mode MODE] [NOWAIT]`
+pub(super) fn lock(t: &mut Tokens) -> Result<Statement, Error> {
+    const SHARED: [&[&str]; 3] = [&["access", "share"], &["row", "share"], &["row", "exclusive"]];
+    const EXCLUSIVE: [&[&str]; 5] = [
+        &["share", "update", "exclusive"],
+        &["share", "row", "exclusive"],
+        &["share"],
+        &["exclusive"],
+        &["access", "exclusive"],
+    ];
+    let _ = t.eat(&["table"]);
+    let (tables, mut exclusive) = (names(t)?, true);
+    if t.eat(&["in"]) {
+        exclusive = !SHARED.iter().any(|mode| t.eat(mode));
+        if exclusive && !EXCLUSIVE.iter().any(|mode| t.eat(mode)) {
+            return Err(t.unexpected());
+        }
+        t.expect(&["mode"])?;
+    }
+    let nowait = t.eat(&["nowait"]);
+    if nowait && exclusive {
+        return Err(Error::unsupported("LOCK TABLE .. NOWAIT in this mode"));
+    }
+    Ok(Statement::Lock(LockTables { tables, exclusive, nowait }))
+}
+
+/// Oids of the foreign keys of that name, in the first schema that has such a constraint.
+fn constraints(names: &Names, name: &Name, deferred: bool) -> Result<Vec<u32>, Error> {
+    let schemas = name.schema.as_deref().map_or_else(|| names.schemas(false), |schema| vec![schema]);
+    let name = &name.name;
+    for schema in schemas {
+        let tables =
+            names.snapshot.tables().filter(|t| t.schema == schema && t.constraint_names().any(|n| n == name));
+        let found: Vec<_> =
+            tables.map(|t| t.foreign_keys.iter().find(|k| k.name == *name && k.deferrable)).collect();
+        if deferred && found.contains(&None) {
+            return Err(Error::new(
+                SqlState::WRONG_OBJECT_TYPE,
+                format!("constraint \"{name}\" is not deferrable"),
+            ));
+        }
+        if !found.is_empty() {
+            return Ok(found.into_iter().flatten().map(|k| k.oid).collect());
+        }
+    }
+    Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("constraint \"{name}\" does not exist")))
+}
+
+impl Session {
+    /// Is the statement a transaction by itself?
+    fn is_alone(&self, last: bool) -> bool {
+        last && self.status == TxnStatus::Idle && self.txn.is_none()
+    }
+
+    pub(super) async fn set_constraints(
+        &mut self,
+        names: &[Name],
+        deferred: bool,
+        last: bool,
+    ) -> Result<(), Error> {
+        if self.is_alone(last) {
+            self.warn(
+                SqlState::NO_ACTIVE_SQL_TRANSACTION,
+                "SET CONSTRAINTS can only be used in transaction blocks",
+            );
+        }
+        let mut oids = Vec::new();
+        for name in names {
+            self.settings.eval().interrupt.check()?;
+            oids.extend(constraints(&self.names(), name, deferred)?);
+        }
+        self.transaction().ddl.deferred.set((!names.is_empty()).then_some(oids), deferred);
+        self.check_deferred(false).await
+    }
+
+    /// Runs the checks of foreign keys that need not wait any more, or `all`. Their tables are locked since they were noted.
+    pub(super) async fn check_deferred(&mut self, all: bool) -> Result<(), Error> {
+        if self.txn.as_ref().is_none_or(|txn| txn.ddl.deferred.is_empty()) {
+            return Ok(());
+        }
+        let catalog = self.snapshot();
+        let Some(txn) = &mut self.txn else { return Ok(()) };
+        let mut checker = Checker::new(&mut *txn.kv, self.settings.eval(), &self.activity);
+        let work: BoxFuture<'_, _> = Box::pin(txn.ddl.deferred.check(&mut checker, &catalog, all));
+        self.cancel.guard_always(work).await
+    }
+
+    pub(super) async fn lock_tables(&mut self, lock: &LockTables, last: bool) -> Result<(), Error> {
+        if self.is_alone(last) {
+            return Err(Error::new(
+                SqlState::NO_ACTIVE_SQL_TRANSACTION,
+                "LOCK TABLE can only be used in transaction blocks",
+            ));
+        }
+        let wait = if lock.nowait { Duration::ZERO } else { self.table_lock_wait() };
+        for name in &lock.tables {
+            self.settings.eval().interrupt.check()?;
+            if lock.exclusive {
+                self.with_ddl(Job::Lock(name)).await?;
+                continue;
+            }
+            let (oid, owner) = (self.names().get(name)?.oid(), self.owner());
+            self.db.locks().shared(oid, owner, wait, self.db.timer()).await?;
+            self.keep_locks(oid);
+        }
+        Ok(())
+    }
+}
+
+impl Internal {
+    /// The value of a formula for a row of a table that DDL changes.
+    pub async fn eval(
+        &self,
+        formula: &Formula,
+        row: &[Datum],
+        names: &Names,
+        settings: &Settings,
+    ) -> Result<Datum, Error> {
+        for oid in &formula.draws {
+            self.sequences.set_catalog(&names.snapshot);
+            self.sequences.reserve(*oid, formula.draws.iter().filter(|o| *o == oid).count()).await?;
+        }
+        let (clock, random) = (|| self.db.now(), || self.db.env().random.next_u64());
+        let context = EvalContext {
+            settings,
+            session: &self.info,
+            statement_time: self.db.now(),
+            clock: &clock,
+            random: &random,
+        };
+        formula.eval(row, &context, &*self.sequences)
+    }
+}

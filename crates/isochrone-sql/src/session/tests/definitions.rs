@@ -1,0 +1,85 @@
+//! Constraints, indexes, columns and the catalog, against what PostgreSQL 15 answered: in the scripts, each `> statement` is
+//! followed by its rows or its SQLSTATE.
+
+use super::*;
+use crate::catalog::store;
+
+async fn replay(script: &str, level: &str) {
+    let db = database();
+    let mut c = Client::new(&db).await;
+    c.ok(&format!("set default_transaction_isolation = '{level}'")).await;
+    let mut wrong = String::new();
+    for step in format!("\n{script}").split("\n> ").skip(1) {
+        let mut lines = step.lines().filter(|l| !l.starts_with('#'));
+        let (sql, want) = (lines.next().unwrap(), lines.collect::<Vec<_>>());
+        let out = c.run(sql).await;
+        let mut got: Vec<&str> = out.lines().skip_while(|l| !l.starts_with("columns: ")).skip(1).collect();
+        got.pop();
+        if let Some(error) = out.lines().find(|l| l.starts_with("ERROR")) {
+            got = vec![&error[..11]];
+        }
+        if got != want {
+            writeln!(wrong, "> {sql}").unwrap();
+            want.iter().filter(|l| !got.contains(l)).for_each(|l| writeln!(wrong, "- {l}").unwrap());
+            out.lines().filter(|l| !want.contains(l)).for_each(|l| writeln!(wrong, "+ {l}").unwrap());
+        }
+        // What another gateway reads is what this one has.
+        let (stored, cached) =
+            (store::load(&mut *db.store().begin(Default::default())).await.unwrap(), db.catalog().current());
+        assert!(stored.tables().eq(cached.tables()) && stored.comments() == cached.comments(), "{sql}");
+    }
+    assert!(wrong.is_empty(), "{level}\n{wrong}");
+}
+
+#[tokio::test]
+async fn foreign_keys() {
+    for level in ["serializable", "read committed"] {
+        replay(include_str!("definitions/foreign_keys.txt"), level).await;
+    }
+}
+
+#[tokio::test]
+async fn indexes() {
+    replay(include_str!("definitions/indexes.txt"), "serializable").await;
+}
+
+#[tokio::test]
+async fn columns() {
+    replay(include_str!("definitions/columns.txt"), "serializable").await;
+}
+
+#[tokio::test]
+async fn catalog() {
+    replay(include_str!("definitions/catalog.txt"), "serializable").await;
+}
+
+#[tokio::test]
+async fn an_index_is_used_where_it_has_all_rows() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create table t (k int primary key, s varchar(9), n int); create index by_s on t (lower((s)::text)); create index by_n on t (n) where n > 5 and s is not null").await;
+    for (condition, used) in [
+        ("lower(s) = 'a'", true),
+        ("upper(s) = 'A'", false),
+        ("n = 6 and s = 'a'", true),
+        ("n = 6", false),
+        ("n >= 5 and s = 'a'", false),
+        ("n in (5, 6) and s = 'a'", false),
+    ] {
+        assert_eq!(
+            c.run(&format!("explain select * from t where {condition}")).await.contains("using by_"),
+            used,
+            "{condition}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn copy_computes_columns_and_checks_keys_at_its_end() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create table t (id int generated always as identity primary key, up int references t, g int generated always as (id * 2) stored)").await;
+    assert_eq!(c.copy("copy t from stdin", b"1\t2\n2\t\\N\n", 3).await, "COPY 2");
+    assert_eq!(c.rows("select g from t").await, ["2", "4"]);
+    assert_eq!(c.rows("copy t to stdout").await, ["1\t2", "2\t\\N"]);
+    c.ok("begin").await;
+    assert!(c.copy("copy t from stdin", b"3\t9\n", 3).await.contains("Key (up)=(9) is not present"));
+}

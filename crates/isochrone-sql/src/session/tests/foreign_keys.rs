@@ -1,0 +1,82 @@
+//! Foreign keys between transactions (FK1 to FK3): at every level, by either kind of key, with and without an index.
+
+use super::*;
+
+const ADD: &str = "insert into c values (1, 1)";
+const DELETE: &str = "delete from p where id = 1";
+
+async fn everywhere(action: &str, test: impl AsyncFn(&FakeStore, &mut Client, &mut Client)) {
+    for level in ["read committed", "repeatable read", "serializable"] {
+        for (key, index) in [("id", ""), ("id", "unique"), ("u", ""), ("u", "unique")] {
+            println!("{level}, {key}, {index}, {action}");
+            let store = FakeStore::default();
+            let db = database_on(store.clone());
+            let (mut a, mut b) = (Client::new(&db).await, Client::new(&db).await);
+            a.ok("create table p (id int primary key, u int unique, v int); insert into p values (1, 1, 0), (2, 2, 0)").await;
+            a.ok(&format!("create table c (id int primary key, p int {index} references p ({key}) {action}); insert into c values (0, null)")).await;
+            for client in [&mut a, &mut b] {
+                client.ok(&format!("set default_transaction_isolation = '{level}'")).await;
+                client.ok("begin").await;
+            }
+            test(&store, &mut a, &mut b).await;
+            assert_eq!(
+                a.rows(&format!("select count(*) from c where p not in (select {key} from p)")).await,
+                ["0"]
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn without_locks_the_second_to_commit_fails() {
+    for action in ["", "on delete restrict", "on delete cascade on update set null"] {
+        for (child, parent) in
+            [(ADD, DELETE), ("update c set p = 1 where id = 0", "update p set id = 3, u = 3 where id = 1")]
+        {
+            for (first, second) in [(child, parent), (parent, child)] {
+                everywhere(action, async |store, a, b| {
+                    b.ok(second).await;
+                    store.lose_locks();
+                    a.ok(first).await;
+                    a.ok("commit").await;
+                    assert!(b.run("commit").await.starts_with("ERROR 40001"), "{second}");
+                })
+                .await;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn with_locks_the_second_waits() {
+    for (first, second) in [(ADD, DELETE), (DELETE, ADD)] {
+        everywhere("", async |_, a, b| {
+            let code = if b.rows("show transaction_isolation").await == ["read committed"] {
+                "23503"
+            } else {
+                "40001"
+            };
+            a.ok(first).await;
+            let second = format!("{second}; commit");
+            let (out, ()) = tokio::join!(biased; b.run(&second), a.ok("commit"));
+            assert!(out.contains(code), "{out}");
+            b.ok("rollback").await;
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn what_keeps_the_key_or_concerns_another_is_no_conflict() {
+    for other in ["update p set v = 1, u = u where id = 1", "delete from p where id = 2"] {
+        for (first, second) in [(ADD, other), (other, ADD)] {
+            everywhere("", async |_, a, b| {
+                b.ok(second).await;
+                a.ok(first).await;
+                a.ok("commit").await;
+                b.ok("commit").await;
+            })
+            .await;
+        }
+    }
+}
