@@ -392,7 +392,7 @@ impl Binder<'_> {
         Ok(BoundConflict { index, action })
     }
 
-    fn assignments(
+    pub(super) fn assignments(
         &mut self,
         list: &[ast::Assignment],
         table: &Arc<TableDescriptor>,
@@ -456,7 +456,7 @@ impl Binder<'_> {
     }
 
     /// The table to change, its alias, and the relation of it alone.
-    fn changed(&mut self, t: &ast::TableWithJoins) -> Result<Target, Error> {
+    pub(super) fn changed(&mut self, t: &ast::TableWithJoins) -> Result<Target, Error> {
         let ast::TableFactor::Table { name, alias, args: None, .. } = &t.relation else {
             return Err(Error::unsupported("changing this"));
         };

@@ -13,6 +13,7 @@
 //!
 //! What is not supported is 0A000 with its name.
 
+mod changes;
 mod conflict;
 mod containers;
 mod dml;
@@ -165,6 +166,12 @@ pub struct Binder<'a> {
     outer_joined: std::collections::BTreeSet<ColId>,
     /// All WITH queries, by number.
     pub ctes: Vec<CteDef>,
+    /// Changes beside the main statement, each with its number as a WITH query.
+    pub(crate) changes: Vec<(usize, Bound)>,
+    /// They are the clauses of a MERGE.
+    pub(crate) is_merge: bool,
+    /// The next WITH clause is that of the whole statement.
+    at_top: bool,
     /// Those in sight, innermost last.
     cte_scope: Vec<(String, with::Source)>,
     /// WITH queries so far, shared or not.
@@ -231,6 +238,9 @@ impl<'a> Binder<'a> {
             scopes: Vec::new(),
             outer_joined: Default::default(),
             ctes: Vec::new(),
+            changes: Vec::new(),
+            is_merge: false,
+            at_top: false,
             cte_scope: Vec::new(),
             cte_count: 0,
             expanded: 0,
@@ -248,9 +258,13 @@ impl<'a> Binder<'a> {
 
     /// Binds a statement: a query or INSERT, UPDATE, DELETE. Others belong to the session.
     pub fn statement(&mut self, statement: &ast::Statement) -> Result<Bound, Error> {
+        self.at_top = matches!(statement, ast::Statement::Query(_));
         match statement {
             ast::Statement::Query(q) => match q.body.as_ref() {
-                ast::SetExpr::Insert(s) | ast::SetExpr::Update(s) | ast::SetExpr::Delete(s) => {
+                ast::SetExpr::Insert(s)
+                | ast::SetExpr::Update(s)
+                | ast::SetExpr::Delete(s)
+                | ast::SetExpr::Merge(s) => {
                     self.with_clause(q.with.as_ref())?;
                     self.statement(s)
                 }
@@ -259,6 +273,7 @@ impl<'a> Binder<'a> {
             ast::Statement::Insert(i) => Ok(Bound::Insert(Box::new(self.insert(i)?))),
             ast::Statement::Update(u) => Ok(Bound::Update(Box::new(self.update(u)?))),
             ast::Statement::Delete(d) => Ok(Bound::Delete(Box::new(self.delete(d)?))),
+            ast::Statement::Merge(m) => self.merge(m),
             _ => Err(Error::unsupported("this statement")),
         }
     }

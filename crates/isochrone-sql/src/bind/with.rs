@@ -30,6 +30,8 @@ pub(super) enum Source {
     Misplaced(&'static str),
     /// It comes later in a WITH RECURSIVE.
     Later,
+    /// A change without RETURNING.
+    Silent,
 }
 
 fn misplaced(name: &str, place: &str) -> Error {
@@ -76,6 +78,7 @@ fn reads_work(rel: &Rel, work: ColId) -> Result<bool, &'static str> {
 impl Binder<'_> {
     /// Brings the WITH queries in sight.
     pub(crate) fn with_clause(&mut self, with: Option<&ast::With>) -> Result<(), Error> {
+        let at_top = std::mem::take(&mut self.at_top);
         let Some(with) = with else { return Ok(()) };
         self.cte_count += with.cte_tables.len();
         if self.cte_count > CTES_MAX {
@@ -98,22 +101,11 @@ impl Binder<'_> {
             if with.recursive {
                 self.cte_scope[place].1 = Source::Misplaced("outside the recursive term of a UNION");
             }
-            let mut q = &*cte.query;
-            while let SetExpr::Query(inner) = &*q.body
-                && q.with.is_none()
-                && is_bare(q)
-            {
-                q = inner;
-            }
-            let union = matches!(*q.body, SetExpr::SetOperation { op: SetOperator::Union, .. });
-            let mut query =
-                self.query_of(q, false, (with.recursive && union).then_some((place, &cte.alias)))?;
-            name_columns(&mut query.out, &cte.alias)?;
-            let source = if query.rel.free().is_empty() {
-                self.ctes.push(CteDef { rel: query.rel, out: query.out });
-                Source::Shared(self.ctes.len() - 1)
-            } else {
-                Source::Copied(Box::new(query), false)
+            let source = match &*cte.query.body {
+                SetExpr::Insert(s) | SetExpr::Update(s) | SetExpr::Delete(s) if at_top => {
+                    self.with_change(cte, s)?
+                }
+                _ => self.with_select(cte, with.recursive.then_some(place))?,
             };
             match with.recursive {
                 true => self.cte_scope[place].1 = source,
@@ -123,6 +115,36 @@ impl Binder<'_> {
         Ok(())
     }
 
+    fn with_change(&mut self, cte: &ast::Cte, statement: &ast::Statement) -> Result<Source, Error> {
+        let visible = self.cte_scope.len();
+        self.with_clause(cte.query.with.as_ref())?;
+        let change = self.statement(statement)?;
+        self.cte_scope.truncate(visible);
+        let Some(id) = self.add_change(change) else { return Ok(Source::Silent) };
+        name_columns(&mut self.ctes[id].out, &cte.alias).map(|()| Source::Shared(id))
+    }
+
+    /// `recursive`: its place among those in sight, if it may read itself.
+    fn with_select(&mut self, cte: &ast::Cte, recursive: Option<usize>) -> Result<Source, Error> {
+        let mut q = &*cte.query;
+        while let SetExpr::Query(inner) = &*q.body
+            && q.with.is_none()
+            && is_bare(q)
+        {
+            q = inner;
+        }
+        let union = matches!(*q.body, SetExpr::SetOperation { op: SetOperator::Union, .. });
+        let mut query = self.query_of(q, false, recursive.zip(union.then_some(&cte.alias)))?;
+        name_columns(&mut query.out, &cte.alias)?;
+        let source = if query.rel.free().is_empty() {
+            self.ctes.push(CteDef { rel: query.rel, out: query.out });
+            Source::Shared(self.ctes.len() - 1)
+        } else {
+            Source::Copied(Box::new(query), false)
+        };
+        Ok(source)
+    }
+
     /// The rows of the WITH query of this name, if one is in sight.
     pub(super) fn with_query(&mut self, name: &str, alias: &Arc<str>) -> Result<Option<BoundQuery>, Error> {
         let Some(place) = self.cte_scope.iter().rposition(|(n, _)| n == name) else { return Ok(None) };
@@ -130,6 +152,11 @@ impl Binder<'_> {
             Source::Shared(id) => self.ctes[*id].out.clone(),
             Source::Copied(query, _) => query.out.clone(),
             Source::Work(_, out) => out.clone(),
+            Source::Silent => {
+                return Err(Error::unsupported(format!(
+                    "reading WITH query \"{name}\", which has no RETURNING,"
+                )));
+            }
             Source::Misplaced(place) => return Err(misplaced(name, place)),
             Source::Later => {
                 return Err(Error::unsupported("a reference to a later query of WITH RECURSIVE"));
@@ -160,7 +187,7 @@ impl Binder<'_> {
                 self.expands(nodes)?;
                 Rel::Project { input, exprs }
             }
-            Source::Misplaced(_) | Source::Later => return Ok(None),
+            Source::Misplaced(_) | Source::Silent | Source::Later => return Ok(None),
         };
         Ok(Some(BoundQuery { rel, out }))
     }

@@ -94,7 +94,8 @@ pub(super) async fn note_parent(
 
 /// The end of a statement that wrote with `writer`.
 pub(super) async fn finish(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
-    if x.state.noted.losses.is_empty() && x.state.noted.checks.is_empty() {
+    // A statement of several changes comes here again after the last one.
+    if x.state.changes.is_some() || x.state.noted.losses.is_empty() && x.state.noted.checks.is_empty() {
         return Ok(());
     }
     let work: BoxFuture<'_, _> = Box::pin(settle(writer, x));

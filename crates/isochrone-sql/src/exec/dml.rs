@@ -25,9 +25,7 @@ use super::{Exec, ROW_BYTES, cascade, collect, kv_error};
 use crate::descriptor::TableDescriptor;
 use crate::plan::expr::Expr;
 use crate::plan::node::Exprs;
-use crate::plan::{
-    ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, Plan, PlanKind, UpdatePlan,
-};
+use crate::plan::{ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, PlanKind, UpdatePlan};
 
 /// Rows of RETURNING, in batches.
 struct Returned {
@@ -59,8 +57,8 @@ impl Returned {
 }
 
 /// Runs a changing statement: rows changed, and what RETURNING gives.
-pub(crate) async fn run(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
-    match &plan.kind {
+pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+    match kind {
         PlanKind::Insert(i) => insert(i, x).await,
         PlanKind::Update(u) => update(u, x).await,
         PlanKind::Delete(d) => delete(d, x).await,
@@ -300,6 +298,7 @@ async fn update_conflicting(
     if filtered && !values.pop().is_some_and(|v| v.is_true()) {
         return Ok(None);
     }
+    x.first_change(&key)?;
     let mut new = old.clone();
     for (at, v) in set.iter().zip(values) {
         new[*at] = v;
@@ -458,6 +457,9 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
             let mut input = b.row(r);
             let found: Vec<Datum> = p.slots.iter().map(|s| input[*s].clone()).collect();
             let key = p.writer.rows.key(&found)?;
+            if !x.first_change(&key)? {
+                continue;
+            }
             if !p.distinct_rows {
                 if !seen.insert(key.clone()) {
                     continue;
@@ -469,7 +471,10 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
             } else {
                 match lock_target(&p.writer, &p.slots, &p.recheck, (&key, p.lock), &mut input, x).await? {
                     Some(row) => row,
-                    None => continue,
+                    None => {
+                        x.lost_row()?;
+                        continue;
+                    }
                 }
             };
             let values = x.exprs(&p.values, &input).await?;
@@ -528,6 +533,9 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
             let mut input = b.row(r);
             let found: Vec<Datum> = p.slots.iter().map(|s| input[*s].clone()).collect();
             let key = p.writer.rows.key(&found)?;
+            if !x.first_change(&key)? {
+                continue;
+            }
             if !p.distinct_rows {
                 if !seen.insert(key.clone()) {
                     continue;
@@ -541,7 +549,10 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                     .await?
                 {
                     Some(row) => row,
-                    None => continue,
+                    None => {
+                        x.lost_row()?;
+                        continue;
+                    }
                 }
             };
             if moved {

@@ -19,6 +19,7 @@
 
 pub mod batch;
 mod cascade;
+mod changes;
 mod dml;
 pub mod eval;
 mod fast;
@@ -90,6 +91,8 @@ pub(crate) struct State {
     work_tables: FxHashMap<usize, Vec<Batch>>,
     /// The part of `memory` that stays until the execution ends, in bytes.
     lasting: usize,
+    /// While a statement of several changes runs.
+    changes: Option<Box<changes::Changes>>,
     memory: Account,
     stats: Option<Vec<NodeStats>>,
     noted: cascade::Noted,
@@ -106,6 +109,7 @@ impl State {
             spools: FxHashMap::default(),
             work_tables: FxHashMap::default(),
             lasting: 0,
+            changes: None,
             memory,
             stats: None,
             noted: cascade::Noted::default(),
@@ -357,7 +361,9 @@ impl Cursor {
     /// 08P01 when one is missed.
     pub fn new(plan: Arc<Plan>, params: Vec<Datum>, memory: Account) -> Cursor {
         let progress = match &plan.kind {
-            PlanKind::Query { node, .. } => Progress::Query(Tree::new(plan.depth(), || Op::new(node))),
+            PlanKind::Query { node, .. } if plan.changes.is_empty() => {
+                Progress::Query(Tree::new(plan.depth(), || Op::new(node)))
+            }
             _ => Progress::Waiting,
         };
         let state = State::new(&plan, params, memory);
@@ -429,7 +435,7 @@ impl Cursor {
             }
             Progress::Changed { returning, .. } => returning.pop_front(),
             Progress::Waiting => {
-                let (rows, mut returning) = dml::run(&plan, &mut exec).await?;
+                let (rows, mut returning) = changes::run(&plan, &mut exec).await?;
                 let first = returning.pop_front();
                 self.progress = Progress::Changed { rows, returning };
                 first

@@ -97,6 +97,11 @@ impl Op {
         x: &'a mut Exec<'b>,
     ) -> BoxFuture<'a, Result<Option<Batch>, Error>> {
         Box::pin(async move {
+            if x.begin_reading() {
+                let batch = self.next(node, x).await;
+                x.end_reading();
+                return batch;
+            }
             x.pause(BATCH_WORK).await?;
             x.ensure_subs(&|f| node.exprs(f)).await?;
             if x.state.stats.is_none() {

@@ -150,6 +150,7 @@ impl ScanRun {
         row: RowRef<'_>,
         x: &mut Exec<'_>,
     ) -> Result<Option<Batch>, Error> {
+        x.before_scan(scan.table.oid);
         if !self.opened {
             self.open(scan, row, x)?;
         }

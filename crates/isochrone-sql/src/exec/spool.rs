@@ -81,6 +81,14 @@ fn enter(x: &mut Exec<'_>) -> usize {
     before
 }
 
+/// Makes these the rows of a WITH query. They are charged already.
+pub(super) fn fill(source: &Node, rows: impl IntoIterator<Item = Batch>, x: &mut Exec<'_>) {
+    let mut spool = Spool::take(source, x);
+    spool.input = None;
+    rows.into_iter().for_each(|batch| spool.rows.append(batch));
+    x.state.spools.insert(source.id, spool);
+}
+
 /// Some slots of a WITH query's rows from `at` on, which is advanced.
 pub(super) async fn read(
     source: &Node,

@@ -160,7 +160,8 @@ pub(super) fn rewrite(mut tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpa
                 rest.next();
             }
             (_, TABLE)
-                if after(";|(|)|as|union|intersect|except|all|explain")
+                if (after(";|(|)|as|union|intersect|except|all|explain")
+                    || after("_") && is(out.iter().nth_back(1), "into|."))
                     && ahead(&["_"])
                     && !ahead(&["from|union"]) =>
             {

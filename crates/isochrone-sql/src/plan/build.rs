@@ -75,6 +75,11 @@ pub(crate) fn reserve<'e>(exprs: impl Iterator<Item = &'e Expr>) -> Reserve {
 
 impl<'p, 'a> Planner<'p, 'a> {
     pub fn new(binder: &'p mut Binder<'a>) -> Self {
+        let mut used = BTreeSet::new();
+        for c in &binder.ctes {
+            note_used(&c.rel, &mut used);
+            used.extend(c.out.iter().map(|o| o.col));
+        }
         Planner {
             binder,
             ctes: Vec::new(),
@@ -83,7 +88,7 @@ impl<'p, 'a> Planner<'p, 'a> {
             repeated: false,
             locks: false,
             nodes: 0,
-            used: BTreeSet::new(),
+            used,
             peeked: BTreeSet::new(),
         }
     }
@@ -105,9 +110,6 @@ impl<'p, 'a> Planner<'p, 'a> {
     pub fn collect_used(&mut self, bound: &Bound) {
         let mut used = BTreeSet::new();
         let mut add_rel = |r: &Rel| note_used(r, &mut used);
-        for c in &self.binder.ctes {
-            add_rel(&c.rel);
-        }
         match bound {
             Bound::Query(q) => add_rel(&q.rel),
             Bound::Insert(i) => add_rel(&i.source),
@@ -148,10 +150,7 @@ impl<'p, 'a> Planner<'p, 'a> {
                 }
             });
         }
-        for c in &self.binder.ctes {
-            used.extend(c.out.iter().map(|o| o.col));
-        }
-        self.used = used;
+        self.used.extend(used);
     }
 
     /// Plans a WITH query; those before it are planned.

@@ -47,19 +47,21 @@ fn print(plan: &Plan, stats: Option<&[NodeStats]>) -> Vec<String> {
 fn lines(plan: &Plan, stats: Option<&[NodeStats]>) -> Vec<String> {
     let mut p =
         Printer { plan, stats, lines: Vec::new(), settings: Settings::default(), shown: BTreeSet::new() };
-    match &plan.kind {
-        PlanKind::Query { node, .. } => p.node(node, 0),
-        PlanKind::Insert(i) => {
-            p.line(0, format!("Insert on {}", i.writer.table.name));
-            p.node(&i.source, 1);
-        }
-        PlanKind::Update(u) => {
-            p.line(0, format!("Update on {}", u.writer.table.name));
-            p.node(&u.input, 1);
-        }
-        PlanKind::Delete(d) => {
-            p.line(0, format!("Delete on {}", d.writer.table.name));
-            p.node(&d.input, 1);
+    for kind in plan.changes.iter().map(|(_, kind)| kind).chain((!plan.is_merge).then_some(&plan.kind)) {
+        match kind {
+            PlanKind::Query { node, .. } => p.node(node, 0),
+            PlanKind::Insert(i) => {
+                p.line(0, format!("Insert on {}", i.writer.table.name));
+                p.node(&i.source, 1);
+            }
+            PlanKind::Update(u) => {
+                p.line(0, format!("Update on {}", u.writer.table.name));
+                p.node(&u.input, 1);
+            }
+            PlanKind::Delete(d) => {
+                p.line(0, format!("Delete on {}", d.writer.table.name));
+                p.node(&d.input, 1);
+            }
         }
     }
     p.lines

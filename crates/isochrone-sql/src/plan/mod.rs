@@ -57,6 +57,23 @@ pub enum PlanKind {
     Delete(Box<DeletePlan>),
 }
 
+impl PlanKind {
+    /// Oid of the table that it changes.
+    pub fn target(&self) -> Option<u32> {
+        self.writer().map(|w| w.table.oid)
+    }
+
+    /// How it writes that table.
+    pub fn writer(&self) -> Option<&crate::exec::table::TableWriter> {
+        match self {
+            PlanKind::Query { .. } => None,
+            PlanKind::Insert(p) => Some(&p.writer),
+            PlanKind::Update(p) => Some(&p.writer),
+            PlanKind::Delete(p) => Some(&p.writer),
+        }
+    }
+}
+
 /// The trees of a plan.
 #[derive(Debug)]
 pub struct PlanTree {
@@ -66,6 +83,10 @@ pub struct PlanTree {
     pub ctes: Vec<Option<Node>>,
     /// Subqueries of expressions by number.
     pub subs: Vec<SubPlan>,
+    /// Changes that run first, each with its number as a WITH query.
+    pub changes: Vec<(usize, PlanKind)>,
+    /// They are the clauses of a MERGE, and all that it does.
+    pub is_merge: bool,
 }
 
 /// A prepared statement: immutable, shared by all its executions.
@@ -131,6 +152,7 @@ impl Plan {
     /// The first word of the command tag.
     pub fn tag(&self) -> &'static str {
         match self.kind {
+            _ if self.is_merge => "MERGE",
             PlanKind::Query { .. } => "SELECT",
             PlanKind::Insert(_) => "INSERT",
             PlanKind::Update(_) => "UPDATE",
@@ -170,10 +192,45 @@ fn prepare_here(
     let bound = binder.statement(statement)?;
     let mut planner = build::Planner::new(binder);
     planner.collect_used(&bound);
+    let changes = std::mem::take(&mut planner.binder.changes);
+    changes.iter().for_each(|(_, change)| planner.collect_used(change));
     for id in 0..planner.cte_count() {
         planner.plan_cte(id)?;
     }
-    let (kind, columns, read_only) = match bound {
+    let changes = changes
+        .into_iter()
+        .map(|(id, change)| Ok((id, plan_part(&mut planner, change)?.0)))
+        .collect::<Result<Vec<_>, Error>>()?;
+    let (kind, columns) = plan_part(&mut planner, bound)?;
+    let is_merge = planner.binder.is_merge;
+    let columns = columns.filter(|_| !is_merge);
+    let read_only = kind.target().is_none() && changes.is_empty() && !planner.locks;
+    let build::Parts { ctes, subs, outers, nodes } = planner.finish();
+    let mut tables: Vec<u32> = binder.instances.iter().map(|(t, _)| t.oid).collect();
+    tables.extend(&binder.sequences);
+    tables.sort_unstable();
+    tables.dedup();
+    Ok(Arc::new(Plan {
+        tree: Tree::new(depth, || PlanTree { kind, ctes, subs, changes, is_merge }),
+        params: binder.param_types(),
+        columns,
+        outers,
+        nodes,
+        extra_bytes: crate::compile::bytes(),
+        read_only,
+        settings_dependent: binder.settings_dependent,
+        cascades: std::mem::take(&mut binder.cascades),
+        tables,
+        names: binder.cols.iter().map(|c| c.name.clone()).collect(),
+    }))
+}
+
+/// The plan of a query or a change, and the columns that it returns.
+fn plan_part(
+    planner: &mut build::Planner,
+    bound: Bound,
+) -> Result<(PlanKind, Option<Vec<OutputColumn>>), Error> {
+    Ok(match bound {
         Bound::Query(q) => {
             let columns = q
                 .out
@@ -190,37 +247,19 @@ fn prepare_here(
                 .collect();
             let node = planner.plan(q.rel, Vec::new(), &build::Hint::default())?;
             let slots = q.out.iter().map(|o| build::slot(&node.cols, o.col)).collect::<Result<_, _>>()?;
-            (PlanKind::Query { node: Box::new(node), slots }, Some(columns), !planner.locks)
+            (PlanKind::Query { node: Box::new(node), slots }, Some(columns))
         }
         Bound::Insert(i) => {
-            let columns = dml::returning_columns(&planner, i.returning.as_deref());
-            (PlanKind::Insert(Box::new(planner.insert(*i)?)), columns, false)
+            let columns = dml::returning_columns(planner, i.returning.as_deref());
+            (PlanKind::Insert(Box::new(planner.insert(*i)?)), columns)
         }
         Bound::Update(u) => {
-            let columns = dml::returning_columns(&planner, u.returning.as_deref());
-            (PlanKind::Update(Box::new(planner.update(*u)?)), columns, false)
+            let columns = dml::returning_columns(planner, u.returning.as_deref());
+            (PlanKind::Update(Box::new(planner.update(*u)?)), columns)
         }
         Bound::Delete(d) => {
-            let columns = dml::returning_columns(&planner, d.returning.as_deref());
-            (PlanKind::Delete(Box::new(planner.delete(*d)?)), columns, false)
+            let columns = dml::returning_columns(planner, d.returning.as_deref());
+            (PlanKind::Delete(Box::new(planner.delete(*d)?)), columns)
         }
-    };
-    let build::Parts { ctes, subs, outers, nodes } = planner.finish();
-    let mut tables: Vec<u32> = binder.instances.iter().map(|(t, _)| t.oid).collect();
-    tables.extend(&binder.sequences);
-    tables.sort_unstable();
-    tables.dedup();
-    Ok(Arc::new(Plan {
-        tree: Tree::new(depth, || PlanTree { kind, ctes, subs }),
-        params: binder.param_types(),
-        columns,
-        outers,
-        nodes,
-        extra_bytes: crate::compile::bytes(),
-        read_only,
-        settings_dependent: binder.settings_dependent,
-        cascades: std::mem::take(&mut binder.cascades),
-        tables,
-        names: binder.cols.iter().map(|c| c.name.clone()).collect(),
-    }))
+    })
 }

@@ -63,12 +63,7 @@ pub fn make_plan(
     settings: &Settings,
 ) -> Result<Arc<Planned>, Error> {
     let plan = plan::prepare(tree, text, view, declared, settings)?;
-    let writes = match &plan.kind {
-        PlanKind::Query { .. } => None,
-        PlanKind::Insert(p) => Some(p.writer.table.oid),
-        PlanKind::Update(p) => Some(p.writer.table.oid),
-        PlanKind::Delete(p) => Some(p.writer.table.oid),
-    };
+    let writes = plan.kind.target().or_else(|| plan.changes.first()?.1.target());
     // The parser's tree comes from the text without the clause.
     let as_of = as_of::find(text)?.map(|(as_of, _)| as_of);
     Ok(Arc::new(Planned { plan, writes, as_of }))
@@ -238,6 +233,7 @@ impl Session {
                 .with_hint("Commit first."));
             }
         }
+        txn.ddl.dirty.extend(planned.changes.iter().filter_map(|(_, change)| change.target()));
         if let Some(oid) = planned.writes {
             txn.ddl.dirty.insert(oid);
         }

@@ -42,6 +42,11 @@ async fn windows_and_groups() {
     as_recorded("windows").await;
 }
 
+#[tokio::test]
+async fn changes_in_with_and_merge() {
+    as_recorded("changes").await;
+}
+
 async fn numbers(statement_bytes: usize) -> Client {
     let mut c = Client::new(&database_with(
         Arc::new(FakeStore::default()),

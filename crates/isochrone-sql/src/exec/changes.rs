@@ -1,0 +1,128 @@
+//! Statements of several changes: those of WITH run in their order, then the main statement, all in the first call.
+//!
+//! Invariants
+//!   XC1  Scans see the tables as they were before the statement. Checks of keys see what it has written.
+//!   XC2  A row is updated or deleted once. A later change of WITH passes it by; in MERGE that is 21000.
+//!   XC3  Foreign keys act and are checked after the last change.
+//!
+//! A row that MERGE has waited for, and that its clause no longer applies to, is 40001.
+
+use std::collections::VecDeque;
+
+use isochrone_base::Key;
+use isochrone_txn::kv::Savepoint;
+use isochrone_types::{Error, SqlState};
+use rustc_hash::FxHashSet;
+
+use super::batch::Batch;
+use super::{Exec, ROW_BYTES, cascade, collect, dml, spool};
+use crate::plan::{Plan, PlanKind};
+
+/// What such a statement has done so far.
+pub(super) struct Changes {
+    before: Savepoint,
+    /// Oids of the tables whose scans could meet its writes.
+    tables: Vec<u32>,
+    /// Keys of the rows that it has updated or deleted.
+    rows: FxHashSet<Key>,
+    /// An operator is running, and whether the writes are hidden from it.
+    reading: Option<bool>,
+}
+
+/// Runs any changing statement: the count of its command tag, and its rows.
+pub(super) async fn run(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+    if plan.changes.is_empty() {
+        return dml::run(&plan.kind, x).await;
+    }
+    x.state.changes = Some(Box::new(Changes {
+        before: x.txn.savepoint(),
+        tables: Vec::new(),
+        rows: FxHashSet::default(),
+        reading: None,
+    }));
+    let (mut changed, mut noted) = (0, Vec::new());
+    for (id, kind) in &plan.changes {
+        let (count, rows) = Box::pin(part(kind, x)).await?;
+        changed += count;
+        noted.push((kind, std::mem::take(&mut x.state.noted)));
+        spool::fill(
+            plan.ctes[*id].as_ref().ok_or_else(|| Error::internal("a WITH query has no plan"))?,
+            rows,
+            x,
+        );
+    }
+    let (count, rows) = Box::pin(part(&plan.kind, x)).await?;
+    x.state.changes = None;
+    noted.push((&plan.kind, std::mem::take(&mut x.state.noted)));
+    for (kind, noted) in noted {
+        let Some(writer) = kind.writer() else { continue };
+        x.state.noted = noted;
+        cascade::finish(writer, x).await?;
+    }
+    Ok((if plan.is_merge { changed } else { count }, rows))
+}
+
+async fn part(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+    let written = |x: &mut Exec<'_>| x.state.changes.iter_mut().for_each(|c| c.tables.extend(kind.target()));
+    match kind {
+        PlanKind::Query { node, slots } => {
+            let rows: VecDeque<Batch> =
+                collect(node, x).await?.into_iter().map(|b| b.select(slots)).collect();
+            return Ok((rows.iter().map(|b| b.len() as u64).sum(), rows));
+        }
+        // Its own hiding of rows would end with ours.
+        PlanKind::Insert(_) => written(x),
+        _ => {}
+    }
+    let result = dml::run(kind, x).await;
+    written(x);
+    result
+}
+
+impl Exec<'_> {
+    /// True if this is the outermost operator of such a statement: [`Exec::end_reading`] follows its call.
+    pub(super) fn begin_reading(&mut self) -> bool {
+        self.state.changes.as_mut().filter(|c| c.reading.is_none()).map(|c| c.reading = Some(false)).is_some()
+    }
+
+    /// XC1. Hiding takes time for every write, so it is done once for a batch, and only if need be.
+    pub(super) fn before_scan(&mut self, table: u32) {
+        if let Some(c) = &mut self.state.changes
+            && c.reading == Some(false)
+            && c.tables.contains(&table)
+        {
+            c.reading = Some(true);
+            self.txn.hide(c.before);
+        }
+    }
+
+    pub(super) fn end_reading(&mut self) {
+        if self.state.changes.as_mut().and_then(|c| c.reading.take()) == Some(true) {
+            self.txn.show();
+        }
+    }
+
+    /// XC2: is the statement about to change this row for the first time?
+    pub(super) fn first_change(&mut self, key: &[u8]) -> Result<bool, Error> {
+        let Some(changes) = &mut self.state.changes else { return Ok(true) };
+        match changes.rows.insert(key.to_vec()) {
+            true => self.state.charge(key.len() + ROW_BYTES).map(|()| true),
+            false if self.plan.is_merge => Err(Error::new(
+                SqlState::CARDINALITY_VIOLATION,
+                "MERGE command cannot affect row a second time",
+            )),
+            false => Ok(false),
+        }
+    }
+
+    /// A row no longer qualifies after the wait for its lock.
+    pub(super) fn lost_row(&self) -> Result<(), Error> {
+        if self.plan.is_merge {
+            return Err(Error::new(
+                SqlState::SERIALIZATION_FAILURE,
+                "could not serialize access: a row changed while MERGE waited for it",
+            ));
+        }
+        Ok(())
+    }
+}
