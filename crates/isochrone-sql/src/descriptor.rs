@@ -6,9 +6,14 @@
 //! Keys of an index entry: `index_prefix(table id, index id)`, the index columns, then, unless the index is unique
 //! and no column is NULL, the primary key columns. Value: the primary key columns in key encoding.
 
+mod view;
+
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use isochrone_types::{Datum, Type};
+
+pub use view::{SourceColumn, ViewDescriptor, ViewSource};
 
 /// An identifier in quotes.
 pub fn quoted(name: &str) -> String {
@@ -263,6 +268,8 @@ pub struct TableDescriptor {
     pub next_index_id: u32,
     /// Rows, as ANALYZE or a load last counted them; 0: unknown. For the planner only.
     pub row_estimate: u64,
+    /// Of a view: its definition.
+    pub view: Option<Arc<ViewDescriptor>>,
 }
 
 impl TableDescriptor {
@@ -335,7 +342,7 @@ impl TableDescriptor {
 
     /// Has no primary key of its own.
     pub fn has_row_id(&self) -> bool {
-        self.columns.iter().any(|c| c.hidden && c.name == ROW_ID)
+        self.view.is_some() || self.columns.iter().any(|c| c.hidden && c.name == ROW_ID)
     }
 }
 

@@ -45,7 +45,7 @@ pub struct Parsed {
 
 /// Maps the parser's lines and columns to places in the text.
 pub(crate) struct Places<'a> {
-    text: &'a str,
+    pub text: &'a str,
 }
 
 impl<'a> Places<'a> {
@@ -109,6 +109,12 @@ pub(crate) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, TokenizerError>
     })?;
     tokens.dedup_by(|a, b| matches!((&a.token, &b.token), (Token::Whitespace(_), Token::Whitespace(_))));
     Ok(tokens)
+}
+
+/// Bytes of stack that the trees of a text need where it stands as a subquery.
+pub(crate) fn stack_bytes(text: &str) -> usize {
+    let tokens = Tokenizer::new(&Grammar, text).tokenize_with_location().unwrap_or_default();
+    depth::bytes(&operators::rewrite(tokens)).unwrap_or(TEXT_BYTES_MAX) + depth::LEVEL_BYTES
 }
 
 /// Cuts the text into tokens, and parses them on the stack that they need.

@@ -54,6 +54,9 @@ impl Binder<'_> {
             joins: Vec::new(),
         };
         let (table, cols, alias) = self.changed(&item(&m.table))?;
+        if self.through.is_some() {
+            return Err(Error::unsupported("MERGE into a view"));
+        }
         let target = Rel::Table { table: table.clone(), cols: cols.clone(), alias: alias.clone() };
         self.scopes.push(Scope { no_aggregates: Some("MERGE"), ..Scope::default() });
 

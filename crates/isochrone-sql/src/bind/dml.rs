@@ -100,7 +100,7 @@ impl Binder<'_> {
     fn target(&mut self, name: &ast::ObjectName) -> Result<Arc<TableDescriptor>, Error> {
         let table = Name::of(name)?;
         match self.catalog.relation(&table)? {
-            Some(Relation::Table(t)) => Ok(t),
+            Some(Relation::Table(t)) => self.target_table(t),
             Some(Relation::Virtual(_)) => Err(Error::new(
                 SqlState::INSUFFICIENT_PRIVILEGE,
                 format!("permission denied: \"{table}\" is a system catalog"),
@@ -114,6 +114,9 @@ impl Binder<'_> {
     }
 
     pub(super) fn position(&self, table: &TableDescriptor, name: &ast::Ident) -> Result<usize, Error> {
+        if let Some(view) = self.through(table) {
+            return view.position(name);
+        }
         let n = ident(name);
         table.position_of(&n).filter(|&p| !table.columns[p].hidden).ok_or_else(|| {
             let error = Error::new(
@@ -184,7 +187,8 @@ impl Binder<'_> {
         }
         let explicit = !targets.is_empty();
         if !explicit {
-            targets = (0..table.columns.len()).filter(|&p| !table.columns[p].hidden).collect();
+            let all = || (0..table.columns.len()).filter(|&p| !table.columns[p].hidden).collect();
+            targets = self.through(&table).map_or_else(all, |view| view.targets());
         }
         let (source, mut source_cols) = match &i.source {
             None => {
@@ -218,7 +222,7 @@ impl Binder<'_> {
         }
         let alias: Arc<str> = match &i.table_alias {
             Some(a) => ident(&a.alias).into(),
-            None => table.name.as_str().into(),
+            None => self.target_name(&table),
         };
         let checks = self.checks(&table, &cols)?;
         let conflict = match &i.on {
@@ -226,7 +230,7 @@ impl Binder<'_> {
             Some(OnInsert::OnConflict(c)) => Some(self.on_conflict(c, &table, &cols, &alias)?),
             Some(_) => return Err(Error::unsupported("ON DUPLICATE KEY UPDATE")),
         };
-        let mut entries = Self::table_entries(&table, &cols, &alias);
+        let mut entries = self.target_entries(&table, &cols, &alias);
         let xmax = self.new_col("xmax", Type::Int8);
         entries.extend(entries.first().cloned().map(|e| Entry {
             name: "xmax".into(),
@@ -372,8 +376,8 @@ impl Binder<'_> {
                     ));
                 }
                 let excluded = self.table_cols(table);
-                let mut entries = Self::table_entries(table, cols, alias);
-                entries.extend(Self::table_entries(table, &excluded, &"excluded".into()).into_iter().map(
+                let mut entries = self.target_entries(table, cols, alias);
+                entries.extend(self.target_entries(table, &excluded, &"excluded".into()).into_iter().map(
                     |mut e| {
                         e.bare = false;
                         e
@@ -466,7 +470,7 @@ impl Binder<'_> {
         let table = self.target(name)?;
         let cols = self.table_cols(&table);
         let alias: Arc<str> =
-            alias.as_ref().map_or_else(|| table.name.as_str().into(), |a| ident(&a.name).into());
+            alias.as_ref().map_or_else(|| self.target_name(&table), |a| ident(&a.name).into());
         Ok((table, cols, alias))
     }
 
@@ -478,7 +482,7 @@ impl Binder<'_> {
     ) -> Result<(Rel, Vec<Expr>), Error> {
         let (table, cols, alias) = target;
         let mut rel = Rel::Table { table: table.clone(), cols: cols.to_vec(), alias: alias.clone() };
-        let mut entries = Self::table_entries(table, cols, alias);
+        let mut entries = self.target_entries(table, cols, alias);
         if let Some(others) = others {
             let (right, more) = self.bind_from(others)?;
             check_aliases(&entries, &more)?;

@@ -185,8 +185,11 @@ impl Binder<'_> {
         let mut rel = joined(kind, lateral, l, r, on);
         if !projected.is_empty() {
             let mut seen = BTreeSet::new();
-            let mut exprs: Vec<_> =
-                outputs.into_iter().filter(|c| seen.insert(*c)).map(|c| (c, self.col_expr(c))).collect();
+            let mut exprs: Vec<_> = outputs
+                .into_iter()
+                .filter(|c| seen.insert(*c))
+                .map(|c| (c, Expr::col(c, self.cols[c as usize].ty)))
+                .collect();
             exprs.extend(projected);
             rel = Rel::Project { input: Box::new(rel), exprs };
         }
@@ -277,12 +280,17 @@ impl Binder<'_> {
             rename(&mut entries, alias)?;
             return Ok((query.rel, entries));
         }
+        let (table, source) = self.present_name(table)?;
+        self.note_place(&table, name, alias.is_some())?;
         match self.catalog.relation(&table)? {
             Some(Relation::Table(t)) => {
-                let cols = self.table_cols(&t);
-                let mut entries = Self::table_entries(&t, &cols, &shown);
+                let (rel, cols) = self.read(&t, &shown)?;
+                let mut entries = match source {
+                    Some(source) => self.source_entries(&source, &t, &cols, &shown),
+                    None => Self::table_entries(&t, &cols, &shown),
+                };
                 rename(&mut entries, alias)?;
-                Ok((Rel::Table { table: t, cols, alias: shown }, entries))
+                Ok((rel, entries))
             }
             Some(Relation::Virtual(t)) => {
                 let schema: Option<Arc<str>> = alias.is_none().then(|| t.schema().into());

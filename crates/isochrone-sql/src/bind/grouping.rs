@@ -78,7 +78,7 @@ impl Binder<'_> {
             return Ok(left);
         }
         let unions = left.iter().flat_map(|l| right.iter().map(move |r| l | r));
-        unions.map(|set| self.expands(set.len()).map(|()| set)).collect()
+        Ok(unions.inspect(|set| crate::compile::build(set.len())).collect())
     }
 
     fn grouping_sets(
@@ -118,7 +118,7 @@ impl Binder<'_> {
                 sets = self.product(sets, &[more, BTreeSet::new()])?;
             } else {
                 sets.insert(0, &sets[0] | &more);
-                self.expands(sets[0].len())?;
+                crate::compile::build(sets[0].len());
                 check_sets(sets.len())?;
             }
         }
@@ -191,7 +191,7 @@ impl Binder<'_> {
         let groupings = std::mem::take(&mut self.scope().groupings);
         let mut sets: Vec<GroupingSet> = Vec::new();
         if by.sets.len() > 1 {
-            self.expands(by.sets.len() * (keys.len() + groupings.len()))?;
+            crate::compile::build(by.sets.len() * (keys.len() + groupings.len()));
             // Only a primary key that is in every set determines its table's columns.
             let common = (0..written).filter(|i| by.sets.iter().all(|set| set.contains(i)));
             let mut common = common.map(|i| keys[i].clone()).collect();
@@ -296,10 +296,12 @@ impl Binder<'_> {
         if let Some(instance) = info.instance {
             let (table, cols) = &self.instances[instance];
             let covered = !table.has_row_id()
+                && !self.views.columns.contains(&col)
                 && table.primary.columns.iter().all(|(id, _)| {
                     table.position(*id).is_some_and(|p| keys.iter().any(|(c, _)| *c == cols[p]))
                 });
             if covered {
+                self.note_key(table.oid);
                 keys.push((col, self.col_expr(col)));
                 return Ok(());
             }

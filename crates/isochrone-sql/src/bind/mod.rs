@@ -5,6 +5,7 @@
 //! * `query` SELECT, set operations, ordering; `from` the FROM clause; `with`; `grouping`
 //! * `window` window functions; `sets` set-returning functions; `ordered_set` WITHIN GROUP
 //! * `dml` INSERT, UPDATE, DELETE
+//! * [`view`] reading views; [`view_target`] writing through them
 //! * `types` type names
 //!
 //! Invariants
@@ -27,6 +28,8 @@ mod query;
 mod rows;
 mod sets;
 pub mod types;
+pub mod view;
+pub mod view_target;
 mod waiting;
 mod window;
 mod with;
@@ -55,9 +58,6 @@ const TARGETS_MAX: usize = 1_664;
 
 /// Joins or WITH queries in a row that [`Depth::Shallow`] holds.
 const SHALLOW_ROW_MAX: usize = 12;
-
-/// Nodes that WITH queries, named windows and grouping sets may add to those of the text; more are 54001.
-const EXPANDED_MAX: usize = 500_000;
 
 /// A bound statement.
 pub enum Bound {
@@ -148,7 +148,7 @@ pub(crate) struct Scope {
     /// Calls of GROUPING, and their arguments.
     pub groupings: Vec<(ColId, Vec<Expr>)>,
     /// Functions returning sets that the select list called, inner ones first.
-    pub set_functions: Vec<(ColId, SetCall)>,
+    pub set_functions: Vec<(Vec<ColId>, SetCall)>,
     pub set_functions_allowed: bool,
     pub windows: window::Windows,
 }
@@ -176,8 +176,9 @@ pub struct Binder<'a> {
     cte_scope: Vec<(String, with::Source)>,
     /// WITH queries so far, shared or not.
     cte_count: usize,
-    /// Nodes that were copied where a name stands for a tree.
-    expanded: usize,
+    views: view::Views,
+    /// The view that the statement changes a table through.
+    through: Option<view_target::Through>,
     /// Tables by instance: descriptor and column ids.
     pub(crate) instances: Vec<(Arc<TableDescriptor>, Vec<ColId>)>,
     /// Oids of the sequences that it uses.
@@ -243,7 +244,8 @@ impl<'a> Binder<'a> {
             at_top: false,
             cte_scope: Vec::new(),
             cte_count: 0,
-            expanded: 0,
+            views: view::Views::default(),
+            through: None,
             instances: Vec::new(),
             sequences: Vec::new(),
             cascades: Vec::new(),
@@ -270,9 +272,9 @@ impl<'a> Binder<'a> {
                 }
                 _ => Ok(Bound::Query(self.query(q, false)?)),
             },
-            ast::Statement::Insert(i) => Ok(Bound::Insert(Box::new(self.insert(i)?))),
-            ast::Statement::Update(u) => Ok(Bound::Update(Box::new(self.update(u)?))),
-            ast::Statement::Delete(d) => Ok(Bound::Delete(Box::new(self.delete(d)?))),
+            ast::Statement::Insert(i) => self.change(|b| Ok(Bound::Insert(Box::new(b.insert(i)?)))),
+            ast::Statement::Update(u) => self.change(|b| Ok(Bound::Update(Box::new(b.update(u)?)))),
+            ast::Statement::Delete(d) => self.change(|b| Ok(Bound::Delete(Box::new(b.delete(d)?)))),
             ast::Statement::Merge(m) => self.merge(m),
             _ => Err(Error::unsupported("this statement")),
         }
@@ -290,6 +292,7 @@ impl<'a> Binder<'a> {
     }
 
     pub(crate) fn col_expr(&self, col: ColId) -> Expr {
+        self.note_column(col);
         Expr::col(col, self.cols[col as usize].ty)
     }
 
@@ -416,18 +419,12 @@ impl<'a> Binder<'a> {
         if others > SHALLOW_ROW_MAX { self.needs(Depth::Deep) } else { Ok(()) }
     }
 
-    /// Counts nodes that the text does not spell out.
-    fn expands(&mut self, nodes: usize) -> Result<(), Error> {
-        self.expanded += nodes;
-        if self.expanded > EXPANDED_MAX {
-            return Err(too_many(format!("the statement expands to more than {EXPANDED_MAX} nodes")));
-        }
-        self.settings.interrupt.check()
-    }
-
     /// The relation that a literal names (`regclass`): its oid.
     pub(crate) fn relation_oid(&self, text: &str) -> Result<u32, Error> {
         let name = Name::parse(text)?;
+        if self.stored.is_none() {
+            return self.catalog.oid(&self.present_name(name)?.0);
+        }
         if let (None, Some(Stored { schema: home, .. })) = (&name.schema, &self.stored)
             && let Ok(oid) = self.catalog.oid(&Name { schema: Some(home.clone()), ..name.clone() })
         {
@@ -490,6 +487,9 @@ impl<'a> Binder<'a> {
 
     /// The default of a column, as an expression of its type; NULL without one.
     pub(crate) fn default_of(&mut self, table: &TableDescriptor, position: usize) -> Result<Expr, Error> {
+        if let Some((view, position)) = self.through(table).and_then(|t| t.default_of(position)) {
+            return self.default_of(&view, position);
+        }
         let column = &table.columns[position];
         // A generated column is computed when its row is whole.
         match column.default.as_ref().filter(|_| column.generated != crate::descriptor::Generated::Stored) {

@@ -68,14 +68,6 @@ impl Binder<'_> {
         let keys = self.sort_keys(&f.within_group)?;
         let filter = f.filter.iter().map(|e| self.condition(e, "FILTER")).collect::<Result<Vec<_>, _>>()?;
         self.scope().in_aggregate = nested;
-        // Each of them is used up to three times.
-        let mut nodes = 0;
-        direct
-            .iter()
-            .chain(&filter)
-            .chain(keys.iter().map(|k| &k.expr))
-            .for_each(|e| e.visit(&mut |_| nodes += 2));
-        self.expands(nodes)?;
         let missing = no_function(name, direct.iter().chain(keys.iter().map(|k| &k.expr)));
         let value = match (name, direct.len(), keys.len()) {
             ("mode", 0, 1) | ("percentile_disc" | "percentile_cont", 1, 1) => {

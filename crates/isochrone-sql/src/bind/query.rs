@@ -727,7 +727,7 @@ impl Binder<'_> {
         if grouping {
             let group = group.unwrap_or_default();
             let early = super::sets::take_needed(&mut set_functions, group.keys.iter());
-            let local = own.iter().copied().chain(early.iter().map(|(col, _)| *col)).collect();
+            let local = own.iter().copied().chain(early.iter().flat_map(|(cols, _)| cols).copied()).collect();
             rel = self.expand_sets(rel, early)?;
             let mut above: Vec<&mut Expr> = having.iter_mut().chain(&mut distinct_on).collect();
             above.extend(items.iter_mut().map(|(_, e)| e));
@@ -766,7 +766,7 @@ impl Binder<'_> {
         }
         let project_first = distinct
             || !distinct_on.is_empty()
-            || (!order.is_empty() && items.iter().any(|(_, e)| e.is_volatile()));
+            || (!order.is_empty() && locks.is_empty() && items.iter().any(|(_, e)| e.is_volatile()));
         if project_first {
             let mut keys = Vec::new();
             for (k, item) in order {

@@ -28,22 +28,25 @@ pub(super) fn plain_arguments(f: &ast::Function) -> Result<Vec<&ast::Expr>, Erro
 
 /// Takes out the calls whose values the expressions need, directly or not.
 pub(super) fn take_needed<'e>(
-    calls: &mut Vec<(ColId, SetCall)>,
+    calls: &mut Vec<(Vec<ColId>, SetCall)>,
     exprs: impl Iterator<Item = &'e Expr>,
-) -> Vec<(ColId, SetCall)> {
+) -> Vec<(Vec<ColId>, SetCall)> {
     let mut needed = BTreeSet::new();
     exprs.for_each(|e| e.columns(&mut needed));
-    for (col, call) in calls.iter().rev() {
-        if needed.contains(col) {
+    for (cols, call) in calls.iter().rev() {
+        if cols.iter().any(|c| needed.contains(c)) {
             call.args.iter().for_each(|e| e.columns(&mut needed));
         }
     }
-    calls.extract_if(.., |(col, _)| needed.contains(col)).collect()
+    calls.extract_if(.., |(cols, _)| cols.iter().any(|c| needed.contains(c))).collect()
 }
 
 /// A set is computed before the select list, so no CASE can keep it from being.
-pub(super) fn refuse_conditional(calls: &[(ColId, SetCall)], items: &[(String, Expr)]) -> Result<(), Error> {
-    let cols: Vec<ColId> = calls.iter().map(|(col, _)| *col).collect();
+pub(super) fn refuse_conditional(
+    calls: &[(Vec<ColId>, SetCall)],
+    items: &[(String, Expr)],
+) -> Result<(), Error> {
+    let cols: Vec<ColId> = calls.iter().flat_map(|(cols, _)| cols).copied().collect();
     let conditional = |e: &Expr| match &e.kind {
         // NULLIF is a CASE whose test has all its operands.
         Kind::Case(whens, _)
@@ -87,31 +90,47 @@ impl Binder<'_> {
             return Err(not_allowed("here"));
         }
         let call = self.set_call(name, args)?;
-        let [(_, ty)] = columns(&call)[..] else {
-            return Err(Error::unsupported(format!("{name}, which returns several columns, outside FROM")));
-        };
+        let columns = columns(&call);
         let same = |other: &SetCall| {
             other.function.as_ref().is_some_and(|f| f.name == name) && other.args == call.args
         };
-        if let Some((col, _)) = self.scope().set_functions.iter().find(|(_, other)| same(other)) {
-            return Ok(Expr::col(*col, ty));
-        }
-        let col = self.new_col(name, ty);
-        self.scope().set_functions.push((col, call));
+        let known =
+            self.scope().set_functions.iter().find(|(_, other)| same(other)).map(|(cols, _)| cols.clone());
+        let cols = known.unwrap_or_else(|| {
+            let cols: Vec<ColId> = columns.iter().map(|(_, ty)| self.new_col(name, *ty)).collect();
+            self.scope().set_functions.push((cols.clone(), call));
+            cols
+        });
         check_list(self.scope().set_functions.len())?;
-        Ok(Expr::col(col, ty))
+        if let [col] = cols[..] {
+            return Ok(self.col_expr(col));
+        }
+        // Several columns are a row value, as those of a FROM item are.
+        let entries = columns
+            .iter()
+            .zip(cols)
+            .map(|((field, _), col)| Entry::derived(Some(&name.into()), field, col))
+            .collect();
+        self.with_entries(entries, "a row", |b| {
+            b.whole_row(name).ok_or_else(|| Error::internal("a function has columns"))
+        })
     }
 
     /// Joins each row with the sets that calls of the select list make of it.
-    pub(super) fn expand_sets(&mut self, mut rel: Rel, calls: Vec<(ColId, SetCall)>) -> Result<Rel, Error> {
+    pub(super) fn expand_sets(
+        &mut self,
+        mut rel: Rel,
+        calls: Vec<(Vec<ColId>, SetCall)>,
+    ) -> Result<Rel, Error> {
         let mut levels: Vec<(Vec<ColId>, Vec<SetCall>)> = Vec::new();
-        for (col, call) in calls {
+        for (cols, call) in calls {
             let level = levels
                 .iter()
                 .rposition(|(cols, _)| call.args.iter().any(|a| a.refers_to(cols)))
                 .map_or(0, |l| l + 1);
             levels.resize_with(levels.len().max(level + 1), Default::default);
-            levels[level].extend([(col, call)]);
+            levels[level].0.extend(cols);
+            levels[level].1.push(call);
         }
         for (cols, calls) in levels {
             self.one_more_join()?;

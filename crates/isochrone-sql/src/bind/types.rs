@@ -127,7 +127,7 @@ impl super::Binder<'_> {
     pub(crate) fn data_type(&self, t: &DataType) -> Result<Type, Error> {
         match (self.catalog.names(), &self.stored) {
             (None, _) => data_type(t),
-            (Some(names), None) => resolve_type(t, names),
+            (Some(names), None) => self.present_type(t, names),
             (Some(names), Some(stored)) => {
                 let path = [&stored.schema].into_iter().chain(&*names.path).cloned().collect();
                 resolve_type(t, &Names { path, ..names.clone() })

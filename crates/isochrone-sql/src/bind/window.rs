@@ -200,12 +200,6 @@ impl Binder<'_> {
         let Some((_, window)) = self.scope().windows.named.iter().find(|(n, _)| n == name).cloned() else {
             return Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("window \"{name}\" does not exist")));
         };
-        let offsets = window.frame.iter().flat_map(|f| &f.bounds).flatten().map(|b| &b.offset);
-        let mut nodes = 0;
-        for e in window.partition.iter().chain(window.order.iter().map(|k| &k.expr)).chain(offsets) {
-            e.visit(&mut |_| nodes += 1);
-        }
-        self.expands(nodes)?;
         Ok(window)
     }
 

@@ -173,7 +173,7 @@ impl Binder<'_> {
             }
             Source::Copied(query, read) => {
                 let (mut nodes, mut volatile) = (0, false);
-                query.rel.visit(&mut |_| nodes += 1);
+
                 query.rel.visit_rels(&mut |r| {
                     nodes += 1;
                     r.exprs(&mut |e| volatile = volatile || *read && e.is_volatile())
@@ -184,7 +184,7 @@ impl Binder<'_> {
                 *read = true;
                 let exprs = cols.into_iter().zip(query.out.iter().map(|o| Expr::col(o.col, o.ty))).collect();
                 let input = Box::new(query.rel.clone());
-                self.expands(nodes)?;
+                crate::compile::build(nodes);
                 Rel::Project { input, exprs }
             }
             Source::Misplaced(_) | Source::Silent | Source::Later => return Ok(None),

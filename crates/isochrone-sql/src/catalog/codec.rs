@@ -313,6 +313,7 @@ fn get_table(r: &mut Reader) -> Result<TableDescriptor, Error> {
         next_index_id: r.u32()?,
         row_estimate: r.u64()?,
         foreign_keys: Vec::new(),
+        view: None,
     })
 }
 
@@ -427,6 +428,7 @@ mod tests {
             next_index_id: 4,
             row_estimate: 12,
             foreign_keys: Vec::new(),
+            view: None,
         }
     }
 

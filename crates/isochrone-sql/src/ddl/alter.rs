@@ -101,6 +101,7 @@ pub(super) async fn run(ctx: &mut DdlContext<'_>, alter: &AlterTable) -> Result<
     let oid = lock(ctx, &name).await?;
     for operation in &alter.operations {
         let table = ctx.table(oid)?;
+        super::view::before_alter(ctx, &table, operation).await?;
         apply(ctx, &table, operation).await?;
     }
     Ok(tag)

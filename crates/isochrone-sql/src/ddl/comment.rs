@@ -65,7 +65,8 @@ pub async fn run(ctx: &mut DdlContext<'_>, comment: &Comment) -> Result<(), Erro
         }
         CommentOn::Relation(kind, name) => {
             match (kind.as_str(), ctx.find(name)?.ok_or_else(|| ctx.names().missing(name))?) {
-                ("table", Object::Table(oid)) | ("sequence", Object::Sequence(oid)) => (PG_CLASS, oid),
+                (kind, Object::Table(oid)) if ctx.table(oid)?.kind() == kind => (PG_CLASS, oid),
+                ("sequence", Object::Sequence(oid)) => (PG_CLASS, oid),
                 ("index", Object::Index(oid, id)) => {
                     let mut table = TableDescriptor::clone(&*ctx.table(oid)?);
                     table

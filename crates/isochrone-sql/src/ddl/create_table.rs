@@ -563,6 +563,7 @@ pub(super) async fn create_from_parts(
         next_index_id: 1,
         row_estimate: 0,
         foreign_keys: Vec::new(),
+        view: None,
     };
     for (i, c) in table.columns.iter_mut().enumerate() {
         c.id = i as u32 + 1;

@@ -37,6 +37,8 @@ pub(super) async fn run(
 ) -> Result<String, Error> {
     let word = match kind {
         ObjectType::Table => "table",
+        ObjectType::View => "view",
+        ObjectType::MaterializedView => "materialized view",
         ObjectType::Index => "index",
         ObjectType::Sequence => "sequence",
         ObjectType::Schema => return schema::drop(ctx, if_exists, names, cascade).await,
@@ -56,7 +58,7 @@ pub(super) async fn run(
             return Err(error);
         };
         match (kind, object) {
-            (ObjectType::Table, Object::Table(oid)) => relations.push(oid),
+            (_, Object::Table(oid)) if ctx.table(oid)?.kind() == word => relations.push(oid),
             (ObjectType::Index, Object::Index(oid, id)) => drop_index(ctx, oid, id, cascade).await?,
             (ObjectType::Sequence, Object::Sequence(oid)) => relations.push(oid),
             _ => {
@@ -87,7 +89,7 @@ fn sequence_users(ctx: &DdlContext<'_>) -> BTreeMap<u32, Vec<(u32, u32)>> {
 }
 
 pub(super) fn described(ctx: &DdlContext<'_>, oid: u32) -> String {
-    let kind = if ctx.catalog().sequence_by_oid(oid).is_some() { "sequence" } else { "table" };
+    let kind = ctx.table(oid).map_or("sequence", |t| t.kind());
     format!("{kind} {}", ctx.names().shown(oid).unwrap_or_default())
 }
 
@@ -97,7 +99,7 @@ pub(super) async fn drop_relations(
     relations: &[u32],
     cascade: bool,
 ) -> Result<(), Error> {
-    let going: BTreeSet<u32> = relations.iter().copied().collect();
+    let going: BTreeSet<u32> = super::view::with_dependents(ctx, relations, cascade)?;
     let mut sequences: Vec<(u32, u32)> = Vec::new();
     for &oid in &going {
         if ctx.catalog().sequence_by_oid(oid).is_some() {

@@ -177,6 +177,7 @@ pub(super) async fn alter(ctx: &mut DdlContext<'_>, alter: &ast::AlterType) -> R
         }
         AlterTypeOperation::RenameValue(rename) => {
             let at = position(&labels, &rename.from)?;
+            super::view::check_label(ctx, e.oid, &rename.from.value)?;
             labels[at].name = new_name(&labels, &rename.to)?;
             check_unmentioned(ctx, e.oid, &[rename.from.value.replace('\'', "''")])?;
         }
@@ -248,6 +249,7 @@ fn depended_on(what: &str, by: &str) -> Error {
 }
 
 async fn remove(ctx: &mut DdlContext<'_>, e: &EnumDescriptor, cascade: bool) -> Result<(), Error> {
+    super::view::before_drop_type(ctx, e.oid, &e.name, cascade).await?;
     while let Some((table, column)) = columns_of(ctx, e.oid).pop() {
         let dependent = format!("column {column} of table {}", table.name);
         if !cascade {

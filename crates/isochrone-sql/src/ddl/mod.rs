@@ -17,7 +17,7 @@
 //!   D2  The overlay and the rows written say the same.
 //!
 //! Not supported, and refused by name (0A000): inheritance, partitions, temporary tables, deferrable
-//! unique keys, exclusion constraints, views, types, functions, triggers.
+//! unique keys, exclusion constraints, types, functions, triggers.
 
 mod alter;
 mod builds;
@@ -36,6 +36,7 @@ mod rewrite;
 mod schema;
 mod sequence;
 pub mod stored;
+pub mod view;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -254,7 +255,12 @@ impl DdlContext<'_> {
     }
 
     /// Writes a table's descriptor (D2).
-    pub(crate) fn put_table(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
+    pub(crate) fn put_table(&mut self, table: TableDescriptor) -> Result<(), Error> {
+        view::check_change(self, &table)?;
+        self.write_table(table)
+    }
+
+    fn write_table(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
         enums::check_columns(self, &table)?;
         let precise = |t: Type| {
             matches!(

@@ -63,8 +63,12 @@ pub async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterRelation) -> Result<St
                 _ => Err(Error::syntax("an index is in the schema of its table")),
             };
         }
-        Object::Sequence(oid) => oid,
-        Object::Table(oid) if alter.kind == "TABLE" => oid,
+        Object::Sequence(oid) if !alter.kind.ends_with("VIEW") => oid,
+        Object::Table(oid)
+            if alter.kind == "TABLE" || alter.kind.eq_ignore_ascii_case(ctx.table(oid)?.kind()) =>
+        {
+            oid
+        }
         _ => {
             let message = format!("\"{}\" is not a {}", name.name, alter.kind.to_lowercase());
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));

@@ -19,7 +19,7 @@ use crate::pg_catalog::quote_ident;
 const TAKE_RELATION: [&str; 3] = ["nextval", "currval", "setval"];
 
 /// The text with every literal that names a relation replaced by what `f` makes of it; `None` leaves it.
-fn map_relations(
+pub(crate) fn map_relations(
     text: &str,
     mut f: impl FnMut(&str) -> Result<Option<String>, Error>,
 ) -> Result<String, Error> {

@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 
 use isochrone_base::Key;
-use isochrone_txn::kv::Savepoint;
+use isochrone_txn::kv::{BoxFuture, Savepoint};
 use isochrone_types::{Error, SqlState};
 use rustc_hash::FxHashSet;
 
@@ -30,10 +30,14 @@ pub(super) struct Changes {
 }
 
 /// Runs any changing statement: the count of its command tag, and its rows.
-pub(super) async fn run(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
-    if plan.changes.is_empty() {
-        return dml::run(&plan.kind, x).await;
-    }
+pub(super) fn run<'a>(
+    plan: &'a Plan,
+    x: &'a mut Exec<'_>,
+) -> BoxFuture<'a, Result<(u64, VecDeque<Batch>), Error>> {
+    if plan.changes.is_empty() { Box::pin(dml::run(&plan.kind, x)) } else { Box::pin(several(plan, x)) }
+}
+
+async fn several(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
     x.state.changes = Some(Box::new(Changes {
         before: x.txn.savepoint(),
         tables: Vec::new(),

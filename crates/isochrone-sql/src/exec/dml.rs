@@ -113,6 +113,11 @@ pub(crate) fn check_row(
     }
     for (name, e) in checks {
         if eval(e, RowRef::Slice(row), &x.cx())?.as_bool() == Some(false) {
+            if let Some(view) = name.strip_prefix(crate::bind::view_target::CHECK_OPTION) {
+                let message = format!("new row violates check option for view \"{view}\"");
+                return Err(Error::new(SqlState::WITH_CHECK_OPTION_VIOLATION, message)
+                    .with_detail(failing_row(row, table, x)));
+            }
             return Err(Error::new(
                 SqlState::CHECK_VIOLATION,
                 format!("new row for relation \"{}\" violates check constraint \"{name}\"", table.name),

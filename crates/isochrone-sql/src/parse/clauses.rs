@@ -7,6 +7,7 @@
 //! | `GROUP BY DISTINCT a` | [`DISTINCT`] as the first key |
 //! | `OVER (w .. EXCLUDE TIES)` | a mark before the window's name ([`window_name`]) |
 //! | `FETCH FIRST (n) ROWS` | `LIMIT (n) FETCH FIRST ROWS` |
+//! | `CREATE TABLE t (a) AS` | a column of type `unknown`: the query gives it another |
 //! | `TABLE t` | `SELECT * FROM t` |
 //!
 //! Marks begin with a control character, as those of [`crate::parse_locks`] do. SEARCH and CYCLE are 0A000.
@@ -98,6 +99,20 @@ pub(super) fn rewrite(mut tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpa
                     || ahead(&["cycle", "_", "set|,"]) && !ahead(&["cycle", "from"])
                 {
                     return Err(Error::unsupported("SEARCH or CYCLE in a WITH query"));
+                }
+                let names =
+                    || out[start..].iter().zip(["_", ","].iter().cycle()).all(|(t, p)| is(Some(t), p));
+                if open.len() == 1
+                    && ahead(&["as"])
+                    && is(out.first(), "create")
+                    && out.iter().take(3).any(|t| is(Some(t), "table"))
+                    && !out.iter().any(|t| is(Some(t), "as"))
+                    && names()
+                {
+                    for t in out.split_off(start) {
+                        let ty = (t.token != Token::Comma).then(|| word("unknown"));
+                        out.extend([t].into_iter().chain(ty));
+                    }
                 }
                 open.pop();
                 out.push(put(Token::RParen));

@@ -19,7 +19,7 @@ use super::operators::{ends_expression, ends_operand};
 use crate::stack::{Depth, SHALLOW_BYTES, TEXT_BYTES_MAX};
 
 /// Stack for a bracket, CASE or prefix operator and what may stand in it, a subquery for one.
-const LEVEL_BYTES: usize = 96 << 10;
+pub(super) const LEVEL_BYTES: usize = 96 << 10;
 /// Stack for a joined table or a set operation.
 const TABLE_BYTES: usize = 32 << 10;
 /// Stack for an operator of a row.
@@ -121,6 +121,11 @@ fn is_infix(keyword: Keyword) -> bool {
 
 /// Where the statement's trees need a stack of their own, or [`TooDeep`].
 pub(super) fn measure(tokens: &[TokenWithSpan]) -> Result<Depth, TooDeep> {
+    Ok(if bytes(tokens)? > SHALLOW_BYTES { Depth::Deep } else { Depth::Shallow })
+}
+
+/// Bytes of stack that its trees need.
+pub(super) fn bytes(tokens: &[TokenWithSpan]) -> Result<usize, TooDeep> {
     let mut levels = vec![Level::default()];
     // Bytes of the levels around the innermost one.
     let mut around = 0;
@@ -208,7 +213,7 @@ pub(super) fn measure(tokens: &[TokenWithSpan]) -> Result<Depth, TooDeep> {
             return Err(TooDeep { token: i, message: message.to_owned() });
         }
     }
-    Ok(if deepest > SHALLOW_BYTES { Depth::Deep } else { Depth::Shallow })
+    Ok(deepest)
 }
 
 /// Ends the innermost level; was it a CASE?

@@ -303,8 +303,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             found(vec![Text], ty, true, false, Arc::new(call))
         }
         (
-            "pg_get_viewdef"
-            | "pg_get_ruledef"
+            "pg_get_ruledef"
             | "pg_get_triggerdef"
             | "pg_get_functiondef"
             | "pg_get_statisticsobjdef_columns"
@@ -315,9 +314,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             | "pg_get_function_identity_arguments",
             1,
         ) => constant(vec![Oid], Text, Datum::Null),
-        ("pg_get_viewdef" | "pg_get_triggerdef" | "pg_get_ruledef", 2) => {
-            constant(vec![Oid, Bool], Text, Datum::Null)
-        }
+        ("pg_get_triggerdef" | "pg_get_ruledef", 2) => constant(vec![Oid, Bool], Text, Datum::Null),
         ("pg_stat_get_numscans" | "pg_stat_get_live_tuples", 1) => constant(vec![Oid], Int8, Datum::Int8(0)),
         ("pg_my_temp_schema", 0) => constant(vec![], Oid, Datum::Oid(0)),
         ("pg_is_other_temp_schema", 1) => constant(vec![Oid], Bool, Datum::Bool(false)),
@@ -338,6 +335,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             f.function.stable = false;
             Some(f)
         }
+        ("pg_get_viewdef", 1 | 2) => super::views::get_viewdef(args, names),
         ("row_security_active", 1) => constant(vec![Oid], Bool, Datum::Bool(false)),
         _ => super::definitions::find(name, n, names, shared)
             .or_else(|| super::privileges::find(name, args, names, shared)),

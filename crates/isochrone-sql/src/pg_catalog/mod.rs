@@ -19,6 +19,7 @@ mod rows;
 pub mod sequence;
 mod tables;
 pub(crate) mod types;
+mod views;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -150,6 +150,7 @@ pub(super) fn pg_class(s: &Source) -> Rows {
             n,
             table.checks.len(),
         );
+        super::views::amend_class(&mut row, table);
         // Tools look for foreign keys only where there are triggers, as PostgreSQL makes them of those.
         row[RELHASTRIGGERS] =
             b(!table.foreign_keys.is_empty() || s.names.snapshot.referring(table.oid).next().is_some());
@@ -544,6 +545,7 @@ pub(super) fn pg_tables(s: &Source) -> Rows {
         .names
         .snapshot
         .tables()
+        .filter(|x| x.view.is_none())
         .map(|x| {
             let has = x.named_indexes().next().is_some();
             vec![t(&x.schema), t(&x.name), owner(s), NULL, b(has), b(false), b(false), b(false)]
@@ -708,12 +710,17 @@ pub(super) fn pg_tablespace(_: &Source) -> Rows {
 }
 
 pub(super) fn pg_depend(s: &Source) -> Rows {
-    Ok(constraints::dependencies(s))
+    Ok([constraints::dependencies(s), super::views::dependencies(s)].concat())
 }
 
 /// Statistics views name their objects; counters that are not kept are NULL.
 pub(super) fn table_statistics(s: &Source) -> Rows {
-    Ok(s.names.snapshot.tables().map(|x| vec![o(x.oid), t(&x.schema), t(&x.name)]).collect())
+    Ok(s.names
+        .snapshot
+        .tables()
+        .filter(|x| x.plain_view().is_none())
+        .map(|x| vec![o(x.oid), t(&x.schema), t(&x.name)])
+        .collect())
 }
 
 pub(super) fn index_statistics(s: &Source) -> Rows {
@@ -775,8 +782,13 @@ pub(super) fn info_tables(s: &Source) -> Rows {
             NULL,
         ]
     };
-    let mut out: Vec<Vec<Datum>> =
-        s.names.snapshot.tables().map(|x| row(&x.schema, &x.name, "BASE TABLE")).collect();
+    let mut out: Vec<Vec<Datum>> = s
+        .names
+        .snapshot
+        .tables()
+        .filter(|x| x.kind() != "materialized view")
+        .map(|x| row(&x.schema, &x.name, if x.view.is_some() { "VIEW" } else { "BASE TABLE" }))
+        .collect();
     out.extend(
         s.names.db.virtual_tables().all().map(|v: &std::sync::Arc<Computed>| row(v.schema, v.name, "VIEW")),
     );

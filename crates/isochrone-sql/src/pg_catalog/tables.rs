@@ -10,6 +10,7 @@ use isochrone_types::Type;
 
 use super::constraints as c;
 use super::rows as r;
+use super::views as v;
 use super::{Computed, MakeRows, Rows, Source};
 use crate::descriptor::ColumnDescriptor;
 
@@ -97,6 +98,25 @@ const TABLES: &[(&str, &str, &str, MakeRows)] = &[
         "attrelid oid, attname name, atttypid oid, attstattarget int4, attlen int2, attnum int2, attndims int4, attcacheoff int4, atttypmod int4, attbyval bool, attalign char, attstorage char, attcompression char, attnotnull bool, atthasdef bool, atthasmissing bool, attidentity char, attgenerated char, attisdropped bool, attislocal bool, attinhcount int4, attcollation oid, attacl text[], attoptions text[], attfdwoptions text[], attmissingval text",
         now!(r::pg_attribute),
     ),
+    (PG, "pg_views", "schemaname name, viewname name, viewowner name, definition text", now!(v::pg_views)),
+    (
+        PG,
+        "pg_matviews",
+        "schemaname name, matviewname name, matviewowner name, hasindexes bool, ispopulated bool, definition text",
+        now!(v::pg_matviews),
+    ),
+    (
+        PG,
+        "pg_rewrite",
+        "oid oid, rulename name, ev_class oid, ev_type char, ev_enabled char, is_instead bool",
+        now!(v::pg_rewrite),
+    ),
+    (
+        INFO,
+        "views",
+        "table_catalog name, table_schema name, table_name name, check_option text, is_updatable text, is_insertable_into text, is_trigger_updatable text, is_trigger_deletable text, is_trigger_insertable_into text, view_definition text",
+        now!(v::info_views),
+    ),
     (PG, "pg_attrdef", "oid oid, adrelid oid, adnum int2, adbin text", now!(r::pg_attrdef)),
     (
         PG,
@@ -178,13 +198,6 @@ const TABLES: &[(&str, &str, &str, MakeRows)] = &[
         "oid oid, spcname name, spcowner oid, spcacl text[], spcoptions text[]",
         now!(r::pg_tablespace),
     ),
-    (PG, "pg_views", "schemaname name, viewname name, viewowner name, definition text", empty),
-    (
-        PG,
-        "pg_matviews",
-        "schemaname name, matviewname name, matviewowner name, tablespace name, hasindexes bool, ispopulated bool, definition text",
-        empty,
-    ),
     (
         PG,
         "pg_proc",
@@ -208,12 +221,6 @@ const TABLES: &[(&str, &str, &str, MakeRows)] = &[
         "pg_depend",
         "classid oid, objid oid, objsubid int4, refclassid oid, refobjid oid, refobjsubid int4, deptype char",
         now!(r::pg_depend),
-    ),
-    (
-        PG,
-        "pg_rewrite",
-        "oid oid, rulename name, ev_class oid, ev_type char, ev_enabled char, is_instead bool, ev_qual text, ev_action text",
-        empty,
     ),
     (
         PG,
@@ -304,12 +311,6 @@ const TABLES: &[(&str, &str, &str, MakeRows)] = &[
         "sequences",
         "sequence_catalog name, sequence_schema name, sequence_name name, data_type text, start_value text, minimum_value text, maximum_value text, increment text, cycle_option text",
         now!(r::info_sequences),
-    ),
-    (
-        INFO,
-        "views",
-        "table_catalog name, table_schema name, table_name name, view_definition text, check_option text, is_updatable text",
-        empty,
     ),
     (
         OWN,

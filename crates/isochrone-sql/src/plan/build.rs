@@ -17,6 +17,9 @@ use crate::parse_locks::RowWait;
 /// Rows of a table whose size is unknown.
 pub(crate) const ROWS_UNKNOWN: f64 = 1000.0;
 
+/// Nodes by which a predicate may grow when it moves below a projection; it could double at each one.
+const COPIED_MAX: usize = 256;
+
 /// What the consumer of a node would like.
 #[derive(Clone, Default)]
 pub(crate) struct Hint {
@@ -248,7 +251,18 @@ impl<'p, 'a> Planner<'p, 'a> {
                 for p in predicates {
                     let mut cols = BTreeSet::new();
                     p.columns(&mut cols);
+                    let mut copied = 0;
+                    p.visit(&mut |e| {
+                        if let Kind::Col(c) = e.kind
+                            && copied <= COPIED_MAX
+                        {
+                            exprs.iter().filter(|(x, _)| *x == c).for_each(|(_, value)| {
+                                value.children(&mut |e| e.visit(&mut |_| copied += 1))
+                            });
+                        }
+                    });
                     let movable = !p.has_subquery()
+                        && copied <= COPIED_MAX
                         && exprs
                             .iter()
                             .filter(|(c, _)| cols.contains(c))

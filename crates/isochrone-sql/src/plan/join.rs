@@ -436,7 +436,7 @@ fn equates(p: &Expr, left: &[ColId], right: &[ColId]) -> bool {
 }
 
 /// How many relations [`flatten`] could find at most.
-fn relations(rel: &Rel) -> usize {
+pub(crate) fn relations(rel: &Rel) -> usize {
     match rel {
         Rel::Join { left, right, .. } => relations(left) + relations(right),
         Rel::Filter { input, .. } => relations(input),

@@ -37,6 +37,7 @@ use crate::stack::{Depth, Tree};
 pub use cascade::Cascade;
 pub use dml::{ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, UpdatePlan};
 pub use explain::{NodeStats, explain, explain_analyze};
+pub(crate) use join::relations;
 use node::{Node, SubPlan};
 
 /// What a plan does at the top.

@@ -78,6 +78,12 @@ impl Session {
             return Err(Error::syntax("a query cannot be copied into"));
         };
         let table = self.table_named(name)?;
+        if table.view.is_some() {
+            return Err(Error::new(
+                SqlState::WRONG_OBJECT_TYPE,
+                format!("cannot copy to {} \"{}\"", table.kind(), table.name),
+            ));
+        }
         let names = copied_columns(&table, names)?;
         for (i, n) in names.iter().enumerate() {
             if names[..i].contains(n) {

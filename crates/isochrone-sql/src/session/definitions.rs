@@ -304,6 +304,7 @@ pub(super) fn comment(t: &mut Tokens) -> Result<Comment, Error> {
     let kind = t.ident()?;
     let on = match kind.as_str() {
         "table" | "index" | "sequence" | "view" => CommentOn::Relation(kind, t.name()?),
+        "materialized" if t.eat(&["view"]) => CommentOn::Relation("materialized view".to_owned(), t.name()?),
         "schema" => CommentOn::Schema(t.ident()?),
         "extension" => CommentOn::Extension(t.ident()?),
         "column" => {

@@ -325,7 +325,7 @@ impl Session {
         }
     }
 
-    async fn run_whole(
+    pub(super) async fn run_whole(
         &mut self,
         planned: &Planned,
         params: Vec<Datum>,

@@ -32,6 +32,7 @@ mod statement;
 mod tables;
 mod transaction;
 pub mod utility;
+mod views;
 
 #[cfg(test)]
 mod tests;

@@ -100,7 +100,10 @@ impl Session {
         let cancel = self.cancel.clone();
         let work = self.run_attempts(portal, &prepared, statement, rows_max, last, sink);
         let result = cancel.guard(work).await;
-        if result.is_err() && matches!(statement, Statement::Ddl(_)) && self.status == TxnStatus::Idle {
+        if result.is_err()
+            && matches!(statement, Statement::Ddl(_) | Statement::View(_))
+            && self.status == TxnStatus::Idle
+        {
             self.abandon();
             self.clean_up().await;
         }
@@ -301,6 +304,10 @@ impl Session {
                     ));
                 }
                 self.with_ddl(Job::Database(statement)).await.map(|made| Outcome::Complete(made.tag()))
+            }
+            Statement::View(view) => {
+                let work: isochrone_txn::kv::BoxFuture<'_, _> = Box::pin(self.run_view(view));
+                work.await.map(Outcome::Complete)
             }
             Statement::AlterRelation(alter) => {
                 self.with_ddl(Job::AlterRelation(alter)).await.map(|made| Outcome::Complete(made.tag()))
@@ -913,6 +920,7 @@ pub(super) enum Job<'a> {
     Lock(&'a Name),
     Database(&'a ddl::DatabaseStatement),
     AlterRelation(&'a ddl::AlterRelation),
+    View(&'a ddl::view::ViewStatement),
 }
 
 /// What a [`Job`] gives.
@@ -934,6 +942,7 @@ impl Job<'_> {
             Job::Lock(_) => "LOCK TABLE".to_string(),
             Job::RowEstimate(..) => "ANALYZE".to_string(),
             Job::Database(statement) => statement.tag().to_string(),
+            Job::View(view) => view.tag.to_string(),
             Job::AlterRelation(alter) => format!("ALTER {}", alter.kind),
         }
     }
@@ -951,6 +960,7 @@ impl Job<'_> {
                 ddl::abandon_index(ctx, online).await?;
                 Made::Nothing
             }
+            Job::View(view) => Made::Table(ddl::view::run(ctx, view).await?),
             Job::AlterRelation(alter) => Made::Tag(ddl::alter_relation(ctx, alter).await?),
             Job::Database(statement) => Made::Tag(ddl::run_database(ctx, statement).await?),
             Job::Comment(comment) => ddl::comment(ctx, comment).await.map(|()| Made::Nothing)?,
@@ -997,6 +1007,7 @@ fn retryable(statement: &Statement, alone: bool) -> bool {
         Statement::Ddl(_)
             | Statement::Database(_)
             | Statement::AlterRelation(_)
+            | Statement::View(_)
             | Statement::Comment(_)
             | Statement::Lock(_)
             | Statement::Copy(_)

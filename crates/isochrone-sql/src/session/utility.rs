@@ -140,6 +140,8 @@ pub enum Statement {
     SetConstraints(Vec<Name>, bool),
     /// LOCK TABLE.
     Lock(super::tables::LockTables),
+    /// CREATE, ALTER and REFRESH of views.
+    View(Box<crate::ddl::view::ViewStatement>),
     /// ALTER DATABASE .. SET, RESET.
     AlterDatabase {
         /// The database.
@@ -329,7 +331,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    fn end(&self) -> Result<(), Error> {
+    pub(super) fn end(&self) -> Result<(), Error> {
         if self.at == self.tokens.len() { Ok(()) } else { Err(self.unexpected()) }
     }
 
@@ -401,7 +403,7 @@ impl<'a> Tokens<'a> {
     }
 
     /// The rest of the text from the next token on.
-    fn rest(&mut self) -> Result<String, Error> {
+    pub(super) fn rest(&mut self) -> Result<String, Error> {
         if self.at == self.tokens.len() {
             return Err(self.unexpected());
         }
@@ -451,6 +453,12 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
         };
     }
     let word = script::first_word(text);
+    if ["create", "alter", "drop", "refresh"].contains(&word.as_str())
+        && has_word(text, "view")
+        && let Some(statement) = super::views::parse(text)?
+    {
+        return Ok(statement);
+    }
     let by_hand = matches!(
         word.as_str(),
         "begin"
@@ -662,14 +670,14 @@ fn unsupported_object(text: &str) -> Option<String> {
     }
     let what = match object.as_str() {
         "temp" | "temporary" => "temporary tables".to_string(),
-        "materialized" => format!("{} MATERIALIZED VIEW", verb.to_uppercase()),
+
         "foreign" | "text" | "event" | "access" | "user" | "default" | "operator" => {
             format!("{} {} {}", verb.to_uppercase(), object.to_uppercase(), second.to_uppercase())
         }
-        "view" | "type" | "domain" | "function" | "procedure" | "trigger" | "extension" | "role"
-        | "database" | "rule" | "policy" | "publication" | "subscription" | "aggregate" | "cast"
-        | "collation" | "conversion" | "language" | "server" | "statistics" | "tablespace" | "transform"
-        | "group" | "routine" | "constraint" | "trusted" => {
+        "type" | "domain" | "function" | "procedure" | "trigger" | "extension" | "role" | "database"
+        | "rule" | "policy" | "publication" | "subscription" | "aggregate" | "cast" | "collation"
+        | "conversion" | "language" | "server" | "statistics" | "tablespace" | "transform" | "group"
+        | "routine" | "constraint" | "trusted" => {
             format!("{} {}", verb.to_uppercase(), object.to_uppercase())
         }
         _ => return None,
@@ -734,7 +742,7 @@ fn order_sequence_options(text: &str) -> Option<String> {
 }
 
 /// Through the parser.
-fn parse_full(text: &str) -> Result<Statement, Error> {
+pub(super) fn parse_full(text: &str) -> Result<Statement, Error> {
     let ordered = order_sequence_options(text);
     let mut parsed = parse::parse(ordered.as_deref().unwrap_or(text))?;
     let statement = match parsed.len() {

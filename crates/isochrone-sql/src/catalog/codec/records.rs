@@ -7,13 +7,15 @@ use isochrone_base::codec::{DecodeError, Reader, put_u64};
 
 use super::{get_opt_str, get_str, get_type, put_opt_str, put_str, put_type};
 use crate::descriptor::{
-    ForeignKeyDescriptor, Generated, IndexDescriptor, KeyOptions, ReferentialAction, TableDescriptor,
+    ForeignKeyDescriptor, Generated, IndexDescriptor, KeyOptions, ReferentialAction, SourceColumn,
+    TableDescriptor, ViewDescriptor, ViewSource,
 };
 
 const COLUMN: u8 = 1;
 const INDEX: u8 = 2;
 const CHECK: u8 = 3;
 const FOREIGN_KEY: u8 = 4;
+const VIEW: u8 = 16;
 
 /// By their stored numbers.
 const GENERATED: [Generated; 4] =
@@ -79,6 +81,9 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
             put_opt_str(out, check.comment.as_deref());
         });
     }
+    if let Some(view) = &table.view {
+        record(VIEW, 0, &|out| put_view(out, view));
+    }
     for (n, key) in table.foreign_keys.iter().enumerate() {
         record(FOREIGN_KEY, n, &|out| put_foreign_key(out, key));
     }
@@ -102,10 +107,75 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
                 check.comment = get_opt_str(r)?;
             }
             (FOREIGN_KEY, n) if n == table.foreign_keys.len() => table.foreign_keys.push(get_foreign_key(r)?),
+            (VIEW, 0) => table.view = Some(get_view(r)?.into()),
             _ => return Err(misplaced()),
         }
     }
     Ok(table)
+}
+
+fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
+    put_u64(out, items.len() as u64);
+    items.iter().for_each(|item| put(out, item));
+}
+
+fn get_list<T>(
+    r: &mut Reader,
+    get: impl Fn(&mut Reader) -> Result<T, DecodeError>,
+) -> Result<Vec<T>, DecodeError> {
+    (0..r.count(1)?).map(|_| get(r)).collect()
+}
+
+fn put_view(out: &mut Vec<u8>, view: &ViewDescriptor) {
+    put_flags(out, [view.materialized, view.unpopulated]);
+    put_str(out, &view.query);
+    put_list(out, &view.outputs, |out, name| put_str(out, name));
+    put_list(out, &view.options, |out, (name, value)| {
+        put_str(out, name);
+        put_str(out, value);
+    });
+    put_list(out, &view.sources, |out, source| {
+        put_flags(out, [source.qualified, source.needs_key]);
+        put_str(out, &source.schema);
+        put_str(out, &source.name);
+        put_u64(out, source.oid.into());
+        put_list(out, &source.columns, |out, c| {
+            put_u64(out, c.id.into());
+            put_str(out, &c.name);
+            put_flags(out, [c.used]);
+        });
+        put_list(out, &source.places, |out, &(start, end, aliased)| {
+            put_u64(out, start.into());
+            put_u64(out, end.into());
+            put_flags(out, [aliased]);
+        });
+    });
+}
+
+fn get_view(r: &mut Reader) -> Result<ViewDescriptor, DecodeError> {
+    let source = |r: &mut Reader| {
+        let [qualified, needs_key] = get_flags(r)?;
+        Ok(ViewSource {
+            qualified,
+            needs_key,
+            schema: get_str(r)?,
+            name: get_str(r)?,
+            oid: r.u32()?,
+            columns: get_list(r, |r| {
+                Ok(SourceColumn { id: r.u32()?, name: get_str(r)?, used: get_flags(r)? == [true] })
+            })?,
+            places: get_list(r, |r| Ok((r.u32()?, r.u32()?, get_flags(r)? == [true])))?,
+        })
+    };
+    let [materialized, unpopulated] = get_flags(r)?;
+    Ok(ViewDescriptor {
+        materialized,
+        unpopulated,
+        query: get_str(r)?,
+        outputs: get_list(r, get_str)?,
+        options: get_list(r, |r| Ok((get_str(r)?, get_str(r)?)))?,
+        sources: get_list(r, source)?,
+    })
 }
 
 fn put_index(out: &mut Vec<u8>, index: &IndexDescriptor) {

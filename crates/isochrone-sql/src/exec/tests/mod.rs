@@ -261,6 +261,7 @@ impl Db {
             next_index_id: 100,
             row_estimate: 0,
             foreign_keys: Vec::new(),
+            view: None,
         };
         self.catalog.tables.insert(name, Arc::new(table));
     }

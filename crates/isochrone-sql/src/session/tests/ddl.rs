@@ -205,7 +205,7 @@ async fn what_is_not_supported_says_so() {
         ("create table f (a int references t match partial)", "MATCH PARTIAL"),
         ("create table f (a int unique deferrable)", "deferrable"),
         ("create temp table f (a int)", "temporary"),
-        ("create view v as select 1", "CREATE VIEW"),
+        ("create temp view v as select 1", "temporary view"),
         ("create type e as (a int)", "CREATE TYPE"),
         ("create function f() returns int language sql as 'select 1'", "CREATE FUNCTION"),
         ("create trigger x before insert on t execute function f()", "CREATE TRIGGER"),
@@ -216,7 +216,6 @@ async fn what_is_not_supported_says_so() {
         ("listen x", "LISTEN"),
         ("lock table t nowait", "LOCK TABLE"),
         ("grant select on t to root", "GRANT"),
-        ("create materialized view v as select 1", "MATERIALIZED VIEW"),
     ] {
         let out = c.run(sql).await;
         assert!(out.contains("ERROR 0A000") && out.contains(feature), "{sql}\n{out}");

@@ -104,3 +104,43 @@ async fn repeated_runs_give_their_memory_back() {
         assert!(c.run(sql).await.contains("ERROR 53200"), "{sql}");
     }
 }
+
+#[tokio::test]
+async fn views() {
+    as_recorded("views").await;
+}
+
+#[tokio::test]
+async fn a_view_and_its_shown_definition_keep_their_meaning() {
+    let store: Arc<dyn KvStore> = Arc::new(FakeStore::default());
+    let mut c = Client::new(&database_over(store.clone())).await;
+    c.ok("CREATE TABLE t (a int, b int); INSERT INTO t VALUES (1, 2)").await;
+    c.ok("CREATE VIEW v (x) AS SELECT t.a, u.b FROM t, public.t u UNION ALL TABLE t").await;
+    for change in ["RENAME a TO z", "ADD a int", "RENAME TO s"] {
+        c.ok(&format!("ALTER TABLE t {change}")).await;
+        // It reads the catalog from the store.
+        let mut other = Client::new(&database_over(store.clone())).await;
+        other.ok("SET search_path = ''").await;
+        let shown = other.rows("SELECT pg_get_viewdef('public.v'::regclass)").await.concat();
+        for sql in ["TABLE public.v", &shown] {
+            Client::check(sql, &other.run(sql).await, "columns: x|b\n1|2\n1|2\nSELECT 2");
+        }
+    }
+}
+
+#[tokio::test]
+async fn views_of_views_are_bounded() {
+    for query in ["SELECT a + a AS a FROM @", "SELECT a FROM @ UNION ALL SELECT a FROM @"] {
+        let mut c = Client::new(&database()).await;
+        c.ok("CREATE VIEW v0 AS SELECT 0 AS a").await;
+        for n in 0.. {
+            let out =
+                c.run(&format!("CREATE VIEW v{} AS {}", n + 1, query.replace('@', &format!("v{n}")))).await;
+            if out.contains("ERROR") {
+                assert!(n > 10 && out.contains("54001"), "{out}");
+                assert_eq!(c.rows(&format!("SELECT max(a) FROM v{} WHERE a = 0", n - 1)).await, ["0"]);
+                break;
+            }
+        }
+    }
+}

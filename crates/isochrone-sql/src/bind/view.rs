@@ -1,0 +1,294 @@
+//! Views in queries: the definition is bound in place of the name, with the names that it had when it was made
+//! ([`ViewDescriptor`]). [`define`] records those.
+//!
+//! Failure: the texts of a statement and of the views inside each other count together against the limits of depth and
+//! size (54001). A view that reads itself is 42P17.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isochrone_types::{Error, Settings, SqlState, Type};
+use sqlparser::ast::{self, Spanned};
+
+use super::{Binder, BoundQuery, Entry, too_many};
+use crate::catalog::{Found, Name, Names};
+use crate::descriptor::{SourceColumn, TableDescriptor, ViewDescriptor, ViewSource};
+use crate::parse::{self, Places};
+use crate::plan::expr::ColId;
+use crate::plan::rel::{OutCol, Rel};
+use crate::relation::CatalogView;
+use crate::stack::{Depth, SHALLOW_BYTES, TEXT_BYTES_MAX};
+
+/// Views inside each other; more are 54001.
+const NESTING_MAX: usize = 200;
+
+/// What a binder knows of views.
+#[derive(Default)]
+pub(super) struct Views {
+    /// Those that are being bound, innermost last.
+    open: Vec<Arc<TableDescriptor>>,
+    /// Stack that their texts and the statement's need, in bytes; 0 before the first view.
+    stack_bytes: usize,
+    /// The columns of those that were bound.
+    pub columns: BTreeSet<ColId>,
+    /// While the query of a new view is bound.
+    recording: Option<RefCell<Recording>>,
+    /// While the target of a change is bound: the views so far that show rows of one table.
+    pub layers: Option<Vec<super::view_target::Layer>>,
+}
+
+#[derive(Default)]
+struct Recording {
+    sources: Vec<ViewSource>,
+    /// Oids and ids of the columns that are used.
+    used: BTreeSet<(u32, u32)>,
+    /// Columns of the views that it reads, each with the oid and id that it has there.
+    of_views: BTreeSet<(ColId, u32, u32)>,
+}
+
+/// The columns of a query, and what its names stand for.
+pub fn define(
+    catalog: &dyn CatalogView,
+    settings: &Settings,
+    text: &str,
+) -> Result<(Vec<OutCol>, Vec<ViewSource>), Error> {
+    Binder::run(catalog, settings, text, &[], Depth::Shallow, |binder| {
+        binder.views.recording = Some(RefCell::default());
+        let query = binder.query_text(text)?;
+        if !binder.params.is_empty() {
+            return Err(Error::new(
+                SqlState::UNDEFINED_PARAMETER,
+                format!("there is no parameter ${}", binder.params.len()),
+            ));
+        }
+        let Recording { mut sources, used, .. } =
+            binder.views.recording.take().unwrap_or_default().into_inner();
+        for source in &mut sources {
+            source.columns.iter_mut().for_each(|c| c.used = used.contains(&(source.oid, c.id)));
+        }
+        Ok((query.out, sources))
+    })
+}
+
+impl Binder<'_> {
+    fn query_text(&mut self, text: &str) -> Result<BoundQuery, Error> {
+        if let [parsed] = &parse::parse(text)?[..]
+            && let ast::Statement::Query(query) = &*parsed.statement
+        {
+            self.needs(parsed.statement.depth())?;
+            return self.query(query, false);
+        }
+        Err(Error::syntax("a view is defined by a query"))
+    }
+
+    /// The rows of a table or view, and a column id for each of its columns.
+    pub(super) fn read(
+        &mut self,
+        table: &Arc<TableDescriptor>,
+        alias: &Arc<str>,
+    ) -> Result<(Rel, Vec<ColId>), Error> {
+        // A view is among the statement's tables too, and locked with them.
+        let cols = self.table_cols(table);
+        if !self.views.open.is_empty() {
+            crate::compile::build(cols.len());
+        }
+        match table.view.as_deref() {
+            Some(view) if !view.materialized => self.expand(table, view),
+            Some(view) if view.unpopulated && self.views.recording.is_none() => {
+                let message = format!("materialized view \"{}\" has not been populated", table.name);
+                Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .with_hint("Use the REFRESH MATERIALIZED VIEW command."))
+            }
+            _ => Ok((Rel::Table { table: table.clone(), cols: cols.clone(), alias: alias.clone() }, cols)),
+        }
+    }
+
+    fn expand(
+        &mut self,
+        table: &Arc<TableDescriptor>,
+        view: &ViewDescriptor,
+    ) -> Result<(Rel, Vec<ColId>), Error> {
+        if self.views.open.iter().any(|open| open.oid == table.oid) {
+            let message = format!("infinite recursion detected in rules for relation \"{}\"", table.name);
+            return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
+        }
+        crate::compile::build(view.query.len());
+        let around = match self.views.stack_bytes {
+            0 => parse::stack_bytes(self.places.text),
+            known => known,
+        };
+        self.views.stack_bytes = around + parse::stack_bytes(&view.query);
+        if self.views.stack_bytes > TEXT_BYTES_MAX || self.views.open.len() == NESTING_MAX {
+            return Err(too_many("views are nested too deep".to_owned()));
+        }
+        if self.views.stack_bytes > SHALLOW_BYTES {
+            self.needs(Depth::Deep)?;
+        }
+        // It sees nothing of the statement.
+        let outside = (
+            std::mem::take(&mut self.scopes),
+            std::mem::take(&mut self.cte_scope),
+            std::mem::replace(&mut self.places, Places::new("")),
+        );
+        self.views.open.push(table.clone());
+        let query = self.query_text(&view.query);
+        self.views.open.pop();
+        (self.scopes, self.cte_scope, self.places) = outside;
+        self.views.stack_bytes = around;
+        let query = query.map_err(|mut e| {
+            e.position = None;
+            e
+        })?;
+        let types: Vec<Type> = table.columns.iter().filter(|c| !c.hidden).map(|c| c.ty).collect();
+        if query.out.len() != types.len() {
+            return Err(Error::new(
+                SqlState::INVALID_OBJECT_DEFINITION,
+                format!("the query of view \"{}\" has other columns than the view", table.name),
+            ));
+        }
+        let (mut rel, cols) = self.cast_columns(query, &types)?;
+        // A view has no key that GROUP BY could rely on.
+        self.views.columns.extend(&cols);
+        if let Some(mut recording) = self.recording() {
+            recording
+                .of_views
+                .extend(cols.iter().zip(&table.columns).map(|(col, c)| (*col, table.oid, c.id)));
+        }
+        // The planner makes one join of the view's and the statement's.
+        for _ in 1..crate::plan::relations(&rel) {
+            self.one_more_join()?;
+        }
+        if let Some(layers) = &mut self.views.layers {
+            layers.extend(super::view_target::Layer::of(table, &rel, &cols));
+        } else if view.option("security_barrier") == Some("true") {
+            // No predicate moves below a limit.
+            rel = Rel::Limit { input: Box::new(rel), limit: None, offset: None, ties: Vec::new() };
+        }
+        Ok((rel, cols))
+    }
+
+    /// What the relation that the text calls so is called now; inside a view, also what the view knows of it.
+    pub(super) fn present_name(&self, name: Name) -> Result<(Name, Option<ViewSource>), Error> {
+        let Some(names) = self.catalog.names() else { return Ok((name, None)) };
+        let is_meant = |s: &ViewSource| s.is_written(name.schema.as_deref(), &name.name);
+        if let Some(view) = self.views.open.last() {
+            let lost = || Error::internal(format!("view \"{}\" has lost relation \"{name}\"", view.name));
+            let source = view.sources().iter().find(|s| is_meant(s)).ok_or_else(lost)?;
+            let (schema, name) = match source.oid {
+                0 => (source.schema.clone(), source.name.clone()),
+                oid => names.name_of(oid).ok_or_else(lost)?,
+            };
+            return Ok((Name { database: None, schema: Some(schema), name }, Some(source.clone())));
+        }
+        if let Some(mut recording) = self.recording()
+            && !recording.sources.iter().any(is_meant)
+            && let Some(found) = names.find(&name)?
+        {
+            let columns = names
+                .snapshot
+                .table_by_oid(found.oid())
+                .into_iter()
+                .flat_map(|e| &e.table.columns)
+                .filter(|c| !c.hidden);
+            recording.sources.push(ViewSource {
+                schema: names.name_of(found.oid()).unwrap_or_default().0,
+                qualified: name.schema.is_some(),
+                name: name.name.clone(),
+                oid: if matches!(found, Found::Stored(_)) { found.oid() } else { 0 },
+                columns: columns
+                    .map(|c| SourceColumn { id: c.id, name: c.name.clone(), used: false })
+                    .collect(),
+                ..ViewSource::default()
+            });
+        }
+        // The first binding sees what later ones will.
+        let source = self.recording().and_then(|r| r.sources.iter().find(|s| is_meant(s)).cloned());
+        Ok((name, source))
+    }
+
+    /// The type that the text calls so. A view knows an enum as a source without columns.
+    pub(super) fn present_type(&self, t: &ast::DataType, names: &Names) -> Result<Type, Error> {
+        use ast::ArrayElemTypeDef::{Qualified, SquareBracket};
+        if let ast::DataType::Array(SquareBracket(e, _) | Qualified(e, _)) = t {
+            return super::containers::array_over(self.present_type(e, names)?);
+        }
+        let ty = super::types::resolve_type(t, names);
+        let (ast::DataType::Custom(written, _), Ok(Type::Enum(_)) | Err(_)) = (t, &ty) else { return ty };
+        let name = Name::of(written)?;
+        let is_meant = |s: &ViewSource| s.is_written(name.schema.as_deref(), &name.name);
+        if let Some(view) = self.views.open.last() {
+            return view.sources().iter().find(|s| is_meant(s)).map_or(ty, |s| Ok(Type::Enum(s.oid)));
+        }
+        let oid = ty?.oid();
+        if let Some(mut recording) = self.recording() {
+            match recording.sources.iter().find(|s| is_meant(s)) {
+                Some(source) if source.oid != oid => {
+                    return Err(Error::unsupported("a view with a type and a relation of one name"));
+                }
+                Some(_) => {}
+                None => recording.sources.push(ViewSource {
+                    schema: name.schema.clone().unwrap_or_default(),
+                    qualified: name.schema.is_some(),
+                    name: name.name.clone(),
+                    oid,
+                    ..ViewSource::default()
+                }),
+            }
+        }
+        self.note_place(&name, written, true).map(|()| Type::Enum(oid))
+    }
+
+    /// The columns that a view knows of a table. One that is gone was not used, and only keeps its place.
+    pub(super) fn source_entries(
+        &mut self,
+        source: &ViewSource,
+        table: &TableDescriptor,
+        cols: &[ColId],
+        alias: &Arc<str>,
+    ) -> Vec<Entry> {
+        let schema: Option<Arc<str>> = (**alias == *source.name).then(|| source.schema.as_str().into());
+        let entry = |c: &SourceColumn| {
+            let col = table.position(c.id).map_or_else(|| self.new_col(&c.name, Type::Text), |at| cols[at]);
+            Entry { schema: schema.clone(), ..Entry::derived(Some(alias), &c.name, col) }
+        };
+        source.columns.iter().map(entry).collect()
+    }
+
+    /// Only the new view's own text is recorded.
+    fn recording(&self) -> Option<std::cell::RefMut<'_, Recording>> {
+        self.views.recording.as_ref().filter(|_| self.views.open.is_empty()).map(RefCell::borrow_mut)
+    }
+
+    pub(super) fn note_place(
+        &self,
+        name: &Name,
+        written: &ast::ObjectName,
+        aliased: bool,
+    ) -> Result<(), Error> {
+        let Some(mut recording) = self.recording() else { return Ok(()) };
+        let source = recording.sources.iter_mut().find(|s| s.is_written(name.schema.as_deref(), &name.name));
+        let span = written.span();
+        if let (Some(source), Some(start), Some(end)) =
+            (source, self.places.byte(span.start), self.places.byte(span.end))
+        {
+            source.places.push((start as u32, end as u32, aliased));
+        }
+        self.settings.interrupt.check()
+    }
+
+    pub(super) fn note_column(&self, col: ColId) {
+        if let Some(mut recording) = self.recording() {
+            let info = &self.cols[col as usize];
+            let Recording { used, of_views, .. } = &mut *recording;
+            used.insert((info.table_oid, info.attnum as u32));
+            used.extend(of_views.range((col, 0, 0)..(col + 1, 0, 0)).map(|(_, oid, id)| (*oid, *id)));
+        }
+    }
+
+    pub(super) fn note_key(&self, table: u32) {
+        if let Some(mut recording) = self.recording() {
+            recording.sources.iter_mut().for_each(|s| s.needs_key |= s.oid == table);
+        }
+    }
+}
