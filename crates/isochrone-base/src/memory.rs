@@ -30,6 +30,9 @@ pub const GRAIN_BYTES: usize = 64 << 10;
 /// An account that holds at most this is a small one (MEM3), and nobody asks the process for it.
 pub const SMALL_BYTES: usize = 1 << 20;
 
+/// An account that holds more than this is bulk work.
+const BULK_BYTES: usize = 16 << 20;
+
 /// What the operating system knows of this process.
 pub trait Process: Send + Sync {
     /// Bytes that it holds now.
@@ -49,6 +52,7 @@ pub struct Budget {
     admitted: AtomicUsize,
     /// See [`Budget::had_large_work`].
     large_work: AtomicBool,
+    bulk_accounts: AtomicUsize,
 }
 
 thread_local! {
@@ -63,8 +67,16 @@ impl Budget {
     }
 
     fn with(limit: usize, share: usize, process: Option<(Box<dyn Process>, usize)>) -> Arc<Budget> {
-        let (used, admitted, large_work) = Default::default();
-        Arc::new(Budget { limit, share: share.min(limit), used, process, admitted, large_work })
+        let (used, admitted, large_work, bulk_accounts) = Default::default();
+        Arc::new(Budget {
+            limit,
+            share: share.min(limit),
+            used,
+            process,
+            admitted,
+            large_work,
+            bulk_accounts,
+        })
     }
 
     /// As [`Budget::new`], for a process that may hold `process_max` bytes in all.
@@ -150,9 +162,9 @@ impl Budget {
         Some(OutOfMemory { asked, limit: *limit, of: Bound::Process })
     }
 
-    /// Has anybody asked for more than [`SMALL_BYTES`] since the last call?
+    /// Has anybody asked for more than [`SMALL_BYTES`] since the last call, or is bulk work still going on?
     pub fn had_large_work(&self) -> bool {
-        self.large_work.swap(false, Ordering::Relaxed)
+        self.large_work.swap(false, Ordering::Relaxed) || self.bulk_accounts.load(Ordering::Relaxed) > 0
     }
 
     /// Returns freed memory to the operating system. Blocks for milliseconds.
@@ -308,6 +320,11 @@ impl Account {
         if let Some(gauge) = &self.gauge {
             // Modulo 2^64, so that the sum is right in whatever order.
             gauge.fetch_add(taken.wrapping_sub(self.taken), Ordering::Relaxed);
+        }
+        match (self.taken > BULK_BYTES, taken > BULK_BYTES) {
+            (false, true) => _ = self.budget.bulk_accounts.fetch_add(1, Ordering::Relaxed),
+            (true, false) => _ = self.budget.bulk_accounts.fetch_sub(1, Ordering::Relaxed),
+            _ => {}
         }
         self.taken = taken;
     }

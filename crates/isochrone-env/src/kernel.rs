@@ -48,12 +48,14 @@ pub(crate) fn trim_heap() {
 }
 
 /// From now on blocks of so many bytes are mapped apart and go back to the system as soon as they are freed. (By itself glibc
-/// raises that bound to 32 MiB as such blocks come and go.)
-pub(crate) fn map_apart(bytes_min: i32) {
+/// raises that bound to 32 MiB as such blocks come and go.) And small blocks are merged as they are freed, rather than by
+/// the million under an arena's lock.
+pub(crate) fn tune_allocator(bytes_min: i32) {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    // SAFETY: it sets a number of glibc's allocator, under its lock.
+    // SAFETY: it sets numbers of glibc's allocator, under its lock.
     unsafe {
         libc::mallopt(libc::M_MMAP_THRESHOLD, bytes_min);
+        libc::mallopt(libc::M_MXFAST, 0);
     }
     #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
     let _ = bytes_min;

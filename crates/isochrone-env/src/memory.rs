@@ -106,7 +106,7 @@ impl ThisProcess {
     /// For a program that is a node and nothing else: also tells the allocator to keep no large blocks. Fails where there is
     /// no /proc.
     pub fn open() -> std::io::Result<ThisProcess> {
-        kernel::map_apart(APART_BYTES);
+        kernel::tune_allocator(APART_BYTES);
         Ok(ThisProcess {
             statm: File::open("/proc/self/statm")?,
             page: kernel::page_bytes(),

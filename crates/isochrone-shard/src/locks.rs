@@ -30,7 +30,7 @@
 //! a transaction holds any number of locks, its buffer bounds them. Locks of a gateway that died are given back by whoever
 //! notices; those of a shard whose leadership was lost by the next tick.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -153,7 +153,8 @@ impl Held {
 
 #[derive(Default)]
 struct Table {
-    held: FxHashMap<Key, Held>,
+    /// A tree: a hash table of a million locks stops everybody while it grows, and never shrinks.
+    held: BTreeMap<Key, Held>,
     /// What each waiting transaction waits for.
     waits: FxHashMap<TxnId, Vec<Key>>,
     next_ticket: u64,
@@ -470,9 +471,8 @@ impl LockManager {
     pub fn leave(&self, gateway: NodeId) {
         let mut t = self.lock_table();
         let gone = |w: &Waiter| w.owner.gateway == gateway;
-        let mut keys: Vec<Key> =
+        let keys: Vec<Key> =
             t.held.iter().filter(|(_, h)| h.queue.iter().any(gone)).map(|(key, _)| key.clone()).collect();
-        keys.sort_unstable(); // others are woken in an order that can be repeated
         for key in keys {
             let Some(held) = t.held.get_mut(&key) else { continue };
             let left: Vec<TxnId> = held.queue.iter().filter(|w| gone(w)).map(|w| w.owner.txn).collect();
@@ -557,9 +557,19 @@ impl LockManager {
 
     /// The locks, and the longest queue ([`isochrone_base::held::Held`]).
     pub fn held(&self) -> [held::Held; 2] {
+        /// Locks that are looked at while the table is locked; the rest is estimated.
+        const SAMPLE_MAX: usize = 10_000;
         let t = self.lock_table();
-        let bytes = t.held.keys().map(|key| key.len() + size_of::<(Key, Held)>()).sum();
-        let longest = t.held.values().map(|h| h.queue.len().max(h.more.len())).max().unwrap_or(0);
+        let sample = || t.held.iter().take(SAMPLE_MAX);
+        let bytes: usize = sample().map(|(key, _)| key.len() + size_of::<(Key, Held)>()).sum();
+        let bytes = bytes * t.held.len().max(SAMPLE_MAX) / SAMPLE_MAX;
+        let waited_for = t.waits.values().flatten().filter_map(|key| t.held.get(key));
+        let longest = sample()
+            .map(|(_, h)| h)
+            .chain(waited_for)
+            .map(|h| h.queue.len().max(h.more.len()))
+            .max()
+            .unwrap_or(0);
         let locks = held::Held::counted("shard.locks", t.held.len(), usize::MAX, 0);
         let queue = held::Held::counted("shard.lock_queue", longest, QUEUE_MAX, 0);
         [held::Held { bytes, ..locks }, held::Held { bytes: t.waits.len() * size_of::<Waiter>(), ..queue }]
