@@ -27,7 +27,7 @@ use crate::relation::CatalogView;
 pub fn key_loses(ty: Type) -> bool {
     match ty {
         Type::Numeric(_) | Type::Char(_) | Type::Interval(_) | Type::Float4 | Type::Float8 => true,
-        Type::Array(e) => key_loses(*e),
+        ty if let Some(e) = ty.element() => key_loses(e),
         Type::Citext => true,
         _ => false,
     }

@@ -76,7 +76,12 @@ impl Array {
     /// Of one dimension, from 1.
     pub fn new(element: Type, items: Vec<Datum>) -> Array {
         let dimensions = if items.is_empty() { Vec::new() } else { vec![Dimension::from_one(items.len())] };
-        Array { element, bytes: items.iter().map(Datum::memory_bytes).sum(), items, dimensions }
+        Array {
+            element: element.base(),
+            bytes: items.iter().map(Datum::memory_bytes).sum(),
+            items,
+            dimensions,
+        }
     }
 
     /// The same elements in other dimensions, which must hold as many.
@@ -166,7 +171,8 @@ impl<'a> Items<'a> {
     }
 
     pub fn shaped(self, element: Type, dimensions: Vec<Dimension>) -> Result<Datum> {
-        Array { element, items: self.items, dimensions: Vec::new(), bytes: self.bytes }.shaped(dimensions)
+        Array { element: element.base(), items: self.items, dimensions: Vec::new(), bytes: self.bytes }
+            .shaped(dimensions)
     }
 }
 

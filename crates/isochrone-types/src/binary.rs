@@ -118,11 +118,13 @@ pub fn parse_binary(ty: &Type, bytes: &[u8], settings: &Settings) -> Result<Datu
             ),
             _ => return Err(bad(ty)),
         },
-        Type::Int2Vector => parse_array(ty, Type::Int2, bytes, settings)?,
-        Type::OidVector => parse_array(ty, Type::Oid, bytes, settings)?,
-        Type::EnumArray(oid) => parse_array(ty, Type::Enum(oid), bytes, settings)?,
+
         Type::Void => Datum::Null,
-        Type::Array(element) => parse_array(ty, *element, bytes, settings)?,
+        Type::Array(_)
+        | Type::EnumArray(_)
+        | Type::ModifiedArray(..)
+        | Type::Int2Vector
+        | Type::OidVector => parse_array(ty, ty.element().unwrap_or(Type::Unknown), bytes, settings)?,
     })
 }
 

@@ -104,10 +104,7 @@ pub fn can_cast(from: &Type, to: &Type, context: CastContext) -> bool {
 
 /// Does the cast always give the same result, whatever the settings? Then it may be folded and used in an index.
 pub fn is_immutable(from: &Type, to: &Type) -> bool {
-    let zoned = |t: Type| match t {
-        Type::Array(e) => matches!(e, Type::Timestamptz(_)),
-        t => matches!(t, Type::Timestamptz(_) | Type::Timetz(_)),
-    };
+    let zoned = |t: Type| matches!(t.element().unwrap_or(t), Type::Timestamptz(_) | Type::Timetz(_));
     if from.same_base(*to) {
         return true;
     }
@@ -136,7 +133,9 @@ pub(crate) fn fit_string(s: &str, ty: &Type, context: CastContext) -> Result<Dat
     let limit = match ty {
         Type::Varchar(Some(n)) | Type::Char(Some(n)) => *n as usize,
         Type::Char(None) => return Ok(Datum::Bpchar(s.into())),
-        Type::Citext => return Ok(Datum::Citext(s.into())),
+        Type::Citext => {
+            return crate::text::check_input_length(ty, s.len()).map(|()| Datum::Citext(s.into()));
+        }
         _ => return Ok(Datum::Text(s.into())),
     };
     // Most strings have fewer bytes than the limit has characters.

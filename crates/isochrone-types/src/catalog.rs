@@ -48,6 +48,11 @@ impl CurrentCatalog {
         }
     }
 
+    /// Is there one?
+    pub fn is_set(&self) -> bool {
+        self.get().is_some()
+    }
+
     fn get(&self) -> Option<Arc<dyn Catalog>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|c| c.1.clone())
     }

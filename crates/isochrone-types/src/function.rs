@@ -162,7 +162,7 @@ fn element_of(sig: &Sig, args: &[Type]) -> Option<Type> {
     let mut elements = Vec::new();
     for (i, a) in args.iter().enumerate() {
         match (sig.arg(i), *a) {
-            (P::Array, t) => elements.extend(t.element()),
+            (P::Array, t) => elements.extend(t.base().element()),
             (P::Element | P::Enum, t) if t != Type::Unknown => elements.push(t.base()),
             _ => {}
         }

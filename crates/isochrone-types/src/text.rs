@@ -17,6 +17,7 @@ pub const NAME_BYTES_MAX: usize = 63;
 /// Reads a value from text. 22P02 and its kin when the text is no value of the type. A modifier is applied as on
 /// assignment (too long a varchar is 22001, unless only blanks are too many).
 pub fn parse_text(ty: &Type, text: &str, settings: &Settings) -> Result<Datum> {
+    check_input_length(ty, text.len())?;
     admit(text.len(), settings)?;
     Ok(match *ty {
         Type::Int4 => Datum::Int4(parse_int(text, "integer", i32::MIN as i64, i32::MAX as i64)? as i32),
@@ -83,13 +84,31 @@ pub fn parse_text(ty: &Type, text: &str, settings: &Settings) -> Result<Datum> {
         }
         Type::Inet | Type::Cidr => Datum::Inet(crate::inet::Inet::parse(text, *ty == Type::Cidr)?),
         Type::Enum(oid) => settings.catalog.read_label(oid, text)?,
-        Type::EnumArray(oid) => array::text::parse(Type::Enum(oid), text, settings)?,
+
         Type::Record => return Err(Error::unsupported("input of anonymous composite types")),
         Type::Void => Datum::Null,
-        Type::Array(element) => array::text::parse(*element, text, settings)?,
+        Type::Array(_) | Type::EnumArray(_) | Type::ModifiedArray(..) => {
+            array::text::parse(ty.element().unwrap_or(Type::Unknown), text, settings)?
+        }
     })
 }
 
+/// Numbers, times and their like are read in one go, and `citext` is compared so: 54000 for more than a mebibyte.
+#[inline]
+pub(crate) fn check_input_length(ty: &Type, bytes: usize) -> Result<()> {
+    const BYTES_MAX: usize = 1 << 20;
+    if bytes <= BYTES_MAX
+        || (ty.is_string() && *ty != Type::Citext)
+        || ty.element().is_some()
+        || matches!(ty, Type::Unknown | Type::Bytea | Type::Json | Type::Jsonb)
+    {
+        return Ok(());
+    }
+    Err(Error::new(
+        SqlState::PROGRAM_LIMIT_EXCEEDED,
+        format!("input for type {ty} has at most {BYTES_MAX} bytes"),
+    ))
+}
 /// The first character, or nothing.
 pub(crate) fn first_char(s: &str) -> &str {
     match s.char_indices().nth(1) {

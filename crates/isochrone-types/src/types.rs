@@ -1,7 +1,7 @@
 //! The types: their oids, names, lengths, modifiers and categories, as in PostgreSQL's `pg_type`.
 //!
-//! A [`Type`] carries its modifier (`varchar(10)`, `numeric(5,2)`); [`Type::base`] drops it. The elements
-//! of arrays have no modifiers. Missing: named composite types, domains, ranges.
+//! A [`Type`] carries its modifier (`varchar(10)`, `numeric(5,2)`); [`Type::base`] drops it. That of
+//! an array is its elements'. Missing: named composite types, domains, ranges.
 
 use std::fmt;
 
@@ -89,6 +89,8 @@ pub enum Type {
     Enum(u32),
     /// An array of the enum with this oid
     EnumArray(u32),
+    /// An array whose elements have a modifier, such as `varchar(3)[]`: their oid and `atttypmod`
+    ModifiedArray(u32, i32),
     /// A literal whose type is not yet known
     Unknown,
     /// No value
@@ -213,6 +215,9 @@ impl Type {
             Type::Char(_) => Type::Char(None),
             Type::Time(_) => Type::Time(None),
             Type::Timetz(_) => Type::Timetz(None),
+            Type::ModifiedArray(oid, _) => {
+                Type::from_oid(oid).and_then(Type::array_of).unwrap_or(Type::Unknown)
+            }
             Type::Timestamp(_) => Type::Timestamp(None),
             Type::Timestamptz(_) => Type::Timestamptz(None),
             Type::Interval(_) => Type::Interval(None),
@@ -254,7 +259,7 @@ impl Type {
 
     /// `pg_type.oid`.
     pub fn oid(self) -> u32 {
-        match self {
+        match self.base() {
             Type::Array(e) => e.row().2,
             Type::Enum(oid) => oid,
             Type::EnumArray(oid) => oid + 1,
@@ -267,7 +272,7 @@ impl Type {
 
     /// The oid of the array type over this one; 0 where there is none.
     pub fn array_oid(self) -> u32 {
-        match self {
+        match self.base() {
             Type::Array(_) => 0,
             Type::Enum(oid) => oid + 1,
             other => other.row().2,
@@ -300,7 +305,7 @@ impl Type {
 
     /// The array type over this one (its modifier is dropped); `None` for arrays and pseudo types.
     pub fn array_of(self) -> Option<Type> {
-        match self {
+        match self.base() {
             Type::Array(_) => None,
             Type::Enum(oid) => Some(Type::EnumArray(oid)),
             other => {
@@ -315,6 +320,7 @@ impl Type {
         match self {
             Type::Array(e) => Some(*e),
             Type::EnumArray(oid) => Some(Type::Enum(oid)),
+            Type::ModifiedArray(oid, typmod) => Type::from_oid_typmod(oid, typmod),
             Type::Int2Vector => Some(Type::Int2),
             Type::OidVector => Some(Type::Oid),
             _ => None,
@@ -323,7 +329,7 @@ impl Type {
 
     /// `pg_type.typlen`: bytes, -1 for variable length, -2 for C strings.
     pub fn typlen(self) -> i16 {
-        match self {
+        match self.base() {
             Type::Array(_) => -1,
             other => other.row().3,
         }
@@ -333,7 +339,7 @@ impl Type {
     pub fn name(self) -> &'static str {
         static ARRAYS: std::sync::LazyLock<Vec<String>> =
             std::sync::LazyLock::new(|| TABLE.iter().map(|r| format!("_{}", r.4)).collect());
-        match self {
+        match self.base() {
             Type::Array(e) => TABLE.iter().position(|r| r.0 == e.base()).map_or("anyarray", |i| &ARRAYS[i]),
             other => other.row().4,
         }
@@ -351,6 +357,7 @@ impl Type {
             Type::Timestamptz(Some(p)) => format!("timestamp({p}) with time zone"),
             Type::Timetz(Some(p)) => format!("time({p}) with time zone"),
             Type::Interval(Some(m)) => m.sql_name(),
+            Type::ModifiedArray(..) if let Some(e) = self.element() => format!("{e}[]"),
             Type::Array(e) => match *e {
                 Type::Char(None) => "character[]".to_owned(),
                 e => format!("{}[]", e.sql_name()),
@@ -377,6 +384,7 @@ impl Type {
             | Type::Timestamp(Some(p))
             | Type::Timestamptz(Some(p)) => i32::from(p),
             Type::Interval(Some(m)) => m.typmod(),
+            Type::ModifiedArray(_, typmod) => typmod,
             _ => -1,
         }
     }
@@ -385,7 +393,8 @@ impl Type {
     pub fn with_typmod(self, typmod: i32) -> Type {
         let length = (typmod >= 4).then(|| (typmod - 4) as u32);
         let digits = u8::try_from(typmod).ok().filter(|p| *p <= SECOND_DIGITS_MAX);
-        match self {
+        match self.base() {
+            Type::Array(e) if e.with_typmod(typmod) != *e => Type::ModifiedArray(e.oid(), typmod),
             Type::Numeric(_) => Type::Numeric(length.map(|m| {
                 let scale = (m & 0x7ff) as i16;
                 let scale = if scale >= 1024 { scale - 2048 } else { scale };
@@ -452,7 +461,11 @@ impl Type {
             Type::Enum(_) => Category::Enum,
             Type::Unknown => Category::Unknown,
             Type::Void | Type::Record => Category::Pseudo,
-            Type::Array(_) | Type::EnumArray(_) | Type::Int2Vector | Type::OidVector => Category::Array,
+            Type::Array(_)
+            | Type::ModifiedArray(..)
+            | Type::EnumArray(_)
+            | Type::Int2Vector
+            | Type::OidVector => Category::Array,
         }
     }
 

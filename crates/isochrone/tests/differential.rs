@@ -490,6 +490,15 @@ impl ToSql for Binary {
 fn binary_forms_are_postgresqls() {
     with_both(async |theirs, ours| {
         let mut wrong = Vec::new();
+        let row = "SELECT ROW(1, NULL::text, ARRAY[true])";
+        let [want, got] = [theirs.query_one(row, &[]).await, ours.query_one(row, &[]).await]
+            .map(|r| r.expect(row).get::<_, Binary>(0));
+        assert_eq!(got, want);
+        // A statement takes a label that was added after it was prepared.
+        ours.batch_execute("CREATE TYPE e AS ENUM ('a')").await.expect("a type");
+        let (echo, label) = (ours.prepare("SELECT $1::e").await.expect("a statement"), Binary(b"b".to_vec()));
+        ours.batch_execute("ALTER TYPE e ADD VALUE 'b'").await.expect("a label");
+        assert_eq!(ours.query_one(&echo, &[&label]).await.expect("the label").get::<_, Binary>(0), label);
         for ty in types() {
             for value in literals(ty) {
                 let row = theirs.query_one(&format!("SELECT {value}"), &[]).await.expect(&value);

@@ -473,6 +473,14 @@ impl Binder<'_> {
         if let (Some(l), Some(r)) = (super::rows::constructed(&l), super::rows::constructed(&r)) {
             return self.row_comparison(l, op, r);
         }
+        if let (Some(l), Some(r)) = (self.fields(&l), self.fields(&r))
+            && (l.len() != r.len() || l.iter().zip(&*r).any(|(l, r)| !comparable(l.1, r.1)))
+        {
+            return Err(Error::new(
+                SqlState::DATATYPE_MISMATCH,
+                "cannot compare rows with dissimilar columns",
+            ));
+        }
         let f = resolve_operator(op, Some(&l.ty), &r.ty).map_err(|e| match span {
             Some(s) => self.at(e, s),
             None => e,

@@ -23,6 +23,7 @@ pub mod formula;
 mod from;
 mod function;
 mod grouping;
+mod json;
 mod ordered_set;
 mod query;
 mod rows;
@@ -164,6 +165,8 @@ pub struct Binder<'a> {
     pub(crate) scopes: Vec<Scope>,
     /// Columns that an outer join fills with NULL where it finds no row.
     outer_joined: std::collections::BTreeSet<ColId>,
+    /// The fields of columns that hold row values.
+    row_fields: std::collections::BTreeMap<ColId, isochrone_types::record::Fields>,
     /// All WITH queries, by number.
     pub ctes: Vec<CteDef>,
     /// Changes beside the main statement, each with its number as a WITH query.
@@ -230,6 +233,12 @@ impl<'a> Binder<'a> {
         param_types: &[Option<Type>],
         depth: Depth,
     ) -> Binder<'a> {
+        // Settings that are no session's know no labels of enums yet.
+        if let Some(names) = catalog.names().filter(|_| !settings.catalog.is_set()) {
+            settings
+                .catalog
+                .set([0; 2], || crate::catalog::types::SessionNames(names.clone(), String::new()));
+        }
         Binder {
             catalog,
             settings,
@@ -238,6 +247,7 @@ impl<'a> Binder<'a> {
             cols: Vec::new(),
             scopes: Vec::new(),
             outer_joined: Default::default(),
+            row_fields: Default::default(),
             ctes: Vec::new(),
             changes: Vec::new(),
             is_merge: false,
@@ -441,6 +451,9 @@ impl<'a> Binder<'a> {
             // What uuid-ossp calls so.
             _ if function == "uuid_generate_v4" => return Ok("gen_random_uuid".to_string()),
             None => return Ok(function),
+            Some(schema) if schema == "information_schema" && function.starts_with("_pg_") => {
+                return Ok(function);
+            }
             Some(schema) if schema == SYSTEM || function == "gen_random_uuid" => return Ok(function),
             Some(schema) if !self.catalog.has_schema(schema) => no_schema(schema),
             Some(schema) => {

@@ -756,7 +756,7 @@ impl Binder<'_> {
                 Kind::Col(c) if inside.contains(&c) => c,
                 _ => {
                     computed = true;
-                    self.new_col(name, e.ty)
+                    self.col_for(name, e)
                 }
             };
             if !exprs.iter().any(|(c, _)| *c == col) {
@@ -964,7 +964,7 @@ fn output_name(e: &ast::Expr) -> Option<String> {
         ast::Expr::Tuple(_) => Some("row".to_owned()),
         ast::Expr::Function(f) => super::name_parts(&f.name).ok()?.pop(),
         ast::Expr::Cast { expr, data_type, .. } => strong_name(expr).or_else(|| {
-            super::types::data_type(data_type).ok().map(|t| match t {
+            super::types::data_type(data_type).ok().map(|t| match t.base() {
                 Type::Array(e) => e.name().to_owned(),
                 t => t.name().to_owned(),
             })

@@ -1,6 +1,6 @@
 //! Binding of row values, and of calls that need more of their arguments than values.
 //!
-//! The fields of a row are known where it is made. Missing (0A000): a field of a row that came through a subquery.
+//! The fields of a row are known where it is made, and in the columns that pass it on. Elsewhere a field is 0A000.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 use sqlparser::tokenizer::Span;
 
 use super::{Binder, Entry, ident, name_parts};
-use crate::plan::expr::{Expr, Function, Kind};
+use crate::plan::expr::{ColId, Expr, Function, Kind};
 use crate::relation::SessionFunction;
 
 /// Names of the calls that make rows.
@@ -18,7 +18,7 @@ const ROW: &str = "ROW";
 const WHOLE_ROW: &str = "row";
 
 /// A call of code that sees NULLs too.
-fn computed(
+pub(super) fn computed(
     name: &str,
     args: Vec<Expr>,
     result: Type,
@@ -106,35 +106,58 @@ impl Binder<'_> {
         }
     }
 
-    /// Names and values of the fields of a row that is made here.
-    fn fields(&self, row: Expr) -> Result<Vec<(Arc<str>, Expr)>, Error> {
-        let (f, items) = match row.kind {
-            Kind::Call(f, items) if [ROW, WHOLE_ROW].contains(&f.name()) => (f, items),
-            _ if row.ty == Type::Record => return Err(Error::unsupported("a field of a computed row value")),
-            _ => {
-                return Err(Error::new(
-                    SqlState::WRONG_OBJECT_TYPE,
-                    format!("type {} is not a composite type", row.ty),
-                ));
+    /// The fields of a row, where they are known.
+    pub(super) fn fields(&self, row: &Expr) -> Option<Fields> {
+        match &row.kind {
+            Kind::Col(col) => self.row_fields.get(col).cloned(),
+            // The call knows the fields: it puts them on any values.
+            Kind::Call(f, items)
+                if let Function::Session(name, f) = &**f
+                    && [ROW, WHOLE_ROW].contains(&name.as_str()) =>
+            {
+                match self.fold(|c| (f.call)(&vec![Datum::Bool(true); items.len()], c)) {
+                    Ok(Datum::Record(r)) => Some(r.fields().clone()),
+                    _ => None,
+                }
             }
-        };
-        // The call knows the names: it puts them on any values.
-        let Function::Session(_, f) = &*f else { return Err(Error::internal("a row is made by the binder")) };
-        match self.fold(|c| (f.call)(&vec![Datum::Bool(true); items.len()], c))? {
-            Datum::Record(r) => Ok(r.fields().iter().map(|f| f.0.clone()).zip(items).collect()),
-            _ => Err(Error::internal("a row is a record")),
+            _ => None,
         }
+    }
+
+    /// A new column for the value of an expression.
+    pub(super) fn col_for(&mut self, name: &str, e: &Expr) -> ColId {
+        let col = self.new_col(name, e.ty);
+        if let Some(fields) = self.fields(e) {
+            self.row_fields.insert(col, fields);
+        }
+        col
     }
 
     /// `(row).name`
     pub(super) fn field(&self, row: Expr, name: &str) -> Result<Expr, Error> {
-        let found = self.fields(row)?.into_iter().find(|f| *f.0 == *name);
-        found.map(|f| f.1).ok_or_else(|| {
+        if row.ty != Type::Record {
+            return Err(Error::new(
+                SqlState::WRONG_OBJECT_TYPE,
+                format!("type {} is not a composite type", row.ty),
+            ));
+        }
+        let fields =
+            self.fields(&row).ok_or_else(|| Error::unsupported("a field of a computed row value"))?;
+        let at = fields.iter().position(|f| *f.0 == *name).ok_or_else(|| {
             Error::new(
                 SqlState::UNDEFINED_COLUMN,
                 format!("could not identify column \"{name}\" in record data type"),
             )
-        })
+        })?;
+        if let Kind::Call(_, mut items) = row.kind {
+            return Ok(items.swap_remove(at));
+        }
+        let field = fields[at].clone();
+        Ok(computed(&format!("field_{name}"), vec![row], field.1, move |a, _| match &a[0] {
+            Datum::Record(r) if r.fields().get(at) == Some(&field) => Ok(r.values()[at].clone()),
+            Datum::Null => Ok(Datum::Null),
+            _ => Err(Error::new(SqlState::DATATYPE_MISMATCH, "the rows of one column have different fields")),
+        }))
     }
 
     /// IS [NOT] NULL: of a row, that all its fields are so.
@@ -173,8 +196,11 @@ impl Binder<'_> {
         for a in &list.args {
             super::check_list(args.len())?;
             let e = self.argument(a)?;
-            if name == "row" && is_wildcard(a) {
-                args.extend(self.fields(e)?.into_iter().map(|f| f.1));
+            if name == "row"
+                && is_wildcard(a)
+                && let (Some(fields), Kind::Call(_, items)) = (self.fields(&e), &e.kind)
+            {
+                args.extend_from_slice(&items[..fields.len()]);
             } else {
                 args.push(e);
             }

@@ -74,7 +74,7 @@ fn columns(call: &SetCall) -> Vec<(&'static str, Type)> {
 }
 
 impl Binder<'_> {
-    fn set_call(&mut self, name: &str, args: Vec<Expr>) -> Result<SetCall, Error> {
+    pub(super) fn set_call(&mut self, name: &str, args: Vec<Expr>) -> Result<SetCall, Error> {
         let function = resolve_set_function(name, &args.iter().map(|a| a.ty).collect::<Vec<_>>())?;
         let args = args
             .into_iter()
@@ -89,31 +89,20 @@ impl Binder<'_> {
         if !self.scopes.last().is_some_and(|s| s.set_functions_allowed && !s.in_aggregate) {
             return Err(not_allowed("here"));
         }
-        let call = self.set_call(name, args)?;
-        let columns = columns(&call);
+        let mut call = self.set_call(name, args)?;
+        let fields = call.function.as_mut().and_then(|f| f.pack());
+        let ty = columns(&call)[0].1;
         let same = |other: &SetCall| {
             other.function.as_ref().is_some_and(|f| f.name == name) && other.args == call.args
         };
-        let known =
-            self.scope().set_functions.iter().find(|(_, other)| same(other)).map(|(cols, _)| cols.clone());
-        let cols = known.unwrap_or_else(|| {
-            let cols: Vec<ColId> = columns.iter().map(|(_, ty)| self.new_col(name, *ty)).collect();
-            self.scope().set_functions.push((cols.clone(), call));
-            cols
-        });
-        check_list(self.scope().set_functions.len())?;
-        if let [col] = cols[..] {
-            return Ok(self.col_expr(col));
+        if let Some((cols, _)) = self.scope().set_functions.iter().find(|(_, other)| same(other)) {
+            return Ok(Expr::col(cols[0], ty));
         }
-        // Several columns are a row value, as those of a FROM item are.
-        let entries = columns
-            .iter()
-            .zip(cols)
-            .map(|((field, _), col)| Entry::derived(Some(&name.into()), field, col))
-            .collect();
-        self.with_entries(entries, "a row", |b| {
-            b.whole_row(name).ok_or_else(|| Error::internal("a function has columns"))
-        })
+        let col = self.new_col(name, ty);
+        self.row_fields.extend(fields.map(|fields| (col, fields)));
+        self.scope().set_functions.push((vec![col], call));
+        check_list(self.scope().set_functions.len())?;
+        Ok(Expr::col(col, ty))
     }
 
     /// Joins each row with the sets that calls of the select list make of it.
@@ -150,6 +139,9 @@ impl Binder<'_> {
         ordinality: bool,
         alias: Option<&ast::TableAlias>,
     ) -> Result<Item, Error> {
+        if let (Some(function), [document], false) = (super::json::record_function(name), args, ordinality) {
+            return self.json_records(function, document, alias);
+        }
         let calls = self.laterally(|b| b.item_calls(name, args))?;
         let Some((first, _)) = calls.first() else { return Err(Error::syntax("ROWS FROM needs a function")) };
         if alias.is_some_and(|a| a.columns.iter().any(|c| c.data_type.is_some())) {

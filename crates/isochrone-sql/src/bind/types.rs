@@ -100,7 +100,7 @@ pub(crate) fn interval_qualifier(i: &ast::Interval) -> Result<Option<IntervalMod
 pub fn resolve_type(t: &DataType, names: &Names) -> Result<Type, Error> {
     match t {
         DataType::Array(ArrayElemTypeDef::SquareBracket(e, _) | ArrayElemTypeDef::Qualified(e, _)) => {
-            super::containers::array_over(resolve_type(e, names)?)
+            array_of(resolve_type(e, names)?)
         }
         t => data_type(t).or_else(|error| {
             let name = Name::parse(&t.to_string()).ok();
@@ -111,25 +111,33 @@ pub fn resolve_type(t: &DataType, names: &Names) -> Result<Type, Error> {
 
 /// The type that a text names, as `regtype` reads it.
 pub fn type_from_text(text: &str, names: &Names) -> Result<Type, Error> {
+    /// The parser backtracks, and nothing bounds it while a statement runs.
+    const SEPARATORS_MAX: usize = 16;
+    let invalid = || Error::syntax(format!("invalid type name \"{text}\""));
+    if text.trim().chars().filter(|c| !c.is_alphanumeric() && *c != '_').count() > SEPARATORS_MAX {
+        return Err(invalid());
+    }
     match &*crate::parse::parse_expression(&format!("NULL::{text}"))? {
-        ast::Expr::Cast { expr, data_type, .. }
-            if matches!(**expr, ast::Expr::Value(_))
-                && text.matches('[').count() <= isochrone_types::array::DIMENSIONS_MAX =>
-        {
+        ast::Expr::Cast { expr, data_type, .. } if matches!(**expr, ast::Expr::Value(_)) => {
             resolve_type(data_type, names)
         }
-        _ => Err(Error::syntax(format!("invalid type name \"{text}\""))),
+        _ => Err(invalid()),
     }
 }
 
 impl super::Binder<'_> {
-    /// A stored expression looks in the schema of its table first.
+    /// A stored expression looks in the schema of its table first, and in all schemas last: any session runs it.
     pub(crate) fn data_type(&self, t: &DataType) -> Result<Type, Error> {
         match (self.catalog.names(), &self.stored) {
             (None, _) => data_type(t),
             (Some(names), None) => self.present_type(t, names),
             (Some(names), Some(stored)) => {
-                let path = [&stored.schema].into_iter().chain(&*names.path).cloned().collect();
+                let path = [&stored.schema]
+                    .into_iter()
+                    .chain(&*names.path)
+                    .cloned()
+                    .chain(names.snapshot.schemas().map(|s| s.0.to_owned()))
+                    .collect();
                 resolve_type(t, &Names { path, ..names.clone() })
             }
         }
@@ -178,7 +186,7 @@ pub fn data_type(t: &DataType) -> Result<Type, Error> {
         }
         DataType::Regclass => Type::Regclass,
         DataType::Array(ArrayElemTypeDef::SquareBracket(e, _) | ArrayElemTypeDef::Qualified(e, _)) => {
-            super::containers::array_over(data_type(e)?)?
+            array_of(data_type(e)?)?
         }
         DataType::Custom(name, modifiers) => {
             let parts = name_parts(name)?;
@@ -225,4 +233,9 @@ pub fn data_type(t: &DataType) -> Result<Type, Error> {
             }
         }
     })
+}
+
+/// `element[]`, with the element's modifier.
+fn array_of(element: Type) -> Result<Type, Error> {
+    Ok(super::containers::array_over(element)?.with_typmod(element.typmod()))
 }

@@ -194,7 +194,7 @@ impl Binder<'_> {
 
     /// Gives the columns new ids.
     fn renumber(&mut self, out: &mut [OutCol]) -> Vec<ColId> {
-        out.iter_mut().for_each(|o| o.col = self.new_col(&o.name, o.ty));
+        out.iter_mut().for_each(|o| o.col = self.col_for(&o.name, &self.col_expr(o.col)));
         out.iter().map(|o| o.col).collect()
     }
 

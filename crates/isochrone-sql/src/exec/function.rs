@@ -35,7 +35,7 @@ impl FunctionRun {
             x.state.charge(args.iter().map(Datum::extent).sum())?;
             run.calls.push(match &call.function {
                 Some(_) if args.iter().any(Datum::is_null) => None,
-                Some(f) => Some((f.open)(&args, x.eval)?),
+                Some(f) => Some(f.start(&args, x.eval)?),
                 None => {
                     let mut only = Some(args);
                     Some(Box::new(move |out, _| Ok(only.take().map(|row| out.extend(row)).is_some())))

@@ -266,7 +266,7 @@ fn attribute(rel: u32, name: &str, ty: Type, num: i16, not_null: bool, default: 
         i4(-1),
         i2(ty.typlen()),
         i2(num),
-        i4(i32::from(matches!(ty, Type::Array(_)))),
+        i4(i32::from(ty.element().is_some())),
         i4(-1),
         i4(ty.typmod()),
         b(false),

@@ -24,8 +24,34 @@ pub struct SetFunction {
     pub arg_types: Vec<Type>,
     /// Names and types of its columns. One with an empty name is called after the function or its alias.
     pub columns: Vec<(&'static str, Type)>,
+    open: SetFn,
+    /// The fields of its one column, after [`SetFunction::pack`].
+    packed: Option<crate::record::Fields>,
+}
+
+impl SetFunction {
+    /// Makes several columns one row value, as a select list needs it; its fields. `None` when there is one column.
+    pub fn pack(&mut self) -> Option<crate::record::Fields> {
+        if self.columns.len() > 1 {
+            let columns = std::mem::replace(&mut self.columns, vec![("", Type::Record)]);
+            self.packed = Some(columns.into_iter().map(|(name, ty)| (name.into(), ty)).collect());
+        }
+        self.packed.clone()
+    }
+
     /// Begins a call.
-    pub open: SetFn,
+    pub fn start(&self, args: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {
+        let mut next = (self.open)(args, c)?;
+        let Some(fields) = self.packed.clone() else { return Ok(next) };
+        Ok(Box::new(move |out, c| {
+            let mut values = Vec::new();
+            let more = next(&mut values, c)?;
+            if more {
+                out.push(crate::record::construct(fields.clone(), values, c.settings)?);
+            }
+            Ok(more)
+        }))
+    }
 }
 
 /// A row of a table: name, arguments, columns, code.
@@ -48,6 +74,14 @@ const FUNCTIONS: &[SetSig] = &[
     SetSig("generate_subscripts", &[P::Array, I4], &[("", I4)], subscripts),
     SetSig("generate_subscripts", &[P::Array, I4, BOOL], &[("", I4)], subscripts),
     SetSig("unnest", &[P::Array], &[("", P::Element)], |a, _| elements(a[0].clone())),
+    SetSig("_pg_expandarray", &[P::Array], &[("x", P::Element), ("n", I4)], |a, _| {
+        let of = a[0].clone();
+        Ok(rows(
+            (1..).map_while(move |n: i32| {
+                Some([array(&of).ok()?.items.get(n as usize - 1)?.clone(), n.into()])
+            }),
+        ))
+    }),
     SetSig("regexp_matches", &[TEXT, TEXT], &[("", TEXTS)], matches),
     SetSig("regexp_matches", &[TEXT, TEXT, TEXT], &[("", TEXTS)], matches),
     SetSig("regexp_split_to_table", &[TEXT, TEXT], &[("", TEXT)], split),
@@ -66,7 +100,13 @@ impl SetSig {
         }
         let arg_types = finish(&self.scalar(BOOL), args)?.arg_types;
         let columns = self.2.iter().map(|(name, p)| Some((*name, finish(&self.scalar(*p), args)?.result)));
-        Some(SetFunction { name: self.0, arg_types, columns: columns.collect::<Option<_>>()?, open: self.3 })
+        Some(SetFunction {
+            name: self.0,
+            arg_types,
+            columns: columns.collect::<Option<_>>()?,
+            open: self.3,
+            packed: None,
+        })
     }
 }
 

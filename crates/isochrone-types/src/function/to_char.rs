@@ -69,6 +69,11 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     })
     .stable(),
     sig("to_char", &[TS, TEXT], TEXT, stamp_to_char).stable(),
+    sig("to_char", &[INTERVAL, TEXT], TEXT, |a, _| match short_text(&a[1])? {
+        "" => Ok(Datum::Null),
+        template => stamp::format_interval(&interval(&a[0])?, template).map(Datum::from),
+    })
+    .stable(),
     sig("to_char", &[TZ, TEXT], TEXT, zoned_to_char).stable(),
     sig("to_char", &[I4, TEXT], TEXT, number_to_char).stable(),
     sig("to_char", &[I8, TEXT], TEXT, number_to_char).stable(),

@@ -78,12 +78,27 @@ fn padded(n: i64, width: usize) -> String {
 
 /// Prints a local time that lies `east` seconds from Greenwich in a zone of this name.
 pub(super) fn format(local: i64, east: i32, zone: &str, template: &str) -> Result<String> {
-    let c = Civil::from_timestamp(local);
+    print(Civil::from_timestamp(local), false, east, zone, template)
+}
+
+/// Prints the fields of an interval, each with its sign.
+pub(super) fn format_interval(v: &crate::Interval, template: &str) -> Result<String> {
+    let months = i64::from(v.months);
+    print(
+        Civil { year: months / 12, month: months % 12, day: v.days.into(), micros: v.micros },
+        true,
+        0,
+        "",
+        template,
+    )
+}
+
+fn print(c: Civil, interval: bool, east: i32, zone: &str, template: &str) -> Result<String> {
     let days = c.days();
     let (hour, minute, rest) = c.clock();
     let (second, micros) = (rest / 1_000_000, rest % 1_000_000);
     // There is no year 0.
-    let shown = |y: i64| if y > 0 { y } else { 1 - y };
+    let shown = |y: i64| if y > 0 || interval { y } else { 1 - y };
     let (year, iso_year) = (shown(c.year), shown(iso_week(days).0));
     let mut out = String::new();
     let mut rest = template;
@@ -118,7 +133,17 @@ pub(super) fn format(local: i64, east: i32, zone: &str, template: &str) -> Resul
         rest = &after[found.len()..];
         let suffix = ["TH", "th", "SP"].into_iter().find(|s| rest.starts_with(s));
         rest = &rest[suffix.map_or(0, str::len)..];
-        let two = |n: i64, width: usize| padded(n, if fill { width } else { 0 });
+        let of_clock = ["HH", "MI", "SS", "MS", "US", "FF", "AM", "PM", "A.M", "P.M"]
+            .iter()
+            .any(|p| found.starts_with(p));
+        if interval && !of_clock && !matches!(found, "YYYY" | "YYY" | "YY" | "Y" | "MM" | "DD") {
+            return Err(crate::Error::new(
+                crate::SqlState::INVALID_DATETIME_FORMAT,
+                format!("invalid format specification {found} for an interval value"),
+            ));
+        }
+        let sign = |n: i64| usize::from(interval && n < 0 && found != "DD");
+        let two = |n: i64, width: usize| padded(n, if fill { width + sign(n) } else { 0 });
         let name = |s: &str, width: usize| {
             let s = match case {
                 Case::Upper => s.to_uppercase(),
@@ -127,7 +152,7 @@ pub(super) fn format(local: i64, east: i32, zone: &str, template: &str) -> Resul
             };
             if fill { format!("{s:<width$}") } else { s }
         };
-        let pm = if hour >= 12 { "P" } else { "A" };
+        let pm = if hour % 24 >= 12 { "P" } else { "A" };
         let era = if c.year <= 0 { "B" } else { "A" };
         let text = match found {
             "AM" | "PM" => name(&format!("{pm}M"), 0),
