@@ -307,7 +307,7 @@ impl Account {
         }
         // What holds little takes little: there may be very many such accounts.
         let taken = match held {
-            0..GRAIN_BYTES => held.next_power_of_two().max(1 << 10),
+            0..GRAIN_BYTES => held.next_multiple_of((held.next_power_of_two() / 8).max(1 << 10)),
             _ => held.div_ceil(GRAIN_BYTES) * GRAIN_BYTES,
         };
         let beside = self.gauge.as_ref().map_or(0, |g| g.load(Ordering::Relaxed).saturating_sub(self.taken));

@@ -85,7 +85,7 @@ pub fn cast_kind(from: &Type, to: &Type) -> Option<CastKind> {
         (Int2 | Int4 | Int8, b) if is_oid(b) => Implicit,
         (a, Int4 | Int8) if is_oid(a) => Assignment,
         (Text | Varchar(_), Regclass) => Implicit,
-        (Void, _) | (_, Void | Unknown) => return None,
+        (_, Void | Unknown) => return None,
         (_, Text | Varchar(_) | Char(_) | Name | Citext) => Assignment,
         (Text | Varchar(_) | Char(_) | Name | Citext, _) => Explicit,
         _ => return None,

@@ -145,7 +145,7 @@ impl Binder<'_> {
             Yields::Condition => self.boolean(expr, "WHERE")?,
             Yields::Column(column) => self.assign(expr, column.ty, &column.name)?,
         };
-        if expr.any(&|e| matches!(e.kind, Kind::SetVal(..) | Kind::Advisory(..))) {
+        if expr.any(&|e| matches!(e.kind, Kind::SetVal(..) | Kind::Waiting(..))) {
             return Err(Error::unsupported("setval or an advisory lock in the definition of a table"));
         }
         let mut draws = Vec::new();

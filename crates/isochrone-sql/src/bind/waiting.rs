@@ -48,7 +48,7 @@ impl Binder<'_> {
         }
         let args =
             args.into_iter().zip(types).map(|(a, ty)| self.coerce(a, *ty)).collect::<Result<_, _>>()?;
-        Ok(Expr::new(Kind::Advisory(call, args), result))
+        Ok(Expr::new(Kind::Waiting(call, args), result))
     }
 }
 

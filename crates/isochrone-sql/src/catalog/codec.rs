@@ -28,6 +28,7 @@ const ENUM: u8 = 12;
 
 /// Anything the catalog stores.
 #[derive(Clone, PartialEq, Debug)]
+#[expect(clippy::large_enum_variant, reason = "one at a time, and taken apart at once")]
 pub enum Descriptor {
     /// A table.
     Table(TableDescriptor),

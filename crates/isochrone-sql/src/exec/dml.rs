@@ -286,7 +286,7 @@ async fn update_conflicting(
         ));
     }
     let lock = p.conflict.as_ref().map_or(Lock::Exclusive, |c| c.lock);
-    let Some(value) = x.txn.get(&key, lock).await.map_err(kv_error)? else {
+    let Some(value) = x.get_locked(&key, lock).await? else {
         return Err(Error::new(
             SqlState::SERIALIZATION_FAILURE,
             "could not serialize access due to concurrent delete",
@@ -326,7 +326,7 @@ pub(super) async fn refresh_entries(
         let Some((entry, ..)) = writer.indexes[n - 1].entry(&writer.rows, row, x.eval.settings)? else {
             continue;
         };
-        x.txn.get(&entry, Lock::Exclusive).await.map_err(kv_error)?;
+        x.get_locked(&entry, Lock::Exclusive).await?;
     }
     Ok(())
 }
@@ -513,6 +513,7 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
     }
     drop(op);
     for change in later {
+        x.pause(1).await?;
         let bytes = change.bytes();
         change.write(p, x).await?;
         // From here on the transaction holds it.
@@ -579,6 +580,7 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
     }
     drop(op);
     for (key, old) in later {
+        x.pause(1).await?;
         let bytes = bytes(&key, &old);
         remove_row(&p.writer, key, &old, x).await?;
         x.state.release(bytes);

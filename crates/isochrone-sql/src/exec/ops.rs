@@ -480,7 +480,7 @@ pub(crate) async fn apply_item(item: &ApplyItem, row: RowRef<'_>, x: &mut Exec<'
             x.sequences.set(*sequence, v, called).await?;
             Ok(Datum::Int8(v))
         }
-        ApplyItem::Advisory { call, args } => {
+        ApplyItem::Waiting { call, args } => {
             let args = {
                 let cx = x.cx();
                 args.iter().map(|e| eval(e, row, &cx)).collect::<Result<Vec<_>, _>>()?

@@ -22,7 +22,7 @@ pub fn default_of(ty: Type) -> Class {
     let (name, ty) = match ty {
         Type::Varchar(_) => ("text", Type::Text),
         Type::Enum(_) => ("enum", Type::Enum(0)),
-        Type::Array(_) | Type::EnumArray(_) => ("array", Type::Array(&Type::Text)),
+        Type::Array(_) | Type::ModifiedArray(..) | Type::EnumArray(_) => ("array", Type::Array(&Type::Text)),
         _ => (ty.name(), ty.base()),
     };
     Class { oid: DEFAULTS + ty.oid(), name: format!("{name}_ops"), ty, default: true }

@@ -33,7 +33,7 @@ fn views<'s>(
 fn present_name(source: &ViewSource, names: &Names) -> String {
     if names.snapshot.enums.contains_key(&source.oid) {
         let (schema, name) = names.type_name(Type::Enum(source.oid));
-        return format!("{}.{}", quote_ident(&schema), quote_ident(&name));
+        return format!("{}.{}", quote_ident(schema), quote_ident(&name));
     }
     names
         .shown(source.oid)

@@ -690,13 +690,21 @@ impl<'p, 'a> Planner<'p, 'a> {
     /// Replaces columns by slots and subqueries by their values or by columns of an Apply.
     fn lift(&mut self, e: &mut Expr, cols: &mut Vec<ColId>, items: &mut Vec<ApplyItem>) -> Result<(), Error> {
         let mut error = None;
+        let (is_case, mut of_operand) = (matches!(e.kind, Kind::Case(..)), Vec::new());
         e.children_mut(&mut |c| {
+            let first = items.len();
             if error.is_none() {
                 error = self.lift(c, cols, items).err();
             }
+            of_operand.extend(is_case.then_some(first..items.len()));
         });
         if let Some(e) = error {
             return Err(e);
+        }
+        if let Kind::Case(whens, _) = &e.kind {
+            for (operand, lifted) in of_operand.into_iter().enumerate().skip(1) {
+                items[lifted].iter_mut().for_each(|item| item.guard(whens, operand));
+            }
         }
         match &mut e.kind {
             Kind::Col(c) => {
@@ -708,8 +716,8 @@ impl<'p, 'a> Planner<'p, 'a> {
                 let item = ApplyItem::SetVal { sequence: *sequence, value, called };
                 e.kind = Kind::Slot(self.new_item(item, e.ty, cols, items));
             }
-            Kind::Advisory(call, args) => {
-                let item = ApplyItem::Advisory { call: *call, args: args.clone() };
+            Kind::Waiting(call, args) => {
+                let item = ApplyItem::Waiting { call: *call, args: args.clone() };
                 e.kind = Kind::Slot(self.new_item(item, e.ty, cols, items));
             }
             Kind::Sub(_) => {

@@ -351,7 +351,7 @@ impl Printer<'_> {
             Kind::CurrVal(s) => format!("currval({s})"),
             Kind::LastVal => "lastval()".to_owned(),
             Kind::SetVal(s, _) => format!("setval({s})"),
-            Kind::Advisory(call, args) => format!("{}({})", call.name(), list(args).join(", ")),
+            Kind::Waiting(call, args) => format!("{}({})", call.name(), list(args).join(", ")),
         }
     }
 }

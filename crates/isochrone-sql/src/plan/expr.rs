@@ -250,8 +250,8 @@ pub enum Kind {
     LastVal,
     /// setval(sequence, value, is_called); evaluated by an Apply.
     SetVal(u32, Box<[Expr; 2]>),
-    /// A function on advisory locks; evaluated by an Apply.
-    Advisory(crate::relation::WaitingCall, Vec<Expr>),
+    /// A function that may wait; evaluated by an Apply.
+    Waiting(crate::relation::WaitingCall, Vec<Expr>),
 }
 
 impl Expr {
@@ -316,7 +316,7 @@ impl Expr {
             | Kind::Coalesce(args)
             | Kind::Extreme(_, args)
             | Kind::Array(_, args)
-            | Kind::Advisory(_, args)
+            | Kind::Waiting(_, args)
             | Kind::SubValue(_, _, args) => args.iter_mut().for_each(f),
             Kind::Cast(e, _) | Kind::Not(e) | Kind::IsNull(e) | Kind::Is(e, _) | Kind::InSet(e, _) => f(e),
             Kind::Compare(_, two)
@@ -359,7 +359,7 @@ impl Expr {
             | Kind::Coalesce(args)
             | Kind::Extreme(_, args)
             | Kind::Array(_, args)
-            | Kind::Advisory(_, args)
+            | Kind::Waiting(_, args)
             | Kind::SubValue(_, _, args) => args.iter().for_each(f),
             Kind::Cast(e, _) | Kind::Not(e) | Kind::IsNull(e) | Kind::Is(e, _) | Kind::InSet(e, _) => f(e),
             Kind::Compare(_, two)
@@ -443,7 +443,7 @@ impl Expr {
     pub fn is_volatile(&self) -> bool {
         self.any(&|e| match &e.kind {
             Kind::Call(f, _) => f.volatility() == Volatility::Volatile,
-            Kind::NextVal(_) | Kind::CurrVal(_) | Kind::LastVal | Kind::SetVal(..) | Kind::Advisory(..) => {
+            Kind::NextVal(_) | Kind::CurrVal(_) | Kind::LastVal | Kind::SetVal(..) | Kind::Waiting(..) => {
                 true
             }
             _ => false,
@@ -455,7 +455,7 @@ impl Expr {
         !self.any(&|e| match &e.kind {
             Kind::Col(_) | Kind::Slot(_) | Kind::Sub(_) | Kind::SubValue(..) => true,
             Kind::Call(f, _) => f.volatility() == Volatility::Volatile,
-            Kind::NextVal(_) | Kind::CurrVal(_) | Kind::LastVal | Kind::SetVal(..) | Kind::Advisory(..) => {
+            Kind::NextVal(_) | Kind::CurrVal(_) | Kind::LastVal | Kind::SetVal(..) | Kind::Waiting(..) => {
                 true
             }
             _ => false,

@@ -120,8 +120,8 @@ pub enum ApplyItem {
         /// is_called.
         called: Expr,
     },
-    /// A function on advisory locks.
-    Advisory {
+    /// A function that may wait.
+    Waiting {
         /// Which.
         call: crate::relation::WaitingCall,
         /// Its arguments.
@@ -441,7 +441,7 @@ impl ApplyItem {
                 f(value);
                 f(called);
             }
-            ApplyItem::Advisory { args, .. } => args.iter().for_each(&mut *f),
+            ApplyItem::Waiting { args, .. } => args.iter().for_each(&mut *f),
         }
     }
 }
@@ -543,5 +543,27 @@ impl Node {
             | NodeOp::Recursive { left, right, .. }
             | NodeOp::SetOp { left, right, .. } => vec![left, right],
         }
+    }
+}
+
+impl ApplyItem {
+    /// The item was lifted out of this operand of a CASE (conditions and results in turn, then ELSE). Where the CASE does not
+    /// get that far, a waiting call gets NULL for its first argument, and so does nothing.
+    pub(crate) fn guard(&mut self, whens: &[(Expr, Expr)], operand: usize) {
+        use super::expr::Kind;
+        let ApplyItem::Waiting { args, .. } = self else { return };
+        let conditions = &whens[..operand.div_ceil(2)];
+        // The conditions are evaluated once more here.
+        let Some(arg) = args.first_mut().filter(|_| !conditions.iter().any(|(c, _)| c.is_volatile())) else {
+            return;
+        };
+        let null = Expr::constant(isochrone_types::Datum::Null, arg.ty);
+        let mut guards: Vec<_> = conditions.iter().map(|(c, _)| (c.clone(), null.clone())).collect();
+        let (value, mut other) = (std::mem::replace(arg, null), None);
+        match guards.get_mut(operand / 2) {
+            Some((_, result)) => *result = value,
+            None => other = Some(Box::new(value)),
+        }
+        arg.kind = Kind::Case(guards, other);
     }
 }

@@ -23,6 +23,8 @@ pub const PLANS_MAX: usize = 4_096;
 /// Longer statements (bulk inserts) are not worth keeping.
 pub const CACHED_TEXT_BYTES_MAX: usize = 16 << 10;
 
+/// Nor are plans with more bytes of folded constants and copied expressions.
+const CACHED_EXTRA_BYTES_MAX: usize = 512 << 10;
 /// The cache has one part in so many of the memory that clients' work may take.
 const CACHE_PART: usize = 16;
 /// What a token takes in the parser's tree and in the plan, a blank in the list of tokens, and a query block, about.
@@ -163,7 +165,7 @@ impl PlanCache {
     /// Keeps a statement.
     pub fn put(&self, prepared: &Arc<Prepared>) {
         let Some(plan) = &prepared.plan else { return };
-        if prepared.text.len() > CACHED_TEXT_BYTES_MAX {
+        if prepared.text.len() > CACHED_TEXT_BYTES_MAX || plan.plan.extra_bytes > CACHED_EXTRA_BYTES_MAX {
             return;
         }
         let key = key(&prepared.text, &prepared.declared, plan.stamp, plan.fingerprint);

@@ -924,6 +924,7 @@ pub(super) enum Job<'a> {
 }
 
 /// What a [`Job`] gives.
+#[expect(clippy::large_enum_variant, reason = "one at a time, and taken apart at once")]
 pub(super) enum Made {
     Tag(String),
     Table(Option<TableDescriptor>),

@@ -44,3 +44,13 @@ async fn a_terminated_session_runs_nothing_more() {
     assert_eq!(b.rows("select count(*) from t").await, ["0"]);
     assert_eq!(db.sessions().len(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_the_branch_that_is_taken_sleeps() {
+    let db = database();
+    let mut c = Client::new(&db).await;
+    let began = db.now();
+    let case = "case g when 1 then pg_sleep(1) when 2 then pg_sleep(10) else pg_sleep(100) end";
+    assert_eq!(c.rows(&format!("select length({case}::text) from generate_series(1, 4) g")).await, ["0"; 4]);
+    assert_eq!((db.now() - began) / 1_000_000, 211);
+}
