@@ -191,7 +191,15 @@ pub(super) fn pg_class(s: &Source) -> Rows {
 }
 
 pub(super) fn pg_namespace(s: &Source) -> Rows {
-    Ok(s.names.snapshot.schemas().map(|(name, oid)| vec![o(oid), t(name), o(ROLE_OID), NULL]).collect())
+    // Where `public` lacks its usual rights, pg_dump writes a REVOKE.
+    let role = super::quote_ident(&s.context.eval.session.current_user);
+    let usual = || Datum::array(Type::Text, vec![t(format!("{role}=UC/{role}")), t(format!("=U/{role}"))]);
+    let rights = |name: &str| if name == "public" { usual() } else { NULL };
+    Ok(s.names
+        .snapshot
+        .schemas()
+        .map(|(name, oid)| vec![o(oid), t(name), o(ROLE_OID), rights(name)])
+        .collect())
 }
 
 pub(super) fn pg_type(s: &Source) -> Rows {

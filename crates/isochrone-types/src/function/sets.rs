@@ -60,6 +60,10 @@ pub(super) struct SetSig(pub &'static str, pub &'static [P], pub &'static [(&'st
 const TABLES: &[&[SetSig]] = &[super::json::JSON_SETS, super::json::JSONB_SETS, FUNCTIONS];
 
 const FUNCTIONS: &[SetSig] = &[
+    // Only a partition has any, and no table is one.
+    SetSig("pg_partition_ancestors", &[P::T(Type::Regclass)], &[("relid", P::T(Type::Regclass))], |_, _| {
+        Ok(rows::<1>(std::iter::empty()))
+    }),
     SetSig("pg_options_to_table", &[TEXTS], &[("option_name", TEXT), ("option_value", TEXT)], options),
     SetSig("generate_series", &[I4, I4], &[("", I4)], integer_series),
     SetSig("generate_series", &[I4, I4, I4], &[("", I4)], integer_series),
