@@ -236,6 +236,6 @@ pub fn data_type(t: &DataType) -> Result<Type, Error> {
 }
 
 /// `element[]`, with the element's modifier.
-fn array_of(element: Type) -> Result<Type, Error> {
+pub(super) fn array_of(element: Type) -> Result<Type, Error> {
     Ok(super::containers::array_over(element)?.with_typmod(element.typmod()))
 }

@@ -211,7 +211,7 @@ impl Binder<'_> {
     pub(super) fn present_type(&self, t: &ast::DataType, names: &Names) -> Result<Type, Error> {
         use ast::ArrayElemTypeDef::{Qualified, SquareBracket};
         if let ast::DataType::Array(SquareBracket(e, _) | Qualified(e, _)) = t {
-            return super::containers::array_over(self.present_type(e, names)?);
+            return super::types::array_of(self.present_type(e, names)?);
         }
         let ty = super::types::resolve_type(t, names);
         let (ast::DataType::Custom(written, _), Ok(Type::Enum(_)) | Err(_)) = (t, &ty) else { return ty };
