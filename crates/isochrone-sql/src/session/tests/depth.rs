@@ -210,7 +210,10 @@ const SHAPES: &[Shape] = &[
 const LIMITS: [&str; 3] = ["54000", "54001", "54011"];
 
 async fn try_shapes(shapes: &[Shape]) {
-    let mut client = Client::new(&database()).await;
+    // A budget would refuse the longest texts before they reach the parser.
+    let db =
+        super::database_with(std::sync::Arc::new(super::FakeStore::default()), super::Budget::unlimited());
+    let mut client = Client::new(&db).await;
     client.ok("create table j (id int primary key); create table many (a int)").await;
     for shape in shapes {
         for n in [100, shape.large, 10_000, 100_000] {
