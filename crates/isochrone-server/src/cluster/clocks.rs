@@ -27,7 +27,8 @@
 //! better source makes commits wait less (R23, R24); it does not let this node look less far ahead for what others answered.
 //!
 //! How it fails: a node that is alone has nobody to compare with, and believes its source. Where most clocks are wrong in the
-//! same way, the right ones are out of service.
+//! same way, the right ones are out of service. Two nodes that start together while all clocks are set, and hear each other before
+//! any running node, begin at the clocks' time: reads may be stale until all have taken the same lead.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -80,6 +81,12 @@ struct Offset {
 }
 
 impl Measured {
+    /// How far the peer's time is ahead of this node's wall clock.
+    fn lead_here(&self, wall_shown_us: i64) -> i64 {
+        let offset = self.offset(wall_shown_us);
+        if offset.differs() { self.ahead_us.saturating_sub(offset.offset_us) } else { self.ahead_us }
+    }
+
     /// `wall_shown_us`: of this node's own wall clock.
     fn offset(&self, wall_shown_us: i64) -> Offset {
         let offset_us = wall_shown_us.saturating_sub(self.shown_us);
@@ -299,7 +306,10 @@ impl Clocks {
         match verdict {
             Verdict::Agree => {
                 let serve = measured.values().filter(|m| !m.out && !m.offset(shown_us).differs());
-                self.take_lead(leapt_us, serve.map(|m| m.ahead_us).max());
+                // Nodes that are out of service, or whose clocks differ, still keep the cluster's time: a node that starts goes on from it.
+                let keep_time = measured.values().filter(|m| m.ahead_us != 0 && !self.clock.is_set());
+                let kept = keep_time.map(|m| m.lead_here(shown_us)).max();
+                self.take_lead(leapt_us, serve.map(|m| m.ahead_us).max().or(kept));
                 None
             }
             Verdict::Differ => {
@@ -324,7 +334,7 @@ impl Clocks {
         }
     }
 
-    /// N9: this clock is right. `theirs`: the largest lead among nodes in service.
+    /// N9: this clock is right. `theirs`: the lead of the others.
     fn take_lead(&self, leapt_us: i64, theirs: Option<i64>) {
         let clock = &self.clock;
         if !clock.is_set() {
@@ -495,6 +505,21 @@ mod tests {
         two.round(0);
         assert!(two.clocks.clock.latest() >= two.clocks.clock.last());
         assert!(two.clocks.note().unwrap().contains("ahead of"));
+    }
+
+    #[test]
+    fn n9_a_node_that_starts_takes_the_time_of_nodes_out_of_service() {
+        let two = Two::new(false);
+        let news = News {
+            node: NodeId(2),
+            wall_us: two.true_us,
+            ahead_us: -43_000_000,
+            out_of_service: true,
+            ..News::default()
+        };
+        two.clocks.measure(&news, two.wall.monotonic_ns());
+        two.clocks.judge();
+        assert_eq!(two.clocks.clock.ahead_us(), -43_000_000);
     }
 
     #[test]

@@ -256,7 +256,7 @@ impl Cluster {
             wall_us: self.clocks.wall_us(),
             out_of_service: self.clocks.is_out(),
             version: self.version().now(),
-            ahead_us: self.clock.ahead_us(),
+            ahead_us: if self.clock.is_set() { self.clock.ahead_us() } else { 0 },
         }
     }
 
