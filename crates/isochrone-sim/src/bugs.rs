@@ -323,7 +323,7 @@ impl Arena {
 pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("acked-before-fsync", Arena::Cluster, 1),
     ("anchor-forgets-on-acks", Arena::Cluster, 3),
-    ("append-acked-before-fsync", Arena::Cluster, 2),
+    ("append-acked-before-fsync", Arena::Cluster, 5),
     ("applied-index-apart", Arena::Hot, 2),
     ("at-max-despite-reads", Arena::Hot, 24),
     ("batch-checksum-ignored", Arena::Cluster, 1),
@@ -349,14 +349,14 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("reader-ignores-prepares", Arena::Cluster, 1),
     ("record-not-checked-again", Arena::Swarm, 1),
     ("recovery-commits-at-first-p", Arena::Cluster, 15),
-    ("rename-without-directory-sync", Arena::Swarm, 1),
+    ("rename-without-directory-sync", Arena::Swarm, 10),
     ("resolved-before-decided", Arena::Hot, 1),
     ("serves-before-its-first-entry", Arena::Cluster, 1),
     ("snapshot-without-records", Arena::Cluster, 1),
-    ("split-loses-records", Arena::Swarm, 33),
+    ("split-loses-records", Arena::Swarm, 47),
     ("tombstone-not-kept", Arena::Cluster, 3),
     ("uncertainty-ignored", Arena::Registers, 1),
-    ("unknown-retried-under-a-new-id", Arena::Swarm, 33),
+    ("unknown-retried-under-a-new-id", Arena::Swarm, 60),
     ("validation-ignores-prepares", Arena::Swarm, 1),
     ("validation-not-remembered", Arena::Swarm, 11),
     ("vote-not-durable", Arena::Cluster, 1),
@@ -378,9 +378,9 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("no-low-water-mark", Arena::Leases, 13),
     ("uncertainty-ignores-prepares", Arena::Registers, 2),
     ("past-deadline-is-abort", Arena::Late, 1),
-    ("recovery-commits-pushed", Arena::Pushed, 5),
+    ("recovery-commits-pushed", Arena::Pushed, 123),
     ("torn-middle-is-a-tail", Arena::Disks, 1),
-    ("cut-log-not-doubted", Arena::Hurt, 27),
+    ("cut-log-not-doubted", Arena::Hurt, 55),
 ];
 
 /// Was it ever found?
