@@ -210,6 +210,14 @@ impl Clocks {
         self.wall.wall().now_us
     }
 
+    /// N9: a replica here holds this bound. If it is from when time was far ahead, time goes on from it: the shard would refuse
+    /// everything below.
+    pub(crate) fn logged(&self, bound: isochrone_base::Timestamp) {
+        if self.clock.is_set() && bound > self.clock.physical().plus_micros(SEEN_AHEAD_MAX_US) {
+            self.clock.update(bound);
+        }
+    }
+
     /// A peer has answered a call; by the monotonic clock. To be told at once.
     pub(crate) fn measure(&self, peer: &News, sent_ns: u64) {
         let now_ns = self.wall.monotonic_ns();
@@ -520,6 +528,16 @@ mod tests {
         two.clocks.measure(&news, two.wall.monotonic_ns());
         two.clocks.judge();
         assert_eq!(two.clocks.clock.ahead_us(), -43_000_000);
+    }
+
+    #[test]
+    fn n9_time_goes_on_from_a_floor_that_lies_ahead() {
+        let mut two = Two::new(false);
+        two.round(0);
+        let floor = Timestamp::from_micros(two.true_us + 600_000_000);
+        two.clocks.logged(floor);
+        two.round(0);
+        assert!(two.clocks.clock.physical() >= floor);
     }
 
     #[test]

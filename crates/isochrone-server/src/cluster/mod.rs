@@ -290,6 +290,9 @@ impl Cluster {
     /// all have answered or not.
     pub async fn exchange_news(&self) {
         let was_out = self.clocks.is_out();
+        for shard in self.local.shards().states_light() {
+            self.clocks.logged(shard.floor.max(shard.closed).max(shard.gc_threshold).max(shard.read_limit));
+        }
         self.exchange_once().await;
         self.judge_clock();
         if self.clocks.is_out() != was_out {
