@@ -819,7 +819,13 @@ impl Shard {
             return Ok(Evaluated::Answer(()));
         }
         if ts > self.clock.latest().plus_micros(FUTURE_MAX_US) {
-            return Err(Error::Invalid(format!("timestamp {ts} is too far in the future")));
+            let why = format!("timestamp {ts} is too far in the future");
+            // One that this node's clock knows comes from a log, and physical time is about to go on from there (N9).
+            return Err(if ts <= self.clock.last().plus_micros(FUTURE_MAX_US) {
+                Error::NotServed(why)
+            } else {
+                Error::Invalid(why)
+            });
         }
         if g.limit_proposed >= ts && !alone {
             return Ok(Evaluated::Blocked(g.blocked(LIMIT, Obstacle::Renewal)));
