@@ -424,7 +424,12 @@ mod tests {
 
     #[test]
     fn mem4_two_threads_are_not_admitted_to_the_same_room() {
-        let budget = Budget::of_process(1 << 30, 1 << 30, Box::new(Grown(Arc::default())), 100 << 20);
+        let budget = Budget::of_process(
+            1 << 30,
+            1 << 30,
+            Box::new(Grown(Arc::new(AtomicUsize::new(30 << 20)))),
+            100 << 20,
+        );
         let elsewhere = || std::thread::scope(|s| s.spawn(|| budget.admit(60 << 20)).join().unwrap());
         budget.admit(60 << 20).unwrap();
         budget.admit(60 << 20).unwrap();
