@@ -2,7 +2,7 @@
 //! settled here, once; nothing later looks at names or infers types.
 //!
 //! * [`expr`](self) operands and operators, coercion, functions, subqueries
-//! * `query` SELECT, set operations, ordering; `from` the FROM clause; `with`; `grouping`
+//! * `query` SELECT and ordering; `select_list`; `set_operations`; `locking`; `from` the FROM clause; `with`; `grouping`
 //! * `window` window functions; `sets` set-returning functions; `ordered_set` WITHIN GROUP
 //! * `dml` INSERT, UPDATE, DELETE
 //! * [`view`] reading views; [`view_target`] writing through them
@@ -24,9 +24,12 @@ mod from;
 mod function;
 mod grouping;
 mod json;
+mod locking;
 mod ordered_set;
 mod query;
 mod rows;
+mod select_list;
+mod set_operations;
 mod sets;
 pub mod types;
 pub mod view;
