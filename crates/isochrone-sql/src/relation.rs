@@ -26,7 +26,15 @@ pub trait VirtualTable: Send + Sync {
     fn name(&self) -> &str;
     /// Columns, in order.
     fn columns(&self) -> &[ColumnDescriptor];
-    /// All rows.
+    /// Of a view: the query that is bound in its place. Bare names in it are those of `pg_catalog`.
+    fn query(&self) -> Option<&'static str> {
+        None
+    }
+    /// Is it quick to read where [`VirtualContext::among`] has this column?
+    fn is_key(&self, _column: usize) -> bool {
+        false
+    }
+    /// The rows, with the columns that `context` names.
     fn rows<'a>(&'a self, context: VirtualContext<'a>) -> BoxFuture<'a, Result<Vec<Vec<Datum>>, Error>>;
 }
 
@@ -39,6 +47,10 @@ pub struct VirtualContext<'a> {
     pub catalog: &'a dyn CatalogView,
     /// Settings and session names.
     pub eval: &'a EvalContext<'a>,
+    /// Positions of the columns that are read.
+    pub columns: &'a [usize],
+    /// Positions of columns, each with the only values that the reader keeps. Other rows may be left out.
+    pub among: &'a [(usize, Vec<Datum>)],
 }
 
 /// A function that needs to know the session or the catalog (`current_user`, `pg_table_is_visible`, `format_type`).

@@ -273,7 +273,7 @@ impl Binder<'_> {
         let table = Name::of(name)?;
         let shown: Arc<str> = alias.map_or_else(|| table.name.as_str().into(), |a| ident(&a.name).into());
         if table.schema.is_none()
-            && let Some(query) = self.with_query(&table.name, &shown)?
+            && let Some(query) = self.with_query(&table.name, &shown)?.or(self.system_part(&table.name)?)
         {
             let mut entries: Vec<Entry> =
                 query.out.iter().map(|o| Entry::derived(Some(&shown), &o.name, o.col)).collect();
@@ -295,7 +295,7 @@ impl Binder<'_> {
             Some(Relation::Virtual(t)) => {
                 let schema: Option<Arc<str>> = alias.is_none().then(|| t.schema().into());
                 let columns: Vec<_> = t.columns().iter().map(|c| (c.name.clone(), c.ty, c.hidden)).collect();
-                let cols: Vec<_> = columns.iter().map(|(n, ty, _)| self.new_col(n, *ty)).collect();
+                let (rel, cols) = self.read_virtual(t, &shown)?;
                 let mut entries: Vec<Entry> = columns
                     .iter()
                     .zip(&cols)
@@ -309,7 +309,7 @@ impl Binder<'_> {
                     })
                     .collect();
                 rename(&mut entries, alias)?;
-                Ok((Rel::Virtual { table: t, cols, alias: shown }, entries))
+                Ok((rel, entries))
             }
             None => {
                 let error =

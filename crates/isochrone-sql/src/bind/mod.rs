@@ -31,6 +31,7 @@ mod rows;
 mod select_list;
 mod set_operations;
 mod sets;
+mod system;
 pub mod types;
 pub mod view;
 pub mod view_target;
@@ -183,6 +184,7 @@ pub struct Binder<'a> {
     /// WITH queries so far, shared or not.
     cte_count: usize,
     views: view::Views,
+    pub(crate) optional: system::Optional,
     /// The view that the statement changes a table through.
     through: Option<view_target::Through>,
     /// Tables by instance: descriptor and column ids.
@@ -258,6 +260,7 @@ impl<'a> Binder<'a> {
             cte_scope: Vec::new(),
             cte_count: 0,
             views: view::Views::default(),
+            optional: Default::default(),
             through: None,
             instances: Vec::new(),
             sequences: Vec::new(),

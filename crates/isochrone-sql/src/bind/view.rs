@@ -28,6 +28,8 @@ const NESTING_MAX: usize = 200;
 pub(super) struct Views {
     /// Those that are being bound, innermost last.
     open: Vec<Arc<TableDescriptor>>,
+    /// A view of the system is being bound.
+    pub system: bool,
     /// Stack that their texts and the statement's need, in bytes; 0 before the first view.
     stack_bytes: usize,
     /// The columns of those that were bound.
@@ -72,7 +74,7 @@ pub fn define(
 }
 
 impl Binder<'_> {
-    fn query_text(&mut self, text: &str) -> Result<BoundQuery, Error> {
+    pub(super) fn query_text(&mut self, text: &str) -> Result<BoundQuery, Error> {
         if let [parsed] = &parse::parse(text)?[..]
             && let ast::Statement::Query(query) = &*parsed.statement
         {
@@ -170,6 +172,12 @@ impl Binder<'_> {
 
     /// What the relation that the text calls so is called now; inside a view, also what the view knows of it.
     pub(super) fn present_name(&self, name: Name) -> Result<(Name, Option<ViewSource>), Error> {
+        if self.views.system {
+            return Ok((
+                Name { schema: name.schema.or(Some(crate::catalog::names::SYSTEM.into())), ..name },
+                None,
+            ));
+        }
         let Some(names) = self.catalog.names() else { return Ok((name, None)) };
         let is_meant = |s: &ViewSource| s.is_written(name.schema.as_deref(), &name.name);
         if let Some(view) = self.views.open.last() {

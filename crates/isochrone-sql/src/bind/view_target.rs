@@ -176,8 +176,16 @@ impl Through {
 }
 
 /// Can rows be written through the view?
-pub fn is_updatable(catalog: &dyn CatalogView, settings: &Settings, view: &Arc<TableDescriptor>) -> bool {
-    let writable = |t: &Through| (0..view.columns.len()).any(|n| t.layers[0].position(n).is_some());
+pub fn is_updatable(
+    catalog: &dyn CatalogView,
+    settings: &Settings,
+    view: &Arc<TableDescriptor>,
+    column: Option<u32>,
+) -> bool {
+    let writable = |t: &Through| {
+        (0..view.columns.len())
+            .any(|n| column.is_none_or(|id| id == view.columns[n].id) && t.layers[0].position(n).is_some())
+    };
     let bind =
         |b: &mut Binder<'_>| b.target_table(view.clone()).map(|_| b.through.as_ref().is_some_and(writable));
     Binder::run(catalog, settings, "", &[], crate::stack::Depth::Shallow, bind).unwrap_or(false)

@@ -7,7 +7,7 @@ use isochrone_types::{Error, SqlState, Type};
 
 use super::names::no_schema;
 use super::{Name, Names};
-use crate::pg_catalog::{ROLE_OID, quote_ident, types::io_functions};
+use crate::pg_catalog::{ROLE_OID, builtin, quote_ident};
 
 /// An enum.
 #[derive(Clone, PartialEq, Debug)]
@@ -73,7 +73,8 @@ impl Catalog for SessionNames {
             Type::Regclass => names.shown(oid),
             Type::Regnamespace => names.schema_name(oid).map(quote_ident),
             Type::Regrole => (oid == ROLE_OID).then(|| quote_ident(role)),
-            Type::Regproc => io_functions().iter().find(|f| f.oid == oid).map(|f| f.name.clone()),
+            Type::Regproc => builtin::entry("pg_proc", oid).map(|f| f.text("proname").to_owned()),
+            _ if let Some(name) = crate::pg_catalog::types::shown(names, oid) => Some(name),
             _ => {
                 let ty = Type::from_oid(oid)?;
                 let name = quote_ident(&names.enum_of(ty)?.name) + ty.element().map_or("", |_| "[]");
@@ -99,14 +100,14 @@ impl Catalog for SessionNames {
             Type::Regrole => (name.name == *role)
                 .then_some(ROLE_OID)
                 .ok_or_else(|| missing(SqlState::UNDEFINED_OBJECT, "role")),
-            _ if isochrone_types::function::function_exists(&name.name) => {
-                Err(Error::unsupported(format!("the oid of function {}", name.name)))
-            }
-            _ => io_functions()
-                .iter()
-                .find(|f| f.name == name.name)
-                .map(|f| f.oid)
-                .ok_or_else(|| missing(SqlState::UNDEFINED_FUNCTION, "function")),
+            _ => match builtin::functions_named(&name.name) {
+                [] => Err(missing(SqlState::UNDEFINED_FUNCTION, "function")),
+                [oid] => Ok(*oid),
+                _ => Err(Error::new(
+                    SqlState::AMBIGUOUS_FUNCTION,
+                    format!("more than one function named \"{text}\""),
+                )),
+            },
         }
     }
 

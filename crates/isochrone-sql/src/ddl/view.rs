@@ -107,7 +107,7 @@ pub async fn run(
     ctx.lock(oid).await?;
     ctx.write_table(table)?;
     let table = ctx.table(oid)?;
-    if checked && !bind::view_target::is_updatable(&ctx.query.view(ctx.names()), ctx.settings, &table) {
+    if checked && !bind::view_target::is_updatable(&ctx.query.view(ctx.names()), ctx.settings, &table, None) {
         return Err(Error::unsupported("WITH CHECK OPTION on a view that is not automatically updatable"));
     }
     Ok(filled.then(|| TableDescriptor::clone(&table)))

@@ -70,15 +70,26 @@ impl JoinRun {
         }
     }
 
+    /// Reads the first rows of the left side and their keys. Were they all?
+    async fn read_ahead(&mut self, left: &Node, keys: &[Expr], x: &mut Exec<'_>) -> Result<bool, Error> {
+        let (mut rows, mut all) = (Batch::empty(left.cols.len()), false);
+        while !all && rows.len() < BATCH_ROWS && rows.memory_bytes() < BATCH_BYTES {
+            all = self.left.next(left, x).await?.map(|b| rows.append(b)).is_none();
+        }
+        self.left_keys = keys.iter().map(|k| eval_batch(k, &rows, &x.cx())).collect::<Result<_, _>>()?;
+        self.batch = (!rows.is_empty()).then_some(rows);
+        Ok(all)
+    }
+
     async fn build(
         &mut self,
+        mut op: Op,
         right: &Node,
         keys: &[Expr],
         kind: JoinKind,
         x: &mut Exec<'_>,
     ) -> Result<(), Error> {
         let mut all = Batch::empty(right.cols.len());
-        let mut op = Op::new(right);
         while let Some(b) = op.next(right, x).await? {
             x.state.charge(b.memory_bytes())?;
             all.append(b);
@@ -129,7 +140,14 @@ impl JoinRun {
                 _ => return Err(Error::internal("a join's state does not fit its node")),
             };
         if self.right.is_none() {
-            self.build(right, right_keys, kind, x).await?;
+            let mut op = Op::new(right);
+            if kind != JoinKind::Full && right.is_virtual() && self.read_ahead(left, left_keys, x).await? {
+                right_keys
+                    .iter()
+                    .zip(&self.left_keys)
+                    .for_each(|(key, values)| op.narrow(right, key, values.clone()));
+            }
+            self.build(op, right, right_keys, kind, x).await?;
             if kind == JoinKind::Inner && self.right.as_ref().is_some_and(Batch::is_empty) {
                 self.tail = Some(0);
             }

@@ -20,6 +20,7 @@
 pub mod batch;
 mod cascade;
 mod changes;
+mod computed;
 mod dml;
 pub mod eval;
 mod fast;

@@ -1,7 +1,5 @@
 //! The operators. Each keeps its state here; what it is to do it reads from its node at every call.
 
-use std::collections::VecDeque;
-
 use isochrone_txn::kv::{self, BoxFuture};
 use isochrone_types::{Datum, Error, SqlState};
 use rustc_hash::FxHashSet;
@@ -19,7 +17,6 @@ use super::{BATCH_WORK, Exec, ROW_BYTES, kv_error};
 use crate::parse_locks::RowWait;
 use crate::plan::expr::Expr;
 use crate::plan::node::{ApplyItem, LockTarget, Node, NodeOp};
-use crate::relation::VirtualContext;
 
 /// An operator in progress.
 pub(crate) struct Op {
@@ -30,7 +27,7 @@ pub(crate) struct Op {
 enum Run {
     One(bool),
     Scan(ScanRun),
-    Virtual(Option<VecDeque<Batch>>),
+    Virtual(super::computed::VirtualRun),
     Values(usize),
     Function(Option<FunctionRun>),
     Input(Box<Op>),
@@ -60,7 +57,7 @@ impl Op {
         let run = match &node.op {
             NodeOp::One => Run::One(false),
             NodeOp::Scan(_) => Run::Scan(ScanRun::default()),
-            NodeOp::Virtual { .. } => Run::Virtual(None),
+            NodeOp::Virtual { .. } => Run::Virtual(Default::default()),
             NodeOp::Values { .. } => Run::Values(0),
             NodeOp::Function { .. } => Run::Function(None),
             NodeOp::Filter { input, .. } => Run::Input(Box::new(Op::new(input))),
@@ -88,6 +85,19 @@ impl Op {
             NodeOp::Cte { .. } => Run::Cte(0),
         };
         Op { run, loops: false }
+    }
+
+    /// Before the first batch: rows whose `key` is none of `values` may be left out.
+    pub fn narrow(&mut self, node: &Node, key: &crate::plan::expr::Expr, values: Vec<Datum>) {
+        let Some(slot) = super::computed::slot(key) else { return };
+        match (&mut self.run, &node.op) {
+            (Run::Virtual(run), NodeOp::Virtual { columns, .. }) => run.among.push((columns[slot], values)),
+            (Run::Input(op), NodeOp::Filter { input, .. }) => op.narrow(input, key, values),
+            (Run::Compute(op, _), NodeOp::Project { input, exprs, .. }) => {
+                op.narrow(input, &exprs[slot], values)
+            }
+            _ => {}
+        }
     }
 
     /// The next batch, never an empty one; `None` at the end, and ever after.
@@ -133,32 +143,8 @@ impl Op {
                 Ok(Some(Batch::from_columns(Vec::new(), 1)))
             }
             (Run::Scan(run), NodeOp::Scan(scan)) => run.next(scan, RowRef::NONE, x).await,
-            (Run::Virtual(queue), NodeOp::Virtual { table, columns, filter, .. }) => {
-                if queue.is_none() {
-                    let context = VirtualContext { store: x.store, catalog: x.catalog, eval: x.eval };
-                    let rows = table.0.rows(context).await?;
-                    let mut batches = VecDeque::new();
-                    let cx = x.cx();
-                    let mut batch = Batch::empty(columns.len());
-                    for row in rows {
-                        let out: Vec<Datum> =
-                            columns.iter().map(|p| row.get(*p).cloned().unwrap_or_default()).collect();
-                        if let Some(f) = filter
-                            && !super::eval::eval_true(f, RowRef::Slice(&out), &cx)?
-                        {
-                            continue;
-                        }
-                        batch.push_row(out);
-                        if batch.len() == BATCH_ROWS {
-                            batches.push_back(std::mem::replace(&mut batch, Batch::empty(columns.len())));
-                        }
-                    }
-                    if !batch.is_empty() {
-                        batches.push_back(batch);
-                    }
-                    *queue = Some(batches);
-                }
-                Ok(queue.as_mut().and_then(VecDeque::pop_front))
+            (Run::Virtual(run), NodeOp::Virtual { table, columns, filter, .. }) => {
+                run.next(&*table.0, columns, filter.as_ref(), x).await
             }
             (Run::Values(at), NodeOp::Values { rows, reserve }) => {
                 if *at >= rows.len() {

@@ -1,22 +1,16 @@
-//! Constraints, comments and dependencies as rows of `pg_catalog` and `information_schema`, all from one list
-//! ([`constraints`]).
+//! Constraints and comments: `pg_constraint` and `pg_description`.
 
 use std::sync::Arc;
 
 use isochrone_types::{Datum, Type};
 
 use super::definitions::{action_names, node};
-use super::deparse::shown;
-use super::rows::{NULL, b, default_oid, i2, i4, o, schema_oid, t, visible_sequences, yes};
-use super::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE, Rows, Source};
+use super::source::array;
+use super::{PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE, Rows, Source};
 use crate::bind::formula::{Formula, Yields};
-use crate::catalog::snapshot::{PLPGSQL_OID, PUBLIC, PUBLIC_OID, index_oid};
-use crate::ddl::stored;
+use crate::catalog::snapshot::{PUBLIC, PUBLIC_OID, index_oid};
 use crate::descriptor::{CheckDescriptor, ForeignKeyDescriptor, IndexDescriptor, TableDescriptor};
 use crate::relation::CatalogView;
-
-const PG_ATTRDEF: u32 = 2604;
-const PG_CONSTRAINT: u32 = 2606;
 
 #[derive(Clone, Copy)]
 pub(super) enum Kind<'a> {
@@ -53,11 +47,7 @@ pub(super) fn constraints(table: &Arc<TableDescriptor>) -> impl Iterator<Item = 
     })
 }
 
-fn all<'a>(s: &'a Source) -> impl Iterator<Item = Constraint<'a>> {
-    s.names.snapshot.tables().flat_map(constraints)
-}
-
-impl<'a> Constraint<'a> {
+impl Constraint<'_> {
     /// Its letter in `pg_constraint`, and its words.
     pub fn type_names(&self) -> (&'static str, &'static str) {
         match self.kind {
@@ -96,53 +86,30 @@ impl<'a> Constraint<'a> {
             }
         }
     }
-
-    fn foreign(&self) -> Option<&'a ForeignKeyDescriptor> {
-        if let Kind::Foreign(key) = self.kind { Some(key) } else { None }
-    }
-
-    /// The table and index that a foreign key refers to.
-    fn parent<'s>(&self, s: &'s Source) -> Option<(&'s Arc<TableDescriptor>, &'s IndexDescriptor)> {
-        let key = self.foreign()?;
-        let parent = &s.names.snapshot.table_by_oid(key.parent)?.table;
-        Some((parent, parent.named_indexes().find(|i| i.id == key.parent_index)?))
-    }
 }
 
-fn numbers(ids: impl IntoIterator<Item = u32>) -> Datum {
-    let items: Vec<Datum> = ids.into_iter().map(|id| i2(id as i16)).collect();
-    if items.is_empty() { NULL } else { Datum::array(Type::Int2, items) }
+fn numbers(ids: &[u32]) -> Option<Datum> {
+    (!ids.is_empty()).then(|| array(Type::Int2, ids.iter().map(|id| *id as i16)))
 }
 
 pub(super) fn pg_constraint(s: &Source) -> Rows {
     let row = |c: Constraint| {
-        let key = c.foreign();
-        let (index, check) = match c.kind {
-            Kind::Key(index) => (index_oid(c.table.oid, index.id), NULL),
-            Kind::Check(n, _) => (0, node("CHECK", c.table.oid, n)),
-            Kind::Foreign(key) => (index_oid(key.parent, key.parent_index), NULL),
-        };
-        let mut row = vec![o(c.oid), t(c.name), schema_oid(s, &c.table.schema), t(c.type_names().0)];
-        row.extend(
-            [key.is_some_and(|k| k.deferrable), key.is_some_and(|k| k.deferred), !c.not_valid()].map(b),
-        );
-        row.extend([c.table.oid, 0, index, 0, key.map_or(0, |k| k.parent)].map(o));
-        row.extend(
-            key.map_or([" "; 3], |k| {
-                [
-                    action_names(k.on_update).0,
-                    action_names(k.on_delete).0,
-                    if k.match_full { "f" } else { "s" },
-                ]
-            })
-            .map(t),
-        );
-        row.extend([b(true), i4(0), b(check.is_null()), numbers(c.columns(s.context.catalog))]);
-        row.extend([key.map_or(NULL, |k| numbers(k.columns.iter().map(|c| c.1))), NULL, NULL, NULL]);
-        row.extend([key.map_or(NULL, |k| numbers(k.delete_sets.clone())), NULL, check]);
+        let mut row = row!(s; oid: c.oid, conname: c.name, connamespace: s.schema_oid(&c.table.schema),
+            contype: c.type_names().0, convalidated: !c.not_valid(), conrelid: c.table.oid, conislocal: true,
+            connoinherit: true, conkey: numbers(&c.columns(s.context.catalog)),
+            confupdtype: " ", confdeltype: " ", confmatchtype: " ");
+        match c.kind {
+            Kind::Key(index) => set!(s, row; conindid: index_oid(c.table.oid, index.id)),
+            Kind::Check(n, _) => set!(s, row; conbin: node("CHECK", c.table.oid, n), connoinherit: false),
+            Kind::Foreign(key) => set!(s, row; condeferrable: key.deferrable, condeferred: key.deferred,
+                conindid: index_oid(key.parent, key.parent_index), confrelid: key.parent,
+                confupdtype: action_names(key.on_update).0, confdeltype: action_names(key.on_delete).0,
+                confmatchtype: if key.match_full { "f" } else { "s" }, confdelsetcols: numbers(&key.delete_sets),
+                confkey: array(Type::Int2, key.columns.iter().map(|c| c.1 as i16))),
+        }
         row
     };
-    Ok(all(s).map(row).collect())
+    Ok(s.tables().flat_map(constraints).map(row).collect())
 }
 
 /// The comments on the parts of a table: oid, system catalog, column, text.
@@ -165,160 +132,6 @@ pub(super) fn pg_description(s: &Source) -> Rows {
     let whole = whole.chain(untouched.then_some((PUBLIC_OID, PG_NAMESPACE, 0, &usual)));
     Ok(whole
         .chain(catalog.tables().flat_map(comments))
-        .map(|(oid, class, column, text)| vec![o(oid), o(class), i4(column as i32), t(text)])
+        .map(|(oid, class, column, text)| row!(s; objoid: oid, classoid: class, objsubid: column as i32, description: text))
         .collect())
-}
-
-/// The rows of `pg_depend` for tables, their parts and sequences: what a dump is ordered by.
-pub(super) fn dependencies(s: &Source) -> Vec<Vec<Datum>> {
-    let (catalog, mut out) = (&s.names.snapshot, Vec::new());
-    let mut add = |(class, oid), (on_class, on, column): (u32, u32, u32), kind| {
-        out.push(vec![o(class), o(oid), i4(0), o(on_class), o(on), i4(column as i32), t(kind)])
-    };
-    let schema = |name: &str| (PG_NAMESPACE, catalog.schema_oid(name).unwrap_or(0), 0);
-    // pg_dump leaves out what belongs to a built-in extension, and it must leave out our own schema.
-    let own =
-        s.names.db.virtual_tables().all().filter(|v| v.schema == "isochrone").map(|v| (PG_CLASS, v.oid));
-    for member in own.chain([(PG_NAMESPACE, schema("isochrone").1)]) {
-        add(member, (PG_EXTENSION, PLPGSQL_OID, 0), "e");
-    }
-    for sequence in visible_sequences(catalog) {
-        add((PG_CLASS, sequence.oid), schema(&sequence.schema), "n");
-        if let Some((table, column)) = sequence.owned_by {
-            add(
-                (PG_CLASS, sequence.oid),
-                (PG_CLASS, table, column),
-                if catalog.is_identity(sequence) { "i" } else { "a" },
-            );
-        }
-    }
-    for table in catalog.tables() {
-        add((PG_CLASS, table.oid), schema(&table.schema), "n");
-        for column in table.columns.iter().filter(|c| !c.hidden && !c.is_identity()) {
-            let Some(text) = &column.default else { continue };
-            let default = (PG_ATTRDEF, default_oid(table.oid, column.id));
-            add(default, (PG_CLASS, table.oid, column.id), "a");
-            for oid in stored::relations(text, &table.schema, s.names) {
-                add(default, (PG_CLASS, oid, 0), "n");
-            }
-        }
-        for index in table.indexes.iter().filter(|i| !i.constraint) {
-            for id in index.column_ids() {
-                add((PG_CLASS, index_oid(table.oid, index.id)), (PG_CLASS, table.oid, id), "a");
-            }
-        }
-        for c in constraints(table) {
-            let this = (PG_CONSTRAINT, c.oid);
-            for id in c.columns(s.context.catalog) {
-                add(this, (PG_CLASS, table.oid, id), "a");
-            }
-            match c.kind {
-                Kind::Key(index) => {
-                    add((PG_CLASS, index_oid(table.oid, index.id)), (PG_CONSTRAINT, c.oid, 0), "i")
-                }
-                Kind::Check(..) => {}
-                Kind::Foreign(key) => {
-                    add(this, (PG_CLASS, index_oid(key.parent, key.parent_index), 0), "n");
-                    key.columns.iter().for_each(|c| add(this, (PG_CLASS, key.parent, c.1), "n"));
-                }
-            }
-        }
-    }
-    out
-}
-
-/// Catalog, schema and name of a table or of a part of it.
-fn named(s: &Source, table: &TableDescriptor, name: &str) -> Vec<Datum> {
-    vec![t(&*s.names.database), t(&table.schema), t(name)]
-}
-
-pub(super) fn table_constraints(s: &Source) -> Rows {
-    let row = |c: Constraint| {
-        let (deferrable, deferred) = c.foreign().map_or((false, false), |k| (k.deferrable, k.deferred));
-        let nulls_distinct = match c.kind {
-            Kind::Key(index) if index.id != 0 => yes(!index.nulls_equal),
-            _ => NULL,
-        };
-        [
-            named(s, c.table, c.name),
-            named(s, c.table, &c.table.name),
-            vec![t(c.type_names().1), yes(deferrable), yes(deferred), yes(true), nulls_distinct],
-        ]
-        .concat()
-    };
-    Ok(all(s).map(row).collect())
-}
-
-pub(super) fn check_constraints(s: &Source) -> Rows {
-    let row = |c: Constraint| {
-        let Kind::Check(_, check) = c.kind else { return None };
-        Some(
-            [
-                named(s, c.table, c.name),
-                vec![t(format!("({})", shown(s.context.catalog, c.table, &check.expr, Type::Bool, false)))],
-            ]
-            .concat(),
-        )
-    };
-    Ok(all(s).filter_map(row).collect())
-}
-
-pub(super) fn referential_constraints(s: &Source) -> Rows {
-    let row = |c: Constraint| {
-        let (key, (parent, index)) = (c.foreign()?, c.parent(s)?);
-        let unique = if index.constraint { named(s, parent, &index.name) } else { vec![NULL; 3] };
-        let rules = [
-            if key.match_full { "FULL" } else { "NONE" },
-            action_names(key.on_update).1,
-            action_names(key.on_delete).1,
-        ];
-        Some([named(s, c.table, c.name), unique, rules.map(t).to_vec()].concat())
-    };
-    Ok(all(s).filter_map(row).collect())
-}
-
-pub(super) fn key_column_usage(s: &Source) -> Rows {
-    let mut out = Vec::new();
-    let ordinal = |n: usize| i4(n as i32 + 1);
-    for c in all(s).filter(|c| !matches!(c.kind, Kind::Check(..))) {
-        for (n, column) in
-            c.columns(s.context.catalog).iter().filter_map(|id| c.table.column(*id)).enumerate()
-        {
-            let in_parent = c
-                .foreign()
-                .zip(c.parent(s))
-                .and_then(|(key, (_, index))| index.column_ids().position(|id| id == key.columns[n].1));
-            out.push(
-                [
-                    named(s, c.table, c.name),
-                    named(s, c.table, &c.table.name),
-                    vec![t(&column.name), ordinal(n), in_parent.map_or(NULL, ordinal)],
-                ]
-                .concat(),
-            );
-        }
-    }
-    Ok(out)
-}
-
-pub(super) fn constraint_column_usage(s: &Source) -> Rows {
-    let mut out = Vec::new();
-    for c in all(s) {
-        let (table, ids) = match c.parent(s) {
-            Some((parent, index)) => (parent, index.columns.iter().map(|c| c.0).collect()),
-            None => (c.table, c.columns(s.context.catalog)),
-        };
-        out.extend(ids.iter().filter_map(|id| table.column(*id)).map(|column| {
-            [named(s, table, &table.name), vec![t(&column.name)], named(s, c.table, c.name)].concat()
-        }));
-    }
-    Ok(out)
-}
-
-pub(super) fn constraint_table_usage(s: &Source) -> Rows {
-    let row = |c: Constraint| {
-        let table = c.parent(s).map_or(c.table, |(parent, _)| parent);
-        [named(s, table, &table.name), named(s, c.table, c.name)].concat()
-    };
-    Ok(all(s).filter(|c| !matches!(c.kind, Kind::Check(..))).map(row).collect())
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use isochrone_types::{Datum, Error, EvalContext, Numeric, SqlState, Type};
 
-use super::{ROLE_OID, SessionShared, format_type, quote_ident};
+use super::{ROLE_OID, SessionShared, quote_ident};
 use crate::catalog::{Name as NameOf, Names};
 
 use crate::descriptor::SequenceDescriptor;
@@ -54,7 +54,12 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
         found(args, result, false, false, Arc::new(move |_, _| Ok(value.clone())))
     };
     match (name, n) {
-        ("version", 0) => constant(vec![], Text, super::rows::version().into()),
+        ("version", 0) => constant(
+            vec![],
+            Text,
+            format!("PostgreSQL {} on {}, 64-bit", crate::settings::SERVER_VERSION, std::env::consts::ARCH)
+                .into(),
+        ),
         ("current_schemas", 1) => {
             let names = names.clone();
             let call = move |a: &[Datum], _: &EvalContext| {
@@ -185,22 +190,16 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                 })
             }),
         ),
-        ("format_type", 2) => found(
-            vec![Oid, Int4],
-            Text,
-            false,
-            false,
-            Arc::new(|a, c| {
-                if a[0].is_null() {
-                    return Ok(Datum::Null);
-                }
-                if Type::from_oid(oid(&a[0])).is_some_and(Type::is_user_defined) {
-                    return Ok(c.settings.catalog.name(Type::Regtype, oid(&a[0])).into());
-                }
-                let typmod = a[1].as_i64().and_then(|v| i32::try_from(v).ok());
-                Ok(format_type(oid(&a[0]), typmod).into())
-            }),
-        ),
+        ("format_type", 2) => {
+            let names = names.clone();
+            let call = move |a: &[Datum], c: &EvalContext| {
+                let typmod = a[1].as_i64().map(|v| v as i32);
+                Ok((!a[0].is_null())
+                    .then(|| super::types::format_type(&names, c.settings, oid(&a[0]), typmod))
+                    .into())
+            };
+            found(vec![Oid, Int4], Text, false, false, Arc::new(call))
+        }
         ("acldefault", 2) => {
             let call = |a: &[Datum], c: &EvalContext| {
                 default_acl(a[0].as_str().unwrap_or_default(), &c.session.current_user)
@@ -336,8 +335,12 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             Some(f)
         }
         ("pg_get_viewdef", 1 | 2) => super::views::get_viewdef(args, names),
+        ("pg_relation_is_updatable", 2) | ("pg_column_is_updatable", 3) => {
+            super::views::updatable(n == 3, crate::catalog::SessionView::new(names.clone(), shared.clone()))
+        }
         ("row_security_active", 1) => constant(vec![Oid], Bool, Datum::Bool(false)),
         _ => super::definitions::find(name, n, names, shared)
+            .or_else(|| super::standard::find(name, n, names))
             .or_else(|| super::privileges::find(name, args, names, shared)),
     }
 }

@@ -1,23 +1,32 @@
 //! Tables that are computed when they are read: `pg_catalog` and `information_schema` as psql and drivers look at
 //! them, `isochrone` for what is our own; and the functions that know the catalog or the session.
 //!
-//! A table is a line of text that names its columns ([`tables`]) and a function that makes its rows from the
-//! transaction's catalog. Tables for things we do not have are there, with PostgreSQL's columns, and empty: clients
-//! ask for them and take "none" for an answer.
+//! The catalogs proper are made from the transaction's descriptors ([`tables`] lists them, [`source`] says how rows are
+//! written). `information_schema` and most views of `pg_catalog` are queries over those, so they cannot disagree. Tables
+//! for things we do not have are there, with PostgreSQL's columns, and empty.
 //!
 //! Not here: the counters of statistics views, access rights (everybody may do everything).
 
+#[macro_use]
+pub(crate) mod source;
+
+mod activity;
+pub(crate) mod builtin;
+mod cluster;
 mod constraints;
 mod damage;
+mod databases;
 mod definitions;
 pub mod deparse;
+mod depend;
 pub mod functions;
 pub mod keys;
 pub mod opclass;
 mod privileges;
-mod rows;
+mod relations;
 pub mod sequence;
-mod tables;
+mod standard;
+pub(crate) mod tables;
 pub(crate) mod types;
 mod views;
 
@@ -27,9 +36,9 @@ use std::sync::{Arc, Mutex};
 
 use isochrone_base::Timestamp;
 use isochrone_txn::kv::{BoxFuture, Isolation};
-use isochrone_types::{Datum, Error, Type};
+use isochrone_types::{Error, Type};
 
-use crate::catalog::Names;
+pub(crate) use self::source::{Row, Rows, Source};
 use crate::descriptor::ColumnDescriptor;
 use crate::relation::{VirtualContext, VirtualTable};
 use crate::settings::{Settings, isolation_name};
@@ -150,13 +159,6 @@ impl SessionShared {
     }
 }
 
-/// What the rows of a table are made from.
-pub(crate) struct Source<'a> {
-    pub context: VirtualContext<'a>,
-    pub names: &'a Names,
-}
-
-pub(crate) type Rows = Result<Vec<Vec<Datum>>, Error>;
 pub(crate) type MakeRows = for<'a> fn(&'a Source<'a>) -> BoxFuture<'a, Rows>;
 
 /// A table of this module.
@@ -165,9 +167,9 @@ pub struct Computed {
     pub(crate) name: &'static str,
     pub(crate) oid: u32,
     columns: Vec<ColumnDescriptor>,
-    /// Which column each value of a row of `make` belongs to.
-    places: Vec<usize>,
-    make: MakeRows,
+    /// Of a view.
+    query: Option<&'static str>,
+    parts: Vec<MakeRows>,
 }
 
 impl Computed {
@@ -176,16 +178,9 @@ impl Computed {
         self.oid < 10_000
     }
 
-    /// Its columns but `tableoid`, which is the last.
+    /// Its columns but the system columns.
     fn visible(&self) -> impl Iterator<Item = &ColumnDescriptor> {
         self.columns.iter().filter(|c| !c.hidden)
-    }
-
-    fn complete(&self, given: Vec<Datum>) -> Vec<Datum> {
-        let mut row = vec![Datum::Null; self.columns.len()];
-        row[self.columns.len() - 1] = Datum::Oid(self.oid);
-        self.places.iter().zip(given).for_each(|(at, value)| row[*at] = value);
-        row
     }
 }
 
@@ -202,13 +197,30 @@ impl VirtualTable for Computed {
         &self.columns
     }
 
+    fn query(&self) -> Option<&'static str> {
+        self.query
+    }
+
+    fn is_key(&self, column: usize) -> bool {
+        source::RELATION_KEYS
+            .iter()
+            .any(|(table, keys)| *table == self.name && keys.contains(&&*self.columns[column].name))
+    }
+
     fn rows<'a>(&'a self, context: VirtualContext<'a>) -> BoxFuture<'a, Rows> {
         Box::pin(async move {
             let names = context.catalog.names().ok_or_else(|| Error::internal("there is no session"))?;
-            let source = Source { context, names };
-            let rows = (self.make)(&source).await?;
-            debug_assert!(rows.iter().all(|r| r.len() == self.places.len()), "{}.{}", self.schema, self.name);
-            types::with_vectors(rows.into_iter().map(|row| self.complete(row)).collect(), &self.columns)
+            let source = Source::new(self, context, names);
+            let mut rows = builtin::rows(&source);
+            for part in &self.parts {
+                rows.append(&mut part(&source).await?);
+            }
+            if self.schema == tables::OWN {
+                rows = rows.into_iter().map(|row| source.whole(row)).collect();
+            }
+            // An interrupt cuts the rows short.
+            context.eval.settings.interrupt.check()?;
+            source.finish(rows)
         })
     }
 }
@@ -242,7 +254,14 @@ impl VirtualTables {
 
 /// Oid of the one role.
 pub(crate) const ROLE_OID: u32 = 10;
+/// Oid of `pg_catalog`.
+pub(crate) const SYSTEM_OID: u32 = 11;
 /// Oids of system catalogs.
+pub(crate) const PG_TYPE: u32 = 1247;
+pub(crate) const PG_ATTRDEF: u32 = 2604;
+pub(crate) const PG_CONSTRAINT: u32 = 2606;
+pub(crate) const PG_LANGUAGE: u32 = 2612;
+pub(crate) const PG_REWRITE: u32 = 2618;
 pub(crate) const PG_CLASS: u32 = 1259;
 pub(crate) const PG_NAMESPACE: u32 = 2615;
 pub(crate) const PG_EXTENSION: u32 = 3079;
@@ -261,7 +280,7 @@ pub(crate) fn quote_ident(name: &str) -> String {
 /// `format_type`.
 pub(crate) fn format_type(oid: u32, typmod: Option<i32>) -> String {
     match Type::from_oid_typmod(oid, typmod.unwrap_or(-1)) {
-        Some(Type::Char(None)) => "bpchar".to_string(),
+        Some(Type::Char(None)) if typmod.is_none() => "character".to_string(),
         Some(ty) => ty.sql_name().to_string(),
         None if oid == 0 => "-".to_string(),
         None => "???".to_string(),

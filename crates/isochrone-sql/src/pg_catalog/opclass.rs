@@ -2,13 +2,8 @@
 
 use isochrone_types::Type;
 
-/// The oid of a default class is this and that of its type.
-const DEFAULTS: u32 = 6_000;
-
 /// An operator class.
 pub struct Class {
-    /// Its oid.
-    pub oid: u32,
     /// Its name.
     pub name: String,
     /// A type that it takes.
@@ -25,16 +20,16 @@ pub fn default_of(ty: Type) -> Class {
         Type::Array(_) | Type::ModifiedArray(..) | Type::EnumArray(_) => ("array", Type::Array(&Type::Text)),
         _ => (ty.name(), ty.base()),
     };
-    Class { oid: DEFAULTS + ty.oid(), name: format!("{name}_ops"), ty, default: true }
+    Class { name: format!("{name}_ops"), ty, default: true }
 }
 
 /// All classes.
 pub fn all() -> Vec<Class> {
     let others = [
-        (4217, "text_pattern_ops", Type::Text),
-        (4218, "varchar_pattern_ops", Type::Text),
-        (4219, "bpchar_pattern_ops", Type::Char(None)),
-        (4220, "varchar_ops", Type::Text),
+        ("text_pattern_ops", Type::Text),
+        ("varchar_pattern_ops", Type::Text),
+        ("bpchar_pattern_ops", Type::Char(None)),
+        ("varchar_ops", Type::Text),
     ];
     let types = Type::all_scalar()
         .filter(|ty| ty.is_ordered() && !matches!(ty, Type::Varchar(_)))
@@ -42,6 +37,18 @@ pub fn all() -> Vec<Class> {
         .chain([Type::Enum(0)]);
     types
         .map(default_of)
-        .chain(others.map(|(oid, name, ty)| Class { oid, name: name.to_string(), ty, default: false }))
+        .chain(others.map(|(name, ty)| Class { name: name.to_string(), ty, default: false }))
         .collect()
+}
+
+/// The oid of a class of an access method: the one that is named, or the default for a type.
+pub(super) fn oid(method: u32, name: Option<&str>, ty: Type) -> u32 {
+    use std::{collections::BTreeMap, sync::LazyLock};
+    static OIDS: LazyLock<BTreeMap<(u32, &str), u32>> = LazyLock::new(|| {
+        super::builtin::entries("pg_opclass")
+            .map(|c| ((c.oid("opcmethod"), c.text("opcname")), c.oid("oid")))
+            .collect()
+    });
+    let default = default_of(if ty == Type::Citext { Type::Text } else { ty }).name;
+    OIDS.get(&(method, name.unwrap_or(&default))).copied().unwrap_or(0)
 }

@@ -1,24 +1,26 @@
-//! A sequence read as a table: one row that says where it stands.
+//! Sequences in the catalog, and a sequence read as a table: one row that says where it stands.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use isochrone_txn::kv::BoxFuture;
-use isochrone_types::{Datum, Error};
+use isochrone_types::{Datum, Error, Type};
 
-use super::{Rows, tables};
+use super::{Rows, Source, tables};
 use crate::descriptor::{ColumnDescriptor, SequenceDescriptor};
 use crate::relation::{VirtualContext, VirtualTable};
+
+pub(super) static COLUMNS: LazyLock<Vec<ColumnDescriptor>> =
+    LazyLock::new(|| tables::columns("last_value int8, log_cnt int8, is_called bool"));
 
 /// See the file's head.
 pub struct SequenceTable {
     sequence: Arc<SequenceDescriptor>,
-    columns: Vec<ColumnDescriptor>,
 }
 
 impl SequenceTable {
     /// For this sequence.
     pub fn new(sequence: Arc<SequenceDescriptor>) -> SequenceTable {
-        SequenceTable { sequence, columns: tables::columns("last_value int8, log_cnt int8, is_called bool") }
+        SequenceTable { sequence }
     }
 }
 
@@ -32,15 +34,45 @@ impl VirtualTable for SequenceTable {
     }
 
     fn columns(&self) -> &[ColumnDescriptor] {
-        &self.columns
+        &COLUMNS
     }
 
     fn rows<'a>(&'a self, context: VirtualContext<'a>) -> BoxFuture<'a, Rows> {
         Box::pin(async move {
             let names = context.catalog.names().ok_or_else(|| Error::internal("there is no session"))?;
             let stands = names.db.sequences().positions(&[&self.sequence]).await?;
-            let row = |(last, called)| vec![Datum::Int8(last), Datum::Int8(0), Datum::Bool(called)];
+            let row = |(last, called)| {
+                let all = [Datum::Int8(last), Datum::Int8(0), Datum::Bool(called)];
+                context.columns.iter().map(|at| all[*at].clone()).collect()
+            };
             Ok(stands.into_iter().map(row).collect())
         })
     }
+}
+
+fn sequence_type(q: &SequenceDescriptor) -> Type {
+    match q.max {
+        m if m == i64::from(i16::MAX) => Type::Int2,
+        m if m == i64::from(i32::MAX) => Type::Int4,
+        _ => Type::Int8,
+    }
+}
+
+pub(super) fn pg_sequence(s: &Source) -> Rows {
+    let rows = s.sequences().map(|q| {
+        row!(s; seqrelid: q.oid, seqtypid: sequence_type(q).oid(), seqstart: q.start, seqincrement: q.increment,
+            seqmax: q.max, seqmin: q.min, seqcache: i64::from(q.cache), seqcycle: q.cycle)
+    });
+    Ok(rows.collect())
+}
+
+pub(super) async fn pg_sequences(s: &Source<'_>) -> Rows {
+    let sequences: Vec<&SequenceDescriptor> = s.sequences().map(|q| &**q).collect();
+    let positions = s.names.db.sequences().positions(&sequences).await?;
+    let rows = sequences.into_iter().zip(positions).map(|(q, (last, called))| {
+        row!(s; schemaname: &q.schema, sequencename: &q.name, sequenceowner: &s.context.eval.session.current_user,
+            data_type: sequence_type(q).oid(), start_value: q.start, min_value: q.min, max_value: q.max,
+            increment_by: q.increment, cycle: q.cycle, cache_size: i64::from(q.cache), last_value: called.then_some(last))
+    });
+    Ok(rows.collect())
 }

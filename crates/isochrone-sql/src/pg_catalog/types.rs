@@ -1,137 +1,111 @@
-//! What the catalog says of enums, and of the functions that read and write types: drivers choose their codecs by those.
+//! Rows of `pg_type` for what is not built in: enums, the types of extensions, the row types of tables.
 
-use std::sync::LazyLock;
+use isochrone_types::{Category, Type};
 
-use isochrone_types::{Category, Datum, Type};
+use super::builtin::{self, Entry};
+use super::{Row, Rows, SYSTEM_OID, Source};
+use crate::catalog::Names;
+use crate::descriptor::{ExtensionDescriptor, TableDescriptor};
 
-use super::{ROLE_OID, Rows, Source};
-use crate::descriptor::ColumnDescriptor;
+/// The oids of the row types of tables, and of their arrays, are derived from the tables'.
+const ROW_TYPES: u32 = 1 << 29;
 
-/// A name in `pg_proc`; it cannot be called.
-pub(crate) struct IoFunction {
-    pub oid: u32,
-    pub name: String,
-    result: u32,
-    argument: u32,
+pub(super) fn row_type_oid(table: u32) -> u32 {
+    ROW_TYPES + 2 * (table % (ROW_TYPES / 2))
 }
 
-/// What the names of a type's functions begin with.
-fn prefix(ty: Type) -> String {
-    let parted = matches!(
-        ty.category(),
-        Category::DateTime | Category::Timespan | Category::Network | Category::Pseudo | Category::Enum
-    ) || matches!(ty, Type::Numeric(_) | Type::Uuid | Type::Json | Type::Jsonb);
-    match ty {
-        Type::Array(_) | Type::EnumArray(_) => "array_".to_owned(),
-        _ => format!("{}{}", ty.name(), if parted { "_" } else { "" }),
-    }
+/// The table that this is the row type of (an even oid) or the array of that (an odd one).
+pub(super) fn table_of_row_type(names: &Names, oid: u32) -> Option<&TableDescriptor> {
+    Some(&names.snapshot.table_by_oid(oid.checked_sub(ROW_TYPES)? / 2)?.table)
 }
 
-/// Input, output, receive and send of every type.
-pub(crate) fn io_functions() -> &'static [IoFunction] {
-    const FIRST_OID: u32 = 14_000;
-    // PostgreSQL's pseudo types.
-    const CSTRING: u32 = 2275;
-    const ANYARRAY: u32 = 2277;
-    const INTERNAL: u32 = 2281;
-    const ANYENUM: u32 = 3500;
-    static ALL: LazyLock<Vec<IoFunction>> = LazyLock::new(|| {
-        let types = [(Type::EnumArray(0), ANYARRAY), (Type::Enum(0), ANYENUM)]
-            .into_iter()
-            .chain(Type::all_scalar().map(|t| (t, t.oid())));
-        let all = types.flat_map(|(ty, own)| {
-            [
-                ("in", own, CSTRING),
-                ("out", CSTRING, own),
-                ("recv", own, INTERNAL),
-                ("send", Type::Bytea.oid(), own),
-            ]
-            .map(|f| (ty, f))
-        });
-        all.zip(FIRST_OID..)
-            .map(|((ty, (suffix, result, argument)), oid)| IoFunction {
-                oid,
-                name: prefix(ty) + suffix,
-                result,
-                argument,
-            })
-            .collect()
-    });
-    &ALL
+/// The built-in type that has the length, alignment and storage of this one.
+pub(super) fn layout(ty: Type) -> Entry {
+    let like = || match ty.category() {
+        Category::Array => Type::Int4.array_oid(),
+        Category::Enum => Type::Int4.oid(),
+        Category::String => Type::Text.oid(),
+        _ => Type::Record.oid(),
+    };
+    builtin::entry("pg_type", ty.oid())
+        .or_else(|| builtin::entry("pg_type", like()))
+        .expect("these types are listed")
 }
 
-/// Positions in `pg_type`.
-const TYPTYPE: usize = 6;
-const TYPELEM: usize = 13;
-const TYPINPUT: usize = 15;
+pub(super) fn collation(ty: Type) -> u32 {
+    layout(ty.element().unwrap_or(ty)).oid("typcollation")
+}
 
-/// The built-in types, and the enums.
+/// The extension that a type, or that of its elements, came with.
+pub(super) fn extension_of(names: &Names, ty: Type) -> Option<&ExtensionDescriptor> {
+    names.snapshot.extensions().find(|e| e.name == ty.element().unwrap_or(ty).name())
+}
+
+/// The rows of a type and of its array, which has the next oid. But for their names they are those of `like`.
+pub(super) fn type_rows(s: &Source, oid: u32, name: &str, schema: u32, like: Type) -> [Row; 2] {
+    let [mut own, mut array] = [like, like.array_of().unwrap_or(like)].map(|ty| layout(ty).row(s));
+    set!(s, own; oid: oid, typname: name, typnamespace: schema, typarray: oid + 1, typispreferred: false, typelem: 0_u32);
+    set!(s, array; oid: oid + 1, typname: format!("_{}", &name[..name.floor_char_boundary(62)]), typnamespace: schema,
+        typelem: oid, typtype: "b", typcategory: "A");
+    [own, array]
+}
+
+/// The oid of a built-in function that has no namesake.
+pub(super) fn function(name: &str) -> u32 {
+    builtin::functions_named(name).first().copied().unwrap_or(0)
+}
+
 pub(super) fn pg_type(s: &Source) -> Rows {
-    let mut rows = super::rows::pg_type(s)?;
+    let mut out = Vec::new();
+    for ty in Type::all_scalar().filter(|ty| builtin::entry("pg_type", ty.oid()).is_none()) {
+        let schema = extension_of(s.names, ty).map_or(SYSTEM_OID, |e| s.schema_oid(&e.schema));
+        out.extend(type_rows(s, ty.oid(), ty.name(), schema, Type::Text));
+    }
     for e in s.names.snapshot.enums.values() {
-        // In length and alignment they are like integers.
-        for (ty, like, kind) in
-            [(Type::Enum(e.oid), Type::Int4, "e"), (Type::EnumArray(e.oid), Type::Array(&Type::Int4), "b")]
-        {
-            let mut row =
-                rows.iter().find(|r| r[0] == Datum::Oid(like.oid())).expect("integers are listed").clone();
-            row[..3].clone_from_slice(&[
-                Datum::Oid(ty.oid()),
-                s.names.type_name(ty).1.into(),
-                Datum::Oid(e.schema),
-            ]);
-            row[TYPTYPE..][..2].clone_from_slice(&[kind.into(), ty.category().letter().to_string().into()]);
-            row[TYPELEM + 1] = Datum::Oid(ty.array_oid());
-            rows.push(row);
-        }
+        let mut rows = type_rows(s, e.oid, &e.name, e.schema, Type::Int4);
+        set!(s, rows[0]; typtype: "e", typcategory: "E", typinput: function("enum_in"), typoutput: function("enum_out"),
+            typreceive: function("enum_recv"), typsend: function("enum_send"));
+        out.extend(rows);
     }
-    for row in &mut rows {
-        let Some(ty) = row[0].as_i64().and_then(|oid| Type::from_oid(oid as u32)) else { continue };
-        if let Some(element) = ty.element() {
-            row[TYPELEM] = Datum::Oid(element.oid());
-        }
-        let input = prefix(ty) + "in";
-        for (cell, f) in
-            row[TYPINPUT..][..4].iter_mut().zip(io_functions().iter().skip_while(|f| f.name != input))
-        {
-            *cell = Datum::Oid(f.oid);
-        }
+    for table in s.tables() {
+        let mut rows =
+            type_rows(s, row_type_oid(table.oid), &table.name, s.schema_oid(&table.schema), Type::Record);
+        set!(s, rows[0]; typtype: "c", typcategory: "C", typrelid: table.oid);
+        out.extend(rows);
     }
-    Ok(rows)
+    Ok(out)
 }
 
 pub(super) fn pg_enum(s: &Source) -> Rows {
     let labels = s.names.snapshot.enums.values().flat_map(|e| e.labels.iter().map(|l| (e.oid, l)));
     Ok(labels
-        .map(|(ty, l)| vec![Datum::Oid(l.oid), Datum::Oid(ty), Datum::Float4(l.order), Datum::text(&l.name)])
+        .map(|(ty, l)| row!(s; oid: l.oid, enumtypid: ty, enumsortorder: l.order, enumlabel: &*l.name))
         .collect())
 }
 
-pub(super) fn pg_proc(s: &Source) -> Rows {
-    use Datum::{Bool, Float4, Int2, Null, Oid};
-    const LANGUAGE_INTERNAL: u32 = 12;
-    let schema = s.names.snapshot.schema_oid(crate::catalog::names::SYSTEM).unwrap_or(0);
-    let row = |f: &IoFunction| {
-        let mut row =
-            vec![Oid(f.oid), Datum::text(&f.name), Oid(schema), Oid(ROLE_OID), Oid(LANGUAGE_INTERNAL)];
-        row.extend([Float4(1.0), Float4(0.0), Oid(0), Oid(0), "f".into()]);
-        row.extend([false, false, true, false].map(Bool));
-        row.extend(["s".into(), "s".into(), Int2(1), Int2(0), Oid(f.result)]);
-        row.push(Datum::array(Type::Oid, vec![Oid(f.argument)]));
-        row.extend([Null, Null, Null, Null, Null, Datum::text(&f.name), Null, Null, Null, Null]);
-        row
+/// The name of a type that is not built in nor made by CREATE TYPE, qualified where the search path does not find it.
+pub(crate) fn shown(names: &Names, oid: u32) -> Option<String> {
+    if let Some(table) = table_of_row_type(names, oid) {
+        return Some(names.shown(table.oid)? + if oid & 1 == 0 { "" } else { "[]" });
+    }
+    let Some(ty) = Type::from_oid(oid) else {
+        return builtin::entry("pg_type", oid).map(|e| super::quote_ident(e.text("typname")));
     };
-    Ok(io_functions().iter().map(row).collect())
+    let extension = extension_of(names, ty).filter(|e| !names.schemas(true).contains(&&*e.schema))?;
+    Some(format!("{}.{}", super::quote_ident(&extension.schema), ty.sql_name()))
 }
 
-/// Makes the arrays in columns of `int2vector` and `oidvector` count from 0.
-pub(super) fn with_vectors(mut rows: Vec<Vec<Datum>>, columns: &[ColumnDescriptor]) -> Rows {
-    for at in (0..columns.len()).filter(|at| matches!(columns[*at].ty, Type::Int2Vector | Type::OidVector)) {
-        for row in &mut rows {
-            if let Datum::Array(a) = &row[at] {
-                row[at] = a.to_vector()?;
-            }
-        }
-    }
-    Ok(rows)
+/// `format_type`.
+pub(super) fn format_type(
+    names: &Names,
+    settings: &isochrone_types::Settings,
+    oid: u32,
+    typmod: Option<i32>,
+) -> String {
+    let named = shown(names, oid).or_else(|| {
+        Type::from_oid(oid)
+            .filter(|ty| ty.is_user_defined())
+            .map(|_| settings.catalog.name(Type::Regtype, oid))
+    });
+    named.unwrap_or_else(|| super::format_type(oid, typmod))
 }

@@ -8,27 +8,14 @@ use std::sync::Arc;
 use isochrone_types::{Datum, Error, EvalContext, Type};
 
 use super::functions::{Found, found, oid};
-use super::{PG_CLASS, Rows, Source, quote_ident};
+use super::{Rows, Source, quote_ident};
 use crate::bind::view_target::is_updatable;
-use crate::catalog::{Name, Names};
+use crate::catalog::{Name, Names, SessionView};
 use crate::ddl::stored::map_relations;
-use crate::descriptor::{SourceColumn, TableDescriptor, ViewDescriptor, ViewSource};
+use crate::descriptor::{SourceColumn, TableDescriptor, ViewSource};
 
-const PG_TYPE: u32 = 1_247;
-const PG_REWRITE: u32 = 2_618;
 /// Longest definition that is shown, in bytes; more is 54000.
 const SHOWN_BYTES_MAX: usize = 16 << 20;
-
-/// Views or materialized views.
-fn views<'s>(
-    s: &'s Source,
-    materialized: bool,
-) -> impl Iterator<Item = (&'s Arc<TableDescriptor>, &'s ViewDescriptor)> {
-    s.names
-        .snapshot
-        .tables()
-        .filter_map(move |t| Some((t, t.view.as_deref().filter(|v| v.materialized == materialized)?)))
-}
 
 fn present_name(source: &ViewSource, names: &Names) -> String {
     if names.snapshot.enums.contains_key(&source.oid) {
@@ -131,96 +118,25 @@ pub(super) fn get_viewdef(args: &[Type], names: &Names) -> Option<Found> {
     found(types, Type::Text, true, false, Arc::new(call))
 }
 
-/// Makes a table's row of `pg_class` that of a view, if it is one.
-pub(super) fn amend_class(row: &mut [Datum], table: &TableDescriptor) {
-    let Some(view) = &table.view else { return };
-    let [relam, relkind, relhasrules, relispopulated, relreplident, reloptions] = [6, 16, 19, 24, 25, 31];
-    row[relkind] = Datum::text(if view.materialized { "m" } else { "v" });
-    (row[relhasrules], row[relispopulated]) = (Datum::Bool(true), Datum::Bool(!view.unpopulated));
-    if !view.materialized {
-        (row[relam], row[relreplident]) = (Datum::Oid(0), Datum::text("n"));
-    }
-    if !view.options.is_empty() {
-        row[reloptions] = Datum::array(
-            Type::Text,
-            view.options.iter().map(|(name, value)| format!("{name}={value}").into()).collect(),
-        );
-    }
-}
-
-fn head(s: &Source, table: &TableDescriptor) -> Vec<Datum> {
-    [&table.schema, &table.name, &s.context.eval.session.current_user].map(Datum::text).into()
-}
-
-pub(super) fn pg_views(s: &Source) -> Rows {
-    views(s, false).map(|(t, _)| Ok([head(s, t), vec![definition(t, s.names)?]].concat())).collect()
-}
-
-pub(super) fn pg_matviews(s: &Source) -> Rows {
-    views(s, true)
-        .map(|(t, v)| {
-            Ok([
-                head(s, t),
-                vec![
-                    Datum::Bool(!t.indexes.is_empty()),
-                    Datum::Bool(!v.unpopulated),
-                    definition(t, s.names)?,
-                ],
-            ]
-            .concat())
-        })
-        .collect()
-}
-
-pub(super) fn info_views(s: &Source) -> Rows {
-    let row = |(t, view): (&Arc<TableDescriptor>, &ViewDescriptor)| {
-        s.context.eval.settings.interrupt.check()?;
-        let check = view.option("check_option").unwrap_or("none").to_uppercase();
-        let updatable =
-            if is_updatable(s.context.catalog, s.context.eval.settings, t) { "YES" } else { "NO" };
-        let texts = [&*s.names.database, &t.schema, &t.name, &check, updatable, updatable, "NO", "NO", "NO"];
-        Ok(texts.into_iter().map(Datum::text).chain([definition(t, s.names)?]).collect())
+/// `pg_relation_is_updatable` and `pg_column_is_updatable`.
+pub(super) fn updatable(of_column: bool, view: SessionView) -> Option<Found> {
+    /// The bits of UPDATE, INSERT and DELETE.
+    const ALL_EVENTS: i32 = 28;
+    let call = move |a: &[Datum], cx: &EvalContext| {
+        cx.settings.interrupt.check()?;
+        let table = view.snapshot().table_by_oid(oid(&a[0])).map(|e| &e.table);
+        let yes = table.is_some_and(|t| {
+            t.view.is_none() || is_updatable(&view, cx.settings, t, of_column.then(|| oid(&a[1])))
+        });
+        Ok(if of_column { Datum::Bool(yes) } else { Datum::Int4(if yes { ALL_EVENTS } else { 0 }) })
     };
-    views(s, false).map(row).collect()
+    let args =
+        [Type::Regclass].into_iter().chain(of_column.then_some(Type::Int2)).chain([Type::Bool]).collect();
+    found(args, if of_column { Type::Bool } else { Type::Int4 }, true, false, Arc::new(call))
 }
 
 /// The rule that PostgreSQL makes a view of, by which tools find what it depends on. It has the view's oid.
 pub(super) fn pg_rewrite(s: &Source) -> Rows {
-    let row = |oid| {
-        vec![
-            Datum::Oid(oid),
-            Datum::text("_RETURN"),
-            Datum::Oid(oid),
-            Datum::text("1"),
-            Datum::text("O"),
-            Datum::Bool(true),
-        ]
-    };
-    Ok(s.names.snapshot.tables().filter(|t| t.view.is_some()).map(|t| row(t.oid)).collect())
-}
-
-/// Rows of `pg_depend`.
-pub(super) fn dependencies(s: &Source) -> Vec<Vec<Datum>> {
-    let mut rows = Vec::new();
-    for view in s.names.snapshot.tables().filter(|t| t.view.is_some()) {
-        let mut on = std::collections::BTreeSet::from([(view.oid, 0, "i")]);
-        for source in view.sources().iter().filter(|s| s.oid != 0) {
-            let used: Vec<u32> = source.columns.iter().filter(|c| c.used).map(|c| c.id).collect();
-            on.extend(
-                used.is_empty().then_some(0).into_iter().chain(used).map(|column| (source.oid, column, "n")),
-            );
-        }
-        rows.extend(on.into_iter().map(|(oid, column, kind)| {
-            vec![
-                Datum::Oid(PG_REWRITE),
-                Datum::Oid(view.oid),
-                Datum::Int4(0),
-                Datum::Oid(if s.names.snapshot.enums.contains_key(&oid) { PG_TYPE } else { PG_CLASS }),
-                Datum::Oid(oid),
-                Datum::Int4(column as i32),
-                Datum::text(kind),
-            ]
-        }));
-    }
-    rows
+    let row = |oid| row!(s; oid: oid, rulename: "_RETURN", ev_class: oid, ev_type: "1", ev_enabled: "O", is_instead: true, ev_qual: "<>");
+    Ok(s.tables().filter(|t| t.view.is_some()).map(|t| row(t.oid)).collect())
 }

@@ -153,6 +153,7 @@ impl<'p, 'a> Planner<'p, 'a> {
                 }
             });
         }
+        self.binder.optional.prune(&mut used);
         self.used.extend(used);
     }
 
@@ -203,10 +204,15 @@ impl<'p, 'a> Planner<'p, 'a> {
                 let (below, mut rest) = self.split_at_lookup(predicates);
                 let (plain, subs) = split_subqueries(below);
                 rest.extend(subs);
+                // Joins begin where a key is given.
+                let keys: Vec<ColId> =
+                    columns.iter().filter(|p| table.is_key(**p)).map(|p| cols[*p]).collect();
+                let rows =
+                    100.0 * plain.iter().filter(|p| p.refers_to(&keys)).map(selectivity).product::<f64>();
                 let filter =
                     if plain.is_empty() { None } else { Some(self.physical(Expr::and(plain), &out)?) };
                 let op = NodeOp::Virtual { table: VirtualRef(table), alias, columns, filter };
-                let node = self.node(op, out, 100.0, 100.0);
+                let node = self.node(op, out, rows, 100.0);
                 self.filter(node, rest)
             }
             Rel::Values { cols, rows } => {

@@ -380,12 +380,15 @@ impl Planner<'_, '_> {
             residual.push(p);
         }
         // The smaller side is built, where the kind allows it.
-        let (left, right, left_keys, right_keys) =
-            if kind == JoinKind::Inner && !left_keys.is_empty() && left.rows < right.rows {
-                (right, left, right_keys, left_keys)
-            } else {
-                (left, right, left_keys, right_keys)
-            };
+        let (left, right, left_keys, right_keys) = if kind == JoinKind::Inner
+            && !left_keys.is_empty()
+            && left.rows < right.rows
+            && !right.is_virtual()
+        {
+            (right, left, right_keys, left_keys)
+        } else {
+            (left, right, left_keys, right_keys)
+        };
         let mut cols = left.cols.clone();
         cols.extend(&right.cols);
         let (lr, rr) = (left.rows, right.rows);

@@ -461,6 +461,14 @@ impl Scan {
 }
 
 impl Node {
+    /// Does it only filter and compute over a virtual table? A hash join tells such a side which keys it needs.
+    pub fn is_virtual(&self) -> bool {
+        match &self.op {
+            NodeOp::Filter { input, .. } | NodeOp::Project { input, .. } => input.is_virtual(),
+            op => matches!(op, NodeOp::Virtual { .. }),
+        }
+    }
+
     /// Visits the expressions of this node, not of its inputs.
     pub fn exprs(&self, f: &mut dyn FnMut(&Expr)) {
         match &self.op {

@@ -1,0 +1,59 @@
+//! Sessions, settings and statistics as PostgreSQL's views show them. A counter that is not kept is NULL.
+
+use isochrone_types::{Datum, Type, text};
+
+use super::{ROLE_OID, Rows, Source};
+use crate::catalog::snapshot::index_oid;
+use crate::session::SessionEntry;
+use crate::settings::Settings;
+
+pub(super) fn pg_settings(s: &Source) -> Rows {
+    let row = |(name, value): (String, String)| {
+        let default = Settings::default_of(&name);
+        row!(s; name: name, setting: value, category: "Isochrone", short_desc: "", context: "user", vartype: "string",
+            source: "default", boot_val: default, reset_val: default, pending_restart: false)
+    };
+    Ok(s.context.catalog.settings().into_iter().map(row).collect())
+}
+
+pub(super) fn pg_stat_activity(s: &Source) -> Rows {
+    let row = |e: SessionEntry| {
+        let (wait, at) = (e.wait.map(|(wait, _)| wait.names()), Datum::Timestamptz);
+        let address = e
+            .client
+            .and_then(|c| text::parse_text(&Type::Inet, &c.ip().to_string(), s.context.eval.settings).ok());
+        row!(s; datid: s.names.database_oid(&e.database), datname: &*e.database, pid: e.pid, usesysid: ROLE_OID,
+            usename: &*e.user, application_name: &*e.application, client_addr: address,
+            client_port: e.client.map(|c| i32::from(c.port())), backend_start: at(e.started),
+            xact_start: e.transaction_started.map(at), query_start: e.query_started.map(at),
+            state_change: at(e.state_changed), wait_event_type: wait.map(|w| w.0), wait_event: wait.map(|w| w.1),
+            state: e.state, query: &*e.query, backend_type: "client backend")
+    };
+    Ok(s.names.db.sessions().into_iter().map(row).collect())
+}
+
+pub(super) fn table_statistics(s: &Source) -> Rows {
+    let tables = s.tables().filter(|t| t.plain_view().is_none());
+    Ok(tables.map(|t| row!(s; relid: t.oid, schemaname: &t.schema, relname: &t.name, n_live_tup: t.row_estimate as i64)).collect())
+}
+
+pub(super) fn index_statistics(s: &Source) -> Rows {
+    let indexes = s.tables().flat_map(|t| t.named_indexes().map(move |i| (t, i)));
+    let rows = indexes.map(|(t, i)| {
+        row!(s; relid: t.oid, indexrelid: index_oid(t.oid, i.id), schemaname: &t.schema, relname: &t.name,
+            indexrelname: &i.name)
+    });
+    Ok(rows.collect())
+}
+
+pub(super) fn sequence_statistics(s: &Source) -> Rows {
+    Ok(s.sequences().map(|q| row!(s; relid: q.oid, schemaname: &q.schema, relname: &q.name)).collect())
+}
+
+pub(super) fn database_statistics(s: &Source) -> Rows {
+    let sessions = s.names.db.sessions();
+    let rows = s.names.databases().into_iter().map(|(name, oid)| {
+        row!(s; datid: oid, datname: &*name, numbackends: sessions.iter().filter(|e| *e.database == *name).count() as i32)
+    });
+    Ok(rows.collect())
+}

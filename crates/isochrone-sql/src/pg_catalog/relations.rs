@@ -1,0 +1,166 @@
+//! Tables, views, indexes and sequences, and their columns: `pg_class`, `pg_attribute`, `pg_attrdef`, `pg_index`.
+
+use isochrone_types::Type;
+
+use super::definitions::node;
+use super::source::array;
+use super::types::{collation, layout, row_type_oid};
+use super::{ROLE_OID, Row, Rows, Source, opclass, sequence};
+use crate::catalog::snapshot::index_oid;
+use crate::descriptor::{Generated, IndexDescriptor, IndexState, TableDescriptor};
+
+const HEAP_AM: u32 = 2;
+const BTREE_AM: u32 = 403;
+const HASH_AM: u32 = 405;
+
+fn access_method(index: &IndexDescriptor) -> u32 {
+    if index.hash { HASH_AM } else { BTREE_AM }
+}
+
+/// A row of `pg_class`.
+pub(super) fn class(s: &Source, oid: u32, schema: &str, name: &str, kind: &str, columns: usize) -> Row {
+    let heap = matches!(kind, "r" | "m");
+    row!(s; oid: oid, relname: name, relnamespace: s.schema_oid(schema), relkind: kind, relnatts: columns as i16,
+        relowner: ROLE_OID, relpersistence: "p", relispopulated: true, reltuples: -1.0,
+        relam: if heap { HEAP_AM } else { 0 }, relreplident: if heap { "d" } else { "n" },
+        relfilenode: if matches!(kind, "v" | "c") { 0 } else { oid }, relhasrules: matches!(kind, "v" | "m"))
+}
+
+fn table_class(s: &Source, table: &TableDescriptor) -> Row {
+    let kind = table.view.as_ref().map_or("r", |v| if v.materialized { "m" } else { "v" });
+    let mut row = class(s, table.oid, &table.schema, &table.name, kind, last_attnum(table) as usize);
+    set!(s, row; reltype: row_type_oid(table.oid), relchecks: table.checks.len() as i16,
+        relhasindex: table.named_indexes().next().is_some(),
+        reltuples: if table.row_estimate == 0 { -1.0 } else { table.row_estimate as f32 },
+        // Tools look for foreign keys only where there are triggers, as PostgreSQL makes them of those.
+        relhastriggers: !table.foreign_keys.is_empty() || s.names.snapshot.referring(table.oid).next().is_some());
+    if let Some(view) = &table.view {
+        let options = view.options.iter().map(|(name, value)| format!("{name}={value}"));
+        set!(s, row; relispopulated: !view.unpopulated,
+            reloptions: (!view.options.is_empty()).then(|| array(Type::Text, options)));
+    }
+    row
+}
+
+pub(super) fn pg_class(s: &Source) -> Rows {
+    let mut out = Vec::new();
+    for table in s.tables() {
+        out.push(table_class(s, table));
+        for i in table.named_indexes() {
+            let mut row =
+                class(s, index_oid(table.oid, i.id), &table.schema, &i.name, "i", i.column_ids().count());
+            set!(s, row; relam: access_method(i), reltuples: table.row_estimate as f32);
+            out.push(row);
+        }
+    }
+    for q in s.sequences() {
+        let mut row = class(s, q.oid, &q.schema, &q.name, "S", sequence::COLUMNS.len());
+        set!(s, row; reltuples: 1.0);
+        out.push(row);
+    }
+    out.extend(s.system().map(|v| {
+        class(s, v.oid, v.schema, v.name, if v.is_catalog() { "r" } else { "v" }, v.visible().count())
+    }));
+    Ok(out)
+}
+
+/// A row of `pg_attribute`.
+pub(super) fn attribute(s: &Source, relation: u32, number: u32, name: &str, ty: Type, not_null: bool) -> Row {
+    row!(s; attrelid: relation, attnum: number as i16, attname: name, attnotnull: not_null,
+        atttypid: ty.oid(), atttypmod: ty.typmod(), attlen: ty.typlen(), attndims: i32::from(ty.element().is_some()),
+        attbyval: layout(ty).text("typbyval") == "t", attalign: layout(ty).text("typalign"),
+        attstorage: layout(ty).text("typstorage"), attcollation: collation(ty),
+        attstattarget: -1, attcacheoff: -1, attislocal: true)
+}
+
+/// A column's number is its id.
+fn last_attnum(table: &TableDescriptor) -> u32 {
+    table.columns.iter().rfind(|c| !c.hidden).map_or(0, |c| c.id)
+}
+
+/// Column numbers have no gaps: those of dropped columns, and of the hidden row id, are shown as dropped.
+fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> Row {
+    let Some(c) = table.column(id).filter(|c| !c.hidden) else {
+        let mut row =
+            attribute(s, table.oid, id, &format!("........pg.dropped.{id}........"), Type::Int4, false);
+        set!(s, row; atttypid: 0_u32, attisdropped: true, attstattarget: 0);
+        return row;
+    };
+    let (identity, generated) = match c.generated {
+        Generated::Never => ("", ""),
+        Generated::ByDefault => ("d", ""),
+        Generated::Always => ("a", ""),
+        Generated::Stored => ("", "s"),
+    };
+    let mut row = attribute(s, table.oid, id, &c.name, c.ty, c.not_null);
+    set!(s, row; atthasdef: c.default.is_some() && !c.is_identity(), attidentity: identity, attgenerated: generated);
+    row
+}
+
+/// The name of an index's column that is an expression: that of the function, if it is a call.
+fn expression_name(text: &str) -> String {
+    let call = crate::parse::parse_expression(text).ok().and_then(|e| match &*e {
+        sqlparser::ast::Expr::Function(f) => crate::catalog::Name::of(&f.name).ok(),
+        _ => None,
+    });
+    call.map_or("expr".to_owned(), |f| f.name)
+}
+
+pub(super) fn pg_attribute(s: &Source) -> Rows {
+    let mut out = Vec::new();
+    for table in s.tables() {
+        out.extend((1..=last_attnum(table)).map(|id| table_attribute(s, table, id)));
+        for i in table.named_indexes() {
+            for (n, id) in i.column_ids().enumerate() {
+                let row =
+                    |name: &str, ty| attribute(s, index_oid(table.oid, i.id), n as u32 + 1, name, ty, false);
+                out.extend(table.column(id).map(|c| row(&c.name, c.ty)));
+                out.extend(i.expression(n).map(|(text, ty)| row(&expression_name(text), *ty)));
+            }
+        }
+    }
+    for q in s.sequences() {
+        out.extend(sequence::COLUMNS.iter().map(|c| attribute(s, q.oid, c.id, &c.name, c.ty, true)));
+    }
+    for v in s.system() {
+        out.extend(v.visible().map(|c| attribute(s, v.oid, c.id, &c.name, c.ty, c.not_null)));
+    }
+    Ok(out)
+}
+
+pub(super) fn default_oid(table: u32, column: u32) -> u32 {
+    (1 << 31) | ((table.wrapping_sub(16_384) & 0xf_ffff) << 11) | (column & 0x7ff)
+}
+
+pub(super) fn pg_attrdef(s: &Source) -> Rows {
+    let mut out = Vec::new();
+    for table in s.tables() {
+        for c in table.columns.iter().filter(|c| !c.hidden && c.default.is_some() && !c.is_identity()) {
+            out.push(row!(s; oid: default_oid(table.oid, c.id), adrelid: table.oid, adnum: c.id as i16,
+                adbin: node("DEFAULT", table.oid, c.id)));
+        }
+    }
+    Ok(out)
+}
+
+pub(super) fn pg_index(s: &Source) -> Rows {
+    let row = |table: &TableDescriptor, i: &IndexDescriptor| {
+        let class =
+            |(n, ty)| opclass::oid(access_method(i), i.keys.get(&n).and_then(|k| k.class.as_deref()), ty);
+        let option = |(n, (_, descending)): (usize, &(u32, bool))| {
+            let nulls_first = *descending != i.keys.get(&n).is_some_and(|k| k.nulls_flipped);
+            i16::from(*descending) + 2 * i16::from(nulls_first)
+        };
+        row!(s; indexrelid: index_oid(table.oid, i.id), indrelid: table.oid,
+            indnatts: i.column_ids().count() as i16, indnkeyatts: i.columns.len() as i16,
+            indisunique: i.unique, indnullsnotdistinct: i.nulls_equal, indisprimary: i.id == 0,
+            indimmediate: true, indisvalid: i.state == IndexState::Public, indisready: true, indislive: true,
+            indkey: array(Type::Int2, i.column_ids().map(|id| id as i16)),
+            indcollation: array(Type::Oid, table.key_types(i).map(collation)),
+            indclass: array(Type::Oid, table.key_types(i).enumerate().map(class)),
+            indoption: array(Type::Int2, i.columns.iter().enumerate().map(option)),
+            indexprs: i.column_ids().any(|id| id == 0).then(|| node("KEYS", table.oid, i.id)),
+            indpred: i.predicate.as_ref().map(|_| node("PREDICATE", table.oid, i.id)))
+    };
+    Ok(s.tables().flat_map(|table| table.named_indexes().map(|i| row(table, i))).collect())
+}
