@@ -181,8 +181,22 @@ impl Binder<'_> {
         let Some(names) = self.catalog.names() else { return Ok((name, None)) };
         let is_meant = |s: &ViewSource| s.is_written(name.schema.as_deref(), &name.name);
         if let Some(view) = self.views.open.last() {
-            let lost = || Error::internal(format!("view \"{}\" has lost relation \"{name}\"", view.name));
+            let lost = || {
+                Error::new(
+                    SqlState::UNDEFINED_TABLE,
+                    format!("view \"{}\" has lost relation \"{name}\"", view.name),
+                )
+            };
             let source = view.sources().iter().find(|s| is_meant(s)).ok_or_else(lost)?;
+            // Other sessions can drop what a temporary view uses.
+            if let Some(entry) = names.snapshot.table_by_oid(source.oid)
+                && let Some(c) = source.columns.iter().find(|c| c.used && entry.table.column(c.id).is_none())
+            {
+                return Err(Error::new(
+                    SqlState::UNDEFINED_COLUMN,
+                    format!("view \"{}\" has lost column \"{}\"", view.name, c.name),
+                ));
+            }
             let (schema, name) = match source.oid {
                 0 => (source.schema.clone(), source.name.clone()),
                 oid => names.name_of(oid).ok_or_else(lost)?,

@@ -12,6 +12,7 @@ pub mod names;
 pub mod sequences;
 pub mod snapshot;
 pub mod store;
+pub mod temporary;
 pub mod types;
 pub mod view;
 

@@ -2,7 +2,7 @@
 //! target, in DDL, COPY, `regclass`), it is looked up here.
 //!
 //! Invariants
-//!   NA1  Without a schema, a name is looked up in `pg_catalog`, unless the path says where that stands, and then in the
+//!   NA1  Without a schema, a name is looked up in `pg_temp` and `pg_catalog`, unless the path says where they stand, and then in the
 //!        schemas of the path that exist, in their order. The first relation of that name is meant, of whatever kind it is.
 //!   NA2  Without a schema, an object is made in the first schema of the path that exists; without one there it is 3F000.
 //!
@@ -15,6 +15,7 @@ use isochrone_types::{Error, SqlState};
 use sqlparser::ast::{ObjectName, ObjectNamePart};
 
 use super::snapshot::{CatalogSnapshot, Object, VIRTUAL_SCHEMAS, index_oid};
+use super::temporary::ALIAS;
 use crate::ddl::fold;
 use crate::pg_catalog::{Computed, quote_ident};
 use crate::session::Database;
@@ -158,10 +159,12 @@ impl Names {
     /// The schemas that a bare name is looked up in (NA1). `implicit`: with `pg_catalog` where the path does not name it.
     pub fn schemas(&self, implicit: bool) -> Vec<&str> {
         let mut found = Vec::with_capacity(self.path.len() + 1);
-        if implicit && !self.path.iter().any(|s| s == SYSTEM) {
-            found.push(SYSTEM);
+        let path = || self.path.iter().map(|s| self.snapshot.resolve(s));
+        if implicit {
+            let first = self.snapshot.temporary.as_deref().into_iter().chain([SYSTEM]);
+            found.extend(first.filter(|schema| !path().any(|s| s == *schema)));
         }
-        for schema in self.path.iter().map(String::as_str).filter(|s| self.has_schema(s)) {
+        for schema in path().filter(|s| self.has_schema(s)) {
             if !found.contains(&schema) {
                 found.push(schema);
             }
@@ -201,8 +204,18 @@ impl Names {
         }
     }
 
-    /// The schema that an object of that name is made in (NA2).
+    /// Is an object of that name made in the temporary schema, which need not be there yet?
+    pub fn creates_temporary(&self, name: &Name) -> bool {
+        let schema =
+            name.schema.as_ref().or_else(|| self.path.iter().find(|s| *s == ALIAS || self.has_schema(s)));
+        schema.is_some_and(|s| s == ALIAS || self.snapshot.temporary.as_ref() == Some(s))
+    }
+
+    /// The schema that a permanent object of that name is made in (NA2).
     pub fn schema_for(&self, name: &Name) -> Result<String, Error> {
+        if self.creates_temporary(name) {
+            return Err(Error::unsupported("putting this object into the temporary schema"));
+        }
         let schema = match &name.schema {
             Some(schema) if !self.has_schema(schema) => return Err(no_schema(schema)),
             Some(schema) => schema.as_str(),

@@ -52,11 +52,13 @@ pub struct NodeSequences {
     states: Mutex<BTreeMap<u32, State>>,
 }
 
+/// What the keys of a sequence's counters begin with.
+pub(super) fn counters_prefix(oid: u32) -> Key {
+    [&COUNTER[..], b"seq", &oid.to_be_bytes()].concat()
+}
+
 fn counter_key(oid: u32, epoch: u64) -> Key {
-    let mut key = [&COUNTER[..], b"seq"].concat();
-    key.extend_from_slice(&oid.to_be_bytes());
-    key.extend_from_slice(&epoch.to_be_bytes());
-    key
+    [&counters_prefix(oid)[..], &epoch.to_be_bytes()].concat()
 }
 
 fn encode_state(base: i128, epoch: u64) -> Vec<u8> {

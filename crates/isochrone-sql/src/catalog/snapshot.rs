@@ -68,6 +68,8 @@ pub struct CatalogSnapshot {
     pub version: u64,
     /// The database that it is of.
     pub database: u32,
+    /// In the catalog of a session that has a temporary schema: its name.
+    pub temporary: Option<String>,
     /// In the root: the other databases, by oid.
     others: BTreeMap<u32, (Arc<str>, Arc<CatalogSnapshot>)>,
     tables: BTreeMap<u32, TableEntry>,
@@ -101,6 +103,7 @@ impl CatalogSnapshot {
             stamp: next_stamp(),
             version: 0,
             database,
+            temporary: None,
             others: BTreeMap::new(),
             enums: BTreeMap::new(),
             tables: BTreeMap::new(),
@@ -294,12 +297,18 @@ impl CatalogSnapshot {
 
     /// The oid of a schema, if there is one of that name.
     pub fn schema_oid(&self, schema: &str) -> Option<u32> {
+        let schema = self.resolve(schema);
         self.schemas().find(|(name, _)| *name == schema).map(|(_, oid)| oid)
     }
 
     /// What a name in a schema stands for.
     pub fn object(&self, schema: &str, name: &str) -> Option<Object> {
-        self.names.get(schema)?.get(name).copied()
+        self.names.get(self.resolve(schema))?.get(name).copied()
+    }
+
+    /// The name of the temporary schema for its alias; any other as it is.
+    pub fn resolve<'a>(&'a self, schema: &'a str) -> &'a str {
+        self.temporary.as_deref().filter(|_| schema == super::temporary::ALIAS).unwrap_or(schema)
     }
 
     /// A table by schema and name.

@@ -152,15 +152,7 @@ pub async fn load(txn: &mut dyn KvTxn) -> Result<CatalogSnapshot, Error> {
                 continue;
             }
             let Some(snapshot) = root.part(database) else { continue };
-            match descriptor {
-                Descriptor::Table(t) => snapshot.put_table(t, Timestamp::MIN),
-                Descriptor::Sequence(s) => snapshot.put_sequence(s),
-                Descriptor::Schema(s) => snapshot.put_schema(s),
-                Descriptor::Extension(e) => snapshot.put_extension(e),
-                Descriptor::Enum(e) => _ = snapshot.enums.insert(e.oid, e.into()),
-                Descriptor::Comment(c) => snapshot.put_comment(c.oid, Some(c)),
-                Descriptor::Database(_) => {}
-            }
+            add(snapshot, descriptor);
         }
         rest = page.rest;
     }
@@ -169,6 +161,19 @@ pub async fn load(txn: &mut dyn KvTxn) -> Result<CatalogSnapshot, Error> {
     // How old a descriptor is was not stored: it was true when it was read, which is all that is known.
     snapshot.set_valid_from(&oids, ts);
     Ok(snapshot)
+}
+
+/// Puts a descriptor into the catalog of its database.
+pub(super) fn add(snapshot: &mut CatalogSnapshot, descriptor: Descriptor) {
+    match descriptor {
+        Descriptor::Table(t) => snapshot.put_table(t, Timestamp::MIN),
+        Descriptor::Sequence(s) => snapshot.put_sequence(s),
+        Descriptor::Schema(s) => snapshot.put_schema(s),
+        Descriptor::Extension(e) => snapshot.put_extension(e),
+        Descriptor::Enum(e) => _ = snapshot.enums.insert(e.oid, e.into()),
+        Descriptor::Comment(c) => snapshot.put_comment(c.oid, Some(c)),
+        Descriptor::Database(_) => {}
+    }
 }
 
 /// Had the table of the database this descriptor at the transaction's timestamp?

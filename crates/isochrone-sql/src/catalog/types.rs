@@ -30,7 +30,7 @@ pub fn no_type(name: &str) -> Error {
 impl Names {
     /// The enum that a name stands for.
     pub fn find_enum(&self, name: &Name) -> Option<&Arc<EnumDescriptor>> {
-        let schemas = name.schema.as_deref().map_or_else(|| self.schemas(false), |s| vec![s]);
+        let schemas = name.schema.as_deref().map_or_else(|| self.schemas(true), |s| vec![s]);
         schemas
             .into_iter()
             .filter_map(|s| self.snapshot.schema_oid(s))

@@ -83,7 +83,7 @@ async fn lock(ctx: &mut DdlContext<'_>, name: &Name) -> Result<u32, Error> {
 pub(super) async fn run(ctx: &mut DdlContext<'_>, alter: &AlterTable) -> Result<String, Error> {
     let tag = "ALTER TABLE".to_string();
     let name = Name::of(&alter.name)?;
-    ctx.begin().await?;
+    ctx.begin_on(&name).await?;
     if alter.if_exists && ctx.find(&name)?.is_none() {
         ctx.notice("42P01", format!("relation \"{}\" does not exist, skipping", name.name));
         return Ok(tag);

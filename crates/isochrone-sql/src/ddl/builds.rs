@@ -26,6 +26,8 @@ use crate::session::{Database, kv_error};
 
 /// How often a gateway looks for builds that nobody goes on with.
 pub const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// So many looks lie between two sweeps of temporary tables.
+const LOOKS_PER_SWEEP: u32 = 150;
 const VERSION: u8 = 1;
 
 /// The indexes that a gateway builds.
@@ -127,12 +129,13 @@ impl Database {
         Ok(record.is_some_and(|n| (n.live && n.epoch == epoch) || n.lease_before))
     }
 
-    /// BU1, for as long as the database is there: a task of its gateway.
+    /// BU1, and TM3 of [`crate::catalog::temporary`], for as long as the database is there: a task of its gateway.
     pub async fn keep_clean(this: Weak<Database>) {
         let Some((ended, timer)) = this.upgrade().map(|db| (db.builds().ended.clone(), db.timer().clone()))
         else {
             return;
         };
+        let mut looks_left = 0;
         loop {
             tokio::select! {
                 biased;
@@ -142,6 +145,11 @@ impl Database {
             let Some(db) = this.upgrade() else { return };
             if let Err(error) = db.clean_up().await {
                 tracing::debug!(%error, "an index that nobody builds was not removed yet");
+            }
+            if looks_left > 0 {
+                looks_left -= 1;
+            } else if crate::catalog::temporary::sweep_all(&db).await.is_ok() {
+                looks_left = LOOKS_PER_SWEEP;
             }
         }
     }

@@ -10,7 +10,6 @@ use crate::catalog::names::no_schema;
 use crate::catalog::{Name, Object, codec, store};
 use crate::descriptor::{CommentDescriptor, TableDescriptor};
 use crate::pg_catalog::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE};
-use crate::session::kv_error;
 
 /// Every gateway keeps all comments in memory; a longer one is 54000.
 const COMMENT_BYTES_MAX: usize = 64 << 10;
@@ -48,7 +47,12 @@ pub async fn run(ctx: &mut DdlContext<'_>, comment: &Comment) -> Result<(), Erro
             format!("a comment can have at most {COMMENT_BYTES_MAX} bytes"),
         ));
     }
-    ctx.begin().await?;
+    match &comment.on {
+        CommentOn::Relation(_, name) | CommentOn::Column(name, _) | CommentOn::Constraint(name, _) => {
+            ctx.begin_on(name).await?
+        }
+        _ => ctx.begin().await?,
+    }
     schema::check_version(ctx, "COMMENT")?;
     let (class, oid) = match &comment.on {
         CommentOn::Schema(name) => {
@@ -107,9 +111,9 @@ impl DdlContext<'_> {
     /// Writes or removes the comment on an object (D2).
     pub(crate) fn put_comment(&mut self, oid: u32, comment: Option<CommentDescriptor>) -> Result<(), Error> {
         if comment.is_some() || self.catalog().comments().contains_key(&oid) {
-            let row = comment.as_ref().map(|c| codec::encode_comment(c).into());
-            self.txn.put(store::comment_key(self.database.oid, oid), row).map_err(kv_error)?;
-            self.edit(|c| c.put_comment(oid, comment));
+            let (key, row) =
+                (store::comment_key(self.database.oid, oid), comment.as_ref().map(codec::encode_comment));
+            self.put_row(key, row, self.is_temporary(oid), |c| c.put_comment(oid, comment))?;
         }
         Ok(())
     }

@@ -475,13 +475,11 @@ pub(super) fn check_expressions(ctx: &DdlContext<'_>, table: &TableDescriptor) -
 
 fn refuse(create: &CreateTable) -> Result<(), Error> {
     let checks = [
-        (create.temporary, "a temporary table"),
         (create.external, "CREATE EXTERNAL TABLE"),
         (create.or_replace, "CREATE OR REPLACE TABLE"),
         (create.inherits.is_some(), "INHERITS"),
         (create.partition_by.is_some() || create.partition_of.is_some(), "a partitioned table"),
         (create.like.is_some(), "CREATE TABLE .. LIKE"),
-        (create.on_commit.is_some(), "ON COMMIT"),
     ];
     if let Some((_, what)) = checks.iter().find(|(is, _)| *is) {
         return Err(Error::unsupported(what));
@@ -512,8 +510,7 @@ pub(super) fn check_columns(columns: usize) -> Result<(), Error> {
 
 /// CREATE TABLE.
 pub(super) async fn run(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Result<String, Error> {
-    refuse(create)?;
-    let name = Name::of(&create.name)?;
+    let name = begin(ctx, create).await?;
     let mut parts = Parts::default();
     check_columns(create.columns.len())?;
     for def in &create.columns {
@@ -522,21 +519,48 @@ pub(super) async fn run(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Resul
     for constraint in &create.constraints {
         parts.constraint(constraint)?;
     }
-    create_from_parts(ctx, name, parts, create.if_not_exists).await?;
+    finish(ctx, create, name, parts).await?;
     Ok("CREATE TABLE".to_string())
+}
+
+/// Gives schema and name of the new table.
+async fn begin(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Result<(String, String), Error> {
+    refuse(create)?;
+    let name = Name::of(&create.name)?;
+    let schema = ctx.begin_create(&name, create.temporary).await?;
+    if create.on_commit.is_some() && !crate::catalog::temporary::is_temporary(&schema) {
+        return Err(Error::new(
+            SqlState::INVALID_TABLE_DEFINITION,
+            "ON COMMIT can only be used on temporary tables",
+        ));
+    }
+    Ok((schema, name.name))
+}
+
+async fn finish(
+    ctx: &mut DdlContext<'_>,
+    create: &CreateTable,
+    name: (String, String),
+    parts: Parts,
+) -> Result<Option<TableDescriptor>, Error> {
+    let table = create_from_parts(ctx, name, parts, create.if_not_exists).await?;
+    if let (Some(table), Some(action @ (ast::OnCommit::Drop | ast::OnCommit::DeleteRows))) =
+        (&table, create.on_commit)
+    {
+        ctx.edit_temporary(|schema| _ = schema.on_commit.insert(table.oid, action == ast::OnCommit::Drop));
+    }
+    Ok(table)
 }
 
 /// Makes the table. `None`: it exists already, and that is fine.
 pub(super) async fn create_from_parts(
     ctx: &mut DdlContext<'_>,
-    name: Name,
+    (schema, name): (String, String),
     mut parts: Parts,
     if_not_exists: bool,
 ) -> Result<Option<TableDescriptor>, Error> {
     check_columns(parts.columns.len())?;
-    ctx.begin().await?;
-    let schema = ctx.names().schema_for(&name)?;
-    let name = name.name;
+
     if let Err(e) = ctx.catalog().check_free(&schema, &name) {
         if if_not_exists {
             ctx.notice("42P07", format!("relation \"{name}\" already exists, skipping"));
@@ -619,7 +643,7 @@ pub async fn create_as(
     create: &CreateTable,
     columns: Vec<(String, Type)>,
 ) -> Result<Option<TableDescriptor>, Error> {
-    refuse(create)?;
+    let name = begin(ctx, create).await?;
     let given: Vec<&Ident> = create.columns.iter().map(|c| &c.name).collect();
     if given.len() > columns.len() {
         return Err(Error::syntax("too many column names were specified"));
@@ -633,6 +657,5 @@ pub async fn create_as(
         let ty = if ty == Type::Unknown { Type::Text } else { ty };
         parts.columns.push(ColumnDescriptor::new(0, name, ty));
     }
-    let name = Name::of(&create.name)?;
-    create_from_parts(ctx, name, parts, create.if_not_exists).await
+    finish(ctx, create, name, parts).await
 }

@@ -45,11 +45,15 @@ pub(super) async fn run(
         ObjectType::Type => return super::enums::drop(ctx, if_exists, names, cascade).await,
         other => return Err(Error::unsupported(format!("DROP {other}"))),
     };
-    ctx.begin().await?;
     let mut relations = Vec::new();
     for name in names {
         let name = Name::of(name)?;
-        let Some(object) = ctx.find(&name)? else {
+        // What is not there needs no lock: scripts say this before they make a temporary table.
+        let absent = if_exists && ctx.find(&name)?.is_none();
+        if !absent {
+            ctx.begin_on(&name).await?;
+        }
+        let Some(object) = ctx.find(&name)?.filter(|_| !absent) else {
             let error = missing(ctx, word, &name);
             if if_exists {
                 ctx.notice("00000", format!("{}, skipping", error.message));
@@ -239,10 +243,10 @@ pub(super) fn remove_index(
 
 /// TRUNCATE: the table gets a new id; the old rows go after COMMIT.
 pub(super) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> Result<String, Error> {
-    ctx.begin().await?;
     let mut going = BTreeSet::new();
     for target in &truncate.table_names {
         let name = Name::of(&target.name)?;
+        ctx.begin_on(&name).await?;
         if truncate.if_exists && ctx.find(&name)?.is_none() {
             continue;
         }
@@ -273,7 +277,12 @@ pub(super) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
         if truncate.identity == Some(TruncateIdentityOption::Restart) {
             for oid in owned_sequences(ctx, &table, None) {
                 if !ctx.catalog().is_row_id(oid) {
-                    ctx.state.on_commit.push(Action::RestartSequence(oid));
+                    let restart = super::SequenceChange { restart: Some(None), ..Default::default() };
+                    if ctx.is_temporary(oid) {
+                        super::sequence::alter(ctx, oid, &restart).await?;
+                    } else {
+                        ctx.state.on_commit.push(Action::RestartSequence(oid));
+                    }
                 }
             }
         }

@@ -107,7 +107,14 @@ pub(super) async fn add(
     }
     let (sets, name): (Vec<_>, Vec<_>) =
         wanted.foreign_table.0.iter().filter_map(|p| p.as_ident()).partition(|i| i.value.starts_with(SETS));
-    let parent = ctx.lock_named(&Name::from_parts(name.into_iter().map(fold).collect())?).await?;
+    let parent = ctx.named(&Name::from_parts(name.into_iter().map(fold).collect())?)?;
+    if ctx.is_temporary(table) != ctx.is_temporary(parent.oid) {
+        let kind = if ctx.is_temporary(table) { "temporary" } else { "permanent" };
+        return Err(Error::new(
+            SqlState::INVALID_TABLE_DEFINITION,
+            format!("constraints on {kind} tables may reference only {kind} tables"),
+        ));
+    }
     let ids = column_ids(&child, wanted.columns.iter().map(fold))?;
     let (parent_index, parent_ids) = referenced(ctx, &parent, &wanted.referred_columns)?;
     if ids.len() != parent_ids.len() {

@@ -57,8 +57,9 @@ async fn prepare(
     create: &CreateIndex,
     state: IndexState,
 ) -> Result<Option<(Arc<TableDescriptor>, u32)>, Error> {
-    ctx.begin().await?;
-    let table = ctx.named(&Name::of(&create.table_name)?)?;
+    let name = Name::of(&create.table_name)?;
+    ctx.begin_on(&name).await?;
+    let table = ctx.named(&name)?;
     let schema = &table.schema;
     let index = index_keys::describe(ctx, &table, create)?;
     let name = match &create.name {
@@ -103,6 +104,10 @@ pub(super) async fn run(ctx: &mut DdlContext<'_>, create: &CreateIndex) -> Resul
             "CREATE INDEX CONCURRENTLY cannot run inside a transaction block",
         ));
     }
+    build_at_once(ctx, create).await
+}
+
+async fn build_at_once(ctx: &mut DdlContext<'_>, create: &CreateIndex) -> Result<String, Error> {
     if let Some((table, id)) = prepare(ctx, create, IndexState::Public).await? {
         fill_index(ctx, &table, id).await?;
     }
@@ -114,6 +119,9 @@ pub async fn start_index(
     ctx: &mut DdlContext<'_>,
     create: &CreateIndex,
 ) -> Result<Option<(OnlineIndex, Build)>, Error> {
+    if ctx.named(&Name::of(&create.table_name)?).is_ok_and(|t| ctx.is_temporary(t.oid)) {
+        return build_at_once(ctx, create).await.map(|_| None);
+    }
     let Some((table, index_id)) = prepare(ctx, create, IndexState::Building).await? else { return Ok(None) };
     let online = OnlineIndex { table_oid: table.oid, index_id };
     let build = builds::begin(ctx, &online)?;

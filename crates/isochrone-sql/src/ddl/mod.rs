@@ -16,7 +16,7 @@
 //!       ([`crate::catalog::gateways`]), or in a table made by the same transaction. Row estimates and comments are exceptions.
 //!   D2  The overlay and the rows written say the same.
 //!
-//! Not supported, and refused by name (0A000): inheritance, partitions, temporary tables, deferrable
+//! Not supported, and refused by name (0A000): inheritance, partitions, deferrable
 //! unique keys, exclusion constraints, types, functions, triggers.
 
 mod alter;
@@ -36,6 +36,7 @@ mod rewrite;
 mod schema;
 mod sequence;
 pub mod stored;
+pub mod temporary;
 pub mod view;
 
 use std::collections::BTreeSet;
@@ -51,6 +52,7 @@ use sqlparser::ast::{self, Ident, ObjectName};
 use crate::catalog::gateways::Hold;
 use crate::catalog::locks::Owner;
 use crate::catalog::snapshot::PUBLIC_OID;
+use crate::catalog::temporary::{TemporarySchema, is_temporary};
 use crate::catalog::{CatalogSnapshot, Found, Name, Names, Object, codec, store};
 use crate::descriptor::{
     ExtensionDescriptor, IndexState, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
@@ -84,6 +86,8 @@ pub enum Action {
     RestartSequence(u32),
     /// A sequence is gone.
     ForgetSequence(u32),
+    /// A temporary sequence is gone.
+    RemoveSequence(u32),
 }
 
 /// What a transaction did to the catalog.
@@ -91,6 +95,10 @@ pub enum Action {
 pub struct DdlState {
     /// The transaction's own catalog, once it changed something.
     pub overlay: Option<Arc<CatalogSnapshot>>,
+    /// The session's temporary schema, as the transaction has it.
+    pub temporary: Option<Arc<TemporarySchema>>,
+    /// Temporary schemas that it discarded: their rows are removed after its end.
+    pub discarded: Vec<Arc<TemporarySchema>>,
     /// Tables that were made or changed.
     pub changed: BTreeSet<u32>,
     /// Table ids made by this transaction: nobody else can see their rows.
@@ -118,6 +126,7 @@ pub struct DdlState {
 /// A mark in a [`DdlState`], for savepoints.
 #[derive(Clone, Debug)]
 pub struct DdlMark {
+    temporary: Option<Arc<TemporarySchema>>,
     overlay: Option<Arc<CatalogSnapshot>>,
     changed: BTreeSet<u32>,
     fresh: BTreeSet<u32>,
@@ -127,10 +136,16 @@ pub struct DdlMark {
 }
 
 impl DdlState {
+    /// Has [`before_commit`] anything to do?
+    pub fn is_unfinished(&self) -> bool {
+        !self.pending.is_empty() || !temporary::due(self).is_empty()
+    }
+
     /// A mark to come back to.
     pub fn mark(&self) -> DdlMark {
         DdlMark {
             overlay: self.overlay.clone(),
+            temporary: self.temporary.clone(),
             changed: self.changed.clone(),
             fresh: self.fresh.clone(),
             deferred: self.deferred.mark(),
@@ -146,30 +161,23 @@ impl DdlState {
         let undone = &self.on_commit[mark.on_commit..];
         self.on_rollback.extend_from_slice(undone);
         self.overlay = mark.overlay;
+        self.temporary = mark.temporary;
         self.changed = mark.changed;
         self.fresh = mark.fresh;
         self.deferred.restore(mark.deferred);
     }
 }
 
-/// Before COMMIT: indexes that were filled in bulk become Public.
-pub fn finish_pending(txn: &mut dyn KvTxn, state: &mut DdlState) -> Result<(), Error> {
-    for (oid, id) in std::mem::take(&mut state.pending) {
-        let Some(root) = state.overlay.clone() else { continue };
+/// Before COMMIT: indexes that were filled in bulk become Public, and temporary tables follow their ON COMMIT.
+pub async fn before_commit(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
+    for (oid, id) in std::mem::take(&mut ctx.state.pending) {
         // Dropped since, or made after a savepoint that was gone back to: nothing to do.
-        let mut found = root.everywhere().filter_map(|c| Some((c, c.table_by_oid(oid)?)));
-        let Some((overlay, entry)) = found.next() else { continue };
-        let mut table = TableDescriptor::clone(&entry.table);
+        let Ok(mut table) = ctx.table(oid).map(Arc::unwrap_or_clone) else { continue };
         let Some(index) = table.indexes.iter_mut().find(|i| i.id == id) else { continue };
         index.state = IndexState::Public;
-        table.version += 1;
-        let key = store::descriptor_key(overlay.database, oid);
-        txn.put(key, Some(codec::encode_table(&table).into())).map_err(kv_error)?;
-        let mut next = overlay.edit();
-        next.put_table(table, Timestamp::MIN);
-        state.overlay = Some(Arc::new(root.with(next)));
+        ctx.write_table(table)?;
     }
-    Ok(())
+    temporary::on_commit(ctx).await
 }
 
 /// What a DDL statement works with: the session's transaction and what belongs to it.
@@ -212,7 +220,7 @@ impl DdlContext<'_> {
 
     /// The catalog of its database.
     pub(crate) fn catalog(&self) -> Arc<CatalogSnapshot> {
-        self.root().of(self.database.oid)
+        TemporarySchema::over(self.state.temporary.as_deref(), self.root().of(self.database.oid))
     }
 
     /// C1: locks the version of the catalog and makes the overlay, once per transaction.
@@ -243,7 +251,7 @@ impl DdlContext<'_> {
     }
 
     fn edit(&mut self, f: impl FnOnce(&mut CatalogSnapshot)) {
-        let mut next = self.catalog().edit();
+        let mut next = self.root().of(self.database.oid).edit();
         f(&mut next);
         self.state.overlay = Some(Arc::new(self.root().with(next)));
     }
@@ -286,14 +294,22 @@ impl DdlContext<'_> {
         if codec::has_records(&table) {
             schema::check_version(self, "this definition of a table")?;
         }
+        temporary::check_uses(self, &table)?;
         table.version += 1;
-        let bytes = codec::encode_table(&table);
-        self.txn
-            .put(store::descriptor_key(self.database.oid, table.oid), Some(bytes.into()))
-            .map_err(kv_error)?;
         self.state.changed.insert(table.oid);
-        self.edit(|c| c.put_table(table, Timestamp::MIN));
-        Ok(())
+        self.put_table_row(table, Timestamp::MIN)
+    }
+
+    fn put_table_row(&mut self, table: TableDescriptor, valid_from: Timestamp) -> Result<(), Error> {
+        let row = Some(codec::encode_table(&table));
+        self.put_row(self.key(table.oid), row, is_temporary(&table.schema), |c| {
+            c.put_table(table, valid_from)
+        })
+    }
+
+    /// The key of the descriptor of an object in this database.
+    pub(crate) fn key(&self, oid: u32) -> isochrone_base::Key {
+        store::descriptor_key(self.database.oid, oid)
     }
 
     /// Writes a sequence's descriptor (D2).
@@ -301,58 +317,62 @@ impl DdlContext<'_> {
         if sequence.cycle {
             schema::check_version(self, "a sequence with CYCLE")?;
         }
-        let bytes = codec::encode_sequence(&sequence);
-        self.txn
-            .put(store::descriptor_key(self.database.oid, sequence.oid), Some(bytes.into()))
-            .map_err(kv_error)?;
-        self.edit(|c| c.put_sequence(sequence));
-        Ok(())
+        let (row, temporary) = (Some(codec::encode_sequence(&sequence)), is_temporary(&sequence.schema));
+        if sequence.owned_by.is_some_and(|(t, _)| self.table(t).is_ok() && self.is_temporary(t) != temporary)
+        {
+            return Err(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "sequence must be in same schema as table it is linked to",
+            ));
+        }
+        self.put_row(self.key(sequence.oid), row, temporary, |c| c.put_sequence(sequence))
     }
 
     /// Writes a schema's descriptor (D2). Only `public` leaves a row when it is dropped.
     pub(crate) fn put_schema(&mut self, schema: SchemaDescriptor) -> Result<(), Error> {
+        if self.is_temporary(schema.oid) {
+            return Err(Error::unsupported("changing the temporary schema"));
+        }
         if schema.name.is_none() {
             self.put_comment(schema.oid, None)?;
         }
         let gone = schema.name.is_none() && schema.oid != PUBLIC_OID;
-        let row = (!gone).then(|| codec::encode_schema(&schema).into());
-        self.txn.put(store::descriptor_key(self.database.oid, schema.oid), row).map_err(kv_error)?;
-        self.edit(|c| c.put_schema(schema));
-        Ok(())
+        let row = (!gone).then(|| codec::encode_schema(&schema));
+        self.put_row(self.key(schema.oid), row, false, |c| c.put_schema(schema))
     }
 
     /// Writes an extension's descriptor (D2).
     pub(crate) fn put_extension(&mut self, extension: ExtensionDescriptor) -> Result<(), Error> {
-        let row = codec::encode_extension(&extension);
-        self.txn
-            .put(store::descriptor_key(self.database.oid, extension.oid), Some(row.into()))
-            .map_err(kv_error)?;
-        self.edit(|c| c.put_extension(extension));
-        Ok(())
+        let row = Some(codec::encode_extension(&extension));
+        self.put_row(self.key(extension.oid), row, false, |c| c.put_extension(extension))
+    }
+
+    /// Removes the descriptor of an object, and what is kept beside it.
+    pub(crate) fn remove_row(
+        &mut self,
+        oid: u32,
+        edit: impl FnOnce(&mut CatalogSnapshot),
+    ) -> Result<(), Error> {
+        self.put_comment(oid, None)?;
+        self.put_row(self.key(oid), None, false, edit)
     }
 
     pub(crate) fn remove_extension_row(&mut self, oid: u32) -> Result<(), Error> {
-        self.put_comment(oid, None)?;
-        self.txn.put(store::descriptor_key(self.database.oid, oid), None).map_err(kv_error)?;
-        self.edit(|c| c.remove_extension(oid));
-        Ok(())
+        self.remove_row(oid, |c| c.remove_extension(oid))
     }
 
     pub(crate) fn remove_table_row(&mut self, oid: u32) -> Result<(), Error> {
-        self.put_comment(oid, None)?;
-        self.txn.put(store::descriptor_key(self.database.oid, oid), None).map_err(kv_error)?;
         self.state.changed.insert(oid);
-        self.edit(|c| c.remove_table(oid));
-        Ok(())
+        self.edit_temporary(|schema| _ = schema.on_commit.remove(&oid));
+        self.remove_row(oid, |c| c.remove_table(oid))
     }
 
     pub(crate) fn remove_sequence_row(&mut self, oid: u32) -> Result<(), Error> {
-        self.put_comment(oid, None)?;
-        self.txn.put(store::descriptor_key(self.database.oid, oid), None).map_err(kv_error)?;
-        self.txn.put(store::sequence_key(oid), None).map_err(kv_error)?;
-        self.state.on_commit.push(Action::ForgetSequence(oid));
-        self.edit(|c| c.remove_sequence(oid));
-        Ok(())
+        if !self.is_temporary(oid) {
+            self.txn.put(store::sequence_key(oid), None).map_err(kv_error)?;
+            self.state.on_commit.push(Action::ForgetSequence(oid));
+        }
+        self.remove_row(oid, |c| c.remove_sequence(oid))
     }
 
     /// What names stand for now, in the session.
@@ -403,6 +423,9 @@ impl DdlContext<'_> {
 
     /// Waits for the transactions that use a relation, on all gateways, and keeps new ones away.
     pub(crate) async fn lock(&mut self, oid: u32) -> Result<(), Error> {
+        if self.is_temporary(oid) {
+            return Ok(());
+        }
         self.locked.insert(oid);
         let _wait = self.activity.waits_for(crate::session::activity::Wait::Table);
         self.db.locks().exclusive(oid, self.owner, self.lock_wait, self.db.timer()).await?;
@@ -430,14 +453,7 @@ impl DdlContext<'_> {
     /// Writes a change that means nothing to transactions that run: no lock, and no new moment from which the table holds.
     fn annotate(&mut self, table: TableDescriptor) -> Result<(), Error> {
         let valid_from = self.catalog().table_by_oid(table.oid).map_or(Timestamp::MIN, |e| e.valid_from);
-        self.txn
-            .put(
-                store::descriptor_key(self.database.oid, table.oid),
-                Some(codec::encode_table(&table).into()),
-            )
-            .map_err(kv_error)?;
-        self.edit(|c| c.put_table(table, valid_from));
-        Ok(())
+        self.put_table_row(table, valid_from)
     }
 
     /// IF EXISTS and IF NOT EXISTS: the error becomes a notice.
@@ -537,10 +553,10 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &ast::Statement) -> Result
             owned_by,
             ..
         } => {
-            if *temporary {
-                return Err(Error::unsupported("temporary sequences"));
-            }
-            sequence::create(ctx, *if_not_exists, name, data_type, sequence_options, owned_by).await
+            let name = Name::of(name)?;
+            let schema = ctx.begin_create(&name, *temporary).await?;
+            sequence::create(ctx, *if_not_exists, (schema, name.name), data_type, sequence_options, owned_by)
+                .await
         }
         other => Err(unsupported(other)),
     }
@@ -548,7 +564,9 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &ast::Statement) -> Result
 
 /// ANALYZE: keeps what was counted.
 pub async fn set_row_estimate(ctx: &mut DdlContext<'_>, oid: u32, rows: u64) -> Result<(), Error> {
-    ctx.begin().await?;
+    if !ctx.is_temporary(oid) {
+        ctx.begin().await?;
+    }
     let catalog = ctx.catalog();
     let Some(entry) = catalog.table_by_oid(oid) else { return Ok(()) };
     ctx.annotate(TableDescriptor { row_estimate: rows, ..TableDescriptor::clone(&entry.table) })

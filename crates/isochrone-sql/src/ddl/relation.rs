@@ -41,11 +41,12 @@ pub enum RelationChange {
 /// Runs it.
 pub async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterRelation) -> Result<String, Error> {
     let tag = format!("ALTER {}", alter.kind);
-    ctx.begin().await?;
     let name = &alter.name;
     if alter.kind == "TYPE" {
+        ctx.begin().await?;
         return super::enums::relocate(ctx, name, &alter.change).map(|()| tag);
     }
+    ctx.begin_on(name).await?;
     let Some(object) = ctx.find(name)? else {
         if alter.if_exists {
             ctx.notice("00000", format!("relation \"{}\" does not exist, skipping", name.name));

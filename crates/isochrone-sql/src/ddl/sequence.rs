@@ -114,16 +114,12 @@ pub(super) fn descriptor(
 pub(super) async fn create(
     ctx: &mut DdlContext<'_>,
     if_not_exists: bool,
-    name: &ObjectName,
+    (schema, name): (String, String),
     ty: &Option<DataType>,
     options: &[SequenceOptions],
     owned_by: &Option<ObjectName>,
 ) -> Result<String, Error> {
-    let name = Name::of(name)?;
     let tag = "CREATE SEQUENCE".to_string();
-    ctx.begin().await?;
-    let schema = ctx.names().schema_for(&name)?;
-    let name = name.name;
     if let Err(e) = ctx.catalog().check_free(&schema, &name) {
         if if_not_exists {
             ctx.notice("42P07", format!("relation \"{name}\" already exists, skipping"));
@@ -257,8 +253,9 @@ pub(super) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceC
             .comments()
             .get(&old.oid)
             .map(|c| CommentDescriptor { oid: new.oid, ..CommentDescriptor::clone(c) });
-        ctx.put_comment(new.oid, comment)?;
         ctx.remove_sequence_row(old.oid)?;
+        ctx.put_sequence(new.clone())?;
+        return ctx.put_comment(new.oid, comment);
     }
     ctx.put_sequence(new)
 }

@@ -44,6 +44,8 @@ pub enum ViewAction {
     Create {
         /// OR REPLACE.
         replace: bool,
+        /// TEMPORARY.
+        temporary: bool,
         /// Names of the first columns.
         columns: Vec<String>,
         /// Without sources and outputs.
@@ -65,19 +67,29 @@ pub async fn run(
     ctx: &mut DdlContext<'_>,
     statement: &ViewStatement,
 ) -> Result<Option<TableDescriptor>, Error> {
-    ctx.begin().await?;
     schema::check_version(ctx, statement.tag)?;
     let name = &statement.name;
+    if !matches!(statement.action, ViewAction::Create { .. }) {
+        ctx.begin_on(name).await?;
+    }
     let (mut table, view) = match &statement.action {
-        ViewAction::Create { replace, columns, view } => {
+        ViewAction::Create { replace, temporary, columns, view } => {
+            let implied = !temporary
+                && ctx.state.temporary.is_some()
+                && !view.materialized
+                && define(ctx, columns, view)?.1.sources.iter().any(|s| ctx.is_temporary(s.oid));
+            if implied {
+                ctx.notice("00000", format!("view \"{}\" will be a temporary view", name.name));
+            }
+            let schema = ctx.begin_create(name, *temporary || implied).await?;
             let (columns, view) = define(ctx, columns, view)?;
             let table = match view.materialized {
                 true => {
                     let mut parts = Parts::default();
                     parts.columns.extend(columns);
-                    create_from_parts(ctx, name.clone(), parts, statement.conditional).await?
+                    create_from_parts(ctx, (schema, name.name.clone()), parts, statement.conditional).await?
                 }
-                false => Some(create(ctx, name, columns, *replace).await?),
+                false => Some(create(ctx, schema, name, columns, *replace).await?),
             };
             let Some(table) = table else { return Ok(None) };
             (table, view)
@@ -176,11 +188,11 @@ fn define(
 /// The descriptor of a plain view, but for its definition.
 async fn create(
     ctx: &mut DdlContext<'_>,
+    schema: String,
     name: &Name,
     columns: Vec<ColumnDescriptor>,
     replace: bool,
 ) -> Result<TableDescriptor, Error> {
-    let schema = ctx.names().schema_for(name)?;
     let mut table = match ctx.catalog().check_free(&schema, &name.name) {
         Err(_) if replace => named(ctx, &Name { schema: Some(schema), ..name.clone() }, "view")?.0,
         Err(taken) => return Err(taken),

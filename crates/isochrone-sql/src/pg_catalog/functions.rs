@@ -315,7 +315,9 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
         ) => constant(vec![Oid], Text, Datum::Null),
         ("pg_get_triggerdef" | "pg_get_ruledef", 2) => constant(vec![Oid, Bool], Text, Datum::Null),
         ("pg_stat_get_numscans" | "pg_stat_get_live_tuples", 1) => constant(vec![Oid], Int8, Datum::Int8(0)),
-        ("pg_my_temp_schema", 0) => constant(vec![], Oid, Datum::Oid(0)),
+        ("pg_my_temp_schema", 0) => {
+            constant(vec![], Oid, Datum::Oid(names.snapshot.schema_oid("pg_temp").unwrap_or(0)))
+        }
         ("pg_is_other_temp_schema", 1) => constant(vec![Oid], Bool, Datum::Bool(false)),
         ("pg_tablespace_location", 1) => constant(vec![Oid], Text, Datum::text("")),
         ("pg_cancel_backend" | "pg_terminate_backend", 1) => {

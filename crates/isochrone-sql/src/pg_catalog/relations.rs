@@ -21,7 +21,8 @@ fn access_method(index: &IndexDescriptor) -> u32 {
 pub(super) fn class(s: &Source, oid: u32, schema: &str, name: &str, kind: &str, columns: usize) -> Row {
     let heap = matches!(kind, "r" | "m");
     row!(s; oid: oid, relname: name, relnamespace: s.schema_oid(schema), relkind: kind, relnatts: columns as i16,
-        relowner: ROLE_OID, relpersistence: "p", relispopulated: true, reltuples: -1.0,
+        relpersistence: if crate::catalog::temporary::is_temporary(schema) { "t" } else { "p" },
+        relowner: ROLE_OID, relispopulated: true, reltuples: -1.0,
         relam: if heap { HEAP_AM } else { 0 }, relreplident: if heap { "d" } else { "n" },
         relfilenode: if matches!(kind, "v" | "c") { 0 } else { oid }, relhasrules: matches!(kind, "v" | "m"))
 }

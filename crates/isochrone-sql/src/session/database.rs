@@ -21,6 +21,7 @@ use crate::catalog::gateways::{DatabaseGateway, Freezes};
 use crate::catalog::locks::{Owner, TableLocks};
 use crate::catalog::sequences::NodeSequences;
 use crate::catalog::store::CatalogCache;
+use crate::catalog::temporary::LiveSchemas;
 use crate::ddl::Builds;
 use crate::pg_catalog::VirtualTables;
 use crate::turns::Processors;
@@ -130,6 +131,7 @@ pub struct Database {
     virtual_tables: VirtualTables,
     processors: Arc<Processors>,
     builds: Builds,
+    temporary_schemas: LiveSchemas,
     sessions: Mutex<BTreeMap<i32, Arc<Activity>>>,
     next_owner: AtomicU64,
     next_pid: Mutex<i32>,
@@ -154,6 +156,7 @@ impl Database {
             virtual_tables: VirtualTables::default(),
             processors: Arc::default(),
             builds: Builds::default(),
+            temporary_schemas: LiveSchemas::default(),
             sessions: Mutex::default(),
             next_owner: AtomicU64::new(1),
             next_pid: Mutex::new(1),
@@ -341,6 +344,10 @@ impl Database {
     /// Indexes that this gateway builds.
     pub fn builds(&self) -> &Builds {
         &self.builds
+    }
+
+    pub(crate) fn temporary_schemas(&self) -> &LiveSchemas {
+        &self.temporary_schemas
     }
 
     pub(super) fn plans(&self) -> &PlanCache {

@@ -28,6 +28,7 @@ mod plans;
 mod portal;
 mod run;
 pub mod script;
+mod select_into;
 mod statement;
 mod tables;
 mod transaction;
@@ -53,6 +54,7 @@ pub use portal::{Portal, Step};
 use crate::catalog::advisory::{Claims, SessionAdvisory};
 use crate::catalog::sequences::SessionSequences;
 use crate::catalog::snapshot::FIRST_DATABASE;
+use crate::catalog::temporary::TemporarySchema;
 use crate::catalog::{CatalogSnapshot, Names, SessionView};
 use crate::face::{Notice, TxnStatus};
 use crate::pg_catalog::SessionShared;
@@ -93,6 +95,8 @@ pub struct Session {
     claims: Arc<Claims>,
     advisory: Arc<SessionAdvisory>,
     txn: Option<Txn>,
+    /// As the last commit left it.
+    temporary: Option<Arc<TemporarySchema>>,
     /// Locks got before the transaction that they are for has begun, and their owner.
     early_locks: std::collections::BTreeSet<u32>,
     next_owner: Option<crate::catalog::locks::Owner>,
@@ -160,6 +164,7 @@ impl Session {
             info,
             shared,
             txn: None,
+            temporary: None,
             early_locks: Default::default(),
             next_owner: None,
             next_losses: None,
@@ -274,12 +279,18 @@ impl Session {
             Some(overlay) => overlay,
             None => self.db.catalog().current(),
         };
-        root.of(self.database.oid)
+        TemporarySchema::over(self.temporary().as_deref(), root.of(self.database.oid))
+    }
+
+    fn temporary(&self) -> &Option<Arc<TemporarySchema>> {
+        self.txn.as_ref().map_or(&self.temporary, |t| &t.ddl.temporary)
     }
 
     fn stamp(&self) -> u64 {
         match self.txn.as_ref().and_then(|t| t.ddl.overlay.as_ref()) {
-            None if self.database.oid == FIRST_DATABASE => self.db.catalog().stamp(),
+            None if self.database.oid == FIRST_DATABASE && self.temporary().is_none() => {
+                self.db.catalog().stamp()
+            }
             _ => self.snapshot().stamp,
         }
     }

@@ -539,6 +539,7 @@ impl Session {
                 self.prepared.clear();
                 self.sequences.discard();
                 self.claims.unlock_all();
+                self.discard_temporary()?;
                 self.settings.reset_all();
                 self.after_set();
                 Ok("DISCARD ALL")
@@ -548,7 +549,7 @@ impl Session {
                 self.sequences.discard();
                 Ok("DISCARD SEQUENCES")
             }
-            Discard::Temp => Ok("DISCARD TEMP"),
+            Discard::Temp => self.discard_temporary().map(|()| "DISCARD TEMP"),
         }
     }
 
@@ -675,7 +676,7 @@ impl Session {
             sequences: self.sequences.clone(),
         };
         let txn = self.txn.as_mut().expect("it was just begun");
-        if txn.read_only {
+        if txn.read_only && !matches!(job, Job::BeforeCommit) {
             return Err(Error::new(
                 SqlState::READ_ONLY_SQL_TRANSACTION,
                 format!("cannot execute {} in a read-only transaction", job.word()),
@@ -916,6 +917,7 @@ pub(super) enum Job<'a> {
     FinishIndex(&'a ddl::OnlineIndex),
     AbandonIndex(&'a ddl::OnlineIndex),
     RowEstimate(u32, u64),
+    BeforeCommit,
     Comment(&'a ddl::Comment),
     Lock(&'a Name),
     Database(&'a ddl::DatabaseStatement),
@@ -941,6 +943,7 @@ impl Job<'_> {
             Job::StartIndex(_) | Job::FinishIndex(_) | Job::AbandonIndex(_) => "CREATE INDEX".to_string(),
             Job::Comment(_) => "COMMENT".to_string(),
             Job::Lock(_) => "LOCK TABLE".to_string(),
+            Job::BeforeCommit => "COMMIT".to_string(),
             Job::RowEstimate(..) => "ANALYZE".to_string(),
             Job::Database(statement) => statement.tag().to_string(),
             Job::View(view) => view.tag.to_string(),
@@ -965,8 +968,9 @@ impl Job<'_> {
             Job::AlterRelation(alter) => Made::Tag(ddl::alter_relation(ctx, alter).await?),
             Job::Database(statement) => Made::Tag(ddl::run_database(ctx, statement).await?),
             Job::Comment(comment) => ddl::comment(ctx, comment).await.map(|()| Made::Nothing)?,
+            Job::BeforeCommit => ddl::before_commit(ctx).await.map(|()| Made::Nothing)?,
             Job::Lock(name) => {
-                ctx.begin().await?;
+                ctx.begin_on(name).await?;
                 ctx.lock_named(name).await.map(|_| Made::Nothing)?
             }
             Job::RowEstimate(oid, rows) => {

@@ -75,7 +75,7 @@ pub(super) fn lock(t: &mut Tokens) -> Result<Statement, Error> {
 
 /// Oids of the foreign keys of that name, in the first schema that has such a constraint.
 fn constraints(names: &Names, name: &Name, deferred: bool) -> Result<Vec<u32>, Error> {
-    let schemas = name.schema.as_deref().map_or_else(|| names.schemas(false), |schema| vec![schema]);
+    let schemas = name.schema.as_deref().map_or_else(|| names.schemas(true), |schema| vec![schema]);
     let name = &name.name;
     for schema in schemas {
         let tables =
@@ -132,6 +132,25 @@ impl Session {
         let mut checker = Checker::new(&mut *txn.kv, self.settings.eval(), &self.activity);
         let work: BoxFuture<'_, _> = Box::pin(txn.ddl.deferred.check(&mut checker, &catalog, all));
         self.cancel.guard_always(work).await
+    }
+
+    /// What waits for the end of the transaction: deferred checks, then what DDL left to do.
+    pub(super) async fn before_commit(&mut self) -> Result<(), Error> {
+        self.check_deferred(true).await?;
+        if self.txn.as_ref().is_some_and(|txn| txn.ddl.is_unfinished()) {
+            let cancel = self.cancel.clone();
+            let work: BoxFuture<'_, _> = Box::pin(self.with_ddl(Job::BeforeCommit));
+            cancel.guard_always(work).await?;
+        }
+        Ok(())
+    }
+
+    /// DISCARD TEMP.
+    pub(super) fn discard_temporary(&mut self) -> Result<(), Error> {
+        if self.temporary().is_none() {
+            return Ok(());
+        }
+        crate::ddl::temporary::discard(&mut self.transaction().ddl)
     }
 
     pub(super) async fn lock_tables(&mut self, lock: &LockTables, last: bool) -> Result<(), Error> {

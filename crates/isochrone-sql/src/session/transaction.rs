@@ -147,7 +147,7 @@ impl Session {
                 owner: self.next_owner.take().unwrap_or_else(|| self.db.next_owner()),
                 losses,
                 locked: std::mem::take(&mut self.early_locks),
-                ddl: DdlState { isolation, ..DdlState::default() },
+                ddl: DdlState { isolation, temporary: self.temporary.clone(), ..DdlState::default() },
                 waits,
                 committed,
                 fixed,
@@ -415,12 +415,16 @@ impl Session {
             return Err(e);
         }
         if self.status != TxnStatus::Failed
-            && let Err(e) = self.check_deferred(true).await
+            && let Err(e) = self.before_commit().await
         {
             self.rollback();
             return Err(e);
         }
+        let temporary = self.temporary().clone();
         let result = self.commit_transaction().await;
+        if matches!(result, Ok("COMMIT")) {
+            self.temporary = temporary;
+        }
         self.claims.back_to(0);
         self.claims.settled().await;
         result
@@ -443,7 +447,7 @@ impl Session {
         let mut txn = txn;
         let ready = match self.cancel.is_asked() {
             true => Err(self.cancel.error()),
-            false => crate::ddl::finish_pending(&mut *txn.kv, &mut txn.ddl),
+            false => Ok(()),
         };
         let activity = self.activity.clone();
         let _wait = activity.waits_for(Wait::Commit);
@@ -690,6 +694,12 @@ pub(super) fn run_actions(db: &Arc<Database>, actions: Vec<Action>) {
                 Action::ClearIndex(table, index) => KeyRange::prefix(&index_prefix(table, index)),
                 Action::ForgetSequence(oid) => {
                     db.sequences().forget(oid);
+                    continue;
+                }
+                Action::RemoveSequence(oid) => {
+                    if let Err(error) = crate::catalog::temporary::remove_sequence(&db, oid).await {
+                        tracing::debug!(%error, "the counter of a temporary sequence was not removed");
+                    }
                     continue;
                 }
                 Action::RestartSequence(_) => continue,

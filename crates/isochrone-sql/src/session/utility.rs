@@ -481,8 +481,6 @@ fn unsupported_object(text: &str) -> Option<String> {
         return None;
     }
     let what = match object.as_str() {
-        "temp" | "temporary" => "temporary tables".to_string(),
-
         "foreign" | "text" | "event" | "access" | "user" | "default" | "operator" => {
             format!("{} {} {}", verb.to_uppercase(), object.to_uppercase(), second.to_uppercase())
         }
@@ -558,7 +556,7 @@ pub(super) fn parse_full(text: &str) -> Result<Statement, Error> {
     let ordered = order_sequence_options(text);
     let mut parsed = parse::parse(ordered.as_deref().unwrap_or(text))?;
     let statement = match parsed.len() {
-        1 => parsed.remove(0).statement,
+        1 => super::select_into::resolve(parsed.remove(0).statement)?,
         _ => return Err(Error::syntax("one statement was expected")),
     };
     Ok(match &*statement {

@@ -23,17 +23,16 @@ pub(super) fn parse(text: &str) -> Result<Option<Statement>, Error> {
     let t = &mut Tokens::new(text)?;
     let verb = t.ident()?;
     let replace = verb == "create" && t.eat(&["or", "replace"]);
-    let temporary = t.eat(&["temp"]) || t.eat(&["temporary"]);
+    let _ = t.eat(&["local"]) || t.eat(&["global"]);
+    let temporary = verb == "create" && (t.eat(&["temp"]) || t.eat(&["temporary"]));
     let recursive = verb == "create" && t.eat(&["recursive"]);
-    let materialized = !replace && !recursive && t.eat(&["materialized"]);
+    let materialized = !replace && !recursive && !temporary && t.eat(&["materialized"]);
     if !t.eat(&["view"]) {
         return Ok(None);
     }
-    if temporary {
-        return Err(Error::unsupported("a temporary view"));
-    }
+
     let statement = match verb.as_str() {
-        "create" => create(t, text, replace, recursive, materialized)?,
+        "create" => create(t, text, replace, temporary, recursive, materialized)?,
         "alter" => alter(t, materialized)?,
         "refresh" if materialized => {
             let (concurrently, name) = (t.eat(&["concurrently"]), name(t)?);
@@ -106,6 +105,7 @@ fn create(
     t: &mut Tokens,
     text: &str,
     replace: bool,
+    temporary: bool,
     recursive: bool,
     materialized: bool,
 ) -> Result<Statement, Error> {
@@ -157,7 +157,7 @@ fn create(
         ..ViewDescriptor::default()
     };
     let tag = if materialized { "CREATE MATERIALIZED VIEW" } else { "CREATE VIEW" };
-    Ok(view(tag, name, conditional, ViewAction::Create { replace, columns, view: definition }))
+    Ok(view(tag, name, conditional, ViewAction::Create { replace, temporary, columns, view: definition }))
 }
 
 fn alter(t: &mut Tokens, materialized: bool) -> Result<Statement, Error> {

@@ -204,8 +204,6 @@ async fn what_is_not_supported_says_so() {
     for (sql, feature) in [
         ("create table f (a int references t match partial)", "MATCH PARTIAL"),
         ("create table f (a int unique deferrable)", "deferrable"),
-        ("create temp table f (a int)", "temporary"),
-        ("create temp view v as select 1", "temporary view"),
         ("create type e as (a int)", "CREATE TYPE"),
         ("create function f() returns int language sql as 'select 1'", "CREATE FUNCTION"),
         ("create trigger x before insert on t execute function f()", "CREATE TRIGGER"),

@@ -4,7 +4,7 @@
 use super::*;
 use crate::catalog::store;
 
-async fn replay(script: &str, level: &str) {
+pub(super) async fn replay(script: &str, level: &str) {
     let db = database();
     let mut c = Client::new(&db).await;
     c.ok(&format!("set default_transaction_isolation = '{level}'")).await;
@@ -14,6 +14,7 @@ async fn replay(script: &str, level: &str) {
         let (sql, want) = (lines.next().unwrap(), lines.collect::<Vec<_>>());
         let out = c.run(sql).await;
         let mut got: Vec<&str> = out.lines().skip_while(|l| !l.starts_with("columns: ")).skip(1).collect();
+        got.retain(|l| !l.starts_with("NOTICE "));
         got.pop();
         if let Some(error) = out.lines().find(|l| l.starts_with("ERROR")) {
             got = vec![&error[..11]];

@@ -26,6 +26,7 @@ mod sequences;
 mod startup;
 mod statements;
 mod stored;
+mod temporary;
 mod transactions;
 mod values;
 
