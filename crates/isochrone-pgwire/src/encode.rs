@@ -59,24 +59,30 @@ pub(crate) fn error(out: &mut Vec<u8>, severity: Severity, e: &Error) {
         field(out, b'V', severity);
         field(out, b'C', e.sqlstate.code());
         field(out, b'M', &e.message);
-        let position = e.position.map(|p| p.to_string());
-        let optional = [
-            (b'D', &e.detail),
-            (b'H', &e.hint),
-            (b'P', &position),
-            (b's', &e.schema),
-            (b't', &e.table),
-            (b'c', &e.column),
-            (b'n', &e.constraint),
-            (b'R', &e.routine.map(str::to_owned)),
-        ];
-        for (tag, text) in optional {
-            if let Some(text) = text {
-                field(out, tag, text);
-            }
-        }
+        optional_fields(out, e);
         out.push(0);
     });
+}
+
+fn optional_fields(out: &mut Vec<u8>, e: &Error) {
+    let position = e.position.map(|p| p.to_string());
+    let optional = [
+        (b'D', &e.detail),
+        (b'H', &e.hint),
+        (b'P', &position),
+        (b'W', &e.context),
+        (b'd', &e.datatype),
+        (b's', &e.schema),
+        (b't', &e.table),
+        (b'c', &e.column),
+        (b'n', &e.constraint),
+        (b'R', &e.routine.map(str::to_owned)),
+    ];
+    for (tag, text) in optional {
+        if let Some(text) = text {
+            field(out, tag, text);
+        }
+    }
 }
 
 /// NoticeResponse.
@@ -86,6 +92,7 @@ pub(crate) fn notice(out: &mut Vec<u8>, n: &Notice) {
         field(out, b'V', n.severity);
         field(out, b'C', n.sqlstate);
         field(out, b'M', &n.message);
+        n.fields.iter().for_each(|e| optional_fields(out, e));
         out.push(0);
     });
 }

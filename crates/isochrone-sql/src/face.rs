@@ -76,4 +76,13 @@ pub struct Notice {
     pub sqlstate: &'static str,
     /// Text.
     pub message: String,
+    /// Detail, hint and the other optional fields, as an error holds them.
+    pub fields: Option<Error>,
+}
+
+impl Notice {
+    /// One without optional fields.
+    pub fn new(severity: &'static str, sqlstate: &'static str, message: String) -> Notice {
+        Notice { severity, sqlstate, message, fields: None }
+    }
 }

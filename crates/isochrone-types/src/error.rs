@@ -65,6 +65,11 @@ macro_rules! sqlstates {
                     _ => None,
                 }
             }
+
+            /// The code of the table that has this name.
+            pub fn from_condition(name: &str) -> Option<SqlState> {
+                [$(($condition, $code),)*].into_iter().find(|c| c.0 == name).map(|c| SqlState(c.1))
+            }
         }
     };
 }
@@ -76,6 +81,9 @@ sqlstates! {
     CONNECTION_EXCEPTION "08000" "connection_exception",
     CONNECTION_FAILURE "08006" "connection_failure",
     PROTOCOL_VIOLATION "08P01" "protocol_violation",
+    TRIGGERED_ACTION_EXCEPTION "09000" "triggered_action_exception",
+    STACKED_DIAGNOSTICS_ACCESSED_WITHOUT_ACTIVE_HANDLER "0Z002" "stacked_diagnostics_accessed_without_active_handler",
+    CASE_NOT_FOUND "20000" "case_not_found",
     CARDINALITY_VIOLATION "21000" "cardinality_violation",
     DATA_EXCEPTION "22000" "data_exception",
     STRING_DATA_RIGHT_TRUNCATION "22001" "string_data_right_truncation",
@@ -109,6 +117,7 @@ sqlstates! {
     BAD_COPY_FILE_FORMAT "22P04" "bad_copy_file_format",
     UNTRANSLATABLE_CHARACTER "22P05" "untranslatable_character",
     INTEGRITY_CONSTRAINT_VIOLATION "23000" "integrity_constraint_violation",
+    RESTRICT_VIOLATION "23001" "restrict_violation",
     NOT_NULL_VIOLATION "23502" "not_null_violation",
     FOREIGN_KEY_VIOLATION "23503" "foreign_key_violation",
     UNIQUE_VIOLATION "23505" "unique_violation",
@@ -121,10 +130,12 @@ sqlstates! {
     IN_FAILED_SQL_TRANSACTION "25P02" "in_failed_sql_transaction",
     IDLE_IN_TRANSACTION_SESSION_TIMEOUT "25P03" "idle_in_transaction_session_timeout",
     INVALID_SQL_STATEMENT_NAME "26000" "invalid_sql_statement_name",
+    TRIGGERED_DATA_CHANGE_VIOLATION "27000" "triggered_data_change_violation",
     INVALID_AUTHORIZATION_SPECIFICATION "28000" "invalid_authorization_specification",
     INVALID_PASSWORD "28P01" "invalid_password",
     DEPENDENT_OBJECTS_STILL_EXIST "2BP01" "dependent_objects_still_exist",
     INVALID_TRANSACTION_TERMINATION "2D000" "invalid_transaction_termination",
+    FUNCTION_EXECUTED_NO_RETURN_STATEMENT "2F005" "function_executed_no_return_statement",
     INVALID_CURSOR_NAME "34000" "invalid_cursor_name",
     SAVEPOINT_EXCEPTION "3B000" "savepoint_exception",
     INVALID_SAVEPOINT_SPECIFICATION "3B001" "invalid_savepoint_specification",
@@ -166,6 +177,7 @@ sqlstates! {
     AMBIGUOUS_PARAMETER "42P08" "ambiguous_parameter",
     AMBIGUOUS_ALIAS "42P09" "ambiguous_alias",
     INVALID_COLUMN_REFERENCE "42P10" "invalid_column_reference",
+    INVALID_FUNCTION_DEFINITION "42P13" "invalid_function_definition",
     INVALID_TABLE_DEFINITION "42P16" "invalid_table_definition",
     INDETERMINATE_DATATYPE "42P18" "indeterminate_datatype",
     INVALID_OBJECT_DEFINITION "42P17" "invalid_object_definition",
@@ -193,6 +205,11 @@ sqlstates! {
     IDLE_SESSION_TIMEOUT "57P05" "idle_session_timeout",
     IO_ERROR "58030" "io_error",
     UNDEFINED_FILE "58P01" "undefined_file",
+    PLPGSQL_ERROR "P0000" "plpgsql_error",
+    RAISE_EXCEPTION "P0001" "raise_exception",
+    NO_DATA_FOUND "P0002" "no_data_found",
+    TOO_MANY_ROWS "P0003" "too_many_rows",
+    ASSERT_FAILURE "P0004" "assert_failure",
     INTERNAL_ERROR "XX000" "internal_error",
     DATA_CORRUPTED "XX001" "data_corrupted",
     INDEX_CORRUPTED "XX002" "index_corrupted",
@@ -211,6 +228,10 @@ pub struct ErrorFields {
     pub hint: Option<String>,
     /// Where in the statement text, in characters from 1.
     pub position: Option<u32>,
+    /// The routines that were running, innermost first, a line each.
+    pub context: Option<String>,
+    /// The type concerned.
+    pub datatype: Option<String>,
     /// The schema concerned.
     pub schema: Option<String>,
     /// The table concerned.
@@ -270,6 +291,8 @@ impl Error {
             detail: None,
             hint: None,
             position: None,
+            context: None,
+            datatype: None,
             schema: None,
             table: None,
             column: None,
@@ -324,7 +347,17 @@ impl Error {
     /// May the same transaction succeed when it is run again? True for class 40, except where the outcome is
     /// unknown (40003).
     pub fn is_retryable(&self) -> bool {
-        self.0.sqlstate.0.starts_with("40") && self.0.sqlstate != SqlState::STATEMENT_COMPLETION_UNKNOWN
+        self.0.sqlstate.0.starts_with("40")
+            && self.0.sqlstate != SqlState::STATEMENT_COMPLETION_UNKNOWN
+            && !self.is_raised()
+    }
+
+    /// The [`ErrorFields::routine`] of what a user's RAISE made.
+    pub const RAISED: &str = "exec_stmt_raise";
+
+    /// Did a user's RAISE make it? Then its code says nothing of the transaction or the node.
+    pub fn is_raised(&self) -> bool {
+        self.0.routine == Some(Error::RAISED)
     }
 
     /// 0A000: `feature` is what the user asked for, such as `recursive queries`.

@@ -219,7 +219,7 @@ impl FakeSession {
             }
             "notice" => {
                 let message = argument.to_owned();
-                self.notices.push(Notice { severity: "NOTICE", sqlstate: "00000", message });
+                self.notices.push(Notice::new("NOTICE", "00000", message));
                 "NOTICE".to_owned()
             }
             "set" => {

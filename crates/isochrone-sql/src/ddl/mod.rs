@@ -467,7 +467,7 @@ impl DdlContext<'_> {
     }
 
     pub(crate) fn notice(&mut self, sqlstate: &'static str, message: String) {
-        self.notices.push(Notice { severity: "NOTICE", sqlstate, message });
+        self.notices.push(Notice::new("NOTICE", sqlstate, message));
     }
 
     /// A new id for a table's keys; what is written under it is removed when the transaction does not commit.

@@ -124,8 +124,8 @@ async fn settle(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
         checker(x).check(&link, Side::Parent, keys).await?;
     }
     for ((side, _), (link, keys)) in std::mem::take(&mut x.state.noted.checks) {
-        if x.deferred.defers(&link.key) {
-            x.deferred.add(&link, side, keys, x.activity)?;
+        if x.txn.deferred().defers(&link.key) {
+            x.txn.deferred().add(&link, side, keys, x.activity)?;
         } else {
             checker(x).check(&link, side, keys).await?;
         }
@@ -134,7 +134,7 @@ async fn settle(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
 }
 
 fn checker<'x>(x: &'x mut Exec<'_>) -> Checker<'x> {
-    Checker::new(x.txn, x.eval.settings, x.activity)
+    Checker::new(&mut *x.txn, x.eval.settings, x.activity)
 }
 
 /// Deletes or changes the children of lost keys, in the order of the losses.
@@ -153,7 +153,7 @@ async fn act(
         rows.entry(values.clone()).or_default().push(row);
         Ok(ControlFlow::Continue(()))
     };
-    Checker::new(x.txn, settings, x.activity).children(link, keys, false, &mut keep).await?;
+    Checker::new(&mut *x.txn, settings, x.activity).children(link, keys, false, &mut keep).await?;
     for (lost, successor) in losses {
         let deletes = successor.is_none() && link.key.on_delete == ReferentialAction::Cascade;
         for key in rows.remove(&lost).unwrap_or_default() {

@@ -52,14 +52,13 @@ pub(crate) async fn run(
     }
     let mut state = State::new(plan, params.to_vec(), context.activity.account());
     let mut x = Exec {
-        txn: &mut *context.txn,
+        txn: context.txn.lend(),
         store: context.store,
         catalog: context.catalog,
         eval: context.eval,
         sequences: context.sequences,
         cancel: context.cancel,
         activity: context.activity,
-        deferred: &mut *context.deferred,
         plan,
         state: &mut state,
     };
@@ -149,9 +148,13 @@ pub(crate) async fn run(
             done(1)
         }
         PlanKind::Insert(i) => {
-            let NodeOp::Values { rows, reserve } = &i.source.op else { return Ok(None) };
+            let NodeOp::Values { rows, reserve, items, .. } = &i.source.op else { return Ok(None) };
             let [values] = rows.as_slice() else { return Ok(None) };
-            if i.conflict.is_some() || i.returning.is_some() || !i.defaults.items.is_empty() {
+            if i.conflict.is_some()
+                || i.returning.is_some()
+                || !i.defaults.items.is_empty()
+                || !items.is_empty()
+            {
                 return Ok(None);
             }
             x.check_cancel()?;

@@ -18,6 +18,7 @@
 //!       clients and the node's own duties must not wait for its end ([`Exec::pause`], [`crate::turns`]).
 
 pub mod batch;
+mod branches;
 mod cascade;
 mod changes;
 mod computed;
@@ -25,6 +26,7 @@ mod dml;
 pub mod eval;
 mod fast;
 mod function;
+mod host;
 mod join;
 mod ops;
 mod repeat;
@@ -42,15 +44,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use isochrone_base::Value;
 use isochrone_base::memory::Account;
-use isochrone_txn::kv::{KvStore, KvTxn, Lock};
+use isochrone_txn::kv::{KvStore, Lock};
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::face::RowSink;
 use crate::plan::expr::{Expr, Kind, SubKind};
-use crate::plan::node::{Exprs, Node, Reserve};
+use crate::plan::node::{ApplyItem, Exprs, Node, Reserve};
 use crate::plan::{NodeStats, Plan, PlanKind};
-use crate::references::Deferred;
 use crate::relation::{CatalogView, Sequences};
 use crate::session::Activity;
 use crate::session::activity::Wait;
@@ -58,13 +59,14 @@ pub(crate) use crate::session::kv_error;
 use crate::stack::{Deep, Depth, Tree};
 use batch::Batch;
 use eval::{EvalCx, RowRef, SubAnswer, eval};
+pub use host::Host;
 use ops::Op;
 pub(crate) use scan::narrow;
 
 /// What an execution works on.
 pub struct ExecContext<'a> {
     /// The transaction.
-    pub txn: &'a mut dyn KvTxn,
+    pub txn: Host<'a>,
     /// The layers below, for virtual tables.
     pub store: &'a Arc<dyn KvStore>,
     /// The catalog the plan was made with.
@@ -75,8 +77,6 @@ pub struct ExecContext<'a> {
     pub sequences: &'a dyn Sequences,
     /// Set when the client cancels.
     pub cancel: &'a AtomicBool,
-    /// The transaction's deferred checks.
-    pub deferred: &'a mut Deferred,
     /// What others see of the session.
     pub activity: &'a Activity,
 }
@@ -159,14 +159,13 @@ const PAUSE_WORK: u32 = 256;
 
 /// What operators see during one call.
 pub(crate) struct Exec<'a> {
-    pub txn: &'a mut dyn KvTxn,
+    pub txn: Host<'a>,
     pub store: &'a Arc<dyn KvStore>,
     pub catalog: &'a dyn CatalogView,
     pub eval: &'a EvalContext<'a>,
     pub sequences: &'a dyn Sequences,
     pub cancel: &'a AtomicBool,
     pub activity: &'a Activity,
-    pub deferred: &'a mut Deferred,
     pub plan: &'a Plan,
     pub state: &'a mut State,
 }
@@ -228,18 +227,25 @@ impl Exec<'_> {
         let mut needed: Vec<(usize, SubKind)> = Vec::new();
         visit(&mut |e| {
             e.visit_own(&mut |e| {
-                if let Kind::SubValue(n, kind, _) = &e.kind {
+                if let Kind::SubValue(n, kind, _) = &e.kind
+                    && !self.plan.subs[*n].lazy
+                {
                     needed.push((*n, kind.clone()));
                 }
             })
         });
         for (n, kind) in needed {
-            if self.state.subs[n].is_none() {
-                let before = self.state.transient();
-                let answer = self.run_sub(n, &kind).await?;
-                self.state.keep_since(before);
-                self.state.subs[n] = Some(answer);
-            }
+            self.ensure_sub(n, &kind).await?;
+        }
+        Ok(())
+    }
+
+    async fn ensure_sub(&mut self, n: usize, kind: &SubKind) -> Result<(), Error> {
+        if self.state.subs[n].is_none() {
+            let before = self.state.transient();
+            let answer = self.run_sub(n, kind).await?;
+            self.state.keep_since(before);
+            self.state.subs[n] = Some(answer);
         }
         Ok(())
     }
@@ -296,19 +302,29 @@ impl Exec<'_> {
 
     /// Evaluates expressions over a row, running the subqueries that they need.
     pub async fn exprs(&mut self, exprs: &Exprs, row: &[Datum]) -> Result<Vec<Datum>, Error> {
-        self.reserve(&exprs.reserve, 1).await?;
         self.ensure_subs(&|f| exprs.visit(f)).await?;
         if exprs.items.is_empty() {
+            self.reserve(&exprs.reserve, 1).await?;
             let cx = self.cx();
             return exprs.exprs.iter().map(|e| eval(e, RowRef::Slice(row), &cx)).collect();
         }
-        let mut extended = row.to_vec();
-        for item in &exprs.items {
-            let v = ops::apply_item(item, RowRef::Slice(&extended), self).await?;
-            extended.push(v);
+        self.with_items(&exprs.items, &exprs.exprs, &exprs.reserve, row.to_vec()).await
+    }
+
+    /// Evaluates expressions over a row that is followed by the values of the items.
+    async fn with_items(
+        &mut self,
+        items: &[ApplyItem],
+        exprs: &[Expr],
+        reserve: &Reserve,
+        mut row: Vec<Datum>,
+    ) -> Result<Vec<Datum>, Error> {
+        for item in items {
+            let v = ops::apply_item(item, RowRef::Slice(&row), self).await?;
+            row.push(v);
         }
-        let cx = self.cx();
-        exprs.exprs.iter().map(|e| eval(e, RowRef::Slice(&extended), &cx)).collect()
+        self.reserve(reserve, 1).await?;
+        ops::eval_all(exprs, RowRef::Slice(&row), self)
     }
 }
 
@@ -415,14 +431,13 @@ impl Cursor {
             admit(&plan, &mut self.state.params, context.eval)?;
         }
         let mut exec = Exec {
-            txn: &mut *context.txn,
+            txn: context.txn.lend(),
             store: context.store,
             catalog: context.catalog,
             eval: context.eval,
             sequences: context.sequences,
             cancel: context.cancel,
             activity: context.activity,
-            deferred: &mut *context.deferred,
             plan: &plan,
             state: &mut self.state,
         };

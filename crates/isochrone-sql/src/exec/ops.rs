@@ -146,14 +146,21 @@ impl Op {
             (Run::Virtual(run), NodeOp::Virtual { table, columns, filter, .. }) => {
                 run.next(&*table.0, columns, filter.as_ref(), x).await
             }
-            (Run::Values(at), NodeOp::Values { rows, reserve }) => {
+            (Run::Values(at), NodeOp::Values { rows, reserve, items, ranges }) => {
                 if *at >= rows.len() {
                     return Ok(None);
+                }
+                let mut batch = Batch::empty(node.cols.len());
+                if !items.is_empty() {
+                    batch.push_row(
+                        x.with_items(&items[ranges[*at].clone()], &rows[*at], reserve, Vec::new()).await?,
+                    );
+                    *at += 1;
+                    return Ok(Some(batch));
                 }
                 let end = (*at + BATCH_ROWS).min(rows.len());
                 x.reserve(reserve, end - *at).await?;
                 let cx = x.cx();
-                let mut batch = Batch::empty(node.cols.len());
                 let mut bytes = 0;
                 for row in &rows[*at..end] {
                     let values =
@@ -455,6 +462,7 @@ pub(crate) async fn apply_item(item: &ApplyItem, row: RowRef<'_>, x: &mut Exec<'
             x.state.release_since(before);
             Ok(value)
         }
+        ApplyItem::Branches(branching, branches) => super::branches::run(*branching, branches, row, x).await,
         ApplyItem::SetVal { sequence, value, called } => {
             let (value, called) = {
                 let cx = x.cx();

@@ -42,7 +42,7 @@ pub(crate) struct Parts {
 pub(crate) struct Planner<'p, 'a> {
     pub binder: &'p mut Binder<'a>,
     ctes: Vec<Option<Node>>,
-    subs: Vec<SubPlan>,
+    pub subs: Vec<SubPlan>,
     /// Outer columns so far.
     pub outers: usize,
     /// What is being planned may run many times in one execution.
@@ -218,13 +218,17 @@ impl<'p, 'a> Planner<'p, 'a> {
             Rel::Values { cols, rows } => {
                 let count = rows.len() as f64;
                 let mut physical = Vec::with_capacity(rows.len());
+                let (mut items, mut ranges) = (Vec::new(), Vec::new());
                 for r in rows {
                     // Subqueries in VALUES see no row: only enclosing queries.
-                    physical
-                        .push(r.into_iter().map(|e| self.physical(e, &[])).collect::<Result<Vec<_>, _>>()?);
+                    let row = self.exprs(r, &[])?;
+                    ranges.push(items.len()..items.len() + row.items.len());
+                    items.extend(row.items);
+                    physical.push(row.exprs);
                 }
                 let reserve = physical.iter().map(|r| reserve(r.iter())).fold(Vec::new(), max_reserve);
-                let node = self.node(NodeOp::Values { rows: physical, reserve }, cols, count, count);
+                let node =
+                    self.node(NodeOp::Values { rows: physical, reserve, items, ranges }, cols, count, count);
                 self.filter(node, predicates)
             }
             Rel::Lateral { kind, left, right, on } => self.lateral(kind, *left, *right, on, predicates, hint),
@@ -569,7 +573,14 @@ impl<'p, 'a> Planner<'p, 'a> {
         // All expressions go through one list, so that their subqueries share one Apply.
         let mut list: Vec<Expr> = keys.iter().map(|(_, e)| e.clone()).collect();
         for (_, a) in &aggregates {
-            list.extend(a.args.iter().cloned());
+            // The Apply runs nothing for a row that FILTER leaves out.
+            let guard = a.filter.as_ref().filter(|f| !f.is_volatile() && !f.has_subquery());
+            list.extend(a.args.iter().map(|arg| match guard {
+                Some(f) if arg.has_subquery() => {
+                    Expr::new(Kind::Case(vec![(f.clone(), arg.clone())], None), arg.ty)
+                }
+                _ => arg.clone(),
+            }));
             list.extend(a.filter.iter().cloned());
             list.extend(a.order.iter().map(|k| k.expr.clone()));
         }
@@ -686,7 +697,7 @@ impl<'p, 'a> Planner<'p, 'a> {
     pub fn physical(&mut self, mut e: Expr, cols: &[ColId]) -> Result<Expr, Error> {
         let mut cols = cols.to_vec();
         let mut items = Vec::new();
-        self.lift(&mut e, &mut cols, &mut items)?;
+        self.lift_operands(&mut e, &mut cols, &mut items, false)?;
         if !items.is_empty() {
             return Err(Error::unsupported("a correlated subquery in this place"));
         }
@@ -694,24 +705,33 @@ impl<'p, 'a> Planner<'p, 'a> {
     }
 
     /// Replaces columns by slots and subqueries by their values or by columns of an Apply.
-    fn lift(&mut self, e: &mut Expr, cols: &mut Vec<ColId>, items: &mut Vec<ApplyItem>) -> Result<(), Error> {
-        let mut error = None;
-        let (is_case, mut of_operand) = (matches!(e.kind, Kind::Case(..)), Vec::new());
+    pub(super) fn lift(
+        &mut self,
+        e: &mut Expr,
+        cols: &mut Vec<ColId>,
+        items: &mut Vec<ApplyItem>,
+    ) -> Result<(), Error> {
+        self.lift_operands(e, cols, items, true)
+    }
+
+    /// `apply`: an Apply can stand here.
+    fn lift_operands(
+        &mut self,
+        e: &mut Expr,
+        cols: &mut Vec<ColId>,
+        items: &mut Vec<ApplyItem>,
+        apply: bool,
+    ) -> Result<(), Error> {
+        if let Some(branching) = super::branches::Branching::of(e).filter(|_| apply) {
+            return self.lift_branches(branching, e, cols, items);
+        }
+        let mut result = Ok(());
         e.children_mut(&mut |c| {
-            let first = items.len();
-            if error.is_none() {
-                error = self.lift(c, cols, items).err();
+            if result.is_ok() {
+                result = self.lift_operands(c, cols, items, apply);
             }
-            of_operand.extend(is_case.then_some(first..items.len()));
         });
-        if let Some(e) = error {
-            return Err(e);
-        }
-        if let Kind::Case(whens, _) = &e.kind {
-            for (operand, lifted) in of_operand.into_iter().enumerate().skip(1) {
-                items[lifted].iter_mut().for_each(|item| item.guard(whens, operand));
-            }
-        }
+        result?;
         match &mut e.kind {
             Kind::Col(c) => {
                 let c = *c;
@@ -749,7 +769,7 @@ impl<'p, 'a> Planner<'p, 'a> {
                     SubKind::Exists => Vec::new(),
                     _ => sub.cols.iter().map(|c| slot(&node.cols, *c)).collect::<Result<_, _>>()?,
                 };
-                self.subs.push(SubPlan { node, slots });
+                self.subs.push(SubPlan { node, slots, lazy: false });
                 let number = self.subs.len() - 1;
                 e.kind = if correlated {
                     let item = ApplyItem::Sub { sub: number, kind: sub.kind, left: sub.left, binds };
@@ -763,7 +783,7 @@ impl<'p, 'a> Planner<'p, 'a> {
         Ok(())
     }
 
-    fn new_item(
+    pub(super) fn new_item(
         &mut self,
         item: ApplyItem,
         ty: Type,

@@ -42,8 +42,8 @@ impl Outers {
 /// See [`Node::invariant`]; the inputs have theirs.
 pub(super) fn is_invariant(node: &Node) -> bool {
     let mut same = !matches!(node.op, NodeOp::WorkTable(_) | NodeOp::Lock { .. })
-        && node.items().is_empty()
         && node.inputs().iter().all(|input| input.invariant);
+    node.items().iter().for_each(|item| item.leaves(&mut |_| same = false));
     node.exprs(&mut |e| same = same && !e.has_outer() && !e.is_volatile());
     same
 }

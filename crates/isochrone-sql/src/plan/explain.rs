@@ -247,11 +247,13 @@ impl Printer<'_> {
             self.scan_details(scan, depth + 1);
         }
         for i in n.items() {
-            if let ApplyItem::Sub { sub, .. } = i {
-                self.detail(depth, format!("SubPlan {sub}"));
-                let plan = self.plan;
-                self.node(&plan.subs[*sub].node, depth + 1);
-            }
+            i.leaves(&mut |i| {
+                if let ApplyItem::Sub { sub, .. } = i {
+                    self.detail(depth, format!("SubPlan {sub}"));
+                    let plan = self.plan;
+                    self.node(&plan.subs[*sub].node, depth + 1);
+                }
+            });
         }
         let mut initial = Vec::new();
         n.exprs(&mut |e| {

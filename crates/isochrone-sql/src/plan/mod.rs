@@ -11,6 +11,7 @@
 //! Missing: column statistics, semi joins, merge joins, parallel plans, evaluation at the shards.
 
 mod access;
+pub mod branches;
 mod build;
 mod cascade;
 mod correlated;

@@ -111,6 +111,8 @@ pub enum ApplyItem {
         /// Outer columns to bind before it runs.
         binds: Vec<(usize, Expr)>,
     },
+    /// CASE, COALESCE, AND or OR, with its operands.
+    Branches(super::branches::Branching, Vec<super::branches::Branch>),
     /// setval.
     SetVal {
         /// Sequence.
@@ -180,6 +182,10 @@ pub enum NodeOp {
     Values {
         /// Rows.
         rows: Vec<Vec<Expr>>,
+        /// What the rows need to have run.
+        items: Vec<ApplyItem>,
+        /// For each row, its part of the items.
+        ranges: Vec<std::ops::Range<usize>>,
         /// Sequences per row.
         reserve: Reserve,
     },
@@ -419,6 +425,8 @@ pub struct SubPlan {
     pub node: Node,
     /// Slots of its columns.
     pub slots: Vec<usize>,
+    /// It runs only when the branch that it stands in is taken.
+    pub lazy: bool,
 }
 
 impl Exprs {
@@ -437,6 +445,7 @@ impl ApplyItem {
                 left.iter().for_each(&mut *f);
                 binds.iter().for_each(|(_, e)| f(e));
             }
+            ApplyItem::Branches(_, branches) => branches.iter().for_each(|b| b.value.visit(f)),
             ApplyItem::SetVal { value, called, .. } => {
                 f(value);
                 f(called);
@@ -475,7 +484,10 @@ impl Node {
             NodeOp::One | NodeOp::Distinct { .. } | NodeOp::SetOp { .. } | NodeOp::Cte { .. } => {}
             NodeOp::Scan(s) => s.visit(f),
             NodeOp::Virtual { filter, .. } => filter.iter().for_each(f),
-            NodeOp::Values { rows, .. } => rows.iter().flatten().for_each(f),
+            NodeOp::Values { rows, items, .. } => {
+                items.iter().for_each(|i| i.visit(f));
+                rows.iter().flatten().for_each(f);
+            }
             NodeOp::Function { calls, items, .. } => {
                 items.iter().for_each(|i| i.visit(f));
                 calls.iter().flat_map(|c| &c.args).for_each(f);
@@ -517,7 +529,9 @@ impl Node {
     /// What it runs beside its inputs, before it evaluates its expressions.
     pub fn items(&self) -> &[ApplyItem] {
         match &self.op {
-            NodeOp::Apply { items, .. } | NodeOp::Function { items, .. } => items,
+            NodeOp::Apply { items, .. } | NodeOp::Values { items, .. } | NodeOp::Function { items, .. } => {
+                items
+            }
             NodeOp::OneTimeFilter { condition, .. } => &condition.items,
             _ => &[],
         }
@@ -551,27 +565,5 @@ impl Node {
             | NodeOp::Recursive { left, right, .. }
             | NodeOp::SetOp { left, right, .. } => vec![left, right],
         }
-    }
-}
-
-impl ApplyItem {
-    /// The item was lifted out of this operand of a CASE (conditions and results in turn, then ELSE). Where the CASE does not
-    /// get that far, a waiting call gets NULL for its first argument, and so does nothing.
-    pub(crate) fn guard(&mut self, whens: &[(Expr, Expr)], operand: usize) {
-        use super::expr::Kind;
-        let ApplyItem::Waiting { args, .. } = self else { return };
-        let conditions = &whens[..operand.div_ceil(2)];
-        // The conditions are evaluated once more here.
-        let Some(arg) = args.first_mut().filter(|_| !conditions.iter().any(|(c, _)| c.is_volatile())) else {
-            return;
-        };
-        let null = Expr::constant(isochrone_types::Datum::Null, arg.ty);
-        let mut guards: Vec<_> = conditions.iter().map(|(c, _)| (c.clone(), null.clone())).collect();
-        let (value, mut other) = (std::mem::replace(arg, null), None);
-        match guards.get_mut(operand / 2) {
-            Some((_, result)) => *result = value,
-            None => other = Some(Box::new(value)),
-        }
-        arg.kind = Kind::Case(guards, other);
     }
 }

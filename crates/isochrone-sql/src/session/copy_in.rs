@@ -373,8 +373,7 @@ impl Session {
         let txn = self.txn.as_mut().ok_or_else(|| Error::internal("COPY has a transaction"))?;
         let catalog: &dyn CatalogView = &*view;
         let mut context = ExecContext {
-            txn: &mut *txn.kv,
-            deferred: &mut txn.ddl.deferred,
+            txn: crate::exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred),
             store: db.store(),
             catalog,
             eval: &eval,

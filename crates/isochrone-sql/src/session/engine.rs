@@ -344,8 +344,7 @@ impl Session {
         };
         let txn = self.txn.as_mut().ok_or_else(|| Error::internal("a query runs in a transaction"))?;
         let mut context = ExecContext {
-            txn: &mut *txn.kv,
-            deferred: &mut txn.ddl.deferred,
+            txn: crate::exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred),
             store: db.store(),
             catalog: &*view,
             eval: &eval,
@@ -379,8 +378,7 @@ impl Session {
             Error::new(SqlState::INVALID_CURSOR_STATE, "the portal's transaction has ended")
         })?;
         let mut context = ExecContext {
-            txn: &mut *txn.kv,
-            deferred: &mut txn.ddl.deferred,
+            txn: crate::exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred),
             store: db.store(),
             catalog: &*view,
             eval: &eval,

@@ -38,7 +38,8 @@ fn is_disk_full(why: &str) -> bool {
 /// Can the transaction still go back to a savepoint after this error? Not when the store has given up on it.
 pub fn survives_savepoint(e: &Error) -> bool {
     let code = e.sqlstate.code();
-    !(code.starts_with("40") || matches!(code, "53100" | "57P03" | "58030" | "72000" | "XX000"))
+    e.is_raised()
+        || !(code.starts_with("40") || matches!(code, "53100" | "57P03" | "58030" | "72000" | "XX000"))
 }
 
 #[cfg(test)]

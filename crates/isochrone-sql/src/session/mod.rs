@@ -23,6 +23,7 @@ mod database;
 mod definitions;
 mod engine;
 mod error;
+mod nested;
 mod online_index;
 mod plans;
 mod portal;
@@ -259,8 +260,7 @@ impl Session {
 
     fn warn(&mut self, sqlstate: SqlState, message: &str) {
         if self.notices.len() < NOTICES_MAX {
-            let notice =
-                Notice { severity: "WARNING", sqlstate: sqlstate.code(), message: message.to_string() };
+            let notice = Notice::new("WARNING", sqlstate.code(), message.to_string());
             self.notices.push(notice);
         }
     }

@@ -332,7 +332,7 @@ impl Db {
     /// Runs a plan in a transaction; the answer is its rows as text, or its tag.
     async fn run_in(
         &self,
-        txn: &mut dyn KvTxn,
+        txn: &mut (dyn KvTxn + 'static),
         plan: &Arc<Plan>,
         params: Vec<Datum>,
     ) -> Result<String, Error> {
@@ -349,9 +349,9 @@ impl Db {
         };
         let cancel = AtomicBool::new(false);
         let mut sink = TextSink::default();
+        let mut deferred = Default::default();
         let mut context = ExecContext {
-            deferred: &mut Default::default(),
-            txn,
+            txn: super::Host::Txn(txn, &mut deferred),
             store: &self.store,
             catalog: &self.catalog,
             eval: &eval,
@@ -438,9 +438,9 @@ impl Db {
         let cancel = AtomicBool::new(false);
         let mut cursor = Cursor::new(plan.clone(), Vec::new(), activity().account());
         cursor.analyze();
+        let mut deferred = Default::default();
         let mut context = ExecContext {
-            deferred: &mut Default::default(),
-            txn: txn.as_mut(),
+            txn: super::Host::Txn(txn.as_mut(), &mut deferred),
             store: &self.store,
             catalog: &self.catalog,
             eval: &eval,

@@ -144,3 +144,8 @@ async fn views_of_views_are_bounded() {
         }
     }
 }
+
+#[tokio::test]
+async fn branches_that_are_not_taken_do_not_run() {
+    as_recorded("branches").await;
+}
