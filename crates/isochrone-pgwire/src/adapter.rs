@@ -1,12 +1,13 @@
 //! The query layer's [`Database`] and [`Session`](isochrone_sql::session::Session) as the loop sees them.
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use isochrone_base::memory::Account;
-use isochrone_sql::face::{Notice, Outcome, OutputColumn, RowSink, TxnStatus};
+use isochrone_sql::face::{Formats, Notice, Notification, Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_sql::session::{Database, Portal, Prepared, Session as SqlSession, Step};
 use isochrone_types::settings::Settings;
-use isochrone_types::{Datum, Error, SqlState, Type};
+use isochrone_types::{Datum, Encoding, Error, SqlState, Type};
 
 use crate::backend::{Backend, Canceller, ClientInfo, IdleEnd, ScriptSink, Session};
 
@@ -53,8 +54,44 @@ impl Session for SqlSession {
             }
         }))
     }
-    fn cursor(&self, name: &str) -> Option<Vec<OutputColumn>> {
-        self.cursor_columns(name).ok().flatten()
+    fn take_notification(&mut self) -> Result<Option<Arc<Notification>>, Error> {
+        SqlSession::take_notification(self)
+    }
+    fn notified(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+        SqlSession::notified(self)
+    }
+    fn encoding(&self) -> Encoding {
+        SqlSession::encoding(self)
+    }
+    fn name_statement(&mut self, name: &str, statement: Arc<Prepared>) -> Result<(), Error> {
+        SqlSession::name_statement(self, name, statement)
+    }
+    fn statement(&self, name: &str, runs: bool) -> Result<Arc<Prepared>, Error> {
+        SqlSession::statement(self, name, runs)
+    }
+    fn close_statement(&mut self, name: &str) {
+        SqlSession::close_statement(self, name);
+    }
+    fn statement_of(portal: &Portal) -> Arc<Prepared> {
+        portal.prepared().clone()
+    }
+    fn name_portal(&mut self, name: &str, portal: Portal, formats: Formats) -> Result<(), Error> {
+        SqlSession::name_portal(self, name, portal, formats)
+    }
+    fn portal(&self, name: &str) -> Result<(Arc<Prepared>, Formats), Error> {
+        SqlSession::portal(self, name)
+    }
+    fn close_portal(&mut self, name: &str) {
+        let _none = self.close(Some(name));
+    }
+    async fn execute_named(
+        &mut self,
+        name: &str,
+        rows_max: usize,
+        last: bool,
+        sink: &mut dyn RowSink,
+    ) -> Result<Outcome, Error> {
+        SqlSession::execute_named(self, name, rows_max, last, sink).await
     }
     fn account(&self) -> Account {
         self.activity().account()
@@ -80,8 +117,8 @@ impl Session for SqlSession {
         let known: Vec<Option<Type>> = known.collect::<Result<_, _>>()?;
         SqlSession::parse(self, text, &known).await
     }
-    fn parameter_types(statement: &Arc<Prepared>) -> Vec<Type> {
-        statement.params().to_vec()
+    fn parameter_types(statement: &Arc<Prepared>) -> &[Type] {
+        statement.params()
     }
     fn columns(statement: &Arc<Prepared>) -> Option<&[OutputColumn]> {
         Prepared::columns(statement)

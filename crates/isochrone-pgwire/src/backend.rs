@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use isochrone_base::memory::{Account, Budget};
 pub use isochrone_sql::face::ScriptSink;
-use isochrone_sql::face::{Notice, Outcome, OutputColumn, RowSink, TxnStatus};
+use isochrone_sql::face::{Formats, Notice, Notification, Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_types::settings::Settings;
-use isochrone_types::{Datum, Error, Type};
+use isochrone_types::{Datum, Encoding, Error, Type};
 
 /// Who connects, from the startup packet.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -45,7 +45,7 @@ pub trait Backend: Send + Sync + 'static {
 /// A session of the query layer.
 pub trait Session: Send + 'static {
     /// A prepared statement.
-    type Statement: Send + Sync + 'static;
+    type Statement: Clone + Send + Sync + 'static;
     /// A statement with its parameters, running or not.
     type Portal: Send + 'static;
     /// One statement of a script.
@@ -57,6 +57,18 @@ pub trait Session: Send + 'static {
     fn take_parameter_changes(&mut self) -> Vec<(String, String)>;
     /// Notices since the last call.
     fn take_notices(&mut self) -> Vec<Notice>;
+    /// The oldest notification that may be sent now. An error ends the connection.
+    fn take_notification(&mut self) -> Result<Option<Arc<Notification>>, Error> {
+        Ok(None)
+    }
+    /// Resolves when there may be one; `None` while there cannot.
+    fn notified(&self) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
+        None
+    }
+    /// The client's encoding.
+    fn encoding(&self) -> Encoding {
+        self.settings().client_encoding
+    }
     /// Where the transaction stands.
     fn status(&self) -> TxnStatus;
     /// The session waits for its client from now on: resolves with the reason, for FATAL, when it is to end. `idle`: the
@@ -83,13 +95,31 @@ pub trait Session: Send + 'static {
         parameter_types: &[u32],
     ) -> impl Future<Output = Result<Self::Statement, Error>> + Send;
     /// The types of its parameters.
-    fn parameter_types(statement: &Self::Statement) -> Vec<Type>;
+    fn parameter_types(statement: &Self::Statement) -> &[Type];
     /// The columns of its result; `None` when it has no rows.
     fn columns(statement: &Self::Statement) -> Option<&[OutputColumn]>;
-    /// The columns of the SQL cursor of this name, which clients describe as a portal.
-    fn cursor(&self, _name: &str) -> Option<Vec<OutputColumn>> {
-        None
-    }
+    /// Keeps a statement under a name. Names are the session's, because SQL reaches them too.
+    fn name_statement(&mut self, name: &str, statement: Self::Statement) -> Result<(), Error>;
+    /// The statement of this name. `runs`: for Bind.
+    fn statement(&self, name: &str, runs: bool) -> Result<Self::Statement, Error>;
+    /// Forgets a statement, if there is one.
+    fn close_statement(&mut self, name: &str);
+    /// The statement that a portal runs.
+    fn statement_of(portal: &Self::Portal) -> Self::Statement;
+    /// Keeps a portal under a name, until its transaction ends.
+    fn name_portal(&mut self, name: &str, portal: Self::Portal, formats: Formats) -> Result<(), Error>;
+    /// The statement and the result formats of the portal or cursor of this name.
+    fn portal(&self, name: &str) -> Result<(Self::Statement, Formats), Error>;
+    /// Forgets a portal, if there is one.
+    fn close_portal(&mut self, name: &str);
+    /// As [`Session::execute`], by name.
+    fn execute_named(
+        &mut self,
+        name: &str,
+        rows_max: usize,
+        last: bool,
+        sink: &mut dyn RowSink,
+    ) -> impl Future<Output = Result<Outcome, Error>> + Send;
     /// Gives a statement its parameters, as many as it has, each of its type or NULL.
     fn bind(
         &mut self,

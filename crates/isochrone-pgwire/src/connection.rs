@@ -23,9 +23,9 @@ use crate::backend::{Backend, Canceller, IdleEnd, Session};
 use crate::cancel::{CancelKeys, Registration};
 use crate::encode::{self, Severity};
 use crate::error::{Failure, protocol};
-use crate::extended::Names;
+use crate::extended::Unnamed;
 use crate::input::{Frame, Input};
-use crate::limits::READ_BYTES_MAX;
+use crate::limits::{NOTIFICATIONS_AT_ONCE, READ_BYTES_MAX};
 use crate::metrics::{self, Metrics};
 use crate::output::Output;
 use crate::startup::{self, Packet, Startup};
@@ -188,7 +188,7 @@ pub(crate) struct Shared<B> {
 pub(crate) struct Connection<W, S: Session> {
     pub out: Output<W>,
     pub session: S,
-    pub names: Names<S>,
+    pub unnamed: Unnamed<S>,
     /// After an error in the extended protocol, until Sync.
     skipping: bool,
 }
@@ -301,7 +301,18 @@ where
             Some(frame) => frame,
             None => {
                 let mut ends = connection.session.ends(waits);
-                link.next(&mut connection.out, idle, &mut ends).await?.map_err(Failure::Fatal)?
+                loop {
+                    let notified = connection.session.notified();
+                    let next = link.next(&mut connection.out, idle, &mut ends);
+                    let Some(notified) = notified else { break next.await };
+                    tokio::select! {
+                        biased;
+                        next = next => break next,
+                        () = notified => {}
+                    }
+                    connection.notifications().await?;
+                }?
+                .map_err(Failure::Fatal)?
             }
         };
         connection.message(link, frame).await?;
@@ -322,7 +333,7 @@ pub(crate) fn is_over(e: &Error) -> bool {
 impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
     pub(crate) fn new(mut out: Output<W>, session: S) -> Connection<W, S> {
         out.memory = Some(session.account());
-        Connection { out, names: Names::new(session.account()), session, skipping: false }
+        Connection { out, unnamed: Unnamed::new(session.account()), session, skipping: false }
     }
 
     /// Handles one message.
@@ -412,7 +423,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
     pub(crate) async fn end_cycle(&mut self) -> Result<(), Failure> {
         if self.session.status() == TxnStatus::Idle {
             // Before the session ends the implicit transaction that they read in.
-            self.names.drop_portals();
+            self.unnamed.drop_portal();
         }
         let session = &mut self.session;
         if let Err(e) = self.out.drive(stays, async |_| session.sync().await).await? {
@@ -423,21 +434,35 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
         }
         self.notices();
         for (name, value) in self.session.take_parameter_changes() {
-            encode::parameter_status(&mut self.out.buf, &name, &value);
+            encode::in_encoding(&mut self.out.buf, self.session.encoding(), |out| {
+                encode::parameter_status(out, &name, &value)
+            });
         }
         let status = self.session.status();
         if status == TxnStatus::Idle {
-            self.names.drop_portals();
+            self.unnamed.drop_portal();
         }
+        self.notifications().await?;
         encode::ready_for_query(&mut self.out.buf, status);
         self.out.due = true;
+        Ok(())
+    }
+
+    /// Sends the notifications that wait, up to a bound, so that a steady stream of them does not keep the client from its turn.
+    async fn notifications(&mut self) -> Result<(), Failure> {
+        for _ in 0..NOTIFICATIONS_AT_ONCE {
+            let Some(n) = self.session.take_notification().map_err(Failure::Fatal)? else { break };
+            encode::notification(&mut self.out.buf, &n, self.session.encoding());
+            self.out.due = true;
+            self.out.relieve().await?;
+        }
         Ok(())
     }
 
     /// Notices of the session, in front of what comes next.
     pub(crate) fn notices(&mut self) {
         for n in self.session.take_notices() {
-            encode::notice(&mut self.out.buf, &n);
+            encode::in_encoding(&mut self.out.buf, self.session.encoding(), |out| encode::notice(out, &n));
         }
     }
 
@@ -447,7 +472,9 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
         self.session.fail();
         self.notices();
         metrics::error(e.sqlstate.code());
-        encode::error(&mut self.out.buf, Severity::Error, e);
+        encode::in_encoding(&mut self.out.buf, self.session.encoding(), |out| {
+            encode::error(out, Severity::Error, e)
+        });
         self.out.due = true;
     }
 }

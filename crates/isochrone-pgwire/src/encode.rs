@@ -1,7 +1,7 @@
 //! Encoding of the server's messages into one buffer. A message's length is patched in at its end.
 
-use isochrone_sql::face::{Notice, OutputColumn, TxnStatus};
-use isochrone_types::{Error, Type};
+use isochrone_sql::face::{Formats, Notice, Notification, OutputColumn, TxnStatus};
+use isochrone_types::{Encoding, Error, Type};
 
 /// The protocol version we speak: 3.0.
 pub(crate) const PROTOCOL_VERSION: i32 = 3 << 16;
@@ -97,6 +97,25 @@ pub(crate) fn notice(out: &mut Vec<u8>, n: &Notice) {
     });
 }
 
+/// Writes one message whose body is all text, in the client's encoding.
+pub(crate) fn in_encoding(out: &mut Vec<u8>, encoding: Encoding, message: impl FnOnce(&mut Vec<u8>)) {
+    let from = out.len();
+    message(out);
+    encoding.encode_tail_lossy(out, from + 5);
+    patch_length(out, from + 1);
+}
+
+/// NotificationResponse.
+pub(crate) fn notification(out: &mut Vec<u8>, n: &Notification, encoding: Encoding) {
+    message(out, b'A', |out| {
+        out.extend_from_slice(&n.pid.to_be_bytes());
+        let from = out.len();
+        cstr(out, &n.channel);
+        cstr(out, &n.payload);
+        encoding.encode_tail_lossy(out, from);
+    });
+}
+
 /// AuthenticationOk.
 pub(crate) fn authentication_ok(out: &mut Vec<u8>) {
     out.extend_from_slice(b"R\0\0\0\x08\0\0\0\0");
@@ -163,29 +182,36 @@ pub(crate) fn parameter_description(out: &mut Vec<u8>, types: &[Type]) {
     });
 }
 
-/// RowDescription. `binary` says the format of each column.
-pub(crate) fn row_description(out: &mut Vec<u8>, columns: &[OutputColumn], binary: impl Fn(usize) -> bool) {
+/// RowDescription.
+pub(crate) fn row_description(
+    out: &mut Vec<u8>,
+    columns: &[OutputColumn],
+    formats: &Formats,
+    encoding: Encoding,
+) {
     message(out, b'T', |out| {
         out.extend_from_slice(&(columns.len() as u16).to_be_bytes());
         for (i, c) in columns.iter().enumerate() {
+            let from = out.len();
             cstr(out, &c.name);
+            encoding.encode_tail_lossy(out, from);
             out.extend_from_slice(&c.table_oid.to_be_bytes());
             out.extend_from_slice(&c.attnum.to_be_bytes());
             out.extend_from_slice(&c.ty.oid().to_be_bytes());
             out.extend_from_slice(&c.ty.typlen().to_be_bytes());
             out.extend_from_slice(&c.ty.typmod().to_be_bytes());
-            out.extend_from_slice(&u16::from(binary(i)).to_be_bytes());
+            out.extend_from_slice(&u16::from(formats.binary(i)).to_be_bytes());
         }
     });
 }
 
-/// CopyInResponse `G` or CopyOutResponse `H`, text format.
-pub(crate) fn copy_response(out: &mut Vec<u8>, tag: u8, columns: usize) {
+/// CopyInResponse `G` or CopyOutResponse `H`.
+pub(crate) fn copy_response(out: &mut Vec<u8>, tag: u8, columns: usize, binary: bool) {
     message(out, tag, |out| {
-        out.push(0);
+        out.push(binary.into());
         let n = columns.min(usize::from(u16::MAX));
         out.extend_from_slice(&(n as u16).to_be_bytes());
-        out.resize(out.len() + 2 * n, 0);
+        out.extend([0, u8::from(binary)].repeat(n));
     });
 }
 

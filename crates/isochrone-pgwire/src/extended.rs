@@ -1,13 +1,10 @@
 //! The extended protocol: Parse, Bind, Describe, Execute, Close. Sync is with the connection.
 //!
-//! Statements and portals live here under their names; the session knows them only as values. The unnamed ones stay
-//! until the next of their kind, or a simple query. Portals end with their transaction.
-
-use std::collections::BTreeMap;
-use std::sync::Arc;
+//! Statements and portals with names are the session's. The unnamed ones live here, until the next of their kind or a
+//! simple query. Portals end with their transaction.
 
 use isochrone_base::memory::Account;
-use isochrone_sql::face::{Outcome, OutputColumn, TxnStatus};
+use isochrone_sql::face::{Formats, Outcome};
 use isochrone_types::binary::parse_binary;
 use isochrone_types::settings::Settings;
 use isochrone_types::text::parse_text;
@@ -19,118 +16,33 @@ use crate::connection::{Connection, Link, Trouble, stays};
 use crate::encode;
 use crate::error::protocol;
 use crate::frontend::{self, Target, Values};
-use crate::limits::{
-    NAME_BYTES_MAX, PORTALS_BYTES_MAX, PORTALS_MAX, STATEMENT_BYTES_MAX, STATEMENTS_BYTES_MAX, STATEMENTS_MAX,
-};
-use crate::sink::{Formats, WireSink};
+use crate::limits::{NAME_BYTES_MAX, STATEMENT_BYTES_MAX};
+use crate::sink::WireSink;
 
-/// A prepared statement and what Bind and Describe need of it.
-pub(crate) struct Statement<S: Session> {
-    inner: S::Statement,
-    parameters: Vec<Type>,
-    /// Types of the result's columns; empty when it has no rows.
-    types: Box<[Type]>,
-    /// Of its text.
-    bytes: usize,
-    /// It is DEALLOCATE of this name.
-    deallocates: Option<Box<str>>,
-}
-
-/// A bound statement.
-pub(crate) struct Portal<S: Session> {
-    inner: S::Portal,
-    statement: Arc<Statement<S>>,
-    formats: Formats,
-    /// Of its parameters, as received.
-    bytes: usize,
-}
-
-/// The statements and portals of a connection.
-pub(crate) struct Names<S: Session> {
-    unnamed_statement: Option<Arc<Statement<S>>>,
-    statements: BTreeMap<Box<str>, Arc<Statement<S>>>,
-    unnamed_portal: Option<Portal<S>>,
-    portals: BTreeMap<Box<str>, Portal<S>>,
-    /// Sum over `statements`.
-    statement_bytes: usize,
-    /// Sum over `portals`.
-    portal_bytes: usize,
+/// The unnamed statement and portal of a connection.
+pub(crate) struct Unnamed<S: Session> {
+    statement: Option<S::Statement>,
+    portal: Option<(S::Portal, Formats)>,
     /// Pays for parameters. (Statements pay for themselves.)
     memory: Account,
 }
 
-impl<S: Session> Names<S> {
+impl<S: Session> Unnamed<S> {
     /// None yet.
-    pub(crate) fn new(memory: Account) -> Names<S> {
-        Names {
-            unnamed_statement: None,
-            statements: BTreeMap::new(),
-            unnamed_portal: None,
-            portals: BTreeMap::new(),
-            statement_bytes: 0,
-            portal_bytes: 0,
-            memory,
-        }
+    pub(crate) fn new(memory: Account) -> Unnamed<S> {
+        Unnamed { statement: None, portal: None, memory }
     }
 
     /// A simple query begins.
-    pub(crate) fn drop_unnamed(&mut self) {
-        self.unnamed_statement = None;
-        self.unnamed_portal = None;
+    pub(crate) fn clear(&mut self) {
+        self.statement = None;
+        self.drop_portal();
     }
 
     /// The transaction has ended.
-    pub(crate) fn drop_portals(&mut self) {
-        self.unnamed_portal = None;
-        if !self.portals.is_empty() {
-            self.portals.clear();
-            self.portal_bytes = 0;
-        }
+    pub(crate) fn drop_portal(&mut self) {
+        self.portal = None;
         self.memory.shrink(usize::MAX);
-    }
-
-    fn drop_statement(&mut self, name: &str) {
-        if name.is_empty() {
-            self.unnamed_statement = None;
-        } else if let Some(s) = self.statements.remove(name) {
-            self.statement_bytes -= s.bytes;
-        }
-    }
-
-    /// DEALLOCATE ALL.
-    fn drop_statements(&mut self) {
-        self.statements.clear();
-        self.statement_bytes = 0;
-    }
-
-    fn drop_portal(&mut self, name: &str) {
-        if name.is_empty() {
-            self.unnamed_portal = None;
-        } else if let Some(p) = self.portals.remove(name) {
-            self.portal_bytes -= p.bytes;
-        }
-    }
-
-    fn statement(&self, name: &str) -> Result<&Arc<Statement<S>>, Error> {
-        let (found, what) = match name {
-            "" => (self.unnamed_statement.as_ref(), "unnamed prepared statement".to_owned()),
-            _ => match self.statements.get(name) {
-                Some(s) => return Ok(s),
-                None => (None, format!("prepared statement \"{name}\"")),
-            },
-        };
-        found
-            .ok_or_else(|| Error::new(SqlState::INVALID_SQL_STATEMENT_NAME, format!("{what} does not exist")))
-    }
-
-    fn portal(&mut self, name: &str) -> Result<&mut Portal<S>, Error> {
-        let found = match name {
-            "" => self.unnamed_portal.as_mut(),
-            _ => self.portals.get_mut(name),
-        };
-        found.ok_or_else(|| {
-            Error::new(SqlState::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
-        })
     }
 }
 
@@ -154,36 +66,11 @@ pub(crate) fn check_text(text: &str) -> Result<(), Error> {
     Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, text))
 }
 
-/// The name in `DEALLOCATE [PREPARE] name`: what Parse named and what PREPARE named share a name space for clients, but
-/// the session knows the second kind only.
-pub(crate) fn deallocated(text: &str) -> Option<String> {
-    let text = text.trim_matches(|c: char| c.is_ascii_whitespace() || c == ';');
-    let (verb, mut name) = text.split_once(|c: char| c.is_ascii_whitespace())?;
-    if !verb.eq_ignore_ascii_case("deallocate") {
-        return None;
-    }
-    name = name.trim_ascii_start();
-    if let Some((word, rest)) = name.split_once(|c: char| c.is_ascii_whitespace())
-        && word.eq_ignore_ascii_case("prepare")
-    {
-        name = rest.trim_ascii_start();
-    }
-    if let Some(quoted) = name.strip_prefix('"').and_then(|n| n.strip_suffix('"')) {
-        return (!quoted.contains('"')).then(|| quoted.to_owned());
-    }
-    let plain = name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'$' || b >= 0x80);
-    (plain && !name.eq_ignore_ascii_case("all")).then(|| name.to_ascii_lowercase())
-}
-
 fn datum(ty: &Type, binary: bool, bytes: &[u8], settings: &Settings) -> Result<Datum, Error> {
     if binary {
         return parse_binary(ty, bytes, settings);
     }
-    let text = frontend::utf8(bytes)?;
-    if bytes.contains(&0) {
-        return Err(frontend::zero_byte());
-    }
-    parse_text(ty, text, settings)
+    parse_text(ty, &settings.client_encoding.decode(bytes)?, settings)
 }
 
 fn parameters(bind: &frontend::Bind<'_>, types: &[Type], settings: &Settings) -> Result<Vec<Datum>, Error> {
@@ -193,7 +80,7 @@ fn parameters(bind: &frontend::Bind<'_>, types: &[Type], settings: &Settings) ->
         return Err(protocol(format!("bind message has {codes} parameter formats but {n} parameters")));
     }
     if n != types.len() {
-        let statement = bind.statement;
+        let statement = &bind.statement;
         return Err(protocol(format!(
             "bind message supplies {n} parameters, but prepared statement \"{statement}\" requires {}",
             types.len()
@@ -223,49 +110,38 @@ fn result_formats(codes: &[u8], columns: usize) -> Result<Formats, Error> {
     Ok(Formats::Each(each?))
 }
 
-fn describe_rows(out: &mut Vec<u8>, columns: Option<&[OutputColumn]>, binary: impl Fn(usize) -> bool) {
-    match columns {
-        Some(columns) => encode::row_description(out, columns, binary),
-        None => encode::empty(out, b'n'),
-    }
-}
-
 impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
+    fn statement(&self, name: &str, runs: bool) -> Result<S::Statement, Error> {
+        if !name.is_empty() {
+            return self.session.statement(name, runs);
+        }
+        self.unnamed.statement.clone().ok_or_else(|| {
+            Error::new(SqlState::INVALID_SQL_STATEMENT_NAME, "unnamed prepared statement does not exist")
+        })
+    }
+
+    fn portal(&self, name: &str) -> Result<(S::Statement, Formats), Error> {
+        match &self.unnamed.portal {
+            Some((portal, formats)) if name.is_empty() => Ok((S::statement_of(portal), formats.clone())),
+            _ => self.session.portal(name),
+        }
+    }
+
     /// Parse.
     pub(crate) async fn parse(&mut self, body: &[u8]) -> Result<(), Trouble> {
-        let parse = frontend::parse(body)?;
-        check_name(parse.name)?;
-        check_text(parse.text)?;
-        let names = &mut self.names;
+        let parse = frontend::parse(body, self.session.encoding())?;
+        check_name(&parse.name)?;
+        check_text(&parse.text)?;
         if parse.name.is_empty() {
-            names.unnamed_statement = None;
-        } else if names.statements.contains_key(parse.name) {
-            let text = format!("prepared statement \"{}\" already exists", parse.name);
-            return Err(Error::new(SqlState::DUPLICATE_PREPARED_STATEMENT, text).into());
-        } else if names.statements.len() >= STATEMENTS_MAX
-            || names.statement_bytes + parse.text.len() > STATEMENTS_BYTES_MAX
-        {
-            let text = format!(
-                "too many prepared statements: at most {STATEMENTS_MAX} of {STATEMENTS_BYTES_MAX} bytes are possible"
-            );
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, text).into());
-        } else {
-            names.memory.budget().admit_another(names.statements.len()).map_err(Error::from)?;
+            self.unnamed.statement = None;
         }
         let (oids, _) = parse.types.as_chunks::<4>();
         let oids: Vec<u32> = oids.iter().map(|b| u32::from_be_bytes(*b)).collect();
         let session = &mut self.session;
-        let inner = self.out.drive(stays, async |_| session.parse(parse.text, &oids).await).await??;
-        let parameters = S::parameter_types(&inner);
-        let deallocates = deallocated(parse.text).map(String::into_boxed_str);
-        let types = S::columns(&inner).unwrap_or_default().iter().map(|c| c.ty).collect();
-        let statement =
-            Arc::new(Statement { inner, parameters, types, bytes: parse.text.len(), deallocates });
-        if parse.name.is_empty() {
-            names.unnamed_statement = Some(statement);
-        } else {
-            names.statement_bytes += statement.bytes;
-            names.statements.insert(parse.name.into(), statement);
+        let statement = self.out.drive(stays, async |_| session.parse(&parse.text, &oids).await).await??;
+        match &*parse.name {
+            "" => self.unnamed.statement = Some(statement),
+            name => session.name_statement(name, statement)?,
         }
         encode::empty(&mut self.out.buf, b'1');
         Ok(())
@@ -273,33 +149,20 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
 
     /// Bind.
     pub(crate) async fn bind(&mut self, body: &[u8]) -> Result<(), Trouble> {
-        let bind = frontend::bind(body)?;
-        check_name(bind.portal)?;
-        let names = &mut self.names;
+        let bind = frontend::bind(body, self.session.encoding())?;
+        check_name(&bind.portal)?;
         if bind.portal.is_empty() {
-            names.unnamed_portal = None;
-        } else if names.portals.contains_key(bind.portal) {
-            let text = format!("portal \"{}\" already exists", bind.portal);
-            return Err(Error::new(SqlState::DUPLICATE_CURSOR, text).into());
-        } else if names.portals.len() >= PORTALS_MAX
-            || names.portal_bytes + bind.parameters.len() > PORTALS_BYTES_MAX
-        {
-            let text =
-                format!("too many portals: at most {PORTALS_MAX} of {PORTALS_BYTES_MAX} bytes are possible");
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, text).into());
+            self.unnamed.portal = None;
         }
-        let statement = Arc::clone(names.statement(bind.statement)?);
-        names.memory.set(names.portal_bytes + bind.parameters.len()).map_err(Error::from)?;
+        let statement = self.statement(&bind.statement, true)?;
+        self.unnamed.memory.set(bind.parameters.len()).map_err(Error::from)?;
         let session = &mut self.session;
-        let values = parameters(&bind, &statement.parameters, session.settings())?;
-        let formats = result_formats(bind.result_formats, statement.types.len())?;
-        let inner = self.out.drive(stays, async |_| session.bind(&statement.inner, values).await).await??;
-        let portal = Portal { inner, statement, formats, bytes: bind.parameters.len() };
-        if bind.portal.is_empty() {
-            names.unnamed_portal = Some(portal);
-        } else {
-            names.portal_bytes += portal.bytes;
-            names.portals.insert(bind.portal.into(), portal);
+        let values = parameters(&bind, S::parameter_types(&statement), session.settings())?;
+        let formats = result_formats(bind.result_formats, S::columns(&statement).map_or(0, <[_]>::len))?;
+        let portal = self.out.drive(stays, async |_| session.bind(&statement, values).await).await??;
+        match &*bind.portal {
+            "" => self.unnamed.portal = Some((portal, formats)),
+            name => session.name_portal(name, portal, formats)?,
         }
         encode::empty(&mut self.out.buf, b'2');
         Ok(())
@@ -307,19 +170,18 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
 
     /// Describe.
     pub(crate) fn describe(&mut self, body: &[u8]) -> Result<(), Trouble> {
-        let out = &mut self.out.buf;
-        match frontend::target(body, "DESCRIBE")? {
+        let encoding = self.session.encoding();
+        let (statement, formats) = match frontend::target(body, "DESCRIBE", encoding)? {
             (Target::Statement, name) => {
-                let statement = self.names.statement(name)?;
-                encode::parameter_description(out, &statement.parameters);
-                describe_rows(out, S::columns(&statement.inner), |_| false);
+                let statement = self.statement(&name, false)?;
+                encode::parameter_description(&mut self.out.buf, S::parameter_types(&statement));
+                (statement, Formats::All(false))
             }
-            (Target::Portal, name) => match self.names.portal(name) {
-                Ok(portal) => {
-                    describe_rows(out, S::columns(&portal.statement.inner), |i| portal.formats.binary(i))
-                }
-                Err(none) => describe_rows(out, Some(&self.session.cursor(name).ok_or(none)?), |_| false),
-            },
+            (Target::Portal, name) => self.portal(&name)?,
+        };
+        match S::columns(&statement) {
+            Some(columns) => encode::row_description(&mut self.out.buf, columns, &formats, encoding),
+            None => encode::empty(&mut self.out.buf, b'n'),
         }
         Ok(())
     }
@@ -330,16 +192,9 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
         link: &mut Link<R>,
         body: &[u8],
     ) -> Result<(), Trouble> {
-        let (name, rows_max) = frontend::execute(body)?;
-        let portal = self.names.portal(name)?;
-        if portal.statement.deallocates.is_some() {
-            let name = portal.statement.deallocates.clone().unwrap_or_default();
-            if self.deallocate(&name) {
-                return Ok(());
-            }
-        }
-        let portal = self.names.portal(name)?;
-        let session = &mut self.session;
+        let (name, rows_max) = frontend::execute(body, self.session.encoding())?;
+        let (statement, formats) = self.portal(&name)?;
+        let (session, unnamed) = (&mut self.session, &mut self.unnamed.portal);
         let last = link.input.sync_follows();
         let settings = session.settings().clone();
         let (outcome, copying) = self
@@ -347,8 +202,14 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
             .drive(
                 |cx| link.poll_gone(cx),
                 async |out| {
-                    let mut sink = WireSink::new(out, &portal.statement.types, &portal.formats, &settings);
-                    let outcome = session.execute(&mut portal.inner, rows_max, last, &mut sink).await;
+                    let mut sink =
+                        WireSink::new(out, S::columns(&statement).unwrap_or_default(), &formats, &settings);
+                    let outcome = match unnamed {
+                        Some((portal, _)) if name.is_empty() => {
+                            session.execute(portal, rows_max, last, &mut sink).await
+                        }
+                        _ => session.execute_named(&name, rows_max, last, &mut sink).await,
+                    };
                     (outcome, sink.copying)
                 },
             )
@@ -357,23 +218,14 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
         self.outcome(link, outcome?, copying).await
     }
 
-    /// Answers DEALLOCATE of a statement that Parse named; false: there is none, or the transaction has failed, and the
-    /// session has the word.
-    pub(crate) fn deallocate(&mut self, name: &str) -> bool {
-        if self.session.status() == TxnStatus::Failed || !self.names.statements.contains_key(name) {
-            return false;
-        }
-        self.names.drop_statement(name);
-        encode::command_complete(&mut self.out.buf, "DEALLOCATE");
-        true
-    }
-
     /// Close: fine if there is none of that name.
     pub(crate) fn close(&mut self, body: &[u8]) -> Result<(), Trouble> {
-        let names = &mut self.names;
-        match frontend::target(body, "CLOSE")? {
-            (Target::Statement, name) => names.drop_statement(name),
-            (Target::Portal, name) => names.drop_portal(name),
+        let (target, name) = frontend::target(body, "CLOSE", self.session.encoding())?;
+        match (target, &*name) {
+            (Target::Statement, "") => self.unnamed.statement = None,
+            (Target::Statement, name) => self.session.close_statement(name),
+            (Target::Portal, "") => self.unnamed.drop_portal(),
+            (Target::Portal, name) => self.session.close_portal(name),
         }
         encode::empty(&mut self.out.buf, b'3');
         Ok(())
@@ -393,36 +245,15 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
                     encode::empty(out, b'c');
                 }
                 encode::command_complete(out, &tag);
-                if tag == "DEALLOCATE ALL" || tag == "DISCARD ALL" {
-                    self.names.drop_statements();
-                }
             }
             Outcome::Suspended => encode::empty(out, b's'),
             Outcome::Empty => encode::empty(out, b'I'),
-            Outcome::CopyIn { columns } => {
-                encode::copy_response(out, b'G', columns);
+            Outcome::CopyIn { columns, binary } => {
+                encode::copy_response(out, b'G', columns, binary);
                 self.copy_in(link).await?;
             }
         }
         self.out.relieve().await?;
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::deallocated;
-
-    #[test]
-    fn finds_the_name_in_deallocate() {
-        let name = |text: &str| deallocated(text);
-        assert_eq!(name("deallocate s1"), Some("s1".to_owned()));
-        assert_eq!(name(" DEALLOCATE\n PREPARE \"_pg3_0\" ; "), Some("_pg3_0".to_owned()));
-        assert_eq!(name("Deallocate Prepared"), Some("prepared".to_owned()));
-        for other in
-            ["deallocate", "deallocate all", "deallocate a; select 1", "deallocate \"a\"\"b\"", "select 1"]
-        {
-            assert_eq!(name(other), None, "{other}");
-        }
     }
 }

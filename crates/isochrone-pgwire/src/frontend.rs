@@ -1,7 +1,9 @@
 //! Decoding of the client's message bodies, borrowed from the input buffer. Every read is checked; nothing is
 //! allocated by a count that the client merely claims.
 
-use isochrone_types::{Error, SqlState};
+use std::borrow::Cow;
+
+use isochrone_types::{Encoding, Error, SqlState};
 
 use crate::error::protocol;
 
@@ -17,8 +19,8 @@ pub(crate) enum Target {
 /// Parse.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Parse<'a> {
-    pub name: &'a str,
-    pub text: &'a str,
+    pub name: Cow<'a, str>,
+    pub text: Cow<'a, str>,
     /// Oids, big-endian, four bytes each.
     pub types: &'a [u8],
 }
@@ -26,8 +28,8 @@ pub(crate) struct Parse<'a> {
 /// Bind.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Bind<'a> {
-    pub portal: &'a str,
-    pub statement: &'a str,
+    pub portal: Cow<'a, str>,
+    pub statement: Cow<'a, str>,
     /// Format codes of parameters, big-endian, two bytes each.
     pub parameter_formats: &'a [u8],
     pub parameter_count: usize,
@@ -46,24 +48,6 @@ fn malformed() -> Error {
 
 fn short() -> Error {
     protocol("insufficient data left in message")
-}
-
-/// UTF-8, or 22021 as PostgreSQL words it.
-pub(crate) fn utf8(bytes: &[u8]) -> Result<&str, Error> {
-    std::str::from_utf8(bytes).map_err(|e| {
-        let bad = &bytes[e.valid_up_to()..];
-        let n = e.error_len().unwrap_or(bad.len()).clamp(1, 4).min(bad.len());
-        let shown: Vec<String> = bad[..n].iter().map(|b| format!("0x{b:02x}")).collect();
-        Error::new(
-            SqlState::CHARACTER_NOT_IN_REPERTOIRE,
-            format!("invalid byte sequence for encoding \"UTF8\": {}", shown.join(" ")),
-        )
-    })
-}
-
-/// 22021 for a zero byte inside a text.
-pub(crate) fn zero_byte() -> Error {
-    Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"UTF8\": 0x00")
 }
 
 impl<'a> Reader<'a> {
@@ -92,9 +76,9 @@ impl<'a> Reader<'a> {
     }
 
     /// Text up to a zero byte.
-    pub(crate) fn cstr(&mut self) -> Result<&'a str, Error> {
+    pub(crate) fn cstr(&mut self, encoding: Encoding) -> Result<Cow<'a, str>, Error> {
         let n = self.0.iter().position(|b| *b == 0).ok_or_else(|| protocol("invalid string in message"))?;
-        let text = utf8(&self.0[..n])?;
+        let text = encoding.decode(&self.0[..n])?;
         self.0 = &self.0[n + 1..];
         Ok(text)
     }
@@ -105,19 +89,18 @@ impl<'a> Reader<'a> {
 }
 
 /// Query: the text.
-pub(crate) fn query(body: &[u8]) -> Result<&str, Error> {
+pub(crate) fn query(body: &[u8], encoding: Encoding) -> Result<Cow<'_, str>, Error> {
     match body.split_last() {
-        Some((0, text)) if text.contains(&0) => Err(zero_byte()),
-        Some((0, text)) => utf8(text),
+        Some((0, text)) => encoding.decode(text),
         _ => Err(protocol("invalid string in message")),
     }
 }
 
 /// Parse.
-pub(crate) fn parse(body: &[u8]) -> Result<Parse<'_>, Error> {
+pub(crate) fn parse(body: &[u8], encoding: Encoding) -> Result<Parse<'_>, Error> {
     let mut r = Reader::new(body);
-    let name = r.cstr()?;
-    let text = r.cstr()?;
+    let name = r.cstr(encoding)?;
+    let text = r.cstr(encoding)?;
     let count = usize::from(r.u16()?);
     let types = r.take(4 * count)?;
     r.end()?;
@@ -125,10 +108,10 @@ pub(crate) fn parse(body: &[u8]) -> Result<Parse<'_>, Error> {
 }
 
 /// Bind, up to the parameters' contents, whose lengths are checked.
-pub(crate) fn bind(body: &[u8]) -> Result<Bind<'_>, Error> {
+pub(crate) fn bind(body: &[u8], encoding: Encoding) -> Result<Bind<'_>, Error> {
     let mut r = Reader::new(body);
-    let portal = r.cstr()?;
-    let statement = r.cstr()?;
+    let portal = r.cstr(encoding)?;
+    let statement = r.cstr(encoding)?;
     let count = usize::from(r.u16()?);
     let parameter_formats = r.take(2 * count)?;
     let parameter_count = usize::from(r.u16()?);
@@ -165,31 +148,35 @@ impl<'a> Values<'a> {
 }
 
 /// Describe and Close: what, and its name.
-pub(crate) fn target<'a>(body: &'a [u8], message: &str) -> Result<(Target, &'a str), Error> {
+pub(crate) fn target<'a>(
+    body: &'a [u8],
+    message: &str,
+    encoding: Encoding,
+) -> Result<(Target, Cow<'a, str>), Error> {
     let mut r = Reader::new(body);
     let target = match r.u8()? {
         b'S' => Target::Statement,
         b'P' => Target::Portal,
         other => return Err(protocol(format!("invalid {message} message subtype {other}"))),
     };
-    let name = r.cstr()?;
+    let name = r.cstr(encoding)?;
     r.end()?;
     Ok((target, name))
 }
 
 /// Execute: portal and row limit; 0 and less mean none.
-pub(crate) fn execute(body: &[u8]) -> Result<(&str, usize), Error> {
+pub(crate) fn execute(body: &[u8], encoding: Encoding) -> Result<(Cow<'_, str>, usize), Error> {
     let mut r = Reader::new(body);
-    let name = r.cstr()?;
+    let name = r.cstr(encoding)?;
     let limit = r.i32()?;
     r.end()?;
     Ok((name, usize::try_from(limit).unwrap_or(0)))
 }
 
 /// CopyFail: the reason.
-pub(crate) fn copy_fail(body: &[u8]) -> Result<&str, Error> {
+pub(crate) fn copy_fail(body: &[u8], encoding: Encoding) -> Result<Cow<'_, str>, Error> {
     let mut r = Reader::new(body);
-    let reason = r.cstr()?;
+    let reason = r.cstr(encoding)?;
     r.end()?;
     Ok(reason)
 }

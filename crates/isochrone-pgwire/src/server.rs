@@ -291,10 +291,10 @@ pub(crate) async fn run<R, W, B>(
             panicked(&*panic, &shared.metrics)
         }
     };
-    let Connection { out, session, names, .. } = connection;
+    let Connection { out, session, unnamed, .. } = connection;
     drop(key);
     // The session rolls back before the client hears the end. A drop that panics is caught as well.
-    let dropped = catch_unwind(AssertUnwindSafe(|| drop((names, session))));
+    let dropped = catch_unwind(AssertUnwindSafe(|| drop((unnamed, session))));
     if let Err(panic) = dropped {
         panicked(&*panic, &shared.metrics);
     }

@@ -1,6 +1,6 @@
 //! The simple protocol, a script of statements per Query; and COPY FROM STDIN, which both protocols share.
 
-use isochrone_sql::face::Outcome;
+use isochrone_sql::face::{Formats, Outcome};
 use isochrone_types::{Error, SqlState};
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -8,21 +8,20 @@ use crate::backend::Session;
 use crate::connection::{Connection, Link, Trouble, is_over, stays};
 use crate::encode;
 use crate::error::{Failure, protocol};
-use crate::extended::{check_text, deallocated};
+use crate::extended::check_text;
 use crate::frontend;
 use crate::output::Output;
-use crate::sink::{Formats, WireSink};
+use crate::sink::WireSink;
 
 impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
     /// Query, up to the ReadyForQuery that follows it.
     pub(crate) async fn query<R: AsyncRead + Unpin + Send>(
         &mut self,
         link: &mut Link<R>,
-        steps: Result<Option<Vec<S::Step>>, Error>,
+        steps: Result<Vec<S::Step>, Error>,
     ) -> Result<(), Failure> {
         let result = match steps {
-            Ok(Some(steps)) => self.script(link, steps).await,
-            Ok(None) => Ok(()),
+            Ok(steps) => self.script(link, steps).await,
             Err(e) => Err(Trouble::Sql(e)),
         };
         match result {
@@ -34,18 +33,12 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
         self.end_cycle().await
     }
 
-    /// The statements of a Query's body; `None`: it has been answered.
-    pub(crate) fn steps(&mut self, body: &[u8]) -> Result<Option<Vec<S::Step>>, Error> {
-        self.names.drop_unnamed();
-        let text = frontend::query(body)?;
-        check_text(text)?;
-        let steps = self.session.script(text)?;
-        if let Some(name) = deallocated(text)
-            && self.deallocate(&name)
-        {
-            return Ok(None);
-        }
-        Ok(Some(steps))
+    /// The statements of a Query's body.
+    pub(crate) fn steps(&mut self, body: &[u8]) -> Result<Vec<S::Step>, Error> {
+        self.unnamed.clear();
+        let text = frontend::query(body, self.session.encoding())?;
+        check_text(&text)?;
+        self.session.script(&text)
     }
 
     async fn script<R: AsyncRead + Unpin + Send>(
@@ -125,7 +118,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
                 // Clients send them behind Execute before they know that it is a COPY.
                 b'H' | b'S' => continue,
                 b'X' => return Err(Failure::Closed.into()),
-                b'f' => match frontend::copy_fail(body) {
+                b'f' => match frontend::copy_fail(body, session.encoding()) {
                     Ok(reason) => {
                         Error::new(SqlState::QUERY_CANCELED, format!("COPY from stdin failed: {reason}"))
                     }

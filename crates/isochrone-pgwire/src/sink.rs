@@ -1,10 +1,10 @@
 //! Rows and COPY data on their way into the output buffer, in the formats the client asked for.
 
-use isochrone_sql::face::{OutputColumn, RowSink};
+use isochrone_sql::face::{Formats, OutputColumn, RowSink};
 use isochrone_types::binary::write_binary;
 use isochrone_types::settings::Settings;
 use isochrone_types::text::write_text;
-use isochrone_types::{Datum, Error, SqlState, Type};
+use isochrone_types::{Datum, Error, SqlState};
 use std::borrow::Cow;
 use tokio::io::AsyncWrite;
 
@@ -16,30 +16,10 @@ use crate::output::Output;
 /// What `RowSink::ready` returns.
 type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// The formats of a result's columns.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Formats {
-    /// All text, or all binary.
-    All(bool),
-    /// One by one: is it binary?
-    Each(Box<[bool]>),
-}
-
-impl Formats {
-    /// Is column `i` binary?
-    #[inline]
-    pub(crate) fn binary(&self, i: usize) -> bool {
-        match self {
-            Formats::All(b) => *b,
-            Formats::Each(each) => each.get(i).copied().unwrap_or(false),
-        }
-    }
-}
-
 /// The sink of one statement.
 pub(crate) struct WireSink<'a, W> {
     out: &'a mut Output<W>,
-    types: Cow<'a, [Type]>,
+    columns: Cow<'a, [OutputColumn]>,
     formats: &'a Formats,
     settings: &'a Settings,
     /// Has COPY TO STDOUT begun?
@@ -47,15 +27,15 @@ pub(crate) struct WireSink<'a, W> {
 }
 
 impl<'a, W: AsyncWrite + Unpin + Send> WireSink<'a, W> {
-    /// A sink for rows of these types; a script's statement begins with none.
+    /// A sink for rows of these columns; a script's statement begins with none.
     pub(crate) fn new(
         out: &'a mut Output<W>,
-        types: &'a [Type],
+        columns: &'a [OutputColumn],
         formats: &'a Formats,
         settings: &'a Settings,
     ) -> WireSink<'a, W> {
         out.begin_statement();
-        WireSink { out, types: Cow::Borrowed(types), formats, settings, copying: false }
+        WireSink { out, columns: Cow::Borrowed(columns), formats, settings, copying: false }
     }
 
     fn check_size(&mut self, from: usize) -> Result<(), Error> {
@@ -72,8 +52,8 @@ impl<'a, W: AsyncWrite + Unpin + Send> WireSink<'a, W> {
 
 impl<W: AsyncWrite + Unpin + Send> RowSink for WireSink<'_, W> {
     fn row(&mut self, row: &[Datum]) -> Result<(), Error> {
-        if row.len() != self.types.len() {
-            let text = format!("a row of {} values for {} columns", row.len(), self.types.len());
+        if row.len() != self.columns.len() {
+            let text = format!("a row of {} values for {} columns", row.len(), self.columns.len());
             return Err(Error::internal(text));
         }
         self.out.make_room(row.iter().map(Datum::memory_bytes).sum())?;
@@ -81,15 +61,19 @@ impl<W: AsyncWrite + Unpin + Send> RowSink for WireSink<'_, W> {
         let from = out.len();
         let n = (row.len() as u16).to_be_bytes();
         out.extend_from_slice(&[b'D', 0, 0, 0, 0, n[0], n[1]]);
-        for (i, (datum, ty)) in row.iter().zip(self.types.iter()).enumerate() {
+        for (i, (datum, column)) in row.iter().zip(self.columns.iter()).enumerate() {
             if datum.is_null() {
                 out.extend_from_slice(&(-1i32).to_be_bytes());
                 continue;
             }
             let at = out.len();
             out.extend_from_slice(&[0; 4]);
-            let write = if self.formats.binary(i) { write_binary } else { write_text };
-            write(datum, ty, self.settings, out).inspect_err(|_| out.truncate(from))?;
+            let written = match self.formats.binary(i) {
+                true => write_binary(datum, &column.ty, self.settings, out),
+                false => write_text(datum, &column.ty, self.settings, out)
+                    .and_then(|()| self.settings.client_encoding.encode_tail(out, at + 4)),
+            };
+            written.inspect_err(|_| out.truncate(from))?;
             let len = out.len() - at - 4;
             // A sum past the bound is refused below, whatever was patched in here.
             out[at..at + 4].copy_from_slice(&(len as u32).to_be_bytes());
@@ -107,7 +91,13 @@ impl<W: AsyncWrite + Unpin + Send> RowSink for WireSink<'_, W> {
 
     fn copy_out(&mut self, columns: usize) -> Result<(), Error> {
         self.copying = true;
-        encode::copy_response(&mut self.out.buf, b'H', columns);
+        encode::copy_response(&mut self.out.buf, b'H', columns, false);
+        Ok(())
+    }
+
+    fn copy_out_binary(&mut self, columns: usize) -> Result<(), Error> {
+        self.copying = true;
+        encode::copy_response(&mut self.out.buf, b'H', columns, true);
         Ok(())
     }
 
@@ -134,9 +124,14 @@ impl<W: AsyncWrite + Unpin + Send> RowSink for WireSink<'_, W> {
 }
 
 impl<W: AsyncWrite + Unpin + Send> ScriptSink for WireSink<'_, W> {
+    fn binary_columns(&mut self, columns: &[OutputColumn]) -> Result<(), Error> {
+        self.formats = &Formats::All(true);
+        self.columns(columns)
+    }
+
     fn columns(&mut self, columns: &[OutputColumn]) -> Result<(), Error> {
-        self.types = Cow::Owned(columns.iter().map(|c| c.ty).collect());
-        encode::row_description(&mut self.out.buf, columns, |_| false);
+        self.columns = Cow::Owned(columns.to_vec());
+        encode::row_description(&mut self.out.buf, columns, self.formats, self.settings.client_encoding);
         // A statement that is run again takes back its rows, and not what they look like.
         self.out.begin_statement();
         Ok(())

@@ -78,11 +78,11 @@ fn startup(version: i32, mut r: Reader<'_>) -> Result<Startup, Error> {
     let mut database = None;
     // At most half as many as the packet has bytes.
     loop {
-        let name = r.cstr()?;
+        let name = &*r.cstr(isochrone_types::Encoding::UTF8)?;
         if name.is_empty() {
             break;
         }
-        let value = r.cstr()?;
+        let value = &*r.cstr(isochrone_types::Encoding::UTF8)?;
         match name {
             "user" => startup.client.user = value.to_owned(),
             "database" => database = Some(value.to_owned()),

@@ -1,10 +1,14 @@
 //! The real query layer behind the protocol, over a store in memory, seen through a driver that others wrote.
 #![allow(missing_docs, reason = "a test")]
 
+#[allow(dead_code, reason = "only its client is used")]
+mod fake;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use fake::{bind, close, execute, framed, parse, query, sync};
 use futures_util::{SinkExt, TryStreamExt, pin_mut};
 use isochrone_env::os::TokioTimer;
 use isochrone_pgwire::{Config, Server, os_secrets};
@@ -139,4 +143,81 @@ async fn cancel_and_notices() {
     assert_eq!(canceled.unwrap_err().code().unwrap().code(), "57014");
     a.batch_execute("COMMIT").await.unwrap();
     assert_eq!(b.query("SELECT * FROM t", &[]).await.unwrap().len(), 1);
+}
+
+async fn raw(addr: SocketAddr) -> fake::Client {
+    let mut client = fake::Client::connect(addr).await;
+    client.login("isochrone").await;
+    client
+}
+
+#[tokio::test]
+async fn names_are_bounded() {
+    let server = start().await;
+    let mut c = raw(server).await;
+    let many: Vec<u8> = (0..8_192).flat_map(|i| parse(&format!("s{i}"), "select 1", &[])).collect();
+    assert_eq!(c.ask(&[many, sync()].concat()).await.len(), 8_193);
+    let more = [parse("one more", "select 1", &[]), sync()].concat();
+    let refused = "E ERROR 54000 too many prepared statements: at most 8192 of 67108864 bytes are possible";
+    assert_eq!(c.ask(&more).await, [refused, "Z I"]);
+    assert_eq!(c.ask(&[close('S', "s7"), more.clone()].concat()).await, ["3", "1", "Z I"]);
+    assert_eq!(c.ask(&more).await[0], "E ERROR 42P05 prepared statement \"one more\" already exists");
+    let mut c = raw(server).await;
+    let long = format!("select 1 /*{}*/", "x".repeat(15 << 20));
+    for i in 0..4 {
+        assert_eq!(c.ask(&[parse(&format!("s{i}"), &long, &[]), sync()].concat()).await, ["1", "Z I"]);
+    }
+    assert_eq!(c.ask(&[parse("s4", &long, &[]), sync()].concat()).await, [refused, "Z I"]);
+    assert_eq!(c.ask(&[close('S', "s0"), parse("s4", &long, &[]), sync()].concat()).await, ["3", "1", "Z I"]);
+}
+
+#[tokio::test]
+async fn deallocate_reaches_statements_of_the_protocol() {
+    let server = start().await;
+    let mut c = raw(server).await;
+    let prepare = |name: &str| [parse(name, "select 1", &[]), sync()].concat();
+    let run =
+        |text: &str| [parse("", text, &[]), bind("", "", &[], &[], &[]), execute("", 0), sync()].concat();
+    assert_eq!(c.ask(&prepare("a")).await, ["1", "Z I"]);
+    assert_eq!(c.ask(&query("deallocate a;")).await, ["C DEALLOCATE", "Z I"]);
+    assert_eq!(c.ask(&prepare("a")).await, ["1", "Z I"]);
+    assert_eq!(c.ask(&run("deallocate \"a\"")).await, ["1", "2", "C DEALLOCATE", "Z I"]);
+    let unknown = "E ERROR 26000 prepared statement \"a\" does not exist";
+    assert_eq!(c.ask(&query("deallocate a")).await, [unknown, "Z I"]);
+    for all in ["deallocate all", "discard all"] {
+        assert_eq!(c.ask(&prepare("a")).await, ["1", "Z I"]);
+        assert_eq!(c.ask(&query(all)).await, [format!("C {}", all.to_uppercase()), "Z I".to_owned()]);
+    }
+    assert_eq!(c.ask(&prepare("a")).await, ["1", "Z I"]);
+    c.ask(&query("begin; select 1/0")).await;
+    assert!(c.ask(&query("deallocate a")).await[0].starts_with("E ERROR 25P02"));
+}
+
+#[tokio::test]
+async fn a_portal_is_a_cursor_and_a_cursor_is_a_portal() {
+    let mut c = raw(start().await).await;
+    c.ask(&query("begin; prepare s as select generate_series(1, 4); declare c cursor for select 7")).await;
+    assert_eq!(
+        c.ask(&[bind("p", "s", &[], &[], &[]), execute("p", 1), sync()].concat()).await,
+        ["2", "D 1", "s", "Z T"]
+    );
+    assert_eq!(c.ask(&query("move 2 p")).await, ["C MOVE 2", "Z T"]);
+    assert_eq!(
+        c.ask(&[execute("p", 0), execute("p", 0), execute("c", 0), close('P', "c"), sync()].concat()).await,
+        ["D 4", "C SELECT 1", "C SELECT 0", "D 7", "C SELECT 1", "3", "Z T"]
+    );
+    assert!(c.ask(&query("fetch c")).await[0].contains("34000"));
+    c.ask(&query("rollback")).await;
+    assert!(c.ask(&[execute("p", 0), sync()].concat()).await[0].contains("34000"));
+}
+
+#[tokio::test]
+async fn an_idle_client_is_notified_in_its_encoding() {
+    let server = start().await;
+    let (mut a, mut b) = (raw(server).await, raw(server).await);
+    a.ask(&query("set names 'latin9'; listen c")).await;
+    b.ask(&query("set names 'win1252'")).await;
+    b.ask(&framed(b'Q', b"notify c, '\x80'\0")).await;
+    assert_eq!(a.message().await, Some((b'A', b"\0\0\0\x02c\0\xa4\0".to_vec())));
+    assert!(a.ask(&query("select chr(164)")).await[1].contains("22P05"));
 }

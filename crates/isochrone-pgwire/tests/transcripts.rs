@@ -385,49 +385,6 @@ async fn a_drain_has_an_end() {
 }
 
 #[tokio::test]
-async fn names_are_bounded() {
-    let server = start(Config::default()).await;
-    let mut c = server.client().await;
-    let many: Vec<u8> = (0..8_192).flat_map(|i| parse(&format!("s{i}"), "select 1", &[])).collect();
-    assert_eq!(c.ask(&[many, sync()].concat()).await.len(), 8_193);
-    let more = [parse("one more", "select 1", &[]), sync()].concat();
-    let refused = "E ERROR 54000 too many prepared statements: at most 8192 of 67108864 bytes are possible";
-    assert_eq!(c.ask(&more).await, [refused, "Z I"]);
-    assert_eq!(c.ask(&[close('S', "s7"), more.clone()].concat()).await, ["3", "1", "Z I"]);
-    assert_eq!(c.ask(&more).await[0], "E ERROR 42P05 prepared statement \"one more\" already exists");
-    let mut c = server.client().await;
-    let long = format!("select {}", "x".repeat(15 << 20));
-    for i in 0..4 {
-        assert_eq!(c.ask(&[parse(&format!("s{i}"), &long, &[]), sync()].concat()).await, ["1", "Z I"]);
-    }
-    assert_eq!(c.ask(&[parse("s4", &long, &[]), sync()].concat()).await, [refused, "Z I"]);
-    assert_eq!(c.ask(&[close('S', "s0"), parse("s4", &long, &[]), sync()].concat()).await, ["3", "1", "Z I"]);
-}
-
-#[tokio::test]
-async fn deallocate_reaches_statements_of_the_protocol() {
-    let server = start(Config::default()).await;
-    let mut c = server.client().await;
-    let prepare = |name: &str| [parse(name, "select 1", &[]), sync()].concat();
-    let run =
-        |text: &str| [parse("", text, &[]), bind("", "", &[], &[], &[]), execute("", 0), sync()].concat();
-    assert_eq!(c.ask(&prepare("a")).await, ["1", "Z I"]);
-    assert_eq!(c.ask(&query("deallocate a;")).await, ["C DEALLOCATE", "Z I"]);
-    assert_eq!(c.ask(&prepare("a")).await, ["1", "Z I"]);
-    assert_eq!(c.ask(&run("deallocate \"a\"")).await, ["1", "2", "C DEALLOCATE", "Z I"]);
-    let unknown = "E ERROR 26000 prepared statement \"a\" does not exist";
-    assert_eq!(c.ask(&query("deallocate a")).await, [unknown, "Z I"]);
-    for all in ["deallocate all", "discard all"] {
-        assert_eq!(c.ask(&prepare("a")).await, ["1", "Z I"]);
-        assert_eq!(c.ask(&query(all)).await, [format!("C {}", all.to_uppercase()), "Z I".to_owned()]);
-    }
-    // In a failed transaction the session has the word.
-    assert_eq!(c.ask(&prepare("a")).await, ["1", "Z I"]);
-    c.ask(&query("begin; fail")).await;
-    assert!(c.ask(&query("deallocate a")).await[0].starts_with("E ERROR 25P02"));
-}
-
-#[tokio::test]
 async fn a_session_knows_that_sync_follows() {
     let server = start(Config::default()).await;
     let mut c = server.client().await;

@@ -1,12 +1,14 @@
-//! The text and csv forms of COPY: bytes to fields and values to lines.
+//! The text, csv and binary forms of COPY: bytes to fields and values to lines.
 //!
 //! [`CopyReader`] takes the data as it comes, in pieces cut anywhere, and gives one row of raw fields at a time;
 //! [`CopyWriter`] appends one line per row. Neither knows tables: types and defaults are the session's.
 //!
-//! Failure: 22P04 with the line for rows that do not fit, 22021 for bytes that are not UTF-8, 54000 for a line over
-//! [`LINE_BYTES_MAX`]. Missing: binary format, FORCE_QUOTE and its kin, other encodings.
+//! Failure: 22P04 with the line for rows that do not fit, 22021 for bytes that are not text, 54000 for a line over
+//! [`LINE_BYTES_MAX`].
 
-use isochrone_types::{Datum, Error, Settings, SqlState, Type};
+mod binary;
+
+use isochrone_types::{Datum, Encoding, Error, Settings, SqlState, Type};
 
 /// Longest line (csv: record) taken.
 pub const LINE_BYTES_MAX: usize = 64 << 20;
@@ -30,6 +32,31 @@ pub struct CopyOptions {
     pub escape: u8,
     /// Accepted: rows are visible to all at once here anyway.
     pub freeze: bool,
+    /// Binary rather than text.
+    pub binary: bool,
+    /// Of text and csv; `None` is the client's, until [`CopyOptions::resolve`].
+    pub encoding: Option<Encoding>,
+    /// csv: columns that are always quoted.
+    pub force_quote: Forced,
+    /// csv: columns where the NULL string is NULL even in quotes.
+    pub force_null: Forced,
+    /// csv: columns where it is text even without quotes.
+    pub force_not_null: Forced,
+}
+
+/// The columns of a FORCE option.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Forced {
+    /// As written; an empty list is `*`.
+    pub named: Option<Vec<String>>,
+    /// By position in the data.
+    flags: Vec<bool>,
+}
+
+impl Forced {
+    fn has(&self, field: usize) -> bool {
+        self.flags.get(field) == Some(&true)
+    }
 }
 
 impl Default for CopyOptions {
@@ -43,6 +70,11 @@ impl Default for CopyOptions {
             quote: b'"',
             escape: b'"',
             freeze: false,
+            binary: false,
+            encoding: None,
+            force_quote: Forced::default(),
+            force_null: Forced::default(),
+            force_not_null: Forced::default(),
         }
     }
 }
@@ -56,6 +88,28 @@ fn one_byte(name: &str, value: &str) -> Result<u8, Error> {
 }
 
 impl CopyOptions {
+    /// The options for data of these columns in this session. 42703 for a FORCE option that names another column.
+    pub fn resolve(&self, columns: &[String], settings: &Settings) -> Result<CopyOptions, Error> {
+        let mut options = self.clone();
+        options.encoding =
+            Some(self.encoding.unwrap_or(settings.client_encoding)).filter(|e| e.converts() && !self.binary);
+        for forced in [&mut options.force_quote, &mut options.force_null, &mut options.force_not_null] {
+            let Some(named) = &forced.named else { continue };
+            forced.flags = vec![named.is_empty(); columns.len()];
+            for name in named {
+                settings.interrupt.check()?;
+                let at = columns.iter().position(|c| c == name).ok_or_else(|| {
+                    Error::new(
+                        SqlState::UNDEFINED_COLUMN,
+                        format!("column \"{name}\" not referenced by COPY"),
+                    )
+                })?;
+                forced.flags[at] = true;
+            }
+        }
+        Ok(options)
+    }
+
     /// Takes the options as written: names in lower case with their values.
     pub fn set_all(&mut self, given: &[(String, String)], from: bool) -> Result<(), Error> {
         for (i, (name, _)) in given.iter().enumerate() {
@@ -76,7 +130,7 @@ impl CopyOptions {
                 self.delimiter = b',';
                 self.null = String::new();
             }
-            Some("binary") => return Err(Error::unsupported("COPY in binary format")),
+            Some("binary") => self.binary = true,
             Some(other) => {
                 return Err(Error::invalid_parameter(format!("COPY format \"{other}\" not recognized")));
             }
@@ -84,6 +138,12 @@ impl CopyOptions {
         for (name, value) in given {
             match name.as_str() {
                 "format" => {}
+                "delimiter" | "null" if self.binary => {
+                    return Err(Error::syntax(format!(
+                        "cannot specify {} in BINARY mode",
+                        name.to_uppercase()
+                    )));
+                }
                 "delimiter" => self.delimiter = one_byte(name, value)?,
                 "null" => self.null = value.clone(),
                 "header" => {
@@ -103,14 +163,18 @@ impl CopyOptions {
                 "quote" | "escape" => {
                     return Err(Error::unsupported(format!("COPY {name} without CSV")));
                 }
-                "encoding" => {
-                    let plain: String = value.chars().filter(char::is_ascii_alphanumeric).collect();
-                    if !plain.eq_ignore_ascii_case("utf8") {
-                        return Err(Error::unsupported(format!("COPY ENCODING {value}")));
-                    }
-                }
+                "encoding" => self.encoding = Some(Encoding::named(value)?),
                 other => return Err(Error::syntax(format!("option \"{other}\" not recognized"))),
             }
+        }
+        if self.binary && self.header {
+            return Err(Error::unsupported("HEADER in BINARY mode"));
+        }
+        if self.force_quote.named.is_some() && (from || !self.csv) {
+            return Err(Error::unsupported("FORCE_QUOTE outside of COPY TO in CSV mode"));
+        }
+        if (self.force_null.named.is_some() || self.force_not_null.named.is_some()) && !(from && self.csv) {
+            return Err(Error::unsupported("FORCE_NULL or FORCE_NOT_NULL outside of COPY FROM in CSV mode"));
         }
         if self.csv && get("escape").is_none() {
             self.escape = self.quote;
@@ -157,14 +221,15 @@ impl Fields {
 
     /// The i-th; `None` is NULL. 22021 when it is not UTF-8.
     pub fn get(&self, i: usize) -> Result<Option<&str>, Error> {
+        // Escapes may have made other bytes than those that were received.
+        self.bytes(i).map(utf8).transpose()
+    }
+
+    /// The i-th as it is; `None` is NULL.
+    pub fn bytes(&self, i: usize) -> Option<&[u8]> {
         let from = if i == 0 { 0 } else { self.ends[i - 1].0 };
         let (to, null) = self.ends[i];
-        if null {
-            return Ok(None);
-        }
-        let bytes = &self.bytes[from..to];
-        // Escapes may have made other bytes than those that were received.
-        utf8(bytes).map(Some)
+        (!null).then(|| &self.bytes[from..to])
     }
 }
 
@@ -204,12 +269,29 @@ pub struct CopyReader {
     /// Lines taken so far.
     line: u64,
     ended: bool,
+    /// The bytes of an incomplete line, where the encoding must be converted.
+    undecoded: Vec<u8>,
+    /// `undecoded` has whole lines up to here.
+    decodable: usize,
+    /// Binary: the header was read.
+    begun: bool,
 }
 
 impl CopyReader {
     /// For these options.
     pub fn new(options: CopyOptions) -> CopyReader {
-        CopyReader { options, buf: Vec::new(), at: 0, scanned: 0, in_quotes: false, line: 0, ended: false }
+        CopyReader {
+            options,
+            buf: Vec::new(),
+            at: 0,
+            scanned: 0,
+            in_quotes: false,
+            line: 0,
+            ended: false,
+            undecoded: Vec::new(),
+            decodable: 0,
+            begun: false,
+        }
     }
 
     /// The number of the line that was given last, from 1.
@@ -219,7 +301,7 @@ impl CopyReader {
 
     /// Bytes that wait for the end of their line.
     pub fn waiting(&self) -> usize {
-        self.buf.len() - self.at
+        self.buf.len() - self.at + 3 * self.undecoded.len()
     }
 
     /// More data.
@@ -228,9 +310,17 @@ impl CopyReader {
             self.buf.drain(..self.at);
             self.at = 0;
         }
-        if !self.ended {
-            self.buf.extend_from_slice(data);
+        if self.ended {
+            return;
         }
+        if self.options.encoding.is_none() {
+            return self.buf.extend_from_slice(data);
+        }
+        // In no encoding is the end of a line a part of another character.
+        if let Some(end) = data.iter().rposition(|b| matches!(b, b'\n' | b'\r')) {
+            self.decodable = self.undecoded.len() + end + 1;
+        }
+        self.undecoded.extend_from_slice(data);
     }
 
     /// The end of the next line within the buffer: its end and where the next begins.
@@ -294,6 +384,16 @@ impl CopyReader {
     pub fn next(&mut self, finished: bool, fields: &mut Fields) -> Result<bool, Error> {
         if self.ended {
             return Ok(false);
+        }
+        if self.options.binary {
+            return self.next_binary(finished, fields);
+        }
+        if let Some(encoding) = self.options.encoding {
+            let all = finished || self.undecoded.len() - self.decodable > LINE_BYTES_MAX;
+            let end = if all { self.undecoded.len() } else { self.decodable };
+            self.buf.extend_from_slice(encoding.decode(&self.undecoded[..end])?.as_bytes());
+            self.undecoded.drain(..end);
+            self.decodable = 0;
         }
         let Some((end, next)) = self.find_line(finished)? else { return Ok(false) };
         let line = self.at..end;
@@ -404,7 +504,9 @@ impl CopyReader {
                     i += 1;
                 }
             }
-            let is_null = !quoted && fields.bytes[out_start..] == *o.null.as_bytes();
+            let nullable =
+                if quoted { o.force_null.has(fields.len()) } else { !o.force_not_null.has(fields.len()) };
+            let is_null = nullable && fields.bytes[out_start..] == *o.null.as_bytes();
             if is_null {
                 fields.bytes.truncate(out_start);
             }
@@ -468,23 +570,41 @@ impl CopyWriter {
     }
 
     /// The header line, if one is wanted.
-    pub fn header(&mut self, names: &[&str], out: &mut Vec<u8>) {
-        if !self.options.header {
-            return;
+    pub fn header(&mut self, names: &[String], out: &mut Vec<u8>) -> Result<(), Error> {
+        if self.options.binary {
+            out.extend_from_slice(binary::HEADER);
         }
+        if !self.options.header {
+            return Ok(());
+        }
+        let from = out.len();
         for (i, name) in names.iter().enumerate() {
             if i > 0 {
                 out.push(self.options.delimiter);
             }
             self.text.clear();
             self.text.extend_from_slice(name.as_bytes());
-            self.field(out, names.len() == 1);
+            self.field(out, names.len() == 1, false);
         }
+        self.end_line(out, from)
+    }
+
+    /// What follows the last row.
+    pub fn trailer(&self) -> &'static [u8] {
+        if self.options.binary { binary::TRAILER } else { &[] }
+    }
+
+    fn end_line(&self, out: &mut Vec<u8>, from: usize) -> Result<(), Error> {
         out.push(b'\n');
+        self.options.encoding.unwrap_or_default().encode_tail(out, from)
     }
 
     /// One row.
     pub fn row(&mut self, row: &[Datum], settings: &Settings, out: &mut Vec<u8>) -> Result<(), Error> {
+        if self.options.binary {
+            return binary::write_row(row, &self.types, settings, out);
+        }
+        let from = out.len();
         for (i, datum) in row.iter().enumerate() {
             if i > 0 {
                 out.push(self.options.delimiter);
@@ -495,13 +615,12 @@ impl CopyWriter {
             }
             self.text.clear();
             isochrone_types::text::write_text(datum, &self.types[i], settings, &mut self.text)?;
-            self.field(out, row.len() == 1);
+            self.field(out, row.len() == 1, self.options.force_quote.has(i));
         }
-        out.push(b'\n');
-        Ok(())
+        self.end_line(out, from)
     }
 
-    fn field(&self, out: &mut Vec<u8>, alone: bool) {
+    fn field(&self, out: &mut Vec<u8>, alone: bool, forced: bool) {
         let o = &self.options;
         if !o.csv {
             for &b in &self.text {
@@ -526,7 +645,7 @@ impl CopyWriter {
         let special = |b: &u8| [o.delimiter, o.quote, b'\n', b'\r'].contains(b);
         let quote =
             self.text == o.null.as_bytes() || self.text.iter().any(special) || (alone && self.text == b"\\.");
-        if !quote {
+        if !quote && !forced {
             out.extend_from_slice(&self.text);
             return;
         }
@@ -633,7 +752,7 @@ mod tests {
             CopyOptions::default().set_all(&given, true).map_err(|e| e.sqlstate.code())
         };
         assert_eq!(set(&[("format", "csv"), ("quote", "'"), ("freeze", "on")]), Ok(()));
-        assert_eq!(set(&[("format", "binary")]), Err("0A000"));
+        assert_eq!(set(&[("format", "binary"), ("null", "")]), Err("42601"));
         assert_eq!(set(&[("delimiter", "ab")]), Err("0A000"));
         assert_eq!(set(&[("delimiter", "a")]), Err("22023"));
         assert_eq!(set(&[("null", "x\n")]), Err("22023"));

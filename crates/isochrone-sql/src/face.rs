@@ -25,6 +25,10 @@ pub trait RowSink: Send {
     fn copy_data(&mut self, data: &[u8]) -> Result<(), Error>;
     /// COPY TO STDOUT begins: number of columns (text format).
     fn copy_out(&mut self, columns: usize) -> Result<(), Error>;
+    /// The same in binary format.
+    fn copy_out_binary(&mut self, columns: usize) -> Result<(), Error> {
+        self.copy_out(columns)
+    }
     /// Resolves when more rows may come. Called between batches.
     fn ready<'a>(&'a mut self) -> BoxFuture<'a, Result<(), Error>>;
     /// Could rows given to this sink have reached the client already? While not, the session may retry a statement
@@ -38,6 +42,41 @@ pub trait RowSink: Send {
 pub trait ScriptSink: RowSink {
     /// The running statement has rows, with these columns. Called once, also if no row follows.
     fn columns(&mut self, columns: &[OutputColumn]) -> Result<(), Error>;
+    /// The same for the rows of a binary cursor.
+    fn binary_columns(&mut self, columns: &[OutputColumn]) -> Result<(), Error> {
+        self.columns(columns)
+    }
+}
+
+/// What NOTIFY sends.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Notification {
+    /// The sender's `pg_backend_pid()`.
+    pub pid: i32,
+    /// The channel.
+    pub channel: String,
+    /// The payload.
+    pub payload: String,
+}
+
+/// The formats of a result's columns.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Formats {
+    /// All text, or all binary.
+    All(bool),
+    /// One by one: is it binary?
+    Each(Box<[bool]>),
+}
+
+impl Formats {
+    /// Is column `i` binary?
+    #[inline]
+    pub fn binary(&self, i: usize) -> bool {
+        match self {
+            Formats::All(b) => *b,
+            Formats::Each(each) => each.get(i).copied().unwrap_or(false),
+        }
+    }
 }
 
 /// How a statement ended.
@@ -53,6 +92,8 @@ pub enum Outcome {
     CopyIn {
         /// Number of columns.
         columns: usize,
+        /// The data is in binary format.
+        binary: bool,
     },
 }
 

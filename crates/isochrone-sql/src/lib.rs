@@ -15,6 +15,7 @@ pub mod ddl;
 pub mod descriptor;
 pub mod exec;
 pub mod face;
+mod notify;
 pub mod parse;
 mod parse_locks;
 pub mod pg_catalog;

@@ -89,6 +89,10 @@ pub trait CatalogView: Send + Sync {
     fn names(&self) -> Option<&Names> {
         None
     }
+    /// The session; `None` in a test's fake.
+    fn session(&self) -> Option<&crate::pg_catalog::SessionShared> {
+        None
+    }
     /// The settings of the session: name, value.
     fn settings(&self) -> Vec<(String, String)> {
         Vec::new()

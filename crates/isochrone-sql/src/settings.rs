@@ -14,7 +14,9 @@ use std::time::Duration;
 use isochrone_base::hash::Fnv64;
 use isochrone_base::memory::Budget;
 use isochrone_txn::kv::Isolation;
-use isochrone_types::{ByteaOutput, DateOrder, Error, IntervalStyle, SqlState, TimeZone};
+use isochrone_types::{
+    ByteaOutput, DateOrder, DateStyle, Encoding, Error, IntervalStyle, SqlState, TimeZone,
+};
 
 /// What `server_version` says. Clients parse the number in front.
 pub const SERVER_VERSION: &str = "15.0 (Isochrone 0.1.0)";
@@ -321,43 +323,50 @@ fn normalise(setting: &Setting, old: &str, value: &str) -> Result<String, Error>
             }
             word.to_string()
         }
-        Kind::Encoding => {
-            let plain: String = value.chars().filter(char::is_ascii_alphanumeric).collect();
-            match plain.to_ascii_uppercase().as_str() {
-                "UTF8" | "UNICODE" => "UTF8".to_string(),
-                // Bytes as they are, which must be UTF-8 to be stored: what clients without a locale ask for.
-                "SQLASCII" => "SQL_ASCII".to_string(),
-                _ => return Err(bad()),
-            }
-        }
+        Kind::Encoding => match Encoding::named(value) {
+            Ok(encoding) => encoding.name().to_string(),
+            Err(e) => return Err(bad().with_detail(e.message.clone())),
+        },
         Kind::Freshness => match parse_freshness(value).ok_or_else(bad)? {
             Freshness::Strong => "strong".to_string(),
             Freshness::Bounded(by) => format!("bounded({})", show_ms(by.as_millis() as i64)),
             Freshness::Any => "any".to_string(),
         },
         Kind::Isolation => isolation_name(parse_isolation(value).ok_or_else(bad)?).to_string(),
-        Kind::DateStyle => {
-            let mut order = old.rsplit(", ").next().unwrap_or("MDY").to_string();
-            for word in value.split(',').map(str::trim).filter(|w| !w.is_empty()) {
-                match word.to_ascii_uppercase().as_str() {
-                    "ISO" => {}
-                    "DEFAULT" => order = "MDY".to_string(),
-                    "MDY" | "US" | "NONEURO" | "NONEUROPEAN" => order = "MDY".to_string(),
-                    "DMY" | "EURO" | "EUROPEAN" => order = "DMY".to_string(),
-                    "YMD" => order = "YMD".to_string(),
-                    other @ ("SQL" | "POSTGRES" | "GERMAN") => {
-                        return Err(Error::unsupported(format!("DateStyle {other}")));
-                    }
-                    _ => return Err(bad()),
-                }
-            }
-            format!("ISO, {order}")
-        }
+        Kind::DateStyle => date_style(old, value).ok_or_else(bad)?,
         Kind::TimeZone => match value.to_ascii_lowercase().as_str() {
             "local" | "default" => "UTC".to_string(),
             _ => TimeZone::parse(value)?.name().to_string(),
         },
     })
+}
+
+/// `DateStyle` after a list of words; the half that they do not name stays. `None`: unknown or conflicting words.
+fn date_style(old: &str, value: &str) -> Option<String> {
+    let (mut style, mut order, mut rest) = (None, None, old.split_once(", ")?);
+    for word in split_path(value) {
+        let (half, new) = match word.to_ascii_lowercase().as_str() {
+            "iso" => (&mut style, "ISO"),
+            "sql" => (&mut style, "SQL"),
+            "postgres" | "postgresql" => (&mut style, "Postgres"),
+            "german" => {
+                rest.1 = "DMY";
+                (&mut style, "German")
+            }
+            "mdy" | "us" | "noneuro" | "noneuropean" => (&mut order, "MDY"),
+            "dmy" | "euro" | "european" => (&mut order, "DMY"),
+            "ymd" => (&mut order, "YMD"),
+            "default" => {
+                rest = ("ISO", "MDY");
+                continue;
+            }
+            _ => return None,
+        };
+        if *half.get_or_insert(new) != new {
+            return None;
+        }
+    }
+    Some(format!("{}, {}", style.unwrap_or(rest.0), order.unwrap_or(rest.1)))
 }
 
 /// Splits `"$user", public` into names.
@@ -579,6 +588,13 @@ impl Settings {
         let eval = isochrone_types::Settings {
             // Parsed before it was stored.
             time_zone: TimeZone::parse(&get("TimeZone")).unwrap_or_else(|_| TimeZone::utc()),
+            client_encoding: Encoding::named(&get("client_encoding")).unwrap_or_default(),
+            date_style: match get("DateStyle").split(", ").next() {
+                Some("SQL") => DateStyle::Sql,
+                Some("Postgres") => DateStyle::Postgres,
+                Some("German") => DateStyle::German,
+                _ => DateStyle::Iso,
+            },
             date_order: match get("DateStyle").rsplit(", ").next() {
                 Some("DMY") => DateOrder::Dmy,
                 Some("YMD") => DateOrder::Ymd,
@@ -733,8 +749,8 @@ mod tests {
         for (name, value, code) in [
             ("nonsense", "1", "42704"),
             ("server_version", "1", "55P02"),
-            ("client_encoding", "latin1", "22023"),
-            ("DateStyle", "german", "0A000"),
+            ("client_encoding", "latin99", "22023"),
+            ("DateStyle", "german, iso", "22023"),
             ("jit", "maybe", "22023"),
             ("extra_float_digits", "99", "22023"),
             ("standard_conforming_strings", "off", "22023"),

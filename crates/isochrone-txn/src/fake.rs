@@ -511,6 +511,12 @@ impl KvTxn for FakeTxn {
         }
     }
 
+    fn resume_statement(&mut self, read_ts: Timestamp, _: Timestamp) {
+        if self.options.isolation == Isolation::ReadCommitted {
+            self.read_ts = read_ts;
+        }
+    }
+
     fn restart(&mut self, isolation: Isolation) {
         (self.buffer, self.points, self.spans) = Default::default();
         self.options.isolation = isolation;

@@ -220,6 +220,9 @@ pub trait KvTxn: Send {
     fn read_ts(&self) -> Timestamp;
     /// A statement begins: at READ COMMITTED the snapshot moves to now.
     fn begin_statement(&mut self);
+    /// An earlier statement, a cursor, goes on: at READ COMMITTED the snapshot is again what [`KvTxn::read_ts`] and
+    /// [`KvTxn::uncertain_to`] said when it paused. [`KvTxn::begin_statement`] must follow when it pauses again.
+    fn resume_statement(&mut self, read_ts: Timestamp, uncertain_to: Timestamp);
     /// Forgets all reads, writes and savepoints, and takes a new snapshot at this level. Row locks stay. Only for transactions
     /// at [`Snapshot::Now`] that have not staged, and of which no client has seen anything.
     fn restart(&mut self, isolation: Isolation);
@@ -268,7 +271,8 @@ pub trait KvTxn: Send {
     fn buffered_bytes(&self) -> usize;
     /// Marks the buffer.
     fn savepoint(&mut self) -> Savepoint;
-    /// Drops writes since the mark. Reads stay in the read set.
+    /// Drops writes since the mark. Reads stay in the read set. A read or lock that ended with a conflict or a deadlock counts
+    /// as abandoned: the transaction goes on at its snapshot, and COMMIT validates as always.
     fn rollback_to(&mut self, savepoint: Savepoint);
     /// Reads do not see what was written since the mark, until [`KvTxn::show`] or the next write: what a subquery of the
     /// statement that writes must read.

@@ -75,6 +75,8 @@ pub(crate) struct Txn {
     /// Asked for (X3), and the strongest mode granted.
     pub(crate) locks: BTreeMap<Key, Option<LockMode>>,
     failed: Option<Error>,
+    /// `failed` is the conflict of a read or a lock, which a rollback to a savepoint undoes.
+    read_conflicted: bool,
     /// The first read waits until the clock shows this ([`Snapshot::Settled`]).
     not_before: Option<Timestamp>,
     /// Its writes, if they went ahead of the commit.
@@ -141,6 +143,7 @@ impl Txn {
             ahead: ReadAhead::default(),
             locks: BTreeMap::new(),
             failed,
+            read_conflicted: false,
             not_before,
         }
     }
@@ -208,6 +211,7 @@ impl Txn {
             Error::ReadOnly | Error::TooLarge(_) | Error::LockTimeout(_) | Error::OutOfMemory(_)
         );
         if !harmless && self.failed.is_none() {
+            self.read_conflicted = matches!(error, Error::Serialization(_) | Error::Deadlock);
             self.failed = Some(error.clone());
         }
         error
@@ -490,6 +494,12 @@ impl KvTxn for Txn {
         }
     }
 
+    fn resume_statement(&mut self, read_ts: Timestamp, uncertain_to: Timestamp) {
+        if !self.above_read_committed() {
+            (self.read_ts, self.statement_ts, self.uncertain_to) = (read_ts, read_ts, uncertain_to);
+        }
+    }
+
     fn restart(&mut self, isolation: Isolation) {
         (self.buffer, self.reads, self.ahead) = Default::default();
         self.options.isolation = isolation;
@@ -596,6 +606,10 @@ impl KvTxn for Txn {
 
     fn rollback_to(&mut self, savepoint: Savepoint) {
         self.fold_abandoned();
+        // X2 holds: the snapshot moves only after its validation has succeeded.
+        if std::mem::take(&mut self.read_conflicted) {
+            self.failed = None;
+        }
         self.buffer.rollback_to(savepoint);
     }
 

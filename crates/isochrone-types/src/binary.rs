@@ -11,7 +11,7 @@ use crate::datetime::{
 use crate::datum::{DATE_INFINITY, DATE_NEG_INFINITY};
 use crate::error::{Error, Result, SqlState};
 use crate::numeric::{self, SCALE_MAX};
-use crate::text::{checked_text, parse_text};
+use crate::text::parse_text;
 use crate::work::reserve;
 use crate::{CastContext, Datum, Interval, Numeric, Settings, Type};
 
@@ -27,22 +27,10 @@ fn fixed<const N: usize>(ty: &Type, bytes: &[u8]) -> Result<[u8; N]> {
     bytes.try_into().map_err(|_| bad(ty))
 }
 
-fn utf8(bytes: &[u8]) -> Result<&str> {
-    let s = std::str::from_utf8(bytes).map_err(|e| {
-        let at = e.valid_up_to();
-        let hex: Vec<String> =
-            bytes[at..].iter().take(e.error_len().unwrap_or(1)).map(|b| format!("0x{b:02x}")).collect();
-        Error::new(
-            SqlState::CHARACTER_NOT_IN_REPERTOIRE,
-            format!("invalid byte sequence for encoding \"UTF8\": {}", hex.join(" ")),
-        )
-    })?;
-    checked_text(s)
-}
-
 /// Reads a value from its binary form. 22P03 when the bytes are none of the type. A modifier is applied as on
 /// assignment.
 pub fn parse_binary(ty: &Type, bytes: &[u8], settings: &Settings) -> Result<Datum> {
+    let decode = |bytes| settings.client_encoding.decode(bytes);
     Ok(match *ty {
         Type::Int4 => Datum::Int4(i32::from_be_bytes(fixed(ty, bytes)?)),
         Type::Int8 => Datum::Int8(i64::from_be_bytes(fixed(ty, bytes)?)),
@@ -50,9 +38,9 @@ pub fn parse_binary(ty: &Type, bytes: &[u8], settings: &Settings) -> Result<Datu
         Type::Bool => Datum::Bool(fixed::<1>(ty, bytes)?[0] != 0),
         Type::Float4 => Datum::Float4(f32::from_be_bytes(fixed(ty, bytes)?)),
         Type::Float8 => Datum::Float8(f64::from_be_bytes(fixed(ty, bytes)?)),
-        Type::Text | Type::Unknown => Datum::Text(utf8(bytes)?.into()),
-        Type::Varchar(_) | Type::Char(_) => cast::fit_string(utf8(bytes)?, ty, CastContext::Assignment)?,
-        Type::Name => Datum::text(cast::truncate_name(utf8(bytes)?)),
+        Type::Text | Type::Unknown => Datum::text(decode(bytes)?),
+        Type::Varchar(_) | Type::Char(_) => cast::fit_string(&decode(bytes)?, ty, CastContext::Assignment)?,
+        Type::Name => Datum::text(cast::truncate_name(&decode(bytes)?)),
         Type::InternalChar => {
             let [b] = fixed::<1>(ty, bytes)?;
             Datum::text(if b == 0 { String::new() } else { (b as char).to_string() })
@@ -95,9 +83,9 @@ pub fn parse_binary(ty: &Type, bytes: &[u8], settings: &Settings) -> Result<Datu
         Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole => {
             Datum::Oid(u32::from_be_bytes(fixed(ty, bytes)?))
         }
-        Type::Json | Type::Citext | Type::Enum(_) => parse_text(ty, utf8(bytes)?, settings)?,
+        Type::Json | Type::Citext | Type::Enum(_) => parse_text(ty, &decode(bytes)?, settings)?,
         Type::Jsonb => {
-            parse_text(ty, utf8(bytes.strip_prefix(&[JSONB_VERSION]).ok_or_else(|| bad(ty))?)?, settings)?
+            parse_text(ty, &decode(bytes.strip_prefix(&[JSONB_VERSION]).ok_or_else(|| bad(ty))?)?, settings)?
         }
         Type::Record => return Err(Error::unsupported("input of anonymous composite types")),
         Type::Timetz(p) => {
@@ -241,6 +229,7 @@ fn write_numeric(v: &Numeric, out: &mut Vec<u8>) {
 /// Appends the binary form of a value, without a length in front; nothing for NULL. A large one may end half written,
 /// with 57014, 53200 or 54000.
 pub fn write_binary(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec<u8>) -> Result<()> {
+    let from = out.len();
     match datum {
         Datum::Null => {}
         Datum::Bool(b) => out.push(*b as u8),
@@ -254,17 +243,22 @@ pub fn write_binary(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec
             out.push(s.chars().next().map_or(0, |c| c as u32 as u8))
         }
         Datum::Text(s) | Datum::Bpchar(s) | Datum::Citext(s) | Datum::Json(s) => {
-            out.extend_from_slice(s.as_bytes())
+            out.extend_from_slice(s.as_bytes());
+            settings.client_encoding.encode_tail(out, from)?;
         }
         Datum::Jsonb(s) => {
             out.push(JSONB_VERSION);
             out.extend_from_slice(s.as_bytes());
+            settings.client_encoding.encode_tail(out, from)?;
         }
         Datum::Timetz(t, east) => out.extend(t.to_be_bytes().into_iter().chain((-east).to_be_bytes())),
         Datum::Inet(v) => out.extend(
             [if v.width == 32 { 2 } else { 3 }, v.prefix, v.cidr.into(), v.width / 8].iter().chain(v.bytes()),
         ),
-        Datum::Enum(ty, order) => settings.catalog.write_label(*ty, *order, out)?,
+        Datum::Enum(ty, order) => {
+            settings.catalog.write_label(*ty, *order, out)?;
+            settings.client_encoding.encode_tail(out, from)?;
+        }
         Datum::Record(r) => {
             out.extend_from_slice(&(r.values().len() as i32).to_be_bytes());
             for (value, (_, ty)) in r.values().iter().zip(r.fields().iter()) {

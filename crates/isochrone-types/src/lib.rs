@@ -22,6 +22,7 @@ pub mod cast;
 pub mod catalog;
 pub mod datetime;
 pub mod datum;
+pub mod encoding;
 pub mod error;
 pub mod fit;
 pub mod function;
@@ -43,10 +44,12 @@ pub use aggregate::{AggState, AggregateSpec};
 pub use array::Array;
 pub use cast::{CastContext, CastKind, can_cast, cast, cast_kind, common_type};
 pub use datum::{Datum, Interval, compare, hash, is_distinct};
+pub use encoding::Encoding;
 pub use error::{Error, Result, SqlState};
 pub use function::{ResolvedFunction, ScalarFn, Volatility, resolve_function, resolve_operator};
 pub use numeric::Numeric;
 pub use settings::{
-    ByteaOutput, DateOrder, EvalContext, Interrupt, IntervalStyle, SessionInfo, Settings, TimeZone, Turns,
+    ByteaOutput, DateOrder, DateStyle, EvalContext, Interrupt, IntervalStyle, SessionInfo, Settings,
+    TimeZone, Turns,
 };
 pub use types::{Category, IntervalFields, IntervalModifier, Type};

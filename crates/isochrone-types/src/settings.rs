@@ -18,6 +18,20 @@ pub enum DateOrder {
     Ymd,
 }
 
+/// How dates and timestamps are printed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum DateStyle {
+    /// `2024-03-31 14:05:00+02`
+    #[default]
+    Iso,
+    /// `03/31/2024 14:05:00 CEST`
+    Sql,
+    /// `Sun Mar 31 14:05:00 2024 CEST`
+    Postgres,
+    /// `31.03.2024 14:05:00 CEST`
+    German,
+}
+
 /// How bytea values are printed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ByteaOutput {
@@ -128,11 +142,15 @@ impl std::fmt::Debug for Interrupt {
     }
 }
 
-/// The settings of a session that text input and output depend on. Dates are always printed in ISO style.
+/// The settings of a session that text input and output depend on.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// `TimeZone`
     pub time_zone: TimeZone,
+    /// `client_encoding`. Binary forms hold their text in it; text forms are UTF-8 until they are sent.
+    pub client_encoding: crate::Encoding,
+    /// The first half of `DateStyle`
+    pub date_style: DateStyle,
     /// The second half of `DateStyle`
     pub date_order: DateOrder,
     /// `extra_float_digits`: above 0 the shortest exact form is printed; 0 or less rounds to fewer digits
@@ -156,6 +174,8 @@ impl Default for Settings {
     fn default() -> Settings {
         Settings {
             time_zone: TimeZone::utc(),
+            client_encoding: crate::Encoding::UTF8,
+            date_style: DateStyle::Iso,
             date_order: DateOrder::Mdy,
             extra_float_digits: 1,
             bytea_output: ByteaOutput::Hex,

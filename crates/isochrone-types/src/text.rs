@@ -333,10 +333,10 @@ pub fn write_text(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec<u
                 if hex { write_hex(piece, out) } else { write_escape(piece, out) }
             }
         }
-        Datum::Date(d) => format::write_date(*d, out),
+        Datum::Date(d) => format::write_date(*d, settings, out),
         Datum::Time(t) => format::write_time(*t, out),
-        Datum::Timestamp(t) => format::write_timestamp(*t, out),
-        Datum::Timestamptz(t) => format::write_timestamptz(*t, &settings.time_zone, out),
+        Datum::Timestamp(t) => format::write_timestamp(*t, settings, out),
+        Datum::Timestamptz(t) => format::write_timestamptz(*t, settings, out),
         Datum::Interval(v) => format::write_interval(v, settings, out),
         Datum::Uuid(u) => write_uuid(u, out),
         Datum::Oid(v) if ty.is_reg() => out.extend_from_slice(settings.catalog.name(*ty, *v).as_bytes()),

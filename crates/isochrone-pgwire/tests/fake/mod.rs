@@ -1,6 +1,7 @@
 //! A database that does what its statements say, and a client that speaks raw bytes, for tests and the benchmark.
 #![allow(dead_code, missing_docs, reason = "each test binary uses a part")]
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -9,7 +10,7 @@ use std::time::Duration;
 use isochrone_env::os::TokioTimer;
 use isochrone_pgwire::backend::ScriptSink;
 use isochrone_pgwire::{Backend, ClientInfo, Config, Error as ServerError, Server, Session};
-use isochrone_sql::face::{Notice, Outcome, OutputColumn, RowSink, TxnStatus};
+use isochrone_sql::face::{Formats, Notice, Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_types::settings::Settings;
 use isochrone_types::{Datum, Error, SqlState, Type};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -39,8 +40,11 @@ pub struct FakeSession {
     changes: Vec<(String, String)>,
     cancel: Arc<Notify>,
     copied: Vec<u8>,
+    statements: BTreeMap<String, FakeStatement>,
+    portals: BTreeMap<String, (FakePortal, Formats)>,
 }
 
+#[derive(Clone)]
 pub struct FakeStatement {
     text: String,
     parameters: Vec<Type>,
@@ -48,7 +52,7 @@ pub struct FakeStatement {
 }
 
 pub struct FakePortal {
-    text: String,
+    statement: FakeStatement,
     parameters: Vec<Datum>,
     next: i32,
 }
@@ -75,6 +79,8 @@ impl Backend for Fake {
             changes: Vec::new(),
             cancel: Arc::new(Notify::new()),
             copied: Vec::new(),
+            statements: BTreeMap::new(),
+            portals: BTreeMap::new(),
         })
     }
 }
@@ -97,7 +103,7 @@ fn statement(text: &str, oids: &[u32]) -> Result<FakeStatement, Error> {
             Some(parameters.iter().map(|t| column("p", *t)).collect())
         }
         "" | "begin" | "commit" | "copyin" | "copyout" | "notice" | "set" | "wait" | "gate" | "panic"
-        | "fail" | "failsync" | "deallocate" | "discard" | "last" => None,
+        | "fail" | "failsync" | "last" => None,
         _ => {
             let e = Error::syntax(format!("syntax error at or near \"{verb}\"")).with_position(1);
             return Err(e.with_detail(argument));
@@ -144,7 +150,7 @@ impl FakeSession {
         max: usize,
         sink: &mut dyn RowSink,
     ) -> Result<Outcome, Error> {
-        let (verb, argument) = words(&portal.text);
+        let (verb, argument) = words(&portal.statement.text);
         if self.status == TxnStatus::Failed && verb != "commit" {
             let text = "current transaction is aborted, commands ignored until end of transaction block";
             return Err(Error::new(SqlState::IN_FAILED_SQL_TRANSACTION, text));
@@ -208,7 +214,7 @@ impl FakeSession {
                 self.status = TxnStatus::Idle;
                 if failed { "ROLLBACK" } else { "COMMIT" }.to_owned()
             }
-            "copyin" => return Ok(Outcome::CopyIn { columns: 2 }),
+            "copyin" => return Ok(Outcome::CopyIn { columns: 2, binary: false }),
             "copyout" => {
                 sink.copy_out(1)?;
                 for i in 0..number {
@@ -242,12 +248,6 @@ impl FakeSession {
                 sink.ready().await?;
                 return Err(Error::division_by_zero().with_hint("do not"));
             }
-            "deallocate" if argument != "all" => {
-                let text = format!("prepared statement \"{argument}\" does not exist");
-                return Err(Error::new(SqlState::INVALID_SQL_STATEMENT_NAME, text));
-            }
-            "deallocate" => "DEALLOCATE ALL".to_owned(),
-            "discard" => "DISCARD ALL".to_owned(),
             "failsync" => {
                 self.changes.push(("failsync".to_owned(), String::new()));
                 "FAILSYNC".to_owned()
@@ -291,14 +291,14 @@ impl Session for FakeSession {
     async fn parse(&mut self, text: &str, oids: &[u32]) -> Result<FakeStatement, Error> {
         statement(text, oids)
     }
-    fn parameter_types(statement: &FakeStatement) -> Vec<Type> {
-        statement.parameters.clone()
+    fn parameter_types(statement: &FakeStatement) -> &[Type] {
+        &statement.parameters
     }
     fn columns(statement: &FakeStatement) -> Option<&[OutputColumn]> {
         statement.columns.as_deref()
     }
     async fn bind(&mut self, statement: &FakeStatement, parameters: Vec<Datum>) -> Result<FakePortal, Error> {
-        Ok(FakePortal { text: statement.text.clone(), parameters, next: 0 })
+        Ok(FakePortal { statement: statement.clone(), parameters, next: 0 })
     }
     async fn execute(
         &mut self,
@@ -307,12 +307,60 @@ impl Session for FakeSession {
         last: bool,
         sink: &mut dyn RowSink,
     ) -> Result<Outcome, Error> {
-        if portal.text == "last" {
+        if portal.statement.text == "last" {
             return Ok(Outcome::Complete(format!("LAST {last}")));
         }
         self.run(portal, rows_max, sink).await
     }
+    fn name_statement(&mut self, name: &str, statement: FakeStatement) -> Result<(), Error> {
+        if self.statements.contains_key(name) {
+            let text = format!("prepared statement \"{name}\" already exists");
+            return Err(Error::new(SqlState::DUPLICATE_PREPARED_STATEMENT, text));
+        }
+        self.statements.insert(name.to_owned(), statement);
+        Ok(())
+    }
+    fn statement(&self, name: &str, _runs: bool) -> Result<FakeStatement, Error> {
+        let text = format!("prepared statement \"{name}\" does not exist");
+        self.statements.get(name).cloned().ok_or(Error::new(SqlState::INVALID_SQL_STATEMENT_NAME, text))
+    }
+    fn close_statement(&mut self, name: &str) {
+        self.statements.remove(name);
+    }
+    fn statement_of(portal: &FakePortal) -> FakeStatement {
+        portal.statement.clone()
+    }
+    fn name_portal(&mut self, name: &str, portal: FakePortal, formats: Formats) -> Result<(), Error> {
+        if self.portals.contains_key(name) {
+            return Err(Error::new(SqlState::DUPLICATE_CURSOR, format!("portal \"{name}\" already exists")));
+        }
+        self.portals.insert(name.to_owned(), (portal, formats));
+        Ok(())
+    }
+    fn portal(&self, name: &str) -> Result<(FakeStatement, Formats), Error> {
+        let found =
+            self.portals.get(name).map(|(portal, formats)| (portal.statement.clone(), formats.clone()));
+        found.ok_or(Error::new(SqlState::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist")))
+    }
+    fn close_portal(&mut self, name: &str) {
+        self.portals.remove(name);
+    }
+    async fn execute_named(
+        &mut self,
+        name: &str,
+        rows_max: usize,
+        last: bool,
+        sink: &mut dyn RowSink,
+    ) -> Result<Outcome, Error> {
+        let (name, mut named) = self.portals.remove_entry(name).expect("it was looked up");
+        let outcome = self.execute(&mut named.0, rows_max, last, sink).await;
+        self.portals.insert(name, named);
+        outcome
+    }
     async fn sync(&mut self) -> Result<(), Error> {
+        if self.status == TxnStatus::Idle {
+            self.portals.clear();
+        }
         if self.changes.first().is_some_and(|c| c.0 == "failsync") {
             self.changes.clear();
             return Err(Error::new(SqlState::SERIALIZATION_FAILURE, "could not serialize access"));
@@ -337,7 +385,7 @@ impl Session for FakeSession {
         if let Some(columns) = &statement.columns {
             sink.columns(columns)?;
         }
-        let mut portal = FakePortal { text: statement.text, parameters: Vec::new(), next: 0 };
+        let mut portal = FakePortal { statement, parameters: Vec::new(), next: 0 };
         self.run(&mut portal, 0, sink).await
     }
     async fn copy_data(&mut self, data: &[u8]) -> Result<(), Error> {

@@ -280,6 +280,10 @@ impl Database {
                 self.let_go(id);
                 Ok(Answer::Done)
             }
+            Message::Notified { at } => {
+                self.notifier.wake(at);
+                Ok(Answer::Done)
+            }
             Message::Sequence { oid, epoch, base } => {
                 self.sequences().know(oid, base, epoch);
                 Ok(Answer::Done)

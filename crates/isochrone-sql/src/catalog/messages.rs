@@ -4,6 +4,7 @@
 //!                                               2 Publish  id, version of the catalog
 //!                                               3 Release  id
 //!                                               4 Sequence oid, epoch, base
+//!                                               5 Notified commit timestamp (cluster version 2)
 //!     answer    version, kind                  1 Frozen   2 Waiting   3 Lost   4 Done
 //!
 //! First byte: the version of the encoding ([`VERSION`]). Varints and length-checked fields of
@@ -45,6 +46,11 @@ pub enum Message {
     Release {
         /// Who froze.
         id: TxnId,
+    },
+    /// Notifications were committed: who has listeners reads the queue.
+    Notified {
+        /// The commit timestamp.
+        at: Timestamp,
     },
     /// A sequence was set: values of epochs before this one are not given out any more.
     Sequence {
@@ -107,6 +113,10 @@ impl Message {
                 out.push(3);
                 put_txn(&mut out, *id);
             }
+            Message::Notified { at } => {
+                out.push(5);
+                put_ts(&mut out, *at);
+            }
             Message::Sequence { oid, epoch, base } => {
                 out.push(4);
                 put_u64(&mut out, u64::from(*oid));
@@ -136,6 +146,7 @@ impl Message {
                 let base = r.take(16)?[..].try_into().map_err(|_| DecodeError::Invalid("base"))?;
                 Message::Sequence { oid, epoch, base: i128::from_be_bytes(base) }
             }
+            5 => Message::Notified { at: r.ts()? },
             _ => return Err(DecodeError::Invalid("kind of message")),
         };
         r.finish()?;
@@ -194,6 +205,7 @@ mod tests {
             },
             Message::Publish { id, version: 300 },
             Message::Release { id },
+            Message::Notified { at: Timestamp(99) },
             Message::Sequence { oid: 16_400, epoch: 3, base: i128::MIN },
         ]
     }
@@ -218,7 +230,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn garbage_is_refused_without_panic(b: Vec<u8>, which in 0usize..4, at: usize, to: u8) {
+        fn garbage_is_refused_without_panic(b: Vec<u8>, which in 0usize..5, at: usize, to: u8) {
             let _ = Answer::decode(b.clone().into());
             let _ = Message::decode(b.into());
             let mut m = all()[which].encode().to_vec();

@@ -83,6 +83,10 @@ impl CatalogView for SessionView {
         Some(&self.names)
     }
 
+    fn session(&self) -> Option<&SessionShared> {
+        Some(&self.shared)
+    }
+
     fn settings(&self) -> Vec<(String, String)> {
         self.shared.settings()
     }

@@ -236,14 +236,6 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             )
         }
         ("shobj_description", 2) => constant(vec![Oid, Name], Text, Datum::Null),
-        ("pg_encoding_to_char", 1) => found(
-            vec![Int4],
-            Name,
-            true,
-            false,
-            Arc::new(|a, _| Ok(Datum::text(if a[0].as_i64() == Some(6) { "UTF8" } else { "" }))),
-        ),
-        ("pg_char_to_encoding", 1) => constant(vec![Name], Int4, Datum::Int4(6)),
         ("pg_client_encoding", 0) => {
             let shared = shared.clone();
             let call = Arc::new(move |_: &[Datum], _: &EvalContext| {
@@ -342,6 +334,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
         }
         ("row_security_active", 1) => constant(vec![Oid], Bool, Datum::Bool(false)),
         _ => super::definitions::find(name, n, names, shared)
+            .or_else(|| super::session::find(name, n, names, shared))
             .or_else(|| super::standard::find(name, n, names))
             .or_else(|| super::privileges::find(name, args, names, shared)),
     }

@@ -25,6 +25,7 @@ pub mod opclass;
 mod privileges;
 mod relations;
 pub mod sequence;
+mod session;
 mod standard;
 pub(crate) mod tables;
 pub(crate) mod types;
@@ -71,6 +72,7 @@ impl Characteristics {
 pub struct SessionShared {
     /// `pg_backend_pid()`.
     pub pid: i32,
+    pub(crate) objects: crate::session::Objects,
     settings: Mutex<Settings>,
     /// Generation of `settings`.
     generation: AtomicU64,
@@ -86,6 +88,7 @@ impl SessionShared {
     pub fn new(pid: i32, settings: &Settings) -> SessionShared {
         SessionShared {
             pid,
+            objects: Default::default(),
             settings: Mutex::new(settings.clone()),
             generation: AtomicU64::new(settings.generation()),
             changes: Mutex::default(),

@@ -16,7 +16,7 @@ use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use isochrone_base::memory::{Account, Budget};
@@ -142,9 +142,27 @@ pub struct SessionEntry {
     pub memory: usize,
     /// How to break off its statement.
     pub cancel: Arc<CancelHandle>,
+    /// The COPY that it runs.
+    pub copy: Option<Arc<CopyProgress>>,
+}
+
+/// How far a COPY is: a row of `pg_stat_progress_copy`.
+#[derive(Default, Debug)]
+pub struct CopyProgress {
+    /// FROM rather than TO.
+    pub from: bool,
+    /// Oid of the table; 0 for a query.
+    pub table: u32,
+    /// Bytes received or sent.
+    pub bytes: AtomicU64,
+    /// Rows copied.
+    pub rows: AtomicU64,
+    /// Rows that WHERE left out.
+    pub excluded: AtomicU64,
 }
 
 struct Shown {
+    copy: Weak<CopyProgress>,
     application: String,
     client: Option<SocketAddr>,
     state: State,
@@ -187,6 +205,7 @@ impl Activity {
     ) -> Arc<Activity> {
         let now = since_2000(&*clock);
         let shown = Shown {
+            copy: Weak::new(),
             application: String::new(),
             client: None,
             state: State::Idle,
@@ -239,6 +258,13 @@ impl Activity {
     /// Where the client is.
     pub fn set_client(&self, client: SocketAddr) {
         self.shown().client = Some(client);
+    }
+
+    /// A COPY begins. Others see it for as long as the result lives.
+    pub fn begins_copy(&self, from: bool, table: u32) -> Arc<CopyProgress> {
+        let progress = Arc::new(CopyProgress { from, table, ..CopyProgress::default() });
+        self.shown().copy = Arc::downgrade(&progress);
+        progress
     }
 
     /// A statement begins.
@@ -341,6 +367,7 @@ impl Activity {
             processor: Duration::from_nanos(ran + running),
             memory: self.memory.load(Relaxed),
             cancel: self.cancel.clone(),
+            copy: shown.copy.upgrade(),
         }
     }
 }

@@ -6,13 +6,16 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::memory::Account;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 
+use super::activity::CopyProgress;
 use super::engine::Planned;
 use super::utility::{Copy, CopySource};
 use super::{Session, cursor};
+use crate::bind::formula::{Formula, Yields};
 use crate::copy::{CopyReader, Fields, check_count, check_header};
 use crate::ddl::{Loader, Target};
 use crate::descriptor::{ColumnDescriptor, Generated, TableDescriptor, quoted};
@@ -43,6 +46,9 @@ pub struct CopyIn {
     fields: Fields,
     header: Option<bool>,
     way: Way,
+    /// WHERE.
+    filter: Option<Formula>,
+    progress: Arc<CopyProgress>,
     rows: u64,
     last: bool,
     /// Pays for long lines.
@@ -55,6 +61,7 @@ impl CopyIn {
         let line = self.reader.waiting() + data.len();
         self.memory.set(if line >= LONG_LINE_BYTES { 2 * line } else { 0 })?;
         self.reader.feed(data);
+        self.progress.bytes.fetch_add(data.len() as u64, Relaxed);
         Ok(())
     }
 }
@@ -116,6 +123,18 @@ impl Session {
         let fill = self.fill(&table, &columns).await?;
         let settings = self.settings.eval().clone();
         let view = self.view();
+        let options = copy.options.resolve(&names, &settings)?;
+        let filter = copy
+            .filter
+            .as_ref()
+            .map(|text| Formula::new(&*view, &settings, &table, text, Yields::Condition))
+            .transpose()?;
+        let is_known = |at: &usize| columns.contains(at) || table.columns[*at].default.is_none();
+        if filter.as_ref().is_some_and(|f| !f.draws.is_empty() || !f.reads().iter().all(is_known)) {
+            return Err(Error::unsupported(
+                "COPY FROM .. WHERE over defaults, generated columns or sequences",
+            ));
+        }
         let ddl = &mut self.transaction().ddl;
         // Checks of foreign keys would not see rows that are written in bulk.
         let fresh =
@@ -145,9 +164,11 @@ impl Session {
         };
         let n = columns.len();
         self.copy = Some(Box::new(CopyIn {
+            progress: self.activity.begins_copy(true, table.oid),
+            filter,
             table,
             columns,
-            reader: CopyReader::new(copy.options.clone()),
+            reader: CopyReader::new(options),
             fields: Fields::default(),
             header: copy.options.header.then_some(copy.options.header_match),
             way,
@@ -155,7 +176,7 @@ impl Session {
             last,
             memory: self.activity.account(),
         }));
-        Ok(Outcome::CopyIn { columns: n })
+        Ok(Outcome::CopyIn { columns: n, binary: copy.options.binary })
     }
 
     /// What to put into the columns that the data lacks; `None`: only an INSERT can say.
@@ -301,6 +322,13 @@ impl Session {
             let mut values = Vec::with_capacity(copy.columns.len());
             for (i, at) in copy.columns.iter().enumerate() {
                 let column = &copy.table.columns[*at];
+                if copy.reader.is_binary() {
+                    let value = fields
+                        .bytes(i)
+                        .map(|b| isochrone_types::binary::parse_binary(&column.ty, b, &settings));
+                    values.push(value.transpose().map_err(|e| at_line(e, copy, 0))?.unwrap_or_default());
+                    continue;
+                }
                 let value = match fields.get(i).map_err(|e| at_line(e, copy, 0))? {
                     None => Datum::Null,
                     Some(text) => {
@@ -317,11 +345,31 @@ impl Session {
                 };
                 values.push(value);
             }
+            if !self.passes_filter(copy, &values)? {
+                copy.progress.excluded.fetch_add(1, Relaxed);
+                continue;
+            }
             self.take_row(copy, values).await?;
             copy.rows += 1;
+            copy.progress.rows.store(copy.rows, Relaxed);
         }
         copy.fields = fields;
         Ok(())
+    }
+
+    fn passes_filter(&self, copy: &CopyIn, values: &[Datum]) -> Result<bool, Error> {
+        let Some(filter) = &copy.filter else { return Ok(true) };
+        let mut row = vec![Datum::Null; copy.table.columns.len()];
+        copy.columns.iter().zip(values).for_each(|(at, value)| row[*at] = value.clone());
+        let db = &self.db;
+        let context = EvalContext {
+            settings: self.settings.eval(),
+            session: &self.info,
+            statement_time: db.now(),
+            clock: &|| db.now(),
+            random: &|| db.env().random.next_u64(),
+        };
+        Ok(filter.eval(&row, &context, &*self.sequences)?.is_true())
     }
 
     async fn take_row(&mut self, copy: &mut CopyIn, values: Vec<Datum>) -> Result<(), Error> {

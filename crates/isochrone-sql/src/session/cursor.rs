@@ -1,35 +1,460 @@
-//! SQL cursors: DECLARE, FETCH, MOVE, CLOSE. Forward only.
+//! Cursors: portals with a name, made by DECLARE or by the protocol's Bind. FETCH, MOVE and Execute move either kind.
 //!
-//! A cursor is a portal with a name. One WITH HOLD keeps its rows, all of them, in memory when its transaction
-//! commits, and is bounded by [`HELD_ROWS_MAX`] and by the memory that a statement may hold.
+//!     row 1 .. dropped | window: kept in memory | not computed yet
+//!                           ^ position
+//!
+//! Invariants
+//!   CU1  A cursor reads the state in which its query began: neither later writes of its own transaction, nor at READ
+//!        COMMITTED later commits of others.
+//!   CU2  A row is computed once. A cursor moves backward only within its window: all rows with SCROLL, none with NO
+//!        SCROLL, else about the last [`WINDOW_BYTES`]. Beyond it: 55000.
+//!   CU3  A cursor ends with its transaction or savepoint. One WITH HOLD computes its remaining rows at COMMIT and stays.
+//!
+//! Failure: windows are charged to the session's memory (53200). A cursor whose query has failed cannot be moved (55000).
 
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use isochrone_base::Timestamp;
 use isochrone_base::memory::Account;
+use isochrone_txn::kv::{BoxFuture, Savepoint};
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::portal::{Portal, PortalState};
-use super::utility::Fetch;
-use super::{NAMED_MAX, Session};
+use super::utility::{CursorOptions, Fetch};
+use super::{NAMED_MAX, Prepared, Session};
 use crate::exec::ROW_BYTES;
-use crate::face::{OutputColumn, RowSink, TxnStatus};
-use isochrone_txn::kv::BoxFuture;
+use crate::face::{Formats, Outcome, RowSink};
+use crate::pg_catalog::SessionShared;
 
-/// Rows a held cursor may have; more are refused with 54000.
-pub const HELD_ROWS_MAX: usize = 1_000_000;
+/// Bind fails with 54000 in a session that has so many cursors.
+pub const PORTALS_MAX: usize = 1_024;
+/// See CU2.
+const WINDOW_BYTES: usize = 256 << 10;
+/// Hiding the transaction's later writes costs a step for each, so a cursor reads one row ahead for so many of them.
+const WRITES_PER_ROW_AHEAD: usize = 64;
+
+/// A row of `pg_cursors`.
+pub(crate) struct CursorEntry {
+    pub name: String,
+    pub source: Arc<str>,
+    pub options: CursorOptions,
+    /// In microseconds since 2000.
+    pub created: i64,
+}
 
 /// See the file's head.
 pub(super) struct Cursor {
     portal: Portal,
-    hold: bool,
-    /// Which of the session's, counted as they are declared.
+    options: CursorOptions,
+    formats: Formats,
+    /// Which of the session's, counted as they are made.
     number: u64,
-    /// Rows that it holds.
-    _memory: Option<Account>,
+    /// CU1: its place among the transaction's writes, its snapshot, and the end of its uncertainty window.
+    snapshot: Option<(Savepoint, Timestamp, Timestamp)>,
+    window: Window,
+    /// The current row: 0 is before the first, and one more than there are is behind the last.
+    position: i64,
+    /// The command tag, once all rows are computed.
+    tag: Option<String>,
+    failed: bool,
+    /// It has outlived its transaction.
+    held: bool,
+    shared: Arc<SessionShared>,
+    /// Pays for its name, text and parameters.
+    memory: Account,
 }
 
-impl Cursor {
-    /// Does it stay when its transaction ends?
-    pub fn outlives(&self) -> bool {
-        self.hold && matches!(self.portal.state, PortalState::Rows(..))
+impl Drop for Cursor {
+    fn drop(&mut self) {
+        self.shared.objects.cursors().remove(&self.number);
+    }
+}
+
+struct Window {
+    rows: VecDeque<Vec<Datum>>,
+    /// Rows in front of it.
+    dropped: i64,
+    /// Rows that the cursor has passed go while it holds more.
+    bytes_max: usize,
+    memory: Account,
+}
+
+fn row_bytes(row: &[Datum]) -> usize {
+    row.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES
+}
+
+impl Window {
+    /// The number of the last row computed.
+    fn end(&self) -> i64 {
+        self.dropped + self.rows.len() as i64
+    }
+
+    fn trim(&mut self, position: i64) {
+        while self.dropped < position
+            && self.memory.held() > self.bytes_max
+            && let Some(row) = self.rows.pop_front()
+        {
+            self.memory.shrink(row_bytes(&row));
+            self.dropped += 1;
+        }
+    }
+
+    /// Gives the rows of these numbers, which have been computed.
+    async fn give(&self, numbers: impl Iterator<Item = i64>, sink: &mut dyn RowSink) -> Result<(), Error> {
+        for number in numbers {
+            sink.row(&self.rows[usize::try_from(number - 1 - self.dropped).map_err(|_| forward_only())?])?;
+            sink.ready().await?;
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(())
+    }
+}
+
+fn unknown(kind: &str, name: &str) -> Error {
+    Error::new(SqlState::INVALID_CURSOR_NAME, format!("{kind} \"{name}\" does not exist"))
+}
+
+fn forward_only() -> Error {
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
+        .with_hint("Declare it with SCROLL option to enable backward scan.")
+}
+
+fn cannot_run(name: &str) -> Error {
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("portal \"{name}\" cannot be run"))
+}
+
+impl Session {
+    pub(super) async fn declare(
+        &mut self,
+        name: &str,
+        options: CursorOptions,
+        body: &str,
+        outer: &Portal,
+    ) -> Result<(), Error> {
+        if self.cursors.len() >= NAMED_MAX {
+            return Err(Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many cursors"));
+        }
+        let prepared = self.prepare_inner(body, "DECLARE", outer.parameter_types())?;
+        if prepared.plan.as_ref().is_none_or(|p| p.plan.writes.is_some()) {
+            return Err(Error::syntax("DECLARE CURSOR needs a query that changes nothing"));
+        }
+        if !self.in_block() && !options.hold {
+            return Err(Error::new(
+                SqlState::NO_ACTIVE_SQL_TRANSACTION,
+                "DECLARE CURSOR can only be used in transaction blocks",
+            ));
+        }
+        let portal = Portal { prepared, params: outer.params.clone(), state: PortalState::Start };
+        let mut cursor = self.new_cursor(name, portal, options, outer.prepared.text.clone())?;
+        Box::pin(self.open_query(&mut cursor.portal)).await?;
+        self.note_snapshot(&mut cursor);
+        self.cursors.insert(name.to_string(), cursor);
+        Ok(())
+    }
+
+    /// Keeps the result of [`Session::bind`] under a name. 42P03 for a name in use, 54000 past [`PORTALS_MAX`].
+    pub fn name_portal(&mut self, name: &str, portal: Portal, formats: Formats) -> Result<(), Error> {
+        if self.cursors.len() >= PORTALS_MAX {
+            let text = format!("too many portals: at most {PORTALS_MAX} are possible");
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, text));
+        }
+        let (options, source) =
+            (CursorOptions { scroll: Some(false), ..CursorOptions::default() }, portal.prepared.text.clone());
+        let mut cursor = self.new_cursor(name, portal, options, source)?;
+        cursor.formats = formats;
+        self.cursors.insert(name.to_string(), cursor);
+        Ok(())
+    }
+
+    fn new_cursor(
+        &mut self,
+        name: &str,
+        portal: Portal,
+        options: CursorOptions,
+        source: Arc<str>,
+    ) -> Result<Box<Cursor>, Error> {
+        if self.cursors.contains_key(name) {
+            return Err(Error::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
+        }
+        let mut memory = self.activity.account();
+        memory.grow(2 * name.len() + source.len() + row_bytes(&portal.params))?;
+        let bytes_max = options.scroll.map_or(WINDOW_BYTES, |scroll| if scroll { usize::MAX } else { 0 });
+        self.declared += 1;
+        let entry = CursorEntry { name: name.to_string(), source, options, created: self.db.now() };
+        self.shared.objects.cursors().insert(self.declared, entry);
+        Ok(Box::new(Cursor {
+            portal,
+            options,
+            formats: Formats::All(false),
+            number: self.declared,
+            snapshot: None,
+            window: Window { rows: VecDeque::new(), dropped: 0, bytes_max, memory: self.activity.account() },
+            position: 0,
+            tag: None,
+            failed: false,
+            held: false,
+            shared: self.shared.clone(),
+            memory,
+        }))
+    }
+
+    /// The statement of a cursor and the formats in which Execute gives its rows; 34000 when there is none.
+    pub fn portal(&self, name: &str) -> Result<(Arc<Prepared>, Formats), Error> {
+        match self.cursors.get(name) {
+            Some(cursor) => Ok((cursor.portal.prepared.clone(), cursor.formats.clone())),
+            None if self.status == crate::face::TxnStatus::Failed => Err(Session::in_failed_block()),
+            None => Err(unknown("portal", name)),
+        }
+    }
+
+    pub(super) fn is_binary_cursor(&self, name: &str) -> bool {
+        self.cursors.get(name).is_some_and(|c| c.options.binary)
+    }
+
+    fn take_cursor(&mut self, name: &str) -> Result<Box<Cursor>, Error> {
+        if self.cursors.get(name).is_some_and(|c| c.failed) {
+            return Err(cannot_run(name));
+        }
+        self.cursors.remove(name).ok_or_else(|| unknown("cursor", name))
+    }
+
+    /// The protocol's Execute.
+    pub(super) async fn run_cursor(
+        &mut self,
+        name: &str,
+        rows_max: usize,
+        last: bool,
+        sink: &mut dyn RowSink,
+    ) -> Result<Outcome, Error> {
+        self.check_failed(self.portal(name)?.0.statement.as_deref())?;
+        let mut cursor = self.take_cursor(name)?;
+        let result = if cursor.portal.prepared.plan.is_none() {
+            let fresh = matches!(cursor.portal.state, PortalState::Start);
+            let result = self.run_portal(&mut cursor.portal, rows_max, last, sink).await;
+            match &cursor.portal.state {
+                PortalState::Rows(rows, ..) if fresh => {
+                    cursor.memory.grow(rows.iter().map(|r| row_bytes(r)).sum())?
+                }
+                _ => {}
+            }
+            result
+        } else if matches!(cursor.portal.state, PortalState::Start) {
+            // The first run is a statement like any other, with its retries and its commit.
+            let mut sink = Filling { window: &mut cursor.window, wanted: i64::MAX, sink: Some(sink) };
+            let result = self.run_portal(&mut cursor.portal, rows_max, last, &mut sink).await;
+            self.note_outcome(&mut cursor, &result);
+            cursor.position = cursor.window.end() + i64::from(cursor.tag.is_some());
+            result
+        } else {
+            let count = i64::try_from(rows_max).ok().filter(|n| *n > 0).unwrap_or(i64::MAX);
+            let cancel = self.cancel.clone();
+            cancel.guard(self.advance(&mut cursor, count, Some(sink))).await.map(|rows| {
+                match cursor.tag.as_ref().and_then(|tag| tag.rsplit_once(' ')) {
+                    Some((verb, _)) if rows < count => Outcome::Complete(format!("{verb} {rows}")),
+                    _ => Outcome::Suspended,
+                }
+            })
+        };
+        self.cursors.insert(name.to_string(), cursor);
+        result
+    }
+
+    /// FETCH and MOVE; gives the number of rows.
+    pub(super) async fn fetch(
+        &mut self,
+        name: &str,
+        fetch: Fetch,
+        skip: bool,
+        sink: &mut dyn RowSink,
+    ) -> Result<i64, Error> {
+        if self.cursors.get(name).is_some_and(|c| c.portal.prepared.plan.is_none()) {
+            return Err(cannot_run(name));
+        }
+        let mut cursor = self.take_cursor(name)?;
+        let result = self.travel(&mut cursor, fetch, (!skip).then_some(sink)).await;
+        self.cursors.insert(name.to_string(), cursor);
+        result
+    }
+
+    async fn travel(
+        &mut self,
+        cursor: &mut Cursor,
+        fetch: Fetch,
+        sink: Option<&mut dyn RowSink>,
+    ) -> Result<i64, Error> {
+        let on_row = (1..=cursor.window.end()).contains(&cursor.position);
+        let distance = match fetch {
+            Fetch::Rows(0) | Fetch::Relative(0) if sink.is_none() || !on_row => return Ok(on_row.into()),
+            Fetch::Rows(count) if count != 0 => return self.advance(cursor, count, sink).await,
+            Fetch::Rows(distance) | Fetch::Relative(distance) => distance,
+            Fetch::Absolute(row) if row < 0 => self.advance(cursor, i64::MAX, None).await.map(|_| row)?,
+            Fetch::Absolute(0) if cursor.position == 0 => return Ok(0),
+            Fetch::Absolute(row) => row - cursor.position,
+        };
+        // To the row's neighbour, then onto it.
+        let step = if distance < 0 { -1 } else { 1 };
+        self.advance(cursor, distance - step, None).await?;
+        self.advance(cursor, step, sink).await
+    }
+
+    /// Moves over so many rows, backward if negative, and says how many there were.
+    async fn advance(
+        &mut self,
+        cursor: &mut Cursor,
+        count: i64,
+        mut sink: Option<&mut dyn RowSink>,
+    ) -> Result<i64, Error> {
+        let (from, to) = (cursor.position, cursor.position.saturating_add(count).max(0));
+        if count < 0 {
+            if cursor.options.scroll == Some(false) || to < cursor.window.dropped {
+                return Err(forward_only());
+            }
+            if let Some(sink) = sink {
+                cursor.window.give((to.max(1)..from).rev(), sink).await?;
+            }
+            cursor.position = to;
+            return Ok((from - to.max(1)).max(0));
+        }
+        if let Some(sink) = &mut sink {
+            cursor.window.give(from + 1..=to.min(cursor.window.end()), *sink).await?;
+        }
+        self.compute(cursor, to, to, sink).await?;
+        cursor.position = to.min(cursor.window.end() + 1);
+        if !cursor.held {
+            cursor.window.trim(cursor.position);
+        }
+        Ok((to.min(cursor.window.end()) - from).max(0))
+    }
+
+    /// Runs the query up to row `to` at least. The cursor passes the rows up to `wanted`, which go to the sink.
+    async fn compute(
+        &mut self,
+        cursor: &mut Cursor,
+        to: i64,
+        wanted: i64,
+        sink: Option<&mut dyn RowSink>,
+    ) -> Result<(), Error> {
+        if cursor.tag.is_some() || to <= cursor.window.end() {
+            return Ok(());
+        }
+        let mut rows = (to - cursor.window.end()) as usize;
+        if let (Some((writes, read_ts, uncertain_to)), Some(txn)) = (cursor.snapshot, &mut self.txn) {
+            rows = rows.max(txn.kv.savepoint().0.saturating_sub(writes.0) / WRITES_PER_ROW_AHEAD);
+            txn.kv.resume_statement(read_ts, uncertain_to);
+            txn.kv.hide(writes);
+        }
+        // It stays so if this future is dropped. Only a rollback can follow then, which shows the writes again.
+        cursor.failed = true;
+        let mut sink = Filling { window: &mut cursor.window, wanted, sink: sink.map(|s| s as _) };
+        let work: BoxFuture<'_, _> = Box::pin(self.run_query(&mut cursor.portal, rows, &mut sink));
+        let result = work.await;
+        self.note_outcome(cursor, &result);
+        if let Some(txn) = &mut self.txn {
+            txn.kv.show();
+            txn.kv.begin_statement();
+        }
+        result.map(|_| ())
+    }
+
+    fn note_outcome(&mut self, cursor: &mut Cursor, result: &Result<Outcome, Error>) {
+        cursor.failed = result.is_err();
+        match result {
+            Ok(Outcome::Complete(tag)) => cursor.tag = Some(tag.clone()),
+            _ => self.note_snapshot(cursor),
+        }
+    }
+
+    /// CU1. An uncertain read may have moved the snapshot up.
+    fn note_snapshot(&mut self, cursor: &mut Cursor) {
+        if let Some(txn) = &mut self.txn {
+            let writes = cursor.snapshot.map_or_else(|| txn.kv.savepoint(), |(writes, ..)| writes);
+            cursor.snapshot = Some((writes, txn.kv.read_ts(), txn.kv.uncertain_to()));
+        }
+    }
+
+    /// Closes the cursor of this name (34000 if there is none), or all.
+    pub fn close(&mut self, name: Option<&str>) -> Result<(), Error> {
+        match name {
+            None => self.cursors.clear(),
+            Some(name) => drop(self.cursors.remove(name).ok_or_else(|| unknown("cursor", name))?),
+        }
+        Ok(())
+    }
+
+    /// ROLLBACK TO: cursors that were made after that many others go.
+    pub(super) fn close_cursors_after(&mut self, declared: u64) {
+        self.cursors.retain(|_, c| c.number <= declared);
+    }
+
+    /// CU3, before COMMIT.
+    pub(super) async fn fill_held_cursors(&mut self) -> Result<(), Error> {
+        let open = self.cursors.iter().filter(|(_, c)| c.options.hold && c.tag.is_none() && !c.failed);
+        for name in open.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            let mut cursor = self.take_cursor(&name)?;
+            self.compute(&mut cursor, i64::MAX, 0, None).await?;
+            self.cursors.insert(name, cursor);
+        }
+        Ok(())
+    }
+
+    /// CU3, when the transaction has ended.
+    pub(super) fn end_cursors(&mut self, committed: bool) {
+        self.cursors.retain(|_, c| {
+            c.held |= committed && c.options.hold && !c.failed;
+            c.held
+        });
+    }
+}
+
+/// Takes a query's rows into a window, and gives those up to number `wanted` to the client as well.
+struct Filling<'a> {
+    window: &'a mut Window,
+    wanted: i64,
+    sink: Option<&'a mut dyn RowSink>,
+}
+
+impl RowSink for Filling<'_> {
+    fn row(&mut self, row: &[Datum]) -> Result<(), Error> {
+        let (passed, bytes) = (self.window.end() < self.wanted, row_bytes(row));
+        if passed && let Some(sink) = &mut self.sink {
+            sink.row(row)?;
+        }
+        if passed && self.window.rows.is_empty() && bytes > self.window.bytes_max {
+            self.window.dropped += 1;
+            return Ok(());
+        }
+        self.window.memory.grow(bytes)?;
+        self.window.rows.push_back(row.to_vec());
+        self.window.trim(self.wanted);
+        Ok(())
+    }
+
+    fn copy_data(&mut self, _: &[u8]) -> Result<(), Error> {
+        Err(Error::internal("COPY within a query"))
+    }
+
+    fn copy_out(&mut self, _: usize) -> Result<(), Error> {
+        Err(Error::internal("COPY within a query"))
+    }
+
+    fn ready<'a>(&'a mut self) -> BoxFuture<'a, Result<(), Error>> {
+        match &mut self.sink {
+            Some(sink) => sink.ready(),
+            None => Box::pin(async { Ok(()) }),
+        }
+    }
+
+    fn sent(&self) -> bool {
+        self.sink.as_ref().is_some_and(|sink| sink.sent())
+    }
+
+    /// Only the first run of a portal is repeated, and that keeps no rows.
+    fn reset(&mut self) {
+        self.window.dropped = 0;
+        if let Some(sink) = &mut self.sink {
+            sink.reset();
+        }
     }
 }
 
@@ -51,7 +476,7 @@ impl RowSink for Rows {
             ));
         }
         if let Some(memory) = &mut self.memory {
-            memory.grow(row.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES)?;
+            memory.grow(row_bytes(row))?;
         }
         self.rows.push(row.to_vec());
         Ok(())
@@ -78,133 +503,5 @@ impl RowSink for Rows {
         if let Some(memory) = &mut self.memory {
             memory.shrink(usize::MAX);
         }
-    }
-}
-
-fn unknown(name: &str) -> Error {
-    Error::new(SqlState::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist"))
-}
-
-impl Session {
-    pub(super) async fn declare(
-        &mut self,
-        name: &str,
-        hold: bool,
-        body: &str,
-        outer: &Portal,
-    ) -> Result<(), Error> {
-        if self.cursors.contains_key(name) {
-            return Err(Error::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
-        }
-        if self.cursors.len() >= NAMED_MAX {
-            return Err(Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many cursors"));
-        }
-        if self.status == TxnStatus::Idle && !hold {
-            return Err(Error::new(
-                SqlState::NO_ACTIVE_SQL_TRANSACTION,
-                "DECLARE CURSOR can only be used in transaction blocks",
-            ));
-        }
-        let prepared = self.prepare_inner(body, "DECLARE", outer.parameter_types())?;
-        if prepared.columns.is_none() {
-            return Err(Error::syntax("DECLARE CURSOR needs a query"));
-        }
-        let mut portal = Portal { prepared, params: outer.params.clone(), state: PortalState::Start };
-        let mut memory = None;
-        if hold {
-            // Read now: what other transactions do later must not show.
-            let account = self.activity.account();
-            let mut rows = Rows { max: HELD_ROWS_MAX, memory: Some(account), ..Rows::default() };
-            self.run_query(&mut portal, 0, &mut rows).await?;
-            portal.state = PortalState::Rows(rows.rows, 0, String::new());
-            memory = rows.memory;
-        }
-        self.declared += 1;
-        self.cursors
-            .insert(name.to_string(), Cursor { portal, hold, number: self.declared, _memory: memory });
-        Ok(())
-    }
-
-    /// The columns of a cursor that DECLARE made; 34000 when there is none.
-    pub fn cursor_columns(&self, name: &str) -> Result<Option<Vec<OutputColumn>>, Error> {
-        self.cursors.get(name).map(|c| c.portal.prepared.columns.clone()).ok_or_else(|| unknown(name))
-    }
-
-    /// FETCH and MOVE; gives the number of rows.
-    pub(super) async fn fetch(
-        &mut self,
-        name: &str,
-        fetch: Fetch,
-        skip: bool,
-        sink: &mut dyn RowSink,
-    ) -> Result<usize, Error> {
-        let mut cursor = self.cursors.remove(name).ok_or_else(|| unknown(name))?;
-        let most = match fetch {
-            Fetch::All => 0,
-            Fetch::Rows(0) => {
-                self.cursors.insert(name.to_string(), cursor);
-                return Ok(0);
-            }
-            Fetch::Rows(n) => n,
-        };
-        let mut counted = Counting { rows: 0, skip, sink };
-        let result = self.run_query(&mut cursor.portal, most, &mut counted).await;
-        let rows = counted.rows;
-        // After an error it would be gone with its transaction anyway.
-        self.cursors.insert(name.to_string(), cursor);
-        result.map(|_| rows)
-    }
-
-    pub(super) fn close(&mut self, name: Option<&str>) -> Result<(), Error> {
-        match name {
-            None => self.cursors.clear(),
-            Some(name) => {
-                self.cursors.remove(name).ok_or_else(|| unknown(name))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// ROLLBACK TO: cursors that were declared after that many others go.
-    pub(super) fn close_cursors_after(&mut self, declared: u64) {
-        self.cursors.retain(|_, c| c.number <= declared);
-    }
-
-    pub(super) fn close_cursors_of_transaction(&mut self) {
-        self.cursors.retain(|_, c| c.outlives());
-    }
-}
-
-/// Counts rows on their way, or drops them.
-struct Counting<'a> {
-    rows: usize,
-    skip: bool,
-    sink: &'a mut dyn RowSink,
-}
-
-impl RowSink for Counting<'_> {
-    fn row(&mut self, row: &[Datum]) -> Result<(), Error> {
-        self.rows += 1;
-        if self.skip { Ok(()) } else { self.sink.row(row) }
-    }
-
-    fn copy_data(&mut self, data: &[u8]) -> Result<(), Error> {
-        self.sink.copy_data(data)
-    }
-
-    fn copy_out(&mut self, columns: usize) -> Result<(), Error> {
-        self.sink.copy_out(columns)
-    }
-
-    fn ready<'a>(&'a mut self) -> BoxFuture<'a, Result<(), Error>> {
-        self.sink.ready()
-    }
-
-    fn sent(&self) -> bool {
-        self.sink.sent()
-    }
-
-    fn reset(&mut self) {
-        self.sink.reset();
     }
 }

@@ -132,6 +132,7 @@ pub struct Database {
     processors: Arc<Processors>,
     builds: Builds,
     temporary_schemas: LiveSchemas,
+    pub(crate) notifier: Arc<crate::notify::Notifier>,
     sessions: Mutex<BTreeMap<i32, Arc<Activity>>>,
     next_owner: AtomicU64,
     next_pid: Mutex<i32>,
@@ -145,6 +146,7 @@ impl Database {
         let db = Arc::new(Database {
             sequences: Arc::new(NodeSequences::new(store.clone())),
             advisory: Arc::new(NodeAdvisory::new(store.clone(), env.timer.clone(), env.random.clone())),
+            notifier: crate::notify::Notifier::new(store.clone(), env.timer.clone()),
             store,
             env,
             name: name.to_string(),

@@ -243,6 +243,15 @@ impl Session {
         Ok(())
     }
 
+    /// Takes a query's locks and snapshot without running it.
+    pub(super) async fn open_query(&mut self, portal: &mut Portal) -> Result<(), Error> {
+        let planned = self.lock_plan(&portal.prepared).await?;
+        self.admit(&planned, false).await?;
+        let cursor = Cursor::new(planned.plan.clone(), portal.params.to_vec(), self.activity.account());
+        portal.state = PortalState::Running(Box::new(Running { cursor, planned, owner: self.owner() }));
+        Ok(())
+    }
+
     /// Runs a query's portal: all rows, or `rows_max` of them.
     pub(super) async fn run_query(
         &mut self,
@@ -250,17 +259,6 @@ impl Session {
         rows_max: usize,
         sink: &mut dyn RowSink,
     ) -> Result<Outcome, Error> {
-        if let PortalState::Rows(rows, at, _) = &mut portal.state {
-            let most = if rows_max == 0 { usize::MAX } else { rows_max };
-            let end = rows.len().min(at.saturating_add(most));
-            let given = end - *at;
-            for row in &rows[*at..end] {
-                sink.row(row)?;
-                sink.ready().await?;
-            }
-            *at = end;
-            return Ok(Outcome::Complete(format!("SELECT {given}")));
-        }
         let prepared = portal.prepared.clone();
         let mut running = match std::mem::replace(&mut portal.state, PortalState::Done) {
             PortalState::Start => {
@@ -311,6 +309,7 @@ impl Session {
         txn.kv.restart(Isolation::ReadCommitted);
         let dry_run = self.run_whole(&planned, portal.params.to_vec(), &mut Nothing).await;
         self.transaction().kv.restart(level);
+        self.shared.objects.channels().rollback();
         self.claims.undo_statement().await;
         match dry_run {
             Err(e) if e.is_retryable() || e.sqlstate == SqlState::LOCK_NOT_AVAILABLE => Err(e),

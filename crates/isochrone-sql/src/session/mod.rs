@@ -18,15 +18,19 @@
 pub mod activity;
 mod as_of;
 mod copy_in;
+mod copy_out;
 mod cursor;
 mod database;
 mod definitions;
 mod engine;
 mod error;
+mod listen;
 mod nested;
+mod objects;
 mod online_index;
 mod plans;
 mod portal;
+mod prepared;
 mod run;
 pub mod script;
 mod select_into;
@@ -45,12 +49,15 @@ use std::sync::Arc;
 pub use activity::{Activity, SessionEntry};
 pub use as_of::{AsOf, FOLLOWER_READ_LAG_US, Moment};
 pub use copy_in::CopyIn;
+pub use cursor::PORTALS_MAX;
 pub use database::{CancelHandle, Database, EPOCH_2000_US, LEASE_WAIT_MAX, SESSIONS_MAX};
 pub use engine::Internal;
 pub use error::{kv_error, survives_savepoint};
 use isochrone_types::{Error, SessionInfo, SqlState};
+pub(crate) use objects::Objects;
 pub use plans::{PLANS_MAX, PlanCache, Prepared};
 pub use portal::{Portal, Step};
+pub use prepared::{STATEMENTS_BYTES_MAX, STATEMENTS_MAX};
 
 use crate::catalog::advisory::{Claims, SessionAdvisory};
 use crate::catalog::sequences::SessionSequences;
@@ -117,8 +124,11 @@ pub struct Session {
     next_own: Option<Option<AsOf>>,
     /// The highest timestamp of what this session has committed or read (R25, and for reads of replicas).
     seen: isochrone_base::Timestamp,
-    prepared: BTreeMap<String, Arc<Prepared>>,
-    cursors: BTreeMap<String, cursor::Cursor>,
+    /// The running statement is one of several in a message, which form an implicit block.
+    in_script: bool,
+    /// While it listens on any channel.
+    listener: Option<crate::notify::Listener>,
+    cursors: BTreeMap<String, Box<cursor::Cursor>>,
     /// Cursors that were ever declared.
     declared: u64,
     copy: Option<Box<CopyIn>>,
@@ -176,7 +186,8 @@ impl Session {
             window_end: None,
             next_own: None,
             seen: isochrone_base::Timestamp::MIN,
-            prepared: BTreeMap::new(),
+            in_script: false,
+            listener: None,
             cursors: BTreeMap::new(),
             declared: 0,
             copy: None,
@@ -214,6 +225,11 @@ impl Session {
     pub fn settings(&self) -> &isochrone_types::Settings {
         self.share_names();
         self.settings.eval()
+    }
+
+    /// `client_encoding`.
+    pub fn encoding(&self) -> isochrone_types::Encoding {
+        self.settings.eval().client_encoding
     }
 
     /// The value of a setting, as SHOW says it.
@@ -334,6 +350,8 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         self.abandon();
+        // Their plans may hold what holds them.
+        self.close_statements();
         self.claims.end();
         self.db.forget_session(self.pid);
     }

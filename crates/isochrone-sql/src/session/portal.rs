@@ -216,7 +216,14 @@ impl Session {
             );
             return Err(self.fail_with(e));
         }
-        Ok(Portal { prepared: prepared.clone(), params: params.into(), state: PortalState::Start })
+        self.check_failed(prepared.statement.as_deref())?;
+        let mut prepared = prepared.clone();
+        // Their columns are those of what the name stands for now.
+        if let Some(Statement::Fetch { .. } | Statement::Execute { .. }) = prepared.statement.as_deref() {
+            let again = self.prepare_statement(prepared.text.clone(), prepared.statement.clone(), Vec::new());
+            prepared = again.map_err(|e| self.fail_with(e))?;
+        }
+        Ok(Portal { prepared, params: params.into(), state: PortalState::Start })
     }
 
     /// Runs a portal until it is complete or gave `rows_max` rows (0: all). `last`: nothing but Sync follows, so that
@@ -236,7 +243,28 @@ impl Session {
                 Ok(()) => self.run_portal(portal, rows_max, last, sink).await,
                 Err(e) => Err(e),
             };
-            self.ended(result).await
+            self.ended(result, last).await
+        };
+        activity.watch(pin!(seat.run(work))).await
+    }
+
+    /// As [`Session::execute`], for a portal or cursor with a name.
+    pub async fn execute_named(
+        &mut self,
+        name: &str,
+        rows_max: usize,
+        last: bool,
+        sink: &mut dyn RowSink,
+    ) -> Result<Outcome, Error> {
+        self.begin_statement();
+        let begun = self.portal(name).and_then(|(prepared, _)| self.begins(&prepared.text));
+        let (activity, seat) = (self.activity.clone(), self.seat.clone());
+        let work = async {
+            let result = match begun {
+                Ok(()) => Box::pin(self.run_cursor(name, rows_max, last, sink)).await,
+                Err(e) => Err(e),
+            };
+            self.ended(result, last).await
         };
         activity.watch(pin!(seat.run(work))).await
     }
@@ -251,11 +279,14 @@ impl Session {
     }
 
     /// What follows from how a statement ended.
-    async fn ended(&mut self, result: Result<Outcome, Error>) -> Result<Outcome, Error> {
+    async fn ended(&mut self, result: Result<Outcome, Error>, last: bool) -> Result<Outcome, Error> {
+        self.in_script = false;
         let result = result.map_err(|e| self.cancel.explain(e));
         if let Err(e) = &result {
             self.failed(e);
             self.claims.settled().await;
+        } else if last {
+            self.end_implicit();
         }
         if result.as_ref().is_err_and(|e| e.sqlstate == SqlState::OUT_OF_MEMORY) {
             self.back_off().await;
@@ -291,10 +322,12 @@ impl Session {
             let activity = self.activity.clone();
             let seat = self.seat.clone();
             let result = activity.watch(pin!(seat.run(self.commit()))).await;
+            let result = result.map_err(|e| self.fail_with(e));
             self.end_statement();
             self.stands();
             return result.map(|_| ());
         }
+        self.end_implicit();
         Ok(())
     }
 
@@ -354,6 +387,7 @@ impl Session {
         if !step.first && !self.cancel.is_requested() {
             self.begin_statement();
         }
+        self.in_script = !(step.first && last);
         let begun = self.begins(&step.text);
         let (activity, seat) = (self.activity.clone(), self.seat.clone());
         let work = async {
@@ -361,7 +395,7 @@ impl Session {
                 Ok(()) => self.run_step(step, last, sink).await,
                 Err(e) => Err(e),
             };
-            self.ended(result).await
+            self.ended(result, last).await
         };
         activity.watch(pin!(seat.run(work))).await
     }
@@ -405,14 +439,12 @@ impl Session {
         sink: &mut dyn ScriptSink,
     ) -> Result<Outcome, Error> {
         let prepared = self.settle_columns(prepared).await?;
-        // EXECUTE and FETCH have the columns of what they run: known only now.
-        let columns = match prepared.statement.as_deref() {
-            Some(Statement::Execute { name, .. }) => self.named(name)?.columns.clone(),
-            Some(Statement::Fetch { name, skip: false, .. }) => self.cursor_columns(name)?,
-            _ => prepared.columns.clone(),
-        };
-        if let Some(columns) = &columns {
-            sink.columns(columns)?;
+        match (prepared.columns(), prepared.statement.as_deref()) {
+            (None, _) => {}
+            (Some(columns), Some(Statement::Fetch { name, .. })) if self.is_binary_cursor(name) => {
+                sink.binary_columns(columns)?
+            }
+            (Some(columns), _) => sink.columns(columns)?,
         }
         let mut portal = Portal { prepared, params: Arc::from([]), state: PortalState::Start };
         self.run_portal(&mut portal, 0, last, sink).await

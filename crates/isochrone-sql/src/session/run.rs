@@ -6,16 +6,15 @@ use isochrone_base::{NodeId, ShardId};
 use isochrone_types::{Datum, Error, SqlState, Type};
 use sqlparser::ast;
 
+use super::Session;
 use super::activity::State;
 use super::engine::{self, Ran};
 use super::plans::Prepared;
 use super::portal::{Portal, PortalState};
-use super::utility::{Copy, CopySource, Discard, Explain, Modes, Statement};
-use super::{NAMED_MAX, Session};
+use super::utility::{Discard, Explain, Modes, Statement};
 use crate::catalog::{Found, Name, Object};
-use crate::copy::CopyWriter;
 use crate::ddl::{self, DdlContext};
-use crate::descriptor::{TableDescriptor, quoted};
+use crate::descriptor::TableDescriptor;
 use crate::face::{Outcome, OutputColumn, RowSink, TxnStatus};
 use crate::settings::isolation_name;
 use crate::stack::{Deep, Depth};
@@ -57,18 +56,13 @@ impl Session {
             }
             Statement::ShowShards(_) => Some(shard_columns()),
             Statement::Explain(_) => Some(vec![text_column("QUERY PLAN")]),
-            Statement::Execute { name, .. } => self.prepared.get(name).and_then(|p| p.columns.clone()),
-            Statement::Fetch { name, skip: false, .. } => self.cursor_columns(name)?,
+            Statement::Execute { name, .. } => {
+                self.statement(name, false).ok().and_then(|p| p.columns.clone())
+            }
+            Statement::Fetch { name, skip: false, .. } => {
+                self.portal(name).ok().and_then(|(p, _)| p.columns.clone())
+            }
             _ => None,
-        })
-    }
-
-    pub(super) fn named(&self, name: &str) -> Result<Arc<Prepared>, Error> {
-        self.prepared.get(name).cloned().ok_or_else(|| {
-            Error::new(
-                SqlState::INVALID_SQL_STATEMENT_NAME,
-                format!("prepared statement \"{name}\" does not exist"),
-            )
         })
     }
 
@@ -254,7 +248,7 @@ impl Session {
                 tag("ROLLBACK")
             }
             Statement::SetTransaction(modes) => {
-                if self.status == TxnStatus::Idle {
+                if !self.in_block() {
                     self.warn(
                         SqlState::NO_ACTIVE_SQL_TRANSACTION,
                         "SET TRANSACTION can only be used in transaction blocks",
@@ -280,7 +274,7 @@ impl Session {
                     let v = if read_only { "on" } else { "off" };
                     self.settings.set("default_transaction_read_only", Some(v), false)?;
                 }
-                self.after_set();
+                self.settings_changed();
                 tag("SET")
             }
             Statement::Set { name, value, local } => {
@@ -292,7 +286,7 @@ impl Session {
                     None => self.settings.reset_all(),
                     Some(name) => self.settings.set(name, None, false)?,
                 }
-                self.after_set();
+                self.settings_changed();
                 tag("RESET")
             }
             Statement::Database(statement) => {
@@ -360,27 +354,27 @@ impl Session {
                 tag("ALTER SHARD")
             }
             Statement::Prepare { name, types, body } => {
-                self.prepare_named(name, types, body)?;
+                self.prepare_named(name, types, body, &prepared.text)?;
                 tag("PREPARE")
             }
             Statement::Execute { name, args } => {
-                let prepared = self.named(name)?;
+                let prepared = self.statement(name, true)?;
                 let params = self.arguments(&prepared, args).await?;
                 let mut inner = self.bind_quietly(prepared, params)?;
                 let outcome = Box::pin(self.run_inner(&mut inner, rows_max, last, sink)).await?;
                 if outcome == Outcome::Suspended {
-                    portal.state = inner.state;
+                    *portal = inner;
                 }
                 Ok(outcome)
             }
             Statement::Deallocate(name) => match name {
                 None => {
-                    self.prepared.clear();
+                    self.close_statements();
                     tag("DEALLOCATE ALL")
                 }
                 Some(name) => {
-                    self.named(name)?;
-                    self.prepared.remove(name);
+                    self.statement(name, false)?;
+                    self.close_statement(name);
                     tag("DEALLOCATE")
                 }
             },
@@ -415,22 +409,33 @@ impl Session {
             }
             Statement::Copy(copy) if copy.from => self.copy_from(copy, last).await,
             Statement::Copy(copy) => self.copy_to(copy, sink).await,
-            Statement::Declare { name, hold, body } => {
-                self.declare(name, *hold, body, portal).await?;
+            Statement::Declare { name, options, body } => {
+                self.declare(name, *options, body, portal).await?;
                 tag("DECLARE CURSOR")
             }
             Statement::Fetch { name, fetch, skip } => {
-                let rows = Box::pin(self.fetch(name, *fetch, *skip, sink)).await?;
-                Ok(Outcome::Complete(format!("{} {rows}", if *skip { "MOVE" } else { "FETCH" })))
+                let mut kept = super::cursor::Rows {
+                    max: usize::MAX,
+                    memory: Some(self.activity.account()),
+                    rows: Vec::new(),
+                };
+                let rows =
+                    Box::pin(self.fetch(name, *fetch, *skip, if rows_max == 0 { sink } else { &mut kept }))
+                        .await?;
+                let tag = format!("{} {rows}", if *skip { "MOVE" } else { "FETCH" });
+                self.start_rows(portal, kept.rows, &tag, rows_max, sink).await
             }
+            Statement::Listen(channel) => self.listen(channel).and_then(|()| tag("LISTEN")),
+            Statement::Unlisten(channel) => {
+                self.unlisten(channel.as_deref())?;
+                tag("UNLISTEN")
+            }
+            Statement::Notify(channel, payload) => self.notify(channel, payload).and_then(|()| tag("NOTIFY")),
             Statement::Close(name) => {
                 self.close(name.as_deref())?;
                 tag(if name.is_some() { "CLOSE CURSOR" } else { "CLOSE CURSOR ALL" })
             }
-            Statement::Accepted(word) => {
-                let _ = prepared;
-                tag(word)
-            }
+            Statement::Accepted(word) => tag(word),
         }
     }
 
@@ -485,15 +490,8 @@ impl Session {
         }
     }
 
-    fn after_set(&mut self) {
-        if self.status == TxnStatus::Idle && self.txn.is_none() {
-            self.settings.commit();
-        }
-        self.settings_changed();
-    }
-
     fn set(&mut self, name: &str, value: Option<&str>, local: bool) -> Result<(), Error> {
-        if local && self.status == TxnStatus::Idle {
+        if local && !self.in_block() {
             self.warn(
                 SqlState::NO_ACTIVE_SQL_TRANSACTION,
                 "SET LOCAL can only be used in transaction blocks",
@@ -507,12 +505,12 @@ impl Session {
     pub(super) fn set_to(&mut self, name: &str, value: Option<&str>, local: bool) -> Result<(), Error> {
         let Some(before) = self.characteristics().get(name) else {
             self.settings.set(name, value, local)?;
-            self.after_set();
+            self.settings_changed();
             return Ok(());
         };
         // Checks the value. It is the transaction's, and not the session's.
         self.settings.clone().set(name, value, local)?;
-        if self.status == TxnStatus::Idle {
+        if !self.in_block() {
             return Ok(());
         }
         let value = value.unwrap_or(before);
@@ -536,12 +534,13 @@ impl Session {
                     ));
                 }
                 self.cursors.clear();
-                self.prepared.clear();
+                self.unlisten(None)?;
+                self.close_statements();
                 self.sequences.discard();
                 self.claims.unlock_all();
                 self.discard_temporary()?;
                 self.settings.reset_all();
-                self.after_set();
+                self.settings_changed();
                 Ok("DISCARD ALL")
             }
             Discard::Plans => Ok("DISCARD PLANS"),
@@ -551,27 +550,6 @@ impl Session {
             }
             Discard::Temp => self.discard_temporary().map(|()| "DISCARD TEMP"),
         }
-    }
-
-    fn prepare_named(&mut self, name: &str, types: &[Type], body: &str) -> Result<(), Error> {
-        if self.prepared.contains_key(name) {
-            return Err(Error::new(
-                SqlState::DUPLICATE_PREPARED_STATEMENT,
-                format!("prepared statement \"{name}\" already exists"),
-            ));
-        }
-        if self.prepared.len() >= NAMED_MAX {
-            return Err(Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many prepared statements"));
-        }
-        self.db.env().memory.admit_another(self.prepared.len())?;
-        let statement = self.parse_text(body)?;
-        if !matches!(statement, Statement::Query(_)) {
-            return Err(Error::syntax("PREPARE needs a query, INSERT, UPDATE or DELETE"));
-        }
-        let declared = types.iter().map(|t| Some(*t)).collect();
-        let prepared = self.prepare_statement(body.into(), Some(Arc::new(statement)), declared)?;
-        self.prepared.insert(name.to_string(), prepared);
-        Ok(())
     }
 
     /// The values of EXECUTE's arguments.
@@ -870,42 +848,6 @@ impl Session {
         }
         Ok(())
     }
-
-    /// COPY TO STDOUT.
-    async fn copy_to(&mut self, copy: &Copy, sink: &mut dyn RowSink) -> Result<Outcome, Error> {
-        let sql = match &copy.source {
-            CopySource::Query(text) => text.clone(),
-            CopySource::Table(name, columns) => {
-                let table = self.table_named(name)?;
-                let list: Vec<String> =
-                    super::copy_in::copied_columns(&table, columns)?.iter().map(|c| quoted(c)).collect();
-                format!("SELECT {} FROM {}", list.join(", "), table.sql_name())
-            }
-        };
-        let statement = self.parse_text(&sql)?;
-        if !matches!(statement, Statement::Query(_)) {
-            return Err(Error::syntax("COPY needs a query"));
-        }
-        let prepared = self.prepare_statement(sql.as_str().into(), Some(Arc::new(statement)), Vec::new())?;
-        let columns =
-            prepared.columns.as_ref().ok_or_else(|| Error::unsupported("COPY of a query without rows"))?;
-        let types: Vec<Type> = columns.iter().map(|c| c.ty).collect();
-        let names: Vec<&str> = columns.iter().map(|c| c.name.as_str()).collect();
-        sink.copy_out(types.len())?;
-        let mut writer = CopyWriter::new(copy.options.clone(), types);
-        let mut out = Vec::new();
-        writer.header(&names, &mut out);
-        if !out.is_empty() {
-            sink.copy_data(&out)?;
-            out.clear();
-        }
-        let mut portal =
-            Portal { prepared: prepared.clone(), params: Arc::from([]), state: PortalState::Start };
-        let settings = self.settings.eval().clone();
-        let mut lines = Lines { writer, settings, out, rows: 0, sink };
-        Box::pin(self.run_query(&mut portal, 0, &mut lines)).await?;
-        Ok(Outcome::Complete(format!("COPY {}", lines.rows)))
-    }
 }
 
 /// A piece of DDL; closures over a context of many lifetimes would make futures that cannot be sent to other threads.
@@ -1016,6 +958,8 @@ fn retryable(statement: &Statement, alone: bool) -> bool {
             | Statement::Comment(_)
             | Statement::Lock(_)
             | Statement::Copy(_)
+            | Statement::Declare { .. }
+            | Statement::Notify(..)
             | Statement::Explain(_)
             | Statement::Execute { .. }
             | Statement::SplitAt(..)
@@ -1043,46 +987,6 @@ async fn give_rows(
     }
     let tag = if tag.is_empty() { format!("SELECT {given}") } else { tag.to_string() };
     Ok(Outcome::Complete(tag))
-}
-
-/// Turns rows into COPY lines on their way.
-struct Lines<'a> {
-    writer: CopyWriter,
-    settings: isochrone_types::Settings,
-    /// Of the row at hand.
-    out: Vec<u8>,
-    rows: u64,
-    sink: &'a mut dyn RowSink,
-}
-
-impl RowSink for Lines<'_> {
-    fn row(&mut self, row: &[Datum]) -> Result<(), Error> {
-        self.out.clear();
-        self.writer.row(row, &self.settings, &mut self.out)?;
-        self.rows += 1;
-        self.sink.copy_data(&self.out)
-    }
-
-    fn copy_data(&mut self, _: &[u8]) -> Result<(), Error> {
-        Err(Error::internal("COPY within COPY"))
-    }
-
-    fn copy_out(&mut self, _: usize) -> Result<(), Error> {
-        Err(Error::internal("COPY within COPY"))
-    }
-
-    fn ready<'a>(&'a mut self) -> isochrone_txn::kv::BoxFuture<'a, Result<(), Error>> {
-        self.sink.ready()
-    }
-
-    fn sent(&self) -> bool {
-        self.sink.sent()
-    }
-
-    fn reset(&mut self) {
-        self.rows = 0;
-        self.sink.reset();
-    }
 }
 
 /// How a query of the engine ended, for [`Session::run_query`].

@@ -14,7 +14,6 @@ use super::utility::{Statement, Tokens};
 use super::{Internal, Session};
 use crate::bind::formula::Formula;
 use crate::catalog::{Name, Names};
-use crate::face::TxnStatus;
 use crate::references::Checker;
 use crate::relation::Sequences;
 
@@ -98,7 +97,7 @@ fn constraints(names: &Names, name: &Name, deferred: bool) -> Result<Vec<u32>, E
 impl Session {
     /// Is the statement a transaction by itself?
     fn is_alone(&self, last: bool) -> bool {
-        last && self.status == TxnStatus::Idle && self.txn.is_none()
+        last && !self.in_block() && self.txn.is_none()
     }
 
     pub(super) async fn set_constraints(

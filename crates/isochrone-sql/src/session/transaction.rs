@@ -44,6 +44,8 @@ const UNKNOWN_HOLD_MAX: Duration = Duration::from_secs(20);
 /// What a block asks for beside its level and whether it is read-only.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct BlockModes {
+    /// SET TRANSACTION has set the modes of an implicit block.
+    implicit: bool,
     deferrable: bool,
     /// AS OF SYSTEM TIME, as it was written, and what it meant when it was said.
     as_of: Option<(AsOf, Timestamp)>,
@@ -58,6 +60,7 @@ struct Save {
     claims: usize,
     /// Cursors that had been declared.
     declared: u64,
+    channels: super::listen::Mark,
 }
 
 /// What a transaction holds.
@@ -79,6 +82,8 @@ pub(super) struct Txn {
     /// An implicit transaction of one statement, which asked for what it reads; with its AS OF SYSTEM TIME, if it had one.
     own: Option<Option<AsOf>>,
     saves: Vec<Save>,
+    /// The highest commit timestamp that its notifications allow.
+    pub notify_deadline: Timestamp,
     /// Statements that ran to their end.
     pub statements: u32,
     /// The store has given up on it.
@@ -88,7 +93,7 @@ pub(super) struct Txn {
 impl Session {
     pub(super) fn isolation(&self) -> Isolation {
         match self.status {
-            TxnStatus::Idle => self.settings.default_isolation(),
+            TxnStatus::Idle if !self.block.implicit => self.settings.default_isolation(),
             _ => self.modes.0,
         }
     }
@@ -96,7 +101,7 @@ impl Session {
     /// Is the transaction, or the next one, read-only?
     pub(super) fn read_only(&self) -> bool {
         match self.status {
-            TxnStatus::Idle => self.settings.default_read_only(),
+            TxnStatus::Idle if !self.block.implicit => self.settings.default_read_only(),
             _ => self.modes.1,
         }
     }
@@ -104,7 +109,7 @@ impl Session {
     /// What the transaction is like, or the next one.
     pub(super) fn characteristics(&self) -> Characteristics {
         let deferrable = match self.status {
-            TxnStatus::Idle => self.settings.default_deferrable(),
+            TxnStatus::Idle if !self.block.implicit => self.settings.default_deferrable(),
             _ => self.block.deferrable,
         };
         Characteristics { isolation: self.isolation(), read_only: self.read_only(), deferrable }
@@ -153,6 +158,7 @@ impl Session {
                 fixed,
                 own: self.next_own.take(),
                 saves: Vec::new(),
+                notify_deadline: Timestamp::MAX,
                 statements: 0,
                 dead: false,
             });
@@ -169,7 +175,7 @@ impl Session {
             return Snapshot::At(ts);
         }
         let deferrable = match self.status {
-            TxnStatus::Idle => self.settings.default_deferrable(),
+            TxnStatus::Idle if !self.block.implicit => self.settings.default_deferrable(),
             _ => self.block.deferrable,
         };
         match deferrable && self.read_only() && isolation == Isolation::Serializable {
@@ -342,9 +348,9 @@ impl Session {
         if self.txn.is_none() {
             self.settings.set_transaction_time(self.db.now());
         }
-        let (isolation, read_only) = (self.settings.default_isolation(), self.settings.default_read_only());
+        let Characteristics { isolation, read_only, deferrable } = self.characteristics();
         self.status = TxnStatus::InBlock;
-        self.block = BlockModes { deferrable: self.settings.default_deferrable(), as_of: None };
+        self.block = BlockModes { deferrable, as_of: self.block.as_of, implicit: false };
         // Within a script, the implicit transaction becomes the block's.
         let running = self.txn.as_ref().map(|t| (t.isolation, t.read_only));
         let (isolation, read_only) = running.unwrap_or((isolation, read_only));
@@ -356,6 +362,11 @@ impl Session {
     pub(super) fn set_modes(&mut self, modes: Modes) -> Result<(), Error> {
         if modes == Modes::default() {
             return Ok(());
+        }
+        if self.status == TxnStatus::Idle {
+            let Characteristics { isolation, read_only, deferrable } = self.characteristics();
+            (self.modes, self.block.deferrable, self.block.implicit) =
+                ((isolation, read_only), deferrable, true);
         }
         let began = self.txn.is_some();
         if let Some(isolation) = modes.isolation {
@@ -406,6 +417,7 @@ impl Session {
     }
 
     /// COMMIT, or the end of an implicit transaction. Gives the tag's first word: a failed block is rolled back.
+    /// After an error the settings and modes stay for a retry, until [`Session::failed`].
     pub(super) async fn commit(&mut self) -> Result<&'static str, Error> {
         // DL3.
         let _shield = self.cancel.shield();
@@ -415,9 +427,10 @@ impl Session {
             return Err(e);
         }
         if self.status != TxnStatus::Failed
-            && let Err(e) = self.before_commit().await
+            && let Err(e) = self.prepare_commit().await
         {
-            self.rollback();
+            self.abandon();
+            self.status = TxnStatus::Idle;
             return Err(e);
         }
         let temporary = self.temporary().clone();
@@ -430,18 +443,43 @@ impl Session {
         result
     }
 
+    /// The work that a transaction has put off until COMMIT.
+    async fn prepare_commit(&mut self) -> Result<(), Error> {
+        let cancel = self.cancel.clone();
+        if !self.cursors.is_empty() {
+            cancel.guard_always(Box::pin(self.fill_held_cursors())).await?;
+        }
+        self.before_commit().await?;
+        if self.shared.objects.channels().is_pending() {
+            cancel.guard_always(Box::pin(self.prepare_channels())).await?;
+        }
+        Ok(())
+    }
+
+    /// In a transaction block, or among the statements of one message?
+    pub(super) fn in_block(&self) -> bool {
+        self.status != TxnStatus::Idle || self.in_script
+    }
+
+    /// Outside of a transaction: makes final what was done since the last one began.
+    pub(super) fn end_implicit(&mut self) {
+        if self.status == TxnStatus::Idle && self.txn.is_none() {
+            self.block = BlockModes::default();
+            self.end_cursors(true);
+            self.settings.commit();
+            self.settings_changed_if_needed();
+        }
+    }
+
     async fn commit_transaction(&mut self) -> Result<&'static str, Error> {
         if self.status == TxnStatus::Failed {
             self.rollback();
             return Ok("ROLLBACK");
         }
         self.status = TxnStatus::Idle;
-        self.block = BlockModes::default();
-        self.close_cursors_of_transaction();
         self.drop_early_locks();
         let Some(txn) = self.txn.take() else {
-            self.settings.commit();
-            self.settings_changed_if_needed();
+            self.end_implicit();
             return Ok("COMMIT");
         };
         let mut txn = txn;
@@ -469,8 +507,16 @@ impl Session {
             }
         };
         match &result {
-            Ok(_) => self.settings.commit(),
-            Err(_) => self.settings.rollback(),
+            Ok((_, ts)) => {
+                self.end_implicit();
+                if self.shared.objects.channels().is_pending() {
+                    Box::pin(self.commit_channels(*ts)).await;
+                }
+            }
+            Err(_) => {
+                self.end_cursors(false);
+                self.rollback_channels();
+            }
         }
         if let Ok((_, Some(c))) = result {
             self.seen = self.seen.max(c);
@@ -492,7 +538,6 @@ impl Session {
             }
             _ => {}
         }
-        self.settings_changed_if_needed();
         result.map(|_| "COMMIT")
     }
 
@@ -539,7 +584,8 @@ impl Session {
     /// Gives up the transaction, if there is one, and everything that hangs on it.
     pub(super) fn abandon(&mut self) {
         self.copy = None;
-        self.cursors.retain(|_, c| c.outlives());
+        self.end_cursors(false);
+        self.rollback_channels();
         self.claims.back_to(0);
         self.drop_early_locks();
         if let Some(txn) = self.txn.take() {
@@ -561,7 +607,11 @@ impl Session {
             TxnStatus::InBlock | TxnStatus::Failed => {
                 self.status = TxnStatus::Failed;
                 match &mut self.txn {
-                    Some(txn) if !txn.saves.is_empty() => txn.dead |= !survives_savepoint(e),
+                    Some(txn) if !txn.saves.is_empty() => {
+                        // A conflict of a schema change may mean that other nodes no longer keep its tables.
+                        let conflict = e.is_retryable() && txn.ddl.hold.is_none();
+                        txn.dead |= !conflict && !survives_savepoint(e);
+                    }
                     // Nothing to come back to: locks go now.
                     _ => self.abandon(),
                 }
@@ -574,13 +624,14 @@ impl Session {
         self.need_block("SAVEPOINT")?;
         let mark = self.settings.mark();
         let (claims, declared) = (self.claims.mark(), self.declared);
+        let channels = self.shared.objects.channels().mark();
         let txn = self.transaction();
         if txn.saves.len() >= SAVEPOINTS_MAX {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many savepoints"));
         }
         let kv = txn.kv.savepoint();
         let ddl = txn.ddl.mark();
-        txn.saves.push(Save { name: name.to_string(), kv, ddl, settings: mark, claims, declared });
+        txn.saves.push(Save { name: name.to_string(), kv, ddl, settings: mark, claims, declared, channels });
         Ok(())
     }
 
@@ -617,6 +668,7 @@ impl Session {
         let save = &txn.saves[at];
         txn.kv.rollback_to(save.kv);
         self.claims.back_to(save.claims);
+        self.shared.objects.channels().rollback_to(save.channels);
         let (ddl, settings, declared) = (save.ddl.clone(), save.settings.clone(), save.declared);
         txn.ddl.restore(ddl);
         self.close_cursors_after(declared);
@@ -656,6 +708,7 @@ impl Session {
 
     /// Throws the attempt away and waits a little.
     pub(super) async fn before_retry(&mut self, attempt: u32) {
+        self.rollback_channels();
         self.claims.undo_statement().await;
         self.drop_early_locks();
         if let Some(txn) = self.txn.take() {
@@ -779,9 +832,9 @@ fn finish(
     committed: Arc<OnceLock<Option<Timestamp>>>,
 ) -> Finish {
     Finish(Some(Box::pin(async move {
-        let Txn { mut kv, owner, losses, locked, mut ddl, .. } = txn;
+        let Txn { mut kv, owner, losses, locked, mut ddl, notify_deadline, .. } = txn;
         let max_ts = match cancel.guard_always(bound(&db, losses, &ddl)).await {
-            Ok(max_ts) => max_ts,
+            Ok(max_ts) => max_ts.min(notify_deadline),
             Err(e) => {
                 kv.rollback();
                 db.locks().release(owner, locked);

@@ -62,6 +62,8 @@ pub struct Copy {
     pub from: bool,
     /// Everything after.
     pub options: CopyOptions,
+    /// The condition of WHERE, as text.
+    pub filter: Option<String>,
 }
 
 /// EXPLAIN.
@@ -80,10 +82,23 @@ pub struct Explain {
 /// Where FETCH goes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fetch {
-    /// This many rows forward.
-    Rows(usize),
-    /// All that are left.
-    All,
+    /// Over this many rows, backward if negative; 0 is the current row.
+    Rows(i64),
+    /// To the row of this number, from the end if negative.
+    Absolute(i64),
+    /// To the row this far from the current one.
+    Relative(i64),
+}
+
+/// The options of DECLARE.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct CursorOptions {
+    /// WITH HOLD.
+    pub hold: bool,
+    /// BINARY.
+    pub binary: bool,
+    /// SCROLL or NO SCROLL.
+    pub scroll: Option<bool>,
 }
 
 /// What DISCARD forgets.
@@ -210,8 +225,8 @@ pub enum Statement {
     Declare {
         /// Name.
         name: String,
-        /// WITH HOLD.
-        hold: bool,
+        /// Options.
+        options: CursorOptions,
         /// The query's text.
         body: String,
     },
@@ -224,6 +239,12 @@ pub enum Statement {
         /// MOVE.
         skip: bool,
     },
+    /// LISTEN.
+    Listen(String),
+    /// UNLISTEN; `None`: all channels.
+    Unlisten(Option<String>),
+    /// NOTIFY: channel and payload.
+    Notify(String, String),
     /// CLOSE; `None`: ALL.
     Close(Option<String>),
     /// Accepted without effect; answers this tag.
@@ -417,9 +438,12 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
                 }
             }
         },
-        "unlisten" => {
-            let _ = t.eat_token(&Token::Mul) || t.ident().is_ok();
-            Statement::Accepted("UNLISTEN")
+        "listen" => Statement::Listen(t.ident()?),
+        "unlisten" => Statement::Unlisten(if t.eat_token(&Token::Mul) { None } else { Some(t.ident()?) }),
+        "notify" => {
+            let channel = t.ident()?;
+            let payload = if t.eat_token(&Token::Comma) { t.string() } else { Some(String::new()) };
+            Statement::Notify(channel, payload.ok_or_else(|| t.unexpected())?)
         }
         "lock" => super::tables::lock(&mut t)?,
         "comment" => Statement::Comment(Box::new(definitions::comment(&mut t)?)),

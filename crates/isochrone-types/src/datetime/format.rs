@@ -1,8 +1,8 @@
-//! Dates, times and intervals as text, ISO style.
+//! Dates, times and intervals as text, in the session's styles.
 
 use super::*;
 use crate::datum::Interval;
-use crate::settings::{IntervalStyle, Settings};
+use crate::settings::{DateOrder, DateStyle, IntervalStyle, Settings};
 
 /// Appends a number with at least `width` digits.
 pub(crate) fn put_padded(v: i64, width: usize, out: &mut Vec<u8>) {
@@ -17,12 +17,24 @@ pub(crate) fn put_padded(v: i64, width: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(&buf[at.min(buf.len() - width)..]);
 }
 
-fn put_civil_date(c: &Civil, out: &mut Vec<u8>) {
-    put_padded(if c.year > 0 { c.year } else { 1 - c.year }, 4, out);
-    out.push(b'-');
-    put_padded(c.month, 2, out);
-    out.push(b'-');
-    put_padded(c.day, 2, out);
+fn year_of_era(c: &Civil) -> i64 {
+    if c.year > 0 { c.year } else { 1 - c.year }
+}
+
+fn put_civil_date(c: &Civil, settings: &Settings, out: &mut Vec<u8>) {
+    let (year, month, day) = ((year_of_era(c), 4), (c.month, 2), (c.day, 2));
+    let ordered = if settings.date_order == DateOrder::Dmy { [day, month, year] } else { [month, day, year] };
+    let (parts, separator) = match settings.date_style {
+        DateStyle::Iso => ([year, month, day], b'-'),
+        DateStyle::Sql => (ordered, b'/'),
+        DateStyle::Postgres => (ordered, b'-'),
+        DateStyle::German => ([day, month, year], b'.'),
+    };
+    for (value, width) in parts {
+        put_padded(value, width, out);
+        out.push(separator);
+    }
+    out.pop();
 }
 
 fn put_seconds(micros: i64, out: &mut Vec<u8>) {
@@ -47,13 +59,13 @@ pub(crate) fn write_time(micros: i64, out: &mut Vec<u8>) {
 }
 
 /// Appends a date.
-pub(crate) fn write_date(date: i32, out: &mut Vec<u8>) {
+pub(crate) fn write_date(date: i32, settings: &Settings, out: &mut Vec<u8>) {
     match date {
         DATE_INFINITY => out.extend_from_slice(b"infinity"),
         DATE_NEG_INFINITY => out.extend_from_slice(b"-infinity"),
         d => {
             let (year, month, day) = civil_from_days(d as i64);
-            put_civil_date(&Civil { year, month, day, micros: 0 }, out);
+            put_civil_date(&Civil { year, month, day, micros: 0 }, settings, out);
             if year <= 0 {
                 out.extend_from_slice(b" BC");
             }
@@ -76,13 +88,29 @@ pub(crate) fn write_offset(seconds: i32, out: &mut Vec<u8>) {
     }
 }
 
-fn write_stamp(local: i64, offset: Option<i32>, out: &mut Vec<u8>) {
-    let c = Civil::from_timestamp(local);
-    put_civil_date(&c, out);
-    out.push(b' ');
-    write_time(c.micros, out);
-    if let Some(o) = offset {
-        write_offset(o, out);
+fn write_stamp(ts: i64, zone: Option<&TimeZone>, settings: &Settings, out: &mut Vec<u8>) {
+    let offset = zone.map_or(0, |zone| zone.offset_at(ts));
+    let c = Civil::from_timestamp(ts.saturating_add(offset as i64 * SECOND_MICROS));
+    if settings.date_style == DateStyle::Postgres {
+        let weekday = &"SunMonTueWedThuFriSat"[3 * day_of_week(c.days()) as usize..][..3];
+        let month = &"JanFebMarAprMayJunJulAugSepOctNovDec"[3 * (c.month - 1) as usize..][..3];
+        let date = match settings.date_order {
+            DateOrder::Dmy => format!("{weekday} {:02} {month} ", c.day),
+            _ => format!("{weekday} {month} {:02} ", c.day),
+        };
+        out.extend_from_slice(date.as_bytes());
+        write_time(c.micros, out);
+        out.push(b' ');
+        put_padded(year_of_era(&c), 4, out);
+    } else {
+        put_civil_date(&c, settings, out);
+        out.push(b' ');
+        write_time(c.micros, out);
+    }
+    match zone {
+        None => {}
+        Some(_) if settings.date_style == DateStyle::Iso => write_offset(offset, out),
+        Some(zone) => out.extend_from_slice(format!(" {}", zone.abbreviation_at(ts)).as_bytes()),
     }
     if c.year <= 0 {
         out.extend_from_slice(b" BC");
@@ -99,17 +127,16 @@ fn write_infinity(ts: i64, out: &mut Vec<u8>) -> bool {
 }
 
 /// Appends a timestamp without time zone.
-pub(crate) fn write_timestamp(ts: i64, out: &mut Vec<u8>) {
+pub(crate) fn write_timestamp(ts: i64, settings: &Settings, out: &mut Vec<u8>) {
     if !write_infinity(ts, out) {
-        write_stamp(ts, None, out);
+        write_stamp(ts, None, settings, out);
     }
 }
 
 /// Appends a timestamp with time zone, in the session's zone.
-pub(crate) fn write_timestamptz(ts: i64, zone: &TimeZone, out: &mut Vec<u8>) {
+pub(crate) fn write_timestamptz(ts: i64, settings: &Settings, out: &mut Vec<u8>) {
     if !write_infinity(ts, out) {
-        let offset = zone.offset_at(ts);
-        write_stamp(ts.saturating_add(offset as i64 * SECOND_MICROS), Some(offset), out);
+        write_stamp(ts, Some(&settings.time_zone), settings, out);
     }
 }
 

@@ -2,8 +2,8 @@
 
 use super::args::*;
 use super::registry::*;
-use crate::text::{checked_text, parse_escape, parse_hex, write_escape, write_hex};
-use crate::{Datum, Error, EvalContext, Result, SqlState};
+use crate::text::{parse_escape, parse_hex, write_escape, write_hex};
+use crate::{Datum, Error, EvalContext, Result};
 use std::sync::LazyLock;
 
 type Ctx<'a> = EvalContext<'a>;
@@ -85,31 +85,24 @@ fn decode(a: &[Datum], ctx: &Ctx<'_>) -> Result<Datum> {
 }
 
 /// Checks that an encoding is UTF-8: 0A000 for others that PostgreSQL has, 22023 for what is none.
-fn check_encoding(name: &str) -> Result<()> {
-    const OTHERS: [&str; 11] =
-        ["latin", "iso8859", "win", "windows", "koi8", "euc", "sjis", "shiftjis", "big5", "gb", "sqlascii"];
-    let plain: String =
-        name.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase();
-    match plain.as_str() {
-        "utf8" | "unicode" => Ok(()),
-        p if OTHERS.iter().any(|o| p.starts_with(o)) => {
-            Err(Error::unsupported(format!("encoding \"{name}\"")))
-        }
-        _ => Err(Error::invalid_parameter(format!("invalid encoding name \"{name}\""))),
+fn convert_from(a: &[Datum], ctx: &Ctx<'_>) -> Result<Datum> {
+    let (source, encoding) = (bytes(&a[0])?, crate::Encoding::named(short_text(&a[1])?)?);
+    ctx.settings.memory.admit(if encoding.converts() { 3 * source.len() } else { 0 })?;
+    Ok(Datum::text(encoding.decode(source)?))
+}
+
+fn convert_to(a: &[Datum], ctx: &Ctx<'_>) -> Result<Datum> {
+    let (mut rest, encoding) = (text(&a[0])?, crate::Encoding::named(short_text(&a[1])?)?);
+    let mut out = Vec::new();
+    while !rest.is_empty() {
+        let (piece, from) = (&rest[..rest.floor_char_boundary(4 << 10)], out.len());
+        ctx.settings.interrupt.check()?;
+        crate::work::reserve(&mut out, piece.len(), ctx.settings)?;
+        out.extend_from_slice(piece.as_bytes());
+        encoding.encode_tail(&mut out, from)?;
+        rest = &rest[piece.len()..];
     }
-}
-
-fn convert_from(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
-    check_encoding(short_text(&a[1])?)?;
-    let s = std::str::from_utf8(bytes(&a[0])?).map_err(|_| {
-        Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"UTF8\"")
-    })?;
-    Ok(checked_text(s)?.into())
-}
-
-fn convert_to(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
-    check_encoding(short_text(&a[1])?)?;
-    Ok(Datum::bytes(text(&a[0])?.as_bytes()))
+    Ok(Datum::bytes(&out[..]))
 }
 
 /// The MD5 digest in hexadecimal.

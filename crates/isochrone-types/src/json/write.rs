@@ -30,6 +30,10 @@ pub(crate) fn string(s: &str, out: &mut Text) -> Result<()> {
 
 /// The text of a scalar: moments are written as ISO 8601 has them.
 fn scalar(d: &Datum, ty: Type, settings: &Settings) -> Result<String> {
+    let is_moment = matches!(d, Datum::Date(_) | Datum::Timestamp(_) | Datum::Timestamptz(_));
+    if is_moment && settings.date_style != crate::DateStyle::Iso {
+        return scalar(d, ty, &Settings { date_style: crate::DateStyle::Iso, ..settings.clone() });
+    }
     let mut text = try_to_text(d, &ty, settings)?;
     if let Datum::Bool(b) = d {
         text = b.to_string();

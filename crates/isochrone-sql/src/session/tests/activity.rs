@@ -14,7 +14,8 @@ async fn sessions_show_what_they_do() {
     let times = of_a("xact_start < query_start, query_start <= state_change, backend_start <= xact_start");
     let own = of_a("state, wait_event, xact_start = now(), query_start = now(), backend_type");
     assert_eq!(b.rows(&state).await, ["idle|Client|ClientRead|t|"]);
-    a.ok("set application_name = 'x'; begin").await;
+    a.ok("set application_name = 'x'").await;
+    a.ok("begin").await;
     tokio::time::advance(Duration::from_millis(3)).await;
     a.ok("create table t (a int primary key)").await;
     let query = "create table t (a int primary key)";

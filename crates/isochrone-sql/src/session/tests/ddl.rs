@@ -211,7 +211,7 @@ async fn what_is_not_supported_says_so() {
         ("create index on t using gist (a)", "access method"),
         ("create table f (a int) partition by range (a)", "partition"),
         ("comment on role root is 'x'", "COMMENT"),
-        ("listen x", "LISTEN"),
+        ("load 'x'", "LOAD"),
         ("lock table t nowait", "LOCK TABLE"),
         ("grant select on t to root", "GRANT"),
     ] {

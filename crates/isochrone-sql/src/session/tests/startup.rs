@@ -94,6 +94,9 @@ impl KvTxn for SlowTxn {
     fn begin_statement(&mut self) {
         self.0.begin_statement();
     }
+    fn resume_statement(&mut self, read_ts: Timestamp, uncertain_to: Timestamp) {
+        self.0.resume_statement(read_ts, uncertain_to);
+    }
     fn restart(&mut self, isolation: isochrone_txn::kv::Isolation) {
         self.0.restart(isolation);
     }

@@ -8,6 +8,7 @@ use super::{Copy, CopySource, Statement, Tokens};
 use crate::copy::CopyOptions;
 
 pub(super) fn copy(t: &mut Tokens) -> Result<Statement, Error> {
+    let mut given = Vec::new();
     let source = if t.peek() == Some(&Token::LParen) {
         let from = t.byte(t.at) + 1;
         t.bracketed()?;
@@ -17,19 +18,11 @@ pub(super) fn copy(t: &mut Tokens) -> Result<Statement, Error> {
         if t.peek_word().as_deref() == Some("binary")
             && t.word_at(1).is_some_and(|w| w != "from" && w != "to")
         {
-            return Err(Error::unsupported("COPY BINARY"));
+            t.at += 1;
+            given.push(("format".to_string(), "binary".to_string()));
         }
         let name = t.name()?;
-        let mut columns = Vec::new();
-        if t.eat_token(&Token::LParen) {
-            loop {
-                columns.push(t.ident()?);
-                if !t.eat_token(&Token::Comma) {
-                    break;
-                }
-            }
-            t.expect_token(&Token::RParen)?;
-        }
+        let columns = if t.peek() == Some(&Token::LParen) { columns(t)? } else { Vec::new() };
         CopySource::Table(name, columns)
     };
     let from = if t.eat(&["from"]) {
@@ -47,20 +40,26 @@ pub(super) fn copy(t: &mut Tokens) -> Result<Statement, Error> {
     if !(t.eat(&["stdin"]) || t.eat(&["stdout"])) {
         return Err(t.unexpected());
     }
+    if t.eat(&["using", "delimiters"]) || t.eat(&["delimiters"]) {
+        copy_option(t, "delimiter", &mut given)?;
+    }
     let _ = t.eat(&["with"]);
     let mut options = CopyOptions::default();
-    let mut given = Vec::new();
     if t.eat_token(&Token::LParen) {
         loop {
             let name = t.ident()?;
-            copy_option(t, &name, &mut given)?;
+            if name.starts_with("force_") {
+                force(t, &name, &mut options)?;
+            } else {
+                copy_option(t, &name, &mut given)?;
+            }
             if !t.eat_token(&Token::Comma) {
                 break;
             }
         }
         t.expect_token(&Token::RParen)?;
     } else {
-        while let Some(word) = t.peek_word() {
+        while let Some(word) = t.peek_word().filter(|w| w != "where") {
             t.at += 1;
             let _ = t.eat(&["as"]);
             match word.as_str() {
@@ -71,8 +70,9 @@ pub(super) fn copy(t: &mut Tokens) -> Result<Statement, Error> {
                     let v = t.string().ok_or_else(|| t.unexpected())?;
                     given.push((word, v));
                 }
-                "where" => return Err(Error::unsupported("COPY FROM .. WHERE")),
-                "force" => return Err(Error::unsupported("COPY .. FORCE")),
+                "force" if t.eat(&["quote"]) => force(t, "force_quote", &mut options)?,
+                "force" if t.eat(&["null"]) => force(t, "force_null", &mut options)?,
+                "force" if t.eat(&["not", "null"]) => force(t, "force_not_null", &mut options)?,
                 _ => {
                     t.at -= 1;
                     return Err(t.unexpected());
@@ -80,17 +80,39 @@ pub(super) fn copy(t: &mut Tokens) -> Result<Statement, Error> {
             }
         }
     }
-    if t.eat(&["where"]) {
-        return Err(Error::unsupported("COPY FROM .. WHERE"));
-    }
+    let filter = if from && t.eat(&["where"]) { Some(t.rest()?) } else { None };
     options.set_all(&given, from)?;
-    Ok(Statement::Copy(Box::new(Copy { source, from, options })))
+    Ok(Statement::Copy(Box::new(Copy { source, from, options, filter })))
+}
+
+/// A list of names, in brackets or not.
+fn columns(t: &mut Tokens) -> Result<Vec<String>, Error> {
+    let bracketed = t.eat_token(&Token::LParen);
+    let mut names = vec![t.ident()?];
+    while t.eat_token(&Token::Comma) {
+        names.push(t.ident()?);
+    }
+    if bracketed {
+        t.expect_token(&Token::RParen)?;
+    }
+    Ok(names)
+}
+
+fn force(t: &mut Tokens, name: &str, options: &mut CopyOptions) -> Result<(), Error> {
+    let option = match name {
+        "force_quote" => &mut options.force_quote,
+        "force_null" => &mut options.force_null,
+        "force_not_null" => &mut options.force_not_null,
+        _ => return Err(Error::syntax(format!("option \"{name}\" not recognized"))),
+    };
+    let names = if name == "force_quote" && t.eat_token(&Token::Mul) { Vec::new() } else { columns(t)? };
+    match option.named.replace(names) {
+        None => Ok(()),
+        Some(_) => Err(Error::syntax("conflicting or redundant options")),
+    }
 }
 
 fn copy_option(t: &mut Tokens, name: &str, given: &mut Vec<(String, String)>) -> Result<(), Error> {
-    if matches!(name, "force_quote" | "force_not_null" | "force_null") {
-        return Err(Error::unsupported(format!("COPY option {}", name.to_uppercase())));
-    }
     let value = match t.peek() {
         Some(Token::Comma | Token::RParen) => "on".to_string(),
         Some(Token::Number(n, _)) => {

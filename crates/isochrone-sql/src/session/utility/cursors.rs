@@ -1,54 +1,60 @@
 //! The grammar of DECLARE, FETCH and MOVE.
 
-use isochrone_types::Error;
+use isochrone_types::{Error, SqlState};
 use sqlparser::tokenizer::Token;
 
-use super::{Fetch, Statement, Tokens};
+use super::{CursorOptions, Fetch, Statement, Tokens};
 
 pub(super) fn declare(t: &mut Tokens) -> Result<Statement, Error> {
     let name = t.ident()?;
-    loop {
+    let mut options = CursorOptions::default();
+    while !t.eat(&["cursor"]) {
         if t.eat(&["binary"]) {
-            return Err(Error::unsupported("binary cursors"));
-        } else if t.eat(&["scroll"]) {
-            return Err(Error::unsupported("scrollable cursors"));
-        } else if !(t.eat(&["insensitive"]) || t.eat(&["asensitive"]) || t.eat(&["no", "scroll"])) {
-            break;
+            options.binary = true;
+        } else if !(t.eat(&["insensitive"]) || t.eat(&["asensitive"])) {
+            let scroll = !t.eat(&["no"]);
+            t.expect(&["scroll"])?;
+            if *options.scroll.get_or_insert(scroll) != scroll {
+                return Err(Error::new(SqlState("42P11"), "cannot specify both SCROLL and NO SCROLL"));
+            }
         }
     }
-    t.expect(&["cursor"])?;
-    let hold = t.eat(&["with", "hold"]);
-    let _ = t.eat(&["without", "hold"]);
+    options.hold = !t.eat(&["without", "hold"]) && t.eat(&["with", "hold"]);
     t.expect(&["for"])?;
-    Ok(Statement::Declare { name, hold, body: t.rest()? })
+    Ok(Statement::Declare { name, options, body: t.rest()? })
+}
+
+fn signed(t: &mut Tokens) -> Result<i64, Error> {
+    let sign = if !t.eat_token(&Token::Plus) && t.eat_token(&Token::Minus) { -1 } else { 1 };
+    Ok(sign * i64::try_from(t.number()?).map_err(|_| Error::out_of_range("bigint"))?)
+}
+
+/// A number, ALL, or nothing for one row.
+fn count(t: &mut Tokens) -> Result<i64, Error> {
+    match t.peek() {
+        Some(Token::Number(..) | Token::Minus | Token::Plus) => signed(t),
+        _ => Ok(if t.eat(&["all"]) { i64::MAX } else { 1 }),
+    }
 }
 
 pub(super) fn fetch(t: &mut Tokens, skip: bool) -> Result<Statement, Error> {
-    let count = |t: &mut Tokens| -> Result<Option<usize>, Error> {
-        match t.peek() {
-            Some(Token::Number(n, _)) => {
-                let n = n.parse().map_err(|_| t.unexpected())?;
-                t.at += 1;
-                Ok(Some(n))
-            }
-            _ => Ok(None),
+    // The last word is the cursor's name, whatever it looks like.
+    let word = t.peek_word().filter(|_| t.at + 1 < t.tokens.len());
+    t.at += 1;
+    let fetch = match word.as_deref() {
+        Some("next") => Fetch::Rows(1),
+        Some("prior") => Fetch::Rows(-1),
+        Some("first") => Fetch::Absolute(1),
+        Some("last") => Fetch::Absolute(-1),
+        Some("absolute") => Fetch::Absolute(signed(t)?),
+        Some("relative") => Fetch::Relative(signed(t)?),
+        Some("forward") => Fetch::Rows(count(t)?),
+        Some("backward") => Fetch::Rows(-count(t)?),
+        _ => {
+            t.at -= 1;
+            Fetch::Rows(count(t)?)
         }
     };
-    let mut how = Fetch::Rows(1);
-    if t.eat(&["next"]) {
-    } else if t.eat(&["all"]) || t.eat(&["forward", "all"]) {
-        how = Fetch::All;
-    } else if let Some(n) = count(t)? {
-        how = Fetch::Rows(n);
-    } else if t.eat(&["forward"]) {
-        how = Fetch::Rows(count(t)?.unwrap_or(1));
-    } else if ["prior", "first", "last", "absolute", "relative", "backward"]
-        .iter()
-        .any(|w| t.peek_word().as_deref() == Some(*w))
-        || t.peek() == Some(&Token::Minus)
-    {
-        return Err(Error::unsupported("scrollable cursors"));
-    }
     let _ = t.eat(&["from"]) || t.eat(&["in"]);
-    Ok(Statement::Fetch { name: t.ident()?, fetch: how, skip })
+    Ok(Statement::Fetch { name: t.ident()?, fetch, skip })
 }

@@ -1,0 +1,75 @@
+//! Views and functions of a session's cursors, prepared statements, channels and COPY.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use isochrone_types::{Datum, Encoding, EvalContext, Type};
+
+use super::functions::{Found, found};
+use super::source::array;
+use super::{Rows, SessionShared, Source};
+use crate::catalog::Names;
+
+pub(super) fn pg_cursors(s: &Source) -> Rows {
+    let Some(session) = s.context.catalog.session() else { return Ok(Vec::new()) };
+    let cursors = session.objects.cursors();
+    let rows = cursors.values().map(|c| {
+        row!(s; name: &c.name, statement: Datum::Text(c.source.clone()), is_holdable: c.options.hold,
+            is_binary: c.options.binary, is_scrollable: c.options.scroll != Some(false),
+            creation_time: Datum::Timestamptz(c.created))
+    });
+    Ok(rows.collect())
+}
+
+pub(super) fn pg_prepared_statements(s: &Source) -> Rows {
+    let Some(session) = s.context.catalog.session() else { return Ok(Vec::new()) };
+    let statements = session.objects.statements();
+    let rows = statements.by_name.iter().map(|(name, n)| {
+        let text = Datum::Text(n.source.as_ref().unwrap_or(&n.prepared.text).clone());
+        let types = array(Type::Regtype, n.prepared.params.iter().map(|t| t.oid()));
+        row!(s; name: name, statement: text, prepare_time: Datum::Timestamptz(n.created), parameter_types: types,
+            from_sql: n.source.is_some(), generic_plans: n.runs, custom_plans: 0i64)
+    });
+    Ok(rows.collect())
+}
+
+pub(super) fn pg_stat_progress_copy(s: &Source) -> Rows {
+    let count = |counter: &AtomicU64| counter.load(Relaxed) as i64;
+    let rows = s.names.db.sessions().into_iter().filter_map(|e| {
+        let copy = e.copy?;
+        Some(row!(s; pid: e.pid, datid: s.names.database_oid(&e.database), datname: &e.database, relid: copy.table,
+            command: if copy.from { "COPY FROM" } else { "COPY TO" }, type: "PIPE", bytes_processed: count(&copy.bytes),
+            bytes_total: 0i64, tuples_processed: count(&copy.rows), tuples_excluded: count(&copy.excluded)))
+    });
+    Ok(rows.collect())
+}
+
+pub(super) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShared>) -> Option<Found> {
+    let (db, shared) = (names.db.clone(), shared.clone());
+    match (name, n) {
+        ("pg_notify", 2) => {
+            let call = move |a: &[Datum], _: &EvalContext| {
+                let [channel, payload] = [&a[0], &a[1]].map(|d| d.as_str().unwrap_or_default());
+                shared.objects.channels().notify(&db, shared.pid, channel, payload).map(|()| Datum::text(""))
+            };
+            let mut f = found(vec![Type::Text; 2], Type::Void, false, true, Arc::new(call))?;
+            f.function.stable = false;
+            Some(f)
+        }
+        ("pg_encoding_to_char", 1) => {
+            let call = |a: &[Datum], _: &EvalContext| {
+                Ok(Datum::text(a[0].as_i64().and_then(Encoding::from_number).map_or("", Encoding::name)))
+            };
+            found(vec![Type::Int4], Type::Name, true, false, Arc::new(call))
+        }
+        ("pg_char_to_encoding", 1) => {
+            let call = |a: &[Datum], _: &EvalContext| {
+                Ok(Datum::Int4(
+                    Encoding::named(a[0].as_str().unwrap_or_default()).map_or(-1, Encoding::number),
+                ))
+            };
+            found(vec![Type::Name], Type::Int4, true, false, Arc::new(call))
+        }
+        _ => None,
+    }
+}

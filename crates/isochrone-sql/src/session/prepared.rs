@@ -1,0 +1,113 @@
+//! A session's prepared statements by name. PREPARE and the protocol's Parse share one name space.
+//!
+//! Failure: 42P05 for a name in use, 26000 for an unknown one; past the bounds 53000 (PREPARE) or 54000 (Parse).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use isochrone_types::{Error, SqlState, Type};
+
+use super::utility::Statement;
+use super::{NAMED_MAX, Prepared, Session};
+
+/// Parse fails in a session that has so many statements.
+pub const STATEMENTS_MAX: usize = 8_192;
+/// Parse fails when their texts would take more bytes.
+pub const STATEMENTS_BYTES_MAX: usize = 64 << 20;
+
+pub(crate) struct NamedStatement {
+    pub prepared: Arc<Prepared>,
+    /// The PREPARE that made it.
+    pub source: Option<Arc<str>>,
+    /// In microseconds since 2000.
+    pub created: i64,
+    /// How often it was given parameters.
+    pub runs: i64,
+}
+
+#[derive(Default)]
+pub(crate) struct Statements {
+    pub by_name: BTreeMap<String, NamedStatement>,
+    /// Of their texts.
+    bytes: usize,
+}
+
+impl Session {
+    /// The statement of this name. `runs`: it is about to be run, which `pg_prepared_statements` counts.
+    pub fn statement(&self, name: &str, runs: bool) -> Result<Arc<Prepared>, Error> {
+        let mut statements = self.shared.objects.statements();
+        let found = statements.by_name.get_mut(name).ok_or_else(|| {
+            Error::new(
+                SqlState::INVALID_SQL_STATEMENT_NAME,
+                format!("prepared statement \"{name}\" does not exist"),
+            )
+        })?;
+        found.runs += i64::from(runs);
+        Ok(found.prepared.clone())
+    }
+
+    /// Keeps the result of [`Session::parse`] under a name.
+    pub fn name_statement(&mut self, name: &str, prepared: Arc<Prepared>) -> Result<(), Error> {
+        self.keep_statement(name, prepared, None)
+    }
+
+    /// Forgets a statement, if there is one of this name.
+    pub fn close_statement(&mut self, name: &str) {
+        let mut statements = self.shared.objects.statements();
+        if let Some(closed) = statements.by_name.remove(name) {
+            statements.bytes -= closed.prepared.text.len();
+        }
+    }
+
+    pub(super) fn close_statements(&mut self) {
+        *self.shared.objects.statements() = Statements::default();
+    }
+
+    /// PREPARE, whose whole text is `source`.
+    pub(super) fn prepare_named(
+        &mut self,
+        name: &str,
+        types: &[Type],
+        body: &str,
+        source: &Arc<str>,
+    ) -> Result<(), Error> {
+        let statement = self.parse_text(body)?;
+        if !matches!(statement, Statement::Query(_)) {
+            return Err(Error::syntax("PREPARE needs a query, INSERT, UPDATE or DELETE"));
+        }
+        let declared = types.iter().map(|t| Some(*t)).collect();
+        let prepared = self.prepare_statement(body.into(), Some(Arc::new(statement)), declared)?;
+        // The statement's account pays for the body; what stands in front of it may be a comment of any length.
+        let source = if source.len() <= body.len() + 1_024 { source } else { &prepared.text }.clone();
+        self.keep_statement(name, prepared, Some(source))
+    }
+
+    fn keep_statement(
+        &mut self,
+        name: &str,
+        prepared: Arc<Prepared>,
+        source: Option<Arc<str>>,
+    ) -> Result<(), Error> {
+        let mut statements = self.shared.objects.statements();
+        let (count, bytes) = (statements.by_name.len(), statements.bytes + prepared.text.len());
+        if statements.by_name.contains_key(name) {
+            let text = format!("prepared statement \"{name}\" already exists");
+            return Err(Error::new(SqlState::DUPLICATE_PREPARED_STATEMENT, text));
+        }
+        if source.is_none() && (count >= STATEMENTS_MAX || bytes > STATEMENTS_BYTES_MAX) {
+            let text = format!(
+                "too many prepared statements: at most {STATEMENTS_MAX} of {STATEMENTS_BYTES_MAX} bytes are possible"
+            );
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, text));
+        }
+        if count >= NAMED_MAX {
+            return Err(Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many prepared statements"));
+        }
+        self.db.env().memory.admit_another(count)?;
+        statements.bytes = bytes;
+        statements
+            .by_name
+            .insert(name.to_string(), NamedStatement { prepared, source, created: self.db.now(), runs: 0 });
+        Ok(())
+    }
+}
