@@ -1,0 +1,68 @@
+#!/usr/bin/env python3
+"""Runs ORMs and their test suites, as their registries have them, against a new node. Prints one line for each.
+
+    ISOCHRONE_BIN=target/release/isochrone compat/orms/run.py [--postgres] [--keep DIR] NAME.. [-- ARGUMENT..]
+
+Needs psycopg 3, and pip, npm or Maven. With --keep, what was fetched and the logs stay in DIR, and later runs need no network.
+--postgres runs against PostgreSQL 15 instead. Arguments go to the suite's own runner.
+"""
+import argparse, os, pathlib, re, shutil, subprocess, sys, tempfile
+
+HERE = pathlib.Path(__file__).resolve().parent
+sys.path.insert(0, str(HERE.parent / "sql"))
+import servers
+
+DJANGO, SQLALCHEMY = "5.2.20", "2.0.59"
+PINNED = f"django=={DJANGO} sqlalchemy=={SQLALCHEMY}"
+# What must be there, and the command that fetches it.
+FETCH = {
+    "venv": f"python3 -m venv venv && venv/bin/pip -q install {PINNED} alembic 'psycopg[binary]' 'pytest<9'",
+    "src": f"venv/bin/pip -q download -d src --no-deps --no-binary django,sqlalchemy {PINNED} && cat src/*.gz | tar -xzi -C src",
+    "node_modules": "npm install --silent --prefix . sequelize@6 typeorm@0.3 drizzle-orm@0 drizzle-kit@0 pg@8 reflect-metadata",
+    "jars": "mvn -q dependency:copy-dependencies -DoutputDirectory=jars",
+}
+DJANGO_SAMPLE = """aggregation annotations basic bulk_create constraints db_functions expressions expressions_window indexes
+    inspectdb introspection lookup migrations.test_operations model_fields queries schema transactions update""".split()
+# What each needs, and its command.
+RUNS = {
+    "django": ("venv", "venv/bin/python django_site.py"),
+    "alembic": ("venv", "venv/bin/python alembic_upgrade.py"),
+    "sequelize": ("node_modules", "node sequelize.mjs"),
+    "typeorm": ("node_modules", "node typeorm.mjs"),
+    "drizzle": ("node_modules", "node drizzle.mjs"),
+    "hibernate": ("jars", "java -cp 'jars/*' Shop.java"),
+    "django-suite": ("venv src", f"PYTHONPATH=$PWD venv/bin/python src/django-{DJANGO}/tests/runtests.py --settings django_settings --noinput --parallel 1"),
+    "sqlalchemy-suite": ("venv src", f"cd src/sqlalchemy-{SQLALCHEMY} && ../../venv/bin/pytest -q --tb=line -rfE --maxfail 9999 --dburi postgresql+psycopg://"),
+}
+ARGUMENTS = {"django-suite": DJANGO_SAMPLE, "sqlalchemy-suite": ["test/dialect/test_suite.py"]}
+
+
+def run(name, work, server, arguments):
+    needs, command = RUNS[name]
+    for need in needs.split():
+        if not (work / need).exists():
+            subprocess.run(FETCH[need], shell=True, check=True, cwd=work)
+    with server() as port, open(work / f"{name}.log", "w+") as log:
+        if name == "sqlalchemy-suite":
+            servers.Client(port).ask("CREATE SCHEMA test_schema; CREATE SCHEMA test_schema_2")
+        env = dict(os.environ, PGHOST="127.0.0.1", PGPORT=str(port), PGUSER="root", PGDATABASE="isochrone", COLUMNS="300")
+        env["DATABASE_URL"] = f"postgres://root@127.0.0.1:{port}/isochrone"
+        arguments = arguments or ARGUMENTS.get(name, [])
+        code = subprocess.call(["sh", "-c", command + ' "$@"', "sh", *arguments], cwd=work, env=env, stdout=log, stderr=log)
+        log.seek(0)
+        text = log.read()
+    counts = re.findall(r"^Ran \d+ tests|^(?:OK|FAILED) \(.*|(?:\d+ failed, )?\d+ passed.*(?= in )", text, re.M)
+    print(f"{name}:", ", ".join(counts) or ("failed\n" + text[-2000:] if code else "ok"), flush=True)
+    return code
+
+
+split = (sys.argv + ["--"]).index("--")
+parser = argparse.ArgumentParser(usage=__doc__)
+parser.add_argument("--postgres", action="store_true")
+parser.add_argument("--keep")
+parser.add_argument("names", nargs="+", choices=RUNS)
+options = parser.parse_args(sys.argv[1:split])
+with tempfile.TemporaryDirectory() as temporary:
+    work = pathlib.Path(shutil.copytree(HERE, options.keep or temporary, dirs_exist_ok=True))
+    server = servers.postgres if options.postgres else servers.isochrone
+    sys.exit(any([run(name, work, server, sys.argv[split + 1 :]) for name in options.names]))
