@@ -3,7 +3,8 @@
 
     ISOCHRONE_BIN=target/release/isochrone compat/orms/run.py [--postgres] [--keep DIR] NAME.. [-- ARGUMENT..]
 
-Needs psycopg 3, and pip, npm or Maven. With --keep, what was fetched and the logs stay in DIR, and later runs need no network.
+Needs psycopg 3, and pip or npm; rails and jdbc use Debian's ruby-activerecord, ruby-pg and libpostgresql-jdbc-java.
+With --keep, what was fetched and the logs stay in DIR, and later runs need no network.
 --postgres runs against PostgreSQL 15 instead. Arguments go to the suite's own runner.
 """
 import argparse, os, pathlib, re, shutil, subprocess, sys, tempfile
@@ -18,8 +19,7 @@ PINNED = f"django=={DJANGO} sqlalchemy=={SQLALCHEMY}"
 FETCH = {
     "venv": f"python3 -m venv venv && venv/bin/pip -q install {PINNED} alembic 'psycopg[binary]' 'pytest<9'",
     "src": f"venv/bin/pip -q download -d src --no-deps --no-binary django,sqlalchemy {PINNED} && cat src/*.gz | tar -xzi -C src",
-    "node_modules": "npm install --silent --prefix . sequelize@6 typeorm@0.3 drizzle-orm@0 drizzle-kit@0 pg@8 reflect-metadata",
-    "jars": "mvn -q dependency:copy-dependencies -DoutputDirectory=jars",
+    "node_modules": "npm install --silent --ignore-scripts --prefix . sequelize@6 typeorm@0.3 drizzle-orm@0 drizzle-kit@0 pg@8 reflect-metadata prisma@6.16 @prisma/adapter-pg@6.16",
 }
 DJANGO_SAMPLE = """aggregation annotations basic bulk_create constraints db_functions expressions expressions_window indexes
     inspectdb introspection lookup migrations.test_operations model_fields queries schema transactions update""".split()
@@ -30,7 +30,9 @@ RUNS = {
     "sequelize": ("node_modules", "node sequelize.mjs"),
     "typeorm": ("node_modules", "node typeorm.mjs"),
     "drizzle": ("node_modules", "node drizzle.mjs"),
-    "hibernate": ("jars", "java -cp 'jars/*' Shop.java"),
+    "prisma": ("node_modules", "export CHECKPOINT_DISABLE=1; p='node_modules/.bin/prisma db'; $p push --skip-generate && $p pull --print && $p push --skip-generate | grep 'already in sync'"),
+    "rails": ("", "ruby rails.rb"),
+    "jdbc": ("", "java -cp /usr/share/java/postgresql.jar Metadata.java"),
     "django-suite": ("venv src", f"PYTHONPATH=$PWD venv/bin/python src/django-{DJANGO}/tests/runtests.py --settings django_settings --noinput --parallel 1"),
     "sqlalchemy-suite": ("venv src", f"cd src/sqlalchemy-{SQLALCHEMY} && ../../venv/bin/pytest -q --tb=line -rfE --maxfail 9999 --dburi postgresql+psycopg://"),
 }

@@ -4,7 +4,7 @@ import { DataTypes as T, Op, Sequelize, UniqueConstraintError } from "sequelize"
 
 const db = new Sequelize(process.env.DATABASE_URL, { logging: false });
 const Person = db.define("Person", {
-  mail: { type: T.STRING(80), unique: true, allowNull: false, comment: "where to write" },
+  mail: { type: T.STRING(80), unique: true, allowNull: false },
   mood: { type: T.ENUM("sad", "glad"), defaultValue: "glad" },
   tags: T.ARRAY(T.TEXT),
   data: T.JSONB,
@@ -26,6 +26,6 @@ const schema = db.getQueryInterface();
 assert.deepEqual((await schema.describeTable("People")).mood.special, ["sad", "glad"]);
 assert.equal((await schema.getForeignKeyReferencesForTable("Orders"))[0].referencedTableName, "People");
 assert.equal((await Person.findOrCreate({ where: { mail: "b" } }))[1], true);
-await db.drop();
+await db.drop({});
 assert.deepEqual(await schema.showAllTables(), []);
 await db.close();

@@ -7,6 +7,8 @@
 //!
 //! Not here: what the settings do. [`Settings::eval`] gives the typed part that text forms depend on.
 
+mod listed;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

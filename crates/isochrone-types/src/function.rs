@@ -12,6 +12,7 @@ use std::sync::LazyLock;
 mod args;
 mod arrays;
 mod bytes;
+mod catalog;
 mod compare;
 mod dates;
 mod json;

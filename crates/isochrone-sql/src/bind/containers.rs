@@ -29,7 +29,7 @@ impl Binder<'_> {
         };
         let items = items.into_iter().map(|i| self.cast_to(i, ty, context)).collect::<Result<Vec<_>, _>>()?;
         let constant = |e: &Expr| if let Kind::Const(d) = &e.kind { Some(Ok(d.clone())) } else { None };
-        let kind = match items.iter().map(constant).collect::<Option<Vec<_>>>() {
+        let kind = match items.iter().map(constant).collect::<Option<Vec<_>>>().filter(|_| self.folds) {
             Some(values) => Kind::Const(array::construct(ty, values, self.settings)?),
             None => Kind::Array(ty, items),
         };

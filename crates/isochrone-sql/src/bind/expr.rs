@@ -388,7 +388,9 @@ impl Binder<'_> {
                     let is_and = *op == BinaryOperator::And;
                     let clause = if is_and { "AND" } else { "OR" };
                     let mut items = Vec::new();
+                    let folds = self.folds;
                     let mut add = |e: Expr| match e.kind {
+                        _ if !folds => items.push(e),
                         Kind::And(list) if is_and => items.extend(list),
                         Kind::Or(list) if !is_and => items.extend(list),
                         _ => items.push(e),
@@ -491,7 +493,7 @@ impl Binder<'_> {
             && f.result == Type::Bool
             && comparable(l.ty, r.ty)
         {
-            if let (Kind::Const(a), Kind::Const(b)) = (&l.kind, &r.kind) {
+            if let (Kind::Const(a), Kind::Const(b), true) = (&l.kind, &r.kind, self.folds) {
                 let value = if a.is_null() || b.is_null() {
                     Datum::Null
                 } else {
@@ -520,6 +522,7 @@ impl Binder<'_> {
     /// A call, folded when all is constant and the function immutable.
     pub(crate) fn make_call(&mut self, function: Function, args: Vec<Expr>, ty: Type) -> Expr {
         if let Function::Builtin(f) = &function
+            && self.folds
             && f.volatility == Volatility::Immutable
             && args.iter().all(|a| matches!(a.kind, Kind::Const(_)))
         {
@@ -619,7 +622,10 @@ impl Binder<'_> {
             let i = if same(&i) { i } else { self.coerce(i, ty)? };
             coerced.push(i);
         }
-        if coerced.len() > LIST_HASHED_FROM && coerced.iter().all(|i| matches!(i.kind, Kind::Const(_))) {
+        if self.folds
+            && coerced.len() > LIST_HASHED_FROM
+            && coerced.iter().all(|i| matches!(i.kind, Kind::Const(_)))
+        {
             let mut hashed = HashedList { values: FxHashSet::default(), has_null: false };
             for i in coerced {
                 match i.kind {
@@ -852,7 +858,7 @@ impl Binder<'_> {
             e.ty = ty;
             return Ok(e);
         }
-        if let Kind::Const(d) = &e.kind {
+        if let (Kind::Const(d), true) = (&e.kind, self.folds) {
             let dated = |t: Type| is_dated(t) || matches!(t, Type::Bytea | Type::Regrole);
             if (d.is_null() || !(dated(e.ty) || dated(ty)))
                 && let Ok(v) = cast(d.clone(), &e.ty, &ty, context, self.settings)

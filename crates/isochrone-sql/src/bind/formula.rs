@@ -67,6 +67,19 @@ impl Formula {
         Formula::new(catalog, &fixed_settings(catalog), table, text, yields)
     }
 
+    /// The same with nothing computed ahead, to be printed. A bare literal is of type `ty`.
+    pub fn unfolded(
+        catalog: &dyn CatalogView,
+        table: &Arc<TableDescriptor>,
+        text: &str,
+        ty: Type,
+    ) -> Result<Formula, Error> {
+        Binder::run(catalog, &fixed_settings(catalog), text, &[], Depth::Shallow, |binder| {
+            binder.folds = false;
+            binder.formula(table, text, Yields::Any(ty))
+        })
+    }
+
     /// Positions of the columns that it names.
     pub fn reads(&self) -> BTreeSet<usize> {
         self.references.iter().map(|(_, at)| *at).collect()

@@ -184,6 +184,8 @@ pub struct Binder<'a> {
     /// WITH queries so far, shared or not.
     cte_count: usize,
     views: view::Views,
+    /// Constants are computed; not so for an expression that is only printed.
+    folds: bool,
     pub(crate) optional: system::Optional,
     /// The view that the statement changes a table through.
     through: Option<view_target::Through>,
@@ -260,6 +262,7 @@ impl<'a> Binder<'a> {
             cte_scope: Vec::new(),
             cte_count: 0,
             views: view::Views::default(),
+            folds: true,
             optional: Default::default(),
             through: None,
             instances: Vec::new(),

@@ -298,7 +298,10 @@ impl CatalogSnapshot {
     /// The oid of a schema, if there is one of that name.
     pub fn schema_oid(&self, schema: &str) -> Option<u32> {
         let schema = self.resolve(schema);
-        self.schemas().find(|(name, _)| *name == schema).map(|(_, oid)| oid)
+        let system = || {
+            self.schemas().take(VIRTUAL_SCHEMAS.len()).find(|(name, _)| *name == schema).map(|(_, oid)| oid)
+        };
+        self.schemas.get(schema).copied().or_else(system)
     }
 
     /// What a name in a schema stands for.

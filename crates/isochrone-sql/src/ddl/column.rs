@@ -97,7 +97,7 @@ pub(super) async fn add(
     next.columns.insert(at, ColumnDescriptor { id: next.next_column_id, ..column });
     next.next_column_id += 1;
     for (column, options) in &parts.sequences {
-        add_owned_sequence(ctx, &mut next, column, None, options).await?;
+        add_owned_sequence(ctx, &mut next, column, parts.sequence_names.get(column), options).await?;
     }
     settle_generated(ctx, &mut next, at..at + 1)?;
     check_expressions(ctx, &next)?;

@@ -63,6 +63,8 @@ pub(super) struct Parts {
     pub checks: Vec<(Option<String>, String)>,
     /// Column name, options of its sequence.
     pub sequences: Vec<(String, SequenceChange)>,
+    /// SEQUENCE NAME, by column.
+    pub sequence_names: std::collections::BTreeMap<String, Name>,
     pub foreign_keys: Vec<ForeignKeyConstraint>,
 }
 
@@ -222,6 +224,13 @@ impl Parts {
                         name.clone(),
                         sequence::options(sequence_options.as_deref().unwrap_or_default())?,
                     ));
+                }
+                ColumnOption::Collation(c)
+                    if let Some(given) = c.0[0]
+                        .as_ident()
+                        .and_then(|i| i.value.strip_prefix(crate::parse::marks::SEQUENCE)) =>
+                {
+                    self.sequence_names.insert(name.clone(), Name::parse(given)?);
                 }
                 ColumnOption::Collation(c) => match self.keys.last_mut() {
                     Some(key) if Name::of(c)?.name == NULLS_EQUAL => key.nulls_equal = true,
@@ -593,7 +602,7 @@ pub(super) async fn create_from_parts(
         c.id = i as u32 + 1;
     }
     for (column, options) in &parts.sequences {
-        add_owned_sequence(ctx, &mut table, column, None, options).await?;
+        add_owned_sequence(ctx, &mut table, column, parts.sequence_names.get(column), options).await?;
     }
     if parts.keys.len() > KEYS_MAX {
         return Err(Error::new(

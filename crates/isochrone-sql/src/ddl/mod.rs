@@ -33,7 +33,7 @@ mod index;
 mod index_keys;
 mod relation;
 mod rewrite;
-mod schema;
+pub(crate) mod schema;
 mod sequence;
 pub mod stored;
 pub mod temporary;

@@ -17,7 +17,8 @@ use crate::catalog::{Name, store};
 use crate::descriptor::{ExtensionDescriptor, SchemaDescriptor};
 
 /// Extensions whose functions are built in, and their versions in PostgreSQL 15.
-const EXTENSIONS: [(&str, &str); 3] = [("citext", "1.6"), ("pgcrypto", "1.3"), ("uuid-ossp", "1.1")];
+pub(crate) const EXTENSIONS: [(&str, &str); 3] =
+    [("citext", "1.6"), ("pgcrypto", "1.3"), ("uuid-ossp", "1.1")];
 
 /// V1: older releases do not read what these statements write.
 pub(super) fn check_version(ctx: &DdlContext<'_>, what: &str) -> Result<(), Error> {

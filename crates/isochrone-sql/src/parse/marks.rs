@@ -4,6 +4,7 @@
 //!     ON CONFLICT (lower(a)) WHERE b                  columns KEY + "lower(a)" and PREDICATE + "b"
 //!     REFERENCES p ON DELETE SET NULL (a)             a first part of the table's name, SETS + "a"
 //!     a int UNIQUE NULLS NOT DISTINCT                 a collation NULLS_EQUAL
+//!     AS IDENTITY (SEQUENCE NAME s)                   behind it, a collation SEQUENCE + "s"
 //!
 //! Marks begin with a control character: who quotes such a name gets that clause, and nothing worse. What is not well
 //! formed is left to the parser, which says so.
@@ -15,6 +16,7 @@ use super::OffsetCursor;
 pub const OVERRIDING: &str = "\u{1}overriding ";
 pub const KEY: &str = "\u{1}key ";
 pub const PREDICATE: &str = "\u{1}where ";
+pub const SEQUENCE: &str = "\u{1}sequence ";
 pub const SETS: &str = "\u{1}sets ";
 pub const NULLS_EQUAL: &str = "\u{1}nulls not distinct";
 
@@ -62,7 +64,10 @@ fn list<'t>(rest: &mut &'t [TokenWithSpan]) -> Option<Vec<&'t [TokenWithSpan]>> 
 
 /// The tokens of `text`, with these clauses marked.
 pub(super) fn rewrite(tokens: Vec<TokenWithSpan>, text: &str) -> Vec<TokenWithSpan> {
-    if !tokens.iter().any(|t| ["overriding", "conflict", "references", "unique"].iter().any(|w| is(t, w))) {
+    if !tokens
+        .iter()
+        .any(|t| ["overriding", "conflict", "references", "unique", "identity"].iter().any(|w| is(t, w)))
+    {
         return tokens;
     }
     let words: Vec<_> = tokens.iter().filter(|t| !matches!(t.token, Token::Whitespace(_))).cloned().collect();
@@ -118,6 +123,23 @@ fn mark(words: &[TokenWithSpan], text: &str) -> Option<Vec<TokenWithSpan>> {
                     .map(|token| TokenWithSpan { token, span: rest[3].span }),
             );
             rest = &rest[4..];
+        } else if begins(rest, &["as", "identity", "("]) {
+            out.extend_from_slice(rest.split_off(..3)?);
+            let options = until(&mut rest, &[")"])?;
+            let (before, named) = options.split_at(
+                (0..options.len())
+                    .find(|at| begins(&options[*at..], &["sequence", "name"]))
+                    .unwrap_or(options.len()),
+            );
+            out.extend_from_slice(before);
+            if !named.is_empty() {
+                let end =
+                    3 + 2 * named.iter().skip(3).step_by(2).take_while(|t| t.token == Token::Period).count();
+                out.extend(named.get(end..)?.iter().chain(rest.split_off_first()).cloned());
+                out.extend(
+                    [Token::make_keyword("COLLATE"), marked(SEQUENCE, source(&named[2..end])?)].map(here),
+                );
+            }
         } else if begins(rest, &["unique", "nulls", "distinct"]) {
             out.push(first.clone());
             rest = &rest[3..];

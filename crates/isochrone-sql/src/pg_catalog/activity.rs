@@ -9,11 +9,15 @@ use crate::settings::Settings;
 
 pub(super) fn pg_settings(s: &Source) -> Rows {
     let row = |(name, value): (String, String)| {
-        let default = Settings::default_of(&name);
-        row!(s; name: name, setting: value, category: "Isochrone", short_desc: "", context: "user", vartype: "string",
-            source: "default", boot_val: default, reset_val: default, pending_restart: false)
+        let (kind, default) = (Settings::listed(&name)?, Settings::default_of(&name)?);
+        Some(row!(s; name: name, setting: kind.in_unit(&value), unit: kind.unit, vartype: kind.ty,
+            category: "Isochrone", short_desc: "", context: if kind.fixed { "internal" } else { "user" },
+            source: if kind.fixed || value == default { "default" } else { "session" },
+            min_val: kind.range.map(|r| r.0.to_string()), max_val: kind.range.map(|r| r.1.to_string()),
+            enumvals: kind.choices.map(|all| super::source::array(Type::Text, all.iter().copied())),
+            boot_val: kind.in_unit(default), reset_val: kind.in_unit(default), pending_restart: false))
     };
-    Ok(s.context.catalog.settings().into_iter().map(row).collect())
+    Ok(s.context.catalog.settings().into_iter().filter_map(row).collect())
 }
 
 pub(super) fn pg_stat_activity(s: &Source) -> Rows {

@@ -15,6 +15,8 @@ use super::{ROLE_OID, Rows, SYSTEM_OID, Source};
 pub(crate) const INTERNAL: u32 = 12;
 pub(crate) const SQL: u32 = 14;
 pub(crate) const PLPGSQL: u32 = 13_504;
+pub(super) const LANGUAGES: [(u32, &str); 4] =
+    [(INTERNAL, "internal"), (13, "c"), (SQL, "sql"), (PLPGSQL, "plpgsql")];
 
 struct List {
     columns: Vec<&'static str>,
@@ -171,6 +173,17 @@ pub(crate) fn functions_named(name: &str) -> &'static [u32] {
     BY_NAME.get(name).map_or(&[], Vec::as_slice)
 }
 
+/// The oid of `=` between two types.
+pub(super) fn equality(types: [u32; 2]) -> Option<u32> {
+    static BY_TYPES: LazyLock<BTreeMap<[u32; 2], u32>> = LazyLock::new(|| {
+        entries("pg_operator")
+            .filter(|o| o.text("oprname") == "=")
+            .map(|o| ([o.oid("oprleft"), o.oid("oprright")], o.oid("oid")))
+            .collect()
+    });
+    BY_TYPES.get(&types).copied()
+}
+
 pub(super) fn pg_aggregate(s: &Source) -> Rows {
     let aggregates = offered(s, "pg_proc").iter().filter(|f| f.text("prokind") == "a");
     Ok(aggregates
@@ -180,5 +193,5 @@ pub(super) fn pg_aggregate(s: &Source) -> Rows {
 
 pub(super) fn pg_language(s: &Source) -> Rows {
     let row = |(oid, name)| row!(s; oid: oid, lanname: name, lanowner: ROLE_OID, lanispl: oid == PLPGSQL, lanpltrusted: oid >= SQL);
-    Ok([(INTERNAL, "internal"), (13, "c"), (SQL, "sql"), (PLPGSQL, "plpgsql")].map(row).into())
+    Ok(LANGUAGES.map(row).into())
 }

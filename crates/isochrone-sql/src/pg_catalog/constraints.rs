@@ -24,7 +24,7 @@ pub(super) struct Constraint<'a> {
     pub table: &'a Arc<TableDescriptor>,
     pub oid: u32,
     pub kind: Kind<'a>,
-    name: &'a String,
+    pub name: &'a String,
     comment: &'a Option<String>,
 }
 
@@ -92,6 +92,16 @@ fn numbers(ids: &[u32]) -> Option<Datum> {
     (!ids.is_empty()).then(|| array(Type::Int2, ids.iter().map(|id| *id as i16)))
 }
 
+/// The equality operators between the columns of a foreign key. Side 0 is the parent, 1 the child.
+fn operators(s: &Source, child: &TableDescriptor, key: &ForeignKeyDescriptor, sides: [usize; 2]) -> Datum {
+    let operator = |(own, referred): &(u32, u32)| {
+        let types =
+            [s.names.snapshot.table_by_oid(key.parent)?.table.column(*referred)?.ty, child.column(*own)?.ty];
+        super::builtin::equality(sides.map(|side| super::opclass::default_of(types[side]).ty.oid()))
+    };
+    array(Type::Oid, key.columns.iter().map(|pair| operator(pair).unwrap_or(0)))
+}
+
 pub(super) fn pg_constraint(s: &Source) -> Rows {
     let row = |c: Constraint| {
         let mut row = row!(s; oid: c.oid, conname: c.name, connamespace: s.schema_oid(&c.table.schema),
@@ -105,6 +115,8 @@ pub(super) fn pg_constraint(s: &Source) -> Rows {
                 conindid: index_oid(key.parent, key.parent_index), confrelid: key.parent,
                 confupdtype: action_names(key.on_update).0, confdeltype: action_names(key.on_delete).0,
                 confmatchtype: if key.match_full { "f" } else { "s" }, confdelsetcols: numbers(&key.delete_sets),
+                conpfeqop: operators(s, c.table, key, [0, 1]), conppeqop: operators(s, c.table, key, [0, 0]),
+                conffeqop: operators(s, c.table, key, [1, 1]),
                 confkey: array(Type::Int2, key.columns.iter().map(|c| c.1 as i16))),
         }
         row
@@ -113,25 +125,30 @@ pub(super) fn pg_constraint(s: &Source) -> Rows {
 }
 
 /// The comments on the parts of a table: oid, system catalog, column, text.
-pub(super) fn comments(table: &Arc<TableDescriptor>) -> impl Iterator<Item = (u32, u32, u32, &String)> {
+pub(super) fn comments(table: &Arc<TableDescriptor>) -> impl Iterator<Item = (u32, u32, u32, &str)> {
     let columns = table.columns.iter().map(|c| (table.oid, PG_CLASS, c.id, &c.comment));
     let indexes = table.named_indexes().map(|i| (index_oid(table.oid, i.id), PG_CLASS, 0, &i.comment));
     columns
         .chain(indexes)
         .chain(constraints(table).map(|c| (c.oid, PG_CONSTRAINT, 0, c.comment)))
-        .filter_map(|(oid, class, column, text)| Some((oid, class, column, text.as_ref()?)))
+        .filter_map(|(oid, class, column, text)| Some((oid, class, column, text.as_deref()?)))
+}
+
+/// All comments, in the same form.
+pub(super) fn descriptions(
+    catalog: &crate::catalog::CatalogSnapshot,
+) -> impl Iterator<Item = (u32, u32, u32, &str)> {
+    let whole = catalog.comments().values().map(|c| (c.oid, c.class, 0, &*c.text));
+    // Where `public` lacks its usual comment, pg_dump writes a statement that removes it.
+    let usual = "standard public schema";
+    let untouched =
+        catalog.schema_oid(PUBLIC) == Some(PUBLIC_OID) && !catalog.comments().contains_key(&PUBLIC_OID);
+    let whole = whole.chain(untouched.then_some((PUBLIC_OID, PG_NAMESPACE, 0, usual)));
+    whole.chain(catalog.tables().flat_map(comments))
 }
 
 pub(super) fn pg_description(s: &Source) -> Rows {
-    let catalog = &s.names.snapshot;
-    let whole = catalog.comments().values().map(|c| (c.oid, c.class, 0, &c.text));
-    // Where `public` lacks its usual comment, pg_dump writes a statement that removes it.
-    let usual = "standard public schema".to_string();
-    let untouched =
-        catalog.schema_oid(PUBLIC) == Some(PUBLIC_OID) && !catalog.comments().contains_key(&PUBLIC_OID);
-    let whole = whole.chain(untouched.then_some((PUBLIC_OID, PG_NAMESPACE, 0, &usual)));
-    Ok(whole
-        .chain(catalog.tables().flat_map(comments))
+    Ok(descriptions(&s.names.snapshot)
         .map(|(oid, class, column, text)| row!(s; objoid: oid, classoid: class, objsubid: column as i32, description: text))
         .collect())
 }

@@ -22,6 +22,14 @@ pub(super) fn pg_extension(s: &Source) -> Rows {
     Ok(rows.collect())
 }
 
+pub(super) fn available_extensions(s: &Source) -> Rows {
+    let rows = crate::ddl::schema::EXTENSIONS.iter().chain(&[("plpgsql", "1.0")]).map(|&(name, version)| {
+        row!(s; name: name, version: version, installed: s.names.snapshot.extensions().any(|e| e.name == name),
+            superuser: true, trusted: true, relocatable: name != "plpgsql")
+    });
+    Ok(rows.collect())
+}
+
 pub(super) fn pg_database(s: &Source) -> Rows {
     const UTF8: i32 = 6;
     const PG_DEFAULT: u32 = 1663;

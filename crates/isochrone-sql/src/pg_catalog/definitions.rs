@@ -1,15 +1,15 @@
 //! Indexes, constraints, stored expressions and comments as SQL text: `pg_get_indexdef`, `pg_get_constraintdef`,
-//! `pg_get_expr`, `obj_description`. Dumps are made of these texts. An unknown oid gives NULL.
+//! `pg_get_expr`, `col_description`. Dumps are made of these texts. An unknown oid gives NULL.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use isochrone_types::{Datum, Type};
 
-use super::constraints::{Kind, comments, constraints};
+use super::constraints::{Kind, constraints};
 use super::deparse::shown;
 use super::functions::{Found, found, oid};
-use super::{PG_CLASS, SessionShared, quote_ident};
+use super::{SessionShared, quote_ident};
 use crate::catalog::{Names, SessionView};
 use crate::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
 use crate::relation::CatalogView;
@@ -158,7 +158,7 @@ fn constraint_definition(
 
 /// The function of that name with so many arguments, if it is one of these.
 pub(super) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShared>) -> Option<Found> {
-    use Type::{Bool, Int4, Name, Oid, Text};
+    use Type::{Bool, Int4, Oid, Text};
     type Call = Box<dyn Fn(&SessionView, &[Datum]) -> Option<String> + Send + Sync>;
     let pretty = |a: &[Datum]| matches!(a.last(), Some(Datum::Bool(true)));
     let (types, call): (&[Type], Call) = match (name, n) {
@@ -195,20 +195,6 @@ pub(super) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
             &[Oid, Int4],
             Box::new(|view, a| {
                 view.snapshot().table_by_oid(oid(&a[0]))?.table.column(oid(&a[1]))?.comment.clone()
-            }),
-        ),
-        ("obj_description", 1 | 2) => (
-            &[Oid, Name],
-            Box::new(|view, a| {
-                let (catalog, oid) = (view.snapshot(), oid(&a[0]));
-                let (class, text) = match (catalog.comments().get(&oid), catalog.index_by_oid(oid)) {
-                    (Some(comment), _) => (comment.class, &comment.text),
-                    (_, Some((_, index))) => (PG_CLASS, index.comment.as_ref()?),
-                    _ if catalog.name_of(oid).is_some() => return None,
-                    _ => catalog.tables().flat_map(comments).find(|c| c.0 == oid).map(|c| (c.1, c.3))?,
-                };
-                let listed_in = view.names()?.name_of(class)?.1;
-                a.get(1).is_none_or(|given| given.as_str() == Some(&listed_in)).then(|| text.clone())
             }),
         ),
         _ => return None,

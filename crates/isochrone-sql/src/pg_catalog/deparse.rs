@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use isochrone_types::catalog::Catalog;
-use isochrone_types::{Datum, Settings, Type, text};
+use isochrone_types::{CastContext, Datum, Settings, Type, text};
 
 use super::quote_ident;
-use crate::bind::formula::{Formula, Yields, fixed_settings};
+use crate::bind::formula::{Formula, fixed_settings};
 use crate::catalog::types::SessionNames;
 use crate::ddl::stored::to_shown;
 use crate::descriptor::TableDescriptor;
@@ -25,7 +25,7 @@ pub(super) fn shown(
     ty: Type,
     pretty: bool,
 ) -> String {
-    let bind = |text: &str| Formula::fixed(view, table, text, Yields::Any(ty.base())).ok();
+    let bind = |text: &str| Formula::unfolded(view, table, text, ty.base()).ok();
     // These literals are read anew by every plan.
     let timed =
         ["'now", "'today", "'tomorrow", "'yesterday"].iter().any(|word| text.to_lowercase().contains(word));
@@ -62,6 +62,9 @@ enum Place {
     Alone,
     InOr,
     InAnd,
+    InNot,
+    InSum,
+    InProduct,
     Operand,
 }
 
@@ -102,76 +105,127 @@ impl Printer<'_> {
             Type::Bool => value.is_true().to_string(),
             Type::Int4 if number => text,
             Type::Numeric(None) if number && text.contains('.') => text,
-            Type::Int2 | Type::Int8 | Type::Numeric(_) | Type::Float4 | Type::Float8 if number => {
-                self.cast(&text, ty)
-            }
             _ => format!("'{}'::{name}", text.replace('\'', "''")),
         })
     }
 
-    fn binary(&self, left: &Expr, op: &str, right: &Expr) -> Option<String> {
-        // PostgreSQL has operators for integers of different widths.
-        let side = |e: &Expr, other: &Expr| match &e.kind {
-            Kind::Const(Datum::Int8(n)) if other.ty == Type::Int8 && (0..1 << 31).contains(n) => {
-                Some(n.to_string())
-            }
-            Kind::Cast(inner, _)
-                if inner.ty == Type::Int2
-                    && e.ty == Type::Int4
-                    && matches!(other.kind, Kind::Const(Datum::Int4(_))) =>
+    /// An operand beside one of the same type. PostgreSQL has operators for integers of different widths.
+    fn side(&self, e: &Expr, other: &Expr, place: Place) -> Option<String> {
+        match &e.kind {
+            Kind::Cast(inner, CastContext::Implicit)
+                if inner.ty.is_integer() && e.ty.is_integer() && other.ty == e.ty =>
             {
-                self.expr(inner, Place::Operand)
+                self.expr(inner, place)
             }
-            _ => self.expr(e, Place::Operand),
+            _ => self.expr(e, place),
+        }
+    }
+
+    /// The text, and the tightest place where it needs no brackets.
+    fn binary(&self, left: &Expr, op: &str, right: &Expr) -> Option<(String, Place)> {
+        let (own, before, after) = match op {
+            "+" | "-" => (Place::InSum, Place::InSum, Place::InProduct),
+            "*" | "/" | "%" => (Place::InProduct, Place::InProduct, Place::Operand),
+            _ => (Place::InNot, Place::Operand, Place::Operand),
         };
-        Some(format!("{} {op} {}", side(left, right)?, side(right, left)?))
+        Some((format!("{} {op} {}", self.side(left, right, before)?, self.side(right, left, after)?), own))
+    }
+
+    /// IN and NOT IN. PostgreSQL compares `varchar` as `text`.
+    fn among(&self, left: &Expr, op: &str, list: &[Expr]) -> Option<(String, Place)> {
+        let mut sides =
+            [self.expr(left, Place::Operand)?, format!("ARRAY[{}]", self.list(list, ", ", Place::Alone)?)];
+        if let Type::Varchar(_) = left.ty {
+            sides = [self.cast(&sides[0], Type::Text), self.cast(&sides[1], Type::Text.array_of()?)];
+        }
+        left.ty.element().is_none().then(|| (format!("{} {op} ({})", sides[0], sides[1]), Place::Alone))
+    }
+
+    fn call(&self, name: &str, args: &[Expr]) -> Option<String> {
+        let (alone, operand) = (|e| self.expr(e, Place::Alone), |e| self.expr(e, Place::Operand));
+        let called = self.source.contains(&format!("{name}("));
+        Some(match (name, args) {
+            ("extract", [Expr { kind: Kind::Const(field), .. }, from]) => {
+                format!("EXTRACT({} FROM {})", field.as_str()?, alone(from)?)
+            }
+            ("timezone", [zone, at]) if !called => {
+                format!("({} AT TIME ZONE {})", operand(at)?, operand(zone)?)
+            }
+            ("btrim", [text]) if !called => format!("TRIM(BOTH FROM {})", alone(text)?),
+            (_, []) if !called && quote_ident(name) != name => name.to_uppercase(),
+            _ if called && (quote_ident(name) == name || matches!(name, "left" | "right")) => {
+                format!("{}({})", quote_ident(name), self.list(args, ", ", Place::Alone)?)
+            }
+            // It stands for another special syntax.
+            _ => return None,
+        })
+    }
+
+    fn case(&self, whens: &[(Expr, Expr)], other: Option<&Expr>, ty: Type) -> Option<String> {
+        let alone = |e| self.expr(e, Place::Alone);
+        if let ([(Expr { kind: Kind::Compare(_, two), .. }, _)], false) =
+            (whens, self.source.contains("case"))
+        {
+            return self.source.contains("nullif(").then_some(format!(
+                "NULLIF({}, {})",
+                alone(&two[0])?,
+                alone(&two[1])?
+            ));
+        }
+        let whens = whens
+            .iter()
+            .map(|(when, then)| Some(format!("\n    WHEN {} THEN {}", alone(when)?, alone(then)?)));
+        let other = other.map_or_else(|| self.constant(&Datum::Null, ty), alone)?;
+        Some(format!("\nCASE{}\n    ELSE {other}\nEND", whens.collect::<Option<String>>()?))
     }
 
     fn expr(&self, e: &Expr, place: Place) -> Option<String> {
         let operand = |e: &Expr| self.expr(e, Place::Operand);
         let items = |items: &[Expr]| self.list(items, ", ", Place::Alone);
-        let text = match &e.kind {
+        let test = |e: &Expr, words: &str| Some((format!("{} IS {words}", operand(e)?), Place::InNot));
+        let truth = |value: &Option<bool>| value.map_or("UNKNOWN", |v| if v { "TRUE" } else { "FALSE" });
+        let (text, tightest) = match &e.kind {
             Kind::Const(value) => return self.constant(value, e.ty),
             Kind::Slot(at) => return Some(quote_ident(&self.table.columns[*at].name)),
             Kind::Cast(inner, _) => return Some(self.cast(&operand(inner)?, e.ty)),
             Kind::Coalesce(args) => return Some(format!("COALESCE({})", items(args)?)),
-            Kind::Array(_, args) if !args.is_empty() => return Some(format!("ARRAY[{}]", items(args)?)),
+            Kind::Extreme(true, args) => return Some(format!("GREATEST({})", items(args)?)),
+            Kind::Extreme(false, args) => return Some(format!("LEAST({})", items(args)?)),
+            Kind::Array(_, args) if args.is_empty() => {
+                return Some(format!("ARRAY[]::{}", self.type_name(e.ty)));
+            }
+            Kind::Array(_, args) => return Some(format!("ARRAY[{}]", items(args)?)),
+            Kind::Case(whens, other) => return self.case(whens, other.as_deref(), e.ty),
             Kind::Call(f, args) if f.name().contains(char::is_alphanumeric) => {
-                // Not what stands for a special syntax.
-                let called =
-                    quote_ident(f.name()) == f.name() && self.source.contains(&format!("{}(", f.name()));
-                return called.then_some(format!("{}({})", f.name(), items(args)?));
+                return self.call(f.name(), args);
             }
             Kind::Call(f, args) => match &args[..] {
                 [left, right] => self.binary(left, f.name(), right)?,
-                [only] => format!("{} {}", f.name(), operand(only)?),
+                [only] => (format!("{} {}", f.name(), operand(only)?), Place::InNot),
                 _ => return None,
             },
             Kind::Compare(op, two) => self.binary(&two[0], op.symbol(), &two[1])?,
             Kind::Distinct(two) => self.binary(&two[0], "IS DISTINCT FROM", &two[1])?,
-            Kind::And(all) => self.list(all, " AND ", Place::InAnd)?,
-            Kind::Or(any) => self.list(any, " OR ", Place::InOr)?,
-            Kind::IsNull(inner) => format!("{} IS NULL", operand(inner)?),
-            Kind::Is(inner, Some(value)) => {
-                format!("{} IS {}", operand(inner)?, if *value { "TRUE" } else { "FALSE" })
-            }
+            Kind::And(all) => (self.list(all, " AND ", Place::InAnd)?, Place::InAnd),
+            Kind::Or(any) => (self.list(any, " OR ", Place::InOr)?, Place::InOr),
+            Kind::IsNull(inner) => test(inner, "NULL")?,
+            Kind::Is(inner, value) => test(inner, truth(value))?,
             Kind::Not(inner) => match &inner.kind {
-                Kind::IsNull(inner) => format!("{} IS NOT NULL", operand(inner)?),
-                _ => format!("NOT {}", operand(inner)?),
+                Kind::IsNull(inner) => test(inner, "NOT NULL")?,
+                Kind::Is(inner, value) => test(inner, &format!("NOT {}", truth(value)))?,
+                Kind::InList(left, list) => self.among(left, "<> ALL", list)?,
+                _ => (format!("NOT {}", self.expr(inner, Place::InNot)?), Place::InAnd),
             },
-            Kind::InList(left, list) if left.ty.element().is_none() => {
-                format!("{} = ANY (ARRAY[{}])", operand(left)?, items(list)?)
+            Kind::InList(left, list) => self.among(left, "= ANY", list)?,
+            Kind::Quantified(QuantOp::Compare(op), all, two) => {
+                let quantifier = if *all { "ALL" } else { "ANY" };
+                (
+                    format!("{} {} {quantifier} ({})", operand(&two[0])?, op.symbol(), items(&two[1..])?),
+                    Place::Alone,
+                )
             }
-            Kind::Quantified(QuantOp::Compare(op), all, two) => format!(
-                "{} {} {} ({})",
-                operand(&two[0])?,
-                op.symbol(),
-                if *all { "ALL" } else { "ANY" },
-                items(&two[1..])?
-            ),
             _ => return None,
         };
-        let tightest = if matches!(e.kind, Kind::Or(_)) { Place::InOr } else { Place::InAnd };
         Some(if self.pretty && place <= tightest { text } else { format!("({text})") })
     }
 }

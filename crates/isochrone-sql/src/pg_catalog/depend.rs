@@ -90,7 +90,7 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
         }
     }
     let rule = (PG_REWRITE, table.oid, 0);
-    out.extend(table.view.iter().map(|_| (rule, column(0), "i")));
+    out.extend(table.view.iter().flat_map(|_| ["i", "n"].map(|kind| (rule, column(0), kind))));
     for source in table.sources().iter().filter(|source| source.oid != 0) {
         let class = if Type::from_oid(source.oid).is_some() { PG_TYPE } else { PG_CLASS };
         let used: Vec<u32> = source.columns.iter().filter(|c| c.used).map(|c| c.id).collect();

@@ -33,9 +33,8 @@ pub(super) fn oid(d: &Datum) -> u32 {
     d.as_i64().and_then(|v| u32::try_from(v).ok()).unwrap_or(0)
 }
 
-/// Adds up the bytes of the shards that hold a table.
-fn size_pretty(bytes: i64) -> String {
-    let mut v = bytes as f64;
+fn size_pretty(bytes: f64) -> String {
+    let mut v = bytes;
     for unit in ["bytes", "kB", "MB", "GB", "TB"] {
         if v.abs() < 10_240.0 || unit == "TB" {
             return format!("{} {unit}", v.round() as i64);
@@ -166,15 +165,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                 Arc::new(move |a, _| Ok(Type::from_oid(oid(&a[0])).map(|t| names.is_type_visible(t)).into())),
             )
         }
-        (
-            "pg_function_is_visible"
-            | "pg_operator_is_visible"
-            | "pg_collation_is_visible"
-            | "pg_opclass_is_visible"
-            | "pg_statistics_obj_is_visible"
-            | "pg_ts_config_is_visible",
-            1,
-        ) => constant(vec![Oid], Bool, Datum::Bool(true)),
+        ("pg_function_is_visible", 1) => constant(vec![Oid], Bool, Datum::Bool(true)),
         ("pg_relation_is_publishable", 1) => constant(vec![Type::Regclass], Bool, Datum::Bool(true)),
         ("pg_get_userbyid", 1) => found(
             vec![Oid],
@@ -207,6 +198,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             found(vec![Type::InternalChar, Oid], Text.array_of()?, true, false, Arc::new(call))
         }
         ("pg_get_serial_sequence", 2) => {
+            let by_owner = std::sync::OnceLock::<std::collections::BTreeMap<_, _>>::new();
             let names = names.clone();
             found(
                 vec![Text, Text],
@@ -227,7 +219,9 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                         ));
                     };
                     let owner = Some((t, entry.table.columns[at].id));
-                    let sequence = names.snapshot.sequences().find(|s| s.owned_by == owner);
+                    let sequence = by_owner
+                        .get_or_init(|| names.snapshot.sequences().map(|s| (s.owned_by, s.clone())).collect())
+                        .get(&owner);
                     let shown = |s: &SequenceDescriptor| {
                         format!("{}.{}", quote_ident(&s.schema), quote_ident(&s.name)).into()
                     };
@@ -265,13 +259,9 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             let types = if n == 1 { vec![object] } else { vec![object, Text] };
             constant(types, Int8, Datum::Int8(0))
         }
-        ("pg_size_pretty", 1) => found(
-            vec![Int8],
-            Text,
-            true,
-            false,
-            Arc::new(|a, _| Ok(size_pretty(a[0].as_i64().unwrap_or(0)).into())),
-        ),
+        ("pg_size_pretty", 1) => {
+            super::standard::simple(&[Type::Float8], Text, |a, _| a[0].as_f64().map(size_pretty))
+        }
         ("to_regclass", 1) => {
             let names = names.clone();
             found(
@@ -335,6 +325,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
         ("row_security_active", 1) => constant(vec![Oid], Bool, Datum::Bool(false)),
         _ => super::definitions::find(name, n, names, shared)
             .or_else(|| super::session::find(name, n, names, shared))
+            .or_else(|| super::objects::find(name, n, names))
             .or_else(|| super::standard::find(name, n, names))
             .or_else(|| super::privileges::find(name, args, names, shared)),
     }

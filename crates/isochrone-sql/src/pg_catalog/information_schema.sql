@@ -269,7 +269,7 @@ FROM _types, aclexplode(coalesce(typacl, acldefault('T', typowner))) WHERE typty
 CREATE VIEW usage_privileges AS
 SELECT _pg_role(grantor) AS grantor, _pg_role(grantee) AS grantee, _pg_yes(is_grantable OR grantee = owner) AS is_grantable, *
 FROM (SELECT udt_schema, typname, 'DOMAIN', typowner, coalesce(typacl, acldefault('T', typowner)) FROM _types WHERE typtype = 'd'
-    UNION ALL SELECT table_schema, relname, 'SEQUENCE', relowner, coalesce(relacl, acldefault('s', relowner)) FROM _relations WHERE relkind = 'S'
+    UNION ALL SELECT table_schema, relname, 'SEQUENCE', relowner, relacl FROM _relations WHERE relkind = 'S'
 ) o (object_schema, object_name, object_type, owner, acl), aclexplode(acl) WHERE privilege_type = 'USAGE';
 
 CREATE VIEW role_table_grants AS

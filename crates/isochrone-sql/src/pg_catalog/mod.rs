@@ -21,6 +21,7 @@ pub mod deparse;
 mod depend;
 pub mod functions;
 pub mod keys;
+mod objects;
 pub mod opclass;
 mod privileges;
 mod relations;
@@ -178,7 +179,7 @@ pub struct Computed {
 impl Computed {
     /// Is it a table in PostgreSQL, and not a view? Those have oids that never change.
     fn is_catalog(&self) -> bool {
-        self.oid < 10_000
+        self.oid < FIRST_VIEW_OID
     }
 
     /// Its columns but the system columns.
@@ -257,6 +258,7 @@ impl VirtualTables {
 
 /// Oid of the one role.
 pub(crate) const ROLE_OID: u32 = 10;
+const FIRST_VIEW_OID: u32 = 10_000;
 /// Oid of `pg_catalog`.
 pub(crate) const SYSTEM_OID: u32 = 11;
 /// Oids of system catalogs.
@@ -284,6 +286,7 @@ pub(crate) fn quote_ident(name: &str) -> String {
 pub(crate) fn format_type(oid: u32, typmod: Option<i32>) -> String {
     match Type::from_oid_typmod(oid, typmod.unwrap_or(-1)) {
         Some(Type::Char(None)) if typmod.is_none() => "character".to_string(),
+        Some(Type::Array(Type::Char(None))) if typmod.is_some() => "bpchar[]".to_string(),
         Some(ty) => ty.sql_name().to_string(),
         None if oid == 0 => "-".to_string(),
         None => "???".to_string(),

@@ -43,3 +43,6 @@ SELECT pid, false AS ssl FROM pg_stat_activity;
 
 CREATE VIEW pg_stat_gssapi AS
 SELECT pid, false AS gss_authenticated, false AS encrypted FROM pg_stat_activity;
+
+CREATE VIEW pg_timezone_names AS
+SELECT * FROM pg_timezone_names();

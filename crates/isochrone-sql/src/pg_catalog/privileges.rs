@@ -166,7 +166,9 @@ fn target(
         (Kind::Schema, Some(name)) if names.has_schema(name) => Some(true),
         (Kind::Schema, Some(name)) => return Err(no_schema(name)),
         (Kind::Schema, None) => names.snapshot.schemas().any(|(_, o)| o == oid).then_some(true),
-        (Kind::Database, Some(name)) if names.database_oid(name).is_some() => Some(false),
+        (Kind::Database, Some(name)) if name == "template0" || names.database_oid(name).is_some() => {
+            Some(false)
+        }
         (Kind::Database, Some(name)) => {
             let message = format!("database \"{name}\" does not exist");
             return Err(Error::new(SqlState::INVALID_CATALOG_NAME, message));

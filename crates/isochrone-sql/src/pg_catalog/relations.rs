@@ -10,10 +10,10 @@ use crate::catalog::snapshot::index_oid;
 use crate::descriptor::{Generated, IndexDescriptor, IndexState, TableDescriptor};
 
 const HEAP_AM: u32 = 2;
-const BTREE_AM: u32 = 403;
+pub(super) const BTREE_AM: u32 = 403;
 const HASH_AM: u32 = 405;
 
-fn access_method(index: &IndexDescriptor) -> u32 {
+pub(super) fn access_method(index: &IndexDescriptor) -> u32 {
     if index.hash { HASH_AM } else { BTREE_AM }
 }
 
@@ -113,8 +113,11 @@ pub(super) fn pg_attribute(s: &Source) -> Rows {
         out.extend((1..=last_attnum(table)).map(|id| table_attribute(s, table, id)));
         for i in table.named_indexes() {
             for (n, id) in i.column_ids().enumerate() {
-                let row =
-                    |name: &str, ty| attribute(s, index_oid(table.oid, i.id), n as u32 + 1, name, ty, false);
+                let row = |name: &str, ty| {
+                    let mut row = attribute(s, index_oid(table.oid, i.id), n as u32 + 1, name, ty, false);
+                    set!(s, row; attcollation: if n < i.columns.len() { collation(ty) } else { 0 });
+                    row
+                };
                 out.extend(table.column(id).map(|c| row(&c.name, c.ty)));
                 out.extend(i.expression(n).map(|(text, ty)| row(&expression_name(text), *ty)));
             }

@@ -36,6 +36,7 @@ const PARTS: &[(&str, MakeRows)] = &[
     ("pg_attrdef", now!(relations::pg_attrdef)),
     ("pg_attribute", now!(relations::pg_attribute)),
     ("pg_authid", now!(databases::pg_authid)),
+    ("pg_available_extension_versions", now!(databases::available_extensions)),
     ("pg_class", now!(relations::pg_class)),
     ("pg_constraint", now!(constraints::pg_constraint)),
     ("pg_database", now!(databases::pg_database)),
@@ -142,7 +143,7 @@ pub(crate) fn query(name: &str) -> Option<&'static str> {
 pub(super) fn all() -> Vec<Computed> {
     let relation = |schema, name, oid, text, query: Option<&'static str>, parts| {
         let mut columns = columns(text);
-        if query.is_none() {
+        if oid < super::FIRST_VIEW_OID {
             columns.extend(
                 self::columns("tableoid oid!, xmin xid!")
                     .into_iter()

@@ -57,24 +57,10 @@ impl SetFunction {
 /// A row of a table: name, arguments, columns, code.
 pub(super) struct SetSig(pub &'static str, pub &'static [P], pub &'static [(&'static str, P)], pub SetFn);
 
-const TABLES: &[&[SetSig]] = &[super::json::JSON_SETS, super::json::JSONB_SETS, FUNCTIONS];
+const TABLES: &[&[SetSig]] =
+    &[super::json::JSON_SETS, super::json::JSONB_SETS, super::catalog::SETS, FUNCTIONS];
 
 const FUNCTIONS: &[SetSig] = &[
-    // Only a partition has any, and no table is one.
-    SetSig("pg_partition_ancestors", &[P::T(Type::Regclass)], &[("relid", P::T(Type::Regclass))], |_, _| {
-        Ok(rows::<1>(std::iter::empty()))
-    }),
-    SetSig(
-        "aclexplode",
-        &[TEXTS],
-        &[
-            ("grantor", P::T(Type::Oid)),
-            ("grantee", P::T(Type::Oid)),
-            ("privilege_type", TEXT),
-            ("is_grantable", BOOL),
-        ],
-        privileges,
-    ),
     SetSig("pg_options_to_table", &[TEXTS], &[("option_name", TEXT), ("option_value", TEXT)], options),
     SetSig("generate_series", &[I4, I4], &[("", I4)], integer_series),
     SetSig("generate_series", &[I4, I4, I4], &[("", I4)], integer_series),
@@ -123,41 +109,6 @@ impl SetSig {
             packed: None,
         })
     }
-}
-
-/// The privileges in the items of an access list: `grantee=arw*/grantor`.
-fn privileges(a: &[Datum], _: &EvalContext<'_>) -> Result<SetRows> {
-    const LETTERS: &str = "arwdDxtXUCTcsA";
-    const WORDS: &str = "INSERT,SELECT,UPDATE,DELETE,TRUNCATE,REFERENCES,TRIGGER,EXECUTE,USAGE,CREATE,TEMPORARY,CONNECT,SET,ALTER SYSTEM";
-    let (list, mut items, mut waiting) = (a[0].clone(), 0.., Vec::new());
-    Ok(Box::new(move |out, c| {
-        while waiting.is_empty() {
-            c.settings.interrupt.check()?;
-            let all = &array(&list)?.items;
-            let Some(item) = items.next().and_then(|n: usize| all.get(n)) else { return Ok(false) };
-            let (item, mut quoted) = (item.as_str().unwrap_or_default(), false);
-            let parts = item.splitn(3, |c| {
-                quoted ^= c == '"';
-                !quoted && matches!(c, '=' | '/')
-            });
-            let [grantee, rights, grantor] = parts.collect::<Vec<_>>()[..] else {
-                return Err(Error::invalid_parameter(format!("\"{item}\" is not an item of an access list")));
-            };
-            let role = |name: &str| match name.chars().next() {
-                None => Ok(Datum::Oid(0)),
-                Some('"') => crate::text::parse_text(&Type::Regrole, name, c.settings),
-                Some(_) => crate::text::parse_text(&Type::Regrole, &format!("\"{name}\""), c.settings),
-            };
-            let (grantor, grantee) = (role(grantor)?, role(grantee)?);
-            for (letter, word) in LETTERS.chars().rev().zip(WORDS.rsplit(',')) {
-                waiting.extend(rights.split_once(letter).map(|(_, rest)| {
-                    [grantor.clone(), grantee.clone(), word.into(), rest.starts_with('*').into()]
-                }));
-            }
-        }
-        out.extend(waiting.pop().into_iter().flatten());
-        Ok(true)
-    }))
 }
 
 fn named(name: &str) -> impl Iterator<Item = &'static SetSig> {

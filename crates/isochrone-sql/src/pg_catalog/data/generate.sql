@@ -1,4 +1,4 @@
--- Writes the two lists of this directory from a new PostgreSQL 15: psql -XqAt -f generate.sql
+-- Writes the lists of system relations, built-in objects and key words from a new PostgreSQL 15: psql -XqAt -f generate.sql
 \pset fieldsep '\t'
 \pset null '\\N'
 \o relations.txt
@@ -40,3 +40,8 @@ SELECT oid, opfmethod, opfname FROM pg_opfamily WHERE opfmethod IN (403, 405, 27
 SELECT oid, collname, collprovider, collisdeterministic, collencoding, collcollate, collctype FROM pg_collation WHERE oid < 10000 ORDER BY 1;
 \qecho '\npg_tablespace'
 SELECT oid, spcname FROM pg_tablespace ORDER BY 1;
+
+\pset tuples_only on
+\o ../../../../isochrone-types/src/function/keywords.txt
+\qecho '# Key words, from pg_catalog/data/generate.sql: their category, whether they can be bare labels, and the words.'
+SELECT concat_ws(' ', catcode, barelabel, string_agg(word, ' ')) FROM pg_get_keywords() GROUP BY catcode, barelabel ORDER BY 1;
