@@ -1,10 +1,14 @@
 //! Plans as text, in the manner of PostgreSQL's EXPLAIN.
 
+mod document;
+
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use isochrone_types::{Settings, text};
 
+pub use self::document::{Explained, Format};
+use self::document::{Step, Value};
 use super::expr::{ColId, Expr, Kind, QuantOp};
 use super::node::{ApplyItem, Node, NodeOp, Scan};
 use super::rel::{JoinKind, SetOpKind};
@@ -24,7 +28,7 @@ pub struct NodeStats {
 struct Printer<'a> {
     plan: &'a Plan,
     stats: Option<&'a [NodeStats]>,
-    lines: Vec<String>,
+    out: Explained,
     settings: Settings,
     /// WITH queries that were printed.
     shown: BTreeSet<usize>,
@@ -32,21 +36,27 @@ struct Printer<'a> {
 
 /// The plan's lines.
 pub fn explain(plan: &Plan) -> Vec<String> {
-    print(plan, None)
+    explained(plan, None).lines
 }
 
 /// The plan's lines with what an execution counted.
 pub fn explain_analyze(plan: &Plan, stats: &[NodeStats]) -> Vec<String> {
-    print(plan, Some(stats))
+    explained(plan, Some(stats)).lines
 }
 
-fn print(plan: &Plan, stats: Option<&[NodeStats]>) -> Vec<String> {
+/// The plan for any format.
+pub fn explained(plan: &Plan, stats: Option<&[NodeStats]>) -> Explained {
     plan.depth().run(|| lines(plan, stats))
 }
 
-fn lines(plan: &Plan, stats: Option<&[NodeStats]>) -> Vec<String> {
-    let mut p =
-        Printer { plan, stats, lines: Vec::new(), settings: Settings::default(), shown: BTreeSet::new() };
+fn lines(plan: &Plan, stats: Option<&[NodeStats]>) -> Explained {
+    let mut p = Printer {
+        plan,
+        stats,
+        out: Explained::default(),
+        settings: Settings::default(),
+        shown: BTreeSet::new(),
+    };
     for kind in plan.changes.iter().map(|(_, kind)| kind).chain((!plan.is_merge).then_some(&plan.kind)) {
         match kind {
             PlanKind::Query { node, .. } => p.node(node, 0),
@@ -64,22 +74,45 @@ fn lines(plan: &Plan, stats: Option<&[NodeStats]>) -> Vec<String> {
             }
         }
     }
-    p.lines
+    p.out
 }
 
 impl Printer<'_> {
     fn line(&mut self, depth: usize, text: String) {
+        let kind = [" using ", " on "]
+            .iter()
+            .filter_map(|word| text.find(word))
+            .min()
+            .map_or(&*text, |end| &text[..end]);
+        self.out.steps.push(Step { depth, properties: Vec::new() });
+        self.property("Node Type", Value::Text(kind.to_owned()));
         let line = if depth == 0 { text } else { format!("{}->  {text}", " ".repeat(6 * depth - 4)) };
-        self.lines.push(line);
+        self.out.lines.push(line);
+    }
+
+    /// Of the last node.
+    fn property(&mut self, name: &str, value: Value) {
+        self.out.steps.last_mut().expect("a node has begun").properties.push((name.to_owned(), value));
     }
 
     fn detail(&mut self, depth: usize, text: String) {
-        self.lines.push(format!("{}{text}", " ".repeat(6 * depth + 2)));
+        if let Some((name, value)) = text.split_once(": ") {
+            self.property(name, Value::Text(value.to_owned()));
+        }
+        self.out.lines.push(format!("{}{text}", " ".repeat(6 * depth + 2)));
     }
 
-    fn counts(&self, id: usize, rows: f64) -> String {
+    fn counted(&mut self, depth: usize, title: String, id: usize, rows: f64) {
+        self.line(depth, title);
+        self.property("Plan Rows", Value::Number(rows.round()));
         let mut s = format!("  (rows={})", rows.round() as u64);
         if let Some(st) = self.stats.and_then(|s| s.get(id)) {
+            for (name, sum) in
+                [("Actual Total Time", st.micros as f64 / 1e3), ("Actual Rows", st.rows as f64)]
+            {
+                self.property(name, Value::Number(sum / st.loops.max(1) as f64));
+            }
+            self.property("Actual Loops", Value::Number(st.loops as f64));
             if st.loops == 0 {
                 s.push_str(" (never executed)");
             } else {
@@ -93,7 +126,7 @@ impl Printer<'_> {
                 );
             }
         }
-        s
+        self.out.lines.last_mut().expect("a node has begun").push_str(&s);
     }
 
     fn scan_title(&self, s: &Scan) -> String {
@@ -113,6 +146,12 @@ impl Printer<'_> {
     }
 
     fn scan_details(&mut self, s: &Scan, depth: usize) {
+        self.property("Relation Name", Value::Text(s.table.name.clone()));
+        self.property("Alias", Value::Text(s.alias.to_string()));
+        if !self.scan_title(s).starts_with("Seq") {
+            let index = s.index.checked_sub(1).map_or(&s.table.primary, |n| &s.table.indexes[n]);
+            self.property("Index Name", Value::Text(index.name.clone()));
+        }
         if !s.condition.is_empty() {
             let list: Vec<String> = s.condition.iter().map(|e| self.logical(e)).collect();
             self.detail(depth, format!("Index Cond: ({})", list.join(" AND ")));
@@ -182,8 +221,7 @@ impl Printer<'_> {
             NodeOp::Apply { .. } => "SubPlan Apply".to_owned(),
             NodeOp::Lock { .. } => "LockRows".to_owned(),
         };
-        let counts = self.counts(n.id, n.rows);
-        self.line(depth, format!("{title}{counts}"));
+        self.counted(depth, title, n.id, n.rows);
         match &n.op {
             NodeOp::Scan(s) => self.scan_details(s, depth),
             NodeOp::Filter { predicate, input, .. } => {
@@ -241,9 +279,8 @@ impl Printer<'_> {
             self.node(input, depth + 1);
         }
         if let NodeOp::LookupJoin { scan, scan_id, scan_rows, .. } = &n.op {
-            let counts = self.counts(*scan_id, *scan_rows);
             let title = self.scan_title(scan);
-            self.line(depth + 1, format!("{title}{counts}"));
+            self.counted(depth + 1, title, *scan_id, *scan_rows);
             self.scan_details(scan, depth + 1);
         }
         for i in n.items() {

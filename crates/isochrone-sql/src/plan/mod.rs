@@ -37,7 +37,7 @@ use crate::stack::{Depth, Tree};
 
 pub use cascade::Cascade;
 pub use dml::{ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, UpdatePlan};
-pub use explain::{NodeStats, explain, explain_analyze};
+pub use explain::{Explained, Format, NodeStats, explain, explain_analyze, explained};
 pub(crate) use join::relations;
 use node::{Node, SubPlan};
 

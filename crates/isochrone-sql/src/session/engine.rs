@@ -407,10 +407,10 @@ impl Session {
         prepared: &Arc<Prepared>,
         explain: &Explain,
         params: Vec<Datum>,
-    ) -> Result<Vec<String>, Error> {
+    ) -> Result<plan::Explained, Error> {
         let planned = self.lock_plan(prepared).await?;
         if !explain.analyze {
-            return Ok(without_costs(plan::explain(&planned.plan), explain.costs));
+            return Ok(plan::explained(&planned.plan, None));
         }
         self.admit(&planned, false).await?;
         let began = self.db.env().clock.monotonic_ns();
@@ -421,23 +421,15 @@ impl Session {
         self.resume(&mut running, 0, &mut nothing).await?;
         let elapsed = self.db.env().clock.monotonic_ns().saturating_sub(began);
         let stats = running.cursor.stats().unwrap_or_default();
-        let mut text = without_costs(plan::explain_analyze(&planned.plan, stats), explain.costs);
+        let mut text = plan::explained(&planned.plan, Some(stats));
         if let Some(waits) = self.txn.as_ref().and_then(|t| t.waits.as_ref()) {
-            text.push(format!("Read Wait: {:.3} ms", waits.reads_us() as f64 / 1e3));
+            text.time("Read Wait", waits.reads_us() as f64 / 1e3);
         }
         if explain.timing {
-            text.push(format!("Execution Time: {:.3} ms", elapsed as f64 / 1e6));
+            text.time("Execution Time", elapsed as f64 / 1e6);
         }
         Ok(text)
     }
-}
-
-/// EXPLAIN (COSTS OFF): the estimates go.
-fn without_costs(lines: Vec<String>, costs: bool) -> Vec<String> {
-    if costs {
-        return lines;
-    }
-    lines.into_iter().map(|l| l.split("  (rows=").next().unwrap_or_default().to_string()).collect()
 }
 
 /// 0A000 when a new plan gives other columns than the client was told.

@@ -55,7 +55,7 @@ impl Session {
                 Some(vec![text_column("name"), text_column("setting"), text_column("description")])
             }
             Statement::ShowShards(_) => Some(shard_columns()),
-            Statement::Explain(_) => Some(vec![text_column("QUERY PLAN")]),
+            Statement::Explain(e) => Some(vec![OutputColumn { ty: e.ty(), ..text_column("QUERY PLAN") }]),
             Statement::Execute { name, .. } => {
                 self.statement(name, false).ok().and_then(|p| p.columns.clone())
             }
@@ -743,14 +743,23 @@ impl Session {
         last: bool,
     ) -> Result<Vec<Vec<Datum>>, Error> {
         let prepared = self.prepare_inner(&explain.body, "EXPLAIN", outer.parameter_types())?;
-        let mut lines = Box::pin(self.explain_plan(&prepared, explain, outer.params.to_vec())).await?;
+        let mut told = Box::pin(self.explain_plan(&prepared, explain, outer.params.to_vec())).await?;
         // Where COMMIT waits for the clock (R24), it belongs to what the statement costs: it comes before the answer.
         let waits = self.txn.as_ref().and_then(|t| t.waits.clone());
         if let Some(waits) = waits.filter(|_| explain.analyze && last && self.status == TxnStatus::Idle) {
             self.commit().await?;
-            lines.push(format!("Commit Wait: {:.3} ms", waits.commit_us() as f64 / 1e3));
+            told.time("Commit Wait", waits.commit_us() as f64 / 1e3);
         }
-        Ok(lines.iter().map(|l| vec![Datum::text(l)]).collect())
+        if !explain.costs {
+            told.drop_estimates();
+        }
+        let texts = explain.format.map(|format| vec![told.document(format)]).unwrap_or(told.lines);
+        texts
+            .iter()
+            .map(|text| {
+                Ok(vec![isochrone_types::text::parse_text(&explain.ty(), text, self.settings.eval())?])
+            })
+            .collect()
     }
 
     async fn shards_of(&mut self, name: &Name) -> Result<Vec<Vec<Datum>>, Error> {

@@ -75,8 +75,18 @@ pub struct Explain {
     pub costs: bool,
     /// Show times.
     pub timing: bool,
+    /// `None`: lines of text.
+    pub format: Option<crate::plan::Format>,
     /// The statement's text.
     pub body: String,
+}
+
+impl Explain {
+    /// The type of its one column.
+    pub fn ty(&self) -> isochrone_types::Type {
+        use isochrone_types::Type::{Json, Text};
+        if self.format == Some(crate::plan::Format::Json) { Json } else { Text }
+    }
 }
 
 /// Where FETCH goes.

@@ -157,3 +157,19 @@ async fn every_table_can_be_read() {
     }
     drop(db);
 }
+
+#[tokio::test]
+async fn plans_as_documents() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create table t (s text)").await;
+    for (format, part) in [
+        ("json", r#"[{"Plan":{"NodeType":"Limit","Plans":[{"#),
+        ("yaml", r#"-Plan:NodeType:"Limit"Plans:-NodeType"#),
+        ("xml", r#"&lt;'"')</Filter></Plan></Plans></Plan>"#),
+    ] {
+        let plan = c
+            .run(&format!("explain (format {format}, costs off) select * from t where s < '\"' limit 1"))
+            .await;
+        assert!(plan.split_whitespace().collect::<String>().contains(part), "{plan}");
+    }
+}

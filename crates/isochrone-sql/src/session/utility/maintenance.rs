@@ -6,9 +6,10 @@ use sqlparser::tokenizer::Token;
 
 use super::{Explain, Statement, Tokens};
 use crate::catalog::Name;
+use crate::plan::Format;
 
 pub(super) fn explain(t: &mut Tokens) -> Result<Statement, Error> {
-    let mut e = Explain { analyze: false, costs: true, timing: true, body: String::new() };
+    let mut e = Explain { analyze: false, costs: true, timing: true, format: None, body: String::new() };
     let is_options = t.peek() == Some(&Token::LParen)
         && t.word_at(1).is_some_and(|w| {
             ["analyze", "verbose", "costs", "settings", "buffers", "wal", "timing", "summary", "format"]
@@ -30,8 +31,19 @@ pub(super) fn explain(t: &mut Tokens) -> Result<Statement, Error> {
                 "verbose" | "settings" | "buffers" | "wal" | "summary" => {
                     on()?;
                 }
-                "format" if value == "text" => {}
-                "format" => return Err(Error::unsupported(format!("EXPLAIN (FORMAT {value})"))),
+                "format" => {
+                    e.format = match &*value {
+                        "text" => None,
+                        "json" => Some(Format::Json),
+                        "yaml" => Some(Format::Yaml),
+                        "xml" => Some(Format::Xml),
+                        _ => {
+                            return Err(Error::invalid_parameter(format!(
+                                "unrecognized EXPLAIN format \"{value}\""
+                            )));
+                        }
+                    }
+                }
                 _ => return Err(Error::syntax(format!("unrecognized EXPLAIN option \"{name}\""))),
             }
         }
