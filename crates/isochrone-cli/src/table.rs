@@ -38,6 +38,20 @@ pub fn render(columns: &[String], rows: &[Vec<Option<String>>]) -> String {
     out
 }
 
+/// One line for each value, as psql's `\x` shows them.
+pub fn render_expanded(columns: &[String], rows: &[Vec<Option<String>>]) -> String {
+    let width = columns.iter().map(|c| c.chars().count()).max().unwrap_or(0);
+    let mut out = if rows.is_empty() { "(0 rows)\n" } else { "" }.to_string();
+    for (number, row) in (1..).zip(rows) {
+        out += &format!("-[ RECORD {number} ]\n");
+        for (name, cell) in columns.iter().zip(row) {
+            let cell = cell.as_deref().unwrap_or("").replace('\n', &format!("\n{:width$} | ", ""));
+            out += &format!("{name:width$} | {cell}\n");
+        }
+    }
+    out
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

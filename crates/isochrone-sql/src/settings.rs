@@ -262,6 +262,9 @@ pub fn parse_isolation(value: &str) -> Option<Isolation> {
     }
 }
 
+/// Another name of READ COMMITTED, shown as it was set.
+pub const UNCOMMITTED: &str = "read uncommitted";
+
 /// The name of a level.
 pub fn isolation_name(level: Isolation) -> &'static str {
     match level {
@@ -334,7 +337,7 @@ fn normalise(setting: &Setting, old: &str, value: &str) -> Result<String, Error>
             Freshness::Bounded(by) => format!("bounded({})", show_ms(by.as_millis() as i64)),
             Freshness::Any => "any".to_string(),
         },
-        Kind::Isolation => isolation_name(parse_isolation(value).ok_or_else(bad)?).to_string(),
+        Kind::Isolation => parse_isolation(value).map(|_| value.to_ascii_lowercase()).ok_or_else(bad)?,
         Kind::DateStyle => date_style(old, value).ok_or_else(bad)?,
         Kind::TimeZone => match value.to_ascii_lowercase().as_str() {
             "local" | "default" => "UTC".to_string(),
@@ -703,6 +706,11 @@ impl Settings {
             .get("default_transaction_isolation")
             .and_then(|v| parse_isolation(v))
             .unwrap_or(Isolation::Serializable)
+    }
+
+    /// Was that level named READ UNCOMMITTED?
+    pub fn default_uncommitted(&self) -> bool {
+        self.current.get("default_transaction_isolation").is_some_and(|v| v == UNCOMMITTED)
     }
 
     /// Are read-only serializable transactions that do not say deferrable?

@@ -1,10 +1,11 @@
 //! Isochrone, embedded: the same engine as the server, in your program, without sockets.
 //!
-//!     let db = isochrone::Database::open("data").await?;
-//!     db.execute("CREATE TABLE t (id int PRIMARY KEY, name text)", &[]).await?;
-//!     db.execute("INSERT INTO t VALUES ($1, $2)", params![1, "ada"]).await?;
-//!     let rows = db.query("SELECT name FROM t WHERE id = $1", params![1]).await?;
-//!     let name: String = rows[0].get(0)?;
+//! ```no_run
+#![doc = include_str!("../examples/hello.rs")]
+//! ```
+//!
+//! With `default-features = false` the command line and the simulator are not built. The features `jiff`, `uuid`,
+//! `serde_json`, `bytes` and `rust_decimal` make the types of those crates parameters and results.
 //!
 //! One process has a directory open at a time. What `commit`, `execute` or `query` returned `Ok` for is on fsynced
 //! storage. Dropping a [`Database`] loses nothing; [`Database::close`] makes the next start quick.
@@ -18,18 +19,26 @@
 
 mod convert;
 
+use std::borrow::BorrowMut;
 use std::path::Path;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
 
-pub use convert::FromDatum;
+pub use convert::{Converted, FromDatum, IntoDatum};
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use isochrone_base::memory::Account;
 pub use isochrone_server::NodeConfig;
 use isochrone_server::Running;
-use isochrone_sql::face::{Outcome, OutputColumn, RowSink};
+pub use isochrone_server::config::Storage;
+pub use isochrone_sql::face::OutputColumn;
+use isochrone_sql::face::{Outcome, RowSink};
 pub use isochrone_sql::parse::STACK_BYTES_MIN;
-use isochrone_sql::session::{self, Session};
+use isochrone_sql::session::utility::Statement;
+use isochrone_sql::session::{self, Portal, Session};
 use isochrone_txn::kv::BoxFuture;
-pub use isochrone_types::{Datum, Error, SqlState};
+pub use isochrone_types::{Datum, Error, Interval, Numeric, SqlState, Type};
 
 /// Parameters of a statement: `params![1, "ada", None::<i32>]`.
 #[macro_export]
@@ -39,15 +48,26 @@ macro_rules! params {
     };
 }
 
-/// What a parameter can be made of.
-pub trait IntoDatum {
-    /// The value; `None` is NULL.
-    fn into_datum(self) -> Datum;
+/// How often [`Database::transaction`] runs its closure at most.
+pub const ATTEMPTS_MAX: u32 = 100;
+/// Rows that a [`RowStream`] computes at once.
+const STREAM_ROWS: usize = 256;
+
+/// A column's position, from 0, or its name.
+pub trait ColumnIndex: std::fmt::Debug {
+    /// Its position among these columns; the first of several with one name.
+    fn find(&self, columns: &[OutputColumn]) -> Option<usize>;
 }
 
-impl<T: Into<Datum>> IntoDatum for T {
-    fn into_datum(self) -> Datum {
-        self.into()
+impl ColumnIndex for usize {
+    fn find(&self, columns: &[OutputColumn]) -> Option<usize> {
+        (*self < columns.len()).then_some(*self)
+    }
+}
+
+impl ColumnIndex for &str {
+    fn find(&self, columns: &[OutputColumn]) -> Option<usize> {
+        columns.iter().position(|c| c.name == *self)
     }
 }
 
@@ -69,11 +89,12 @@ impl Row {
         &self.values
     }
 
-    /// A value as a Rust type. 42804 if it is another type, 42703 if there is no such column.
-    pub fn get<T: FromDatum>(&self, column: usize) -> Result<T, Error> {
-        let value = self.values.get(column).ok_or_else(|| {
-            Error::new(SqlState::UNDEFINED_COLUMN, format!("the row has no column number {column}"))
+    /// The value at a position or of a name, as a Rust type. 42804 if it is another type, 42703 if there is no such column.
+    pub fn get<T: FromDatum>(&self, column: impl ColumnIndex) -> Result<T, Error> {
+        let column = column.find(&self.columns).ok_or_else(|| {
+            Error::new(SqlState::UNDEFINED_COLUMN, format!("the row has no column {column:?}"))
         })?;
+        let value = &self.values[column];
         T::from_datum(value).ok_or_else(|| {
             Error::new(
                 SqlState::DATATYPE_MISMATCH,
@@ -122,10 +143,47 @@ impl Database {
         run(&mut self.session().await?, sql, params).await.map(|(_, rows)| rows)
     }
 
+    /// As [`Database::query`], for results of any size. The transaction commits when the last rows are computed; dropping the
+    /// stream before that rolls it back.
+    pub async fn stream(&self, sql: &str, params: &[Datum]) -> Result<RowStream<'static>, Error> {
+        RowStream::new(self.session().await?, sql, params).await
+    }
+
+    /// Runs `work` in a transaction and commits. After a conflict (40001, 40P01) it runs again, [`ATTEMPTS_MAX`] times at
+    /// most, so it should have no other effects. Any other error rolls back and is returned.
+    ///
+    /// ```no_run
+    /// # async fn f(db: isochrone::Database) -> Result<u64, isochrone::Error> {
+    /// db.transaction(async |tx| tx.execute("UPDATE t SET n = n + 1", &[]).await).await
+    /// # }
+    /// ```
+    pub async fn transaction<T>(
+        &self,
+        // Not `AsyncFnMut`: the compiler cannot tell that its futures are `Send` when it borrows.
+        work: impl AsyncFnOnce(&mut Transaction) -> Result<T, Error> + Clone,
+    ) -> Result<T, Error> {
+        let mut attempt = 1;
+        loop {
+            let work = work.clone();
+            let once = async {
+                let mut transaction = self.begin().await?;
+                let value = work(&mut transaction).await?;
+                transaction.commit().await.map(|()| value)
+            };
+            match once.await {
+                Err(e) if e.is_retryable() && attempt < ATTEMPTS_MAX => attempt += 1,
+                result => return result,
+            }
+            // At random, so that those who met do not meet again: below 1 ms at first, below 128 ms in the end.
+            let wait_us = self.sql.env().random.next_u64() % (250 << attempt.min(9));
+            self.sql.timer().sleep(Duration::from_micros(wait_us)).await;
+        }
+    }
+
     /// Begins a transaction, at the default level (serializable).
     pub async fn begin(&self) -> Result<Transaction, Error> {
         let mut session = self.session().await?;
-        run(&mut session, "BEGIN", &[]).await?;
+        control(&mut session, "BEGIN").await?;
         Ok(Transaction { session })
     }
 
@@ -152,14 +210,19 @@ impl Transaction {
         run(&mut self.session, sql, params).await.map(|(_, rows)| rows)
     }
 
+    /// As [`Transaction::query`], for results of any size.
+    pub async fn stream(&mut self, sql: &str, params: &[Datum]) -> Result<RowStream<'_>, Error> {
+        RowStream::new(&mut self.session, sql, params).await
+    }
+
     /// Commits. 25P02: a statement had failed, everything was rolled back. 40001: certainly not committed, try the whole transaction again. 40003: nobody can say.
     pub async fn commit(mut self) -> Result<(), Error> {
-        run(&mut self.session, "COMMIT", &[]).await.map(|_| ())
+        control(&mut self.session, "COMMIT").await
     }
 
     /// Rolls back.
     pub async fn rollback(mut self) -> Result<(), Error> {
-        run(&mut self.session, "ROLLBACK", &[]).await.map(|_| ())
+        control(&mut self.session, "ROLLBACK").await
     }
 }
 
@@ -194,29 +257,96 @@ impl RowSink for Collect {
     }
 }
 
-async fn run(session: &mut Session, sql: &str, params: &[Datum]) -> Result<(u64, Vec<Row>), Error> {
+/// The rows of a statement, computed as they are taken. Also a `futures::Stream`. It ends after an error.
+pub struct RowStream<'a>(BoxStream<'a, Result<Row, Error>>);
+
+impl<'a> RowStream<'a> {
+    async fn new(
+        mut session: impl BorrowMut<Session> + Send + 'a,
+        sql: &str,
+        params: &[Datum],
+    ) -> Result<RowStream<'a>, Error> {
+        let mut portal = bind(session.borrow_mut(), sql, params).await?;
+        let (tag, rows) = fetch(session.borrow_mut(), &mut portal, STREAM_ROWS).await?;
+        let state = (session, portal, tag.is_some(), rows.into_iter());
+        let rows = stream::try_unfold(state, |(mut session, mut portal, mut done, mut rows)| async move {
+            if rows.len() == 0 && !done {
+                let (tag, more) = fetch(session.borrow_mut(), &mut portal, STREAM_ROWS).await?;
+                (done, rows) = (tag.is_some(), more.into_iter());
+            }
+            Ok(rows.next().map(|row| (row, (session, portal, done, rows))))
+        });
+        Ok(RowStream(rows.boxed()))
+    }
+
+    /// The next row; `None` at the end.
+    pub async fn next(&mut self) -> Option<Result<Row, Error>> {
+        self.0.next().await
+    }
+}
+
+impl Stream for RowStream<'_> {
+    type Item = Result<Row, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.as_mut().poll_next(cx)
+    }
+}
+
+/// Prepares a statement of the program. One that cannot do here what it says is refused.
+async fn bind(session: &mut Session, sql: &str, params: &[Datum]) -> Result<Portal, Error> {
     let types: Vec<_> = params.iter().map(convert::type_of).collect();
     let prepared = session.parse(sql, &types).await?;
-    let columns: Arc<[OutputColumn]> = prepared.columns().unwrap_or_default().into();
-    let mut portal = session.bind(&prepared, params.to_vec())?;
+    match prepared.statement.as_deref() {
+        Some(Statement::Begin(..) | Statement::Commit { .. } | Statement::Rollback { .. }) => {
+            Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "BEGIN, COMMIT and ROLLBACK cannot be executed here: use Database::transaction or Database::begin",
+            ))
+        }
+        Some(Statement::Listen(_)) => Err(Error::unsupported("LISTEN in the embedded library")),
+        Some(Statement::Copy(_)) => Err(Error::unsupported("COPY in the embedded library")),
+        _ => session.bind(&prepared, params.to_vec()),
+    }
+}
+
+/// Some rows (0: all), and the command tag once the statement is complete.
+async fn fetch(
+    session: &mut Session,
+    portal: &mut Portal,
+    rows_max: usize,
+) -> Result<(Option<String>, Vec<Row>), Error> {
+    let columns: Arc<[OutputColumn]> = portal.columns().unwrap_or_default().into();
     let mut sink = Collect { rows: Vec::new(), memory: session.activity().account() };
-    let outcome = session.execute(&mut portal, 0, true, &mut sink).await?;
-    session.sync().await?;
-    let count = match outcome {
-        // What COMMIT of a failed transaction answers.
-        Outcome::Complete(tag) if sql == "COMMIT" && tag == "ROLLBACK" => {
-            return Err(Error::new(
-                SqlState::IN_FAILED_SQL_TRANSACTION,
-                "the transaction had failed and was rolled back",
-            ));
-        }
-        Outcome::Complete(tag) => tag.rsplit(' ').next().and_then(|n| n.parse().ok()).unwrap_or(0),
-        Outcome::CopyIn { .. } => {
-            session.copy_fail("COPY FROM STDIN is not part of the embedded library");
-            return Err(Error::unsupported("COPY FROM STDIN in the embedded library"));
-        }
-        Outcome::Empty | Outcome::Suspended => 0,
+    // Boxed, so that the futures of the program stay small.
+    let work: BoxFuture<'_, _> = Box::pin(session.execute(portal, rows_max, true, &mut sink));
+    let tag = match work.await? {
+        Outcome::Suspended => None,
+        Outcome::Complete(tag) => Some(tag),
+        Outcome::Empty | Outcome::CopyIn { .. } => Some(String::new()),
     };
-    let rows = sink.rows.into_iter().map(|values| Row { columns: columns.clone(), values }).collect();
-    Ok((count, rows))
+    // A label can only be looked up while there is a session.
+    for value in sink.rows.iter_mut().flatten().filter(|value| matches!(value, Datum::Enum(..))) {
+        *value = isochrone_types::text::try_to_text(value, &value.natural_type(), session.settings())?.into();
+    }
+    Ok((tag, sink.rows.into_iter().map(|values| Row { columns: columns.clone(), values }).collect()))
+}
+
+async fn run(session: &mut Session, sql: &str, params: &[Datum]) -> Result<(u64, Vec<Row>), Error> {
+    let mut portal = bind(session, sql, params).await?;
+    let (tag, rows) = fetch(session, &mut portal, 0).await?;
+    Ok((tag.and_then(|tag| tag.rsplit(' ').next()?.parse().ok()).unwrap_or(0), rows))
+}
+
+/// BEGIN, COMMIT or ROLLBACK.
+async fn control(session: &mut Session, word: &str) -> Result<(), Error> {
+    let prepared = session.parse(word, &[]).await?;
+    let mut portal = session.bind(&prepared, Vec::new())?;
+    match fetch(session, &mut portal, 0).await?.0 {
+        Some(tag) if tag == word => Ok(()),
+        _ => Err(Error::new(
+            SqlState::IN_FAILED_SQL_TRANSACTION,
+            "the transaction had failed and was rolled back",
+        )),
+    }
 }

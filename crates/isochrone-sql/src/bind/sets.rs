@@ -75,6 +75,10 @@ fn columns(call: &SetCall) -> Vec<(&'static str, Type)> {
 
 impl Binder<'_> {
     pub(super) fn set_call(&mut self, name: &str, args: Vec<Expr>) -> Result<SetCall, Error> {
+        if name == "pg_listening_channels" {
+            let channels = self.call(name, args, sqlparser::tokenizer::Span::empty())?;
+            return self.set_call("unnest", vec![channels]);
+        }
         let function = resolve_set_function(name, &args.iter().map(|a| a.ty).collect::<Vec<_>>())?;
         let args = args
             .into_iter()

@@ -50,6 +50,8 @@ use crate::settings::{Settings, isolation_name};
 pub struct Characteristics {
     /// The level.
     pub isolation: Isolation,
+    /// It was named READ UNCOMMITTED.
+    pub uncommitted: bool,
     /// READ ONLY.
     pub read_only: bool,
     /// DEFERRABLE.
@@ -61,6 +63,7 @@ impl Characteristics {
     pub fn get(&self, name: &str) -> Option<&'static str> {
         let word = |on: bool| if on { "on" } else { "off" };
         match name.to_ascii_lowercase().as_str() {
+            "transaction_isolation" if self.uncommitted => Some(crate::settings::UNCOMMITTED),
             "transaction_isolation" => Some(isolation_name(self.isolation)),
             "transaction_read_only" => Some(word(self.read_only)),
             "transaction_deferrable" => Some(word(self.deferrable)),

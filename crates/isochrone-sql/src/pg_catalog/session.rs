@@ -56,6 +56,13 @@ pub(super) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
             f.function.stable = false;
             Some(f)
         }
+        // The binder unnests it.
+        ("pg_listening_channels", 0) => {
+            let call = move |_: &[Datum], _: &EvalContext| {
+                Ok(array(Type::Text, &shared.objects.channels().listening))
+            };
+            found(vec![], Type::Text.array_of()?, true, true, Arc::new(call))
+        }
         ("pg_encoding_to_char", 1) => {
             let call = |a: &[Datum], _: &EvalContext| {
                 Ok(Datum::text(a[0].as_i64().and_then(Encoding::from_number).map_or("", Encoding::name)))

@@ -66,17 +66,25 @@ pub struct Step {
     parsed: Option<(Arc<Statement>, Account)>,
     /// Its deadline has run since the script arrived.
     first: bool,
+    /// Characters of the script in front of it.
+    offset: u32,
     /// In the last step: what the list of steps takes.
     script: Option<Account>,
+}
+
+/// An error's position counts from its statement; the client knows the whole message.
+fn shifted(mut e: Error, offset: u32) -> Error {
+    e.position = e.position.map(|p| p + offset);
+    e
 }
 
 impl Session {
     /// Prepares one statement (Parse). Types: what the client said of its parameters.
     pub async fn parse(&mut self, sql: &str, param_types: &[Option<Type>]) -> Result<Arc<Prepared>, Error> {
         let mut pieces = script::statements(sql);
-        let text = match (pieces.next(), pieces.next()) {
-            (None, _) => "",
-            (Some(range), None) => &sql[range],
+        let (before, text) = match (pieces.next(), pieces.next()) {
+            (None, _) => ("", ""),
+            (Some(range), None) => (&sql[..range.start], &sql[range]),
             _ => {
                 return Err(self
                     .fail_with(Error::syntax("cannot insert multiple commands into a prepared statement")));
@@ -86,7 +94,7 @@ impl Session {
         let seat = self.seat.clone();
         let result = seat.run(self.prepare_text(text, param_types)).await;
         self.end_statement();
-        result.map_err(|e| self.fail_with(e))
+        result.map_err(|e| self.fail_with(shifted(e, before.chars().count() as u32)))
     }
 
     /// An error of the client's loop, or of ours outside of a statement: an open block fails.
@@ -169,7 +177,16 @@ impl Session {
             }
             Some(other) => {
                 prepared.columns = self.describe(other)?;
+                let source;
                 let inner = match other {
+                    Statement::Ddl(tree)
+                        if let sqlparser::ast::Statement::CreateTable(create) = &**tree
+                            && let Some(query) = &create.query
+                            && prepared.text.contains('$') =>
+                    {
+                        source = tree.depth().run(|| query.to_string());
+                        Some((&source, "CREATE TABLE AS"))
+                    }
                     Statement::Declare { body, .. } => Some((body, "DECLARE")),
                     Statement::Explain(explain) => Some((&explain.body, "EXPLAIN")),
                     _ => None,
@@ -349,18 +366,16 @@ impl Session {
     fn steps(&self, sql: &str) -> Result<Vec<Step>, Error> {
         let mut steps = Vec::new();
         let mut memory = self.db.env().memory.account();
-        let mut tree_bytes = 0;
+        let (mut tree_bytes, mut offset, mut counted) = (0, 0, 0);
         for range in script::statements(sql) {
-            let text = &sql[range.clone()];
+            offset += sql[std::mem::replace(&mut counted, range.start)..range.start].chars().count() as u32;
+            let text = &sql[range];
             let cached = script::is_query(text)
                 && self.db.plans().get(text, &[], self.stamp(), self.settings.fingerprint()).is_some();
-            let mut step = Step { text: text.into(), parsed: None, first: steps.is_empty(), script: None };
+            let mut step =
+                Step { text: text.into(), parsed: None, first: steps.is_empty(), offset, script: None };
             if !cached {
-                let (statement, account) = self.parse_counted(text).map_err(|mut e| {
-                    // The position is one of the statement; the client knows the script.
-                    e.position = e.position.map(|p| p + sql[..range.start].chars().count() as u32);
-                    e
-                })?;
+                let (statement, account) = self.parse_counted(text).map_err(|e| shifted(e, offset))?;
                 tree_bytes += account.held();
                 step.parsed = (step.first || tree_bytes <= SCRIPT_TREE_BYTES_MAX)
                     .then(|| (Arc::new(statement), account));
@@ -388,11 +403,11 @@ impl Session {
             self.begin_statement();
         }
         self.in_script = !(step.first && last);
-        let begun = self.begins(&step.text);
+        let (begun, offset) = (self.begins(&step.text), step.offset);
         let (activity, seat) = (self.activity.clone(), self.seat.clone());
         let work = async {
             let result = match begun {
-                Ok(()) => self.run_step(step, last, sink).await,
+                Ok(()) => self.run_step(step, last, sink).await.map_err(|e| shifted(e, offset)),
                 Err(e) => Err(e),
             };
             self.ended(result, last).await

@@ -206,8 +206,8 @@ impl Session {
             Statement::Query(_) => Err(Error::internal("queries do not come here")),
             Statement::Ddl(tree) => {
                 let tag = match tree.depth() {
-                    Depth::Shallow => self.run_ddl(tree, last).await?,
-                    Depth::Deep => Deep::new(self.run_ddl(tree, last)).await?,
+                    Depth::Shallow => self.run_ddl(tree, portal, last).await?,
+                    Depth::Deep => Deep::new(self.run_ddl(tree, portal, last)).await?,
                 };
                 Ok(Outcome::Complete(tag))
             }
@@ -260,7 +260,8 @@ impl Session {
             }
             Statement::SetCharacteristics(modes) => {
                 if let Some(level) = modes.isolation {
-                    let name = isolation_name(level);
+                    let name =
+                        if modes.uncommitted { crate::settings::UNCOMMITTED } else { isolation_name(level) };
                     self.settings.set("default_transaction_isolation", Some(name), false)?;
                 }
                 if modes.as_of.is_some() {
@@ -515,7 +516,8 @@ impl Session {
         }
         let value = value.unwrap_or(before);
         let on = crate::settings::parse_bool(value);
-        let mut modes = Modes::default();
+        let uncommitted = value.eq_ignore_ascii_case(crate::settings::UNCOMMITTED);
+        let mut modes = Modes { uncommitted, ..Modes::default() };
         match name.to_ascii_lowercase().as_str() {
             "transaction_isolation" => modes.isolation = crate::settings::parse_isolation(value),
             "transaction_read_only" => modes.read_only = on,
@@ -623,11 +625,11 @@ impl Session {
     }
 
     /// DDL in the session's transaction; an index outside of a block is built online.
-    async fn run_ddl(&mut self, tree: &ast::Statement, last: bool) -> Result<String, Error> {
+    async fn run_ddl(&mut self, tree: &ast::Statement, portal: &Portal, last: bool) -> Result<String, Error> {
         if let ast::Statement::CreateTable(create) = tree
             && create.query.is_some()
         {
-            return self.create_table_as(create).await;
+            return self.create_table_as(create, portal).await;
         }
         if let ast::Statement::CreateIndex(create) = tree
             && last
@@ -685,12 +687,15 @@ impl Session {
         result
     }
 
-    async fn create_table_as(&mut self, create: &ast::CreateTable) -> Result<String, Error> {
+    async fn create_table_as(&mut self, create: &ast::CreateTable, outer: &Portal) -> Result<String, Error> {
         let Some(query) = &create.query else { return Err(Error::internal("there is a query")) };
         let source = query.to_string();
         let statement = self.parse_text(&source)?;
-        let prepared =
-            self.prepare_statement(source.as_str().into(), Some(Arc::new(statement)), Vec::new())?;
+        let prepared = self.prepare_statement(
+            source.as_str().into(),
+            Some(Arc::new(statement)),
+            outer.parameter_types(),
+        )?;
         let columns = prepared
             .columns
             .as_ref()
@@ -703,9 +708,12 @@ impl Session {
         let Some(table) = made.filter(|_| !no_data) else { return Ok("CREATE TABLE AS".to_string()) };
         let insert = format!("INSERT INTO {} {source}", table.sql_name());
         let statement = self.parse_text(&insert)?;
-        let prepared =
-            self.prepare_statement(insert.as_str().into(), Some(Arc::new(statement)), Vec::new())?;
-        let mut portal = Portal { prepared, params: Arc::from([]), state: PortalState::Start };
+        let prepared = self.prepare_statement(
+            insert.as_str().into(),
+            Some(Arc::new(statement)),
+            outer.parameter_types(),
+        )?;
+        let mut portal = Portal { prepared, params: outer.params.clone(), state: PortalState::Start };
         let mut rows = super::cursor::Rows { max: 0, ..Default::default() };
         match Box::pin(self.run_query(&mut portal, 0, &mut rows)).await? {
             Outcome::Complete(tag) => Ok(format!("SELECT {}", tag.rsplit(' ').next().unwrap_or("0"))),

@@ -46,6 +46,8 @@ const UNKNOWN_HOLD_MAX: Duration = Duration::from_secs(20);
 pub(super) struct BlockModes {
     /// SET TRANSACTION has set the modes of an implicit block.
     implicit: bool,
+    /// See [`Modes::uncommitted`].
+    uncommitted: bool,
     deferrable: bool,
     /// AS OF SYSTEM TIME, as it was written, and what it meant when it was said.
     as_of: Option<(AsOf, Timestamp)>,
@@ -108,11 +110,13 @@ impl Session {
 
     /// What the transaction is like, or the next one.
     pub(super) fn characteristics(&self) -> Characteristics {
-        let deferrable = match self.status {
-            TxnStatus::Idle if !self.block.implicit => self.settings.default_deferrable(),
-            _ => self.block.deferrable,
+        let (deferrable, uncommitted) = match self.status {
+            TxnStatus::Idle if !self.block.implicit => {
+                (self.settings.default_deferrable(), self.settings.default_uncommitted())
+            }
+            _ => (self.block.deferrable, self.block.uncommitted),
         };
-        Characteristics { isolation: self.isolation(), read_only: self.read_only(), deferrable }
+        Characteristics { isolation: self.isolation(), uncommitted, read_only: self.read_only(), deferrable }
     }
 
     fn set_block_modes(&mut self, isolation: Isolation, read_only: bool) {
@@ -348,9 +352,9 @@ impl Session {
         if self.txn.is_none() {
             self.settings.set_transaction_time(self.db.now());
         }
-        let Characteristics { isolation, read_only, deferrable } = self.characteristics();
+        let Characteristics { isolation, uncommitted, read_only, deferrable } = self.characteristics();
         self.status = TxnStatus::InBlock;
-        self.block = BlockModes { deferrable, as_of: self.block.as_of, implicit: false };
+        self.block = BlockModes { deferrable, uncommitted, as_of: self.block.as_of, implicit: false };
         // Within a script, the implicit transaction becomes the block's.
         let running = self.txn.as_ref().map(|t| (t.isolation, t.read_only));
         let (isolation, read_only) = running.unwrap_or((isolation, read_only));
@@ -364,9 +368,9 @@ impl Session {
             return Ok(());
         }
         if self.status == TxnStatus::Idle {
-            let Characteristics { isolation, read_only, deferrable } = self.characteristics();
-            (self.modes, self.block.deferrable, self.block.implicit) =
-                ((isolation, read_only), deferrable, true);
+            let Characteristics { isolation, uncommitted, read_only, deferrable } = self.characteristics();
+            self.modes = (isolation, read_only);
+            self.block = BlockModes { deferrable, uncommitted, implicit: true, ..self.block };
         }
         let began = self.txn.is_some();
         if let Some(isolation) = modes.isolation {
@@ -377,6 +381,7 @@ impl Session {
                 ));
             }
             self.set_block_modes(isolation, self.modes.1);
+            self.block.uncommitted = modes.uncommitted;
         }
         if let Some(deferrable) = modes.deferrable {
             if began && deferrable != self.block.deferrable {

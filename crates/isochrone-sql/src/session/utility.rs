@@ -36,6 +36,8 @@ use crate::stack::Tree;
 pub struct Modes {
     /// ISOLATION LEVEL.
     pub isolation: Option<Isolation>,
+    /// The level was named READ UNCOMMITTED, which runs as READ COMMITTED.
+    pub uncommitted: bool,
     /// READ ONLY or READ WRITE.
     pub read_only: Option<bool>,
     /// DEFERRABLE or NOT DEFERRABLE.

@@ -117,7 +117,8 @@ fn named(name: &str) -> impl Iterator<Item = &'static SetSig> {
 
 /// Is there a set-returning function of this name?
 pub fn is_set_function(name: &str) -> bool {
-    named(name).next().is_some()
+    // The session has its rows.
+    name == "pg_listening_channels" || named(name).next().is_some()
 }
 
 /// The set-returning function that a call means; of several that fit equally well, the first. 42883 when there is none.

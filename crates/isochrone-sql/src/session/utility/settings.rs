@@ -12,6 +12,7 @@ pub(super) fn modes(t: &mut Tokens) -> Result<Modes, Error> {
     let mut modes = Modes::default();
     loop {
         if t.eat(&["isolation", "level"]) {
+            modes.uncommitted = t.word_at(1).is_some_and(|w| w == "uncommitted");
             modes.isolation = Some(if t.eat(&["serializable"]) {
                 Isolation::Serializable
             } else if t.eat(&["repeatable", "read"]) {
