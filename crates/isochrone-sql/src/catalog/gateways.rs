@@ -52,20 +52,20 @@ use isochrone_base::{Bytes, NodeId, Timestamp, TxnId};
 use isochrone_txn::kv::{self, BoxFuture, Gateway, KvStore};
 use isochrone_types::{Error, SqlState};
 use tokio::sync::Notify;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tracing::{debug, warn};
 
 use super::locks::Owner;
 use super::messages::{Answer, Message, TABLES_MAX};
 use crate::session::{Database, kv_error};
 
-/// A freeze lasts this long from the moment it is told: how long a table stays frozen when the DDL's gateway dies, and
-/// more than [`TELL_WAIT_MAX`], so that the others' freezes hold while one of them is waited out.
-pub const FREEZE_FOR: Duration = Duration::from_secs(20);
+/// A freeze lasts this long from the moment it is told: how long a table stays frozen when the DDL's gateway dies. More than a
+/// schema lease, so that a gateway that keeps its lease keeps its freezes.
+pub const FREEZE_FOR: Duration = Duration::from_secs(8);
 /// A DDL transaction prolongs its freezes this often.
-const PROLONG_EVERY: Duration = Duration::from_secs(5);
+const PROLONG_EVERY: Duration = Duration::from_secs(1);
 /// A COMMIT that finds less than this left of its freezes prolongs them first.
-const COMMIT_ROOM: Duration = Duration::from_secs(8);
+const COMMIT_ROOM: Duration = Duration::from_secs(6);
 /// How long a DDL transaction may hold tables; then it fails with 55P03.
 pub const HOLD_MAX: Duration = Duration::from_secs(3_600);
 /// A freeze whose end is farther ahead of our clock is refused: a clock is wrong.
@@ -454,14 +454,23 @@ impl HoldShared {
     }
 }
 
-/// Prolongs until it is broken off, or the hold is broken.
+/// Prolongs until it is broken off, or the hold is broken. Rounds overlap, each for [`TELL_WAIT_MAX`] at most: while one
+/// gateway is waited out, the others keep their freezes.
 async fn prolong(shared: Arc<HoldShared>) {
+    let mut rounds = JoinSet::new();
+    let mut due = shared.db.timer().sleep(PROLONG_EVERY);
     loop {
-        shared.db.timer().sleep(PROLONG_EVERY).await;
-        if shared.lock().tables.is_empty() {
-            continue;
-        }
-        match shared.prolong().await {
+        let ended = tokio::select! {
+            biased;
+            Some(Ok(ended)) = rounds.join_next() => ended,
+            () = &mut due => {
+                due = shared.db.timer().sleep(PROLONG_EVERY);
+                let shared = shared.clone();
+                rounds.spawn(async move { shared.prolong().await });
+                continue;
+            }
+        };
+        match ended {
             Ok(()) => {}
             // As long as the old end is not past, another attempt may succeed.
             Err(e) if e.sqlstate == SqlState::CANNOT_CONNECT_NOW => {
