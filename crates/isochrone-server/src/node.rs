@@ -12,7 +12,7 @@
 //! Invariant N1: a shard's log is truncated only up to an index whose effects a finished flush holds; with several
 //! replicas also only as far as the log itself says (command `truncate`), which its leader decides by how far the followers are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
@@ -286,7 +286,8 @@ impl Node {
             network.clone(),
             env.timer.clone(),
         ));
-        let clocks = Clocks::new(id, alone, tuning.clock_error_max, env.clock.clone(), clock.clone());
+        let others = identity.voters.iter().filter(|n| **n != id).count();
+        let clocks = Clocks::new(id, others, tuning.clock_error_max, env.clock.clone(), clock.clone());
         let cluster = Arc::new(Cluster::new(Parts {
             identity,
             address,
@@ -501,6 +502,7 @@ impl Node {
             true => self.groups.status().await.map_err(|_| anyhow::anyhow!("the store loop has ended"))?,
             false => BTreeMap::new(),
         };
+        let live = self.cluster.live();
         let (mut now, mut proposals) = (Vec::new(), Vec::new());
         for meta in behind {
             let flushed = held[&meta.shard];
@@ -513,7 +515,7 @@ impl Node {
                 now.push((meta.shard, allowed));
             }
             let Some(group) = status.get(&meta.shard).filter(|s| s.leader == Some(self.id)) else { continue };
-            let upto = truncate_to(group, flushed, force, self.tuning.keep_for_absent);
+            let upto = truncate_to(group, &live, flushed, force, self.tuning.keep_for_absent);
             if upto > meta.truncate_to && (force || upto >= meta.truncate_to + TRUNCATE_STEP) {
                 proposals.push((meta.shard, upto));
             }
@@ -586,15 +588,26 @@ impl Node {
 
 /// How far a leader lets the log go: not beyond what a follower that is there still needs; one that is not there is waited
 /// for within bounds, and gets a snapshot when it comes back later. Who waits for a snapshot needs nothing of what is in it.
-fn truncate_to(group: &GroupStatus, flushed: LogIndex, force: bool, keep_for_absent: u64) -> LogIndex {
-    let needs = |f: &Progress| match f.matched {
+///
+/// A follower is silent while it installs a snapshot. As long as its node is `live`, even a full log (`force`) keeps what follows
+/// the snapshot, within the same bounds: otherwise it would need the next one at once.
+fn truncate_to(
+    group: &GroupStatus,
+    live: &BTreeSet<NodeId>,
+    flushed: LogIndex,
+    force: bool,
+    keep_for_absent: u64,
+) -> LogIndex {
+    let by_snapshot = |f: &Progress| f.matched == 0 || f.matched + 1 < group.first_index;
+    let needs = |f: &Progress| match by_snapshot(f) {
         // Nothing of it is known yet, or where its snapshot ends.
-        0 => f.pending_snapshot.unwrap_or(f.next - 1),
-        matched => matched.max(f.pending_snapshot.unwrap_or(0)),
+        true => f.pending_snapshot.unwrap_or(f.next - 1),
+        false => f.matched.max(f.pending_snapshot.unwrap_or(0)),
     };
     let waits_for = |f: &&Progress| {
         let from_the_log = needs(f) + 1 >= group.first_index;
-        from_the_log && (f.recently_active || (!force && needs(f) + keep_for_absent > group.last_index))
+        let patient = !force || (by_snapshot(f) && live.contains(&f.node));
+        from_the_log && (f.recently_active || (patient && needs(f) + keep_for_absent > group.last_index))
     };
     let needed = group.followers.iter().filter(waits_for).map(needs).min();
     needed.map_or(flushed, |n| n.min(flushed))
@@ -694,7 +707,7 @@ mod tests {
                 doubtful: false,
                 votes: true,
             };
-            truncate_to(&group, 90, force, 30)
+            truncate_to(&group, &[NodeId(2)].into(), 90, force, 30)
         };
         for force in [false, true] {
             assert_eq!(upto(&[], force), 90);
@@ -710,5 +723,9 @@ mod tests {
         let away = |matched| Progress { recently_active: false, ..follower(matched, matched + 1, None) };
         assert_eq!((upto(&[away(75)], false), upto(&[away(75)], true)), (75, 90));
         assert_eq!(upto(&[away(60)], false), 90);
+        // The snapshot up to 85 was sent, and is being installed.
+        let installs = |node| Progress { node, next: 86, ..away(40) };
+        assert_eq!(upto(&[installs(NodeId(2))], true), 85);
+        assert_eq!(upto(&[installs(NodeId(3))], true), 90, "its node is not live");
     }
 }

@@ -55,8 +55,6 @@ pub(crate) struct Fleet {
     pub(crate) now: Duration,
     places: BTreeMap<NodeId, Place>,
     lives: u64,
-    /// When each node was started last.
-    started: BTreeMap<NodeId, Duration>,
     power: SplitMix64,
     /// Where and when disks fail, each kind by itself.
     failures: Vec<(Fault, fake::Fault, SplitMix64)>,
@@ -82,7 +80,6 @@ impl Fleet {
             now: Duration::ZERO,
             places: world.nodes().into_iter().map(|n| (n, Place::Down(Some(Duration::ZERO)))).collect(),
             lives: 0,
-            started: BTreeMap::new(),
             power: SplitMix64::split(world.options.seed, "power"),
             failures: FAILURES
                 .iter()
@@ -147,23 +144,7 @@ impl Fleet {
         Ok(begun)
     }
 
-    /// Two nodes that start beside a running one cannot tell that all clocks are set (see `server::cluster::clocks`): freshness
-    /// is not promised then, so the clocks are put right first.
-    fn right_clocks_for_a_second_start(&mut self, node: NodeId) {
-        const STARTING_FOR: Duration = Duration::from_secs(5);
-        self.started.insert(node, self.now);
-        let others = self
-            .started
-            .iter()
-            .filter(|(n, _)| **n != node && matches!(self.places.get(n), Some(Place::Up(..))));
-        let starting: Vec<bool> = others.map(|(_, at)| self.now < *at + STARTING_FOR).collect();
-        if self.world.options.rate(Fault::ClocksSet) > 0 && starting.len() > 1 && starting.contains(&true) {
-            self.world.machines.values().for_each(|m| m.skew.set_back());
-        }
-    }
-
     fn begin(&mut self, node: NodeId) -> Result<(), Found> {
-        self.right_clocks_for_a_second_start(node);
         self.lives += 1;
         self.damage(node)?;
         self.arm(node);

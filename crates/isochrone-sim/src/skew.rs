@@ -101,11 +101,6 @@ impl Skew {
         self.state().set = Some((off_us, true_us + long.as_micros() as u64));
     }
 
-    /// Ends [`Skew::set_for`] early.
-    pub(crate) fn set_back(&self) {
-        self.state().set = None;
-    }
-
     /// Somebody puts a clock right that is beyond its bound.
     pub(crate) fn put_right(&self) {
         let mut s = self.state();

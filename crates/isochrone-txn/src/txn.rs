@@ -24,6 +24,8 @@
 //!
 //!   X7  What it holds in memory (writes, read set, locks) is counted before the next operation ends; past its share, or when the
 //!       node has no more, that operation is refused.
+//!   X8  A snapshot of the present answers nothing once the clock has leapt ahead of it by more than [`LEAP_MAX_US`], beyond the
+//!       time that has passed: other nodes' time was that far ahead, so its window may not cover what they had acknowledged.
 //!
 //! SKIP LOCKED looks for rows without recording what it read (`peek`, `peek_scan`): gaps and rows that were skipped are not
 //! in V, at no level; a row that is returned is, by its lock. With a wait of zero a row that is gone when its lock is
@@ -60,6 +62,9 @@ const LOCK_BYTES: usize = 192;
 /// How often one read may move its timestamp before the transaction gives up with [`Error::Serialization`].
 const MOVES_MAX: u32 = 100;
 
+/// X8: more than clocks within their bounds differ by.
+const LEAP_MAX_US: u64 = 1_000_000;
+
 /// See the module.
 pub(crate) struct Txn {
     pub(crate) coordinator: Arc<Coordinator>,
@@ -69,6 +74,8 @@ pub(crate) struct Txn {
     uncertain_to: Timestamp,
     /// Where the running statement of READ COMMITTED began; its reads are those known at or above this.
     statement_ts: Timestamp,
+    /// When `statement_ts` was taken, by the monotonic clock.
+    statement_ns: u64,
     pub(crate) buffer: WriteBuffer,
     pub(crate) reads: ReadSet,
     ahead: ReadAhead,
@@ -96,6 +103,7 @@ fn external_now(coordinator: &Coordinator, now: Timestamp) -> (Timestamp, Timest
 impl Txn {
     pub(crate) fn new(coordinator: Arc<Coordinator>, options: TxnOptions) -> Txn {
         let clock_is_set = coordinator.clock.is_set();
+        let statement_ns = coordinator.clock.monotonic_ns();
         // R25: the clock was told of every commit this node acknowledged, so now is above them.
         let now = coordinator.clock.now();
         let (mut not_before, mut failed) = (None, None);
@@ -138,6 +146,7 @@ impl Txn {
             options,
             read_ts,
             statement_ts: read_ts,
+            statement_ns,
             buffer: WriteBuffer::default(),
             reads: ReadSet::default(),
             ahead: ReadAhead::default(),
@@ -157,9 +166,34 @@ impl Txn {
         }
     }
 
+    fn take_snapshot(&mut self) {
+        self.statement_ns = self.coordinator.clock.monotonic_ns();
+        (self.read_ts, self.uncertain_to) = self.now();
+        self.statement_ts = self.read_ts;
+    }
+
+    /// X8. Every answer of a leaseholder has brought its clock along.
+    fn check_leap(&self) -> Result<(), Error> {
+        let clock = &self.coordinator.clock;
+        let ahead_us = clock.last().micros().saturating_sub(self.statement_ts.micros());
+        let alone = self.coordinator.config.uncertainty.is_zero();
+        if ahead_us <= LEAP_MAX_US || alone || matches!(self.options.snapshot, Snapshot::At(_)) {
+            return Ok(());
+        }
+        let passed_us = clock.monotonic_ns().saturating_sub(self.statement_ns) / 1_000;
+        // Wall clocks are corrected meanwhile.
+        if ahead_us <= passed_us + passed_us / 50 + LEAP_MAX_US {
+            return Ok(());
+        }
+        Err(Error::Serialization(
+            "this node's time was behind the cluster's when the snapshot was taken".into(),
+        ))
+    }
+
     /// R24: an answer of an external transaction leaves only when everything in it lies certainly in the past: who begins
     /// after the answer was heard reads above it.
     async fn seen(&self, newest: Timestamp) -> Result<(), Error> {
+        self.check_leap()?;
         if let Some(waits) = &self.options.external
             && !bank::has("external-readers-do-not-wait")
         {
@@ -489,8 +523,7 @@ impl KvTxn for Txn {
     fn begin_statement(&mut self) {
         self.fold_abandoned();
         if !self.above_read_committed() && self.options.snapshot == Snapshot::Now {
-            (self.read_ts, self.uncertain_to) = self.now();
-            self.statement_ts = self.read_ts;
+            self.take_snapshot();
         }
     }
 
@@ -503,8 +536,7 @@ impl KvTxn for Txn {
     fn restart(&mut self, isolation: Isolation) {
         (self.buffer, self.reads, self.ahead) = Default::default();
         self.options.isolation = isolation;
-        (self.read_ts, self.uncertain_to) = self.now();
-        self.statement_ts = self.read_ts;
+        self.take_snapshot();
     }
 
     fn uncertain_to(&self) -> Timestamp {

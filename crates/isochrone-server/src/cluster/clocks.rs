@@ -27,8 +27,9 @@
 //! better source makes commits wait less (R23, R24); it does not let this node look less far ahead for what others answered.
 //!
 //! How it fails: a node that is alone has nobody to compare with, and believes its source. Where most clocks are wrong in the
-//! same way, the right ones are out of service. Two nodes that start together while all clocks are set, and hear each other before
-//! any running node, begin at the clocks' time: reads may be stale until all have taken the same lead.
+//! same way, the right ones are out of service. Nodes that start together while all clocks are set, and reach no running node,
+//! begin at the clocks' time. When they meet one, whoever is behind leaps ahead, and its open transactions end with 40001 (X8 of
+//! `isochrone_txn`).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,6 +53,8 @@ const OFFSET_MAX_US: u64 = OFFSET_MAX.as_micros() as u64;
 /// What was committed or read may be so far ahead of a clock: the errors of two clocks and a lease. More is from a time when
 /// clocks showed something else (N9).
 const SEEN_AHEAD_MAX_US: u64 = 1_000_000;
+/// A node that starts, and hears only others that start, waits this long for one that knows the lead (N9).
+const LEAD_AWAITED_US: u64 = 1_000_000;
 /// Leads that differ by less are the same.
 const LEAD_MIN_US: i64 = 1_000;
 
@@ -138,7 +141,8 @@ struct State {
 /// See the module.
 pub struct Clocks {
     node: NodeId,
-    alone: bool,
+    /// Other nodes that hold shards.
+    others: usize,
     error_max: Duration,
     wall: Arc<dyn Clock>,
     clock: Arc<Hlc>,
@@ -147,14 +151,15 @@ pub struct Clocks {
 }
 
 impl Clocks {
-    /// `alone`: no other node's clock is as good as this one's.
+    /// `others`: how many other nodes hold shards. Without any, no clock is as good as this one.
     pub(crate) fn new(
         node: NodeId,
-        alone: bool,
+        others: usize,
         error_max: Duration,
         wall: Arc<dyn Clock>,
         clock: Arc<Hlc>,
     ) -> Clocks {
+        let alone = others == 0;
         let trouble =
             (!alone).then(|| "its clock was not compared with those of most other nodes yet".to_string());
         if !alone {
@@ -163,7 +168,7 @@ impl Clocks {
         let shown_us = clock.wall_shown_us();
         let clocks = Clocks {
             node,
-            alone,
+            others,
             error_max,
             wall,
             clock,
@@ -303,7 +308,7 @@ impl Clocks {
         measured: &BTreeMap<NodeId, Measured>,
         was: Option<String>,
     ) -> Option<String> {
-        if self.alone {
+        if self.others == 0 {
             return None;
         }
         let shown_us = self.clock.wall_shown_us();
@@ -317,7 +322,13 @@ impl Clocks {
                 // Nodes that are out of service, or whose clocks differ, still keep the cluster's time: a node that starts goes on from it.
                 let keep_time = measured.values().filter(|m| m.ahead_us != 0 && !self.clock.is_set());
                 let kept = keep_time.map(|m| m.lead_here(shown_us)).max();
-                self.take_lead(leapt_us, serve.map(|m| m.ahead_us).max().or(kept));
+                let theirs = serve.map(|m| m.ahead_us).max().or(kept);
+                let may_hear_more = measured.len() < self.others
+                    && self.clock.elapsed_us(self.wall.monotonic_ns()) < LEAD_AWAITED_US;
+                if !self.clock.is_set() && theirs.is_none() && may_hear_more {
+                    return was;
+                }
+                self.take_lead(leapt_us, theirs);
                 None
             }
             Verdict::Differ => {
@@ -434,7 +445,13 @@ mod tests {
         fn new(alone: bool) -> Two {
             let wall = Arc::new(ManualClock::new(50_000_000));
             let hlc = Arc::new(Hlc::new(wall.clone(), Timestamp::MIN));
-            let clocks = Clocks::new(NodeId(1), alone, Duration::from_millis(125), wall.clone(), hlc);
+            let clocks = Clocks::new(
+                NodeId(1),
+                if alone { 0 } else { 2 },
+                Duration::from_millis(125),
+                wall.clone(),
+                hlc,
+            );
             Two { wall, clocks, true_us: 50_000_000, ahead_us: 0 }
         }
 
@@ -528,6 +545,18 @@ mod tests {
         two.clocks.measure(&news, two.wall.monotonic_ns());
         two.clocks.judge();
         assert_eq!(two.clocks.clock.ahead_us(), -43_000_000);
+    }
+
+    #[test]
+    fn n9_nodes_that_start_together_wait_a_moment_for_a_running_one() {
+        let two = Two::new(false);
+        let news = News { node: NodeId(2), wall_us: two.true_us, out_of_service: true, ..News::default() };
+        two.clocks.measure(&news, two.wall.monotonic_ns());
+        two.clocks.judge();
+        assert!(two.clocks.is_out());
+        two.wall.advance(Duration::from_micros(LEAD_AWAITED_US));
+        two.clocks.judge();
+        assert!(!two.clocks.is_out());
     }
 
     #[test]
