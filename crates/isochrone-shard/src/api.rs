@@ -318,6 +318,16 @@ pub trait ShardClient: Send + Sync {
         wait_max: Duration,
     ) -> BoxFuture<'a, Result<Locked, Error>>;
 
+    /// As [`ShardClient::lock`] for one key after the other, without waiting: it stops at the first key that somebody else holds,
+    /// or that lies in another shard than the first. Answers for the keys before that one.
+    fn lock_many<'a>(
+        &'a self,
+        txn: TxnId,
+        keys: &'a [Key],
+        mode: LockMode,
+        read_ts: Timestamp,
+    ) -> BoxFuture<'a, Result<Vec<Locked>, Error>>;
+
     /// Gives back locks, by key. Never fails: locks are memory.
     fn unlock(&self, txn: TxnId, keys: &[Key]);
 

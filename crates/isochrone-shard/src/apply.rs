@@ -22,7 +22,8 @@ use crate::command::{self, Command, Entry, LoggedPiece, find_key};
 use crate::outcome::{ApplyError, ApplyResult, Outcome};
 use crate::record::{APPLIED, PreparedPiece, RecordKey, Replicated, SHARD, Tombstone};
 use crate::rows;
-use crate::shard::{Effect, Inner, Shard, Standing};
+use crate::shard::{Effect, Inner, Shard};
+use crate::standing::Standing;
 
 /// Keys one `clear` entry removes, about; the rest needs another entry. Few, because commits of every shard of the
 /// node wait while it is applied: 10,000 keys held them up for 150 ms, these for a few.
@@ -545,6 +546,7 @@ impl Shard {
             .collect();
         for key in moved {
             let p = left.prepared.remove(&key).expect("found just now");
+            g.standing.remove(&Standing::Prepared(p.clone()));
             rows::delete_parts(batch, &key.physical(left.shard), &p.piece);
             batch.delete(key.physical(left.shard));
             let fixed = p.encode_fixed();
@@ -579,7 +581,6 @@ impl Shard {
         left.range.end = at.clone();
         left.epoch += 1;
         left.put_shard(batch);
-        drop(g.standing.split_off(&at));
         if is_here {
             return None;
         }
@@ -627,10 +628,9 @@ fn write_versions(
     piece: &LoggedPiece,
     c: Timestamp,
 ) -> Result<(), String> {
-    for w in &piece.writes {
-        // T5, T8: the engine refuses a version at or below the newest one.
-        mvcc::put_version(batch, engine, &w.key, c, w.value.as_deref())
-            .map_err(|e| format!("T5, T8: commit of {} at {c}, key {:02x?}: {e}", piece.txn, w.key))?;
-    }
-    Ok(())
+    // T5, T8: the engine refuses a version at or below the newest one.
+    mvcc::put_versions(batch, engine, piece.writes.iter().map(|w| (w.key.as_slice(), w.value.as_ref())), c)
+        .map_err(|e| {
+            format!("T5, T8: commit of {} at {c}, keys from {:02x?}: {e}", piece.txn, piece.find_key())
+        })
 }

@@ -13,7 +13,7 @@
 //! everything else goes through the log, and the answer is what application found (R2).
 
 use isochrone_base::limits::LOG_ENTRY_BYTES_MAX;
-use isochrone_base::{Term, Timestamp, TxnId, bank};
+use isochrone_base::{Term, Timestamp, bank};
 use isochrone_storage::mvcc;
 
 use crate::api::{AnchorReply, Decision, Error, Fix, Mode, Piece, PieceId, Prepared, Record};
@@ -183,8 +183,9 @@ impl Shard {
         // R11.5, and the newest version for R11.6: stable, because the keys are latched.
         let mut newest = Timestamp::MIN;
         let mut refused = None;
+        let mut versions = mvcc::Newest::of(&*self.engine, piece.writes.iter().map(|w| w.key.as_slice()));
         for w in &piece.writes {
-            let at = mvcc::newest_ts(&*self.engine, &w.key).map_err(storage)?.unwrap_or(Timestamp::MIN);
+            let at = versions.ts(&w.key).map_err(storage)?.unwrap_or(Timestamp::MIN);
             if w.seen.is_some_and(|seen| at > seen) && !bank::has("pushed-over-newer-version") {
                 refused = Some("a row changed since it was read".to_string());
                 break;
@@ -485,23 +486,6 @@ impl Shard {
         }
         let command = Command::Acked { id: id.clone() };
         Ok(Evaluated::Propose(self.propose_plain(g, command, Timestamp::MIN), None))
-    }
-
-    /// Has somebody else prepared a write of this key, or is about to?
-    pub(crate) fn written_by_other(&self, txn: TxnId, key: &[u8]) -> bool {
-        self.lock().standing_on(key, txn, |_| true).is_some()
-    }
-
-    /// Has a lock's reader to look again: is something newer there, or about to be? (R5, last sentence.)
-    pub(crate) fn moved_since(&self, txn: TxnId, key: &[u8], read_ts: Timestamp) -> Result<bool, Error> {
-        {
-            let g = self.lock();
-            self.served(&g)?;
-            if g.standing_on(key, txn, |_| true).is_some() {
-                return Ok(true);
-            }
-        }
-        Ok(mvcc::newest_ts(&*self.engine, key).map_err(storage)?.is_some_and(|ts| ts > read_ts))
     }
 }
 

@@ -36,7 +36,8 @@ use crate::api::{Error, Page, ReadAs, Seen};
 use crate::config::us;
 use crate::read::{last_key_side, storage};
 use crate::service::LocalShards;
-use crate::shard::{Inner, Shard, Standing};
+use crate::shard::{Inner, Shard};
+use crate::standing::Standing;
 
 /// A closed timestamp is told again when it has risen by this much.
 const TELL_STEP_US: u64 = 100_000;

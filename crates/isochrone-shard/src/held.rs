@@ -31,7 +31,8 @@ impl LocalShards {
         let mut told = Held::counted("shard.closed_told", 0, PENDING_MAX, 0);
         for shard in self.shards().all() {
             let g = shard.lock();
-            let keys: usize = g.inflight.values().map(|f| f.keys.iter().map(Vec::len).sum::<usize>()).sum();
+            let keys: usize =
+                g.inflight.values().map(|f| f.latch.keys.iter().map(Vec::len).sum::<usize>()).sum();
             most(&mut in_flight, g.inflight.len(), g.inflight.len() * size_of::<InFlight>() + keys);
             let pieces = g.repl.prepared.values().map(|p| p.bytes()).sum::<usize>();
             most(&mut prepared, g.repl.prepared.len(), pieces);

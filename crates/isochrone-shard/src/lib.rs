@@ -24,6 +24,8 @@ pub mod follower;
 mod handover;
 mod heartbeat;
 mod held;
+pub mod key_map;
+mod locking;
 pub mod locks;
 mod outcome;
 pub mod proposer;
@@ -34,6 +36,7 @@ mod service;
 pub mod shard;
 mod shards;
 pub mod snapshot;
+mod standing;
 #[cfg(test)]
 mod tests;
 pub mod tscache;

@@ -30,7 +30,7 @@
 //! a transaction holds any number of locks, its buffer bounds them. Locks of a gateway that died are given back by whoever
 //! notices; those of a shard whose leadership was lost by the next tick.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -41,6 +41,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use tokio::sync::{Notify, oneshot};
 
 use crate::api::{Error, LockMode};
+use crate::key_map::KeyMap;
 
 /// Longest queue of one key, and most holders of one key; one more is refused at once.
 pub const QUEUE_MAX: usize = 4_096;
@@ -154,7 +155,7 @@ impl Held {
 #[derive(Default)]
 struct Table {
     /// A tree: a hash table of a million locks stops everybody while it grows, and never shrinks.
-    held: BTreeMap<Key, Held>,
+    held: KeyMap<Box<Held>>,
     /// What each waiting transaction waits for.
     waits: FxHashMap<TxnId, Vec<Key>>,
     next_ticket: u64,
@@ -240,7 +241,7 @@ impl Table {
             }
         }
         if held.first.is_some() {
-            self.held.insert(key.to_vec(), held);
+            self.held.insert(key, held);
         }
     }
 
@@ -345,7 +346,7 @@ impl LockManager {
         let mut t = self.lock_table();
         let Some(held) = t.held.get_mut(key) else {
             let first = Some(Holder { owner, mode, ticket: 0, before: None });
-            t.held.insert(key.to_vec(), Held { first, ..Held::default() });
+            t.held.insert(key, Box::new(Held { first, ..Held::default() }));
             return TryLock::Granted;
         };
         let has = held.mode_of(owner.txn);
@@ -413,7 +414,7 @@ impl LockManager {
         let t = &mut *t;
         let Some(held) = t.held.get_mut(key) else {
             let first = Some(Holder { owner, mode, ticket: 0, before: None });
-            t.held.insert(key.to_vec(), Held { first, ..Held::default() });
+            t.held.insert(key, Box::new(Held { first, ..Held::default() }));
             return Ok(None);
         };
         let ticket = t.next_ticket;
@@ -472,7 +473,7 @@ impl LockManager {
         let mut t = self.lock_table();
         let gone = |w: &Waiter| w.owner.gateway == gateway;
         let keys: Vec<Key> =
-            t.held.iter().filter(|(_, h)| h.queue.iter().any(gone)).map(|(key, _)| key.clone()).collect();
+            t.held.iter().filter(|(_, h)| h.queue.iter().any(gone)).map(|(key, _)| key.to_vec()).collect();
         for key in keys {
             let Some(held) = t.held.get_mut(&key) else { continue };
             let left: Vec<TxnId> = held.queue.iter().filter(|w| gone(w)).map(|w| w.owner.txn).collect();
@@ -487,7 +488,7 @@ impl LockManager {
     /// Forgets every lock of a range, because its leaseholder changed; waiters hear `NotServed`.
     pub fn forget(&self, range: &KeyRange) {
         let mut t = self.lock_table();
-        let gone: Vec<Key> = t.held.keys().filter(|k| range.contains(k)).cloned().collect();
+        let gone: Vec<Key> = t.held.range(range).map(|(key, _)| key.to_vec()).collect();
         for key in gone {
             if let Some(held) = t.held.remove(&key) {
                 for w in &held.queue {
@@ -579,8 +580,9 @@ impl LockManager {
     pub fn list(&self) -> Vec<LockInfo> {
         let t = self.lock_table();
         let mut out: Vec<LockInfo> = Vec::new();
-        for (key, h) in &t.held {
-            let info = |owner, mode, waiting_since| LockInfo { key: key.clone(), owner, mode, waiting_since };
+        for (key, h) in t.held.iter() {
+            let info =
+                |owner, mode, waiting_since| LockInfo { key: key.to_vec(), owner, mode, waiting_since };
             let mut holders: Vec<LockInfo> = h.holders().map(|h| info(h.owner, h.mode, None)).collect();
             holders.sort_by_key(|l| l.owner.txn);
             out.extend(holders);

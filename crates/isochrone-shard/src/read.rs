@@ -20,7 +20,8 @@ use isochrone_base::{KeyRange, Timestamp, TxnId, bank};
 use isochrone_storage::{Counted, Reader, Snapshot, mvcc};
 
 use crate::api::{Error, Page, ReadAs, ReadSpan, Seen};
-use crate::shard::{Blocked, Inner, Shard, Standing};
+use crate::shard::{Blocked, Inner, Shard};
+use crate::standing::Standing;
 use crate::tscache::key_hash;
 
 /// What an attempt came to.

@@ -27,7 +27,7 @@ use crate::command::{Command, find_key};
 use crate::config::us;
 use crate::evaluate::Evaluated;
 use crate::heartbeat::Heartbeats;
-use crate::locks::{LockManager, Owner, TryLock};
+use crate::locks::{LockManager, Owner};
 use crate::outcome::Outcome;
 use crate::proposer::{Applied, ProposeError, Proposer};
 use crate::read::Step;
@@ -131,7 +131,7 @@ impl LocalShards {
         &self.locks
     }
 
-    fn route(&self, key: &[u8]) -> Result<Arc<Shard>, Error> {
+    pub(crate) fn route(&self, key: &[u8]) -> Result<Arc<Shard>, Error> {
         self.shards
             .of_key(key)
             .ok_or_else(|| Error::NotServed(format!("no shard of this node holds key {key:02x?}")))
@@ -584,45 +584,7 @@ impl LocalShards {
     }
 }
 
-impl LocalShards {
-    /// [`ShardClient::lock`] for a transaction that another node may coordinate.
-    pub fn lock_for<'a>(
-        &'a self,
-        owner: Owner,
-        key: &'a [u8],
-        mode: LockMode,
-        read_ts: Timestamp,
-        wait_max: Duration,
-    ) -> BoxFuture<'a, Result<Locked, Error>> {
-        let txn = owner.txn;
-        let moved = move || self.heard(self.route(key).and_then(|s| s.moved_since(txn, key, read_ts)));
-        let after = move |waited: bool| match moved() {
-            Ok(moved) => Ok(Locked { waited: waited || moved }),
-            Err(e) => {
-                self.locks.unlock(txn, &[key.to_vec()]);
-                Err(e)
-            }
-        };
-        let shard = match self.heard(self.route(key).and_then(|s| s.served(&s.lock()).map(|_| s.clone()))) {
-            Ok(shard) => shard,
-            Err(e) => return ready(Err(e)), // what stands in the lock table belongs to an earlier leadership
-        };
-        match self.locks.try_lock(owner, key, mode) {
-            TryLock::Granted if wait_max.is_zero() && shard.written_by_other(txn, key) => {
-                self.locks.unlock(txn, &[key.to_vec()]);
-                ready(Err(Error::LockTimeout(Duration::ZERO)))
-            }
-            TryLock::Granted | TryLock::Held => ready(after(false)),
-            TryLock::Busy if wait_max.is_zero() => ready(Err(Error::LockTimeout(Duration::ZERO))),
-            TryLock::Busy => Box::pin(async move {
-                let now = self.shards.clock.latest();
-                after(self.locks.lock(owner, key, mode, wait_max, now).await?)
-            }),
-        }
-    }
-}
-
-fn ready<'a, T: Send + 'a>(value: T) -> BoxFuture<'a, T> {
+pub(crate) fn ready<'a, T: Send + 'a>(value: T) -> BoxFuture<'a, T> {
     Box::pin(std::future::ready(value))
 }
 
@@ -677,6 +639,16 @@ impl ShardClient for LocalShards {
     ) -> BoxFuture<'a, Result<Locked, Error>> {
         let owner = Owner { txn, gateway: self.shards.node };
         self.lock_for(owner, key, mode, read_ts, wait_max)
+    }
+
+    fn lock_many<'a>(
+        &'a self,
+        txn: TxnId,
+        keys: &'a [Key],
+        mode: LockMode,
+        read_ts: Timestamp,
+    ) -> BoxFuture<'a, Result<Vec<Locked>, Error>> {
+        ready(self.lock_many_for(Owner { txn, gateway: self.shards.node }, keys, mode, read_ts))
     }
 
     fn unlock(&self, txn: TxnId, keys: &[Key]) {

@@ -46,6 +46,7 @@ use crate::follower::Following;
 use crate::outcome::Outcome;
 use crate::proposer::{Applied, ProposeError};
 use crate::record::{PreparedPiece, RecordKey, Replicated};
+use crate::standing::{Latch, Standing, StandingIndex};
 use crate::tscache::{TsCache, key_hash};
 
 /// Proposals of one shard that may be in flight; one more is answered "not served" (the caller backs off).
@@ -57,52 +58,9 @@ pub(crate) const LIMIT: u64 = u64::MAX - 1;
 const LEASE: u64 = u64::MAX - 2;
 pub(crate) const IDLE: u64 = u64::MAX - 3;
 
-/// A write under evaluation or in flight.
-#[derive(Debug)]
-pub(crate) struct Latch {
-    pub(crate) seq: u64,
-    pub(crate) txn: TxnId,
-    /// The p it was proposed with; `MAX` while it is not known. Written and read under the shard's mutex.
-    p: AtomicU64,
-}
-
-impl Latch {
-    pub(crate) fn p(&self) -> Timestamp {
-        Timestamp(self.p.load(Ordering::Relaxed))
-    }
-
-    pub(crate) fn set_p(&self, p: Timestamp) {
-        self.p.store(p.0, Ordering::Relaxed);
-    }
-}
-
-/// What stands on a key and is not yet a version that everybody sees.
-#[derive(Clone, Debug)]
-pub(crate) enum Standing {
-    InFlight(Arc<Latch>),
-    Prepared(Arc<PreparedPiece>),
-}
-
-impl Standing {
-    pub(crate) fn txn(&self) -> TxnId {
-        match self {
-            Standing::InFlight(l) => l.txn,
-            Standing::Prepared(p) => p.piece.txn,
-        }
-    }
-
-    pub(crate) fn p(&self) -> Timestamp {
-        match self {
-            Standing::InFlight(l) => l.p(),
-            Standing::Prepared(p) => p.stands_at(),
-        }
-    }
-}
-
 /// A proposal under evaluation or in flight.
 pub(crate) struct InFlight {
     pub(crate) latch: Arc<Latch>,
-    pub(crate) keys: Vec<Key>,
     pub(crate) piece: Option<(TxnId, PieceNo)>,
     /// The staged piece that it gives a timestamp to (R28).
     pub(crate) fixes: Option<Arc<PreparedPiece>>,
@@ -191,7 +149,7 @@ pub(crate) struct Effect {
 
 pub(crate) struct Inner {
     pub(crate) repl: Replicated,
-    pub(crate) standing: BTreeMap<Key, Vec<Standing>>,
+    pub(crate) standing: StandingIndex,
     pub(crate) pending: VecDeque<Effect>,
     /// The term this node leads in; 0: it does not.
     pub(crate) term: Term,
@@ -318,10 +276,7 @@ impl Inner {
         txn: TxnId,
         stops: impl Fn(&Standing) -> bool,
     ) -> Option<&Standing> {
-        if self.standing.is_empty() {
-            return None;
-        }
-        self.standing.get(key)?.iter().find(|s| s.txn() != txn && stops(s))
+        self.standing.on(key, |s| s.txn() != txn && stops(s))
     }
 
     /// The same for a range, with its key.
@@ -330,26 +285,15 @@ impl Inner {
         range: &KeyRange,
         txn: TxnId,
         stops: impl Fn(&Standing) -> bool,
-    ) -> Option<(&Key, &Standing)> {
-        if self.standing.is_empty() || range.is_empty() {
-            return None;
-        }
-        let end = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(range.end.as_slice()) };
-        self.standing
-            .range::<[u8], _>((Bound::Included(range.start.as_slice()), end))
-            .find_map(|(k, list)| list.iter().find(|s| s.txn() != txn && stops(s)).map(|s| (k, s)))
+    ) -> Option<(&[u8], &Standing)> {
+        self.standing.within(range, |s| s.txn() != txn && stops(s))
     }
 
-    pub(crate) fn stand(&mut self, key: Key, what: Standing) {
-        self.standing.entry(key).or_default().push(what);
-    }
-
-    fn unstand(&mut self, key: &[u8], is: impl Fn(&Standing) -> bool) {
-        if let Some(list) = self.standing.get_mut(key) {
-            list.retain(|s| !is(s));
-            if list.is_empty() {
-                self.standing.remove(key);
-            }
+    /// Takes it off its keys, and wakes who waits for them.
+    fn unstand(&mut self, what: &Standing) {
+        self.standing.remove(what);
+        if !self.waiters.is_empty() {
+            what.keys().for_each(|key| self.wake(key_hash(key)));
         }
     }
 
@@ -394,24 +338,19 @@ impl Inner {
     pub(crate) fn register(&mut self, txn: TxnId, piece: Option<(TxnId, PieceNo)>, keys: Vec<Key>) -> u64 {
         self.next_seq += 1;
         let seq = self.next_seq;
-        let latch = Arc::new(Latch { seq, txn, p: AtomicU64::new(u64::MAX) });
-        for key in &keys {
-            self.stand(key.clone(), Standing::InFlight(latch.clone()));
-        }
+        let latch = Arc::new(Latch::new(txn, keys));
+        self.standing.insert(&Standing::InFlight(latch.clone()));
         if let Some(id) = piece {
             self.by_piece.insert(id, seq);
         }
-        self.inflight.insert(seq, InFlight { latch, keys, piece, fixes: None, done: None });
+        self.inflight.insert(seq, InFlight { latch, piece, fixes: None, done: None });
         seq
     }
 
     /// Takes a proposal out (S3) and wakes who waits for it.
     pub(crate) fn unregister(&mut self, seq: u64) -> Option<oneshot::Sender<Outcome>> {
         let gone = self.inflight.remove(&seq)?;
-        for key in &gone.keys {
-            self.unstand(key, |s| matches!(s, Standing::InFlight(l) if l.seq == seq));
-            self.wake(key_hash(key));
-        }
+        self.unstand(&Standing::InFlight(gone.latch));
         if let Some((txn, piece)) = gone.piece {
             self.by_piece.remove(&(txn, piece));
             self.wake(piece_hash(txn, piece));
@@ -437,16 +376,11 @@ impl Inner {
     }
 
     pub(crate) fn unprepare(&mut self, p: &Arc<PreparedPiece>) {
-        for w in &p.piece.writes {
-            self.unstand(&w.key, |s| matches!(s, Standing::Prepared(x) if Arc::ptr_eq(x, p)));
-            self.wake(key_hash(&w.key));
-        }
+        self.unstand(&Standing::Prepared(p.clone()));
     }
 
     pub(crate) fn index_prepared(&mut self, p: &Arc<PreparedPiece>) {
-        for w in &p.piece.writes {
-            self.stand(w.key.clone(), Standing::Prepared(p.clone()));
-        }
+        self.standing.insert(&Standing::Prepared(p.clone()));
     }
 
     fn forget_leadership(&mut self) {
@@ -475,7 +409,7 @@ impl Shard {
         config: Arc<Config>,
     ) -> Shard {
         let mut inner = Inner {
-            standing: BTreeMap::new(),
+            standing: StandingIndex::default(),
             pending: VecDeque::new(),
             term: 0,
             leader: None,

@@ -63,6 +63,17 @@ pub enum Request {
         /// Longest wait in the queue.
         wait_max: Duration,
     },
+    /// [`ShardClient::lock_many`].
+    LockMany {
+        /// The transaction attempt.
+        txn: TxnId,
+        /// The keys.
+        keys: Vec<Key>,
+        /// How strongly.
+        mode: LockMode,
+        /// The timestamp at which the caller knows the rows.
+        read_ts: Timestamp,
+    },
     /// [`ShardClient::unlock`].
     Unlock {
         /// The transaction attempt.
@@ -118,6 +129,8 @@ pub enum Response {
     Page(Page),
     /// To `Lock`.
     Locked(Locked),
+    /// To `LockMany`.
+    EachLocked(Vec<Locked>),
     /// To `Unlock`, `Validate`, `Resolve`, `Acked` and `Alive`.
     Done,
     /// To `Prepare`, `Commit1` and `Fix`.
@@ -313,7 +326,7 @@ impl Request {
     /// The lowest version of the encoding that has it.
     fn version(&self) -> u8 {
         match self {
-            Request::Fix(_) | Request::Alive(_) => VERSION_STAGED,
+            Request::Fix(_) | Request::Alive(_) | Request::LockMany { .. } => VERSION_STAGED,
             Request::Prepare(piece) | Request::Commit1(piece) if piece.mode == Mode::Staged => VERSION_STAGED,
             _ => VERSION,
         }
@@ -392,6 +405,13 @@ impl Request {
                 put_ts(&mut out, fix.max_ts);
                 put_pieces(&mut out, &fix.pieces);
             }
+            Request::LockMany { txn, keys, mode, read_ts } => {
+                out.push(15);
+                put_txn(&mut out, *txn);
+                put_list(&mut out, keys, |out, key| put_bytes(out, key));
+                out.push(*mode as u8);
+                put_ts(&mut out, *read_ts);
+            }
             Request::Alive(anchor) => {
                 out.push(14);
                 put_id(&mut out, anchor);
@@ -436,6 +456,12 @@ impl Request {
                 pieces: take_pieces(r)?,
             }),
             14 => Request::Alive(take_id(r)?),
+            15 => Request::LockMany {
+                txn: r.txn()?,
+                keys: take_list(r, 1, Reader::key)?,
+                mode: take_lock_mode(r)?,
+                read_ts: r.ts()?,
+            },
             _ => return Err(DecodeError::Invalid("kind of a shard request")),
         };
         r.clone().finish()?;
@@ -450,7 +476,9 @@ impl Request {
         match self {
             Request::Get { key, .. } | Request::Lock { key, .. } => key,
             Request::Scan { range, .. } => &range.start,
-            Request::Unlock { keys, .. } => keys.first().map_or(&[], Vec::as_slice),
+            Request::Unlock { keys, .. } | Request::LockMany { keys, .. } => {
+                keys.first().map_or(&[], Vec::as_slice)
+            }
             Request::Validate { spans, .. } => spans.first().map_or(&[], |s| s.range.start.as_slice()),
             Request::Prepare(p) | Request::Commit1(p) => match first(p) {
                 Some(at) => &p.pieces[at].key,
@@ -496,6 +524,9 @@ impl Request {
                 Request::Resolve { piece, decision } => answer(client.resolve(piece, decision).await, done),
                 Request::Probe(piece) => answer(client.probe(piece).await, Response::Record),
                 Request::Acked(anchor) => answer(client.acked(anchor).await, done),
+                Request::LockMany { txn, keys, mode, read_ts } => {
+                    answer(client.lock_many(txn, &keys, mode, read_ts).await, Response::EachLocked)
+                }
                 Request::Fix(fix) => answer(client.fix(fix).await, Response::Prepared),
                 Request::Alive(anchor) => answer(client.alive(anchor).await, done),
             }
@@ -592,6 +623,7 @@ impl Response {
     fn version(&self) -> u8 {
         match self {
             Response::Prepared(Prepared::Staged)
+            | Response::EachLocked(_)
             | Response::Anchor(AnchorReply::Alive)
             | Response::Error(Error::OutOfMemory(_))
             | Response::Record(Record::Staged) => VERSION_STAGED,
@@ -628,6 +660,10 @@ impl Response {
             Response::Locked(locked) => {
                 out.push(3);
                 put_bool(&mut out, locked.waited);
+            }
+            Response::EachLocked(all) => {
+                out.push(9);
+                put_list(&mut out, all, |out, locked| put_bool(out, locked.waited));
             }
             Response::Done => out.push(4),
             Response::Prepared(prepared) => {
@@ -706,6 +742,7 @@ impl Response {
                 newest: r.ts()?,
             }),
             3 => Response::Locked(Locked { waited: take_bool(r)? }),
+            9 => Response::EachLocked(take_list(r, 1, |r| Ok(Locked { waited: take_bool(r)? }))?),
             4 => Response::Done,
             5 => Response::Prepared(match r.u8()? {
                 1 => Prepared::At(r.ts()?),
@@ -840,6 +877,12 @@ mod tests {
             (who(), key()).prop_map(|(who, key)| Request::Get { who, key }),
             scan,
             lock,
+            (txn(), vec(key(), 0..4), ts()).prop_map(|(txn, keys, read_ts)| Request::LockMany {
+                txn,
+                keys,
+                mode: LockMode::Update,
+                read_ts
+            }),
             (txn(), vec(key(), 0..4)).prop_map(|(txn, keys)| Request::Unlock { txn, keys }),
             (txn(), spans(), ts()).prop_map(|(txn, spans, ts)| Request::Validate { txn, spans, ts }),
             piece().prop_map(Request::Prepare),
@@ -889,6 +932,7 @@ mod tests {
                 rest,
                 newest
             })),
+            vec(any::<bool>().prop_map(|waited| Locked { waited }), 0..4).prop_map(Response::EachLocked),
             any::<bool>().prop_map(|waited| Response::Locked(Locked { waited })),
             Just(Response::Done),
             ts().prop_map(|p| Response::Prepared(Prepared::At(p))),

@@ -15,6 +15,7 @@ use std::ops::Bound;
 
 use isochrone_base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use isochrone_base::{Bytes, Key, KeyRange, Value};
+use isochrone_shard::key_map::KeyMap;
 
 use crate::kv::{Error, Page, Savepoint, ScanOptions};
 
@@ -28,7 +29,7 @@ const WRITE_BYTES: usize = 96;
 /// Buffered writes with an undo log.
 #[derive(Debug, Default)]
 pub struct WriteBuffer {
-    writes: BTreeMap<Key, Option<Value>>,
+    writes: KeyMap<Option<Value>>,
     bytes: usize,
     /// What each put replaced. Kept only from the first savepoint on: a transaction without savepoints pays nothing.
     undo: Vec<(Key, Option<Option<Value>>)>,
@@ -70,14 +71,14 @@ impl WriteBuffer {
     }
 
     /// All writes in key order.
-    pub fn writes(&self) -> &BTreeMap<Key, Option<Value>> {
+    pub fn writes(&self) -> &KeyMap<Option<Value>> {
         &self.writes
     }
 
     fn swap(&mut self, record: usize) {
         let (key, other) = &mut self.undo[record];
         *other = match other.take() {
-            Some(value) => self.writes.insert(key.clone(), value),
+            Some(value) => self.writes.insert(key, value),
             None => self.writes.remove(key),
         };
     }
@@ -97,7 +98,7 @@ impl WriteBuffer {
     }
 
     /// Takes all writes out.
-    pub fn take(&mut self) -> BTreeMap<Key, Option<Value>> {
+    pub fn take(&mut self) -> KeyMap<Option<Value>> {
         self.show();
         self.bytes = 0;
         self.undo_bytes = 0;
@@ -122,18 +123,15 @@ impl WriteBuffer {
             )));
         }
         self.show();
-        let old = self.writes.get(&key).map(|v| weight(&key, v.as_ref())).unwrap_or(0);
-        let bytes = self.bytes - old + weight(&key, value.as_ref());
         if self.undo.len() >= UNDO_RECORDS_MAX {
             return Err(Error::TooLarge(format!("transaction makes more than {UNDO_RECORDS_MAX} writes")));
         }
-        self.bytes = bytes;
+        self.bytes += weight(&key, value.as_ref());
+        let old = self.writes.insert(&key, value);
+        self.bytes -= old.as_ref().map_or(0, |old| weight(&key, old.as_ref()));
         if self.marked {
-            let old = self.writes.insert(key.clone(), value);
             self.undo_bytes += weight(&key, old.as_ref().and_then(Option::as_ref));
             self.undo.push((key, old));
-        } else {
-            self.writes.insert(key, value);
         }
         Ok(())
     }
@@ -156,7 +154,7 @@ impl WriteBuffer {
             match old {
                 Some(value) => {
                     self.bytes += weight(&key, value.as_ref());
-                    self.writes.insert(key, value);
+                    self.writes.insert(&key, value);
                 }
                 None => {
                     self.writes.remove(&key);
@@ -174,7 +172,7 @@ impl WriteBuffer {
             return page;
         }
         let mut committed = page.rows.into_iter().peekable();
-        let mut own: Box<dyn Iterator<Item = (&Key, &Option<Value>)>> = if options.reverse {
+        let mut own: Box<dyn Iterator<Item = (&[u8], &Option<Value>)>> = if options.reverse {
             Box::new(self.range(&covered).rev())
         } else {
             Box::new(self.range(&covered))
@@ -187,11 +185,11 @@ impl WriteBuffer {
                 (None, Some(_)) => true,
                 (Some(_), None) => false,
                 (Some((c, _)), Some((o, _))) => {
-                    if c.as_ref() == o.as_slice() {
+                    if c.as_ref() == o {
                         committed.next();
                         true
                     } else {
-                        (o.as_slice() < c.as_ref()) != options.reverse
+                        (o < c.as_ref()) != options.reverse
                     }
                 }
             };
@@ -214,8 +212,8 @@ impl WriteBuffer {
     }
 
     /// The writes in a range, in order.
-    pub fn range(&self, range: &KeyRange) -> std::collections::btree_map::Range<'_, Key, Option<Value>> {
-        range_of(&self.writes, range)
+    pub fn range(&self, range: &KeyRange) -> impl DoubleEndedIterator<Item = (&[u8], &Option<Value>)> {
+        self.writes.range(range)
     }
 }
 

@@ -22,7 +22,7 @@
 //! Failure: a dropped future goes on in the background (R19). What a background part cannot finish within its bounds is
 //! left to recovery (R18). Locks are given back in any case: they are memory and prove nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::future::{Future, ready};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -36,6 +36,7 @@ use isochrone_shard::api::{
     self, AnchorReply, BoxFuture, Decision, Mode, Piece, PieceId, PieceRef, Prepared, ReadSpan, ShardClient,
     Write,
 };
+use isochrone_shard::key_map::KeyMap;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::{debug, warn};
@@ -182,7 +183,7 @@ impl Request {
 
 /// V by level (section 1). Rows in W are left out: `seen` in W is the stronger check (R11.5), and their prepares keep
 /// everybody else away until c.
-fn to_validate(txn: &Txn, written: &BTreeMap<Key, Option<Value>>) -> Vec<ReadSpan> {
+fn to_validate(txn: &Txn, written: &KeyMap<Option<Value>>) -> Vec<ReadSpan> {
     let is_written = |k: &[u8]| written.contains_key(k);
     match txn.options.isolation {
         Isolation::Serializable if !written.is_empty() => txn.reads.all_but(is_written),
@@ -191,12 +192,13 @@ fn to_validate(txn: &Txn, written: &BTreeMap<Key, Option<Value>>) -> Vec<ReadSpa
 }
 
 /// W.
-fn writes(txn: &Txn, written: BTreeMap<Key, Option<Value>>) -> impl ExactSizeIterator<Item = Write> {
-    let seen = |key: &Key| match txn.locks.contains_key(key) && bank::has("lock-trusted") {
+fn writes(txn: &Txn, written: KeyMap<Option<Value>>) -> impl ExactSizeIterator<Item = Write> {
+    let trusts_locks = bank::has("lock-trusted");
+    let seen = move |key: &Key| match trusts_locks && txn.locks.contains_key(key) {
         true => None,
         false => txn.reads.seen(key),
     };
-    written.into_iter().map(move |(key, value)| Write { seen: seen(&key), key, value })
+    written.into_entries().map(move |(key, value)| Write { seen: seen(&key), key, value })
 }
 
 /// Is a transaction so large that its writes are staged?
@@ -247,7 +249,7 @@ pub(crate) fn commit(mut txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, 
         max_ts: txn.options.max_ts,
         external: txn.options.external.clone(),
         committed: txn.options.committed.clone(),
-        locks: std::mem::take(&mut txn.locks).into_keys().collect(),
+        locks: txn.take_locks().collect(),
     };
     commit_request(coordinator, request)
 }
@@ -256,7 +258,7 @@ async fn commit_staged(txn: &mut Txn) -> Result<Timestamp, Error> {
     stage_if_large(txn).await?;
     let coordinator = txn.coordinator.clone();
     let staged = txn.staged.take().ok_or_else(|| Error::Internal("nothing was staged".into()))?;
-    let keys = std::mem::take(&mut txn.locks).into_keys().collect();
+    let keys = txn.take_locks().collect();
     let locks = Locks { client: coordinator.client.clone(), txn: txn.id, keys };
     let candidate = candidate(&coordinator, txn.read_ts, txn.options.external.is_some());
     stage::conclude(staged, candidate, txn.options.max_ts, locks).await

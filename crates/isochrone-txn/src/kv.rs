@@ -248,6 +248,9 @@ pub trait KvTxn: Send {
         range: &'a KeyRange,
         options: ScanOptions,
     ) -> BoxFuture<'a, Result<Page, Error>>;
+    /// Says that [`KvTxn::get`] is about to lock these rows, in this order, so that they can be locked together. A hint; it
+    /// replaces the one before.
+    fn announce_locks(&mut self, _keys: Vec<Key>, _lock: Lock) {}
     /// Takes a row's lock without reading the row. It orders who waits for whom; nothing is validated for it.
     fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>>;
     /// Puts a range into V at every level: the writes commit only if nobody else has written there (deletions of absent keys

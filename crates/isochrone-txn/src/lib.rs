@@ -23,6 +23,7 @@ pub mod coordinator;
 pub mod fake;
 mod heartbeat;
 pub mod kv;
+mod lock_ahead;
 mod metrics;
 mod read_ahead;
 mod readset;

@@ -17,10 +17,12 @@
 //!   S5  A pinned range is in V at every level, with the `seen` of its first pin. It gives no write a `seen`.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
 use isochrone_base::{Key, KeyRange, Timestamp};
 use isochrone_shard::api::ReadSpan;
+use isochrone_shard::key_map::KeyMap;
 
 /// Bytes of keys (and a constant for each item) a read set may hold; see S3. Wider spans are in the way of others, so the
 /// bound is high; what a transaction may hold in all is counted beside it.
@@ -47,7 +49,7 @@ struct Span {
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct ReadSet {
-    points: BTreeMap<Key, Point>,
+    points: KeyMap<Point>,
     spans: BTreeMap<Key, Span>,
     /// Locked points that were joined (S3). They do not overlap.
     locked_spans: BTreeMap<Key, Span>,
@@ -84,7 +86,7 @@ fn end_after(a: &[u8], b: &[u8]) -> bool {
 impl ReadSet {
     fn with_bound(bytes_max: usize) -> ReadSet {
         ReadSet {
-            points: BTreeMap::new(),
+            points: KeyMap::default(),
             spans: BTreeMap::new(),
             locked_spans: BTreeMap::new(),
             pins: BTreeMap::new(),
@@ -142,14 +144,16 @@ impl ReadSet {
     }
 
     /// A row was read.
-    pub fn point(&mut self, key: Key, seen: Timestamp, locked: bool) {
+    pub fn point(&mut self, key: impl AsRef<[u8]>, seen: Timestamp, locked: bool) {
         self.pending = None;
-        match self.points.get_mut(&key) {
-            Some(point) if point.locked => {} // S2
-            Some(point) => *point = Point { seen: seen.max(point.seen), locked },
-            None => {
-                self.bytes += key.len() + ITEM_BYTES;
-                self.points.insert(key, Point { seen, locked });
+        match self.points.entry(key.as_ref()) {
+            Entry::Occupied(point) if point.get().locked => {} // S2
+            Entry::Occupied(mut point) => {
+                _ = point.insert(Point { seen: seen.max(point.get().seen), locked })
+            }
+            Entry::Vacant(point) => {
+                self.bytes += key.as_ref().len() + ITEM_BYTES;
+                point.insert(Point { seen, locked });
                 self.keep_bound();
             }
         }
@@ -167,7 +171,7 @@ impl ReadSet {
     /// of what lies beneath: the row stays known as it is now (S4).
     pub fn keep_as_known(&mut self, key: &[u8]) {
         if let Some(seen) = self.seen(key) {
-            self.point(key.to_vec(), seen, true);
+            self.point(key, seen, true);
         }
     }
 
@@ -328,7 +332,7 @@ impl ReadSet {
         let base = self.base;
         let mut items: Vec<(Key, Key, Timestamp)> = Vec::new();
         let mut locked: Vec<(Key, Key, Timestamp)> = Vec::new();
-        for (key, p) in std::mem::take(&mut self.points) {
+        for (key, p) in std::mem::take(&mut self.points).into_entries() {
             let end = KeyRange::point(&key).end;
             if p.locked { &mut locked } else { &mut items }.push((key, end, p.seen.max(base)));
         }
@@ -420,7 +424,7 @@ mod tests {
                         prop_assert!(in_v.iter().any(|s| s.range.contains(&[k]) && s.seen <= model[&k]));
                     }
                 }
-                let bytes: usize = set.points.keys().map(|k| k.len() + ITEM_BYTES).sum::<usize>()
+                let bytes: usize = set.points.iter().map(|(k, _)| k).map(|k| k.len() + ITEM_BYTES).sum::<usize>()
                     + set.spans.iter().map(|(k, s)| k.len() + s.end.len() + ITEM_BYTES).sum::<usize>()
                     + set.locked_spans.iter().map(|(k, s)| k.len() + s.end.len() + ITEM_BYTES).sum::<usize>();
                 prop_assert_eq!(bytes, set.bytes);

@@ -37,18 +37,19 @@
 //! At READ COMMITTED a row read under its lock is read at a timestamp of its own, while the statement's snapshot stays:
 //! as in PostgreSQL, an UPDATE sees the newest version of the rows it waited for, and no new rows.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::memory::Account;
 use isochrone_base::{Key, KeyRange, Timestamp, TxnId, Value, bank};
 use isochrone_shard::api::{self, BoxFuture, LockMode, ReadAs, Seen};
+use isochrone_shard::key_map::KeyMap;
 
 use crate::buffer::{WriteBuffer, covered};
 use crate::commit::{stage_if_large, unlock};
 use crate::coordinator::{Coordinator, not_committed};
 use crate::kv::{Error, Isolation, KvTxn, Lock, Page, Savepoint, ScanOptions, Snapshot, TxnOptions};
+use crate::lock_ahead::LockAhead;
 use crate::read_ahead::{self, ReadAhead};
 use crate::readset::ReadSet;
 use crate::stage::Staged;
@@ -80,7 +81,8 @@ pub(crate) struct Txn {
     pub(crate) reads: ReadSet,
     ahead: ReadAhead,
     /// Asked for (X3), and the strongest mode granted.
-    pub(crate) locks: BTreeMap<Key, Option<LockMode>>,
+    pub(crate) locks: KeyMap<Option<LockMode>>,
+    pub(crate) announced: LockAhead,
     failed: Option<Error>,
     /// `failed` is the conflict of a read or a lock, which a rollback to a savepoint undoes.
     read_conflicted: bool,
@@ -150,7 +152,8 @@ impl Txn {
             buffer: WriteBuffer::default(),
             reads: ReadSet::default(),
             ahead: ReadAhead::default(),
-            locks: BTreeMap::new(),
+            locks: KeyMap::default(),
+            announced: LockAhead::default(),
             failed,
             read_conflicted: false,
             not_before,
@@ -309,12 +312,15 @@ impl Txn {
         if tracked {
             self.reads.begin(KeyRange::point(key)); // X1
         }
-        let held = self.locks.get(key).copied().flatten();
+        let held = mode.and_then(|_| *self.locks.get(key)?);
         let (seen, at) = match mode {
             None => self.read_at_snapshot(key).await?,
             Some(mode) => {
-                self.lock(key, mode, wait_max).await?;
-                match self.above_read_committed() {
+                let unchanged = !wait_max.is_zero() && self.lock_ahead(key, mode).await;
+                if !unchanged {
+                    self.lock(key, mode, wait_max).await?;
+                }
+                match unchanged || self.above_read_committed() {
                     true => self.read_at_snapshot(key).await?,
                     false => self.read_newest(key).await?,
                 }
@@ -327,7 +333,7 @@ impl Txn {
             return Ok(None);
         }
         if tracked {
-            self.reads.point(key.to_vec(), at, mode.is_some());
+            self.reads.point(key, at, mode.is_some());
             // Under KEY SHARE others may have changed the row, which is there still.
             if held == Some(LockMode::KeyShare) && mode > held && seen.is_some() {
                 self.reads.relocked(key, at);
@@ -401,7 +407,7 @@ impl Txn {
             self.reads.forget_pending();
             return Err(Error::TooLarge(format!("transaction locks more than {LOCKS_MAX} rows")));
         }
-        self.locks.insert(key.to_vec(), granted); // X3
+        self.locks.insert(key, granted); // X3
         let (id, ts) = (self.id, self.read_ts);
         let client = &self.coordinator.client;
         let ask = || client.lock(id, key, mode, ts, wait_max);
@@ -416,7 +422,7 @@ impl Txn {
                 return Err(not_committed(e));
             }
         };
-        self.locks.insert(key.to_vec(), Some(mode));
+        self.locks.insert(key, Some(mode));
         if locked.waited && self.above_read_committed() {
             let (now, _) = self.now();
             self.move_up(now).await?;
@@ -496,10 +502,15 @@ impl Txn {
         self.failed.clone()
     }
 
+    /// X3: the keys, in order, for whoever unlocks them.
+    pub(crate) fn take_locks(&mut self) -> impl Iterator<Item = Key> + use<> {
+        std::mem::take(&mut self.locks).into_entries().map(|(key, _)| key)
+    }
+
     /// X3: gives back what is still locked.
     fn unlock_all(&mut self) {
         if !self.locks.is_empty() {
-            let keys: Vec<Key> = std::mem::take(&mut self.locks).into_keys().collect();
+            let keys: Vec<Key> = self.take_locks().collect();
             unlock(&*self.coordinator.client, self.id, &keys);
         }
     }
@@ -534,7 +545,7 @@ impl KvTxn for Txn {
     }
 
     fn restart(&mut self, isolation: Isolation) {
-        (self.buffer, self.reads, self.ahead) = Default::default();
+        (self.buffer, self.reads, self.ahead, self.announced) = Default::default();
         self.options.isolation = isolation;
         self.take_snapshot();
     }
@@ -597,6 +608,14 @@ impl KvTxn for Txn {
         })
     }
 
+    fn announce_locks(&mut self, mut keys: Vec<Key>, lock: Lock) {
+        // Rows under KEY SHARE may have changed since they were read: `get_at` must see that lock.
+        keys.truncate(
+            keys.iter().take_while(|key| self.locks.get(key) != Some(&Some(LockMode::KeyShare))).count(),
+        );
+        self.announced = LockAhead::new(keys, lock.mode());
+    }
+
     fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             self.start().await?;
@@ -642,6 +661,7 @@ impl KvTxn for Txn {
         if std::mem::take(&mut self.read_conflicted) {
             self.failed = None;
         }
+        self.announced = LockAhead::default();
         self.buffer.rollback_to(savepoint);
     }
 
@@ -673,7 +693,10 @@ impl KvTxn for Txn {
         if self.reads.joins() > 0 {
             self.coordinator.metrics.widened.increment(self.reads.joins());
         }
-        if self.buffer.is_empty() && self.staged.is_none() && !self.locks.values().any(Option::is_some) {
+        if self.buffer.is_empty()
+            && self.staged.is_none()
+            && !self.locks.iter().any(|(_, mode)| mode.is_some())
+        {
             return Box::pin(std::future::ready(Ok(self.read_ts))); // R8
         }
         crate::commit::commit(self)

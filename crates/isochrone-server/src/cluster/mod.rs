@@ -426,13 +426,17 @@ impl Cluster {
                 let owner = Owner { txn: *txn, gateway: from };
                 match self.local.lock_for(owner, key, *mode, *read_ts, *wait_max).await {
                     Ok(locked) => {
-                        let now = self.env.clock.monotonic_ns();
-                        let held = HeldLock { txn: *txn, key: key.clone() };
-                        self.remote_locks().entry(from).or_default().insert(held, now);
+                        self.note_granted(owner, std::slice::from_ref(key));
                         Response::Locked(locked)
                     }
                     Err(e) => Response::Error(e),
                 }
+            }
+            Request::LockMany { txn, keys, mode, read_ts } => {
+                let owner = Owner { txn: *txn, gateway: from };
+                let granted = self.local.lock_many_for(owner, keys, *mode, *read_ts);
+                let granted = granted.inspect(|each| self.note_granted(owner, &keys[..each.len()]));
+                granted.map_or_else(Response::Error, Response::EachLocked)
             }
             Request::Unlock { txn, keys } => {
                 self.unlock(from, *txn, keys);
@@ -440,6 +444,12 @@ impl Cluster {
             }
             _ => request.run(&*self.local).await,
         }
+    }
+
+    fn note_granted(&self, Owner { txn, gateway }: Owner, keys: &[Key]) {
+        let now = self.env.clock.monotonic_ns();
+        let locks = keys.iter().map(|key| (HeldLock { txn, key: key.clone() }, now));
+        self.remote_locks().entry(gateway).or_default().extend(locks);
     }
 
     fn remote_locks(&self) -> MutexGuard<'_, BTreeMap<NodeId, BTreeMap<HeldLock, u64>>> {
@@ -474,6 +484,8 @@ impl Cluster {
                 let held = this.remote_locks().remove(&node).unwrap_or_default();
                 for HeldLock { txn, key } in held.into_keys() {
                     this.local.unlock(txn, &[key]);
+                    // There may be millions.
+                    tokio::task::coop::consume_budget().await;
                 }
             }
         });

@@ -139,6 +139,7 @@ fn only_looks(request: &Request) -> bool {
         Request::Get { .. }
             | Request::Scan { .. }
             | Request::Lock { .. }
+            | Request::LockMany { .. }
             | Request::Validate { .. }
             | Request::Ask(_)
     )
@@ -202,6 +203,17 @@ impl Router {
 
     fn asked(&self) -> MutexGuard<'_, BTreeMap<HeldLock, Vec<NodeId>>> {
         self.asked.lock().expect("nothing panics while it is held")
+    }
+
+    /// These locks are given back to this node in the end, whatever it answers.
+    fn note_asked(&self, txn: TxnId, keys: &[Key], node: NodeId) {
+        let mut asked = self.asked();
+        for key in keys {
+            let nodes = asked.entry(HeldLock { txn, key: key.clone() }).or_default();
+            if !nodes.contains(&node) {
+                nodes.push(node);
+            }
+        }
     }
 
     /// Those of these locks that no transaction of this node holds or waits for.
@@ -296,14 +308,12 @@ impl Router {
             }
             let _waiting = match &request {
                 Request::Lock { txn, key, .. } => {
-                    let lock = HeldLock { txn: *txn, key: key.clone() };
-                    let mut asked = self.asked();
-                    let nodes = asked.entry(lock.clone()).or_default();
-                    if !nodes.contains(&node) {
-                        nodes.push(node);
-                    }
-                    drop(asked);
-                    Some(self.begins_to_wait(lock, node))
+                    self.note_asked(*txn, std::slice::from_ref(key), node);
+                    Some(self.begins_to_wait(HeldLock { txn: *txn, key: key.clone() }, node))
+                }
+                Request::LockMany { txn, keys, .. } => {
+                    self.note_asked(*txn, keys, node);
+                    None
                 }
                 _ => None,
             };
@@ -471,10 +481,25 @@ impl ShardClient for Router {
         Box::pin(self.ask(key, request, wait_max, expect!(Response::Locked)))
     }
 
+    fn lock_many<'a>(
+        &'a self,
+        txn: TxnId,
+        keys: &'a [Key],
+        mode: LockMode,
+        read_ts: Timestamp,
+    ) -> BoxFuture<'a, Result<Vec<Locked>, Error>> {
+        let Some(first) = keys.first().filter(|key| !self.leads(key)) else {
+            return self.local.lock_many(txn, keys, mode, read_ts);
+        };
+        let request = Request::LockMany { txn, keys: keys.to_vec(), mode, read_ts };
+        Box::pin(self.ask(first, request, ANSWER_WAIT_MAX, expect!(Response::EachLocked)))
+    }
+
     fn unlock(&self, txn: TxnId, keys: &[Key]) {
         let mut remote: BTreeMap<NodeId, Vec<Key>> = BTreeMap::new();
         {
             let mut asked = self.asked();
+            let keys = if asked.is_empty() { &[] } else { keys };
             for key in keys {
                 for node in asked.remove(&HeldLock { txn, key: key.clone() }).unwrap_or_default() {
                     remote.entry(node).or_default().push(key.clone());

@@ -390,6 +390,21 @@ pub(crate) async fn remove_row(
     x.txn.put(key, None).map_err(kv_error)
 }
 
+/// Lets the transaction lock the targets of a batch together.
+fn announce_locks(
+    writer: &TableWriter,
+    slots: &[usize],
+    batch: &Batch,
+    lock: Lock,
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    if batch.len() > 1 {
+        let key = |r| writer.rows.key(&slots.iter().map(|s| batch.get(*s, r).clone()).collect::<Vec<_>>());
+        x.txn.announce_locks((0..batch.len()).map(key).collect::<Result<_, _>>()?, lock);
+    }
+    Ok(())
+}
+
 /// Locks the row of a target in an input row, and brings the input row up to date; `None`: it no longer qualifies.
 /// The second says whether it had changed.
 async fn lock_target(
@@ -455,6 +470,9 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
     let mut later: Vec<Later> = Vec::new();
     let mut op = Op::new(&p.input);
     while let Some(b) = op.next(&p.input, x).await? {
+        if !p.locked {
+            announce_locks(&p.writer, &p.slots, &b, p.lock, x)?;
+        }
         // Written only when the batch was read: see X3.
         let mut now = Vec::new();
         for r in 0..b.len() {
@@ -533,6 +551,9 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
         |key: &Key, old: &[Datum]| key.len() + ROW_BYTES + old.iter().map(Datum::memory_bytes).sum::<usize>();
     let mut op = Op::new(&p.input);
     while let Some(b) = op.next(&p.input, x).await? {
+        if !p.locked {
+            announce_locks(&p.writer, &p.slots, &b, Lock::Exclusive, x)?;
+        }
         let mut now = Vec::new();
         for r in 0..b.len() {
             x.pause(1).await?;

@@ -24,6 +24,7 @@
 
 mod gc;
 mod keys;
+mod newest;
 mod overflow;
 mod read;
 
@@ -32,6 +33,7 @@ pub use keys::{
     Space, data_key, history_between, history_key, history_prefix, history_range, history_upto, lock_key,
     lock_range, parse_history_key, record_key, record_prefix, state_key, state_prefix, user_key,
 };
+pub use newest::Newest;
 pub use overflow::{PART_BYTES, overflow_range, parse_overflow_key};
 pub use read::{
     MvccScan, Row, approximate_bytes, changed_between, changed_in, get_at, get_newest, newest_ts, scan_at,
@@ -113,9 +115,38 @@ pub fn put_version<R: Reader + ?Sized>(
     ts: Timestamp,
     value: Option<&[u8]>,
 ) -> Result<Option<Timestamp>> {
-    let newest = match batch.get(&data_key(key)) {
+    let value = value.map(Bytes::copy_from_slice);
+    supersede(batch, || read::newest_row(reader, key), key, ts, value.as_ref())
+}
+
+/// [`put_version`] for many keys, fastest if they ascend. Large values are not copied.
+///
+/// # Errors
+/// `OutOfOrder`; the versions of earlier keys are in the batch then.
+pub fn put_versions<'a, R: Reader + ?Sized>(
+    batch: &mut WriteBatch,
+    reader: &R,
+    writes: impl ExactSizeIterator<Item = (&'a [u8], Option<&'a Bytes>)> + Clone,
+    ts: Timestamp,
+) -> Result<()> {
+    let mut newest = Newest::of(reader, writes.clone().map(|(key, _)| key));
+    for (key, value) in writes {
+        supersede(batch, || newest.row(key), key, ts, value)?;
+    }
+    Ok(())
+}
+
+fn supersede(
+    batch: &mut WriteBatch,
+    stored: impl FnOnce() -> Result<Option<(Timestamp, Held)>>,
+    key: &[u8],
+    ts: Timestamp,
+    value: Option<&Bytes>,
+) -> Result<Option<Timestamp>> {
+    let physical = data_key(key);
+    let newest = match batch.get(&physical) {
         Some(bytes) => bytes.map(decode).transpose()?,
-        None => read::newest_row(reader, key)?,
+        None => stored()?,
     };
     if let Some((newest, held)) = &newest {
         if *newest >= ts {
@@ -136,12 +167,12 @@ pub fn put_version<R: Reader + ?Sized>(
             row(ts, FLAG_TOMBSTONE, &[])
         }
     };
-    batch.put(data_key(key), new);
+    batch.put(physical, new);
     Ok(newest.map(|(ts, _)| ts))
 }
 
 /// The row of a version with a value, at `ts` or superseded then; a large value is put apart, under `id`.
-fn row_of(batch: &mut WriteBatch, key: &[u8], id: Timestamp, ts: Timestamp, value: &[u8]) -> Bytes {
+fn row_of(batch: &mut WriteBatch, key: &[u8], id: Timestamp, ts: Timestamp, value: &Bytes) -> Bytes {
     match batch.in_parts(value.len()) {
         true => Held::Overflow(Overflow::write(batch, key, id, value)).row(ts),
         false => row(ts, FLAG_VALUE, value),

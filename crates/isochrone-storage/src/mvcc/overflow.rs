@@ -101,10 +101,10 @@ impl Overflow {
     }
 
     /// Writes a value's parts.
-    pub(super) fn write(batch: &mut WriteBatch, key: &[u8], id: Timestamp, value: &[u8]) -> Overflow {
+    pub(super) fn write(batch: &mut WriteBatch, key: &[u8], id: Timestamp, value: &Bytes) -> Overflow {
         let out = Overflow { id, bytes: value.len() as u64 };
         for (number, part) in (0..).zip(value.chunks(PART_BYTES)) {
-            batch.put(out.part_key(key, number), Bytes::copy_from_slice(part));
+            batch.put(out.part_key(key, number), value.slice_ref(part));
         }
         out
     }

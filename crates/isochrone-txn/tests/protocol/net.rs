@@ -438,6 +438,26 @@ impl ShardClient for Net {
         })
     }
 
+    fn lock_many<'a>(
+        &'a self,
+        txn: TxnId,
+        keys: &'a [Key],
+        mode: LockMode,
+        read_ts: Timestamp,
+    ) -> BoxFuture<'a, Result<Vec<Locked>, Error>> {
+        Box::pin(async move {
+            assert_eq!(mode, LockMode::Update, "this net knows no other");
+            self.trace(Kind::Lock, 0, None);
+            let keys = keys.to_vec();
+            let op = move |s: &mut State| {
+                let free = keys.iter().take_while(|key| *s.locks.entry(key.to_vec()).or_insert(txn) == txn);
+                let newest = |key| s.rows.get(key).and_then(|v| v.last()).map(|v| v.0);
+                Ok(free.map(|key| Locked { waited: newest(key) > Some(read_ts) }).collect())
+            };
+            self.message(Kind::Lock, 0, Arc::new(op), fail).await
+        })
+    }
+
     fn unlock(&self, txn: TxnId, keys: &[Key]) {
         if self.dead.load(Ordering::SeqCst) {
             return;

@@ -231,3 +231,25 @@ async fn a_large_transaction_reads_ahead() {
         txn.commit().await.unwrap();
     }
 }
+
+/// LA1, LA2: announced rows are locked by few requests, in their order, and show their newest version.
+#[tokio::test(start_paused = true)]
+async fn announced_rows_are_locked_together() {
+    let key = |n: u32| format!("one index {n:04}").into_bytes();
+    let (world, n) = setup(&[&key(300)]);
+    let options = TxnOptions { isolation: Isolation::ReadCommitted, ..TxnOptions::default() };
+    let [mut txn, mut writer, mut holder] = [(); 3].map(|()| n.coordinator.begin(options.clone()));
+    writer.put(key(100), Some(key(100).into())).unwrap();
+    writer.commit().await.unwrap();
+    holder.get(&key(500), Lock::Exclusive).await.unwrap();
+    world.forget_trace();
+    txn.announce_locks((0..600).map(key).collect(), Lock::Exclusive);
+    for k in 0..500 {
+        assert_eq!(txn.get(&key(k), Lock::Exclusive).await.unwrap().is_some(), k == 100);
+    }
+    assert!(world.kinds().len() < 20, "{:?}", world.kinds());
+    assert!(matches!(holder.try_get(&key(499), Lock::Exclusive).await, Err(Error::LockTimeout(_))));
+    holder.try_get(&key(501), Lock::Exclusive).await.unwrap();
+    drop((txn, holder));
+    assert!(world.state().locks.is_empty());
+}

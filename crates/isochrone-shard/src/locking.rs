@@ -1,0 +1,106 @@
+//! Requests for row locks at the leaseholder: the lock table grants them, and the answer says whether the row has changed.
+//!
+//! A request that fails holds nothing new, or what it holds is given back by its transaction (X3 of `isochrone_txn`).
+
+use std::time::Duration;
+
+use isochrone_base::{Key, Timestamp, TxnId};
+use isochrone_storage::mvcc;
+
+use crate::api::{BoxFuture, Error, LockMode, Locked};
+use crate::locks::{Owner, TryLock};
+use crate::read::storage;
+use crate::service::{LocalShards, ready};
+use crate::shard::Shard;
+
+impl LocalShards {
+    /// [`crate::api::ShardClient::lock`] for a transaction that another node may coordinate.
+    pub fn lock_for<'a>(
+        &'a self,
+        owner: Owner,
+        key: &'a [u8],
+        mode: LockMode,
+        read_ts: Timestamp,
+        wait_max: Duration,
+    ) -> BoxFuture<'a, Result<Locked, Error>> {
+        let txn = owner.txn;
+        let moved = move || self.heard(self.route(key).and_then(|s| s.moved_since(txn, key, read_ts)));
+        let after = move |waited: bool| match moved() {
+            Ok(moved) => Ok(Locked { waited: waited || moved }),
+            Err(e) => {
+                self.locks().unlock(txn, &[key.to_vec()]);
+                Err(e)
+            }
+        };
+        let shard = match self.heard(self.route(key).and_then(|s| s.served(&s.lock()).map(|_| s.clone()))) {
+            Ok(shard) => shard,
+            Err(e) => return ready(Err(e)), // what stands in the lock table belongs to an earlier leadership
+        };
+        match self.locks().try_lock(owner, key, mode) {
+            TryLock::Granted if wait_max.is_zero() && shard.written_by_other(txn, key) => {
+                self.locks().unlock(txn, &[key.to_vec()]);
+                ready(Err(Error::LockTimeout(Duration::ZERO)))
+            }
+            TryLock::Granted | TryLock::Held => ready(after(false)),
+            TryLock::Busy if wait_max.is_zero() => ready(Err(Error::LockTimeout(Duration::ZERO))),
+            TryLock::Busy => Box::pin(async move {
+                let now = self.shards.clock.latest();
+                after(self.locks().lock(owner, key, mode, wait_max, now).await?)
+            }),
+        }
+    }
+
+    /// [`crate::api::ShardClient::lock_many`] for a transaction that another node may coordinate.
+    pub fn lock_many_for(
+        &self,
+        owner: Owner,
+        keys: &[Key],
+        mode: LockMode,
+        read_ts: Timestamp,
+    ) -> Result<Vec<Locked>, Error> {
+        let Some(first) = keys.first() else { return Ok(Vec::new()) };
+        let shard = self.route(first)?;
+        self.heard(shard.served(&shard.lock()))?;
+        let range = shard.range();
+        let granted =
+            |key: &&Key| range.contains(key) && self.locks().try_lock(owner, key, mode) != TryLock::Busy;
+        let keys = &keys[..keys.iter().take_while(granted).count()];
+        // If it cannot be told, each row is asked for by itself.
+        Ok(shard
+            .each_moved_since(owner.txn, keys, read_ts)
+            .unwrap_or_else(|_| vec![Locked { waited: true }; keys.len()]))
+    }
+}
+
+impl Shard {
+    /// Has somebody else prepared a write of this key, or is about to?
+    fn written_by_other(&self, txn: TxnId, key: &[u8]) -> bool {
+        self.lock().standing_on(key, txn, |_| true).is_some()
+    }
+
+    /// Has a lock's reader to look again: is something newer there, or about to be? (R5, last sentence.)
+    fn moved_since(&self, txn: TxnId, key: &[u8], read_ts: Timestamp) -> Result<bool, Error> {
+        {
+            let g = self.lock();
+            self.served(&g)?;
+            if g.standing_on(key, txn, |_| true).is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(mvcc::newest_ts(&*self.engine, key).map_err(storage)?.is_some_and(|ts| ts > read_ts))
+    }
+
+    /// The same for many keys.
+    fn each_moved_since(&self, txn: TxnId, keys: &[Key], read_ts: Timestamp) -> Result<Vec<Locked>, Error> {
+        let mut all: Vec<Locked> = {
+            let g = self.lock();
+            self.served(&g)?;
+            keys.iter().map(|key| Locked { waited: g.standing_on(key, txn, |_| true).is_some() }).collect()
+        };
+        let mut versions = mvcc::Newest::of(&*self.engine, keys.iter().map(Vec::as_slice));
+        for (key, locked) in keys.iter().zip(&mut all) {
+            locked.waited |= versions.ts(key).map_err(storage)? > Some(read_ts);
+        }
+        Ok(all)
+    }
+}

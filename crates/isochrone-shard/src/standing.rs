@@ -1,0 +1,207 @@
+//! Which writes are in flight or prepared on which keys (S2).
+//!
+//! A small piece is indexed key by key. A larger one is a sorted run with one entry, so that a transaction of a million rows costs a
+//! thousand entries. The runs of a level do not overlap; a piece that fits into no level is indexed key by key. Answers are exact
+//! either way: a run stands on its keys only, not on those between them.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use isochrone_base::{Key, KeyRange, Timestamp, TxnId};
+
+use crate::key_map::KeyMap;
+use crate::record::PreparedPiece;
+
+/// Keys from which a piece is a run. Low, so that simulated transactions are runs too.
+const RUN_KEYS_MIN: usize = 3;
+/// Runs that may overlap.
+const LEVELS: usize = 4;
+
+/// A write under evaluation or in flight.
+#[derive(Debug)]
+pub(crate) struct Latch {
+    pub(crate) txn: TxnId,
+    /// Ascending.
+    pub(crate) keys: Vec<Key>,
+    /// The p it was proposed with; `MAX` while it is not known. Written and read under the shard's mutex.
+    p: AtomicU64,
+}
+
+impl Latch {
+    pub(crate) fn new(txn: TxnId, keys: Vec<Key>) -> Latch {
+        Latch { txn, keys, p: AtomicU64::new(u64::MAX) }
+    }
+
+    pub(crate) fn p(&self) -> Timestamp {
+        Timestamp(self.p.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_p(&self, p: Timestamp) {
+        self.p.store(p.0, Ordering::Relaxed);
+    }
+}
+
+/// What stands on a key and is not yet a version that everybody sees.
+#[derive(Clone, Debug)]
+pub(crate) enum Standing {
+    InFlight(Arc<Latch>),
+    Prepared(Arc<PreparedPiece>),
+}
+
+impl Standing {
+    /// Its keys, ascending.
+    pub(crate) fn keys(&self) -> impl DoubleEndedIterator<Item = &[u8]> + ExactSizeIterator {
+        let len = match self {
+            Standing::InFlight(l) => l.keys.len(),
+            Standing::Prepared(p) => p.piece.writes.len(),
+        };
+        (0..len).map(move |at| match self {
+            Standing::InFlight(l) => l.keys[at].as_slice(),
+            Standing::Prepared(p) => p.piece.writes[at].key.as_slice(),
+        })
+    }
+
+    /// The first of its keys that is not below this one.
+    fn key_from(&self, from: &[u8]) -> Option<&[u8]> {
+        let key = match self {
+            Standing::InFlight(l) => l.keys.get(l.keys.partition_point(|k| **k < *from))?,
+            Standing::Prepared(p) => {
+                &p.piece.writes.get(p.piece.writes.partition_point(|w| *w.key < *from))?.key
+            }
+        };
+        Some(key)
+    }
+
+    /// Its first and last key, if it has enough for a run.
+    fn as_run(&self) -> Option<(&[u8], &[u8])> {
+        let mut keys = Some(self.keys()).filter(|keys| keys.len() >= RUN_KEYS_MIN)?;
+        Some((keys.next()?, keys.next_back()?))
+    }
+
+    fn is(&self, other: &Standing) -> bool {
+        match (self, other) {
+            (Standing::InFlight(a), Standing::InFlight(b)) => Arc::ptr_eq(a, b),
+            (Standing::Prepared(a), Standing::Prepared(b)) => Arc::ptr_eq(a, b),
+            _ => false,
+        }
+    }
+
+    pub(crate) fn txn(&self) -> TxnId {
+        match self {
+            Standing::InFlight(l) => l.txn,
+            Standing::Prepared(p) => p.piece.txn,
+        }
+    }
+
+    pub(crate) fn p(&self) -> Timestamp {
+        match self {
+            Standing::InFlight(l) => l.p(),
+            Standing::Prepared(p) => p.stands_at(),
+        }
+    }
+}
+
+/// Runs that do not overlap, by their last key.
+type Level = BTreeMap<Key, Standing>;
+
+/// The runs that end at the key or behind it.
+fn runs_from<'a>(level: &'a Level, key: &[u8]) -> impl Iterator<Item = &'a Standing> + use<'a> {
+    level.range::<[u8], _>((Bound::Included(key), Bound::Unbounded)).map(|(_, run)| run)
+}
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct StandingIndex {
+    points: KeyMap<Vec<Standing>>,
+    levels: [Level; LEVELS],
+}
+
+impl StandingIndex {
+    pub(crate) fn insert(&mut self, what: &Standing) {
+        if let Some((first, last)) = what.as_run() {
+            let fits = |level: &&mut Level| {
+                runs_from(level, first).next().is_none_or(|r| r.keys().next() > Some(last))
+            };
+            if let Some(level) = self.levels.iter_mut().find(fits) {
+                level.insert(last.to_vec(), what.clone());
+                return;
+            }
+        }
+        for key in what.keys() {
+            self.points.entry(key).or_default().push(what.clone());
+        }
+    }
+
+    /// Does nothing if it is not there.
+    pub(crate) fn remove(&mut self, what: &Standing) {
+        if let Some((_, last)) = what.as_run()
+            && let Some(level) = self.levels.iter_mut().find(|l| l.get(last).is_some_and(|r| r.is(what)))
+        {
+            level.remove(last);
+            return;
+        }
+        for key in what.keys() {
+            let Some(list) = self.points.get_mut(key) else { continue };
+            list.retain(|s| !s.is(what));
+            if list.is_empty() {
+                self.points.remove(key);
+            }
+        }
+    }
+
+    /// Something on the key for which `counts` holds.
+    pub(crate) fn on(&self, key: &[u8], counts: impl Fn(&Standing) -> bool) -> Option<&Standing> {
+        let point = self.points.get(key).and_then(|list| list.iter().find(|s| counts(s)));
+        let mut runs = self.levels.iter().filter(|l| !l.is_empty()).filter_map(|l| runs_from(l, key).next());
+        point.or_else(|| runs.find(|run| counts(run) && run.key_from(key) == Some(key)))
+    }
+
+    /// The same for a range, with its key.
+    pub(crate) fn within(
+        &self,
+        range: &KeyRange,
+        counts: impl Fn(&Standing) -> bool,
+    ) -> Option<(&[u8], &Standing)> {
+        let points = self.points.range(range).flat_map(|(key, list)| list.iter().map(move |s| (key, s)));
+        let runs = self.levels.iter().flat_map(|level| {
+            runs_from(level, &range.start)
+                .map_while(|run| Some((run.key_from(&range.start).filter(|key| range.contains(key))?, run)))
+        });
+        points.chain(runs).find(|(_, s)| counts(s))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::{btree_set, vec};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn it_answers_as_a_list_does(steps in vec((0..30u8, btree_set(0..12u8, 0..6), 0..30usize), 1..30)) {
+            let (mut index, mut list) = (StandingIndex::default(), Vec::new());
+            let counts = |s: &Standing| !s.txn().0.is_multiple_of(3);
+            for (txn, (base, keys, gone)) in (0..).zip(steps) {
+                let keys = keys.into_iter().map(|k| vec![base + k]).collect();
+                let new = Standing::InFlight(Arc::new(Latch::new(TxnId(txn), keys)));
+                index.insert(&new);
+                list.push(new);
+                if gone < list.len() {
+                    index.remove(&list.remove(gone));
+                }
+                let any = |range: &KeyRange| list.iter().any(|s| counts(s) && s.keys().any(|k| range.contains(k)));
+                for k in 0..42 {
+                    prop_assert_eq!(index.on(&[k], counts).is_some(), any(&KeyRange::point(&[k])));
+                    let range = KeyRange { start: vec![k], end: vec![k + base / 4] };
+                    prop_assert_eq!(index.within(&range, counts).is_some(), any(&range));
+                }
+            }
+            list.iter().for_each(|s| index.remove(s));
+            prop_assert!(index.points.is_empty() && index.levels.iter().all(Level::is_empty));
+        }
+    }
+}
