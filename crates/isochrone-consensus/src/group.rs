@@ -19,7 +19,7 @@ use crate::{NewGroup, SnapshotMeta, SnapshotSource, StateMachine};
 
 /// Entries kept in memory behind the durable end, so that applying and sending need not read the log.
 pub(crate) const CACHED_ENTRIES_MAX: usize = 1_024;
-/// Bytes of such entries.
+/// Bytes of such entries, beside one larger entry that waits to be applied.
 pub(crate) const CACHED_BYTES_MAX: usize = 4 << 20;
 /// Snapshots on their way to followers, of all groups: each holds the engine's files of its moment. At the bound a
 /// follower waits; its leader tries again at the next heartbeat.
@@ -305,10 +305,20 @@ impl GroupStorage {
         }
     }
 
+    /// Is this entry larger than the cache, which keeps its bounds without it?
+    fn is_the_one_large(&self, entry: &Entry) -> bool {
+        let others = self.cache_bytes - entry.data.len();
+        entry.data.len() > CACHED_BYTES_MAX
+            && others <= CACHED_BYTES_MAX
+            && self.cache.len() <= CACHED_ENTRIES_MAX
+    }
+
     /// Entries up to `durable` can be read from the log: the cache may shrink to its bound.
     pub(crate) fn trim_cache(&mut self, durable: LogIndex) {
         while self.cache.len() > CACHED_ENTRIES_MAX || self.cache_bytes > CACHED_BYTES_MAX {
             match self.cache.front() {
+                // It would be read back at once, on the thread that all groups share.
+                Some(e) if e.index > self.applied && self.is_the_one_large(e) => break,
                 Some(e) if e.index <= durable => {
                     let gone = self.cache.pop_front().expect("front was there");
                     self.cache_bytes -= gone.data.len();

@@ -11,12 +11,14 @@
 //!   O1  What was handed to the wire is whole messages; it is written once, in order and to its end, or the connection
 //!       ends. A future that is dropped while it writes (a statement that is cancelled or timed out) changes nothing.
 
+use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
+use isochrone_base::Bytes;
 use isochrone_base::memory::Account;
 use isochrone_types::Error;
 use tokio::io::AsyncWrite;
@@ -26,6 +28,8 @@ use crate::limits::{COUNTED_BYTES_MIN, IDLE_BYTES, OUT_BYTES_HIGH};
 /// The socket's writing half and what it is to write (O1).
 struct Wire<W> {
     writer: W,
+    /// Written before `bytes`: large values, which are not copied, and what stands between them. None is empty.
+    shared: VecDeque<Bytes>,
     bytes: Vec<u8>,
     /// So much of `bytes` has been written.
     at: usize,
@@ -47,17 +51,36 @@ impl<W: AsyncWrite + Unpin> Wire<W> {
         self.bytes.append(buf);
     }
 
+    /// Puts values into what it has, each so many bytes before the end; in the order in which they are to be written.
+    fn splice(&mut self, values: impl Iterator<Item = (usize, Bytes)>) {
+        let mut rest = Bytes::from(std::mem::take(&mut self.bytes)).slice(std::mem::take(&mut self.at)..);
+        for (before_end, value) in values {
+            self.shared.extend([rest.split_to(rest.len() - before_end), value]);
+        }
+        self.shared.push_back(rest);
+        self.shared.retain(|bytes| !bytes.is_empty());
+    }
+
+    fn is_empty(&self) -> bool {
+        self.bytes.is_empty() && self.shared.is_empty()
+    }
+
     /// Writes until nothing is left.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.bytes.is_empty() {
+        if self.is_empty() {
             return Poll::Ready(Ok(()));
         }
-        while self.at < self.bytes.len() {
-            let n = ready!(Pin::new(&mut self.writer).poll_write(cx, &self.bytes[self.at..]))?;
+        while self.at < self.bytes.len() || !self.shared.is_empty() {
+            let next = self.shared.front().map_or(&self.bytes[self.at..], |bytes| bytes);
+            let n = ready!(Pin::new(&mut self.writer).poll_write(cx, next))?;
             if n == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            self.at += n;
+            match self.shared.pop_front() {
+                Some(bytes) if n < bytes.len() => self.shared.push_front(bytes.slice(n..)),
+                Some(_) => {}
+                None => self.at += n,
+            }
             self.written += n as u64;
         }
         ready!(Pin::new(&mut self.writer).poll_flush(cx))?;
@@ -99,7 +122,13 @@ impl<W: AsyncWrite + Unpin + Send> Output<W> {
             sent: false,
             writing: false,
             memory: None,
-            wire: Arc::new(Mutex::new(Wire { writer, bytes: Vec::new(), at: 0, written: 0 })),
+            wire: Arc::new(Mutex::new(Wire {
+                writer,
+                shared: VecDeque::new(),
+                bytes: Vec::new(),
+                at: 0,
+                written: 0,
+            })),
         }
     }
 
@@ -121,6 +150,14 @@ impl<W: AsyncWrite + Unpin + Send> Output<W> {
         self.mark = 0;
         self.writing = true;
         lock(&self.wire).take(&mut self.buf);
+    }
+
+    /// Completes the last message with large values, each at its place in `buf`, in order. They are written from where they lie.
+    /// The message cannot be taken back.
+    pub(crate) fn stream(&mut self, values: Vec<(usize, Bytes)>) {
+        let end = self.buf.len();
+        self.hand_over();
+        lock(&self.wire).splice(values.into_iter().map(|(at, value)| (end - at, value)));
     }
 
     /// Writes everything. May be dropped half-way: the next call goes on where this one stopped.
@@ -149,7 +186,7 @@ impl<W: AsyncWrite + Unpin + Send> Output<W> {
     pub(crate) fn is_full(&self) -> bool {
         let wire = if self.writing {
             let wire = lock(&self.wire);
-            wire.bytes.len() - wire.at
+            wire.bytes.len() - wire.at + wire.shared.iter().map(Bytes::len).sum::<usize>()
         } else {
             0
         };
@@ -214,7 +251,7 @@ impl<W: AsyncWrite + Unpin + Send> Output<W> {
                     return Poll::Ready(Ok(result));
                 }
                 let mut wire = lock(&wire);
-                let waits = !wire.bytes.is_empty();
+                let waits = !wire.is_empty();
                 match wire.poll_write(cx) {
                     // The work may wait for just this.
                     Poll::Ready(Ok(())) if waits => continue,

@@ -164,6 +164,7 @@ impl Shard {
             proposal: None,
             outcome: Outcome::Done,
             closed: g.repl.closed,
+            changes_from: Timestamp::MAX,
             resolved: None,
             created: None,
             shrunk: false,
@@ -216,6 +217,7 @@ impl Shard {
             proposal: entry.as_ref().map(|e| (e.term, e.seq)),
             outcome: Outcome::Done,
             closed: Timestamp::MIN,
+            changes_from: Timestamp::MAX,
             resolved: None,
             created: None,
             shrunk: false,
@@ -261,6 +263,11 @@ impl Shard {
             Versions::OfPrepared(p, c) => write_versions(engine, batch, &p.piece, *c),
         }
         .map_err(fail)?;
+        effect.changes_from = match versions {
+            Versions::Of(_, c) | Versions::OfPrepared(_, c) => c,
+            Versions::No if clear.is_some() => Timestamp::MIN,
+            Versions::No => Timestamp::MAX,
+        };
         if let Some(range) = clear {
             let rest =
                 mvcc::clear_range(batch, engine, &range, CLEAR_KEYS_MAX).map_err(|e| fail(e.to_string()))?;

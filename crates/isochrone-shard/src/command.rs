@@ -144,6 +144,11 @@ impl LoggedPiece {
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_with(out, |out, value| out.extend_from_slice(value));
+    }
+
+    /// The same, but it is `put_value` that appends the bytes of each value.
+    pub(crate) fn encode_with(&self, out: &mut Vec<u8>, mut put_value: impl FnMut(&mut Vec<u8>, &Value)) {
         put_txn(out, self.txn);
         put_u64(out, u64::from(self.piece));
         put_pieces(out, &self.pieces);
@@ -155,7 +160,11 @@ impl LoggedPiece {
         put_u64(out, self.writes.len() as u64);
         for w in &self.writes {
             put_bytes(out, &w.key);
-            put_value(out, w.value.as_ref());
+            out.push(u8::from(w.value.is_some()));
+            if let Some(value) = &w.value {
+                put_u64(out, value.len() as u64);
+                put_value(out, value);
+            }
         }
         if let Some(range) = &self.validated {
             put_bytes(out, &range.start);
@@ -189,16 +198,6 @@ pub(crate) fn find_key<'a>(
     first_write: Option<&'a [u8]>,
 ) -> &'a [u8] {
     pieces.iter().find(|p| p.piece == piece).map(|p| p.key.as_slice()).or(first_write).unwrap_or(&[])
-}
-
-fn put_value(out: &mut Vec<u8>, value: Option<&Value>) {
-    match value {
-        None => out.push(0),
-        Some(v) => {
-            out.push(1);
-            put_bytes(out, v);
-        }
-    }
 }
 
 fn take_value(r: &mut Reader) -> Result<Option<Value>, DecodeError> {

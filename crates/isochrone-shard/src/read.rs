@@ -2,11 +2,11 @@
 //!
 //! A point read is recorded first and read afterwards. A scan may end early (rows, bytes), and must not be recorded
 //! for more than it returned: it is read first, then, under the mutex, recorded for exactly the span that was looked at,
-//! and read again if an entry was applied in between.
+//! and read again if an entry that it could see was applied in between.
 //!
 //! Invariants
 //!   D1  Nothing is returned unless the key was in the cache at T, and nothing foreign with p <= T stood on it, at one
-//!       moment under the mutex, and the engine was read after that moment (or did not change before it).
+//!       moment under the mutex, and the engine was read after that moment (or did not change before it, up to the end of the window).
 //!   D2  The term and the lease are looked at again after the engine answered (D9).
 //!
 //! The uncertainty window (R5) ends at the leaseholder's own clock at the latest ([`Shard::window`]): a write that was
@@ -181,7 +181,7 @@ impl Shard {
             if !bank::has("read-not-remembered") {
                 g.cache.record_span(&looked_at, who.ts, who.txn);
             }
-            (who, term, g.visible == visible)
+            (who, term, g.unchanged_since(visible, who.uncertain_to.max(who.ts)))
         };
         if !unchanged {
             // Something became visible since: the span is recorded now, so that what is read now stays. (What is

@@ -177,13 +177,18 @@ impl PreparedPiece {
 }
 
 impl PreparedPiece {
-    /// The record as it was when the piece was prepared or staged.
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    /// The record as it was when the piece was prepared or staged, in segments: large values are shared, not copied.
+    pub(crate) fn encode(&self) -> Vec<Bytes> {
         let staged = self.piece.mode == Mode::Staged;
         let mut out = vec![if staged { VERSION_STAGED } else { VERSION }, 1];
         put_ts(&mut out, if staged { Timestamp::MAX } else { self.p() });
-        self.piece.encode(&mut out);
-        out
+        let mut segments = Vec::new();
+        self.piece.encode_with(&mut out, |out, value| match value.len() > mvcc::PART_BYTES {
+            true => segments.extend([std::mem::take(out).into(), value.clone()]),
+            false => out.extend_from_slice(value),
+        });
+        segments.push(out.into());
+        segments
     }
 
     /// What a staged piece was given later, if it was.

@@ -7,6 +7,8 @@
 //! A block of the engine holds whole rows. One row of 40 MB was a block that every seek to the end of the keys before it read: a
 //! commit that only appended rows took minutes.
 
+use std::collections::VecDeque;
+
 use isochrone_base::codec::DecodeError;
 use isochrone_base::{Bytes, Key};
 use isochrone_storage::{WriteBatch, mvcc::PART_BYTES};
@@ -22,16 +24,33 @@ fn part_key(key: &[u8], number: u32) -> Key {
     [key, &[PART], &number.to_be_bytes()].concat()
 }
 
-/// Writes a record.
-pub(crate) fn put(batch: &mut WriteBatch, key: Key, record: Vec<u8>) {
-    if !batch.in_parts(record.len()) {
-        return batch.put(key, record);
+/// Takes so many bytes off the front; copies them only if they lie in several segments.
+fn take(segments: &mut VecDeque<Bytes>, bytes: usize) -> Bytes {
+    let mut joined = Vec::new();
+    while let Some(front) = segments.front_mut().filter(|_| joined.len() < bytes) {
+        let some = front.split_to(front.len().min(bytes - joined.len()));
+        if some.len() == bytes {
+            return some;
+        }
+        joined.extend_from_slice(&some);
+        if front.is_empty() {
+            segments.pop_front();
+        }
     }
-    let record = Bytes::from(record);
-    for (number, at) in (0..).zip((0..record.len()).step_by(PART_BYTES)) {
-        batch.put(part_key(&key, number), record.slice(at..record.len().min(at + PART_BYTES)));
+    joined.into()
+}
+
+/// Writes the record that these segments make.
+pub(crate) fn put(batch: &mut WriteBatch, key: Key, segments: Vec<Bytes>) {
+    let length = segments.iter().map(Bytes::len).sum();
+    let mut segments = VecDeque::from(segments);
+    if !batch.in_parts(length) {
+        return batch.put(key, take(&mut segments, length));
     }
-    let length = record.len() as u64;
+    for number in 0..length.div_ceil(PART_BYTES) {
+        batch.put(part_key(&key, number as u32), take(&mut segments, PART_BYTES));
+    }
+    let length = length as u64;
     batch.put(key, [&[LONG][..], &length.to_be_bytes()].concat());
 }
 
@@ -138,8 +157,12 @@ mod tests {
             let mut record = vec![1];
             piece(value).encode(&mut record);
             let mut batch = WriteBatch::new();
-            put(&mut batch, b"r1".to_vec(), record.clone());
-            put(&mut batch, b"r2".to_vec(), vec![1, 2]);
+            put(
+                &mut batch,
+                b"r1".to_vec(),
+                record.chunks(value / 2 + 7).map(Bytes::copy_from_slice).collect(),
+            );
+            put(&mut batch, b"r2".to_vec(), vec![vec![1, 2].into()]);
             engine.write(batch).unwrap();
             let found = rows(&engine);
             assert!(found.iter().all(|(_, v)| v.len() <= PART_BYTES));
@@ -157,7 +180,7 @@ mod tests {
     #[test]
     fn a_record_that_lacks_a_part_is_damage() {
         let mut batch = WriteBatch::new();
-        put(&mut batch, b"r1".to_vec(), vec![1; 4 * PART_BYTES]);
+        put(&mut batch, b"r1".to_vec(), vec![vec![1; 4 * PART_BYTES].into()]);
         let engine = MemEngine::new();
         engine.write(batch).unwrap();
         let whole = rows(&engine);

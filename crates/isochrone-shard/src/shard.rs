@@ -52,6 +52,9 @@ use crate::tscache::{TsCache, key_hash};
 /// Proposals of one shard that may be in flight; one more is answered "not served" (the caller backs off).
 pub const INFLIGHT_MAX: usize = 65_536;
 
+/// Entries that may be applied during a scan; after more it is read again, whatever they wrote.
+const RECENT_MAX: usize = 128;
+
 /// What waits for the shard to serve, for its read limit to rise, for the lease, and for nothing to be in flight.
 const SERVE: u64 = u64::MAX;
 pub(crate) const LIMIT: u64 = u64::MAX - 1;
@@ -139,6 +142,8 @@ pub(crate) struct Effect {
     pub(crate) outcome: Outcome,
     /// Closed behind the entry.
     pub(crate) closed: Timestamp,
+    /// It changes what reads at this timestamp and above see; `MAX`: no read.
+    pub(crate) changes_from: Timestamp,
     /// A prepare that is resolved.
     pub(crate) resolved: Option<Arc<PreparedPiece>>,
     /// The right half of a split.
@@ -186,6 +191,8 @@ pub(crate) struct Inner {
     pub(crate) stopped: Option<String>,
     /// Counts entries whose effects became visible.
     pub(crate) visible: u64,
+    /// [`Effect::changes_from`] of the last of them, newest first.
+    recent: VecDeque<Timestamp>,
     /// The last index that the engine is known to hold.
     pub(crate) written: LogIndex,
 }
@@ -269,6 +276,12 @@ pub(crate) fn piece_hash(txn: TxnId, piece: PieceNo) -> u64 {
 }
 
 impl Inner {
+    /// Do reads up to `ts` certainly see what they saw when [`Inner::visible`] was this?
+    pub(crate) fn unchanged_since(&self, visible: u64, ts: Timestamp) -> bool {
+        let entries = (self.visible - visible) as usize;
+        entries <= self.recent.len() && self.recent.iter().take(entries).all(|from| *from > ts)
+    }
+
     /// The first thing of another transaction on a key for which `stops` holds.
     pub(crate) fn standing_on(
         &self,
@@ -433,6 +446,7 @@ impl Shard {
             read_lately: false,
             stopped: None,
             visible: 0,
+            recent: VecDeque::new(),
             written: repl.applied,
             repl,
         };
@@ -723,6 +737,8 @@ impl Shard {
         while g.pending.front().is_some_and(|e| e.index <= index) {
             let effect = g.pending.pop_front().expect("looked at just now");
             g.visible += 1;
+            g.recent.truncate(RECENT_MAX - 1);
+            g.recent.push_front(effect.changes_from);
             g.written = effect.index;
             g.following.visible_to(effect.index, effect.closed);
             if let Some(p) = &effect.resolved {
