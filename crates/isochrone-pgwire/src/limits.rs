@@ -24,6 +24,8 @@ pub const NOTIFICATIONS_AT_ONCE: usize = 16_384;
 pub const IDLE_BYTES: usize = 4 << 10;
 /// Messages and answers from here on are counted against the node's memory, in bytes. Past what it has: 53200.
 pub const COUNTED_BYTES_MIN: usize = 64 << 10;
+/// Values from here on are written from where they lie, in bytes. Their statement is not retried after that.
+pub const STREAMED_BYTES_MIN: usize = 1 << 20;
 /// Largest amount read from the socket at once, in bytes.
 pub const READ_BYTES_MAX: usize = 64 << 10;
 /// Largest answer, one row with its frame, in bytes: its length is a 32-bit signed number. Past it: 54000.

@@ -270,3 +270,30 @@ impl<W: AsyncWrite + Unpin + Send> Output<W> {
         poll_fn(|cx| Pin::new(&mut lock(&self.wire).writer).poll_shutdown(cx)).await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn o1_streamed_values_keep_their_place_when_a_flush_is_dropped() {
+        let (mut client, server) = tokio::io::duplex(3);
+        let (mut out, mut got) = (Output::new(server), Vec::new());
+        for (text, values) in
+            [("before", &[][..]), ("[,]", &[(1, "one"), (2, "two")]), ("=", &[(1, "end")]), (".", &[])]
+        {
+            out.buf.extend_from_slice(text.as_bytes());
+            if !values.is_empty() {
+                out.stream(values.iter().map(|(at, value)| (*at, Bytes::from(*value))).collect());
+            }
+            let mut flush = pin!(out.flush());
+            assert!(poll_fn(|cx| Poll::Ready(flush.as_mut().poll(cx))).await.is_pending());
+            got.push(client.read_u8().await.unwrap());
+        }
+        let rest = async move { out.flush().await };
+        tokio::try_join!(rest, client.read_to_end(&mut got)).unwrap();
+        assert_eq!(got, b"before[one,two]=end.");
+    }
+}

@@ -1,20 +1,35 @@
 //! Rows and COPY data on their way into the output buffer, in the formats the client asked for.
 
+use isochrone_base::Bytes;
 use isochrone_sql::face::{Formats, OutputColumn, RowSink};
 use isochrone_types::binary::write_binary;
 use isochrone_types::settings::Settings;
 use isochrone_types::text::write_text;
 use isochrone_types::{Datum, Error, SqlState};
 use std::borrow::Cow;
+use std::sync::Arc;
 use tokio::io::AsyncWrite;
 
 use crate::backend::ScriptSink;
 use crate::encode;
-use crate::limits::ROW_BYTES_MAX;
+use crate::limits::{ROW_BYTES_MAX, STREAMED_BYTES_MIN};
 use crate::output::Output;
 
 /// What `RowSink::ready` returns.
 type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// A large value that the client gets as it lies in memory.
+fn to_stream(datum: &Datum, binary: bool, settings: &Settings) -> Option<Bytes> {
+    let large = |bytes: usize| bytes >= STREAMED_BYTES_MIN;
+    let as_is = |text: &str| large(text.len()) && !settings.client_encoding.converts();
+    let shared: Arc<[u8]> = match datum {
+        Datum::Text(s) | Datum::Json(s) if as_is(s) => s.clone().into(),
+        Datum::Jsonb(s) if !binary && as_is(s) => s.clone().into(),
+        Datum::Bytes(b) if binary && large(b.len()) => b.clone(),
+        _ => return None,
+    };
+    Some(Bytes::from_owner(shared))
+}
 
 /// The sink of one statement.
 pub(crate) struct WireSink<'a, W> {
@@ -38,8 +53,8 @@ impl<'a, W: AsyncWrite + Unpin + Send> WireSink<'a, W> {
         WireSink { out, columns: Cow::Borrowed(columns), formats, settings, copying: false }
     }
 
-    fn check_size(&mut self, from: usize) -> Result<(), Error> {
-        let n = self.out.buf.len() - from;
+    /// Takes back the message that begins at `from` if its `n` bytes are too many.
+    fn check_size(&mut self, from: usize, n: usize) -> Result<(), Error> {
         if n > ROW_BYTES_MAX {
             self.out.buf.truncate(from);
             let text =
@@ -59,11 +74,17 @@ impl<W: AsyncWrite + Unpin + Send> RowSink for WireSink<'_, W> {
         self.out.make_room(row.iter().map(Datum::memory_bytes).sum())?;
         let out = &mut self.out.buf;
         let from = out.len();
+        let mut streamed = Vec::new();
         let n = (row.len() as u16).to_be_bytes();
         out.extend_from_slice(&[b'D', 0, 0, 0, 0, n[0], n[1]]);
         for (i, (datum, column)) in row.iter().zip(self.columns.iter()).enumerate() {
             if datum.is_null() {
                 out.extend_from_slice(&(-1i32).to_be_bytes());
+                continue;
+            }
+            if let Some(value) = to_stream(datum, self.formats.binary(i), self.settings) {
+                out.extend_from_slice(&(value.len() as u32).to_be_bytes());
+                streamed.push((out.len(), value));
                 continue;
             }
             let at = out.len();
@@ -78,15 +99,20 @@ impl<W: AsyncWrite + Unpin + Send> RowSink for WireSink<'_, W> {
             // A sum past the bound is refused below, whatever was patched in here.
             out[at..at + 4].copy_from_slice(&(len as u32).to_be_bytes());
         }
-        encode::patch_length(out, from + 1);
-        self.check_size(from)
+        let bytes = out.len() - from + streamed.iter().map(|(_, value)| value.len()).sum::<usize>();
+        out[from + 1..from + 5].copy_from_slice(&((bytes - 1) as u32).to_be_bytes());
+        self.check_size(from, bytes)?;
+        if !streamed.is_empty() {
+            self.out.stream(streamed);
+        }
+        Ok(())
     }
 
     fn copy_data(&mut self, data: &[u8]) -> Result<(), Error> {
         self.out.make_room(data.len())?;
         let from = self.out.buf.len();
         encode::copy_data(&mut self.out.buf, data);
-        self.check_size(from)
+        self.check_size(from, self.out.buf.len() - from)
     }
 
     fn copy_out(&mut self, columns: usize) -> Result<(), Error> {

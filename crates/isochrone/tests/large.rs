@@ -118,3 +118,17 @@ async fn an_update_of_all_rows_succeeds_beside_writers_of_single_ones() {
         assert_eq!(rows.iter().map(|r| r.get(0)).collect::<Vec<i64>>(), expected);
     }
 }
+
+#[tokio::test]
+async fn large_values_reach_the_client_between_small_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path());
+    let client = server.connect().await;
+    let text: String = (0..300_000).map(|n| format!("{n}é")).collect();
+    client.batch_execute("CREATE TABLE t (a text, id int PRIMARY KEY, b bytea)").await.unwrap();
+    let fill = "INSERT INTO t VALUES ($1, 1, $2), ('', 2, ''), ($1, 3, $2)";
+    client.execute(fill, &[&text, &text.as_bytes()]).await.unwrap();
+    let rows = client.query("SELECT * FROM t ORDER BY id", &[]).await.unwrap();
+    let got: Vec<(&str, i32, &[u8])> = rows.iter().map(|r| (r.get(0), r.get(1), r.get(2))).collect();
+    assert!(got == [(&*text, 1, text.as_bytes()), ("", 2, &[]), (&*text, 3, text.as_bytes())]);
+}
