@@ -24,7 +24,7 @@ impl LocalShards {
         wait_max: Duration,
     ) -> BoxFuture<'a, Result<Locked, Error>> {
         let txn = owner.txn;
-        let moved = move || self.heard(self.route(key).and_then(|s| s.moved_since(txn, key, read_ts)));
+        let moved = move || self.heard(self.shard_of(key).and_then(|s| s.moved_since(txn, key, read_ts)));
         let after = move |waited: bool| match moved() {
             Ok(moved) => Ok(Locked { waited: waited || moved }),
             Err(e) => {
@@ -32,7 +32,8 @@ impl LocalShards {
                 Err(e)
             }
         };
-        let shard = match self.heard(self.route(key).and_then(|s| s.served(&s.lock()).map(|_| s.clone()))) {
+        let shard = match self.heard(self.shard_of(key).and_then(|s| s.served(&s.lock()).map(|_| s.clone())))
+        {
             Ok(shard) => shard,
             Err(e) => return ready(Err(e)), // what stands in the lock table belongs to an earlier leadership
         };
@@ -59,7 +60,7 @@ impl LocalShards {
         read_ts: Timestamp,
     ) -> Result<Vec<Locked>, Error> {
         let Some(first) = keys.first() else { return Ok(Vec::new()) };
-        let shard = self.route(first)?;
+        let shard = self.shard_of(first)?;
         self.heard(shard.served(&shard.lock()))?;
         let range = shard.range();
         let granted =

@@ -131,7 +131,7 @@ impl LocalShards {
         &self.locks
     }
 
-    pub(crate) fn route(&self, key: &[u8]) -> Result<Arc<Shard>, Error> {
+    pub(crate) fn shard_of(&self, key: &[u8]) -> Result<Arc<Shard>, Error> {
         self.shards
             .of_key(key)
             .ok_or_else(|| Error::NotServed(format!("no shard of this node holds key {key:02x?}")))
@@ -341,7 +341,7 @@ impl LocalShards {
         let mut serve = self.patience(config.serve_wait_max);
         let mut patient = true;
         for _ in 0..ATTEMPTS_MAX * 1_000 {
-            let shard = match self.route(&key) {
+            let shard = match self.shard_of(&key) {
                 Ok(shard) => shard,
                 Err(e) => {
                     if self.again(&mut serve).await {
@@ -408,7 +408,7 @@ impl LocalShards {
     ) -> Result<T, Error> {
         let mut patience = self.patience(self.shards.config.serve_wait_max);
         for _ in 0..ATTEMPTS_MAX * 1_000 {
-            let evaluated = self.route(key).and_then(|shard| Ok((evaluate(&shard)?, shard)));
+            let evaluated = self.shard_of(key).and_then(|shard| Ok((evaluate(&shard)?, shard)));
             let error = match self.heard(evaluated) {
                 Ok((Evaluated::Answer(known), _)) => return Ok(known),
                 Ok((Evaluated::Blocked(b), _)) => {
@@ -444,7 +444,7 @@ impl LocalShards {
     pub async fn split(&self, at: &[u8], right: ShardId) -> Result<bool, Error> {
         let mut patience = self.patience(self.shards.config.serve_wait_max);
         loop {
-            let shard = self.route(at)?;
+            let shard = self.shard_of(at)?;
             if self.shards.get(right).is_some_and(|s| s.range().start != at) {
                 return Err(Error::Invalid(format!("a shard {right} exists")));
             }
@@ -546,7 +546,7 @@ impl LocalShards {
     }
 
     fn try_get(&self, who: ReadAs, key: &[u8]) -> Result<Step<Option<Seen>>, Error> {
-        let shard = self.route(key)?;
+        let shard = self.shard_of(key)?;
         match shard.get(who, key) {
             // R6: it may be old enough for any replica.
             Err(e @ Error::NotLeader { .. }) => {
@@ -576,7 +576,7 @@ impl LocalShards {
 
     pub(crate) fn scan_route(&self, range: &KeyRange, reverse: bool) -> Result<Arc<Shard>, Error> {
         if !reverse {
-            return self.route(&range.start);
+            return self.shard_of(&range.start);
         }
         self.shards
             .of_end(range)
@@ -604,7 +604,7 @@ impl ShardClient for LocalShards {
     fn get<'a>(&'a self, who: ReadAs, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Seen>, Error>> {
         let first = self.try_get(who, key);
         if unfinished(&first) {
-            return Box::pin(self.read(first, move || self.route(key), move || self.try_get(who, key)));
+            return Box::pin(self.read(first, move || self.shard_of(key), move || self.try_get(who, key)));
         }
         finished(first)
     }
@@ -679,8 +679,8 @@ impl ShardClient for LocalShards {
                 }
                 if let Some(first) = here.first() {
                     let key = first.range.start.clone();
-                    let attempt = || self.heard(self.route(&key)?.validate(txn, &here, ts));
-                    self.read(attempt(), || self.route(&key), attempt).await?;
+                    let attempt = || self.heard(self.shard_of(&key)?.validate(txn, &here, ts));
+                    self.read(attempt(), || self.shard_of(&key), attempt).await?;
                 }
                 todo = rest;
             }
@@ -741,7 +741,7 @@ impl ShardClient for LocalShards {
     }
 
     fn alive<'a>(&'a self, anchor: PieceId) -> BoxFuture<'a, Result<(), Error>> {
-        let shard = self.heard(self.route(&anchor.key).and_then(|s| s.served(&s.lock()).map(|_| ())));
+        let shard = self.heard(self.shard_of(&anchor.key).and_then(|s| s.served(&s.lock()).map(|_| ())));
         ready(shard.map(|()| self.hear(anchor.txn)))
     }
 

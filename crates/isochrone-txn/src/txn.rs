@@ -75,8 +75,8 @@ pub(crate) struct Txn {
     uncertain_to: Timestamp,
     /// Where the running statement of READ COMMITTED began; its reads are those known at or above this.
     statement_ts: Timestamp,
-    /// When `statement_ts` was taken, by the monotonic clock.
-    statement_ns: u64,
+    /// X8: the last snapshot that was taken, and when by the monotonic clock.
+    taken: (Timestamp, u64),
     pub(crate) buffer: WriteBuffer,
     pub(crate) reads: ReadSet,
     ahead: ReadAhead,
@@ -105,7 +105,7 @@ fn external_now(coordinator: &Coordinator, now: Timestamp) -> (Timestamp, Timest
 impl Txn {
     pub(crate) fn new(coordinator: Arc<Coordinator>, options: TxnOptions) -> Txn {
         let clock_is_set = coordinator.clock.is_set();
-        let statement_ns = coordinator.clock.monotonic_ns();
+        let taken_ns = coordinator.clock.monotonic_ns();
         // R25: the clock was told of every commit this node acknowledged, so now is above them.
         let now = coordinator.clock.now();
         let (mut not_before, mut failed) = (None, None);
@@ -148,7 +148,7 @@ impl Txn {
             options,
             read_ts,
             statement_ts: read_ts,
-            statement_ns,
+            taken: (read_ts, taken_ns),
             buffer: WriteBuffer::default(),
             reads: ReadSet::default(),
             ahead: ReadAhead::default(),
@@ -170,20 +170,22 @@ impl Txn {
     }
 
     fn take_snapshot(&mut self) {
-        self.statement_ns = self.coordinator.clock.monotonic_ns();
+        let taken_ns = self.coordinator.clock.monotonic_ns();
         (self.read_ts, self.uncertain_to) = self.now();
+        self.taken = (self.read_ts, taken_ns);
         self.statement_ts = self.read_ts;
     }
 
     /// X8. Every answer of a leaseholder has brought its clock along.
     fn check_leap(&self) -> Result<(), Error> {
         let clock = &self.coordinator.clock;
-        let ahead_us = clock.last().micros().saturating_sub(self.statement_ts.micros());
+        let (taken, taken_ns) = self.taken;
+        let ahead_us = clock.last().micros().saturating_sub(taken.micros());
         let alone = self.coordinator.config.uncertainty.is_zero();
         if ahead_us <= LEAP_MAX_US || alone || matches!(self.options.snapshot, Snapshot::At(_)) {
             return Ok(());
         }
-        let passed_us = clock.monotonic_ns().saturating_sub(self.statement_ns) / 1_000;
+        let passed_us = clock.monotonic_ns().saturating_sub(taken_ns) / 1_000;
         // Wall clocks are corrected meanwhile.
         if ahead_us <= passed_us + passed_us / 50 + LEAP_MAX_US {
             return Ok(());

@@ -329,7 +329,7 @@ fn step() -> impl Strategy<Value = Step> {
 fn check(m: &LockManager) {
     let t = m.lock_table();
     let mut edges: Vec<(TxnId, TxnId)> = Vec::new();
-    for held in t.held.values() {
+    for held in t.held.iter().map(|(_, held)| held) {
         let holders: Vec<(TxnId, LockMode)> = held.holders().map(|h| (h.owner.txn, h.mode)).collect();
         assert!(!holders.is_empty(), "a key without holders is dropped");
         for (i, (a, m)) in holders.iter().enumerate() {
