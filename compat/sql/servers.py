@@ -8,6 +8,7 @@ from psycopg import OperationalError, pq
 
 POSTGRES = os.environ.get("POSTGRES_BINDIR", "/usr/lib/postgresql/15/bin")
 ANSWER_SECONDS_MAX = 30
+FIRST_USER_OID = 16384
 
 # `state` is None, a SQLSTATE, or "lost". Values are bytes or None.
 Answer = collections.namedtuple("Answer", "state message tag names types rows", defaults=("", b"", (), (), ()))
@@ -109,7 +110,8 @@ class Client:
             return Answer(*((last.error_field(ord(field)) or b"lost").decode(errors="replace") for field in "CM"))
         columns, value = range(last.nfields), last.get_value
         rows = copied or [tuple([value(r, i) for i in columns]) for r in range(last.ntuples)]
-        return Answer(None, "", last.command_status, [*map(last.fname, columns)], [*map(last.ftype, columns)], rows)
+        types = [min(last.ftype(i), FIRST_USER_OID) for i in columns]
+        return Answer(None, "", last.command_status, [*map(last.fname, columns)], types, rows)
 
 
 def difference(want, got, ordered):

@@ -1,0 +1,72 @@
+#!/usr/bin/env python3
+"""Runs random statements on Isochrone and on a live PostgreSQL, and prints where the answers differ.
+
+Each seed is a schema and 1,000 statements. Compared are SQLSTATE, tag, names and types of columns, and rows.
+What either server refuses with 0A000 is counted apart. Where several constraints are violated, either may be named.
+"""
+import argparse, collections, itertools, sys
+
+from generate import Generator
+from servers import Client, difference, isochrone, postgres
+
+STATEMENTS_PER_SEED = 1000
+SEEDS_PER_NODE = 50  # Shards do not merge, and idle ones cost time.
+
+
+def script(seed):
+    yield f"CREATE EXTENSION IF NOT EXISTS pg_trgm; CREATE SCHEMA s{seed}; SET search_path = s{seed}, public", False
+    yield from itertools.islice(Generator(seed).statements(), STATEMENTS_PER_SEED - 1)
+
+
+def run(seed, theirs, ours, counts, refused):
+    for number, (sql, ordered) in enumerate(script(seed), 1):
+        got = ours.ask(sql)
+        if " SPLIT AT " in sql:
+            assert got.state is None, got
+            continue
+        want = got if got.state == "0A000" else theirs.ask(sql)
+        reads = sql.startswith(("SELECT", "WITH"))
+        counts["statements"] += 1
+        if want.state == "0A000":
+            refused[("Isochrone: " if want is got else "PostgreSQL: ") + want.message] += 1
+            if want is not got and not reads:
+                return
+        else:
+            counts["with rows"] += bool(want.rows)
+            counts["with errors"] += bool(want.state)
+            why = difference(want, got, ordered) or want.types != got.types and f"types {got.types} | expected {want.types}"
+            if not why or str(want.state)[:2] == str(got.state)[:2] == "23":
+                continue
+            counts["differ"] += 1
+            print(f"seed {seed}, statement {number}: {why}\n    {sql}", flush=True)
+            if not reads:
+                return  # The tables may differ from here on.
+        for client in theirs, ours:
+            client.ask("ROLLBACK")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--seed", type=int, default=0, help="the first seed")
+    parser.add_argument("--seeds", type=int, default=10, help="how many")
+    parser.add_argument("--print", action="store_true", help="only print the statements of the first seed")
+    args = parser.parse_args()
+    if args.print:
+        return print(*(sql + ";" for sql, _ in script(args.seed)), sep="\n")
+    counts = dict.fromkeys(["statements", "with rows", "with errors", "differ"], 0)
+    refused, seeds = collections.Counter(), range(args.seed, args.seed + args.seeds)
+    try:
+        for first in range(0, len(seeds), SEEDS_PER_NODE):
+            with postgres() as pg, isochrone() as iso:
+                for seed in seeds[first:first + SEEDS_PER_NODE]:
+                    run(seed, *(Client(port, zone="America/New_York") for port in (pg, iso)), counts, refused)
+    except KeyboardInterrupt:
+        pass
+    for message, n in refused.most_common():
+        print(f"{n} refused by {message}")
+    print("fuzz:", *(f"{n} {what}," for what, n in counts.items()), refused.total(), "refused")
+    return counts["differ"] > 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
