@@ -10,6 +10,9 @@ use crate::{
 };
 use std::cmp::Ordering;
 
+mod regression;
+pub use regression::takes_pairs;
+
 /// Most bytes that a `string_agg`, and most elements that an `array_agg` collects. More is 54000.
 pub const COLLECTED_MAX: usize = 64 << 20;
 
@@ -38,8 +41,18 @@ enum Kind {
     StringAgg,
     BytesAgg,
     ArrayAgg(Type),
-    Json { object: bool, binary: bool },
-    Spread { numeric: bool, sample: bool, root: bool },
+    CountPairs,
+    /// By its place in [`NAMES`].
+    Pairs(u8),
+    Json {
+        object: bool,
+        binary: bool,
+    },
+    Spread {
+        numeric: bool,
+        sample: bool,
+        root: bool,
+    },
 }
 
 /// The aggregate that a call means.
@@ -81,6 +94,7 @@ enum Acc {
     Text(Vec<u8>),
     Items(Vec<Datum>),
     Spread(Box<FloatSpread>),
+    Pairs(Box<regression::Pairs>),
     Squares(Box<(Numeric, Numeric)>),
 }
 
@@ -109,6 +123,18 @@ pub const NAMES: &[&str] = &[
     "variance",
     "var_samp",
     "var_pop",
+    "corr",
+    "covar_pop",
+    "covar_samp",
+    "regr_avgx",
+    "regr_avgy",
+    "regr_count",
+    "regr_intercept",
+    "regr_r2",
+    "regr_slope",
+    "regr_sxx",
+    "regr_sxy",
+    "regr_syy",
 ];
 
 /// Is there an aggregate of this name?
@@ -184,7 +210,7 @@ fn one_argument(name: &str, t: Type) -> Option<(Type, Kind, Type)> {
 /// `Ok(None)`: no aggregate has this name. 42883: one has, but not for these types; 42725: for literals without type
 /// that say too little.
 pub fn aggregate(name: &str, args: &[Type]) -> Result<Option<AggregateSpec>> {
-    let Some(name) = NAMES.iter().find(|n| **n == name) else { return Ok(None) };
+    let Some((name, place)) = NAMES.iter().zip(0..).find(|(n, _)| **n == name) else { return Ok(None) };
     let found = match args {
         _ if name.starts_with("json") => {
             let (object, binary) = (name.contains("object"), name.starts_with("jsonb"));
@@ -207,6 +233,17 @@ pub fn aggregate(name: &str, args: &[Type]) -> Result<Option<AggregateSpec>> {
                 ));
             }
             one_argument(name, *t).map(|(t, k, r)| (vec![t], k, r))
+        }
+        [_, _]
+            if takes_pairs(name)
+                && args.iter().all(|t| cast::can_cast(t, &Type::Float8, CastContext::Implicit)) =>
+        {
+            let (kind, result) = if *name == "regr_count" {
+                (Kind::CountPairs, Type::Int8)
+            } else {
+                (Kind::Pairs(place), Type::Float8)
+            };
+            Some((vec![Type::Float8; 2], kind, result))
         }
         [a, b] if *name == "string_agg" => {
             let text = |t: &Type| cast::can_cast(t, &Type::Text, CastContext::Implicit);
@@ -353,6 +390,16 @@ impl AggState {
                     acc => *acc = Acc::Value(d.clone()),
                 }
             }
+            (Kind::CountPairs, _) => self.count -= i64::from(args[1].is_null()),
+            (Kind::Pairs(_), Datum::Float8(y)) => match (&mut self.acc, &args[1]) {
+                (Acc::Pairs(pairs), Datum::Float8(x)) => pairs.add(*y, *x)?,
+                (acc, Datum::Float8(x)) => {
+                    let mut pairs = Box::<regression::Pairs>::default();
+                    pairs.add(*y, *x)?;
+                    *acc = Acc::Pairs(pairs);
+                }
+                _ => {}
+            },
             (Kind::And, Datum::Bool(v)) => self.fold_bool(*v, |x, y| x && y),
             (Kind::Or, Datum::Bool(v)) => self.fold_bool(*v, |x, y| x || y),
             (Kind::BitAnd, d) => self.fold_bits(d, |x, y| x & y)?,
@@ -454,7 +501,7 @@ impl AggState {
     }
 
     /// Takes in the state of another part of the group, whose rows count as later. Not for `string_agg`, whose
-    /// separator belongs to rows (XX000).
+    /// separator belongs to rows, nor for sums of pairs (XX000).
     pub fn merge(&mut self, other: AggState) -> Result<()> {
         if self.kind != other.kind {
             return Err(Error::internal("merge of different aggregates"));
@@ -495,7 +542,8 @@ impl AggState {
     pub fn finish(self, settings: &Settings) -> Result<Datum> {
         let n = self.count;
         Ok(match (self.kind, self.acc) {
-            (Kind::Count | Kind::CountAll, _) => Datum::Int8(n),
+            (Kind::Count | Kind::CountAll | Kind::CountPairs, _) => Datum::Int8(n),
+            (Kind::Pairs(place), Acc::Pairs(pairs)) => pairs.finish(NAMES[usize::from(place)]),
             (_, Acc::None) => Datum::Null,
             (Kind::SumInt, Acc::Int(v)) => {
                 Datum::Int8(i64::try_from(v).map_err(|_| Error::out_of_range("bigint"))?)
@@ -532,7 +580,7 @@ impl AggState {
             (Kind::Spread { sample, root, .. }, Acc::Squares(s)) => {
                 numeric_spread(n, &s.0, &s.1, sample, root)?
             }
-            (_, Acc::Spread(_) | Acc::Squares(_)) => Datum::Null,
+            (_, Acc::Spread(_) | Acc::Squares(_) | Acc::Pairs(_)) => Datum::Null,
         })
     }
 

@@ -110,6 +110,7 @@ sqlstates! {
     INVALID_ROW_COUNT_IN_LIMIT_CLAUSE "2201W" "invalid_row_count_in_limit_clause",
     INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE "2201X" "invalid_row_count_in_result_offset_clause",
     SEQUENCE_GENERATOR_LIMIT_EXCEEDED "2200H" "sequence_generator_limit_exceeded",
+    INVALID_TABLESAMPLE_ARGUMENT "2202H" "invalid_tablesample_argument",
     ARRAY_SUBSCRIPT_ERROR "2202E" "array_subscript_error",
     FLOATING_POINT_EXCEPTION "22P01" "floating_point_exception",
     INVALID_TEXT_REPRESENTATION "22P02" "invalid_text_representation",

@@ -15,11 +15,13 @@ mod bytes;
 mod catalog;
 mod compare;
 mod dates;
+mod digests;
 mod json;
 mod like;
 mod math;
 mod network;
 mod numbers;
+mod octets;
 mod regexp;
 mod registry;
 pub mod sets;
@@ -27,11 +29,13 @@ mod strings;
 #[cfg(test)]
 mod tests;
 mod to_char;
+mod unicode;
 
 pub use arrays::array_subscript;
 pub use regexp::regexp_matches;
 use registry::{P, Sig};
 pub use strings::RESERVED;
+pub use unicode::unescape_unicode;
 
 /// Longest string that a function makes, in bytes. More is 54000.
 pub const RESULT_BYTES_MAX: usize = 64 << 20;
@@ -103,6 +107,7 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
         strings::OPERATORS,
         dates::OPERATORS,
         like::OPERATORS,
+        octets::OPERATORS,
         regexp::OPERATORS,
         arrays::OPERATORS,
         network::OPERATORS,
@@ -121,6 +126,11 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
         math::FUNCTIONS,
         strings::FUNCTIONS,
         bytes::FUNCTIONS,
+        octets::FUNCTIONS,
+        digests::FUNCTIONS,
+        digests::OF_EXTENSIONS,
+        unicode::FUNCTIONS,
+        unicode::OF_EXTENSIONS,
         dates::FUNCTIONS,
         like::FUNCTIONS,
         regexp::FUNCTIONS,
@@ -364,7 +374,7 @@ pub struct Signature {
     pub args: Vec<Type>,
 }
 
-/// All of them, sorted.
+/// All but those of extensions, sorted.
 pub fn signatures() -> Vec<Signature> {
     let place = |p: &P| match p {
         P::T(t) => *t,
@@ -373,7 +383,7 @@ pub fn signatures() -> Vec<Signature> {
     };
     let mut all = Vec::new();
     for (table, operator) in [(&TABLES.operators, true), (&TABLES.functions, false)] {
-        for s in table.values().flatten() {
+        for s in table.values().flatten().filter(|s| !is_of_extension(s.name)) {
             all.push(Signature { name: s.name, operator, args: s.args.iter().map(place).collect() });
         }
     }
@@ -391,4 +401,9 @@ pub fn function_names() -> Vec<&'static str> {
     let mut names: Vec<_> = TABLES.functions.keys().copied().collect();
     names.sort_unstable();
     names
+}
+
+/// Does PostgreSQL have the function in an extension, so that its name may follow any schema?
+pub fn is_of_extension(name: &str) -> bool {
+    digests::OF_EXTENSIONS.iter().chain(unicode::OF_EXTENSIONS).any(|s| s.name == name)
 }

@@ -285,8 +285,13 @@ fn questions() -> Vec<Question> {
     let mut out = Vec::new();
     let named = |types: &[Type]| types.iter().map(|t| t.sql_name()).collect::<Vec<_>>().join(", ");
     for s in signatures() {
-        // Without arguments it tells of the session or the time. The other two are keywords, not functions.
-        if s.args.is_empty() || matches!(s.name, "trim" | "current_timestamp") {
+        // Without arguments it tells of the session or the time. The others are keywords, not functions.
+        if s.args.is_empty()
+            || matches!(
+                s.name,
+                "trim" | "current_timestamp" | "current_time" | "localtime" | "localtimestamp"
+            )
+        {
             continue;
         }
         for (i, values) in combinations(s.name, &s.args).into_iter().enumerate() {
@@ -329,7 +334,7 @@ fn type_of(expression: &str) -> String {
 fn aggregates(ty: Type, out: &mut Vec<Question>) {
     let rows: Vec<String> = literals(ty).iter().map(|v| format!("({v})")).collect();
     for name in aggregate::NAMES {
-        let two = *name == "string_agg" || name.ends_with("object_agg");
+        let two = *name == "string_agg" || name.ends_with("object_agg") || aggregate::takes_pairs(name);
         let (args, types) = if two { ("v, v", vec![ty, ty]) } else { ("v", vec![ty]) };
         let over =
             |rows: &[String]| format!("(SELECT {name}({args}) FROM (VALUES {}) t(v))", rows.join(", "));

@@ -68,7 +68,7 @@ fn scale(a: &Interval, f: impl Fn(f64) -> f64) -> Result<Interval> {
         seconds -= carry * 86_400.0;
     }
     let micros = (f(a.micros as f64) + seconds * 1e6).round_ties_even();
-    if !micros.is_finite() || micros.abs() >= i64::MAX as f64 {
+    if !in_range(whole_days) || !micros.is_finite() || micros.abs() >= i64::MAX as f64 {
         return Err(interval_out_of_range());
     }
     Ok(Interval { months: months as i32, days: whole_days as i32, micros: micros as i64 })

@@ -204,7 +204,23 @@ pub(super) const OPERATORS: &[Sig] = &[
     sig("&&", &[P::Array, P::Array], BOOL, |a, c| Ok(Datum::Bool(has_one(&a[0], &a[1], true, c)?))),
 ];
 
+fn trim_array(a: &[Datum], c: &crate::EvalContext<'_>) -> Result<Datum> {
+    let whole = array(&a[0])?;
+    let mut lengths: Vec<usize> = whole.dimensions().iter().map(|d| d.length as usize).collect();
+    lengths.resize(lengths.len().max(1), 0);
+    lengths[0] =
+        usize::try_from(int4(&a[1])?).ok().and_then(|n| lengths[0].checked_sub(n)).ok_or_else(|| {
+            crate::array::subscript_error(&format!(
+                "number of elements to trim must be between 0 and {}",
+                lengths[0]
+            ))
+        })?;
+    let kept = Items::of(whole.items.iter().take(lengths.iter().product()).cloned().map(Ok), c.settings)?;
+    kept.shaped(whole.element, lengths.into_iter().map(crate::array::Dimension::from_one).collect())
+}
+
 pub(super) const FUNCTIONS: &[Sig] = &[
+    sig("trim_array", &[P::Array, I4], P::Array, trim_array),
     sig("array_length", &[P::Array, I4], I4, |a, _| dimension(a, |d| d.length)),
     sig("array_upper", &[P::Array, I4], I4, |a, _| dimension(a, Dimension::upper)),
     sig("array_lower", &[P::Array, I4], I4, |a, _| dimension(a, |d| d.lower)),

@@ -1,10 +1,9 @@
-//! Bytes as text and back: encodings and digests.
+//! Bytes as text and back, and `hashtext`.
 
 use super::args::*;
 use super::registry::*;
 use crate::text::{parse_escape, parse_hex, write_escape, write_hex};
 use crate::{Datum, Error, EvalContext, Result};
-use std::sync::LazyLock;
 
 type Ctx<'a> = EvalContext<'a>;
 
@@ -105,46 +104,6 @@ fn convert_to(a: &[Datum], ctx: &Ctx<'_>) -> Result<Datum> {
     Ok(Datum::bytes(&out[..]))
 }
 
-/// The MD5 digest in hexadecimal.
-fn md5(input: &[u8], ctx: &Ctx<'_>) -> Result<Datum> {
-    const SHIFTS: [[u32; 4]; 4] = [[7, 12, 17, 22], [5, 9, 14, 20], [4, 11, 16, 23], [6, 10, 15, 21]];
-    static SINES: LazyLock<[u32; 64]> =
-        LazyLock::new(|| std::array::from_fn(|i| ((i as f64 + 1.0).sin().abs() * 4_294_967_296.0) as u32));
-    let table = &*SINES;
-    let mut state: [u32; 4] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
-    let (blocks, rest) = input.as_chunks::<64>();
-    let mut data = rest.to_vec();
-    data.push(0x80);
-    while data.len() % 64 != 56 {
-        data.push(0);
-    }
-    data.extend_from_slice(&(input.len() as u64).wrapping_mul(8).to_le_bytes());
-    for block in blocks.iter().chain(data.as_chunks().0) {
-        ctx.settings.interrupt.check()?;
-        let words: [u32; 16] = std::array::from_fn(|i| u32::from_le_bytes(block.as_chunks().0[i]));
-        let [mut a, mut b, mut c, mut d] = state;
-        for i in 0..64 {
-            let (f, g) = match i / 16 {
-                0 => ((b & c) | (!b & d), i),
-                1 => ((d & b) | (!d & c), (5 * i + 1) % 16),
-                2 => (b ^ c ^ d, (3 * i + 5) % 16),
-                _ => (c ^ (b | !d), 7 * i % 16),
-            };
-            let sum = f.wrapping_add(a).wrapping_add(table[i]).wrapping_add(words[g]);
-            (a, d, c) = (d, c, b);
-            b = b.wrapping_add(sum.rotate_left(SHIFTS[i / 16][i % 4]));
-        }
-        for (s, v) in state.iter_mut().zip([a, b, c, d]) {
-            *s = s.wrapping_add(v);
-        }
-    }
-    let mut out = Vec::new();
-    for s in state {
-        write_hex(&s.to_le_bytes(), &mut out);
-    }
-    Ok(Datum::text(String::from_utf8_lossy(&out)))
-}
-
 /// Jenkins's lookup3 with PostgreSQL's seed: applications derive the keys of advisory locks from it.
 fn hashtext(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let input = text(&a[0])?.as_bytes();
@@ -173,8 +132,6 @@ fn hashtext(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 
 pub(super) const FUNCTIONS: &[Sig] = &[
     sig("hashtext", &[TEXT], I4, hashtext),
-    sig("md5", &[TEXT], TEXT, |a, c| md5(text(&a[0])?.as_bytes(), c)),
-    sig("md5", &[BYTEA], TEXT, |a, c| md5(bytes(&a[0])?, c)),
     sig("encode", &[BYTEA, TEXT], TEXT, encode),
     sig("decode", &[TEXT, TEXT], BYTEA, decode),
     sig("convert_from", &[BYTEA, TEXT], TEXT, convert_from),

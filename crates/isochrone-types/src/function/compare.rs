@@ -85,5 +85,8 @@ pub(super) fn operators() -> Vec<Sig> {
             out.push(sig(name, pair, BOOL, func));
         }
     }
+    for (name, func) in [("~<~", lt as ScalarFn), ("~<=~", le), ("~>~", gt), ("~>=~", ge)] {
+        out.push(sig(name, &[TEXT, TEXT], BOOL, func));
+    }
     out
 }

@@ -85,12 +85,29 @@ fn timetz_plus(d: &Datum, v: &Datum, sign: i64) -> Result<Datum> {
 
 fn timetz_in_zone(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let ((t, east), now) = (timetz(&a[1])?, c.settings.transaction_time);
-    let there = TimeZone::at(short_text(&a[0])?, now, false)?.offset_at(now);
+    let there = match &a[0] {
+        Datum::Interval(v) => TimeZone::of_interval(v)?,
+        name => TimeZone::at(short_text(name)?, now, false)?,
+    }
+    .offset_at(now);
     Ok(Datum::Timetz((t + i64::from(there - east) * SECOND_MICROS).rem_euclid(DAY_MICROS), there))
 }
 
-fn current_time(_: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
-    let (zone, now) = (&c.settings.time_zone, c.settings.transaction_time);
+/// The start of the transaction, with as many digits as an argument says.
+fn now(a: &[Datum], c: &Ctx<'_>) -> Result<i64> {
+    Ok(round_to(c.settings.transaction_time, a.first().map_or(Ok(6), int4)?))
+}
+
+fn local_timestamp(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    datetime::to_local(&c.settings.time_zone, now(a, c)?).map(Datum::Timestamp)
+}
+
+fn local_time(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    Ok(Datum::Time(timetz(&current_time(a, c)?)?.0))
+}
+
+fn current_time(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let (zone, now) = (&c.settings.time_zone, now(a, c)?);
     Ok(Datum::Timetz(datetime::to_local(zone, now)?.rem_euclid(DAY_MICROS), zone.offset_at(now)))
 }
 
@@ -236,7 +253,57 @@ fn date_bin(a: &[Datum], ts: i64, origin: i64) -> Result<i64> {
         .ok_or_else(datetime::timestamp_out_of_range)
 }
 
+fn date_at(day: &Datum, micros: i64) -> Result<i64> {
+    ival::add_to_timestamp(datetime::date_to_timestamp(date(day)?)?, &Interval { months: 0, days: 0, micros })
+}
+
+fn date_at_timetz(day: &Datum, time: &Datum) -> Result<Datum> {
+    let (micros, east) = timetz(time)?;
+    date_at(day, micros - i64::from(east) * SECOND_MICROS).map(Datum::Timestamptz)
+}
+
+/// An offset counts east here, as in a literal.
+fn make_in_zone(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let (local, name) = (make_stamp(a)?, short_text(&a[6])?);
+    let zone = if name.starts_with(|c: char| c.is_ascii_digit() || "+-".contains(c)) {
+        let time = crate::text::parse_text(&crate::Type::Timetz(None), &format!("00:00 {name}"), c.settings);
+        let east = time.and_then(|t| timetz(&t)).ok().filter(|_| name.starts_with(['+', '-']));
+        east.and_then(|(_, east)| TimeZone::fixed(east))
+            .ok_or_else(|| Error::invalid_parameter(format!("invalid numeric time zone \"{name}\"")))?
+    } else {
+        TimeZone::at(name, local, true)?
+    };
+    datetime::from_local(&zone, local).map(Datum::Timestamptz)
+}
+
+/// Two periods, each given by its ends in any order, or by its start and length.
+fn overlaps(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let period = |at: usize| {
+        let other = match (&a[at], &a[at + 1]) {
+            (Datum::Timestamp(t), Datum::Interval(v)) => ts_plus(*t, v)?,
+            (Datum::Timestamptz(t), Datum::Interval(v)) => tz_plus(*t, v, c)?,
+            (Datum::Time(t), Datum::Interval(v)) => time_plus(*t, v.micros),
+            (_, Datum::Interval(_)) => Datum::Null,
+            (_, end) => end.clone(),
+        };
+        // NULL sorts last.
+        let mut ends = [a[at].clone(), other];
+        ends.sort();
+        Ok::<_, Error>(ends)
+    };
+    let mut both = [period(0)?, period(2)?];
+    both.sort();
+    let [[start, end], [later, later_end]] = both;
+    Ok(if end.is_null() || later_end.is_null() && !(start < later && later < end) {
+        Datum::Null
+    } else {
+        (start == later || later < end).into()
+    })
+}
+
 pub(super) const OPERATORS: &[Sig] = &[
+    sig("+", &[DATE, TIMETZ], TZ, |a, _| date_at_timetz(&a[0], &a[1])),
+    sig("+", &[TIMETZ, DATE], TZ, |a, _| date_at_timetz(&a[1], &a[0])),
     sig("+", &[DATE, I4], DATE, |a, _| date_plus(date(&a[0])?, int4(&a[1])? as i64)),
     sig("+", &[I4, DATE], DATE, |a, _| date_plus(date(&a[1])?, int4(&a[0])? as i64)),
     sig("-", &[DATE, I4], DATE, |a, _| date_plus(date(&a[0])?, -(int4(&a[1])? as i64))),
@@ -313,15 +380,31 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("statement_timestamp", &[], TZ, |_, c| Ok(Datum::Timestamptz(c.statement_time))).stable(),
     sig("clock_timestamp", &[], TZ, |_, c| Ok(Datum::Timestamptz((c.clock)()))).volatile(),
     sig("current_date", &[], DATE, |_, c| Ok(Datum::Date(current_date(c)?))).stable(),
-    sig("localtimestamp", &[], TS, |_, c| {
-        Ok(Datum::Timestamp(datetime::to_local(&c.settings.time_zone, c.settings.transaction_time)?))
+    sig("overlaps", &[TS, TS, TS, TS], BOOL, overlaps).with_nulls(),
+    sig("overlaps", &[TS, TS, TS, INTERVAL], BOOL, overlaps).with_nulls(),
+    sig("overlaps", &[TS, INTERVAL, TS, TS], BOOL, overlaps).with_nulls(),
+    sig("overlaps", &[TS, INTERVAL, TS, INTERVAL], BOOL, overlaps).with_nulls(),
+    sig("overlaps", &[TZ, TZ, TZ, TZ], BOOL, overlaps).with_nulls(),
+    sig("overlaps", &[TZ, TZ, TZ, INTERVAL], BOOL, overlaps).with_nulls().stable(),
+    sig("overlaps", &[TZ, INTERVAL, TZ, TZ], BOOL, overlaps).with_nulls().stable(),
+    sig("overlaps", &[TZ, INTERVAL, TZ, INTERVAL], BOOL, overlaps).with_nulls().stable(),
+    sig("overlaps", &[TIME, TIME, TIME, TIME], BOOL, overlaps).with_nulls(),
+    sig("overlaps", &[TIME, TIME, TIME, INTERVAL], BOOL, overlaps).with_nulls(),
+    sig("overlaps", &[TIME, INTERVAL, TIME, TIME], BOOL, overlaps).with_nulls(),
+    sig("overlaps", &[TIME, INTERVAL, TIME, INTERVAL], BOOL, overlaps).with_nulls(),
+    sig("overlaps", &[TIMETZ; 4], BOOL, overlaps).with_nulls(),
+    sig("timestamp", &[DATE, TIME], TS, |a, _| date_at(&a[0], time(&a[1])?).map(Datum::Timestamp)),
+    sig("timestamptz", &[DATE, TIME], TZ, |a, c| {
+        datetime::from_local(&c.settings.time_zone, date_at(&a[0], time(&a[1])?)?).map(Datum::Timestamptz)
     })
     .stable(),
-    sig("localtime", &[], TIME, |_, c| {
-        let local = datetime::to_local(&c.settings.time_zone, c.settings.transaction_time)?;
-        Ok(Datum::Time(local.rem_euclid(DAY_MICROS)))
-    })
-    .stable(),
+    sig("timestamptz", &[DATE, TIMETZ], TZ, |a, _| date_at_timetz(&a[0], &a[1])),
+    sig("localtimestamp", &[], TS, local_timestamp).stable(),
+    sig("localtimestamp", &[I4], TS, local_timestamp).stable(),
+    sig("localtime", &[], TIME, local_time).stable(),
+    sig("localtime", &[I4], TIME, local_time).stable(),
+    sig("current_time", &[I4], TIMETZ, current_time).stable(),
+    sig("timezone", &[INTERVAL, TIMETZ], TIMETZ, timetz_in_zone),
     sig("current_time", &[], TIMETZ, current_time).stable(),
     sig("timezone", &[TEXT, TIMETZ], TIMETZ, timetz_in_zone).stable(),
     sig("date_part", &[TEXT, TIMETZ], F8, date_part),
@@ -403,6 +486,7 @@ pub(super) const FUNCTIONS: &[Sig] = &[
         Ok(Datum::Timestamptz(datetime::from_local(&c.settings.time_zone, make_stamp(a)?)?))
     })
     .stable(),
+    sig("make_timestamptz", &[I4, I4, I4, I4, I4, F8, TEXT], TZ, make_in_zone).stable(),
     sig("to_timestamp", &[F8], TZ, to_timestamp),
     sig("timezone", &[TEXT, TS], TZ, |a, _| {
         let t = timestamp(&a[1])?;

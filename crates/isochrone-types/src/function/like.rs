@@ -20,6 +20,16 @@ fn char_len(first: u8) -> usize {
 /// Does the whole of `s` match the LIKE pattern, with backslash as the escape character? 22025 for a pattern that
 /// ends in its escape.
 pub(super) fn like(s: &[u8], p: &[u8], interrupt: &Interrupt) -> Result<bool> {
+    matches(s, p, char_len, interrupt)
+}
+
+/// As [`like`]; `char_len` tells the bytes of a character from its first.
+pub(super) fn matches(
+    s: &[u8],
+    p: &[u8],
+    char_len: impl Fn(u8) -> usize,
+    interrupt: &Interrupt,
+) -> Result<bool> {
     let (mut i, mut j) = (0, 0);
     let mut steps = 0u32;
     // Where to go on when a literal does not match: behind the last %, one character further.

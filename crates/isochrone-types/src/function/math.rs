@@ -1,5 +1,7 @@
 //! Mathematical functions, and random values.
 
+use std::f64::consts::FRAC_PI_4;
+
 use super::args::*;
 use super::numbers::*;
 use super::registry::*;
@@ -88,6 +90,31 @@ fn cosd(x: f64) -> Result<f64> {
     Ok(sign * if x <= 60.0 { cosine_to_60(x) } else { sine_to_30(90.0 - x) })
 }
 
+/// A quotient of sine and cosine, exact at 45 degrees and without a negative zero.
+fn slope(rise: f64, run: f64) -> f64 {
+    rise / run + 0.0
+}
+
+/// Of a sine up to a half, exact at both ends.
+fn arcsine_to_30(x: f64) -> f64 {
+    x.asin() / 0.5f64.asin() * 30.0
+}
+
+/// Of a cosine from a half on, exact at both ends.
+fn arccosine_to_60(x: f64) -> f64 {
+    x.acos() / 0.5f64.acos() * 60.0
+}
+
+fn asind(x: f64) -> Result<f64> {
+    let a = within(x, x.abs() <= 1.0)?.abs();
+    Ok(if a <= 0.5 { arcsine_to_30(a) } else { 90.0 - arccosine_to_60(a) }.copysign(x))
+}
+
+fn acosd(x: f64) -> Result<f64> {
+    let complement = asind(x)?;
+    Ok(if x > 0.5 { arccosine_to_60(x) } else { 90.0 - complement })
+}
+
 /// From here on a square leaves no room for what is added to it.
 const LARGE: f64 = (1u64 << 28) as f64;
 
@@ -126,6 +153,20 @@ fn gcd(a: i64, b: i64) -> i128 {
 
 fn lcm(a: i64, b: i64) -> i128 {
     if a == 0 || b == 0 { 0 } else { (a as i128).abs() / gcd(a, b) * (b as i128).abs() }
+}
+
+fn gcd_numeric(a: &[Datum], interrupt: &Interrupt, multiple: bool) -> Result<Datum> {
+    let (x, y) = (numeric(&a[0])?.abs(), numeric(&a[1])?.abs());
+    if !x.is_finite() || !y.is_finite() {
+        return Ok(Numeric::NAN.into());
+    }
+    let (mut divisor, mut rest) = (x.clone(), y.clone());
+    while !rest.is_zero() {
+        interrupt.check()?;
+        (rest, divisor) = (divisor.rem(&rest)?, rest);
+    }
+    let value = if multiple && !divisor.is_zero() { x.div_trunc(&divisor)?.mul(&y)? } else { divisor };
+    Ok(value.round(x.scale().max(y.scale()).into()).into())
 }
 
 fn as_int4(v: i128) -> Result<Datum> {
@@ -175,6 +216,34 @@ fn width_bucket(x: &Numeric, low: &Numeric, high: &Numeric, count: i32) -> Resul
         scaled.div_trunc(&high.sub(low)?)?.to_i64().unwrap_or(0) + 1
     };
     as_int4(bucket as i128)
+}
+
+fn width_bucket_float(x: f64, low: f64, high: f64, count: i32) -> Result<Datum> {
+    // Errors and the outer buckets depend only on the order of the three.
+    let rank = |v: f64| {
+        Numeric::from_f64(if v.is_finite() {
+            [x, low, high].iter().filter(|w| **w < v).count() as f64
+        } else {
+            v
+        })
+    };
+    match width_bucket(&rank(x), &rank(low), &rank(high), count)? {
+        Datum::Int4(n) if (1..=count).contains(&n) => {
+            as_int4((f64::from(count) * (x - low) / (high - low) + 1.0) as i128)
+        }
+        outer => Ok(outer),
+    }
+}
+
+/// How many of the sorted thresholds the value reaches.
+fn threshold_bucket(x: &Datum, thresholds: &crate::Array) -> Result<Datum> {
+    if thresholds.dimensions().len() > 1 {
+        return Err(crate::array::subscript_error("thresholds must be one-dimensional array"));
+    }
+    if thresholds.items.iter().any(Datum::is_null) {
+        return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "thresholds array must not contain NULLs"));
+    }
+    Ok(Datum::Int4(thresholds.items.partition_point(|t| t <= x) as i32))
 }
 
 fn factorial(n: i64, interrupt: &Interrupt) -> Result<Datum> {
@@ -262,6 +331,8 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("gcd", &[I8, I8], I8, |a, _| as_int8(gcd(int8(&a[0])?, int8(&a[1])?))),
     sig("lcm", &[I4, I4], I4, |a, _| as_int4(lcm(int4(&a[0])? as i64, int4(&a[1])? as i64))),
     sig("lcm", &[I8, I8], I8, |a, _| as_int8(lcm(int8(&a[0])?, int8(&a[1])?))),
+    sig("gcd", &[NUM, NUM], NUM, |a, c| gcd_numeric(a, &c.settings.interrupt, false)),
+    sig("lcm", &[NUM, NUM], NUM, |a, c| gcd_numeric(a, &c.settings.interrupt, true)),
     sig("factorial", &[I8], NUM, |a, c| factorial(int8(&a[0])?, &c.settings.interrupt)),
     sig("scale", &[NUM], I4, |a, _| {
         let n = numeric(&a[0])?;
@@ -275,6 +346,10 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("width_bucket", &[NUM, NUM, NUM, I4], I4, |a, _| {
         width_bucket(numeric(&a[0])?, numeric(&a[1])?, numeric(&a[2])?, int4(&a[3])?)
     }),
+    sig("width_bucket", &[F8, F8, F8, I4], I4, |a, _| {
+        width_bucket_float(float8(&a[0])?, float8(&a[1])?, float8(&a[2])?, int4(&a[3])?)
+    }),
+    sig("width_bucket", &[P::Element, P::Array], I4, |a, _| threshold_bucket(&a[0], array(&a[1])?)),
     sig("num_nulls", &[P::Any], I4, |a, _| Ok(Datum::Int4(a.iter().filter(|d| d.is_null()).count() as i32)))
         .with_nulls()
         .variadic(),
@@ -302,15 +377,14 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("atanh", &[F8], F8, float_fn!(|x| within(x, x.abs() <= 1.0)?.atanh())),
     sig("sind", &[F8], F8, float_fn!(|x| sind(x)?)),
     sig("cosd", &[F8], F8, float_fn!(|x| cosd(x)?)),
+    sig("tand", &[F8], F8, float_fn!(|x| slope(sind(x)?, cosd(x)?))),
+    sig("cotd", &[F8], F8, float_fn!(|x| slope(cosd(x)?, sind(x)?))),
+    sig("asind", &[F8], F8, float_fn!(|x| asind(x)?)),
+    sig("acosd", &[F8], F8, float_fn!(|x| acosd(x)?)),
+    sig("atand", &[F8], F8, float_fn!(|x| x.atan() / FRAC_PI_4 * 45.0)),
+    sig("atan2d", &[F8, F8], F8, |a, _| {
+        Ok(Datum::Float8(float8(&a[0])?.atan2(float8(&a[1])?) / FRAC_PI_4 * 45.0))
+    }),
     sig("random", &[], F8, |_, c| Ok(Datum::Float8(((c.random)() >> 11) as f64 / (1u64 << 53) as f64)))
         .volatile(),
-    sig("gen_random_uuid", &[], UUID, |_, c| {
-        let mut u = [0; 16];
-        u[..8].copy_from_slice(&(c.random)().to_be_bytes());
-        u[8..].copy_from_slice(&(c.random)().to_be_bytes());
-        u[6] = (u[6] & 0x0f) | 0x40;
-        u[8] = (u[8] & 0x3f) | 0x80;
-        Ok(Datum::Uuid(u))
-    })
-    .volatile(),
 ];

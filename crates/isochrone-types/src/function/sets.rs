@@ -1,7 +1,7 @@
 //! Functions that return sets: rows of one or more columns, made as they are asked for.
 //!
 //! A table of [`SetSig`] that stands in [`TABLES`] offers its functions to FROM and to select lists. Calls are resolved
-//! as those of scalar functions are. All are strict: a NULL argument gives no rows.
+//! as those of scalar functions are. A NULL argument of a strict one gives no rows.
 
 use super::args::array;
 use super::registry::{BOOL, I4, I8, INTERVAL, NUM, P, Sig, TEXT, TEXTS, TS, TZ, sig};
@@ -12,7 +12,7 @@ use crate::{Datum, Error, EvalContext, Interval, Result, SqlState, Type};
 /// is not invoked again.
 pub type SetRows = Box<dyn FnMut(&mut Vec<Datum>, &EvalContext<'_>) -> Result<bool> + Send + Sync>;
 
-/// The code of a set-returning function; it never sees a NULL.
+/// The code of a set-returning function.
 pub type SetFn = fn(&[Datum], &EvalContext<'_>) -> Result<SetRows>;
 
 /// The set-returning function that a call means.
@@ -37,6 +37,11 @@ impl SetFunction {
             self.packed = Some(columns.into_iter().map(|(name, ty)| (name.into(), ty)).collect());
         }
         self.packed.clone()
+    }
+
+    /// Does a NULL argument give no rows, without a call?
+    pub fn is_strict(&self) -> bool {
+        self.name != "string_to_table"
     }
 
     /// Begins a call.
@@ -83,6 +88,8 @@ const FUNCTIONS: &[SetSig] = &[
             }),
         ))
     }),
+    SetSig("string_to_table", &[TEXT, TEXT], &[("", TEXT)], parts),
+    SetSig("string_to_table", &[TEXT, TEXT, TEXT], &[("", TEXT)], parts),
     SetSig("regexp_matches", &[TEXT, TEXT], &[("", TEXTS)], matches),
     SetSig("regexp_matches", &[TEXT, TEXT, TEXT], &[("", TEXTS)], matches),
     SetSig("regexp_split_to_table", &[TEXT, TEXT], &[("", TEXT)], split),
@@ -155,6 +162,10 @@ fn matches(a: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {
 
 fn split(a: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {
     elements(resolve_function("regexp_split_to_array", &[Type::Text; 3][..a.len()])?.call(a, c)?)
+}
+
+fn parts(a: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {
+    elements(resolve_function("string_to_array", &[Type::Text; 3][..a.len()])?.call(a, c)?)
 }
 
 fn subscripts(a: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {

@@ -1,0 +1,117 @@
+//! Digests, and what the extensions pgcrypto and uuid-ossp make of them. An algorithm that is not here is 22023.
+
+use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
+
+use super::args::*;
+use super::registry::*;
+use crate::work::STEP_BYTES;
+use crate::{Datum, Error, EvalContext, Result};
+
+type Ctx<'a> = EvalContext<'a>;
+type Hash = fn(&[&[u8]], &Ctx<'_>) -> Result<Vec<u8>>;
+
+/// The digest of the parts in a row.
+fn hash<D: Digest>(parts: &[&[u8]], c: &Ctx<'_>) -> Result<Vec<u8>> {
+    let mut state = D::new();
+    for piece in parts.iter().flat_map(|part| part.chunks(STEP_BYTES)) {
+        c.settings.interrupt.check()?;
+        state.update(piece);
+    }
+    Ok(state.finalize().to_vec())
+}
+
+/// The bytes of a text or a `bytea`.
+fn content(d: &Datum) -> Result<&[u8]> {
+    d.as_str().map_or_else(|| bytes(d), |s| Ok(s.as_bytes()))
+}
+
+fn plain<D: Digest>(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    hash::<D>(&[content(&a[0])?], c).map(Datum::bytes)
+}
+
+fn md5_hex(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let mut out = Vec::new();
+    crate::text::write_hex(&hash::<md5::Md5>(&[content(&a[0])?], c)?, &mut out);
+    Ok(Datum::text(String::from_utf8_lossy(&out)))
+}
+
+/// The algorithm of this name, and the bytes of its block.
+fn algorithm(name: &Datum) -> Result<(Hash, usize)> {
+    Ok(match &*short_text(name)?.to_ascii_lowercase().replace("sha-", "sha") {
+        "md5" => (hash::<md5::Md5>, 64),
+        "sha1" => (hash::<sha1::Sha1>, 64),
+        "sha224" => (hash::<Sha224>, 64),
+        "sha256" => (hash::<Sha256>, 64),
+        "sha384" => (hash::<Sha384>, 128),
+        "sha512" => (hash::<Sha512>, 128),
+        other => return Err(Error::invalid_parameter(format!("no such hash algorithm: \"{other}\""))),
+    })
+}
+
+fn digest(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    algorithm(&a[1])?.0(&[content(&a[0])?], c).map(Datum::bytes)
+}
+
+/// RFC 2104.
+fn hmac(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let ((hash, block), key) = (algorithm(&a[2])?, content(&a[1])?);
+    let mut key = if key.len() > block { hash(&[key], c)? } else { key.to_vec() };
+    key.resize(block, 0);
+    let padded = |pad: u8| key.iter().map(|b| b ^ pad).collect::<Vec<_>>();
+    hash(&[&padded(0x5c), &hash(&[&padded(0x36), content(&a[0])?], c)?], c).map(Datum::bytes)
+}
+
+/// The first 16 bytes, with the version and the variant of RFC 4122.
+fn uuid(bytes: &[u8], version: u8) -> Datum {
+    let mut u: [u8; 16] = std::array::from_fn(|i| bytes[i]);
+    (u[6], u[8]) = (u[6] & 0x0f | version << 4, u[8] & 0x3f | 0x80);
+    Datum::Uuid(u)
+}
+
+fn random_uuid(_: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    Ok(uuid([(c.random)(), (c.random)()].map(u64::to_be_bytes).as_flattened(), 4))
+}
+
+/// The node is a random multicast address.
+fn time_uuid(_: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    /// Ticks of 100 ns from 1582-10-15 to 2000-01-01.
+    const EPOCH_TICKS: i64 = 131_659_776_000_000_000;
+    let t = (c.clock)().wrapping_mul(10).wrapping_add(EPOCH_TICKS).to_be_bytes();
+    Ok(uuid(&[&t[4..], &t[2..4], &t[..2], &((c.random)() | 3 << 40).to_be_bytes()].concat(), 1))
+}
+
+fn name_uuid<D: Digest, const VERSION: u8>(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let Datum::Uuid(namespace) = &a[0] else { return Err(Error::internal("a uuid was expected")) };
+    Ok(uuid(&hash::<D>(&[namespace, content(&a[1])?], c)?, VERSION))
+}
+
+fn namespace<const N: u128>(_: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
+    Ok(Datum::Uuid((0x6ba7_b810_9dad_11d1_80b4_00c0_4fd4_30c8 + (N << 96)).to_be_bytes()))
+}
+
+pub(super) const FUNCTIONS: &[Sig] = &[
+    sig("md5", &[TEXT], TEXT, md5_hex),
+    sig("md5", &[BYTEA], TEXT, md5_hex),
+    sig("sha224", &[BYTEA], BYTEA, plain::<Sha224>),
+    sig("sha256", &[BYTEA], BYTEA, plain::<Sha256>),
+    sig("sha384", &[BYTEA], BYTEA, plain::<Sha384>),
+    sig("sha512", &[BYTEA], BYTEA, plain::<Sha512>),
+];
+
+pub(super) const OF_EXTENSIONS: &[Sig] = &[
+    sig("digest", &[TEXT, TEXT], BYTEA, digest),
+    sig("digest", &[BYTEA, TEXT], BYTEA, digest),
+    sig("hmac", &[TEXT, TEXT, TEXT], BYTEA, hmac),
+    sig("hmac", &[BYTEA, BYTEA, TEXT], BYTEA, hmac),
+    sig("gen_random_uuid", &[], UUID, random_uuid).volatile(),
+    sig("uuid_generate_v1", &[], UUID, time_uuid).volatile(),
+    sig("uuid_generate_v1mc", &[], UUID, time_uuid).volatile(),
+    sig("uuid_generate_v3", &[UUID, TEXT], UUID, name_uuid::<md5::Md5, 3>),
+    sig("uuid_generate_v4", &[], UUID, random_uuid).volatile(),
+    sig("uuid_generate_v5", &[UUID, TEXT], UUID, name_uuid::<sha1::Sha1, 5>),
+    sig("uuid_nil", &[], UUID, |_, _| Ok(Datum::Uuid([0; 16]))),
+    sig("uuid_ns_dns", &[], UUID, namespace::<0>),
+    sig("uuid_ns_url", &[], UUID, namespace::<1>),
+    sig("uuid_ns_oid", &[], UUID, namespace::<2>),
+    sig("uuid_ns_x500", &[], UUID, namespace::<4>),
+];
