@@ -13,9 +13,13 @@
 
 pub(crate) mod clauses;
 mod depth;
+pub(crate) mod forms;
+mod lexer;
 mod literals;
 pub(crate) mod marks;
+mod missing;
 mod operators;
+pub(crate) mod tables;
 
 use std::ops::Range;
 
@@ -23,8 +27,9 @@ use isochrone_base::limits::STATEMENT_BYTES_MAX;
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast::{Expr, Statement};
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer, TokenizerError};
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 
+pub(crate) use lexer::tokenize;
 use operators::Grammar;
 
 use crate::stack::{Depth, SHALLOW_BYTES, TEXT_BYTES_MAX, Tree};
@@ -100,20 +105,9 @@ pub fn parse_expression(text: &str) -> Result<Tree<Expr>, Error> {
     })
 }
 
-/// The tokens of a text; of a run of blanks and comments only the first.
-pub(crate) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, TokenizerError> {
-    let mut tokens = Vec::new();
-    Tokenizer::new(&Grammar, text).tokenize_with_location_into_buf_with_mapper(&mut tokens, |token| {
-        crate::compile::step();
-        token
-    })?;
-    tokens.dedup_by(|a, b| matches!((&a.token, &b.token), (Token::Whitespace(_), Token::Whitespace(_))));
-    Ok(tokens)
-}
-
 /// Bytes of stack that the trees of a text need where it stands as a subquery.
 pub(crate) fn stack_bytes(text: &str) -> usize {
-    let tokens = Tokenizer::new(&Grammar, text).tokenize_with_location().unwrap_or_default();
+    let tokens = tokenize(text).unwrap_or_default();
     depth::bytes(&operators::rewrite(tokens)).unwrap_or(TEXT_BYTES_MAX) + depth::LEVEL_BYTES
 }
 
@@ -123,13 +117,7 @@ fn on_its_stack<R>(
     parse: impl Fn(Vec<TokenWithSpan>, Depth) -> Result<R, Error>,
 ) -> Result<R, Error> {
     let tokens = || {
-        let tokens = tokenize(places.text).map_err(|e| {
-            let error = Error::syntax(lower_first(&e.message));
-            match places.position(e.location) {
-                Some(p) => error.with_position(p),
-                None => error,
-            }
-        })?;
+        let tokens = tokenize(places.text)?;
         Ok::<_, Error>(operators::rewrite(tokens))
     };
     let first = tokens()?;
@@ -151,7 +139,7 @@ fn on_its_stack<R>(
 }
 
 fn statements(tokens: Vec<TokenWithSpan>, depth: Depth, places: &Places) -> Result<Vec<Parsed>, Error> {
-    let tokens = clauses::rewrite(crate::parse_locks::rewrite(tokens))?;
+    let tokens = tables::rewrite(clauses::rewrite(crate::parse_locks::rewrite(tokens)));
     let tokens = marks::rewrite(tokens, places.text);
 
     // One forward pass turns token locations into bytes, so that long scripts cost linear time.
@@ -203,16 +191,19 @@ fn parse_one(
 ) -> Result<Parsed, Error> {
     let last = tokens.iter().rev().find(|t| !matches!(t.token, Token::Whitespace(_))).cloned();
     let mut parser = parser(depth).with_tokens_with_locations(tokens);
-    let statement = parser.parse_statement().map_err(|e| syntax_error(e, places, last.as_ref()))?;
-    let next = parser.peek_token();
-    if next.token != Token::EOF {
-        let error = Error::syntax(format!("syntax error at or near \"{}\"", next.token));
-        return Err(match places.position(next.span.start) {
-            Some(p) => error.with_position(p),
-            None => error,
-        });
-    }
-    Ok(Parsed { statement: Tree::new(depth, || statement), range })
+    let error = match (parser.parse_statement(), parser.peek_token()) {
+        (Ok(statement), next) if next.token == Token::EOF => {
+            return Ok(Parsed { statement: Tree::new(depth, || statement), range });
+        }
+        (Ok(_), next) => {
+            let error = Error::syntax(format!("syntax error at or near \"{}\"", next.token));
+            places.position(next.span.start).into_iter().fold(error, Error::with_position)
+        }
+        (Err(e), _) => syntax_error(e, places, last.as_ref()),
+    };
+    Err(missing::feature(&parser.into_tokens())
+        .filter(|_| error.sqlstate == SqlState::SYNTAX_ERROR)
+        .unwrap_or(error))
 }
 
 fn lower_first(s: &str) -> String {

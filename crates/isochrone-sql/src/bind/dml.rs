@@ -277,14 +277,26 @@ impl Binder<'_> {
                 return Err(too_many(width, targets.len()));
             }
             targets.truncate(width);
-            self.scopes.push(Scope { no_aggregates: Some("VALUES"), ..Scope::default() });
+            self.scopes.push(Scope {
+                no_aggregates: Some("VALUES"),
+                set_functions_allowed: v.rows.len() == 1 && self.scopes.is_empty(),
+                ..Scope::default()
+            });
             let rows = self.insert_rows(v, table, targets);
-            self.scopes.pop();
+            let sets = self.scopes.pop().unwrap_or_default().set_functions;
             let rows = rows?;
             let cols = targets
                 .iter()
                 .map(|&p| self.new_col(&table.columns[p].name, table.columns[p].ty))
                 .collect::<Vec<_>>();
+            if !sets.is_empty() {
+                super::sets::refuse_conditional(&sets, &rows[0])?;
+                let exprs = cols.iter().copied().zip(rows.into_iter().flatten()).collect();
+                return Ok((
+                    Rel::Project { input: Box::new(self.expand_sets(Rel::One, sets)?), exprs },
+                    cols,
+                ));
+            }
             return Ok((Rel::Values { cols: cols.clone(), rows }, cols));
         }
         let mut query = self.query(q, true)?;
@@ -409,6 +421,7 @@ impl Binder<'_> {
             }
         };
         for a in list {
+            let mut selected = Vec::new().into_iter();
             let pairs: Vec<(ast::Ident, &ast::Expr)> = match &a.target {
                 AssignmentTarget::ColumnName(name) => vec![(column(name)?, &a.value)],
                 AssignmentTarget::Tuple(names) => {
@@ -423,7 +436,11 @@ impl Binder<'_> {
                                 _ => Vec::new(),
                             }
                         }
-                        _ => return Err(Error::unsupported("a subquery as the source of several columns")),
+                        ast::Expr::Subquery(query) => {
+                            selected = self.subquery_values(query)?.into_iter();
+                            vec![&a.value; selected.len()]
+                        }
+                        _ => return Err(Error::unsupported("this source of several columns")),
                     };
                     if values.len() != names.len() {
                         return Err(Error::syntax("number of columns does not match number of values"));
@@ -452,7 +469,10 @@ impl Binder<'_> {
                         column,
                     ));
                 }
-                let e = self.value_or_default(value, table, p)?;
+                let e = match selected.next() {
+                    Some(e) => self.assign(e, column.ty, &column.name)?,
+                    None => self.value_or_default(value, table, p)?,
+                };
                 set.push((p, e));
             }
         }

@@ -62,7 +62,7 @@ impl Binder<'_> {
             ast::Expr::InSubquery { expr, subquery, negated } => {
                 let left = self.expr(expr)?;
                 let left = super::rows::constructed(&left).map(<[_]>::to_vec).unwrap_or_else(|| vec![left]);
-                let query = self.query(subquery, true)?;
+                let query = self.query(subquery, false)?;
                 if query.out.len() != left.len() {
                     return Err(Error::syntax(if query.out.len() > left.len() {
                         "subquery has too many columns"
@@ -87,18 +87,13 @@ impl Binder<'_> {
                 Ok(Expr::new(Kind::Sub(Box::new(sub)), Type::Bool).negated(*negated))
             }
             ast::Expr::Between { expr, negated, low, high } => {
-                let x = self.expr(expr)?;
-                let low = self.expr(low)?;
-                let high = self.expr(high)?;
-                let a = self.operator(">=", x.clone(), low, None)?;
-                let b = self.operator("<=", x, high, None)?;
-                Ok(Expr::and(vec![a, b]).negated(*negated))
+                Ok(self.between(expr, low, high)?.negated(*negated))
             }
-            ast::Expr::Like { negated, any, expr, pattern, escape_char } => {
-                self.like(if *negated { "!~~" } else { "~~" }, *any, expr, pattern, escape_char.as_deref())
+            ast::Expr::Like { negated, expr, pattern, escape_char, .. } => {
+                self.like(if *negated { "!~~" } else { "~~" }, expr, pattern, escape_char.as_deref())
             }
-            ast::Expr::ILike { negated, any, expr, pattern, escape_char } => {
-                self.like(if *negated { "!~~*" } else { "~~*" }, *any, expr, pattern, escape_char.as_deref())
+            ast::Expr::ILike { negated, expr, pattern, escape_char, .. } => {
+                self.like(if *negated { "!~~*" } else { "~~*" }, expr, pattern, escape_char.as_deref())
             }
             ast::Expr::SimilarTo { negated, expr, pattern, escape_char } => {
                 let x = self.expr(expr)?;
@@ -135,7 +130,13 @@ impl Binder<'_> {
                     .clone()
                     .into_string()
                     .ok_or_else(|| Error::syntax("a string was expected"))?;
-                self.cast_to(Expr::constant(Datum::text(s), Type::Unknown), ty, CastContext::Explicit)
+                let literal = self.string_literal(s, t.value.span);
+                self.cast_to(literal, ty, CastContext::Explicit)
+            }
+            ast::Expr::IsNormalized { expr, form, negated } => {
+                let form = form.iter().map(|f| Expr::constant(f.to_string().into(), Type::Text));
+                let args = [self.expr(expr)?].into_iter().chain(form).collect();
+                Ok(self.call("is_normalized", args, Span::empty())?.negated(*negated))
             }
             ast::Expr::Interval(i) => self.interval(i),
             ast::Expr::AtTimeZone { timestamp, time_zone } => {
@@ -156,7 +157,7 @@ impl Binder<'_> {
             ast::Expr::Position { expr, r#in } => {
                 let needle = self.expr(expr)?;
                 let hay = self.expr(r#in)?;
-                self.call("strpos", vec![hay, needle], Span::empty())
+                self.call("position", vec![hay, needle], Span::empty())
             }
             ast::Expr::Substring { expr, substring_from, substring_for, .. } => {
                 let mut args = vec![self.expr(expr)?];
@@ -320,7 +321,7 @@ impl Binder<'_> {
                 return Err(Error::unsupported("a bit string literal"));
             }
             other => match other.clone().into_string() {
-                Some(s) => Expr::constant(Datum::text(s), Type::Unknown),
+                Some(s) => self.string_literal(s, span),
                 None => return Err(Error::unsupported("this literal")),
             },
         })
@@ -403,6 +404,9 @@ impl Binder<'_> {
                     }
                     acc = Expr::new(if is_and { Kind::And(items) } else { Kind::Or(items) }, Type::Bool);
                 }
+                _ if Self::is_row_operation(&acc, op, right) => {
+                    acc = self.row_operation(acc, op, right, None)?
+                }
                 _ => {
                     let symbol = operator_symbol(op)?;
                     let span = sqlparser::ast::Spanned::span(right);
@@ -483,6 +487,9 @@ impl Binder<'_> {
                 "cannot compare rows with dissimilar columns",
             ));
         }
+        if Self::is_trigram_operation(op, [l.ty, r.ty]) {
+            return self.trigram_operation(op, vec![l, r]);
+        }
         let f = resolve_operator(op, Some(&l.ty), &r.ty).map_err(|e| match span {
             Some(s) => self.at(e, s),
             None => e,
@@ -545,23 +552,11 @@ impl Binder<'_> {
     fn like(
         &mut self,
         op: &str,
-        any: bool,
+
         expr: &ast::Expr,
         pattern: &ast::Expr,
         escape: Option<&ast::Expr>,
     ) -> Result<Expr, Error> {
-        // The parser takes `ALL (..)` for a call.
-        let quantified = match pattern {
-            ast::Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(l), .. })
-                if l.args.len() == 1 && name_parts(name)? == ["all"] =>
-            {
-                Some(super::function::argument(&l.args[0])?)
-            }
-            _ => any.then_some(pattern),
-        };
-        if let (Some(patterns), None) = (quantified, escape) {
-            return self.quantified(expr, &BinaryOperator::Custom(op.to_owned()), patterns, !any);
-        }
         let x = self.expr(expr)?;
         let mut p = self.expr(pattern)?;
         if let Some(escape) = escape {
@@ -604,7 +599,9 @@ impl Binder<'_> {
     fn in_list(&mut self, expr: &ast::Expr, list: &[ast::Expr], negated: bool) -> Result<Expr, Error> {
         let x = self.expr(expr)?;
         let items = list.iter().map(|e| self.expr(e)).collect::<Result<Vec<_>, _>>()?;
-        if x.ty == Type::Record {
+        if x.ty == Type::Record
+            || items.iter().any(|i| i.ty != x.ty && common_type(&[x.ty, i.ty], "IN").is_err())
+        {
             let each = items.into_iter().map(|item| self.operator("=", x.clone(), item, None));
             return Ok(Expr::new(Kind::Or(each.collect::<Result<_, _>>()?), Type::Bool).negated(negated));
         }
@@ -667,8 +664,11 @@ impl Binder<'_> {
     ) -> Result<Expr, Error> {
         let symbol = operator_symbol(op)?;
         let l = self.expr(left)?;
+        if Self::is_row_operation(&l, op, right) {
+            return self.row_operation(l, op, right, Some(all));
+        }
         if let ast::Expr::Subquery(q) = strip(right) {
-            let query = self.query(q, true)?;
+            let query = self.query(q, false)?;
             let [out] = query.out.as_slice() else {
                 return Err(Error::syntax("subquery has too many columns"));
             };
@@ -740,9 +740,7 @@ impl Binder<'_> {
         other: Option<&ast::Expr>,
     ) -> Result<Expr, Error> {
         let operand = operand.map(|o| self.expr(o)).transpose()?;
-        if operand.as_ref().is_some_and(Expr::is_volatile) {
-            return Err(Error::unsupported("CASE of a volatile expression"));
-        }
+
         let mut conditions = Vec::new();
         let mut results = Vec::new();
         for w in whens {
@@ -769,6 +767,9 @@ impl Binder<'_> {
             Some(o) => Some(Box::new(self.coerce(o, ty)?)),
             None => None,
         };
+        if branches.len() > 1 && operand.as_ref().is_some_and(Expr::is_volatile) {
+            return super::predicates::volatile_case(branches, other.map(|e| *e), ty);
+        }
         Ok(Expr::new(Kind::Case(branches, other), ty))
     }
 
@@ -826,6 +827,7 @@ impl Binder<'_> {
                         }
                         _ => text::parse_text(&ty, s, self.settings)?,
                     };
+                    self.note_literal(s, &value, ty);
                     return Ok(Expr::constant(value, ty));
                 }
                 Kind::Param(n) => {
@@ -853,8 +855,8 @@ impl Binder<'_> {
                 format!("cannot cast type {} to {}", e.ty.base_sql_name(), ty.base_sql_name()),
             ));
         }
-        // Only a modifier is dropped: the value stays.
-        if e.ty.same_base(ty) && ty == ty.base() {
+        // Only a modifier is dropped: the value stays. A cast needs its own type to round or cut.
+        if e.ty.same_base(ty) && ty == ty.base() && !matches!(e.kind, Kind::Cast(..)) {
             e.ty = ty;
             return Ok(e);
         }
@@ -879,7 +881,7 @@ pub(crate) fn strip(mut e: &ast::Expr) -> &ast::Expr {
     e
 }
 
-fn operator_symbol(op: &BinaryOperator) -> Result<String, Error> {
+pub(super) fn operator_symbol(op: &BinaryOperator) -> Result<String, Error> {
     Ok(match op {
         BinaryOperator::Custom(s) => s.clone(),
         BinaryOperator::PGCustomBinaryOperator(parts) => parts.last().cloned().unwrap_or_default(),

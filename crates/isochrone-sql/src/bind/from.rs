@@ -9,6 +9,7 @@ use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
 use super::function::argument;
 use super::{Binder, Entry, ident, qualified_name, too_many};
 use crate::catalog::Name;
+use crate::parse::tables::JOIN_ALIAS;
 use crate::plan::expr::{Expr, Kind};
 use crate::plan::rel::{JoinKind, Rel};
 use crate::relation::Relation;
@@ -104,7 +105,8 @@ impl Binder<'_> {
         let mut projected = Vec::new();
         let mut hidden: BTreeSet<Arc<str>> = BTreeSet::new();
         match constraint {
-            JoinConstraint::None => {}
+            JoinConstraint::None if matches!(op, JoinOperator::CrossJoin(_)) => {}
+            JoinConstraint::None => return Err(Error::syntax("a JOIN needs ON or USING")),
             JoinConstraint::On(e) => {
                 let mut entries = left_entries.clone();
                 entries.extend(right_entries.iter().cloned());
@@ -112,9 +114,14 @@ impl Binder<'_> {
                 pred.into_conjuncts(&mut on);
             }
             JoinConstraint::Using(_) | JoinConstraint::Natural => {
+                let mut alias = None;
                 let names: Vec<String> = match constraint {
                     JoinConstraint::Using(names) => {
-                        names.iter().map(|n| qualified_name(n).map(|(_, n)| n)).collect::<Result<_, _>>()?
+                        let mut names = names.iter().map(qualified_name).collect::<Result<Vec<_>, _>>()?;
+                        alias = names
+                            .pop_if(|(mark, _)| mark.as_deref() == Some(JOIN_ALIAS))
+                            .map(|(_, name)| Arc::from(name));
+                        names.into_iter().map(|(_, name)| name).collect()
                     }
                     _ => left_entries
                         .iter()
@@ -160,17 +167,15 @@ impl Binder<'_> {
                         projected.push((col, value));
                         col
                     };
-                    let name: Arc<str> = name.into();
-                    hidden.insert(name.clone());
-                    merged.push(Entry {
-                        schema: None,
-                        qualifier: None,
-                        name,
-                        col,
-                        bare: true,
-                        visible: true,
-                    });
+                    if !hidden.insert(name.as_str().into()) {
+                        return Err(Error::new(
+                            SqlState::DUPLICATE_COLUMN,
+                            format!("column name \"{name}\" appears more than once in USING clause"),
+                        ));
+                    }
+                    merged.push(Entry::derived(alias.as_ref(), &name, col));
                 }
+                check_aliases(&merged, &left_entries).and(check_aliases(&merged, &right_entries))?;
             }
         }
         let outputs: Vec<_> = left_entries.iter().chain(&right_entries).map(|e| e.col).collect();
@@ -216,20 +221,18 @@ impl Binder<'_> {
     fn table_factor(&mut self, t: &TableFactor) -> Result<Item, Error> {
         match t {
             TableFactor::Table { name, alias, args, with_ordinality, sample, version, .. } => {
-                if sample.is_some() {
-                    return Err(Error::unsupported("TABLESAMPLE"));
-                }
                 if version.is_some() {
                     return Err(Error::unsupported("a table version"));
                 }
-                match args {
+                let (rel, entries) = match args {
                     Some(args) => {
                         let name = self.function_name(name)?;
                         let args = args.args.iter().map(argument).collect::<Result<Vec<_>, _>>()?;
                         self.function_item(&name, &args, *with_ordinality, alias.as_ref())
                     }
                     None => self.named_table(name, alias.as_ref()),
-                }
+                }?;
+                Ok((if let Some(sample) = sample { self.sampled(rel, sample)? } else { rel }, entries))
             }
             TableFactor::Function { lateral: _, name, args, with_ordinality, alias } => {
                 let name = self.function_name(name)?;
@@ -240,7 +243,7 @@ impl Binder<'_> {
                 let args: Vec<&ast::Expr> = array_exprs.iter().collect();
                 self.function_item("unnest", &args, *with_ordinality, alias.as_ref())
             }
-            TableFactor::Derived { lateral, subquery, alias, .. } => {
+            TableFactor::Derived { lateral, subquery, alias, sample: None } => {
                 let query = match lateral {
                     true => self.laterally(|b| b.query(subquery, false))?,
                     false => self.query(subquery, false)?,
@@ -277,6 +280,7 @@ impl Binder<'_> {
         {
             let mut entries: Vec<Entry> =
                 query.out.iter().map(|o| Entry::derived(Some(&shown), &o.name, o.col)).collect();
+            super::search::hide(&mut entries);
             rename(&mut entries, alias)?;
             return Ok((query.rel, entries));
         }

@@ -100,9 +100,19 @@ impl Binder<'_> {
             ("nullif", [a, b]) => {
                 let (a, b) = (self.expr(a)?, self.expr(b)?);
                 if a.is_volatile() {
-                    return Err(Error::unsupported("NULLIF of a volatile expression"));
+                    let (a, b) = self.equal_operands(a, b)?;
+                    let ty = a.ty;
+                    return Ok(super::rows::computed("nullif", vec![a, b], ty, |v, _| {
+                        Ok(if v[0] == v[1] { Datum::Null } else { v[0].clone() })
+                    }));
                 }
-                let a = if a.ty == Type::Unknown { self.coerce(a, Type::Text)? } else { a };
+                let compared = isochrone_types::resolve_operator("=", Some(&a.ty), &b.ty)?.arg_types[0];
+                // PostgreSQL compares dates with timestamps as they are.
+                let a = if matches!(a.ty, Type::Date | Type::Timestamp(_)) {
+                    a
+                } else {
+                    self.coerce(a, compared)?
+                };
                 let equal = self.operator("=", a.clone(), b, None)?;
                 let ty = a.ty;
                 let null = Expr::constant(Datum::Null, ty);
@@ -115,6 +125,10 @@ impl Binder<'_> {
                 return Ok(Expr::new(kind, Type::Int8));
             }
             ("grouping", [_, ..]) => return self.grouping_call(&exprs),
+            ("normalize", [text, ast::Expr::Identifier(form)]) => {
+                let args = vec![self.expr(text)?, Expr::constant(Datum::text(&form.value), Type::Text)];
+                return self.call(&name, args, span);
+            }
             ("lastval", []) => return Ok(Expr::new(Kind::LastVal, Type::Int8)),
             ("setval", [a, v] | [a, v, _]) => {
                 let oid = self.sequence_argument(a)?;
@@ -195,7 +209,7 @@ impl Binder<'_> {
             let arg = args.into_iter().next().expect("there is one");
             return self.cast_to(arg, ty, CastContext::Explicit);
         }
-        Err(self.at(no_function(name, &args), span))
+        self.support_call(name, &args)?.ok_or_else(|| self.at(no_function(name, &args), span))
     }
 
     fn same_type(&mut self, args: &[&ast::Expr], what: &str) -> Result<Vec<Expr>, Error> {
@@ -303,6 +317,7 @@ impl Binder<'_> {
         for o in order {
             let e = self.expr(&o.expr)?;
             let e = self.known(e)?;
+            super::query::check_comparable(e.ty)?;
             let (desc, nulls_first) = super::query::direction(&o.options)?;
             keys.push(SortKey { expr: e, desc, nulls_first });
         }
@@ -340,7 +355,10 @@ impl Binder<'_> {
         }
         let filter = filter.map(|f| self.condition(f, "FILTER")).transpose()?;
         let keys = self.sort_keys(order)?;
-        if distinct && !keys.is_empty() && !keys.iter().all(|k| coerced.contains(&k.expr)) {
+        let is_argument = |k: &SortKey| {
+            coerced.iter().any(|a| *a == k.expr || matches!(&a.kind, Kind::Cast(a, _) if **a == k.expr))
+        };
+        if distinct && !keys.iter().all(is_argument) {
             return Err(Error::new(
                 SqlState::INVALID_COLUMN_REFERENCE,
                 "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list",

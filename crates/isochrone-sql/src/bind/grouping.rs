@@ -227,26 +227,15 @@ impl Binder<'_> {
 
     /// GROUP BY: a number, a column of FROM, a name of the select list, an expression; in this order.
     fn group_key(&mut self, e: &ast::Expr, items: &[(String, Expr)]) -> Result<Expr, Error> {
-        match strip(e) {
-            ast::Expr::Value(v) => {
-                if let ast::Value::Number(n, _) = &v.value {
-                    return match n.parse::<usize>() {
-                        Ok(i) if i >= 1 && i <= items.len() => Ok(items[i - 1].1.clone()),
-                        _ => Err(Error::new(
-                            SqlState::INVALID_COLUMN_REFERENCE,
-                            format!("GROUP BY position {n} is not in select list"),
-                        )),
-                    };
-                }
+        if let Some(at) = super::query::position(e, items.len(), "GROUP BY")? {
+            return Ok(items[at].1.clone());
+        }
+        if let ast::Expr::Identifier(i) = strip(e) {
+            let name = ident(i);
+            let local = self.scope().entries.iter().any(|e| e.bare && *e.name == *name);
+            if !local && let Some((_, e)) = items.iter().find(|(n, _)| *n == name) {
+                return Ok(e.clone());
             }
-            ast::Expr::Identifier(i) => {
-                let name = ident(i);
-                let local = self.scope().entries.iter().any(|e| e.bare && *e.name == *name);
-                if !local && let Some((_, e)) = items.iter().find(|(n, _)| *n == name) {
-                    return Ok(e.clone());
-                }
-            }
-            _ => {}
         }
         self.scope().no_aggregates = Some("GROUP BY");
         let bound = self.expr(e).and_then(|e| self.known(e));

@@ -25,12 +25,17 @@ mod function;
 mod grouping;
 mod json;
 mod locking;
+mod moments;
 mod ordered_set;
+mod predicates;
 mod query;
 mod rows;
+mod sample;
+mod search;
 mod select_list;
 mod set_operations;
 mod sets;
+mod support;
 mod system;
 pub mod types;
 pub mod view;
@@ -148,6 +153,8 @@ pub(crate) struct Scope {
     /// Why aggregates are not allowed here.
     pub no_aggregates: Option<&'static str>,
     pub in_aggregate: bool,
+    /// It has a FROM clause, if only of tables without columns.
+    pub has_from: bool,
     /// Names of the FROM items to the left of the one that is being bound.
     pub lateral: Vec<Vec<Entry>>,
     /// Calls of GROUPING, and their arguments.
@@ -183,6 +190,8 @@ pub struct Binder<'a> {
     cte_scope: Vec<(String, with::Source)>,
     /// WITH queries so far, shared or not.
     cte_count: usize,
+    /// While a new definition is bound.
+    moments: Option<moments::Moments>,
     views: view::Views,
     /// Constants are computed; not so for an expression that is only printed.
     folds: bool,
@@ -261,6 +270,7 @@ impl<'a> Binder<'a> {
             at_top: false,
             cte_scope: Vec::new(),
             cte_count: 0,
+            moments: None,
             views: view::Views::default(),
             folds: true,
             optional: Default::default(),
@@ -457,13 +467,13 @@ impl<'a> Binder<'a> {
         let mut parts = name_parts(name)?;
         let function = parts.pop().unwrap_or_default();
         let error = match parts.last() {
-            // What uuid-ossp calls so.
-            _ if function == "uuid_generate_v4" => return Ok("gen_random_uuid".to_string()),
             None => return Ok(function),
             Some(schema) if schema == "information_schema" && function.starts_with("_pg_") => {
                 return Ok(function);
             }
-            Some(schema) if schema == SYSTEM || function == "gen_random_uuid" => return Ok(function),
+            Some(schema) if schema == SYSTEM || isochrone_types::function::is_of_extension(&function) => {
+                return Ok(function);
+            }
             Some(schema) if !self.catalog.has_schema(schema) => no_schema(schema),
             Some(schema) => {
                 let message = format!("function {schema}.{function} does not exist");

@@ -7,12 +7,13 @@ use sqlparser::ast::{self, Distinct, LimitClause, OrderByKind, SetExpr};
 
 use super::expr::strip;
 use super::locking::{lock_rows, not_lockable};
-use super::{Binder, BoundQuery, Scope, check_list, ident};
+use super::{Binder, BoundQuery, Entry, Scope, check_list, ident};
 use crate::parse_locks::wish;
 use crate::plan::expr::{ColId, Expr, Kind};
 use crate::plan::rel::{OutCol, Rel, SortKey};
 
 /// The parts of a query around its body.
+#[derive(Default)]
 pub(super) struct Around<'q> {
     order: Vec<&'q ast::OrderByExpr>,
     limit: Option<&'q ast::Expr>,
@@ -21,32 +22,80 @@ pub(super) struct Around<'q> {
     ties: bool,
 }
 
+impl Around<'_> {
+    /// Has the query in brackets one of these clauses too?
+    fn repeats(&self, q: &ast::Query) -> bool {
+        !self.order.is_empty() && q.order_by.is_some()
+            || !self.locks.is_empty() && !q.locks.is_empty()
+            || self.limit.or(self.offset).is_some() && (q.limit_clause.is_some() || q.fetch.is_some())
+    }
+}
+
 /// Descending? NULLs first?
 pub(crate) fn direction(o: &ast::OrderByOptions) -> Result<(bool, bool), Error> {
     let desc = match &o.sort {
         None | Some(ast::OrderBySort::Asc) => false,
         Some(ast::OrderBySort::Desc) => true,
-        Some(ast::OrderBySort::Using(op)) => match op.to_string().as_str() {
-            "<" => false,
-            ">" => true,
+        Some(ast::OrderBySort::Using(op)) => match op.to_string().trim_start_matches("pg_catalog.") {
+            "<" | "~<~" => false,
+            ">" | "~>~" => true,
             other => return Err(Error::unsupported(format!("ORDER BY USING {other}"))),
         },
     };
     Ok((desc, o.nulls_first.unwrap_or(desc)))
 }
 
+/// 42883 for a type whose values cannot be sorted or told apart.
+pub(super) fn check_comparable(ty: Type) -> Result<(), Error> {
+    let element = ty.element().unwrap_or(ty);
+    if element.is_integer()
+        || element == Type::Text
+        || isochrone_types::resolve_operator("=", Some(&element), &element).is_ok()
+    {
+        return Ok(());
+    }
+    Err(Error::new(
+        SqlState::UNDEFINED_FUNCTION,
+        format!("could not identify an equality operator for type {}", ty.base_sql_name()),
+    ))
+}
+
+/// The place among so many output columns that a constant in ORDER BY or GROUP BY stands for.
+pub(super) fn position(e: &ast::Expr, columns: usize, clause: &str) -> Result<Option<usize>, Error> {
+    let number = match strip(e) {
+        ast::Expr::Value(v) if !matches!(v.value, ast::Value::Placeholder(_)) => v.to_string(),
+        ast::Expr::UnaryOp { op: ast::UnaryOperator::Minus, expr }
+            if let ast::Expr::Value(v) = &**expr
+                && let ast::Value::Number(n, _) = &v.value =>
+        {
+            format!("-{n}")
+        }
+        _ => return Ok(None),
+    };
+    match number.parse::<i32>() {
+        Ok(n @ 1..) if n as usize <= columns => Ok(Some(n as usize - 1)),
+        Ok(n) => Err(Error::new(
+            SqlState::INVALID_COLUMN_REFERENCE,
+            format!("{clause} position {n} is not in select list"),
+        )),
+        Err(_) => Err(Error::syntax(format!("non-integer constant in {clause}"))),
+    }
+}
+
 impl Binder<'_> {
     /// Binds a query. With `keep_unknown`, columns of untyped literals stay `unknown`: the caller gives them a type.
     pub fn query(&mut self, q: &ast::Query, keep_unknown: bool) -> Result<BoundQuery, Error> {
-        self.query_of(q, keep_unknown, None)
+        self.query_of(q, keep_unknown, None, None)
     }
 
     /// As [`Binder::query`]; `recursive` is its own place among the WITH queries in sight, if it is a UNION that may read itself.
+    /// `outer`: the clauses behind its brackets, which count as its own.
     pub(super) fn query_of(
         &mut self,
         q: &ast::Query,
         keep_unknown: bool,
-        recursive: Option<(usize, &ast::TableAlias)>,
+        recursive: Option<(usize, &[ast::Cte])>,
+        outer: Option<&Around>,
     ) -> Result<BoundQuery, Error> {
         if let Some(stored) = &self.stored {
             let message = format!("cannot use subquery in {}", stored.singular());
@@ -61,8 +110,7 @@ impl Binder<'_> {
         }
         let visible = self.cte_scope.len();
         self.with_clause(q.with.as_ref())?;
-        let mut around =
-            Around { order: Vec::new(), limit: None, offset: None, locks: &q.locks, ties: false };
+        let mut around = Around { locks: &q.locks, ..Around::default() };
         if let Some(o) = &q.order_by {
             match &o.kind {
                 OrderByKind::Expressions(keys) => around.order.extend(keys),
@@ -94,12 +142,28 @@ impl Binder<'_> {
             if f.with_ties && q.locks.iter().any(|l| l.nonblock == Some(ast::NonBlock::SkipLocked)) {
                 return Err(Error::syntax("SKIP LOCKED and WITH TIES options cannot be used together"));
             }
+            if f.with_ties && matches!(&f.quantity, Some(ast::Expr::Value(v)) if v.value == ast::Value::Null)
+            {
+                return Err(Error::new(
+                    SqlState::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE,
+                    "row count cannot be null in FETCH FIRST ... WITH TIES clause",
+                ));
+            }
             around.ties = f.with_ties;
             around.limit = Some(f.quantity.as_ref().or(around.limit).unwrap_or(&one));
         }
+        if let Some(outer) = outer {
+            around.order.extend(&outer.order);
+            around.limit = around.limit.or(outer.limit);
+            around.offset = around.offset.or(outer.offset);
+            around.ties |= outer.ties;
+            if around.locks.is_empty() {
+                around.locks = outer.locks;
+            }
+        }
         let result = match recursive {
-            Some((place, alias)) => {
-                self.recursive_union(q, place, alias).and_then(|union| self.ordered(union, &q.body, &around))
+            Some((place, cte)) => {
+                self.recursive_union(q, place, cte).and_then(|union| self.ordered(union, &q.body, &around))
             }
             None => self.body(&q.body, Some(&around), keep_unknown),
         };
@@ -115,20 +179,8 @@ impl Binder<'_> {
     ) -> Result<BoundQuery, Error> {
         let query = match body {
             SetExpr::Select(s) => return self.select(s, around, keep_unknown),
-            SetExpr::Query(q) => {
-                let q = self.query(q, keep_unknown)?;
-                match around {
-                    Some(a)
-                        if !a.order.is_empty()
-                            || a.limit.is_some()
-                            || a.offset.is_some()
-                            || !a.locks.is_empty() =>
-                    {
-                        q
-                    }
-                    _ => return Ok(q),
-                }
-            }
+            SetExpr::Query(q) if around.is_some_and(|a| a.repeats(q)) => self.query(q, keep_unknown)?,
+            SetExpr::Query(q) => return self.query_of(q, keep_unknown, None, around),
             SetExpr::Values(v) => self.values(v, keep_unknown)?,
             SetExpr::SetOperation { .. } => self.set_operations(body)?,
             SetExpr::Table(_) => return Err(Error::unsupported("TABLE in this place")),
@@ -159,13 +211,21 @@ impl Binder<'_> {
             let expr = match self.order_target(&o.expr, &out)? {
                 Some(i) => Expr::col(out[i].col, out[i].ty),
                 None => {
-                    return Err(Error::new(
-                        SqlState::FEATURE_NOT_SUPPORTED,
-                        "invalid UNION/INTERSECT/EXCEPT ORDER BY clause",
-                    )
-                    .with_detail("Only result column names can be used, not expressions or functions."));
+                    let entries = out.iter().map(|o| Entry::derived(None, &o.name, o.col)).collect();
+                    self.scopes.push(Scope { entries, no_aggregates: Some("ORDER BY"), ..Scope::default() });
+                    let key = self.expr(&o.expr).and_then(|e| self.known(e));
+                    self.scopes.pop();
+                    if key.is_ok() && !matches!(body, SetExpr::Values(_)) {
+                        return Err(Error::new(
+                            SqlState::FEATURE_NOT_SUPPORTED,
+                            "invalid UNION/INTERSECT/EXCEPT ORDER BY clause",
+                        )
+                        .with_detail("Only result column names can be used, not expressions or functions."));
+                    }
+                    key?
                 }
             };
+            check_comparable(expr.ty)?;
             keys.push(SortKey { expr, desc, nulls_first });
         }
         if !keys.is_empty() {
@@ -178,18 +238,6 @@ impl Binder<'_> {
     /// The output column that an ORDER BY item names, by number or name.
     fn order_target(&self, e: &ast::Expr, out: &[OutCol]) -> Result<Option<usize>, Error> {
         match strip(e) {
-            ast::Expr::Value(v) => {
-                if let ast::Value::Number(n, _) = &v.value {
-                    return match n.parse::<usize>() {
-                        Ok(i) if i >= 1 && i <= out.len() => Ok(Some(i - 1)),
-                        _ => Err(Error::new(
-                            SqlState::INVALID_COLUMN_REFERENCE,
-                            format!("ORDER BY position {n} is not in select list"),
-                        )),
-                    };
-                }
-                Ok(None)
-            }
             ast::Expr::Identifier(i) => {
                 let name = ident(i);
                 let mut found: Option<usize> = None;
@@ -206,7 +254,7 @@ impl Binder<'_> {
                 }
                 Ok(found)
             }
-            _ => Ok(None),
+            _ => position(e, out.len(), "ORDER BY"),
         }
     }
 
@@ -334,6 +382,7 @@ impl Binder<'_> {
         let (mut rel, entries) = self.bind_from(&s.from)?;
         let own: Vec<ColId> = entries.iter().map(|e| e.col).collect();
         self.scope().entries = entries;
+        self.scope().has_from = !s.from.is_empty();
 
         let mut predicates = Vec::new();
         if let Some(w) = &s.selection {
@@ -414,8 +463,14 @@ impl Binder<'_> {
             }
         };
 
+        let compared =
+            order.iter().map(|(k, _)| &k.expr).chain(&distinct_on).chain(group.iter().flat_map(|g| &g.keys));
+        compared
+            .chain(items.iter().filter(|_| distinct).map(|(_, e)| e))
+            .try_for_each(|e| check_comparable(e.ty))?;
+
         let mut set_functions = std::mem::take(&mut self.scope().set_functions);
-        super::sets::refuse_conditional(&set_functions, &items)?;
+        super::sets::refuse_conditional(&set_functions, items.iter().map(|(_, e)| e))?;
         let mut windows = self.scope().windows.take();
         let grouping = grouped || !self.scope().aggregates.is_empty() || !self.scope().groupings.is_empty();
         let locks = around.map_or(&[][..], |a| a.locks);
@@ -483,7 +538,7 @@ impl Binder<'_> {
         }
         let project_first = distinct
             || !distinct_on.is_empty()
-            || (!order.is_empty() && locks.is_empty() && items.iter().any(|(_, e)| e.is_volatile()));
+            || (locks.is_empty() && order.iter().any(|(k, _)| k.expr.is_volatile()));
         if project_first {
             let mut keys = Vec::new();
             for (k, item) in order {

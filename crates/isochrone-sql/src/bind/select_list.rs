@@ -4,7 +4,7 @@ use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{self, SelectItem, SetExpr};
 
 use super::{Binder, Entry, check_list, ident, qualified_name};
-use crate::plan::expr::{ColId, Expr};
+use crate::plan::expr::{ColId, Expr, Kind, SubKind};
 
 impl Binder<'_> {
     /// Names and expressions of a select list.
@@ -17,9 +17,19 @@ impl Binder<'_> {
         check_list(projection.len())?;
         for item in projection {
             match item {
-                SelectItem::UnnamedExpr(e) => {
-                    let name = output_name(e).unwrap_or_else(|| "?column?".to_owned());
-                    let e = self.expr(e)?;
+                SelectItem::UnnamedExpr(ast::Expr::Identifier(i))
+                    if i.value == crate::parse::tables::NO_COLUMNS => {}
+                SelectItem::ExprWithAlias { alias, .. } if alias.quote_style == Some('\'') => {
+                    return Err(Error::syntax(format!("syntax error at or near \"{alias}\"")));
+                }
+                SelectItem::UnnamedExpr(written) => {
+                    let e = self.expr(written)?;
+                    let name = output_name(written).unwrap_or_else(|| match &e.kind {
+                        Kind::Sub(sub) if matches!(sub.kind, SubKind::Scalar) => {
+                            self.cols[sub.cols[0] as usize].name.to_string()
+                        }
+                        _ => "?column?".to_owned(),
+                    });
                     items.push((name, if keep_unknown { e } else { self.known(e)? }));
                 }
                 SelectItem::ExprWithAlias { expr, alias } => {
@@ -35,7 +45,7 @@ impl Binder<'_> {
                         .filter(|e| e.visible && e.bare)
                         .map(|e| (e.name.to_string(), e.col))
                         .collect();
-                    if self.scope().entries.is_empty() {
+                    if self.scope().entries.is_empty() && !self.scope().has_from {
                         return Err(Error::syntax("SELECT * with no tables specified is not valid"));
                     }
                     items.extend(entries.into_iter().map(|(n, c)| (n, self.col_expr(c))));
@@ -122,11 +132,12 @@ fn output_name(e: &ast::Expr) -> Option<String> {
         }),
         ast::Expr::TypedString(t) => super::types::data_type(&t.data_type).ok().map(|t| t.name().to_owned()),
         ast::Expr::Interval(_) => Some("interval".to_owned()),
-        ast::Expr::Value(v) if matches!(v.value, ast::Value::Boolean(_)) => Some("bool".to_owned()),
+        ast::Expr::BinaryOp { op: ast::BinaryOperator::Overlaps, .. } => Some("overlaps".to_owned()),
         ast::Expr::Case { else_result, .. } => {
             Some(else_result.as_deref().and_then(strong_name).unwrap_or_else(|| "case".to_owned()))
         }
         ast::Expr::Exists { negated: false, .. } => Some("exists".to_owned()),
+        ast::Expr::IsNormalized { negated: false, .. } => Some("is_normalized".to_owned()),
         ast::Expr::Array(_) => Some("array".to_owned()),
         ast::Expr::Extract { .. } => Some("extract".to_owned()),
         ast::Expr::Ceil { .. } => Some("ceil".to_owned()),

@@ -66,6 +66,9 @@ impl Binder<'_> {
             }
             settled.push(types.clone());
         }
+        if !all || op != SetOpKind::Union {
+            types.iter().copied().try_for_each(super::query::check_comparable)?;
+        }
         let mut sides = Vec::with_capacity(arms.len());
         for (i, arm) in arms.into_iter().enumerate() {
             let first = &settled[i.saturating_sub(1)];

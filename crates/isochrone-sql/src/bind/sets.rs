@@ -42,9 +42,9 @@ pub(super) fn take_needed<'e>(
 }
 
 /// A set is computed before the select list, so no CASE can keep it from being.
-pub(super) fn refuse_conditional(
+pub(super) fn refuse_conditional<'e>(
     calls: &[(Vec<ColId>, SetCall)],
-    items: &[(String, Expr)],
+    items: impl IntoIterator<Item = &'e Expr>,
 ) -> Result<(), Error> {
     let cols: Vec<ColId> = calls.iter().flat_map(|(cols, _)| cols).copied().collect();
     let conditional = |e: &Expr| match &e.kind {
@@ -58,7 +58,7 @@ pub(super) fn refuse_conditional(
         }
         kind => matches!(kind, Kind::Case(..) | Kind::Coalesce(_)) && e.refers_to(&cols),
     };
-    if !cols.is_empty() && items.iter().any(|(_, e)| e.any(&conditional)) {
+    if !cols.is_empty() && items.into_iter().any(|e| e.any(&conditional)) {
         return Err(not_allowed("in CASE or COALESCE"));
     }
     Ok(())

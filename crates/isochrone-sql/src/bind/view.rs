@@ -73,6 +73,15 @@ pub fn define(
     })
 }
 
+/// The text of a query as a view keeps it ([`super::moments`]).
+pub fn stored_text(catalog: &dyn CatalogView, settings: &Settings, text: &str) -> Result<String, Error> {
+    Binder::run(catalog, settings, text, &[], Depth::Shallow, |binder| {
+        (binder.views.recording, binder.moments) = (Some(RefCell::default()), Some(Default::default()));
+        binder.query_text(text)?;
+        Ok(binder.moments.take().unwrap_or_default().fix(text))
+    })
+}
+
 impl Binder<'_> {
     pub(super) fn query_text(&mut self, text: &str) -> Result<BoundQuery, Error> {
         if let [parsed] = &parse::parse(text)?[..]

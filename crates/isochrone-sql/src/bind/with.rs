@@ -3,7 +3,7 @@
 //! A WITH query is computed once and shared by its readers. One that depends on an enclosing query is copied to each
 //! of them instead. Recursion of a form that has no meaning is 42P19.
 //!
-//! Missing (0A000): a reference to a later query of the same WITH RECURSIVE.
+//! Missing (0A000): queries that read each other, as in PostgreSQL.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use isochrone_types::{Error, SqlState, Type, common_type};
 use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
 
-use super::{Binder, BoundQuery, CteDef, ident, too_many};
+use super::{Binder, BoundQuery, CteDef, ident, search, too_many};
 use crate::plan::expr::{ColId, Expr};
 use crate::plan::rel::{JoinKind, OutCol, Rel, SetOpKind};
 
@@ -28,8 +28,8 @@ pub(super) enum Source {
     Work(ColId, Vec<OutCol>),
     /// Inside itself, where it must not appear.
     Misplaced(&'static str),
-    /// It comes later in a WITH RECURSIVE.
-    Later,
+    /// It comes later in a WITH RECURSIVE; and whether an earlier one has asked for it.
+    Later(bool),
     /// A change without RETURNING.
     Silent,
 }
@@ -86,7 +86,9 @@ impl Binder<'_> {
         }
         self.stands_on(self.cte_count)?;
         let (first, mut names) = (self.cte_scope.len(), BTreeSet::new());
-        for name in with.cte_tables.iter().map(|cte| ident(&cte.alias.name)) {
+        // Each query with its SEARCH and CYCLE.
+        let queries: Vec<_> = with.cte_tables.chunk_by(|_, next| search::is_clause(next)).collect();
+        for name in queries.iter().map(|q| ident(&q[0].alias.name)) {
             if !names.insert(name.clone()) {
                 return Err(Error::new(
                     SqlState::DUPLICATE_ALIAS,
@@ -94,23 +96,43 @@ impl Binder<'_> {
                 ));
             }
             if with.recursive {
-                self.cte_scope.push((name, Source::Later));
+                self.cte_scope.push((name, Source::Later(false)));
             }
         }
-        for (cte, place) in with.cte_tables.iter().zip(first..) {
+        // A query that reads a later one is bound again after it.
+        let (mut waiting, mut begun) = (Vec::from_iter((0..queries.len()).rev()), BTreeSet::new());
+        while let Some(n) = waiting.pop() {
+            let (cte, place) = (&queries[n][0], first + n);
             if with.recursive {
+                if !matches!(self.cte_scope[place].1, Source::Later(_)) {
+                    continue;
+                }
                 self.cte_scope[place].1 = Source::Misplaced("outside the recursive term of a UNION");
             }
+            begun.insert(n);
+            let scopes = self.scopes.len();
             let source = match &*cte.query.body {
-                SetExpr::Insert(s) | SetExpr::Update(s) | SetExpr::Delete(s) if at_top => {
-                    self.with_change(cte, s)?
+                SetExpr::Insert(s) | SetExpr::Update(s) | SetExpr::Delete(s)
+                    if at_top && queries[n].len() == 1 =>
+                {
+                    self.with_change(cte, s)
                 }
-                _ => self.with_select(cte, with.recursive.then_some(place))?,
+                _ => self.with_select(queries[n], with.recursive.then_some(place)),
             };
-            match with.recursive {
-                true => self.cte_scope[place].1 = source,
-                false => self.cte_scope.push((ident(&cte.alias.name), source)),
+            if !with.recursive {
+                self.cte_scope.push((ident(&cte.alias.name), source?));
+                continue;
             }
+            self.scopes.truncate(scopes);
+            self.cte_scope.truncate(first + queries.len());
+            let asked = self.cte_scope[first..].iter().position(|(_, s)| matches!(s, Source::Later(true)));
+            self.cte_scope[place].1 = match asked.filter(|later| !begun.contains(later)) {
+                Some(later) => {
+                    waiting.extend([n, later]);
+                    Source::Later(false)
+                }
+                None => source?,
+            };
         }
         Ok(())
     }
@@ -125,7 +147,8 @@ impl Binder<'_> {
     }
 
     /// `recursive`: its place among those in sight, if it may read itself.
-    fn with_select(&mut self, cte: &ast::Cte, recursive: Option<usize>) -> Result<Source, Error> {
+    fn with_select(&mut self, parts: &[ast::Cte], recursive: Option<usize>) -> Result<Source, Error> {
+        let cte = &parts[0];
         let mut q = &*cte.query;
         while let SetExpr::Query(inner) = &*q.body
             && q.with.is_none()
@@ -134,7 +157,10 @@ impl Binder<'_> {
             q = inner;
         }
         let union = matches!(*q.body, SetExpr::SetOperation { op: SetOperator::Union, .. });
-        let mut query = self.query_of(q, false, recursive.zip(union.then_some(&cte.alias)))?;
+        let mut query = self.query_of(q, false, recursive.zip(union.then_some(parts)), None)?;
+        if parts.len() > 1 && !matches!(query.rel, Rel::Recursive { .. }) {
+            return Err(Error::syntax("WITH query is not recursive"));
+        }
         name_columns(&mut query.out, &cte.alias)?;
         let source = if query.rel.free().is_empty() {
             self.ctes.push(CteDef { rel: query.rel, out: query.out });
@@ -158,8 +184,9 @@ impl Binder<'_> {
                 )));
             }
             Source::Misplaced(place) => return Err(misplaced(name, place)),
-            Source::Later => {
-                return Err(Error::unsupported("a reference to a later query of WITH RECURSIVE"));
+            Source::Later(_) => {
+                self.cte_scope[place].1 = Source::Later(true);
+                return Err(Error::unsupported("mutual recursion between WITH items"));
             }
         };
         let cols = self.renumber(&mut out);
@@ -187,7 +214,7 @@ impl Binder<'_> {
                 crate::compile::build(nodes);
                 Rel::Project { input, exprs }
             }
-            Source::Misplaced(_) | Source::Silent | Source::Later => return Ok(None),
+            Source::Misplaced(_) | Source::Silent | Source::Later(_) => return Ok(None),
         };
         Ok(Some(BoundQuery { rel, out }))
     }
@@ -203,19 +230,35 @@ impl Binder<'_> {
         &mut self,
         q: &ast::Query,
         place: usize,
-        alias: &ast::TableAlias,
+        parts: &[ast::Cte],
     ) -> Result<BoundQuery, Error> {
+        let (alias, clauses) = (&parts[0].alias, &parts[1..]);
         let SetExpr::SetOperation { left, right, set_quantifier, .. } = &*q.body else {
             return Err(Error::internal("a recursive query is a UNION"));
         };
         let (name, all) = (ident(&alias.name), *set_quantifier == SetQuantifier::All);
-        let left = self.body(left, None, true)?;
+        let mut left = self.body(left, None, clauses.is_empty())?;
         let mut out = left.out.clone();
         name_columns(&mut out, alias)?;
         out.iter_mut().filter(|o| o.ty == Type::Unknown).for_each(|o| o.ty = Type::Text);
         let work = self.new_col(&name, Type::Bool);
-        let outside = std::mem::replace(&mut self.cte_scope[place].1, Source::Work(work, out.clone()));
-        let right = self.body(right, None, true)?;
+        let own = out.len();
+        if !clauses.is_empty() {
+            left = self.searched(left.rel, &out, &[], clauses)?;
+            out = left.out.clone();
+        }
+        let mut work_table = out.clone();
+        work_table[own..].iter_mut().for_each(|o| o.name.insert_str(0, search::CARRIED));
+        let carrying = clauses.first().map(|_| search::carrying(right, &work_table[own..])).transpose()?;
+        let outside = std::mem::replace(&mut self.cte_scope[place].1, Source::Work(work, work_table));
+        let right = self.body(carrying.as_ref().unwrap_or(right), None, true).map_err(|e| {
+            match e.message.contains(search::CARRIED) && carrying.is_some() {
+                true => Error::unsupported(
+                    "SEARCH or CYCLE without a recursive reference at the top level of the right SELECT",
+                ),
+                false => e,
+            }
+        })?;
         self.cte_scope[place].1 = outside;
         if !reads_work(&right.rel, work).map_err(|place| misplaced(&name, place))? {
             return self.set_operation(SetOpKind::Union, all, vec![left, right]);
@@ -237,7 +280,13 @@ impl Binder<'_> {
         }
         let types: Vec<Type> = out.iter().map(|o| o.ty).collect();
         let (left, left_cols) = self.cast_columns(left, &types)?;
-        let (right, right_cols) = self.cast_columns(right, &types)?;
+        let (mut right, mut right_cols) = self.cast_columns(right, &types)?;
+        if !clauses.is_empty() {
+            let term: Vec<_> =
+                out.iter().zip(right_cols).map(|(o, col)| OutCol { col, ..o.clone() }).collect();
+            let term = self.searched(right, &term[..own], &term[own..], clauses)?;
+            (right, right_cols) = self.cast_columns(term, &types)?;
+        }
         let (left, right, cols) = (Box::new(left), Box::new(right), self.renumber(&mut out));
         Ok(BoundQuery {
             rel: Rel::Recursive { all, left, right, sides: [left_cols, right_cols], work, cols },

@@ -104,6 +104,9 @@ pub(super) fn check_ordered(ty: Type) -> Result<(), Error> {
     if ty.is_ordered() {
         return Ok(());
     }
+    if ty == Type::Jsonb {
+        return Err(Error::unsupported("jsonb in the key of a B-tree index"));
+    }
     Err(Error::new(
         SqlState::UNDEFINED_OBJECT,
         format!("data type {ty} has no default operator class for access method \"btree\""),

@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_types::{Error, SqlState, Type};
-use sqlparser::dialect::PostgreSqlDialect;
-use sqlparser::tokenizer::{Token, Tokenizer};
+use sqlparser::tokenizer::Token;
 
 use super::{DdlContext, stored};
 use crate::bind::formula::{Formula, Yields};
@@ -103,9 +102,7 @@ pub(super) fn follow_names(
     for text in new.texts_mut() {
         let references: BTreeMap<_, _> =
             ctx.formula(old, text, Yields::Any(Type::Text))?.references.into_iter().collect();
-        let tokens = Tokenizer::new(&PostgreSqlDialect {}, text)
-            .tokenize_with_location()
-            .map_err(|e| Error::syntax(e.message))?;
+        let tokens = crate::parse::tokenize(text)?;
         let (mut offsets, mut out, mut copied) = (OffsetCursor::new(text), String::new(), 0);
         for (n, token) in tokens.iter().enumerate() {
             let Some(at) = references.get(&token.span.start) else { continue };

@@ -17,8 +17,8 @@ use crate::catalog::{Name, store};
 use crate::descriptor::{ExtensionDescriptor, SchemaDescriptor};
 
 /// Extensions whose functions are built in, and their versions in PostgreSQL 15.
-pub(crate) const EXTENSIONS: [(&str, &str); 3] =
-    [("citext", "1.6"), ("pgcrypto", "1.3"), ("uuid-ossp", "1.1")];
+pub(crate) const EXTENSIONS: [(&str, &str); 4] =
+    [("citext", "1.6"), ("pg_trgm", "1.6"), ("pgcrypto", "1.3"), ("uuid-ossp", "1.1")];
 
 /// V1: older releases do not read what these statements write.
 pub(super) fn check_version(ctx: &DdlContext<'_>, what: &str) -> Result<(), Error> {
@@ -184,7 +184,7 @@ pub(super) async fn create_extension(
             SqlState::FEATURE_NOT_SUPPORTED,
             format!("extension \"{name}\" is not available"),
         )
-        .with_hint("The extensions that there are: citext, pgcrypto, plpgsql, uuid-ossp."));
+        .with_hint("The extensions that there are: citext, pg_trgm, pgcrypto, plpgsql, uuid-ossp."));
     };
     let wanted = create.schema.as_ref().map(fold);
     let schema = match wanted {

@@ -8,8 +8,7 @@
 use std::collections::BTreeMap;
 
 use isochrone_types::Error;
-use sqlparser::dialect::PostgreSqlDialect;
-use sqlparser::tokenizer::{Token, Tokenizer};
+use sqlparser::tokenizer::Token;
 
 use crate::catalog::{Name, Names};
 use crate::parse::Places;
@@ -27,9 +26,7 @@ pub(crate) fn map_relations(
     if !lower.contains("regclass") && !TAKE_RELATION.iter().any(|f| lower.contains(f)) {
         return Ok(text.to_string());
     }
-    let tokens = Tokenizer::new(&PostgreSqlDialect {}, text)
-        .tokenize_with_location()
-        .map_err(|e| Error::syntax(e.message))?;
+    let tokens = crate::parse::tokenize(text)?;
     let tokens: Vec<_> = tokens.into_iter().filter(|t| !matches!(t.token, Token::Whitespace(_))).collect();
     let word = |at: Option<usize>| match at.and_then(|at| tokens.get(at)).map(|t| &t.token) {
         Some(Token::Word(w)) => w.value.to_ascii_lowercase(),

@@ -158,9 +158,10 @@ fn define(
         ));
     }
     let catalog = ctx.query.view(ctx.names());
-    let bound = bind::view::define(&catalog, ctx.settings, &view.query);
+    let bound = bind::view::stored_text(&catalog, ctx.settings, &view.query)
+        .and_then(|query| Ok((bind::view::define(&catalog, ctx.settings, &query)?, query)));
     // A position would be one in the query, not in the statement.
-    let (out, sources) = bound.map_err(|mut e| {
+    let ((out, sources), query) = bound.map_err(|mut e| {
         e.position = None;
         e
     })?;
@@ -181,7 +182,7 @@ fn define(
     }
     Ok((
         columns,
-        ViewDescriptor { sources, outputs: out.into_iter().map(|o| o.name).collect(), ..view.clone() },
+        ViewDescriptor { query, sources, outputs: out.into_iter().map(|o| o.name).collect(), ..view.clone() },
     ))
 }
 

@@ -8,7 +8,7 @@ use super::TableDescriptor;
 /// The definition of a view.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ViewDescriptor {
-    /// The query as it was written.
+    /// The query as it was written, but with dates and times in ISO form.
     pub query: String,
     /// The relations that it names.
     pub sources: Vec<ViewSource>,

@@ -34,7 +34,7 @@ impl FunctionRun {
             let args = eval_all(&call.args, RowRef::Slice(&row), x)?;
             x.state.charge(args.iter().map(Datum::extent).sum())?;
             run.calls.push(match &call.function {
-                Some(_) if args.iter().any(Datum::is_null) => None,
+                Some(f) if f.is_strict() && args.iter().any(Datum::is_null) => None,
                 Some(f) => Some(f.start(&args, x.eval)?),
                 None => {
                     let mut only = Some(args);

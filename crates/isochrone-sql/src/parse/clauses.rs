@@ -10,9 +10,8 @@
 //! | `CREATE TABLE t (a) AS` | a column of type `unknown`: the query gives it another |
 //! | `TABLE t` | `SELECT * FROM t` |
 //!
-//! Marks begin with a control character, as those of [`crate::parse_locks`] do. SEARCH and CYCLE are 0A000.
+//! Marks begin with a control character, as those of [`crate::parse_locks`] do.
 
-use isochrone_types::Error;
 use sqlparser::ast::Ident;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
@@ -52,7 +51,7 @@ enum Bracket {
 }
 
 /// Is the token one of these words or signs, parted by `|`? `_` is any name.
-fn is(token: Option<&TokenWithSpan>, any_of: &str) -> bool {
+pub(super) fn is(token: Option<&TokenWithSpan>, any_of: &str) -> bool {
     any_of.split('|').any(|text| match token.map(|t| &t.token) {
         Some(Token::Word(w)) => text == "_" || w.quote_style.is_none() && w.value.eq_ignore_ascii_case(text),
         Some(Token::LParen) => text == "(",
@@ -65,13 +64,13 @@ fn is(token: Option<&TokenWithSpan>, any_of: &str) -> bool {
     })
 }
 
-pub(super) fn rewrite(mut tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpan>, Error> {
+pub(super) fn rewrite(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     use Keyword::{FETCH, GROUP, OVER, RECURSIVE, ROWS, TABLE, WINDOW};
     let keyword =
         |t: &TokenWithSpan| if let Token::Word(w) = &t.token { w.keyword } else { Keyword::NoKeyword };
     if !tokens.iter().any(|t| matches!(keyword(t), FETCH | GROUP | OVER | RECURSIVE | ROWS | TABLE | WINDOW))
     {
-        return Ok(tokens);
+        return tokens;
     }
     tokens.retain(|t| !matches!(t.token, Token::Whitespace(_)));
     let mut out: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
@@ -95,11 +94,6 @@ pub(super) fn rewrite(mut tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpa
                 open.push((std::mem::replace(&mut next_bracket, Bracket::Other), out.len()));
             }
             (Token::RParen, _) => {
-                if ahead(&["search", "depth|breadth", "first"])
-                    || ahead(&["cycle", "_", "set|,"]) && !ahead(&["cycle", "from"])
-                {
-                    return Err(Error::unsupported("SEARCH or CYCLE in a WITH query"));
-                }
                 let names =
                     || out[start..].iter().zip(["_", ","].iter().cycle()).all(|(t, p)| is(Some(t), p));
                 if open.len() == 1
@@ -185,5 +179,5 @@ pub(super) fn rewrite(mut tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpa
             _ => out.push(t),
         }
     }
-    Ok(out)
+    out
 }

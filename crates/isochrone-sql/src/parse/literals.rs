@@ -1,12 +1,12 @@
 //! Strings with a type in front that the parser's own grammar reads otherwise: `interval(0) '1.5 s'` loses its digits
 //! there, and a name that is no keyword (`name 'x'`, `oid '1'`) would be a column.
 
-use sqlparser::ast::{CastKind, DataType, Expr, ObjectName};
+use sqlparser::ast::{CastKind, Expr};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::{Token, Word};
+use sqlparser::tokenizer::Token;
 
-fn is_string(token: &Token) -> bool {
+pub(super) fn is_string(token: &Token) -> bool {
     matches!(
         token,
         Token::SingleQuotedString(_)
@@ -16,38 +16,30 @@ fn is_string(token: &Token) -> bool {
     )
 }
 
-/// Is there a type in front of a string, of which the parser needs to be told?
-fn is_typed(parser: &Parser, word: &Word) -> bool {
-    let next = |n| &parser.peek_nth_token_ref(n).token;
-    match word.keyword {
-        Keyword::INTERVAL => {
-            *next(1) == Token::LParen
-                && matches!(next(2), Token::Number(..))
-                && *next(3) == Token::RParen
-                && is_string(next(4))
-        }
-        Keyword::NoKeyword | Keyword::NAME => is_string(next(1)),
-        _ => false,
+/// Is a type next, of which the parser needs to be told, and behind it a string?
+fn is_typed(parser: &Parser) -> bool {
+    let mut tokens = super::forms::ahead(parser).peekable();
+    let Some(Token::Word(first)) = tokens.next() else { return false };
+    let qualified = tokens.next_if_eq(&&Token::Period).is_some() && tokens.next().is_some();
+    let modified = tokens.next_if_eq(&&Token::LParen).is_some();
+    if modified && tokens.find(|t| !matches!(t, Token::Number(..) | Token::Comma)) != Some(&Token::RParen) {
+        return false;
     }
+    let unknown = qualified
+        || matches!(
+            (first.keyword, modified),
+            (Keyword::NoKeyword | Keyword::NAME, _) | (Keyword::INTERVAL, true)
+        );
+    unknown && tokens.next().is_some_and(is_string)
 }
 
 /// The literal that begins here, as a cast; `None` when the parser is to go on by itself.
 pub(super) fn parse(parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
-    let word = match &parser.peek_token_ref().token {
-        Token::Word(w) if w.quote_style.is_none() && is_typed(parser, w) => w.clone(),
-        _ => return None,
-    };
-    let mut cast = || {
-        let data_type = if word.keyword == Keyword::INTERVAL {
-            parser.parse_data_type()?
-        } else {
-            let name = parser.parse_identifier()?;
-            DataType::Custom(ObjectName::from(vec![name]), Vec::new())
-        };
+    is_typed(parser).then(|| {
+        let data_type = parser.parse_data_type()?;
         let expr = Box::new(Expr::Value(parser.parse_value()?));
         Ok(Expr::Cast { kind: CastKind::DoubleColon, expr, data_type, format: None })
-    };
-    Some(cast())
+    })
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
-use super::literals;
+use super::{forms, literals};
 
 static POSTGRES: PostgreSqlDialect = PostgreSqlDialect {};
 
@@ -65,6 +65,13 @@ impl Dialect for Grammar {
             | Token::ExclamationMarkDoubleTilde
             | Token::ExclamationMarkDoubleTildeAsterisk
             | Token::Spaceship => true,
+            Token::Word(w)
+                if w.keyword == Keyword::MATCH
+                    || w.keyword == Keyword::SIMILAR
+                        && forms::keyword(&parser.peek_nth_token_ref(1).token) != Keyword::TO =>
+            {
+                return Some(Ok(self.prec_unknown()));
+            }
             Token::Word(w) if w.keyword == Keyword::OPERATOR => {
                 if parser.peek_nth_token_ref(1).token != Token::LParen {
                     return Some(Ok(self.prec_unknown()));
@@ -82,8 +89,8 @@ impl Dialect for Grammar {
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
         // A node of the parser's tree is as large as several of ours.
         crate::compile::build(6);
-        if let Some(literal) = literals::parse(parser) {
-            return Some(literal);
+        if let Some(operand) = literals::parse(parser).or_else(|| forms::prefix(parser)) {
+            return Some(operand);
         }
         // Behind a schema's name, a keyword such as SUBSTRING is the name of a function.
         let next = |n| &parser.peek_nth_token_ref(n).token;
@@ -120,21 +127,18 @@ impl Dialect for Grammar {
         left: &Expr,
         precedence: u8,
     ) -> Option<Result<Expr, ParserError>> {
-        if let Some(list) = list_of_subqueries(parser, left) {
-            return Some(list);
-        }
         let line = match left {
             Expr::BinaryOp { op, .. } if is_comparison(op) => Precedence::Eq,
             Expr::Like { .. } | Expr::ILike { .. } | Expr::SimilarTo { .. } | Expr::Between { .. } => {
                 Precedence::Between
             }
             Expr::IsDistinctFrom(..) | Expr::IsNotDistinctFrom(..) => Precedence::Is,
-            _ => return None,
+            _ => return forms::infix(parser, left),
         };
         if precedence == self.prec_value(line) {
             return Some(parser.expected_ref("an operator that binds otherwise", parser.peek_token_ref()));
         }
-        None
+        forms::infix(parser, left)
     }
 
     fn identifier_quote_style(&self, identifier: &str) -> Option<char> {
@@ -159,7 +163,16 @@ impl Dialect for Grammar {
     }
 
     fn is_table_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
-        POSTGRES.is_table_alias(keyword, parser)
+        use Keyword::{CONNECT, FORMAT, GLOBAL, OPEN, OUTPUT, PARTITION};
+        matches!(keyword, CONNECT | FORMAT | GLOBAL | OPEN | OUTPUT | PARTITION)
+            || POSTGRES.is_table_alias(keyword, parser)
+    }
+
+    fn is_column_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
+        use Keyword::{ANALYZE, CLUSTER, EXCLUDE, EXPLAIN, LATERAL, VALUES, VIEW};
+        matches!(keyword, ANALYZE | CLUSTER | EXCLUDE | EXPLAIN | LATERAL | VALUES | VIEW)
+            || !matches!(keyword, Keyword::FOR | Keyword::WINDOW | Keyword::ON)
+                && POSTGRES.is_column_alias(keyword, parser)
     }
 
     fn is_custom_operator_part(&self, ch: char) -> bool {
@@ -184,33 +197,6 @@ impl Dialect for Grammar {
         supports_comma_separated_trim supports_xml_expressions supports_aliased_function_args
         supports_comment_optimizer_hint
     }
-}
-
-/// `[NOT] IN ((SELECT ..), ..)`: the parser takes the first item for the whole subquery, and fails behind it.
-fn list_of_subqueries(parser: &mut Parser, left: &Expr) -> Option<Result<Expr, ParserError>> {
-    let is = |token: &Token, keyword| matches!(token, Token::Word(w) if w.keyword == keyword);
-    let all = (parser.index()..).map(|i| &parser.token_at(i).token);
-    let mut tokens =
-        all.filter(|t| !matches!(t, Token::Whitespace(_))).take_while(|t| **t != Token::EOF).peekable();
-    let negated = tokens.next_if(|t| is(t, Keyword::NOT)).is_some();
-    tokens.next_if(|t| is(t, Keyword::IN))?;
-    tokens.next_if_eq(&&Token::LParen)?;
-    tokens.next_if_eq(&&Token::LParen)?;
-    tokens.next_if(|t| is(t, Keyword::SELECT))?;
-    let mut open = 1;
-    while open > 0 {
-        match tokens.next()? {
-            Token::LParen => open += 1,
-            Token::RParen => open -= 1,
-            _ => {}
-        }
-    }
-    tokens.next_if(|t| !matches!(t, Token::RParen | Token::Word(_)))?;
-    (0..2 + usize::from(negated)).for_each(|_| parser.advance_token());
-    Some(parser.parse_comma_separated(Parser::parse_expr).and_then(|list| {
-        parser.expect_token(&Token::RParen)?;
-        Ok(Expr::InList { expr: Box::new(left.clone()), list, negated })
-    }))
 }
 
 fn is_comparison(op: &BinaryOperator) -> bool {

@@ -287,7 +287,7 @@ async fn with_and_set_operations() {
     db.check("SELECT NULL UNION SELECT 3", "NULL\n3").await;
     db.fails("SELECT 1 UNION SELECT 1, 2", "42601").await;
     db.fails("SELECT 1 UNION SELECT 'x'", "22P02").await;
-    db.fails("WITH RECURSIVE r AS (TABLE s), s AS (SELECT 1) SELECT * FROM r", "0A000").await;
+    db.fails("WITH RECURSIVE r AS (TABLE s), s AS (TABLE r) SELECT * FROM r", "0A000").await;
 }
 
 #[tokio::test]

@@ -47,6 +47,29 @@ async fn changes_in_with_and_merge() {
     as_recorded("changes").await;
 }
 
+#[tokio::test]
+async fn forms_of_the_grammar() {
+    as_recorded("grammar").await;
+}
+
+#[tokio::test]
+async fn built_in_functions() {
+    as_recorded("built_in").await;
+}
+
+#[tokio::test]
+async fn what_postgresql_has_and_we_lack_is_not_a_mistake_of_the_client() {
+    let mut c = Client::new(&database()).await;
+    for sql in [
+        "ALTER TABLE t DETACH PARTITION p",
+        "SELECT xmlelement(name a)",
+        "SELECT to_tsvector('a')",
+        "SELECT gen_salt('bf')",
+    ] {
+        assert!(c.run(sql).await.contains("ERROR 0A000"), "{sql}");
+    }
+}
+
 async fn numbers(statement_bytes: usize) -> Client {
     let mut c = Client::new(&database_with(
         Arc::new(FakeStore::default()),

@@ -16,14 +16,7 @@ pub(crate) struct Tokens<'a> {
 
 impl<'a> Tokens<'a> {
     pub(crate) fn new(text: &'a str) -> Result<Tokens<'a>, Error> {
-        let tokens = parse::tokenize(text).map_err(|e| {
-            // The full parser words this, with the position.
-            match parse::parse(text) {
-                Err(e) => e,
-                Ok(_) => Error::syntax(e.message),
-            }
-        })?;
-        let tokens = tokens
+        let tokens = parse::tokenize(text)?
             .into_iter()
             .filter(|t| !matches!(t.token, Token::Whitespace(_) | Token::SemiColon | Token::EOF))
             .collect();

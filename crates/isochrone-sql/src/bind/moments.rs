@@ -1,0 +1,59 @@
+//! Literals of dates and times in a definition mean what they meant when it was made, whatever the reader's settings.
+//!
+//! So the definition keeps each one in ISO form, as PostgreSQL shows it. Only binding tells which strings those are.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use isochrone_types::{Category, Datum, Settings, Type, text};
+use sqlparser::tokenizer::Span;
+
+use super::Binder;
+use crate::parse::OffsetCursor;
+use crate::plan::expr::Expr;
+
+/// The strings of a text that is being bound.
+#[derive(Default)]
+pub(super) struct Moments {
+    /// By the address of the value, which copies of a literal share.
+    strings: BTreeMap<usize, (Arc<str>, Span)>,
+    /// Those that were read as dates or times, in ISO form.
+    read: BTreeMap<Span, String>,
+}
+
+impl Moments {
+    /// The text with these literals in ISO form.
+    pub fn fix(&self, text: &str) -> String {
+        let (mut offsets, mut out, mut copied) = (OffsetCursor::new(text), String::new(), 0);
+        for (span, iso) in &self.read {
+            out.extend([&text[copied..offsets.byte(span.start)], "'", iso, "'"]);
+            copied = offsets.byte(span.end);
+        }
+        out + &text[copied..]
+    }
+}
+
+impl Binder<'_> {
+    /// A string without a type.
+    pub(super) fn string_literal(&mut self, value: String, span: Span) -> Expr {
+        let value: Arc<str> = value.into();
+        // The texts of other definitions have no places.
+        if let Some(moments) = &mut self.moments
+            && !self.places.text.is_empty()
+            && span != Span::empty()
+        {
+            moments.strings.insert(value.as_ptr().addr(), (value.clone(), span));
+        }
+        Expr::constant(Datum::Text(value), Type::Unknown)
+    }
+
+    /// The string was read as this value.
+    pub(super) fn note_literal(&mut self, string: &str, value: &Datum, ty: Type) {
+        if let Some(moments) = &mut self.moments
+            && ty.element().unwrap_or(ty).category() == Category::DateTime
+            && let Some((_, span)) = moments.strings.get(&string.as_ptr().addr())
+        {
+            moments.read.insert(*span, text::to_text(value, &ty, &Settings::default()));
+        }
+    }
+}
