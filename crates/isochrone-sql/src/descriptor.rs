@@ -31,8 +31,10 @@ pub struct ColumnDescriptor {
     pub id: u32,
     /// Name.
     pub name: String,
-    /// Type with its modifier.
+    /// The type of its values, with its modifier: never a domain.
     pub ty: Type,
+    /// The domain, or array of one, that it was declared with.
+    pub domain: Option<Type>,
     /// NOT NULL.
     pub not_null: bool,
     /// DEFAULT, or what [`Generated`] says, as SQL text, parsed and bound when a plan is made.
@@ -67,6 +69,7 @@ impl ColumnDescriptor {
             id,
             name,
             ty,
+            domain: None,
             not_null: false,
             default: None,
             missing: None,
@@ -74,6 +77,17 @@ impl ColumnDescriptor {
             generated: Generated::Never,
             comment: None,
         }
+    }
+
+    /// The type that it was declared with, which values are converted to when they are assigned.
+    pub fn declared(&self) -> Type {
+        self.domain.unwrap_or(self.ty)
+    }
+
+    /// Gives it a type, which may be a domain.
+    pub fn declare(&mut self, ty: Type, names: &crate::catalog::Names) -> Result<(), isochrone_types::Error> {
+        (self.ty, self.domain) = (names.plain(ty)?, ty.has_domain().then_some(ty));
+        Ok(())
     }
 
     /// Is it GENERATED .. AS IDENTITY?

@@ -20,6 +20,7 @@ pub(crate) mod marks;
 mod missing;
 mod operators;
 pub(crate) mod tables;
+pub(crate) mod targets;
 
 use std::ops::Range;
 
@@ -140,7 +141,7 @@ fn on_its_stack<R>(
 
 fn statements(tokens: Vec<TokenWithSpan>, depth: Depth, places: &Places) -> Result<Vec<Parsed>, Error> {
     let tokens = tables::rewrite(clauses::rewrite(crate::parse_locks::rewrite(tokens)));
-    let tokens = marks::rewrite(tokens, places.text);
+    let tokens = targets::rewrite(marks::rewrite(tokens, places.text), places.text);
 
     // One forward pass turns token locations into bytes, so that long scripts cost linear time.
     let mut offsets = OffsetCursor::new(places.text);

@@ -6,8 +6,10 @@
 
 use crate::datetime::interval as ival;
 use crate::{
-    CastContext, Datum, Error, Interval, Numeric, Result, Settings, SqlState, Type, array, cast, compare,
+    CastContext, Datum, Error, Interval, Numeric, Packed, Result, Settings, SqlState, Type, array, cast,
+    compare, range,
 };
+use crate::{bits, packed::money};
 use std::cmp::Ordering;
 
 mod regression;
@@ -27,6 +29,7 @@ enum Kind {
     SumFloat4,
     SumFloat8,
     SumInterval,
+    SumMoney,
     AvgInt,
     AvgNumeric,
     AvgFloat,
@@ -41,6 +44,8 @@ enum Kind {
     StringAgg,
     BytesAgg,
     ArrayAgg(Type),
+    RangeUnion(Type),
+    RangeIntersection,
     CountPairs,
     /// By its place in [`NAMES`].
     Pairs(u8),
@@ -113,6 +118,8 @@ pub const NAMES: &[&str] = &[
     "bit_xor",
     "string_agg",
     "array_agg",
+    "range_agg",
+    "range_intersect_agg",
     "json_agg",
     "jsonb_agg",
     "json_object_agg",
@@ -179,6 +186,19 @@ fn one_argument(name: &str, t: Type) -> Option<(Type, Kind, Type)> {
             "min" | "max",
             Type::Bool | Type::Uuid | Type::Bytea | Type::Void | Type::Json | Type::Jsonb | Type::Record,
         ) => return None,
+        (
+            "min" | "max",
+            Type::Composite(_) | Type::Range(_) | Type::Multirange(_) | Type::Bit(_) | Type::Varbit(_),
+        ) => return None,
+        ("min" | "max", Type::Packed(kind)) if !(Packed::Money..=Packed::Xid8).contains(&kind) => {
+            return None;
+        }
+        ("sum", Type::Packed(Packed::Money)) => (base, SumMoney, base),
+        ("bit_and" | "bit_or" | "bit_xor", Type::Bit(_) | Type::Varbit(_)) => {
+            (Type::Bit(None), one_argument(name, Type::Int4)?.1, Type::Bit(None))
+        }
+        ("range_agg", _) => return base.range_family().map(|(_, all, _)| (base, RangeUnion(all), all)),
+        ("range_intersect_agg", Type::Range(_) | Type::Multirange(_)) => (base, RangeIntersection, base),
         ("min" | "max", _) => {
             // Kept with its modifier: the result is one of the values.
             let t = match base {
@@ -402,6 +422,17 @@ impl AggState {
             },
             (Kind::And, Datum::Bool(v)) => self.fold_bool(*v, |x, y| x && y),
             (Kind::Or, Datum::Bool(v)) => self.fold_bool(*v, |x, y| x || y),
+            (Kind::SumMoney, _) | (Kind::BitAnd | Kind::BitOr | Kind::BitXor, Datum::Bits(_)) => {
+                self.acc = Acc::Value(match (&self.acc, self.kind) {
+                    (Acc::Value(sum), Kind::SumMoney) => {
+                        money::checked(money::cents(sum).checked_add(money::cents(d)))?
+                    }
+                    (Acc::Value(all), Kind::BitAnd) => bits::combine(all, d, "AND", |x, y| x & y)?,
+                    (Acc::Value(all), Kind::BitOr) => bits::combine(all, d, "OR", |x, y| x | y)?,
+                    (Acc::Value(all), _) => bits::combine(all, d, "XOR", |x, y| x ^ y)?,
+                    _ => d.clone(),
+                })
+            }
             (Kind::BitAnd, d) => self.fold_bits(d, |x, y| x & y)?,
             (Kind::BitOr, d) => self.fold_bits(d, |x, y| x | y)?,
             (Kind::BitXor, d) => self.fold_bits(d, |x, y| x ^ y)?,
@@ -430,7 +461,12 @@ impl AggState {
                     "cannot accumulate empty arrays, or arrays of different dimensions",
                 ));
             }
-            (Kind::ArrayAgg(_) | Kind::Json { .. }, _) => match &mut self.acc {
+
+            (Kind::RangeIntersection, Datum::Ranges(r)) => match &mut self.acc {
+                Acc::Value(all) => *all = range::of(r.ty, range::intersection(range::spans(all), &r.spans)),
+                acc => *acc = Acc::Value(d.clone()),
+            },
+            (Kind::ArrayAgg(_) | Kind::Json { .. } | Kind::RangeUnion(_), _) => match &mut self.acc {
                 Acc::Items(items) => {
                     if items.len() * size_of::<Datum>() > COLLECTED_MAX {
                         return Err(too_long());
@@ -568,6 +604,7 @@ impl AggState {
                 let write = if object { crate::json::write::object_of } else { crate::json::write::array_of };
                 write(&items, true, binary, settings)?
             }
+            (Kind::RangeUnion(t), Acc::Items(items)) => range::construct(t, &items, settings)?,
             (_, Acc::Items(_)) => Datum::Null,
             (Kind::AvgFloat, Acc::Spread(s)) => Datum::Float8(s.sum / s.n),
             (Kind::Spread { sample, root, .. }, Acc::Spread(s)) => {

@@ -4,6 +4,7 @@
 
 use crate::array::{self, Dimension, Items};
 use crate::cast;
+use crate::catalog::to_domain;
 use crate::datetime::{
     DATE_MAX, DATE_MIN, DAY_MICROS, check_timestamp, date_out_of_range, is_infinite,
     parse_interval::cut_interval, round_micros, round_stamp, timestamp_out_of_range,
@@ -16,7 +17,7 @@ use crate::work::reserve;
 use crate::{CastContext, Datum, Interval, Numeric, Settings, Type};
 
 #[cold]
-fn bad(ty: &Type) -> Error {
+pub(crate) fn bad(ty: &Type) -> Error {
     Error::new(
         SqlState::INVALID_BINARY_REPRESENTATION,
         format!("incorrect binary data format for type {}", ty.base_sql_name()),
@@ -80,9 +81,7 @@ pub fn parse_binary(ty: &Type, bytes: &[u8], settings: &Settings) -> Result<Datu
             Datum::Interval(cut_interval(&v, m))
         }
         Type::Uuid => Datum::Uuid(fixed(ty, bytes)?),
-        Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole => {
-            Datum::Oid(u32::from_be_bytes(fixed(ty, bytes)?))
-        }
+        Type::Oid | reg_types!() => Datum::Oid(u32::from_be_bytes(fixed(ty, bytes)?)),
         Type::Json | Type::Citext | Type::Enum(_) => parse_text(ty, &decode(bytes)?, settings)?,
         Type::Jsonb => {
             parse_text(ty, &decode(bytes.strip_prefix(&[JSONB_VERSION]).ok_or_else(|| bad(ty))?)?, settings)?
@@ -107,9 +106,17 @@ pub fn parse_binary(ty: &Type, bytes: &[u8], settings: &Settings) -> Result<Datu
             _ => return Err(bad(ty)),
         },
 
+        Type::Bit(_) | Type::Varbit(_) => crate::bits::receive(*ty, bytes)?,
+        Type::Packed(kind) => kind.receive(bytes, settings)?,
+        Type::Composite(_) => crate::record::nested(|| parse_record(ty, bytes, settings))?,
+        Type::Range(_) | Type::Multirange(_) => crate::range::receive(*ty, bytes, settings)?,
+        Type::Domain(_) => to_domain(*ty, settings, |ty| parse_binary(ty, bytes, settings))?,
+        Type::UserArray(_) if ty.has_domain() => {
+            to_domain(*ty, settings, |ty| parse_binary(ty, bytes, settings))?
+        }
         Type::Void => Datum::Null,
         Type::Array(_)
-        | Type::EnumArray(_)
+        | Type::UserArray(_)
         | Type::ModifiedArray(..)
         | Type::Int2Vector
         | Type::OidVector => parse_array(ty, ty.element().unwrap_or(Type::Unknown), bytes, settings)?,
@@ -121,14 +128,44 @@ fn stamp(ty: &Type, bytes: &[u8]) -> Result<i64> {
     if is_infinite(t) || check_timestamp(t).is_some() { Ok(t) } else { Err(timestamp_out_of_range()) }
 }
 
-fn take<'a>(ty: &Type, bytes: &mut &'a [u8], n: usize) -> Result<&'a [u8]> {
+pub(crate) fn take<'a>(ty: &Type, bytes: &mut &'a [u8], n: usize) -> Result<&'a [u8]> {
     let (head, rest) = bytes.split_at_checked(n).ok_or_else(|| bad(ty))?;
     *bytes = rest;
     Ok(head)
 }
 
-fn take_i32(ty: &Type, bytes: &mut &[u8]) -> Result<i32> {
+pub(crate) fn take_i32(ty: &Type, bytes: &mut &[u8]) -> Result<i32> {
     Ok(i32::from_be_bytes(fixed(ty, take(ty, bytes, 4)?)?))
+}
+
+/// Takes a value behind its length; `None` is NULL.
+pub(crate) fn take_part<'a>(ty: &Type, bytes: &mut &'a [u8]) -> Result<Option<&'a [u8]>> {
+    usize::try_from(take_i32(ty, bytes)?).ok().map(|n| take(ty, bytes, n)).transpose()
+}
+
+/// Is it the oid of this type, domains aside?
+fn is_oid_of(oid: u32, ty: Type, settings: &Settings) -> bool {
+    let plain = |ty| settings.catalog.plain(ty).ok().map(Type::oid);
+    oid == ty.oid() || Type::from_oid(oid).and_then(plain) == plain(ty)
+}
+
+fn parse_record(ty: &Type, mut bytes: &[u8], settings: &Settings) -> Result<Datum> {
+    let (fields, given) = (settings.catalog.fields(*ty)?, take_i32(ty, &mut bytes)?);
+    let mismatch = |message| Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+    if given as usize != fields.len() {
+        return mismatch(format!("wrong number of columns: {given}, expected {}", fields.len()));
+    }
+    let values = fields.iter().map(|(name, field)| {
+        match (take_i32(ty, &mut bytes)? as u32, take_part(ty, &mut bytes)?) {
+            (oid, _) if !is_oid_of(oid, *field, settings) => {
+                mismatch(format!("binary data has type {oid} instead of {} in column {name}", field.oid()))
+            }
+            (_, Some(value)) => parse_binary(field, value, settings),
+            (_, None) => settings.catalog.check(&Datum::Null, *field, settings).map(|()| Datum::Null),
+        }
+    });
+    let values = Items::of(values, settings)?;
+    if bytes.is_empty() { crate::record::stored(*ty, values.items) } else { Err(bad(ty)) }
 }
 
 fn parse_array(ty: &Type, element: Type, bytes: &[u8], settings: &Settings) -> Result<Datum> {
@@ -136,7 +173,7 @@ fn parse_array(ty: &Type, element: Type, bytes: &[u8], settings: &Settings) -> R
     let dimensions = take_i32(ty, &mut rest)?;
     let _has_nulls = take_i32(ty, &mut rest)?;
     let oid = take_i32(ty, &mut rest)? as u32;
-    if oid != element.oid() {
+    if !is_oid_of(oid, element, settings) {
         return Err(Error::new(SqlState::DATATYPE_MISMATCH, "wrong element type"));
     }
     array::check_dimensions(usize::try_from(dimensions).map_err(|_| bad(ty))?)?;
@@ -259,11 +296,15 @@ pub fn write_binary(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec
             settings.catalog.write_label(*ty, *order, out)?;
             settings.client_encoding.encode_tail(out, from)?;
         }
+        Datum::Bits(s) => crate::bits::send(s, out),
+        Datum::Packed(kind, bytes) => kind.send(bytes, settings, out)?,
+        Datum::Ranges(r) => r.send(settings, out)?,
         Datum::Record(r) => {
-            out.extend_from_slice(&(r.values().len() as i32).to_be_bytes());
-            for (value, (_, ty)) in r.values().iter().zip(r.fields().iter()) {
+            let fields = r.fields(settings)?;
+            out.extend_from_slice(&(fields.len() as i32).to_be_bytes());
+            for (at, (_, ty)) in fields.iter().enumerate() {
                 out.extend_from_slice(&ty.oid().to_be_bytes());
-                write_part(value, ty, settings, out)?;
+                write_part(r.get(at), ty, settings, out)?;
             }
         }
         Datum::Bytes(b) => out.extend_from_slice(b),
@@ -282,7 +323,9 @@ pub fn write_binary(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec
             let dimensions = a.dimensions().len() as i32;
             out.extend_from_slice(&dimensions.to_be_bytes());
             out.extend_from_slice(&(a.items.iter().any(Datum::is_null) as i32).to_be_bytes());
-            out.extend_from_slice(&a.element.oid().to_be_bytes());
+            out.extend_from_slice(
+                &ty.element().filter(|e| e.has_domain()).unwrap_or(a.element).oid().to_be_bytes(),
+            );
             out.extend(a.dimensions().iter().flat_map(|d| [d.length, d.lower]).flat_map(i32::to_be_bytes));
             a.items.iter().try_for_each(|item| write_part(item, &a.element, settings, out))?;
         }
@@ -291,7 +334,7 @@ pub fn write_binary(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec
 }
 
 /// Appends a value behind its length.
-fn write_part(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec<u8>) -> Result<()> {
+pub(crate) fn write_part(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec<u8>) -> Result<()> {
     reserve(out, datum.memory_bytes(), settings)?;
     let at = out.len();
     out.extend_from_slice(&[0; 4]);

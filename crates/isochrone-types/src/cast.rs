@@ -60,9 +60,14 @@ pub fn cast_kind(from: &Type, to: &Type) -> Option<CastKind> {
     }
     let is_oid = |t: Type| t == Oid || t.is_reg();
     Some(match (from, to) {
-        (a, Array(_) | EnumArray(_)) if a.element().is_some() => {
+        (a, Array(_) | UserArray(_)) if a.element().is_some() => {
             return cast_kind(&a.element()?, &to.element()?);
         }
+        (Bit(_), Varbit(_)) | (Varbit(_), Bit(_)) => Implicit,
+        (Bit(_), Int4 | Int8) | (Int4 | Int8, Bit(_)) => Explicit,
+        _ if let Some((kind, _)) = crate::packed::conversion(from, to) => kind,
+        (Record, Composite(_)) | (Composite(_), Record) => Implicit,
+        (Range(_), Multirange(_)) if from.range_family() == to.range_family() => Explicit,
         (Citext, Text | Varchar(_)) | (Cidr, Inet) | (Time(_), Timetz(_)) => Implicit,
         (Json, Jsonb) | (Jsonb, Json) | (Inet, Cidr) | (Timetz(_), Time(_)) | (Timestamptz(_), Timetz(_)) => {
             Assignment
@@ -112,7 +117,8 @@ pub fn is_immutable(from: &Type, to: &Type) -> bool {
     let by_text = from.is_string() || to.is_string() || *from == Type::Unknown;
     let is_date = |t: &Type| {
         let t = t.element().unwrap_or(*t);
-        matches!(t.category(), Category::DateTime | Category::Enum) || t.is_reg()
+        matches!(t.category(), Category::DateTime | Category::Enum | Category::Range | Category::Composite)
+            || t.is_reg()
     };
     let looks_at_settings = zoned(*from) || zoned(*to) || (by_text && (is_date(from) || is_date(to)));
     !looks_at_settings
@@ -252,12 +258,7 @@ fn cast_number(datum: &Datum, to: Type) -> Result<Option<Datum>> {
                 Type::Float4 => Datum::Float4(v as f32),
                 Type::Float8 => Datum::Float8(v as f64),
                 Type::Numeric(m) => Datum::Numeric(with_modifier(v.into(), m)?),
-                Type::Oid
-                | Type::Regclass
-                | Type::Regtype
-                | Type::Regproc
-                | Type::Regnamespace
-                | Type::Regrole => match datum {
+                Type::Oid | reg_types!() => match datum {
                     Datum::Int8(v) => Datum::Oid(u32::try_from(*v).map_err(|_| Error::out_of_range("OID"))?),
                     _ => Datum::Oid(v as u32),
                 },
@@ -284,6 +285,10 @@ pub fn cast(
     context: CastContext,
     settings: &Settings,
 ) -> Result<Datum> {
+    if from.has_domain() || to.has_domain() {
+        let from = settings.catalog.plain(*from)?;
+        return crate::catalog::to_domain(*to, settings, |to| cast(datum, &from, to, context, settings));
+    }
     if datum.is_null() {
         return Ok(datum);
     }
@@ -300,6 +305,20 @@ pub fn cast(
     let zone = &settings.time_zone;
     Ok(match (&datum, *to) {
         (Datum::Citext(s), _) => return cast(Datum::Text(s.clone()), &Type::Text, to, context, settings),
+        (Datum::Bits(s), Type::Bit(_) | Type::Varbit(_)) => crate::bits::fit(s, *to, context)?,
+        (Datum::Text(s), Type::Bit(Some(_)) | Type::Varbit(Some(_))) => {
+            cast(parse_text(&to.base(), s, settings)?, &to.base(), to, context, settings)?
+        }
+        (Datum::Bits(s), Type::Int4 | Type::Int8) => crate::bits::to_integer(s, *to)?,
+        (_, Type::Bit(n)) if let Some(v) = datum.as_i64() => crate::bits::from_integer(v, n.unwrap_or(1)),
+        _ if let Some((_, convert)) = crate::packed::conversion(*from, *to) => {
+            convert(&datum, *to, settings)?
+        }
+        (Datum::Record(_), Type::Record) => datum,
+        (Datum::Record(r), Type::Composite(_)) if r.ty() != *to => r.cast(*to, context, settings)?,
+        (Datum::Ranges(r), Type::Multirange(_)) if r.ty.range_family() == to.range_family() => {
+            crate::range::of(*to, r.spans.clone())
+        }
         (Datum::Json(s), Type::Jsonb) => parse_text(to, s, settings)?,
         (Datum::Jsonb(s), Type::Json) => Datum::Json(s.clone()),
         (Datum::Jsonb(s), t) if t == Type::Bool || number_rank(t).is_some() => {
@@ -369,10 +388,7 @@ pub fn cast(
             let b = i8::try_from(*v).map_err(|_| Error::out_of_range("\"char\""))? as u8;
             Datum::text(if b == 0 { String::new() } else { (b as char).to_string() })
         }
-        (
-            Datum::Oid(_),
-            Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole,
-        ) => datum,
+        (Datum::Oid(_), Type::Oid | reg_types!()) => datum,
         (Datum::Oid(v), Type::Int4) => Datum::Int4(*v as i32),
         (Datum::Oid(v), Type::Int8) => Datum::Int8(*v as i64),
         (Datum::Bool(b), Type::Citext | Type::Text | Type::Varchar(_) | Type::Char(_)) => {
@@ -465,6 +481,7 @@ pub fn common_type(types: &[Type], what: &str) -> Result<Type> {
         match chosen {
             None => chosen = Some(t),
             Some(c) if c == t => {}
+            Some(c) if c.is_row() && t.is_row() => chosen = Some(c.max(t)),
             Some(c) if c.category() != t.category() => {
                 return Err(Error::new(
                     SqlState::DATATYPE_MISMATCH,

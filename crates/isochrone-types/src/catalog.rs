@@ -1,10 +1,14 @@
-//! What text forms need of a catalog: the names behind `regclass` and its kin, and the labels of enums.
+//! What text forms need of a catalog: the names behind `regclass` and its kin, the labels of enums,
+//! the fields of composite types and the constraints of domains.
 //!
-//! Without a catalog, only numbers and the names of built-in types are read and written, and enums are 42704.
+//! Without a catalog, only numbers and the names of built-in types are read and written, and other types are 42704.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::{Datum, Error, Result, SqlState, Type};
+use rustc_hash::FxHashMap;
+
+use crate::record::{Fields, nested};
+use crate::{Datum, Error, Result, Settings, SqlState, Type};
 
 /// A label of an enum.
 #[derive(Clone, PartialEq, Debug)]
@@ -25,13 +29,33 @@ pub trait Catalog: Send + Sync {
     fn oid(&self, ty: Type, name: &str) -> Result<u32>;
     /// The labels of an enum, in order.
     fn labels(&self, ty: u32) -> Option<Arc<[Label]>>;
+    /// The fields of a composite type, with their declared types.
+    fn fields(&self, ty: Type) -> Option<Fields>;
+    /// The type that a domain is declared over.
+    fn domain_base(&self, domain: u32) -> Option<Type>;
+    /// The constraints that a domain adds to those of its base type.
+    fn domain_check(&self, domain: u32) -> Result<DomainCheck>;
+}
+
+/// Tests a value: 23502 or 23514, naming the given type.
+pub type DomainCheck = Arc<dyn Fn(&Datum, Type, &Settings) -> Result<()> + Send + Sync>;
+
+/// What a catalog has answered, by oid.
+#[derive(Default)]
+struct Cache {
+    fields: FxHashMap<u32, Fields>,
+    checks: FxHashMap<u32, DomainCheck>,
+}
+
+fn no_type(oid: u32) -> Error {
+    Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist"))
 }
 
 /// The catalog that a session works with now. Clones are one.
 #[derive(Clone, Default)]
 pub struct CurrentCatalog(Arc<Mutex<Option<Stamped>>>);
 
-type Stamped = ([u64; 2], Arc<dyn Catalog>);
+type Stamped = ([u64; 2], Arc<dyn Catalog>, Cache);
 
 impl std::fmt::Debug for CurrentCatalog {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -44,7 +68,7 @@ impl CurrentCatalog {
     pub fn set<C: Catalog + 'static>(&self, stamp: [u64; 2], make: impl FnOnce() -> C) {
         let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if current.as_ref().is_none_or(|c| c.0 != stamp) {
-            *current = Some((stamp, Arc::new(make())));
+            *current = Some((stamp, Arc::new(make()), Cache::default()));
         }
     }
 
@@ -81,9 +105,70 @@ impl CurrentCatalog {
 
     /// The labels of an enum, in order. 42704 when there is no such type.
     pub fn labels(&self, ty: u32) -> Result<Arc<[Label]>> {
-        self.get().and_then(|c| c.labels(ty)).ok_or_else(|| {
-            Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {ty} does not exist"))
-        })
+        self.get().and_then(|c| c.labels(ty)).ok_or_else(|| no_type(ty))
+    }
+
+    /// The lock is not held while `ask` runs, which may come back here.
+    fn cached<T: Clone>(
+        &self,
+        oid: u32,
+        map: fn(&mut Cache) -> &mut FxHashMap<u32, T>,
+        ask: impl FnOnce(&dyn Catalog) -> Result<T>,
+    ) -> Result<T> {
+        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (stamp, catalog) = match &mut *lock() {
+            Some((stamp, catalog, cache)) => match map(cache).get(&oid) {
+                Some(known) => return Ok(known.clone()),
+                None => (*stamp, catalog.clone()),
+            },
+            None => return Err(no_type(oid)),
+        };
+        let answer = ask(&*catalog)?;
+        if let Some((_, _, cache)) = lock().as_mut().filter(|c| c.0 == stamp) {
+            map(cache).insert(oid, answer.clone());
+        }
+        Ok(answer)
+    }
+
+    /// The fields of a composite type, with their declared types. 42704 when there is no such type.
+    pub fn fields(&self, ty: Type) -> Result<Fields> {
+        self.cached(ty.oid(), |c| &mut c.fields, |c| c.fields(ty).ok_or_else(|| no_type(ty.oid())))
+    }
+
+    /// A type with its modifier, as SQL names it.
+    pub fn type_name(&self, ty: Type) -> String {
+        if ty.is_user_defined() { self.name(Type::Regtype, ty.oid()) } else { ty.sql_name() }
+    }
+
+    fn domain_base(&self, oid: u32) -> Result<Type> {
+        self.get().and_then(|c| c.domain_base(oid)).ok_or_else(|| no_type(oid))
+    }
+
+    /// The type that the values of a declared type have: without domains. 42704 for a domain that is gone, 0A000 for an
+    /// array of a domain over an array.
+    #[inline]
+    pub fn plain(&self, ty: Type) -> Result<Type> {
+        if ty.has_domain() { plain(ty, &|oid| self.domain_base(oid).ok()) } else { Ok(ty) }
+    }
+
+    /// Tests a value of the [`plain`](Self::plain) type against the constraints of the declared one: 23502, 23514.
+    #[inline]
+    pub fn check(&self, value: &Datum, ty: Type, settings: &Settings) -> Result<()> {
+        if ty.has_domain() { self.check_as(value, ty, ty, settings) } else { Ok(()) }
+    }
+
+    fn check_as(&self, value: &Datum, ty: Type, named: Type, settings: &Settings) -> Result<()> {
+        settings.interrupt.check()?;
+        match (ty, value) {
+            (Type::Domain(oid), _) => nested(|| {
+                self.check_as(value, self.domain_base(oid)?, named, settings)?;
+                self.cached(oid, |c| &mut c.checks, |c| c.domain_check(oid))?(value, named, settings)
+            }),
+            (Type::UserArray(oid), Datum::Array(a)) if ty.has_domain() => {
+                a.items.iter().try_for_each(|item| self.check(item, Type::Domain(oid), settings))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn read_label(&self, ty: u32, text: &str) -> Result<Datum> {
@@ -102,4 +187,28 @@ impl CurrentCatalog {
         out.extend_from_slice(label.name.as_bytes());
         Ok(())
     }
+}
+
+/// As [`CurrentCatalog::plain`], given the type that each domain is declared over.
+pub fn plain(ty: Type, base_of: &dyn Fn(u32) -> Option<Type>) -> Result<Type> {
+    match ty {
+        Type::Domain(oid) => nested(|| plain(base_of(oid).ok_or_else(|| no_type(oid))?, base_of)),
+        Type::UserArray(oid) if ty.has_domain() => {
+            let element = plain(Type::Domain(oid), base_of)?;
+            let array =
+                element.array_of().ok_or_else(|| Error::unsupported("an array of a domain over an array"))?;
+            Ok(array.with_typmod(element.typmod()))
+        }
+        ty => Ok(ty),
+    }
+}
+
+/// Converts to a domain, or an array of one, given the conversion to its base type.
+pub(crate) fn to_domain(
+    ty: Type,
+    settings: &Settings,
+    convert: impl FnOnce(&Type) -> Result<Datum>,
+) -> Result<Datum> {
+    let value = convert(&settings.catalog.plain(ty)?)?;
+    settings.catalog.check(&value, ty, settings).map(|()| value)
 }

@@ -6,6 +6,7 @@
 
 use crate::array::Array;
 use crate::numeric::Numeric;
+use crate::packed::Packed;
 use crate::types::Type;
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
@@ -93,8 +94,14 @@ pub enum Datum {
     Inet(crate::inet::Inet),
     /// an enum: the oid of its type, and its label's place in the order
     Enum(u32, f32),
-    /// record
+    /// record, a composite type
     Record(Arc<crate::record::Record>),
+    /// bit, varbit: the digits 0 and 1
+    Bits(Arc<str>),
+    /// see [`crate::packed`]
+    Packed(Packed, Arc<[u8]>),
+    /// a range, a multirange
+    Ranges(Arc<crate::range::Ranges>),
 }
 
 impl Datum {
@@ -200,7 +207,10 @@ impl Datum {
             Datum::Inet(v) if v.cidr => Type::Cidr,
             Datum::Inet(_) => Type::Inet,
             Datum::Enum(ty, _) => Type::Enum(*ty),
-            Datum::Record(_) => Type::Record,
+            Datum::Record(r) => r.ty(),
+            Datum::Ranges(r) => r.ty,
+            Datum::Bits(_) => Type::Varbit(None),
+            Datum::Packed(kind, _) => Type::Packed(*kind),
             Datum::Array(a) => a.element.array_of().unwrap_or(Type::Unknown),
         }
     }
@@ -209,12 +219,16 @@ impl Datum {
     #[inline]
     pub fn extent(&self) -> usize {
         match self {
-            Datum::Text(s) | Datum::Bpchar(s) | Datum::Citext(s) | Datum::Json(s) | Datum::Jsonb(s) => {
-                s.len()
-            }
-            Datum::Bytes(b) => b.len(),
+            Datum::Text(s)
+            | Datum::Bpchar(s)
+            | Datum::Citext(s)
+            | Datum::Json(s)
+            | Datum::Jsonb(s)
+            | Datum::Bits(s) => s.len(),
+            Datum::Bytes(b) | Datum::Packed(_, b) => b.len(),
             Datum::Array(a) => a.bytes,
             Datum::Record(r) => r.bytes,
+            Datum::Ranges(r) => r.bytes,
             Datum::Numeric(n) => n.heap_bytes(),
             _ => 0,
         }
@@ -224,13 +238,17 @@ impl Datum {
     pub fn memory_bytes(&self) -> usize {
         size_of::<Datum>()
             + match self {
-                Datum::Text(s) | Datum::Bpchar(s) | Datum::Citext(s) | Datum::Json(s) | Datum::Jsonb(s) => {
-                    s.len() + 16
-                }
-                Datum::Bytes(b) => b.len() + 16,
+                Datum::Text(s)
+                | Datum::Bpchar(s)
+                | Datum::Citext(s)
+                | Datum::Json(s)
+                | Datum::Jsonb(s)
+                | Datum::Bits(s) => s.len() + 16,
+                Datum::Bytes(b) | Datum::Packed(_, b) => b.len() + 16,
                 Datum::Numeric(n) => n.heap_bytes(),
                 Datum::Array(a) => size_of::<Array>() + 32 + a.bytes,
                 Datum::Record(r) => 80 + r.bytes,
+                Datum::Ranges(r) => 64 + r.bytes,
                 _ => 0,
             }
     }
@@ -259,7 +277,10 @@ impl Datum {
             Datum::Inet(_) => 18,
             Datum::Enum(..) => 19,
             Datum::Record(_) => 20,
-            Datum::Null => 21,
+            Datum::Ranges(_) => 21,
+            Datum::Bits(_) => 22,
+            Datum::Packed(..) => 23,
+            Datum::Null => u8::MAX,
         }
     }
 }
@@ -326,7 +347,10 @@ fn compare_other(a: &Datum, b: &Datum) -> Ordering {
         (Datum::Timetz(x, e), Datum::Timetz(y, f)) => at_greenwich(*x, *e).cmp(&at_greenwich(*y, *f)),
         (Datum::Inet(x), Datum::Inet(y)) => x.rank().cmp(&y.rank()),
         (Datum::Enum(_, x), Datum::Enum(_, y)) => x.total_cmp(y),
-        (Datum::Record(x), Datum::Record(y)) => x.values().cmp(y.values()),
+        (Datum::Record(x), Datum::Record(y)) => x.compare(y),
+        (Datum::Ranges(x), Datum::Ranges(y)) => x.spans.cmp(&y.spans),
+        (Datum::Bits(x), Datum::Bits(y)) => x.cmp(y),
+        (Datum::Packed(kind, x), Datum::Packed(_, y)) => kind.sortable(x).cmp(&kind.sortable(y)),
         (Datum::Array(x), Datum::Array(y)) => {
             for (i, j) in x.items.iter().zip(&y.items) {
                 match compare(i, j) {
@@ -374,7 +398,10 @@ pub fn hash(d: &Datum, h: &mut impl Hasher) {
         Datum::Timetz(t, east) => (t, east).hash(h),
         Datum::Inet(v) => v.rank().hash(h),
         Datum::Enum(_, order) => h.write_u32(order.to_bits()),
-        Datum::Record(r) => r.values().hash(h),
+        Datum::Record(r) => r.significant().hash(h),
+        Datum::Ranges(r) => r.spans.hash(h),
+        Datum::Bits(s) => s.hash(h),
+        Datum::Packed(_, b) => b.hash(h),
         Datum::Oid(v) => h.write_i64(*v as i64),
         Datum::Array(a) => {
             h.write_usize(a.items.len());

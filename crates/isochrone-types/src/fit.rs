@@ -43,14 +43,17 @@ pub fn misfit(datum: &Datum, ty: &Type) -> Option<Misfit> {
         | (Datum::Bytes(_), Type::Bytea)
         | (Datum::Interval(_), Type::Interval(None))
         | (Datum::Uuid(_), Type::Uuid)
-        | (
-            Datum::Oid(_),
-            Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole,
-        )
+        | (Datum::Oid(_), Type::Oid | reg_types!())
         | (Datum::Json(_), Type::Json)
         | (Datum::Jsonb(_), Type::Jsonb)
         | (Datum::Record(_), Type::Record) => None,
-        (Datum::Inet(_) | Datum::Enum(..), _) if datum.natural_type() == *ty => None,
+        (Datum::Inet(_) | Datum::Enum(..) | Datum::Record(_) | Datum::Ranges(_) | Datum::Packed(..), _)
+            if datum.natural_type() == *ty =>
+        {
+            None
+        }
+        (Datum::Bits(s), Type::Bit(n)) => modifier(n.is_none_or(|n| s.len() == n as usize)),
+        (Datum::Bits(s), Type::Varbit(n)) => modifier(n.is_none_or(|n| s.len() <= n as usize)),
         (Datum::Citext(s), Type::Citext) => range(!s.contains('\0')),
         (Datum::Text(s), Type::Text | Type::Varchar(None) | Type::Unknown) => range(!s.contains('\0')),
         (Datum::Text(s), Type::Varchar(Some(n))) => {
@@ -89,6 +92,9 @@ pub fn misfit(datum: &Datum, ty: &Type) -> Option<Misfit> {
 /// The value as one of `ty`: itself when it is one; otherwise converted as on assignment, a string as a literal would
 /// be read. 42804 when its type does not convert; otherwise the errors of the conversion.
 pub fn to_type(datum: Datum, ty: &Type, settings: &Settings) -> Result<Datum> {
+    if ty.has_domain() {
+        return crate::catalog::to_domain(*ty, settings, |ty| to_type(datum, ty, settings));
+    }
     match misfit(&datum, ty) {
         None => return Ok(datum),
         Some(Misfit::Range) => {

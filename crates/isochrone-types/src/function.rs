@@ -11,17 +11,22 @@ use std::sync::LazyLock;
 
 mod args;
 mod arrays;
+mod bits;
 mod bytes;
 mod catalog;
 mod compare;
 mod dates;
 mod digests;
+mod hstore;
 mod json;
+mod jsonpath;
 mod like;
 mod math;
 mod network;
 mod numbers;
 mod octets;
+mod packed;
+mod ranges;
 mod regexp;
 mod registry;
 pub mod sets;
@@ -111,6 +116,10 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
         regexp::OPERATORS,
         arrays::OPERATORS,
         network::OPERATORS,
+        bits::OPERATORS,
+        hstore::OPERATORS,
+        jsonpath::OPERATORS,
+        packed::OPERATORS,
     ]
     .into_iter()
     .chain(json::OPERATORS.iter().copied())
@@ -119,7 +128,7 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
             operators.entry(s.name).or_default().push(*s);
         }
     }
-    for s in compare::operators() {
+    for s in compare::operators().into_iter().chain(ranges::operators()) {
         operators.entry(s.name).or_default().push(s);
     }
     for table in [
@@ -137,6 +146,9 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
         arrays::FUNCTIONS,
         to_char::FUNCTIONS,
         network::FUNCTIONS,
+        bits::FUNCTIONS,
+        hstore::FUNCTIONS,
+        packed::FUNCTIONS,
     ]
     .into_iter()
     .chain(json::FUNCTIONS.iter().copied())
@@ -144,6 +156,9 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
         for s in table {
             functions.entry(s.name).or_default().push(*s);
         }
+    }
+    for s in ranges::functions().into_iter().chain(jsonpath::functions()) {
+        functions.entry(s.name).or_default().push(s);
     }
     Tables { operators, functions }
 });
@@ -153,6 +168,9 @@ fn fits(from: Type, p: P) -> bool {
     match p {
         P::T(t) => cast::can_cast(&from, &t, CastContext::Implicit),
         P::Any => true,
+        P::Range => matches!(from, Type::Range(_) | Type::Unknown),
+        P::Multirange => matches!(from, Type::Multirange(_) | Type::Unknown),
+        P::Subtype => from.subtype().is_none(),
         P::NonArray | P::Element => from.element().is_none(),
         P::Enum => matches!(from, Type::Enum(_) | Type::Unknown),
         P::Array => from.element().is_some() || from == Type::Unknown,
@@ -184,8 +202,14 @@ fn element_of(sig: &Sig, args: &[Type]) -> Option<Type> {
 fn finish(sig: &Sig, args: &[Type]) -> Option<ResolvedFunction> {
     let polymorphic = (0..args.len()).any(|i| matches!(sig.arg(i), P::Array | P::Element | P::Enum));
     let element = if polymorphic { Some(element_of(sig, args)?) } else { None };
+    let family = args.iter().find_map(|a| a.range_family());
     let place = |p: P, given: Type| -> Option<Type> {
+        let exactly = |t: Type| (given == Type::Unknown || given.same_base(t)).then_some(t);
         Some(match p {
+            P::Range => exactly(family?.0)?,
+            P::Multirange => exactly(family?.1)?,
+            P::Subtype => exactly(family?.2)?,
+            P::T(Type::Record) if given.is_row() => given,
             P::T(t) if t == given.base() => given,
             P::T(t) => t,
             P::Any | P::NonArray => {
@@ -233,6 +257,10 @@ fn choose(sigs: &[Sig], args: &[Type]) -> Choice {
         let best = left.iter().map(|(s, _)| count(s)).max().unwrap_or(0);
         left.retain(|(s, _)| count(s) == best);
     };
+    // A literal is of the type of an extension only where nothing else fits.
+    if !args.iter().any(|a| exact(*a, hstore::H)) {
+        narrow(&mut left, &|s| usize::from(!s.args.contains(&hstore::H)));
+    }
     if left.len() > 1 {
         narrow(&mut left, &|s| args.iter().enumerate().filter(|(i, a)| exact(**a, s.arg(*i))).count());
     }
@@ -378,7 +406,9 @@ pub struct Signature {
 pub fn signatures() -> Vec<Signature> {
     let place = |p: &P| match p {
         P::T(t) => *t,
-        P::Any | P::NonArray | P::Element | P::Enum => Type::Int4,
+        P::Any | P::NonArray | P::Element | P::Enum | P::Subtype => Type::Int4,
+        P::Range => Type::Range(3904),
+        P::Multirange => Type::Multirange(4451),
         P::Array => Type::Array(&Type::Int4),
     };
     let mut all = Vec::new();

@@ -4,13 +4,15 @@
 //! No tree is built: a part of a document is a slice of its text, found by a scan. So a value takes the memory of its
 //! text, and reaching into it takes time in proportion to its length.
 //!
-//! Failure: 22P02 for what is no JSON, 22P05 for `\u0000`, 54001 past [`DEPTH_MAX`]. Missing: SQL/JSON paths.
+//! Failure: 22P02 for what is no JSON, 22P05 for `\u0000`, 54001 past [`DEPTH_MAX`].
 
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 
 use crate::{Interrupt, Numeric, Result};
 
+pub(crate) mod path;
+pub mod populate;
 pub(crate) mod read;
 pub(crate) mod write;
 

@@ -6,6 +6,8 @@
 //!     text, bytea: escaped, terminated (base::ordered)        char(n): the same, without its trailing blanks
 //!     numeric  = class [exponent pairs 00]         class: -inf, negative, zero, positive, +inf, NaN
 //!     interval = its span, 16 bytes                array = (01 | element)... as elements, then 00
+//!     part     = 01 oid value | 02 (NULL)          range = its parts, then 00
+//!     row      = its fields as parts, without the NULLs at the end, then 03
 //!
 //! Invariants
 //!   K1  Of one type and direction, encodings compare as bytes exactly as [`compare`](crate::compare) orders values.
@@ -26,6 +28,8 @@ use isochrone_base::ordered;
 const PRESENT: u8 = 1;
 const NULL: u8 = 2;
 const ARRAY_END: u8 = 0;
+/// Stands for any number of NULLs, which sort last.
+const ROW_END: u8 = 3;
 
 const NEG_INFINITY: u8 = 1;
 const NEGATIVE: u8 = 2;
@@ -80,10 +84,7 @@ fn encode(datum: &Datum, ty: &Type, out: &mut Vec<u8>) -> Result<()> {
             out.extend_from_slice(&((v.span() as u128) ^ (1 << 127)).to_be_bytes());
         }
         (Datum::Uuid(u), Type::Uuid) => out.extend_from_slice(u),
-        (
-            Datum::Oid(v),
-            Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole,
-        ) => out.extend_from_slice(&v.to_be_bytes()),
+        (Datum::Oid(v), Type::Oid | reg_types!()) => out.extend_from_slice(&v.to_be_bytes()),
         (Datum::Citext(s), Type::Citext) => ordered::put_bytes(
             out,
             crate::datum::folded(s).take(KEY_BYTES_MAX).collect::<String>().as_bytes(),
@@ -97,6 +98,12 @@ fn encode(datum: &Datum, ty: &Type, out: &mut Vec<u8>) -> Result<()> {
         (Datum::Inet(v), Type::Inet | Type::Cidr) => {
             out.extend([&[v.width], v.network().bytes(), &[v.prefix], v.bytes()].concat())
         }
+        (Datum::Record(r), Type::Composite(_)) => {
+            encode_parts(r.significant().iter().cloned(), ROW_END, out)?
+        }
+        (Datum::Bits(s), _) => ordered::put_bytes(out, s.as_bytes()),
+        (Datum::Packed(kind, bytes), _) if ty.is_ordered() => ordered::put_bytes(out, &kind.sortable(bytes)),
+        (Datum::Ranges(r), _) => encode_parts(r.parts(), ARRAY_END, out)?,
         (_, t) if !t.is_ordered() => return Err(Error::unsupported(format!("a key of type {t}"))),
         (Datum::Array(a), t) if let Some(element) = &t.element() => {
             if !a.is_plain() {
@@ -123,6 +130,38 @@ fn encode(datum: &Datum, ty: &Type, out: &mut Vec<u8>) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Each part says its type, since no catalog is at hand when it is decoded.
+fn encode_parts(parts: impl Iterator<Item = Datum>, end: u8, out: &mut Vec<u8>) -> Result<()> {
+    let limit = out.len() + KEY_BYTES_MAX;
+    for part in parts {
+        let ty = part.natural_type();
+        if !part.is_null() {
+            out.push(PRESENT);
+            out.extend(ty.oid().to_be_bytes());
+        }
+        encode(&part, &ty, out)?;
+        if out.len() > limit {
+            break;
+        }
+    }
+    out.push(end);
+    Ok(())
+}
+
+fn decode_parts(input: &mut &[u8]) -> Result<Vec<Datum>> {
+    let mut parts = Vec::new();
+    loop {
+        parts.push(match take(input)? {
+            [ARRAY_END | ROW_END] => return Ok(parts),
+            [NULL] => Datum::Null,
+            _ => {
+                let ty = Type::from_oid(u32::from_be_bytes(take(input)?)).unwrap_or(Type::Void);
+                crate::record::nested(|| decode(&ty, input))?
+            }
+        });
+    }
 }
 
 fn encode_numeric(v: &Numeric, out: &mut Vec<u8>) {
@@ -211,9 +250,11 @@ fn decode(ty: &Type, input: &mut &[u8]) -> Result<Datum> {
             })
         }
         Type::Uuid => Datum::Uuid(take(input)?),
-        Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole => {
-            Datum::Oid(u32::from_be_bytes(take(input)?))
-        }
+        Type::Oid | reg_types!() => Datum::Oid(u32::from_be_bytes(take(input)?)),
+        Type::Bit(_) | Type::Varbit(_) => Datum::Bits(take_str(input)?.into()),
+        Type::Packed(kind) => kind.value(kind.sortable(&ordered::take_bytes(input)?)),
+        Type::Composite(_) => crate::record::stored(*ty, decode_parts(input)?)?,
+        Type::Range(_) | Type::Multirange(_) => crate::range::from_parts(*ty, &decode_parts(input)?),
         Type::Citext => Datum::Citext(take_str(input)?.into()),
         Type::Enum(oid) => Datum::Enum(*oid, ordered::take_f64(input)? as f32),
         Type::Timetz(_) => {

@@ -12,12 +12,28 @@
 //! Nothing here parses SQL, holds a catalog, reads a clock or does I/O: what a function needs of the session comes in
 //! an [`EvalContext`]. Text sorts as bytes (the C collation).
 //!
-//! Missing: named composite types, domains, ranges; localised output.
+//! Missing: localised output.
 #![forbid(unsafe_code)]
+
+/// A pattern for the oids that are shown as names.
+macro_rules! reg_types {
+    () => {
+        Type::Regclass
+            | Type::Regtype
+            | Type::Regproc
+            | Type::Regnamespace
+            | Type::Regrole
+            | Type::Regprocedure
+            | Type::Regoper
+            | Type::Regoperator
+    };
+}
 
 pub mod aggregate;
 pub mod array;
+pub mod assign;
 pub mod binary;
+pub mod bits;
 pub mod cast;
 pub mod catalog;
 pub mod datetime;
@@ -30,8 +46,10 @@ pub mod inet;
 pub mod json;
 pub mod key;
 pub mod numeric;
+pub mod packed;
 #[cfg(test)]
 mod proptests;
+pub mod range;
 pub mod record;
 mod regex;
 pub mod row;
@@ -48,6 +66,7 @@ pub use encoding::Encoding;
 pub use error::{Error, Result, SqlState};
 pub use function::{ResolvedFunction, ScalarFn, Volatility, resolve_function, resolve_operator};
 pub use numeric::Numeric;
+pub use packed::Packed;
 pub use settings::{
     ByteaOutput, DateOrder, DateStyle, EvalContext, Interrupt, IntervalStyle, SessionInfo, Settings,
     TimeZone, Turns,

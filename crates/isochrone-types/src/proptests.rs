@@ -58,6 +58,30 @@ fn stamp() -> BoxedStrategy<i64> {
     .boxed()
 }
 
+fn other_value(t: Type) -> BoxedStrategy<Datum> {
+    let written = |pattern: &'static str| {
+        pattern.prop_map(move |s| text::parse_text(&t, &s, &Settings::default()).unwrap()).boxed()
+    };
+    let made = move |args: Vec<Datum>| {
+        range::construct(t, &args, &Settings::default()).unwrap_or(range::of(t, None))
+    };
+    match (t, t.range_family()) {
+        (Type::Range(_), Some((.., subtype))) => (value(subtype), value(subtype), r"[\[(][\])]")
+            .prop_map(move |(a, b, flags)| made(vec![a, b, flags.into()]))
+            .boxed(),
+        (_, Some((range, ..))) => proptest::collection::vec(other_value(range), 0..4).prop_map(made).boxed(),
+        (Type::Bit(_) | Type::Varbit(_), _) => written("[01]{0,10}"),
+        (Type::Packed(Packed::Hstore), _) => written(r#"([abé]{1,2}=>(1|null|"\\""),){0,3}"#),
+        (Type::Packed(Packed::Jsonpath), _) => {
+            written(r"(strict )?\$(\.a|\[\*\]|\[last\]|\.\*\*|\.size\(\)|\?\(@ > 0\)){0,3}")
+        }
+        (Type::Packed(kind), _) if kind < Packed::Point => {
+            any::<u64>().prop_map(move |n| kind.numbered(n)).boxed()
+        }
+        _ => Just(Datum::Null).boxed(),
+    }
+}
+
 /// Any value of a type, NULL included.
 pub(crate) fn value(t: Type) -> BoxedStrategy<Datum> {
     let some: BoxedStrategy<Datum> = match t {
@@ -88,7 +112,7 @@ pub(crate) fn value(t: Type) -> BoxedStrategy<Datum> {
         .prop_map(|(months, days, micros)| Datum::Interval(Interval { months, days, micros }))
         .boxed(),
         Type::Uuid => any::<[u8; 16]>().prop_map(Datum::Uuid).boxed(),
-        Type::Oid | Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole => {
+        Type::Oid | reg_types!() => {
             any::<u32>().prop_map(Datum::Oid).boxed()
         }
         Type::Array(e) => {
@@ -102,7 +126,7 @@ let v = inet::Inet::parse(&s, false).unwrap();
 Datum::Inet(if t == Type::Cidr { v.network() } else { v })
 }).boxed(),
 Type::Json | Type::Jsonb => r#"\[(1,|"a",|\[\],){0,3}null\]|\{"[abé]":(1|null|\{"a":\[2\]\})\}|1\.0|"b""#.prop_map(move |s| text::parse_text(&t, &s, &Settings::default()).unwrap()).boxed(),
-_ => Just(Datum::Null).boxed(),
+_ => other_value(t),
     };
     prop_oneof![15 => some, 1 => Just(Datum::Null)].boxed()
 }

@@ -1,13 +1,16 @@
-//! Row values (`record`): what `ROW(..)` and a reference to a whole row give. They are computed and sent, never stored.
+//! Row values. One of type `record` carries the names and types of its fields, and is never stored. One of a composite type
+//! carries that type, whose fields are the catalog's; fields that were added since it was stored read as NULL.
 //!
-//! Failure: 54001 past [`DEPTH_MAX`], so that whatever walks over a value may recurse. Missing: named composite types.
+//! Failure: 54001 past [`DEPTH_MAX`], so that whatever walks over a value may recurse; 22P02 for malformed text.
 
+use std::cell::Cell;
+use std::cmp::Ordering;
 use std::sync::Arc;
 
-use crate::text::{write_quoted, write_text};
-use crate::{Datum, Error, Result, Settings, SqlState, Type};
+use crate::text::{is_space, parse_text, read_quoted, write_quoted, write_text};
+use crate::{CastContext, Datum, Error, Result, Settings, SqlState, Type};
 
-/// Most rows inside each other.
+/// Most rows and domains inside each other.
 pub const DEPTH_MAX: usize = 32;
 
 /// The names and types of a row's fields.
@@ -16,55 +19,168 @@ pub type Fields = Arc<[(Arc<str>, Type)]>;
 /// A row value.
 #[derive(Debug)]
 pub struct Record {
-    fields: Fields,
+    shape: Shape,
     values: Vec<Datum>,
     depth: usize,
     /// Memory of the values; one that is shared counts each time.
     pub(crate) bytes: usize,
 }
 
+#[derive(Debug)]
+enum Shape {
+    Anonymous(Fields),
+    Named(Type),
+}
+
+fn too_deep() -> Error {
+    Error::new(
+        SqlState::STATEMENT_TOO_COMPLEX,
+        format!("rows or domains are nested more than {DEPTH_MAX} deep"),
+    )
+}
+
+/// Runs one level of a recursion over types or encoded values. A domain's check can lead back to the domain through the
+/// evaluator, so the levels are counted by thread.
+pub(crate) fn nested<T>(level: impl FnOnce() -> Result<T>) -> Result<T> {
+    thread_local!(static LEVELS: Cell<usize> = const { Cell::new(0) });
+    struct Restore(usize);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            LEVELS.set(self.0);
+        }
+    }
+    let outer = Restore(LEVELS.replace(LEVELS.get() + 1));
+    // One more for a range in the innermost row.
+    if outer.0 > DEPTH_MAX { Err(too_deep()) } else { level() }
+}
+
 fn depth(values: &[Datum]) -> usize {
     let of = |d: &Datum| match d {
         Datum::Record(r) => r.depth,
-        Datum::Array(a) if a.element == Type::Record => depth(&a.items),
+        Datum::Array(a) if a.element.is_row() => depth(&a.items),
         _ => 0,
     };
     values.iter().map(of).max().unwrap_or(0)
 }
 
-/// A row of these values, one for each field. 54001 when it is too deep, 53200 when it is too large.
-pub fn construct(fields: Fields, values: Vec<Datum>, settings: &Settings) -> Result<Datum> {
+fn make(shape: Shape, values: Vec<Datum>) -> Result<Datum> {
     let (depth, bytes) = (depth(&values) + 1, values.iter().map(Datum::memory_bytes).sum());
     if depth > DEPTH_MAX {
-        return Err(Error::new(
-            SqlState::STATEMENT_TOO_COMPLEX,
-            format!("rows are nested more than {DEPTH_MAX} deep"),
-        ));
+        return Err(too_deep());
     }
-    crate::work::admit(bytes, settings)?;
-    Ok(Datum::Record(Arc::new(Record { fields, values, depth, bytes })))
+    Ok(Datum::Record(Arc::new(Record { shape, values, depth, bytes })))
+}
+
+/// A row of these values, one for each field. 54001 when it is too deep, 53200 when it is too large.
+pub fn construct(fields: Fields, values: Vec<Datum>, settings: &Settings) -> Result<Datum> {
+    let row = make(Shape::Anonymous(fields), values)?;
+    crate::work::admit(row.extent(), settings).map(|()| row)
+}
+
+/// A value of a composite type, from values that have the types of its fields. Fails as [`construct`] does.
+pub fn of_type(ty: Type, values: Vec<Datum>, settings: &Settings) -> Result<Datum> {
+    let row = stored(ty, values)?;
+    crate::work::admit(row.extent(), settings).map(|()| row)
+}
+
+pub(crate) fn stored(ty: Type, values: Vec<Datum>) -> Result<Datum> {
+    make(Shape::Named(ty), values)
+}
+
+/// 42846 for a row with another number of fields than `to` has.
+pub fn check_width(given: usize, wanted: usize, to: Type, settings: &Settings) -> Result<()> {
+    if given == wanted {
+        return Ok(());
+    }
+    Err(Error::new(
+        SqlState::CANNOT_COERCE,
+        format!("cannot cast type record to {}", settings.catalog.type_name(to)),
+    )
+    .with_detail(format!("Input has too {} columns.", if given < wanted { "few" } else { "many" })))
+}
+
+pub(crate) fn parse(ty: Type, text: &str, settings: &Settings) -> Result<Datum> {
+    let malformed = |detail| {
+        Error::new(SqlState::INVALID_TEXT_REPRESENTATION, format!("malformed record literal: \"{text}\""))
+            .with_detail(detail)
+    };
+    let mut rest = text
+        .trim_start_matches(is_space)
+        .strip_prefix('(')
+        .ok_or_else(|| malformed("Missing left parenthesis."))?;
+    let mut values = crate::array::Items::new(settings);
+    for (n, (_, ty)) in settings.catalog.fields(ty)?.iter().enumerate() {
+        if n > 0 {
+            rest = rest.strip_prefix(',').ok_or_else(|| malformed("Too few columns."))?;
+        }
+        values.push(match read_quoted(&mut rest, &[',', ')'], settings)? {
+            _ if rest.is_empty() => return Err(malformed("Unexpected end of input.")),
+            Some(field) => nested(|| parse_text(ty, field.as_str(), settings))?,
+            None => settings.catalog.check(&Datum::Null, *ty, settings).map(|()| Datum::Null)?,
+        })?;
+    }
+    if !rest.strip_prefix(')').ok_or_else(|| malformed("Too many columns."))?.chars().all(is_space) {
+        return Err(malformed("Junk after right parenthesis."));
+    }
+    stored(ty, values.items)
 }
 
 impl Record {
-    /// Names and types.
-    pub fn fields(&self) -> &Fields {
-        &self.fields
+    /// `record`, or its composite type.
+    pub fn ty(&self) -> Type {
+        match self.shape {
+            Shape::Anonymous(_) => Type::Record,
+            Shape::Named(ty) => ty,
+        }
     }
 
-    /// One for each field.
+    /// Names and declared types. 42704 when its type is gone.
+    pub fn fields(&self, settings: &Settings) -> Result<Fields> {
+        match &self.shape {
+            Shape::Anonymous(fields) => Ok(fields.clone()),
+            Shape::Named(ty) => settings.catalog.fields(*ty),
+        }
+    }
+
+    /// One for each field, but for those that were added since it was stored.
     pub fn values(&self) -> &[Datum] {
         &self.values
+    }
+
+    /// The value of a field, counted from 0.
+    pub fn get(&self, at: usize) -> &Datum {
+        self.values.get(at).unwrap_or(&Datum::Null)
+    }
+
+    /// The values without the NULLs at their end: equal rows have equal ones.
+    pub(crate) fn significant(&self) -> &[Datum] {
+        &self.values[..self.values.iter().rposition(|v| !v.is_null()).map_or(0, |last| last + 1)]
+    }
+
+    pub(crate) fn compare(&self, other: &Record) -> Ordering {
+        let mut orders =
+            (0..self.values.len().max(other.values.len())).map(|at| self.get(at).cmp(other.get(at)));
+        orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
+    }
+
+    /// Converts to a composite type, field by field.
+    pub(crate) fn cast(&self, to: Type, context: CastContext, settings: &Settings) -> Result<Datum> {
+        let (given, wanted) = (self.fields(settings)?, settings.catalog.fields(to)?);
+        check_width(given.len(), wanted.len(), to, settings)?;
+        let field =
+            |at: usize| crate::cast(self.get(at).clone(), &given[at].1, &wanted[at].1, context, settings);
+        stored(to, crate::array::Items::of((0..given.len()).map(field), settings)?.items)
     }
 
     pub(crate) fn write(&self, settings: &Settings, out: &mut Vec<u8>) -> Result<()> {
         out.push(b'(');
         let mut text = Vec::new();
-        for (i, (value, (_, ty))) in self.values.iter().zip(&*self.fields).enumerate() {
-            out.extend((i > 0).then_some(b','));
-            if !value.is_null() {
+        for (at, (_, ty)) in self.fields(settings)?.iter().enumerate() {
+            out.extend((at > 0).then_some(b','));
+            if !self.get(at).is_null() {
                 text.clear();
-                write_text(value, ty, settings, &mut text)?;
-                write_quoted(&text, *b"()", settings, out)?;
+                write_text(self.get(at), &settings.catalog.plain(*ty)?, settings, &mut text)?;
+                write_quoted(&text, b"(),", settings, out)?;
             }
         }
         out.push(b')');

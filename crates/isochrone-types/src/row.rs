@@ -48,6 +48,10 @@ mod tag {
     pub const CITEXT: u8 = 24;
     /// length, then: oid of the type, the value as in a key
     pub const AS_KEY: u8 = 25;
+    /// length, then: oid of the type, the fields of a row or the parts of a range as tag and payload
+    pub const PARTS: u8 = 26;
+    /// length, then: oid of the type, its binary form
+    pub const BINARY: u8 = 27;
 }
 
 #[inline]
@@ -68,6 +72,13 @@ fn put_bytes(out: &mut Vec<u8>, tag: u8, b: &[u8]) {
     out.push(tag);
     put_varint(out, b.len() as u64);
     out.extend_from_slice(b);
+}
+
+fn put_typed(tag: u8, d: &Datum, out: &mut Vec<u8>, payload: impl FnOnce(&mut Vec<u8>)) {
+    let mut inner = Vec::new();
+    put_varint(&mut inner, d.natural_type().oid().into());
+    payload(&mut inner);
+    put_bytes(out, tag, &inner);
 }
 
 fn put_value(d: &Datum, out: &mut Vec<u8>) {
@@ -112,13 +123,15 @@ fn put_value(d: &Datum, out: &mut Vec<u8>) {
         Datum::Json(s) => put_bytes(out, tag::JSON, s.as_bytes()),
         Datum::Jsonb(s) => put_bytes(out, tag::JSONB, s.as_bytes()),
         Datum::Citext(s) => put_bytes(out, tag::CITEXT, s.as_bytes()),
-        Datum::Timetz(..) | Datum::Inet(_) | Datum::Enum(..) | Datum::Record(_) => {
-            let (ty, mut inner) = (d.natural_type(), Vec::new());
-            put_varint(&mut inner, ty.oid().into());
-            // Only a record has no such form, and no column has that type.
-            let _record = crate::key::encode_key(d, &ty, false, &mut inner);
-            put_bytes(out, tag::AS_KEY, &inner);
+        Datum::Bits(s) => put_typed(tag::BINARY, d, out, |out| crate::bits::send(s, out)),
+        Datum::Packed(_, bytes) => put_typed(tag::BINARY, d, out, |out| out.extend_from_slice(bytes)),
+        Datum::Record(r) => {
+            put_typed(tag::PARTS, d, out, |out| r.values().iter().for_each(|v| put_value(v, out)))
         }
+        Datum::Ranges(r) => put_typed(tag::PARTS, d, out, |out| r.parts().for_each(|v| put_value(&v, out))),
+        Datum::Timetz(..) | Datum::Inet(_) | Datum::Enum(..) => put_typed(tag::AS_KEY, d, out, |out| {
+            crate::key::encode_key(d, &d.natural_type(), false, out).expect("these types have short keys")
+        }),
         Datum::Date(v) => {
             out.push(tag::DATE);
             put_zigzag(out, *v as i64);
@@ -279,18 +292,35 @@ fn take_value(input: &mut &[u8]) -> Result<Datum> {
         tag::JSON => Datum::Json(take_str(input)?.into()),
         tag::JSONB => Datum::Jsonb(take_str(input)?.into()),
         tag::CITEXT => Datum::Citext(take_str(input)?.into()),
-        tag::AS_KEY => {
-            let mut inner = take_bytes(input)?;
-            let ty = u32::try_from(take_varint(&mut inner)?)
-                .ok()
-                .and_then(Type::from_oid)
-                .ok_or_else(|| invalid("type"))?;
-            crate::key::decode_key(&ty, false, &mut inner)?
-        }
+        tag::AS_KEY..=tag::BINARY => take_typed(input, t)?,
         tag::OID => Datum::Oid(u32::from_le_bytes(take_array(input)?)),
         tag::ARRAY | tag::SHAPED_ARRAY => take_array_value(input, t == tag::SHAPED_ARRAY)?,
         _ => return Err(invalid("tag of a value")),
     })
+}
+
+/// A value that begins with the oid of its type.
+fn take_typed(input: &mut &[u8], tag: u8) -> Result<Datum> {
+    let mut inner = take_bytes(input)?;
+    let ty = u32::try_from(take_varint(&mut inner)?)
+        .ok()
+        .and_then(Type::from_oid)
+        .ok_or_else(|| invalid("type"))?;
+    match (tag, ty) {
+        (tag::AS_KEY, _) => return crate::key::decode_key(&ty, false, &mut inner),
+        (tag::BINARY, Type::Packed(kind)) => return Ok(kind.value(inner)),
+        (tag::BINARY, _) => return crate::bits::receive(ty, inner).map_err(|_| invalid("bit string")),
+        _ => {}
+    }
+    let mut parts = Vec::new();
+    while !inner.is_empty() {
+        parts.push(crate::record::nested(|| take_value(&mut inner))?);
+    }
+    match ty {
+        Type::Composite(_) => crate::record::stored(ty, parts),
+        Type::Range(_) | Type::Multirange(_) => Ok(crate::range::from_parts(ty, &parts)),
+        _ => Err(invalid("type")),
+    }
 }
 
 fn take_array_value(input: &mut &[u8], shaped: bool) -> Result<Datum> {
@@ -333,7 +363,7 @@ fn skip_value(input: &mut &[u8]) -> Result<(), DecodeError> {
         tag::FLOAT4 | tag::OID => 4,
         tag::FLOAT8 | tag::TIME | tag::TIMESTAMP | tag::TIMESTAMPTZ => 8,
         tag::INTERVAL | tag::UUID => 16,
-        tag::TEXT | tag::BPCHAR | tag::BYTES | tag::NUMERIC_BIG | tag::ARRAY..=tag::AS_KEY => {
+        tag::TEXT | tag::BPCHAR | tag::BYTES | tag::NUMERIC_BIG | tag::ARRAY..=tag::BINARY => {
             usize::try_from(take_varint(input)?).map_err(|_| DecodeError::Invalid("length"))?
         }
         _ => return Err(DecodeError::Invalid("tag of a value")),

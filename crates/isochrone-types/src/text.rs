@@ -5,10 +5,11 @@
 //! [`crate::datetime`] list; names of tables (`regclass`) and labels of enums come from [`crate::catalog`].
 
 use crate::cast;
+use crate::catalog::to_domain;
 use crate::datetime::{format, parse, parse_interval, round_micros, round_stamp};
 use crate::error::{Error, Result, SqlState};
 use crate::settings::{ByteaOutput, Settings};
-use crate::work::{STEP_BYTES, admit, reserve};
+use crate::work::{STEP_BYTES, Text, admit, reserve};
 use crate::{CastContext, Datum, Numeric, Type, array};
 
 /// Longest `name`, in bytes.
@@ -63,13 +64,11 @@ pub fn parse_text(ty: &Type, text: &str, settings: &Settings) -> Result<Datum> {
         }),
         Type::Uuid => Datum::Uuid(parse_uuid(text)?),
         Type::Oid => Datum::Oid(parse_oid(text, "oid")?),
-        Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole => {
-            Datum::Oid(match text.trim() {
-                "-" => 0,
-                t if t.bytes().all(|b| b.is_ascii_digit()) && !t.is_empty() => parse_oid(t, ty.name())?,
-                name => settings.catalog.oid(*ty, name)?,
-            })
-        }
+        reg_types!() => Datum::Oid(match text.trim() {
+            "-" => 0,
+            t if t.bytes().all(|b| b.is_ascii_digit()) && !t.is_empty() => parse_oid(t, ty.name())?,
+            name => settings.catalog.oid(*ty, name)?,
+        }),
         Type::Int2Vector | Type::OidVector => {
             let element = if *ty == Type::OidVector { Type::Oid } else { Type::Int2 };
             let items = text.split_ascii_whitespace().map(|t| parse_text(&element, t, settings));
@@ -86,8 +85,16 @@ pub fn parse_text(ty: &Type, text: &str, settings: &Settings) -> Result<Datum> {
         Type::Enum(oid) => settings.catalog.read_label(oid, text)?,
 
         Type::Record => return Err(Error::unsupported("input of anonymous composite types")),
+        Type::Bit(_) | Type::Varbit(_) => crate::bits::parse(*ty, text)?,
+        Type::Packed(kind) => kind.parse(text, settings)?,
+        Type::Composite(_) => crate::record::parse(*ty, text, settings)?,
+        Type::Range(_) | Type::Multirange(_) => crate::range::parse(*ty, text, settings)?,
+        Type::Domain(_) => to_domain(*ty, settings, |ty| parse_text(ty, text, settings))?,
+        Type::UserArray(_) if ty.has_domain() => {
+            to_domain(*ty, settings, |ty| parse_text(ty, text, settings))?
+        }
         Type::Void => Datum::Null,
-        Type::Array(_) | Type::EnumArray(_) | Type::ModifiedArray(..) => {
+        Type::Array(_) | Type::UserArray(_) | Type::ModifiedArray(..) => {
             array::text::parse(ty.element().unwrap_or(Type::Unknown), text, settings)?
         }
     })
@@ -100,7 +107,11 @@ pub(crate) fn check_input_length(ty: &Type, bytes: usize) -> Result<()> {
     if bytes <= BYTES_MAX
         || (ty.is_string() && *ty != Type::Citext)
         || ty.element().is_some()
-        || matches!(ty, Type::Unknown | Type::Bytea | Type::Json | Type::Jsonb)
+        || matches!(ty, Type::Composite(_) | Type::Domain(_) | Type::Range(_) | Type::Multirange(_))
+        || matches!(
+            ty,
+            Type::Unknown | Type::Bytea | Type::Json | Type::Jsonb | Type::Packed(crate::Packed::Hstore)
+        )
     {
         return Ok(());
     }
@@ -348,6 +359,9 @@ pub fn write_text(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec<u
         Datum::Inet(v) => out.extend_from_slice(v.to_string().as_bytes()),
         Datum::Enum(ty, order) => settings.catalog.write_label(*ty, *order, out)?,
         Datum::Record(r) => r.write(settings, out)?,
+        Datum::Bits(s) => out.extend_from_slice(s.as_bytes()),
+        Datum::Packed(kind, bytes) => kind.write(bytes, settings, out)?,
+        Datum::Ranges(r) => r.write(settings, out)?,
         Datum::Array(a) if matches!(ty, Type::Int2Vector | Type::OidVector) => {
             for (i, item) in a.items.iter().enumerate() {
                 reserve(out, 16, settings)?;
@@ -372,17 +386,37 @@ pub fn to_text(datum: &Datum, ty: &Type, settings: &Settings) -> String {
     try_to_text(datum, ty, settings).unwrap_or_else(|_| "...".to_owned())
 }
 
-/// Appends a part of an array (`{}`) or a row (`()`), in quotes where it needs them between these brackets.
+/// Takes a part of a row or a range, up to one of `ends` outside of quotes or to the end of the text. `None`: it is left out.
+pub(crate) fn read_quoted<'a>(
+    rest: &mut &str,
+    ends: &[char],
+    settings: &'a Settings,
+) -> Result<Option<Text<'a>>> {
+    if rest.starts_with(ends) {
+        return Ok(None);
+    }
+    let (mut chars, mut quoted, mut out) = (rest.chars(), false, Text::new(settings));
+    while quoted || !chars.as_str().starts_with(ends) {
+        match chars.next() {
+            None => break,
+            Some('"') if !(quoted && chars.as_str().starts_with('"')) => quoted = !quoted,
+            Some('"' | '\\') => chars.next().map_or(Ok(()), |c| out.push_char(c))?,
+            Some(c) => out.push_char(c)?,
+        }
+    }
+    *rest = chars.as_str();
+    Ok(Some(out))
+}
+
+/// Appends a part of an array (`{},`), a row (`(),`) or a range, in quotes where it needs them among this punctuation.
 pub(crate) fn write_quoted(
     text: &[u8],
-    brackets: [u8; 2],
+    punctuation: &[u8],
     settings: &Settings,
     out: &mut Vec<u8>,
 ) -> Result<()> {
-    let in_array = brackets[0] == b'{';
-    let special = |b: &u8| {
-        is_space(*b as char) || matches!(b, b'"' | b'\\' | b',') || *b == brackets[0] || *b == brackets[1]
-    };
+    let in_array = punctuation[0] == b'{';
+    let special = |b: &u8| is_space(*b as char) || matches!(b, b'"' | b'\\') || punctuation.contains(b);
     let mut quote = text.is_empty() || (in_array && text.eq_ignore_ascii_case(b"null"));
     for piece in text.chunks(STEP_BYTES) {
         reserve(out, piece.len(), settings)?;

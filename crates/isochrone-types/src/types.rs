@@ -1,12 +1,15 @@
 //! The types: their oids, names, lengths, modifiers and categories, as in PostgreSQL's `pg_type`.
 //!
 //! A [`Type`] carries its modifier (`varchar(10)`, `numeric(5,2)`); [`Type::base`] drops it. That of
-//! an array is its elements'. Missing: named composite types, domains, ranges.
+//! an array is its elements'.
 
 use std::fmt;
 
+use crate::Packed;
+
 pub use interval::{IntervalFields, IntervalModifier};
 
+mod defined;
 mod interval;
 
 /// Most digits behind the point of seconds: microseconds.
@@ -67,6 +70,12 @@ pub enum Type {
     Regnamespace,
     /// regrole: the oid of a role
     Regrole,
+    /// regprocedure: the oid of a function, shown with its argument types
+    Regprocedure,
+    /// regoper: the oid of an operator
+    Regoper,
+    /// regoperator: the oid of an operator, shown with its argument types
+    Regoperator,
     /// int2vector: the catalog's array of smallint, from 0
     Int2Vector,
     /// oidvector: the catalog's array of oid, from 0
@@ -83,12 +92,27 @@ pub enum Type {
     Cidr,
     /// citext: text that compares without case
     Citext,
+    /// bit(n); `None` has any length
+    Bit(Option<u32>),
+    /// bit varying, bit varying(n)
+    Varbit(Option<u32>),
+    /// One of the types whose values are kept in their binary form
+    Packed(Packed),
     /// record: a row of any fields
     Record,
     /// The enum with this oid; its name and labels are the catalog's
     Enum(u32),
-    /// An array of the enum with this oid
-    EnumArray(u32),
+    /// The composite type with this oid; its fields are the catalog's
+    Composite(u32),
+    /// The domain with this oid. Only declarations have it: values and expressions have its base type
+    /// ([`crate::catalog::CurrentCatalog::plain`]), and a conversion to it checks its constraints
+    Domain(u32),
+    /// The range type with this oid
+    Range(u32),
+    /// The multirange type with this oid
+    Multirange(u32),
+    /// An array of the user-defined type with this oid
+    UserArray(u32),
     /// An array whose elements have a modifier, such as `varchar(3)[]`: their oid and `atttypmod`
     ModifiedArray(u32, i32),
     /// A literal whose type is not yet known
@@ -106,10 +130,18 @@ pub enum Category {
     Array,
     /// `B`
     Boolean,
+    /// `C`
+    Composite,
+    /// `R`
+    Range,
     /// `D`
     DateTime,
     /// `E`
     Enum,
+    /// `G`
+    Geometric,
+    /// `V`
+    BitString,
     /// `I`
     Network,
     /// `N`
@@ -134,8 +166,12 @@ impl Category {
         match self {
             Category::Array => 'A',
             Category::Boolean => 'B',
+            Category::Composite => 'C',
+            Category::Range => 'R',
             Category::DateTime => 'D',
             Category::Enum => 'E',
+            Category::Geometric => 'G',
+            Category::BitString => 'V',
             Category::Network => 'I',
             Category::Numeric => 'N',
             Category::Pseudo => 'P',
@@ -177,6 +213,9 @@ const TABLE: &[Row] = &[
     (Type::Regproc, 24, 1008, 4, "regproc", "regproc"),
     (Type::Regnamespace, 4089, 4090, 4, "regnamespace", "regnamespace"),
     (Type::Regrole, 4096, 4097, 4, "regrole", "regrole"),
+    (Type::Regprocedure, 2202, 2207, 4, "regprocedure", "regprocedure"),
+    (Type::Regoper, 2203, 2208, 4, "regoper", "regoper"),
+    (Type::Regoperator, 2204, 2209, 4, "regoperator", "regoperator"),
     (Type::Int2Vector, 22, 0, -1, "int2vector", "int2vector"),
     (Type::OidVector, 30, 0, -1, "oidvector", "oidvector"),
     (Type::Json, 114, 199, -1, "json", "json"),
@@ -185,6 +224,37 @@ const TABLE: &[Row] = &[
     (Type::Inet, 869, 1041, -1, "inet", "inet"),
     (Type::Cidr, 650, 651, -1, "cidr", "cidr"),
     (Type::Citext, 13_600, 13_601, -1, "citext", "citext"),
+    (Type::Range(3904), 3904, 3905, -1, "int4range", "int4range"),
+    (Type::Multirange(4451), 4451, 6150, -1, "int4multirange", "int4multirange"),
+    (Type::Range(3906), 3906, 3907, -1, "numrange", "numrange"),
+    (Type::Multirange(4532), 4532, 6151, -1, "nummultirange", "nummultirange"),
+    (Type::Range(3908), 3908, 3909, -1, "tsrange", "tsrange"),
+    (Type::Multirange(4533), 4533, 6152, -1, "tsmultirange", "tsmultirange"),
+    (Type::Range(3910), 3910, 3911, -1, "tstzrange", "tstzrange"),
+    (Type::Multirange(4534), 4534, 6153, -1, "tstzmultirange", "tstzmultirange"),
+    (Type::Range(3912), 3912, 3913, -1, "daterange", "daterange"),
+    (Type::Multirange(4535), 4535, 6155, -1, "datemultirange", "datemultirange"),
+    (Type::Range(3926), 3926, 3927, -1, "int8range", "int8range"),
+    (Type::Multirange(4536), 4536, 6157, -1, "int8multirange", "int8multirange"),
+    (Type::Bit(None), 1560, 1561, -1, "bit", "bit"),
+    (Type::Varbit(None), 1562, 1563, -1, "varbit", "bit varying"),
+    (Type::Packed(Packed::Macaddr), 829, 1040, 6, "macaddr", "macaddr"),
+    (Type::Packed(Packed::Macaddr8), 774, 775, 8, "macaddr8", "macaddr8"),
+    (Type::Packed(Packed::Money), 790, 791, 8, "money", "money"),
+    (Type::Packed(Packed::PgLsn), 3220, 3221, 8, "pg_lsn", "pg_lsn"),
+    (Type::Packed(Packed::Tid), 27, 1010, 6, "tid", "tid"),
+    (Type::Packed(Packed::Xid8), 5069, 271, 8, "xid8", "xid8"),
+    (Type::Packed(Packed::Hstore), 13602, 13603, -1, "hstore", "hstore"),
+    (Type::Packed(Packed::Xid), 28, 1011, 4, "xid", "xid"),
+    (Type::Packed(Packed::Cid), 29, 1012, 4, "cid", "cid"),
+    (Type::Packed(Packed::Jsonpath), 4072, 4073, -1, "jsonpath", "jsonpath"),
+    (Type::Packed(Packed::Point), 600, 1017, 16, "point", "point"),
+    (Type::Packed(Packed::Line), 628, 629, 24, "line", "line"),
+    (Type::Packed(Packed::Lseg), 601, 1018, 32, "lseg", "lseg"),
+    (Type::Packed(Packed::Box), 603, 1020, 32, "box", "box"),
+    (Type::Packed(Packed::Path), 602, 1019, -1, "path", "path"),
+    (Type::Packed(Packed::Polygon), 604, 1027, -1, "polygon", "polygon"),
+    (Type::Packed(Packed::Circle), 718, 719, 24, "circle", "circle"),
     (Type::Record, 2249, 2287, -1, "record", "record"),
     (Type::Unknown, 705, 0, -2, "unknown", "unknown"),
     (Type::Void, 2278, 0, 4, "void", "void"),
@@ -213,6 +283,8 @@ impl Type {
             Type::Numeric(_) => Type::Numeric(None),
             Type::Varchar(_) => Type::Varchar(None),
             Type::Char(_) => Type::Char(None),
+            Type::Bit(_) => Type::Bit(None),
+            Type::Varbit(_) => Type::Varbit(None),
             Type::Time(_) => Type::Time(None),
             Type::Timetz(_) => Type::Timetz(None),
             Type::ModifiedArray(oid, _) => {
@@ -233,19 +305,30 @@ impl Type {
     fn row(self) -> &'static Row {
         match self.base() {
             Type::Enum(_) => &(Type::Enum(0), 0, 0, 4, "enum", "enum"),
-            Type::EnumArray(_) => &(Type::EnumArray(0), 0, 0, -1, "_enum", "enum[]"),
+            Type::UserArray(_) => &(Type::UserArray(0), 0, 0, -1, "anyarray", "anyarray"),
+            Type::Composite(_) => &(Type::Composite(0), 0, 0, -1, "record", "record"),
+            Type::Domain(_) => &(Type::Domain(0), 0, 0, -1, "domain", "domain"),
+            t @ Type::Range(_) if t.is_user_defined() => &(Type::Range(0), 0, 0, -1, "range", "range"),
+            t @ Type::Multirange(_) if t.is_user_defined() => {
+                &(Type::Multirange(0), 0, 0, -1, "multirange", "multirange")
+            }
             base => TABLE.iter().find(|r| r.0 == base).expect("every scalar type has a row in the table"),
         }
     }
 
-    /// Is it an enum or an array of one, whose name only a catalog knows?
+    /// Is it a type whose name only a catalog knows?
     pub fn is_user_defined(self) -> bool {
-        matches!(self, Type::Enum(_) | Type::EnumArray(_))
+        matches!(self, Type::UserArray(_)) || self.defined_oid().is_some()
+    }
+
+    /// `pg_type.typdelim`: what parts its values in the text form of an array.
+    pub fn delimiter(self) -> u8 {
+        if self.element().unwrap_or(self) == Type::Packed(Packed::Box) { b';' } else { b',' }
     }
 
     /// Is it an oid that is shown as a name, such as `regclass`?
     pub fn is_reg(self) -> bool {
-        matches!(self, Type::Regclass | Type::Regtype | Type::Regproc | Type::Regnamespace | Type::Regrole)
+        matches!(self, reg_types!())
     }
 
     /// The cluster version from which columns may have this type.
@@ -261,8 +344,8 @@ impl Type {
     pub fn oid(self) -> u32 {
         match self.base() {
             Type::Array(e) => e.row().2,
-            Type::Enum(oid) => oid,
-            Type::EnumArray(oid) => oid + 1,
+            t if let Some(oid) = t.defined_oid() => oid,
+            Type::UserArray(oid) => oid + 1,
             Type::Int4 => 23,
             Type::Int8 => 20,
             Type::Text => 25,
@@ -274,7 +357,7 @@ impl Type {
     pub fn array_oid(self) -> u32 {
         match self.base() {
             Type::Array(_) => 0,
-            Type::Enum(oid) => oid + 1,
+            t if let Some(oid) = t.defined_oid() => oid + 1,
             other => other.row().2,
         }
     }
@@ -284,8 +367,8 @@ impl Type {
         if oid == 0 {
             return None;
         }
-        if ENUM_OIDS.contains(&oid) {
-            return Some(if oid & 1 == 0 { Type::Enum(oid) } else { Type::EnumArray(oid - 1) });
+        if oid >= ENUM_OIDS.start {
+            return defined::from_oid(oid);
         }
         TABLE.iter().find_map(|r| {
             if r.1 == oid {
@@ -307,7 +390,7 @@ impl Type {
     pub fn array_of(self) -> Option<Type> {
         match self.base() {
             Type::Array(_) => None,
-            Type::Enum(oid) => Some(Type::EnumArray(oid)),
+            t if let Some(oid) = t.defined_oid() => Some(Type::UserArray(oid)),
             other => {
                 let row = other.row();
                 (row.2 != 0).then_some(Type::Array(&row.0))
@@ -319,7 +402,7 @@ impl Type {
     pub fn element(self) -> Option<Type> {
         match self {
             Type::Array(e) => Some(*e),
-            Type::EnumArray(oid) => Some(Type::Enum(oid)),
+            Type::UserArray(oid) => defined::from_oid(oid),
             Type::ModifiedArray(oid, typmod) => Type::from_oid_typmod(oid, typmod),
             Type::Int2Vector => Some(Type::Int2),
             Type::OidVector => Some(Type::Oid),
@@ -351,13 +434,14 @@ impl Type {
             Type::Numeric(Some((p, s))) => format!("numeric({p},{s})"),
             Type::Varchar(Some(n)) => format!("character varying({n})"),
             Type::Char(Some(n)) => format!("character({n})"),
+            Type::Bit(Some(n)) | Type::Varbit(Some(n)) => format!("{}({n})", self.row().5),
             Type::Char(None) => "bpchar".to_owned(),
             Type::Time(Some(p)) => format!("time({p}) without time zone"),
             Type::Timestamp(Some(p)) => format!("timestamp({p}) without time zone"),
             Type::Timestamptz(Some(p)) => format!("timestamp({p}) with time zone"),
             Type::Timetz(Some(p)) => format!("time({p}) with time zone"),
             Type::Interval(Some(m)) => m.sql_name(),
-            Type::ModifiedArray(..) if let Some(e) = self.element() => format!("{e}[]"),
+            Type::ModifiedArray(..) | Type::UserArray(_) if let Some(e) = self.element() => format!("{e}[]"),
             Type::Array(e) => match *e {
                 Type::Char(None) => "character[]".to_owned(),
                 e => format!("{}[]", e.sql_name()),
@@ -383,6 +467,7 @@ impl Type {
             | Type::Timetz(Some(p))
             | Type::Timestamp(Some(p))
             | Type::Timestamptz(Some(p)) => i32::from(p),
+            Type::Bit(Some(n)) | Type::Varbit(Some(n)) => n as i32,
             Type::Interval(Some(m)) => m.typmod(),
             Type::ModifiedArray(_, typmod) => typmod,
             _ => -1,
@@ -402,6 +487,8 @@ impl Type {
             })),
             Type::Varchar(_) => Type::Varchar(length),
             Type::Char(_) => Type::Char(length),
+            Type::Bit(_) => Type::Bit(typmod.try_into().ok()),
+            Type::Varbit(_) => Type::Varbit(typmod.try_into().ok()),
             Type::Time(_) => Type::Time(digits),
             Type::Timetz(_) => Type::Timetz(digits),
             Type::Timestamp(_) => Type::Timestamp(digits),
@@ -445,11 +532,7 @@ impl Type {
             | Type::Float8
             | Type::Numeric(_)
             | Type::Oid
-            | Type::Regclass
-            | Type::Regtype
-            | Type::Regproc
-            | Type::Regnamespace
-            | Type::Regrole => Category::Numeric,
+            | reg_types!() => Category::Numeric,
             Type::Text | Type::Varchar(_) | Type::Char(_) | Type::Name | Type::Citext => Category::String,
             Type::InternalChar => Category::Internal,
             Type::Date | Type::Time(_) | Type::Timetz(_) | Type::Timestamp(_) | Type::Timestamptz(_) => {
@@ -459,11 +542,18 @@ impl Type {
             Type::Bytea | Type::Uuid | Type::Json | Type::Jsonb => Category::User,
             Type::Inet | Type::Cidr => Category::Network,
             Type::Enum(_) => Category::Enum,
+            Type::Bit(_) | Type::Varbit(_) => Category::BitString,
+            Type::Packed(Packed::Money) => Category::Numeric,
+            Type::Packed(kind) if kind >= Packed::Point => Category::Geometric,
+            Type::Packed(_) => Category::User,
+            Type::Composite(_) => Category::Composite,
+            Type::Domain(_) => Category::User,
+            Type::Range(_) | Type::Multirange(_) => Category::Range,
             Type::Unknown => Category::Unknown,
             Type::Void | Type::Record => Category::Pseudo,
             Type::Array(_)
             | Type::ModifiedArray(..)
-            | Type::EnumArray(_)
+            | Type::UserArray(_)
             | Type::Int2Vector
             | Type::OidVector => Category::Array,
         }
@@ -480,6 +570,7 @@ impl Type {
                 | Type::Interval(_)
                 | Type::Oid
                 | Type::Inet
+                | Type::Varbit(_)
         )
     }
 
@@ -497,6 +588,7 @@ impl Type {
     pub fn is_ordered(self) -> bool {
         match self {
             Type::Array(e) => e.is_ordered(),
+            Type::Packed(kind) => kind < Packed::Xid,
             t => !matches!(
                 t,
                 Type::Void

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use common::Server;
 use isochrone_types::function::signatures;
-use isochrone_types::{CastContext, Type, aggregate, can_cast};
+use isochrone_types::{CastContext, Packed, Type, aggregate, can_cast};
 use postgres::Postgres;
 use tokio_postgres::types::{self as wire, FromSql, IsNull, ToSql, private::BytesMut};
 use tokio_postgres::{Client, Config, SimpleQueryMessage};
@@ -135,6 +135,19 @@ fn values(ty: Type) -> &'static [&'static str] {
         ],
         Type::Cidr => &["10/8", "192.168.1", "10.1.2.3", "2001:db8::/32"],
         Type::Citext => &["", "a", "A", "aBC", "Äb", "B"],
+        Type::Range(3904 | 3906) => &["empty", "(,)", "[1,5)", "(1,5]", "[5,)", "(,1]", "[2,2]"],
+        Type::Multirange(4451) => &["{}", "{(,)}", "{[1,5)}", "{[0,2),[3,4),[7,)}", "{(,1),[5,6)}"],
+        Type::Bit(_) => &["0", "1"],
+        Type::Varbit(_) => &["", "0", "10", "101100111"],
+        Type::Packed(Packed::Macaddr) => &["08:00:2b:01:02:03", "ffff.ffff.0000"],
+        Type::Packed(Packed::Macaddr8) => &["08:00:2b:01:02:03", "01-02-03-04-05-06-07-08"],
+        Type::Packed(Packed::Money) => &["0", "-0.01", "$1,234.565"],
+        Type::Packed(Packed::PgLsn) => &["0/0", "16/B374D848", "FFFFFFFF/FFFFFFFF"],
+        Type::Packed(Packed::Tid) => &["(0,1)", "(4294967295,0)"],
+        Type::Packed(Packed::Point) => &["(0,0)", "3,-4"],
+        Type::Packed(Packed::Jsonpath) => {
+            &["$", "$.a[*]", "strict $[1]", "$.** ? (@ > $a)", "$[*] == 1", "-$.size()"]
+        }
         Type::Array(Type::Text) => {
             &["{}", "{a}", "{-1}", "{9}", "{a,1,a}", "{2,-9}", "{a,NULL,\"b c\"}", "{\"\",NULL}"]
         }
@@ -298,6 +311,9 @@ fn questions() -> Vec<Question> {
             let call = match (s.operator, values.as_slice()) {
                 (true, [a, b]) => format!("({a}) {} ({b})", s.name),
                 (true, _) => format!("{} ({})", s.name, values.join(", ")),
+                _ if s.name == "hstore" || s.args.contains(&Type::Packed(Packed::Hstore)) => {
+                    format!("{}({})", s.name, values.join(", "))
+                }
                 _ => format!("pg_catalog.{}({})", s.name, values.join(", ")),
             };
             let kind = if s.operator { "operator " } else { "" };
@@ -348,7 +364,7 @@ fn aggregates(ty: Type, out: &mut Vec<Question>) {
 
 async fn connect(config: &Config) -> Client {
     let client = common::connect(config).await.expect("a connection");
-    client.batch_execute("SELECT pg_advisory_xact_lock(1); CREATE EXTENSION IF NOT EXISTS citext; SET TIME ZONE 'Europe/Berlin'").await.expect("a setting");
+    client.batch_execute("SELECT pg_advisory_xact_lock(1); CREATE EXTENSION IF NOT EXISTS citext; CREATE EXTENSION IF NOT EXISTS hstore SCHEMA public; SET TIME ZONE 'Europe/Berlin'").await.expect("a setting");
     client
 }
 

@@ -123,7 +123,7 @@ impl Binder<'_> {
                     delete_predicate: None,
                     ..
                 }) if matched => {
-                    let (set, checks) = (self.assignments(set, &table)?, self.checks(&table, &cols)?);
+                    let (set, checks) = (self.assignments(set, &table, &cols)?, self.checks(&table, &cols)?);
                     Bound::Update(Box::new(BoundUpdate {
                         table,
                         cols,
@@ -209,10 +209,15 @@ impl Binder<'_> {
             multi_table_when_clauses: Vec::new(),
             multi_table_else_clause: None,
         })?;
-        let Rel::Values { cols, rows: values } = insert.source else {
+        // Parts of columns are put together above them.
+        let source = match &mut insert.source {
+            Rel::Project { input, .. } => &mut **input,
+            source => source,
+        };
+        let Rel::Values { cols, rows: values } = std::mem::replace(source, Rel::One) else {
             return Err(Error::internal("VALUES are bound as such"));
         };
-        insert.source = Rel::Project {
+        *source = Rel::Project {
             input: Box::new(rows),
             exprs: cols.into_iter().zip(values.into_iter().flatten()).collect(),
         };

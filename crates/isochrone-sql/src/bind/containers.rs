@@ -54,9 +54,18 @@ impl Binder<'_> {
             chain.chunk_by(|a, b| matches!((a, b), (AccessExpr::Subscript(_), AccessExpr::Subscript(_))))
         {
             e = match &run[0] {
+                AccessExpr::Dot(ast::Expr::Identifier(name))
+                    if name.value == crate::parse::targets::ALL_FIELDS =>
+                {
+                    e
+                }
                 AccessExpr::Dot(ast::Expr::Identifier(name)) => self.field(e, &super::ident(name))?,
                 AccessExpr::Dot(other) => {
                     return Err(Error::unsupported(format!("field {other} of a row value")));
+                }
+                AccessExpr::Subscript(_) if e.ty == Type::Packed(isochrone_types::Packed::Hstore) => {
+                    let key = self.hstore_key(run)?;
+                    self.operator("->", e, key, None)?
                 }
                 AccessExpr::Subscript(_) if e.ty == Type::Jsonb => self.jsonb_subscripts(e, run)?,
                 AccessExpr::Subscript(_) => self.subscripts(e, run)?,
@@ -74,13 +83,29 @@ impl Binder<'_> {
             let character = self.make_call(Function::Builtin(substr), args, Type::Text);
             return self.cast_to(character, Type::InternalChar, CastContext::Explicit);
         }
+        let (sliced, mut args) = self.array_subscripts(run)?;
+        let f =
+            function::array_subscript(e.ty, args.len(), sliced).ok_or_else(|| self.no_subscripts(e.ty))?;
+        args.insert(0, e);
+        let result = f.result;
+        Ok(match <Box<[Expr; 2]>>::try_from(args) {
+            Ok(two) if two[0].ty.element().is_some() => Expr::new(Kind::Subscript(two), result),
+            Ok(two) => self.make_call(Function::Builtin(f), Vec::from(*two), result),
+            Err(args) => self.make_call(Function::Builtin(f), args, result),
+        })
+    }
+
+    pub(super) fn no_subscripts(&self, ty: Type) -> Error {
+        let message =
+            format!("cannot subscript type {} because it does not support subscripting", self.type_name(ty));
+        Error::new(SqlState::DATATYPE_MISMATCH, message)
+    }
+
+    /// Whether they are a slice, and one integer for each, or two of a slice.
+    pub(super) fn array_subscripts(&mut self, run: &[AccessExpr]) -> Result<(bool, Vec<Expr>), Error> {
         let sliced = run.iter().any(|a| matches!(a, AccessExpr::Subscript(Subscript::Slice { .. })));
-        let Some(f) = function::array_subscript(e.ty, run.len() << usize::from(sliced), sliced) else {
-            let message = format!("cannot subscript type {} because it does not support subscripting", e.ty);
-            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
-        };
         array::check_dimensions(run.len())?;
-        let mut args = vec![e];
+        let mut args = Vec::new();
         for access in run {
             let (lower, first, upper) = match access {
                 AccessExpr::Subscript(Subscript::Index { index }) => (None, 1, Some(index)),
@@ -94,16 +119,29 @@ impl Binder<'_> {
             }
             args.push(self.subscript(upper, i32::MAX)?);
         }
-        let ty = f.result;
-        Ok(match <Box<[Expr; 2]>>::try_from(args) {
-            Ok(two) => Expr::new(Kind::Subscript(two), ty),
-            Err(args) => self.make_call(Function::Builtin(f), args, ty),
-        })
+        Ok((sliced, args))
+    }
+
+    pub(super) fn hstore_key(&mut self, run: &[AccessExpr]) -> Result<Expr, Error> {
+        let [AccessExpr::Subscript(Subscript::Index { index })] = run else {
+            return Err(Error::unsupported("more than one subscript of hstore"));
+        };
+        let key = self.expr(index)?;
+        self.cast_to(key, Type::Text, CastContext::Assignment)
     }
 
     /// They are a path.
     fn jsonb_subscripts(&mut self, e: Expr, run: &[AccessExpr]) -> Result<Expr, Error> {
         let mut args = vec![e];
+        for step in self.jsonb_path(run)? {
+            args.push(self.cast_to(step, Type::Text, CastContext::Explicit)?);
+        }
+        self.call("jsonb_extract_path", args, sqlparser::tokenizer::Span::empty())
+    }
+
+    /// Each as an integer or a text.
+    pub(super) fn jsonb_path(&mut self, run: &[AccessExpr]) -> Result<Vec<Expr>, Error> {
+        let mut args = Vec::new();
         for access in run {
             let step = match access {
                 AccessExpr::Subscript(Subscript::Index { index }) => Some(self.expr(index)?),
@@ -117,9 +155,10 @@ impl Binder<'_> {
                     "a subscript of jsonb is one integer or text",
                 ));
             };
-            args.push(self.cast_to(step, Type::Text, CastContext::Explicit)?);
+            let ty = if step.ty.is_integer() { Type::Int4 } else { Type::Text };
+            args.push(self.coerce(step, ty)?);
         }
-        self.call("jsonb_extract_path", args, sqlparser::tokenizer::Span::empty())
+        Ok(args)
     }
 
     fn subscript(&mut self, e: Option<&ast::Expr>, omitted: i32) -> Result<Expr, Error> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{self, AssignmentTarget, FromTable, OnConflictAction, OnInsert, SetExpr, TableObject};
 
+use super::assign::Parts;
 use super::from::check_aliases;
 use super::{Binder, Entry, Scope, Stored, ident, name_parts};
 use crate::catalog::Name;
@@ -168,15 +169,15 @@ impl Binder<'_> {
         let cols = self.table_cols(&table);
         let mut targets: Vec<usize> = Vec::new();
         let mut overriding = None;
+        let mut parts = Parts::of(&table);
         for c in &i.columns {
-            let [ast::ObjectNamePart::Identifier(id)] = c.0.as_slice() else {
-                return Err(Error::unsupported("a qualified column in INSERT"));
-            };
-            if let Some(whose) = id.value.strip_prefix(OVERRIDING) {
+            if let [ast::ObjectNamePart::Identifier(id)] = c.0.as_slice()
+                && let Some(whose) = id.value.strip_prefix(OVERRIDING)
+            {
                 overriding = Some(whose);
                 continue;
             }
-            let p = self.position(&table, id)?;
+            let p = self.target_position(&mut parts, c)?;
             if targets.contains(&p) {
                 return Err(Error::new(
                     SqlState::DUPLICATE_COLUMN,
@@ -195,10 +196,10 @@ impl Binder<'_> {
                 targets.clear();
                 (Rel::One, Vec::new())
             }
-            Some(q) => self.insert_source(q, &table, &mut targets, explicit)?,
+            Some(q) => self.insert_source(q, &parts.table, &mut targets, explicit)?,
         };
         for n in (0..targets.len()).rev() {
-            let column = &table.columns[targets[n]];
+            let column = &parts.table.columns[targets[n]];
             let defaulted = || matches!(i.source.as_ref().map(|q| &*q.body), Some(SetExpr::Values(v)) if v.rows.iter().all(|r| r.content.get(n).is_some_and(is_default)));
             match (column.generated, overriding) {
                 (Generated::Always, None) | (Generated::Stored, _) if !defaulted() => {
@@ -214,6 +215,7 @@ impl Binder<'_> {
                 _ => {}
             }
         }
+        let source = self.join_inserted(parts, source, &mut source_cols, &mut targets)?;
         let mut defaults = Vec::new();
         for p in 0..table.columns.len() {
             if !targets.contains(&p) {
@@ -313,7 +315,7 @@ impl Binder<'_> {
                 self.retype(&mut query.rel, o.col, column.ty.base())?;
                 o.ty = column.ty.base();
             }
-            let e = self.assign(Expr::col(o.col, o.ty), column.ty, &column.name)?;
+            let e = self.assign(Expr::col(o.col, o.ty), column.declared(), &column.name)?;
             let col = self.new_col(&column.name, column.ty);
             exprs.push((col, e));
             cols.push(col);
@@ -346,11 +348,14 @@ impl Binder<'_> {
         p: usize,
     ) -> Result<Expr, Error> {
         if is_default(e) {
+            if table.columns[p].id == 0 {
+                return Err(Error::unsupported("DEFAULT for a part of a column"));
+            }
             return self.default_of(table, p);
         }
         let column = &table.columns[p];
         let bound = self.expr(e)?;
-        self.assign(bound, column.ty, &column.name)
+        self.assign(bound, column.declared(), &column.name)
             .map_err(|err| self.at(err, sqlparser::ast::Spanned::span(e)))
     }
 
@@ -396,7 +401,7 @@ impl Binder<'_> {
                     },
                 ));
                 self.scopes.push(Scope { entries, no_aggregates: Some("UPDATE"), ..Scope::default() });
-                let set = self.assignments(&u.assignments, table);
+                let set = self.assignments(&u.assignments, table, cols);
                 let filter = match &u.selection {
                     Some(f) => self.condition(f, "WHERE").map(Some),
                     None => Ok(None),
@@ -412,18 +417,14 @@ impl Binder<'_> {
         &mut self,
         list: &[ast::Assignment],
         table: &Arc<TableDescriptor>,
+        cols: &[ColId],
     ) -> Result<Vec<(usize, Expr)>, Error> {
         let mut set: Vec<(usize, Expr)> = Vec::new();
-        let column = |name: &ast::ObjectName| -> Result<ast::Ident, Error> {
-            match name.0.as_slice() {
-                [ast::ObjectNamePart::Identifier(i)] => Ok(i.clone()),
-                _ => Err(Error::unsupported("a qualified column in SET")),
-            }
-        };
+        let mut parts = Parts::of(table);
         for a in list {
             let mut selected = Vec::new().into_iter();
-            let pairs: Vec<(ast::Ident, &ast::Expr)> = match &a.target {
-                AssignmentTarget::ColumnName(name) => vec![(column(name)?, &a.value)],
+            let pairs: Vec<(&ast::ObjectName, &ast::Expr)> = match &a.target {
+                AssignmentTarget::ColumnName(name) => vec![(name, &a.value)],
                 AssignmentTarget::Tuple(names) => {
                     let values: Vec<&ast::Expr> = match &a.value {
                         ast::Expr::Tuple(values) => values.iter().collect(),
@@ -445,17 +446,12 @@ impl Binder<'_> {
                     if values.len() != names.len() {
                         return Err(Error::syntax("number of columns does not match number of values"));
                     }
-                    names
-                        .iter()
-                        .map(&column)
-                        .collect::<Result<Vec<_>, _>>()?
-                        .into_iter()
-                        .zip(values)
-                        .collect()
+                    names.iter().zip(values).collect()
                 }
             };
             for (name, value) in pairs {
-                let p = self.position(table, &name)?;
+                let p = self.target_position(&mut parts, name)?;
+                let table = &parts.table;
                 if set.iter().any(|(q, _)| *q == p) {
                     return Err(Error::syntax(format!(
                         "multiple assignments to same column \"{}\"",
@@ -470,13 +466,13 @@ impl Binder<'_> {
                     ));
                 }
                 let e = match selected.next() {
-                    Some(e) => self.assign(e, column.ty, &column.name)?,
+                    Some(e) => self.assign(e, column.declared(), &column.name)?,
                     None => self.value_or_default(value, table, p)?,
                 };
                 set.push((p, e));
             }
         }
-        Ok(set)
+        self.join_parts(parts, set, Some(cols))
     }
 
     /// The table to change, its alias, and the relation of it alone.
@@ -540,7 +536,7 @@ impl Binder<'_> {
         self.scopes.push(Scope { no_aggregates: Some("UPDATE"), ..Scope::default() });
         let result = self.changed_rows((&table, &cols, &alias), others, u.selection.as_ref()).and_then(
             |(rel, predicates)| {
-                let set = self.assignments(&u.assignments, &table)?;
+                let set = self.assignments(&u.assignments, &table, &cols)?;
                 let entries = self.scope().entries.clone();
                 let returning = self.returning(u.returning.as_ref(), entries)?;
                 Ok((rel, predicates, set, returning))

@@ -27,6 +27,7 @@ fn comparable(a: Type, b: Type) -> bool {
     let float = |t: Type| matches!(t, Type::Float4 | Type::Float8);
     a.same_base(b)
         || (a.is_integer() && b.is_integer())
+        || (a.is_row() && b.is_row())
         || (text(a) && text(b))
         || (oid(a) && oid(b))
         || (float(a) && float(b))
@@ -112,18 +113,27 @@ impl Binder<'_> {
                 if !matches!(kind, ast::CastKind::Cast | ast::CastKind::DoubleColon) {
                     return Err(Error::unsupported("TRY_CAST"));
                 }
-                let ty = self.data_type(ty)?;
+                let ty = self.declared_type(ty)?;
                 let e = match strip(expr) {
-                    ast::Expr::Array(a) => self.array(&a.elem, ty.element())?,
+                    ast::Expr::Array(a) => self.array(&a.elem, self.plain(ty)?.element())?,
                     _ => self.expr(expr)?,
+                };
+                // A cast to the base type leaves the domain.
+                let e = if ty.same_base(e.ty) && self.declared(&e).has_domain() {
+                    Expr::new(Kind::Cast(Box::new(e), CastContext::Explicit), ty)
+                } else {
+                    e
                 };
                 self.cast_to(e, ty, CastContext::Explicit)
             }
             ast::Expr::TypedString(t) => {
-                // In front of a literal, `char` has any length.
-                let any_length =
-                    matches!(t.data_type, ast::DataType::Char(None) | ast::DataType::Character(None));
-                let ty = if any_length { Type::Char(None) } else { self.data_type(&t.data_type)? };
+                // In front of a literal, `char` and `bit` have any length.
+                let any_length = matches!(
+                    t.data_type,
+                    ast::DataType::Char(None) | ast::DataType::Character(None) | ast::DataType::Bit(None)
+                );
+                let ty = self.declared_type(&t.data_type)?;
+                let ty = if any_length { ty.base() } else { ty };
                 let s = t
                     .value
                     .value
@@ -246,7 +256,7 @@ impl Binder<'_> {
         }
         Err(Error::new(
             SqlState::DATATYPE_MISMATCH,
-            format!("argument of {clause} must be type boolean, not type {}", e.ty.base_sql_name()),
+            format!("argument of {clause} must be type boolean, not type {}", self.type_name(e.ty)),
         ))
     }
 
@@ -314,11 +324,16 @@ impl Binder<'_> {
                 if self.params.len() < number {
                     self.params.resize(number, None);
                 }
-                Expr::new(Kind::Param(number - 1), self.params[number - 1].unwrap_or(Type::Unknown))
+                Expr::new(
+                    Kind::Param(number - 1),
+                    self.plain(self.params[number - 1].unwrap_or(Type::Unknown))?,
+                )
             }
             Value::HexStringLiteral(s) if s.starts_with("0x") => self.number(s)?,
-            Value::HexStringLiteral(_) | Value::SingleQuotedByteStringLiteral(_) => {
-                return Err(Error::unsupported("a bit string literal"));
+            Value::HexStringLiteral(s) | Value::SingleQuotedByteStringLiteral(s) => {
+                let (ty, radix) =
+                    (Type::Bit(None), if matches!(v, Value::HexStringLiteral(_)) { 'x' } else { 'b' });
+                Expr::constant(text::parse_text(&ty, &format!("{radix}{s}"), self.settings)?, ty)
             }
             other => match other.clone().into_string() {
                 Some(s) => self.string_literal(s, span),
@@ -480,7 +495,7 @@ impl Binder<'_> {
             return self.row_comparison(l, op, r);
         }
         if let (Some(l), Some(r)) = (self.fields(&l), self.fields(&r))
-            && (l.len() != r.len() || l.iter().zip(&*r).any(|(l, r)| !comparable(l.1, r.1)))
+            && (l.len() != r.len() || l.iter().zip(&*r).any(|(l, r)| !matches!((self.plain(l.1), self.plain(r.1)), (Ok(l), Ok(r)) if comparable(l, r))))
         {
             return Err(Error::new(
                 SqlState::DATATYPE_MISMATCH,
@@ -599,9 +614,7 @@ impl Binder<'_> {
     fn in_list(&mut self, expr: &ast::Expr, list: &[ast::Expr], negated: bool) -> Result<Expr, Error> {
         let x = self.expr(expr)?;
         let items = list.iter().map(|e| self.expr(e)).collect::<Result<Vec<_>, _>>()?;
-        if x.ty == Type::Record
-            || items.iter().any(|i| i.ty != x.ty && common_type(&[x.ty, i.ty], "IN").is_err())
-        {
+        if x.ty.is_row() || items.iter().any(|i| i.ty != x.ty && common_type(&[x.ty, i.ty], "IN").is_err()) {
             let each = items.into_iter().map(|item| self.operator("=", x.clone(), item, None));
             return Ok(Expr::new(Kind::Or(each.collect::<Result<_, _>>()?), Type::Bool).negated(negated));
         }
@@ -783,13 +796,15 @@ impl Binder<'_> {
 
     /// Converts as values are assigned to a column.
     pub(crate) fn assign(&mut self, e: Expr, ty: Type, column: &str) -> Result<Expr, Error> {
-        if e.ty != Type::Unknown && !isochrone_types::cast::can_cast(&e.ty, &ty, CastContext::Assignment) {
+        if e.ty != Type::Unknown
+            && !isochrone_types::cast::can_cast(&e.ty, &self.plain(ty)?, CastContext::Assignment)
+        {
             return Err(Error::new(
                 SqlState::DATATYPE_MISMATCH,
                 format!(
                     "column \"{column}\" is of type {} but expression is of type {}",
-                    ty.base_sql_name(),
-                    e.ty.base_sql_name()
+                    self.type_name(ty),
+                    self.type_name(e.ty)
                 ),
             )
             .with_hint("You will need to rewrite or cast the expression."));
@@ -805,6 +820,12 @@ impl Binder<'_> {
     pub(crate) fn cast_to(&mut self, mut e: Expr, ty: Type, context: CastContext) -> Result<Expr, Error> {
         if e.ty == ty || ty == Type::Unknown {
             return Ok(e);
+        }
+        if ty.has_domain() {
+            return self.cast_to_domain(e, ty, context);
+        }
+        if let (Type::Composite(_), Some(items)) = (ty, super::rows::constructed(&e)) {
+            return self.cast_row(items.to_vec(), ty, context);
         }
         // In a stored expression a name is not looked up by the session's path alone.
         if let (Kind::Const(Datum::Text(name)), Type::Regclass) = (&e.kind, ty)
@@ -839,7 +860,7 @@ impl Binder<'_> {
                         }
                         Some(t) => t,
                     };
-                    e.ty = known;
+                    e.ty = self.plain(known)?;
                     return self.cast_to(e, ty, context);
                 }
                 _ => {
@@ -852,7 +873,7 @@ impl Binder<'_> {
         if !isochrone_types::cast::can_cast(&e.ty, &ty, context) {
             return Err(Error::new(
                 SqlState::CANNOT_COERCE,
-                format!("cannot cast type {} to {}", e.ty.base_sql_name(), ty.base_sql_name()),
+                format!("cannot cast type {} to {}", self.type_name(e.ty), self.type_name(ty)),
             ));
         }
         // Only a modifier is dropped: the value stays. A cast needs its own type to round or cut.
@@ -898,6 +919,7 @@ pub(super) fn operator_symbol(op: &BinaryOperator) -> Result<String, Error> {
 
 /// Do the text forms of this type depend on settings or the time?
 fn is_dated(ty: Type) -> bool {
-    use isochrone_types::Category::{DateTime, Timespan};
-    matches!(ty.element().unwrap_or(ty).category(), DateTime | Timespan)
+    use isochrone_types::Category::{Composite, DateTime, Timespan};
+    let ty = ty.element().unwrap_or(ty);
+    matches!(ty.subtype().unwrap_or(ty).category(), Composite | DateTime | Timespan)
 }

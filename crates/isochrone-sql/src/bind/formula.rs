@@ -156,7 +156,7 @@ impl Binder<'_> {
             Yields::Any(ty) if expr.ty == Type::Unknown => self.coerce(expr, ty)?,
             Yields::Any(_) => expr,
             Yields::Condition => self.boolean(expr, "WHERE")?,
-            Yields::Column(column) => self.assign(expr, column.ty, &column.name)?,
+            Yields::Column(column) => self.assign(expr, column.declared(), &column.name)?,
         };
         if expr.any(&|e| matches!(e.kind, Kind::SetVal(..) | Kind::Waiting(..))) {
             return Err(Error::unsupported("setval or an advisory lock in the definition of a table"));

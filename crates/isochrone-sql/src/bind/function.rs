@@ -146,7 +146,7 @@ impl Binder<'_> {
             }
             ("pg_typeof", [a]) => {
                 let e = self.expr(a)?;
-                let ty = e.ty;
+                let ty = self.declared(&e);
                 return Ok(Expr::constant(Datum::Oid(ty.oid()), Type::Regtype));
             }
             ("row", _) => return Err(Error::unsupported("a row value here")),

@@ -14,10 +14,12 @@
 //!
 //! What is not supported is 0A000 with its name.
 
+pub mod assign;
 mod changes;
 mod conflict;
 mod containers;
 mod dml;
+pub mod domains;
 mod expr;
 pub mod formula;
 mod from;
@@ -176,6 +178,8 @@ pub struct Binder<'a> {
     pub(crate) scopes: Vec<Scope>,
     /// Columns that an outer join fills with NULL where it finds no row.
     outer_joined: std::collections::BTreeSet<ColId>,
+    /// The declared types of columns that have a domain.
+    domains: std::collections::BTreeMap<ColId, Type>,
     /// The fields of columns that hold row values.
     row_fields: std::collections::BTreeMap<ColId, isochrone_types::record::Fields>,
     /// All WITH queries, by number.
@@ -263,6 +267,7 @@ impl<'a> Binder<'a> {
             cols: Vec::new(),
             scopes: Vec::new(),
             outer_joined: Default::default(),
+            domains: Default::default(),
             row_fields: Default::default(),
             ctes: Vec::new(),
             changes: Vec::new(),
@@ -343,6 +348,7 @@ impl<'a> Binder<'a> {
                 (self.cols.len() - 1) as ColId
             })
             .collect();
+        self.note_domains(table, &cols);
         self.instances.push((table.clone(), cols.clone()));
         cols
     }
@@ -524,11 +530,15 @@ impl<'a> Binder<'a> {
         }
         let column = &table.columns[position];
         // A generated column is computed when its row is whole.
-        match column.default.as_ref().filter(|_| column.generated != crate::descriptor::Generated::Stored) {
+        let default = self.catalog.names().map_or(column.default.as_ref(), |names| names.default_of(column));
+        match default.filter(|_| column.generated != crate::descriptor::Generated::Stored) {
+            None if column.domain.is_some() && default.is_none() => {
+                self.coerce(Expr::constant(Datum::Null, column.ty), column.declared())
+            }
             None => Ok(Expr::constant(Datum::Null, column.ty)),
             Some(text) => {
                 let e = self.stored_expr(text, Stored::of(table, true), Vec::new())?;
-                self.assign(e, column.ty, &column.name)
+                self.assign(e, column.declared(), &column.name)
             }
         }
     }

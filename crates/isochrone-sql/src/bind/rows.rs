@@ -1,16 +1,21 @@
 //! Binding of row values, and of calls that need more of their arguments than values.
 //!
-//! The fields of a row are known where it is made, and in the columns that pass it on. Elsewhere a field is 0A000.
+//! The fields of a `record` are known where it is made, and in the columns that pass it on. Elsewhere a field is 0A000.
 
 use std::sync::Arc;
 
 use isochrone_types::record::{self, Fields};
-use isochrone_types::{Datum, Error, EvalContext, SqlState, Type, aggregate};
+use isochrone_types::{
+    CastContext, Datum, Error, EvalContext, ResolvedFunction, ScalarFn, SqlState, Type, Volatility, aggregate,
+};
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 use sqlparser::tokenizer::Span;
 
+use super::from::Item;
 use super::{Binder, Entry, ident, name_parts};
+use crate::parse::targets::ALL_FIELDS;
 use crate::plan::expr::{ColId, Expr, Function, Kind};
+use crate::plan::rel::Rel;
 use crate::relation::SessionFunction;
 
 /// Names of the calls that make rows.
@@ -56,6 +61,11 @@ pub(super) fn opaque(e: Expr) -> Expr {
     if constructed(&e).is_some() { Expr::new(Kind::Coalesce(vec![e]), Type::Record) } else { e }
 }
 
+/// The type whose oid is the first argument.
+fn type_argument(args: &[Datum]) -> Type {
+    args[0].as_i64().and_then(|oid| Type::from_oid(oid as u32)).unwrap_or(Type::Unknown)
+}
+
 fn is_wildcard(a: &FunctionArg) -> bool {
     matches!(a, FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(_)))
 }
@@ -82,11 +92,27 @@ impl Binder<'_> {
             entries.iter().filter(|e| e.visible).map(|e| (e.name.clone(), self.col_expr(e.col).ty)).collect();
         let columns =
             entries.iter().filter(|e| e.visible || optional).map(|e| self.col_expr(e.col)).collect();
-        Some(computed(WHOLE_ROW, columns, Type::Record, move |a, c| {
+        // A table's own columns, under their own names, make a value of its type.
+        let own = |(e, c): (&&Entry, &ColId)| e.col == *c && e.name == self.cols[*c as usize].name;
+        let ty = match self.cols[entries[0].col as usize].instance.map(|i| &self.instances[i]) {
+            Some((table, cols)) => {
+                let whole = table.columns.iter().filter(|c| !c.hidden).count() == fields.len()
+                    && entries.iter().zip(cols).take(fields.len()).all(own);
+                Some(Type::row_of(table.oid)).filter(|ty| {
+                    whole && self.settings.catalog.fields(*ty).is_ok_and(|f| f.len() == fields.len())
+                })
+            }
+            _ => None,
+        };
+        Some(computed(WHOLE_ROW, columns, ty.unwrap_or(Type::Record), move |a, c| {
             if optional && a.iter().all(Datum::is_null) {
                 return Ok(Datum::Null);
             }
-            record::construct(fields.clone(), a[..fields.len()].to_vec(), c.settings)
+            let values = a[..fields.len()].to_vec();
+            match ty {
+                Some(ty) => record::of_type(ty, values, c.settings),
+                None => record::construct(fields.clone(), values, c.settings),
+            }
         }))
     }
 
@@ -109,6 +135,7 @@ impl Binder<'_> {
     /// The fields of a row, where they are known.
     pub(super) fn fields(&self, row: &Expr) -> Option<Fields> {
         match &row.kind {
+            _ if matches!(row.ty, Type::Composite(_)) => self.settings.catalog.fields(row.ty).ok(),
             Kind::Col(col) => self.row_fields.get(col).cloned(),
             // The call knows the fields: it puts them on any values.
             Kind::Call(f, items)
@@ -116,7 +143,7 @@ impl Binder<'_> {
                     && [ROW, WHOLE_ROW].contains(&name.as_str()) =>
             {
                 match self.fold(|c| (f.call)(&vec![Datum::Bool(true); items.len()], c)) {
-                    Ok(Datum::Record(r)) => Some(r.fields().clone()),
+                    Ok(Datum::Record(r)) => r.fields(self.settings).ok(),
                     _ => None,
                 }
             }
@@ -127,63 +154,204 @@ impl Binder<'_> {
     /// A new column for the value of an expression.
     pub(super) fn col_for(&mut self, name: &str, e: &Expr) -> ColId {
         let col = self.new_col(name, e.ty);
+        self.domains.extend(Some((col, self.declared(e))).filter(|(_, ty)| ty.has_domain()));
         if let Some(fields) = self.fields(e) {
             self.row_fields.insert(col, fields);
         }
         col
     }
 
-    /// `(row).name`
-    pub(super) fn field(&self, row: Expr, name: &str) -> Result<Expr, Error> {
-        if row.ty != Type::Record {
+    /// `ROW(..)` as a value of a composite type.
+    pub(super) fn cast_row(
+        &mut self,
+        items: Vec<Expr>,
+        ty: Type,
+        context: CastContext,
+    ) -> Result<Expr, Error> {
+        let fields = self.settings.catalog.fields(ty)?;
+        record::check_width(items.len(), fields.len(), ty, self.settings)?;
+        let mut args = vec![Expr::constant(Datum::Oid(ty.oid()), Type::Regtype)];
+        for (item, field) in items.into_iter().zip(&*fields) {
+            args.push(self.cast_to(item, field.1, context)?);
+        }
+        Ok(self.immutable("composite value", args, ty, |a, c| {
+            record::of_type(type_argument(a), a[1..].to_vec(), c.settings)
+        }))
+    }
+
+    /// A call of code that sees NULLs too, and may stand in an index.
+    fn immutable(&mut self, name: &'static str, args: Vec<Expr>, result: Type, func: ScalarFn) -> Expr {
+        let arg_types = args.iter().map(|a| a.ty).collect();
+        let f = ResolvedFunction {
+            name,
+            arg_types,
+            result: result.base(),
+            strict: false,
+            volatility: Volatility::Immutable,
+            func,
+        };
+        self.make_call(Function::Builtin(f), args, result)
+    }
+
+    fn known_fields(&self, row: &Expr) -> Result<Fields, Error> {
+        if !row.ty.is_row() {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
-                format!("type {} is not a composite type", row.ty),
+                format!("type {} is not a composite type", self.type_name(row.ty)),
             ));
         }
-        let fields =
-            self.fields(&row).ok_or_else(|| Error::unsupported("a field of a computed row value"))?;
+        self.fields(row).ok_or_else(|| Error::unsupported("a field of a computed row value"))
+    }
+
+    /// `(row).name`
+    pub(super) fn field(&mut self, row: Expr, name: &str) -> Result<Expr, Error> {
+        let fields = self.known_fields(&row)?;
         let at = fields.iter().position(|f| *f.0 == *name).ok_or_else(|| {
             Error::new(
                 SqlState::UNDEFINED_COLUMN,
-                format!("could not identify column \"{name}\" in record data type"),
+                format!("column \"{name}\" not found in data type {}", self.type_name(row.ty)),
             )
         })?;
-        if let Kind::Call(_, mut items) = row.kind {
+        self.field_at(row, &fields, at)
+    }
+
+    pub(super) fn field_at(&mut self, mut row: Expr, fields: &Fields, at: usize) -> Result<Expr, Error> {
+        if let Kind::Call(f, items) = &mut row.kind
+            && [ROW, WHOLE_ROW].contains(&f.name())
+        {
             return Ok(items.swap_remove(at));
         }
-        let field = fields[at].clone();
-        Ok(computed(&format!("field_{name}"), vec![row], field.1, move |a, _| match &a[0] {
-            Datum::Record(r) if r.fields().get(at) == Some(&field) => Ok(r.values()[at].clone()),
+        let (field, ty) = (fields[at].clone(), self.plain(fields[at].1)?);
+        if row.ty != Type::Record {
+            let args = vec![row, Expr::constant(Datum::Int4(at as i32), Type::Int4)];
+            return Ok(self.immutable("field of", args, ty, |a, _| match a {
+                [Datum::Record(r), Datum::Int4(at)] => Ok(r.get(*at as usize).clone()),
+                _ => Ok(Datum::Null),
+            }));
+        }
+        Ok(computed(&format!("field_{at}"), vec![row], ty, move |a, c| match &a[0] {
+            Datum::Record(r) if r.fields(c.settings)?.get(at) == Some(&field) => Ok(r.get(at).clone()),
             Datum::Null => Ok(Datum::Null),
             _ => Err(Error::new(SqlState::DATATYPE_MISMATCH, "the rows of one column have different fields")),
         }))
     }
 
+    /// Names and values of all fields.
+    pub(super) fn all_fields(&mut self, row: &Expr) -> Result<Vec<(String, Expr)>, Error> {
+        let fields = self.known_fields(row)?;
+        (0..fields.len())
+            .map(|at| {
+                Ok((
+                    fields[at].0.to_string(),
+                    self.field_at(row.clone(), &fields, at).and_then(|e| self.known(e))?,
+                ))
+            })
+            .collect()
+    }
+
+    /// The same of `(row).*`; `None` for any other expression.
+    pub(super) fn expanded(&mut self, e: &ast::Expr) -> Result<Option<Vec<(String, Expr)>>, Error> {
+        match e {
+            ast::Expr::CompoundFieldAccess { root, access_chain }
+                if let [chain @ .., ast::AccessExpr::Dot(ast::Expr::Identifier(last))] =
+                    &access_chain[..]
+                    && last.value == ALL_FIELDS =>
+            {
+                let row = self.access(root, chain)?;
+                self.all_fields(&row).map(Some)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Where a function in FROM gives values of a composite type, their fields are the columns.
+    pub(super) fn spread_rows(&mut self, (rel, entries): Item) -> Result<Item, Error> {
+        if !entries.iter().any(|e| self.fields(&self.col_expr(e.col)).is_some()) {
+            return Ok((rel, entries));
+        }
+        let (mut exprs, mut spread) = (Vec::new(), Vec::new());
+        for entry in entries {
+            let value = self.col_expr(entry.col);
+            for (name, e) in if self.fields(&value).is_some() {
+                self.all_fields(&value)?
+            } else {
+                vec![(entry.name.to_string(), value)]
+            } {
+                let col = self.new_col(&name, e.ty);
+                exprs.push((col, e));
+                spread.push(Entry::derived(entry.qualifier.as_ref(), &name, col));
+            }
+            super::check_list(spread.len())?;
+        }
+        Ok((Rel::Project { input: Box::new(rel), exprs }, spread))
+    }
+
+    /// The constructor of a user-defined range or multirange.
+    fn type_call(&mut self, f: &ast::Function) -> Result<Option<Expr>, Error> {
+        if self.catalog.names().is_none_or(|names| names.snapshot.types.is_empty()) {
+            return Ok(None);
+        }
+        let name = crate::catalog::Name::of(&f.name)?.name;
+        let is_named = |names: &crate::catalog::Names| {
+            names.snapshot.types.values().any(|t| t.name == name && t.ty.subtype().is_some())
+        };
+        if !self.catalog.names().is_some_and(is_named) {
+            return Ok(None);
+        }
+        let ty =
+            self.declared_type(&ast::DataType::Custom(f.name.clone(), Vec::new())).unwrap_or(Type::Unknown);
+        let Some((range, _, subtype)) = ty.range_family() else { return Ok(None) };
+        let given = super::sets::plain_arguments(f)?
+            .into_iter()
+            .map(|a| self.expr(a))
+            .collect::<Result<Vec<_>, _>>()?;
+        let wanted = if ty == range { vec![subtype, subtype, Type::Text] } else { vec![range; given.len()] };
+        let fit = given
+            .iter()
+            .zip(&wanted)
+            .all(|(e, ty)| isochrone_types::can_cast(&e.ty, ty, CastContext::Implicit));
+        if !fit || ty == range && !matches!(given.len(), 2 | 3) {
+            return Err(super::function::no_function(&name, &given));
+        }
+        let mut args = vec![Expr::constant(Datum::Oid(ty.oid()), Type::Regtype)];
+        for (e, ty) in given.into_iter().zip(wanted) {
+            args.push(self.coerce(e, ty)?);
+        }
+        Ok(Some(self.immutable("range value", args, ty, |a, c| {
+            isochrone_types::range::construct(type_argument(a), &a[1..], c.settings)
+        })))
+    }
+
     /// IS [NOT] NULL: of a row, that all its fields are so.
     pub(super) fn null_test(&mut self, e: &ast::Expr, negated: bool) -> Result<Expr, Error> {
         let e = self.expr(e)?;
-        if e.ty != Type::Record {
+        if !e.ty.is_row() {
             return Ok(Expr::new(Kind::IsNull(Box::new(e)), Type::Bool).negated(negated));
         }
-        Ok(computed(
-            if negated { "row_is_not_null" } else { "row_is_null" },
-            vec![e],
-            Type::Bool,
-            move |a, _| {
-                let values = if let Datum::Record(r) = &a[0] { r.values() } else { a };
-                Ok(values.iter().all(|v| v.is_null() != negated).into())
-            },
-        ))
+        let args = vec![e, Expr::bool(!negated)];
+        Ok(self.immutable("fields are null", args, Type::Bool, |a, c| {
+            Ok(Datum::Bool(match &a[0] {
+                Datum::Record(r) => {
+                    (0..r.fields(c.settings)?.len()).all(|at| r.get(at).is_null() == a[1].is_true())
+                }
+                _ => a[1].is_true(),
+            }))
+        }))
     }
 
     /// `ROW(..)`, the functions of enums, and calls with `t.*` or named arguments; `None` for any other call.
     pub(super) fn special_call(&mut self, f: &ast::Function) -> Result<Option<Expr>, Error> {
+        if let Some(call) = self.type_call(f)? {
+            return Ok(Some(call));
+        }
         let (FunctionArguments::List(list), None, None, Ok(name)) =
             (&f.args, &f.over, &f.filter, self.function_name(&f.name))
         else {
             return Ok(None);
         };
+        if let Some(function) = super::json::record_function(&name) {
+            return self.json_record(function, &super::sets::plain_arguments(f)?).map(Some);
+        }
         let special = matches!(&*name, "row" | "enum_range" | "enum_first" | "enum_last" | "make_interval")
             || (list.args.iter().any(is_wildcard) && !aggregate::is_aggregate(&name));
         if !special || list.duplicate_treatment.is_some() || !list.clauses.is_empty() {
@@ -195,6 +363,13 @@ impl Binder<'_> {
         let mut args = Vec::new();
         for a in &list.args {
             super::check_list(args.len())?;
+            if name == "row"
+                && let FunctionArg::Unnamed(FunctionArgExpr::Expr(e)) = a
+                && let Some(fields) = self.expanded(e)?
+            {
+                args.extend(fields.into_iter().map(|f| f.1));
+                continue;
+            }
             let e = self.argument(a)?;
             if name == "row"
                 && is_wildcard(a)
@@ -225,7 +400,7 @@ impl Binder<'_> {
             return Ok(Expr::constant(end.ok_or_else(empty)?.clone(), ty));
         }
         let args = args.into_iter().map(|a| self.coerce(a, ty)).collect::<Result<_, _>>()?;
-        Ok(computed(name, args, Type::EnumArray(ty.oid()), move |a, _| {
+        Ok(computed(name, args, Type::UserArray(ty.oid()), move |a, _| {
             // NULL is larger than every value.
             let within = |v: &&Datum| a.len() == 1 || ((a[0].is_null() || a[0] <= **v) && **v <= a[1]);
             Ok(Datum::array(ty, all.iter().filter(within).cloned().collect()))

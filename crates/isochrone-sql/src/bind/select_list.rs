@@ -17,6 +17,7 @@ impl Binder<'_> {
         check_list(projection.len())?;
         for item in projection {
             match item {
+                SelectItem::UnnamedExpr(e) if let Some(fields) = self.expanded(e)? => items.extend(fields),
                 SelectItem::UnnamedExpr(ast::Expr::Identifier(i))
                     if i.value == crate::parse::tables::NO_COLUMNS => {}
                 SelectItem::ExprWithAlias { alias, .. } if alias.quote_style == Some('\'') => {

@@ -143,8 +143,8 @@ impl Binder<'_> {
         ordinality: bool,
         alias: Option<&ast::TableAlias>,
     ) -> Result<Item, Error> {
-        if let (Some(function), [document], false) = (super::json::record_function(name), args, ordinality) {
-            return self.json_records(function, document, alias);
+        if let Some(function) = super::json::record_function(name) {
+            return self.json_records(name, function, args, ordinality, alias);
         }
         let calls = self.laterally(|b| b.item_calls(name, args))?;
         let Some((first, _)) = calls.first() else { return Err(Error::syntax("ROWS FROM needs a function")) };
@@ -169,15 +169,17 @@ impl Binder<'_> {
             entries.push(Entry::derived(Some(&shown), "ordinality", self.new_col("ordinality", Type::Int8)));
         }
         check_list(entries.len())?;
-        rename(&mut entries, alias)?;
         let cols = entries.iter().map(|e| e.col).collect();
+        let calls = calls.into_iter().map(|(_, call)| call).collect();
+        let (rel, mut entries) = self.spread_rows((Rel::Function { calls, cols }, entries))?;
+        rename(&mut entries, alias)?;
         // The alias of a function of one column stands for its value, whatever the column is called.
         if let [only] = &entries[..]
             && only.name != shown
         {
             entries.push(Entry { visible: false, ..Entry::derived(None, &shown, only.col) });
         }
-        Ok((Rel::Function { calls: calls.into_iter().map(|(_, call)| call).collect(), cols }, entries))
+        Ok((rel, entries))
     }
 
     fn item_calls(&mut self, name: &str, args: &[&ast::Expr]) -> Result<Vec<(String, SetCall)>, Error> {

@@ -26,6 +26,13 @@ fn length(what: &str, l: &Option<CharacterLength>) -> Result<Option<u32>, Error>
     }
 }
 
+fn bit_length(n: u64) -> Result<u32, Error> {
+    use isochrone_types::bits::BITS_MAX;
+    (1..=BITS_MAX as u64).contains(&n).then_some(n as u32).ok_or_else(|| {
+        Error::invalid_parameter(format!("length for type bit must be between 1 and {BITS_MAX}"))
+    })
+}
+
 fn numeric(info: &ExactNumberInfo) -> Result<Type, Error> {
     let (p, s) = match info {
         ExactNumberInfo::None => return Ok(Type::Numeric(None)),
@@ -96,15 +103,31 @@ pub(crate) fn interval_qualifier(i: &ast::Interval) -> Result<Option<IntervalMod
     Ok(IntervalModifier::new(Some(fields), precision.map(digits)))
 }
 
-/// As [`data_type`], with the types that users have defined.
+/// As [`data_type`], with the types that users have defined. Of a domain, its base type.
 pub fn resolve_type(t: &DataType, names: &Names) -> Result<Type, Error> {
+    names.plain(resolve_declared(t, names)?)
+}
+
+/// As [`resolve_type`], but a domain stays one.
+pub fn resolve_declared(t: &DataType, names: &Names) -> Result<Type, Error> {
     match t {
         DataType::Array(ArrayElemTypeDef::SquareBracket(e, _) | ArrayElemTypeDef::Qualified(e, _)) => {
-            array_of(resolve_type(e, names)?)
+            array_of(resolve_declared(e, names)?)
         }
         t => data_type(t).or_else(|error| {
-            let name = Name::parse(&t.to_string()).ok();
-            name.and_then(|n| names.find_enum(&n)).map(|e| Type::Enum(e.oid)).ok_or(error)
+            let (name, modified) = match t {
+                DataType::Custom(name, modifiers) => (Name::of(name), !modifiers.is_empty()),
+                t => (Name::parse(&t.to_string()), false),
+            };
+            let ty = name.ok().and_then(|n| names.find_type(&n)).ok_or(error)?;
+            if modified {
+                Err(Error::syntax(format!(
+                    "type modifier is not allowed for type \"{}\"",
+                    names.type_name(ty).1
+                )))
+            } else {
+                Ok(ty)
+            }
         }),
     }
 }
@@ -119,7 +142,7 @@ pub fn type_from_text(text: &str, names: &Names) -> Result<Type, Error> {
     }
     match &*crate::parse::parse_expression(&format!("NULL::{text}"))? {
         ast::Expr::Cast { expr, data_type, .. } if matches!(**expr, ast::Expr::Value(_)) => {
-            resolve_type(data_type, names)
+            resolve_declared(data_type, names)
         }
         _ => Err(invalid()),
     }
@@ -127,7 +150,7 @@ pub fn type_from_text(text: &str, names: &Names) -> Result<Type, Error> {
 
 impl super::Binder<'_> {
     /// A stored expression looks in the schema of its table first, and in all schemas last: any session runs it.
-    pub(crate) fn data_type(&self, t: &DataType) -> Result<Type, Error> {
+    pub(crate) fn declared_type(&self, t: &DataType) -> Result<Type, Error> {
         match (self.catalog.names(), &self.stored) {
             (None, _) => data_type(t),
             (Some(names), None) => self.present_type(t, names),
@@ -138,7 +161,7 @@ impl super::Binder<'_> {
                     .cloned()
                     .chain(names.snapshot.schemas().map(|s| s.0.to_owned()))
                     .collect();
-                resolve_type(t, &Names { path, ..names.clone() })
+                resolve_declared(t, &Names { path, ..names.clone() })
             }
         }
     }
@@ -184,6 +207,8 @@ pub fn data_type(t: &DataType) -> Result<Type, Error> {
             let fields = fields.as_ref().map(interval_fields);
             Type::Interval(IntervalModifier::new(fields, precision.map(digits)))
         }
+        DataType::Bit(n) => Type::Bit(Some(bit_length(n.unwrap_or(1))?)),
+        DataType::BitVarying(n) | DataType::VarBit(n) => Type::Varbit(n.map(bit_length).transpose()?),
         DataType::Regclass => Type::Regclass,
         DataType::Array(ArrayElemTypeDef::SquareBracket(e, _) | ArrayElemTypeDef::Qualified(e, _)) => {
             array_of(data_type(e)?)?
@@ -192,7 +217,7 @@ pub fn data_type(t: &DataType) -> Result<Type, Error> {
             let parts = name_parts(name)?;
             let last = parts.last().map(String::as_str).unwrap_or_default();
             // What an extension brings may be named by any schema.
-            if parts.len() > 1 && parts[parts.len() - 2] != SYSTEM && last != "citext" {
+            if parts.len() > 1 && parts[parts.len() - 2] != SYSTEM && !matches!(last, "citext" | "hstore") {
                 let message = format!("type \"{}\" does not exist", parts.join("."));
                 return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
             }
@@ -202,8 +227,7 @@ pub fn data_type(t: &DataType) -> Result<Type, Error> {
                 return Ok(Type::InternalChar);
             }
             let ty = Type::from_sql_name(last).ok_or_else(|| match last {
-                "jsonpath" | "xml" | "macaddr" | "money" | "bit" | "varbit" | "tsvector" | "tsquery"
-                | "hstore" => Error::unsupported(format!("type {last}")),
+                "xml" | "tsvector" | "tsquery" => Error::unsupported(format!("type {last}")),
                 _ => Error::new(SqlState::UNDEFINED_OBJECT, format!("type \"{last}\" does not exist")),
             })?;
             let number = |m: &String| {
@@ -217,6 +241,9 @@ pub fn data_type(t: &DataType) -> Result<Type, Error> {
                 }
                 (Type::Time(_) | Type::Timestamp(_) | Type::Timestamptz(_), [p]) => {
                     ty.with_typmod(digits(number(p)? as u64).into())
+                }
+                (Type::Bit(_) | Type::Varbit(_), [n]) => {
+                    ty.with_typmod(bit_length(number(n)? as u64)? as i32)
                 }
                 (Type::Char(_), [n]) => Type::Char(Some(number(n)?.clamp(1, CHARACTERS_MAX as i64) as u32)),
                 (Type::Varchar(_), [n]) => {

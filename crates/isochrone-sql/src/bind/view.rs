@@ -69,7 +69,9 @@ pub fn define(
         for source in &mut sources {
             source.columns.iter_mut().for_each(|c| c.used = used.contains(&(source.oid, c.id)));
         }
-        Ok((query.out, sources))
+        let declared =
+            |o: OutCol| OutCol { ty: binder.declared(&crate::plan::expr::Expr::col(o.col, o.ty)), ..o };
+        Ok((query.out.into_iter().map(declared).collect(), sources))
     })
 }
 
@@ -161,6 +163,7 @@ impl Binder<'_> {
         let (mut rel, cols) = self.cast_columns(query, &types)?;
         // A view has no key that GROUP BY could rely on.
         self.views.columns.extend(&cols);
+        self.note_domains(table, &cols);
         if let Some(mut recording) = self.recording() {
             recording
                 .of_views
@@ -238,20 +241,34 @@ impl Binder<'_> {
         Ok((name, source))
     }
 
-    /// The type that the text calls so. A view knows an enum as a source without columns.
+    /// The type that the text calls so. A view knows a type as a source without columns.
     pub(super) fn present_type(&self, t: &ast::DataType, names: &Names) -> Result<Type, Error> {
         use ast::ArrayElemTypeDef::{Qualified, SquareBracket};
         if let ast::DataType::Array(SquareBracket(e, _) | Qualified(e, _)) = t {
             return super::types::array_of(self.present_type(e, names)?);
         }
-        let ty = super::types::resolve_type(t, names);
-        let (ast::DataType::Custom(written, _), Ok(Type::Enum(_)) | Err(_)) = (t, &ty) else { return ty };
+        let ty = super::types::resolve_declared(t, names);
+        let (ast::DataType::Custom(written, _), true) =
+            (t, ty.as_ref().map_or(true, |ty| ty.is_user_defined()))
+        else {
+            return ty;
+        };
         let name = Name::of(written)?;
         let is_meant = |s: &ViewSource| s.is_written(name.schema.as_deref(), &name.name);
         if let Some(view) = self.views.open.last() {
-            return view.sources().iter().find(|s| is_meant(s)).map_or(ty, |s| Ok(Type::Enum(s.oid)));
+            return view
+                .sources()
+                .iter()
+                .find(|s| is_meant(s))
+                .map_or(ty, |s| Ok(Type::from_oid(s.oid).unwrap_or(Type::row_of(s.oid))));
         }
-        let oid = ty?.oid();
+        let ty = ty?;
+        // The type of a table's rows is known as that table.
+        let of_table = ty.relation().filter(|oid| names.snapshot.table_by_oid(*oid).is_some());
+        if of_table.is_some() {
+            self.present_name(name.clone())?;
+        }
+        let oid = of_table.unwrap_or(ty.oid());
         if let Some(mut recording) = self.recording() {
             match recording.sources.iter().find(|s| is_meant(s)) {
                 Some(source) if source.oid != oid => {
@@ -267,7 +284,7 @@ impl Binder<'_> {
                 }),
             }
         }
-        self.note_place(&name, written, true).map(|()| Type::Enum(oid))
+        self.note_place(&name, written, true).map(|()| ty)
     }
 
     /// The columns that a view knows of a table. One that is gone was not used, and only keeps its place.

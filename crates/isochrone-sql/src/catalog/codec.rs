@@ -24,6 +24,7 @@ const SCHEMA: u8 = 3;
 const EXTENSION: u8 = 4;
 const DATABASE: u8 = 5;
 const COMMENT: u8 = 8;
+const TYPE: u8 = 40;
 const ENUM: u8 = 12;
 
 /// Anything the catalog stores.
@@ -40,6 +41,8 @@ pub enum Descriptor {
     Extension(ExtensionDescriptor),
     /// An enum.
     Enum(super::types::EnumDescriptor),
+    /// A domain, a composite type or a range.
+    Type(super::types::TypeDescriptor),
     /// A database.
     Database(DatabaseDescriptor),
     /// A comment.
@@ -190,6 +193,17 @@ pub fn encode_enum(e: &super::types::EnumDescriptor) -> Vec<u8> {
         put_u64(&mut out, label.order.to_bits().into());
         put_str(&mut out, &label.name);
     }
+    out
+}
+
+/// The bytes of a domain, a composite type or a range.
+pub fn encode_type(t: &super::types::TypeDescriptor) -> Vec<u8> {
+    let mut out = vec![VERSION, TYPE];
+    put_type(&mut out, t.ty);
+    put_u64(&mut out, t.schema.into());
+    put_str(&mut out, &t.name);
+    put_opt_str(&mut out, t.difference.as_deref());
+    out.extend(&encode_table(&t.parts)[2..]);
     out
 }
 
@@ -356,6 +370,13 @@ pub fn decode(bytes: Bytes) -> Result<Descriptor, Error> {
         SEQUENCE => Descriptor::Sequence(get_sequence(&mut r)?),
         SCHEMA => Descriptor::Schema(SchemaDescriptor { oid: r.u32()?, name: get_opt_str(&mut r)? }),
         DATABASE => Descriptor::Database(DatabaseDescriptor { oid: r.u32()?, name: get_str(&mut r)? }),
+        TYPE => Descriptor::Type(super::types::TypeDescriptor {
+            ty: get_type(&mut r)?,
+            schema: r.u32()?,
+            name: get_str(&mut r)?,
+            difference: get_opt_str(&mut r)?,
+            parts: records::get(get_table(&mut r)?, &mut r)?.into(),
+        }),
         ENUM => Descriptor::Enum(get_enum(&mut r)?),
         EXTENSION => Descriptor::Extension(ExtensionDescriptor {
             oid: r.u32()?,
@@ -384,6 +405,7 @@ mod tests {
             version: 7,
             columns: vec![
                 ColumnDescriptor {
+                    domain: None,
                     id: 1,
                     name: "id".into(),
                     ty: Type::Int8,
@@ -395,6 +417,7 @@ mod tests {
                     comment: None,
                 },
                 ColumnDescriptor {
+                    domain: None,
                     id: 4,
                     name: "note".into(),
                     ty: Type::Varchar(Some(10)),

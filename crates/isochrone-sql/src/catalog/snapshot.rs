@@ -78,6 +78,8 @@ pub struct CatalogSnapshot {
     names: BTreeMap<String, BTreeMap<String, Object>>,
     /// Those that users have made, and `public`: names and oids.
     schemas: BTreeMap<String, u32>,
+    /// Domains, composite types, ranges and multiranges by oid.
+    pub types: BTreeMap<u32, Arc<super::types::TypeDescriptor>>,
     /// Enums by oid.
     pub enums: BTreeMap<u32, Arc<super::types::EnumDescriptor>>,
     extensions: BTreeMap<u32, ExtensionDescriptor>,
@@ -105,6 +107,7 @@ impl CatalogSnapshot {
             database,
             temporary: None,
             others: BTreeMap::new(),
+            types: BTreeMap::new(),
             enums: BTreeMap::new(),
             tables: BTreeMap::new(),
             sequences: BTreeMap::new(),
@@ -203,6 +206,7 @@ impl CatalogSnapshot {
         let new = CatalogSnapshot::empty(self.database);
         self.names.values().all(BTreeMap::is_empty)
             && self.schemas == new.schemas
+            && self.types.is_empty()
             && self.enums.is_empty()
             && self.extensions == new.extensions
     }

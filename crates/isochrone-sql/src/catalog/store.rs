@@ -170,6 +170,7 @@ pub(super) fn add(snapshot: &mut CatalogSnapshot, descriptor: Descriptor) {
         Descriptor::Sequence(s) => snapshot.put_sequence(s),
         Descriptor::Schema(s) => snapshot.put_schema(s),
         Descriptor::Extension(e) => snapshot.put_extension(e),
+        Descriptor::Type(t) => _ = snapshot.types.insert(t.ty.oid(), t.into()),
         Descriptor::Enum(e) => _ = snapshot.enums.insert(e.oid, e.into()),
         Descriptor::Comment(c) => snapshot.put_comment(c.oid, Some(c)),
         Descriptor::Database(_) => {}

@@ -17,7 +17,7 @@ use super::expressions::{follow_names, settle_generated};
 use super::rewrite::{check_not_null, contains_null, find_row, rewrite_table};
 use super::{Action, DdlContext, SequenceChange, drop, fold, foreign_key, index_keys, sequence, stored};
 use crate::bind::formula::{Formula, Yields};
-use crate::bind::types::resolve_type;
+use crate::bind::types::resolve_declared;
 use crate::catalog::Name;
 use crate::descriptor::{ColumnDescriptor, Generated, TableDescriptor, quoted};
 
@@ -102,9 +102,11 @@ pub(super) async fn add(
     settle_generated(ctx, &mut next, at..at + 1)?;
     check_expressions(ctx, &next)?;
     let column = &next.columns[at];
-    if (column.default.is_some() || column.not_null) && find_row(ctx, table, &|_| true).await? {
-        let value =
-            ctx.formula(table, column.default.as_deref().unwrap_or("NULL"), Yields::Column(column))?;
+    let default = ctx.names().default_of(column).cloned();
+    if (default.is_some() || column.not_null || column.domain.is_some())
+        && find_row(ctx, table, &|_| true).await?
+    {
+        let value = ctx.formula(table, default.as_deref().unwrap_or("NULL"), Yields::Column(column))?;
         if !value.references.is_empty() || value.expr.depth().run(|| value.expr.is_volatile()) {
             fill(ctx, table, &next, at, &value).await?;
             return add_constraints(ctx, table.oid, parts, false).await;
@@ -236,7 +238,7 @@ pub(super) async fn alter(
         }
         SetDefault { value } => {
             column.default = Some(stored::to_stored(&value.to_string(), &table.schema, &ctx.names())?)
-                .filter(|text| text != "NULL");
+                .filter(|text| text != "NULL" || column.domain.is_some());
             check_expressions(ctx, &next)?;
         }
         DropDefault => column.default = None,
@@ -252,7 +254,7 @@ pub(super) async fn alter(
         }
         DropNotNull => column.not_null = false,
         SetDataType { data_type: ty, using, .. } => {
-            return set_type(ctx, table, at, resolve_type(ty, &ctx.names())?, using.as_ref()).await;
+            return set_type(ctx, table, at, resolve_declared(ty, &ctx.names())?, using.as_ref()).await;
         }
         AddGenerated { .. } => return Err(Error::unsupported("this form of ADD GENERATED")),
     }
@@ -264,9 +266,10 @@ async fn set_type(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
     at: usize,
-    to: Type,
+    declared: Type,
     using: Option<&Expr>,
 ) -> Result<(), Error> {
+    let to = ctx.names().plain(declared)?;
     let column = &table.columns[at];
     if using.is_none() && !can_cast(&column.ty, &to, CastContext::Assignment) {
         return Err(Error::new(
@@ -287,7 +290,7 @@ async fn set_type(
             .await?;
     }
     let mut next = TableDescriptor::clone(table);
-    next.columns[at].ty = to;
+    next.columns[at].declare(declared, &ctx.names())?;
     index_keys::retype(ctx, &mut next)?;
     settle_generated(ctx, &mut next, at..at + 1)?;
     check_expressions(ctx, &next)?;
@@ -312,11 +315,11 @@ async fn set_type(
     let plain = match using {
         Some(Expr::Cast { expr, data_type: ty, .. }) => {
             matches!(&**expr, Expr::Identifier(i) if fold(i) == column.name)
-                && resolve_type(ty, &ctx.names())? == to
+                && resolve_declared(ty, &ctx.names())? == to
         }
         other => other.is_none(),
     };
-    if widens && plain {
+    if widens && plain && !declared.has_domain() {
         return ctx.put_table(next);
     }
     let value = ctx.formula(table, &text, Yields::Column(&next.columns[at]))?;

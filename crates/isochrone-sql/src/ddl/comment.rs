@@ -32,6 +32,10 @@ pub enum CommentOn {
     Column(Name, String),
     /// A constraint of a table.
     Constraint(Name, String),
+    /// A type; true: it must be a domain.
+    Type(Name, bool),
+    /// A constraint of a domain.
+    DomainConstraint(Name, String),
     /// A schema.
     Schema(String),
     /// An extension.
@@ -55,6 +59,15 @@ pub async fn run(ctx: &mut DdlContext<'_>, comment: &Comment) -> Result<(), Erro
     }
     schema::check_version(ctx, "COMMENT")?;
     let (class, oid) = match &comment.on {
+        CommentOn::Type(name, is_domain) => {
+            (crate::pg_catalog::PG_TYPE, super::types::named(ctx, name, *is_domain)?.oid())
+        }
+        CommentOn::DomainConstraint(domain, name) => {
+            return super::types::comment_on_constraint(ctx, domain, name, text);
+        }
+        CommentOn::Column(of, name) if ctx.find(of)?.is_none() && ctx.names().find_type(of).is_some() => {
+            return super::types::comment_on_attribute(ctx, of, name, text);
+        }
         CommentOn::Schema(name) => {
             (PG_NAMESPACE, ctx.catalog().schema_oid(name).ok_or_else(|| no_schema(name))?)
         }

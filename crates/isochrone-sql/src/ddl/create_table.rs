@@ -15,7 +15,7 @@ use super::{
     stored,
 };
 use crate::bind::formula::Yields;
-use crate::bind::types::resolve_type;
+use crate::bind::types::resolve_declared;
 use crate::catalog::{Name, Names, store};
 use crate::descriptor::{
     CheckDescriptor, ColumnDescriptor, Generated, IndexDescriptor, IndexState, ROW_ID, SequenceDescriptor,
@@ -165,7 +165,7 @@ impl Parts {
                 column.not_null = true;
                 self.sequences.push((name.clone(), SequenceChange::default()));
             }
-            None => column.ty = resolve_type(&def.data_type, names)?,
+            None => column.declare(resolve_declared(&def.data_type, names)?, names)?,
         }
         if matches!(column.ty, Type::Unknown | Type::Void) {
             return Err(Error::new(
@@ -186,7 +186,7 @@ impl Parts {
                 }
                 ColumnOption::Default(expr) => {
                     let null_default = matches!(expr, Expr::Value(v) if v.value == ast::Value::Null);
-                    column.default = (!null_default).then(|| expr.to_string());
+                    column.default = (!null_default || column.domain.is_some()).then(|| expr.to_string());
                 }
                 ColumnOption::PrimaryKey(c) => {
                     immediate(&c.characteristics)?;

@@ -42,7 +42,7 @@ pub(super) async fn run(
         ObjectType::Index => "index",
         ObjectType::Sequence => "sequence",
         ObjectType::Schema => return schema::drop(ctx, if_exists, names, cascade).await,
-        ObjectType::Type => return super::enums::drop(ctx, if_exists, names, cascade).await,
+
         other => return Err(Error::unsupported(format!("DROP {other}"))),
     };
     let mut relations = Vec::new();
@@ -104,6 +104,7 @@ pub(super) async fn drop_relations(
     cascade: bool,
 ) -> Result<(), Error> {
     let going: BTreeSet<u32> = super::view::with_dependents(ctx, relations, cascade)?;
+    Box::pin(super::types::before_drop_tables(ctx, &going, cascade)).await?;
     let mut sequences: Vec<(u32, u32)> = Vec::new();
     for &oid in &going {
         if ctx.catalog().sequence_by_oid(oid).is_some() {

@@ -37,6 +37,7 @@ pub(crate) mod schema;
 mod sequence;
 pub mod stored;
 pub mod temporary;
+pub mod types;
 pub mod view;
 
 use std::collections::BTreeSet;
@@ -269,7 +270,7 @@ impl DdlContext<'_> {
     }
 
     fn write_table(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
-        enums::check_columns(self, &table)?;
+        types::check_table(self, &table)?;
         let precise = |t: Type| {
             matches!(
                 t,

@@ -42,9 +42,14 @@ pub enum RelationChange {
 pub async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterRelation) -> Result<String, Error> {
     let tag = format!("ALTER {}", alter.kind);
     let name = &alter.name;
-    if alter.kind == "TYPE" {
+    if matches!(alter.kind, "TYPE" | "DOMAIN") {
         ctx.begin().await?;
-        return super::enums::relocate(ctx, name, &alter.change).map(|()| tag);
+        return super::types::relocate(
+            ctx,
+            super::types::named(ctx, name, alter.kind == "DOMAIN")?,
+            &alter.change,
+        )
+        .map(|()| tag);
     }
     ctx.begin_on(name).await?;
     let Some(object) = ctx.find(name)? else {

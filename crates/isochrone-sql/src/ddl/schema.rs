@@ -17,8 +17,8 @@ use crate::catalog::{Name, store};
 use crate::descriptor::{ExtensionDescriptor, SchemaDescriptor};
 
 /// Extensions whose functions are built in, and their versions in PostgreSQL 15.
-pub(crate) const EXTENSIONS: [(&str, &str); 4] =
-    [("citext", "1.6"), ("pg_trgm", "1.6"), ("pgcrypto", "1.3"), ("uuid-ossp", "1.1")];
+pub(crate) const EXTENSIONS: [(&str, &str); 5] =
+    [("citext", "1.6"), ("hstore", "1.8"), ("pg_trgm", "1.6"), ("pgcrypto", "1.3"), ("uuid-ossp", "1.1")];
 
 /// V1: older releases do not read what these statements write.
 pub(super) fn check_version(ctx: &DdlContext<'_>, what: &str) -> Result<(), Error> {
@@ -123,7 +123,7 @@ pub(super) async fn drop(
     }
     drop::drop_relations(ctx, &relations, cascade).await?;
     for oid in schemas {
-        super::enums::drop_in_schema(ctx, oid, cascade).await?;
+        super::types::drop_in_schema(ctx, oid, cascade).await?;
         ctx.put_schema(SchemaDescriptor { oid, name: None })?;
     }
     Ok(tag)
@@ -184,7 +184,7 @@ pub(super) async fn create_extension(
             SqlState::FEATURE_NOT_SUPPORTED,
             format!("extension \"{name}\" is not available"),
         )
-        .with_hint("The extensions that there are: citext, pg_trgm, pgcrypto, plpgsql, uuid-ossp."));
+        .with_hint("The extensions that there are: citext, hstore, pg_trgm, pgcrypto, plpgsql, uuid-ossp."));
     };
     let wanted = create.schema.as_ref().map(fold);
     let schema = match wanted {
@@ -211,7 +211,16 @@ pub(super) async fn drop_extension(ctx: &mut DdlContext<'_>, drop: &DropExtensio
                     format!("cannot drop extension {name} because it is required by the database system"),
                 ));
             }
-            Some(oid) => ctx.remove_extension_row(oid)?,
+            Some(oid) => {
+                let cascade = drop.cascade_or_restrict == Some(sqlparser::ast::ReferentialAction::Cascade);
+                super::types::remove(
+                    ctx,
+                    isochrone_types::Type::from_sql_name(&name).into_iter().collect(),
+                    cascade,
+                )
+                .await?;
+                ctx.remove_extension_row(oid)?
+            }
             None => {
                 let message = format!("extension \"{name}\" does not exist");
                 if !drop.if_exists {

@@ -127,7 +127,11 @@ pub(super) fn check_uses(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Resul
     }
     let (names, mut copy) = (ctx.names(), table.clone());
     let named = copy.texts_mut().flat_map(|text| stored::relations(text, &table.schema, &names));
-    let types = table.columns.iter().map(|c| c.ty.element().unwrap_or(c.ty).oid());
+    let types = table
+        .columns
+        .iter()
+        .map(|c| c.declared().element().unwrap_or(c.declared()))
+        .flat_map(|ty| [ty.oid()].into_iter().chain(ty.relation()));
     if named.chain(types).chain(table.sources().iter().map(|s| s.oid)).any(|oid| ctx.is_temporary(oid)) {
         return Err(Error::unsupported(format!("a permanent {} that uses a temporary object", table.kind())));
     }

@@ -168,11 +168,12 @@ fn define(
     if given.len() > out.len() {
         return Err(Error::syntax("too many column names were specified"));
     }
-    let columns: Vec<_> = out
+    let mut columns: Vec<_> = out
         .iter()
         .enumerate()
         .map(|(n, o)| ColumnDescriptor::new(n as u32 + 1, given.get(n).unwrap_or(&o.name).clone(), o.ty))
         .collect();
+    columns.iter_mut().try_for_each(|c| c.declare(c.ty, &ctx.names()))?;
     let mut seen = BTreeSet::new();
     if let Some(c) = columns.iter().find(|c| !seen.insert(&c.name)) {
         return Err(Error::new(
@@ -318,15 +319,15 @@ pub(super) async fn before_alter(
     drop_relations(ctx, &views, true).await
 }
 
-/// Oids of the views that name an enum, or use a column of it.
-fn users_of_type(ctx: &DdlContext<'_>, oid: u32) -> Vec<u32> {
-    let is_it = |c: &ColumnDescriptor| c.ty.element().unwrap_or(c.ty).oid() == oid;
+/// Oids of the views that name a type, or use a column of it.
+pub(super) fn users_of_type(ctx: &DdlContext<'_>, oid: u32) -> Vec<u32> {
+    let is_it = |c: &ColumnDescriptor| c.declared().element().unwrap_or(c.declared()).oid() == oid;
     dependents(ctx, |s| {
         s.oid == oid || ctx.table(s.oid).is_ok_and(|t| t.columns.iter().any(|c| is_it(c) && s.uses(c.id)))
     })
 }
 
-/// VW1: an enum is about to go.
+/// VW1: a type is about to go.
 pub(super) async fn before_drop_type(
     ctx: &mut DdlContext<'_>,
     oid: u32,

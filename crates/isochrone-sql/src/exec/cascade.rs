@@ -208,6 +208,7 @@ async fn changed(
             }
             _ => Datum::Null,
         };
+        x.eval.settings.catalog.check(&row[*at], column.declared(), x.eval.settings)?;
     }
     Ok(row)
 }

@@ -67,7 +67,8 @@ impl Entry {
                 None => continue,
             };
         }
-        set!(s, row; typisdefined: true, typdelim: ",", typtypmod: -1);
+        set!(s, row; typisdefined: true,
+            typdelim: char::from(Type::from_oid(self.oid("oid")).map_or(b',', Type::delimiter)).to_string(), typtypmod: -1);
         set!(s, row; prolang: INTERNAL, procost: 1.0, proparallel: "s", prosrc: self.text("proname"),
             pronargs: self.oids("proargtypes").count() as i16);
         row

@@ -144,7 +144,7 @@ pub(super) fn descriptions(
     let untouched =
         catalog.schema_oid(PUBLIC) == Some(PUBLIC_OID) && !catalog.comments().contains_key(&PUBLIC_OID);
     let whole = whole.chain(untouched.then_some((PUBLIC_OID, PG_NAMESPACE, 0, usual)));
-    whole.chain(catalog.tables().flat_map(comments))
+    whole.chain(catalog.tables_and_parts().flat_map(comments))
 }
 
 pub(super) fn pg_description(s: &Source) -> Rows {

@@ -23,7 +23,7 @@ fn expression(view: &dyn CatalogView, node: &str, pretty: bool) -> Option<String
     let mut words = node.split(' ');
     let (kind, table, part) =
         (words.next()?, words.next()?.parse().ok()?, words.next()?.parse::<u32>().ok()?);
-    let table = &view.names()?.snapshot.table_by_oid(table)?.table;
+    let table = view.names()?.snapshot.table_or_parts(table)?;
     let index = table.indexes.iter().find(|i| i.id == part);
     let show = |text: &str, ty| shown(view, table, text, ty, pretty);
     Some(match kind {
@@ -182,7 +182,7 @@ pub(super) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
                 Box::new(move |view, a| {
                     let tables = tables.get_or_init(|| {
                         view.snapshot()
-                            .tables()
+                            .tables_and_parts()
                             .flat_map(constraints)
                             .map(|c| (c.oid, c.table.clone()))
                             .collect()
@@ -194,7 +194,7 @@ pub(super) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
         ("col_description", 2) => (
             &[Oid, Int4],
             Box::new(|view, a| {
-                view.snapshot().table_by_oid(oid(&a[0]))?.table.column(oid(&a[1]))?.comment.clone()
+                view.snapshot().table_or_parts(oid(&a[0]))?.column(oid(&a[1]))?.comment.clone()
             }),
         ),
         _ => return None,

@@ -186,6 +186,8 @@ impl Printer<'_> {
         let truth = |value: &Option<bool>| value.map_or("UNKNOWN", |v| if v { "TRUE" } else { "FALSE" });
         let (text, tightest) = match &e.kind {
             Kind::Const(value) => return self.constant(value, e.ty),
+            // Only the parts of a domain have no name.
+            Kind::Slot(_) if self.table.name.is_empty() => return Some("VALUE".to_owned()),
             Kind::Slot(at) => return Some(quote_ident(&self.table.columns[*at].name)),
             Kind::Cast(inner, _) => return Some(self.cast(&operand(inner)?, e.ty)),
             Kind::Coalesce(args) => return Some(format!("COALESCE({})", items(args)?)),

@@ -30,12 +30,12 @@ fn schema(s: &Source, name: &str) -> Address {
     (PG_NAMESPACE, s.schema_oid(name), 0)
 }
 
-fn made_type(ty: Type) -> Option<Address> {
+pub(super) fn made_type(ty: Type) -> Option<Address> {
     builtin::entry("pg_type", ty.oid()).is_none().then_some((PG_TYPE, ty.oid(), 0))
 }
 
 /// The columns and relations that a stored expression names.
-fn named_in(s: &Source, table: &Arc<TableDescriptor>, text: &str) -> Vec<Address> {
+pub(super) fn named_in(s: &Source, table: &Arc<TableDescriptor>, text: &str) -> Vec<Address> {
     let columns = Formula::fixed(s.context.catalog, table, text, Yields::Any(Type::Text))
         .map(|f| f.references)
         .unwrap_or_default();
@@ -53,7 +53,7 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
         ((PG_TYPE, row_type.1 + 1, 0), row_type, "i"),
     ]);
     for c in table.columns.iter().filter(|c| !c.hidden) {
-        out.extend(made_type(c.ty).map(|ty| (column(c.id), ty, "n")));
+        out.extend(made_type(c.declared()).map(|ty| (column(c.id), ty, "n")));
         let Some(text) = c.default.as_ref().filter(|_| !c.is_identity()) else { continue };
         let this = (PG_ATTRDEF, default_oid(table.oid, c.id), 0);
         if c.generated == crate::descriptor::Generated::Stored {

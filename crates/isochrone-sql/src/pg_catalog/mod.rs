@@ -16,6 +16,7 @@ mod cluster;
 mod constraints;
 mod damage;
 mod databases;
+mod defined_types;
 mod definitions;
 pub mod deparse;
 mod depend;

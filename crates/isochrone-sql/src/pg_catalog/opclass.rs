@@ -16,8 +16,11 @@ pub struct Class {
 pub fn default_of(ty: Type) -> Class {
     let (name, ty) = match ty {
         Type::Varchar(_) => ("text", Type::Text),
+        Type::Composite(_) => ("record", Type::Record),
+        Type::Range(_) => ("range", Type::Range(3904)),
+        Type::Multirange(_) => ("multirange", Type::Multirange(4451)),
         Type::Enum(_) => ("enum", Type::Enum(0)),
-        Type::Array(_) | Type::ModifiedArray(..) | Type::EnumArray(_) => ("array", Type::Array(&Type::Text)),
+        Type::Array(_) | Type::ModifiedArray(..) | Type::UserArray(_) => ("array", Type::Array(&Type::Text)),
         _ => (ty.name(), ty.base()),
     };
     Class { name: format!("{name}_ops"), ty, default: true }

@@ -80,7 +80,7 @@ fn last_attnum(table: &TableDescriptor) -> u32 {
 }
 
 /// Column numbers have no gaps: those of dropped columns, and of the hidden row id, are shown as dropped.
-fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> Row {
+pub(super) fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> Row {
     let Some(c) = table.column(id).filter(|c| !c.hidden) else {
         let mut row =
             attribute(s, table.oid, id, &format!("........pg.dropped.{id}........"), Type::Int4, false);
@@ -94,6 +94,9 @@ fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> Row {
         Generated::Stored => ("", "s"),
     };
     let mut row = attribute(s, table.oid, id, &c.name, c.ty, c.not_null);
+    if let Some(domain) = c.domain {
+        set!(s, row; atttypid: domain.oid(), atttypmod: -1, attndims: i32::from(domain.element().is_some()));
+    }
     set!(s, row; atthasdef: c.default.is_some() && !c.is_identity(), attidentity: identity, attgenerated: generated);
     row
 }

@@ -132,9 +132,9 @@ impl<'a> Source<'a> {
                     .map(|oid| {
                         catalog
                             .index_by_oid(oid)
-                            .map(|(t, _)| &**t)
-                            .or(super::types::table_of_row_type(names, oid))
-                            .map_or(oid, |t| t.oid)
+                            .map(|(t, _)| t.oid)
+                            .or_else(|| Type::from_oid(oid & !1)?.relation())
+                            .unwrap_or(oid)
                     })
                     .collect()
             });

@@ -70,6 +70,12 @@ const PARTS: &[(&str, MakeRows)] = &[
     ("pg_statio_user_sequences", now!(activity::sequence_statistics)),
     ("pg_statio_user_tables", now!(activity::table_statistics)),
     ("pg_type", now!(types::pg_type)),
+    ("pg_type", now!(super::defined_types::pg_type)),
+    ("pg_class", now!(super::defined_types::pg_class)),
+    ("pg_attribute", now!(super::defined_types::pg_attribute)),
+    ("pg_constraint", now!(super::defined_types::pg_constraint)),
+    ("pg_range", now!(super::defined_types::pg_range)),
+    ("pg_depend", now!(super::defined_types::pg_depend)),
 ];
 
 /// The schema of our own tables, and the first of their oids.
@@ -166,9 +172,9 @@ pub(super) fn all() -> Vec<Computed> {
 fn ty(name: &str) -> Type {
     match name {
         "char" => Type::InternalChar,
+        "xid" => Type::Int8,
         "_aclitem" => Type::Array(&Type::Text),
         _ => Type::from_sql_name(name).unwrap_or(match name {
-            "xid" => Type::Int8,
             _ if name.starts_with('_') => Type::Array(&Type::Text),
             _ => Type::Text,
         }),

@@ -5,18 +5,10 @@ use isochrone_types::{Category, Type};
 use super::builtin::{self, Entry};
 use super::{Row, Rows, SYSTEM_OID, Source};
 use crate::catalog::Names;
-use crate::descriptor::{ExtensionDescriptor, TableDescriptor};
-
-/// The oids of the row types of tables, and of their arrays, are derived from the tables'.
-const ROW_TYPES: u32 = 1 << 29;
+use crate::descriptor::ExtensionDescriptor;
 
 pub(super) fn row_type_oid(table: u32) -> u32 {
-    ROW_TYPES + 2 * (table % (ROW_TYPES / 2))
-}
-
-/// The table that this is the row type of (an even oid) or the array of that (an odd one).
-pub(super) fn table_of_row_type(names: &Names, oid: u32) -> Option<&TableDescriptor> {
-    Some(&names.snapshot.table_by_oid(oid.checked_sub(ROW_TYPES)? / 2)?.table)
+    Type::row_of(table).oid()
 }
 
 /// The built-in type that has the length, alignment and storage of this one.
@@ -59,7 +51,13 @@ pub(super) fn pg_type(s: &Source) -> Rows {
     let mut out = Vec::new();
     for ty in Type::all_scalar().filter(|ty| builtin::entry("pg_type", ty.oid()).is_none()) {
         let schema = extension_of(s.names, ty).map_or(SYSTEM_OID, |e| s.schema_oid(&e.schema));
-        out.extend(type_rows(s, ty.oid(), ty.name(), schema, Type::Text));
+        out.extend(type_rows(
+            s,
+            ty.oid(),
+            ty.name(),
+            schema,
+            if ty.is_string() { Type::Text } else { Type::Bytea },
+        ));
     }
     for e in s.names.snapshot.enums.values() {
         let mut rows = type_rows(s, e.oid, &e.name, e.schema, Type::Int4);
@@ -85,9 +83,6 @@ pub(super) fn pg_enum(s: &Source) -> Rows {
 
 /// The name of a type that is not built in nor made by CREATE TYPE, qualified where the search path does not find it.
 pub(crate) fn shown(names: &Names, oid: u32) -> Option<String> {
-    if let Some(table) = table_of_row_type(names, oid) {
-        return Some(names.shown(table.oid)? + if oid & 1 == 0 { "" } else { "[]" });
-    }
     let Some(ty) = Type::from_oid(oid) else {
         return builtin::entry("pg_type", oid).map(|e| super::quote_ident(e.text("typname")));
     };

@@ -18,8 +18,8 @@ use crate::descriptor::{SourceColumn, TableDescriptor, ViewSource};
 const SHOWN_BYTES_MAX: usize = 16 << 20;
 
 fn present_name(source: &ViewSource, names: &Names) -> String {
-    if names.snapshot.enums.contains_key(&source.oid) {
-        let (schema, name) = names.type_name(Type::Enum(source.oid));
+    if let Some(ty) = Type::from_oid(source.oid) {
+        let (schema, name) = names.type_name(ty);
         return format!("{}.{}", quote_ident(schema), quote_ident(&name));
     }
     names

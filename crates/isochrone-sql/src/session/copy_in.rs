@@ -187,7 +187,7 @@ impl Session {
     ) -> Result<Option<Vec<(usize, Fill)>>, Error> {
         if !table.checks.is_empty()
             || !table.foreign_keys.is_empty()
-            || table.columns.iter().any(|c| c.generated == Generated::Stored)
+            || table.columns.iter().any(|c| c.generated == Generated::Stored || c.domain.is_some())
         {
             return Ok(None);
         }
@@ -203,7 +203,7 @@ impl Session {
                 Some(s) if default.starts_with("nextval(") && default.contains(s.name.as_str()) => {
                     fill.push((at, Fill::Sequence(s.oid)));
                 }
-                _ if default.contains('(') => return Ok(None),
+                _ if default.contains('(') || column.ty.is_user_defined() => return Ok(None),
                 _ => {
                     let value = self.query_rows(&column.default_query(default)).await?.pop();
                     let value = value.and_then(|mut row| row.pop()).unwrap_or_default();

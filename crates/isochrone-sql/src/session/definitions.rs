@@ -68,6 +68,7 @@ pub(super) fn alter_relation(t: &mut Tokens) -> Result<Option<AlterRelation>, Er
         Some("index") => "INDEX",
         Some("sequence") => "SEQUENCE",
         Some("type") => "TYPE",
+        Some("domain") => "DOMAIN",
         _ => return Ok(None),
     };
     t.next();
@@ -84,7 +85,7 @@ pub(super) fn alter_relation(t: &mut Tokens) -> Result<Option<AlterRelation>, Er
     } else if t.eat(&["owner", "to"]) {
         t.ident()?;
         RelationChange::Nothing
-    } else if kind == "TYPE" {
+    } else if matches!(kind, "TYPE" | "DOMAIN") {
         return Ok(None);
     } else if t.eat(&["set", "logged"]) || t.eat(&["set", "unlogged"]) {
         RelationChange::Nothing
@@ -305,6 +306,7 @@ pub(super) fn comment(t: &mut Tokens) -> Result<Comment, Error> {
     let on = match kind.as_str() {
         "table" | "index" | "sequence" | "view" => CommentOn::Relation(kind, t.name()?),
         "materialized" if t.eat(&["view"]) => CommentOn::Relation("materialized view".to_owned(), t.name()?),
+        "type" | "domain" => CommentOn::Type(t.name()?, kind == "domain"),
         "schema" => CommentOn::Schema(t.ident()?),
         "extension" => CommentOn::Extension(t.ident()?),
         "column" => {
@@ -315,7 +317,12 @@ pub(super) fn comment(t: &mut Tokens) -> Result<Comment, Error> {
         "constraint" => {
             let name = t.ident()?;
             t.expect(&["on"])?;
-            CommentOn::Constraint(t.name()?, name)
+            let of_domain = t.word_at(1).as_deref() != Some("is") && t.eat(&["domain"]);
+            if of_domain {
+                CommentOn::DomainConstraint(t.name()?, name)
+            } else {
+                CommentOn::Constraint(t.name()?, name)
+            }
         }
         _ => return Err(Error::unsupported(format!("COMMENT ON {}", kind.to_uppercase()))),
     };

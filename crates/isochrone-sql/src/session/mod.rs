@@ -37,6 +37,7 @@ mod select_into;
 mod statement;
 mod tables;
 mod transaction;
+mod type_definitions;
 pub mod utility;
 mod views;
 

@@ -304,6 +304,9 @@ impl Session {
                 let work: isochrone_txn::kv::BoxFuture<'_, _> = Box::pin(self.run_view(view));
                 work.await.map(Outcome::Complete)
             }
+            Statement::Type(statement) => {
+                self.with_ddl(Job::Type(statement)).await.map(|made| Outcome::Complete(made.tag()))
+            }
             Statement::AlterRelation(alter) => {
                 self.with_ddl(Job::AlterRelation(alter)).await.map(|made| Outcome::Complete(made.tag()))
             }
@@ -567,7 +570,7 @@ impl Session {
         let list: Vec<String> = args
             .iter()
             .zip(&prepared.params)
-            .map(|(a, ty)| format!("CAST(({a}) AS {})", ty.sql_name()))
+            .map(|(a, ty)| format!("CAST(({a}) AS {})", self.settings.eval().catalog.type_name(*ty)))
             .collect();
         let rows = self.query_rows(&format!("SELECT {}", list.join(", "))).await?;
         rows.into_iter().next().ok_or_else(|| Error::internal("SELECT without FROM gave no row"))
@@ -832,7 +835,7 @@ impl Session {
             let list: Vec<String> = row
                 .iter()
                 .zip(&columns)
-                .map(|(v, (c, _))| format!("CAST(({v}) AS {})", c.ty.sql_name()))
+                .map(|(v, (c, _))| format!("CAST(({v}) AS {})", self.settings.eval().catalog.type_name(c.ty)))
                 .collect();
             let values = self.query_rows(&format!("SELECT {}", list.join(", "))).await?;
             let values = values.into_iter().next().ok_or_else(|| Error::internal("no row"))?;
@@ -880,6 +883,7 @@ pub(super) enum Job<'a> {
     Comment(&'a ddl::Comment),
     Lock(&'a Name),
     Database(&'a ddl::DatabaseStatement),
+    Type(&'a ddl::types::TypeStatement),
     AlterRelation(&'a ddl::AlterRelation),
     View(&'a ddl::view::ViewStatement),
 }
@@ -905,6 +909,7 @@ impl Job<'_> {
             Job::BeforeCommit => "COMMIT".to_string(),
             Job::RowEstimate(..) => "ANALYZE".to_string(),
             Job::Database(statement) => statement.tag().to_string(),
+            Job::Type(statement) => statement.tag.clone(),
             Job::View(view) => view.tag.to_string(),
             Job::AlterRelation(alter) => format!("ALTER {}", alter.kind),
         }
@@ -924,6 +929,7 @@ impl Job<'_> {
                 Made::Nothing
             }
             Job::View(view) => Made::Table(ddl::view::run(ctx, view).await?),
+            Job::Type(statement) => Made::Tag(Box::pin(ddl::types::run(ctx, statement)).await?),
             Job::AlterRelation(alter) => Made::Tag(ddl::alter_relation(ctx, alter).await?),
             Job::Database(statement) => Made::Tag(ddl::run_database(ctx, statement).await?),
             Job::Comment(comment) => ddl::comment(ctx, comment).await.map(|()| Made::Nothing)?,
@@ -970,6 +976,7 @@ fn retryable(statement: &Statement, alone: bool) -> bool {
         statement,
         Statement::Ddl(_)
             | Statement::Database(_)
+            | Statement::Type(_)
             | Statement::AlterRelation(_)
             | Statement::View(_)
             | Statement::Comment(_)

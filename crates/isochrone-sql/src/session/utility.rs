@@ -170,6 +170,8 @@ pub enum Statement {
     Database(DatabaseStatement),
     /// ALTER of a relation that the parser does not know.
     AlterRelation(Box<AlterRelation>),
+    /// A domain, a composite type or a range; DROP of any type.
+    Type(Box<crate::ddl::types::TypeStatement>),
     /// COMMENT ON.
     Comment(Box<crate::ddl::Comment>),
     /// SET CONSTRAINTS: which (empty: ALL), and whether DEFERRED.
@@ -301,6 +303,12 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
     if ["create", "alter", "drop", "refresh"].contains(&word.as_str())
         && has_word(text, "view")
         && let Some(statement) = super::views::parse(text)?
+    {
+        return Ok(statement);
+    }
+    if ["create", "alter", "drop"].contains(&word.as_str())
+        && (has_word(text, "type") || has_word(text, "domain"))
+        && let Some(statement) = super::type_definitions::parse(text)?
     {
         return Ok(statement);
     }

@@ -69,7 +69,7 @@ impl Reader<'_> {
         let (mut inner, mut n) = (Vec::new(), 0);
         while !self.eat('}') {
             self.settings.interrupt.check()?;
-            if n > 0 && !self.eat(',') {
+            if n > 0 && !self.eat(self.element.delimiter().into()) {
                 return Err(self.malformed());
             }
             let found =
@@ -86,7 +86,7 @@ impl Reader<'_> {
     fn item(&mut self) -> Result<()> {
         let quoted = self.eat('"');
         let (mut value, mut kept, mut literal) = (Text::new(self.settings), 0, quoted);
-        while quoted || !self.rest.starts_with([',', '}']) {
+        while quoted || !self.rest.starts_with([self.element.delimiter().into(), '}']) {
             let c = self.next()?;
             match c {
                 '"' if quoted => break,
@@ -136,7 +136,7 @@ fn write_list(
     {
         reserve(out, 16, settings)?;
         if i > 0 {
-            out.push(b',');
+            out.push(element.delimiter());
         }
         if dimensions.len() > 1 {
             write_list(part, &dimensions[1..], element, settings, out)?;
@@ -145,7 +145,7 @@ fn write_list(
         } else {
             text.clear();
             write_text(&part[0], &element, settings, &mut text)?;
-            write_quoted(&text, *b"{}", settings, out)?;
+            write_quoted(&text, &[b'{', b'}', element.delimiter()], settings, out)?;
         }
     }
     out.push(b'}');

@@ -1,5 +1,7 @@
 //! The comparison operators, for every ordered type, and across widths of integers and floats.
 
+use super::bits::{BIT, VARBIT};
+use super::packed::{LSN, MAC, MAC8, MONEY, TID, XID8};
 use super::registry::*;
 use super::{ScalarFn, args};
 use crate::{Datum, EvalContext, Result, Type, compare};
@@ -68,6 +70,16 @@ const PAIRS: &[&[P]] = &[
     &[CITEXT, CITEXT],
     &[TIMETZ, TIMETZ],
     &[P::Enum, P::Enum],
+    &[BIT, BIT],
+    &[VARBIT, VARBIT],
+    &[MAC, MAC],
+    &[MAC8, MAC8],
+    &[MONEY, MONEY],
+    &[LSN, LSN],
+    &[TID, TID],
+    &[XID8, XID8],
+    &[P::Range, P::Range],
+    &[P::Multirange, P::Multirange],
     &[P::T(Type::Oid), P::T(Type::Oid)],
     &[P::Array, P::Array],
 ];

@@ -18,6 +18,12 @@ pub(super) enum P {
     Enum,
     /// The array type over it.
     Array,
+    /// The range type that the call agrees on.
+    Range,
+    /// Its multirange.
+    Multirange,
+    /// The type of its bounds.
+    Subtype,
 }
 
 /// A row of a table.

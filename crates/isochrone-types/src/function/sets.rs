@@ -62,8 +62,15 @@ impl SetFunction {
 /// A row of a table: name, arguments, columns, code.
 pub(super) struct SetSig(pub &'static str, pub &'static [P], pub &'static [(&'static str, P)], pub SetFn);
 
-const TABLES: &[&[SetSig]] =
-    &[super::json::JSON_SETS, super::json::JSONB_SETS, super::catalog::SETS, FUNCTIONS];
+const TABLES: &[&[SetSig]] = &[
+    super::json::JSON_SETS,
+    super::json::JSONB_SETS,
+    super::catalog::SETS,
+    super::ranges::SETS,
+    super::hstore::SETS,
+    super::jsonpath::SETS,
+    FUNCTIONS,
+];
 
 const FUNCTIONS: &[SetSig] = &[
     SetSig("pg_options_to_table", &[TEXTS], &[("option_name", TEXT), ("option_value", TEXT)], options),

@@ -5,16 +5,7 @@ fn every_function_resolves_with_its_own_types() {
     for table in [&TABLES.operators, &TABLES.functions] {
         for sigs in table.values() {
             for s in sigs {
-                let args: Vec<Type> = s
-                    .args
-                    .iter()
-                    .map(|p| match p {
-                        P::T(t) => *t,
-                        P::Any | P::NonArray | P::Element => Type::Int4,
-                        P::Array => Type::Array(&Type::Int4),
-                        P::Enum => Type::Enum(crate::types::ENUM_OIDS.start),
-                    })
-                    .collect();
+                let args: Vec<Type> = s.args.iter().map(|p| some_type(*p)).collect();
                 assert!(matches!(choose(sigs, &args), Choice::One(_)), "{s:?}");
             }
         }
@@ -24,7 +15,9 @@ fn every_function_resolves_with_its_own_types() {
 fn some_type(p: P) -> Type {
     match p {
         P::T(t) => t,
-        P::Any | P::NonArray | P::Element => Type::Int4,
+        P::Any | P::NonArray | P::Element | P::Subtype => Type::Int4,
+        P::Range => Type::Range(3904),
+        P::Multirange => Type::Multirange(4451),
         P::Array => Type::Array(&Type::Int4),
         P::Enum => Type::Enum(crate::types::ENUM_OIDS.start),
     }
@@ -60,7 +53,10 @@ fn no_function_panics_and_every_result_is_of_its_type() {
                     let want = some_type(sig.result).base();
                     // A NULL tells no type; `ResolvedFunction::call` supplies it.
                     let alone = args.iter().any(Datum::is_null) && matches!(d, Datum::Array(_));
-                    let same = natural == want || (natural == Type::Text && want == Type::Name) || alone;
+                    let same = natural == want
+                        || (natural == Type::Text && want == Type::Name)
+                        || (natural == Type::Varbit(None) && want == Type::Bit(None))
+                        || alone;
                     assert!(same, "{} {args:?} gave {d:?}", sig.name);
                     // Dates and times stay in range: they print.
                     crate::text::to_text(&d, &want, &settings);

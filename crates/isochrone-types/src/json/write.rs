@@ -52,13 +52,24 @@ pub(crate) fn value(d: &Datum, ty: Type, comma: &str, out: &mut Text) -> Result<
     match d {
         Datum::Null => out.push("null"),
         Datum::Json(s) | Datum::Jsonb(s) => out.push(s),
+        Datum::Packed(crate::Packed::Hstore, _) => {
+            list(["{", ", ", "}"], crate::packed::hstore::pairs(d), out, |(key, value), out| {
+                string(key, out)?;
+                out.push(": ")?;
+                match value {
+                    Some(value) => string(value, out),
+                    None => out.push("null"),
+                }
+            })
+        }
         Datum::Text(s) => string(s, out),
         Datum::Array(a) => array(&a.items, a.dimensions(), a.element, comma, out),
         Datum::Record(r) => {
-            list(["{", comma, "}"], r.fields().iter().zip(r.values()), out, |((name, ty), d), out| {
+            let settings = out.room.settings;
+            list(["{", comma, "}"], r.fields(settings)?.iter().enumerate(), out, |(at, (name, ty)), out| {
                 string(name, out)?;
                 out.push(":")?;
-                value(d, *ty, ",", out)
+                value(r.get(at), settings.catalog.plain(*ty)?, ",", out)
             })
         }
         d => {

@@ -16,6 +16,7 @@ const INDEX: u8 = 2;
 const CHECK: u8 = 3;
 const FOREIGN_KEY: u8 = 4;
 const VIEW: u8 = 16;
+const DOMAIN: u8 = 40;
 
 /// By their stored numbers.
 const GENERATED: [Generated; 4] =
@@ -67,6 +68,7 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
         }
     };
     for (n, column) in table.columns.iter().enumerate() {
+        record(DOMAIN, n, &|out| column.domain.into_iter().for_each(|ty| put_type(out, ty)));
         record(COLUMN, n, &|out| {
             put_choice(out, &GENERATED, column.generated);
             put_opt_str(out, column.comment.as_deref());
@@ -94,6 +96,7 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
     let misplaced = || DecodeError::Invalid("record of a table");
     while r.remaining() > 0 {
         match (r.u8()?, r.u32()? as usize) {
+            (DOMAIN, n) => table.columns.get_mut(n).ok_or_else(misplaced)?.domain = Some(get_type(r)?),
             (COLUMN, n) => {
                 let column = table.columns.get_mut(n).ok_or_else(misplaced)?;
                 column.generated = get_choice(r, &GENERATED)?;

@@ -173,6 +173,7 @@ impl Db {
         for (i, c) in t.columns.iter().enumerate() {
             let id = i as u32 + 1;
             let mut column = ColumnDescriptor {
+                domain: None,
                 id,
                 name: ident(&c.name),
                 ty: data_type(&c.data_type).unwrap(),
@@ -219,6 +220,7 @@ impl Db {
             let sequence = format!("{name}_rowid_seq");
             self.sequence(&sequence);
             columns.push(ColumnDescriptor {
+                domain: None,
                 id,
                 name: ROW_ID.into(),
                 ty: Type::Int8,

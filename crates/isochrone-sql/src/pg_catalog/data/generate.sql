@@ -14,7 +14,7 @@ WHERE c.oid < 16384 AND relkind IN ('r', 'v') AND relname !~ '^_' GROUP BY c.oid
 \pset tuples_only off
 \pset footer off
 CREATE TEMP VIEW types AS SELECT * FROM pg_type t WHERE oid < 10000 AND typrelid = 0
-    AND NOT EXISTS (SELECT FROM pg_type e WHERE e.oid IN (t.oid, t.typelem) AND (e.typrelid <> 0 OR e.typcategory = 'G'));
+    AND NOT EXISTS (SELECT FROM pg_type e WHERE e.oid IN (t.oid, t.typelem) AND e.typrelid <> 0);
 \qecho '\npg_type'
 SELECT oid, typname, typlen, typbyval, typtype, typcategory, typispreferred, typsubscript::oid, typelem, typarray, typinput::oid,
     typoutput::oid, typreceive::oid, typsend::oid, typmodin::oid, typmodout::oid, typanalyze::oid, typalign, typstorage, typcollation

@@ -204,7 +204,7 @@ async fn what_is_not_supported_says_so() {
     for (sql, feature) in [
         ("create table f (a int references t match partial)", "MATCH PARTIAL"),
         ("create table f (a int unique deferrable)", "deferrable"),
-        ("create type e as (a int)", "CREATE TYPE"),
+        ("create type e", "CREATE TYPE"),
         ("create function f() returns int language sql as 'select 1'", "CREATE FUNCTION"),
         ("create trigger x before insert on t execute function f()", "CREATE TRIGGER"),
         ("create extension x", "extension \"x\""),

@@ -28,6 +28,7 @@ pub(super) async fn replay(script: &str, level: &str) {
         let (stored, cached) =
             (store::load(&mut *db.store().begin(Default::default())).await.unwrap(), db.catalog().current());
         assert!(stored.tables().eq(cached.tables()) && stored.comments() == cached.comments(), "{sql}");
+        assert!(stored.types == cached.types, "{sql}");
     }
     assert!(wrong.is_empty(), "{level}\n{wrong}");
 }
@@ -83,4 +84,61 @@ async fn copy_computes_columns_and_checks_keys_at_its_end() {
     assert_eq!(c.rows("copy t to stdout").await, ["1\t2", "2\t\\N"]);
     c.ok("begin").await;
     assert!(c.copy("copy t from stdin", b"3\t9\n", 3).await.contains("Key (up)=(9) is not present"));
+}
+
+#[tokio::test]
+async fn domains() {
+    replay(include_str!("types/domains.txt"), "serializable").await;
+}
+
+#[tokio::test]
+async fn composites() {
+    replay(include_str!("types/composites.txt"), "serializable").await;
+}
+
+#[tokio::test]
+async fn ranges() {
+    replay(include_str!("types/ranges.txt"), "serializable").await;
+}
+
+#[tokio::test]
+async fn assignments() {
+    replay(include_str!("types/assignments.txt"), "serializable").await;
+}
+
+#[tokio::test]
+async fn small_types() {
+    replay(include_str!("types/small_types.txt"), "serializable").await;
+}
+
+#[tokio::test]
+async fn jsonpath() {
+    replay(include_str!("types/jsonpath.txt"), "serializable").await;
+}
+
+#[tokio::test]
+async fn types_paths_and_targets_nest_within_bounds() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create table t (j jsonb); create type c0 as (a int)").await;
+    for n in 1..40 {
+        c.ok(&format!("create type c{n} as (a c{})", n - 1)).await;
+    }
+    for sql in [
+        format!("select '{}$'::jsonpath", "-(".repeat(10_000)),
+        format!("select '${}'::jsonpath", "+1".repeat(10_000)),
+        format!("update t set j{} = '1'", "[0]".repeat(100)),
+        format!("select json_populate_record(null::c39, '{}1{}')", "{\"a\":".repeat(40), "}".repeat(40)),
+    ] {
+        assert!(c.run(&sql).await.contains("54001"), "{}", &sql[..30]);
+    }
+}
+
+#[tokio::test]
+async fn copy_checks_domains() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create domain d as int not null default 7 check (value > 0); create table t (a d, b d)").await;
+    assert!(c.copy("copy t (a) from stdin", b"0\n", 3).await.contains("23514"));
+    assert!(c.copy("copy t (a) from stdin", b"\\N\n", 3).await.contains("23502"));
+    assert_eq!(c.copy("copy t (a) from stdin", b"1\n", 3).await, "COPY 1");
+    assert_eq!(c.rows("table t").await, ["1|7"]);
 }
