@@ -137,6 +137,14 @@ pub struct IndexDescriptor {
     pub nulls_equal: bool,
     /// USING hash. It is ordered like the others.
     pub hash: bool,
+    /// USING gin: a row has an entry for each term of each key ([`isochrone_types::inverted`]).
+    pub inverted: bool,
+    /// DEFERRABLE: entries are those of an index that is not unique.
+    pub deferrable: bool,
+    /// INITIALLY DEFERRED.
+    pub deferred: bool,
+    /// A deferrable PRIMARY KEY. Rows cannot be stored by it, so the table has row ids.
+    pub primary: bool,
     /// COMMENT ON INDEX.
     pub comment: Option<String>,
     /// COMMENT ON CONSTRAINT.
@@ -155,6 +163,32 @@ pub struct KeyOptions {
 }
 
 impl IndexDescriptor {
+    /// Is it the PRIMARY KEY, as users see it?
+    pub fn is_primary(&self) -> bool {
+        self.constraint && self.id == 0 || self.primary
+    }
+
+    /// Has a key without NULLs one entry at most, at any moment?
+    pub fn is_always_unique(&self) -> bool {
+        self.unique && !self.deferrable
+    }
+
+    /// The name of its access method.
+    pub fn method(&self) -> &'static str {
+        if self.inverted {
+            "gin"
+        } else if self.hash {
+            "hash"
+        } else {
+            "btree"
+        }
+    }
+
+    /// The operator class of the n-th key, unless it is the default.
+    pub fn class(&self, n: usize) -> Option<&str> {
+        self.keys.get(&n)?.class.as_deref()
+    }
+
     /// Text and type of the n-th key, if it is an expression.
     pub fn expression(&self, n: usize) -> Option<&(String, Type)> {
         self.keys.get(&n)?.expression.as_ref()
@@ -400,6 +434,8 @@ pub struct SequenceDescriptor {
     pub schema: String,
     /// Name.
     pub name: String,
+    /// What its state and its counters are stored under: its oid at first, and a new one when ALTER changes its values.
+    pub counter: u32,
     /// First value.
     pub start: i64,
     /// Step.

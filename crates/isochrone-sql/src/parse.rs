@@ -21,6 +21,7 @@ mod missing;
 mod operators;
 pub(crate) mod tables;
 pub(crate) mod targets;
+mod storage;
 
 use std::ops::Range;
 
@@ -190,6 +191,7 @@ fn parse_one(
     range: Range<usize>,
     places: &Places,
 ) -> Result<Parsed, Error> {
+    let tokens = storage::rewrite(tokens)?;
     let last = tokens.iter().rev().find(|t| !matches!(t.token, Token::Whitespace(_))).cloned();
     let mut parser = parser(depth).with_tokens_with_locations(tokens);
     let error = match (parser.parse_statement(), parser.peek_token()) {

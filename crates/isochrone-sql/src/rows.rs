@@ -177,6 +177,11 @@ impl RowCodec {
     }
 }
 
+/// What the entries of a term of the n-th key of an inverted index begin with.
+pub fn term_prefix(index: &[u8], n: usize, term: u64) -> Key {
+    [index, &[n as u8], &term.to_be_bytes()].concat()
+}
+
 /// Where a key of an index comes from.
 #[derive(Clone, Debug)]
 enum KeySource {
@@ -235,21 +240,51 @@ impl IndexCodec {
         keys.chain(self.predicate.iter().flat_map(Formula::reads)).collect()
     }
 
-    /// The entry of a row, if it has one; the third says whether another row with this key is a violation.
-    pub fn entry(
+    /// The index.
+    pub fn index(&self) -> &IndexDescriptor {
+        &self.table.indexes[self.at]
+    }
+
+    /// The entries of a row, by key; the third says whether another row with this key is a violation.
+    pub fn entries<'a>(
+        &'a self,
+        rows: &RowCodec,
+        row: &[Datum],
+        settings: &Settings,
+    ) -> Result<impl Iterator<Item = (Key, Value, bool)> + use<'a>, Error> {
+        let (mut entry, mut terms, mut primary) = (None, Vec::new(), Vec::new());
+        let listed =
+            self.predicate.as_ref().map_or(Ok(true), |p| p.compute(row, settings).map(|v| v.is_true()))?;
+        if listed && !self.index().inverted {
+            entry = Some(self.ordered_entry(rows, row, settings)?);
+        } else if listed {
+            rows.key_suffix(row, &mut primary)?;
+            check_length(&[&term_prefix(&self.prefix, 0, 0)[..], &primary].concat(), &self.index().name)?;
+            for (n, (source, ty, _)) in self.keys.iter().enumerate() {
+                let value = match source {
+                    KeySource::Column(at) => &row[*at],
+                    KeySource::Computed(formula) => &formula.compute(row, settings)?,
+                };
+                let own =
+                    isochrone_types::inverted::terms(value, *ty, self.index().class(n).is_none(), settings)?;
+                terms.extend(own.into_iter().map(|term| (n, term)));
+            }
+        }
+        let posting = move |(n, term)| {
+            ([&term_prefix(&self.prefix, n, term)[..], &primary].concat(), primary.clone().into(), false)
+        };
+        Ok(entry.into_iter().chain(terms.into_iter().map(posting)))
+    }
+
+    fn ordered_entry(
         &self,
         rows: &RowCodec,
         row: &[Datum],
         settings: &Settings,
-    ) -> Result<Option<(Key, Value, bool)>, Error> {
-        if let Some(predicate) = &self.predicate
-            && !predicate.compute(row, settings)?.is_true()
-        {
-            return Ok(None);
-        }
+    ) -> Result<(Key, Value, bool), Error> {
         let index = &self.table.indexes[self.at];
         let mut key = self.prefix.clone();
-        let mut unique = index.unique;
+        let mut unique = index.is_always_unique();
         for (source, ty, descending) in &self.keys {
             let value = match source {
                 KeySource::Column(at) if misfit(&row[*at], ty) == Some(Misfit::Type) => {
@@ -268,7 +303,7 @@ impl IndexCodec {
             key.extend_from_slice(&primary);
         }
         check_length(&key, &index.name)?;
-        Ok(Some((key, primary.into(), unique)))
+        Ok((key, primary.into(), unique))
     }
 
     /// 23505 for a row whose entry another row has. `creating`: the index is being made.
@@ -281,7 +316,7 @@ impl IndexCodec {
     }
 }
 
-fn unique_violation(
+pub(crate) fn unique_violation(
     table: &TableDescriptor,
     index: &IndexDescriptor,
     values: impl Iterator<Item = (Datum, Type)>,

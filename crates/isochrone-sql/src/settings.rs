@@ -139,13 +139,14 @@ const SETTINGS: &[Setting] = &[
     s("quote_all_identifiers", "off", Kind::Bool),
     s("random_page_cost", "4", Kind::Float),
     s("read_freshness", "strong", Kind::Freshness),
+    s("role", "none", Kind::Text),
     s("row_security", "on", Kind::Bool),
     s("search_path", "\"$user\", public", Kind::Path),
     s("seq_page_cost", "1", Kind::Float),
     r("server_encoding", "UTF8", Kind::Fixed),
     r("server_version", SERVER_VERSION, Kind::Fixed),
     s("server_version_num", SERVER_VERSION_NUM, Kind::Fixed),
-    r("session_authorization", "root", Kind::Fixed),
+    r("session_authorization", "root", Kind::Text),
     s("session_replication_role", "origin", Kind::Enum(&["origin", "replica", "local"])),
     s("shared_buffers", "16384", Kind::Fixed),
     s("ssl", "off", Kind::Fixed),
@@ -531,10 +532,26 @@ impl Settings {
         self.derive();
     }
 
-    /// RESET ALL.
+    /// The names of the session's user and of the current one.
+    pub fn users(&self) -> [String; 2] {
+        let user = self.get_opt("session_authorization").unwrap_or_default();
+        [user.clone(), self.current.get("role").cloned().unwrap_or(user)]
+    }
+
+    /// RESET ALL, which leaves the role.
     pub fn reset_all(&mut self) {
-        self.session = Arc::new(self.initial.clone());
-        self.current = self.session.clone();
+        let stays = |name: &String| name == "role" || name == "session_authorization";
+        for values in [&mut self.session, &mut self.current] {
+            let kept = values.iter().filter(|(name, _)| stays(name));
+            *values = Arc::new(
+                self.initial
+                    .iter()
+                    .filter(|(name, _)| !stays(name))
+                    .chain(kept)
+                    .map(|(n, v)| (n.clone(), v.clone()))
+                    .collect(),
+            );
+        }
         self.derive();
     }
 
@@ -627,7 +644,9 @@ impl Settings {
             hash.update(get(name).as_bytes());
             hash.update(&[0]);
         }
-        let user = |schema: String| if schema == "$user" { get("session_authorization") } else { schema };
+        let [session_user, current_user] = self.users();
+        hash.update(format!("{session_user}\0{current_user}\0").as_bytes());
+        let user = |schema: String| if schema == "$user" { current_user.clone() } else { schema };
         self.path = split_path(&get("search_path")).into_iter().map(user).collect();
         for schema in &*self.path {
             hash.update(schema.as_bytes());

@@ -56,6 +56,8 @@ struct Shared {
     /// Empty in a cluster of one.
     nodes: Mutex<BTreeMap<NodeId, Member>>,
     timer: Option<Arc<dyn Timer>>,
+    /// The cluster version is still the oldest.
+    upgrading: std::sync::atomic::AtomicBool,
 }
 
 /// A node of a cluster of fakes.
@@ -236,6 +238,11 @@ impl Shared {
 }
 
 impl FakeStore {
+    /// While this is set, only the forms of the oldest cluster version may be written.
+    pub fn set_upgrading(&self, upgrading: bool) {
+        self.shared.upgrading.store(upgrading, std::sync::atomic::Ordering::Relaxed);
+    }
+
     /// An empty store.
     pub fn new() -> FakeStore {
         FakeStore::default()
@@ -519,6 +526,17 @@ impl KvTxn for FakeTxn {
         }
     }
 
+    fn refresh(&mut self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let mut state = self.shared.lock();
+            if self.options.isolation != Isolation::ReadCommitted && !self.unchanged(&state) {
+                return Err(Error::Serialization("a row that was read has changed".to_string()));
+            }
+            self.read_ts = state.tick();
+            Ok(())
+        })
+    }
+
     fn restart(&mut self, isolation: Isolation) {
         (self.buffer, self.points, self.spans) = Default::default();
         self.options.isolation = isolation;
@@ -649,6 +667,11 @@ impl KvTxn for FakeTxn {
 }
 
 impl KvStore for FakeStore {
+    fn has_version(&self, since: u32) -> bool {
+        since <= isochrone_base::version::OLDEST
+            || !self.shared.upgrading.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     fn begin(&self, options: TxnOptions) -> Box<dyn KvTxn> {
         let mut state = self.shared.lock();
         state.next_txn += 1;

@@ -223,6 +223,9 @@ pub trait KvTxn: Send {
     /// An earlier statement, a cursor, goes on: at READ COMMITTED the snapshot is again what [`KvTxn::read_ts`] and
     /// [`KvTxn::uncertain_to`] said when it paused. [`KvTxn::begin_statement`] must follow when it pauses again.
     fn resume_statement(&mut self, read_ts: Timestamp, uncertain_to: Timestamp);
+    /// Moves the snapshot to now at any level. Above READ COMMITTED it is [`Error::Serialization`] unless all that was read is
+    /// still so (R5). Only for transactions that may write.
+    fn refresh(&mut self) -> BoxFuture<'_, Result<(), Error>>;
     /// Forgets all reads, writes and savepoints, and takes a new snapshot at this level. Row locks stay. Only for transactions
     /// at [`Snapshot::Now`] that have not staged, and of which no client has seen anything.
     fn restart(&mut self, isolation: Isolation);

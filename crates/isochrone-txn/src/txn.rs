@@ -546,6 +546,19 @@ impl KvTxn for Txn {
         }
     }
 
+    fn refresh(&mut self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            self.start().await?;
+            self.begin_statement();
+            if self.above_read_committed() {
+                let (now, uncertain_to) = self.now();
+                self.move_up(now).await.map_err(|e| self.fail(e))?;
+                self.uncertain_to = uncertain_to;
+            }
+            Ok(())
+        })
+    }
+
     fn restart(&mut self, isolation: Isolation) {
         (self.buffer, self.reads, self.ahead, self.announced) = Default::default();
         self.options.isolation = isolation;

@@ -141,6 +141,7 @@ sqlstates! {
     IDLE_IN_TRANSACTION_SESSION_TIMEOUT "25P03" "idle_in_transaction_session_timeout",
     INVALID_SQL_STATEMENT_NAME "26000" "invalid_sql_statement_name",
     TRIGGERED_DATA_CHANGE_VIOLATION "27000" "triggered_data_change_violation",
+    INVALID_GRANT_OPERATION "0LP01" "invalid_grant_operation",
     INVALID_AUTHORIZATION_SPECIFICATION "28000" "invalid_authorization_specification",
     INVALID_PASSWORD "28P01" "invalid_password",
     DEPENDENT_OBJECTS_STILL_EXIST "2BP01" "dependent_objects_still_exist",

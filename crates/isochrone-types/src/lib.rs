@@ -43,6 +43,7 @@ pub mod error;
 pub mod fit;
 pub mod function;
 pub mod inet;
+pub mod inverted;
 pub mod json;
 pub mod key;
 pub mod numeric;

@@ -1,6 +1,6 @@
 //! Advisory locks (design D16): locks on numbers that mean something to clients only, over all gateways.
 //!
-//!     key `a` class number     the holders: node, epoch of its lease, session, modes
+//!     key `a` class number [database]     the holders: node, epoch of its lease, session, modes
 //!
 //! A lock is a row in the system keys, read and written in transactions of its own, so that its safety is the commit
 //! protocol's. A session's claims are counted in its gateway's memory ([`Claims`]); the row says which sessions hold it and
@@ -74,19 +74,24 @@ const VERSION: u8 = 1;
 /// What a lock is on: one bigint, or two ints, which are different locks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Tag {
-    /// One bigint.
-    One(i64),
-    /// Two ints.
-    Two(i32, i32),
+    /// A database and one bigint.
+    One(u32, i64),
+    /// A database and two ints.
+    Two(u32, i32, i32),
 }
 
 impl Tag {
     fn key(self) -> Key {
         let (class, number) = match self {
-            Tag::One(n) => (1, n.cast_unsigned()),
-            Tag::Two(a, b) => (2, u64::from(a.cast_unsigned()) << 32 | u64::from(b.cast_unsigned())),
+            Tag::One(_, n) => (1, n.cast_unsigned()),
+            Tag::Two(_, a, b) => (2, u64::from(a.cast_unsigned()) << 32 | u64::from(b.cast_unsigned())),
         };
-        keyspace::advisory_key(class, number)
+        let (Tag::One(database, _) | Tag::Two(database, ..)) = self;
+        let mut key = keyspace::advisory_key(class, number);
+        if database != super::snapshot::FIRST_DATABASE {
+            key.extend(database.to_be_bytes());
+        }
+        key
     }
 }
 
@@ -800,6 +805,7 @@ async fn read(txn: &mut dyn kv::KvTxn, key: &[u8]) -> Result<Vec<Holder>, kv::Er
 
 /// The claims as statements see them.
 pub struct SessionAdvisory {
+    database: u32,
     claims: Arc<Claims>,
     /// `lock_timeout`.
     wait_max: Mutex<Option<Duration>>,
@@ -807,8 +813,8 @@ pub struct SessionAdvisory {
 
 impl SessionAdvisory {
     /// For a new session.
-    pub fn new(claims: Arc<Claims>) -> SessionAdvisory {
-        SessionAdvisory { claims, wait_max: Mutex::default() }
+    pub fn new(claims: Arc<Claims>, database: u32) -> SessionAdvisory {
+        SessionAdvisory { database, claims, wait_max: Mutex::default() }
     }
 
     /// What `lock_timeout` says now.
@@ -827,9 +833,9 @@ impl AdvisoryLocks for SessionAdvisory {
                     self.claims.settled().await;
                     return Ok(Datum::text(""));
                 }
-                Some([n]) => Tag::One(*n),
+                Some([n]) => Tag::One(self.database, *n),
                 Some([a, b]) => match (i32::try_from(*a), i32::try_from(*b)) {
-                    (Ok(a), Ok(b)) => Tag::Two(a, b),
+                    (Ok(a), Ok(b)) => Tag::Two(self.database, a, b),
                     _ => return Err(Error::internal("two numbers of an advisory lock are ints")),
                 },
                 // NULL.
@@ -870,8 +876,15 @@ mod tests {
 
     #[test]
     fn numbers_are_different_locks() {
-        let tags =
-            [Tag::One(1), Tag::One(-1), Tag::Two(0, 1), Tag::Two(1, 0), Tag::Two(-1, -1), Tag::One(i64::MIN)];
+        let tags = [
+            Tag::One(5, 1),
+            Tag::One(6, 1),
+            Tag::One(5, -1),
+            Tag::Two(5, 0, 1),
+            Tag::Two(5, 1, 0),
+            Tag::Two(5, -1, -1),
+            Tag::One(5, i64::MIN),
+        ];
         let keys: BTreeSet<Key> = tags.iter().map(|t| t.key()).collect();
         assert_eq!(keys.len(), tags.len());
     }

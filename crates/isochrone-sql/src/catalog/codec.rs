@@ -4,7 +4,10 @@
 //! order of the structs, varints and length-prefixed strings of `isochrone_base::codec`. A reader that meets a version
 //! or a kind it does not know refuses the row (XX001): it never guesses.
 
+mod access;
 mod records;
+
+pub use access::{encode_grants, encode_role};
 
 use isochrone_base::Bytes;
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
@@ -47,6 +50,10 @@ pub enum Descriptor {
     Database(DatabaseDescriptor),
     /// A comment.
     Comment(CommentDescriptor),
+    /// A role.
+    Role(super::roles::RoleDescriptor),
+    /// The owner of an object, and privileges on it.
+    Grants(super::grants::Grants),
 }
 
 fn put_str(out: &mut Vec<u8>, s: &str) {
@@ -159,8 +166,11 @@ pub fn encode_sequence(s: &SequenceDescriptor) -> Vec<u8> {
         }
     }
     // Since cluster version [`isochrone_base::version::CATALOG`].
-    if s.cycle {
-        out.push(1);
+    if s.cycle || s.counter != s.oid {
+        out.push(s.cycle.into());
+    }
+    if s.counter != s.oid {
+        put_u64(&mut out, s.counter.into());
     }
     out
 }
@@ -348,10 +358,12 @@ fn get_sequence(r: &mut Reader) -> Result<SequenceDescriptor, DecodeError> {
             _ => return Err(DecodeError::Invalid("option")),
         },
         cycle: false,
+        counter: 0,
     };
     if r.remaining() > 0 {
         sequence.cycle = r.u8()? == 1;
     }
+    sequence.counter = if r.remaining() > 0 { r.u32()? } else { sequence.oid };
     Ok(sequence)
 }
 
@@ -367,6 +379,8 @@ pub fn decode(bytes: Bytes) -> Result<Descriptor, Error> {
         COMMENT => {
             Descriptor::Comment(CommentDescriptor { oid: r.u32()?, class: r.u32()?, text: get_str(&mut r)? })
         }
+        access::ROLE => Descriptor::Role(access::get_role(&mut r)?),
+        access::GRANTS => Descriptor::Grants(access::get_grants(&mut r)?),
         SEQUENCE => Descriptor::Sequence(get_sequence(&mut r)?),
         SCHEMA => Descriptor::Schema(SchemaDescriptor { oid: r.u32()?, name: get_opt_str(&mut r)? }),
         DATABASE => Descriptor::Database(DatabaseDescriptor { oid: r.u32()?, name: get_str(&mut r)? }),
@@ -469,6 +483,7 @@ mod tests {
             min: i64::MIN,
             max: -1,
             cycle: false,
+            counter: 0,
             cache: 64,
             owned_by: Some((16384, 1)),
         };

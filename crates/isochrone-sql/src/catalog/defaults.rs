@@ -57,12 +57,29 @@ pub enum Change {
     ResetAll,
 }
 
+impl Change {
+    /// With name and value as they are stored; the error of SET if they mean nothing.
+    pub fn checked(&self) -> Result<Change, Error> {
+        let stored =
+            |name: &str| Settings::canonical_name(name).map_or(name.to_ascii_lowercase(), str::to_string);
+        Ok(match self {
+            Change::Set(name, value) => {
+                let mut settings = Settings::default();
+                settings.set(name, Some(value), false)?;
+                Change::Set(stored(name), settings.get(name)?)
+            }
+            Change::Reset(name) => Change::Reset(stored(name)),
+            Change::ResetAll => Change::ResetAll,
+        })
+    }
+}
+
 fn range() -> KeyRange {
     KeyRange::prefix(&keyspace::DEFAULT)
 }
 
 /// All defaults, by name.
-async fn read(store: &Arc<dyn KvStore>) -> Result<Vec<(String, String)>, Error> {
+pub async fn read(store: &Arc<dyn KvStore>) -> Result<Vec<(String, String)>, Error> {
     let mut txn = store.begin(TxnOptions { read_only: true, ..TxnOptions::default() });
     let page = txn.scan(&range(), PAGE).await.map_err(kv_error)?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -71,12 +88,8 @@ async fn read(store: &Arc<dyn KvStore>) -> Result<Vec<(String, String)>, Error> 
 
 /// Changes a default, in this transaction (DS2).
 pub async fn change(txn: &mut dyn KvTxn, change: &Change) -> Result<(), Error> {
-    match change {
+    match change.checked()? {
         Change::Set(name, value) => {
-            let mut settings = Settings::default();
-            settings.set(name, Some(value), false)?;
-            let value = settings.get(name)?;
-            let name = Settings::canonical_name(name).map_or(name.to_ascii_lowercase(), str::to_string);
             if txn.scan(&range(), PAGE).await.map_err(kv_error)?.rows.len() >= DEFAULTS_MAX {
                 return Err(Error::new(
                     SqlState::PROGRAM_LIMIT_EXCEEDED,
@@ -86,7 +99,6 @@ pub async fn change(txn: &mut dyn KvTxn, change: &Change) -> Result<(), Error> {
             txn.put(keyspace::default_key(&name), Some(Bytes::from(value.into_bytes()))).map_err(kv_error)
         }
         Change::Reset(name) => {
-            let name = Settings::canonical_name(name).map_or(name.to_ascii_lowercase(), str::to_string);
             let key = keyspace::default_key(&name);
             txn.get(&key, Lock::None).await.map_err(kv_error)?;
             txn.put(key, None).map_err(kv_error)

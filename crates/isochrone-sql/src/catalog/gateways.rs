@@ -261,10 +261,10 @@ impl Database {
             () = self.timer().sleep(ANSWER_WAIT) => {}
         }
         let now = self.catalog().current();
-        let is_there = |oid: u32| now.everywhere().any(|c| c.sequence_by_oid(oid).is_some());
-        for sequence in before.everywhere().flat_map(|c| c.sequences()).filter(|s| !is_there(s.oid)) {
-            self.sequences().forget(sequence.oid);
-        }
+        let counters = |root: &super::CatalogSnapshot| -> std::collections::BTreeSet<u32> {
+            root.everywhere().flat_map(|c| c.sequences()).map(|s| s.counter).collect()
+        };
+        counters(&before).difference(&counters(&now)).for_each(|gone| self.sequences().forget(*gone));
         Answer::Done
     }
 
@@ -283,6 +283,9 @@ impl Database {
             Message::Notified { at } => {
                 self.notifier.wake(at);
                 Ok(Answer::Done)
+            }
+            Message::Vacate { database, force } => {
+                Ok(if self.vacate(database, force) { Answer::Done } else { Answer::Waiting })
             }
             Message::Sequence { oid, epoch, base } => {
                 self.sequences().know(oid, base, epoch);

@@ -5,6 +5,7 @@
 //!                                               3 Release  id
 //!                                               4 Sequence oid, epoch, base
 //!                                               5 Notified commit timestamp (cluster version 2)
+//!                                              16 Vacate   oid of a database, force
 //!     answer    version, kind                  1 Frozen   2 Waiting   3 Lost   4 Done
 //!
 //! First byte: the version of the encoding ([`VERSION`]). Varints and length-checked fields of
@@ -51,6 +52,13 @@ pub enum Message {
     Notified {
         /// The commit timestamp.
         at: Timestamp,
+    },
+    /// Is a database without sessions ([`Answer::Done`], else [`Answer::Waiting`])? Since cluster version 2.
+    Vacate {
+        /// Its oid.
+        database: u32,
+        /// They are to end.
+        force: bool,
     },
     /// A sequence was set: values of epochs before this one are not given out any more.
     Sequence {
@@ -109,6 +117,11 @@ impl Message {
                 put_txn(&mut out, *id);
                 put_u64(&mut out, *version);
             }
+            Message::Vacate { database, force } => {
+                out.push(16);
+                put_u64(&mut out, (*database).into());
+                out.push((*force).into());
+            }
             Message::Release { id } => {
                 out.push(3);
                 put_txn(&mut out, *id);
@@ -140,6 +153,7 @@ impl Message {
                 wait_ms: r.u64()?,
             },
             2 => Message::Publish { id: r.txn()?, version: r.u64()? },
+            16 => Message::Vacate { database: r.u32()?, force: r.u8()? == 1 },
             3 => Message::Release { id: r.txn()? },
             4 => {
                 let (oid, epoch) = (r.u32()?, r.u64()?);

@@ -146,6 +146,15 @@ impl Names {
             .collect()
     }
 
+    /// The catalog of a database: the session's own, or the committed one of another.
+    pub fn catalog_of(&self, database: u32) -> Arc<CatalogSnapshot> {
+        if database == self.snapshot.database {
+            self.snapshot.clone()
+        } else {
+            self.db.catalog().current().of(database)
+        }
+    }
+
     /// The oid of a database.
     pub fn database_oid(&self, name: &str) -> Option<u32> {
         self.databases().into_iter().find(|(n, _)| **n == *name).map(|(_, oid)| oid)

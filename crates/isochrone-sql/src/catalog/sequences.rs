@@ -115,19 +115,19 @@ impl NodeSequences {
 
     /// Where the sequence stands, from the cache or the store.
     async fn state(&self, sequence: &SequenceDescriptor) -> Result<(i128, u64), Error> {
-        if let Some(s) = self.with(|m| m.get(&sequence.oid).map(|s| (s.base, s.epoch))) {
+        if let Some(s) = self.with(|m| m.get(&sequence.counter).map(|s| (s.base, s.epoch))) {
             return Ok(s);
         }
         let options =
             TxnOptions { isolation: kv::Isolation::ReadCommitted, read_only: true, ..TxnOptions::default() };
         let mut txn = self.store.begin(options);
-        let row = txn.get(&sequence_key(sequence.oid), Lock::None).await.map_err(kv_error)?;
+        let row = txn.get(&sequence_key(sequence.counter), Lock::None).await.map_err(kv_error)?;
         let (base, epoch) = match row {
             Some(row) => decode_state(&row)?,
             None => (i128::from(sequence.start), 0),
         };
         Ok(self.with(|m| {
-            let s = m.entry(sequence.oid).or_insert(State { base, epoch, free: 0..0 });
+            let s = m.entry(sequence.counter).or_insert(State { base, epoch, free: 0..0 });
             (s.base, s.epoch)
         }))
     }
@@ -140,16 +140,19 @@ impl NodeSequences {
         let mut txn = self.store.begin(options);
         let mut out = Vec::with_capacity(sequences.len());
         for sequence in sequences {
-            let row = txn.get(&sequence_key(sequence.oid), Lock::None).await.map_err(kv_error)?;
+            let row = txn.get(&sequence_key(sequence.counter), Lock::None).await.map_err(kv_error)?;
             let (base, epoch) = match &row {
                 Some(row) => decode_state(row)?,
                 None => (i128::from(sequence.start), 0),
             };
             let set_as_called = row.is_some_and(|r| r.get(24) == Some(&CALLED));
-            let counter = txn.get(&counter_key(sequence.oid, epoch), Lock::None).await.map_err(kv_error)?;
+            let counter =
+                txn.get(&counter_key(sequence.counter, epoch), Lock::None).await.map_err(kv_error)?;
             let taken = counter_value(counter.as_ref()).map_err(kv_error)?;
             let mine = self.with(|m| {
-                m.get(&sequence.oid).filter(|s| s.epoch == epoch && s.free.end == taken).map(|s| s.free.start)
+                m.get(&sequence.counter)
+                    .filter(|s| s.epoch == epoch && s.free.end == taken)
+                    .map(|s| s.free.start)
             });
             out.push(match mine.unwrap_or(taken) {
                 0 if set_as_called => ((base - i128::from(sequence.increment)) as i64, true),
@@ -170,7 +173,7 @@ impl NodeSequences {
         loop {
             let (_, epoch) = self.state(sequence).await?;
             let got = self.with(|m| {
-                let s = m.get_mut(&sequence.oid)?;
+                let s = m.get_mut(&sequence.counter)?;
                 (s.epoch == epoch && s.free.end - s.free.start >= n).then(|| {
                     let r = s.free.start..s.free.start + n;
                     s.free.start += n;
@@ -181,10 +184,13 @@ impl NodeSequences {
                 return Ok((epoch, range));
             }
             let block = n.max(u64::from(sequence.cache.max(BLOCK)));
-            let first =
-                self.store.add_counter(counter_key(sequence.oid, epoch), block).await.map_err(kv_error)?;
+            let first = self
+                .store
+                .add_counter(counter_key(sequence.counter, epoch), block)
+                .await
+                .map_err(kv_error)?;
             self.with(|m| {
-                if let Some(s) = m.get_mut(&sequence.oid).filter(|s| s.epoch == epoch) {
+                if let Some(s) = m.get_mut(&sequence.counter).filter(|s| s.epoch == epoch) {
                     if s.free.end == first {
                         s.free.end = first + block;
                     } else if s.free.end < first {
@@ -210,7 +216,7 @@ impl NodeSequences {
         }
         // A base beyond the bounds is fine: the next value is refused then.
         let base = i128::from(value) + if called { i128::from(sequence.increment) } else { 0 };
-        let key = sequence_key(sequence.oid);
+        let key = sequence_key(sequence.counter);
         for attempt in 1.. {
             let mut txn = self.store.begin(TxnOptions::default());
             let result = async {
@@ -230,7 +236,7 @@ impl NodeSequences {
             .await;
             match result {
                 Ok(epoch) => {
-                    self.know(sequence.oid, base, epoch);
+                    self.know(sequence.counter, base, epoch);
                     self.tell_all(sequence, base, epoch).await;
                     return Ok(());
                 }
@@ -243,7 +249,7 @@ impl NodeSequences {
 
     /// S2.
     async fn tell_all(&self, sequence: &SequenceDescriptor, base: i128, epoch: u64) {
-        let message = Message::Sequence { oid: sequence.oid, epoch, base };
+        let message = Message::Sequence { oid: sequence.counter, epoch, base };
         for _ in 0..TELL_ATTEMPTS_MAX {
             match tell(&self.store, &message).await {
                 Ok(answers) if answers.iter().all(|(_, a)| *a == Ok(Answer::Done)) => return,
@@ -337,19 +343,19 @@ impl Sequences for SessionSequences {
 
     fn reserve<'a>(&'a self, sequence: u32, n: usize) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
+            let descriptor = self.descriptor(sequence)?;
             // S2: what was reserved before a setval does not count.
-            let epoch = self.node.with(|m| m.get(&sequence).map(|s| s.epoch));
+            let epoch = self.node.with(|m| m.get(&descriptor.counter).map(|s| s.epoch));
             let have: u64 = self.with(|m| {
-                let ranges = m.reserved.get(&sequence).into_iter().flatten();
+                let ranges = m.reserved.get(&descriptor.counter).into_iter().flatten();
                 ranges.filter(|(e, _)| Some(*e) == epoch).map(|(_, r)| r.end - r.start).sum()
             });
             let need = (n as u64).saturating_sub(have);
             if need == 0 {
                 return Ok(());
             }
-            let descriptor = self.descriptor(sequence)?;
             let range = self.node.take_range(&descriptor, need).await?;
-            self.with(|m| m.reserved.entry(sequence).or_default().push_back(range));
+            self.with(|m| m.reserved.entry(descriptor.counter).or_default().push_back(range));
             Ok(())
         })
     }
@@ -358,11 +364,11 @@ impl Sequences for SessionSequences {
         let descriptor = self.descriptor(sequence)?;
         let (base, epoch) = self
             .node
-            .with(|m| m.get(&sequence).map(|s| (s.base, s.epoch)))
+            .with(|m| m.get(&descriptor.counter).map(|s| (s.base, s.epoch)))
             // Forgotten between reserve and take (a lost lease, a drop): a new attempt reserves anew.
             .ok_or_else(|| Error::new(SqlState::SERIALIZATION_FAILURE, "the sequence is read again"))?;
         self.with(|m| {
-            let queue = m.reserved.entry(sequence).or_default();
+            let queue = m.reserved.entry(descriptor.counter).or_default();
             while let Some((e, range)) = queue.front_mut() {
                 // S2: what was reserved before a setval is dropped.
                 if *e != epoch || range.is_empty() {

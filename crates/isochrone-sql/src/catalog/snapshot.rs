@@ -68,6 +68,10 @@ pub struct CatalogSnapshot {
     pub version: u64,
     /// The database that it is of.
     pub database: u32,
+    /// The same in all databases: see [`CatalogSnapshot::share_roles`].
+    pub roles: Arc<super::roles::Roles>,
+    /// Owners and privileges, by the oids of their objects.
+    pub grants: BTreeMap<u32, Arc<super::grants::Grants>>,
     /// In the catalog of a session that has a temporary schema: its name.
     pub temporary: Option<String>,
     /// In the root: the other databases, by oid.
@@ -105,6 +109,8 @@ impl CatalogSnapshot {
             stamp: next_stamp(),
             version: 0,
             database,
+            roles: Arc::default(),
+            grants: BTreeMap::new(),
             temporary: None,
             others: BTreeMap::new(),
             types: BTreeMap::new(),
@@ -182,9 +188,20 @@ impl CatalogSnapshot {
             // Plans know the name: they need another stamp.
             Some(there) => *there = (name, Arc::new(there.1.edit())),
             None => {
-                let catalog = Arc::new(CatalogSnapshot::empty(database.oid));
+                let catalog = Arc::new(CatalogSnapshot {
+                    roles: self.roles.clone(),
+                    ..CatalogSnapshot::empty(database.oid)
+                });
                 self.others.insert(database.oid, (name, catalog));
             }
+        }
+    }
+
+    /// In the root: gives its roles to the other databases.
+    pub fn share_roles(&mut self) {
+        for (_, catalog) in self.others.values_mut() {
+            let catalog = Arc::make_mut(catalog);
+            (catalog.stamp, catalog.roles) = (next_stamp(), self.roles.clone());
         }
     }
 

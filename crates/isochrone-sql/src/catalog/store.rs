@@ -62,6 +62,16 @@ pub fn comment_key(database: u32, oid: u32) -> Key {
     key
 }
 
+/// The key of the owner of an object and the privileges on it.
+pub fn grants_key(database: u32, oid: u32) -> Key {
+    [&descriptor_key(database, oid)[..], b"g"].concat()
+}
+
+/// The keys of all descriptors of a database beside the first.
+pub fn descriptors_of(database: u32) -> isochrone_base::KeyRange {
+    isochrone_base::KeyRange::prefix(&index_prefix(DESCRIPTORS, database))
+}
+
 /// The key of the catalog's version.
 pub fn version_key() -> Key {
     index_prefix(VERSION, 0)
@@ -156,6 +166,7 @@ pub async fn load(txn: &mut dyn KvTxn) -> Result<CatalogSnapshot, Error> {
         }
         rest = page.rest;
     }
+    snapshot.share_roles();
     let tables = snapshot.everywhere().flat_map(CatalogSnapshot::tables);
     let (oids, ts): (Vec<u32>, _) = (tables.map(|t| t.oid).collect(), txn.read_ts());
     // How old a descriptor is was not stored: it was true when it was read, which is all that is known.
@@ -173,6 +184,8 @@ pub(super) fn add(snapshot: &mut CatalogSnapshot, descriptor: Descriptor) {
         Descriptor::Type(t) => _ = snapshot.types.insert(t.ty.oid(), t.into()),
         Descriptor::Enum(e) => _ = snapshot.enums.insert(e.oid, e.into()),
         Descriptor::Comment(c) => snapshot.put_comment(c.oid, Some(c)),
+        Descriptor::Role(r) => _ = Arc::make_mut(&mut snapshot.roles).0.insert(r.oid, r.into()),
+        Descriptor::Grants(g) => _ = snapshot.grants.insert(g.oid, g.into()),
         Descriptor::Database(_) => {}
     }
 }

@@ -43,7 +43,7 @@ pub fn is_temporary(schema: &str) -> bool {
 pub enum Stored {
     /// The rows under a table id.
     Rows(u32),
-    /// The state of a sequence, by its oid.
+    /// The state of a sequence, by its counter.
     Sequence(u32),
 }
 

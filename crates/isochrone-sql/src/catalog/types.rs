@@ -9,7 +9,7 @@ use isochrone_types::{Error, SqlState, Type};
 use super::names::no_schema;
 use super::{Name, Names};
 use crate::descriptor::{ColumnDescriptor, TableDescriptor};
-use crate::pg_catalog::{ROLE_OID, builtin, quote_ident};
+use crate::pg_catalog::{builtin, quote_ident};
 
 /// An enum.
 #[derive(Clone, PartialEq, Debug)]
@@ -185,7 +185,7 @@ fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
     }
 }
 
-/// A session's names, and the name of its role, which is the only one.
+/// A session's names, and the name of its user.
 pub struct SessionNames(pub Names, pub String);
 
 impl Catalog for SessionNames {
@@ -194,7 +194,7 @@ impl Catalog for SessionNames {
         match ty {
             Type::Regclass => names.shown(oid),
             Type::Regnamespace => names.schema_name(oid).map(quote_ident),
-            Type::Regrole => (oid == ROLE_OID).then(|| quote_ident(role)),
+            Type::Regrole => names.snapshot.roles.name(oid, role).map(quote_ident),
             Type::Regproc => builtin::entry("pg_proc", oid).map(|f| f.text("proname").to_owned()),
             Type::Regoper => signature(ty, oid).map(|(name, _)| name.to_owned()),
             Type::Regprocedure | Type::Regoperator => {
@@ -232,9 +232,7 @@ impl Catalog for SessionNames {
         match ty {
             Type::Regclass => names.get(&name).map(|found| found.oid()),
             Type::Regnamespace => names.snapshot.schema_oid(&name.name).ok_or_else(|| no_schema(&name.name)),
-            Type::Regrole => (name.name == *role)
-                .then_some(ROLE_OID)
-                .ok_or_else(|| missing(SqlState::UNDEFINED_OBJECT, "role")),
+            Type::Regrole => names.snapshot.roles.oid(&name.name, role),
             _ => match builtin::functions_named(&name.name) {
                 [] => Err(missing(SqlState::UNDEFINED_FUNCTION, "function")),
                 [oid] => Ok(*oid),

@@ -1,4 +1,4 @@
-//! ALTER TABLE and ALTER INDEX. Several operations of one statement are applied one after the other.
+//! ALTER TABLE and ALTER INDEX. Several operations of one statement are applied one after the other, by their [`Pass`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use sqlparser::ast::{
 };
 
 use super::create_table::{
-    Parts, WantedKey, add_checks, add_row_id, check_expressions, constraint_name, immediate, make_index,
+    Parts, WantedKey, add_checks, add_row_id, check_expressions, constraint_name, make_index,
 };
 use super::rewrite::{Reader, contains_null, fill_index, rewrite_table};
 use super::{Action, ColumnChange, DdlContext, bare_name, column, drop, fold, foreign_key, index, relation};
@@ -28,21 +28,65 @@ pub enum TableChange {
     Tuning,
     /// ALTER CONSTRAINT: its name, DEFERRABLE if that was said, INITIALLY DEFERRED.
     Deferral(String, Option<bool>, bool),
+    /// OWNER TO.
+    Owner(super::access::Role),
     /// ALTER COLUMN.
     Column(String, Box<ColumnChange>),
 }
 
-/// Runs them.
+/// When an action runs: what goes makes room for what comes, and that is there before it is used.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Pass {
+    Drop,
+    Column,
+    ColumnOption,
+    Key,
+    Constraint,
+    Other,
+}
+
+fn pass(table: &TableDescriptor, operation: &AlterTableOperation) -> Pass {
+    use AlterTableOperation::{AddColumn, AddConstraint, AlterColumn, DropColumn, DropConstraint};
+    use ast::AlterColumnOperation::{DropDefault, DropNotNull, SetDataType};
+    match operation {
+        DropColumn { .. } | DropConstraint { .. } => Pass::Drop,
+        AlterColumn { column_name, op: DropDefault | DropNotNull }
+            if table.position_of(&fold(column_name)).is_some() =>
+        {
+            Pass::Drop
+        }
+        AddColumn { .. } | AlterColumn { op: SetDataType { .. }, .. } => Pass::Column,
+        AlterColumn { .. } => Pass::ColumnOption,
+        AddConstraint { constraint: TableConstraint::Check(_) | TableConstraint::ForeignKey(_), .. } => {
+            Pass::Constraint
+        }
+        AddConstraint { .. } => Pass::Key,
+        _ => Pass::Other,
+    }
+}
+
+/// Runs them. Those for the parser run together, behind those that drop something.
 pub(super) async fn change(
     ctx: &mut DdlContext<'_>,
     name: &Name,
     changes: &[TableChange],
 ) -> Result<(), Error> {
     let oid = lock(ctx, name).await?;
-    for change in changes {
+    let texts: Vec<&str> = changes
+        .iter()
+        .filter_map(|c| if let TableChange::ForParser(text) = c { Some(text.as_str()) } else { None })
+        .collect();
+    let together = (!texts.is_empty()).then(|| TableChange::ForParser(texts.join(", ")));
+    let drops = |c: &&TableChange| matches!(c, TableChange::Column(_, c) if matches!(**c, ColumnChange::DropIdentity(_) | ColumnChange::DropExpression(_)));
+    let (first, last): (Vec<_>, Vec<_>) =
+        changes.iter().filter(|c| !matches!(c, TableChange::ForParser(_))).partition(drops);
+    for change in first.into_iter().chain(&together).chain(last) {
         let table = ctx.table(oid)?;
         match change {
             TableChange::Tuning => {}
+            TableChange::Owner(role) => {
+                super::access::owner_to(ctx, oid, crate::catalog::grants::Kind::Table, role)?
+            }
             TableChange::Column(name, change) => column::change(ctx, &table, name, change).await?,
             TableChange::Deferral(name, deferrable, deferred) => {
                 ctx.state.deferred.refuse("ALTER TABLE", &table, true)?;
@@ -99,7 +143,24 @@ pub(super) async fn run(ctx: &mut DdlContext<'_>, alter: &AlterTable) -> Result<
         return rename_index(ctx, table, id, &Name::of(new)?.name).await.map(|()| tag);
     }
     let oid = lock(ctx, &name).await?;
-    for operation in &alter.operations {
+    let (table, mut operations, mut retyped) =
+        (ctx.table(oid)?, Vec::from_iter(&alter.operations), BTreeSet::new());
+    operations.sort_by_cached_key(|operation| pass(&table, operation));
+    for operation in operations {
+        if let AlterTableOperation::AlterColumn {
+            column_name,
+            op: ast::AlterColumnOperation::SetDataType { using, .. },
+        } = operation
+        {
+            // PostgreSQL would give it the old value.
+            let formula = using.as_ref().and_then(|e| {
+                ctx.formula(&table, &e.to_string(), Yields::Any(isochrone_types::Type::Text)).ok()
+            });
+            if formula.is_some_and(|f| !f.reads().is_disjoint(&retyped)) {
+                return Err(Error::unsupported("USING a column whose type the same statement has changed"));
+            }
+            retyped.extend(table.position_of(&fold(column_name)));
+        }
         let table = ctx.table(oid)?;
         super::view::before_alter(ctx, &table, operation).await?;
         apply(ctx, &table, operation).await?;
@@ -107,7 +168,7 @@ pub(super) async fn run(ctx: &mut DdlContext<'_>, alter: &AlterTable) -> Result<
     Ok(tag)
 }
 
-/// ALTER TABLE of a sequence: what pg_dump says of its owner, and its name.
+/// ALTER TABLE of a sequence: its name.
 async fn alter_sequence(
     ctx: &mut DdlContext<'_>,
     oid: u32,
@@ -116,7 +177,7 @@ async fn alter_sequence(
 ) -> Result<String, Error> {
     for operation in &alter.operations {
         match operation {
-            AlterTableOperation::OwnerTo { .. } | AlterTableOperation::SetLogged => {}
+            AlterTableOperation::SetLogged => {}
             AlterTableOperation::RenameTable { table_name } => {
                 let (RenameTableNameKind::As(n) | RenameTableNameKind::To(n)) = table_name;
                 relation::rename(ctx, oid, &Name::of(n)?.name).await?;
@@ -188,9 +249,8 @@ async fn apply(
         AlterTableOperation::AlterColumn { column_name, op } => {
             column::alter(ctx, table, &fold(column_name), op).await
         }
-        // There is one role and one place for tables: these have nothing to change.
-        AlterTableOperation::OwnerTo { .. }
-        | AlterTableOperation::ReplicaIdentity { .. }
+        // These have nothing to change.
+        AlterTableOperation::ReplicaIdentity { .. }
         | AlterTableOperation::SetLogged
         | AlterTableOperation::SetOptionsParens { .. } => Ok(()),
         AlterTableOperation::ValidateConstraint { name } => validate(ctx, table, &fold(name)).await,
@@ -259,13 +319,7 @@ pub(super) async fn add_constraints(
     not_valid: bool,
 ) -> Result<(), Error> {
     for key in parts.keys {
-        let table = ctx.table(oid)?;
-        if key.primary {
-            add_primary_key(ctx, &table, key).await?;
-        } else {
-            let (table, id) = index::add(ctx, &table, make_index(ctx, &table, key)?).await?;
-            fill_index(ctx, &table, id).await?;
-        }
+        add_key(ctx, oid, key).await?;
     }
     if !parts.checks.is_empty() {
         let table = ctx.table(oid)?;
@@ -283,6 +337,21 @@ pub(super) async fn add_constraints(
     Ok(())
 }
 
+async fn add_key(ctx: &mut DdlContext<'_>, oid: u32, key: WantedKey) -> Result<(), Error> {
+    let table = ctx.table(oid)?;
+    if key.primary && !key.deferrable {
+        return add_primary_key(ctx, &table, key).await;
+    }
+    let (index, mut next) = (make_index(ctx, &table, key)?, TableDescriptor::clone(&table));
+    if index.primary {
+        let columns = index.columns.iter().filter_map(|(id, _)| table.position(*id)).collect();
+        super::rewrite::check_not_null(ctx, &table, &columns).await?;
+        columns.iter().for_each(|at| next.columns[*at].not_null = true);
+    }
+    let (table, id) = index::add(ctx, &next, index).await?;
+    fill_index(ctx, &table, id).await
+}
+
 /// 23514 if a row of the locked table fails a check that is not NOT VALID.
 pub(super) async fn verify_check(
     ctx: &mut DdlContext<'_>,
@@ -293,7 +362,7 @@ pub(super) async fn verify_check(
         return Ok(());
     }
     let (condition, names) = (ctx.formula(table, &check.expr, Yields::Condition)?, ctx.names());
-    let mut reader = Reader::new(ctx, table)?;
+    let mut reader = Reader::new(ctx, table).await?;
     while let Some(rows) = reader.next(ctx).await? {
         for row in rows {
             if ctx.query.eval(&condition, &row, &names, ctx.settings).await?.as_bool() == Some(false) {
@@ -337,16 +406,13 @@ async fn adopt_index(
     using: &ConstraintUsingIndex,
     primary: bool,
 ) -> Result<(), Error> {
-    immediate(&using.characteristics)?;
     let old = fold(&using.index_name);
     let mut next = TableDescriptor::clone(table);
     let index = next
         .named_indexes_mut()
         .find(|i| i.name == old)
         .ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, format!("index \"{old}\" does not exist")))?;
-    if index.constraint
-        || index.state != IndexState::Public && !ctx.state.pending.contains(&(table.oid, index.id))
-    {
+    if index.constraint || index.state != IndexState::Public {
         return Err(Error::new(
             SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
             format!("index \"{old}\" is not valid, or belongs to a constraint"),
@@ -366,7 +432,14 @@ async fn adopt_index(
     if name != old {
         ctx.catalog().check_free(&table.schema, &name)?;
     }
-    if !primary {
+    let key = WantedKey { name: Some(name.clone()), primary, ..WantedKey::of(table, index) }
+        .timed(&using.characteristics)?;
+    if key.deferrable {
+        foreign_key::drop_referring(ctx, table.oid, &format!("index {old}"), false, |_, k| {
+            k.parent_index == index.id
+        })
+        .await?;
+    } else if !primary {
         (index.name, index.constraint) = (name, true);
         return ctx.put_table(next);
     }
@@ -380,16 +453,9 @@ async fn adopt_index(
             .for_each(|k| k.parent_index = 0);
         ctx.put_table(child)?;
     }
-    let column = |id: &u32| table.column(*id).map(|c| c.name.clone());
-    let key = WantedKey {
-        name: Some(name),
-        columns: index.columns.iter().filter_map(|(id, _)| column(id)).collect(),
-        primary,
-        include: index.include.iter().filter_map(column).collect(),
-        nulls_equal: false,
-    };
+
     drop::remove_index(ctx, &ctx.table(table.oid)?, index.id)?;
-    add_primary_key(ctx, &ctx.table(table.oid)?, key).await
+    add_key(ctx, table.oid, key).await
 }
 
 /// ADD PRIMARY KEY: the rows move to a new id, sorted by their new key, in bounded batches.

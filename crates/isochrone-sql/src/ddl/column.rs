@@ -246,7 +246,11 @@ pub(super) async fn alter(
             check_not_null(ctx, table, &BTreeSet::from([at])).await?;
             column.not_null = true;
         }
-        DropNotNull if table.primary.columns.iter().any(|(id, _)| *id == column.id) => {
+        DropNotNull
+            if table
+                .named_indexes()
+                .any(|i| i.is_primary() && i.columns.iter().any(|c| c.0 == column.id)) =>
+        {
             return Err(Error::new(
                 SqlState::INVALID_TABLE_DEFINITION,
                 format!("column \"{name}\" is in a primary key"),

@@ -52,6 +52,33 @@ pub(super) struct WantedKey {
     pub primary: bool,
     pub include: Vec<String>,
     pub nulls_equal: bool,
+    pub deferrable: bool,
+    pub deferred: bool,
+}
+
+impl WantedKey {
+    /// A key like this index, without a name.
+    pub fn of(table: &TableDescriptor, index: &IndexDescriptor) -> WantedKey {
+        let mut columns: Vec<_> =
+            index.column_ids().filter_map(|id| table.column(id)).map(|c| c.name.clone()).collect();
+        let IndexDescriptor { nulls_equal, deferrable, deferred, .. } = *index;
+        WantedKey {
+            name: None,
+            include: columns.split_off(index.columns.len()),
+            columns,
+            primary: index.is_primary(),
+            nulls_equal,
+            deferrable,
+            deferred,
+        }
+    }
+
+    /// With what DEFERRABLE and INITIALLY say.
+    pub fn timed(self, timing: &Option<ast::ConstraintCharacteristics>) -> Result<WantedKey, Error> {
+        let timing = timing.unwrap_or_default();
+        let deferred = timing.initially == Some(ast::DeferrableInitial::Deferred);
+        Ok(WantedKey { deferrable: foreign_key::deferrable(timing.deferrable, deferred)?, deferred, ..self })
+    }
 }
 
 /// A column's parts, before the table exists.
@@ -66,16 +93,6 @@ pub(super) struct Parts {
     /// SEQUENCE NAME, by column.
     pub sequence_names: std::collections::BTreeMap<String, Name>,
     pub foreign_keys: Vec<ForeignKeyConstraint>,
-}
-
-/// Refuses constraints that are put off.
-pub(super) fn immediate(c: &Option<ast::ConstraintCharacteristics>) -> Result<(), Error> {
-    match c {
-        Some(c) if c.deferrable == Some(true) || c.initially == Some(ast::DeferrableInitial::Deferred) => {
-            Err(Error::unsupported("a deferrable PRIMARY KEY or UNIQUE constraint"))
-        }
-        _ => Ok(()),
-    }
 }
 
 pub(super) fn check_key_count(columns: usize) -> Result<(), Error> {
@@ -114,7 +131,7 @@ pub(super) fn check_ordered(ty: Type) -> Result<(), Error> {
 }
 
 /// Takes the collations that sort by code points.
-pub(super) fn check_collation(collation: &ast::ObjectName) -> Result<(), Error> {
+pub fn check_collation(collation: &ast::ObjectName) -> Result<(), Error> {
     let name = Name::of(collation)?.name.to_lowercase();
     if ["c", "posix", "default", "ucs_basic"].contains(&name.as_str()) {
         Ok(())
@@ -189,20 +206,19 @@ impl Parts {
                     column.default = (!null_default || column.domain.is_some()).then(|| expr.to_string());
                 }
                 ColumnOption::PrimaryKey(c) => {
-                    immediate(&c.characteristics)?;
                     column.not_null = true;
                     let columns = vec![name.clone()];
-                    self.keys.push(WantedKey {
-                        name: constraint_name,
-                        columns,
-                        primary: true,
-                        ..WantedKey::default()
-                    });
+                    self.keys.push(
+                        WantedKey { name: constraint_name, columns, primary: true, ..WantedKey::default() }
+                            .timed(&c.characteristics)?,
+                    );
                 }
                 ColumnOption::Unique(c) => {
-                    immediate(&c.characteristics)?;
                     let columns = vec![name.clone()];
-                    self.keys.push(WantedKey { name: constraint_name, columns, ..WantedKey::default() });
+                    self.keys.push(
+                        WantedKey { name: constraint_name, columns, ..WantedKey::default() }
+                            .timed(&c.characteristics)?,
+                    );
                 }
                 ColumnOption::Check(c) => {
                     self.checks.push((constraint_name, c.expr.to_string()));
@@ -255,27 +271,32 @@ impl Parts {
     pub fn constraint(&mut self, constraint: &TableConstraint) -> Result<(), Error> {
         match constraint {
             TableConstraint::PrimaryKey(c) => {
-                immediate(&c.characteristics)?;
                 let name = c.name.as_ref().map(fold);
-                self.keys.push(WantedKey {
-                    name,
-                    columns: key_names(&c.columns)?,
-                    primary: true,
-                    include: c.include.iter().map(fold).collect(),
-                    nulls_equal: false,
-                });
+                self.keys.push(
+                    WantedKey {
+                        name,
+                        columns: key_names(&c.columns)?,
+                        primary: true,
+                        include: c.include.iter().map(fold).collect(),
+                        ..WantedKey::default()
+                    }
+                    .timed(&c.characteristics)?,
+                );
             }
             TableConstraint::Unique(c) => {
-                immediate(&c.characteristics)?;
                 let nulls_equal = c.nulls_distinct == ast::NullsDistinctOption::NotDistinct;
                 let name = c.name.as_ref().map(fold);
-                self.keys.push(WantedKey {
-                    name,
-                    columns: key_names(&c.columns)?,
-                    primary: false,
-                    include: c.include.iter().map(fold).collect(),
-                    nulls_equal,
-                });
+                self.keys.push(
+                    WantedKey {
+                        name,
+                        columns: key_names(&c.columns)?,
+                        primary: false,
+                        include: c.include.iter().map(fold).collect(),
+                        nulls_equal,
+                        ..WantedKey::default()
+                    }
+                    .timed(&c.characteristics)?,
+                );
             }
             TableConstraint::Check(c) => {
                 self.checks.push((c.name.as_ref().map(fold), c.expr.to_string()));
@@ -306,7 +327,7 @@ pub(super) fn make_index(
     key: WantedKey,
 ) -> Result<IndexDescriptor, Error> {
     check_key_count(key.columns.len() + key.include.len())?;
-    if key.primary && !table.has_row_id() && !table.primary.columns.is_empty() {
+    if key.primary && table.named_indexes().any(IndexDescriptor::is_primary) {
         return Err(Error::new(
             SqlState::INVALID_TABLE_DEFINITION,
             format!("multiple primary keys for table \"{}\" are not allowed", table.name),
@@ -354,6 +375,9 @@ pub(super) fn make_index(
         columns,
         include,
         nulls_equal: key.nulls_equal,
+        deferrable: key.deferrable,
+        deferred: key.deferred,
+        primary: key.primary && key.deferrable,
         ..IndexDescriptor::default()
     })
 }
@@ -387,8 +411,10 @@ pub(super) async fn add_row_id(ctx: &mut DdlContext<'_>, table: &mut TableDescri
     let name = ctx.catalog().free_name(&table.schema, &made_name(&table.name, ROW_ID, "seq"), &[]);
     let id = table.next_column_id;
     table.next_column_id += 1;
+    let oid = store::new_oid(ctx.store()).await?;
     ctx.put_sequence(SequenceDescriptor {
-        oid: store::new_oid(ctx.store()).await?,
+        oid,
+        counter: oid,
         schema: table.schema.clone(),
         name: name.clone(),
         start: 1,
@@ -491,7 +517,7 @@ fn refuse(create: &CreateTable) -> Result<(), Error> {
         (create.or_replace, "CREATE OR REPLACE TABLE"),
         (create.inherits.is_some(), "INHERITS"),
         (create.partition_by.is_some() || create.partition_of.is_some(), "a partitioned table"),
-        (create.like.is_some(), "CREATE TABLE .. LIKE"),
+        (create.like.is_some(), "LIKE outside of the list of columns"),
     ];
     if let Some((_, what)) = checks.iter().find(|(is, _)| *is) {
         return Err(Error::unsupported(what));
@@ -500,8 +526,15 @@ fn refuse(create: &CreateTable) -> Result<(), Error> {
         for option in options {
             let text = option.to_string().to_lowercase();
             // Storage parameters of a heap that we do not have change nothing.
-            let known =
-                ["fillfactor", "autovacuum_", "toast", "parallel_workers", "log_autovacuum", "vacuum_"];
+            let known = [
+                "fillfactor",
+                "oids = false",
+                "autovacuum_",
+                "toast",
+                "parallel_workers",
+                "log_autovacuum",
+                "vacuum_",
+            ];
             if !known.iter().any(|k| text.starts_with(k)) {
                 return Err(Error::invalid_parameter(format!("unrecognized parameter \"{text}\"")));
             }
@@ -525,13 +558,24 @@ pub(super) async fn run(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Resul
     let name = begin(ctx, create).await?;
     let mut parts = Parts::default();
     check_columns(create.columns.len())?;
+    let mut likes = Vec::new();
     for def in &create.columns {
-        parts.column(def, &ctx.names())?;
+        let Some(text) = def.name.value.strip_prefix(crate::parse::marks::LIKE) else {
+            parts.column(def, &ctx.names())?;
+            continue;
+        };
+        let like = super::like::Like::new(ctx, text)?;
+        like.add_parts(ctx, &mut parts)?;
+        likes.push(like);
     }
     for constraint in &create.constraints {
         parts.constraint(constraint)?;
     }
-    finish(ctx, create, name, parts).await?;
+    if let Some(table) = finish(ctx, create, name, parts).await? {
+        for like in likes {
+            like.finish(ctx, table.oid).await?;
+        }
+    }
     Ok("CREATE TABLE".to_string())
 }
 
@@ -636,11 +680,14 @@ fn add_key(ctx: &DdlContext<'_>, table: &mut TableDescriptor, key: WantedKey) ->
     let index = make_index(ctx, table, key)?;
     let same = |i: &IndexDescriptor| {
         (&i.columns, &i.include, i.nulls_equal) == (&index.columns, &index.include, index.nulls_equal)
+            && (i.deferrable, i.deferred) == (index.deferrable, index.deferred)
     };
     if primary {
         for column in &mut table.columns {
             column.not_null |= index.columns.contains(&(column.id, false));
         }
+    }
+    if primary && !index.deferrable {
         table.primary = index;
     } else if !table.indexes.iter().any(same) && (named || !same(&table.primary)) {
         table.indexes.push(IndexDescriptor { id: table.next_index_id, ..index });

@@ -5,12 +5,17 @@
 
 use std::time::Duration;
 
-use isochrone_base::version;
+use isochrone_base::{Bytes, version};
+use isochrone_txn::kv::ScanOptions;
 use isochrone_types::{Error, SqlState};
 
+use super::access::{self, Role};
 use super::schema::check_version;
-use super::{DdlContext, drop};
-use crate::catalog::snapshot::{FIRST_DATABASE, PUBLIC_OID};
+use super::{Action, DdlContext};
+use crate::catalog::gateways::tell;
+use crate::catalog::grants::Kind;
+use crate::catalog::messages::{Answer, Message};
+use crate::catalog::snapshot::FIRST_DATABASE;
 use crate::catalog::{codec, store};
 use crate::descriptor::DatabaseDescriptor;
 use crate::session::kv_error;
@@ -27,6 +32,8 @@ pub enum DatabaseStatement {
         name: String,
         /// TEMPLATE.
         template: Option<String>,
+        /// OWNER.
+        owner: Role,
     },
     /// ALTER DATABASE .. RENAME TO.
     Rename {
@@ -35,7 +42,7 @@ pub enum DatabaseStatement {
         /// New name.
         to: String,
     },
-    /// ALTER DATABASE in forms that change nothing here (OWNER TO, CONNECTION LIMIT).
+    /// ALTER DATABASE in forms that change nothing here (REFRESH COLLATION VERSION).
     Keep {
         /// Name.
         name: String,
@@ -75,7 +82,7 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Res
     let tag = statement.tag();
     ctx.begin().await?;
     match statement {
-        DatabaseStatement::Create { name, template } => {
+        DatabaseStatement::Create { name, template, owner } => {
             check_free(ctx, name)?;
             check_version(ctx, tag)?;
             let template = template.as_deref().unwrap_or("template1");
@@ -92,15 +99,16 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Res
             }
             let oid = store::new_oid(ctx.store()).await?;
             put(ctx, DatabaseDescriptor { oid, name: name.clone() })?;
+            access::owner_to(ctx, oid, Kind::Database, owner)?;
         }
         DatabaseStatement::Keep { name } => {
-            find(ctx, name).ok_or_else(|| missing(name))?;
+            named(ctx, name)?;
         }
         DatabaseStatement::Rename { name, to } => {
-            let oid = find(ctx, name).ok_or_else(|| missing(name))?;
+            let oid = named(ctx, name)?;
             check_free(ctx, to)?;
             check_made(ctx, oid, name, "rename")?;
-            check_unused(ctx, name).await?;
+            vacate(ctx, oid, name, false).await?;
             put(ctx, DatabaseDescriptor { oid, name: to.clone() })?;
         }
         DatabaseStatement::Drop { name, if_exists, force } => {
@@ -112,11 +120,7 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Res
                 return Ok(tag.to_string());
             };
             check_made(ctx, oid, name, "drop")?;
-            if *force {
-                ctx.db.sessions().iter().filter(|s| s.database == *name).for_each(|s| s.cancel.terminate());
-            } else {
-                check_unused(ctx, name).await?;
-            }
+            vacate(ctx, oid, name, *force).await?;
             drop_database(ctx, oid).await?;
         }
     }
@@ -131,10 +135,26 @@ fn find(ctx: &DdlContext<'_>, name: &str) -> Option<u32> {
     ctx.root().databases().find(|(n, _)| ***n == *name).map(|(_, oid)| oid)
 }
 
-/// 55006 while a session of this gateway is connected to the database.
-async fn check_unused(ctx: &mut DdlContext<'_>, name: &str) -> Result<(), Error> {
+/// The oid of a database; 3D000 if there is none.
+pub(super) fn named(ctx: &DdlContext<'_>, name: &str) -> Result<u32, Error> {
+    find(ctx, name).ok_or_else(|| missing(name))
+}
+
+impl crate::session::Database {
+    /// Has a database no session at this gateway? With `force`, those that it has are told to end.
+    pub(crate) fn vacate(&self, database: u32, force: bool) -> bool {
+        let (root, mut sessions) = (self.catalog().current(), self.sessions());
+        sessions.retain(|s| root.databases().any(|(name, oid)| oid == database && **name == *s.database));
+        sessions.iter().filter(|_| force).for_each(|s| s.cancel.terminate());
+        force || sessions.is_empty()
+    }
+}
+
+/// 55006 while a session of any gateway is connected to the database.
+async fn vacate(ctx: &mut DdlContext<'_>, database: u32, name: &str, force: bool) -> Result<(), Error> {
     for _ in 0..LEAVING.0 {
-        if ctx.db.sessions().iter().all(|s| s.database != name) {
+        let answers = tell(ctx.store(), &Message::Vacate { database, force }).await.map_err(kv_error)?;
+        if ctx.db.vacate(database, force) && answers.iter().all(|(_, answer)| *answer == Ok(Answer::Done)) {
             return Ok(());
         }
         ctx.db.timer().sleep(LEAVING.1).await;
@@ -181,24 +201,35 @@ async fn drop_database(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> 
     dropped?;
     ctx.txn.put(store::descriptor_key(FIRST_DATABASE, oid), None).map_err(kv_error)?;
     ctx.edit_root(|root| root.remove_database(oid));
-    Ok(())
+    access::forget_database(ctx, oid)
+}
+
+/// The rows of the catalog of a database beside the first.
+async fn catalog_rows(ctx: &mut DdlContext<'_>, database: u32) -> Result<Vec<(Bytes, Bytes)>, Error> {
+    let (mut rows, mut rest) = (Vec::new(), Some(store::descriptors_of(database)));
+    while let Some(range) = rest {
+        let page = ctx
+            .txn
+            .scan(&range, ScanOptions { reverse: false, rows_max: super::BATCH_ROWS })
+            .await
+            .map_err(kv_error)?;
+        rows.extend(page.rows);
+        rest = page.rest;
+    }
+    Ok(rows)
 }
 
 async fn drop_content(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
     let catalog = ctx.catalog();
-    let mut relations = Vec::new();
-    let mut rows = vec![PUBLIC_OID];
-    for (schema, oid) in catalog.schemas() {
-        relations.extend(catalog.relations_in(schema));
-        rows.push(oid);
+    for table in catalog.tables() {
+        ctx.lock(table.oid).await?;
+        ctx.state.on_commit.push(Action::ClearTable(table.table_id));
     }
-    rows.extend(catalog.extensions().map(|e| e.oid));
-    drop::drop_relations(ctx, &relations, true).await?;
-    for oid in rows {
-        ctx.put_comment(oid, None)?;
-        ctx.txn.put(store::descriptor_key(ctx.database.oid, oid), None).map_err(kv_error)?;
-    }
-    Ok(())
+    catalog.sequences().try_for_each(|s| ctx.remove_counter(s.oid))?;
+    catalog_rows(ctx, ctx.database.oid)
+        .await?
+        .into_iter()
+        .try_for_each(|(key, _)| ctx.txn.put(key.to_vec(), None).map_err(kv_error))
 }
 
 /// V1, for everything that is stored for a database beside the first.

@@ -48,12 +48,17 @@ fn column_ids(table: &TableDescriptor, names: impl Iterator<Item = String>) -> R
 }
 
 /// The unique index on these columns (none: the primary key), and their ids.
-fn referenced(
-    ctx: &DdlContext<'_>,
-    parent: &TableDescriptor,
-    columns: &[ast::Ident],
-) -> Result<(u32, Vec<u32>), Error> {
+fn referenced(parent: &TableDescriptor, columns: &[ast::Ident]) -> Result<(u32, Vec<u32>), Error> {
+    let put_off = || {
+        Error::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            format!("cannot use a deferrable constraint for referenced table \"{}\"", parent.name),
+        )
+    };
     if columns.is_empty() {
+        if parent.indexes.iter().any(|i| i.primary) {
+            return Err(put_off());
+        }
         if parent.has_row_id() {
             return Err(Error::new(
                 SqlState::UNDEFINED_OBJECT,
@@ -64,15 +69,18 @@ fn referenced(
     }
     let ids = column_ids(parent, columns.iter().map(fold))?;
     let wanted: BTreeSet<u32> = ids.iter().copied().collect();
-    let index = parent.named_indexes().find(|i| {
-        let filled = i.state == IndexState::Public || ctx.state.pending.contains(&(parent.oid, i.id));
+    let fitting = parent.named_indexes().filter(|i| {
         i.unique
             && i.is_plain()
-            && filled
+            && i.state == IndexState::Public
             && wanted.len() == ids.len()
             && i.columns.len() == ids.len()
             && wanted == i.columns.iter().map(|(id, _)| *id).collect()
     });
+    let index = fitting.min_by_key(|i| i.deferrable);
+    if index.is_some_and(|i| i.deferrable) {
+        return Err(put_off());
+    }
     index.map(|i| (i.id, ids)).ok_or_else(|| {
         Error::new(
             SqlState::INVALID_FOREIGN_KEY,
@@ -116,7 +124,7 @@ pub(super) async fn add(
         ));
     }
     let ids = column_ids(&child, wanted.columns.iter().map(fold))?;
-    let (parent_index, parent_ids) = referenced(ctx, &parent, &wanted.referred_columns)?;
+    let (parent_index, parent_ids) = referenced(&parent, &wanted.referred_columns)?;
     if ids.len() != parent_ids.len() {
         return Err(Error::new(
             SqlState::INVALID_FOREIGN_KEY,
@@ -200,19 +208,20 @@ pub(super) async fn verify(
     if key.not_valid {
         return Ok(());
     }
-    let mut children = Reader::new(ctx, &child)?;
+    let (mut children, mut parents) = (Reader::new(ctx, &child).await?, None);
     while let Some(rows) = children.next(ctx).await? {
         let keys: BTreeSet<_> = rows
             .iter()
             .filter_map(|row| link.of_child(row, ctx.settings).transpose())
             .collect::<Result<_, _>>()?;
-        if keys.is_empty() {
-            continue;
+        if parents.is_none() {
+            // Moves the snapshot behind the parent's lock.
+            parents = Some(Reader::new(ctx, &parent).await?);
         }
-        let mut parents = Reader::new(ctx, &parent)?;
         for values in keys {
+            ctx.check_hold()?;
             match link.parent_key(&values)? {
-                Some(entry) if parents.has_entry(ctx, key.parent_index, &entry).await? => {}
+                Some(entry) if ctx.txn.peek(&entry).await.map_err(crate::session::kv_error)?.is_some() => {}
                 _ => return Err(link.violation(Side::Child, &values, ctx.settings)),
             }
         }

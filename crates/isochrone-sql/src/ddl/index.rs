@@ -234,11 +234,18 @@ async fn batch(
             txn.get(key, Lock::Exclusive).await.map_err(kv_error)?;
         }
         let row = rows.decode(key, value)?;
-        let Some((entry, primary, unique)) = codec.entry(&rows, &row, settings)? else { continue };
-        match txn.get(&entry, Lock::None).await.map_err(kv_error)? {
-            Some(there) if there == primary => continue,
-            Some(_) if unique => return Err(codec.violation(&row, settings, true)),
-            _ => txn.put(entry, Some(primary)).map_err(kv_error)?,
+        for (entry, primary, unique) in codec.entries(&rows, &row, settings)? {
+            settings.interrupt.check()?;
+            // The row was read and is validated, so an entry that nobody can share needs no read.
+            if codec.index().inverted {
+                txn.put(entry, Some(primary)).map_err(kv_error)?;
+                continue;
+            }
+            match txn.get(&entry, Lock::None).await.map_err(kv_error)? {
+                Some(there) if there == primary => continue,
+                Some(_) if unique => return Err(codec.violation(&row, settings, true)),
+                _ => txn.put(entry, Some(primary)).map_err(kv_error)?,
+            }
         }
     }
     match txn.commit().await {

@@ -22,6 +22,7 @@ pub(super) fn describe(
     check_key_count(create.columns.len() + create.include.len())?;
     let hash = match &create.using {
         None | Some(IndexType::BTree) => false,
+        Some(IndexType::GIN) if !create.unique && create.include.is_empty() => false,
         Some(IndexType::Hash) if !create.unique && create.columns.len() + create.include.len() == 1 => true,
         Some(other) => return Err(Error::unsupported(format!("this index with access method {other}"))),
     };
@@ -29,27 +30,55 @@ pub(super) fn describe(
         unique: create.unique,
         nulls_equal: create.nulls_distinct == Some(false),
         hash,
+        inverted: create.using == Some(IndexType::GIN),
         ..IndexDescriptor::default()
     };
-    let mut words = Vec::new();
+
     for key in &create.columns {
-        words.push(add_key(ctx, table, key, &mut index)?);
+        add_key(ctx, table, key, &mut index)?;
     }
     for name in create.include.iter().map(fold) {
         index.include.push(column(table, &name)?.0);
-        words.push(name);
     }
     if let Some(predicate) = &create.predicate {
         index.predicate =
             Some(ctx.immutable(table, &predicate.to_string(), Yields::Condition, "index predicate")?.0);
+    }
+    index.name = made_index_name(ctx, table, &index)?;
+    Ok(index)
+}
+
+/// An expression's part in the name of its index.
+fn word(text: &str) -> Result<String, Error> {
+    let tree = crate::parse::parse_expression(text)?;
+    let mut expr = &*tree;
+    while let Expr::Cast { expr: inner, .. } | Expr::Nested(inner) = expr {
+        expr = inner;
+    }
+    Ok(match expr {
+        Expr::Identifier(name) => fold(name),
+        Expr::Function(f) => Name::of(&f.name)?.name,
+        _ => "expr".to_string(),
+    })
+}
+
+/// The name that an index gets when none is given.
+pub(super) fn made_index_name(
+    ctx: &DdlContext<'_>,
+    table: &TableDescriptor,
+    index: &IndexDescriptor,
+) -> Result<String, Error> {
+    let mut words = Vec::new();
+    for (n, id) in index.column_ids().enumerate() {
+        words.extend(table.column(id).map(|c| c.name.clone()));
+        words.extend(index.expression(n).map(|(text, _)| word(text)).transpose()?);
     }
     let numbered = |(n, word): (usize, &String)| match words[..n].iter().filter(|w| *w == word).count() {
         0 => word.clone(),
         before => format!("{word}{before}"),
     };
     let joined = words.iter().enumerate().map(numbered).collect::<Vec<_>>().join("_");
-    index.name = ctx.catalog().free_name(&table.schema, &made_name(&table.name, &joined, "idx"), &[]);
-    Ok(index)
+    Ok(ctx.catalog().free_name(&table.schema, &made_name(&table.name, &joined, "idx"), &[]))
 }
 
 /// Id and type of a column.
@@ -62,14 +91,16 @@ pub(super) fn column(table: &TableDescriptor, name: &str) -> Result<(u32, Type),
         .ok_or_else(|| Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
 }
 
-/// Gives the key's part in the name of the index.
 fn add_key(
     ctx: &DdlContext<'_>,
     table: &Arc<TableDescriptor>,
     key: &IndexColumn,
     index: &mut IndexDescriptor,
-) -> Result<String, Error> {
+) -> Result<(), Error> {
     let order = &key.column.options;
+    if index.inverted && (order.sort.is_some() || order.nulls_first.is_some()) {
+        return Err(Error::unsupported("an order in a GIN index"));
+    }
     if let Some(OrderBySort::Using(_)) = order.sort {
         return Err(Error::syntax("an index has no USING in its columns"));
     }
@@ -101,24 +132,42 @@ fn add_key(
                 .1,
         ),
     };
-    check_ordered(ty)?;
-    if let Some(class) = &key.operator_class {
-        let name = Name::of(class)?.name;
-        check_class(&name, ty)?;
-        options.class = Some(name).filter(|name| *name != opclass::default_of(ty).name);
-    }
+    let class = key.operator_class.as_ref().map(Name::of).transpose()?.map(|class| class.name);
+    let default = check_key(index, class.as_deref(), ty)?;
+    options.class = class.filter(|class| *class != default);
     if options != KeyOptions::default() {
         index.keys.insert(index.columns.len(), options);
     }
     index.columns.push((id, descending));
-    while let Expr::Cast { expr: inner, .. } | Expr::Nested(inner) = expr {
-        expr = inner;
+    Ok(())
+}
+
+/// Can the index have a key of this class and type? Gives the default class.
+fn check_key(index: &IndexDescriptor, class: Option<&str>, ty: Type) -> Result<String, Error> {
+    if !index.inverted {
+        check_ordered(ty)?;
+        class.map_or(Ok(()), |class| check_class(class, ty))?;
+        return Ok(opclass::default_of(ty).name.to_string());
     }
-    Ok(match expr {
-        Expr::Identifier(name) => fold(name),
-        Expr::Function(f) => Name::of(&f.name)?.name,
-        _ => "expr".to_string(),
-    })
+    let (state, message) = match class {
+        None | Some("jsonb_ops" | "jsonb_path_ops") if ty == Type::Jsonb => return Ok("jsonb_ops".to_owned()),
+        None | Some("array_ops") if ty.element().is_some_and(|e| e.is_ordered()) => {
+            return Ok("array_ops".to_owned());
+        }
+        None => (
+            SqlState::UNDEFINED_OBJECT,
+            format!("data type {ty} has no default operator class for access method \"gin\""),
+        ),
+        Some(class @ ("jsonb_ops" | "jsonb_path_ops" | "array_ops")) => (
+            SqlState::DATATYPE_MISMATCH,
+            format!("operator class \"{class}\" does not accept data type {ty}"),
+        ),
+        Some(class) => (
+            SqlState::UNDEFINED_OBJECT,
+            format!("operator class \"{class}\" does not exist for access method \"gin\""),
+        ),
+    };
+    Err(Error::new(state, message))
 }
 
 fn check_class(name: &str, ty: Type) -> Result<(), Error> {
@@ -147,10 +196,7 @@ pub(super) fn retype(ctx: &DdlContext<'_>, table: &mut TableDescriptor) -> Resul
             *key = ctx.immutable(&shared, &key.0, Yields::Any(Type::Text), "index expression")?;
         }
         for (n, ty) in shared.key_types(index).enumerate() {
-            check_ordered(ty)?;
-            if let Some(class) = index.keys.get(&n).and_then(|k| k.class.as_ref()) {
-                check_class(class, ty)?;
-            }
+            check_key(index, index.class(n), ty)?;
         }
     }
     Ok(())

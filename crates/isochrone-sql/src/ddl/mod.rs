@@ -16,9 +16,9 @@
 //!       ([`crate::catalog::gateways`]), or in a table made by the same transaction. Row estimates and comments are exceptions.
 //!   D2  The overlay and the rows written say the same.
 //!
-//! Not supported, and refused by name (0A000): inheritance, partitions, deferrable
-//! unique keys, exclusion constraints, types, functions, triggers.
+//! Not supported, and refused by name (0A000): inheritance, partitions, exclusion constraints, types, functions, triggers.
 
+pub mod access;
 mod alter;
 mod builds;
 mod column;
@@ -31,6 +31,7 @@ mod expressions;
 mod foreign_key;
 mod index;
 mod index_keys;
+mod like;
 mod relation;
 mod rewrite;
 pub(crate) mod schema;
@@ -55,9 +56,7 @@ use crate::catalog::locks::Owner;
 use crate::catalog::snapshot::PUBLIC_OID;
 use crate::catalog::temporary::{TemporarySchema, is_temporary};
 use crate::catalog::{CatalogSnapshot, Found, Name, Names, Object, codec, store};
-use crate::descriptor::{
-    ExtensionDescriptor, IndexState, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
-};
+use crate::descriptor::{ExtensionDescriptor, SchemaDescriptor, SequenceDescriptor, TableDescriptor};
 use crate::face::Notice;
 use crate::references::{Deferred, DeferredMark};
 use crate::session::{Database, InDatabase, Internal, kv_error};
@@ -66,7 +65,7 @@ pub use alter::TableChange;
 pub use builds::{Build, Builds};
 pub use column::ColumnChange;
 pub use comment::{Comment, CommentOn, run as comment};
-pub use create_table::create_as;
+pub use create_table::{check_collation, create_as};
 pub use database::{DatabaseStatement, run as run_database};
 pub use index::{OnlineIndex, abandon_index, build_index_online, finish_index, start_index};
 pub use relation::{AlterRelation, RelationChange, alter as alter_relation};
@@ -100,14 +99,15 @@ pub struct DdlState {
     pub temporary: Option<Arc<TemporarySchema>>,
     /// Temporary schemas that it discarded: their rows are removed after its end.
     pub discarded: Vec<Arc<TemporarySchema>>,
+    /// The catalog before the running statement changed it, until [`access::settle`] has looked at the difference.
+    pub settled: Option<Arc<CatalogSnapshot>>,
     /// Tables that were made or changed.
     pub changed: BTreeSet<u32>,
-    /// Table ids made by this transaction: nobody else can see their rows.
+    /// Table ids that can be loaded in bulk: made since the last savepoint, and not read since.
     pub fresh: BTreeSet<u32>,
     /// Of those, the ones that have rows written in bulk.
     pub loaded: BTreeSet<u32>,
-    /// Indexes (table oid, index id) that become Public at COMMIT.
-    pub pending: Vec<(u32, u32)>,
+
     /// Tables (oids) made by this transaction: no other gateway can use them.
     pub made: BTreeSet<u32>,
     /// What other gateways keep for this transaction, once it locked a table.
@@ -130,25 +130,20 @@ pub struct DdlMark {
     temporary: Option<Arc<TemporarySchema>>,
     overlay: Option<Arc<CatalogSnapshot>>,
     changed: BTreeSet<u32>,
-    fresh: BTreeSet<u32>,
     deferred: DeferredMark,
     on_commit: usize,
     on_rollback: usize,
 }
 
 impl DdlState {
-    /// Has [`before_commit`] anything to do?
-    pub fn is_unfinished(&self) -> bool {
-        !self.pending.is_empty() || !temporary::due(self).is_empty()
-    }
-
     /// A mark to come back to.
-    pub fn mark(&self) -> DdlMark {
+    pub fn mark(&mut self) -> DdlMark {
+        self.fresh.clear();
         DdlMark {
             overlay: self.overlay.clone(),
             temporary: self.temporary.clone(),
             changed: self.changed.clone(),
-            fresh: self.fresh.clone(),
+
             deferred: self.deferred.mark(),
             on_commit: self.on_commit.len(),
             on_rollback: self.on_rollback.len(),
@@ -164,21 +159,9 @@ impl DdlState {
         self.overlay = mark.overlay;
         self.temporary = mark.temporary;
         self.changed = mark.changed;
-        self.fresh = mark.fresh;
+
         self.deferred.restore(mark.deferred);
     }
-}
-
-/// Before COMMIT: indexes that were filled in bulk become Public, and temporary tables follow their ON COMMIT.
-pub async fn before_commit(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
-    for (oid, id) in std::mem::take(&mut ctx.state.pending) {
-        // Dropped since, or made after a savepoint that was gone back to: nothing to do.
-        let Ok(mut table) = ctx.table(oid).map(Arc::unwrap_or_clone) else { continue };
-        let Some(index) = table.indexes.iter_mut().find(|i| i.id == id) else { continue };
-        index.state = IndexState::Public;
-        ctx.write_table(table)?;
-    }
-    temporary::on_commit(ctx).await
 }
 
 /// What a DDL statement works with: the session's transaction and what belongs to it.
@@ -231,6 +214,11 @@ impl DdlContext<'_> {
         }
         database::check_place(self)?;
         let key = store::version_key();
+        if self.state.isolation == Isolation::Serializable {
+            // DDL that others have committed since the snapshot is no conflict. What fails here would fail at COMMIT.
+            self.txn.queue_for(&key, Lock::Exclusive).await.map_err(kv_error)?;
+            self.txn.refresh().await.map_err(kv_error)?;
+        }
         let row = self.txn.get(&key, Lock::Exclusive).await.map_err(kv_error)?;
         let version = store::decode_version(row.as_ref())?;
         let mut base = self.db.catalog().current();
@@ -247,7 +235,9 @@ impl DdlContext<'_> {
         self.txn.put(key, Some(next.to_be_bytes().to_vec().into())).map_err(kv_error)?;
         let mut overlay = base.edit();
         overlay.version = next;
+        access::settle(self)?;
         self.state.overlay = Some(Arc::new(overlay));
+        self.state.settled = Some(self.catalog());
         Ok(())
     }
 
@@ -368,11 +358,17 @@ impl DdlContext<'_> {
         self.remove_row(oid, |c| c.remove_table(oid))
     }
 
-    pub(crate) fn remove_sequence_row(&mut self, oid: u32) -> Result<(), Error> {
-        if !self.is_temporary(oid) {
-            self.txn.put(store::sequence_key(oid), None).map_err(kv_error)?;
-            self.state.on_commit.push(Action::ForgetSequence(oid));
+    /// The state of a sequence goes at COMMIT. That of a temporary one follows its descriptor.
+    fn remove_counter(&mut self, oid: u32) -> Result<(), Error> {
+        if let Some(sequence) = self.catalog().sequence_by_oid(oid).filter(|_| !self.is_temporary(oid)) {
+            self.txn.put(store::sequence_key(sequence.counter), None).map_err(kv_error)?;
+            self.state.on_commit.push(Action::ForgetSequence(sequence.counter));
         }
+        Ok(())
+    }
+
+    pub(crate) fn remove_sequence_row(&mut self, oid: u32) -> Result<(), Error> {
+        self.remove_counter(oid)?;
         self.remove_row(oid, |c| c.remove_sequence(oid))
     }
 

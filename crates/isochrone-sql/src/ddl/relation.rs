@@ -30,8 +30,10 @@ pub enum RelationChange {
     Schema(String),
     /// RENAME TO.
     Name(String),
-    /// OWNER TO, SET LOGGED: there is one role, and every relation is logged.
+    /// SET LOGGED, and OWNER TO of an index, which follows its table.
     Nothing,
+    /// REINDEX.
+    Reindex,
     /// Actions on a table.
     Table(Vec<TableChange>),
     /// The options of a sequence.
@@ -66,6 +68,7 @@ pub async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterRelation) -> Result<St
                     super::alter::rename_index(ctx, table, id, new).await.map(|()| tag)
                 }
                 RelationChange::Nothing => Ok(tag),
+                RelationChange::Reindex => reindex(ctx, table).await,
                 _ => Err(Error::syntax("an index is in the schema of its table")),
             };
         }
@@ -82,12 +85,24 @@ pub async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterRelation) -> Result<St
     };
     match &alter.change {
         RelationChange::Nothing => {}
+        RelationChange::Reindex => return reindex(ctx, ctx.named(name)?.oid).await,
         RelationChange::Table(changes) => super::alter::change(ctx, name, changes).await?,
         RelationChange::Schema(schema) => set_schema(ctx, oid, schema).await?,
         RelationChange::Name(new) => rename(ctx, oid, new).await?,
         RelationChange::Sequence(change) => sequence::alter(ctx, oid, change).await?,
     }
     Ok(tag)
+}
+
+/// REINDEX: the table is written anew, with all its indexes.
+async fn reindex(ctx: &mut DdlContext<'_>, oid: u32) -> Result<String, Error> {
+    let table = ctx.lock_table(oid).await?;
+    if table.plain_view().is_some() {
+        return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", table.name)));
+    }
+    let next = super::alter::fresh_copy(ctx, &table).await?;
+    super::rewrite::rewrite_table(ctx, &table, &next.clone().into(), None, &Ok).await?;
+    ctx.write_table(next).map(|()| "REINDEX".to_owned())
 }
 
 /// Gives a table or sequence another name in its schema.

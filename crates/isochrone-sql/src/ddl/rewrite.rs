@@ -1,14 +1,15 @@
 //! Many rows into a table: COPY, rewrites under a new id, and the filling of indexes.
 //!
 //! A [`Loader`] takes rows and writes them and their index entries in batches. Into a table that others can see, they
-//! go through the transaction's buffer. Into an id that nobody else can see yet, a few go there, too, so that the
-//! same transaction can read them; more than [`STAGED_ROWS_MAX`] go straight to the store (`bulk_write`), outside of
+//! go through the transaction's buffer. Into an id that nobody else can see yet, a few go there, too;
+//! more than [`STAGED_ROWS_MAX`] go straight to the store (`bulk_write`), outside of
 //! the buffer and its limit, and become visible when COMMIT publishes the id.
 //!
 //! Invariants
 //!   B1  No two rows with the same unique key are written: batches are checked within themselves, and against what
 //!       was written before, unless their keys lie beyond everything written so far.
 //!   B2  `bulk_write` is only used on keys that no committed descriptor leads to.
+//!   B3  After a load in bulk the transaction's snapshot moves above it, so that it reads those rows like any others.
 //!
 //! Failure: 23505 names the key; 54000 when the transaction's buffer is full. Missing: rows written in bulk survive a
 //! crash before COMMIT as garbage under an id that nothing leads to.
@@ -23,7 +24,8 @@ use isochrone_types::{Datum, Error, Settings, SqlState};
 
 use super::DdlContext;
 use crate::bind::formula::Formula;
-use crate::descriptor::{IndexState, TableDescriptor};
+use crate::descriptor::TableDescriptor;
+use crate::references::UniqueKey;
 use crate::relation::CatalogView;
 use crate::rows::{IndexCodec, RowCodec};
 use crate::session::kv_error;
@@ -158,7 +160,8 @@ impl Loader {
         if self.mode == Mode::Staged {
             self.mode = if last { Mode::Buffer } else { Mode::Bulk };
         }
-        let entries = self.entries()?;
+        let mut memory = self.settings.memory.account();
+        let entries = self.entries(&mut memory)?;
         self.check_batch(&entries)?;
         if self.mode == Mode::Bulk {
             let mut reader = None;
@@ -180,6 +183,9 @@ impl Loader {
             }
             let rows = entries.into_iter().map(|(k, v, _)| (k, v)).collect();
             store.bulk_write(rows).await.map_err(kv_error)?;
+            if last {
+                txn.refresh().await.map_err(kv_error)?;
+            }
         } else {
             for (key, value, unique) in entries {
                 if let Some(unique) = unique
@@ -197,17 +203,19 @@ impl Loader {
     }
 
     /// The entries of the batch, sorted by key.
-    fn entries(&self) -> Result<Vec<Entry>, Error> {
+    fn entries(&self, memory: &mut isochrone_base::memory::Account) -> Result<Vec<Entry>, Error> {
         let mut out = Vec::with_capacity(self.batch.len() * (1 + self.indexes.len()));
         for (n, row) in self.batch.iter().enumerate() {
             if self.with_rows {
                 out.push((self.rows_codec.key(row)?, self.rows_codec.value(row)?, Some((n, None))));
             }
             for (i, codec) in self.indexes.iter().enumerate() {
-                let Some((key, value, unique)) = codec.entry(&self.rows_codec, row, &self.settings)? else {
-                    continue;
-                };
-                out.push((key, value, unique.then_some((n, Some(i)))));
+                for (key, value, unique) in codec.entries(&self.rows_codec, row, &self.settings)? {
+                    if codec.index().inverted {
+                        memory.grow(2 * size_of::<Entry>() + key.len() + value.len())?;
+                    }
+                    out.push((key, value, unique.then_some((n, Some(i)))));
+                }
             }
         }
         out.sort_by(|a, b| a.0.cmp(&b.0));
@@ -263,80 +271,36 @@ impl Loader {
     }
 }
 
-/// Where the rows of a locked table are read from, so that none is missed: rows that others committed while we waited
-/// for the lock are above the snapshot of our transaction.
-fn can_use_fresh(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Result<bool, Error> {
-    let dirty = ctx.state.dirty.contains(&table.oid);
-    if !dirty {
-        return Ok(true);
-    }
-    if ctx.state.loaded.contains(&table.table_id) && ctx.state.isolation != Isolation::ReadCommitted {
-        return Err(Error::unsupported(
-            "changing a table that the same transaction has both loaded by COPY and written otherwise",
-        ));
-    }
-    if ctx.state.isolation == Isolation::RepeatableRead && !ctx.state.fresh.contains(&table.table_id) {
-        return Err(Error::unsupported(
-            "changing a table that the same REPEATABLE READ transaction has written",
-        ));
-    }
-    Ok(false)
-}
-
 /// Reads a locked table as it will be at COMMIT.
 pub(super) struct Reader {
     codec: RowCodec,
-    /// A snapshot from behind the lock; `None`: the transaction's own, for the sake of its writes.
-    fresh: Option<Box<dyn KvTxn>>,
+
     rest: Option<KeyRange>,
 }
 
 impl Reader {
-    pub fn new(ctx: &mut DdlContext<'_>, table: &Arc<TableDescriptor>) -> Result<Reader, Error> {
-        let options =
-            TxnOptions { isolation: Isolation::RepeatableRead, read_only: true, ..TxnOptions::default() };
-        let fresh = can_use_fresh(ctx, table)?.then(|| ctx.store().begin(options));
-        // At READ COMMITTED this moves the snapshot behind the lock; at SERIALIZABLE reads are validated at COMMIT.
-        ctx.txn.begin_statement();
-        Ok(Reader { codec: RowCodec::new(table)?, fresh, rest: Some(index_range(table.table_id, 0)) })
+    pub async fn new(ctx: &mut DdlContext<'_>, table: &Arc<TableDescriptor>) -> Result<Reader, Error> {
+        // Rows that others committed while we waited for the lock lie above the snapshot. Behind it nothing needs validation.
+        if !ctx.is_temporary(table.oid) && !ctx.state.made.contains(&table.oid) {
+            ctx.txn.refresh().await.map_err(kv_error)?;
+        }
+        Ok(Reader { codec: RowCodec::new(table)?, rest: Some(index_range(table.table_id, 0)) })
     }
 
     /// The next rows, [`BATCH_ROWS`] at most.
     pub async fn next(&mut self, ctx: &mut DdlContext<'_>) -> Result<Option<Vec<Vec<Datum>>>, Error> {
         let Some(range) = self.rest.take() else { return Ok(None) };
         ctx.check_hold()?;
-        let txn: &mut dyn KvTxn = match &mut self.fresh {
-            Some(fresh) => &mut **fresh,
-            None => &mut *ctx.txn,
-        };
-        let page =
-            txn.scan(&range, ScanOptions { reverse: false, rows_max: BATCH_ROWS }).await.map_err(kv_error)?;
+        let page = ctx
+            .txn
+            .peek_scan(&range, ScanOptions { reverse: false, rows_max: BATCH_ROWS })
+            .await
+            .map_err(kv_error)?;
         self.rest = page.rest;
         if self.rest.is_some() {
             tokio::task::yield_now().await;
         }
         page.rows.iter().map(|(key, value)| self.codec.decode(key, value)).collect::<Result<_, _>>().map(Some)
-    }
-
-    /// Has an index (0: the table itself) this key?
-    pub async fn has_entry(
-        &mut self,
-        ctx: &mut DdlContext<'_>,
-        index: u32,
-        key: &[u8],
-    ) -> Result<bool, Error> {
-        ctx.check_hold()?;
-        if let Some(fresh) = &mut self.fresh {
-            let found = fresh.get(key, Lock::None).await.map_err(kv_error)?.is_some();
-            // The entries of an index that this transaction made may be in its buffer.
-            let made_here = || {
-                ctx.state.on_rollback.contains(&super::Action::ClearIndex(self.codec.table().table_id, index))
-            };
-            if found || !made_here() {
-                return Ok(found);
-            }
-        }
-        Ok(ctx.txn.get(key, Lock::None).await.map_err(kv_error)?.is_some())
     }
 }
 
@@ -349,7 +313,11 @@ async fn feed(
     map: &(dyn Fn(Vec<Datum>) -> Result<Vec<Datum>, Error> + Send + Sync),
 ) -> Result<(), Error> {
     let (store, names) = (ctx.store().clone(), ctx.names());
-    let mut reader = Reader::new(ctx, old)?;
+    if ctx.state.isolation == Isolation::RepeatableRead && ctx.is_temporary(old.oid) {
+        // B3 would fail if the tables that it was filled from have changed.
+        loader.mode = Mode::Buffer;
+    }
+    let mut reader = Reader::new(ctx, old).await?;
     while let Some(rows) = reader.next(ctx).await? {
         for mut row in rows {
             if let Some(formula) = computed {
@@ -371,7 +339,7 @@ pub(super) async fn rewrite_table(
     computed: Option<&Formula>,
     map: &(dyn Fn(Vec<Datum>) -> Result<Vec<Datum>, Error> + Send + Sync),
 ) -> Result<u64, Error> {
-    // Checks that wait would not see rows that are written in bulk.
+    // Checks that wait hold keys of the old types.
     ctx.state.deferred.refuse("ALTER TABLE", old, true)?;
     let mut loader =
         Loader::new(new, Target::Fresh { empty: true }, &ctx.query.view(ctx.names()), ctx.settings)?
@@ -382,11 +350,30 @@ pub(super) async fn rewrite_table(
     } else {
         ctx.state.dirty.insert(new.oid);
     }
+    check_deferrable(ctx, new, None).await?;
     Ok(loader.rows())
 }
 
-/// Fills an index that nobody else sees, of a locked table. An index that took many rows is not read before COMMIT: our
-/// own snapshot may be older than its entries.
+/// 23505 if two rows share the key of a deferrable constraint (or of `only` this index), which a [`Loader`] cannot tell.
+async fn check_deferrable(
+    ctx: &mut DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    only: Option<u32>,
+) -> Result<(), Error> {
+    for index in table.indexes.iter().filter(|i| i.deferrable && only.is_none_or(|id| id == i.id)) {
+        let (key, mut reader) = (UniqueKey(table, index), Reader::new(ctx, table).await?);
+        while let Some(rows) = reader.next(ctx).await? {
+            for row in rows {
+                if let Some(values) = key.of_row(&row) {
+                    key.check(ctx.txn, values, ctx.settings, true).await?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Fills an index that nobody else sees, of a locked table.
 pub(super) async fn fill_index(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
@@ -394,15 +381,10 @@ pub(super) async fn fill_index(
 ) -> Result<(), Error> {
     let mut loader = Loader::new(table, Target::Index(index), &ctx.query.view(ctx.names()), ctx.settings)?;
     feed(ctx, table, &mut loader, None, &Ok).await?;
-    if loader.is_bulk() {
-        let mut next = TableDescriptor::clone(table);
-        for i in next.indexes.iter_mut().filter(|i| i.id == index) {
-            i.state = IndexState::Building;
-        }
-        ctx.state.pending.push((table.oid, index));
-        ctx.put_table(next)?;
+    if !loader.is_bulk() && loader.rows() > 0 {
+        ctx.state.dirty.insert(table.oid);
     }
-    Ok(())
+    check_deferrable(ctx, table, Some(index)).await
 }
 
 /// Has the (locked) table any row for which `wrong` says so? Reads all of it.
@@ -411,7 +393,7 @@ pub(super) async fn find_row(
     table: &Arc<TableDescriptor>,
     wrong: &(dyn Fn(&[Datum]) -> bool + Send + Sync),
 ) -> Result<bool, Error> {
-    let mut reader = Reader::new(ctx, table)?;
+    let mut reader = Reader::new(ctx, table).await?;
     while let Some(rows) = reader.next(ctx).await? {
         if rows.iter().any(|row| wrong(row)) {
             return Ok(true);

@@ -9,6 +9,7 @@ use sqlparser::ast::{
     AlterSchema, AlterSchemaOperation, CreateExtension, DropExtension, Ident, ObjectName, SchemaName,
 };
 
+use super::access::{self, Role};
 use super::relation::relocate;
 use super::{DdlContext, drop, fold};
 use crate::catalog::names::no_schema;
@@ -49,16 +50,26 @@ fn check_new(ctx: &DdlContext<'_>, name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// CREATE SCHEMA. There is one role, so that AUTHORIZATION gives a name at most.
+/// CREATE SCHEMA.
 pub(super) async fn create(
     ctx: &mut DdlContext<'_>,
     name: &SchemaName,
     if_not_exists: bool,
 ) -> Result<String, Error> {
     let tag = "CREATE SCHEMA".to_string();
+    let owner = match name {
+        SchemaName::NamedAuthorization(_, role) | SchemaName::UnnamedAuthorization(role) => {
+            Some(Role::of(role))
+        }
+        SchemaName::Simple(_) => None,
+    };
     let name = match name {
         SchemaName::Simple(name) | SchemaName::NamedAuthorization(name, _) => schema_name(name)?,
-        SchemaName::UnnamedAuthorization(role) => fold(role),
+        SchemaName::UnnamedAuthorization(role) => match Role::of(role) {
+            Role::Named(name) => name,
+            Role::Current => ctx.query.session().current_user.clone(),
+            Role::Session => ctx.query.session().session_user.clone(),
+        },
     };
     ctx.begin().await?;
     match check_new(ctx, &name) {
@@ -71,6 +82,9 @@ pub(super) async fn create(
     check_version(ctx, &tag)?;
     let oid = store::new_oid(ctx.store()).await?;
     ctx.put_schema(SchemaDescriptor { oid, name: Some(name) })?;
+    owner
+        .iter()
+        .try_for_each(|role| access::owner_to(ctx, oid, crate::catalog::grants::Kind::Schema, role))?;
     Ok(tag)
 }
 
@@ -137,7 +151,6 @@ pub(super) async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterSchema) -> Resu
     let oid = ctx.catalog().schema_oid(&old).ok_or_else(|| no_schema(&old))?;
     for operation in &alter.operations {
         match operation {
-            AlterSchemaOperation::OwnerTo { .. } => {}
             AlterSchemaOperation::Rename { name } => {
                 let new = schema_name(name)?;
                 check_new(ctx, &new)?;

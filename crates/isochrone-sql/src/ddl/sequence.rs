@@ -8,7 +8,7 @@ use super::{Action, DdlContext, fold};
 use crate::bind::types::data_type;
 
 use crate::catalog::{Name, store};
-use crate::descriptor::{CommentDescriptor, SequenceDescriptor};
+use crate::descriptor::SequenceDescriptor;
 
 /// The DEFAULT that draws from a sequence.
 pub(super) fn nextval_of(name: &str) -> String {
@@ -98,6 +98,7 @@ pub(super) fn descriptor(
     }
     Ok(SequenceDescriptor {
         oid,
+        counter: oid,
         schema: schema.to_string(),
         name: name.to_string(),
         start,
@@ -244,18 +245,15 @@ pub(super) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceC
                 "RESTART value ({at}) must be within MINVALUE ({min}) and MAXVALUE ({max})"
             )));
         }
-        // Under a new oid, so that it goes back with the transaction.
-        new.oid = store::new_oid(ctx.store()).await?;
+        // Under a new counter, so that it goes back with the transaction. Older releases know one only by a new oid.
+        new.counter = store::new_oid(ctx.store()).await?;
         ctx.db.sequences().set(&new, at, called).await?;
-        ctx.state.on_rollback.push(Action::ForgetSequence(new.oid));
-        let comment = ctx
-            .catalog()
-            .comments()
-            .get(&old.oid)
-            .map(|c| CommentDescriptor { oid: new.oid, ..CommentDescriptor::clone(c) });
-        ctx.remove_sequence_row(old.oid)?;
-        ctx.put_sequence(new.clone())?;
-        return ctx.put_comment(new.oid, comment);
+        ctx.state.on_rollback.push(Action::ForgetSequence(new.counter));
+        ctx.remove_counter(oid)?;
+        if !ctx.store().has_version(isochrone_base::version::CATALOG) {
+            ctx.remove_sequence_row(oid)?;
+            new.oid = new.counter;
+        }
     }
     ctx.put_sequence(new)
 }

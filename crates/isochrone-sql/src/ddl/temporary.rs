@@ -19,7 +19,7 @@ const DECODED_BYTES: usize = 24;
 fn stored_of(descriptor: &Descriptor) -> Option<Stored> {
     match descriptor {
         Descriptor::Table(table) if table.plain_view().is_none() => Some(Stored::Rows(table.table_id)),
-        Descriptor::Sequence(sequence) => Some(Stored::Sequence(sequence.oid)),
+        Descriptor::Sequence(sequence) => Some(Stored::Sequence(sequence.counter)),
         _ => None,
     }
 }
@@ -139,13 +139,13 @@ pub(super) fn check_uses(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Resul
 }
 
 /// The tables (oids) that COMMIT has to drop (true) or to empty.
-pub(super) fn due(state: &DdlState) -> Vec<(u32, bool)> {
+pub fn due(state: &DdlState) -> Vec<(u32, bool)> {
     let all = state.temporary.iter().flat_map(|t| &t.on_commit).map(|(oid, drops)| (*oid, *drops));
     all.filter(|(oid, drops)| *drops || state.dirty.contains(oid) || !state.loaded.is_empty()).collect()
 }
 
 /// ON COMMIT.
-pub(super) async fn on_commit(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
+pub async fn on_commit(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
     let (notices, mut due) = (ctx.notices.len(), due(ctx.state));
     due.sort_by_key(|(_, drops)| !drops);
     for (oid, drops) in due {

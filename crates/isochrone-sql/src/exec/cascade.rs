@@ -15,9 +15,9 @@ use isochrone_types::{Datum, Error, fit};
 use super::dml::{check_row, refresh_entries, remove_row, replace_row};
 use super::table::TableWriter;
 use super::{Exec, ROW_BYTES, kv_error};
-use crate::descriptor::ReferentialAction;
+use crate::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
 use crate::plan::Cascade;
-use crate::references::{Checker, Checks, Link, Side, Values, guard, weight};
+use crate::references::{Checker, Checks, Link, Side, UniqueKey, Values, guard, weight};
 use crate::session::activity::Wait;
 
 /// A key that the parent has lost, and the one that took its place; `None`: the row was deleted.
@@ -29,6 +29,8 @@ pub(crate) struct Noted {
     /// By oid of the foreign key, and whether they are deletions.
     losses: BTreeMap<(u32, bool), (Arc<Link>, Vec<Loss>)>,
     checks: Checks,
+    /// Keys of deferrable constraints that several rows had, by the oid of the index.
+    shared: BTreeMap<u32, (Arc<TableDescriptor>, IndexDescriptor, BTreeSet<Values>)>,
 }
 
 fn note_check(link: &Arc<Link>, side: Side, values: Values, x: &mut Exec<'_>) -> Result<(), Error> {
@@ -53,6 +55,24 @@ pub(super) fn note_child(
         if !same && let Some(values) = link.of_child(new, x.eval.settings)? {
             note_check(link, Side::Child, values, x)?;
         }
+    }
+    Ok(())
+}
+
+/// Notes the key that a row was just given in a deferrable constraint, if another row has it too.
+pub(super) async fn note_unique(
+    table: &Arc<TableDescriptor>,
+    index: &IndexDescriptor,
+    row: &[Datum],
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    let key = UniqueKey(table, index);
+    if let Some(values) = key.of_row(row)
+        && key.is_shared(&mut *x.txn, &values, true).await?
+    {
+        x.state.charge(weight(&values))?;
+        let noted = x.state.noted.shared.entry(crate::catalog::snapshot::index_oid(table.oid, index.id));
+        noted.or_insert_with(|| (table.clone(), index.clone(), BTreeSet::new())).2.insert(values);
     }
     Ok(())
 }
@@ -95,7 +115,11 @@ pub(super) async fn note_parent(
 /// The end of a statement that wrote with `writer`.
 pub(super) async fn finish(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
     // A statement of several changes comes here again after the last one.
-    if x.state.changes.is_some() || x.state.noted.losses.is_empty() && x.state.noted.checks.is_empty() {
+    if x.state.changes.is_some()
+        || x.state.noted.losses.is_empty()
+            && x.state.noted.checks.is_empty()
+            && x.state.noted.shared.is_empty()
+    {
         return Ok(());
     }
     let work: BoxFuture<'_, _> = Box::pin(settle(writer, x));
@@ -122,6 +146,13 @@ async fn settle(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
     // FK3, after all waits for rows; and a default may be the key that went.
     for (link, keys) in acted {
         checker(x).check(&link, Side::Parent, keys).await?;
+    }
+    for (oid, (table, index, keys)) in std::mem::take(&mut x.state.noted.shared) {
+        if x.txn.deferred().defers_unique(oid, &index) {
+            x.txn.deferred().add_keys([oid, table.oid, table.oid], Side::Child, keys, x.activity)?;
+        } else {
+            checker(x).check_unique(UniqueKey(&table, &index), keys).await?;
+        }
     }
     for ((side, _), (link, keys)) in std::mem::take(&mut x.state.noted.checks) {
         if x.txn.deferred().defers(&link.key) {

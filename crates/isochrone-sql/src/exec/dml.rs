@@ -134,11 +134,7 @@ pub(crate) fn check_row(
 async fn put_row(writer: &TableWriter, key: Key, row: &[Datum], x: &mut Exec<'_>) -> Result<(), Error> {
     cascade::note_child(writer, None, row, x)?;
     for codec in &writer.indexes {
-        let Some((entry, value, unique)) = codec.entry(&writer.rows, row, x.eval.settings)? else { continue };
-        if unique && x.txn.get(&entry, Lock::None).await.map_err(kv_error)?.is_some() {
-            return Err(codec.violation(row, x.eval.settings, false));
-        }
-        x.txn.put(entry, Some(value)).map_err(kv_error)?;
+        super::entries::replace(writer, codec, None, Some(row), x).await?;
     }
     x.txn.put(key, Some(writer.rows.value(row)?)).map_err(kv_error)
 }
@@ -166,10 +162,18 @@ async fn conflicting(
         }
     }
     for (n, codec) in writer.indexes.iter().enumerate() {
-        if conflict.index.is_some_and(|i| i != n + 1) {
+        if conflict.index.is_some_and(|i| i != n + 1) || !codec.index().unique {
             continue;
         }
-        let Some((entry, _, true)) = codec.entry(&writer.rows, row, x.eval.settings)? else { continue };
+        if codec.index().deferrable {
+            return Err(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "ON CONFLICT cannot use a deferrable constraint",
+            ));
+        }
+        let Some((entry, _, true)) = codec.entries(&writer.rows, row, x.eval.settings)?.next() else {
+            continue;
+        };
         if let Some(suffix) = x.txn.get(&entry, Lock::None).await.map_err(kv_error)? {
             return Ok(Some(primary_key(&writer.table, &suffix)));
         }
@@ -323,10 +327,10 @@ pub(super) async fn refresh_entries(
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
     for n in indexes {
-        let Some((entry, ..)) = writer.indexes[n - 1].entry(&writer.rows, row, x.eval.settings)? else {
-            continue;
-        };
-        x.get_locked(&entry, Lock::Exclusive).await?;
+        for (entry, ..) in writer.indexes[n - 1].entries(&writer.rows, row, x.eval.settings)? {
+            x.pause(1).await?;
+            x.get_locked(&entry, Lock::Exclusive).await?;
+        }
     }
     Ok(())
 }
@@ -354,21 +358,7 @@ pub(crate) async fn replace_row(
         }
     }
     for n in indexes {
-        let codec = &writer.indexes[n - 1];
-        let before = codec.entry(&writer.rows, old, x.eval.settings)?;
-        let after = codec.entry(&writer.rows, new, x.eval.settings)?;
-        if before == after {
-            continue;
-        }
-        let stays = before.as_ref().map(|e| &e.0) == after.as_ref().map(|e| &e.0);
-        if let Some((entry, ..)) = before.filter(|_| !stays) {
-            x.txn.put(entry, None).map_err(kv_error)?;
-        }
-        let Some((entry, value, unique)) = after else { continue };
-        if unique && !stays && x.txn.get(&entry, Lock::None).await.map_err(kv_error)?.is_some() {
-            return Err(codec.violation(new, x.eval.settings, false));
-        }
-        x.txn.put(entry, Some(value)).map_err(kv_error)?;
+        super::entries::replace(writer, &writer.indexes[n - 1], Some(old), Some(new), x).await?;
     }
     cascade::note_child(writer, Some((old, new_key.is_some())), new, x)?;
     let value = writer.rows.value(new)?;
@@ -384,8 +374,7 @@ pub(crate) async fn remove_row(
 ) -> Result<(), Error> {
     cascade::note_parent(writer, &key, old, None, x).await?;
     for codec in &writer.indexes {
-        let Some((entry, ..)) = codec.entry(&writer.rows, old, x.eval.settings)? else { continue };
-        x.txn.put(entry, None).map_err(kv_error)?;
+        super::entries::replace(writer, codec, Some(old), None, x).await?;
     }
     x.txn.put(key, None).map_err(kv_error)
 }

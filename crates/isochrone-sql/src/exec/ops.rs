@@ -122,6 +122,9 @@ impl Op {
             let elapsed = (x.eval.clock)() - started;
             if let Some(s) = x.state.stats.as_mut().and_then(|s| s.get_mut(node.id)) {
                 s.micros += elapsed.max(0) as u64;
+                if let Run::Scan(scan) = &mut self.run {
+                    scan.count_postings(&mut s.postings);
+                }
                 if !self.loops {
                     s.loops += 1;
                 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use isochrone_base::range::prefix_end;
 use isochrone_base::{Bytes, Key, KeyRange, Value};
-use isochrone_txn::kv::{Lock, ScanOptions};
+use isochrone_txn::kv::{Lock, Page, ScanOptions};
 use isochrone_types::key::encode_key;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
@@ -28,6 +28,10 @@ pub(crate) struct ScanRun {
     /// Of the last page, what did not fit a batch.
     rows: std::vec::IntoIter<(Bytes, Value)>,
     page: usize,
+    /// Of an inverted index that rules out rows. Without them, its table is read.
+    postings: Option<Box<super::postings::Postings>>,
+    /// Rows that were decoded.
+    taken: u64,
 }
 
 /// A value as the key column's type; `None` when no value of that type equals it.
@@ -57,11 +61,36 @@ fn too_many() -> Error {
     Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, format!("a scan would look up more than {KEYS_MAX} keys"))
 }
 
+/// Some keys of a range.
+pub(super) async fn read_page(
+    scan: &Scan,
+    range: &KeyRange,
+    rows_max: usize,
+    x: &mut Exec<'_>,
+) -> Result<Page, Error> {
+    let options = ScanOptions { reverse: scan.reverse, rows_max };
+    if scan.peek { x.txn.peek_scan(range, options) } else { x.txn.scan(range, options) }
+        .await
+        .map_err(kv_error)
+}
+
 impl ScanRun {
+    /// Adds the entries of an inverted index and the rows that were read since the last call.
+    pub fn count_postings(&mut self, (entries, rows): &mut (u64, u64)) {
+        *entries += self.postings.as_mut().map_or(0, |p| std::mem::take(&mut p.entries));
+        *rows += std::mem::take(&mut self.taken);
+    }
+
     /// Computes keys and ranges. `row` is what key parts see.
     fn open(&mut self, scan: &Scan, row: RowRef<'_>, x: &Exec<'_>) -> Result<(), Error> {
         self.opened = true;
         self.page = FIRST_PAGE_ROWS;
+        if !scan.searches.is_empty() {
+            self.postings = super::postings::Postings::open(scan, row, x)?.map(Box::new);
+            self.ranges
+                .extend(self.postings.is_none().then(|| KeyRange::prefix(&scan.reader.primary_prefix)));
+            return Ok(());
+        }
         let cx = x.cx();
         let mut prefixes: Vec<Key> = vec![scan.reader.index_prefix.clone()];
         let mut several = false;
@@ -176,16 +205,18 @@ impl ScanRun {
             {
                 bytes += self.take(scan, &key, value, &mut out, x).await?;
             }
+            while out.len() < FIRST_PAGE_ROWS
+                && bytes < BATCH_BYTES
+                && let Some(postings) = &mut self.postings
+                && let Some(primary) = Box::pin(postings.next(scan, x)).await?
+            {
+                bytes += self.take(scan, &[], primary, &mut out, x).await?;
+            }
             if !out.is_empty() {
                 break;
             }
             let Some(range) = self.ranges.pop_front() else { return Ok(None) };
-            let options = ScanOptions { reverse: scan.reverse, rows_max: self.page };
-            let page = match scan.peek {
-                true => x.txn.peek_scan(&range, options).await,
-                false => x.txn.scan(&range, options).await,
-            };
-            let page = page.map_err(kv_error)?;
+            let page = read_page(scan, &range, self.page, x).await?;
             self.page = (self.page * 4).min(BATCH_ROWS);
             if let Some(rest) = page.rest {
                 self.ranges.push_front(rest);
@@ -204,7 +235,9 @@ impl ScanRun {
         out: &mut Batch,
         x: &mut Exec<'_>,
     ) -> Result<usize, Error> {
-        let row = if scan.index == 0 || scan.covering {
+        self.taken += 1;
+        let row = if scan.index == 0 || scan.covering || !scan.searches.is_empty() && self.postings.is_none()
+        {
             scan.reader.decode(key, &value)?
         } else {
             let mut primary = scan.reader.primary_prefix.clone();

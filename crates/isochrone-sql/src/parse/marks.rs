@@ -5,6 +5,7 @@
 //!     REFERENCES p ON DELETE SET NULL (a)             a first part of the table's name, SETS + "a"
 //!     a int UNIQUE NULLS NOT DISTINCT                 a collation NULLS_EQUAL
 //!     AS IDENTITY (SEQUENCE NAME s)                   behind it, a collation SEQUENCE + "s"
+//!     CREATE TABLE t (LIKE u INCLUDING ALL)           a column LIKE + "u INCLUDING ALL"
 //!
 //! Marks begin with a control character: who quotes such a name gets that clause, and nothing worse. What is not well
 //! formed is left to the parser, which says so.
@@ -17,10 +18,11 @@ pub const OVERRIDING: &str = "\u{1}overriding ";
 pub const KEY: &str = "\u{1}key ";
 pub const PREDICATE: &str = "\u{1}where ";
 pub const SEQUENCE: &str = "\u{1}sequence ";
+pub const LIKE: &str = "\u{1}like ";
 pub const SETS: &str = "\u{1}sets ";
 pub const NULLS_EQUAL: &str = "\u{1}nulls not distinct";
 
-fn is(token: &TokenWithSpan, word: &str) -> bool {
+pub(super) fn is(token: &TokenWithSpan, word: &str) -> bool {
     match &token.token {
         Token::Word(w) => w.quote_style.is_none() && w.value.eq_ignore_ascii_case(word),
         Token::LParen => word == "(",
@@ -30,7 +32,7 @@ fn is(token: &TokenWithSpan, word: &str) -> bool {
     }
 }
 
-fn begins(tokens: &[TokenWithSpan], words: &[&str]) -> bool {
+pub(super) fn begins(tokens: &[TokenWithSpan], words: &[&str]) -> bool {
     tokens.len() >= words.len() && tokens.iter().zip(words).all(|(t, w)| is(t, w))
 }
 
@@ -64,10 +66,9 @@ fn list<'t>(rest: &mut &'t [TokenWithSpan]) -> Option<Vec<&'t [TokenWithSpan]>> 
 
 /// The tokens of `text`, with these clauses marked.
 pub(super) fn rewrite(tokens: Vec<TokenWithSpan>, text: &str) -> Vec<TokenWithSpan> {
-    if !tokens
-        .iter()
-        .any(|t| ["overriding", "conflict", "references", "unique", "identity"].iter().any(|w| is(t, w)))
-    {
+    if !tokens.iter().any(|t| {
+        ["overriding", "conflict", "references", "unique", "identity", "create"].iter().any(|w| is(t, w))
+    }) {
         return tokens;
     }
     let words: Vec<_> = tokens.iter().filter(|t| !matches!(t.token, Token::Whitespace(_))).cloned().collect();
@@ -140,6 +141,17 @@ fn mark(words: &[TokenWithSpan], text: &str) -> Option<Vec<TokenWithSpan>> {
                     [Token::make_keyword("COLLATE"), marked(SEQUENCE, source(&named[2..end])?)].map(here),
                 );
             }
+        } else if is(&words[0], "create")
+            && is(first, "like")
+            && !begins(&rest[1..], &["("])
+            && out.last().is_some_and(|t| is(t, "(") || is(t, ","))
+        {
+            rest = &rest[1..];
+            let clause = until(&mut rest, &[",", ")"])?
+                .iter()
+                .map(|t| source(std::slice::from_ref(t)))
+                .collect::<Option<Vec<_>>>()?;
+            out.extend([marked(LIKE, &clause.join(" ")), Token::make_keyword("INT")].map(here));
         } else if begins(rest, &["unique", "nulls", "distinct"]) {
             out.push(first.clone());
             rest = &rest[3..];

@@ -2,7 +2,7 @@
 
 use isochrone_types::{Datum, Type, text};
 
-use super::{ROLE_OID, Rows, Source};
+use super::{Rows, Source};
 use crate::catalog::snapshot::index_oid;
 use crate::session::SessionEntry;
 use crate::settings::Settings;
@@ -26,7 +26,8 @@ pub(super) fn pg_stat_activity(s: &Source) -> Rows {
         let address = e
             .client
             .and_then(|c| text::parse_text(&Type::Inet, &c.ip().to_string(), s.context.eval.settings).ok());
-        row!(s; datid: s.names.database_oid(&e.database), datname: &*e.database, pid: e.pid, usesysid: ROLE_OID,
+        row!(s; datid: s.names.database_oid(&e.database), datname: &*e.database, pid: e.pid, 
+            usesysid: s.names.snapshot.roles.of_user(&e.user),
             usename: &*e.user, application_name: &*e.application, client_addr: address,
             client_port: e.client.map(|c| i32::from(c.port())), backend_start: at(e.started),
             xact_start: e.transaction_started.map(at), query_start: e.query_started.map(at),

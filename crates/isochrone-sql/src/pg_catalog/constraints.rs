@@ -51,7 +51,7 @@ impl Constraint<'_> {
     /// Its letter in `pg_constraint`, and its words.
     pub fn type_names(&self) -> (&'static str, &'static str) {
         match self.kind {
-            Kind::Key(index) if index.id == 0 => ("p", "PRIMARY KEY"),
+            Kind::Key(index) if index.is_primary() => ("p", "PRIMARY KEY"),
             Kind::Key(_) => ("u", "UNIQUE"),
             Kind::Check(..) => ("c", "CHECK"),
             Kind::Foreign(_) => ("f", "FOREIGN KEY"),
@@ -109,7 +109,8 @@ pub(super) fn pg_constraint(s: &Source) -> Rows {
             connoinherit: true, conkey: numbers(&c.columns(s.context.catalog)),
             confupdtype: " ", confdeltype: " ", confmatchtype: " ");
         match c.kind {
-            Kind::Key(index) => set!(s, row; conindid: index_oid(c.table.oid, index.id)),
+            Kind::Key(index) => set!(s, row; conindid: index_oid(c.table.oid, index.id),
+                condeferrable: index.deferrable, condeferred: index.deferred),
             Kind::Check(n, _) => set!(s, row; conbin: node("CHECK", c.table.oid, n), connoinherit: false),
             Kind::Foreign(key) => set!(s, row; condeferrable: key.deferrable, condeferred: key.deferred,
                 conindid: index_oid(key.parent, key.parent_index), confrelid: key.parent,

@@ -1,16 +1,10 @@
-//! Databases, schemas, extensions and the role.
+//! Databases, schemas and extensions.
 
-use isochrone_types::Type;
-
-use super::source::array;
-use super::{ROLE_OID, Rows, Source, quote_ident};
-use crate::catalog::snapshot::{PLPGSQL_OID, PUBLIC};
+use super::{ROLE_OID, Rows, Source};
+use crate::catalog::snapshot::PLPGSQL_OID;
 
 pub(super) fn pg_namespace(s: &Source) -> Rows {
-    // Where `public` lacks its usual rights, pg_dump writes a REVOKE.
-    let role = quote_ident(&s.context.eval.session.current_user);
-    let usual = || array(Type::Text, [format!("{role}=UC/{role}"), format!("=U/{role}")]);
-    let row = |(name, oid)| row!(s; oid: oid, nspname: name, nspowner: ROLE_OID, nspacl: (name == PUBLIC).then(usual));
+    let row = |(name, oid)| row!(s; oid: oid, nspname: name, nspowner: s.owner(oid), nspacl: s.acl(oid, 0));
     Ok(s.names.snapshot.schemas().map(row).collect())
 }
 
@@ -34,17 +28,12 @@ pub(super) fn pg_database(s: &Source) -> Rows {
     const UTF8: i32 = 6;
     const PG_DEFAULT: u32 = 1663;
     let rows = s.names.databases().into_iter().chain([("template0".into(), 4)]).map(|(name, oid)| {
-        row!(s; oid: oid, datname: &*name, datdba: ROLE_OID, encoding: UTF8, datlocprovider: "c", datcollate: "C",
+        let catalog = s.names.catalog_of(oid);
+        row!(s; oid: oid, datname: &*name, datdba: catalog.owner(oid),
+            datacl: catalog.shown_acl(oid, 0, &s.context.eval.session.session_user),
+            encoding: UTF8, datlocprovider: "c", datcollate: "C",
             datctype: "C", datistemplate: matches!(&*name, "template0" | "template1"),
             datallowconn: &*name != "template0", datconnlimit: -1, dattablespace: PG_DEFAULT)
     });
     Ok(rows.collect())
-}
-
-pub(super) fn pg_authid(s: &Source) -> Rows {
-    Ok(vec![
-        row!(s; oid: ROLE_OID, rolname: &s.context.eval.session.current_user, rolsuper: true, rolinherit: true,
-        rolcreaterole: true, rolcreatedb: true, rolcanlogin: true, rolreplication: true, rolbypassrls: true,
-        rolconnlimit: -1),
-    ])
 }

@@ -94,7 +94,7 @@ pub(super) fn index_definition(
         when(index.unique, "UNIQUE "),
         quote_ident(&index.name),
         short.unwrap_or_else(|| format!("{}.{}", quote_ident(&table.schema), quote_ident(&table.name))),
-        if index.hash { "hash" } else { "btree" },
+        index.method(),
         index.columns.iter().enumerate().map(key).collect::<Vec<_>>().join(", "),
         included(table, index),
         when(index.nulls_equal, " NULLS NOT DISTINCT"),
@@ -126,10 +126,12 @@ fn constraint_definition(
     let constraint = constraints(table).find(|c| c.oid == oid)?;
     let body = match constraint.kind {
         Kind::Key(index) => format!(
-            "{}({}){}",
+            "{}({}){}{}{}",
             when(index.nulls_equal, "NULLS NOT DISTINCT "),
             column_list(table, constraint.columns(view)),
-            included(table, index)
+            included(table, index),
+            when(index.deferrable, " DEFERRABLE"),
+            when(index.deferred, " INITIALLY DEFERRED")
         ),
         Kind::Check(_, check) => format!("({})", shown(view, table, &check.expr, Type::Bool, pretty)),
         Kind::Foreign(key) => {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use isochrone_types::{Datum, Error, EvalContext, Numeric, SqlState, Type};
 
-use super::{ROLE_OID, SessionShared, quote_ident};
+use super::{SessionShared, quote_ident};
 use crate::catalog::{Name as NameOf, Names};
 
 use crate::descriptor::SequenceDescriptor;
@@ -49,6 +49,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
     use Type::{Bool, Int4, Int8, Name, Oid, Text};
     let n = args.len();
     let db = &names.db;
+    let roles = names.snapshot.roles.clone();
     let constant = |args: Vec<Type>, result: Type, value: Datum| {
         found(args, result, false, false, Arc::new(move |_, _| Ok(value.clone())))
     };
@@ -172,13 +173,11 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             Name,
             true,
             false,
-            Arc::new(|a, c| {
+            Arc::new(move |a, c| {
                 let id = oid(&a[0]);
-                Ok(if id == ROLE_OID {
-                    Datum::text(&c.session.current_user)
-                } else {
-                    format!("unknown (OID={id})").into()
-                })
+                Ok(roles
+                    .name(id, &c.session.session_user)
+                    .map_or_else(|| format!("unknown (OID={id})").into(), Datum::text))
             }),
         ),
         ("format_type", 2) => {
@@ -192,8 +191,11 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             found(vec![Oid, Int4], Text, false, false, Arc::new(call))
         }
         ("acldefault", 2) => {
-            let call = |a: &[Datum], c: &EvalContext| {
-                default_acl(a[0].as_str().unwrap_or_default(), &c.session.current_user)
+            let call = move |a: &[Datum], c: &EvalContext| {
+                default_acl(
+                    a[0].as_str().unwrap_or_default(),
+                    roles.name(oid(&a[1]), &c.session.session_user).unwrap_or(&oid(&a[1]).to_string()),
+                )
             };
             found(vec![Type::InternalChar, Oid], Text.array_of()?, true, false, Arc::new(call))
         }
@@ -347,7 +349,7 @@ fn default_acl(kind: &str, owner: &str) -> Result<Datum, Error> {
         "F" | "S" => ("", "U"),
         _ => return Err(Error::invalid_parameter(format!("\"{kind}\" stands for no kind of object"))),
     };
-    let owner = quote_ident(owner);
+    let owner = crate::catalog::grants::acl_name(owner);
     let items = [("", public), (&owner, own)].into_iter().filter(|(_, rights)| !rights.is_empty());
     Ok(Datum::array(
         Type::Text,

@@ -26,6 +26,7 @@ mod objects;
 pub mod opclass;
 mod privileges;
 mod relations;
+mod roles;
 pub mod sequence;
 mod session;
 mod standard;
@@ -260,9 +261,9 @@ impl VirtualTables {
     }
 }
 
-/// Oid of the one role.
-pub(crate) const ROLE_OID: u32 = 10;
 const FIRST_VIEW_OID: u32 = 10_000;
+/// The owner of what is built in.
+pub(crate) const ROLE_OID: u32 = crate::catalog::roles::SUPERUSER;
 /// Oid of `pg_catalog`.
 pub(crate) const SYSTEM_OID: u32 = 11;
 /// Oids of system catalogs.

@@ -1,19 +1,21 @@
-//! `has_table_privilege` and its kin, `pg_has_role`. The one role may do everything, with what is there: names that mean
+//! `has_table_privilege` and its kin, `pg_has_role`. They answer by what was granted. Names that mean
 //! nothing are errors and oids that mean nothing are NULL, as in PostgreSQL.
 
 use std::sync::Arc;
 
 use isochrone_types::{Datum, Error, EvalContext, SqlState, Type, aggregate, function};
 
+use super::SessionShared;
 use super::functions::Found;
-use super::{ROLE_OID, SessionShared};
 use crate::catalog::names::no_schema;
 use crate::catalog::{Name, Names};
+use crate::catalog::{grants, roles::PUBLIC};
 use crate::relation::SessionFunction;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Table,
+    AnyColumn,
     Column,
     Sequence,
     Schema,
@@ -37,7 +39,7 @@ const FUNCTIONS: &[(&str, Kind, &[&str])] = &[
         Kind::Table,
         &["SELECT", "INSERT", "UPDATE", "DELETE", "TRUNCATE", "REFERENCES", "TRIGGER", "RULE"],
     ),
-    ("has_any_column_privilege", Kind::Table, COLUMN),
+    ("has_any_column_privilege", Kind::AnyColumn, COLUMN),
     ("has_column_privilege", Kind::Column, COLUMN),
     ("has_sequence_privilege", Kind::Sequence, &["USAGE", "SELECT", "UPDATE"]),
     ("has_schema_privilege", Kind::Schema, &["CREATE", "USAGE"]),
@@ -73,38 +75,26 @@ pub(super) fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<Sessio
     let (names, shared) = (names.clone(), shared.clone());
     let call = move |a: &[Datum], cx: &EvalContext| {
         let (user, rest) = if with_user { (Some(&a[0]), &a[1..]) } else { (None, a) };
-        let who = user.map_or(Ok(Who::Owner), |u| role(u, cx, kind != Kind::Role))?;
+        let who = user.map_or_else(
+            || Ok(names.snapshot.roles.of_user(&cx.session.current_user)),
+            |u| role(u, cx, &names, kind != Kind::Role),
+        )?;
         let found = target(kind, rest, cx, &names, &shared)?;
         let asked = rest.last().and_then(Datum::as_str).unwrap_or_default();
         let asked = asked.split(',').map(|p| privilege(p, privileges)).collect::<Result<Vec<_>, _>>()?;
-        Ok(match (found, who) {
-            (None, _) => Datum::Null,
-            (Some(_), Who::Owner) => Datum::Bool(true),
-            (Some(_), Who::Nobody) => Datum::Bool(false),
-            (Some(system), Who::Public) => Datum::Bool(asked.iter().any(|p| public_may(kind, p, system))),
-        })
+        let holds = |found| asked.iter().any(|asked| holds(&names, who, kind, found, *asked));
+        Ok(found.map_or(Datum::Null, |found| holds(found).into()))
     };
     let function =
         SessionFunction { args: types, result: Type::Bool, strict: true, stable: true, call: Arc::new(call) };
     Some(Found { function, session_bound: true })
 }
 
-/// Who is asked about.
-enum Who {
-    Owner,
-    /// The pseudo-role.
-    Public,
-    /// An oid without a role.
-    Nobody,
-}
-
-fn role(user: &Datum, cx: &EvalContext, public: bool) -> Result<Who, Error> {
+fn role(user: &Datum, cx: &EvalContext, names: &Names, public: bool) -> Result<u32, Error> {
     match user.as_str() {
-        Some("public") if public => Ok(Who::Public),
-        Some(name) if name == cx.session.current_user => Ok(Who::Owner),
-        Some(name) => Err(undefined("role", name)),
-        None if user.as_i64() == Some(i64::from(ROLE_OID)) => Ok(Who::Owner),
-        None => Ok(Who::Nobody),
+        Some("public") if public => Ok(PUBLIC),
+        Some(name) => names.snapshot.roles.oid(name, &cx.session.session_user),
+        None => Ok(super::functions::oid(user)),
     }
 }
 
@@ -112,8 +102,8 @@ fn undefined(kind: &str, name: &str) -> Error {
     Error::new(SqlState::UNDEFINED_OBJECT, format!("{kind} \"{name}\" does not exist"))
 }
 
-/// One privilege of a list, without its option.
-fn privilege<'p>(asked: &str, known: &[&'p str]) -> Result<&'p str, Error> {
+/// One privilege of a list, and whether its option is asked for.
+fn privilege<'p>(asked: &str, known: &[&'p str]) -> Result<(&'p str, bool), Error> {
     let asked = asked.trim();
     let upper = asked.to_ascii_uppercase();
     let plain = upper.strip_suffix(" WITH GRANT OPTION").or_else(|| upper.strip_suffix(" WITH ADMIN OPTION"));
@@ -121,34 +111,55 @@ fn privilege<'p>(asked: &str, known: &[&'p str]) -> Result<&'p str, Error> {
     known
         .iter()
         .find(|k| **k == plain)
-        .copied()
+        .map(|known| (*known, plain != upper))
         .ok_or_else(|| Error::invalid_parameter(format!("unrecognized privilege type: \"{asked}\"")))
 }
 
-/// What everybody may do from the start. `system`: the table is one of the system's.
-fn public_may(kind: Kind, privilege: &str, system: bool) -> bool {
-    match kind {
-        Kind::Table | Kind::Column => system && privilege == "SELECT",
-        Kind::Schema => system && privilege == "USAGE",
-        Kind::Database => privilege != "CREATE",
-        Kind::Function | Kind::Type | Kind::Language => true,
-        _ => false,
-    }
+/// Has the role this privilege on an object or one of its columns?
+fn holds(
+    names: &Names,
+    role: u32,
+    kind: Kind,
+    (oid, column): (u32, u32),
+    (privilege, option): (&str, bool),
+) -> bool {
+    let (catalog, roles) = (&names.snapshot, &names.snapshot.roles);
+    let grants = match kind {
+        _ if roles.is_superuser(role) => return true,
+        Kind::Role if option => {
+            return roles
+                .memberships(role, false)
+                .iter()
+                .filter_map(|r| roles.0.get(r))
+                .any(|r| r.member_of.get(&oid) == Some(&true));
+        }
+        Kind::Role => return roles.memberships(role, privilege == "USAGE").contains(&oid),
+        Kind::Table | Kind::Column | Kind::AnyColumn => catalog.grants_on(oid, grants::Kind::Table),
+        Kind::Sequence => catalog.grants_on(oid, grants::Kind::Sequence),
+        Kind::Schema => catalog.grants_on(oid, grants::Kind::Schema),
+        Kind::Database => names.catalog_of(oid).grants_on(oid, grants::Kind::Database),
+        Kind::Function => catalog.grants_on(oid, grants::Kind::Routine),
+        Kind::Type => catalog.grants_on(oid, grants::Kind::Type),
+        _ => return kind == Kind::Language && !option,
+    };
+    let (held, options) = catalog.privileges(role, &grants, |id| id == column || kind == Kind::AnyColumn);
+    grants::privilege(&privilege.to_lowercase())
+        .is_some_and(|bit| bit & if option { options } else { held } != 0)
 }
 
-/// Is there such a thing? `None`: no; and does it belong to the system?
+/// The oid of the thing and the id of its column, or 0 where they do not matter. `None`: there is no such thing.
 fn target(
     kind: Kind,
     args: &[Datum],
     cx: &EvalContext,
     names: &Names,
     shared: &Arc<SessionShared>,
-) -> Result<Option<bool>, Error> {
+) -> Result<Option<(u32, u32)>, Error> {
     let text = args[0].as_str();
     let oid = args[0].as_i64().and_then(|v| u32::try_from(v).ok()).unwrap_or(0);
-    let known = |there: bool| there.then_some(false);
+    let known = |there: bool| there.then_some((oid, 0));
     Ok(match (kind, text) {
-        (Kind::Table | Kind::Column | Kind::Sequence, _) => {
+        (Kind::Table | Kind::Column | Kind::AnyColumn | Kind::Sequence, _) => {
             let oid = match text {
                 Some(name) => names.get(&Name::parse(name)?)?.oid(),
                 None => oid,
@@ -161,14 +172,24 @@ fn target(
             if kind == Kind::Column && !has_column(oid, &name, &args[1], names)? {
                 return Ok(None);
             }
-            Some(names.snapshot.name_of(oid).is_none())
+            let mut columns = names
+                .snapshot
+                .table_by_oid(oid)
+                .into_iter()
+                .flat_map(|e| &e.table.columns)
+                .filter(|_| kind == Kind::Column);
+            Some((
+                oid,
+                columns
+                    .find(|c| args[1].as_str() == Some(&c.name) || args[1].as_i64() == Some(c.id.into()))
+                    .map_or(0, |c| c.id),
+            ))
         }
-        (Kind::Schema, Some(name)) if names.has_schema(name) => Some(true),
+        (Kind::Schema, Some(name)) if let Some(oid) = names.snapshot.schema_oid(name) => Some((oid, 0)),
         (Kind::Schema, Some(name)) => return Err(no_schema(name)),
-        (Kind::Schema, None) => names.snapshot.schemas().any(|(_, o)| o == oid).then_some(true),
-        (Kind::Database, Some(name)) if name == "template0" || names.database_oid(name).is_some() => {
-            Some(false)
-        }
+        (Kind::Database, Some("template0")) => Some((0, 0)),
+        (Kind::Schema, None) => names.snapshot.schemas().any(|(_, o)| o == oid).then_some((oid, 0)),
+        (Kind::Database, Some(name)) if let Some(oid) = names.database_oid(name) => Some((oid, 0)),
         (Kind::Database, Some(name)) => {
             let message = format!("database \"{name}\" does not exist");
             return Err(Error::new(SqlState::INVALID_CATALOG_NAME, message));
@@ -179,22 +200,19 @@ fn target(
                 let message = format!("function \"{text}\" does not exist");
                 return Err(Error::new(SqlState::UNDEFINED_FUNCTION, message));
             }
-            Some(false)
+            Some((0, 0))
         }
-        (Kind::Type, Some(name)) => {
-            let bare = name.trim().strip_prefix("pg_catalog.").unwrap_or(name);
-            Some(Type::from_sql_name(bare).map(|_| false).ok_or_else(|| undefined("type", name))?)
-        }
+        (Kind::Type, Some(name)) => Some((crate::bind::types::type_from_text(name, names)?.oid(), 0)),
         (Kind::Type, None) => known(Type::from_oid_typmod(oid, -1).is_some()),
-        (Kind::Language, Some("sql" | "plpgsql" | "c" | "internal")) => Some(false),
+        (Kind::Language, Some("sql" | "plpgsql" | "c" | "internal")) => Some((0, 0)),
         (Kind::Language, Some(name)) => return Err(undefined("language", name)),
-        (Kind::Tablespace, Some("pg_default" | "pg_global")) => Some(false),
+        (Kind::Tablespace, Some("pg_default" | "pg_global")) => Some((0, 0)),
         (Kind::Tablespace, Some(name)) => return Err(undefined("tablespace", name)),
         (Kind::Tablespace, None) => known(matches!(oid, 1663 | 1664)),
         (Kind::Wrapper, Some(name)) => return Err(undefined("foreign-data wrapper", name)),
         (Kind::Server, Some(name)) => return Err(undefined("server", name)),
-        (Kind::Parameter, _) => Some(false),
-        (Kind::Role, _) => role(&args[0], cx, false).map(|_| Some(false))?,
+        (Kind::Parameter, _) => Some((0, 0)),
+        (Kind::Role, _) => Some((role(&args[0], cx, names, false)?, 0)),
         (Kind::Function | Kind::Language | Kind::Wrapper | Kind::Server, None) => None,
     })
 }

@@ -5,16 +5,23 @@ use isochrone_types::Type;
 use super::definitions::node;
 use super::source::array;
 use super::types::{collation, layout, row_type_oid};
-use super::{ROLE_OID, Row, Rows, Source, opclass, sequence};
+use super::{Row, Rows, Source, opclass, sequence};
 use crate::catalog::snapshot::index_oid;
 use crate::descriptor::{Generated, IndexDescriptor, IndexState, TableDescriptor};
 
 const HEAP_AM: u32 = 2;
 pub(super) const BTREE_AM: u32 = 403;
 const HASH_AM: u32 = 405;
+const GIN_AM: u32 = 2742;
 
 pub(super) fn access_method(index: &IndexDescriptor) -> u32 {
-    if index.hash { HASH_AM } else { BTREE_AM }
+    if index.inverted {
+        GIN_AM
+    } else if index.hash {
+        HASH_AM
+    } else {
+        BTREE_AM
+    }
 }
 
 /// A row of `pg_class`.
@@ -22,7 +29,7 @@ pub(super) fn class(s: &Source, oid: u32, schema: &str, name: &str, kind: &str, 
     let heap = matches!(kind, "r" | "m");
     row!(s; oid: oid, relname: name, relnamespace: s.schema_oid(schema), relkind: kind, relnatts: columns as i16,
         relpersistence: if crate::catalog::temporary::is_temporary(schema) { "t" } else { "p" },
-        relowner: ROLE_OID, relispopulated: true, reltuples: -1.0,
+        relowner: s.owner(oid), relacl: s.acl(oid, 0), relispopulated: true, reltuples: -1.0,
         relam: if heap { HEAP_AM } else { 0 }, relreplident: if heap { "d" } else { "n" },
         relfilenode: if matches!(kind, "v" | "c") { 0 } else { oid }, relhasrules: matches!(kind, "v" | "m"))
 }
@@ -71,7 +78,7 @@ pub(super) fn attribute(s: &Source, relation: u32, number: u32, name: &str, ty: 
         atttypid: ty.oid(), atttypmod: ty.typmod(), attlen: ty.typlen(), attndims: i32::from(ty.element().is_some()),
         attbyval: layout(ty).text("typbyval") == "t", attalign: layout(ty).text("typalign"),
         attstorage: layout(ty).text("typstorage"), attcollation: collation(ty),
-        attstattarget: -1, attcacheoff: -1, attislocal: true)
+        attstattarget: -1, attcacheoff: -1, attislocal: true, attacl: s.acl(relation, number))
 }
 
 /// A column's number is its id.
@@ -160,8 +167,8 @@ pub(super) fn pg_index(s: &Source) -> Rows {
         };
         row!(s; indexrelid: index_oid(table.oid, i.id), indrelid: table.oid,
             indnatts: i.column_ids().count() as i16, indnkeyatts: i.columns.len() as i16,
-            indisunique: i.unique, indnullsnotdistinct: i.nulls_equal, indisprimary: i.id == 0,
-            indimmediate: true, indisvalid: i.state == IndexState::Public, indisready: true, indislive: true,
+            indisunique: i.unique, indnullsnotdistinct: i.nulls_equal, indisprimary: i.is_primary(),
+            indimmediate: !i.deferrable, indisvalid: i.state == IndexState::Public, indisready: true, indislive: true,
             indkey: array(Type::Int2, i.column_ids().map(|id| id as i16)),
             indcollation: array(Type::Oid, table.key_types(i).map(collation)),
             indclass: array(Type::Oid, table.key_types(i).enumerate().map(class)),

@@ -70,7 +70,7 @@ pub(super) async fn pg_sequences(s: &Source<'_>) -> Rows {
     let sequences: Vec<&SequenceDescriptor> = s.sequences().map(|q| &**q).collect();
     let positions = s.names.db.sequences().positions(&sequences).await?;
     let rows = sequences.into_iter().zip(positions).map(|(q, (last, called))| {
-        row!(s; schemaname: &q.schema, sequencename: &q.name, sequenceowner: &s.context.eval.session.current_user,
+        row!(s; schemaname: &q.schema, sequencename: &q.name, sequenceowner: s.role_name(s.owner(q.oid)),
             data_type: sequence_type(q).oid(), start_value: q.start, min_value: q.min, max_value: q.max,
             increment_by: q.increment, cycle: q.cycle, cache_size: i64::from(q.cache), last_value: called.then_some(last))
     });

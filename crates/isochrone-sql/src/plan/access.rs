@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_txn::kv::Lock;
+use isochrone_types::inverted::Strategy;
 use isochrone_types::{Datum, Error, Type};
 
 use super::build::{Hint, Planner, ROWS_UNKNOWN, selectivity};
 use super::expr::{ColId, Comparison, Expr, Kind, QuantOp};
 use super::implies::{implies, normal};
-use super::node::{KeyPart, Scan, Span};
+use super::node::{KeyPart, Scan, Search, Span};
 use crate::bind::formula::{Formula, Yields};
 use crate::descriptor::{IndexDescriptor, IndexState, TableDescriptor};
 use crate::exec::table::TableReader;
@@ -28,12 +29,15 @@ pub(crate) struct TableRef {
 }
 
 /// A way to read a table.
+#[derive(Default)]
 pub(crate) struct Access {
     pub index: usize,
     pub covering: bool,
     pub parts: Vec<KeyPart>,
     pub point: bool,
     pub spans: Vec<Span>,
+    /// Each with the number of its predicate.
+    pub searches: Vec<(usize, Search)>,
     pub reverse: bool,
     /// Numbers of the predicates that the keys imply.
     pub consumed: BTreeSet<usize>,
@@ -73,12 +77,48 @@ enum Form<'e> {
     Array(&'e Expr),
     /// An OR of ranges.
     Spans(Vec<Span>),
+    /// For an inverted index.
+    Search(Strategy, &'e Expr),
 }
 
 /// Part of the rows expected in each range of an OR: who writes many wants few rows of each.
 const OR_SPAN_SELECTIVITY: f64 = 0.01;
 /// Part of the rows expected in a partial index.
 const PARTIAL_SELECTIVITY: f64 = 0.1;
+/// Part of the rows that an inverted index is expected to find.
+const SEARCH_SELECTIVITY: f64 = 0.02;
+
+/// What an inverted index on this type makes of an operator. `flipped`: the key is on its right.
+fn strategy(operator: &str, flipped: bool, ty: Type, operand: Type) -> Option<Strategy> {
+    Some(match (operator, flipped) {
+        ("?" | "?&", false) => Strategy::AllKeys,
+        ("?|", false) => Strategy::AnyKey,
+        _ if !alike(ty, operand) => return None,
+        ("@>", false) | ("<@", true) => Strategy::Contains,
+        ("@>" | "<@", _) if ty != Type::Jsonb => Strategy::Within,
+        ("&&", _) => Strategy::Overlaps,
+        _ => return None,
+    })
+}
+
+/// The way through an inverted index.
+fn search(t: &TableRef, number: usize, index: &IndexDescriptor, terms: &[Term], total: f64) -> Access {
+    let mut searches = Vec::new();
+    for (key, (id, _)) in index.columns.iter().enumerate() {
+        let col = t.table.position(*id).map_or(computed_key(key), |at| t.cols[at]);
+        for term in terms.iter().filter(|term| term.col == col) {
+            // `jsonb_path_ops` lists no keys.
+            if let Form::Search(strategy, operand) = term.form
+                && (strategy == Strategy::Contains || index.class(key).is_none())
+            {
+                searches.push((term.number, Search { key, strategy, operand: operand.clone() }));
+            }
+        }
+    }
+    let rows = (total * SEARCH_SELECTIVITY).max(1.0);
+    let uses_outer = searches.iter().any(|(_, s)| s.operand.any(&|e| matches!(e.kind, Kind::Col(_))));
+    Access { index: number, searches, rows, cost: 2.0 + 5.0 * rows, uses_outer, ..Access::default() }
+}
 
 /// The column and the ranges that an OR says exactly: each arm an equality, a list, or bounds, of the same column.
 fn spans_of<'e>(
@@ -168,6 +208,18 @@ fn terms<'e>(
                     out.push(Term { number, col, form: Form::List(list) });
                 }
             }
+            Kind::Call(function, args) => {
+                let [l, r] = &args[..] else { continue };
+                for (key, operand, flipped) in [(l, r, false), (r, l, true)] {
+                    if let Some(col) = as_column(key)
+                        && table_cols.contains(&col)
+                        && let Some(strategy) = strategy(function.name(), flipped, type_of(col), operand.ty)
+                        && constant(operand)
+                    {
+                        out.push(Term { number, col, form: Form::Search(strategy, operand) });
+                    }
+                }
+            }
             Kind::Or(arms) => {
                 if let Some((col, spans)) = spans_of(arms, &compared, &listed) {
                     out.push(Term { number, col, form: Form::Spans(spans) });
@@ -245,8 +297,12 @@ impl Planner<'_, '_> {
                     hint,
                 )
             };
+            if index.inverted && candidate.searches.is_empty() {
+                continue;
+            }
             if number != 0
                 && index.predicate.is_none()
+                && !index.inverted
                 && candidate.parts.is_empty()
                 && candidate.spans.is_empty()
             {
@@ -312,6 +368,9 @@ impl Planner<'_, '_> {
         needed: &BTreeSet<usize>,
         hint: &Hint,
     ) -> Access {
+        if index.inverted {
+            return search(t, number, index, terms, total);
+        }
         let table = &t.table;
         let mut parts = Vec::new();
         let mut consumed = BTreeSet::new();
@@ -325,7 +384,9 @@ impl Planner<'_, '_> {
             let col = table.position(*id).map_or(computed_key(i), |at| t.cols[at]);
             let of_column = terms.iter().filter(|x| x.col == col);
             let equal = of_column.clone().find(|x| matches!(x.form, Form::Compare(Comparison::Eq, _)));
-            let several = of_column.clone().find(|x| !matches!(x.form, Form::Compare(..) | Form::Spans(_)));
+            let several = of_column
+                .clone()
+                .find(|x| !matches!(x.form, Form::Compare(..) | Form::Spans(_) | Form::Search(..)));
             let unique_here = index.unique && i + 1 == width;
             if let Some(x) = equal {
                 if let Form::Compare(_, e) = &x.form {
@@ -341,7 +402,7 @@ impl Planner<'_, '_> {
                     Form::List(items) => (KeyPart::Many(items.to_vec()), items.len() as f64),
                     Form::Set(items) => (KeyPart::Many(items.clone()), items.len() as f64),
                     Form::Array(e) => (KeyPart::Array((*e).clone()), 10.0),
-                    Form::Compare(..) | Form::Spans(_) => break,
+                    Form::Compare(..) | Form::Spans(_) | Form::Search(..) => break,
                 };
                 parts.push(part);
                 consumed.insert(x.number);
@@ -381,7 +442,7 @@ impl Planner<'_, '_> {
             }
             break;
         }
-        let point = parts.len() == width && (number == 0 || index.unique);
+        let point = parts.len() == width && (number == 0 || index.is_always_unique());
         let key_positions: BTreeSet<usize> = index
             .columns
             .iter()
@@ -452,6 +513,7 @@ impl Planner<'_, '_> {
             covering,
             parts,
             point,
+            searches: Vec::new(),
             spans,
             reverse,
             consumed,
@@ -492,7 +554,11 @@ impl Planner<'_, '_> {
             .into_iter()
             .map(|s| Ok(Span { low: bound(s.low)?, high: bound(s.high)? }))
             .collect::<Result<Vec<_>, Error>>()?;
-        let condition = access.consumed.iter().map(|i| predicates[*i].clone()).collect();
+        let used = access.consumed.iter().chain(access.searches.iter().map(|(n, _)| n));
+        let condition = used.map(|i| predicates[*i].clone()).collect();
+        let physical =
+            |(_, s): (usize, Search)| Ok(Search { operand: self.physical(s.operand, key_cols)?, ..s });
+        let searches = access.searches.into_iter().map(physical).collect::<Result<_, Error>>()?;
         let filter = if filters.is_empty() { None } else { Some(self.physical(Expr::and(filters), &out)?) };
         let reader = TableReader::new(&t.table, access.index, access.covering, &columns)?;
         let scan = Scan {
@@ -505,6 +571,7 @@ impl Planner<'_, '_> {
             parts,
             point: access.point,
             spans,
+            searches,
             reverse: access.reverse,
             columns,
             filter,

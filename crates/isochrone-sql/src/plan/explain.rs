@@ -21,6 +21,8 @@ pub struct NodeStats {
     pub rows: u64,
     /// How often it was opened.
     pub loops: u64,
+    /// Entries of an inverted index that it read, and the rows that they led to.
+    pub postings: (u64, u64),
     /// Microseconds spent, by the clock of the evaluation context.
     pub micros: u64,
 }
@@ -223,7 +225,17 @@ impl Printer<'_> {
         };
         self.counted(depth, title, n.id, n.rows);
         match &n.op {
-            NodeOp::Scan(s) => self.scan_details(s, depth),
+            NodeOp::Scan(s) => {
+                self.scan_details(s, depth);
+                if let Some(stats) =
+                    self.stats.and_then(|all| all.get(n.id)).filter(|_| !s.searches.is_empty())
+                {
+                    self.detail(
+                        depth,
+                        format!("Read: {} index entries, {} rows", stats.postings.0, stats.postings.1),
+                    );
+                }
+            }
             NodeOp::Filter { predicate, input, .. } => {
                 let text = self.expr(predicate, &self.names(&input.cols));
                 self.detail(depth, format!("Filter: {text}"));

@@ -64,6 +64,17 @@ impl Span {
     }
 }
 
+/// A condition that an inverted index narrows down. It stays among the filters.
+#[derive(Debug)]
+pub struct Search {
+    /// Position of the key in the index.
+    pub key: usize,
+    /// The operator.
+    pub strategy: isochrone_types::inverted::Strategy,
+    /// Its other side; constant as key parts are (N3).
+    pub operand: Expr,
+}
+
 /// Reads a table: all of it, some keys, or ranges of keys of an index.
 #[derive(Debug)]
 pub struct Scan {
@@ -81,6 +92,8 @@ pub struct Scan {
     pub point: bool,
     /// The next key column lies in one of these; empty: anywhere. They may overlap and need not be in order.
     pub spans: Vec<Span>,
+    /// In place of parts and spans, for an inverted index.
+    pub searches: Vec<Search>,
     /// From the end.
     pub reverse: bool,
     /// Positions of the table's columns that come out.
@@ -465,6 +478,7 @@ impl Scan {
             }
         }
         self.spans.iter().flat_map(Span::exprs).for_each(&mut *f);
+        self.searches.iter().for_each(|s| f(&s.operand));
         self.filter.iter().for_each(f);
     }
 }

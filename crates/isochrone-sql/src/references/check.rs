@@ -12,10 +12,11 @@ use isochrone_base::{Key, KeyRange};
 use isochrone_txn::kv::{KvTxn, Lock, ScanOptions};
 use isochrone_types::{Datum, Error, Settings, SqlState};
 
-use super::{Link, Values, guard, weight};
+use super::{Link, UniqueKey, Values, guard, weight};
 use crate::catalog::CatalogSnapshot;
+use crate::catalog::snapshot::index_oid;
 use crate::ddl::{BATCH_ROWS, index_range};
-use crate::descriptor::{ForeignKeyDescriptor, TableDescriptor};
+use crate::descriptor::{ForeignKeyDescriptor, IndexDescriptor, TableDescriptor};
 use crate::session::activity::Wait;
 use crate::session::{Activity, kv_error};
 
@@ -72,6 +73,16 @@ impl<'a> Checker<'a> {
             }
         }
         self.refuse_children(link, side, &missing).await
+    }
+
+    /// 23505 if several rows have one of the keys.
+    pub async fn check_unique(&mut self, key: UniqueKey<'_>, keys: BTreeSet<Values>) -> Result<(), Error> {
+        self.txn.begin_statement();
+        for values in keys {
+            self.pause(1).await?;
+            key.check(self.txn, values, self.settings, false).await?;
+        }
+        Ok(())
     }
 
     /// Has the parent this key? Then it has it at commit (FK2).
@@ -209,11 +220,15 @@ struct Modes {
 
 impl Modes {
     fn defer(&self, key: &ForeignKeyDescriptor) -> bool {
-        key.deferrable && self.named.get(&key.oid).copied().or(self.all).unwrap_or(key.deferred)
+        key.deferrable && self.says(key.oid, key.deferred)
+    }
+
+    fn says(&self, oid: u32, initially: bool) -> bool {
+        self.named.get(&oid).copied().or(self.all).unwrap_or(initially)
     }
 }
 
-/// The keys that one statement left for one foreign key.
+/// The keys that one statement left for one foreign key, or for one unique constraint (the oid of its index).
 #[derive(Debug)]
 struct Waiting {
     oid: u32,
@@ -257,6 +272,11 @@ impl Deferred {
         self.copying.is_some() || self.modes.defer(key)
     }
 
+    /// The same for a deferrable unique constraint and the oid of its index.
+    pub fn defers_unique(&self, oid: u32, index: &IndexDescriptor) -> bool {
+        self.modes.says(oid, index.deferred)
+    }
+
     /// Was nothing put off?
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.copying.is_none()
@@ -283,19 +303,23 @@ impl Deferred {
         keys: BTreeSet<Values>,
         activity: &Activity,
     ) -> Result<(), Error> {
+        self.add_keys([link.key.oid, link.child.oid, link.parent.oid], side, keys, activity)
+    }
+
+    /// The same, by the oids of a constraint and its tables.
+    pub fn add_keys(
+        &mut self,
+        [oid, child, parent]: [u32; 3],
+        side: Side,
+        keys: BTreeSet<Values>,
+        activity: &Activity,
+    ) -> Result<(), Error> {
         let memory = self.memory.get_or_insert_with(|| activity.account());
-        let (oid, end) = (link.key.oid, self.waiting.len());
+        let end = self.waiting.len();
         let at = (self.copying.unwrap_or(end)..end).find(|at| self.waiting[*at].oid == oid).unwrap_or(end);
         if at == end {
             memory.grow(LIST_BYTES)?;
-            self.waiting.push(Waiting {
-                oid,
-                child: link.child.oid,
-                parent: link.parent.oid,
-                side,
-                keys: BTreeSet::new(),
-                checked: None,
-            });
+            self.waiting.push(Waiting { oid, child, parent, side, keys: BTreeSet::new(), checked: None });
         }
         for values in keys {
             // They are copied when they are checked.
@@ -330,6 +354,15 @@ impl Deferred {
                     .or_insert((child, key, BTreeSet::new()))
                     .2
                     .extend(waiting.keys.iter().cloned());
+            }
+            if let Some(table) = catalog.table_by_oid(waiting.child).map(|e| &e.table)
+                && let Some(index) =
+                    table.indexes.iter().find(|i| i.deferrable && index_oid(table.oid, i.id) == waiting.oid)
+            {
+                if !all && self.modes.says(waiting.oid, index.deferred) {
+                    continue;
+                }
+                checker.check_unique(UniqueKey(table, index), waiting.keys.clone()).await?;
             }
             waiting.checked = Some(self.rounds);
         }

@@ -22,6 +22,7 @@
 //! Failure: 23503 names the key.
 
 mod check;
+mod unique;
 
 use std::sync::Arc;
 
@@ -33,6 +34,7 @@ use isochrone_types::key::encode_key;
 use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, cast, text};
 
 pub use check::{Checker, Checks, Deferred, DeferredMark, Side};
+pub use unique::UniqueKey;
 
 use crate::catalog::CatalogSnapshot;
 use crate::descriptor::{ForeignKeyDescriptor, IndexDescriptor, IndexState, TableDescriptor};
@@ -83,7 +85,7 @@ impl Lookup {
         };
         let columns: Vec<_> = first.iter().map(column).collect::<Option<_>>()?;
         let whole = (0..ids.len()).all(|n| columns.iter().any(|c| c.0 == n));
-        (whole && index.predicate.is_none()).then_some(Lookup {
+        (whole && !index.inverted && index.predicate.is_none()).then_some(Lookup {
             table_id: table.table_id,
             index_id: index.id,
             columns,

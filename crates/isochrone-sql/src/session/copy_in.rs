@@ -147,16 +147,12 @@ impl Session {
                 }
                 let target = if fresh && !dirty { Target::Fresh { empty: !loaded } } else { Target::Visible };
                 let mut loader = Box::new(Loader::new(&table, target, &*view, &settings)?);
-                if loaded && !dirty {
+                if fresh && loaded && !dirty {
                     loader.go_bulk();
                 }
                 Way::Load { loader, fill }
             }
-            None if loaded => {
-                return Err(Error::unsupported(
-                    "COPY into a table with such constraints or defaults that the same transaction has loaded",
-                ));
-            }
+
             None => {
                 ddl.deferred.begin_copy();
                 Way::Insert(planned)
@@ -188,6 +184,7 @@ impl Session {
         if !table.checks.is_empty()
             || !table.foreign_keys.is_empty()
             || table.columns.iter().any(|c| c.generated == Generated::Stored || c.domain.is_some())
+            || table.indexes.iter().any(|i| i.deferrable)
         {
             return Ok(None);
         }

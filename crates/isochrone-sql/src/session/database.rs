@@ -250,8 +250,13 @@ impl Database {
                 .with_hint(format!("The database of this server is named \"{}\".", self.name))
         })?;
         let database = InDatabase { oid, name: database.into() };
-        // Only the first database has defaults.
-        let defaults = defaults.into_iter().filter(|_| oid == root.database);
+        // From the weakest to the strongest. Those of the first database are stored apart.
+        let (role, all) = (root.roles.of_user(user), crate::catalog::roles::PUBLIC);
+        let stronger =
+            [(all, oid), (role, 0), (role, oid)].map(|(role, database)| root.roles.settings(role, database));
+        let first = defaults.into_iter().filter(|_| oid == root.database);
+        let defaults: Vec<_> =
+            root.roles.settings(all, 0).chain(first).chain(stronger.into_iter().flatten()).collect();
         let pid = {
             let sessions = self.sessions.lock().expect("no panic while the lock is held");
             if sessions.len() >= SESSIONS_MAX {

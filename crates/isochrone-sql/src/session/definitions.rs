@@ -6,6 +6,7 @@ use sqlparser::tokenizer::Token;
 
 use super::utility::{Tokens, type_named};
 use crate::catalog::Name;
+use crate::ddl::access::Role;
 use crate::ddl::{
     AlterRelation, ColumnChange, Comment, CommentOn, DatabaseStatement, RelationChange, SequenceChange,
     TableChange,
@@ -17,7 +18,7 @@ const ACTIONS_MAX: usize = 200;
 
 /// `CREATE DATABASE name [WITH] [option [=] value] ..`
 pub(super) fn create_database(t: &mut Tokens) -> Result<DatabaseStatement, Error> {
-    let (name, mut template) = (t.ident()?, None);
+    let (name, mut template, mut owner) = (t.ident()?, None, Role::Current);
     let _ = t.eat(&["with"]);
     while t.peek().is_some() {
         let option = t.ident()?;
@@ -31,6 +32,7 @@ pub(super) fn create_database(t: &mut Tokens) -> Result<DatabaseStatement, Error
         };
         let lower = value.to_lowercase();
         match option.as_str() {
+            "owner" if lower != "default" => owner = Role::Named(value),
             "template" if lower != "default" => template = Some(value),
             "encoding" if !["utf8", "utf-8", "unicode", "default", "6"].contains(&lower.as_str()) => {
                 return Err(Error::unsupported(format!("database encoding {value}")));
@@ -45,7 +47,7 @@ pub(super) fn create_database(t: &mut Tokens) -> Result<DatabaseStatement, Error
             _ => return Err(Error::syntax(format!("option \"{option}\" not recognized"))),
         }
     }
-    Ok(DatabaseStatement::Create { name, template })
+    Ok(DatabaseStatement::Create { name, template, owner })
 }
 
 /// `DROP DATABASE [IF EXISTS] name [[WITH] (FORCE)]`
@@ -100,7 +102,7 @@ pub(super) fn alter_relation(t: &mut Tokens) -> Result<Option<AlterRelation>, Er
     Ok(Some(AlterRelation { kind, if_exists, name, change }))
 }
 
-fn integer(t: &mut Tokens) -> Result<i64, Error> {
+pub(super) fn integer(t: &mut Tokens) -> Result<i64, Error> {
     let minus = t.eat_token(&Token::Minus);
     let n = i128::from(t.number()?);
     i64::try_from(if minus { -n } else { n }).map_err(|_| t.unexpected())
@@ -218,6 +220,9 @@ fn tuning(t: &mut Tokens) -> Result<bool, Error> {
         || t.eat(&["set", "without", "oids"])
         || t.eat(&["set", "unlogged"])
         || t.eat(&["set", "tablespace", "pg_default"])
+        || t.eat(&["set", "access", "method", "heap"])
+        || t.eat(&["disable", "row", "level", "security"])
+        || t.eat(&["no", "force", "row", "level", "security"])
     {
     } else if (t.eat(&["set"]) || t.eat(&["reset"])) && t.eat_token(&Token::LParen) {
         while !t.eat_token(&Token::RParen) {
@@ -232,6 +237,9 @@ fn tuning(t: &mut Tokens) -> Result<bool, Error> {
 fn table_change(t: &mut Tokens) -> Result<Option<TableChange>, Error> {
     if tuning(t)? {
         return Ok(Some(TableChange::Tuning));
+    }
+    if t.eat(&["owner", "to"]) {
+        return super::roles::role(t).map(|role| Some(TableChange::Owner(role)));
     }
     if t.eat(&["alter", "constraint"]) {
         let (name, mut deferrable, mut deferred) = (t.ident()?, None, false);
@@ -332,4 +340,20 @@ pub(super) fn comment(t: &mut Tokens) -> Result<Comment, Error> {
         t.expect(&["null"])?;
     }
     Ok(Comment { on, text: text.filter(|text| !text.is_empty()) })
+}
+
+/// `REINDEX [(option, ..)] {INDEX | TABLE} name`
+pub(super) fn reindex(t: &mut Tokens) -> Result<AlterRelation, Error> {
+    if t.peek() == Some(&Token::LParen) {
+        t.bracketed()?;
+    }
+    let kind = match t.ident()?.as_str() {
+        "index" => "INDEX",
+        "table" => "TABLE",
+        other => return Err(Error::unsupported(format!("REINDEX {}", other.to_uppercase()))),
+    };
+    if t.eat(&["concurrently"]) {
+        return Err(Error::unsupported("REINDEX CONCURRENTLY"));
+    }
+    Ok(AlterRelation { kind, if_exists: false, name: t.name()?, change: RelationChange::Reindex })
 }

@@ -78,6 +78,11 @@ pub struct Internal {
 }
 
 impl Internal {
+    /// Who and where the session is.
+    pub fn session(&self) -> &SessionInfo {
+        &self.info
+    }
+
     /// A view in which names mean this.
     pub fn view(&self, names: Names) -> SessionView {
         SessionView::new(names, self.shared.clone())
@@ -221,16 +226,8 @@ impl Session {
                 )
                 .with_hint("The transaction might succeed if retried."));
             }
-            let loaded = txn.ddl.loaded.contains(&entry.table.table_id);
-            if loaded
-                && !(loading && planned.writes == Some(*oid))
-                && txn.isolation != Isolation::ReadCommitted
-            {
-                return Err(Error::unsupported(format!(
-                    "using table \"{}\" in the transaction that loaded or rewrote it, above READ COMMITTED,",
-                    entry.table.name
-                ))
-                .with_hint("Commit first."));
+            if !loading {
+                txn.ddl.fresh.remove(&entry.table.table_id);
             }
         }
         txn.ddl.dirty.extend(planned.changes.iter().filter_map(|(_, change)| change.target()));

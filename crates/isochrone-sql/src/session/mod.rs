@@ -31,6 +31,7 @@ mod online_index;
 mod plans;
 mod portal;
 mod prepared;
+mod roles;
 mod run;
 pub mod script;
 mod select_into;
@@ -159,7 +160,7 @@ impl Session {
         };
         let shared = Arc::new(SessionShared::new(pid, &settings));
         let claims = db.advisory().session(cancel.clone());
-        let advisory = Arc::new(SessionAdvisory::new(claims.clone()));
+        let advisory = Arc::new(SessionAdvisory::new(claims.clone(), database.oid));
         Session {
             sequences: Arc::new(SessionSequences::new(db.sequences().clone(), advisory.clone())),
             claims,
@@ -285,6 +286,7 @@ impl Session {
     /// After any change of settings: what depends on them.
     fn settings_changed(&mut self) {
         self.shared.set_settings(&self.settings);
+        [self.info.session_user, self.info.current_user] = self.settings.users();
         self.view = None;
         self.advisory.set_wait_max(self.settings.lock_timeout());
         self.activity.set_application(self.settings.get("application_name").unwrap_or_default());
@@ -324,7 +326,7 @@ impl Session {
 
     /// Lets text forms (`regclass`, enums) see the catalog as the session has it now.
     fn share_names(&self) {
-        let names = || crate::catalog::types::SessionNames(self.names(), self.info.current_user.clone());
+        let names = || crate::catalog::types::SessionNames(self.names(), self.info.session_user.clone());
         self.settings.eval().catalog.set([self.stamp(), self.settings.fingerprint()], names);
     }
 

@@ -285,7 +285,10 @@ impl Session {
             Statement::Reset(name) => {
                 match name {
                     None => self.settings.reset_all(),
-                    Some(name) => self.settings.set(name, None, false)?,
+                    Some(name) => {
+                        self.before_set(name, None, false)?;
+                        self.settings.set(name, None, false)?;
+                    }
                 }
                 self.settings_changed();
                 tag("RESET")
@@ -317,20 +320,8 @@ impl Session {
                 self.set_constraints(names, *deferred, last).await.and_then(|()| tag("SET CONSTRAINTS"))
             }
             Statement::Lock(lock) => self.lock_tables(lock, last).await.and_then(|()| tag("LOCK TABLE")),
-            Statement::AlterDatabase { name, change } => {
-                if name != self.db.name() {
-                    if self.names().database_oid(name).is_some() {
-                        return Err(Error::unsupported(
-                            "ALTER DATABASE .. SET of another database than the first",
-                        ));
-                    }
-                    return Err(Error::new(
-                        SqlState::INVALID_CATALOG_NAME,
-                        format!("database \"{name}\" does not exist"),
-                    ));
-                }
-                crate::catalog::defaults::change(&mut *self.transaction().kv, change).await?;
-                tag("ALTER DATABASE")
+            Statement::Access(access) => {
+                self.with_ddl(Job::Access(access)).await.and_then(|_| tag(&access.tag))
             }
             Statement::Show(name) => {
                 let rows = vec![vec![Datum::from(self.show(name)?)]];
@@ -508,6 +499,7 @@ impl Session {
     /// SET and set_config().
     pub(super) fn set_to(&mut self, name: &str, value: Option<&str>, local: bool) -> Result<(), Error> {
         let Some(before) = self.characteristics().get(name) else {
+            self.before_set(name, value, local)?;
             self.settings.set(name, value, local)?;
             self.settings_changed();
             return Ok(());
@@ -544,6 +536,9 @@ impl Session {
                 self.sequences.discard();
                 self.claims.unlock_all();
                 self.discard_temporary()?;
+                for name in ["session_authorization", "role"] {
+                    self.settings.set(name, None, false)?;
+                }
                 self.settings.reset_all();
                 self.settings_changed();
                 Ok("DISCARD ALL")
@@ -682,9 +677,10 @@ impl Session {
             settings: &eval,
             query: &query,
         };
+        ctx.state.settled = Some(ctx.catalog());
         // Boxed, so that the future of every other statement stays small.
         let work: isochrone_txn::kv::BoxFuture<'_, _> = Box::pin(job.run(&mut ctx));
-        let result = work.await;
+        let result = work.await.and_then(|made| ddl::access::settle(&mut ctx).map(|()| made));
         self.notices.extend(notices);
         self.view = None;
         result
@@ -879,6 +875,7 @@ pub(super) enum Job<'a> {
     FinishIndex(&'a ddl::OnlineIndex),
     AbandonIndex(&'a ddl::OnlineIndex),
     RowEstimate(u32, u64),
+    Access(&'a ddl::access::AccessStatement),
     BeforeCommit,
     Comment(&'a ddl::Comment),
     Lock(&'a Name),
@@ -907,6 +904,7 @@ impl Job<'_> {
             Job::Comment(_) => "COMMENT".to_string(),
             Job::Lock(_) => "LOCK TABLE".to_string(),
             Job::BeforeCommit => "COMMIT".to_string(),
+            Job::Access(access) => access.tag.clone(),
             Job::RowEstimate(..) => "ANALYZE".to_string(),
             Job::Database(statement) => statement.tag().to_string(),
             Job::Type(statement) => statement.tag.clone(),
@@ -933,7 +931,8 @@ impl Job<'_> {
             Job::AlterRelation(alter) => Made::Tag(ddl::alter_relation(ctx, alter).await?),
             Job::Database(statement) => Made::Tag(ddl::run_database(ctx, statement).await?),
             Job::Comment(comment) => ddl::comment(ctx, comment).await.map(|()| Made::Nothing)?,
-            Job::BeforeCommit => ddl::before_commit(ctx).await.map(|()| Made::Nothing)?,
+            Job::BeforeCommit => ddl::temporary::on_commit(ctx).await.map(|()| Made::Nothing)?,
+            Job::Access(access) => ddl::access::run(ctx, access).await.map(|()| Made::Nothing)?,
             Job::Lock(name) => {
                 ctx.begin_on(name).await?;
                 ctx.lock_named(name).await.map(|_| Made::Nothing)?
@@ -980,6 +979,7 @@ fn retryable(statement: &Statement, alone: bool) -> bool {
             | Statement::AlterRelation(_)
             | Statement::View(_)
             | Statement::Comment(_)
+            | Statement::Access(_)
             | Statement::Lock(_)
             | Statement::Copy(_)
             | Statement::Declare { .. }

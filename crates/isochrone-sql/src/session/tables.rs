@@ -72,15 +72,20 @@ pub(super) fn lock(t: &mut Tokens) -> Result<Statement, Error> {
     Ok(Statement::Lock(LockTables { tables, exclusive, nowait }))
 }
 
-/// Oids of the foreign keys of that name, in the first schema that has such a constraint.
+/// Oids of the foreign keys and unique indexes of that name, in the first schema that has such a constraint.
 fn constraints(names: &Names, name: &Name, deferred: bool) -> Result<Vec<u32>, Error> {
     let schemas = name.schema.as_deref().map_or_else(|| names.schemas(true), |schema| vec![schema]);
     let name = &name.name;
     for schema in schemas {
         let tables =
             names.snapshot.tables().filter(|t| t.schema == schema && t.constraint_names().any(|n| n == name));
-        let found: Vec<_> =
-            tables.map(|t| t.foreign_keys.iter().find(|k| k.name == *name && k.deferrable)).collect();
+        let found: Vec<_> = tables
+            .map(|t| {
+                let index = t.indexes.iter().find(|i| i.name == *name && i.deferrable);
+                let key = t.foreign_keys.iter().find(|k| k.name == *name && k.deferrable);
+                key.map(|k| k.oid).or(index.map(|i| crate::catalog::snapshot::index_oid(t.oid, i.id)))
+            })
+            .collect();
         if deferred && found.contains(&None) {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
@@ -88,7 +93,7 @@ fn constraints(names: &Names, name: &Name, deferred: bool) -> Result<Vec<u32>, E
             ));
         }
         if !found.is_empty() {
-            return Ok(found.into_iter().flatten().map(|k| k.oid).collect());
+            return Ok(found.into_iter().flatten().collect());
         }
     }
     Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("constraint \"{name}\" does not exist")))
@@ -133,10 +138,10 @@ impl Session {
         self.cancel.guard_always(work).await
     }
 
-    /// What waits for the end of the transaction: deferred checks, then what DDL left to do.
+    /// What waits for the end of the transaction: deferred checks, then ON COMMIT.
     pub(super) async fn before_commit(&mut self) -> Result<(), Error> {
         self.check_deferred(true).await?;
-        if self.txn.as_ref().is_some_and(|txn| txn.ddl.is_unfinished()) {
+        if self.txn.as_ref().is_some_and(|txn| !crate::ddl::temporary::due(&txn.ddl).is_empty()) {
             let cancel = self.cancel.clone();
             let work: BoxFuture<'_, _> = Box::pin(self.with_ddl(Job::BeforeCommit));
             cancel.guard_always(work).await?;

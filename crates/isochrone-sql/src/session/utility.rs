@@ -27,6 +27,7 @@ use super::{definitions, script};
 use crate::catalog::Name;
 use crate::catalog::defaults::Change;
 use crate::copy::CopyOptions;
+use crate::ddl::access::{Access, AccessStatement};
 use crate::ddl::{AlterRelation, DatabaseStatement};
 use crate::parse;
 use crate::stack::Tree;
@@ -180,13 +181,8 @@ pub enum Statement {
     Lock(super::tables::LockTables),
     /// CREATE, ALTER and REFRESH of views.
     View(Box<crate::ddl::view::ViewStatement>),
-    /// ALTER DATABASE .. SET, RESET.
-    AlterDatabase {
-        /// The database.
-        name: String,
-        /// What becomes the default of its sessions.
-        change: Change,
-    },
+    /// Roles, owners, privileges, and defaults of settings.
+    Access(Box<AccessStatement>),
     /// SHOW name.
     Show(String),
     /// SHOW ALL.
@@ -300,6 +296,9 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
         };
     }
     let word = script::first_word(text);
+    if let Some(statement) = super::roles::parse(text, &word)? {
+        return Ok(statement);
+    }
     if ["create", "alter", "drop", "refresh"].contains(&word.as_str())
         && has_word(text, "view")
         && let Some(statement) = super::views::parse(text)?
@@ -465,6 +464,7 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
             let payload = if t.eat_token(&Token::Comma) { t.string() } else { Some(String::new()) };
             Statement::Notify(channel, payload.ok_or_else(|| t.unexpected())?)
         }
+        "reindex" => Statement::AlterRelation(Box::new(definitions::reindex(&mut t)?)),
         "lock" => super::tables::lock(&mut t)?,
         "comment" => Statement::Comment(Box::new(definitions::comment(&mut t)?)),
         "do" => return Err(Error::unsupported("DO")),
@@ -488,10 +488,16 @@ fn alter_database(t: &mut Tokens) -> Result<Statement, Error> {
     if ["with", "connection", "allow_connections", "is_template"].iter().any(|w| t.eat(&[w])) {
         return Err(Error::unsupported("changing the options of a database"));
     }
-    if t.eat(&["owner", "to"]) || t.eat(&["refresh"]) {
+    if t.eat(&["refresh"]) {
         t.at = t.tokens.len();
         return Ok(Statement::Database(DatabaseStatement::Keep { name }));
     }
+    let access = Access::Setting(None, Some(name), default_change(t)?);
+    Ok(Statement::Access(Box::new(AccessStatement { tag: "ALTER DATABASE".to_owned(), access })))
+}
+
+/// The SET or RESET of ALTER DATABASE and ALTER ROLE.
+pub(super) fn default_change(t: &mut Tokens) -> Result<Change, Error> {
     let statement = if t.eat(&["set"]) {
         set(t)?
     } else if t.eat(&["reset"]) {
@@ -504,9 +510,9 @@ fn alter_database(t: &mut Tokens) -> Result<Statement, Error> {
         Statement::Set { name, value: None, local: false } => Change::Reset(name),
         Statement::Reset(Some(name)) => Change::Reset(name),
         Statement::Reset(None) => Change::ResetAll,
-        _ => return Err(Error::unsupported("this form of ALTER DATABASE")),
+        _ => return Err(Error::unsupported("this form of SET as a default")),
     };
-    Ok(Statement::AlterDatabase { name, change })
+    Ok(change)
 }
 
 /// CREATE, ALTER and DROP of things we do not have, named before the parser stumbles over them.

@@ -26,19 +26,19 @@ const ACTIONS: [ReferentialAction; 5] = {
     [NoAction, Restrict, Cascade, SetNull, SetDefault]
 };
 
-fn put_choice<T: PartialEq>(out: &mut Vec<u8>, all: &[T], value: T) {
+pub(super) fn put_choice<T: PartialEq>(out: &mut Vec<u8>, all: &[T], value: T) {
     out.push(all.iter().position(|v| *v == value).expect("the list has every value") as u8);
 }
 
-fn get_choice<T: Copy>(r: &mut Reader, all: &[T]) -> Result<T, DecodeError> {
+pub(super) fn get_choice<T: Copy>(r: &mut Reader, all: &[T]) -> Result<T, DecodeError> {
     all.get(usize::from(r.u8()?)).copied().ok_or(DecodeError::Invalid("choice"))
 }
 
-fn put_flags<const N: usize>(out: &mut Vec<u8>, flags: [bool; N]) {
+pub(super) fn put_flags<const N: usize>(out: &mut Vec<u8>, flags: [bool; N]) {
     out.push(flags.iter().rev().fold(0, |byte, flag| (byte << 1) | u8::from(*flag)));
 }
 
-fn get_flags<const N: usize>(r: &mut Reader) -> Result<[bool; N], DecodeError> {
+pub(super) fn get_flags<const N: usize>(r: &mut Reader) -> Result<[bool; N], DecodeError> {
     let byte = r.u8()?;
     if byte >> N != 0 {
         return Err(DecodeError::Invalid("flags"));
@@ -117,12 +117,12 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
     Ok(table)
 }
 
-fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
+pub(super) fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
     put_u64(out, items.len() as u64);
     items.iter().for_each(|item| put(out, item));
 }
 
-fn get_list<T>(
+pub(super) fn get_list<T>(
     r: &mut Reader,
     get: impl Fn(&mut Reader) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
@@ -182,7 +182,10 @@ fn get_view(r: &mut Reader) -> Result<ViewDescriptor, DecodeError> {
 }
 
 fn put_index(out: &mut Vec<u8>, index: &IndexDescriptor) {
-    put_flags(out, [index.nulls_equal, index.hash]);
+    put_flags(
+        out,
+        [index.nulls_equal, index.hash, index.inverted, index.deferrable, index.deferred, index.primary],
+    );
     for text in [&index.predicate, &index.comment, &index.constraint_comment] {
         put_opt_str(out, text.as_deref());
     }
@@ -200,7 +203,8 @@ fn put_index(out: &mut Vec<u8>, index: &IndexDescriptor) {
 }
 
 fn get_index(r: &mut Reader, index: &mut IndexDescriptor) -> Result<(), DecodeError> {
-    [index.nulls_equal, index.hash] = get_flags(r)?;
+    [index.nulls_equal, index.hash, index.inverted, index.deferrable, index.deferred, index.primary] =
+        get_flags(r)?;
     for text in [&mut index.predicate, &mut index.comment, &mut index.constraint_comment] {
         *text = get_opt_str(r)?;
     }

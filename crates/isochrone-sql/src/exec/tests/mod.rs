@@ -297,6 +297,7 @@ impl Db {
         let oid = self.next;
         self.next += 1;
         let s = SequenceDescriptor {
+            counter: 0,
             oid,
             schema: "public".into(),
             name: name.into(),

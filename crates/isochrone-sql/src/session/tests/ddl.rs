@@ -203,7 +203,6 @@ async fn what_is_not_supported_says_so() {
     c.ok("create table t (a int primary key)").await;
     for (sql, feature) in [
         ("create table f (a int references t match partial)", "MATCH PARTIAL"),
-        ("create table f (a int unique deferrable)", "deferrable"),
         ("create type e", "CREATE TYPE"),
         ("create function f() returns int language sql as 'select 1'", "CREATE FUNCTION"),
         ("create trigger x before insert on t execute function f()", "CREATE TRIGGER"),
@@ -213,7 +212,7 @@ async fn what_is_not_supported_says_so() {
         ("comment on role root is 'x'", "COMMENT"),
         ("load 'x'", "LOAD"),
         ("lock table t nowait", "LOCK TABLE"),
-        ("grant select on t to root", "GRANT"),
+        ("grant usage on language sql to root", "LANGUAGE"),
     ] {
         let out = c.run(sql).await;
         assert!(out.contains("ERROR 0A000") && out.contains(feature), "{sql}\n{out}");

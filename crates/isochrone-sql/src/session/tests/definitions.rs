@@ -29,6 +29,12 @@ pub(super) async fn replay(script: &str, level: &str) {
             (store::load(&mut *db.store().begin(Default::default())).await.unwrap(), db.catalog().current());
         assert!(stored.tables().eq(cached.tables()) && stored.comments() == cached.comments(), "{sql}");
         assert!(stored.types == cached.types, "{sql}");
+        assert!(
+            stored.sequences().eq(cached.sequences())
+                && stored.roles == cached.roles
+                && stored.grants == cached.grants,
+            "{sql}"
+        );
     }
     assert!(wrong.is_empty(), "{level}\n{wrong}");
 }

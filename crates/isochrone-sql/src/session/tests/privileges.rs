@@ -67,3 +67,25 @@ async fn functions_know_what_the_transaction_is_like() {
     c.ok("set search_path = pg_catalog").await;
     assert_eq!(c.rows("select setting from pg_settings where name = 'search_path'").await, ["pg_catalog"]);
 }
+
+#[tokio::test]
+async fn roles_and_grants_as_in_postgresql() {
+    definitions::replay(include_str!("definitions/roles.txt"), "serializable").await;
+}
+
+#[tokio::test]
+async fn a_login_has_its_role_and_its_defaults() {
+    let db = database();
+    let mut c = Client::new(&db).await;
+    c.ok("create user app; alter role app set lock_timeout = '2s'; alter role all set statement_timeout = '9s'").await;
+    c.ok("create database d owner app").await;
+    c.ok("alter database d set lock_timeout = '1s'; select pg_advisory_lock(1)").await;
+    let ask = "select current_setting('lock_timeout'), current_setting('statement_timeout'), pg_get_userbyid(10), datdba::regrole, pg_try_advisory_xact_lock(1) from pg_database where datname = 'd'";
+    for (user, want) in [("app", "2s|9s|root|app|t"), ("other", "1s|9s|other|app|t")] {
+        assert_eq!(Client { session: db.connect(user, "d").await.unwrap() }.rows(ask).await, [want]);
+    }
+    assert!(c.run("drop role app").await.contains("2BP01"));
+    assert!(c.run("alter schema public owner to absent").await.contains("WARNING 42704"));
+    c.ok("drop database d").await;
+    c.ok("drop role app").await;
+}

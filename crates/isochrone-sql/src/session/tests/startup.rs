@@ -91,6 +91,9 @@ impl KvTxn for SlowTxn {
     fn read_ts(&self) -> Timestamp {
         self.0.read_ts()
     }
+    fn refresh(&mut self) -> BoxFuture<'_, Result<(), KvError>> {
+        self.0.refresh()
+    }
     fn begin_statement(&mut self) {
         self.0.begin_statement();
     }

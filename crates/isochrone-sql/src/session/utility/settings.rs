@@ -117,11 +117,10 @@ pub(super) fn set(t: &mut Tokens) -> Result<Statement, Error> {
     if !local {
         let _ = t.eat(&["session"]);
     }
-    if t.eat(&["session", "authorization"]) || t.eat(&["authorization"]) || t.eat(&["role"]) {
-        if t.eat(&["default"]) || t.eat(&["none"]) {
-            return Ok(Statement::Accepted("SET"));
-        }
-        return Err(Error::unsupported("changing the role of a session"));
+    if let Some(name) = crate::session::roles::setting(t) {
+        let _ = t.eat_token(&Token::Eq) || t.eat(&["to"]);
+        let value = (!t.eat(&["default"])).then(|| t.string().map_or_else(|| t.ident(), Ok)).transpose()?;
+        return Ok(Statement::Set { name, value, local });
     }
     if t.eat(&["time", "zone"]) {
         let value = if t.eat(&["local"]) || t.eat(&["default"]) {
@@ -173,8 +172,8 @@ pub(super) fn reset(t: &mut Tokens) -> Result<Statement, Error> {
     if t.eat(&["all"]) {
         return Ok(Statement::Reset(None));
     }
-    if t.eat(&["session", "authorization"]) || t.eat(&["role"]) {
-        return Ok(Statement::Accepted("RESET"));
+    if let Some(name) = crate::session::roles::setting(t) {
+        return Ok(Statement::Reset(Some(name)));
     }
     if t.eat(&["time", "zone"]) {
         return Ok(Statement::Reset(Some("TimeZone".to_string())));

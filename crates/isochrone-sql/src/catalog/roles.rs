@@ -1,0 +1,139 @@
+//! Roles, which all databases share. They are kept and shown; nothing is enforced, and nobody is authenticated.
+//!
+//! Who logs in under a name that no role has is the superuser, and sees it under that name. To all others it is `root`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use isochrone_types::{Error, SqlState};
+
+/// The oid of the superuser.
+pub const SUPERUSER: u32 = 10;
+const SUPERUSER_NAME: &str = "root";
+/// In place of a role: everybody. It has a descriptor for the defaults of settings that are no role's.
+pub const PUBLIC: u32 = 0;
+/// `pg_read_all_data`.
+pub const READ_ALL: u32 = 6181;
+/// `pg_write_all_data`.
+pub const WRITE_ALL: u32 = 6182;
+/// Roles that every cluster has.
+const PREDEFINED: [(u32, &str); 12] = [
+    (3373, "pg_monitor"),
+    (3374, "pg_read_all_settings"),
+    (3375, "pg_read_all_stats"),
+    (3377, "pg_stat_scan_tables"),
+    (4200, "pg_signal_backend"),
+    (4544, "pg_checkpoint"),
+    (4569, "pg_read_server_files"),
+    (4570, "pg_write_server_files"),
+    (4571, "pg_execute_server_program"),
+    (6171, "pg_database_owner"),
+    (READ_ALL, "pg_read_all_data"),
+    (WRITE_ALL, "pg_write_all_data"),
+];
+/// The words of [`RoleDescriptor::attributes`], in their stored order.
+pub const ATTRIBUTES: [&str; 7] =
+    ["superuser", "inherit", "createrole", "createdb", "login", "replication", "bypassrls"];
+
+/// A role.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct RoleDescriptor {
+    /// Its oid.
+    pub oid: u32,
+    /// Its name.
+    pub name: String,
+    /// See [`ATTRIBUTES`].
+    pub attributes: [bool; 7],
+    /// CONNECTION LIMIT; -1: none.
+    pub connections: i32,
+    /// A SCRAM verifier, or an MD5 hash that a client gave. Never the password.
+    pub verifier: Option<String>,
+    /// VALID UNTIL, in microseconds since 2000.
+    pub valid_until: Option<i64>,
+    /// The roles that it is a member of; true: WITH ADMIN OPTION.
+    pub member_of: BTreeMap<u32, bool>,
+    /// Defaults of settings, by database (0: all) and name.
+    pub settings: BTreeMap<(u32, String), String>,
+}
+
+impl RoleDescriptor {
+    /// As CREATE ROLE makes it without options.
+    pub fn new(oid: u32, name: &str) -> RoleDescriptor {
+        RoleDescriptor {
+            oid,
+            name: name.to_owned(),
+            attributes: ATTRIBUTES.map(|a| a == "inherit" || oid == SUPERUSER),
+            connections: -1,
+            ..RoleDescriptor::default()
+        }
+    }
+
+    /// Has it this one of [`ATTRIBUTES`]?
+    pub fn has(&self, attribute: &str) -> bool {
+        ATTRIBUTES.iter().zip(self.attributes).any(|(a, on)| on && *a == attribute)
+    }
+}
+
+/// All roles by oid, [`PUBLIC`] among them.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Roles(pub BTreeMap<u32, Arc<RoleDescriptor>>);
+
+impl Default for Roles {
+    fn default() -> Roles {
+        let all = PREDEFINED.into_iter().chain([(PUBLIC, "public"), (SUPERUSER, SUPERUSER_NAME)]);
+        Roles(all.map(|(oid, name)| (oid, Arc::new(RoleDescriptor::new(oid, name)))).collect())
+    }
+}
+
+impl Roles {
+    /// All but [`PUBLIC`].
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<RoleDescriptor>> {
+        self.0.values().filter(|role| role.oid != PUBLIC)
+    }
+
+    /// The role of a session's user.
+    pub fn of_user(&self, user: &str) -> u32 {
+        self.oid(user, user).unwrap_or(SUPERUSER)
+    }
+
+    /// The role of that name, in a session of `user`; 42704 if there is none.
+    pub fn oid(&self, name: &str, user: &str) -> Result<u32, Error> {
+        let found = self.iter().find(|role| role.name == name).map(|role| role.oid);
+        found
+            .or((name == user).then_some(SUPERUSER))
+            .ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist")))
+    }
+
+    /// The name of a role, in a session of `user`.
+    pub fn name<'a>(&'a self, oid: u32, user: &'a str) -> Option<&'a str> {
+        match oid {
+            PUBLIC => None,
+            SUPERUSER if self.of_user(user) == SUPERUSER => Some(user),
+            _ => self.0.get(&oid).map(|role| role.name.as_str()),
+        }
+    }
+
+    /// Has the role the attribute SUPERUSER?
+    pub fn is_superuser(&self, oid: u32) -> bool {
+        self.0.get(&oid).is_some_and(|role| role.has("superuser"))
+    }
+
+    /// The role and those that it is a member of, at any distance. `inherited`: only those whose privileges it has.
+    pub fn memberships(&self, oid: u32, inherited: bool) -> BTreeSet<u32> {
+        let (mut found, mut todo) = (BTreeSet::from([oid]), vec![oid]);
+        while let Some(oid) = todo.pop() {
+            let role = self.0.get(&oid).filter(|role| !inherited || role.has("inherit"));
+            todo.extend(
+                role.into_iter().flat_map(|role| role.member_of.keys()).filter(|oid| found.insert(**oid)),
+            );
+        }
+        found
+    }
+
+    /// Names and values of the defaults of settings that a role has in one database, or in all (0).
+    pub fn settings(&self, role: u32, database: u32) -> impl Iterator<Item = (String, String)> {
+        let all = self.0.get(&role).into_iter().flat_map(|role| &role.settings);
+        all.filter(move |((of, _), _)| *of == database)
+            .map(|((_, name), value)| (name.clone(), value.clone()))
+    }
+}

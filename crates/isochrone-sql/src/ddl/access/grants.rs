@@ -1,0 +1,320 @@
+//! GRANT, REVOKE, default privileges and owners. The grants on a database are in that database's own catalog.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use isochrone_types::{Error, SqlState};
+
+use super::{Grant, Objects, Role, Target, check_version};
+use crate::catalog::grants::{Grants, Kind, bits, privilege};
+use crate::catalog::names::no_schema;
+use crate::catalog::roles::{PUBLIC, SUPERUSER};
+use crate::catalog::{Found, Object, codec, store};
+use crate::ddl::{DdlContext, column, database, drop, schema};
+use crate::face::Notice;
+
+fn get(ctx: &DdlContext<'_>, oid: u32, kind: Kind) -> Grants {
+    if kind == Kind::Database { ctx.root().of(oid) } else { ctx.catalog() }.grants_on(oid, kind)
+}
+
+/// Writes or removes the grants on an object.
+fn put(ctx: &mut DdlContext<'_>, oid: u32, mut grants: Option<Grants>) -> Result<(), Error> {
+    check_version(ctx)?;
+    ctx.settings.interrupt.check()?;
+    let own = ctx.database.oid;
+    if let Some(grants) = &mut grants {
+        grants.acls.retain(|column, acl| *column == 0 || !acl.0.is_empty());
+        if grants.kind == Kind::Database {
+            ctx.database.oid = oid;
+        } else if grants.defaults_in.is_some() {
+            grants.acls.values_mut().for_each(|acl| acl.0.sort_unstable());
+        }
+    }
+    grants.take_if(|g| g.defaults_in.is_some() && g.acl(0) == Grants { acls: BTreeMap::new(), ..*g }.acl(0));
+    let (key, row) = (store::grants_key(ctx.database.oid, oid), grants.as_ref().map(codec::encode_grants));
+    let written = ctx.put_row(key, row, ctx.is_temporary(oid), |catalog| {
+        catalog.grants.remove(&oid);
+        catalog.grants.extend(grants.map(|grants| (oid, Arc::new(grants))));
+    });
+    ctx.database.oid = own;
+    written
+}
+
+fn schema_oid(ctx: &DdlContext<'_>, name: &str) -> Result<u32, Error> {
+    ctx.catalog().schema_oid(name).ok_or_else(|| no_schema(name))
+}
+
+pub(super) fn resolve(ctx: &DdlContext<'_>, Target(word, name, text): &Target) -> Result<(u32, Kind), Error> {
+    Ok(match *word {
+        "schema" => (schema_oid(ctx, &name.name)?, Kind::Schema),
+        "database" => (database::named(ctx, &name.name)?, Kind::Database),
+        "type" | "domain" => match crate::bind::types::type_from_text(text, &ctx.names())?.oid() {
+            oid if ctx.catalog().owned_objects().contains_key(&oid) => (oid, Kind::Type),
+            _ => return Err(Error::unsupported("an owner or privileges for this type")),
+        },
+        "function" | "procedure" | "routine" => return Err(Error::unsupported("privileges on routines")),
+        _ => match ctx.names().get(name)? {
+            Found::Computed(table) if *word == "table" => (table.oid, Kind::Table),
+            Found::Stored(Object::Table(oid)) if ["table", ctx.table(oid)?.kind()].contains(word) => {
+                (oid, Kind::Table)
+            }
+            Found::Stored(Object::Sequence(oid)) if ["table", "sequence"].contains(word) => {
+                (oid, Kind::Sequence)
+            }
+            _ => {
+                return Err(Error::new(
+                    SqlState::WRONG_OBJECT_TYPE,
+                    format!("\"{}\" is not a {word}", name.name),
+                ));
+            }
+        },
+    })
+}
+
+fn defaults(ctx: &DdlContext<'_>, kind: Kind, owner: u32, schema: u32) -> Option<Grants> {
+    ctx.catalog()
+        .grants
+        .values()
+        .find(|g| (g.kind, g.owner, g.defaults_in) == (kind, owner, Some(schema)))
+        .map(|g| Grants::clone(g))
+}
+
+fn invalid(message: String) -> Error {
+    Error::new(SqlState::INVALID_GRANT_OPERATION, message)
+}
+
+pub(super) async fn grant(ctx: &mut DdlContext<'_>, grant: &Grant, objects: &Objects) -> Result<(), Error> {
+    let grantee = |role: &Role| {
+        if matches!(role, Role::Named(name) if name == "public") { Ok(PUBLIC) } else { ctx.role(role) }
+    };
+    let roles = grant.grantees.iter().map(grantee).collect::<Result<Vec<_>, _>>()?;
+    if grant.option && !grant.revoke && roles.contains(&PUBLIC) {
+        return Err(invalid("grant options can only be granted to roles".to_owned()));
+    }
+    let oids = |ctx: &DdlContext<'_>, names: &[String]| {
+        names.iter().map(|name| schema_oid(ctx, name)).collect::<Result<Vec<_>, _>>()
+    };
+    let found: Vec<(u32, Kind)> = match objects {
+        Objects::Named(targets) => {
+            targets.iter().map(|target| resolve(ctx, target)).collect::<Result<_, _>>()?
+        }
+        Objects::InSchemas(word, schemas) => {
+            let (schemas, catalog) = (oids(ctx, schemas)?, ctx.catalog());
+            let is_meant = |&(_oid, kind): &(u32, Kind)| match kind {
+                Kind::Table => *word == "table",
+                Kind::Sequence => *word == "sequence",
+                _ => false,
+            };
+            catalog
+                .owned_objects()
+                .into_iter()
+                .filter(|(_, (_, schema))| schemas.contains(schema))
+                .map(|(oid, (kind, _))| (oid, kind))
+                .filter(is_meant)
+                .collect()
+        }
+        Objects::Future(Kind::Schema, _, schemas) if !schemas.is_empty() => {
+            return Err(invalid("default privileges on schemas take no IN SCHEMA".to_owned()));
+        }
+        &Objects::Future(kind, ref owners, ref schemas) => {
+            for schema in if schemas.is_empty() { vec![0] } else { oids(ctx, schemas)? } {
+                for owner in owners {
+                    let owner = ctx.role(owner)?;
+                    let grants = match defaults(ctx, kind, owner, schema) {
+                        Some(grants) => grants,
+                        None => Grants {
+                            oid: store::new_oid(ctx.store()).await?,
+                            kind,
+                            owner,
+                            defaults_in: Some(schema),
+                            acls: BTreeMap::new(),
+                        },
+                    };
+                    apply(ctx, grant, &roles, grants)?;
+                }
+            }
+            return Ok(());
+        }
+    };
+    found.into_iter().try_for_each(|(oid, kind)| apply(ctx, grant, &roles, get(ctx, oid, kind)))
+}
+
+fn apply(ctx: &mut DdlContext<'_>, grant: &Grant, roles: &[u32], mut grants: Grants) -> Result<(), Error> {
+    let mut changes: BTreeMap<u32, u32> = BTreeMap::new();
+    for (name, columns) in &grant.what {
+        let all = if columns.is_empty() { grants.kind.all() } else { bits("arwx") };
+        let privileges = privilege(name)
+            .or((name == "all").then_some(all))
+            .ok_or_else(|| Error::syntax(format!("unrecognized privilege type \"{name}\"")))?;
+        let unfit = || invalid(format!("invalid privilege type {} for this object", name.to_uppercase()));
+        if privileges & !all != 0 {
+            return Err(unfit());
+        }
+        for column in columns {
+            ctx.settings.interrupt.check()?;
+            let table = ctx.table(grants.oid).map_err(|_| unfit())?;
+            *changes.entry(table.columns[column::column_at(&table, column)?].id).or_default() |= privileges;
+        }
+        if columns.is_empty() {
+            // What is revoked on a table is revoked on its columns.
+            grants
+                .acls
+                .keys()
+                .filter(|_| grant.revoke)
+                .chain([&0])
+                .for_each(|id| *changes.entry(*id).or_default() |= privileges);
+        }
+    }
+    for (column, privileges) in changes {
+        ctx.settings.interrupt.check()?;
+        let (mut acl, options) = (grants.acl(column), if grant.option { privileges } else { 0 });
+        for role in roles {
+            if grant.revoke {
+                acl.revoke(*role, privileges & !options, privileges)
+            } else {
+                acl.grant(*role, privileges, options)
+            }
+        }
+        grants.acls.insert(column, acl);
+    }
+    put(ctx, grants.oid, Some(grants))
+}
+
+/// OWNER TO. A name that no role has is the superuser's, as it is at login; so dumps load without their roles.
+pub fn owner_to(ctx: &mut DdlContext<'_>, oid: u32, kind: Kind, role: &Role) -> Result<(), Error> {
+    let owner = match ctx.role(role) {
+        Err(e) if e.sqlstate == SqlState::UNDEFINED_OBJECT => {
+            ctx.notices.push(Notice {
+                severity: "WARNING",
+                fields: None,
+                sqlstate: e.sqlstate.code(),
+                message: format!("{}; the owner is the superuser", e.message),
+            });
+            SUPERUSER
+        }
+        other => other?,
+    };
+    if table_of(ctx, oid).is_some_and(|table| ctx.catalog().owner(table) != owner) {
+        return Err(Error::unsupported("another owner for a sequence than that of its table"));
+    }
+    let sequences = ctx.table(oid).map(|table| drop::owned_sequences(ctx, &table, None)).unwrap_or_default();
+    sequences.into_iter().try_for_each(|sequence| set_owner(ctx, sequence, Kind::Sequence, owner))?;
+    set_owner(ctx, oid, kind, owner)
+}
+
+/// The table that a sequence goes with.
+fn table_of(ctx: &DdlContext<'_>, oid: u32) -> Option<u32> {
+    ctx.catalog().sequence_by_oid(oid)?.owned_by.map(|(table, _)| table)
+}
+
+fn set_owner(ctx: &mut DdlContext<'_>, oid: u32, kind: Kind, owner: u32) -> Result<(), Error> {
+    // An object of this statement gets its first owner before it gets another.
+    settle(ctx)?;
+    let mut grants = get(ctx, oid, kind);
+    if grants.owner == owner || ctx.catalog().is_row_id(oid) {
+        return Ok(());
+    }
+    for acl in grants.acls.values_mut() {
+        for [role, privileges, options] in std::mem::take(&mut acl.0) {
+            acl.grant(if role == grants.owner { owner } else { role }, privileges, options);
+        }
+    }
+    put(ctx, oid, Some(Grants { owner, ..grants }))
+}
+
+/// The grants in this database and on all databases that name a role.
+fn mentioning(ctx: &DdlContext<'_>, role: u32) -> Result<Vec<Grants>, Error> {
+    if role == SUPERUSER {
+        return Err(Error::new(
+            SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
+            "the objects of the first superuser are required by the database system",
+        ));
+    }
+    let (root, catalog) = (ctx.root(), ctx.catalog());
+    let databases = root.everywhere().filter_map(|c| c.grants.get(&c.database));
+    Ok(catalog
+        .grants
+        .values()
+        .chain(databases)
+        .filter(|g| g.mentions(role))
+        .map(|g| Grants::clone(g))
+        .collect())
+}
+
+pub(super) fn reassign(ctx: &mut DdlContext<'_>, from: u32, to: u32) -> Result<(), Error> {
+    mentioning(ctx, from)?
+        .iter()
+        .filter(|g| g.owner == from && g.defaults_in.is_none())
+        .try_for_each(|g| set_owner(ctx, g.oid, g.kind, to))
+}
+
+pub(super) async fn drop_owned(ctx: &mut DdlContext<'_>, roles: &[u32], cascade: bool) -> Result<(), Error> {
+    let mut owned = BTreeMap::new();
+    for &role in roles {
+        for mut grants in mentioning(ctx, role)? {
+            if grants.owner == role && grants.defaults_in.is_none() {
+                owned.insert(grants.oid, grants.kind);
+                continue;
+            }
+            grants.acls.values_mut().for_each(|acl| acl.revoke(role, u32::MAX, u32::MAX));
+            put(ctx, grants.oid, Some(grants).filter(|grants| grants.owner != role))?;
+        }
+    }
+    let catalog = ctx.catalog();
+    let relations: Vec<u32> = owned
+        .keys()
+        .copied()
+        .filter(|oid| catalog.name_of(*oid).is_some() && table_of(ctx, *oid).is_none())
+        .collect();
+    drop::drop_relations(ctx, &relations, cascade).await?;
+    if owned.values().any(|kind| matches!(kind, Kind::Type | Kind::Routine)) {
+        return Err(Error::unsupported("DROP OWNED of a role that owns types or routines"));
+    }
+    let schemas = catalog.schemas().filter(|(_, oid)| owned.contains_key(oid));
+    let schemas: Vec<_> =
+        schemas.map(|(name, _)| vec![sqlparser::ast::Ident::with_quote('"', name)].into()).collect();
+    schema::drop(ctx, false, &schemas, cascade).await.map(|_| ())
+}
+
+/// AC1, for what has changed since the catalog was [`crate::ddl::DdlState::settled`]: new objects get their owner and
+/// default privileges, and grants go with their objects.
+pub fn settle(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
+    let Some(before) = ctx.state.settled.take() else { return Ok(()) };
+    let (now, creator) = (ctx.catalog(), ctx.role(&Role::Current)?);
+    if creator == SUPERUSER && now.grants.is_empty() {
+        return Ok(());
+    }
+    let (before, objects) = (before.owned_objects(), now.owned_objects());
+    // Without the catalog's lock, what differs in permanent objects is the work of others.
+    let locked = ctx.state.overlay.is_some();
+    for grants in now.grants.values() {
+        let object = grants.defaults_in.unwrap_or(grants.oid);
+        let is_there =
+            |id: &u32| *id == 0 || now.table_by_oid(object).is_some_and(|e| e.table.column(*id).is_some());
+        if before.contains_key(&object) && !objects.contains_key(&object) {
+            put(ctx, grants.oid, None)?;
+        } else if !grants.acls.keys().all(is_there) {
+            let mut grants = Grants::clone(grants);
+            grants.acls.retain(|id, _| is_there(id));
+            put(ctx, object, Some(grants))?;
+        }
+    }
+    for (&oid, &(kind, schema)) in objects.iter().filter(|(oid, _)| !before.contains_key(oid)) {
+        if if ctx.is_temporary(oid) { kind == Kind::Schema } else { !locked } {
+            continue;
+        }
+        let owner = table_of(ctx, oid).map_or(creator, |table| ctx.catalog().owner(table));
+        let mut acl = defaults(ctx, kind, owner, 0).map_or_else(|| kind.usual(owner), |g| g.acl(0));
+        for [role, privileges, options] in
+            defaults(ctx, kind, owner, schema).into_iter().flat_map(|g| g.acl(0).0)
+        {
+            acl.grant(role, privileges, options);
+        }
+        acl.0.sort_unstable();
+        let acls = BTreeMap::from_iter((acl != kind.usual(owner)).then_some((0, acl)));
+        if owner != SUPERUSER || !acls.is_empty() {
+            put(ctx, oid, Some(Grants { oid, kind, owner, defaults_in: None, acls }))?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,211 @@
+//! CREATE, ALTER and DROP ROLE, memberships, and defaults of settings for roles and databases.
+
+use std::sync::Arc;
+
+use isochrone_types::{Datum, Error, SqlState, Type, text};
+
+use super::{Grant, Role, RoleOption, check_version, password};
+use crate::catalog::defaults::{self, Change};
+use crate::catalog::roles::{PUBLIC, RoleDescriptor, SUPERUSER};
+use crate::catalog::snapshot::FIRST_DATABASE;
+use crate::catalog::store::FIRST_USER_OID;
+use crate::catalog::{codec, store};
+use crate::ddl::DdlContext;
+use crate::session::kv_error;
+
+/// Every gateway keeps all roles in memory. More of them, or more bytes in one, are 54000.
+const ROLES_MAX: usize = 10_000;
+const ROLE_BYTES_MAX: usize = 64 << 10;
+
+fn get(ctx: &DdlContext<'_>, oid: u32) -> Result<RoleDescriptor, Error> {
+    ctx.root()
+        .roles
+        .0
+        .get(&oid)
+        .map(|role| RoleDescriptor::clone(role))
+        .ok_or_else(|| Error::internal("a role is missing"))
+}
+
+fn put(ctx: &mut DdlContext<'_>, oid: u32, role: Option<RoleDescriptor>) -> Result<(), Error> {
+    check_version(ctx)?;
+    ctx.settings.interrupt.check()?;
+    let row = role.as_ref().map(codec::encode_role);
+    if row.as_ref().is_some_and(|row| row.len() > ROLE_BYTES_MAX) {
+        return Err(Error::new(
+            SqlState::PROGRAM_LIMIT_EXCEEDED,
+            format!("memberships and settings of a role can take at most {ROLE_BYTES_MAX} bytes"),
+        ));
+    }
+    ctx.txn.put(store::descriptor_key(FIRST_DATABASE, oid), row.map(Into::into)).map_err(kv_error)?;
+    ctx.edit_root(|root| {
+        let roles = &mut Arc::make_mut(&mut root.roles).0;
+        roles.remove(&oid);
+        roles.extend(role.map(|role| (oid, Arc::new(role))));
+        root.share_roles();
+    });
+    Ok(())
+}
+
+/// Changes all roles, and writes those that differ.
+fn change_all(ctx: &mut DdlContext<'_>, change: impl Fn(&mut RoleDescriptor)) -> Result<(), Error> {
+    ctx.root().roles.0.values().try_for_each(|old| {
+        let mut new = RoleDescriptor::clone(old);
+        change(&mut new);
+        if new == **old { Ok(()) } else { put(ctx, old.oid, Some(new)) }
+    })
+}
+
+fn check_unreserved(name: &str) -> Result<(), Error> {
+    if name.starts_with("pg_") || name == "public" || name == "none" {
+        return Err(Error::new(SqlState::RESERVED_NAME, format!("role name \"{name}\" is reserved")));
+    }
+    Ok(())
+}
+
+fn check_free(ctx: &DdlContext<'_>, name: &str) -> Result<(), Error> {
+    check_unreserved(name)?;
+    if ctx.root().roles.oid(name, &ctx.query.session().session_user).is_ok() {
+        return Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("role \"{name}\" already exists")));
+    }
+    Ok(())
+}
+
+fn is_in_use(ctx: &DdlContext<'_>, oid: u32) -> Result<bool, Error> {
+    Ok(oid == ctx.role(&Role::Current)? || oid == ctx.role(&Role::Session)?)
+}
+
+pub(super) async fn create(
+    ctx: &mut DdlContext<'_>,
+    name: &str,
+    options: &[RoleOption],
+) -> Result<(), Error> {
+    check_free(ctx, name)?;
+    if ctx.root().roles.0.len() >= ROLES_MAX {
+        return Err(Error::new(
+            SqlState::PROGRAM_LIMIT_EXCEEDED,
+            format!("a cluster can have at most {ROLES_MAX} roles"),
+        ));
+    }
+    let oid = store::new_oid(ctx.store()).await?;
+    put(ctx, oid, Some(RoleDescriptor::new(oid, name)))?;
+    alter(ctx, oid, options)
+}
+
+pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) -> Result<(), Error> {
+    let (mut role, mut memberships) = (get(ctx, oid)?, Vec::new());
+    check_unreserved(&role.name)?;
+    for option in options {
+        match option {
+            RoleOption::Attribute(at, on) => role.attributes[*at] = *on,
+            RoleOption::Connections(limit) => role.connections = *limit,
+            RoleOption::Password(password) => {
+                let salt = [(); 2].map(|()| ctx.db.env().random.next_u64().to_be_bytes());
+                role.verifier = password
+                    .as_ref()
+                    .filter(|p| !p.is_empty())
+                    .map(|p| password::verifier(p, salt.as_flattened()))
+                    .transpose()?;
+            }
+            RoleOption::ValidUntil(until) => {
+                if let Datum::Timestamptz(until) =
+                    text::parse_text(&Type::Timestamptz(None), until, ctx.settings)?
+                {
+                    role.valid_until = Some(until);
+                }
+            }
+            RoleOption::MemberOf(groups) => {
+                for group in groups {
+                    memberships.push((ctx.role(group)?, oid, false));
+                }
+            }
+            RoleOption::Members(members, admin) => {
+                for member in members {
+                    memberships.push((oid, ctx.role(member)?, *admin));
+                }
+            }
+            RoleOption::Name(_) if oid == SUPERUSER || is_in_use(ctx, oid)? => {
+                return Err(Error::unsupported("renaming the first superuser or a role of this session"));
+            }
+            RoleOption::Name(name) => {
+                check_free(ctx, name)?;
+                role.name.clone_from(name);
+                // The name is its salt.
+                role.verifier.take_if(|verifier| verifier.starts_with("md5"));
+            }
+        }
+    }
+    put(ctx, oid, Some(role))?;
+    memberships.into_iter().try_for_each(|(group, member, admin)| join(ctx, group, member, admin))
+}
+
+fn join(ctx: &mut DdlContext<'_>, group: u32, member: u32, admin: bool) -> Result<(), Error> {
+    let mut role = get(ctx, member)?;
+    if ctx.root().roles.memberships(group, false).contains(&member) {
+        return Err(Error::new(
+            SqlState::INVALID_GRANT_OPERATION,
+            format!("role \"{}\" is a member of role \"{}\"", get(ctx, group)?.name, role.name),
+        ));
+    }
+    *role.member_of.entry(group).or_default() |= admin;
+    put(ctx, member, Some(role))
+}
+
+pub(super) fn grant(ctx: &mut DdlContext<'_>, grant: &Grant) -> Result<(), Error> {
+    for (group, _) in &grant.what {
+        let group = ctx.role(&Role::Named(group.clone()))?;
+        for member in &grant.grantees {
+            let mut role = get(ctx, ctx.role(member)?)?;
+            if !grant.revoke {
+                join(ctx, group, role.oid, grant.option)?;
+            } else if role.member_of.remove(&group).is_some() {
+                role.member_of.extend(grant.option.then_some((group, false)));
+                put(ctx, role.oid, Some(role))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn remove(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
+    if is_in_use(ctx, oid)? {
+        return Err(Error::new(SqlState::OBJECT_IN_USE, "current user cannot be dropped"));
+    }
+    if oid < FIRST_USER_OID
+        || ctx
+            .root()
+            .everywhere()
+            .chain([&*ctx.catalog()])
+            .flat_map(|c| c.grants.values())
+            .any(|grants| grants.mentions(oid))
+    {
+        let message =
+            format!("role \"{}\" cannot be dropped because some objects depend on it", get(ctx, oid)?.name);
+        return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
+            .with_hint("Use REASSIGN OWNED and DROP OWNED in each database."));
+    }
+    put(ctx, oid, None)?;
+    change_all(ctx, |role| _ = role.member_of.remove(&oid))
+}
+
+pub(super) async fn set(
+    ctx: &mut DdlContext<'_>,
+    oid: u32,
+    database: u32,
+    change: &Change,
+) -> Result<(), Error> {
+    if (oid, database) == (PUBLIC, FIRST_DATABASE) {
+        return defaults::change(ctx.txn, change).await;
+    }
+    let mut role = get(ctx, oid)?;
+    match change.checked()? {
+        Change::Set(name, value) => _ = role.settings.insert((database, name), value),
+        Change::Reset(name) => _ = role.settings.remove(&(database, name)),
+        Change::ResetAll => role.settings.retain(|(of, _), _| *of != database),
+    }
+    put(ctx, oid, Some(role))
+}
+
+/// Removes the defaults of settings for a database that is dropped.
+pub fn forget_database(ctx: &mut DdlContext<'_>, database: u32) -> Result<(), Error> {
+    change_all(ctx, |role| role.settings.retain(|(of, _), _| *of != database))
+}
