@@ -19,9 +19,9 @@ mod literals;
 pub(crate) mod marks;
 mod missing;
 mod operators;
+mod storage;
 pub(crate) mod tables;
 pub(crate) mod targets;
-mod storage;
 
 use std::ops::Range;
 

@@ -162,6 +162,7 @@ impl CatalogSnapshot {
                 .map(|s| (s.oid, (Kind::Sequence, schema(&s.schema)))),
         );
         all.extend(self.enums.values().map(|e| (e.oid, (Kind::Type, e.schema))));
+        all.extend(self.types.values().map(|t| (t.ty.oid(), (Kind::Type, t.schema))));
         all
     }
 

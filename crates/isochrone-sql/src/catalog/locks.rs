@@ -35,6 +35,12 @@ struct State {
     waiting: Vec<Owner>,
 }
 
+/// What a relation is locked under, here and in freezes. A copy of a database has the oids of its template; two relations
+/// that meet under one number by chance only wait for each other.
+pub fn lock_id(database: u32, oid: u32) -> u32 {
+    oid ^ (database ^ super::snapshot::FIRST_DATABASE).wrapping_mul(0x9e37_79b1)
+}
+
 /// The lock table.
 #[derive(Default, Debug)]
 pub struct TableLocks {

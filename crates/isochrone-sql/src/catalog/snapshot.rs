@@ -218,16 +218,6 @@ impl CatalogSnapshot {
         self.others.get_mut(&database).map(|(_, catalog)| Arc::make_mut(catalog))
     }
 
-    /// Is the database as CREATE DATABASE makes it?
-    pub fn is_untouched(&self) -> bool {
-        let new = CatalogSnapshot::empty(self.database);
-        self.names.values().all(BTreeMap::is_empty)
-            && self.schemas == new.schemas
-            && self.types.is_empty()
-            && self.enums.is_empty()
-            && self.extensions == new.extensions
-    }
-
     /// A copy to change, with a stamp of its own.
     pub fn edit(&self) -> CatalogSnapshot {
         CatalogSnapshot { stamp: next_stamp(), ..self.clone() }
@@ -474,17 +464,16 @@ impl CatalogSnapshot {
     }
 
     /// Marks the given tables as true from `ts` on: called when their DDL transaction has committed.
-    pub fn set_valid_from(&mut self, oids: &[u32], ts: Timestamp) {
-        for oid in oids {
-            if let Some(entry) = self.tables.get_mut(oid) {
-                entry.valid_from = ts;
-            }
-        }
+    pub fn set_valid_from(&mut self, changed: &dyn Fn(&TableDescriptor) -> bool, ts: Timestamp) {
+        self.tables
+            .values_mut()
+            .filter(|entry| changed(&entry.table))
+            .for_each(|entry| entry.valid_from = ts);
         for (_, catalog) in self.others.values_mut() {
-            if oids.iter().any(|oid| catalog.tables.contains_key(oid)) {
+            if catalog.tables().any(|table| changed(table)) {
                 let catalog = Arc::make_mut(catalog);
                 catalog.stamp = next_stamp();
-                catalog.set_valid_from(oids, ts);
+                catalog.set_valid_from(changed, ts);
             }
         }
     }

@@ -49,8 +49,7 @@ const LOAD_PAGE_ROWS: usize = 1_000;
 
 /// The key of a descriptor in a database.
 pub fn descriptor_key(database: u32, oid: u32) -> Key {
-    let index = if database == FIRST_DATABASE { 0 } else { database };
-    let mut key = index_prefix(DESCRIPTORS, index);
+    let mut key = descriptors_of(database).start;
     ordered::put_u64(&mut key, u64::from(oid));
     key
 }
@@ -67,9 +66,12 @@ pub fn grants_key(database: u32, oid: u32) -> Key {
     [&descriptor_key(database, oid)[..], b"g"].concat()
 }
 
-/// The keys of all descriptors of a database beside the first.
+/// The keys of all descriptors of a database.
 pub fn descriptors_of(database: u32) -> isochrone_base::KeyRange {
-    isochrone_base::KeyRange::prefix(&index_prefix(DESCRIPTORS, database))
+    isochrone_base::KeyRange::prefix(&index_prefix(
+        DESCRIPTORS,
+        if database == FIRST_DATABASE { 0 } else { database },
+    ))
 }
 
 /// The key of the catalog's version.
@@ -167,15 +169,14 @@ pub async fn load(txn: &mut dyn KvTxn) -> Result<CatalogSnapshot, Error> {
         rest = page.rest;
     }
     snapshot.share_roles();
-    let tables = snapshot.everywhere().flat_map(CatalogSnapshot::tables);
-    let (oids, ts): (Vec<u32>, _) = (tables.map(|t| t.oid).collect(), txn.read_ts());
+
     // How old a descriptor is was not stored: it was true when it was read, which is all that is known.
-    snapshot.set_valid_from(&oids, ts);
+    snapshot.set_valid_from(&|_| true, txn.read_ts());
     Ok(snapshot)
 }
 
 /// Puts a descriptor into the catalog of its database.
-pub(super) fn add(snapshot: &mut CatalogSnapshot, descriptor: Descriptor) {
+pub(crate) fn add(snapshot: &mut CatalogSnapshot, descriptor: Descriptor) {
     match descriptor {
         Descriptor::Table(t) => snapshot.put_table(t, Timestamp::MIN),
         Descriptor::Sequence(s) => snapshot.put_sequence(s),

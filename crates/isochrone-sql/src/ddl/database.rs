@@ -1,10 +1,11 @@
-//! Databases: catalogs beside each other in one cluster, which share nothing but oids.
+//! Databases: catalogs beside each other in one cluster, which share their roles.
 //!
 //! The first one bears the cluster's name. `postgres` and `template1` are there from the start, for clients that look for
-//! them. A new database begins empty: there are no templates to copy tables from.
+//! them. A new one is a copy of its template: the same oids, with new table ids and counters.
 
 use std::time::Duration;
 
+use isochrone_base::keyspace::{table_prefix, table_range};
 use isochrone_base::{Bytes, version};
 use isochrone_txn::kv::ScanOptions;
 use isochrone_types::{Error, SqlState};
@@ -12,16 +13,18 @@ use isochrone_types::{Error, SqlState};
 use super::access::{self, Role};
 use super::schema::check_version;
 use super::{Action, DdlContext};
+use crate::catalog::codec::Descriptor;
 use crate::catalog::gateways::tell;
 use crate::catalog::grants::Kind;
 use crate::catalog::messages::{Answer, Message};
 use crate::catalog::snapshot::FIRST_DATABASE;
 use crate::catalog::{codec, store};
-use crate::descriptor::DatabaseDescriptor;
+use crate::descriptor::{DatabaseDescriptor, IndexState};
 use crate::session::kv_error;
 
 /// A client that has just left may still have its session: so often, and so far apart, sessions are looked for.
 const LEAVING: (usize, Duration) = (50, Duration::from_millis(20));
+const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: super::BATCH_ROWS };
 
 /// CREATE, ALTER and DROP DATABASE.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -86,20 +89,22 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Res
             check_free(ctx, name)?;
             check_version(ctx, tag)?;
             let template = template.as_deref().unwrap_or("template1");
-            let source = if template == "template0" { None } else { find(ctx, template) };
-            match source {
-                None if template != "template0" => {
-                    let message = format!("template database \"{template}\" does not exist");
-                    return Err(Error::new(SqlState::INVALID_CATALOG_NAME, message));
-                }
-                Some(source) if !ctx.root().of(source).is_untouched() => {
-                    return Err(Error::unsupported("a template database with objects"));
-                }
-                _ => {}
+            let source = find(ctx, template);
+            if source.is_none() && template != "template0" {
+                return Err(Error::new(
+                    SqlState::INVALID_CATALOG_NAME,
+                    format!("template database \"{template}\" does not exist"),
+                ));
             }
             let oid = store::new_oid(ctx.store()).await?;
             put(ctx, DatabaseDescriptor { oid, name: name.clone() })?;
             access::owner_to(ctx, oid, Kind::Database, owner)?;
+            if let Some(source) = source {
+                let own = std::mem::replace(&mut ctx.database.oid, source);
+                let copied = copy_content(ctx, oid).await;
+                ctx.database.oid = own;
+                copied?;
+            }
         }
         DatabaseStatement::Keep { name } => {
             named(ctx, name)?;
@@ -204,15 +209,79 @@ async fn drop_database(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> 
     access::forget_database(ctx, oid)
 }
 
-/// The rows of the catalog of a database beside the first.
+/// Copies the context's database into a new one. Its tables are locked meanwhile.
+async fn copy_content(ctx: &mut DdlContext<'_>, target: u32) -> Result<(), Error> {
+    let (source, mut copies) = (ctx.catalog(), Vec::new());
+    for table in source.tables() {
+        ctx.lock(table.oid).await?;
+    }
+    ctx.txn.refresh().await.map_err(kv_error)?;
+    let prefix = store::descriptors_of(target).start;
+    for (key, mut row) in catalog_rows(ctx, source.database).await? {
+        let mut descriptor = codec::decode(row.clone())?;
+        match &mut descriptor {
+            Descriptor::Database(_) | Descriptor::Role(_) => continue,
+            Descriptor::Grants(grants) if grants.oid == source.database => continue,
+            Descriptor::Comment(comment) if comment.oid == source.database => continue,
+            Descriptor::Table(table) => {
+                table.table_id = copy_rows(ctx, table.table_id).await?;
+                table.indexes.retain(|index| index.state == IndexState::Public);
+                ctx.state.changed.insert(table.table_id);
+                row = codec::encode_table(table).into();
+            }
+            Descriptor::Sequence(sequence) => {
+                let (at, called) = ctx
+                    .db
+                    .sequences()
+                    .positions(&[&*sequence])
+                    .await?
+                    .pop()
+                    .unwrap_or((sequence.start, false));
+                sequence.counter = store::new_oid(ctx.store()).await?;
+                if (at, called) != (sequence.start, false) {
+                    ctx.db.sequences().set(sequence, at, called).await?;
+                }
+                row = codec::encode_sequence(sequence).into();
+            }
+            _ => {}
+        }
+        ctx.txn.put([&prefix[..], &key[prefix.len()..]].concat(), Some(row)).map_err(kv_error)?;
+        copies.push(descriptor);
+    }
+    ctx.edit_root(|root| {
+        if let Some(catalog) = root.part(target) {
+            copies.into_iter().for_each(|descriptor| store::add(catalog, descriptor));
+        }
+    });
+    // The commit comes above the rows.
+    ctx.txn.refresh().await.map_err(kv_error)
+}
+
+/// Copies the rows and index entries of a locked table. Gives the table id of the copy.
+async fn copy_rows(ctx: &mut DdlContext<'_>, from: u32) -> Result<u32, Error> {
+    let to = ctx.fresh_table_id().await?;
+    let (prefix, mut rest) = (table_prefix(to), Some(table_range(from)));
+    while let Some(range) = rest {
+        ctx.check_hold()?;
+        let page = ctx.txn.peek_scan(&range, PAGE).await.map_err(kv_error)?;
+        let rows: Vec<_> = page
+            .rows
+            .into_iter()
+            .map(|(key, value)| ([&prefix[..], &key[prefix.len()..]].concat(), value))
+            .collect();
+        if !rows.is_empty() {
+            ctx.db.store().bulk_write(rows).await.map_err(kv_error)?;
+        }
+        rest = page.rest;
+    }
+    Ok(to)
+}
+
+/// The rows of the catalog of a database.
 async fn catalog_rows(ctx: &mut DdlContext<'_>, database: u32) -> Result<Vec<(Bytes, Bytes)>, Error> {
     let (mut rows, mut rest) = (Vec::new(), Some(store::descriptors_of(database)));
     while let Some(range) = rest {
-        let page = ctx
-            .txn
-            .scan(&range, ScanOptions { reverse: false, rows_max: super::BATCH_ROWS })
-            .await
-            .map_err(kv_error)?;
+        let page = ctx.txn.scan(&range, PAGE).await.map_err(kv_error)?;
         rows.extend(page.rows);
         rest = page.rest;
     }

@@ -163,6 +163,16 @@ pub(super) async fn drop_relations(
     Ok(())
 }
 
+/// 2BP01: `what` cannot go without `dependent`.
+pub(super) fn restricted(what: &str, dependent: &str) -> Error {
+    Error::new(
+        SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
+        format!("cannot drop {what} because other objects depend on it"),
+    )
+    .with_detail(format!("{dependent} depends on {what}"))
+    .with_hint("Use DROP ... CASCADE to drop the dependent objects too.")
+}
+
 /// 2BP01, or with `cascade` a notice that `dependent` goes with `what`.
 pub(super) fn depended_on(
     ctx: &mut DdlContext<'_>,
@@ -171,12 +181,7 @@ pub(super) fn depended_on(
     cascade: bool,
 ) -> Result<(), Error> {
     if !cascade {
-        return Err(Error::new(
-            SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
-            format!("cannot drop {what} because other objects depend on it"),
-        )
-        .with_detail(format!("{dependent} depends on {what}"))
-        .with_hint("Use DROP ... CASCADE to drop the dependent objects too."));
+        return Err(restricted(what, dependent));
     }
     ctx.notice("00000", format!("drop cascades to {dependent}"));
     Ok(())
@@ -282,7 +287,8 @@ pub(super) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
                     if ctx.is_temporary(oid) {
                         super::sequence::alter(ctx, oid, &restart).await?;
                     } else {
-                        ctx.state.on_commit.push(Action::RestartSequence(oid));
+                        let counter = ctx.catalog().sequence_by_oid(oid).map(|s| s.counter);
+                        ctx.state.on_commit.extend(counter.map(Action::RestartSequence));
                     }
                 }
             }

@@ -132,12 +132,12 @@ pub async fn start_index(
 struct InUse<'a> {
     db: &'a Database,
     owner: Owner,
-    table_oid: u32,
+    lock: u32,
 }
 
 impl Drop for InUse<'_> {
     fn drop(&mut self) {
-        self.db.locks().release(self.owner, [self.table_oid]);
+        self.db.locks().release(self.owner, [self.lock]);
     }
 }
 
@@ -157,10 +157,9 @@ pub async fn build_index_online(
     settings: &Settings,
 ) -> Result<(), Error> {
     let owner = db.next_owner();
-    let find = || {
-        let root = db.catalog().current();
-        root.everywhere().find_map(|c| c.table_by_oid(online.table_oid)).map(|e| e.table.clone())
-    };
+    let database = catalog.names().ok_or_else(gone)?.snapshot.database;
+    let lock = crate::catalog::locks::lock_id(database, online.table_oid);
+    let find = || db.catalog().current().of(database).table_by_oid(online.table_oid).map(|e| e.table.clone());
     let table_id = find().ok_or_else(gone)?.table_id;
     let mut rest = Some(index_range(table_id, 0));
     let mut rows_max = BATCH_ROWS;
@@ -171,8 +170,8 @@ pub async fn build_index_online(
         let losses = db.catalog().losses();
         db.settle().await?;
         // The table may not change within a batch.
-        db.locks().shared(online.table_oid, owner, TABLE_LOCK_WAIT_MAX, db.timer()).await?;
-        let in_use = InUse { db, owner, table_oid: online.table_oid };
+        db.locks().shared(lock, owner, TABLE_LOCK_WAIT_MAX, db.timer()).await?;
+        let in_use = InUse { db, owner, lock };
         let max_ts = match db.lease_of(losses).await {
             Ok(_) if db.catalog().is_doubtful() => Err(changes_too_fast()),
             other => other,

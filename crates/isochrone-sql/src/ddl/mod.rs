@@ -82,7 +82,7 @@ pub enum Action {
     ClearTable(u32),
     /// Remove the entries of an index nobody can see any more: table id, index id.
     ClearIndex(u32, u32),
-    /// Set a sequence back to its start.
+    /// Set a sequence back to its start, by its counter.
     RestartSequence(u32),
     /// A sequence is gone.
     ForgetSequence(u32),
@@ -101,7 +101,7 @@ pub struct DdlState {
     pub discarded: Vec<Arc<TemporarySchema>>,
     /// The catalog before the running statement changed it, until [`access::settle`] has looked at the difference.
     pub settled: Option<Arc<CatalogSnapshot>>,
-    /// Tables that were made or changed.
+    /// Table ids of the tables that were made or changed.
     pub changed: BTreeSet<u32>,
     /// Table ids that can be loaded in bulk: made since the last savepoint, and not read since.
     pub fresh: BTreeSet<u32>,
@@ -287,7 +287,7 @@ impl DdlContext<'_> {
         }
         temporary::check_uses(self, &table)?;
         table.version += 1;
-        self.state.changed.insert(table.oid);
+        self.state.changed.insert(table.table_id);
         self.put_table_row(table, Timestamp::MIN)
     }
 
@@ -353,7 +353,6 @@ impl DdlContext<'_> {
     }
 
     pub(crate) fn remove_table_row(&mut self, oid: u32) -> Result<(), Error> {
-        self.state.changed.insert(oid);
         self.edit_temporary(|schema| _ = schema.on_commit.remove(&oid));
         self.remove_row(oid, |c| c.remove_table(oid))
     }
@@ -423,13 +422,14 @@ impl DdlContext<'_> {
         if self.is_temporary(oid) {
             return Ok(());
         }
-        self.locked.insert(oid);
+        let lock = crate::catalog::locks::lock_id(self.database.oid, oid);
+        self.locked.insert(lock);
         let _wait = self.activity.waits_for(crate::session::activity::Wait::Table);
-        self.db.locks().exclusive(oid, self.owner, self.lock_wait, self.db.timer()).await?;
+        self.db.locks().exclusive(lock, self.owner, self.lock_wait, self.db.timer()).await?;
         if !self.state.made.contains(&oid) {
             let id = self.txn.id();
             let hold = self.state.hold.get_or_insert_with(|| Hold::new(self.db, id));
-            hold.add(oid, self.lock_wait).await?;
+            hold.add(lock, self.lock_wait).await?;
         }
         Ok(())
     }

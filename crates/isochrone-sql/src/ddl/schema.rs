@@ -116,12 +116,7 @@ pub(super) async fn drop(
         }
         let within = ctx.catalog().relations_in(&name);
         if let (false, Some(first)) = (cascade, within.first()) {
-            return Err(Error::new(
-                SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
-                format!("cannot drop schema {name} because other objects depend on it"),
-            )
-            .with_detail(format!("{} depends on schema {name}", drop::described(ctx, *first)))
-            .with_hint("Use DROP ... CASCADE to drop the dependent objects too."));
+            return Err(drop::restricted(&format!("schema {name}"), &drop::described(ctx, *first)));
         }
         relations.extend(within);
         schemas.push(oid);

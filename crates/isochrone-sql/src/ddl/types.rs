@@ -5,7 +5,7 @@
 //! Failure: 0A000 for dropping or retyping an attribute of a type whose values are stored, for a new constraint on a domain
 //! whose values are stored inside arrays or rows, and for a range with a canonical function.
 
-mod users;
+pub(super) mod users;
 
 use std::sync::Arc;
 

@@ -238,12 +238,7 @@ fn dependents(ctx: &DdlContext<'_>, on: impl Fn(&ViewSource) -> bool) -> Vec<u32
 }
 
 fn depended_on(ctx: &DdlContext<'_>, what: &str, view: u32) -> Error {
-    Error::new(
-        SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
-        format!("cannot drop {what} because other objects depend on it"),
-    )
-    .with_detail(format!("{} depends on {what}", described(ctx, view)))
-    .with_hint("Use DROP ... CASCADE to drop the dependent objects too.")
+    super::drop::restricted(what, &described(ctx, view))
 }
 
 fn not_a_table(view: &TableDescriptor) -> Error {

@@ -169,11 +169,12 @@ impl Session {
             let owner = self.owner();
             // The transaction begins, and takes its snapshot, only when the tables are locked.
             for oid in reference.plan.tables() {
-                if !self.holds(*oid) {
+                let id = catalog::locks::lock_id(self.database.oid, *oid);
+                if !self.holds(id) {
                     let waiting = self.activity.waits_for(Wait::Table);
-                    db.locks().shared(*oid, owner, wait, db.timer()).await?;
+                    db.locks().shared(id, owner, wait, db.timer()).await?;
                     drop(waiting);
-                    self.keep_locks(*oid);
+                    self.keep_locks(id);
                 }
             }
             // Doubtful: what froze the table was let go without a word of what became of it.

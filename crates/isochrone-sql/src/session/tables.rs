@@ -171,7 +171,10 @@ impl Session {
                 self.with_ddl(Job::Lock(name)).await?;
                 continue;
             }
-            let (oid, owner) = (self.names().get(name)?.oid(), self.owner());
+            let (oid, owner) = (
+                crate::catalog::locks::lock_id(self.database.oid, self.names().get(name)?.oid()),
+                self.owner(),
+            );
             self.db.locks().shared(oid, owner, wait, self.db.timer()).await?;
             self.keep_locks(oid);
         }

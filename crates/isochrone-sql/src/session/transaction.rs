@@ -926,14 +926,15 @@ fn publish(
     ts: Timestamp,
 ) {
     let mut next = overlay.edit();
-    let changed: Vec<u32> = ddl.changed.iter().copied().collect();
-    next.set_valid_from(&changed, ts);
+    next.set_valid_from(&|table| ddl.changed.contains(&table.table_id), ts);
     db.catalog().publish(Arc::new(next));
 }
 
-async fn restart_sequence(db: &Arc<Database>, oid: u32) {
+async fn restart_sequence(db: &Arc<Database>, counter: u32) {
     let root = db.catalog().current();
-    let Some(sequence) = root.everywhere().find_map(|c| c.sequence_by_oid(oid)) else { return };
+    let Some(sequence) = root.everywhere().flat_map(|c| c.sequences()).find(|s| s.counter == counter) else {
+        return;
+    };
     if let Err(e) = db.sequences().restart(sequence).await {
         tracing::warn!(error = %e, sequence = %sequence.name, "a sequence was not restarted");
     }

@@ -48,11 +48,13 @@ pub(super) fn resolve(ctx: &DdlContext<'_>, Target(word, name, text): &Target) -
     Ok(match *word {
         "schema" => (schema_oid(ctx, &name.name)?, Kind::Schema),
         "database" => (database::named(ctx, &name.name)?, Kind::Database),
-        "type" | "domain" => match crate::bind::types::type_from_text(text, &ctx.names())?.oid() {
+        "type" | "domain" => match crate::ddl::types::named(ctx, name, *word == "domain")?.oid() {
             oid if ctx.catalog().owned_objects().contains_key(&oid) => (oid, Kind::Type),
             _ => return Err(Error::unsupported("an owner or privileges for this type")),
         },
-        "function" | "procedure" | "routine" => return Err(Error::unsupported("privileges on routines")),
+        "function" | "procedure" | "routine" => {
+            return Err(Error::unsupported(format!("privileges on {word} {text}")));
+        }
         _ => match ctx.names().get(name)? {
             Found::Computed(table) if *word == "table" => (table.oid, Kind::Table),
             Found::Stored(Object::Table(oid)) if ["table", ctx.table(oid)?.kind()].contains(word) => {
@@ -267,9 +269,12 @@ pub(super) async fn drop_owned(ctx: &mut DdlContext<'_>, roles: &[u32], cascade:
         .filter(|oid| catalog.name_of(*oid).is_some() && table_of(ctx, *oid).is_none())
         .collect();
     drop::drop_relations(ctx, &relations, cascade).await?;
-    if owned.values().any(|kind| matches!(kind, Kind::Type | Kind::Routine)) {
-        return Err(Error::unsupported("DROP OWNED of a role that owns types or routines"));
-    }
+    let types = owned
+        .iter()
+        .filter(|(_, kind)| **kind == Kind::Type)
+        .filter_map(|(oid, _)| isochrone_types::Type::from_oid(*oid))
+        .collect();
+    crate::ddl::types::users::drop_named(ctx, types, cascade).await?;
     let schemas = catalog.schemas().filter(|(_, oid)| owned.contains_key(oid));
     let schemas: Vec<_> =
         schemas.map(|(name, _)| vec![sqlparser::ast::Ident::with_quote('"', name)].into()).collect();

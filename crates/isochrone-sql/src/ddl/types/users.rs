@@ -85,7 +85,7 @@ pub(super) async fn verify(
         {
             return Err(in_use(ctx, domain, &table, at));
         }
-        let mut reader = Reader::new(ctx, &table)?;
+        let mut reader = Reader::new(ctx, &table).await?;
         while let Some(rows) = reader.next(ctx).await? {
             for row in rows {
                 let (state, what) = match condition {
@@ -249,7 +249,7 @@ pub(super) fn rebind(ctx: &DdlContext<'_>, ty: Type) -> Result<(), Error> {
 }
 
 /// DROP TYPE, DROP DOMAIN.
-pub(super) async fn drop_named(
+pub(in crate::ddl) async fn drop_named(
     ctx: &mut DdlContext<'_>,
     types: Vec<Type>,
     cascade: bool,

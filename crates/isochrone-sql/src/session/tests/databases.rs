@@ -20,8 +20,8 @@ async fn databases_share_nothing() {
         CREATE DATABASE
         > CREATE DATABASE app
         ERROR 42P04 database \"app\" already exists
-        > CREATE DATABASE other TEMPLATE isochrone
-        ERROR 0A000 a template database with objects is not supported
+        > CREATE DATABASE other TEMPLATE absent
+        ERROR 3D000 template database \"absent\" does not exist
         > BEGIN; CREATE DATABASE other
         BEGIN
         ERROR 25001 CREATE DATABASE cannot run inside a transaction block
@@ -111,4 +111,21 @@ async fn plans_and_defaults_stay_in_their_database() {
         assert_eq!(first.rows("select a from t").await, ["1"]);
         assert_eq!(second.rows("select a from t").await, ["2"]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_of_a_template_goes_its_own_way() {
+    let db = database();
+    let mut a = Client::new(&db).await;
+    a.ok("create type e as enum ('x'); create table t (k serial unique, v e default 'x'); create view v as select k from t where k > 0; insert into t default values").await;
+    a.ok("create database twin template isochrone").await;
+    let mut b = Client { session: db.connect("root", "twin").await.unwrap() };
+    a.ok("begin; insert into t default values").await;
+    b.ok("insert into t default values; alter table t add w int").await;
+    b.ok("create index on t (v)").await;
+    assert_eq!(b.rows("select k from v join t using (k) where t.v = 'x' order by k").await, ["1", "2"]);
+    b.ok("truncate t restart identity").await;
+    a.ok("insert into t default values; commit").await;
+    a.ok("drop database twin with (force)").await;
+    assert_eq!(a.rows("select * from v order by k").await, ["1", "2", "3"]);
 }

@@ -625,3 +625,14 @@ async fn bad_messages_are_refused_and_harm_nobody() {
     assert_eq!(late.await.unwrap()[0].1.as_ref().unwrap()[..], [1, 3]);
     b.ok("insert into t values (1)").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn drop_database_knows_the_sessions_of_other_gateways() {
+    let cluster = Cluster::new();
+    let (mut a, _b) = cluster.two().await;
+    a.ok("create database d").await;
+    let mut far = Client { session: cluster.gateways[1].connect("root", "d").await.unwrap() };
+    assert!(a.run("drop database d").await.contains("55006"));
+    a.ok("drop database d with (force)").await;
+    assert!(far.run("select 1").await.contains("57P01"));
+}
