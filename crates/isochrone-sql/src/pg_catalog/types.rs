@@ -39,7 +39,7 @@ pub(super) fn type_rows(s: &Source, oid: u32, name: &str, schema: u32, like: Typ
     set!(s, own; oid: oid, typname: name, typnamespace: schema, typarray: oid + 1, typispreferred: false, typelem: 0_u32);
     set!(s, array; oid: oid + 1, typname: format!("_{}", &name[..name.floor_char_boundary(62)]), typnamespace: schema,
         typelem: oid, typtype: "b", typcategory: "A");
-    let owner = s.owner(table_of_row_type(s.names, oid).map_or(oid, |table| table.oid));
+    let owner = s.owner(Type::from_oid(oid).and_then(|ty| ty.relation()).unwrap_or(oid));
     set!(s, own; typowner: owner, typacl: s.acl(oid, 0));
     set!(s, array; typowner: owner);
     [own, array]
