@@ -318,6 +318,8 @@ pub struct TableDescriptor {
     pub row_estimate: u64,
     /// Of a view: its definition.
     pub view: Option<Arc<ViewDescriptor>>,
+    /// Its triggers.
+    pub triggers: crate::routine::Triggers,
 }
 
 impl TableDescriptor {

@@ -22,6 +22,7 @@ pub mod pg_catalog;
 pub mod plan;
 pub mod references;
 pub mod relation;
+pub mod routine;
 pub mod rows;
 pub mod session;
 pub mod settings;

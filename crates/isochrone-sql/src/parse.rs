@@ -11,6 +11,7 @@
 //! Missing: PostgreSQL's own wording for most syntax errors (`syntax error at or near` is given where the parser says
 //! which token it met).
 
+pub(crate) mod calls;
 pub(crate) mod clauses;
 mod depth;
 pub(crate) mod forms;
@@ -120,6 +121,7 @@ fn on_its_stack<R>(
 ) -> Result<R, Error> {
     let tokens = || {
         let tokens = tokenize(places.text)?;
+        let tokens = calls::rewrite(tokens);
         Ok::<_, Error>(operators::rewrite(tokens))
     };
     let first = tokens()?;

@@ -93,6 +93,14 @@ pub trait CatalogView: Send + Sync {
     fn session(&self) -> Option<&crate::pg_catalog::SessionShared> {
         None
     }
+    /// Of the routine that the statement stands in.
+    fn variables(&self) -> Option<&crate::routine::variables::Variables> {
+        None
+    }
+    /// Is the `session_replication_role` that of a replica? Then ordinary triggers and foreign keys are off.
+    fn is_replica(&self) -> bool {
+        false
+    }
     /// The settings of the session: name, value.
     fn settings(&self) -> Vec<(String, String)> {
         Vec::new()
@@ -108,6 +116,10 @@ pub enum WaitingCall {
     Sleep,
     /// `pg_terminate_backend` with a timeout.
     Terminate,
+    /// `pg_trigger_depth`.
+    TriggerDepth,
+    /// `nextval`, `currval` or `setval`, by its name, of a sequence that is known only when it runs.
+    Sequence(&'static str),
 }
 
 /// A call of a function on advisory locks.

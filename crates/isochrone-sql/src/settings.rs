@@ -640,7 +640,14 @@ impl Settings {
             memory: self.eval.memory.clone(),
         };
         let mut hash = Fnv64::default();
-        for name in ["TimeZone", "DateStyle", "IntervalStyle", "extra_float_digits", "bytea_output"] {
+        for name in [
+            "TimeZone",
+            "DateStyle",
+            "IntervalStyle",
+            "extra_float_digits",
+            "bytea_output",
+            "session_replication_role",
+        ] {
             hash.update(get(name).as_bytes());
             hash.update(&[0]);
         }
@@ -740,6 +747,11 @@ impl Settings {
     /// R24: is the session to be externally consistent?
     pub fn externally_consistent(&self) -> bool {
         self.current.get("transaction_consistency").is_some_and(|v| v == "external")
+    }
+
+    /// Is `session_replication_role` that of a replica?
+    pub fn is_replica(&self) -> bool {
+        self.current.get("session_replication_role").is_some_and(|v| v == "replica")
     }
 
     /// `read_freshness`.

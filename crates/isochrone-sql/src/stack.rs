@@ -122,3 +122,30 @@ impl<F: Future> Drop for Deep<F> {
         Depth::Deep.run(|| drop(future));
     }
 }
+
+/// Runs one level of a recursion whose depth no text tells, such as that of routines, with [`SHALLOW_BYTES`] left.
+pub(crate) fn with_room<R>(f: impl FnOnce() -> R) -> R {
+    stacker::maybe_grow(SHALLOW_BYTES + SPARE_BYTES, 8 * SHALLOW_BYTES, f)
+}
+
+/// A future that is such a level: it is polled and dropped [`with_room`].
+pub(crate) struct Roomy<F>(Option<Pin<Box<F>>>);
+
+impl<F> Roomy<F> {
+    pub fn new(future: F) -> Roomy<F> {
+        Roomy(Some(Box::pin(future)))
+    }
+}
+
+impl<F: Future> Future for Roomy<F> {
+    type Output = F::Output;
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        with_room(|| self.0.as_mut().expect("it is there until it is dropped").as_mut().poll(context))
+    }
+}
+
+impl<F> Drop for Roomy<F> {
+    fn drop(&mut self) {
+        with_room(|| drop(self.0.take()));
+    }
+}

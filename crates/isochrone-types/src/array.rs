@@ -103,6 +103,16 @@ impl Array {
         &self.dimensions
     }
 
+    /// The n-th of the arrays that its last so many dimensions make; `None` behind the last.
+    pub fn part(&self, dimensions: usize, n: usize, settings: &Settings) -> Result<Option<Datum>> {
+        let inner = &self.dimensions()[self.dimensions().len().saturating_sub(dimensions)..];
+        let length: usize = inner.iter().map(|d| (d.upper() - d.lower + 1) as usize).product();
+        let shaped = |items: &[Datum]| {
+            Items::of(items.iter().cloned().map(Ok), settings)?.shaped(self.element, inner.to_vec())
+        };
+        self.items.chunks(length.max(1)).nth(n).map(shaped).transpose()
+    }
+
     /// Is it empty, or of one dimension from 1?
     pub fn is_plain(&self) -> bool {
         matches!(self.dimensions[..], [] | [Dimension { lower: 1, .. }])

@@ -89,6 +89,7 @@ sqlstates! {
     STRING_DATA_RIGHT_TRUNCATION "22001" "string_data_right_truncation",
     NUMERIC_VALUE_OUT_OF_RANGE "22003" "numeric_value_out_of_range",
     NULL_VALUE_NOT_ALLOWED "22004" "null_value_not_allowed",
+    ERROR_IN_ASSIGNMENT "22005" "error_in_assignment",
     INVALID_DATETIME_FORMAT "22007" "invalid_datetime_format",
     DATETIME_FIELD_OVERFLOW "22008" "datetime_field_overflow",
     INVALID_TIME_ZONE_DISPLACEMENT_VALUE "22009" "invalid_time_zone_displacement_value",
@@ -188,6 +189,7 @@ sqlstates! {
     AMBIGUOUS_PARAMETER "42P08" "ambiguous_parameter",
     AMBIGUOUS_ALIAS "42P09" "ambiguous_alias",
     INVALID_COLUMN_REFERENCE "42P10" "invalid_column_reference",
+    INVALID_CURSOR_DEFINITION "42P11" "invalid_cursor_definition",
     INVALID_FUNCTION_DEFINITION "42P13" "invalid_function_definition",
     INVALID_TABLE_DEFINITION "42P16" "invalid_table_definition",
     INDETERMINATE_DATATYPE "42P18" "indeterminate_datatype",
@@ -361,6 +363,23 @@ impl Error {
         self.0.sqlstate.0.starts_with("40")
             && self.0.sqlstate != SqlState::STATEMENT_COMPLETION_UNKNOWN
             && !self.is_raised()
+    }
+
+    /// Bytes of memory.
+    pub fn bytes(&self) -> usize {
+        let texts = [
+            &self.detail,
+            &self.hint,
+            &self.context,
+            &self.datatype,
+            &self.schema,
+            &self.table,
+            &self.column,
+            &self.constraint,
+        ];
+        size_of::<ErrorFields>()
+            + self.message.len()
+            + texts.into_iter().flatten().map(String::len).sum::<usize>()
     }
 
     /// The [`ErrorFields::routine`] of what a user's RAISE made.

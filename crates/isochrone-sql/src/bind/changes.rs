@@ -42,6 +42,7 @@ impl Binder<'_> {
     }
 
     pub(super) fn merge(&mut self, m: &ast::Merge) -> Result<Bound, Error> {
+        self.first_clause = self.changes.len();
         let ast::TableFactor::Table { name, .. } = &m.table else {
             return Err(Error::syntax("MERGE changes a table"));
         };
@@ -53,7 +54,7 @@ impl Binder<'_> {
             relation: relation.clone(),
             joins: Vec::new(),
         };
-        let (table, cols, alias) = self.changed(&item(&m.table))?;
+        let (table, cols, alias) = self.changed(&item(&m.table), None)?;
         if self.through.is_some() {
             return Err(Error::unsupported("MERGE into a view"));
         }

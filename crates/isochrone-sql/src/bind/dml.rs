@@ -14,6 +14,7 @@ use crate::parse::marks::OVERRIDING;
 use crate::plan::expr::{ColId, Expr};
 use crate::plan::rel::{JoinKind, Rel};
 use crate::relation::Relation;
+use crate::routine::Event;
 
 /// INSERT. Expressions over the new row refer to `cols`.
 pub struct BoundInsert {
@@ -98,10 +99,14 @@ pub struct BoundDelete {
 type Target = (Arc<TableDescriptor>, Vec<ColId>, Arc<str>);
 
 impl Binder<'_> {
-    fn target(&mut self, name: &ast::ObjectName) -> Result<Arc<TableDescriptor>, Error> {
+    fn target(
+        &mut self,
+        name: &ast::ObjectName,
+        event: Option<Event>,
+    ) -> Result<Arc<TableDescriptor>, Error> {
         let table = Name::of(name)?;
         match self.catalog.relation(&table)? {
-            Some(Relation::Table(t)) => self.target_table(t),
+            Some(Relation::Table(t)) => self.target_for(t, event),
             Some(Relation::Virtual(_)) => Err(Error::new(
                 SqlState::INSUFFICIENT_PRIVILEGE,
                 format!("permission denied: \"{table}\" is a system catalog"),
@@ -165,7 +170,10 @@ impl Binder<'_> {
         let TableObject::TableName(name) = &i.table else {
             return Err(Error::unsupported("INSERT into this"));
         };
-        let table = self.target(name)?;
+        let table = self.target(name, Some(Event::Insert))?;
+        if table.view.is_some() && i.on.is_some() {
+            return Err(Error::unsupported("ON CONFLICT on a view with INSTEAD OF triggers"));
+        }
         let cols = self.table_cols(&table);
         let mut targets: Vec<usize> = Vec::new();
         let mut overriding = None;
@@ -270,7 +278,9 @@ impl Binder<'_> {
             })
         };
         let plain = q.with.is_none() && q.order_by.is_none() && q.limit_clause.is_none() && q.fetch.is_none();
-        if let (SetExpr::Values(v), true) = (q.body.as_ref(), plain) {
+        if let (SetExpr::Values(v), true) = (q.body.as_ref(), plain)
+            && !self.spreads(v)
+        {
             let width = v.rows.first().map_or(0, |r| r.content.len());
             if v.rows.iter().any(|r| r.content.len() != width) {
                 return Err(Error::syntax("VALUES lists must all be the same length"));
@@ -476,14 +486,14 @@ impl Binder<'_> {
     }
 
     /// The table to change, its alias, and the relation of it alone.
-    pub(super) fn changed(&mut self, t: &ast::TableWithJoins) -> Result<Target, Error> {
+    pub(super) fn changed(&mut self, t: &ast::TableWithJoins, event: Option<Event>) -> Result<Target, Error> {
         let ast::TableFactor::Table { name, alias, args: None, .. } = &t.relation else {
             return Err(Error::unsupported("changing this"));
         };
         if !t.joins.is_empty() {
             return Err(Error::syntax("a join is not allowed here"));
         }
-        let table = self.target(name)?;
+        let table = self.target(name, event)?;
         let cols = self.table_cols(&table);
         let alias: Arc<str> =
             alias.as_ref().map_or_else(|| self.target_name(&table), |a| ident(&a.name).into());
@@ -498,6 +508,13 @@ impl Binder<'_> {
     ) -> Result<(Rel, Vec<Expr>), Error> {
         let (table, cols, alias) = target;
         let mut rel = Rel::Table { table: table.clone(), cols: cols.to_vec(), alias: alias.clone() };
+        if table.view.is_some() {
+            let (input, shown) = self.read(table, alias)?;
+            rel = Rel::Project {
+                input: Box::new(input),
+                exprs: cols.iter().zip(shown).map(|(col, shown)| (*col, self.col_expr(shown))).collect(),
+            };
+        }
         let mut entries = self.target_entries(table, cols, alias);
         if let Some(others) = others {
             let (right, more) = self.bind_from(others)?;
@@ -525,7 +542,7 @@ impl Binder<'_> {
         if u.or.is_some() || u.limit.is_some() || u.output.is_some() || !u.order_by.is_empty() {
             return Err(Error::unsupported("this form of UPDATE"));
         }
-        let (table, cols, alias) = self.changed(&u.table)?;
+        let (table, cols, alias) = self.changed(&u.table, Some(Event::Update))?;
         let others = match &u.from {
             None => None,
             Some(ast::UpdateTableFromKind::AfterSet(t)) => Some(t.as_slice()),
@@ -556,7 +573,7 @@ impl Binder<'_> {
         let [target] = from.as_slice() else {
             return Err(Error::syntax("DELETE changes exactly one table"));
         };
-        let (table, cols, alias) = self.changed(target)?;
+        let (table, cols, alias) = self.changed(target, Some(Event::Delete))?;
         self.scopes.push(Scope { no_aggregates: Some("DELETE"), ..Scope::default() });
         let result = self
             .changed_rows((&table, &cols, &alias), d.using.as_deref(), d.selection.as_ref())

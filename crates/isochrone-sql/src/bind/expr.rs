@@ -210,6 +210,7 @@ impl Binder<'_> {
                 }
                 self.expr(expr)
             }
+            ast::Expr::Function(f) if let Some(call) = self.routine_call(f)? => Ok(call),
             ast::Expr::Function(f) => self.special_call(f).transpose().unwrap_or_else(|| self.function(f)),
             ast::Expr::Case { operand, conditions, else_result, .. } => {
                 self.case(operand.as_deref(), conditions, else_result.as_deref())
@@ -268,6 +269,9 @@ impl Binder<'_> {
     ) -> Result<Expr, Error> {
         let (s, q) = (schema.map(ident), qualifier.map(ident));
         let n = ident(name);
+        if let Some(value) = self.variable(s.as_deref(), q.as_deref(), &n)? {
+            return Ok(value);
+        }
         match self.resolve(s.as_deref(), q.as_deref(), &n, qualifier.unwrap_or(name).span) {
             Ok(col) => {
                 self.references.extend(self.stored.is_some().then_some((name.span, col)));
@@ -314,6 +318,7 @@ impl Binder<'_> {
             Value::Number(n, _) => self.number(n)?,
             Value::Boolean(b) => Expr::bool(*b),
             Value::Null => Expr::constant(Datum::Null, Type::Unknown),
+            Value::Placeholder(p) if let Some(value) = self.numbered_variable(p) => value?,
             Value::Placeholder(p) => {
                 let number: usize = p.strip_prefix('$').and_then(|n| n.parse().ok()).unwrap_or(0);
                 if number == 0 || number > isochrone_base::limits::PARAMETERS_MAX || self.stored.is_some() {

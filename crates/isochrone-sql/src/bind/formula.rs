@@ -211,7 +211,7 @@ impl Binder<'_> {
 }
 
 /// For expressions that are known to use no sequence.
-struct NoSequences;
+pub(crate) struct NoSequences;
 
 fn no_sequence<T>() -> Result<T, Error> {
     Err(Error::internal("an immutable expression uses a sequence"))

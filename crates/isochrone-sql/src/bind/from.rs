@@ -219,6 +219,9 @@ impl Binder<'_> {
     }
 
     fn table_factor(&mut self, t: &TableFactor) -> Result<Item, Error> {
+        if let Some(item) = self.routine_item(t)? {
+            return Ok(item);
+        }
         match t {
             TableFactor::Table { name, alias, args, with_ordinality, sample, version, .. } => {
                 if version.is_some() {

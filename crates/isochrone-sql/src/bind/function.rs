@@ -118,8 +118,7 @@ impl Binder<'_> {
                 let null = Expr::constant(Datum::Null, ty);
                 return Ok(Expr::new(Kind::Case(vec![(equal, null)], Some(Box::new(a))), ty));
             }
-            ("nextval" | "currval", [a]) => {
-                let oid = self.sequence_argument(a)?;
+            ("nextval" | "currval", [a]) if let Some(oid) = self.known_sequence(a)? => {
                 self.sequences.push(oid);
                 let kind = if name == "nextval" { Kind::NextVal(oid) } else { Kind::CurrVal(oid) };
                 return Ok(Expr::new(kind, Type::Int8));
@@ -130,8 +129,7 @@ impl Binder<'_> {
                 return self.call(&name, args, span);
             }
             ("lastval", []) => return Ok(Expr::new(Kind::LastVal, Type::Int8)),
-            ("setval", [a, v] | [a, v, _]) => {
-                let oid = self.sequence_argument(a)?;
+            ("setval", [a, v] | [a, v, _]) if let Some(oid) = self.known_sequence(a)? => {
                 self.sequences.push(oid);
                 let v = self.expr(v)?;
                 let v = self.coerce(v, Type::Int8)?;
@@ -234,6 +232,14 @@ impl Binder<'_> {
             rel: query.rel,
         };
         Ok(Expr::new(Kind::Sub(Box::new(sub)), array))
+    }
+
+    /// `None`: it is known only when the statement runs.
+    fn known_sequence(&mut self, e: &ast::Expr) -> Result<Option<u32>, Error> {
+        match self.sequence_argument(e) {
+            Err(e) if e.sqlstate == SqlState::FEATURE_NOT_SUPPORTED && self.stored.is_none() => Ok(None),
+            found => found.map(Some),
+        }
     }
 
     /// The sequence that a literal names, `::regclass` or not.

@@ -29,8 +29,10 @@ mod json;
 mod locking;
 mod moments;
 mod ordered_set;
+mod overloads;
 mod predicates;
 mod query;
+pub mod routine;
 mod rows;
 mod sample;
 mod search;
@@ -40,6 +42,7 @@ mod sets;
 mod support;
 mod system;
 pub mod types;
+mod variables;
 pub mod view;
 pub mod view_target;
 mod waiting;
@@ -188,6 +191,8 @@ pub struct Binder<'a> {
     pub(crate) changes: Vec<(usize, Bound)>,
     /// They are the clauses of a MERGE.
     pub(crate) is_merge: bool,
+    /// From this one on; those before it are of its WITH.
+    pub(crate) first_clause: usize,
     /// The next WITH clause is that of the whole statement.
     at_top: bool,
     /// Those in sight, innermost last.
@@ -199,6 +204,7 @@ pub struct Binder<'a> {
     views: view::Views,
     /// Constants are computed; not so for an expression that is only printed.
     folds: bool,
+    pub(crate) calls: routine::Calls,
     pub(crate) optional: system::Optional,
     /// The view that the statement changes a table through.
     through: Option<view_target::Through>,
@@ -272,12 +278,14 @@ impl<'a> Binder<'a> {
             ctes: Vec::new(),
             changes: Vec::new(),
             is_merge: false,
+            first_clause: 0,
             at_top: false,
             cte_scope: Vec::new(),
             cte_count: 0,
             moments: None,
             views: view::Views::default(),
             folds: true,
+            calls: routine::Calls::default(),
             optional: Default::default(),
             through: None,
             instances: Vec::new(),
@@ -310,6 +318,7 @@ impl<'a> Binder<'a> {
             ast::Statement::Update(u) => self.change(|b| Ok(Bound::Update(Box::new(b.update(u)?)))),
             ast::Statement::Delete(d) => self.change(|b| Ok(Bound::Delete(Box::new(b.delete(d)?)))),
             ast::Statement::Merge(m) => self.merge(m),
+            ast::Statement::Call(f) => self.call_statement(f).map(Bound::Query),
             _ => Err(Error::unsupported("this statement")),
         }
     }

@@ -316,7 +316,15 @@ impl Binder<'_> {
     fn values_rows(&mut self, v: &ast::Values, keep_unknown: bool) -> Result<BoundQuery, Error> {
         let mut rows = Vec::with_capacity(v.rows.len());
         for r in &v.rows {
-            rows.push(r.content.iter().map(|e| self.expr(e)).collect::<Result<Vec<_>, _>>()?);
+            let mut row = Vec::new();
+            for e in &r.content {
+                match self.expanded(e)? {
+                    Some(fields) => row.extend(fields.into_iter().map(|f| f.1)),
+                    None => row.push(self.expr(e)?),
+                }
+                check_list(row.len())?;
+            }
+            rows.push(row);
         }
         let width = rows.first().map_or(0, Vec::len);
         check_list(width)?;

@@ -117,11 +117,16 @@ impl Binder<'_> {
     }
 
     /// `t.*` as one value.
-    pub(super) fn wildcard_row(&self, name: &ast::ObjectName) -> Result<Expr, Error> {
+    pub(super) fn wildcard_row(&mut self, name: &ast::ObjectName) -> Result<Expr, Error> {
         let name = name_parts(name)?.pop().unwrap_or_default();
-        self.whole_row(&name).ok_or_else(|| {
-            Error::new(SqlState::UNDEFINED_TABLE, format!("missing FROM-clause entry for table \"{name}\""))
-        })
+        self.whole_row(&name)
+            .map_or_else(|| self.variable(None, None, &name), |row| Ok(Some(row)))?
+            .ok_or_else(|| {
+                Error::new(
+                    SqlState::UNDEFINED_TABLE,
+                    format!("missing FROM-clause entry for table \"{name}\""),
+                )
+            })
     }
 
     /// An argument of a call, which may be `t.*`.
@@ -137,6 +142,7 @@ impl Binder<'_> {
         match &row.kind {
             _ if matches!(row.ty, Type::Composite(_)) => self.settings.catalog.fields(row.ty).ok(),
             Kind::Col(col) => self.row_fields.get(col).cloned(),
+            _ if let Some(call) = super::routine::called(row) => call.fields.clone(),
             // The call knows the fields: it puts them on any values.
             Kind::Call(f, items)
                 if let Function::Session(name, f) = &**f
@@ -252,6 +258,7 @@ impl Binder<'_> {
     /// The same of `(row).*`; `None` for any other expression.
     pub(super) fn expanded(&mut self, e: &ast::Expr) -> Result<Option<Vec<(String, Expr)>>, Error> {
         match e {
+            ast::Expr::QualifiedWildcard(name, _) => self.variable_fields(name),
             ast::Expr::CompoundFieldAccess { root, access_chain }
                 if let [chain @ .., ast::AccessExpr::Dot(ast::Expr::Identifier(last))] =
                     &access_chain[..]
@@ -366,6 +373,12 @@ impl Binder<'_> {
             if name == "row"
                 && let FunctionArg::Unnamed(FunctionArgExpr::Expr(e)) = a
                 && let Some(fields) = self.expanded(e)?
+            {
+                args.extend(fields.into_iter().map(|f| f.1));
+                continue;
+            }
+            if let ("row", FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(of))) = (&*name, a)
+                && let Some(fields) = self.variable_fields(of)?
             {
                 args.extend(fields.into_iter().map(|f| f.1));
                 continue;

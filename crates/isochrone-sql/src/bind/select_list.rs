@@ -56,6 +56,10 @@ impl Binder<'_> {
                     let ast::SelectItemQualifiedWildcardKind::ObjectName(name) = kind else {
                         return Err(Error::unsupported("* of an expression"));
                     };
+                    if let Some(fields) = self.variable_fields(name)? {
+                        items.extend(fields);
+                        continue;
+                    }
                     let (schema, q) = qualified_name(name)?;
                     let is_meant = |e: &Entry| {
                         e.qualifier.as_deref() == Some(&*q)

@@ -69,7 +69,7 @@ fn not_allowed(place: &str) -> Error {
 }
 
 /// Names and types of a call's columns; the name is empty where the function gives none.
-fn columns(call: &SetCall) -> Vec<(&'static str, Type)> {
+pub(super) fn columns(call: &SetCall) -> Vec<(&'static str, Type)> {
     call.function.as_ref().map_or_else(|| vec![("", call.args[0].ty)], |f| f.columns.clone())
 }
 
@@ -182,7 +182,11 @@ impl Binder<'_> {
         Ok((rel, entries))
     }
 
-    fn item_calls(&mut self, name: &str, args: &[&ast::Expr]) -> Result<Vec<(String, SetCall)>, Error> {
+    pub(super) fn item_calls(
+        &mut self,
+        name: &str,
+        args: &[&ast::Expr],
+    ) -> Result<Vec<(String, SetCall)>, Error> {
         let mut calls = Vec::new();
         if name == ROWS_FROM {
             for e in args {

@@ -287,6 +287,41 @@ impl Binder<'_> {
         self.note_place(&name, written, true).map(|()| ty)
     }
 
+    pub(super) fn is_in_view(&self) -> bool {
+        !self.views.open.is_empty()
+    }
+
+    /// The routines that the text may mean. A view knows one as a source whose name ends in `()`.
+    pub(super) fn present_routines(&self, name: &Name, names: &Names) -> Vec<Arc<crate::routine::Routine>> {
+        let Some(view) = self.views.open.last().filter(|_| self.stored.is_none()) else {
+            return names.routines(name);
+        };
+        let meant = view
+            .sources()
+            .iter()
+            .filter(|s| s.is_written(name.schema.as_deref(), &format!("{}()", name.name)));
+        meant.filter_map(|s| names.snapshot.routines.get(s.oid).cloned()).collect()
+    }
+
+    pub(super) fn note_routine(&self, name: &Name, written: &ast::ObjectName, oid: u32) {
+        let Some(mut recording) = self.recording().filter(|_| self.stored.is_none()) else { return };
+        let (sources, schema, name) =
+            (&mut recording.sources, name.schema.as_deref(), format!("{}()", name.name));
+        let at =
+            sources.iter().position(|s| s.oid == oid && s.is_written(schema, &name)).unwrap_or(sources.len());
+        if at == sources.len() {
+            sources.push(ViewSource {
+                schema: schema.unwrap_or_default().to_owned(),
+                qualified: schema.is_some(),
+                name,
+                oid,
+                ..ViewSource::default()
+            });
+        }
+        let place = self.places.byte(written.span().start).zip(self.places.byte(written.span().end));
+        sources[at].places.extend(place.map(|(start, end)| (start as u32, end as u32, true)));
+    }
+
     /// The columns that a view knows of a table. One that is gone was not used, and only keeps its place.
     pub(super) fn source_entries(
         &mut self,

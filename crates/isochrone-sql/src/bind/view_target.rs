@@ -16,6 +16,7 @@ use crate::descriptor::TableDescriptor;
 use crate::plan::expr::{ColId, Expr, Kind};
 use crate::plan::rel::Rel;
 use crate::relation::CatalogView;
+use crate::routine::{Event, Timing};
 
 /// Before a view's name, the name of the check that stands for its CHECK OPTION. No constraint's name has this character.
 pub const CHECK_OPTION: char = '\0';
@@ -213,6 +214,23 @@ impl Binder<'_> {
         let mut through = Through { layers, conditions: Vec::new(), computed: BTreeMap::new() };
         through.take_apart(rel);
         self.through = Some(through);
+        Ok(table)
+    }
+
+    /// As [`Binder::target_table`]; a view whose INSTEAD OF triggers make the change is the target itself.
+    pub(super) fn target_for(
+        &mut self,
+        relation: Arc<TableDescriptor>,
+        event: Option<Event>,
+    ) -> Result<Arc<TableDescriptor>, Error> {
+        let instead = |view: &TableDescriptor| event.is_some_and(|e| view.triggers.has(Timing::Instead, e));
+        if instead(&relation) {
+            return Ok(relation);
+        }
+        let table = self.target_table(relation)?;
+        if self.through.iter().flat_map(|t| &t.layers).any(|l| instead(&l.view)) {
+            return Err(Error::unsupported("a change through a view of a view with INSTEAD OF triggers"));
+        }
         Ok(table)
     }
 

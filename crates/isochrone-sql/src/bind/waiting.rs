@@ -15,6 +15,12 @@ type Signature = (WaitingCall, &'static [Type], Type);
 /// The waiting function of this name with so many arguments.
 pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
     Some(match (name, args) {
+        ("pg_trigger_depth", 0) => (WaitingCall::TriggerDepth, &[], Type::Int4),
+        ("nextval", 1) => (WaitingCall::Sequence("nextval"), &[Type::Regclass], Type::Int8),
+        ("currval", 1) => (WaitingCall::Sequence("currval"), &[Type::Regclass], Type::Int8),
+        ("setval", 2 | 3) => {
+            (WaitingCall::Sequence("setval"), &[Type::Regclass, Type::Int8, Type::Bool][..args], Type::Int8)
+        }
         ("pg_sleep", 1) => (WaitingCall::Sleep, &[Type::Float8], Type::Void),
         ("pg_sleep_for", 1) => (WaitingCall::Sleep, &[Type::Interval(None)], Type::Void),
         ("pg_sleep_until", 1) => (WaitingCall::Sleep, &[Type::Timestamptz(None)], Type::Void),

@@ -6,6 +6,9 @@
 
 mod access;
 mod records;
+mod routines;
+
+pub use routines::encode_routine;
 
 pub use access::{encode_grants, encode_role};
 
@@ -27,6 +30,7 @@ const SCHEMA: u8 = 3;
 const EXTENSION: u8 = 4;
 const DATABASE: u8 = 5;
 const COMMENT: u8 = 8;
+const ROUTINE: u8 = 20;
 const TYPE: u8 = 40;
 const ENUM: u8 = 12;
 
@@ -54,6 +58,8 @@ pub enum Descriptor {
     Role(super::roles::RoleDescriptor),
     /// The owner of an object, and privileges on it.
     Grants(super::grants::Grants),
+    /// A function or a procedure.
+    Routine(crate::routine::Routine),
 }
 
 fn put_str(out: &mut Vec<u8>, s: &str) {
@@ -339,6 +345,7 @@ fn get_table(r: &mut Reader) -> Result<TableDescriptor, Error> {
         row_estimate: r.u64()?,
         foreign_keys: Vec::new(),
         view: None,
+        triggers: Default::default(),
     })
 }
 
@@ -381,6 +388,7 @@ pub fn decode(bytes: Bytes) -> Result<Descriptor, Error> {
         }
         access::ROLE => Descriptor::Role(access::get_role(&mut r)?),
         access::GRANTS => Descriptor::Grants(access::get_grants(&mut r)?),
+        ROUTINE => Descriptor::Routine(routines::get_routine(&mut r)?),
         SEQUENCE => Descriptor::Sequence(get_sequence(&mut r)?),
         SCHEMA => Descriptor::Schema(SchemaDescriptor { oid: r.u32()?, name: get_opt_str(&mut r)? }),
         DATABASE => Descriptor::Database(DatabaseDescriptor { oid: r.u32()?, name: get_str(&mut r)? }),
@@ -467,6 +475,7 @@ mod tests {
             row_estimate: 12,
             foreign_keys: Vec::new(),
             view: None,
+            triggers: Default::default(),
         }
     }
 

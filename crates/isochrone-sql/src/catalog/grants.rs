@@ -155,6 +155,7 @@ impl CatalogSnapshot {
         let schema = |name: &str| schemas.get(name).copied().unwrap_or(0);
         let mut all = BTreeMap::from([(self.database, (Kind::Database, 0))]);
         all.extend(schemas.values().map(|oid| (*oid, (Kind::Schema, 0))));
+        all.extend(self.routines.all().map(|r| (r.oid, (Kind::Routine, r.schema))));
         all.extend(self.tables().map(|t| (t.oid, (Kind::Table, schema(&t.schema)))));
         all.extend(
             self.sequences()

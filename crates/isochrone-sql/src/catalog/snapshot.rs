@@ -86,6 +86,8 @@ pub struct CatalogSnapshot {
     pub types: BTreeMap<u32, Arc<super::types::TypeDescriptor>>,
     /// Enums by oid.
     pub enums: BTreeMap<u32, Arc<super::types::EnumDescriptor>>,
+    /// Functions and procedures.
+    pub routines: Arc<crate::routine::Routines>,
     extensions: BTreeMap<u32, ExtensionDescriptor>,
     comments: BTreeMap<u32, Arc<CommentDescriptor>>,
     /// Oids of parent and child of every foreign key.
@@ -119,6 +121,7 @@ impl CatalogSnapshot {
             sequences: BTreeMap::new(),
             names: BTreeMap::new(),
             comments: BTreeMap::new(),
+            routines: Arc::default(),
             references: BTreeSet::new(),
             schemas: BTreeMap::from([(PUBLIC.to_string(), PUBLIC_OID)]),
             extensions: BTreeMap::from([(PLPGSQL_OID, plpgsql())]),

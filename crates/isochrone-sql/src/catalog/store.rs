@@ -184,6 +184,7 @@ pub(crate) fn add(snapshot: &mut CatalogSnapshot, descriptor: Descriptor) {
         Descriptor::Extension(e) => snapshot.put_extension(e),
         Descriptor::Type(t) => _ = snapshot.types.insert(t.ty.oid(), t.into()),
         Descriptor::Enum(e) => _ = snapshot.enums.insert(e.oid, e.into()),
+        Descriptor::Routine(r) => snapshot.routines.put(r.oid, Some(r)),
         Descriptor::Comment(c) => snapshot.put_comment(c.oid, Some(c)),
         Descriptor::Role(r) => _ = Arc::make_mut(&mut snapshot.roles).0.insert(r.oid, r.into()),
         Descriptor::Grants(g) => _ = snapshot.grants.insert(g.oid, g.into()),

@@ -195,8 +195,14 @@ impl Catalog for SessionNames {
             Type::Regclass => names.shown(oid),
             Type::Regnamespace => names.schema_name(oid).map(quote_ident),
             Type::Regrole => names.snapshot.roles.name(oid, role).map(quote_ident),
+            Type::Regproc if let Some(routine) = names.snapshot.routines.get(oid) => {
+                Some(names.routine_name(routine))
+            }
             Type::Regproc => builtin::entry("pg_proc", oid).map(|f| f.text("proname").to_owned()),
             Type::Regoper => signature(ty, oid).map(|(name, _)| name.to_owned()),
+            Type::Regprocedure if let Some(routine) = names.snapshot.routines.get(oid) => {
+                Some(names.signature(routine))
+            }
             Type::Regprocedure | Type::Regoperator => {
                 let (name, args) = signature(ty, oid)?;
                 let shown = |oid| {
@@ -224,6 +230,13 @@ impl Catalog for SessionNames {
         if ty == Type::Regtype {
             return crate::bind::types::type_from_text(text, names).map(Type::oid);
         }
+        if ty == Type::Regprocedure
+            && text.contains('(')
+            && let Ok(routine) =
+                crate::ddl::routine::find_written("routine", text, names, &Default::default())
+        {
+            return Ok(routine.oid);
+        }
         if matches!(ty, Type::Regprocedure | Type::Regoper | Type::Regoperator) {
             return by_signature(ty, text, names);
         }
@@ -233,7 +246,18 @@ impl Catalog for SessionNames {
             Type::Regclass => names.get(&name).map(|found| found.oid()),
             Type::Regnamespace => names.snapshot.schema_oid(&name.name).ok_or_else(|| no_schema(&name.name)),
             Type::Regrole => names.snapshot.roles.oid(&name.name, role),
-            _ => match builtin::functions_named(&name.name) {
+            _ => match &names
+                .routines(&name)
+                .iter()
+                .map(|r| &r.oid)
+                .chain(
+                    builtin::functions_named(&name.name)
+                        .iter()
+                        .filter(|_| name.schema.as_ref().is_none_or(|s| s == super::names::SYSTEM)),
+                )
+                .copied()
+                .collect::<Vec<_>>()[..]
+            {
                 [] => Err(missing(SqlState::UNDEFINED_FUNCTION, "function")),
                 [oid] => Ok(*oid),
                 _ => Err(Error::new(

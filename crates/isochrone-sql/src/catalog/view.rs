@@ -11,18 +11,28 @@ use crate::descriptor::SequenceDescriptor;
 use crate::pg_catalog::sequence::SequenceTable;
 use crate::pg_catalog::{self, SessionShared};
 use crate::relation::{CatalogView, Relation, SessionFunction};
+use crate::routine::variables::Variables;
 
 /// See the file's head.
 pub struct SessionView {
     names: Names,
     shared: Arc<SessionShared>,
     bound: AtomicBool,
+    variables: Option<Arc<Variables>>,
+    replica: bool,
 }
 
 impl SessionView {
     /// A view in which names mean this.
     pub fn new(names: Names, shared: Arc<SessionShared>) -> SessionView {
-        SessionView { names, shared, bound: AtomicBool::new(false) }
+        SessionView { names, shared, bound: AtomicBool::new(false), variables: None, replica: false }
+    }
+
+    /// For a statement of a routine, if it has variables; see [`CatalogView::is_replica`].
+    pub(crate) fn within(self, variables: Option<Arc<Variables>>, replica: bool) -> SessionView {
+        // Values that became constants are of this run alone.
+        let bound = AtomicBool::new(variables.as_ref().is_some_and(|v| v.constant));
+        SessionView { bound, variables, replica, ..self }
     }
 
     /// The catalog behind it.
@@ -45,7 +55,23 @@ impl CatalogView for SessionView {
         self.names.snapshot.stamp
     }
 
+    fn variables(&self) -> Option<&Variables> {
+        self.variables.as_deref()
+    }
+
+    fn is_replica(&self) -> bool {
+        self.replica
+    }
+
     fn relation(&self, name: &Name) -> Result<Option<Relation>, Error> {
+        if let Some(table) = self
+            .variables
+            .iter()
+            .flat_map(|v| &v.tables)
+            .find(|t| name.schema.is_none() && t.name == name.name)
+        {
+            return Ok(Some(Relation::Virtual(table.clone())));
+        }
         Ok(match self.names.find(name)? {
             Some(Found::Stored(Object::Table(oid))) => {
                 self.names.snapshot.table_by_oid(oid).map(|e| Relation::Table(e.table.clone()))
@@ -72,7 +98,9 @@ impl CatalogView for SessionView {
     }
 
     fn function(&self, name: &str, args: &[Type]) -> Option<Arc<SessionFunction>> {
-        let found = pg_catalog::functions::find(name, args, &self.names, &self.shared)?;
+        let found = pg_catalog::routines::find(name, args.len(), &self.names, || {
+            pg_catalog::functions::find(name, args, &self.names, &self.shared)
+        })?;
         if found.session_bound {
             self.bound.store(true, Ordering::Relaxed);
         }

@@ -176,6 +176,7 @@ async fn remove_one(ctx: &mut DdlContext<'_>, oid: u32, name: &str, cascade: boo
         indexes.extend(used.then_some(index.id));
     }
     let mut next = TableDescriptor::clone(&table);
+    super::trigger::drop_using(ctx, &mut next, at, cascade)?;
     next.foreign_keys.retain(|k| k.columns.iter().all(|(c, _)| *c != id));
     for check in std::mem::take(&mut next.checks) {
         if !ctx.uses(&table, &check.expr, at)? {

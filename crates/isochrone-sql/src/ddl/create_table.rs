@@ -644,6 +644,7 @@ pub(super) async fn create_from_parts(
         row_estimate: 0,
         foreign_keys: Vec::new(),
         view: None,
+        triggers: Default::default(),
     };
     for (i, c) in table.columns.iter_mut().enumerate() {
         c.id = i as u32 + 1;

@@ -103,7 +103,18 @@ pub(super) async fn drop_relations(
     relations: &[u32],
     cascade: bool,
 ) -> Result<(), Error> {
-    let going: BTreeSet<u32> = super::view::with_dependents(ctx, relations, cascade)?;
+    let mut going: BTreeSet<u32> = super::view::with_dependents(ctx, relations, cascade)?;
+    for &oid in &going {
+        super::routine::before_drop_type(
+            ctx,
+            &described(ctx, oid),
+            isochrone_types::Type::row_of(oid),
+            cascade,
+        )
+        .await?;
+    }
+    // Views may have gone with these routines.
+    going.retain(|oid| ctx.catalog().name_of(*oid).is_some());
     Box::pin(super::types::before_drop_tables(ctx, &going, cascade)).await?;
     let mut sequences: Vec<(u32, u32)> = Vec::new();
     for &oid in &going {
@@ -113,6 +124,7 @@ pub(super) async fn drop_relations(
         }
         let table = ctx.lock_table(oid).await?;
         ctx.state.deferred.refuse("DROP TABLE", &table, false)?;
+        super::trigger::refuse_pending(ctx, oid)?;
         foreign_key::drop_referring(ctx, oid, &described(ctx, oid), cascade, |child, _| {
             !going.contains(&child)
         })

@@ -16,7 +16,7 @@
 //!       ([`crate::catalog::gateways`]), or in a table made by the same transaction. Row estimates and comments are exceptions.
 //!   D2  The overlay and the rows written say the same.
 //!
-//! Not supported, and refused by name (0A000): inheritance, partitions, exclusion constraints, types, functions, triggers.
+//! Not supported, and refused by name (0A000): inheritance, partitions, exclusion constraints.
 
 pub mod access;
 mod alter;
@@ -34,10 +34,12 @@ mod index_keys;
 mod like;
 mod relation;
 mod rewrite;
+pub(crate) mod routine;
 pub(crate) mod schema;
 mod sequence;
 pub mod stored;
 pub mod temporary;
+mod trigger;
 pub mod types;
 pub mod view;
 
@@ -116,6 +118,8 @@ pub struct DdlState {
     pub dirty: BTreeSet<u32>,
     /// Checks of foreign keys that wait for COMMIT.
     pub deferred: Deferred,
+    /// Triggers that do.
+    pub triggers: crate::routine::trigger::DeferredTriggers,
     /// The transaction's level.
     pub isolation: Isolation,
     /// After COMMIT.
@@ -131,6 +135,7 @@ pub struct DdlMark {
     overlay: Option<Arc<CatalogSnapshot>>,
     changed: BTreeSet<u32>,
     deferred: DeferredMark,
+    triggers: [usize; 2],
     on_commit: usize,
     on_rollback: usize,
 }
@@ -145,6 +150,7 @@ impl DdlState {
             changed: self.changed.clone(),
 
             deferred: self.deferred.mark(),
+            triggers: self.triggers.mark(),
             on_commit: self.on_commit.len(),
             on_rollback: self.on_rollback.len(),
         }
@@ -161,6 +167,7 @@ impl DdlState {
         self.changed = mark.changed;
 
         self.deferred.restore(mark.deferred);
+        self.triggers.restore(mark.triggers);
     }
 }
 
@@ -254,7 +261,8 @@ impl DdlContext<'_> {
     }
 
     /// Writes a table's descriptor (D2).
-    pub(crate) fn put_table(&mut self, table: TableDescriptor) -> Result<(), Error> {
+    pub(crate) fn put_table(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
+        trigger::follow_change(self, &mut table)?;
         view::check_change(self, &table)?;
         self.write_table(table)
     }

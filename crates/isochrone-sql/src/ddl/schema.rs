@@ -132,6 +132,7 @@ pub(super) async fn drop(
     }
     drop::drop_relations(ctx, &relations, cascade).await?;
     for oid in schemas {
+        super::routine::drop_dependents(ctx, "the schema", |r| r.schema == oid, cascade).await?;
         super::types::drop_in_schema(ctx, oid, cascade).await?;
         ctx.put_schema(SchemaDescriptor { oid, name: None })?;
     }
@@ -154,6 +155,16 @@ pub(super) async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterSchema) -> Resu
                     return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
                 }
                 check_version(ctx, &tag)?;
+                for routine in
+                    ctx.catalog().routines.all().filter(|r| r.schema == oid).cloned().collect::<Vec<_>>()
+                {
+                    super::routine::follow(
+                        ctx,
+                        &routine,
+                        &[&new, &routine.name].map(|n| crate::pg_catalog::quote_ident(n)).join("."),
+                    )
+                    .await?;
+                }
                 rename(ctx, oid, &old, new).await?;
             }
             other => return Err(Error::unsupported(format!("ALTER SCHEMA .. {other}"))),

@@ -71,6 +71,10 @@ fn is_number(literal: &str) -> bool {
 
 /// An expression as it is stored (NS1) for a table of the schema, from one that was written under the session's path.
 pub fn to_stored(text: &str, schema: &str, names: &Names) -> Result<String, Error> {
+    let qualified = |found: &[std::sync::Arc<crate::routine::Routine>]| {
+        found.iter().all(|r| r.schema == found[0].schema).then(|| names.qualified_routine(&found[0]))
+    };
+    let text = &super::routine::map_calls(text, names, qualified);
     map_relations(text, |literal| {
         if is_number(literal) {
             return Ok(None);
@@ -123,6 +127,7 @@ fn at_home(literal: &str, schema: &str) -> Result<Name, Error> {
 
 /// A stored expression of a table of the schema as one reads it under the session's path.
 pub fn to_shown(text: &str, schema: &str, names: &Names) -> String {
+    let text = &super::routine::map_calls(text, names, |found| Some(names.routine_name(&found[0])));
     let shown = map_relations(text, |literal| {
         if is_number(literal) {
             return Ok(None);

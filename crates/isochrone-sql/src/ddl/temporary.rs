@@ -126,7 +126,12 @@ pub(super) fn check_uses(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Resul
         return Ok(());
     }
     let (names, mut copy) = (ctx.names(), table.clone());
-    let named = copy.texts_mut().flat_map(|text| stored::relations(text, &table.schema, &names));
+    let named = copy.texts_mut().flat_map(|text| {
+        stored::relations(text, &table.schema, &names)
+            .into_iter()
+            .chain(super::routine::named_in(text, &names))
+    });
+    let named = named.chain(table.triggers.list.iter().map(|t| t.function));
     let types = table
         .columns
         .iter()

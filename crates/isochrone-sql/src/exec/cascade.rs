@@ -13,11 +13,14 @@ use isochrone_txn::kv::{BoxFuture, Lock};
 use isochrone_types::{Datum, Error, fit};
 
 use super::dml::{check_row, refresh_entries, remove_row, replace_row};
+use super::row_by_row;
 use super::table::TableWriter;
+use super::triggers::Change;
 use super::{Exec, ROW_BYTES, kv_error};
 use crate::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
 use crate::plan::Cascade;
 use crate::references::{Checker, Checks, Link, Side, UniqueKey, Values, guard, weight};
+use crate::routine::Event;
 use crate::session::activity::Wait;
 
 /// A key that the parent has lost, and the one that took its place; `None`: the row was deleted.
@@ -115,7 +118,7 @@ pub(super) async fn note_parent(
 /// The end of a statement that wrote with `writer`.
 pub(super) async fn finish(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
     // A statement of several changes comes here again after the last one.
-    if x.state.changes.is_some()
+    if x.state.changes.as_ref().is_some_and(|c| c.several)
         || x.state.noted.losses.is_empty()
             && x.state.noted.checks.is_empty()
             && x.state.noted.shared.is_empty()
@@ -187,6 +190,12 @@ async fn act(
     Checker::new(&mut *x.txn, settings, x.activity).children(link, keys, false, &mut keep).await?;
     for (lost, successor) in losses {
         let deletes = successor.is_none() && link.key.on_delete == ReferentialAction::Cascade;
+        let change = Change {
+            writer,
+            event: if deletes { Event::Delete } else { Event::Update },
+            set: &link.child_at,
+        };
+        change.begin(x).await?;
         for key in rows.remove(&lost).unwrap_or_default() {
             x.pause(1).await?;
             let found = x.txn.peek(&key).await.map_err(kv_error)?;
@@ -203,12 +212,20 @@ async fn act(
                 refresh_entries(writer, 1..=indexes.len(), &old, x).await?;
             }
             if deletes {
-                remove_row(writer, key, &old, x).await?;
+                if x.plan.calls {
+                    row_by_row::write(change, &[], &key, &old, None, x).await?;
+                } else {
+                    remove_row(writer, key, &old, x).await?;
+                }
                 continue;
             }
             let mut new = changed(link, child, old.clone(), successor.as_deref(), x).await?;
-            check_row(writer, &child.checks, &mut new, x)?;
-            replace_row(writer, &indexes, true, &key, &old, &new, x).await?;
+            if x.plan.calls {
+                row_by_row::write(change, &child.checks, &key, &old, Some(&mut new), x).await?;
+            } else {
+                check_row(writer, &child.checks, &mut new, x)?;
+                replace_row(writer, &indexes, true, &key, &old, &new, x).await?;
+            }
             // Its new key may be one that is lost later in this wave.
             if let Some(values) = link.of_child(&new, settings)?.filter(|v| keys.contains(v)) {
                 rows.entry(values).or_default().push(writer.rows.key(&new)?);

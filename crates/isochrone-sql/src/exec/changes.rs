@@ -5,16 +5,19 @@
 //!   XC2  A row is updated or deleted once. A later change of WITH passes it by; in MERGE that is 21000.
 //!   XC3  Foreign keys act and are checked after the last change.
 //!
+//! XC1 holds for a statement that calls routines too; these see all that was written.
+//!
 //! A row that MERGE has waited for, and that its clause no longer applies to, is 40001.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use isochrone_base::Key;
-use isochrone_txn::kv::{BoxFuture, Savepoint};
+use isochrone_txn::kv::{BoxFuture, KvTxn, Savepoint};
 use isochrone_types::{Error, SqlState};
 use rustc_hash::FxHashSet;
 
 use super::batch::Batch;
+use super::triggers::Change;
 use super::{Exec, ROW_BYTES, cascade, collect, dml, spool};
 use crate::plan::{Plan, PlanKind};
 
@@ -22,11 +25,34 @@ use crate::plan::{Plan, PlanKind};
 pub(super) struct Changes {
     before: Savepoint,
     /// Oids of the tables whose scans could meet its writes.
-    tables: Vec<u32>,
+    tables: BTreeSet<u32>,
     /// Keys of the rows that it has updated or deleted.
     rows: FxHashSet<Key>,
     /// An operator is running, and whether the writes are hidden from it.
     reading: Option<bool>,
+    /// Several changes are under way.
+    pub several: bool,
+}
+
+impl Changes {
+    fn new(txn: &mut dyn KvTxn, tables: &[u32]) -> Box<Changes> {
+        Box::new(Changes {
+            before: txn.savepoint(),
+            tables: tables.iter().copied().collect(),
+            rows: FxHashSet::default(),
+            reading: None,
+            several: false,
+        })
+    }
+}
+
+impl super::State {
+    /// XC1 from now on, if the plan calls routines: for these tables, and those that the routines write.
+    pub(super) fn mark_for_calls(&mut self, plan: &Plan, txn: &mut dyn KvTxn, tables: &[u32]) {
+        if plan.calls {
+            self.changes.get_or_insert_with(|| Changes::new(txn, tables));
+        }
+    }
 }
 
 /// Runs any changing statement: the count of its command tag, and its rows.
@@ -34,20 +60,39 @@ pub(super) fn run<'a>(
     plan: &'a Plan,
     x: &'a mut Exec<'_>,
 ) -> BoxFuture<'a, Result<(u64, VecDeque<Batch>), Error>> {
+    if plan.calls {
+        return Box::pin(with_triggers(plan, x));
+    }
     if plan.changes.is_empty() { Box::pin(dml::run(&plan.kind, x)) } else { Box::pin(several(plan, x)) }
 }
 
+async fn with_triggers(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+    for kind in std::iter::once(&plan.kind).chain(plan.changes.iter().map(|c| &c.1)) {
+        let Some(writer) = kind.writer() else { continue };
+        for (event, set) in kind.events() {
+            Change { writer, event, set }.begin(x).await?;
+        }
+    }
+    let result =
+        if plan.changes.is_empty() { dml::run(&plan.kind, x).await? } else { several(plan, x).await? };
+    if !x.state.copying
+        && let Some(after) = x.state.after.take()
+    {
+        let session = x.txn.session()?;
+        if let Some((_, reading)) = session.nesting.plans.last_mut() {
+            *reading = false;
+        }
+        after.fire(session).await?;
+    }
+    Ok(result)
+}
+
 async fn several(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
-    x.state.changes = Some(Box::new(Changes {
-        before: x.txn.savepoint(),
-        tables: Vec::new(),
-        rows: FxHashSet::default(),
-        reading: None,
-    }));
+    x.state.changes.get_or_insert_with(|| Changes::new(&mut *x.txn, &[])).several = true;
     let (mut changed, mut noted) = (0, Vec::new());
     for (id, kind) in &plan.changes {
         let (count, rows) = Box::pin(part(kind, x)).await?;
-        changed += count;
+        changed += if noted.len() < plan.first_clause { 0 } else { count };
         noted.push((kind, std::mem::take(&mut x.state.noted)));
         spool::fill(
             plan.ctes[*id].as_ref().ok_or_else(|| Error::internal("a WITH query has no plan"))?,
@@ -76,6 +121,7 @@ async fn part(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>
         }
         // Its own hiding of rows would end with ours.
         PlanKind::Insert(_) => written(x),
+        _ if x.plan.calls => written(x),
         _ => {}
     }
     let result = dml::run(kind, x).await;
@@ -106,9 +152,33 @@ impl Exec<'_> {
         }
     }
 
+    /// A routine is about to run. Gives what [`Exec::after_call`] takes.
+    pub(super) fn before_call(&mut self) -> Result<BTreeSet<u32>, Error> {
+        self.state.changes.iter_mut().flat_map(|c| &mut c.reading).for_each(|hidden| *hidden = false);
+        self.txn.show();
+        Ok(std::mem::take(&mut self.txn.session()?.nesting.written))
+    }
+
+    pub(super) fn after_call(&mut self, written_before: BTreeSet<u32>) -> Result<(), Error> {
+        let written = &mut self.txn.session()?.nesting.written;
+        self.state.changes.iter_mut().for_each(|c| c.tables.extend(&*written));
+        self.state.written_by_routines.extend(&*written);
+        written.extend(written_before);
+        Ok(())
+    }
+
+    /// Has the row another value than it had before the statement, by a write of this transaction?
+    pub(super) async fn has_written(&mut self, key: &[u8]) -> Result<bool, Error> {
+        let now = self.txn.peek(key).await.map_err(super::kv_error)?;
+        self.state.changes.iter().for_each(|c| self.txn.hide(c.before));
+        let then = self.txn.peek(key).await;
+        self.txn.show();
+        Ok(then.map_err(super::kv_error)? != now)
+    }
+
     /// XC2: is the statement about to change this row for the first time?
     pub(super) fn first_change(&mut self, key: &[u8]) -> Result<bool, Error> {
-        let Some(changes) = &mut self.state.changes else { return Ok(true) };
+        let Some(changes) = self.state.changes.as_mut().filter(|c| c.several) else { return Ok(true) };
         match changes.rows.insert(key.to_vec()) {
             true => self.state.charge(key.len() + ROW_BYTES).map(|()| true),
             false if self.plan.is_merge => Err(Error::new(

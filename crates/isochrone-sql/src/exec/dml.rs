@@ -20,25 +20,32 @@ use rustc_hash::FxHashSet;
 use super::batch::{BATCH_ROWS, Batch};
 use super::eval::{RowRef, eval};
 use super::ops::Op;
+use super::row_by_row;
 use super::table::TableWriter;
+use super::triggers::Change;
 use super::{Exec, ROW_BYTES, cascade, collect, kv_error};
 use crate::descriptor::TableDescriptor;
-use crate::plan::expr::Expr;
 use crate::plan::node::Exprs;
 use crate::plan::{ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, PlanKind, UpdatePlan};
+use crate::routine::Event;
 
 /// Rows of RETURNING, in batches.
-struct Returned {
+pub(super) struct Returned {
     batches: VecDeque<Batch>,
     batch: Option<Batch>,
 }
 
 impl Returned {
-    fn new(returning: Option<&Exprs>) -> Returned {
+    pub(super) fn new(returning: Option<&Exprs>) -> Returned {
         Returned { batches: VecDeque::new(), batch: returning.map(|r| Batch::empty(r.exprs.len())) }
     }
 
-    async fn add(&mut self, returning: Option<&Exprs>, row: &[Datum], x: &mut Exec<'_>) -> Result<(), Error> {
+    pub(super) async fn add(
+        &mut self,
+        returning: Option<&Exprs>,
+        row: &[Datum],
+        x: &mut Exec<'_>,
+    ) -> Result<(), Error> {
         let (Some(r), Some(batch)) = (returning, &mut self.batch) else { return Ok(()) };
         let values = x.exprs(r, row).await?;
         x.state.charge(values.iter().map(Datum::memory_bytes).sum())?;
@@ -50,7 +57,7 @@ impl Returned {
         Ok(())
     }
 
-    fn finish(mut self) -> VecDeque<Batch> {
+    pub(super) fn finish(mut self) -> VecDeque<Batch> {
         self.batches.extend(self.batch.filter(|b| !b.is_empty()));
         self.batches
     }
@@ -60,6 +67,7 @@ impl Returned {
 pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
     match kind {
         PlanKind::Insert(i) => insert(i, x).await,
+        _ if x.plan.calls => Box::pin(row_by_row::run(kind, x)).await,
         PlanKind::Update(u) => update(u, x).await,
         PlanKind::Delete(d) => delete(d, x).await,
         PlanKind::Query { .. } => Err(Error::internal("a query changes nothing")),
@@ -83,10 +91,10 @@ fn failing_row(row: &[Datum], table: &TableDescriptor, x: &Exec<'_>) -> String {
     format!("Failing row contains ({}).", values.join(", "))
 }
 
-/// Computes the generated columns; then NOT NULL and CHECK.
+/// Computes the generated columns; then NOT NULL, and the checks that need no session.
 pub(crate) fn check_row(
     writer: &TableWriter,
-    checks: &[(String, Expr)],
+    checks: &[(String, Exprs)],
     row: &mut [Datum],
     x: &Exec<'_>,
 ) -> Result<(), Error> {
@@ -111,23 +119,27 @@ pub(crate) fn check_row(
             .with_column(column.clone()));
         }
     }
-    for (name, e) in checks {
-        if eval(e, RowRef::Slice(row), &x.cx())?.as_bool() == Some(false) {
-            if let Some(view) = name.strip_prefix(crate::bind::view_target::CHECK_OPTION) {
-                let message = format!("new row violates check option for view \"{view}\"");
-                return Err(Error::new(SqlState::WITH_CHECK_OPTION_VIOLATION, message)
-                    .with_detail(failing_row(row, table, x)));
-            }
-            return Err(Error::new(
-                SqlState::CHECK_VIOLATION,
-                format!("new row for relation \"{}\" violates check constraint \"{name}\"", table.name),
-            )
-            .with_detail(failing_row(row, table, x))
-            .with_table(table.schema.clone(), table.name.clone())
-            .with_constraint(name.clone()));
+    for (name, check) in checks.iter().filter(|c| c.1.items.is_empty()) {
+        if eval(&check.exprs[0], RowRef::Slice(row), &x.cx())?.as_bool() == Some(false) {
+            return Err(check_violation(name, row, table, x));
         }
     }
     Ok(())
+}
+
+pub(super) fn check_violation(name: &str, row: &[Datum], table: &TableDescriptor, x: &Exec<'_>) -> Error {
+    if let Some(view) = name.strip_prefix(crate::bind::view_target::CHECK_OPTION) {
+        let message = format!("new row violates check option for view \"{view}\"");
+        return Error::new(SqlState::WITH_CHECK_OPTION_VIOLATION, message)
+            .with_detail(failing_row(row, table, x));
+    }
+    Error::new(
+        SqlState::CHECK_VIOLATION,
+        format!("new row for relation \"{}\" violates check constraint \"{name}\"", table.name),
+    )
+    .with_detail(failing_row(row, table, x))
+    .with_table(table.schema.clone(), table.name.clone())
+    .with_constraint(name)
 }
 
 /// Writes a new row and its index entries. The primary key was checked by the caller.
@@ -190,7 +202,8 @@ fn primary_key(table: &TableDescriptor, suffix: &Value) -> Key {
 async fn insert(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
     let mut returned = Returned::new(p.returning.as_ref());
     let mut changed = 0;
-    let before = p.subqueries_read_table.then(|| x.txn.savepoint());
+    let change = Change { writer: &p.writer, event: Event::Insert, set: &[] };
+    let before = (p.subqueries_read_table && !x.plan.calls).then(|| x.txn.savepoint());
     // Rows whose RETURNING waits for the last one.
     let mut later: Vec<Vec<Datum>> = Vec::new();
     let mut touched: FxHashSet<Key> = FxHashSet::default();
@@ -214,7 +227,13 @@ async fn insert(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                     InsertColumn::Default(n) => defaults[*n].clone(),
                 })
                 .collect();
-            check_row(&p.writer, &p.checks, &mut row, x)?;
+            if !x.plan.calls {
+                check_row(&p.writer, &p.checks, &mut row, x)?;
+            } else if Box::pin(change.before(None, Some(&mut row), x)).await? {
+                Box::pin(change.check(&p.checks, &mut row, x)).await?;
+            } else {
+                continue;
+            }
             if let Some(c) = &p.conflict
                 && let Some(key) = conflicting(&p.writer, c, &row, x).await?
             {
@@ -242,7 +261,12 @@ async fn insert(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                 x.state.charge(key.len() + ROW_BYTES)?;
                 touched.insert(key);
             }
-            insert_row(&p.writer, &row, x).await?;
+            if !change.is_of_view() {
+                insert_row(&p.writer, &row, x).await?;
+            }
+            if x.plan.calls {
+                Box::pin(change.after([None, Some(&row)], x)).await?;
+            }
             row.extend(p.returning.is_some().then_some(Datum::Int8(0))); // `xmax`
 
             changed += 1;
@@ -312,6 +336,10 @@ async fn update_conflicting(
     for (at, v) in set.iter().zip(values) {
         new[*at] = v;
     }
+    if x.plan.calls {
+        let change = Change { writer: &p.writer, event: Event::Update, set };
+        return Ok(row_by_row::write(change, &p.checks, &key, &old, Some(&mut new), x).await?.then_some(new));
+    }
     check_row(&p.writer, &p.checks, &mut new, x)?;
     let all: Vec<usize> = (1..=p.writer.indexes.len()).collect();
     replace_row(&p.writer, &all, true, &key, &old, &new, x).await?;
@@ -380,7 +408,7 @@ pub(crate) async fn remove_row(
 }
 
 /// Lets the transaction lock the targets of a batch together.
-fn announce_locks(
+pub(super) fn announce_locks(
     writer: &TableWriter,
     slots: &[usize],
     batch: &Batch,
@@ -396,7 +424,7 @@ fn announce_locks(
 
 /// Locks the row of a target in an input row, and brings the input row up to date; `None`: it no longer qualifies.
 /// The second says whether it had changed.
-async fn lock_target(
+pub(super) async fn lock_target(
     writer: &TableWriter,
     slots: &[usize],
     recheck: &Exprs,

@@ -92,6 +92,7 @@ fn bool3(v: Option<bool>) -> Datum {
 pub fn call(f: &Function, args: &[Datum], cx: &EvalCx<'_>) -> Result<Datum, Error> {
     match f {
         Function::Builtin(f) => f.call(args, cx.eval),
+        Function::Routine(call) => call.compute(args, cx.eval),
         Function::Session(_, f) => {
             if f.strict && args.iter().any(Datum::is_null) {
                 return Ok(Datum::Null);

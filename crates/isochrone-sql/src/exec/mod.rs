@@ -32,12 +32,14 @@ mod join;
 mod ops;
 mod postings;
 mod repeat;
+mod row_by_row;
 mod scan;
 mod sort;
 mod spool;
 pub mod table;
 #[cfg(test)]
 mod tests;
+mod triggers;
 mod waiting;
 mod window;
 
@@ -64,6 +66,7 @@ use eval::{EvalCx, RowRef, SubAnswer, eval};
 pub use host::Host;
 use ops::Op;
 pub(crate) use scan::narrow;
+pub(crate) use triggers::AfterTriggers;
 
 /// What an execution works on.
 pub struct ExecContext<'a> {
@@ -94,11 +97,16 @@ pub(crate) struct State {
     work_tables: FxHashMap<usize, Vec<Batch>>,
     /// The part of `memory` that stays until the execution ends, in bytes.
     lasting: usize,
-    /// While a statement of several changes runs.
+    /// While a statement runs that has several changes, or calls routines.
     changes: Option<Box<changes::Changes>>,
     memory: Account,
     stats: Option<Vec<NodeStats>>,
     noted: cascade::Noted,
+    after: Option<Box<AfterTriggers>>,
+    /// It is a row of COPY: `after` is for the session to fire.
+    copying: bool,
+    /// Oids of tables.
+    written_by_routines: std::collections::BTreeSet<u32>,
     /// Work since the last pause (X4).
     work: u32,
 }
@@ -116,6 +124,9 @@ impl State {
             memory,
             stats: None,
             noted: cascade::Noted::default(),
+            after: None,
+            copying: false,
+            written_by_routines: Default::default(),
             work: 0,
         }
     }
@@ -207,6 +218,9 @@ impl Exec<'_> {
         self.state.work += work;
         if self.state.work >= PAUSE_WORK || self.eval.settings.interrupt.is_due() {
             self.state.work = 0;
+            if let Host::Detached(..) = self.txn {
+                return self.eval.settings.interrupt.check();
+            }
             tokio::task::yield_now().await;
             self.check_cancel()?;
         }
@@ -394,6 +408,17 @@ impl Cursor {
         self.state.stats = Some(vec![NodeStats::default(); self.plan.nodes]);
     }
 
+    /// For one that is read in parts: it sees none of the transaction's later writes, whatever its routines do.
+    pub(crate) fn keep_view(&mut self, txn: &mut dyn isochrone_txn::kv::KvTxn) {
+        self.state.mark_for_calls(&self.plan, txn, self.plan.tables());
+    }
+
+    /// Makes it one row of a COPY, whose triggers it is handed before its run, and hands back after it.
+    pub(crate) fn swap_triggers(&mut self, after: &mut Option<Box<AfterTriggers>>) {
+        self.state.copying = true;
+        std::mem::swap(&mut self.state.after, after);
+    }
+
     /// What [`Cursor::analyze`] counted.
     pub fn stats(&self) -> Option<&[NodeStats]> {
         self.state.stats.as_deref()
@@ -429,8 +454,10 @@ impl Cursor {
             return Ok(None);
         }
         let plan = self.plan.clone();
-        if !std::mem::replace(&mut self.begun, true) {
+        let begins = !std::mem::replace(&mut self.begun, true);
+        if begins {
             admit(&plan, &mut self.state.params, context.eval)?;
+            self.state.mark_for_calls(&plan, &mut *context.txn, plan.kind.target().as_slice());
         }
         let mut exec = Exec {
             txn: context.txn.lend(),
@@ -444,6 +471,12 @@ impl Cursor {
             state: &mut self.state,
         };
         exec.check_cancel()?;
+        for (n, call) in plan.hoisted[..if begins { plan.hoisted.len() } else { 0 }].iter().enumerate() {
+            let value = Box::pin(exec.exprs(call, &[])).await?.swap_remove(0);
+            exec.state.charge(value.memory_bytes())?;
+            exec.state.params.resize(plan.params().len() + n, Datum::Null);
+            exec.state.params.push(value);
+        }
         let next = match &mut self.progress {
             Progress::Query(op) => {
                 let PlanKind::Query { node, slots } = &plan.kind else {

@@ -266,7 +266,12 @@ impl Op {
                 let Some(mut b) = next else { return Ok(None) };
                 let mut columns: Vec<Vec<Datum>> = vec![Vec::new(); items.len()];
                 let (mut done, mut bytes) = (0, 0);
-                while done < b.len() && bytes < BATCH_BYTES {
+                // A routine with effects is called only for the rows that are asked for.
+                let mut rows = b.len();
+                for item in items.iter().filter(|_| x.plan.calls) {
+                    item.leaves(&mut |leaf| if matches!(leaf, ApplyItem::Routine(call, ..) if call.routine.volatility == isochrone_types::Volatility::Volatile) { rows = 1; });
+                }
+                while done < rows && bytes < BATCH_BYTES {
                     let mut values = Vec::with_capacity(items.len());
                     for item in items {
                         // An item may use those before it.
@@ -466,6 +471,16 @@ pub(crate) async fn apply_item(item: &ApplyItem, row: RowRef<'_>, x: &mut Exec<'
             Ok(value)
         }
         ApplyItem::Branches(branching, branches) => super::branches::run(*branching, branches, row, x).await,
+        ApplyItem::Routine(call, args, reserve) => {
+            x.reserve(reserve, 1).await?;
+            let args = eval_all(args, row, x)?;
+            if call.routine.strict && args.iter().any(Datum::is_null) {
+                return Ok(Datum::Null);
+            }
+            let outer = x.before_call()?;
+            let value = crate::routine::invoke(x.txn.session()?, call, args, Vec::new()).await;
+            x.after_call(outer).and(value)
+        }
         ApplyItem::SetVal { sequence, value, called } => {
             let (value, called) = {
                 let cx = x.cx();

@@ -19,12 +19,21 @@ impl WaitingCall {
         match self {
             WaitingCall::Advisory(_) => "pg_advisory",
             WaitingCall::Sleep => "pg_sleep",
+            WaitingCall::TriggerDepth => "pg_trigger_depth",
+            WaitingCall::Sequence(name) => name,
             WaitingCall::Terminate => "pg_terminate_backend",
         }
     }
 
     pub(super) async fn run(self, args: Vec<Datum>, x: &mut Exec<'_>) -> Result<Datum, Error> {
         let no_session = || Error::unsupported(format!("{} in this place", self.name()));
+        match self {
+            WaitingCall::TriggerDepth => {
+                return Ok(Datum::Int4(x.txn.session().map_or(0, |s| s.nesting.triggers)));
+            }
+            WaitingCall::Sequence(name) => return sequence(name, &args, x).await,
+            _ => {}
+        }
         if let WaitingCall::Advisory(call) = self {
             let _wait = x.activity.waits_for(Wait::Advisory);
             return x.sequences.advisory().ok_or_else(no_session)?.call(call, args).await;
@@ -57,4 +66,22 @@ impl WaitingCall {
         }
         Ok(Datum::text(""))
     }
+}
+
+async fn sequence(function: &str, args: &[Datum], x: &mut Exec<'_>) -> Result<Datum, Error> {
+    let (&Datum::Oid(oid), false) = (&args[0], args.iter().any(Datum::is_null)) else {
+        return Ok(Datum::Null);
+    };
+    if x.catalog.sequence(oid).is_none() {
+        let name = x.eval.settings.catalog.name(isochrone_types::Type::Regclass, oid);
+        return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence")));
+    }
+    let value = match args.get(1).and_then(Datum::as_i64) {
+        Some(value) => {
+            x.sequences.set(oid, value, args.get(2).is_none_or(Datum::is_true)).await.map(|()| value)
+        }
+        None if function == "currval" => x.sequences.current(oid),
+        None => x.sequences.reserve(oid, 1).await.and_then(|()| x.sequences.take(oid)),
+    };
+    value.map(Datum::Int8)
 }

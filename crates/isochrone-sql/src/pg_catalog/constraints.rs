@@ -131,6 +131,7 @@ pub(super) fn comments(table: &Arc<TableDescriptor>) -> impl Iterator<Item = (u3
     let indexes = table.named_indexes().map(|i| (index_oid(table.oid, i.id), PG_CLASS, 0, &i.comment));
     columns
         .chain(indexes)
+        .chain(table.triggers.list.iter().map(|t| (t.oid, super::routines::PG_TRIGGER, 0, &t.comment)))
         .chain(constraints(table).map(|c| (c.oid, PG_CONSTRAINT, 0, c.comment)))
         .filter_map(|(oid, class, column, text)| Some((oid, class, column, text.as_deref()?)))
 }

@@ -198,6 +198,15 @@ impl Printer<'_> {
             }
             Kind::Array(_, args) => return Some(format!("ARRAY[{}]", items(args)?)),
             Kind::Case(whens, other) => return self.case(whens, other.as_deref(), e.ty),
+            Kind::Call(_, args) if let Some(call) = crate::bind::routine::called(e) => {
+                // Else the arguments are not those of the text.
+                let plain = call
+                    .routine
+                    .parameters
+                    .iter()
+                    .all(|p| p.default.is_none() && p.mode != crate::routine::Mode::Variadic);
+                return plain.then_some(format!("{}({})", call.name, items(args)?));
+            }
             Kind::Call(f, args) if f.name().contains(char::is_alphanumeric) => {
                 return self.call(f.name(), args);
             }

@@ -46,6 +46,11 @@ pub(super) fn named_in(s: &Source, table: &Arc<TableDescriptor>, text: &str) -> 
 fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Address, &'static str)> {
     let column = |id| (PG_CLASS, table.oid, id);
     let index = |id| (PG_CLASS, index_oid(table.oid, id), 0);
+    let calls = |this, text| {
+        crate::ddl::routine::named_in(text, s.names)
+            .into_iter()
+            .map(move |oid| (this, (super::routines::PG_PROC, oid, 0), "n"))
+    };
     let row_type = (PG_TYPE, row_type_oid(table.oid), 0);
     let mut out = BTreeSet::from([
         (column(0), schema(s, &table.schema), "n"),
@@ -56,6 +61,7 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
         out.extend(made_type(c.declared()).map(|ty| (column(c.id), ty, "n")));
         let Some(text) = c.default.as_ref().filter(|_| !c.is_identity()) else { continue };
         let this = (PG_ATTRDEF, default_oid(table.oid, c.id), 0);
+        out.extend(calls(this, text));
         if c.generated == crate::descriptor::Generated::Stored {
             out.insert((this, column(c.id), "i"));
             out.extend(named_in(s, table, text).into_iter().map(|on| (this, on, "n")));
@@ -69,6 +75,7 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
         }
     }
     for i in table.indexes.iter().filter(|i| !i.constraint) {
+        out.extend(i.texts().flat_map(|text| calls(index(i.id), text)));
         let plain = i.column_ids().filter(|id| *id != 0 || i.column_ids().all(|id| id == 0)).map(column);
         out.extend(
             plain.chain(i.texts().flat_map(|text| named_in(s, table, text))).map(|on| (index(i.id), on, "a")),
@@ -82,7 +89,9 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
                 out.insert((index(i.id), this, "i"));
                 out.extend(i.include.iter().map(|id| (this, column(*id), "a")));
             }
-            Kind::Check(..) => out.extend(columns.iter().map(|id| (this, column(*id), "n"))),
+            Kind::Check(_, check) => {
+                out.extend(columns.iter().map(|id| (this, column(*id), "n")).chain(calls(this, &check.expr)))
+            }
             Kind::Foreign(key) => {
                 out.insert((this, (PG_CLASS, index_oid(key.parent, key.parent_index), 0), "n"));
                 out.extend(key.columns.iter().map(|c| (this, (PG_CLASS, key.parent, c.1), "n")));
@@ -92,7 +101,13 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
     let rule = (PG_REWRITE, table.oid, 0);
     out.extend(table.view.iter().flat_map(|_| ["i", "n"].map(|kind| (rule, column(0), kind))));
     for source in table.sources().iter().filter(|source| source.oid != 0) {
-        let class = if Type::from_oid(source.oid).is_some() { PG_TYPE } else { PG_CLASS };
+        let class = if s.names.snapshot.routines.get(source.oid).is_some() {
+            super::routines::PG_PROC
+        } else if Type::from_oid(source.oid).is_some() {
+            PG_TYPE
+        } else {
+            PG_CLASS
+        };
         let used: Vec<u32> = source.columns.iter().filter(|c| c.used).map(|c| c.id).collect();
         out.extend(
             used.is_empty()

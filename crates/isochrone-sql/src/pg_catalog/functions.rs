@@ -287,7 +287,6 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
         }
         (
             "pg_get_ruledef"
-            | "pg_get_triggerdef"
             | "pg_get_functiondef"
             | "pg_get_statisticsobjdef_columns"
             | "pg_get_statisticsobjdef"
@@ -297,7 +296,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             | "pg_get_function_identity_arguments",
             1,
         ) => constant(vec![Oid], Text, Datum::Null),
-        ("pg_get_triggerdef" | "pg_get_ruledef", 2) => constant(vec![Oid, Bool], Text, Datum::Null),
+        ("pg_get_ruledef", 2) => constant(vec![Oid, Bool], Text, Datum::Null),
         ("pg_stat_get_numscans" | "pg_stat_get_live_tuples", 1) => constant(vec![Oid], Int8, Datum::Int8(0)),
         ("pg_my_temp_schema", 0) => {
             constant(vec![], Oid, Datum::Oid(names.snapshot.schema_oid("pg_temp").unwrap_or(0)))

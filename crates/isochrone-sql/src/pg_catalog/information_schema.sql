@@ -216,7 +216,8 @@ FROM _routines r JOIN pg_language l ON l.oid = prolang LEFT JOIN _types t ON t.o
 
 CREATE VIEW parameters AS
 SELECT *, n AS ordinal_position, n AS dtd_identifier, nullif(proargnames[n], '') AS parameter_name, 'NO' AS is_result, 'NO' AS as_locator,
-    CASE WHEN proargmodes[n] IN ('o', 't') THEN 'OUT' WHEN proargmodes[n] = 'b' THEN 'INOUT' ELSE 'IN' END AS parameter_mode
+    CASE WHEN proargmodes[n] IN ('o', 't') THEN 'OUT' WHEN proargmodes[n] = 'b' THEN 'INOUT' ELSE 'IN' END AS parameter_mode,
+    pg_get_function_arg_default(substring(specific_name, '\d+$')::oid, n::int) AS parameter_default
 FROM _parameters p JOIN _types t ON t.oid = x;
 
 CREATE VIEW _triggers AS

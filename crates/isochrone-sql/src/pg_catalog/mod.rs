@@ -27,6 +27,7 @@ pub mod opclass;
 mod privileges;
 mod relations;
 mod roles;
+pub(crate) mod routines;
 pub mod sequence;
 mod session;
 mod standard;

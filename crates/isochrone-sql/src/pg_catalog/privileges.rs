@@ -195,6 +195,13 @@ fn target(
             return Err(Error::new(SqlState::INVALID_CATALOG_NAME, message));
         }
         (Kind::Database, None) => known(names.databases().iter().any(|(_, o)| *o == oid)),
+        (Kind::Function, Some(text))
+            if let Ok(routine) =
+                crate::ddl::routine::find_written("routine", text, names, &Default::default()) =>
+        {
+            Some((routine.oid, 0))
+        }
+        (Kind::Function, None) if names.snapshot.routines.get(oid).is_some() => known(true),
         (Kind::Function, Some(text)) => {
             if !is_function(text, names, shared)? {
                 let message = format!("function \"{text}\" does not exist");

@@ -41,7 +41,8 @@ fn table_class(s: &Source, table: &TableDescriptor) -> Row {
         relhasindex: table.named_indexes().next().is_some(),
         reltuples: if table.row_estimate == 0 { -1.0 } else { table.row_estimate as f32 },
         // Tools look for foreign keys only where there are triggers, as PostgreSQL makes them of those.
-        relhastriggers: !table.foreign_keys.is_empty() || s.names.snapshot.referring(table.oid).next().is_some());
+        relhastriggers: !table.triggers.list.is_empty()
+            || !table.foreign_keys.is_empty() || s.names.snapshot.referring(table.oid).next().is_some());
     if let Some(view) = &table.view {
         let options = view.options.iter().map(|(name, value)| format!("{name}={value}"));
         set!(s, row; relispopulated: !view.unpopulated,

@@ -18,6 +18,9 @@ use crate::descriptor::{SourceColumn, TableDescriptor, ViewSource};
 const SHOWN_BYTES_MAX: usize = 16 << 20;
 
 fn present_name(source: &ViewSource, names: &Names) -> String {
+    if let Some(routine) = names.snapshot.routines.get(source.oid) {
+        return names.routine_name(routine);
+    }
     if let Some(ty) = Type::from_oid(source.oid) {
         let (schema, name) = names.type_name(ty);
         return format!("{}.{}", quote_ident(schema), quote_ident(&name));

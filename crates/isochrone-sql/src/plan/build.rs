@@ -49,6 +49,10 @@ pub(crate) struct Planner<'p, 'a> {
     pub repeated: bool,
     /// Something locks rows.
     pub locks: bool,
+    /// Subqueries around what is being planned.
+    pub subqueries: usize,
+    /// See [`super::hoist`].
+    pub hoisted: Vec<Exprs>,
     nodes: usize,
     pub used: BTreeSet<ColId>,
     /// First columns of the tables that are read for SKIP LOCKED.
@@ -90,6 +94,8 @@ impl<'p, 'a> Planner<'p, 'a> {
             outers: 0,
             repeated: false,
             locks: false,
+            subqueries: 0,
+            hoisted: Vec::new(),
             nodes: 0,
             used,
             peeked: BTreeSet::new(),
@@ -195,6 +201,7 @@ impl<'p, 'a> Planner<'p, 'a> {
             Rel::Filter { input, predicates: more } => {
                 let above = std::mem::replace(&mut predicates, simplify(more));
                 predicates.extend(above);
+                self.hoist_calls(&mut predicates)?;
                 self.plan(*input, predicates, hint)
             }
             Rel::Table { .. } | Rel::Join { .. } => self.plan_joins(rel, predicates, hint),
@@ -360,8 +367,8 @@ impl<'p, 'a> Planner<'p, 'a> {
                 Ok(node)
             }
             Rel::Limit { input, limit, offset, mut ties } => {
-                let limit = limit.map(|e| self.physical(e, &[])).transpose()?;
-                let offset = offset.map(|e| self.physical(e, &[])).transpose()?;
+                let limit = limit.map(|e| self.count(e)).transpose()?;
+                let offset = offset.map(|e| self.count(e)).transpose()?;
                 let first = Hint { first_rows: limit.is_some(), ..hint.clone() };
                 let top = limit.clone().filter(|_| ties.is_empty()).map(|l| (l, offset.clone()));
                 let input = match *input {
@@ -693,6 +700,18 @@ impl<'p, 'a> Planner<'p, 'a> {
         Ok(Exprs { items, exprs, reserve })
     }
 
+    /// LIMIT or OFFSET. What needs an Apply becomes a subquery, which has one.
+    fn count(&mut self, e: Expr) -> Result<Expr, Error> {
+        if !e.has_subquery() || e.has_outer() {
+            return self.physical(e, &[]);
+        }
+        let (col, ty) = (self.binder.new_col("?column?", e.ty), e.ty);
+        self.used.insert(col);
+        let rel = Rel::Project { input: Box::new(Rel::One), exprs: vec![(col, e)] };
+        let sub = super::expr::Sub { kind: SubKind::Scalar, left: Vec::new(), rel, cols: vec![col] };
+        self.physical(Expr::new(Kind::Sub(Box::new(sub)), ty), &[])
+    }
+
     /// Makes an expression physical where no Apply can stand.
     pub fn physical(&mut self, mut e: Expr, cols: &[ColId]) -> Result<Expr, Error> {
         let mut cols = cols.to_vec();
@@ -737,6 +756,15 @@ impl<'p, 'a> Planner<'p, 'a> {
                 let c = *c;
                 e.kind = Kind::Slot(slot(cols, c)?);
             }
+            Kind::Call(f, args)
+                if apply
+                    && let super::expr::Function::Routine(call) = &**f
+                    && !call.detached =>
+            {
+                let reserve = reserve(args.iter());
+                let item = ApplyItem::Routine(call.clone(), std::mem::take(args), reserve);
+                e.kind = Kind::Slot(self.new_item(item, e.ty, cols, items));
+            }
             Kind::SetVal(sequence, two) => {
                 let [value, called] = two.as_ref().clone();
                 let item = ApplyItem::SetVal { sequence: *sequence, value, called };
@@ -764,7 +792,9 @@ impl<'p, 'a> Planner<'p, 'a> {
                     SubKind::Scalar => limited(sub.rel, 2),
                     _ => sub.rel,
                 };
+                self.subqueries += 1;
                 let node = self.repeating(correlated, |p| p.plan(rel, Vec::new(), &Hint::default()))?;
+                self.subqueries -= 1;
                 let slots = match sub.kind {
                     SubKind::Exists => Vec::new(),
                     _ => sub.cols.iter().map(|c| slot(&node.cols, *c)).collect::<Result<_, _>>()?,

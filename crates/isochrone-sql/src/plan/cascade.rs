@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use isochrone_types::Error;
 
 use super::build::Planner;
-use super::expr::Expr;
+
 use super::node::Exprs;
 use crate::descriptor::ReferentialAction;
 use crate::exec::table::TableWriter;
 use crate::references::Link;
+use crate::routine::{Event, Timing};
 
 /// A table that referential actions change.
 #[derive(Debug)]
@@ -19,7 +20,7 @@ pub struct Cascade {
     /// Its codecs and foreign keys.
     pub writer: TableWriter,
     /// Its CHECK constraints.
-    pub checks: Vec<(String, Expr)>,
+    pub checks: Vec<(String, Exprs)>,
     /// By position, the defaults of all columns that SET DEFAULT may set.
     pub defaults: BTreeMap<usize, Exprs>,
 }
@@ -83,7 +84,12 @@ impl Planner<'_, '_> {
     fn own_links(&mut self, writer: &mut TableWriter, changes: &Changes) -> Result<(), Error> {
         let Some(catalog) = self.binder.catalog.names().map(|names| &names.snapshot) else { return Ok(()) };
         let table = &writer.table;
-        let updated = |id: u32| table.position(id).is_some_and(|at| changes.updates.contains(&at));
+        if table.triggers.foreign_keys_disabled || self.binder.catalog.is_replica() {
+            return Ok(());
+        }
+        // A trigger may change any column.
+        let any = !changes.updates.is_empty() && table.triggers.has(Timing::Before, Event::Update);
+        let updated = |id: u32| any || table.position(id).is_some_and(|at| changes.updates.contains(&at));
         let moves = table.primary.columns.iter().any(|(id, _)| updated(*id));
         for key in &table.foreign_keys {
             if changes.inserts || moves || key.columns.iter().any(|(id, _)| updated(*id)) {

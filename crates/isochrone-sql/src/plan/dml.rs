@@ -39,7 +39,7 @@ pub struct InsertPlan {
     /// Defaults.
     pub defaults: Exprs,
     /// CHECK constraints, over the new row.
-    pub checks: Vec<(String, Expr)>,
+    pub checks: Vec<(String, Exprs)>,
     /// ON CONFLICT.
     pub conflict: Option<ConflictPlan>,
     /// RETURNING, over the new row.
@@ -97,7 +97,7 @@ pub struct UpdatePlan {
     /// Their values, over the input.
     pub values: Exprs,
     /// CHECK constraints over the new row.
-    pub checks: Vec<(String, Expr)>,
+    pub checks: Vec<(String, Exprs)>,
     /// RETURNING over the input with the new row in place of the old.
     pub returning: Option<Exprs>,
     /// Writes may happen while the input is still read.
@@ -203,8 +203,8 @@ impl Planner<'_, '_> {
         &mut self,
         checks: Vec<(String, Expr)>,
         cols: &[ColId],
-    ) -> Result<Vec<(String, Expr)>, Error> {
-        checks.into_iter().map(|(n, e)| Ok((n, self.physical(e, cols)?))).collect()
+    ) -> Result<Vec<(String, Exprs)>, Error> {
+        checks.into_iter().map(|(n, e)| Ok((n, self.exprs(vec![e], cols)?))).collect()
     }
 
     pub(crate) fn insert(&mut self, i: BoundInsert) -> Result<InsertPlan, Error> {
@@ -293,7 +293,11 @@ impl Planner<'_, '_> {
         let changed = writer.with_generated(u.set.iter().map(|(p, _)| *p).collect());
         self.link(&mut writer, &Changes { updates: changed.clone(), ..Changes::default() })?;
         let lock = update_lock(self, &table, &changed);
-        let input = self.plan(u.rel, Vec::new(), &Hint { lock, ..Hint::default() })?;
+        let input = self.plan(
+            u.rel,
+            Vec::new(),
+            &Hint { lock: if table.view.is_some() { Lock::None } else { lock }, ..Hint::default() },
+        )?;
         let slots = u.cols.iter().map(|c| slot(&input.cols, *c)).collect::<Result<Vec<_>, _>>()?;
         let touches = |columns: &[(u32, bool)]| {
             columns.iter().any(|(id, _)| table.position(*id).is_some_and(|p| changed.contains(&p)))
@@ -340,7 +344,14 @@ impl Planner<'_, '_> {
         let joined = !is_plain(&d.rel);
         let self_reading =
             subquery_reads(d.predicates.iter().chain(d.returning.iter().flatten().map(|(_, e)| e)), &table);
-        let input = self.plan(d.rel, Vec::new(), &Hint { lock: Lock::Exclusive, ..Hint::default() })?;
+        let input = self.plan(
+            d.rel,
+            Vec::new(),
+            &Hint {
+                lock: if table.view.is_some() { Lock::None } else { Lock::Exclusive },
+                ..Hint::default()
+            },
+        )?;
         let slots = d.cols.iter().map(|c| slot(&input.cols, *c)).collect::<Result<Vec<_>, _>>()?;
         let locked = scan_of(&input).is_some_and(|s| s.lock != Lock::None);
         let recheck = self.exprs(d.predicates, &input.cols)?;

@@ -42,6 +42,8 @@ pub enum Function {
     Builtin(ResolvedFunction),
     /// From the catalog.
     Session(String, Arc<SessionFunction>),
+    /// A user's. Unless it is detached, an Apply calls it where one can stand.
+    Routine(Arc<crate::routine::Call>),
 }
 
 impl std::fmt::Debug for Function {
@@ -55,6 +57,7 @@ impl Function {
     pub fn name(&self) -> &str {
         match self {
             Function::Builtin(f) => f.name,
+            Function::Routine(call) => &call.name,
             Function::Session(name, _) => name,
         }
     }
@@ -63,15 +66,22 @@ impl Function {
     pub fn volatility(&self) -> Volatility {
         match self {
             Function::Builtin(f) => f.volatility,
+            Function::Routine(call) => call.routine.volatility,
             Function::Session(_, f) if f.stable => Volatility::Stable,
             Function::Session(..) => Volatility::Volatile,
         }
+    }
+
+    /// Is it for an Apply to call?
+    pub fn needs_session(&self) -> bool {
+        matches!(self, Function::Routine(call) if !call.detached)
     }
 
     /// NULL in, NULL out.
     pub fn strict(&self) -> bool {
         match self {
             Function::Builtin(f) => f.strict,
+            Function::Routine(call) => call.routine.strict,
             Function::Session(_, f) => f.strict,
         }
     }
@@ -434,9 +444,12 @@ impl Expr {
         self.any(&|e| matches!(e.kind, Kind::Outer(_)))
     }
 
-    /// Does it contain a subquery (before or after physical planning)?
+    /// Does it contain a subquery (before or after physical planning), or another thing that needs an Apply?
     pub fn has_subquery(&self) -> bool {
-        self.any(&|e| matches!(e.kind, Kind::Sub(_) | Kind::SubValue(..)))
+        self.any(&|e| match &e.kind {
+            Kind::Call(f, _) => f.needs_session(),
+            kind => matches!(kind, Kind::Sub(_) | Kind::SubValue(..) | Kind::SetVal(..) | Kind::Waiting(..)),
+        })
     }
 
     /// Can its value change between two evaluations with the same input?
@@ -454,7 +467,7 @@ impl Expr {
     pub fn is_row_constant(&self) -> bool {
         !self.any(&|e| match &e.kind {
             Kind::Col(_) | Kind::Slot(_) | Kind::Sub(_) | Kind::SubValue(..) => true,
-            Kind::Call(f, _) => f.volatility() == Volatility::Volatile,
+            Kind::Call(f, _) => f.needs_session() || f.volatility() == Volatility::Volatile,
             Kind::NextVal(_) | Kind::CurrVal(_) | Kind::LastVal | Kind::SetVal(..) | Kind::Waiting(..) => {
                 true
             }

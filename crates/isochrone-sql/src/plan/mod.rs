@@ -18,11 +18,13 @@ mod correlated;
 mod dml;
 mod explain;
 pub mod expr;
+mod hoist;
 pub(crate) mod implies;
 mod join;
 pub mod node;
 pub mod rel;
 mod simplify;
+pub mod triggers;
 pub mod window;
 
 use std::sync::Arc;
@@ -89,6 +91,10 @@ pub struct PlanTree {
     pub changes: Vec<(usize, PlanKind)>,
     /// They are the clauses of a MERGE, and all that it does.
     pub is_merge: bool,
+    /// Those that it may fire.
+    pub triggers: triggers::Triggers,
+    /// The values of further parameters, behind the client's.
+    pub hoisted: Vec<node::Exprs>,
 }
 
 /// A prepared statement: immutable, shared by all its executions.
@@ -103,6 +109,12 @@ pub struct Plan {
     pub nodes: usize,
     /// Bytes that it takes beyond the estimate from its text: copied expressions, folded constants.
     pub extra_bytes: usize,
+    /// It calls routines or fires triggers, and must be lent its session.
+    pub calls: bool,
+    /// Of a MERGE: how many of the changes are those of its WITH.
+    pub first_clause: usize,
+    /// Of a CALL.
+    pub procedure: Option<crate::bind::routine::Procedure>,
     read_only: bool,
     settings_dependent: bool,
     tables: Vec<u32>,
@@ -155,6 +167,7 @@ impl Plan {
     pub fn tag(&self) -> &'static str {
         match self.kind {
             _ if self.is_merge => "MERGE",
+            _ if self.procedure.is_some() => "CALL",
             PlanKind::Query { .. } => "SELECT",
             PlanKind::Insert(_) => "INSERT",
             PlanKind::Update(_) => "UPDATE",
@@ -166,6 +179,7 @@ impl Plan {
     pub fn command_tag(&self, rows: u64) -> String {
         match self.kind {
             PlanKind::Insert(_) => format!("INSERT 0 {rows}"),
+            _ if self.procedure.is_some() => "CALL".to_owned(),
             _ => format!("{} {rows}", self.tag()),
         }
     }
@@ -205,15 +219,21 @@ fn prepare_here(
         .collect::<Result<Vec<_>, Error>>()?;
     let (kind, columns) = plan_part(&mut planner, bound)?;
     let is_merge = planner.binder.is_merge;
-    let columns = columns.filter(|_| !is_merge);
-    let read_only = kind.target().is_none() && changes.is_empty() && !planner.locks;
+    let triggers = planner.triggers(changes.iter().map(|c| &c.1).chain([&kind]))?;
+    let (calls, procedure) = (planner.binder.calls.need_session, planner.binder.calls.procedure.take());
+    let columns = procedure.as_ref().map_or(columns.filter(|_| !is_merge), |p| p.columns.clone());
+    let read_only = kind.target().is_none() && changes.is_empty() && !planner.locks && !calls;
+    let hoisted = std::mem::take(&mut planner.hoisted);
     let build::Parts { ctes, subs, outers, nodes } = planner.finish();
     let mut tables: Vec<u32> = binder.instances.iter().map(|(t, _)| t.oid).collect();
     tables.extend(&binder.sequences);
     tables.sort_unstable();
     tables.dedup();
     Ok(Arc::new(Plan {
-        tree: Tree::new(depth, || PlanTree { kind, ctes, subs, changes, is_merge }),
+        tree: Tree::new(depth, || PlanTree { kind, ctes, subs, changes, is_merge, triggers, hoisted }),
+        calls,
+        procedure,
+        first_clause: binder.first_clause,
         params: binder.param_types(),
         columns,
         outers,

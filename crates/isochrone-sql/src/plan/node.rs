@@ -126,6 +126,8 @@ pub enum ApplyItem {
     },
     /// CASE, COALESCE, AND or OR, with its operands.
     Branches(super::branches::Branching, Vec<super::branches::Branch>),
+    /// A user's function, its arguments, and the sequences that these take from.
+    Routine(Arc<crate::routine::Call>, Vec<Expr>, Reserve),
     /// setval.
     SetVal {
         /// Sequence.
@@ -463,7 +465,7 @@ impl ApplyItem {
                 f(value);
                 f(called);
             }
-            ApplyItem::Waiting { args, .. } => args.iter().for_each(&mut *f),
+            ApplyItem::Routine(_, args, _) | ApplyItem::Waiting { args, .. } => args.iter().for_each(&mut *f),
         }
     }
 }

@@ -277,6 +277,11 @@ impl Deferred {
         self.modes.says(oid, index.deferred)
     }
 
+    /// Must this trigger wait?
+    pub fn defers_trigger(&self, trigger: &crate::routine::Trigger) -> bool {
+        trigger.deferrable && self.modes.says(trigger.oid, trigger.deferred)
+    }
+
     /// Was nothing put off?
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.copying.is_none()

@@ -194,6 +194,11 @@ pub struct Activity {
 }
 
 impl Activity {
+    /// For work that belongs to no session.
+    pub(crate) fn detached(db: &super::Database) -> Arc<Activity> {
+        Activity::new(0, "", "", db.env().clock.clone(), Arc::default(), db.env().memory.clone())
+    }
+
     /// Of a session that begins now.
     pub fn new(
         pid: i32,

@@ -46,6 +46,10 @@ pub struct CopyIn {
     fields: Fields,
     header: Option<bool>,
     way: Way,
+    /// Of its rows so far.
+    after: Option<Box<crate::exec::AfterTriggers>>,
+    /// Rows that triggers have left out.
+    skipped: u64,
     /// WHERE.
     filter: Option<Formula>,
     progress: Arc<CopyProgress>,
@@ -85,7 +89,9 @@ impl Session {
             return Err(Error::syntax("a query cannot be copied into"));
         };
         let table = self.table_named(name)?;
-        if table.view.is_some() {
+        if table.view.is_some()
+            && !table.triggers.has(crate::routine::Timing::Instead, crate::routine::Event::Insert)
+        {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
                 format!("cannot copy to {} \"{}\"", table.kind(), table.name),
@@ -120,7 +126,7 @@ impl Session {
         self.admit(&planned, true).await?;
         let table = self.table_named(name)?;
         let columns: Vec<usize> = names.iter().filter_map(|n| table.position_of(n)).collect();
-        let fill = self.fill(&table, &columns).await?;
+        let fill = if planned.calls { None } else { self.fill(&table, &columns).await? };
         let settings = self.settings.eval().clone();
         let view = self.view();
         let options = copy.options.resolve(&names, &settings)?;
@@ -169,6 +175,8 @@ impl Session {
             header: copy.options.header.then_some(copy.options.header_match),
             way,
             rows: 0,
+            after: None,
+            skipped: 0,
             last,
             memory: self.activity.account(),
         }));
@@ -286,6 +294,14 @@ impl Session {
             }
         }
         self.check_deferred(false).await?;
+        if let Some(after) = copy.after.take() {
+            Box::pin(after.fire(self)).await?;
+        } else if copy.rows == 0 && !copy.table.triggers.list.is_empty() {
+            // Statement triggers fire without rows too.
+            Box::pin(self.query_rows(&format!("INSERT INTO {} SELECT WHERE false", copy.table.sql_name())))
+                .await?;
+        }
+        copy.rows -= copy.skipped;
         if let Some(txn) = &mut self.txn {
             txn.statements += 1;
         }
@@ -371,6 +387,14 @@ impl Session {
 
     async fn take_row(&mut self, copy: &mut CopyIn, values: Vec<Datum>) -> Result<(), Error> {
         match &mut copy.way {
+            Way::Insert(planned) if planned.calls => {
+                let mut row =
+                    Box::new(crate::exec::Cursor::new(planned.plan.clone(), values, self.activity.account()));
+                row.swap_triggers(&mut copy.after);
+                copy.skipped += 1 - self.run_lent(&mut row, &mut cursor::Rows::default(), 0).await?.rows;
+                row.swap_triggers(&mut copy.after);
+                Ok(())
+            }
             Way::Insert(planned) => {
                 let planned = planned.clone();
                 self.insert_row(&planned, values).await

@@ -153,6 +153,45 @@ impl Session {
         Ok(())
     }
 
+    /// OPEN in a routine: a cursor over rows that are computed already. Gives its name.
+    pub(crate) fn open_cursor(
+        &mut self,
+        name: Option<&str>,
+        answer: crate::routine::Answer,
+    ) -> Result<String, Error> {
+        if self.cursors.len() >= NAMED_MAX {
+            return Err(Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many cursors"));
+        }
+        let name = name.map_or_else(|| format!("<unnamed portal {}>", self.declared + 1), str::to_owned);
+        let column = |(name, ty): &(Arc<str>, _)| crate::face::OutputColumn {
+            name: name.to_string(),
+            ty: *ty,
+            table_oid: 0,
+            attnum: 0,
+        };
+        let columns = answer.columns.map(|all| all.iter().map(column).collect());
+        let prepared = Prepared {
+            text: "".into(),
+            statement: None,
+            declared: Vec::new(),
+            params: Vec::new(),
+            columns,
+            plan: None,
+            memory: self.activity.account(),
+        };
+        let portal = Portal { prepared: Arc::new(prepared), params: Arc::from([]), state: PortalState::Done };
+        let mut cursor = self.new_cursor(
+            &name,
+            portal,
+            CursorOptions { scroll: Some(true), ..CursorOptions::default() },
+            "".into(),
+        )?;
+        (cursor.window.rows, cursor.window.memory, cursor.tag) =
+            (answer.rows.into(), answer.memory, Some(format!("SELECT {}", answer.count)));
+        self.cursors.insert(name.clone(), cursor);
+        Ok(name)
+    }
+
     /// Keeps the result of [`Session::bind`] under a name. 42P03 for a name in use, 54000 past [`PORTALS_MAX`].
     pub fn name_portal(&mut self, name: &str, portal: Portal, formats: Formats) -> Result<(), Error> {
         if self.cursors.len() >= PORTALS_MAX {
@@ -229,7 +268,7 @@ impl Session {
     ) -> Result<Outcome, Error> {
         self.check_failed(self.portal(name)?.0.statement.as_deref())?;
         let mut cursor = self.take_cursor(name)?;
-        let result = if cursor.portal.prepared.plan.is_none() {
+        let result = if cursor.portal.prepared.plan.is_none() && cursor.tag.is_none() {
             let fresh = matches!(cursor.portal.state, PortalState::Start);
             let result = self.run_portal(&mut cursor.portal, rows_max, last, sink).await;
             match &cursor.portal.state {
@@ -268,7 +307,7 @@ impl Session {
         skip: bool,
         sink: &mut dyn RowSink,
     ) -> Result<i64, Error> {
-        if self.cursors.get(name).is_some_and(|c| c.portal.prepared.plan.is_none()) {
+        if self.cursors.get(name).is_some_and(|c| c.portal.prepared.plan.is_none() && c.tag.is_none()) {
             return Err(cannot_run(name));
         }
         let mut cursor = self.take_cursor(name)?;

@@ -98,7 +98,8 @@ impl Session {
         declared: &[Option<Type>],
     ) -> Result<(PlanRef, bool), Error> {
         self.share_names();
-        let view = SessionView::new(self.names(), self.shared.clone());
+        let view = SessionView::new(self.names(), self.shared.clone())
+            .within(self.nesting.variables.clone(), self.settings.is_replica());
         let stamp = crate::relation::CatalogView::version(&view);
         if self.txn.is_none() && self.status == crate::face::TxnStatus::Idle {
             // Literals such as 'now' are read while binding.
@@ -189,7 +190,20 @@ impl Session {
 
     /// Checks that need the transaction: levels, snapshots, tables loaded in bulk.
     pub(super) async fn admit(&mut self, planned: &Planned, loading: bool) -> Result<(), Error> {
-        self.choose_snapshot(planned)?;
+        let (nested, keeps_snapshot) = (self.nesting.depth > 0, self.nesting.keeps_snapshot());
+        if !nested || planned.as_of.is_some() {
+            self.choose_snapshot(planned)?;
+        }
+        if nested {
+            self.nesting.written.extend(
+                planned
+                    .changes
+                    .iter()
+                    .filter_map(|c| c.1.target())
+                    .chain(planned.writes)
+                    .chain(planned.cascades.iter().copied()),
+            );
+        }
         let view = self.view();
         let snapshot = view.snapshot();
         let lock_wait = self.settings.lock_timeout().unwrap_or(isochrone_txn::kv::LOCK_WAIT_MAX);
@@ -200,11 +214,15 @@ impl Session {
                 format!("cannot execute {} in a read-only transaction", planned.tag()),
             ));
         }
-        txn.kv.begin_statement();
-        let window_end = txn.kv.uncertain_to();
-        let window_end = *self.window_end.get_or_insert(window_end);
+        if !keeps_snapshot {
+            txn.kv.begin_statement();
+        }
+        if !nested {
+            let window_end = txn.kv.uncertain_to();
+            let window_end = *self.window_end.get_or_insert(window_end);
+            self.transaction().kv.cap_uncertainty(window_end);
+        }
         let txn = self.transaction();
-        txn.kv.cap_uncertainty(window_end);
         txn.kv.set_lock_wait_max(lock_wait);
         let read_ts = txn.kv.read_ts();
         for oid in planned.tables() {
@@ -245,7 +263,8 @@ impl Session {
     pub(super) async fn open_query(&mut self, portal: &mut Portal) -> Result<(), Error> {
         let planned = self.lock_plan(&portal.prepared).await?;
         self.admit(&planned, false).await?;
-        let cursor = Cursor::new(planned.plan.clone(), portal.params.to_vec(), self.activity.account());
+        let mut cursor = Cursor::new(planned.plan.clone(), portal.params.to_vec(), self.activity.account());
+        cursor.keep_view(&mut *self.transaction().kv);
         portal.state = PortalState::Running(Box::new(Running { cursor, planned, owner: self.owner() }));
         Ok(())
     }
@@ -305,7 +324,9 @@ impl Session {
             return Ok(());
         }
         txn.kv.restart(Isolation::ReadCommitted);
+        self.nesting.dry_run = true;
         let dry_run = self.run_whole(&planned, portal.params.to_vec(), &mut Nothing).await;
+        self.nesting.dry_run = false;
         self.transaction().kv.restart(level);
         self.shared.objects.channels().rollback();
         self.claims.undo_statement().await;
@@ -328,6 +349,10 @@ impl Session {
         params: Vec<Datum>,
         sink: &mut dyn RowSink,
     ) -> Result<Ran, Error> {
+        if planned.calls || self.nesting.depth > 0 {
+            let mut cursor = Box::new(Cursor::new(planned.plan.clone(), params, self.activity.account()));
+            return Ok(Ran::Complete(planned.command_tag(self.run_lent(&mut cursor, sink, 0).await?.rows)));
+        }
         let view = self.view();
         let db = self.db.clone();
         let cancel = self.cancel.clone();
@@ -360,6 +385,17 @@ impl Session {
         rows_max: usize,
         sink: &mut dyn RowSink,
     ) -> Result<Ran, Error> {
+        if running.planned.calls
+            && let Some(txn) = self.txn.as_mut().filter(|t| t.owner == running.owner)
+        {
+            running.cursor.keep_view(&mut *txn.kv);
+            let outcome = self.run_lent(&mut running.cursor, sink, rows_max as u64).await?;
+            return Ok(if outcome.complete {
+                Ran::Complete(running.planned.command_tag(outcome.rows))
+            } else {
+                Ran::Suspended
+            });
+        }
         let view = self.view();
         let db = self.db.clone();
         let cancel = self.cancel.clone();
@@ -392,7 +428,7 @@ impl Session {
     }
 
     /// set_config may have been called.
-    fn after_query(&mut self) -> Result<(), Error> {
+    pub(super) fn after_query(&mut self) -> Result<(), Error> {
         for (name, value, local) in self.shared.take_changes() {
             self.set_to(&name, Some(&value), local)?;
         }

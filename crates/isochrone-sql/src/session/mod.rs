@@ -32,6 +32,7 @@ mod plans;
 mod portal;
 mod prepared;
 mod roles;
+mod routines;
 mod run;
 pub mod script;
 mod select_into;
@@ -54,9 +55,11 @@ pub use copy_in::CopyIn;
 pub use cursor::PORTALS_MAX;
 pub use database::{CancelHandle, Database, EPOCH_2000_US, LEASE_WAIT_MAX, SESSIONS_MAX};
 pub use engine::Internal;
+pub(crate) use engine::{Planned, make_plan};
 pub use error::{kv_error, survives_savepoint};
 use isochrone_types::{Error, SessionInfo, SqlState};
 pub(crate) use objects::Objects;
+pub(crate) use plans::statement_bytes;
 pub use plans::{PLANS_MAX, PlanCache, Prepared};
 pub use portal::{Portal, Step};
 pub use prepared::{STATEMENTS_BYTES_MAX, STATEMENTS_MAX};
@@ -135,6 +138,7 @@ pub struct Session {
     declared: u64,
     copy: Option<Box<CopyIn>>,
     notices: Vec<Notice>,
+    pub(crate) nesting: nested::Nesting,
     /// The view that plans are made with, while neither catalog nor path change.
     view: Option<Arc<SessionView>>,
 }
@@ -194,6 +198,7 @@ impl Session {
             declared: 0,
             copy: None,
             notices: Vec::new(),
+            nesting: Default::default(),
             view: None,
         }
     }

@@ -1,9 +1,89 @@
-//! What a session lends to an execution.
+//! Statements inside statements: what a session does for the routines that it runs ([`crate::routine`]).
+//!
+//! Invariants
+//!   NE1  While a plan runs, its transaction does not end (2D000) and its tables keep their definitions (55006).
+//!   NE2  At READ COMMITTED an inner statement takes a new snapshot, unless an outer one may still read tables.
+//!   NE3  A statement that has committed in a routine is not run again.
 
-use isochrone_txn::kv::KvTxn;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use super::Session;
+use isochrone_txn::kv::{BoxFuture, KvTxn};
+use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState};
+use sqlparser::ast;
+
+use super::activity::Wait;
+use super::engine::Planned;
+use super::portal::{Portal, PortalState};
+use super::utility::Statement;
+use super::{Session, script};
+use crate::catalog::Names;
+use crate::exec::eval::{EvalCx, RowRef, eval};
+use crate::exec::{Cursor, ExecContext, Host, RunOutcome};
+use crate::face::{Notice, Outcome, RowSink, TxnStatus};
+use crate::plan::Plan;
+use crate::plan::expr::Expr;
 use crate::references::Deferred;
+use crate::routine::variables::Variables;
+use crate::routine::{Answer, DEEP_PLANS_MAX, DEPTH_MAX, Programs, Routine, invoke, too_deep};
+use crate::stack::{Depth, Tree};
+
+/// The savepoint of a block with handlers. No user's has this name.
+const BLOCK: &str = "\0";
+/// Notices that wait for the client, in bytes; later ones are dropped, with a warning.
+const NOTICE_BYTES_MAX: usize = 4 << 20;
+/// Steps of routines between two turns for others, where nobody looks at the time.
+const PAUSE_STEPS: u32 = 1_024;
+
+/// What runs inside the client's statement.
+#[derive(Default)]
+pub(crate) struct Nesting {
+    pub programs: Programs,
+    /// Oids of the tables that inner statements have written, since an outer one last asked.
+    pub written: BTreeSet<u32>,
+    /// Triggers that are running.
+    pub triggers: i32,
+    /// The statement only locks its rows: no trigger fires, and a call ends it.
+    pub dry_run: bool,
+    /// Whether each of the plans that run may still read tables, outermost first.
+    pub plans: Vec<(Arc<Plan>, bool)>,
+    /// Of the statement that is being planned.
+    pub(super) variables: Option<Arc<Variables>>,
+    pub(super) depth: usize,
+    pub(super) has_called: bool,
+    /// NE3.
+    pub(super) committed: bool,
+    pub(super) notice_bytes: usize,
+    /// How many of the blocks and routines around forbid COMMIT.
+    atomic: usize,
+    steps: u32,
+    /// When the client's statement began, once a routine has asked.
+    time: Option<i64>,
+}
+
+impl Nesting {
+    /// A client's statement begins; the last one may have been dropped half-way. `alone`: it has a transaction to itself.
+    pub(super) fn reset(&mut self, alone: bool) {
+        *self = Nesting {
+            programs: std::mem::take(&mut self.programs),
+            notice_bytes: self.notice_bytes,
+            atomic: usize::from(!alone),
+            ..Nesting::default()
+        };
+    }
+
+    /// NE2.
+    pub(super) fn keeps_snapshot(&self) -> bool {
+        self.plans.iter().any(|(_, reading)| *reading)
+    }
+}
+
+/// What to put back when a routine ends.
+pub(crate) struct Entered {
+    atomic: usize,
+    settings: Vec<(String, Option<String>)>,
+    variables: Option<Arc<Variables>>,
+}
 
 impl Session {
     pub(crate) fn lent(&self) -> &(dyn KvTxn + 'static) {
@@ -13,5 +93,337 @@ impl Session {
     pub(crate) fn lent_mut(&mut self) -> (&mut (dyn KvTxn + 'static), &mut Deferred) {
         let txn = self.transaction();
         (&mut *txn.kv, &mut txn.ddl.deferred)
+    }
+
+    pub(crate) fn eval_settings(&self) -> &Settings {
+        self.settings.eval()
+    }
+
+    pub(crate) fn routine_names(&self) -> Names {
+        self.names()
+    }
+
+    pub(crate) fn plan_version(&self) -> [u64; 2] {
+        [self.stamp(), self.settings.fingerprint()]
+    }
+
+    pub(crate) fn is_off(&self, setting: &str) -> bool {
+        self.settings.get_opt(setting).and_then(|value| crate::settings::parse_bool(&value)) == Some(false)
+    }
+
+    /// After each step of a routine.
+    pub(crate) fn is_turn_over(&mut self) -> bool {
+        self.nesting.steps = (self.nesting.steps + 1) % PAUSE_STEPS;
+        self.nesting.steps == 0 || self.settings.eval().interrupt.is_due()
+    }
+
+    pub(crate) fn enter_routine(&mut self, routine: &Routine) -> Result<Entered, Error> {
+        if self.nesting.depth == DEPTH_MAX || self.nesting.dry_run {
+            return Err(too_deep());
+        }
+        self.settings.eval().interrupt.check()?;
+        self.transaction();
+        self.after_query()?;
+        let (mut settings, user) = (Vec::new(), self.info.current_user.clone());
+        let owner = routine.definer.then(|| {
+            let catalog = self.snapshot();
+            let owner = catalog.grants_on(routine.oid, crate::catalog::grants::Kind::Routine).owner;
+            Some(("role".to_owned(), catalog.roles.name(owner, &self.activity.entry().user)?.to_owned()))
+        });
+        for (name, value) in owner.iter().flatten().filter(|(_, owner)| *owner != user).chain(&routine.config)
+        {
+            let old = self.settings.get_opt(name);
+            if old.as_ref() != Some(value) {
+                self.set_to(name, Some(value), true)?;
+            }
+            settings.push((name.clone(), old));
+        }
+        let entered =
+            Entered { atomic: self.nesting.atomic, settings, variables: self.nesting.variables.take() };
+        self.nesting.atomic += usize::from(
+            !routine.procedure || !routine.plpgsql || routine.definer || !routine.config.is_empty(),
+        );
+        self.nesting.depth += 1;
+        self.nesting.has_called = true;
+        self.view();
+        Ok(entered)
+    }
+
+    pub(crate) fn leave_routine(&mut self, entered: Entered) -> Result<(), Error> {
+        self.nesting.depth -= 1;
+        (self.nesting.atomic, self.nesting.variables) = (entered.atomic, entered.variables);
+        for (name, old) in entered.settings.into_iter().rev() {
+            if self.settings.get_opt(&name) != old {
+                self.set_to(&name, old.as_deref(), true)?;
+                self.view();
+            }
+        }
+        Ok(())
+    }
+
+    /// Savepoints are for blocks; a routine has them in an implicit transaction too.
+    fn as_block(&mut self, work: impl FnOnce(&mut Session) -> Result<(), Error>) -> Result<(), Error> {
+        self.transaction();
+        let status = std::mem::replace(&mut self.status, TxnStatus::InBlock);
+        let result = work(self);
+        self.status = status;
+        result
+    }
+
+    pub(crate) fn begin_subtransaction(&mut self) -> Result<(), Error> {
+        self.as_block(|s| s.savepoint(BLOCK)).map(|()| self.nesting.atomic += 1)
+    }
+
+    pub(crate) fn end_subtransaction(&mut self, keep: bool) -> Result<(), Error> {
+        self.nesting.atomic -= 1;
+        if !keep {
+            self.shared.take_changes();
+            self.as_block(|s| s.rollback_to(BLOCK))?;
+            self.view();
+        }
+        self.as_block(|s| s.release(BLOCK))
+    }
+
+    /// COMMIT, or else ROLLBACK; the next transaction begins.
+    pub(crate) fn finish_in_routine(&mut self, commit: bool) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            if self.nesting.atomic > 0 || !self.nesting.plans.is_empty() {
+                return Err(Error::new(
+                    SqlState::INVALID_TRANSACTION_TERMINATION,
+                    "invalid transaction termination",
+                ));
+            }
+            if commit {
+                self.commit().await?;
+                self.nesting.committed = true;
+            } else {
+                self.rollback();
+            }
+            self.window_end = None;
+            self.db.settle().await?;
+            self.transaction();
+            self.view();
+            Ok(())
+        })
+    }
+
+    /// RAISE below the level of an error.
+    pub(crate) fn raise_notice(&mut self, severity: &'static str, fields: Error) {
+        let rank = |level: &str| {
+            ["debug", "log", "notice", "warning", "error", "info"].iter().position(|l| level.starts_with(l))
+        };
+        if self.notices.is_empty() {
+            self.nesting.notice_bytes = 0;
+        }
+        if self.nesting.notice_bytes > NOTICE_BYTES_MAX
+            || rank(&severity.to_lowercase())
+                < self.settings.get_opt("client_min_messages").and_then(|least| rank(&least))
+        {
+            return;
+        }
+        self.nesting.notice_bytes += fields.bytes() + fields.message.len();
+        self.notices.push(match self.nesting.notice_bytes > NOTICE_BYTES_MAX {
+            true => Notice::new(
+                "WARNING",
+                SqlState::WARNING.code(),
+                "further notices of this statement are dropped".to_owned(),
+            ),
+            false => Notice {
+                severity,
+                sqlstate: fields.sqlstate.code(),
+                message: fields.message.clone(),
+                fields: Some(fields),
+            },
+        });
+    }
+
+    /// The plan, and whether it is for this session alone.
+    pub(crate) fn plan_nested(
+        &mut self,
+        tree: &Tree<ast::Statement>,
+        text: &str,
+        variables: Arc<Variables>,
+    ) -> Result<(Arc<Planned>, bool), Error> {
+        let outer = self.nesting.variables.replace(variables);
+        let planned = self.plan(tree, text, &[]);
+        self.nesting.variables = outer;
+        planned.map(|(reference, bound)| (reference.plan, bound))
+    }
+
+    /// X1 for an inner statement. True if it has locked a table: the catalog may have changed before.
+    pub(crate) async fn lock_nested(&mut self, plan: &Plan) -> Result<bool, Error> {
+        let (db, activity, mut locked) = (self.db.clone(), self.activity.clone(), false);
+        for oid in plan.tables() {
+            if !self.holds(*oid) {
+                let _waiting = activity.waits_for(Wait::Table);
+                db.locks().shared(*oid, self.owner(), self.table_lock_wait(), db.timer()).await?;
+                self.keep_locks(*oid);
+                locked = true;
+            }
+        }
+        db.settle().await?;
+        self.same_lease(db.catalog().losses()).map(|()| locked)
+    }
+
+    fn statement_time(&mut self) -> i64 {
+        *self.nesting.time.get_or_insert_with(|| self.db.now())
+    }
+
+    /// An expression that needs no operator.
+    pub(crate) fn evaluate(&mut self, e: &Expr, params: &[Datum]) -> Result<Datum, Error> {
+        let (statement_time, db) = (self.statement_time(), &self.db);
+        let (clock, random) = (|| db.now(), || db.env().random.next_u64());
+        let context = EvalContext {
+            settings: self.settings.eval(),
+            session: &self.info,
+            statement_time,
+            clock: &clock,
+            random: &random,
+        };
+        eval(
+            e,
+            RowRef::NONE,
+            &EvalCx { params, outers: &[], subs: &[], eval: &context, sequences: &*self.sequences },
+        )
+    }
+
+    /// Runs a cursor that is lent the session; of a CALL, also the procedure.
+    pub(super) fn run_lent<'a>(
+        &'a mut self,
+        cursor: &'a mut Cursor,
+        sink: &'a mut dyn RowSink,
+        rows_max: u64,
+    ) -> BoxFuture<'a, Result<RunOutcome, Error>> {
+        Box::pin(async move {
+            let (plan, view, statement_time) = (cursor.plan().clone(), self.view(), self.statement_time());
+            if plan.depth() == Depth::Deep
+                && self.nesting.plans.iter().filter(|p| p.0.depth() == Depth::Deep).count() == DEEP_PLANS_MAX
+            {
+                return Err(too_deep());
+            }
+            let (db, activity, sequences) = (self.db.clone(), self.activity.clone(), self.sequences.clone());
+            let (settings, info) = (self.settings.eval().clone(), self.info.clone());
+            let (clock, random) = (|| db.now(), || db.env().random.next_u64());
+            let eval = EvalContext {
+                settings: &settings,
+                session: &info,
+                statement_time,
+                clock: &clock,
+                random: &random,
+            };
+            self.nesting.plans.push((plan.clone(), !plan.tables().is_empty()));
+            let mut context = ExecContext {
+                txn: Host::Session(self),
+                store: db.store(),
+                catalog: &*view,
+                eval: &eval,
+                sequences: &*sequences,
+                cancel: settings.interrupt.flag(),
+                activity: &activity,
+            };
+            let mut arguments = Answer::new(1, activity.account());
+            let outcome = match plan.procedure {
+                Some(_) => cursor.run_to_sink(&mut context, &mut arguments, 0).await,
+                None => cursor.run_to_sink(&mut context, sink, rows_max).await,
+            };
+            self.nesting.plans.pop();
+            let outcome = outcome?;
+            self.after_query()?;
+            if let (Some(procedure), Some(arguments)) = (&plan.procedure, arguments.rows.pop()) {
+                match (invoke(self, &procedure.call, arguments, Vec::new()).await?, &procedure.columns) {
+                    (Datum::Record(row), Some(_)) => sink.row(row.values())?,
+                    (_, Some(_)) => {
+                        return Err(Error::new(SqlState::NO_DATA_FOUND, "procedure returned no row"));
+                    }
+                    (_, None) => {}
+                }
+            }
+            Ok(outcome)
+        })
+    }
+
+    /// After [`Session::lock_nested`].
+    pub(crate) async fn run_nested(
+        &mut self,
+        planned: &Planned,
+        params: Vec<Datum>,
+        answer: &mut Answer,
+    ) -> Result<(), Error> {
+        self.admit(planned, false).await?;
+        let mut cursor = Cursor::new(planned.plan.clone(), params, self.activity.account());
+        let rows_max = if planned.writes.is_some() { 0 } else { answer.wanted as u64 };
+        answer.count = self.run_lent(&mut cursor, answer, rows_max).await?.rows;
+        Ok(())
+    }
+
+    /// A statement that is not for the planner.
+    pub(crate) fn run_nested_utility<'a>(
+        &'a mut self,
+        text: &'a str,
+        variables: Option<Arc<Variables>>,
+        answer: &'a mut Answer,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        use Statement::{
+            Begin, Commit, Copy, Discard, Release, Rollback, RollbackTo, Savepoint, SetTransaction,
+        };
+        Box::pin(async move {
+            let statement = Arc::new(self.parse_text(text)?);
+            if matches!(
+                *statement,
+                Begin(..)
+                    | Commit { .. }
+                    | Rollback { .. }
+                    | Savepoint(_)
+                    | Release(_)
+                    | RollbackTo(_)
+                    | SetTransaction(_)
+                    | Copy(_)
+                    | Discard(_)
+            ) {
+                return Err(Error::unsupported(format!(
+                    "{} in a routine",
+                    script::first_word(text).to_uppercase()
+                )));
+            }
+            // What is prepared outlives the variables.
+            let variables = variables
+                .filter(|_| !matches!(*statement, Statement::Prepare { .. } | Statement::Execute { .. }));
+            let (outer, before) =
+                (std::mem::replace(&mut self.nesting.variables, variables), self.snapshot());
+            let work = async {
+                let prepared = self.prepare_statement(text.into(), Some(statement.clone()), Vec::new())?;
+                answer.describe(prepared.columns());
+                let mut portal =
+                    Portal { prepared: prepared.clone(), params: Arc::from([]), state: PortalState::Start };
+                self.run_utility(&mut portal, &prepared, &statement, 0, false, answer).await
+            };
+            let outcome = work.await;
+            self.nesting.variables = outer;
+            if let Outcome::Complete(tag) = outcome? {
+                answer.count =
+                    tag.rsplit(' ').next().and_then(|n| n.parse().ok()).unwrap_or(answer.rows.len() as u64);
+            }
+            let view = self.view();
+            let mut used = self
+                .nesting
+                .plans
+                .iter()
+                .flat_map(|p| p.0.tables())
+                .filter_map(|oid| before.table_by_oid(*oid));
+            match used.find(|e| {
+                view.snapshot()
+                    .table_by_oid(e.table.oid)
+                    .is_none_or(|now| now.table.version != e.table.version)
+            }) {
+                Some(e) => Err(Error::new(
+                    SqlState::OBJECT_IN_USE,
+                    format!(
+                        "cannot change \"{}\" because it is being used by active queries in this session",
+                        e.table.name
+                    ),
+                )),
+                None => Ok(()),
+            }
+        })
     }
 }

@@ -91,6 +91,7 @@ impl Session {
         self.claims.check()?;
         self.claims.begin_statement();
         self.window_end = None;
+        self.nesting.reset(last && !self.in_block() && self.txn.is_none());
         let cancel = self.cancel.clone();
         let work = self.run_attempts(portal, &prepared, statement, rows_max, last, sink);
         let result = cancel.guard(work).await;
@@ -130,6 +131,7 @@ impl Session {
         last: bool,
         sink: &mut dyn RowSink,
     ) -> Result<Outcome, Error> {
+        let start = (self.notices.len(), self.settings.mark(), self.declared);
         if let Statement::Query(_) = statement {
             let fresh = matches!(portal.state, PortalState::Start);
             let first = fresh && self.txn.as_ref().is_none_or(|t| t.statements == 0);
@@ -154,6 +156,7 @@ impl Session {
                     Err(e) if self.may_retry(&e, attempt, sink.sent(), first) => {
                         sink.reset();
                         portal.state = PortalState::Start;
+                        self.forget_attempt(&start);
                         self.before_retry(attempt).await;
                         attempt += 1;
                     }
@@ -178,6 +181,7 @@ impl Session {
                 Err(e) if retryable(statement, alone) && self.may_retry(&e, attempt, sink.sent(), first) => {
                     sink.reset();
                     portal.state = PortalState::Start;
+                    self.forget_attempt(&start);
                     self.before_retry(attempt).await;
                     attempt += 1;
                 }
@@ -192,7 +196,17 @@ impl Session {
         }
     }
 
-    async fn run_utility(
+    /// Undoes what the routines of an attempt did beside their transaction: notices, settings, cursors.
+    fn forget_attempt(&mut self, (notices, settings, cursors): &(usize, crate::settings::Mark, u64)) {
+        if self.nesting.has_called {
+            self.notices.truncate(*notices);
+            self.settings.restore(settings);
+            self.settings_changed();
+            self.close_cursors_after(*cursors);
+        }
+    }
+
+    pub(super) async fn run_utility(
         &mut self,
         portal: &mut Portal,
         prepared: &Arc<Prepared>,
@@ -318,6 +332,9 @@ impl Session {
             }
             Statement::SetConstraints(names, deferred) => {
                 self.set_constraints(names, *deferred, last).await.and_then(|()| tag("SET CONSTRAINTS"))
+            }
+            Statement::Routine(routine) => {
+                self.run_routine_statement(routine).await.and_then(|()| tag(&routine.tag))
             }
             Statement::Lock(lock) => self.lock_tables(lock, last).await.and_then(|()| tag("LOCK TABLE")),
             Statement::Access(access) => {
@@ -636,6 +653,9 @@ impl Session {
         {
             return self.create_index_online(create).await;
         }
+        if let ast::Statement::Truncate(truncate) = tree {
+            return self.truncate(tree, truncate).await.map(Made::tag);
+        }
         self.with_ddl(Job::Statement(tree)).await.map(Made::tag)
     }
 
@@ -660,7 +680,7 @@ impl Session {
                 format!("cannot execute {} in a read-only transaction", job.word()),
             ));
         }
-        if txn.isolation == isochrone_txn::kv::Isolation::ReadCommitted {
+        if txn.isolation == isochrone_txn::kv::Isolation::ReadCommitted && !self.nesting.keeps_snapshot() {
             txn.kv.begin_statement();
         }
         let mut ctx = DdlContext {
@@ -681,7 +701,7 @@ impl Session {
         // Boxed, so that the future of every other statement stays small.
         let work: isochrone_txn::kv::BoxFuture<'_, _> = Box::pin(job.run(&mut ctx));
         let result = work.await.and_then(|made| ddl::access::settle(&mut ctx).map(|()| made));
-        self.notices.extend(notices);
+        self.notices.extend(notices.into_iter().take(super::NOTICES_MAX.saturating_sub(self.notices.len())));
         self.view = None;
         result
     }
@@ -879,6 +899,8 @@ pub(super) enum Job<'a> {
     BeforeCommit,
     Comment(&'a ddl::Comment),
     Lock(&'a Name),
+    BeforeTruncate(&'a Name),
+    Routine(&'a crate::routine::syntax::RoutineStatement, &'a crate::settings::Settings),
     Database(&'a ddl::DatabaseStatement),
     Type(&'a ddl::types::TypeStatement),
     AlterRelation(&'a ddl::AlterRelation),
@@ -889,6 +911,7 @@ pub(super) enum Job<'a> {
 #[expect(clippy::large_enum_variant, reason = "one at a time, and taken apart at once")]
 pub(super) enum Made {
     Tag(String),
+    Routine(Option<Arc<crate::routine::Routine>>),
     Table(Option<TableDescriptor>),
     Index(Option<(ddl::OnlineIndex, ddl::Build)>),
     Nothing,
@@ -902,6 +925,8 @@ impl Job<'_> {
             Job::CreateAs(..) => "CREATE TABLE AS".to_string(),
             Job::StartIndex(_) | Job::FinishIndex(_) | Job::AbandonIndex(_) => "CREATE INDEX".to_string(),
             Job::Comment(_) => "COMMENT".to_string(),
+            Job::BeforeTruncate(_) => "TRUNCATE TABLE".to_string(),
+            Job::Routine(statement, _) => statement.tag.clone(),
             Job::Lock(_) => "LOCK TABLE".to_string(),
             Job::BeforeCommit => "COMMIT".to_string(),
             Job::Access(access) => access.tag.clone(),
@@ -933,6 +958,10 @@ impl Job<'_> {
             Job::Comment(comment) => ddl::comment(ctx, comment).await.map(|()| Made::Nothing)?,
             Job::BeforeCommit => ddl::temporary::on_commit(ctx).await.map(|()| Made::Nothing)?,
             Job::Access(access) => ddl::access::run(ctx, access).await.map(|()| Made::Nothing)?,
+            Job::BeforeTruncate(name) => ctx.begin_on(name).await.map(|()| Made::Nothing)?,
+            Job::Routine(statement, settings) => {
+                Made::Routine(ddl::routine::run(ctx, statement, settings).await?)
+            }
             Job::Lock(name) => {
                 ctx.begin_on(name).await?;
                 ctx.lock_named(name).await.map(|_| Made::Nothing)?
@@ -980,6 +1009,7 @@ fn retryable(statement: &Statement, alone: bool) -> bool {
             | Statement::View(_)
             | Statement::Comment(_)
             | Statement::Access(_)
+            | Statement::Routine(_)
             | Statement::Lock(_)
             | Statement::Copy(_)
             | Statement::Declare { .. }

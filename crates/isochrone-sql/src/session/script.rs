@@ -17,8 +17,20 @@ pub fn statements(sql: &str) -> impl Iterator<Item = Range<usize>> {
     let pieces = std::iter::from_fn(move || {
         let start = Some(skip_blank(b, i)).filter(|start| *start < b.len())?;
         let mut end = start;
-        while b.get(end).is_some_and(|c| *c != b';') {
-            end = end_of_token(b, end);
+        // Between BEGIN ATOMIC and its END, semicolons belong to the definition of a routine.
+        let is = |at: usize, word: &str| {
+            at < b.len() && b[at..end_of_token(b, at)].eq_ignore_ascii_case(word.as_bytes())
+        };
+        let (creates, mut open) = (is(start, "create"), 0usize);
+        while b.get(end).is_some_and(|c| *c != b';' || open > 0) {
+            let next = end_of_token(b, end);
+            if creates {
+                open += usize::from(
+                    is(end, "begin") && is(skip_blank(b, next), "atomic") || open > 0 && is(end, "case"),
+                );
+                open = open.saturating_sub(usize::from(is(end, "end")));
+            }
+            end = next;
         }
         i = end + 1;
         Some(start..start + sql[start..end].trim_end().len())
@@ -27,7 +39,7 @@ pub fn statements(sql: &str) -> impl Iterator<Item = Range<usize>> {
 }
 
 /// Words, strings, comments and single other bytes: about the tokens that the parser will see.
-pub(super) fn tokens(sql: &str) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn tokens(sql: &str) -> impl Iterator<Item = &[u8]> {
     let (b, mut i) = (sql.as_bytes(), 0);
     std::iter::from_fn(move || {
         let start = Some(i).filter(|i| *i < b.len())?;
@@ -135,7 +147,7 @@ pub fn is_query(text: &str) -> bool {
         return true;
     }
     let n = text.bytes().take_while(|b| is_name(*b)).count();
-    ["select", "insert", "update", "delete", "with", "values", "table", "merge"]
+    ["select", "insert", "update", "delete", "with", "values", "table", "merge", "call"]
         .iter()
         .any(|w| text[..n].eq_ignore_ascii_case(w))
 }

@@ -77,6 +77,11 @@ fn constraints(names: &Names, name: &Name, deferred: bool) -> Result<Vec<u32>, E
     let schemas = name.schema.as_deref().map_or_else(|| names.schemas(true), |schema| vec![schema]);
     let name = &name.name;
     for schema in schemas {
+        let triggers = names.snapshot.tables().filter(|t| t.schema == schema).flat_map(|t| &t.triggers.list);
+        let triggers: Vec<u32> = triggers
+            .filter(|t| t.constraint && t.name == *name && (t.deferrable || !deferred))
+            .map(|t| t.oid)
+            .collect();
         let tables =
             names.snapshot.tables().filter(|t| t.schema == schema && t.constraint_names().any(|n| n == name));
         let found: Vec<_> = tables
@@ -92,8 +97,8 @@ fn constraints(names: &Names, name: &Name, deferred: bool) -> Result<Vec<u32>, E
                 format!("constraint \"{name}\" is not deferrable"),
             ));
         }
-        if !found.is_empty() {
-            return Ok(found.into_iter().flatten().collect());
+        if !found.is_empty() || !triggers.is_empty() {
+            return Ok(found.into_iter().flatten().chain(triggers).collect());
         }
     }
     Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("constraint \"{name}\" does not exist")))
@@ -128,6 +133,9 @@ impl Session {
 
     /// Runs the checks of foreign keys that need not wait any more, or `all`. Their tables are locked since they were noted.
     pub(super) async fn check_deferred(&mut self, all: bool) -> Result<(), Error> {
+        if self.txn.as_ref().is_some_and(|txn| txn.ddl.triggers.tables().next().is_some()) {
+            self.fire_deferred(all).await?;
+        }
         if self.txn.as_ref().is_none_or(|txn| txn.ddl.deferred.is_empty()) {
             return Ok(());
         }

@@ -463,7 +463,7 @@ impl Session {
 
     /// In a transaction block, or among the statements of one message?
     pub(super) fn in_block(&self) -> bool {
-        self.status != TxnStatus::Idle || self.in_script
+        self.status != TxnStatus::Idle || self.in_script || self.nesting.depth > 0
     }
 
     /// Outside of a transaction: makes final what was done since the last one began.
@@ -697,6 +697,7 @@ impl Session {
     pub(super) fn may_retry(&self, e: &Error, attempt: u32, sent: bool, first: bool) -> bool {
         first
             && !sent
+            && !self.nesting.committed
             && e.is_retryable()
             && attempt < RETRIES_MAX
             && !self.cancel.is_asked()

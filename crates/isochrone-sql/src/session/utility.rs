@@ -177,6 +177,8 @@ pub enum Statement {
     Comment(Box<crate::ddl::Comment>),
     /// SET CONSTRAINTS: which (empty: ALL), and whether DEFERRED.
     SetConstraints(Vec<Name>, bool),
+    /// DO, and DDL of routines and triggers.
+    Routine(Box<crate::routine::syntax::RoutineStatement>),
     /// LOCK TABLE.
     Lock(super::tables::LockTables),
     /// CREATE, ALTER and REFRESH of views.
@@ -299,6 +301,12 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
     if let Some(statement) = super::roles::parse(text, &word)? {
         return Ok(statement);
     }
+
+    if ["do", "create", "alter", "drop", "comment"].contains(&word.as_str())
+        && let Some(statement) = crate::routine::syntax::parse(text)?
+    {
+        return Ok(Statement::Routine(Box::new(statement)));
+    }
     if ["create", "alter", "drop", "refresh"].contains(&word.as_str())
         && has_word(text, "view")
         && let Some(statement) = super::views::parse(text)?
@@ -345,8 +353,6 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
             | "reindex"
             | "cluster"
             | "load"
-            | "do"
-            | "call"
             | "grant"
             | "revoke"
             | "comment"
@@ -467,7 +473,7 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
         "reindex" => Statement::AlterRelation(Box::new(definitions::reindex(&mut t)?)),
         "lock" => super::tables::lock(&mut t)?,
         "comment" => Statement::Comment(Box::new(definitions::comment(&mut t)?)),
-        "do" => return Err(Error::unsupported("DO")),
+
         "load" => return Err(Error::unsupported("LOAD")),
         other => return Err(Error::unsupported(other.to_uppercase())),
     };
@@ -534,10 +540,9 @@ fn unsupported_object(text: &str) -> Option<String> {
         "foreign" | "text" | "event" | "access" | "user" | "default" | "operator" => {
             format!("{} {} {}", verb.to_uppercase(), object.to_uppercase(), second.to_uppercase())
         }
-        "type" | "domain" | "function" | "procedure" | "trigger" | "extension" | "role" | "database"
-        | "rule" | "policy" | "publication" | "subscription" | "aggregate" | "cast" | "collation"
-        | "conversion" | "language" | "server" | "statistics" | "tablespace" | "transform" | "group"
-        | "routine" | "constraint" | "trusted" => {
+        "type" | "domain" | "extension" | "role" | "database" | "rule" | "policy" | "publication"
+        | "subscription" | "aggregate" | "cast" | "collation" | "conversion" | "language" | "server"
+        | "statistics" | "tablespace" | "transform" | "group" | "routine" | "constraint" | "trusted" => {
             format!("{} {}", verb.to_uppercase(), object.to_uppercase())
         }
         _ => return None,
@@ -614,7 +619,8 @@ pub(super) fn parse_full(text: &str) -> Result<Statement, Error> {
         | ast::Statement::Insert(_)
         | ast::Statement::Update(_)
         | ast::Statement::Delete(_)
-        | ast::Statement::Merge(_) => Statement::Query(statement),
+        | ast::Statement::Merge(_)
+        | ast::Statement::Call(_) => Statement::Query(statement),
         _ => Statement::Ddl(statement),
     })
 }

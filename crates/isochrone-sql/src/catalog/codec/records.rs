@@ -16,6 +16,7 @@ const INDEX: u8 = 2;
 const CHECK: u8 = 3;
 const FOREIGN_KEY: u8 = 4;
 const VIEW: u8 = 16;
+const TRIGGERS: u8 = 20;
 const DOMAIN: u8 = 40;
 
 /// By their stored numbers.
@@ -46,12 +47,12 @@ pub(super) fn get_flags<const N: usize>(r: &mut Reader) -> Result<[bool; N], Dec
     Ok(std::array::from_fn(|n| (byte >> n) & 1 == 1))
 }
 
-fn put_ids(out: &mut Vec<u8>, ids: &[u32]) {
+pub(super) fn put_ids(out: &mut Vec<u8>, ids: &[u32]) {
     put_u64(out, ids.len() as u64);
     ids.iter().for_each(|id| put_u64(out, u64::from(*id)));
 }
 
-fn get_ids(r: &mut Reader) -> Result<Vec<u32>, DecodeError> {
+pub(super) fn get_ids(r: &mut Reader) -> Result<Vec<u32>, DecodeError> {
     (0..r.count(1)?).map(|_| r.u32()).collect()
 }
 
@@ -83,6 +84,7 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
             put_opt_str(out, check.comment.as_deref());
         });
     }
+    record(TRIGGERS, 0, &|out| super::routines::put_triggers(out, &table.triggers));
     if let Some(view) = &table.view {
         record(VIEW, 0, &|out| put_view(out, view));
     }
@@ -110,6 +112,7 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
                 check.comment = get_opt_str(r)?;
             }
             (FOREIGN_KEY, n) if n == table.foreign_keys.len() => table.foreign_keys.push(get_foreign_key(r)?),
+            (TRIGGERS, 0) => table.triggers = super::routines::get_triggers(r)?,
             (VIEW, 0) => table.view = Some(get_view(r)?.into()),
             _ => return Err(misplaced()),
         }

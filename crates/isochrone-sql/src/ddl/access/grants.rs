@@ -53,7 +53,12 @@ pub(super) fn resolve(ctx: &DdlContext<'_>, Target(word, name, text): &Target) -
             _ => return Err(Error::unsupported("an owner or privileges for this type")),
         },
         "function" | "procedure" | "routine" => {
-            return Err(Error::unsupported(format!("privileges on {word} {text}")));
+            if ctx.names().routines(name).is_empty()
+                && !crate::pg_catalog::builtin::functions_named(&name.name).is_empty()
+            {
+                return Err(Error::unsupported(format!("privileges on {word} {text}")));
+            }
+            (crate::ddl::routine::find_written(word, text, &ctx.names(), ctx.settings)?.oid, Kind::Routine)
         }
         _ => match ctx.names().get(name)? {
             Found::Computed(table) if *word == "table" => (table.oid, Kind::Table),
@@ -269,6 +274,11 @@ pub(super) async fn drop_owned(ctx: &mut DdlContext<'_>, roles: &[u32], cascade:
         .filter(|oid| catalog.name_of(*oid).is_some() && table_of(ctx, *oid).is_none())
         .collect();
     drop::drop_relations(ctx, &relations, cascade).await?;
+    for oid in owned.keys() {
+        if let Some(routine) = ctx.catalog().routines.get(*oid).cloned() {
+            crate::ddl::routine::remove(ctx, routine, cascade).await?;
+        }
+    }
     let types = owned
         .iter()
         .filter(|(_, kind)| **kind == Kind::Type)

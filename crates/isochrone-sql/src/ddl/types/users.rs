@@ -320,6 +320,8 @@ pub(in crate::ddl) async fn remove(
         }
     }
     for &ty in &going {
+        crate::ddl::routine::before_drop_type(ctx, &format!("type {}", names.type_name(ty).1), ty, cascade)
+            .await?;
         view::before_drop_type(ctx, ty.oid(), &names.type_name(ty).1, cascade).await?;
         for (holder, parts) in
             holders(&names.snapshot).filter(|(holder, parts)| !going.contains(holder) && parts.view.is_none())

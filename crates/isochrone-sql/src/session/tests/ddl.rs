@@ -204,8 +204,8 @@ async fn what_is_not_supported_says_so() {
     for (sql, feature) in [
         ("create table f (a int references t match partial)", "MATCH PARTIAL"),
         ("create type e", "CREATE TYPE"),
-        ("create function f() returns int language sql as 'select 1'", "CREATE FUNCTION"),
-        ("create trigger x before insert on t execute function f()", "CREATE TRIGGER"),
+        ("create aggregate f (int) (sfunc = int4pl, stype = int)", "CREATE AGGREGATE"),
+        ("create event trigger x on sql_drop execute function f()", "CREATE EVENT TRIGGER"),
         ("create extension x", "extension \"x\""),
         ("create index on t using gist (a)", "access method"),
         ("create table f (a int) partition by range (a)", "partition"),

@@ -24,6 +24,7 @@ mod names;
 mod notify;
 mod privileges;
 mod queries;
+mod routines;
 mod schemas;
 mod sequences;
 mod sessions;

@@ -4,7 +4,7 @@
 
 use super::*;
 
-async fn as_recorded(file: &str) {
+pub(super) async fn as_recorded(file: &str) {
     let path = format!("{}/src/session/tests/queries/{file}.txt", env!("CARGO_MANIFEST_DIR"));
     #[allow(clippy::disallowed_methods, reason = "a test reads its own cases")]
     let script = std::fs::read_to_string(path).unwrap();

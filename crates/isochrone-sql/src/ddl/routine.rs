@@ -1,0 +1,603 @@
+//! CREATE, ALTER and DROP of functions and procedures.
+//!
+//! A routine depends on its schema and on the types of its parameters and result; its body is text, and depends on nothing.
+//! Triggers, views and stored expressions depend on the routines that they call (2BP01). Stored expressions name a routine
+//! with its schema, so that they mean the same under any search path, and follow when it is renamed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isochrone_txn::kv::BoxFuture;
+use isochrone_types::{Error, SqlState, Type};
+
+use super::drop::{depended_on, described, drop_relations};
+use super::{DdlContext, schema, stored, trigger};
+use crate::bind::Binder;
+use crate::bind::formula::Yields;
+use crate::bind::routine::{called, check_default};
+use crate::bind::types::type_from_text;
+use crate::catalog::{Name, Names, codec, store};
+use crate::descriptor::{CommentDescriptor, Generated, TableDescriptor};
+use crate::pg_catalog::routines::PG_PROC;
+use crate::routine::lexer::Lexer;
+use crate::routine::syntax::{Action, Clause, Reference, RoutineStatement, is_plpgsql};
+use crate::routine::{Declared, Mode, PSEUDO_TYPES, Parameter, Routine};
+
+use crate::settings::Settings;
+use crate::stack::Depth;
+
+/// Every gateway keeps all routines and triggers in memory; a larger definition is 54000.
+const DEFINITION_BYTES_MAX: usize = 1 << 20;
+
+pub(super) fn check_size(bytes: usize) -> Result<(), Error> {
+    if bytes > DEFINITION_BYTES_MAX {
+        return Err(Error::new(
+            SqlState::PROGRAM_LIMIT_EXCEEDED,
+            format!("this definition can have at most {DEFINITION_BYTES_MAX} bytes"),
+        ));
+    }
+    Ok(())
+}
+
+fn invalid<T>(message: impl Into<String>) -> Result<T, Error> {
+    Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message))
+}
+
+/// Runs it. Gives the routine that CREATE has made.
+pub(crate) async fn run(
+    ctx: &mut DdlContext<'_>,
+    statement: &RoutineStatement,
+    settings: &Settings,
+) -> Result<Option<Arc<Routine>>, Error> {
+    match &statement.action {
+        Action::Create { head, .. } => drop(ctx.begin_create(&head.name, false).await?),
+        _ => ctx.begin().await?,
+    }
+    schema::check_version(ctx, &statement.tag)?;
+    match &statement.action {
+        Action::Do(_) => return Err(Error::internal("DO is no DDL")),
+        Action::Create { replace, head, result, set, options } => {
+            let mut routine = define(ctx, head, result.as_deref(), *set)?;
+            apply(ctx, &mut routine, options, settings)?;
+            check(&routine, options)?;
+            let oid = match twin(ctx, &routine).filter(|_| *replace) {
+                Some(old) => check_replacement(&old, &routine).map(|()| old.oid)?,
+                None => store::new_oid(ctx.store()).await?,
+            };
+            put(ctx, Routine { oid, ..routine })?;
+            return Ok(ctx.catalog().routines.get(oid).cloned());
+        }
+        Action::Alter(reference, clauses) => {
+            let old = find(reference, &ctx.names(), ctx.settings)?;
+            let mut new = Routine::clone(&old);
+            apply(ctx, &mut new, clauses, settings)?;
+            let (from, to) = (ctx.names().qualified_routine(&old), ctx.names().qualified_routine(&new));
+            if from != to {
+                follow(ctx, &old, &to).await?;
+            }
+            put(ctx, new)?;
+        }
+        Action::Drop { routines, if_exists, cascade } => {
+            for reference in routines {
+                match find(reference, &ctx.names(), ctx.settings) {
+                    Ok(routine) => remove(ctx, routine, *cascade).await?,
+                    Err(e) => ctx.skip_if(
+                        *if_exists
+                            && [
+                                SqlState::UNDEFINED_FUNCTION,
+                                SqlState::UNDEFINED_OBJECT,
+                                SqlState::INVALID_SCHEMA_NAME,
+                            ]
+                            .contains(&e.sqlstate),
+                        e,
+                    )?,
+                }
+            }
+        }
+        Action::Comment(reference, text) => {
+            check_size(text.as_ref().map_or(0, String::len))?;
+            let oid = find(reference, &ctx.names(), ctx.settings)?.oid;
+            ctx.put_comment(oid, text.clone().map(|text| CommentDescriptor { oid, class: PG_PROC, text }))?;
+        }
+        Action::CreateTrigger { replace, table, trigger, columns, function } => {
+            trigger::create(ctx, table, (**trigger).clone(), columns, function, *replace).await?
+        }
+        Action::ChangeTriggers { table, if_exists, changes } => {
+            trigger::change(ctx, table, changes, *if_exists).await?
+        }
+    }
+    Ok(None)
+}
+
+/// The name of a type, `table%ROWTYPE`, or `table.column%TYPE`.
+pub(crate) fn declared_type(
+    text: &str,
+    names: &Names,
+    settings: &isochrone_types::Settings,
+) -> Result<Declared, Error> {
+    let t = &mut Lexer::new(text);
+    let mut parts = t.list(".", Lexer::ident)?;
+    if t.is_done()
+        && let Some(pseudo) = PSEUDO_TYPES.iter().find(|p| parts == [p.1] || parts == ["pg_catalog", p.1])
+    {
+        return Ok(pseudo.0);
+    }
+    if t.is_done()
+        && ["event_trigger", "anyrange", "anymultirange", "anycompatiblerange", "internal", "cstring"]
+            .iter()
+            .any(|name| parts == [*name])
+    {
+        return Err(Error::unsupported(format!("type {text} in a routine")));
+    }
+    let Some(attribute) = t.eat_any(&["% type", "% rowtype"]) else {
+        return type_from_text(text, names).map(Declared::Type);
+    };
+    t.end()?;
+    let column = parts.pop_if(|_| attribute == "% type");
+    let table = Name::from_parts(parts)?;
+    let row = names.find_type(&table).ok_or_else(|| names.missing(&table))?;
+    let Some(column) = column else { return Ok(Declared::Type(row)) };
+    let missing = || {
+        Error::new(
+            SqlState::UNDEFINED_COLUMN,
+            format!("column \"{column}\" of relation \"{table}\" does not exist"),
+        )
+    };
+    settings
+        .catalog
+        .fields(row)?
+        .iter()
+        .find(|f| *f.0 == *column)
+        .map(|f| Declared::Type(f.1))
+        .ok_or_else(missing)
+}
+
+/// Parameters and results have no modifiers.
+fn bare_type(text: &str, names: &Names, settings: &isochrone_types::Settings) -> Result<Declared, Error> {
+    settings.interrupt.check()?;
+    declared_type(text, names, settings)
+        .map(|declared| if let Declared::Type(ty) = declared { Declared::Type(ty.base()) } else { declared })
+}
+
+/// 42883 when there is no such routine, 42725 when there are several.
+pub(crate) fn find(
+    reference: &Reference,
+    names: &Names,
+    settings: &isochrone_types::Settings,
+) -> Result<Arc<Routine>, Error> {
+    let Reference { kind, name, parameters } = reference;
+    let (mut found, mut shown) = (names.routines(name), name.to_string());
+    let is_of_kind = |r: &Routine| *kind == "routine" || r.kind() == *kind;
+    if let Some(parameters) = parameters {
+        let types = parameters
+            .iter()
+            .filter(|p| p.mode.is_input())
+            .map(|p| bare_type(&p.ty, names, settings))
+            .collect::<Result<Vec<_>, _>>()?;
+        found.retain(|r| {
+            r.inputs().eq(types.iter().copied())
+                || r.procedure && r.parameters.iter().map(|p| &p.ty).eq(&types)
+        });
+        shown +=
+            &format!("({})", types.iter().map(|ty| names.declared_name(*ty)).collect::<Vec<_>>().join(", "));
+    } else {
+        found.retain(|r| is_of_kind(r));
+    }
+    match &found[..] {
+        [] => Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("{kind} {shown} does not exist"))),
+        [only] if is_of_kind(only) => Ok(only.clone()),
+        [_] => Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("{shown} is not a {kind}"))),
+        _ => Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, format!("{kind} name \"{name}\" is not unique"))),
+    }
+}
+
+/// [`find`], for the text of a name and perhaps its parameters.
+pub(crate) fn find_written(
+    kind: &'static str,
+    text: &str,
+    names: &Names,
+    settings: &isochrone_types::Settings,
+) -> Result<Arc<Routine>, Error> {
+    let t = &mut Lexer::new(text);
+    let reference = crate::routine::syntax::reference(t, kind)?;
+    t.end().and_then(|()| find(&reference, names, settings))
+}
+
+fn schema_for(ctx: &DdlContext<'_>, name: &Name, creating: bool) -> Result<u32, Error> {
+    let schema = if creating && ctx.names().creates_temporary(name) {
+        crate::catalog::temporary::ALIAS.to_owned()
+    } else {
+        ctx.names().schema_for(name)?
+    };
+    ctx.catalog().schema_oid(&schema).ok_or_else(|| crate::catalog::names::no_schema(&schema))
+}
+
+/// A routine with its parameters and its result.
+fn define(ctx: &DdlContext<'_>, head: &Reference, result: Option<&str>, set: bool) -> Result<Routine, Error> {
+    let names = ctx.names();
+    let mut routine = Routine {
+        schema: schema_for(ctx, &head.name, true)?,
+        name: head.name.name.clone(),
+        procedure: head.kind == "procedure",
+        plpgsql: false,
+        set,
+        rows: if set { 1000.0 } else { 0.0 },
+        ..Routine::block(String::new())
+    };
+    for Parameter { name, mode, ty, default } in head.parameters.iter().flatten() {
+        let ty = bare_type(ty, &names, ctx.settings)?;
+        let default = default
+            .as_ref()
+            .map(|text| stored::to_stored(text, names.routine_schema(&routine), &names))
+            .transpose()?;
+        if let Some(text) = &default {
+            Binder::run(&ctx.query.view(ctx.names()), ctx.settings, "", &[], Depth::Shallow, |b| {
+                check_default(b, &routine, &names, text, ty.or(Type::Unknown))
+            })?;
+        }
+        routine.parameters.push(Parameter { name: name.clone(), mode: *mode, ty, default });
+    }
+    let implied = routine.outputs().next().map(|at| {
+        if routine.returns_outputs() { Declared::Type(Type::Record) } else { routine.parameters[at].ty }
+    });
+    routine.result = match (result.map(|text| bare_type(text, &names, ctx.settings)).transpose()?, implied) {
+        (Some(given), Some(implied)) if given != implied => {
+            return invalid(format!(
+                "function result type must be {} because of OUT parameters",
+                names.declared_name(implied)
+            ));
+        }
+        (None, None) if !routine.procedure => return invalid("function result type must be specified"),
+        (given, implied) => given.or(implied).unwrap_or(routine.result),
+    };
+    Ok(routine)
+}
+
+fn apply(
+    ctx: &DdlContext<'_>,
+    routine: &mut Routine,
+    clauses: &[Clause],
+    settings: &Settings,
+) -> Result<(), Error> {
+    let canonical =
+        |name: &str| Settings::canonical_name(name).map_or_else(|| name.to_lowercase(), str::to_owned);
+    for clause in clauses {
+        match clause {
+            Clause::Language(language) => routine.plpgsql = is_plpgsql(language)?,
+            Clause::Body(body, standard) => {
+                routine.body.clone_from(body);
+                // Its names mean what they do now.
+                if *standard && routine.config.iter().all(|c| c.0 != "search_path") {
+                    routine.config.push(("search_path".to_owned(), settings.get("search_path")?));
+                }
+            }
+            Clause::Definer(on) => routine.definer = *on,
+            Clause::Set(name, value) => {
+                let value = value.clone().map_or_else(|| settings.get(name), Ok)?;
+                settings.clone().set(name, Some(&value), true)?;
+                routine.config.retain(|c| c.0 != canonical(name));
+                routine.config.push((canonical(name), value));
+            }
+            Clause::Reset(name) => {
+                routine.config.retain(|c| name.as_ref().is_some_and(|name| c.0 != canonical(name)))
+            }
+            Clause::Rename(name) => routine.name.clone_from(name),
+            Clause::Schema(name) => {
+                routine.schema =
+                    schema_for(ctx, &Name { schema: Some(name.clone()), ..Name::default() }, false)?
+            }
+            _ if routine.procedure => return invalid("invalid attribute in procedure definition"),
+            Clause::Volatility(volatility) => routine.volatility = *volatility,
+            Clause::Strict(on) => routine.strict = *on,
+            Clause::Leakproof(on) => routine.leakproof = *on,
+            Clause::Parallel(letter) => routine.parallel = *letter,
+            Clause::Cost(cost) => routine.cost = *cost,
+            Clause::Rows(_) if !routine.set => {
+                return Err(Error::invalid_parameter(
+                    "ROWS is not applicable when function does not return a set",
+                ));
+            }
+            Clause::Rows(rows) => routine.rows = *rows,
+        }
+    }
+    Ok(())
+}
+
+/// 42P13 for the first of these rules that is broken.
+fn first_broken<const N: usize>(rules: [(bool, &str); N]) -> Result<(), Error> {
+    rules.into_iter().find(|rule| rule.0).map_or(Ok(()), |rule| invalid(rule.1))
+}
+
+fn check(routine: &Routine, options: &[Clause]) -> Result<(), Error> {
+    for (n, p) in routine.parameters.iter().enumerate() {
+        let (earlier, is_given) = (&routine.parameters[..n], p.mode.is_input() || routine.procedure);
+        let clashes = |q: &Parameter| {
+            q.name == p.name
+                && (routine.plpgsql
+                    || q.mode.is_input() && p.mode.is_input()
+                    || q.mode.is_output() && p.mode.is_output())
+        };
+        first_broken([
+            (!p.name.is_empty() && earlier.iter().any(clashes), "a parameter name is used more than once"),
+            (p.default.is_some() && !p.mode.is_input(), "only input parameters can have default values"),
+            (
+                is_given && p.default.is_none() && earlier.iter().any(|q| q.default.is_some()),
+                "input parameters after one with a default value must also have defaults",
+            ),
+            (
+                is_given && earlier.iter().any(|q| q.mode == Mode::Variadic),
+                "VARIADIC parameter must be the last input parameter",
+            ),
+            (p.mode == Mode::Variadic && p.ty.element().is_none(), "VARIADIC parameter must be an array"),
+            (
+                matches!(p.ty, Declared::Trigger | Declared::Type(Type::Void | Type::Unknown)),
+                "a parameter cannot have this pseudo-type",
+            ),
+        ])?;
+    }
+    let standard =
+        options.iter().find_map(|c| if let Clause::Body(_, standard) = c { Some(*standard) } else { None });
+    let family = |ty| if let Declared::Any(_, common) = ty { Some(common) } else { None };
+    let is_trigger = routine.result == Declared::Trigger;
+    first_broken([
+        (standard.is_none(), "no function body specified"),
+        (
+            standard == Some(false) && !options.iter().any(|c| matches!(c, Clause::Language(_))),
+            "no language specified",
+        ),
+        (standard == Some(true) && routine.plpgsql, "inline SQL function body only valid for language SQL"),
+        (
+            routine.types().filter_map(family).any(|f| !routine.inputs().any(|ty| family(ty) == Some(f)))
+                || routine.result == Declared::Type(Type::Unknown),
+            "cannot determine result data type",
+        ),
+        (is_trigger && !routine.plpgsql, "SQL functions cannot return type trigger"),
+        (
+            is_trigger && (routine.set || !routine.parameters.is_empty()),
+            "trigger functions cannot have declared arguments or return a set",
+        ),
+    ])
+}
+
+/// What calls the old one must go on working.
+fn check_replacement(old: &Routine, new: &Routine) -> Result<(), Error> {
+    if old.procedure != new.procedure {
+        return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, "cannot change routine kind"));
+    }
+    let result = |r: &Routine| {
+        (
+            r.result,
+            r.set,
+            r.outputs()
+                .filter(|_| r.returns_outputs())
+                .map(|at| (r.parameters[at].name.clone(), r.parameters[at].ty))
+                .collect::<Vec<_>>(),
+        )
+    };
+    let [before, after] = [old, new].map(|r| r.parameters.iter().filter(|p| p.mode.is_input()));
+    let mut inputs = before.zip(after);
+    first_broken([
+        (result(old) != result(new), "cannot change return type of existing function"),
+        (
+            inputs.clone().any(|(a, b)| !a.name.is_empty() && a.name != b.name),
+            "cannot change name of input parameter",
+        ),
+        (
+            inputs.any(|(a, b)| a.default.is_some() && b.default.is_none()),
+            "cannot remove parameter defaults from existing function",
+        ),
+    ])
+}
+
+/// Another one with its schema, name and input types.
+fn twin(ctx: &DdlContext<'_>, routine: &Routine) -> Option<Arc<Routine>> {
+    ctx.catalog()
+        .routines
+        .named(&routine.name)
+        .find(|r| r.oid != routine.oid && r.schema == routine.schema && r.inputs().eq(routine.inputs()))
+        .cloned()
+}
+
+fn put(ctx: &mut DdlContext<'_>, routine: Routine) -> Result<(), Error> {
+    if twin(ctx, &routine).is_some() {
+        return Err(Error::new(
+            SqlState::DUPLICATE_FUNCTION,
+            format!("function \"{}\" already exists with same argument types", routine.name),
+        ));
+    }
+    let bytes = codec::encode_routine(&routine);
+    check_size(bytes.len())?;
+    let (temporary, names) = (ctx.is_temporary(routine.schema), ctx.names());
+    let is_temporary =
+        |ty: Declared| crate::catalog::temporary::is_temporary(names.type_name(ty.or(Type::Void)).0);
+    if !temporary && routine.types().any(is_temporary) {
+        return Err(Error::unsupported("a permanent routine that uses a temporary type"));
+    }
+    ctx.put_row(ctx.key(routine.oid), Some(bytes), temporary, |c| c.routines.put(routine.oid, Some(routine)))
+}
+
+/// The text with the name in each call of a user's routine replaced by what `f` makes of the routines that it may mean.
+/// A bare name that a built-in function has is left alone.
+pub(crate) fn map_calls(
+    text: &str,
+    names: &Names,
+    mut f: impl FnMut(&[Arc<Routine>]) -> Option<String>,
+) -> String {
+    if names.snapshot.routines.all().next().is_none() {
+        return text.to_owned();
+    }
+    Lexer::replace(text, |t| {
+        t.ident_at(t.at).filter(|_| t.at == 0 || !matches!(t.token(t.at - 1), "." | ":"))?;
+        let name = t.name().ok().filter(|name| {
+            t.is("(") && (name.schema.is_some() || !isochrone_types::function::function_exists(&name.name))
+        })?;
+        Some(names.routines(&name)).filter(|found| !found.is_empty()).and_then(|found| f(&found))
+    })
+}
+
+/// Oids of the routines that a stored expression may call, by their names.
+pub(crate) fn named_in(text: &str, names: &Names) -> BTreeSet<u32> {
+    let mut oids = BTreeSet::new();
+    map_calls(text, names, |found| {
+        oids.extend(found.iter().map(|r| r.oid));
+        None
+    });
+    oids
+}
+
+/// Does a stored expression call the routine? Among overloads the binder decides, where it can.
+fn calls(ctx: &DdlContext<'_>, table: &Arc<TableDescriptor>, text: &str, oid: u32) -> bool {
+    let is_it = |e: &_| called(e).is_some_and(|call| call.routine.oid == oid);
+    named_in(text, &ctx.names()).contains(&oid)
+        && ctx
+            .formula(table, text, Yields::Any(Type::Text))
+            .map_or(true, |f| f.expr.depth().run(|| f.expr.any(&is_it)))
+}
+
+/// Before a routine gets another qualified name: stored expressions get it too.
+pub(super) async fn follow(ctx: &mut DdlContext<'_>, routine: &Routine, to: &str) -> Result<(), Error> {
+    let (names, oid) = (ctx.names(), routine.oid);
+    if let Some(what) = domain_using(ctx, oid) {
+        return Err(Error::unsupported(format!("renaming a function that {what} calls")));
+    }
+    let rename = |text: &mut String| {
+        *text = map_calls(text, &names, |found| found.iter().any(|r| r.oid == oid).then(|| to.to_owned()))
+    };
+    for table in names.snapshot.tables() {
+        let mut next = TableDescriptor::clone(table);
+        next.texts_mut().filter(|text| calls(ctx, table, text, oid)).for_each(rename);
+        next.triggers.list.iter_mut().flat_map(|t| &mut t.when).for_each(rename);
+        if next != **table {
+            ctx.lock(table.oid).await?;
+            ctx.write_table(next)?;
+        }
+    }
+    for other in names.snapshot.routines.all().filter(|r| has_default_with(r, oid, &names)) {
+        let mut next = Routine::clone(other);
+        next.parameters.iter_mut().flat_map(|p| &mut p.default).for_each(rename);
+        put(ctx, next)?;
+    }
+    Ok(())
+}
+
+fn has_default_with(routine: &Routine, oid: u32, names: &Names) -> bool {
+    routine.oid != oid
+        && routine.parameters.iter().flat_map(|p| &p.default).any(|text| named_in(text, names).contains(&oid))
+}
+
+/// A domain whose default or check calls the routine.
+fn domain_using(ctx: &DdlContext<'_>, oid: u32) -> Option<String> {
+    let names = ctx.names();
+    let uses = |parts: &Arc<TableDescriptor>| {
+        TableDescriptor::clone(parts).texts_mut().any(|text| calls(ctx, parts, text, oid))
+    };
+    names
+        .snapshot
+        .types
+        .values()
+        .find(|t| names.parts_of(t.ty).is_some_and(uses))
+        .map(|t| format!("type {}", t.name))
+}
+
+/// Drops the routines that depend on `what`, or refuses (2BP01).
+pub(super) async fn drop_dependents(
+    ctx: &mut DdlContext<'_>,
+    what: &str,
+    depends: impl Fn(&Routine) -> bool,
+    cascade: bool,
+) -> Result<(), Error> {
+    let going: Vec<_> = ctx.catalog().routines.all().filter(|r| depends(r)).cloned().collect();
+    for routine in going {
+        depended_on(ctx, what, &format!("function {}", ctx.names().signature(&routine)), cascade)?;
+        remove(ctx, routine, true).await?;
+    }
+    Ok(())
+}
+
+/// Before a type goes, or the table whose row type it is.
+pub(super) async fn before_drop_type(
+    ctx: &mut DdlContext<'_>,
+    what: &str,
+    ty: Type,
+    cascade: bool,
+) -> Result<(), Error> {
+    drop_dependents(ctx, what, |r| r.types().any(|d| d.element().unwrap_or(d) == Declared::Type(ty)), cascade)
+        .await
+}
+
+pub(super) fn remove<'a>(
+    ctx: &'a mut DdlContext<'_>,
+    routine: Arc<Routine>,
+    cascade: bool,
+) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(crate::stack::Roomy::new(async move {
+        let (oid, names, mut views) = (routine.oid, ctx.names(), Vec::new());
+        let what = format!("function {}", names.signature(&routine));
+        if let Some(domain) = domain_using(ctx, oid) {
+            depended_on(ctx, &what, &domain, cascade)?;
+            return Err(Error::unsupported(format!(
+                "dropping a function with the part of {domain} that calls it"
+            )));
+        }
+        let tables: Vec<u32> = names.snapshot.tables().map(|t| t.oid).collect();
+        for table in tables {
+            ctx.settings.interrupt.check()?;
+            let Ok(table) = ctx.table(table) else { continue };
+            if table.sources().iter().any(|s| s.oid == oid) {
+                depended_on(ctx, &what, &described(ctx, table.oid), cascade)?;
+                views.push(table.oid);
+            }
+            remove_from(ctx, &table, oid, &what, cascade).await?;
+        }
+        // It goes before its dependents do, which may lead back to it.
+        ctx.remove_row(oid, |c| c.routines.put(oid, None))?;
+        views.retain(|view| ctx.table(*view).is_ok());
+        drop_relations(ctx, &views, true).await?;
+        drop_dependents(ctx, &what, |r| has_default_with(r, oid, &names), cascade).await
+    }))
+}
+
+/// Takes out the parts of a table that call a routine.
+async fn remove_from(
+    ctx: &mut DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    oid: u32,
+    what: &str,
+    cascade: bool,
+) -> Result<(), Error> {
+    let (mut next, mut parts, mut generated) = (TableDescriptor::clone(table), Vec::new(), Vec::new());
+    let indexes: Vec<_> = {
+        let uses = |text: &String| calls(ctx, table, text, oid);
+        parts.extend(
+            next.triggers
+                .list
+                .extract_if(.., |t| t.function == oid || t.when.iter().any(uses))
+                .map(|t| format!("trigger {}", t.name)),
+        );
+        parts.extend(next.checks.extract_if(.., |c| uses(&c.expr)).map(|c| format!("constraint {}", c.name)));
+        for column in next.columns.iter_mut().filter(|c| c.default.iter().any(uses)) {
+            parts.push(format!("the expression of column {}", column.name));
+            if column.generated == Generated::Stored {
+                generated.push(column.name.clone())
+            } else {
+                column.default = None
+            }
+        }
+        next.indexes.extract_if(.., |i| i.texts().any(uses)).collect()
+    };
+    for index in indexes {
+        parts.push(format!("index {}", index.name));
+        ctx.state.on_commit.push(super::Action::ClearIndex(table.table_id, index.id));
+    }
+    for part in &parts {
+        depended_on(ctx, what, &format!("{part} on {}", described(ctx, table.oid)), cascade)?;
+    }
+    if !parts.is_empty() {
+        ctx.lock(table.oid).await?;
+        ctx.put_table(next)?;
+    }
+    for column in generated {
+        super::column::remove(ctx, &ctx.table(table.oid)?, &column, false, true).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,183 @@
+//! Routines that run inside an expression, without a session (RT2).
+//!
+//! They have the same interpreter and executor, polled once. Whatever would wait, read a table or ask the session is 0A000.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use isochrone_txn::kv::TxnOptions;
+use isochrone_types::{Datum, Error, EvalContext, Volatility};
+
+use super::frame::Frame;
+use super::lexer::Lexer;
+use super::statements::{Answer, Runner};
+use super::variables::Variables;
+use super::{Call, DEPTH_MAX, Programs, Routine, Routines, too_deep};
+use crate::bind::formula::NoSequences;
+use crate::catalog::{Names, SessionView};
+use crate::exec::eval::{EvalCx, RowRef, eval};
+use crate::exec::{Cursor, ExecContext, Host};
+use crate::pg_catalog::SessionShared;
+use crate::plan::expr::Expr;
+use crate::session::{Activity, Planned, make_plan};
+use crate::stack::{Depth, Tree, with_room};
+
+thread_local! {
+    /// For each run on this thread, the programs of the outermost. They come back here through the evaluator.
+    static RUNNING: RefCell<Vec<Arc<Programs>>> = const { RefCell::new(Vec::new()) };
+}
+
+struct Leave;
+
+impl Drop for Leave {
+    fn drop(&mut self) {
+        RUNNING.with_borrow_mut(Vec::pop);
+    }
+}
+
+pub(super) fn needs_session() -> Error {
+    Error::unsupported("a function that uses tables, sequences or the session in this place")
+}
+
+pub(super) struct Detached<'a> {
+    pub eval: &'a EvalContext<'a>,
+    names: Names,
+}
+
+impl Call {
+    /// Runs it here and now.
+    pub fn compute(&self, arguments: &[Datum], eval: &EvalContext<'_>) -> Result<Datum, Error> {
+        if self.routine.strict && arguments.iter().any(Datum::is_null) {
+            return Ok(Datum::Null);
+        }
+        let mut detached = Detached { eval, names: self.names.clone() };
+        for (name, value) in &self.routine.config {
+            if name != "search_path" {
+                return Err(needs_session());
+            }
+            detached.names.path = crate::settings::split_path(value).into();
+        }
+        let (programs, depth) = RUNNING.with_borrow_mut(|running| {
+            running.push(running.first().unwrap_or(&self.programs).clone());
+            (running[0].clone(), running.len())
+        });
+        let _leave = Leave;
+        if depth > DEPTH_MAX {
+            return Err(too_deep());
+        }
+        with_room(|| {
+            let program = programs.get(self, &detached.names, eval.settings)?;
+            let run = Frame::new(Runner::Detached(&detached), self, &program, arguments.to_vec())?.run();
+            match std::pin::pin!(run).poll(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(result) => result,
+                Poll::Pending => Err(needs_session()),
+            }
+        })
+    }
+}
+
+impl Routines {
+    /// Is it immutable, and has neither its text nor that of a routine it may call a word that could need a session?
+    pub(crate) fn is_self_contained(&self, routine: &Arc<Routine>) -> bool {
+        const WORDS: &[&str] = &[
+            "from",
+            "table",
+            "execute",
+            "call",
+            "open",
+            "fetch",
+            "move",
+            "close",
+            "assert",
+            "debug",
+            "log",
+            "info",
+            "notice",
+            "warning",
+            "nextval",
+            "currval",
+            "lastval",
+            "setval",
+            "current_setting",
+            "set_config",
+        ];
+        let (mut todo, mut seen) = (vec![routine], BTreeSet::from([routine.oid]));
+        while let Some(routine) = todo.pop() {
+            if routine.volatility != Volatility::Immutable
+                || routine.config.iter().any(|c| c.0 != "search_path")
+            {
+                return false;
+            }
+            let mut t = Lexer::new(&routine.body);
+            while !t.is_done() {
+                crate::compile::step();
+                let word = t.ident_at(t.at).unwrap_or_default();
+                if WORDS.contains(&&*word) || word.starts_with("pg_") {
+                    return false;
+                }
+                todo.extend(self.named(&word).filter(|r| seen.insert(r.oid)));
+                t.at += 1;
+            }
+        }
+        true
+    }
+}
+
+impl Detached<'_> {
+    fn view(&self) -> SessionView {
+        SessionView::new(self.names.clone(), Arc::new(SessionShared::new(0, &Default::default())))
+    }
+
+    pub fn plan(
+        &self,
+        tree: &Tree<sqlparser::ast::Statement>,
+        text: &str,
+        variables: Arc<Variables>,
+    ) -> Result<Arc<Planned>, Error> {
+        let view = self.view().within(Some(variables), false);
+        let planned = make_plan(tree, text, &view, &[], self.eval.settings)?;
+        if view.is_session_bound() || !planned.tables().is_empty() || planned.calls {
+            return Err(needs_session());
+        }
+        Ok(planned)
+    }
+
+    pub fn evaluate(&self, e: &Expr, params: &[Datum]) -> Result<Datum, Error> {
+        eval(
+            e,
+            RowRef::NONE,
+            &EvalCx { params, outers: &[], subs: &[], eval: self.eval, sequences: &NoSequences },
+        )
+    }
+
+    pub async fn run(
+        &self,
+        planned: &Planned,
+        parameters: Vec<Datum>,
+        answer: &mut Answer,
+    ) -> Result<(), Error> {
+        if planned.depth() == Depth::Deep && RUNNING.with_borrow(Vec::len) > super::DEEP_PLANS_MAX {
+            return Err(too_deep());
+        }
+        let (db, settings) = (&self.names.db, self.eval.settings);
+        // It is never used: the plan has no tables.
+        let (mut txn, mut deferred) =
+            (db.store().begin(TxnOptions { read_only: true, ..TxnOptions::default() }), Default::default());
+        let (view, activity) = (self.view(), Activity::detached(db));
+        let mut context = ExecContext {
+            txn: Host::Detached(&mut *txn, &mut deferred),
+            store: db.store(),
+            catalog: &view,
+            eval: self.eval,
+            sequences: &NoSequences,
+            cancel: settings.interrupt.flag(),
+            activity: &activity,
+        };
+        let (mut cursor, wanted) =
+            (Cursor::new(planned.plan.clone(), parameters, settings.memory.account()), answer.wanted as u64);
+        answer.count = cursor.run_to_sink(&mut context, answer, wanted).await?.rows;
+        Ok(())
+    }
+}

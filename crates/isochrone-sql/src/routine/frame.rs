@@ -1,0 +1,356 @@
+//! One run of a routine: its variables, and how values are converted and assigned to them.
+
+use std::sync::Arc;
+
+use isochrone_base::memory::Account;
+use isochrone_types::assign::{Step, assign};
+use isochrone_types::record::{self, Fields};
+use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, can_cast, cast, text};
+
+use super::program::{Part, Program, Target};
+use super::statements::Runner;
+use super::variables::{Transition, Value, fields_of, position, unassigned};
+use super::{Call, Declared};
+
+/// What a run takes beside its values, its stack above all; in bytes, about.
+const FRAME_BYTES: usize = 32 << 10;
+
+pub(super) struct Frame<'a> {
+    pub runner: Runner<'a>,
+    pub call: &'a Call,
+    pub program: &'a Program,
+    pub tables: Vec<Arc<Transition>>,
+    /// By slot.
+    pub values: Vec<Value>,
+    /// The step that runs.
+    pub at: usize,
+    pub row_count: u64,
+    pub memory: Account,
+}
+
+/// 22004.
+pub(super) fn null(what: &str) -> Error {
+    Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, format!("{what} cannot be null"))
+}
+
+pub(super) fn mismatch(message: impl Into<String>) -> Error {
+    Error::new(SqlState::DATATYPE_MISMATCH, message)
+}
+
+/// The fields of a row value, each with its type.
+pub(super) fn members(value: &Value, settings: &Settings) -> Result<Vec<Value>, Error> {
+    let get = |at| if let Datum::Record(row) = &value.0 { row.get(at).clone() } else { Datum::Null };
+    fields_of(value, settings)?
+        .unwrap_or_default()
+        .iter()
+        .enumerate()
+        .map(|(at, f)| Ok((get(at), settings.catalog.plain(f.1)?)))
+        .collect()
+}
+
+fn row_of(ty: Type, fields: &Fields, values: Vec<Datum>, settings: &Settings) -> Result<Datum, Error> {
+    if ty == Type::Record {
+        record::construct(fields.clone(), values, settings)
+    } else {
+        record::of_type(ty, values, settings)
+    }
+}
+
+/// A row of a declared type with these fields. Values that are missing are NULL, those too many are dropped.
+pub(super) fn build(
+    ty: Type,
+    fields: &Fields,
+    values: Vec<Value>,
+    settings: &Settings,
+) -> Result<Datum, Error> {
+    let values = values.into_iter().chain(std::iter::repeat((Datum::Null, Type::Unknown)));
+    let values = values
+        .zip(&**fields)
+        .map(|(value, field)| convert(value, field.1, settings))
+        .collect::<Result<_, _>>()?;
+    let row = row_of(settings.catalog.plain(ty)?, fields, values, settings)?;
+    settings.catalog.check(&row, ty, settings).map(|()| row)
+}
+
+/// To a declared type: by an assignment cast, or else through the text form.
+pub(super) fn convert(value: Value, to: Type, settings: &Settings) -> Result<Datum, Error> {
+    if value.1 == to {
+        return Ok(value.0);
+    }
+    let plain = settings.catalog.plain(to)?;
+    let converted = match (&value.0, plain) {
+        (Datum::Null, _) | (Datum::Record(_), Type::Record) => value.0,
+        (_, Type::Record) => return Err(mismatch("cannot assign non-composite value to a record variable")),
+        (Datum::Record(_), Type::Composite(_)) => {
+            build(plain, &settings.catalog.fields(plain)?, members(&value, settings)?, settings)?
+        }
+        _ if can_cast(&value.1, &plain, CastContext::Assignment) => {
+            cast(value.0, &value.1, &plain, CastContext::Assignment, settings)?
+        }
+        _ => text::parse_text(&plain, &text::try_to_text(&value.0, &value.1, settings)?, settings)?,
+    };
+    settings.catalog.check(&converted, to, settings).map(|()| converted)
+}
+
+/// `whole`, of a declared type, with the part at the end of the path replaced.
+fn replaced(
+    name: &str,
+    whole: Datum,
+    declared: Type,
+    path: &[Part<Value>],
+    new: Value,
+    settings: &Settings,
+) -> Result<Datum, Error> {
+    let Some((first, rest)) = path.split_first() else { return convert(new, declared, settings) };
+    let ty = if let Datum::Record(row) = &whole { row.ty() } else { settings.catalog.plain(declared)? };
+    let changed = match first {
+        Part::Field(field) if !ty.is_row() => {
+            return Err(Error::syntax(format!("\"{name}.{field}\" is not a known variable")));
+        }
+        Part::Field(field) => {
+            let whole = (whole, ty);
+            let fields = fields_of(&whole, settings)?.ok_or_else(|| unassigned(name))?;
+            let at = position(&fields, name, field)?;
+            let mut values: Vec<Datum> = members(&whole, settings)?.into_iter().map(|v| v.0).collect();
+            values[at] = replaced(name, std::mem::take(&mut values[at]), fields[at].1, rest, new, settings)?;
+            row_of(ty, &fields, values, settings)?
+        }
+        Part::Subscripts(keys) if ty == Type::Jsonb && rest.is_empty() => {
+            let keys: Vec<Datum> = keys
+                .iter()
+                .map(|k| convert(k.clone(), if k.1.is_integer() { Type::Int4 } else { Type::Text }, settings))
+                .collect::<Result<_, _>>()?;
+            assign(&whole, ty, &[Step::Member], &keys, &convert(new, ty, settings)?, settings)?
+        }
+        Part::Subscripts(subscripts) => {
+            let element = ty.element().ok_or_else(|| {
+                mismatch(format!("cannot subscript type {ty} because it does not support subscripting"))
+            })?;
+            let subscripts = subscripts
+                .iter()
+                .map(|s| convert(s.clone(), Type::Int4, settings))
+                .collect::<Result<Vec<_>, _>>()?;
+            isochrone_types::array::check_dimensions(subscripts.len())?;
+            let old = if let Datum::Array(array) = &whole { array.get(&subscripts).cloned() } else { None };
+            let item = replaced(name, old.unwrap_or_default(), element, rest, new, settings)?;
+            assign(&whole, ty, &[Step::Element(subscripts.len())], &subscripts, &item, settings)?
+        }
+    };
+    settings.catalog.check(&changed, declared, settings).map(|()| changed)
+}
+
+impl<'a> Frame<'a> {
+    pub fn new(
+        runner: Runner<'a>,
+        call: &'a Call,
+        program: &'a Program,
+        arguments: Vec<Datum>,
+    ) -> Result<Frame<'a>, Error> {
+        let mut memory = runner.account();
+        memory.grow(FRAME_BYTES + program.slots.len() * size_of::<Value>())?;
+        let values = program
+            .slots
+            .iter()
+            .map(|s| Ok((Datum::Null, runner.settings().catalog.plain(s.ty)?)))
+            .collect::<Result<_, Error>>()?;
+        let mut frame =
+            Frame { runner, call, program, tables: Vec::new(), values, at: 0, row_count: 0, memory };
+        let inputs =
+            (0..).filter(|at: &usize| call.routine.parameters.get(*at).is_none_or(|p| p.mode.is_input()));
+        for (argument, slot) in arguments.into_iter().zip(inputs) {
+            frame.put(slot, argument)?;
+        }
+        frame.set_found(false);
+        Ok(frame)
+    }
+
+    /// A line of an error's context.
+    pub fn place(&self) -> String {
+        let routine = &self.call.routine;
+        let (line, what) = self.program.steps.get(self.at).map_or((0, ""), |step| (step.line, step.what));
+        match (routine.plpgsql, routine.oid) {
+            (false, _) => format!("SQL function \"{}\" statement {line}", routine.name),
+            (true, 0) => format!("PL/pgSQL function {} line {line} at {what}", routine.name),
+            (true, _) => {
+                format!("PL/pgSQL function {} line {line} at {what}", self.call.names.signature(routine))
+            }
+        }
+    }
+
+    pub fn set_found(&mut self, found: bool) {
+        self.values[self.program.found].0 = Datum::Bool(found);
+    }
+
+    /// Sets a variable to a value of its type.
+    pub fn put(&mut self, slot: usize, value: Datum) -> Result<(), Error> {
+        let (declared, place) = (&self.program.slots[slot], &mut self.values[slot]);
+        if declared.not_null && value.is_null() {
+            return Err(null(&format!("variable \"{}\"", declared.name)));
+        }
+        self.memory
+            .set((self.memory.held() + value.memory_bytes()).saturating_sub(place.0.memory_bytes()))?;
+        if let Datum::Record(row) = &value {
+            place.1 = row.ty();
+        }
+        place.0 = value;
+        Ok(())
+    }
+
+    pub async fn assign(&mut self, target: &Target, value: Value) -> Result<(), Error> {
+        let mut path = Vec::new();
+        for part in &target.path {
+            path.push(match part {
+                Part::Field(name) => Part::Field(name.clone()),
+                Part::Subscripts(subscripts) => Part::Subscripts(Box::pin(self.all(subscripts)).await?),
+            });
+        }
+        let slot = &self.program.slots[target.slot];
+        // A NULL of a composite type gives a record its fields.
+        if path.is_empty() && (slot.ty == Type::Unknown || slot.ty == Type::Record && value.1.is_row()) {
+            let before = std::mem::replace(&mut self.values[target.slot].1, value.1);
+            return self.put(target.slot, value.0).inspect_err(|_| self.values[target.slot].1 = before);
+        }
+        let new = replaced(
+            &slot.name,
+            self.values[target.slot].0.clone(),
+            slot.ty,
+            &path,
+            value,
+            self.runner.settings(),
+        )?;
+        self.put(target.slot, new)
+    }
+
+    /// A row goes whole to one row variable, or field by field to others. Without a row they get NULLs.
+    pub async fn assign_row(
+        &mut self,
+        targets: &[Target],
+        fields: &Fields,
+        row: Option<Vec<Datum>>,
+    ) -> Result<(), Error> {
+        let row = row.unwrap_or_else(|| vec![Datum::Null; fields.len()]);
+        if let [target] = targets
+            && target.path.is_empty()
+            && self.values[target.slot].1.is_row()
+        {
+            let row = record::construct(fields.clone(), row, self.runner.settings())?;
+            return self.assign(target, (row, Type::Record)).await;
+        }
+        let values = row.into_iter().zip(fields.iter().map(|f| f.1)).collect();
+        self.assign_each(targets, values).await
+    }
+
+    pub async fn assign_each(&mut self, targets: &[Target], values: Vec<Value>) -> Result<(), Error> {
+        let mut values = values.into_iter();
+        for target in targets {
+            self.assign(target, values.next().unwrap_or((Datum::Null, Type::Unknown))).await?;
+        }
+        Ok(())
+    }
+
+    /// Slots and fields of the variables that hold values of composite types.
+    pub fn named_rows(&self) -> Vec<(usize, Fields)> {
+        let named = self
+            .values
+            .iter()
+            .enumerate()
+            .filter(|(_, value)| matches!(value, (Datum::Record(_), Type::Composite(_))));
+        named
+            .filter_map(|(slot, value)| Some((slot, self.runner.settings().catalog.fields(value.1).ok()?)))
+            .collect()
+    }
+
+    /// After DDL: where such a type has lost a field or changed one's type, the values go to their places by name.
+    pub fn follow_types(&mut self, before: Vec<(usize, Fields)>) -> Result<(), Error> {
+        for (slot, then) in before {
+            let (settings, (value, ty)) = (self.runner.settings(), &self.values[slot]);
+            if let (Datum::Record(row), Ok(now)) = (value, settings.catalog.fields(*ty))
+                && !now.iter().take(then.len()).map(|f| f.1).eq(then.iter().map(|f| f.1))
+            {
+                let kept = |field: &(Arc<str>, Type)| {
+                    let at = then.iter().position(|f| f.0 == field.0)?;
+                    convert(
+                        (row.get(at).clone(), settings.catalog.plain(then[at].1).ok()?),
+                        field.1,
+                        settings,
+                    )
+                    .ok()
+                };
+                self.put(
+                    slot,
+                    record::of_type(
+                        *ty,
+                        now.iter().map(|f| kept(f).unwrap_or_default()).collect(),
+                        settings,
+                    )?,
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The routine's result from a value; without one, from the output parameters.
+    pub fn result(&self, value: Option<Value>) -> Result<Datum, Error> {
+        let (call, settings) = (self.call, self.runner.settings());
+        let Some(value) = value else {
+            let mut outputs: Vec<Value> = call.routine.outputs().map(|at| self.values[at].clone()).collect();
+            return match &call.fields {
+                Some(fields) if call.routine.returns_outputs() => {
+                    build(call.result, fields, outputs, settings)
+                }
+                _ => Ok(outputs.pop().map_or_else(|| Datum::text(""), |v| v.0)),
+            };
+        };
+        match (&value.0, &call.fields) {
+            (Datum::Record(row), Some(fields)) if row.ty() != call.result || call.result == Type::Record => {
+                let values = members(&value, settings)?;
+                if values.len() != fields.len() {
+                    return Err(mismatch(match call.routine.result {
+                        Declared::Trigger => {
+                            "returned row structure does not match the structure of the triggering table"
+                        }
+                        _ => "returned record type does not match expected record type",
+                    }));
+                }
+                build(call.result, fields, values, settings)
+            }
+            (Datum::Null | Datum::Record(_), _) => convert(value, call.result, settings),
+            _ if call.gives_rows() => {
+                Err(mismatch("cannot return non-composite value from function returning composite type"))
+            }
+            _ => convert(value, call.result, settings),
+        }
+    }
+
+    /// Can rows with these columns be the routine's result? True: their one column is it.
+    pub fn check_columns(&self, columns: Option<&Fields>) -> Result<bool, Error> {
+        let (call, catalog) = (self.call, &self.runner.settings().catalog);
+        let fits = |from: Type, to: Type| {
+            catalog.plain(to).is_ok_and(|to| match call.routine.plpgsql {
+                true => from.same_base(to) || from.is_string() && to.is_string(),
+                false => can_cast(&from, &to, CastContext::Assignment),
+            })
+        };
+        if let Some(columns) = columns {
+            if call.fields.as_ref().is_some_and(|f| {
+                f.len() == columns.len() && columns.iter().zip(&**f).all(|(c, f)| fits(c.1, f.1))
+            }) {
+                return Ok(false);
+            }
+            let single = matches!(**columns, [(_, ty)] if fits(ty, call.result));
+            if single || call.fields.is_none() && call.result == Type::Record {
+                return Ok(single);
+            }
+        }
+        Err(match call.routine.plpgsql {
+            true => mismatch("structure of query does not match function result type"),
+            false => Error::new(
+                SqlState::INVALID_FUNCTION_DEFINITION,
+                format!(
+                    "return type mismatch in function declared to return {}",
+                    catalog.type_name(call.result)
+                ),
+            ),
+        })
+    }
+}

@@ -1,0 +1,539 @@
+//! From the text of a routine to its [`Program`]: blocks, declarations and control flow; `simple` has the other statements.
+//!
+//! The SQL in it is checked for its syntax now, and bound when it first runs. Failure: 42601; 54001 past [`NESTING_MAX`].
+
+mod simple;
+
+use isochrone_types::{Error, Settings, SqlState, Type};
+
+use super::lexer::Lexer;
+use super::program::{Binding, Handler, Op, Program, Query, Slot, Source, Sql, Step};
+use super::variables::Conflict;
+use super::{Call, Declared, raise};
+use crate::catalog::Names;
+use crate::session::{script, statement_bytes, utility};
+use crate::stack::with_room;
+
+/// Most statements inside each other.
+const NESTING_MAX: usize = 500;
+
+/// The arguments of a trigger's function, after NEW and OLD.
+const TRIGGER_VARIABLES: [(&str, Type); 10] = [
+    ("tg_name", Type::Name),
+    ("tg_when", Type::Text),
+    ("tg_level", Type::Text),
+    ("tg_op", Type::Text),
+    ("tg_relid", Type::Oid),
+    ("tg_relname", Type::Name),
+    ("tg_table_name", Type::Name),
+    ("tg_table_schema", Type::Name),
+    ("tg_nargs", Type::Int4),
+    ("tg_argv", Type::Array(&Type::Text)),
+];
+
+/// A block or a loop that is being read.
+struct Open {
+    label: String,
+    /// Of a loop: where CONTINUE goes.
+    again: Option<usize>,
+    /// The jumps to its end.
+    exits: Vec<usize>,
+}
+
+struct Compiler<'a> {
+    t: Lexer<'a>,
+    call: &'a Call,
+    names: &'a Names,
+    settings: &'a Settings,
+    program: Program,
+    scope: Option<usize>,
+    open: Vec<Open>,
+    /// The error of the innermost handler.
+    caught: Option<usize>,
+    depth: usize,
+    /// Line and byte at which the present statement begins, and what it is.
+    line: usize,
+    byte: usize,
+    what: &'static str,
+}
+
+pub(super) fn compile(call: &Call, names: &Names, settings: &Settings) -> Result<Program, Error> {
+    let body = &call.routine.body;
+    crate::compile::bounded(body, settings, || {
+        let mut memory = settings.memory.account();
+        memory.grow(statement_bytes(body))?;
+        let program = Program {
+            steps: Vec::new(),
+            slots: Vec::new(),
+            bindings: Vec::new(),
+            conflict: Conflict::Column,
+            found: 0,
+            memory,
+        };
+        let mut c = Compiler {
+            t: Lexer::new(body),
+            call,
+            names,
+            settings,
+            program,
+            scope: None,
+            open: Vec::new(),
+            caught: None,
+            depth: 0,
+            line: 1,
+            byte: 0,
+            what: "",
+        };
+        c.routine().map_err(|e| {
+            raise::within(
+                e,
+                &format!("compilation of function \"{}\" near line {}", call.routine.name, c.line),
+            )
+        })?;
+        Ok(c.program)
+    })
+}
+
+impl Compiler<'_> {
+    fn routine(&mut self) -> Result<(), Error> {
+        let (call, routine) = (self.call, &*self.call.routine);
+        let mut number = 0;
+        for (parameter, ty) in routine.parameters.iter().zip(&call.types) {
+            let named = routine.plpgsql || parameter.mode.is_input();
+            let slot = self.declare(&routine.name, if named { &parameter.name } else { "" }, *ty);
+            if named {
+                number += 1;
+                self.bind(&routine.name, &format!("${number}"), slot);
+            }
+        }
+        match routine.result {
+            Declared::Trigger => {
+                for (name, ty) in
+                    [("new", call.result), ("old", call.result)].into_iter().chain(TRIGGER_VARIABLES)
+                {
+                    self.declare(&routine.name, name, ty);
+                }
+            }
+            Declared::Any(..) => _ = self.declare(&routine.name, "$0", call.result),
+            _ => {}
+        }
+        self.program.found =
+            self.declare(&routine.name, if routine.plpgsql { "found" } else { "" }, Type::Bool);
+        if !routine.plpgsql {
+            let statements = script::split(&routine.body);
+            for (n, range) in statements.iter().enumerate() {
+                let query = Query::Static(self.sql(routine.body[range.clone()].to_owned())?);
+                self.line = n + 1;
+                self.emit(if self.line == statements.len() && call.result != Type::Void {
+                    Op::ReturnQuery(query)
+                } else {
+                    Op::Perform(query)
+                });
+            }
+            return Ok(());
+        }
+        self.program.conflict = Conflict::Error;
+        while self.t.eat("#") {
+            if !self.t.eat("variable_conflict") {
+                return Err(Error::unsupported(format!("the option #{}", self.t.ident()?)));
+            }
+            self.program.conflict = match self.t.expect_any(&["error", "use_variable", "use_column"])? {
+                "use_variable" => Conflict::Variable,
+                "use_column" => Conflict::Column,
+                _ => Conflict::Error,
+            };
+        }
+        let label = self.label()?;
+        self.block(&label)?;
+        if self.needs_value() && !routine.set {
+            self.emit(Op::Fail(Error::new(
+                SqlState::FUNCTION_EXECUTED_NO_RETURN_STATEMENT,
+                "control reached end of function without RETURN",
+            )));
+        }
+        let _ = self.t.eat(";");
+        self.t.end()
+    }
+
+    /// Does RETURN, or RETURN NEXT, take an expression?
+    fn needs_value(&self) -> bool {
+        self.call.result != Type::Void && self.call.routine.outputs().next().is_none()
+    }
+
+    fn bind(&mut self, label: &str, name: &str, slot: usize) {
+        let outer = self.scope.replace(self.program.bindings.len());
+        self.program.bindings.push(Binding { name: name.to_owned(), label: label.to_owned(), slot, outer });
+    }
+
+    fn declare(&mut self, label: &str, name: &str, ty: Type) -> usize {
+        self.bind(label, name, self.program.slots.len());
+        self.program.slots.push(Slot {
+            name: name.to_owned(),
+            ty,
+            constant: false,
+            not_null: false,
+            cursor: None,
+        });
+        self.program.slots.len() - 1
+    }
+
+    /// The variable that the next tokens name, and how many they are.
+    fn peek_variable(&self) -> Option<(usize, usize)> {
+        let first = self.t.ident_at(self.t.at)?;
+        let second = self.t.ident_at(self.t.at + 2).filter(|_| self.t.is_at(self.t.at + 1, "."));
+        self.program.visible(self.scope).find_map(|b| match &second {
+            Some(second) if b.label == first && b.name == *second => Some((b.slot, 3)),
+            _ => (b.name == first).then_some((b.slot, 1)),
+        })
+    }
+
+    fn variable(&mut self) -> Result<usize, Error> {
+        let (slot, tokens) = self.peek_variable().ok_or_else(|| {
+            Error::syntax(format!("\"{}\" is not a known variable", self.t.token(self.t.at)))
+        })?;
+        self.t.at += tokens;
+        Ok(slot)
+    }
+
+    fn here(&self) -> usize {
+        self.program.steps.len()
+    }
+
+    fn emit(&mut self, op: Op) -> usize {
+        self.program.steps.push(Step { op, line: self.line, what: self.what });
+        self.here() - 1
+    }
+
+    /// These steps jump to the next one.
+    fn land(&mut self, jumps: impl IntoIterator<Item = usize>) {
+        let here = self.here();
+        for jump in jumps {
+            if let Op::Jump(to) | Op::Unless(_, to) | Op::Next(_, to) = &mut self.program.steps[jump].op {
+                *to = here;
+            }
+        }
+    }
+
+    fn begin_statement(&mut self, what: &'static str) {
+        let from = std::mem::replace(&mut self.byte, self.t.byte(self.t.at));
+        self.line += self.call.routine.body[from..self.byte].matches('\n').count();
+        self.what = what;
+    }
+
+    fn sql(&mut self, text: String) -> Result<Sql, Error> {
+        // DDL may have a form that the parser does not know, in a branch that is never taken.
+        if !["create", "alter", "drop", "grant", "revoke"].contains(&script::first_word(&text).as_str())
+            && let Err(e) = utility::parse_statement(&text)
+            && e.sqlstate != SqlState::FEATURE_NOT_SUPPORTED
+        {
+            return Err(e);
+        }
+        self.program.memory.grow(statement_bytes(""))?;
+        Ok(Sql { text, scope: self.scope, compiled: Default::default() })
+    }
+
+    fn expression(&mut self, ends: &[&str]) -> Result<Sql, Error> {
+        let text = self.t.until(ends)?;
+        self.sql(format!("SELECT {text}"))
+    }
+
+    /// The expression after this word, if that is next.
+    fn expression_after(&mut self, word: &str, ends: &[&str]) -> Result<Option<Sql>, Error> {
+        self.t.eat(word).then(|| self.expression(ends)).transpose()
+    }
+
+    fn label(&mut self) -> Result<String, Error> {
+        if !self.t.eat("< <") {
+            return Ok(String::new());
+        }
+        let label = self.t.ident()?;
+        self.t.expect("> >").map(|()| label)
+    }
+
+    /// After the END of the innermost block or loop.
+    fn close(&mut self, scope: Option<usize>) -> Result<(), Error> {
+        let open = self.open.pop().expect("it was opened");
+        self.land(open.exits);
+        self.scope = scope;
+        if self.t.ident_at(self.t.at).is_some() && self.t.ident()? != open.label {
+            return Err(Error::syntax(format!("end label differs from block's label \"{}\"", open.label)));
+        }
+        Ok(())
+    }
+
+    fn block(&mut self, label: &str) -> Result<(), Error> {
+        let (scope, declares, mut declared) =
+            (self.scope, self.t.is("declare"), std::collections::BTreeSet::new());
+        while declares && !self.t.is("begin") {
+            if !self.t.eat("declare") {
+                self.begin_statement("variable initialization");
+                let name = self.t.ident()?;
+                if !declared.insert(name.clone()) {
+                    return Err(Error::syntax(format!("duplicate declaration at or near \"{name}\"")));
+                }
+                self.declaration(label, &name)?;
+                self.t.expect(";")?;
+            }
+        }
+        self.t.expect("begin")?;
+        self.open.push(Open { label: label.to_owned(), again: None, exits: Vec::new() });
+        let start = self.emit(Op::Jump(self.here() + 1));
+        self.statements(&["exception"])?;
+        if self.t.eat("exception") {
+            let (end, caught) = (self.here(), self.declare(label, "sqlstate", Type::Text));
+            self.declare(label, "sqlerrm", Type::Text);
+            let (outer, mut handlers, mut exits) = (self.caught.replace(caught), Vec::new(), Vec::new());
+            while handlers.is_empty() || self.t.is("when") {
+                self.t.expect("when")?;
+                exits.push(self.emit(Op::Jump(0)));
+                let conditions =
+                    self.t.list("or", |t| (!t.eat("others")).then(|| raise::condition(t)).transpose())?;
+                self.t.expect("then")?;
+                handlers.push(Handler { conditions, start: self.here() });
+                self.statements(&["when"])?;
+            }
+            self.land(exits);
+            self.caught = outer;
+            self.program.steps[start].op = Op::Try { end, handlers, caught };
+        }
+        self.t.expect("end")?;
+        self.close(scope)
+    }
+
+    fn data_type(&mut self) -> Result<Type, Error> {
+        if let Some((slot, tokens)) = self.peek_variable()
+            && self.t.is_at(self.t.at + tokens, "% type")
+        {
+            self.t.at += tokens + 2;
+            return Ok(self.program.slots[slot].ty);
+        }
+        let text = self.t.until(&[",", "not", "default", ":", "=", "collate"])?;
+        match crate::ddl::routine::declared_type(text, self.names, self.settings)?.or(Type::Void) {
+            Type::Void => Err(Error::unsupported(format!("a variable of pseudo-type {text}"))),
+            ty => Ok(ty),
+        }
+    }
+
+    fn declaration(&mut self, label: &str, name: &str) -> Result<(), Error> {
+        if self.t.eat("alias for") {
+            return self.variable().map(|slot| self.bind(label, name, slot));
+        }
+        if self.t.eat_any(&["cursor", "scroll cursor", "no scroll cursor"]).is_some() {
+            let (scope, mut arguments) = (self.scope, Vec::new());
+            while self.t.eat(if arguments.is_empty() { "(" } else { "," }) {
+                let (argument, ty) = (self.t.ident()?, self.data_type()?);
+                arguments.push(self.declare(name, &argument, ty));
+            }
+            self.t.expect_any(if arguments.is_empty() { &["for", "is"] } else { &[") for", ") is"] })?;
+            let query = self.query(&[])?;
+            self.scope = scope;
+            let slot = self.declare(label, name, Type::Text);
+            self.program.slots[slot].cursor = Some((query, arguments));
+            self.emit(Op::NameCursor(slot));
+            return Ok(());
+        }
+        let (constant, ty) = (self.t.eat("constant"), self.data_type()?);
+        if self.t.is("collate") {
+            return Err(Error::unsupported("COLLATE in the declaration of a variable"));
+        }
+        let not_null = self.t.eat("not null");
+        let value = self.t.eat_any(&["default", ": =", "="]).map(|_| self.expression(&[])).transpose()?;
+        if not_null && value.is_none() {
+            return Err(Error::new(
+                SqlState::NULL_VALUE_NOT_ALLOWED,
+                format!("variable \"{name}\" must have a default value, since it's declared NOT NULL"),
+            ));
+        }
+        let slot = self.declare(label, name, ty);
+        (self.program.slots[slot].constant, self.program.slots[slot].not_null) = (constant, not_null);
+        self.emit(Op::Assign(slot.into(), value));
+        Ok(())
+    }
+
+    /// Up to END, or one of these words.
+    fn statements(&mut self, ends: &[&str]) -> Result<(), Error> {
+        self.depth += 1;
+        if self.depth > NESTING_MAX {
+            return Err(crate::bind::too_many(format!("statements are nested more than {NESTING_MAX} deep")));
+        }
+        while !self.t.is("end") && !self.t.is_any(ends) {
+            with_room(|| self.statement())?;
+            self.t.expect(";")?;
+        }
+        self.depth -= 1;
+        Ok(())
+    }
+
+    fn statement(&mut self) -> Result<(), Error> {
+        let label = self.label()?;
+        if self.t.is_any(&["declare", "begin"]) {
+            return self.block(&label);
+        }
+        self.begin_statement("assignment");
+        if let Some(word) = self.t.eat_any(&["LOOP", "WHILE", "FOR", "FOREACH"]) {
+            self.what = word;
+            return self.repetition(label);
+        }
+        if !label.is_empty() {
+            return Err(self.t.unexpected());
+        }
+        if self.t.is_at(self.t.at + 1, ": =")
+            || [".", "[", "="].iter().any(|sign| self.t.is_at(self.t.at + 1, sign))
+                && self.peek_variable().is_some()
+        {
+            let target = self.target()?;
+            self.t.expect_any(&[": =", "="])?;
+            let value = self.expression(&[])?;
+            self.emit(Op::Assign(target, Some(value)));
+            return Ok(());
+        }
+        let Some(word) = self.t.eat_any(&["IF", "CASE", "EXIT", "CONTINUE", "NULL"]) else {
+            return self.simple();
+        };
+        self.what = word;
+        match word {
+            "IF" | "CASE" => self.choice(word),
+            "NULL" => Ok(()),
+            _ => self.leave(word),
+        }
+    }
+
+    fn choice(&mut self, word: &'static str) -> Result<(), Error> {
+        const OPERAND: &str = "\u{1}case";
+        let (scope, is_case, mut exits) = (self.scope, word == "CASE", Vec::new());
+        let has_operand = is_case && !self.t.eat("when");
+        if has_operand {
+            let (value, slot) = (self.expression(&["when"])?, self.declare("", OPERAND, Type::Unknown));
+            self.emit(Op::Assign(slot.into(), Some(value)));
+            self.t.expect("when")?;
+        }
+        while exits.is_empty()
+            || self.t.eat_any(if is_case { &["when"] } else { &["elsif", "elseif"] }).is_some()
+        {
+            self.begin_statement(word);
+            let test = self.t.until(&["then"])?;
+            let test = self.sql(if has_operand {
+                format!("SELECT \"{OPERAND}\" IN ({test})")
+            } else {
+                format!("SELECT {test}")
+            })?;
+            let skip = self.emit(Op::Unless(test, 0));
+            self.t.expect("then")?;
+            self.statements(&["when", "elsif", "elseif", "else"])?;
+            exits.push(self.emit(Op::Jump(0)));
+            self.land([skip]);
+        }
+        if self.t.eat("else") {
+            self.statements(&[])?;
+        } else if is_case {
+            self.begin_statement(word);
+            self.emit(Op::Fail(
+                Error::new(SqlState::CASE_NOT_FOUND, "case not found")
+                    .with_hint("CASE statement is missing ELSE part."),
+            ));
+        }
+        self.land(exits);
+        self.scope = scope;
+        self.t.expect("end").and_then(|()| self.t.expect(word))
+    }
+
+    fn repetition(&mut self, label: String) -> Result<(), Error> {
+        let (scope, word, mut begin) = (self.scope, self.what, None);
+        let mut open = Open { again: Some(self.here()), exits: Vec::new(), label };
+        if word == "WHILE" {
+            let test = self.expression(&["loop"])?;
+            open.exits.push(self.emit(Op::Unless(test, 0)));
+        } else if word != "LOOP" {
+            let first = self.t.at;
+            self.t.until(&["in", "slice"])?;
+            let (last, source) = (self.t.at, self.source(word)?);
+            let end = std::mem::replace(&mut self.t.at, first);
+            let targets = match &source {
+                Source::Range { .. } | Source::Rows(Query::Bound(_)) => {
+                    let name = self.t.ident()?;
+                    vec![
+                        self.declare(
+                            &open.label,
+                            &name,
+                            if let Source::Rows(_) = source { Type::Record } else { Type::Int4 },
+                        )
+                        .into(),
+                    ]
+                }
+                _ => self.targets()?,
+            };
+            if self.t.at != last {
+                return Err(self.t.unexpected());
+            }
+            self.t.at = end;
+            begin = Some(self.emit(Op::Begin(source)));
+            open.again = Some(self.emit(Op::Next(targets, 0)));
+            open.exits.extend(open.again);
+        }
+        if word != "LOOP" {
+            self.t.expect("loop")?;
+        }
+        let again = Op::Jump(open.again.unwrap_or_default());
+        self.open.push(open);
+        self.statements(&[])?;
+        self.emit(again);
+        self.t.expect("end loop")?;
+        self.close(scope)?;
+        if let Some(begin) = begin {
+            self.emit(Op::End(begin));
+        }
+        Ok(())
+    }
+
+    fn source(&mut self, word: &str) -> Result<Source, Error> {
+        if word == "FOREACH" {
+            let slice = if self.t.eat("slice") {
+                self.t.until(&["in"])?.parse().map_err(|_| self.t.unexpected())?
+            } else {
+                0
+            };
+            self.t.expect("in array")?;
+            return Ok(Source::Array(self.expression(&["loop"])?, slice));
+        }
+        self.t.expect("in")?;
+        if self.peek_variable().is_some_and(|(slot, _)| self.program.slots[slot].cursor.is_some()) {
+            let slot = self.variable()?;
+            return self.bound_cursor(slot).map(Source::Rows);
+        }
+        let start = self.t.at;
+        self.t.until(&[". .", "loop"])?;
+        let is_range = self.t.is(". .");
+        self.t.at = start;
+        if !is_range {
+            return self.query(&["loop"]).map(Source::Rows);
+        }
+        let (reverse, from) = (self.t.eat("reverse"), self.expression(&[". ."])?);
+        self.t.expect(". .")?;
+        Ok(Source::Range {
+            reverse,
+            from,
+            to: self.expression(&["by", "loop"])?,
+            by: self.expression_after("by", &["loop"])?,
+        })
+    }
+
+    /// EXIT and CONTINUE.
+    fn leave(&mut self, word: &str) -> Result<(), Error> {
+        let label = (!self.t.is_any(&["when", ";"])).then(|| self.t.ident()).transpose()?;
+        let found =
+            self.open.iter().rposition(|o| label.as_ref().map_or(o.again.is_some(), |l| o.label == *l));
+        let at =
+            found.filter(|at| word == "EXIT" || self.open[*at].again.is_some()).ok_or_else(
+                || match label {
+                    Some(label) => Error::syntax(format!("there is no label \"{label}\" for this {word}")),
+                    None => Error::syntax(format!("{word} cannot be used outside a loop")),
+                },
+            )?;
+        if let Some(test) = self.expression_after("when", &[])? {
+            self.emit(Op::Unless(test, self.here() + 2));
+        }
+        let jump = self.emit(Op::Jump(self.open[at].again.unwrap_or_default()));
+        self.open[at].exits.extend((word == "EXIT").then_some(jump));
+        Ok(())
+    }
+}

@@ -1,0 +1,273 @@
+//! The statements of PL/pgSQL that hold no others.
+
+use isochrone_types::{Error, SqlState};
+
+use super::Compiler;
+use crate::routine::program::{Op, Part, Query, Raise, Sql, Target};
+use crate::routine::raise;
+
+/// Most fields and runs of subscripts in the target of an assignment; more are 54001.
+const PATH_MAX: usize = 32;
+
+fn no_handler(what: &str) -> Op {
+    Op::Fail(Error::new(
+        SqlState::STACKED_DIAGNOSTICS_ACCESSED_WITHOUT_ACTIVE_HANDLER,
+        format!("{what} cannot be used outside an exception handler"),
+    ))
+}
+
+impl Compiler<'_> {
+    pub(super) fn simple(&mut self) -> Result<(), Error> {
+        const WORDS: &[&str] = &[
+            "RETURN NEXT",
+            "RETURN QUERY",
+            "RETURN",
+            "RAISE",
+            "ASSERT",
+            "PERFORM",
+            "EXECUTE",
+            "GET",
+            "COMMIT",
+            "ROLLBACK",
+            "OPEN",
+            "FETCH",
+            "MOVE",
+            "CLOSE",
+        ];
+        self.what = self.t.eat_any(WORDS).unwrap_or("SQL statement");
+        let (word, set) = (self.what, self.call.routine.set);
+        let mismatch = |text: &str| Err(Error::new(SqlState::DATATYPE_MISMATCH, format!("{word} {text}")));
+        let op = match word {
+            "RETURN NEXT" | "RETURN QUERY" if !set => {
+                return mismatch("cannot be used in a non-SETOF function");
+            }
+            "RETURN QUERY" => Op::ReturnQuery(self.query(&[])?),
+            "RETURN NEXT" if self.needs_value() => Op::ReturnNext(Some(self.expression(&[])?)),
+            "RETURN" if self.needs_value() && !set => Op::Return(Some(self.expression(&[])?)),
+            "RETURN" | "RETURN NEXT" if !self.t.is(";") => {
+                return mismatch("cannot have a parameter in this routine");
+            }
+            "RETURN NEXT" => Op::ReturnNext(None),
+            "RETURN" => Op::Return(None),
+            "RAISE" if self.t.is(";") => {
+                self.caught.map_or_else(|| no_handler("RAISE without parameters"), Op::Reraise)
+            }
+            "RAISE" => Op::Raise(self.raise()?),
+            "ASSERT" => Op::Assert(self.expression(&[","])?, self.expression_after(",", &[])?),
+            "PERFORM" => Op::Perform(Query::Static(self.expression(&[])?)),
+            "EXECUTE" => {
+                let (text, early, using) =
+                    (self.expression(&["into", "using"])?, self.destination()?, self.using()?);
+                let (strict, into) = if early.1.is_empty() { self.destination()? } else { early };
+                Op::Run { query: Query::Dynamic(text, using), into, strict }
+            }
+            "GET" => return self.diagnostics(),
+            "COMMIT" | "ROLLBACK" => {
+                // A routine cannot set the modes of its transactions, so a chained one is like any other.
+                self.t.eat_any(&["and chain", "and no chain"]);
+                Op::Finish(word == "COMMIT")
+            }
+            "OPEN" => {
+                let slot = self.variable()?;
+                let unbound = self.t.eat_any(&["for", "scroll for", "no scroll for"]).is_some();
+                Op::Open(slot, if unbound { self.query(&[])? } else { self.bound_cursor(slot)? })
+            }
+            "FETCH" | "MOVE" | "CLOSE" => self.cursor(word)?,
+            _ => self.embedded()?,
+        };
+        self.emit(op);
+        Ok(())
+    }
+
+    pub(super) fn target(&mut self) -> Result<Target, Error> {
+        let mut target = Target::from(self.variable()?);
+        let slot = &self.program.slots[target.slot];
+        if slot.constant {
+            return Err(Error::new(
+                SqlState::ERROR_IN_ASSIGNMENT,
+                format!("variable \"{}\" is declared CONSTANT", slot.name),
+            ));
+        }
+        while target.path.len() <= PATH_MAX {
+            let mut subscripts = Vec::new();
+            while subscripts.len() < PATH_MAX
+                && let Some(subscript) = self.expression_after("[", &[])?
+            {
+                subscripts.push(subscript);
+                self.t.expect("]")?;
+            }
+            target.path.extend((!subscripts.is_empty()).then_some(Part::Subscripts(subscripts)));
+            if !self.t.eat(".") {
+                return Ok(target);
+            }
+            target.path.push(Part::Field(self.t.ident()?));
+        }
+        Err(crate::bind::too_many("the target of an assignment is nested too deep".to_owned()))
+    }
+
+    pub(super) fn targets(&mut self) -> Result<Vec<Target>, Error> {
+        let mut targets = vec![self.target()?];
+        while self.t.eat(",") {
+            targets.push(self.target()?);
+        }
+        Ok(targets)
+    }
+
+    /// `[INTO [STRICT] target, ..]`
+    fn destination(&mut self) -> Result<(bool, Vec<Target>), Error> {
+        Ok(if self.t.eat("into") { (self.t.eat("strict"), self.targets()?) } else { (false, Vec::new()) })
+    }
+
+    fn using(&mut self) -> Result<Vec<Sql>, Error> {
+        let mut all = Vec::new();
+        while let Some(value) =
+            self.expression_after(if all.is_empty() { "using" } else { "," }, &[",", "into", "loop"])?
+        {
+            all.push(value);
+        }
+        Ok(all)
+    }
+
+    pub(super) fn query(&mut self, ends: &[&str]) -> Result<Query, Error> {
+        if let Some(text) = self.expression_after("execute", &["using", "loop"])? {
+            return Ok(Query::Dynamic(text, self.using()?));
+        }
+        let text = self.t.until(ends)?;
+        self.sql(text.to_owned()).map(Query::Static)
+    }
+
+    /// A statement of SQL. INTO is not part of it, wherever it stands.
+    fn embedded(&mut self) -> Result<Op, Error> {
+        let from = self.t.at;
+        self.t.until(&["into"])?;
+        while ["insert into", "merge into"].iter().any(|words| self.t.is_at(self.t.at - 1, words)) {
+            self.t.at += 1;
+            self.t.skip(&["into"]);
+        }
+        let head = self.t.source(from..self.t.at);
+        let (strict, into) = self.destination()?;
+        let text = format!("{head} {}", self.t.skip(&[])).trim_end().to_owned();
+        Ok(Op::Run { query: Query::Static(self.sql(text)?), into, strict })
+    }
+
+    fn raise(&mut self) -> Result<Raise, Error> {
+        let severity = self
+            .t
+            .eat_any(&["DEBUG", "LOG", "INFO", "NOTICE", "WARNING", "EXCEPTION"])
+            .unwrap_or("EXCEPTION");
+        let mut raise =
+            Raise { severity, code: None, format: Vec::new(), arguments: Vec::new(), options: Vec::new() };
+        if let Some(format) = self.t.string() {
+            // No text has the character zero.
+            let format = format.replace("%%", "\0");
+            while let Some(argument) = self.expression_after(",", &[",", "using"])? {
+                raise.arguments.push(argument);
+            }
+            match raise.arguments.len().cmp(&format.matches('%').count()) {
+                std::cmp::Ordering::Less => {
+                    return Err(Error::syntax("too few parameters specified for RAISE"));
+                }
+                std::cmp::Ordering::Greater => {
+                    return Err(Error::syntax("too many parameters specified for RAISE"));
+                }
+                std::cmp::Ordering::Equal => {
+                    raise.format = format.split('%').map(|part| part.replace('\0', "%")).collect()
+                }
+            }
+        } else if !self.t.is("using") {
+            raise.code = Some(raise::condition(&mut self.t)?);
+        }
+        while self.t.eat(if raise.options.is_empty() { "using" } else { "," }) {
+            let option = self.t.expect_any(&raise::FIELDS.map(|f| f.0))?;
+            self.t.expect_any(&["=", ": ="])?;
+            raise.options.push((option, self.expression(&[","])?));
+        }
+        Ok(raise)
+    }
+
+    fn diagnostics(&mut self) -> Result<(), Error> {
+        self.what = "GET DIAGNOSTICS";
+        let stacked = self.t.eat_any(&["stacked", "current"]) == Some("stacked");
+        self.t.expect("diagnostics")?;
+        if stacked && self.caught.is_none() {
+            self.emit(no_handler("GET STACKED DIAGNOSTICS"));
+        }
+        let items = match stacked {
+            true => raise::FIELDS.iter().map(|f| f.1).chain(["pg_exception_context"]).collect(),
+            false => vec!["row_count", "pg_context"],
+        };
+        loop {
+            let target = self.target()?;
+            self.t.expect_any(&["=", ": ="])?;
+            let item = self.t.expect_any(&items)?;
+            self.emit(Op::Diagnostics(target, item, self.caught.filter(|_| stacked)));
+            if !self.t.eat(",") {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Reads and assigns the arguments of a cursor that was declared with its query.
+    pub(super) fn bound_cursor(&mut self, slot: usize) -> Result<Query, Error> {
+        let Some((_, arguments)) = &self.program.slots[slot].cursor else { return Err(self.t.unexpected()) };
+        let (mut left, mut before) = (arguments.clone(), "(");
+        while !left.is_empty() {
+            self.t.expect(std::mem::replace(&mut before, ","))?;
+            let mut at = 0;
+            if self.t.is_at(self.t.at + 1, ": =") {
+                let name = self.t.ident()?;
+                at = left
+                    .iter()
+                    .position(|s| self.program.slots[*s].name == name)
+                    .ok_or_else(|| self.t.unexpected())?;
+                self.t.at += 2;
+            }
+            let value = self.expression(&[","])?;
+            self.emit(Op::Assign(left.remove(at).into(), Some(value)));
+        }
+        if before == "," {
+            self.t.expect(")")?;
+        }
+        Ok(Query::Bound(slot))
+    }
+
+    fn cursor(&mut self, word: &str) -> Result<Op, Error> {
+        const DIRECTIONS: &[&str] = &[
+            "next",
+            "prior",
+            "first",
+            "last",
+            "all",
+            "forward all",
+            "backward all",
+            "absolute",
+            "relative",
+            "forward",
+            "backward",
+        ];
+        let is_last = |c: &Self| {
+            c.peek_variable().is_some_and(|(_, n)| ["into", ";"].iter().any(|w| c.t.is_at(c.t.at + n, w)))
+        };
+        let (mut direction, mut count) = ("", None);
+        if word != "CLOSE" && !is_last(self) {
+            direction = self.t.eat_any(DIRECTIONS).unwrap_or_default();
+            if !self.t.is_any(&["from", "in"]) && !is_last(self) {
+                count = Some(self.expression(&["from", "in"])?);
+            }
+            self.t.eat_any(&["from", "in"]);
+        }
+        let (slot, mut into) = (self.variable()?, Vec::new());
+        if word == "FETCH" {
+            if direction.ends_with("all") || count.is_some() && !matches!(direction, "absolute" | "relative")
+            {
+                return Err(Error::new(
+                    SqlState::FEATURE_NOT_SUPPORTED,
+                    "FETCH statement cannot return multiple rows",
+                ));
+            }
+            self.t.expect("into")?;
+            into = self.targets()?;
+        }
+        Ok(Op::Cursor { slot, words: format!("{word} {direction}"), count, into })
+    }
+}

@@ -1,0 +1,201 @@
+//! A routine as it runs: a flat list of steps with jumps, so that nothing recurses over its blocks; and the cache of these.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use isochrone_base::memory::Account;
+use isochrone_types::{Error, Settings, SqlState, Type};
+
+use super::Call;
+use super::statements::Compiled;
+use super::variables::Conflict;
+use crate::catalog::Names;
+
+/// What a cache keeps, in bytes; past it, it begins anew.
+const CACHE_BYTES_MAX: usize = 4 << 20;
+
+/// A statement, or an expression with SELECT in front.
+pub(super) struct Sql {
+    pub text: String,
+    /// The innermost name in sight.
+    pub scope: Option<usize>,
+    pub compiled: Mutex<Option<Arc<Compiled>>>,
+}
+
+/// A name for a slot.
+pub(super) struct Binding {
+    pub name: String,
+    /// Of its block.
+    pub label: String,
+    pub slot: usize,
+    /// The next name in sight.
+    pub outer: Option<usize>,
+}
+
+/// A variable. Parameters come first.
+pub(super) struct Slot {
+    pub name: String,
+    /// `unknown`: that of whatever is assigned.
+    pub ty: Type,
+    pub constant: bool,
+    pub not_null: bool,
+    /// Of a bound cursor: the query, and the slots of its arguments.
+    pub cursor: Option<(Query, Vec<usize>)>,
+}
+
+/// What is assigned to.
+pub(super) struct Target {
+    pub slot: usize,
+    pub path: Vec<Part<Sql>>,
+}
+
+impl From<usize> for Target {
+    fn from(slot: usize) -> Target {
+        Target { slot, path: Vec::new() }
+    }
+}
+
+pub(super) enum Part<T> {
+    Field(String),
+    Subscripts(Vec<T>),
+}
+
+pub(super) enum Query {
+    Static(Sql),
+    /// EXECUTE and USING.
+    Dynamic(Sql, Vec<Sql>),
+    /// That of the cursor in this slot.
+    Bound(usize),
+}
+
+/// What a loop goes over.
+pub(super) enum Source {
+    Range {
+        from: Sql,
+        to: Sql,
+        by: Option<Sql>,
+        reverse: bool,
+    },
+    Rows(Query),
+    /// With the dimensions of SLICE.
+    Array(Sql, usize),
+}
+
+pub(super) struct Handler {
+    /// `None`: OTHERS.
+    pub conditions: Vec<Option<SqlState>>,
+    pub start: usize,
+}
+
+pub(super) struct Raise {
+    pub severity: &'static str,
+    pub code: Option<SqlState>,
+    /// The text before, between and after the arguments; empty without a format.
+    pub format: Vec<String>,
+    pub arguments: Vec<Sql>,
+    pub options: Vec<(&'static str, Sql)>,
+}
+
+/// Places are positions in [`Program::steps`]. A loop is known by the place of its `Begin`, an error that was caught by the
+/// slot of its SQLSTATE.
+pub(super) enum Op {
+    /// `None` assigns NULL.
+    Assign(Target, Option<Sql>),
+    /// A bound cursor gets its own name.
+    NameCursor(usize),
+    Jump(usize),
+    Unless(Sql, usize),
+    Begin(Source),
+    /// Follows its `Begin`; jumps when nothing is left.
+    Next(Vec<Target>, usize),
+    End(usize),
+    /// The steps from the next one up to `end` are a subtransaction.
+    Try {
+        end: usize,
+        handlers: Vec<Handler>,
+        caught: usize,
+    },
+    Perform(Query),
+    Run {
+        query: Query,
+        into: Vec<Target>,
+        strict: bool,
+    },
+    Return(Option<Sql>),
+    ReturnNext(Option<Sql>),
+    /// Also the last statement of an SQL routine.
+    ReturnQuery(Query),
+    Raise(Raise),
+    Reraise(usize),
+    Fail(Error),
+    Assert(Sql, Option<Sql>),
+    Diagnostics(Target, &'static str, Option<usize>),
+    /// COMMIT, or else ROLLBACK.
+    Finish(bool),
+    Open(usize, Query),
+    /// FETCH, MOVE or CLOSE: the words before the cursor's name, and a count among them.
+    Cursor {
+        slot: usize,
+        words: String,
+        count: Option<Sql>,
+        into: Vec<Target>,
+    },
+}
+
+pub(super) struct Step {
+    pub op: Op,
+    /// For the context of errors, as is the next.
+    pub line: usize,
+    pub what: &'static str,
+}
+
+pub(super) struct Program {
+    pub steps: Vec<Step>,
+    pub slots: Vec<Slot>,
+    pub bindings: Vec<Binding>,
+    pub conflict: Conflict,
+    /// The slot of FOUND.
+    pub found: usize,
+    /// Pays for it, and for the trees of its statements.
+    pub memory: Account,
+}
+
+impl Program {
+    /// The names in sight, innermost first.
+    pub fn visible(&self, scope: Option<usize>) -> impl Iterator<Item = &Binding> {
+        std::iter::successors(scope.map(|at| &self.bindings[at]), |b| b.outer.map(|at| &self.bindings[at]))
+    }
+}
+
+/// Programs that were made under one catalog.
+#[derive(Default)]
+pub(crate) struct Programs(Mutex<Cache>);
+
+#[derive(Default)]
+struct Cache {
+    stamp: u64,
+    bytes: usize,
+    programs: BTreeMap<(u32, Vec<Type>, Type), Arc<Program>>,
+}
+
+impl Programs {
+    pub(super) fn get(&self, call: &Call, names: &Names, settings: &Settings) -> Result<Arc<Program>, Error> {
+        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (key, stamp) = ((call.routine.oid, call.types.clone(), call.result), call.names.snapshot.stamp);
+        if let Some(program) =
+            Some(lock()).filter(|c| c.stamp == stamp).and_then(|c| c.programs.get(&key).cloned())
+        {
+            return Ok(program);
+        }
+        let program = Arc::new(super::plpgsql::compile(call, names, settings)?);
+        if call.routine.oid != 0 {
+            let mut cache = lock();
+            if cache.stamp != stamp || cache.bytes > CACHE_BYTES_MAX {
+                *cache = Cache { stamp, ..Cache::default() };
+            }
+            cache.bytes += program.memory.held();
+            cache.programs.insert(key, program.clone());
+        }
+        Ok(program)
+    }
+}

@@ -1,0 +1,357 @@
+//! The SQL inside a routine: planned with its variables, kept while catalog, settings and the variables' types stay, and run.
+//!
+//! A query runs to its end, or to the rows that are wanted, before the routine goes on. Its rows are charged (53200).
+
+use std::sync::{Arc, PoisonError};
+
+use isochrone_base::memory::Account;
+use isochrone_txn::kv::BoxFuture;
+use isochrone_types::record::Fields;
+use isochrone_types::{Datum, Error, Settings, SqlState, Type, Volatility, text};
+
+use super::detached::{self, Detached};
+use super::frame::{Frame, convert, null};
+use super::program::{Query, Sql};
+use super::variables::{Use, Value, Variable, Variables};
+use crate::exec::ROW_BYTES;
+use crate::face::{OutputColumn, RowSink};
+use crate::plan::PlanKind;
+use crate::plan::expr::Expr;
+use crate::plan::node::NodeOp;
+use crate::session::utility::{Statement, parse_statement};
+use crate::session::{Planned, Session, script, statement_bytes};
+use crate::stack::Depth;
+
+/// Who runs the statements of a routine.
+pub(super) enum Runner<'a> {
+    Session(&'a mut Session),
+    Detached(&'a Detached<'a>),
+}
+
+impl Runner<'_> {
+    pub fn session(&mut self) -> Result<&mut Session, Error> {
+        match self {
+            Runner::Session(session) => Ok(session),
+            Runner::Detached(_) => Err(detached::needs_session()),
+        }
+    }
+
+    pub fn settings(&self) -> &Settings {
+        match self {
+            Runner::Session(session) => session.eval_settings(),
+            Runner::Detached(detached) => detached.eval.settings,
+        }
+    }
+
+    pub fn account(&self) -> Account {
+        match self {
+            Runner::Session(session) => session.activity().account(),
+            Runner::Detached(_) => self.settings().memory.account(),
+        }
+    }
+
+    /// Plans hold while it stays the same.
+    fn version(&self) -> [u64; 2] {
+        match self {
+            Runner::Session(session) => session.plan_version(),
+            Runner::Detached(_) => [0; 2],
+        }
+    }
+}
+
+/// The plan of an [`Sql`].
+pub(super) struct Compiled {
+    planned: Arc<Planned>,
+    version: [u64; 2],
+    uses: Vec<Use>,
+    pub columns: Option<Fields>,
+    /// It calls functions that know the session.
+    session_bound: bool,
+    _memory: Account,
+}
+
+impl Compiled {
+    /// Its one expression, if that is all there is to it.
+    fn expression(&self) -> Option<&Expr> {
+        let plan = &self.planned;
+        let PlanKind::Query { node, slots } = &plan.kind else { return None };
+        let NodeOp::Project { input, exprs, .. } = &node.op else { return None };
+        let bare = matches!(input.op, NodeOp::One)
+            && plan.subs.is_empty()
+            && plan.tables().is_empty()
+            && plan.depth() == Depth::Shallow;
+        (bare && slots.len() == 1 && !self.session_bound).then(|| &exprs[slots[0]])
+    }
+}
+
+/// What a statement has answered.
+pub(crate) struct Answer {
+    /// `None`: it has no rows.
+    pub columns: Option<Fields>,
+    pub rows: Vec<Vec<Datum>>,
+    /// Rows that it returned or changed.
+    pub count: u64,
+    /// So many rows are kept, and a query stops there. With 0 it runs to its end.
+    pub wanted: usize,
+    pub memory: Account,
+    pub(super) compiled: Option<Arc<Compiled>>,
+}
+
+fn fields(columns: Option<&[OutputColumn]>) -> Option<Fields> {
+    columns.map(|columns| columns.iter().map(|c| (c.name.as_str().into(), c.ty)).collect())
+}
+
+impl Answer {
+    pub fn new(wanted: usize, memory: Account) -> Answer {
+        Answer { columns: None, rows: Vec::new(), count: 0, wanted, memory, compiled: None }
+    }
+
+    pub fn describe(&mut self, columns: Option<&[OutputColumn]>) {
+        self.columns = fields(columns);
+    }
+
+    /// Was it an INSERT, UPDATE or DELETE?
+    pub(super) fn is_change(&self) -> bool {
+        self.compiled.as_ref().is_some_and(|c| c.planned.kind.target().is_some())
+    }
+
+    /// Of a CALL: for each output parameter, the variable that was its argument.
+    pub(super) fn outputs(&self) -> Option<Vec<Option<&Use>>> {
+        let compiled = self.compiled.as_ref()?;
+        Some(compiled.planned.procedure.as_ref()?.outputs.iter().map(|n| compiled.uses.get((*n)?)).collect())
+    }
+}
+
+impl RowSink for Answer {
+    fn row(&mut self, row: &[Datum]) -> Result<(), Error> {
+        if self.rows.len() < self.wanted {
+            self.memory.grow(row.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES)?;
+            self.rows.push(row.to_vec());
+        }
+        Ok(())
+    }
+
+    fn copy_data(&mut self, _: &[u8]) -> Result<(), Error> {
+        Err(Error::unsupported("COPY in a routine"))
+    }
+
+    fn copy_out(&mut self, _: usize) -> Result<(), Error> {
+        self.copy_data(&[])
+    }
+
+    fn ready(&mut self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn sent(&self) -> bool {
+        false
+    }
+
+    fn reset(&mut self) {
+        self.rows.clear();
+    }
+}
+
+impl Frame<'_> {
+    /// Those in sight, or the values of USING.
+    fn variables(&self, sql: &Sql, using: Option<&[Value]>) -> Variables {
+        let visible = match using {
+            Some(values) => values
+                .iter()
+                .cloned()
+                .enumerate()
+                .map(|(slot, value)| Variable {
+                    label: String::new(),
+                    name: format!("${}", slot + 1),
+                    slot,
+                    value,
+                })
+                .collect(),
+            None => self
+                .program
+                .visible(sql.scope)
+                .map(|b| Variable {
+                    label: b.label.clone(),
+                    name: b.name.clone(),
+                    slot: b.slot,
+                    value: self.values[b.slot].clone(),
+                })
+                .collect(),
+        };
+        Variables {
+            visible,
+            conflict: self.program.conflict,
+            tables: self.tables.clone(),
+            detached: matches!(self.runner, Runner::Detached(_)),
+            ..Variables::default()
+        }
+    }
+
+    /// `None`: it is not for the planner.
+    pub fn compile(&mut self, sql: &Sql, using: Option<&[Value]>) -> Result<Option<Arc<Compiled>>, Error> {
+        let (version, settings) = (self.runner.version(), self.runner.settings());
+        // A plan holds the rows of its transition tables.
+        let cache = || {
+            Some(sql.compiled.lock().unwrap_or_else(PoisonError::into_inner))
+                .filter(|_| self.tables.is_empty() && using.is_none())
+        };
+        if let Some(kept) = cache().and_then(|c| c.clone())
+            && kept.version == version
+            && kept.uses.iter().all(|u| u.holds(&self.values[u.slot], settings))
+        {
+            return Ok(Some(kept));
+        }
+        let (mut memory, variables) = (settings.memory.account(), Arc::new(self.variables(sql, using)));
+        if !script::is_query(&sql.text) {
+            return Ok(None);
+        }
+        let Statement::Query(tree) =
+            crate::compile::bounded(&sql.text, settings, || parse_statement(&sql.text))?
+        else {
+            return Ok(None);
+        };
+        let (planned, session_bound) = match &mut self.runner {
+            Runner::Session(session) => session.plan_nested(&tree, &sql.text, variables.clone())?,
+            Runner::Detached(detached) => (detached.plan(&tree, &sql.text, variables.clone())?, false),
+        };
+        memory.grow(planned.extra_bytes)?;
+        let uses = std::mem::take(&mut *variables.uses.lock().unwrap_or_else(PoisonError::into_inner));
+        let compiled = Arc::new(Compiled {
+            columns: fields(planned.columns()),
+            planned,
+            version,
+            uses,
+            session_bound,
+            _memory: memory,
+        });
+        if let Some(mut cache) = cache() {
+            *cache = Some(compiled.clone());
+        }
+        Ok(Some(compiled))
+    }
+
+    fn parameters(&self, compiled: &Compiled, using: Option<&[Value]>) -> Vec<Datum> {
+        compiled.uses.iter().map(|u| u.read(&using.unwrap_or(&self.values)[u.slot].0)).collect()
+    }
+
+    fn may_write(&self, text: &str) -> Result<(), Error> {
+        match self.call.routine.volatility {
+            Volatility::Volatile => Ok(()),
+            _ => Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                format!(
+                    "{} is not allowed in a non-volatile function",
+                    script::first_word(text).to_uppercase()
+                ),
+            )),
+        }
+    }
+
+    fn statement<'s>(
+        &'s mut self,
+        sql: &'s Sql,
+        using: Option<&'s [Value]>,
+        wanted: usize,
+    ) -> BoxFuture<'s, Result<Answer, Error>> {
+        Box::pin(async move {
+            let mut answer = Answer::new(wanted, self.runner.account());
+            // Again if DDL came in while it waited for its tables, which stay locked.
+            while let Some(compiled) = self.compile(sql, using)? {
+                if compiled.planned.writes.is_some() {
+                    self.may_write(&sql.text)?;
+                }
+                let parameters = self.parameters(&compiled, using);
+                match &mut self.runner {
+                    Runner::Detached(detached) => {
+                        detached.run(&compiled.planned, parameters, &mut answer).await?
+                    }
+                    Runner::Session(session) => {
+                        if session.lock_nested(&compiled.planned).await?
+                            && session.plan_version() != compiled.version
+                        {
+                            continue;
+                        }
+                        session.run_nested(&compiled.planned, parameters, &mut answer).await?;
+                    }
+                }
+                return Ok(Answer { columns: compiled.columns.clone(), compiled: Some(compiled), ..answer });
+            }
+            self.may_write(&sql.text)?;
+            let variables = Arc::new(Variables { constant: true, ..self.variables(sql, using) });
+            let rows = self.named_rows();
+            self.runner.session()?.run_nested_utility(&sql.text, Some(variables), &mut answer).await?;
+            self.follow_types(rows).map(|()| answer)
+        })
+    }
+
+    pub async fn query(&mut self, query: &Query, wanted: usize) -> Result<Answer, Error> {
+        let bound =
+            if let Query::Bound(slot) = query { self.program.slots[*slot].cursor.as_ref() } else { None };
+        let (text, using) = match bound.map_or(query, |cursor| &cursor.0) {
+            Query::Static(sql) => return self.statement(sql, None, wanted).await,
+            Query::Dynamic(text, using) => (text, using),
+            Query::Bound(_) => return Err(Error::internal("a cursor has no query")),
+        };
+        let text = self.text(text).await?.ok_or_else(|| null("query string argument of EXECUTE"))?;
+        let using = self.all(using).await?;
+        let (mut answer, mut memory) = (Answer::new(0, self.runner.account()), self.runner.account());
+        let (bytes, held) = (
+            crate::compile::bounded(&text, self.runner.settings(), || Ok(statement_bytes(&text)))?,
+            using.iter().map(|v| v.0.memory_bytes()).sum::<usize>(),
+        );
+        memory.grow(bytes + held)?;
+        for range in script::split(&text) {
+            self.runner.settings().interrupt.check()?;
+            let sql = Sql { text: text[range].to_owned(), scope: None, compiled: Default::default() };
+            answer = self.statement(&sql, Some(&using), wanted).await?;
+        }
+        Ok(answer)
+    }
+
+    /// The value of an expression.
+    pub async fn value(&mut self, sql: &Sql) -> Result<Value, Error> {
+        if let Some(compiled) = self.compile(sql, None)?
+            && let Some(e) = compiled.expression()
+        {
+            let parameters = self.parameters(&compiled, None);
+            let value = match &mut self.runner {
+                Runner::Session(session) => session.evaluate(e, &parameters)?,
+                Runner::Detached(detached) => detached.evaluate(e, &parameters)?,
+            };
+            return Ok((value, e.ty));
+        }
+        let mut answer = self.statement(sql, None, 2).await?;
+        match (answer.columns.as_deref().unwrap_or_default(), answer.rows.len()) {
+            ([(_, ty)], 0 | 1) => {
+                Ok((answer.rows.pop().and_then(|mut row| row.pop()).unwrap_or_default(), *ty))
+            }
+            ([_], _) => Err(Error::new(SqlState::CARDINALITY_VIOLATION, "query returned more than one row")),
+            (columns, _) => Err(Error::syntax(format!("query returned {} columns", columns.len()))),
+        }
+    }
+
+    pub async fn all(&mut self, expressions: &[Sql]) -> Result<Vec<Value>, Error> {
+        let (mut values, mut memory) = (Vec::new(), self.runner.account());
+        for sql in expressions {
+            let value = self.value(sql).await?;
+            memory.grow(value.0.memory_bytes())?;
+            values.push(value);
+        }
+        Ok(values)
+    }
+
+    pub async fn value_as(&mut self, sql: &Sql, ty: Type) -> Result<Datum, Error> {
+        let value = self.value(sql).await?;
+        convert(value, ty, self.runner.settings())
+    }
+
+    pub async fn integer(&mut self, sql: &Sql, what: &str) -> Result<i64, Error> {
+        self.value_as(sql, Type::Int4).await?.as_i64().ok_or_else(|| null(what))
+    }
+
+    /// Its text form; `None` for NULL.
+    pub async fn text(&mut self, sql: &Sql) -> Result<Option<String>, Error> {
+        let (value, ty) = self.value(sql).await?;
+        (!value.is_null()).then(|| text::try_to_text(&value, &ty, self.runner.settings())).transpose()
+    }
+}

@@ -1,0 +1,115 @@
+//! DO and the DDL of routines; and the triggers that no plan fires: those of TRUNCATE, and the deferred ones.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isochrone_txn::kv::BoxFuture;
+use isochrone_types::{Error, Type};
+use sqlparser::ast;
+
+use super::Session;
+use super::run::{Job, Made};
+use crate::catalog::Name;
+use crate::routine::syntax::{Action, RoutineStatement};
+use crate::routine::trigger::{BoundTrigger, Firing};
+use crate::routine::{self, Call, Event, Routine, Timing};
+
+impl Session {
+    pub(super) fn run_routine_statement<'a>(
+        &'a mut self,
+        statement: &'a RoutineStatement,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        let call = |s: &Session, routine: &Arc<Routine>| {
+            Call::new(routine, &s.names(), s.settings(), |ty| Ok(ty.or(Type::Record)))
+        };
+        Box::pin(async move {
+            if let Action::Do(body) = &statement.action {
+                let call = call(self, &Arc::new(Routine::block(body.clone())))?;
+                return routine::invoke(self, &call, Vec::new(), Vec::new()).await.map(drop);
+            }
+            let settings = self.settings.clone();
+            if let Made::Routine(Some(made)) = self.with_ddl(Job::Routine(statement, &settings)).await?
+                && !self.is_off("check_function_bodies")
+            {
+                let (call, entered) = (call(self, &made)?, self.enter_routine(&made)?);
+                return routine::validate(self, &call).and(self.leave_routine(entered));
+            }
+            Ok(())
+        })
+    }
+
+    /// TRUNCATE, between its triggers.
+    pub(super) fn truncate<'a>(
+        &'a mut self,
+        tree: &'a ast::Statement,
+        truncate: &'a ast::Truncate,
+    ) -> BoxFuture<'a, Result<Made, Error>> {
+        Box::pin(async move {
+            // From here on no other DDL can add a trigger.
+            for table in &truncate.table_names {
+                self.with_ddl(Job::BeforeTruncate(&Name::of(&table.name)?)).await?;
+            }
+            let (names, mut seen, mut firings) = (self.names(), BTreeSet::new(), Vec::new());
+            let mut todo: Vec<_> = truncate
+                .table_names
+                .iter()
+                .rev()
+                .filter_map(|t| self.table_named(&Name::of(&t.name).ok()?).ok())
+                .collect();
+            while let Some(table) = todo.pop() {
+                if !seen.insert(table.oid) {
+                    continue;
+                }
+                if truncate.cascade == Some(ast::CascadeOption::Cascade) {
+                    todo.splice(..0, names.snapshot.referring(table.oid).map(|(child, _)| child.clone()));
+                }
+                for trigger in table
+                    .triggers
+                    .list
+                    .iter()
+                    .filter(|t| t.is_on(Event::Truncate) && t.is_enabled(self.settings.is_replica()))
+                {
+                    firings.push(Firing::new(
+                        &BoundTrigger::new(&table, trigger, &names, self.settings())?,
+                        Event::Truncate,
+                        [None; 2],
+                        self.settings(),
+                    )?);
+                }
+            }
+            let (before, after): (Vec<_>, Vec<_>) =
+                firings.into_iter().partition(|f| f.bound.trigger.timing == Timing::Before);
+            for firing in before {
+                firing.run(self, Vec::new()).await?;
+            }
+            let made = self.with_ddl(Job::Statement(tree)).await?;
+            for firing in after {
+                firing.run(self, Vec::new()).await?;
+            }
+            Ok(made)
+        })
+    }
+
+    /// Gives it back, or keeps it for later.
+    pub(crate) fn unless_deferred(&mut self, firing: Firing) -> Result<Option<Firing>, Error> {
+        match &mut self.txn {
+            Some(txn) if txn.ddl.deferred.defers_trigger(&firing.bound.trigger) => {
+                txn.ddl.triggers.push(firing, &self.activity).map(|()| None)
+            }
+            _ => Ok(Some(firing)),
+        }
+    }
+
+    /// Fires the triggers that need not wait any more, or `all`.
+    pub(super) fn fire_deferred(&mut self, all: bool) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let (mut at, cancel) = (0, self.cancel.clone());
+            while let Some(ddl) = self.txn.as_mut().map(|txn| &mut txn.ddl)
+                && let Some(firing) = ddl.triggers.take(&mut at, |t| all || !ddl.deferred.defers_trigger(t))
+            {
+                cancel.guard_always(firing.run(self, Vec::new())).await?;
+            }
+            Ok(())
+        })
+    }
+}
