@@ -211,6 +211,7 @@ async fn no_child_loses_its_parent() {
 }
 
 #[tokio::test]
+#[expect(clippy::disallowed_methods, reason = "measures a real process")]
 async fn a_hundred_tables_are_made_quickly() {
     /// The aim is one second; this leaves room for a busy machine.
     const LIMIT: Duration = Duration::from_secs(10);

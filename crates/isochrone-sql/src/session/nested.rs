@@ -254,10 +254,11 @@ impl Session {
     pub(crate) async fn lock_nested(&mut self, plan: &Plan) -> Result<bool, Error> {
         let (db, activity, mut locked) = (self.db.clone(), self.activity.clone(), false);
         for oid in plan.tables() {
-            if !self.holds(*oid) {
+            let id = crate::catalog::locks::lock_id(self.database.oid, *oid);
+            if !self.holds(id) {
                 let _waiting = activity.waits_for(Wait::Table);
-                db.locks().shared(*oid, self.owner(), self.table_lock_wait(), db.timer()).await?;
-                self.keep_locks(*oid);
+                db.locks().shared(id, self.owner(), self.table_lock_wait(), db.timer()).await?;
+                self.keep_locks(id);
                 locked = true;
             }
         }

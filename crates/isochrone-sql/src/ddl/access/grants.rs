@@ -107,9 +107,12 @@ pub(super) async fn grant(ctx: &mut DdlContext<'_>, grant: &Grant, objects: &Obj
         }
         Objects::InSchemas(word, schemas) => {
             let (schemas, catalog) = (oids(ctx, schemas)?, ctx.catalog());
-            let is_meant = |&(_oid, kind): &(u32, Kind)| match kind {
+            let is_meant = |&(oid, kind): &(u32, Kind)| match kind {
                 Kind::Table => *word == "table",
                 Kind::Sequence => *word == "sequence",
+                Kind::Routine => {
+                    *word == "routine" || catalog.routines.get(oid).is_some_and(|r| r.kind() == *word)
+                }
                 _ => false,
             };
             catalog
