@@ -306,7 +306,7 @@ pub fn cast(
     Ok(match (&datum, *to) {
         (Datum::Citext(s), _) => return cast(Datum::Text(s.clone()), &Type::Text, to, context, settings),
         (Datum::Bits(s), Type::Bit(_) | Type::Varbit(_)) => crate::bits::fit(s, *to, context)?,
-        (Datum::Text(s), Type::Bit(Some(_)) | Type::Varbit(Some(_))) => {
+        (Datum::Text(s) | Datum::Bpchar(s), Type::Bit(Some(_)) | Type::Varbit(Some(_))) => {
             cast(parse_text(&to.base(), s, settings)?, &to.base(), to, context, settings)?
         }
         (Datum::Bits(s), Type::Int4 | Type::Int8) => crate::bits::to_integer(s, *to)?,

@@ -224,7 +224,7 @@ impl Binder<'_> {
         let [out] = query.out.as_slice() else {
             return Err(Error::syntax("subquery must return only one column"));
         };
-        let array = out.ty.base().array_of().ok_or_else(|| Error::unsupported("arrays of arrays"))?;
+        let array = super::containers::array_over(out.ty)?;
         let sub = Sub {
             kind: SubKind::Array(out.ty.base()),
             left: Vec::new(),

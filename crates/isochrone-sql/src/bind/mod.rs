@@ -67,6 +67,7 @@ use crate::stack::Depth;
 /// An identifier as PostgreSQL folds it.
 pub use crate::ddl::fold as ident;
 pub use dml::{BoundConflict, BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
+pub(crate) use rows::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
 
 /// Columns of a select list, of a row, of GROUP BY and of ORDER BY, as in PostgreSQL; more are 54011.
 const TARGETS_MAX: usize = 1_664;

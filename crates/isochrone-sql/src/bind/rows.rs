@@ -21,6 +21,11 @@ use crate::relation::SessionFunction;
 /// Names of the calls that make rows.
 const ROW: &str = "ROW";
 const WHOLE_ROW: &str = "row";
+/// Of those that make a value of a user-defined type: they take its oid, then the parts.
+pub(crate) const COMPOSITE_VALUE: &str = "composite value";
+pub(crate) const RANGE_VALUE: &str = "range value";
+/// Of the call that takes a composite value and the position of a field.
+pub(crate) const FIELD_OF: &str = "field of";
 
 /// A call of code that sees NULLs too.
 pub(super) fn computed(
@@ -180,7 +185,7 @@ impl Binder<'_> {
         for (item, field) in items.into_iter().zip(&*fields) {
             args.push(self.cast_to(item, field.1, context)?);
         }
-        Ok(self.immutable("composite value", args, ty, |a, c| {
+        Ok(self.immutable(COMPOSITE_VALUE, args, ty, |a, c| {
             record::of_type(type_argument(a), a[1..].to_vec(), c.settings)
         }))
     }
@@ -230,7 +235,7 @@ impl Binder<'_> {
         let (field, ty) = (fields[at].clone(), self.plain(fields[at].1)?);
         if row.ty != Type::Record {
             let args = vec![row, Expr::constant(Datum::Int4(at as i32), Type::Int4)];
-            return Ok(self.immutable("field of", args, ty, |a, _| match a {
+            return Ok(self.immutable(FIELD_OF, args, ty, |a, _| match a {
                 [Datum::Record(r), Datum::Int4(at)] => Ok(r.get(*at as usize).clone()),
                 _ => Ok(Datum::Null),
             }));
@@ -324,7 +329,7 @@ impl Binder<'_> {
         for (e, ty) in given.into_iter().zip(wanted) {
             args.push(self.coerce(e, ty)?);
         }
-        Ok(Some(self.immutable("range value", args, ty, |a, c| {
+        Ok(Some(self.immutable(RANGE_VALUE, args, ty, |a, c| {
             isochrone_types::range::construct(type_argument(a), &a[1..], c.settings)
         })))
     }

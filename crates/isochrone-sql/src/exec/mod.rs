@@ -302,8 +302,8 @@ impl Exec<'_> {
                 SubAnswer::Value(rows.pop().and_then(|mut r| r.pop()).unwrap_or_default())
             }
             SubKind::Array(element) => {
-                let items = rows.into_iter().filter_map(|mut r| r.pop()).collect();
-                SubAnswer::Value(Datum::array(*element, items))
+                let items = rows.into_iter().filter_map(|mut r| r.pop()).map(Ok);
+                SubAnswer::Value(isochrone_types::array::construct(*element, items, self.eval.settings)?)
             }
             SubKind::In | SubKind::Quantified(..) => {
                 // The set has the rows once more.

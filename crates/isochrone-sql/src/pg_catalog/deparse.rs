@@ -10,6 +10,7 @@ use isochrone_types::{CastContext, Datum, Settings, Type, text};
 
 use super::quote_ident;
 use crate::bind::formula::{Formula, fixed_settings};
+use crate::bind::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
 use crate::catalog::types::SessionNames;
 use crate::ddl::stored::to_shown;
 use crate::descriptor::TableDescriptor;
@@ -206,6 +207,26 @@ impl Printer<'_> {
                     .iter()
                     .all(|p| p.default.is_none() && p.mode != crate::routine::Mode::Variadic);
                 return plain.then_some(format!("{}({})", call.name, items(args)?));
+            }
+            _ if let Some((value, domain)) = crate::bind::domains::conversion(e) => {
+                return Some(self.cast(&operand(value)?, domain));
+            }
+            Kind::Call(f, args) if f.name() == COMPOSITE_VALUE => {
+                return Some(format!("ROW({})::{}", items(&args[1..])?, self.type_name(e.ty)));
+            }
+            Kind::Call(f, args) if f.name() == RANGE_VALUE => {
+                return Some(format!("{}({})", self.type_name(e.ty), items(&args[1..])?));
+            }
+            Kind::Call(f, args)
+                if f.name() == FIELD_OF
+                    && let [row, Expr { kind: Kind::Const(Datum::Int4(at)), .. }] = &args[..] =>
+            {
+                let fields = self.settings.catalog.fields(row.ty).ok()?;
+                return Some(format!(
+                    "({}).{}",
+                    items(&args[..1])?,
+                    quote_ident(&fields.get(*at as usize)?.0)
+                ));
             }
             Kind::Call(f, args) if f.name().contains(char::is_alphanumeric) => {
                 return self.call(f.name(), args);

@@ -151,6 +151,11 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             let names = names.clone();
             let call = move |a: &[Datum], _: &EvalContext| {
                 let oid = oid(&a[0]);
+                if let Some(t) =
+                    names.snapshot.types.get(&Type::row_of(oid).oid()).filter(|t| t.parts.oid == oid)
+                {
+                    return Ok(names.is_type_visible(t.ty).into());
+                }
                 let name = names.name_of(oid);
                 Ok(name.map_or(Datum::Null, |(_, name)| Datum::Bool(names.is_visible(&name, oid))))
             };

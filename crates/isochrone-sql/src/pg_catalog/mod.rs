@@ -291,6 +291,10 @@ pub(crate) fn quote_ident(name: &str) -> String {
 /// `format_type`.
 pub(crate) fn format_type(oid: u32, typmod: Option<i32>) -> String {
     match Type::from_oid_typmod(oid, typmod.unwrap_or(-1)) {
+        // Without quotes it would mean bit(1).
+        Some(ty @ (Type::Bit(None) | Type::Array(Type::Bit(None)))) if typmod.is_some() => {
+            ty.sql_name().replace("bit", "\"bit\"")
+        }
         Some(Type::Char(None)) if typmod.is_none() => "character".to_string(),
         Some(Type::Array(Type::Char(None))) if typmod.is_some() => "bpchar[]".to_string(),
         Some(ty) => ty.sql_name().to_string(),

@@ -204,8 +204,8 @@ pub enum Statement {
     Prepare {
         /// Name.
         name: String,
-        /// Parameter types given.
-        types: Vec<Type>,
+        /// Parameter types given, as text.
+        types: Vec<String>,
         /// The statement's text.
         body: String,
     },
@@ -630,11 +630,7 @@ fn prepare(t: &mut Tokens) -> Result<Statement, Error> {
         return Err(Error::unsupported("PREPARE TRANSACTION"));
     }
     let name = t.ident()?;
-    let types = if t.peek() == Some(&Token::LParen) {
-        t.bracketed()?.iter().map(|s| type_named(s)).collect::<Result<_, _>>()?
-    } else {
-        Vec::new()
-    };
+    let types = if t.peek() == Some(&Token::LParen) { t.bracketed()? } else { Vec::new() };
     t.expect(&["as"])?;
     Ok(Statement::Prepare { name, types, body: t.rest()? })
 }
