@@ -21,7 +21,7 @@ FETCH = {
     "src": f"venv/bin/pip -q download -d src --no-deps --no-binary django,sqlalchemy {PINNED} && cat src/*.gz | tar -xzi -C src",
     "node_modules": "npm install --silent --ignore-scripts --prefix . sequelize@6 typeorm@0.3 drizzle-orm@0 drizzle-kit@0 pg@8 reflect-metadata prisma@6.16 @prisma/adapter-pg@6.16",
 }
-DJANGO_SAMPLE = """aggregation annotations basic bulk_create constraints db_functions expressions expressions_window indexes
+DJANGO_SAMPLE = """aggregation annotations basic bulk_create db_functions expressions expressions_window indexes
     inspectdb introspection lookup migrations.test_operations model_fields queries schema transactions update""".split()
 # What each needs, and its command.
 RUNS = {

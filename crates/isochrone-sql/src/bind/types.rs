@@ -216,6 +216,14 @@ pub fn data_type(t: &DataType) -> Result<Type, Error> {
         DataType::Custom(name, modifiers) => {
             let parts = name_parts(name)?;
             let last = parts.last().map(String::as_str).unwrap_or_default();
+            // The domains of information_schema stand for their base types.
+            match last {
+                _ if parts[0] != "information_schema" => {}
+                "sql_identifier" => return Ok(Type::Name),
+                "character_data" | "yes_or_no" => return Ok(Type::Varchar(None)),
+                "cardinal_number" => return Ok(Type::Int4),
+                _ => {}
+            }
             // What an extension brings may be named by any schema.
             if parts.len() > 1 && parts[parts.len() - 2] != SYSTEM && !matches!(last, "citext" | "hstore") {
                 let message = format!("type \"{}\" does not exist", parts.join("."));

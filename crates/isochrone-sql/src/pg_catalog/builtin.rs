@@ -161,7 +161,12 @@ fn offered(s: &Source, catalog: &str) -> &'static [Entry] {
 pub(super) fn rows(s: &Source) -> Vec<Vec<Datum>> {
     let listed =
         if s.table.is_catalog() && LISTS.contains_key(s.table.name) { offered(s, s.table.name) } else { &[] };
-    listed.iter().map(|e| e.row(s)).collect()
+    let asked = s.among("oid");
+    listed
+        .iter()
+        .filter(|e| asked.as_ref().is_none_or(|oids| oids.contains(&e.oid("oid"))))
+        .map(|e| e.row(s))
+        .collect()
 }
 
 /// The oids of the built-in functions of a name.

@@ -120,6 +120,29 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
     out
 }
 
+/// The tables whose parts may have rows that the query asks for. Most ask who owns a sequence, or what depends on a table.
+fn concerned<'a>(s: &'a Source) -> impl Iterator<Item = &'a Arc<TableDescriptor>> {
+    let catalog = &s.names.snapshot;
+    let of_sequences =
+        s.among("objid").is_some_and(|all| all.iter().all(|oid| catalog.sequence_by_oid(*oid).is_some()));
+    let on = s
+        .among("refobjid")
+        .filter(|all| all.len() == 1)
+        .and_then(|all| Some(&catalog.table_by_oid(*all.first()?)?.table));
+    s.tables().take_while(move |_| !of_sequences).filter(move |t| {
+        on.is_none_or(|on| {
+            let mut texts =
+                t.columns.iter().flat_map(|c| &c.default).chain(t.indexes.iter().flat_map(|i| i.texts()));
+            // A stored expression has the name, with its quotes doubled.
+            let name = on.name.split(['"', '\'']).next().unwrap_or_default();
+            t.oid == on.oid
+                || t.view.is_some()
+                || t.foreign_keys.iter().any(|k| k.parent == on.oid)
+                || texts.any(|text| text.contains(name))
+        })
+    })
+}
+
 pub(super) fn pg_depend(s: &Source) -> Rows {
     let (catalog, mut out) = (&s.names.snapshot, Vec::new());
     let mut add = |this, on, kind| out.push(dependency(s, this, on, kind));
@@ -149,6 +172,6 @@ pub(super) fn pg_depend(s: &Source) -> Rows {
             );
         }
     }
-    s.tables().flat_map(|table| of_table(s, table)).for_each(|(this, on, kind)| add(this, on, kind));
+    concerned(s).flat_map(|table| of_table(s, table)).for_each(|(this, on, kind)| add(this, on, kind));
     Ok(out)
 }

@@ -168,7 +168,12 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                 Bool,
                 true,
                 false,
-                Arc::new(move |a, _| Ok(Type::from_oid(oid(&a[0])).map(|t| names.is_type_visible(t)).into())),
+                Arc::new(move |a, _| {
+                    Ok(Type::from_oid(oid(&a[0]))
+                        .map(|t| names.is_type_visible(t))
+                        .or(super::builtin::entry("pg_type", oid(&a[0])).map(|_| true))
+                        .into())
+                }),
             )
         }
         ("pg_function_is_visible", 1) => constant(vec![Oid], Bool, Datum::Bool(true)),
@@ -295,10 +300,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             | "pg_get_functiondef"
             | "pg_get_statisticsobjdef_columns"
             | "pg_get_statisticsobjdef"
-            | "pg_get_partkeydef"
-            | "pg_get_function_result"
-            | "pg_get_function_arguments"
-            | "pg_get_function_identity_arguments",
+            | "pg_get_partkeydef",
             1,
         ) => constant(vec![Oid], Text, Datum::Null),
         ("pg_get_ruledef", 2) => constant(vec![Oid, Bool], Text, Datum::Null),

@@ -132,7 +132,8 @@ CREATE VIEW constraint_table_usage AS
 SELECT * FROM _constraints JOIN _relations ON rel = coalesce(nullif(confrelid, 0), conrelid) WHERE contype IN ('p', 'u', 'f');
 
 CREATE VIEW constraint_column_usage AS
-SELECT * FROM _constraints JOIN _attributes ON rel = coalesce(nullif(confrelid, 0), conrelid) AND attnum = ANY (coalesce(confkey, conkey));
+SELECT *, attname AS column_name FROM _constraints JOIN _relations ON rel = coalesce(nullif(confrelid, 0), conrelid)
+    JOIN pg_attribute ON attrelid = rel AND attnum = ANY (coalesce(confkey, conkey));
 
 -- Types
 
@@ -217,7 +218,7 @@ FROM _routines r JOIN pg_language l ON l.oid = prolang LEFT JOIN _types t ON t.o
 CREATE VIEW parameters AS
 SELECT *, n AS ordinal_position, n AS dtd_identifier, nullif(proargnames[n], '') AS parameter_name, 'NO' AS is_result, 'NO' AS as_locator,
     CASE WHEN proargmodes[n] IN ('o', 't') THEN 'OUT' WHEN proargmodes[n] = 'b' THEN 'INOUT' ELSE 'IN' END AS parameter_mode,
-    pg_get_function_arg_default(substring(specific_name, '\d+$')::oid, n::int) AS parameter_default
+    pg_get_function_arg_default(p.oid, n) AS parameter_default
 FROM _parameters p JOIN _types t ON t.oid = x;
 
 CREATE VIEW _triggers AS

@@ -125,6 +125,25 @@ pub(super) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
         ("pg_index_column_has_property", 3) => {
             simple(&[Regclass, Int4, Text], Bool, move |a, _| column_property(&names, a))
         }
+        // Of built-in functions.
+        ("pg_get_function_result", 1) => simple(&[Oid], Text, move |a, cx| {
+            let f = builtin::entry("pg_proc", oid(&a[0]))?;
+            let set = if f.text("proretset") == "t" { "SETOF " } else { "" };
+            Some(format!("{set}{}", types::format_type(&names, cx.settings, f.oid("prorettype"), None)))
+        }),
+        ("pg_get_function_arguments" | "pg_get_function_identity_arguments", 1) => {
+            simple(&[Oid], Text, move |a, cx| {
+                let f = builtin::entry("pg_proc", oid(&a[0]))?;
+                let mut all: Vec<_> = f
+                    .oids("proargtypes")
+                    .map(|ty| types::format_type(&names, cx.settings, ty, None))
+                    .collect();
+                if f.oid("provariadic") != 0 {
+                    all.last_mut()?.insert_str(0, "VARIADIC ");
+                }
+                Some(all.join(", "))
+            })
+        }
         ("pg_relation_filenode", 1) => simple(&[Regclass], Oid, move |a, _| {
             let is_view =
                 names.snapshot.table_by_oid(oid(&a[0])).is_some_and(|e| e.table.plain_view().is_some());

@@ -83,6 +83,8 @@ pub(crate) struct Source<'a> {
     pub(super) table: &'a Computed,
     read: Vec<&'a ColumnDescriptor>,
     blank: Row,
+    /// Rows of built-in types that those of others are copied from, by oid.
+    pub(super) patterns: std::sync::Mutex<std::collections::BTreeMap<u32, Row>>,
     /// The relations that the query asks about, if it names them. An index or a row type counts as its table.
     only: Option<BTreeSet<u32>>,
 }
@@ -138,7 +140,21 @@ impl<'a> Source<'a> {
                     })
                     .collect()
             });
-        Source { context, names, table, blank: read.iter().map(blank).collect(), read, only }
+        Source {
+            context,
+            names,
+            table,
+            blank: read.iter().map(blank).collect(),
+            read,
+            only,
+            patterns: Default::default(),
+        }
+    }
+
+    /// The oids that the query keeps of a column, if it names them.
+    pub fn among(&self, column: &str) -> Option<BTreeSet<u32>> {
+        let (_, values) = self.context.among.iter().find(|(at, _)| self.table.columns[*at].name == column)?;
+        Some(values.iter().map(super::functions::oid).collect())
     }
 
     pub fn blank(&self) -> Row {

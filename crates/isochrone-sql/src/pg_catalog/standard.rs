@@ -78,6 +78,30 @@ pub(super) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
                     .to_uppercase(),
             )
         }),
+        // Of rows of `pg_attribute` and `pg_type`: the column's type or modifier, or that of its domain's base.
+        ("truetypid" | "truetypmod", 2) => {
+            let (result, own, base) = if name == "truetypid" {
+                (Oid, "atttypid", "typbasetype")
+            } else {
+                (Int4, "atttypmod", "typtypmod")
+            };
+            simple(&[Type::Record; 2], result, move |a, cx| {
+                let field = |row: &Datum, name: &str, ty| {
+                    let Datum::Record(row) = row else { return None };
+                    Some(
+                        row.get(
+                            row.fields(cx.settings).ok()?.iter().position(|f| *f.0 == *name && f.1 == ty)?,
+                        )
+                        .clone(),
+                    )
+                };
+                if field(&a[1], "typtype", Type::InternalChar)?.as_str()? == "d" {
+                    field(&a[1], base, result)
+                } else {
+                    field(&a[0], own, result)
+                }
+            })
+        }
         ("index_position", 2) => simple(&[Oid, Int2], Int4, move |a, _| {
             let (_, index) = names.snapshot.index_by_oid(oid(&a[0]))?;
             Some(index.column_ids().position(|id| id == oid(&a[1]))? as i32 + 1)

@@ -35,10 +35,12 @@ pub(super) fn extension_of(names: &Names, ty: Type) -> Option<&ExtensionDescript
 
 /// The rows of a type and of its array, which has the next oid. But for their names they are those of `like`.
 pub(super) fn type_rows(s: &Source, oid: u32, name: &str, schema: u32, like: Type) -> [Row; 2] {
-    let [mut own, mut array] = [like, like.array_of().unwrap_or(like)].map(|ty| layout(ty).row(s));
+    let mut patterns = s.patterns.lock().expect("no panic while the lock is held");
+    let [mut own, mut array] = [like, like.array_of().unwrap_or(like)]
+        .map(|ty| patterns.entry(ty.oid()).or_insert_with(|| layout(ty).row(s)).clone());
     set!(s, own; oid: oid, typname: name, typnamespace: schema, typarray: oid + 1, typispreferred: false, typelem: 0_u32);
     set!(s, array; oid: oid + 1, typname: format!("_{}", &name[..name.floor_char_boundary(62)]), typnamespace: schema,
-        typelem: oid, typtype: "b", typcategory: "A");
+        typelem: oid, typtype: "b", typcategory: "A", typmodin: 0_u32, typmodout: 0_u32);
     let owner = s.owner(Type::from_oid(oid).and_then(|ty| ty.relation()).unwrap_or(oid));
     set!(s, own; typowner: owner, typacl: s.acl(oid, 0));
     set!(s, array; typowner: owner);
