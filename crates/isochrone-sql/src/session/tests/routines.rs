@@ -76,8 +76,10 @@ async fn copy_is_one_statement_to_stored_triggers() {
     // It reads the catalog from the store.
     let mut c = Client::new(&database_over(store)).await;
     assert_eq!(c.copy("COPY t FROM STDIN", b"1\n-1\n0\n", 2).await, "COPY 2");
+    let mut notices = c.session.take_notices();
     assert_eq!(c.copy("COPY t FROM STDIN", b"", 2).await, "COPY 0");
-    let notices: Vec<_> = c.session.take_notices().into_iter().map(|n| n.message).collect();
+    notices.extend(c.session.take_notices());
+    let notices: Vec<_> = notices.into_iter().map(|n| n.message).collect();
     assert_eq!(notices, ["BEFORE STATEMENT 0", "BEFORE ROW 1", "AFTER ROW 2", "BEFORE STATEMENT 2"]);
 }
 
