@@ -223,6 +223,10 @@ where
 {
     let (mut ssl, mut gss) = (false, false);
     let startup = loop {
+        // Terminate, from a client that changed its mind.
+        if link.input.rest().starts_with(b"X\0\0\0") {
+            return Err(Failure::Closed);
+        }
         let Some((packet, n)) = startup::packet(link.input.rest()).map_err(Failure::Fatal)? else {
             link.fill(out, true).await?;
             continue;

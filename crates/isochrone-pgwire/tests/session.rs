@@ -221,3 +221,19 @@ async fn an_idle_client_is_notified_in_its_encoding() {
     assert_eq!(a.message().await, Some((b'A', b"\0\0\0\x02c\0\xa4\0".to_vec())));
     assert!(a.ask(&query("select chr(164)")).await[1].contains("22P05"));
 }
+
+#[tokio::test]
+async fn a_statement_cannot_execute_itself() {
+    let mut c = raw(start().await).await;
+    c.ask(&[parse("a", "execute a", &[]), parse("b", "explain analyze execute b", &[]), sync()].concat())
+        .await;
+    for sql in ["execute a", "execute b"] {
+        assert!(c.ask(&query(sql)).await.concat().contains("0A000"));
+    }
+}
+
+#[tokio::test]
+async fn create_table_as_takes_parameters() {
+    let c = client(start().await).await;
+    assert_eq!(c.execute("create table t as select generate_series(1, $1)", &[&3]).await.unwrap(), 3);
+}

@@ -29,6 +29,7 @@ use std::ops::Range;
 use isochrone_base::limits::STATEMENT_BYTES_MAX;
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast::{Expr, Statement};
+use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 
@@ -195,6 +196,17 @@ fn parse_one(
 ) -> Result<Parsed, Error> {
     let tokens = storage::rewrite(tokens)?;
     let last = tokens.iter().rev().find(|t| !matches!(t.token, Token::Whitespace(_))).cloned();
+    let mut before = [Keyword::NoKeyword; 3];
+    for token in tokens.iter().filter(|t| !matches!(t.token, Token::Whitespace(_))) {
+        before = [
+            before[1],
+            before[2],
+            if let Token::Word(w) = &token.token { w.keyword } else { Keyword::NoKeyword },
+        ];
+        if before == [Keyword::WHERE, Keyword::CURRENT, Keyword::OF] {
+            return Err(Error::unsupported("WHERE CURRENT OF"));
+        }
+    }
     let mut parser = parser(depth).with_tokens_with_locations(tokens);
     let error = match (parser.parse_statement(), parser.peek_token()) {
         (Ok(statement), next) if next.token == Token::EOF => {

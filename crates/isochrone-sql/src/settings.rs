@@ -67,8 +67,10 @@ const fn r(name: &'static str, default: &'static str, kind: Kind) -> Setting {
 }
 
 const I32: Kind = Kind::Int { min: 0, max: i32::MAX as i64 };
-const MESSAGES: &[&str] =
-    &["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error"];
+const MESSAGES: &[&str] = &[
+    "debug5", "debug4", "debug3", "debug2", "debug1", "log", "info", "notice", "warning", "error", "fatal",
+    "panic",
+];
 
 /// Sorted by lower-case name.
 const SETTINGS: &[Setting] = &[
@@ -125,13 +127,17 @@ const SETTINGS: &[Setting] = &[
     s("lc_time", "C", Kind::Text),
     s("lo_compat_privileges", "off", Kind::Bool),
     s("lock_timeout", "0", Kind::Duration),
+    s("log_error_verbosity", "default", Kind::Enum(&["terse", "default", "verbose"])),
     s("log_min_duration_statement", "-1", Kind::Int { min: -1, max: i32::MAX as i64 }),
+    s("log_min_error_statement", "error", Kind::Enum(MESSAGES)),
+    s("log_min_messages", "warning", Kind::Enum(MESSAGES)),
     s("log_statement", "none", Kind::Enum(&["none", "ddl", "mod", "all"])),
     s("maintenance_work_mem", "65536", I32),
     s("max_connections", "100", Kind::Fixed),
     s("max_identifier_length", "63", Kind::Fixed),
     s("max_index_keys", "32", Kind::Fixed),
     s("max_parallel_workers_per_gather", "0", I32),
+    s("max_prepared_transactions", "0", Kind::Fixed),
     s("parallel_setup_cost", "1000", Kind::Float),
     s("parallel_tuple_cost", "0.1", Kind::Float),
     s("password_encryption", "scram-sha-256", Kind::Enum(&["scram-sha-256", "md5"])),
@@ -320,6 +326,7 @@ fn normalise(setting: &Setting, old: &str, value: &str) -> Result<String, Error>
             let word = match (words.contains(&"on"), parse_bool(value)) {
                 (true, Some(true)) => "on",
                 (true, Some(false)) => "off",
+                _ if words == MESSAGES && lower == "debug" => "debug2",
                 _ => lower.as_str(),
             };
             if !words.contains(&word) {
@@ -451,7 +458,10 @@ impl Settings {
     pub fn get_opt(&self, name: &str) -> Option<String> {
         match find(name) {
             Some(s) => Some(self.current.get(s.name).map_or(s.default, String::as_str).to_string()),
-            None => self.current.get(&name.to_ascii_lowercase()).cloned(),
+            None => [&*self.current, &self.initial]
+                .iter()
+                .find_map(|v| v.get(&name.to_ascii_lowercase()))
+                .cloned(),
         }
     }
 
@@ -489,10 +499,12 @@ impl Settings {
                 if !name.contains('.') {
                     return Err(unknown(name));
                 }
-                if self.current.len() >= CUSTOM_MAX && !self.current.contains_key(&key) {
+                if self.initial.len() >= CUSTOM_MAX && !self.initial.contains_key(&key) {
                     return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many settings"));
                 }
-                (key, value.map(str::to_string))
+                // Once named it exists, and is empty when nothing sets it.
+                let initial = self.initial.entry(key.clone()).or_default();
+                (key, Some(value.unwrap_or(initial).to_string()))
             }
         };
         let apply = |values: &mut Arc<Values>| {
@@ -518,6 +530,8 @@ impl Settings {
                 Some(v) => self.initial.insert(s.name.to_string(), v.clone()),
                 None => self.initial.remove(s.name),
             };
+        } else {
+            self.initial.insert(name.to_ascii_lowercase(), value.to_string());
         }
         self.committed = self.session.clone();
         Ok(())

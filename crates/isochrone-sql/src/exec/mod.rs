@@ -109,6 +109,8 @@ pub(crate) struct State {
     written_by_routines: std::collections::BTreeSet<u32>,
     /// Work since the last pause (X4).
     work: u32,
+    /// Rows that the client still asks for; the select list is computed for no more.
+    demand: usize,
 }
 
 impl State {
@@ -128,6 +130,7 @@ impl State {
             copying: false,
             written_by_routines: Default::default(),
             work: 0,
+            demand: usize::MAX,
         }
     }
 
@@ -522,6 +525,7 @@ impl Cursor {
         let mut given = 0u64;
         let mut row: Vec<Datum> = Vec::new();
         loop {
+            self.state.demand = if rows_max == 0 { usize::MAX } else { (rows_max - given) as usize };
             let Some(mut batch) = self.next_batch(context).await? else {
                 let rows = match &self.progress {
                     Progress::Changed { rows, .. } => *rows,

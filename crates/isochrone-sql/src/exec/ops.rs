@@ -225,11 +225,13 @@ impl Op {
                     None => input.next(source, x).await?,
                 };
                 let Some(mut b) = next else { return Ok(None) };
-                x.reserve(reserve, b.len()).await?;
+                let is_root = matches!(&x.plan.kind, crate::plan::PlanKind::Query { node: root, .. } if std::ptr::eq(&**root, node));
+                let wanted = if is_root { b.len().min(x.state.demand) } else { b.len() };
+                x.reserve(reserve, wanted).await?;
                 let cx = x.cx();
                 let (out, done) = if reserve.is_empty() {
                     let mut columns: Vec<Vec<Datum>> = Vec::with_capacity(exprs.len());
-                    let mut done = b.len();
+                    let mut done = wanted;
                     for e in exprs {
                         let column = eval_some(e, &b, 0..done, &cx)?;
                         done = column.len();
@@ -243,7 +245,7 @@ impl Op {
                     // Sequences are taken from row by row, from left to right.
                     let mut out = Batch::empty(exprs.len());
                     let mut bytes = 0;
-                    while out.len() < b.len() && bytes < BATCH_BYTES {
+                    while out.len() < wanted && bytes < BATCH_BYTES {
                         let row = RowRef::Batch(&b, out.len());
                         let values =
                             exprs.iter().map(|e| eval(e, row, &cx)).collect::<Result<Vec<_>, _>>()?;

@@ -378,7 +378,7 @@ impl Session {
         let context = EvalContext {
             settings: self.settings.eval(),
             session: &self.info,
-            statement_time: db.now(),
+            statement_time: self.statement_time,
             clock: &|| db.now(),
             random: &|| db.env().random.next_u64(),
         };
@@ -435,7 +435,7 @@ impl Session {
         let eval = EvalContext {
             settings: self.settings.eval(),
             session: &self.info,
-            statement_time: db.now(),
+            statement_time: self.statement_time,
             clock: &clock,
             random: &random,
         };

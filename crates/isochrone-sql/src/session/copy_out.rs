@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use isochrone_types::{Datum, Error, Type};
+use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::Session;
 use super::activity::CopyProgress;
@@ -32,6 +32,9 @@ impl Session {
             return Err(Error::syntax("COPY needs a query"));
         }
         let prepared = self.prepare_statement(sql.as_str().into(), Some(Arc::new(statement)), Vec::new())?;
+        if !prepared.params.is_empty() {
+            return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
+        }
         let columns =
             prepared.columns.as_ref().ok_or_else(|| Error::unsupported("COPY of a query without rows"))?;
         let types: Vec<Type> = columns.iter().map(|c| c.ty).collect();

@@ -103,7 +103,7 @@ impl Session {
         let stamp = crate::relation::CatalogView::version(&view);
         if self.txn.is_none() && self.status == crate::face::TxnStatus::Idle {
             // Literals such as 'now' are read while binding.
-            self.settings.set_transaction_time(self.db.now());
+            self.settings.set_transaction_time(self.statement_time);
         }
         let planned = make_plan(tree, text, &view, declared, self.settings.eval())?;
         let bound = view.is_session_bound() || planned.depends_on_settings();
@@ -360,7 +360,7 @@ impl Session {
         let eval = EvalContext {
             settings: self.settings.eval(),
             session: &self.info,
-            statement_time: db.now(),
+            statement_time: self.statement_time,
             clock: &clock,
             random: &random,
         };
@@ -403,7 +403,7 @@ impl Session {
         let eval = EvalContext {
             settings: self.settings.eval(),
             session: &self.info,
-            statement_time: db.now(),
+            statement_time: self.statement_time,
             clock: &clock,
             random: &random,
         };

@@ -98,6 +98,8 @@ pub struct Session {
     activity: Arc<Activity>,
     /// Of the running statement.
     deadline: Option<statement::Deadline>,
+    /// When the running statement arrived, in microseconds since 2000.
+    statement_time: i64,
     seat: Arc<Seat>,
     /// How long the next refusal for memory is held back.
     refusal_delay: std::time::Duration,
@@ -176,6 +178,7 @@ impl Session {
             cancel,
             activity,
             deadline: None,
+            statement_time: 0,
             refusal_delay: std::time::Duration::ZERO,
             settings,
             info,

@@ -188,7 +188,9 @@ impl Session {
                         Some((&source, "CREATE TABLE AS"))
                     }
                     Statement::Declare { body, .. } => Some((body, "DECLARE")),
-                    Statement::Explain(explain) => Some((&explain.body, "EXPLAIN")),
+                    Statement::Explain(explain) if script::first_word(&explain.body) != "execute" => {
+                        Some((&explain.body, "EXPLAIN"))
+                    }
                     _ => None,
                 };
                 if let Some((body, of)) = inner.filter(|(body, _)| body.contains('$')) {
@@ -441,9 +443,6 @@ impl Session {
             }
         };
         let prepared = self.prepare_statement(step.text, Some(statement), Vec::new())?;
-        if !prepared.params.is_empty() {
-            return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
-        }
         self.run_prepared(prepared, last, sink).await
     }
 
@@ -453,6 +452,9 @@ impl Session {
         last: bool,
         sink: &mut dyn ScriptSink,
     ) -> Result<Outcome, Error> {
+        if !prepared.params.is_empty() {
+            return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
+        }
         let prepared = self.settle_columns(prepared).await?;
         match (prepared.columns(), prepared.statement.as_deref()) {
             (None, _) => {}

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isochrone_types::{Error, SqlState, Type};
+use isochrone_types::{Datum, Error, SqlState, Type, text};
 
 use super::utility::Statement;
 use super::{NAMED_MAX, Prepared, Session};
@@ -67,7 +67,7 @@ impl Session {
     pub(super) fn prepare_named(
         &mut self,
         name: &str,
-        types: &[Type],
+        types: &[String],
         body: &str,
         source: &Arc<str>,
     ) -> Result<(), Error> {
@@ -75,7 +75,11 @@ impl Session {
         if !matches!(statement, Statement::Query(_)) {
             return Err(Error::syntax("PREPARE needs a query, INSERT, UPDATE or DELETE"));
         }
-        let declared = types.iter().map(|t| Some(*t)).collect();
+        let resolve = |name: &String| match text::parse_text(&Type::Regtype, name, self.settings())? {
+            Datum::Oid(oid) => Ok(Type::from_oid(oid).filter(|ty| *ty != Type::Unknown)),
+            _ => Err(Error::internal("a regtype is an oid")),
+        };
+        let declared = types.iter().map(resolve).collect::<Result<_, Error>>()?;
         let prepared = self.prepare_statement(body.into(), Some(Arc::new(statement)), declared)?;
         // The statement's account pays for the body; what stands in front of it may be a comment of any length.
         let source = if source.len() <= body.len() + 1_024 { source } else { &prepared.text }.clone();

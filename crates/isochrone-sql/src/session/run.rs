@@ -375,6 +375,10 @@ impl Session {
             }
             Statement::Execute { name, args } => {
                 let prepared = self.statement(name, true)?;
+                // Parse can name an EXECUTE, even of itself.
+                if let Some(Statement::Execute { .. }) = prepared.statement.as_deref() {
+                    return Err(Error::unsupported("EXECUTE of an EXECUTE"));
+                }
                 let params = self.arguments(&prepared, args).await?;
                 let mut inner = self.bind_quietly(prepared, params)?;
                 let outcome = Box::pin(self.run_inner(&mut inner, rows_max, last, sink)).await?;
@@ -773,8 +777,18 @@ impl Session {
         outer: &Portal,
         last: bool,
     ) -> Result<Vec<Vec<Datum>>, Error> {
-        let prepared = self.prepare_inner(&explain.body, "EXPLAIN", outer.parameter_types())?;
-        let mut told = Box::pin(self.explain_plan(&prepared, explain, outer.params.to_vec())).await?;
+        let (prepared, params) = if super::script::first_word(&explain.body) == "execute"
+            && let Statement::Execute { name, args } = self.parse_text(&explain.body)?
+        {
+            let prepared = self.statement(&name, true)?;
+            if prepared.plan.is_none() {
+                return Err(Error::unsupported("EXPLAIN of this statement"));
+            }
+            (prepared.clone(), self.arguments(&prepared, &args).await?)
+        } else {
+            (self.prepare_inner(&explain.body, "EXPLAIN", outer.parameter_types())?, outer.params.to_vec())
+        };
+        let mut told = Box::pin(self.explain_plan(&prepared, explain, params)).await?;
         // Where COMMIT waits for the clock (R24), it belongs to what the statement costs: it comes before the answer.
         let waits = self.txn.as_ref().and_then(|t| t.waits.clone());
         if let Some(waits) = waits.filter(|_| explain.analyze && last && self.status == TxnStatus::Idle) {

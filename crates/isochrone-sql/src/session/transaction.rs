@@ -147,7 +147,7 @@ impl Session {
                 options.lock_wait_max = wait;
             }
             if self.status == TxnStatus::Idle {
-                self.settings.set_transaction_time(self.db.now());
+                self.settings.set_transaction_time(self.statement_time);
             }
             self.txn = Some(Txn {
                 kv: self.db.store().begin(options),
@@ -350,7 +350,7 @@ impl Session {
             return self.set_modes(modes);
         }
         if self.txn.is_none() {
-            self.settings.set_transaction_time(self.db.now());
+            self.settings.set_transaction_time(self.statement_time);
         }
         let Characteristics { isolation, uncommitted, read_only, deferrable } = self.characteristics();
         self.status = TxnStatus::InBlock;
@@ -728,6 +728,8 @@ impl Session {
             let _wait = self.activity.waits_for(Wait::Retry);
             self.db.timer().sleep(Duration::from_micros(wait)).await;
         }
+        // The next attempt's `now()` must not lie before what it will read.
+        self.statement_time = self.db.now();
     }
 
     /// An error of a statement as the client should hear it: positions and all stay.

@@ -66,6 +66,7 @@ fn values(t: &mut Tokens, name: &str) -> Result<Option<String>, Error> {
             Some(Token::SingleQuotedString(s) | Token::EscapedStringLiteral(s)) if !minus => {
                 items.push((s, false));
             }
+            Some(Token::DollarQuotedString(s)) if !minus => items.push((s.value, false)),
             // bounded('5s')
             Some(Token::Word(w)) if !minus && w.quote_style.is_none() && t.peek() == Some(&Token::LParen) => {
                 let arguments = t.bracketed()?;
