@@ -165,7 +165,7 @@ async fn extended_queries() {
         ["1", "2", "D 0 row 0", "D 1 row 1", "s", "D 2 row 2", "D 3 NULL", "s", "Z T"]
     );
     assert_eq!(
-        c.ask(&one(bind("p", "s", &[], &[], &[]))).await,
+        c.ask(&one(bind("p", "s", &[], &[None, None], &[]))).await,
         ["E ERROR 42P03 portal \"p\" already exists", "Z E"]
     );
     assert_eq!(c.ask(&query("commit")).await, ["C ROLLBACK", "Z I"]);

@@ -424,11 +424,12 @@ impl Txn {
                 return Err(not_committed(e));
             }
         };
-        self.locks.insert(key, Some(mode));
         if locked.waited && self.above_read_committed() {
             let (now, _) = self.now();
             self.move_up(now).await?;
         }
+        // Only now: after a rollback to a savepoint, the same request must meet the same conflict.
+        self.locks.insert(key, Some(mode));
         Ok(())
     }
 
