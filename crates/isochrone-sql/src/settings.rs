@@ -720,6 +720,13 @@ impl Settings {
         }
     }
 
+    /// Does `client_min_messages` let a message of this severity through?
+    pub fn sends(&self, severity: &str) -> bool {
+        let rank = |level: &str| MESSAGES.iter().rposition(|m| m.starts_with(level));
+        let least = self.current.get("client_min_messages").map_or("notice", String::as_str);
+        severity == "INFO" || rank(&severity.to_lowercase()) >= rank(least)
+    }
+
     /// `statement_timeout`, if set.
     pub fn statement_timeout(&self) -> Option<Duration> {
         self.duration("statement_timeout")

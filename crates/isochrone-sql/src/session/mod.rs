@@ -281,6 +281,9 @@ impl Session {
 
     /// Notices since the last call.
     pub fn take_notices(&mut self) -> Vec<Notice> {
+        // Lower levels come only from RAISE, which was judged under its routine's settings.
+        self.notices
+            .retain(|n| !matches!(n.severity, "NOTICE" | "WARNING") || self.settings.sends(n.severity));
         std::mem::take(&mut self.notices)
     }
 

@@ -199,6 +199,7 @@ impl Session {
             } else {
                 self.rollback();
             }
+            self.statement_time = self.db.now();
             self.window_end = None;
             self.db.settle().await?;
             self.transaction();
@@ -209,16 +210,10 @@ impl Session {
 
     /// RAISE below the level of an error.
     pub(crate) fn raise_notice(&mut self, severity: &'static str, fields: Error) {
-        let rank = |level: &str| {
-            ["debug", "log", "notice", "warning", "error", "info"].iter().position(|l| level.starts_with(l))
-        };
         if self.notices.is_empty() {
             self.nesting.notice_bytes = 0;
         }
-        if self.nesting.notice_bytes > NOTICE_BYTES_MAX
-            || rank(&severity.to_lowercase())
-                < self.settings.get_opt("client_min_messages").and_then(|least| rank(&least))
-        {
+        if self.nesting.notice_bytes > NOTICE_BYTES_MAX || !self.settings.sends(severity) {
             return;
         }
         self.nesting.notice_bytes += fields.bytes() + fields.message.len();
