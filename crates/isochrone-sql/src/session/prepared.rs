@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isochrone_types::{Datum, Error, SqlState, Type, text};
+use isochrone_types::{Error, SqlState};
 
 use super::utility::Statement;
 use super::{NAMED_MAX, Prepared, Session};
@@ -75,9 +75,10 @@ impl Session {
         if !matches!(statement, Statement::Query(_)) {
             return Err(Error::syntax("PREPARE needs a query, INSERT, UPDATE or DELETE"));
         }
-        let resolve = |name: &String| match text::parse_text(&Type::Regtype, name, self.settings())? {
-            Datum::Oid(oid) => Ok(Type::from_oid(oid).filter(|ty| *ty != Type::Unknown)),
-            _ => Err(Error::internal("a regtype is an oid")),
+        let names = self.names();
+        let resolve = |ty: &String| match ty.eq_ignore_ascii_case("unknown") {
+            true => Ok(None),
+            false => crate::bind::types::type_from_text(ty, &names).map(|ty| Some(ty.base())),
         };
         let declared = types.iter().map(resolve).collect::<Result<_, Error>>()?;
         let prepared = self.prepare_statement(body.into(), Some(Arc::new(statement)), declared)?;

@@ -366,11 +366,7 @@ impl Session {
                 tag("ALTER SHARD")
             }
             Statement::Prepare { name, types, body } => {
-                let names = self.names();
-                let types = types.iter().map(|ty| {
-                    crate::bind::types::type_from_text(ty, &names).map(isochrone_types::Type::base)
-                });
-                self.prepare_named(name, &types.collect::<Result<Vec<_>, _>>()?, body, &prepared.text)?;
+                self.prepare_named(name, types, body, &prepared.text)?;
                 tag("PREPARE")
             }
             Statement::Execute { name, args } => {
