@@ -229,6 +229,9 @@ fn width_bucket_float(x: f64, low: f64, high: f64, count: i32) -> Result<Datum> 
     };
     match width_bucket(&rank(x), &rank(low), &rank(high), count)? {
         Datum::Int4(n) if (1..=count).contains(&n) => {
+            // Scaled by a power of two where a product could overflow.
+            let scale = if low.abs().max(high.abs()) > 1e290 { 0.5f64.powi(64) } else { 1.0 };
+            let [x, low, high] = [x, low, high].map(|v| v * scale);
             as_int4((f64::from(count) * (x - low) / (high - low) + 1.0) as i128)
         }
         outer => Ok(outer),
