@@ -14,7 +14,8 @@ SEEDS_PER_NODE = 50  # Shards do not merge, and idle ones cost time.
 
 
 def script(seed):
-    yield f"CREATE EXTENSION IF NOT EXISTS pg_trgm; CREATE SCHEMA s{seed}; SET search_path = s{seed}, public", False
+    extensions = "CREATE EXTENSION IF NOT EXISTS pg_trgm; CREATE EXTENSION IF NOT EXISTS citext"
+    yield f"{extensions}; CREATE SCHEMA s{seed}; SET search_path = s{seed}, public", False
     yield from itertools.islice(Generator(seed).statements(), STATEMENTS_PER_SEED - 1)
 
 
@@ -29,7 +30,7 @@ def run(seed, theirs, ours, counts, refused):
         counts["statements"] += 1
         if want.state == "0A000":
             refused[("Isochrone: " if want is got else "PostgreSQL: ") + want.message] += 1
-            if want is not got and not reads:
+            if want is not got and not reads or sql.startswith(("CREATE T", "CREATE D")):
                 return
         else:
             counts["with rows"] += bool(want.rows)

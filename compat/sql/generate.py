@@ -7,7 +7,7 @@ import random, re
 
 # Type: the forms of its columns, and its values.
 TYPES = {name: (columns.split(";"), values.split(";")) for name, columns, values in [
-    ("int", "int;int;int2;int8", "0;1;1;2;2;3;4;5;7;-1;-3;10;50"),
+    ("int", "int;int;int2;int8;small", "0;1;1;2;2;3;4;5;7;-1;-3;10;50"),
     ("numeric", "numeric(30,2)", "0.00;1.00;2.00;2.50;-0.01;-7.25;99.99"),
     ("float8", "float8;float4", "0;1;2;0.5;-2.25;64;NaN;Infinity;-Infinity"),
     ("bool", "bool", "t;f"),
@@ -24,6 +24,13 @@ TYPES = {name: (columns.split(";"), values.split(";")) for name, columns, values
     ("inet", "inet", "10.0.0.0/8;10.0.0.1;10.0.0.1/8;192.168.1.5/24;::1"),
     ("jsonb", "jsonb", 'null;1;"a";true;[];[1,2];{};{"a":1};{"a":{"b":[1]},"b":null}'),
     ("mood", "mood", "sad;ok;glad"),
+    ("pair", "pair", "(1,a);(1,);(,);(2,b)"),
+    ("citext", "citext", ";a;ab;é"),
+    ("varbit", "varbit", ";0;1;10;100000001"),
+    ("macaddr", "macaddr", "00:00:00:00:00:01;08:00:2b:01:02:03"),
+    ("money", "money", "0;1.50;-20"),
+    ("int4range", "int4range", "empty;[1,3);[2,9);[3,);(,)"),
+    ("int4multirange", "int4multirange", "{};{[1,3)};{[1,2),[5,)}"),
     ("int8[]", "int8[]", "{};{1};{1,2};{2,1,2};{NULL};{3,NULL}"),
     ("text[]", "text[]", '{};{a};{a,b};{"",NULL}'),
 ]}
@@ -49,11 +56,15 @@ FORMS = {name: forms(text) for name, text in {
     "numeric": "<numeric> + <numeric>; <numeric> - <int>; round(<numeric> / 3, 2); <int>::numeric(30,2); <numeric> % 2",
     "float8": "<float8> + <float8>; <float8> * 2; abs(<float8>); <int>::float8",
     "bool": """<text> LIKE <text>; <text> NOT ILIKE '%B%'; <text> ~ '^a.?$'; <jsonb> @> <jsonb>; <jsonb> ? <text>; <inet> <<= <inet>
-        <int8[]> && <int8[]>; <text[]> <@ <text[]>; (<int>, <text>) IS NULL; starts_with(<text>, <text>)""",
+        <int8[]> && <int8[]>; <text[]> <@ <text[]>; (<int>, <text>) IS NULL; starts_with(<text>, <text>)
+        <int4range> @> <int>::int; <int4range> && <int4multirange>; <citext> = 'AB'; (<pair>).n = <int>""",
     "text": """left(<text> || <text>, 20); upper(<text>); substr(<text>, <int>::int, 2); trim(<text>); <int>::text; <date>::text
         concat(<int>, <bool>); replace(<text>, 'a', 'b'); <jsonb> ->> 'a'; jsonb_typeof(<jsonb>); <mood>::text; <bpchar>::text
         to_char(<timestamptz>, 'IW HH24'); array_to_string(<text[]>, ','); encode(<bytea>, 'hex'); host(<inet>)""",
     "bpchar": "<text>::char(3)",
+    "pair": "ROW(<int>, <text>)::pair",
+    "int4range": "<int4range> * <int4range>; range_merge(<int4multirange>)",
+    "int4multirange": "<int4multirange> - <int4multirange>; <int4multirange> + multirange(<int4range>)",
     "bytea": "substr(<bytea> || <bytea>, 1, 4)",
     "date": "<date> + <int>::int; <timestamptz>::date",
     "time": "<time> + <interval>; <timestamp>::time",
@@ -166,7 +177,7 @@ class Generator:
     def aggregate(self, scope, over=""):
         (c, ty), distinct = self.pick(scope), "" if over else self.pick(["", "", "DISTINCT "])
         calls = [("count(*)@ % 99", "int"), (f"count({distinct}{c})@ % 99", "int")]
-        if ty not in ("bool", "uuid", "bytea", "jsonb"):
+        if ty not in ("bool", "uuid", "bytea", "jsonb", "pair", "varbit", "macaddr", "int4range", "int4multirange"):
             calls += [(f"min({c})@", ty), (f"max({c})@", ty)]
         if ty in ("int", "numeric"):
             calls += [(f"round({f}({distinct}{c})@, 2)", "numeric") for f in ("sum", "avg", "var_pop")]
@@ -274,12 +285,14 @@ class Generator:
         ])() + " RETURNING t.*"
 
     def index(self, table):
-        keys = [c + self.pick(DIRECTIONS) for c, _ in self.some([c for c in self.tables[table] if c[1] != "jsonb"] + [("(id % 3)", "int")], 3)]
+        keys = [c + self.pick(DIRECTIONS) for c, _ in self.some(self.tables[table] + [("(id % 3)", "int")], 3)]
         where = self.pick(["", "", "", " WHERE u IS NOT NULL", " WHERE id > 2"])
         return f"CREATE INDEX {table}_{self.pick('abcd')} ON {table} ({', '.join(keys)}){where}"
 
     def schema(self):
         yield "CREATE TYPE mood AS ENUM ('sad', 'ok', 'glad')"
+        yield "CREATE TYPE pair AS (n int, s text)"
+        yield "CREATE DOMAIN small AS int CHECK (VALUE < 99)"
         actions = ["CASCADE", "CASCADE", "SET NULL", "SET DEFAULT", "RESTRICT", "NO ACTION"]
         for table in "t0", "t1", "t2":
             columns = [(f"c{i}", self.pick(COMMON[10:])) for i in range(self.pick([2, 4, 6]))]

@@ -8,7 +8,7 @@ from psycopg import OperationalError, pq
 
 POSTGRES = os.environ.get("POSTGRES_BINDIR", "/usr/lib/postgresql/15/bin")
 ANSWER_SECONDS_MAX = 30
-FIRST_USER_OID = 16384
+FIRST_USER_OID = 10000  # Oids from here on are generated.
 
 # `state` is None, a SQLSTATE, or "lost". Values are bytes or None.
 Answer = collections.namedtuple("Answer", "state message tag names types rows", defaults=("", b"", (), (), ()))
