@@ -1,7 +1,6 @@
 //! The real query layer behind the protocol, over a store in memory, seen through a driver that others wrote.
 #![allow(missing_docs, reason = "a test")]
 
-#[allow(dead_code, reason = "only its client is used")]
 mod fake;
 
 use std::net::SocketAddr;

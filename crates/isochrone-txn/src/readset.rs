@@ -450,8 +450,8 @@ mod tests {
     #[test]
     fn locked_rows_keep_what_was_seen_under_the_lock() {
         let mut set = ReadSet::default();
-        set.point(b"k".to_vec(), ts(5), true);
-        set.point(b"k".to_vec(), ts(9), false);
+        set.point(b"k", ts(5), true);
+        set.point(b"k", ts(9), false);
         set.span(KeyRange::all(), ts(10));
         assert_eq!(set.seen(b"k"), Some(ts(5)));
         assert_eq!(set.locked_but(|_| false).len(), 1);
@@ -463,7 +463,7 @@ mod tests {
     #[test]
     fn a_written_row_is_known_as_before_the_write() {
         let mut set = ReadSet::default();
-        set.point(b"k".to_vec(), ts(5), false);
+        set.point(b"k", ts(5), false);
         set.keep_as_known(b"k");
         set.keep_as_known(b"never read");
         set.span(KeyRange::all(), ts(9));
