@@ -11,18 +11,29 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use isochrone_base::memory::Budget;
 
-use crate::{Clock, ClockReading, Disk, DiskFile, Env, OpenMode, SplitMix64, Timer, kernel};
+use crate::{Clock, ClockReading, Disk, DiskFile, Env, OpenMode, Random, Timer, kernel};
 
 /// The operating system's world. `clock_error_us` is the clock's error bound; 0 for a cluster of one node, whose
 /// clock is by definition the cluster's.
 pub fn env(clock_error_us: u64) -> io::Result<Env> {
+    // Without a source of entropy the start fails here, not the first draw.
+    entropy()?;
     Ok(Env {
         disk: Arc::new(OsDisk),
         clock: Arc::new(OsClock::new(clock_error_us)),
-        random: Arc::new(SplitMix64::new(entropy()?)),
+        random: Arc::new(OsRandom),
         timer: Arc::new(TokioTimer),
         memory: Budget::new(1 << 30, 256 << 20),
     })
+}
+
+/// A cryptographic generator that the operating system seeds: clients see its numbers, as uuids, and must not learn the next ones.
+struct OsRandom;
+
+impl Random for OsRandom {
+    fn next_u64(&self) -> u64 {
+        rand::random()
+    }
 }
 
 /// 64 bits from the operating system's entropy pool.
