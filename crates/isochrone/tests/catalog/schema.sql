@@ -63,6 +63,7 @@ CREATE UNIQUE INDEX ON moods (aa);
 CREATE DOMAIN code AS varchar(5) NOT NULL DEFAULT 'x' CHECK (VALUE ~ '^[a-z]+$');
 CREATE TYPE pair AS (n int, label text);
 CREATE FUNCTION twice(int) RETURNS int IMMUTABLE STRICT LANGUAGE sql AS 'SELECT $1 * 2';
+CREATE DOMAIN small AS int CHECK (twice(VALUE) < 100);
 CREATE FUNCTION split(whole text, at text DEFAULT ',') RETURNS TABLE (part text) LANGUAGE sql AS 'SELECT unnest(string_to_array(whole, at))';
 CREATE PROCEDURE count_up(INOUT n int) LANGUAGE plpgsql AS 'BEGIN n := n + 1; END';
 CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.n := NEW.n + 1; RETURN NEW; END';
