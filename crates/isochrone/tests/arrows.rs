@@ -95,6 +95,9 @@ const FOREIGN: &[(&str, &str)] = &[
     ("rustyline", "isochrone-cli"),
 ];
 
+/// Of these, the embedded library converts values to and from the types of its callers, behind a feature.
+const CONVERTED: &[&str] = &["jiff"];
+
 fn dependencies(manifest: &str) -> BTreeSet<String> {
     let section = manifest.split("\n[").find_map(|s| s.strip_prefix("dependencies]")).unwrap_or_default();
     let names = section.lines().filter_map(|l| l.split(['.', '=', ' ']).next());
@@ -119,7 +122,9 @@ fn arrows_point_down() {
             }
             for (foreign, home) in FOREIGN {
                 assert!(
-                    dependency != *foreign || name == *home,
+                    dependency != *foreign
+                        || name == *home
+                        || (name == "isochrone" && CONVERTED.contains(foreign)),
                     "{foreign} stops at {home}, but {name} uses it"
                 );
             }
