@@ -143,7 +143,7 @@ async fn indexes_stay_equal_to_their_table() {
         .await
         .unwrap();
     let mut writers = Load::start(&cluster.gateways(), WRITERS, write);
-    // At node 1, which lives: the death of a node in the midst of its own change keeps the table locked for 20 s.
+    // At node 1, which lives: the death of a node in the midst of its own change keeps the table locked for seconds.
     let mut changes = Load::start(&cluster.gateways()[..1], 1, change);
     for round in 0..=rounds {
         if round > 0 {

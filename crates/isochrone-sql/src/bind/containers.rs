@@ -83,7 +83,11 @@ impl Binder<'_> {
             let character = self.make_call(Function::Builtin(substr), args, Type::Text);
             return self.cast_to(character, Type::InternalChar, CastContext::Explicit);
         }
-        let (sliced, mut args) = self.array_subscripts(run)?;
+        // What is wrong with the container is said before what is wrong with a subscript.
+        let (sliced, mut args) = self.array_subscripts(run).map_err(|error| match e.ty.element() {
+            Some(_) => error,
+            None => self.no_subscripts(e.ty),
+        })?;
         let f =
             function::array_subscript(e.ty, args.len(), sliced).ok_or_else(|| self.no_subscripts(e.ty))?;
         args.insert(0, e);

@@ -152,6 +152,13 @@ fn mark(words: &[TokenWithSpan], text: &str) -> Option<Vec<TokenWithSpan>> {
                 .map(|t| source(std::slice::from_ref(t)))
                 .collect::<Option<Vec<_>>>()?;
             out.extend([marked(LIKE, &clause.join(" ")), Token::make_keyword("INT")].map(here));
+        } else if out.is_empty() && begins(rest, &["create", "extension"]) {
+            // The parser needs the WITH in front of the options.
+            let name = if begins(&rest[2..], &["if", "not", "exists"]) { 5 } else { 2 };
+            out.extend_from_slice(rest.split_off(..=name)?);
+            if !begins(rest, &["with"]) {
+                out.push(here(Token::make_keyword("WITH")));
+            }
         } else if begins(rest, &["unique", "nulls", "distinct"]) {
             out.push(first.clone());
             rest = &rest[3..];

@@ -82,7 +82,8 @@ FROM _relations JOIN pg_rewrite r ON ev_class = rel JOIN pg_depend ON classid = 
 WHERE relkind = 'v' AND deptype = 'n';
 
 CREATE VIEW view_table_usage AS
-SELECT DISTINCT view_schema, view_name, table_schema, table_name FROM _view_uses JOIN _relations ON rel = refobjid WHERE relkind IN ('r', 'v');
+SELECT DISTINCT view_schema, view_name, table_schema, table_name FROM _view_uses JOIN _relations ON rel = refobjid
+WHERE relkind IN ('r', 'v') AND (view_schema, view_name) <> (table_schema, table_name);
 
 CREATE VIEW view_column_usage AS
 SELECT * FROM _view_uses JOIN _attributes ON rel = refobjid AND attnum = refobjsubid WHERE relkind IN ('r', 'v');

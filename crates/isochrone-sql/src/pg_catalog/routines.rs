@@ -34,7 +34,13 @@ fn list(items: impl Iterator<Item = String>) -> String {
 }
 
 fn default(r: &Routine, p: &Parameter, names: &Names) -> Option<String> {
-    p.default.as_ref().map(|text| to_shown(text, names.routine_schema(r), names))
+    let shown = to_shown(p.default.as_ref()?, names.routine_schema(r), names);
+    // A bare string is shown with its type.
+    let quoted = shown.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
+    let bare = quoted.is_some_and(|inside| !inside.replace("''", "").contains('\''));
+    let typed =
+        bare && matches!(p.ty.or(Type::Void), Type::Text | Type::Varchar(_) | Type::Json | Type::Jsonb);
+    Some(if typed { format!("{shown}::{}", names.declared_name(p.ty)) } else { shown })
 }
 
 pub(super) fn pg_proc(s: &Source) -> Rows {
