@@ -6,6 +6,7 @@ use super::constraints::constraints;
 use super::definitions::node;
 use super::depend::{dependency, made_type, named_in};
 use super::relations::{class, table_attribute};
+use super::routines::PG_PROC;
 use super::types::{collation, function, type_rows};
 use super::{PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE, PG_TYPE, Rows, Source, deparse, opclass};
 use crate::catalog::types::TypeDescriptor;
@@ -92,7 +93,10 @@ pub(super) fn pg_depend(s: &Source) -> Rows {
     let mut add = |this, on, kind| out.push(dependency(s, this, on, kind));
     for t in all(s) {
         let (this, parts) = ((PG_TYPE, t.ty.oid(), 0), &t.parts);
-        let named = |text| named_in(s, parts, text).into_iter().filter(|on| on.1 != parts.oid);
+        let named = |text| {
+            let calls = crate::ddl::routine::named_in(text, s.names).into_iter().map(|oid| (PG_PROC, oid, 0));
+            named_in(s, parts, text).into_iter().filter(|on| on.1 != parts.oid).chain(calls)
+        };
         add(this, (PG_NAMESPACE, t.schema, 0), "n");
         add((PG_TYPE, t.ty.array_oid(), 0), this, "i");
         match (t.ty, t.ty.range_family()) {

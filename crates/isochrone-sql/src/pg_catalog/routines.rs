@@ -103,12 +103,6 @@ pub(super) fn pg_depend(s: &Source) -> Rows {
             .chain(r.plpgsql.then_some((PG_LANGUAGE, PLPGSQL)));
         out.extend(all.map(|(class, oid)| dependency(s, (PG_PROC, r.oid, 0), (class, oid, 0), "n")));
     }
-    for (oid, ty) in s.names.snapshot.types.iter() {
-        let defaults = ty.parts.columns.iter().flat_map(|c| &c.default);
-        let texts = ty.parts.checks.iter().map(|c| &c.expr).chain(defaults);
-        let calls = texts.flat_map(|text| named_in(text, s.names));
-        out.extend(calls.map(|routine| dependency(s, (PG_TYPE, *oid, 0), (PG_PROC, routine, 0), "n")));
-    }
     for (table, t) in triggers(s) {
         out.push(dependency(s, (PG_TRIGGER, t.oid, 0), (PG_CLASS, table.oid, 0), "a"));
         out.push(dependency(s, (PG_TRIGGER, t.oid, 0), (PG_PROC, t.function, 0), "n"));
