@@ -106,7 +106,7 @@ async fn startup_options_keep_nobody_out() {
     let row = client.query_one("SELECT current_setting('client_encoding'), pg_client_encoding()::text, 'é', current_setting('DateStyle')", &[]);
     let row = row.await.unwrap();
     let cells: [&str; 4] = std::array::from_fn(|i| row.get(i));
-    assert_eq!(cells, ["SQL_ASCII", "SQL_ASCII", "é", "ISO, MDY"]);
+    assert_eq!(cells, ["SQL_ASCII", "SQL_ASCII", "é", "Postgres, MDY"]);
     // Text in another encoding would be stored wrongly; a value that means nothing is a mistake in PostgreSQL, too.
     for (options, code) in [("-c client_encoding=LATIN99", "22023"), ("-c statement_timeout=soon", "22023")] {
         let error = connect(options).await.expect_err("refused");
