@@ -105,7 +105,7 @@ const SHAPES: &[Shape] = &[
     shape("signs", "select ", "- ", "1", "", ""),
     shape("prefix operators", "select ", "@ ", "1", "", ""),
     shape("prefix and infix", "select ", "~ 1 + ", "1", "", ""),
-    refused("0A000", shape("intervals", "select ", "interval ", "'1 day'", "", "")),
+    refused("42601", shape("intervals", "select ", "interval ", "'1 day'", "", "")),
     slow(shape("set operations in brackets", "select 1 ", "union (select 1 ", "", ")", "")),
     shape("with in with", "", "with c as (", "select 1 as x", ") select * from c", ""),
     slow(shape("joins in brackets", "select count(*) from ", "(j a{} join ", "j", " on true)", "")),
