@@ -145,7 +145,7 @@ const SHAPES: &[Shape] = &[
     shape("time zones", "select now()", " at time zone 'UTC'", "", "", ""),
     shape("array types", "select null::int", "[]", "", "", ""),
     refused("54000", shape("subscripts", "select ('{1}'::int[])", "[1]", "", "", "")),
-    refused("42601", shape("collations", "select 'a'", " collate \"C\"", "", "", "")),
+    slow(shape("collations in a row", "select 'a'", " collate \"C\"", "", "", "")),
     refused("42601", shape("reserved words", "select 1", " + where", "", "", "")),
     refused("42601", shape("reserved collations", "select 'a'", " collate where", "", "", "")),
     shape("union all", "select 1", " union all select 1", "", "", ""),
