@@ -147,7 +147,7 @@ const SHAPES: &[Shape] = &[
     refused("54000", shape("subscripts", "select ('{1}'::int[])", "[1]", "", "", "")),
     slow(shape("collations in a row", "select 'a'", " collate \"C\"", "", "", "")),
     refused("42601", shape("reserved words", "select 1", " + where", "", "", "")),
-    refused("42601", shape("reserved collations", "select 'a'", " collate where", "", "", "")),
+    refused("0A000", shape("reserved collations", "select 'a'", " collate where", "", "", "")),
     shape("union all", "select 1", " union all select 1", "", "", ""),
     shape("union", "select 1", " union select 1", "", "", ""),
     slow(shape("except and intersect", "select 1", " except select 2 intersect select 1", "", "", "")),
