@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use isochrone_api::security::SecurityRequest;
 use isochrone_api::{Request, Response};
-use isochrone_net::{CallError, Hello, call_once};
+use isochrone_base::Bytes;
+use isochrone_net::{CallError, Hello, Security, Trust, call_once};
 
 /// A node that has not answered after this long is said not to.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -21,11 +23,29 @@ pub enum Error {
 
 /// Asks the node at this cluster address.
 pub async fn call(address: &str, request: &Request) -> Result<Response, Error> {
+    Response::decode(exchange(address, request.encode()).await?)
+        .map_err(|e| Error::Refused(format!("cannot read the answer: {e}")))
+}
+
+/// Asks it about certificates.
+pub async fn security(address: &str, request: &SecurityRequest) -> anyhow::Result<String> {
+    let answer = exchange(address, request.encode()).await.map_err(|e| anyhow::anyhow!("{address}: {e}"))?;
+    Ok(String::from_utf8(answer.into())?)
+}
+
+/// Over TLS, if `ISOCHRONE_CERTS` names a certificate directory.
+async fn exchange(address: &str, payload: Bytes) -> Result<Bytes, Error> {
     // A tool is of no cluster and no node.
-    match call_once(address, Hello::default(), request.encode(), ANSWER_MAX).await {
-        Ok((_, answer)) => {
-            Response::decode(answer).map_err(|e| Error::Refused(format!("cannot read the answer: {e}")))
+    let answer = match std::env::var_os("ISOCHRONE_CERTS") {
+        None => call_once(address, Hello::default(), payload, ANSWER_MAX).await,
+        Some(dir) => {
+            let security = Security::new(Trust::Nobody, dir.into(), Vec::new(), None);
+            security.reload().map_err(|e| Error::Refused(format!("ISOCHRONE_CERTS: {e}")))?;
+            security.call_once(address, Hello::default(), payload, ANSWER_MAX).await
         }
+    };
+    match answer {
+        Ok((_, answer)) => Ok(answer),
         Err(CallError::NotSent(why) | CallError::Lost(why)) => {
             let why = why.strip_prefix(address).and_then(|w| w.strip_prefix(": ")).unwrap_or(&why);
             Err(Error::Unreachable(why.to_string()))

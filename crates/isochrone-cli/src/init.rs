@@ -29,6 +29,8 @@ pub(crate) const ASK_EVERY: Duration = Duration::from_millis(500);
 ///   isochrone node ls --cluster 127.0.0.1:7433     shows who is there
 ///   isochrone sql postgresql://root@127.0.0.1:5434/isochrone     any node answers
 ///
+/// On several machines, run it on that node's, and start the others with --token (see "isochrone node token").
+///
 /// Repeating it is harmless: it says "already initialised". Exit code 0 when there is a cluster.
 #[derive(clap::Args, Debug, Clone)]
 #[command(verbatim_doc_comment)]
@@ -66,6 +68,7 @@ pub async fn run(args: InitArgs) -> Result<i32> {
             args.cluster, args.cluster
         ),
     }
+    crate::cert::name_authority(&args.cluster).await;
     Ok(0)
 }
 

@@ -10,6 +10,7 @@
 
 pub mod admin;
 pub mod bank;
+pub mod cert;
 pub mod demo;
 pub mod init;
 pub mod inspect;

@@ -24,6 +24,8 @@ pub struct NodeArgs {
 /// What `isochrone node` can do.
 #[derive(clap::Subcommand, Debug, Clone)]
 pub enum NodeCommand {
+    #[expect(missing_docs, reason = "the help text is that of its arguments")]
+    Token(crate::cert::TokenArgs),
     /// Lists the nodes: number, addresses, live or dead or draining, shards led, replicas held.
     ///
     ///   isochrone node ls --cluster 127.0.0.1:7433
@@ -79,6 +81,7 @@ pub enum NodeCommand {
 /// Runs the command. Exit code 0, or an error.
 pub async fn run(args: NodeArgs) -> Result<i32> {
     match args.command {
+        NodeCommand::Token(args) => println!("{}", crate::cert::token(&args).await?),
         NodeCommand::Ls { cluster } => {
             print!("{}", show(&list(&cluster).await?));
         }

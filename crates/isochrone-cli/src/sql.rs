@@ -3,6 +3,7 @@
 mod catalog;
 mod connection;
 mod input;
+mod tls;
 
 use std::io::{IsTerminal, Read, Write};
 use std::path::PathBuf;
@@ -41,7 +42,7 @@ pub async fn run(args: SqlArgs) -> Result<i32> {
         Err(error) => {
             eprintln!(
                 "cannot connect to {}: {error:#}\nIs a server running there? Start one with: isochrone start --data DIR",
-                args.url
+                tls::without_password(&args.url)
             );
             return Ok(2);
         }

@@ -36,6 +36,10 @@ pub trait Service: Send + Sync + 'static {
     fn message(&self, from: NodeId, payload: Bytes);
     /// A call; runs as a task of its own. Goes on to its end also if the caller's stream ends before.
     fn call(&self, from: Hello, payload: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
+    /// A call of somebody who would be let in without `--insecure` too.
+    fn trusted_call(&self, from: Hello, payload: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        self.call(from, payload)
+    }
     /// Our main stream to that node is open.
     fn connected(&self, node: NodeId);
     /// Our main stream to that node has ended; follows each `connected`.

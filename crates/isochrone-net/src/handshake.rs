@@ -32,7 +32,7 @@ pub(crate) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     let greeting = Greeting { hello: ours, purpose, expects };
     let mut out = PREAMBLE.to_vec();
     put_frame(&mut out, Kind::Hello, greeting.hello.speaks.to_number(), &greeting.encode()?);
-    socket.write_all(&out).await?;
+    send(socket, &out).await?;
     read_preamble(socket).await?;
     let theirs = read_greeting(socket).await?.hello;
     let checked = match expects {
@@ -45,7 +45,7 @@ pub(crate) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     if let Err(why) = checked {
         let mut out = Vec::new();
         put_frame(&mut out, Kind::Refused, 0, frame::cut(&why).as_bytes());
-        socket.write_all(&out).await?;
+        send(socket, &out).await?;
         return Err(Fault::Refusing(why));
     }
     Ok(theirs)
@@ -76,17 +76,30 @@ pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     match greeting.await {
         Ok((theirs, speaks, answer)) => {
             put_frame(&mut out, Kind::Hello, speaks, &answer);
-            socket.write_all(&out).await?;
+            send(socket, &out).await?;
             Ok((theirs.hello, theirs.purpose))
         }
         Err(fault) => {
             if let Some(why) = told(&fault) {
                 put_frame(&mut out, Kind::Refused, 0, frame::cut(&why).as_bytes());
-                socket.write_all(&out).await?;
+                send(socket, &out).await?;
             }
             Err(fault)
         }
     }
+}
+
+pub(crate) async fn send<S: AsyncWrite + Unpin>(socket: &mut S, bytes: &[u8]) -> io::Result<()> {
+    socket.write_all(bytes).await?;
+    socket.flush().await
+}
+
+/// Turns a dialler away unheard.
+pub(crate) async fn refuse<S: AsyncWrite + Unpin>(socket: &mut S, why: &str) -> Fault {
+    let mut out = PREAMBLE.to_vec();
+    put_frame(&mut out, Kind::Refused, 0, why.as_bytes());
+    let _gone = send(socket, &out).await;
+    Fault::Refusing(why.to_owned())
 }
 
 /// What to tell the other side about a fault; None where it would not understand, or is gone.

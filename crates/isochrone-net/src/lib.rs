@@ -25,21 +25,29 @@
 //! said, and in the log once; calls that were on their way are [`CallError::Lost`]. The dialler tries again for ever,
 //! after pauses of 50 ms to 1 s. A peer that is silent, or takes nothing, for 4 s is treated as gone.
 //! Limits: see [`limits`]; each says what happens when it is reached.
-//! Missing: encryption and authentication (whoever reaches the port and names the cluster is believed); removing a peer;
+//! Who is let in: [`Security`]. The SQL and HTTP ports use it too, with [`tls`] and [`admission`].
+//! Missing: removing a peer;
 //! cancelling a call at the other side when the caller gives up.
 #![forbid(unsafe_code)]
 
+pub mod admission;
 mod api;
+pub mod certs;
+mod enrol;
 mod frame;
 mod handshake;
 pub mod limits;
 mod link;
 pub mod metrics;
 mod once;
+mod security;
 mod stream;
+pub mod tls;
 mod transport;
 
 pub use api::{BoxFuture, CallError, Hello, Lane, Network, PeerStatus, Service};
+pub use enrol::{TOKEN_LIFE, Token};
 pub use limits::Config;
 pub use once::call_once;
+pub use security::{Audit, Origin, Security, Trust};
 pub use transport::Transport;

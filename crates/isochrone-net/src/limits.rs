@@ -25,7 +25,7 @@ pub const CALLS_IN_MAX: usize = 4 << 10;
 pub const CALLS_IN_TOTAL_MAX: usize = 16 << 10;
 /// Incoming streams that are past their handshake. Further ones are told so and closed.
 pub const INCOMING_MAX: usize = 256;
-/// Incoming streams in their handshake. Further ones wait in the kernel's queue, at most [`HANDSHAKE_MAX`] for each of these.
+/// Incoming streams in their handshake. A further one evicts one of these ([`crate::admission`]).
 pub const HANDSHAKES_MAX: usize = 64;
 /// Peers that can be set. Further ones are ignored, and logged.
 pub const PEERS_MAX: usize = 256;
@@ -59,8 +59,10 @@ const _: () = assert!(FRAME_BYTES_MAX < u32::MAX as usize && COPY_BYTES_MAX < RE
 const _: () = assert!(KEEPALIVE.as_millis() * 3 < SILENCE_MAX.as_millis());
 
 /// The bounds that tests and unusual networks want to change.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct Config {
+    /// Who is let in. Default: this machine.
+    pub security: std::sync::Arc<crate::Security>,
     /// Default [`OUTBOX_BYTES_MAX`].
     pub outbox_bytes_max: usize,
     /// Default [`OUTBOX_FRAMES_MAX`].
@@ -86,6 +88,7 @@ pub struct Config {
 impl Default for Config {
     fn default() -> Config {
         Config {
+            security: Default::default(),
             outbox_bytes_max: OUTBOX_BYTES_MAX,
             outbox_frames_max: OUTBOX_FRAMES_MAX,
             calls_in_max: CALLS_IN_MAX,

@@ -302,7 +302,7 @@ impl Link {
                 wrote(n)?;
                 IoSlice::advance_slices(&mut rest, n);
             }
-            return Ok(());
+            return socket.flush().await;
         }
         let mut rest = &batch.tail[..];
         while !rest.is_empty() {
@@ -310,7 +310,7 @@ impl Link {
             wrote(n)?;
             rest = &rest[n..];
         }
-        Ok(())
+        socket.flush().await
     }
 }
 

@@ -11,7 +11,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use isochrone_base::NodeId;
 use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio::time::MissedTickBehavior;
@@ -33,6 +32,8 @@ pub(crate) enum Role {
 /// Where what arrives goes.
 pub(crate) struct Serving {
     pub peer: Hello,
+    /// See [`Service::trusted_call`].
+    pub trusted: bool,
     pub service: Arc<dyn Service>,
     /// Calls of this stream, and of all.
     pub calls_of_stream: Arc<Semaphore>,
@@ -51,7 +52,7 @@ pub(crate) struct Ended {
 /// Runs a stream until something ends it: `until`, the other side, the watch. Then no frame is written any more, and
 /// every call on it has its error.
 pub(crate) async fn run(
-    socket: TcpStream,
+    socket: crate::tls::Socket,
     link: Arc<Link>,
     role: Role,
     config: &Config,
@@ -59,7 +60,7 @@ pub(crate) async fn run(
     counts: Arc<Counts>,
     until: impl Future<Output = Fault>,
 ) -> Ended {
-    let (reader, writer) = socket.into_split();
+    let (reader, writer) = socket.into_inner();
     let mut writer = Aborted(tokio::spawn({
         let (link, metrics) = (link.clone(), metrics.clone());
         async move { link.write(writer, metrics, counts).await }
@@ -131,6 +132,8 @@ impl Stream<'_> {
                     watch.heard = true;
                     self.metrics.bytes_in.increment(n as u64);
                 }
+                // TLS without its goodbye. Frames show by themselves whether they are whole.
+                Err(e) if e.kind() == std::io::ErrorKind::UnexpectedEof => return Fault::Closed,
                 Err(e) => return e.into(),
             }
             let mut frames = 0;
@@ -181,8 +184,14 @@ impl Stream<'_> {
                 };
                 let (service, from, link) =
                     (serving.service.clone(), serving.peer.clone(), self.link.clone());
+                let trusted = serving.trusted;
                 self.calls.spawn(async move {
-                    let result = service.call(from, payload).await;
+                    let result = if trusted {
+                        service.trusted_call(from, payload)
+                    } else {
+                        service.call(from, payload)
+                    }
+                    .await;
                     link.answer(call, result).await;
                     drop((of_stream, of_all));
                 });

@@ -11,10 +11,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use isochrone_base::NodeId;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::admission::{Admission, Ticket};
 use crate::api::{BoxFuture, CallError, Hello, Lane, Network, PeerStatus, Service};
 use crate::frame::{Fault, Kind, Purpose};
 use crate::handshake;
@@ -23,7 +24,9 @@ use crate::limits::{
 };
 use crate::link::{Counts, Link, NotTaken, Peer, Slot};
 use crate::metrics::Metrics;
+use crate::security::NEEDS_CERTIFICATE;
 use crate::stream::{Ended, Role, Serving, report, run};
+use crate::tls::{self, Port, Socket, Subject};
 
 /// See the crate. Dropping it stops everything as [`Transport::shutdown`] does, without waiting.
 pub struct Transport {
@@ -230,9 +233,9 @@ impl Dialler {
                 tried = dial(&self.shared, &self.peer, self.purpose, &address) => tried,
             };
             let fault = match tried {
-                Ok((socket, hello)) => {
+                Ok((socket, hello, subject)) => {
                     self.logged = None;
-                    let ended = self.open(socket, &address, &hello).await;
+                    let ended = self.open(socket, &address, &hello, subject).await;
                     if ended.lived >= max {
                         pause = min;
                     }
@@ -281,7 +284,13 @@ impl Dialler {
     }
 
     /// Has a stream, until it ends.
-    async fn open(&mut self, socket: TcpStream, address: &str, hello: &Hello) -> Ended {
+    async fn open(
+        &mut self,
+        socket: Socket,
+        address: &str,
+        hello: &Hello,
+        subject: Option<Subject>,
+    ) -> Ended {
         let (shared, peer, purpose) = (self.shared.clone(), self.peer.clone(), self.purpose);
         let link = Arc::new(Link::new(&shared.config));
         self.set(Ok(link.clone()));
@@ -291,7 +300,8 @@ impl Dialler {
         if purpose == Purpose::Main {
             shared.service.connected(peer.node);
         }
-        let until = interrupted(&mut self.stop, &mut self.address);
+        let until =
+            shared.config.security.or_revoked(subject, interrupted(&mut self.stop, &mut self.address));
         let counts = peer.counts.clone();
         let ended = run(socket, link, Role::Dialler, &shared.config, &shared.metrics, counts, until).await;
         shared.metrics.streams_out.decrement(1.0);
@@ -327,25 +337,19 @@ async fn dial(
     peer: &Peer,
     purpose: Purpose,
     address: &str,
-) -> Result<(TcpStream, Hello), Fault> {
+) -> Result<(Socket, Hello, Option<Subject>), Fault> {
     let limit = shared.config.handshake_max;
-    let work = async {
-        let mut socket = TcpStream::connect(address).await?;
-        socket.set_nodelay(true)?;
-        let accept = |theirs: &Hello| shared.service.accept(theirs);
-        let hello = handshake::dial(&mut socket, shared.service.hello(), purpose, peer.node, accept).await?;
-        Ok((socket, hello))
-    };
+    let accept = |theirs: &Hello| shared.service.accept(theirs);
+    let work = shared.config.security.dial(address, shared.service.hello(), purpose, peer.node, accept);
     timeout(limit, work).await.unwrap_or(Err(Fault::Slow(limit.as_millis())))
 }
 
 /// Accepts until the transport stops; ends when every incoming stream, and every call of theirs, has ended.
 async fn accept(shared: Arc<Shared>, listener: TcpListener, mut stop: watch::Receiver<bool>) {
-    let handshakes = Arc::new(Semaphore::new(shared.config.handshakes_max));
+    let handshakes = Admission::new(shared.config.handshakes_max);
     let streams = Arc::new(Semaphore::new(shared.config.incoming_max));
     let mut tasks = JoinSet::new();
     let mut forget = tokio::time::interval(COMPLAINTS_FORGOTTEN);
-    let mut permit = None;
     let mut failing = false;
     loop {
         let accepted = tokio::select! {
@@ -359,19 +363,15 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, mut stop: watch::Rec
                 shared.complaints.forget();
                 continue;
             }
-            free = handshakes.clone().acquire_owned(), if permit.is_none() => {
-                permit = free.ok();
-                continue;
-            }
-            accepted = listener.accept(), if permit.is_some() => accepted,
+            accepted = listener.accept() => accepted,
         };
         match accepted {
             Ok((socket, remote)) => {
                 failing = false;
-                let permit = permit.take().expect("accepting waits for the permit");
+                let ticket = handshakes.enter(remote.ip()).await;
                 let incoming =
                     Incoming { shared: shared.clone(), remote, streams: streams.clone(), stop: stop.clone() };
-                tasks.spawn(incoming.serve(socket, permit));
+                tasks.spawn(incoming.serve(socket, ticket));
             }
             Err(e) => {
                 if !failing {
@@ -397,42 +397,73 @@ struct Incoming {
     stop: watch::Receiver<bool>,
 }
 
+/// Who was let in.
+struct Greeted {
+    peer: Hello,
+    subject: Option<Subject>,
+    trusted: bool,
+    _permit: Option<tokio::sync::OwnedSemaphorePermit>,
+}
+
 impl Incoming {
-    async fn serve(mut self, mut socket: TcpStream, handshake: OwnedSemaphorePermit) {
-        if let Err(e) = socket.set_nodelay(true) {
-            tracing::debug!(peer = %self.remote, error = %e, "cannot set TCP_NODELAY");
+    /// N6: TLS if it comes, then the greeting. `None`: it was a joiner, who has its answer.
+    async fn greet(&self, stream: TcpStream, socket: &mut Option<Socket>) -> Result<Option<Greeted>, Fault> {
+        let (service, security) = (&self.shared.service, &self.shared.config.security);
+        stream.set_nodelay(true)?;
+        let origin = security.origin(&stream)?;
+        let (socket, subject) = if tls::begins(&stream).await? {
+            let (encrypted, channel) = security.accept(Port::Cluster, stream).await?;
+            let socket = socket.insert(encrypted);
+            if channel.has_protocol {
+                security.answer_joiner(socket).await?;
+                security.audit("enrol", &[("client", &self.remote.ip().to_string())]);
+                return Ok(None);
+            }
+            match channel.subject {
+                Some(subject) if subject.is_node => (socket, Some(subject)),
+                _ => return Err(handshake::refuse(socket, "the certificate is not a node's").await),
+            }
+        } else {
+            (socket.insert(tls::plain(stream)), None)
+        };
+        if subject.is_none() && !origin.trusted {
+            return Err(handshake::refuse(socket, NEEDS_CERTIFICATE).await);
         }
         let mut permit = None;
-        let shaken = {
-            let (shared, streams, limit) = (&self.shared, &self.streams, self.shared.config.handshake_max);
-            let accept = |peer: &Hello| {
-                let free = streams.clone().try_acquire_owned();
-                permit = Some(free.map_err(|_| "too many streams are open here".to_string())?);
-                shared.service.accept(peer)
-            };
-            let work = timeout(limit, handshake::accept(&mut socket, || shared.service.hello(), accept));
+        let accept = |peer: &Hello| {
+            let free = self.streams.clone().try_acquire_owned();
+            permit = Some(free.map_err(|_| "too many streams are open here".to_string())?);
+            service.accept(peer)
+        };
+        let (peer, purpose) = handshake::accept(socket, || service.hello(), accept).await?;
+        tracing::debug!(peer = %self.remote, node = %peer.node, lane = purpose.name(), "stream accepted");
+        Ok(Some(Greeted { peer, trusted: subject.is_some() || origin.local, subject, _permit: permit }))
+    }
+
+    async fn serve(mut self, stream: TcpStream, mut ticket: Ticket) {
+        let (mut socket, mut stop, limit) = (None, self.stop.clone(), self.shared.config.handshake_max);
+        let greeted = tokio::select! {
+            biased;
+            _ = stopped(&mut stop) => return,
+            greeted = timeout(limit, self.greet(stream, &mut socket)) => greeted.unwrap_or(Err(Fault::Slow(limit.as_millis()))),
+            why = ticket.evicted() => Err(Fault::Refusing(why.into())),
+        };
+        if let Err(fault) = &greeted {
+            self.complain(fault, "a stream was refused");
+            self.shared.config.security.refused(Port::Cluster, self.remote.ip(), &fault.to_string());
+        }
+        let Some(mut socket) = socket else { return };
+        let Ok(Some(greeted)) = greeted else {
             tokio::select! {
                 biased;
-                _ = stopped(&mut self.stop) => return,
-                shaken = work => shaken.unwrap_or(Err(Fault::Slow(limit.as_millis()))),
+                _ = stopped(&mut stop) => {}
+                _ = ticket.evicted() => {}
+                () = handshake::linger(&mut socket) => {}
             }
+            return;
         };
-        let (peer, purpose) = match shaken {
-            Ok(shaken) => shaken,
-            Err(fault) => {
-                self.complain(&fault, "a stream was refused");
-                tokio::select! {
-                    biased;
-                    _ = stopped(&mut self.stop) => {}
-                    () = handshake::linger(&mut socket) => {}
-                }
-                return;
-            }
-        };
-        drop(handshake);
-        tracing::debug!(peer = %self.remote, node = %peer.node, lane = purpose.name(), "stream accepted");
-        let mut calls = self.run(socket, peer).await;
-        drop(permit);
+        drop(ticket);
+        let mut calls = self.run(socket, greeted).await;
         // A call that has begun is finished although nobody hears of it, unless the node goes down.
         loop {
             tokio::select! {
@@ -449,17 +480,18 @@ impl Incoming {
         }
     }
 
-    async fn run(&mut self, socket: TcpStream, peer: Hello) -> JoinSet<()> {
+    async fn run(&mut self, socket: Socket, greeted: Greeted) -> JoinSet<()> {
         let shared = self.shared.clone();
         let serving = Serving {
-            peer,
+            peer: greeted.peer,
+            trusted: greeted.trusted,
             service: shared.service.clone(),
             calls_of_stream: Arc::new(Semaphore::new(shared.config.calls_in_max)),
             calls_of_all: shared.calls_of_all.clone(),
         };
         let link = Arc::new(Link::new(&shared.config));
         shared.metrics.streams_in.increment(1.0);
-        let until = stopped(&mut self.stop);
+        let until = shared.config.security.or_revoked(greeted.subject, stopped(&mut self.stop));
         let (config, metrics) = (&shared.config, &shared.metrics);
         let role = Role::Acceptor(serving);
         let ended = run(socket, link, role, config, metrics, Arc::default(), until).await;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use isochrone_base::memory::Account;
 use isochrone_sql::face::{Formats, Notice, Notification, Outcome, OutputColumn, RowSink, TxnStatus};
+use isochrone_sql::session::login::LoginRole;
 use isochrone_sql::session::{Database, Portal, Prepared, Session as SqlSession, Step};
 use isochrone_types::settings::Settings;
 use isochrone_types::{Datum, Encoding, Error, SqlState, Type};
@@ -14,8 +15,13 @@ use crate::backend::{Backend, Canceller, ClientInfo, IdleEnd, ScriptSink, Sessio
 impl Backend for Arc<Database> {
     type Session = SqlSession;
 
+    async fn login_role(&self, user: &str) -> Result<LoginRole, Error> {
+        Database::login_role(self, user).await
+    }
+
     async fn connect(&self, client: &ClientInfo) -> Result<SqlSession, Error> {
         let mut session = Database::connect(self, &client.user, &client.database).await?;
+        session.check_login(client.role)?;
         if let Some(address) = client.address {
             session.activity().set_client(address);
         }

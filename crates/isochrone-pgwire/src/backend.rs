@@ -11,6 +11,7 @@ use std::sync::Arc;
 use isochrone_base::memory::{Account, Budget};
 pub use isochrone_sql::face::ScriptSink;
 use isochrone_sql::face::{Formats, Notice, Notification, Outcome, OutputColumn, RowSink, TxnStatus};
+use isochrone_sql::session::login::LoginRole;
 use isochrone_types::settings::Settings;
 use isochrone_types::{Datum, Encoding, Error, Type};
 
@@ -19,6 +20,8 @@ use isochrone_types::{Datum, Encoding, Error, Type};
 pub struct ClientInfo {
     /// The user's name.
     pub user: String,
+    /// The oid of the role that it has proved to be.
+    pub role: u32,
     /// The database's name. The backend answers 3D000 if it has none of that name.
     pub database: String,
     /// Where it is, if it came over a socket.
@@ -37,6 +40,11 @@ pub type IdleEnd = Pin<Box<dyn Future<Output = Error> + Send>>;
 pub trait Backend: Send + Sync + 'static {
     /// Its sessions.
     type Session: Session;
+
+    /// What a client of this name has to prove. Without roles, only trusted clients get in.
+    fn login_role(&self, _user: &str) -> impl Future<Output = Result<LoginRole, Error>> + Send {
+        async { Ok(LoginRole::default()) }
+    }
 
     /// Opens a session. An error is sent to the client as FATAL.
     fn connect(&self, client: &ClientInfo) -> impl Future<Output = Result<Self::Session, Error>> + Send;

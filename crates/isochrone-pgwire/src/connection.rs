@@ -9,7 +9,6 @@
 //! (P3 says when it is written earlier).
 
 use std::io;
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -19,6 +18,7 @@ use isochrone_types::{Error, SqlState};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
+use crate::auth::{Peer, authenticate};
 use crate::backend::{Backend, Canceller, IdleEnd, Session};
 use crate::cancel::{CancelKeys, Registration};
 use crate::encode::{self, Severity};
@@ -124,6 +124,28 @@ impl<R: AsyncRead + Unpin + Send> Link<R> {
         }
     }
 
+    /// The body of the next message, which must be an answer to a request for authentication. No larger one is waited for.
+    pub(crate) async fn password_message<W: AsyncWrite + Unpin + Send>(
+        &mut self,
+        out: &mut Output<W>,
+    ) -> Result<Vec<u8>, Failure> {
+        loop {
+            match self.input.rest().first() {
+                None | Some(b'p') => {}
+                Some(b'X') => return Err(Failure::Closed),
+                Some(tag) => {
+                    return Err(Failure::Fatal(protocol(format!(
+                        "expected SASL response, got message type {tag}"
+                    ))));
+                }
+            }
+            match self.arrived()? {
+                Some(frame) => return Ok(self.input.body(frame).to_vec()),
+                None => self.fill(out, true).await?,
+            }
+        }
+    }
+
     /// Asked while a statement waits: has the client left? Reads ahead for that, up to a bound. A client that has sent
     /// more than this statement before it left wants it done.
     pub(crate) fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
@@ -177,6 +199,7 @@ impl<R: AsyncRead + Unpin + Send> Link<R> {
 /// What the connections of a server share.
 pub(crate) struct Shared<B> {
     pub backend: B,
+    pub security: Arc<isochrone_net::Security>,
     pub keys: Arc<CancelKeys>,
     pub metrics: Metrics,
     /// Permits for connections that are logged in.
@@ -193,15 +216,6 @@ pub(crate) struct Connection<W, S: Session> {
     skipping: bool,
 }
 
-/// Who is at the other end of a connection.
-#[derive(Clone, Copy)]
-pub(crate) struct Peer {
-    /// Of a socket.
-    pub address: Option<SocketAddr>,
-    /// May it connect without encryption?
-    pub trusted: bool,
-}
-
 /// What a login gives.
 pub(crate) struct Login<S> {
     pub session: S,
@@ -214,7 +228,7 @@ pub(crate) async fn login<R, W, B>(
     link: &mut Link<R>,
     out: &mut Output<W>,
     shared: &Shared<B>,
-    peer: Peer,
+    peer: &Peer,
 ) -> Result<Login<B::Session>, Failure>
 where
     R: AsyncRead + Unpin + Send,
@@ -249,16 +263,22 @@ where
         out.due = true;
     };
     let Startup { minor, unknown_options, mut client } = startup;
-    client.address = peer.address;
-    if !peer.trusted {
+    client.address = Some(peer.address);
+    if peer.tls.is_none() && !peer.origin.local && !peer.origin.trusted {
         return Err(Failure::Fatal(
             Error::new(
                 SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
                 "connections from other machines are not accepted without encryption",
             )
-            .with_hint("Connect from the same machine, or start the server with --insecure."),
+            .with_hint("Connect with sslmode=verify-full, and the cluster's ca.crt as sslrootcert."),
         ));
     }
+    if minor > 0 || !unknown_options.is_empty() {
+        encode::negotiate_protocol_version(&mut out.buf, &unknown_options);
+    }
+    let role = shared.backend.login_role(&client.user).await.map_err(Failure::Fatal)?;
+    client.role = role.oid;
+    let method = authenticate(link, out, &shared.security, peer, &client.user, role).await?;
     let permit = Arc::clone(&shared.connections).try_acquire_owned().map_err(|_| {
         Failure::Fatal(Error::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already"))
     })?;
@@ -271,9 +291,19 @@ where
     let cancel: Canceller = session.canceller();
     let process_id = session.process_id();
     let key = shared.keys.register(process_id, secret, cancel);
-    if minor > 0 || !unknown_options.is_empty() {
-        encode::negotiate_protocol_version(&mut out.buf, &unknown_options);
-    }
+    let (address, tls) = (peer.address.ip().to_string(), if peer.tls.is_some() { "on" } else { "off" });
+    shared.security.audit(
+        "login",
+        &[
+            ("port", "sql"),
+            ("client", &address),
+            ("user", &client.user),
+            ("database", &client.database),
+            ("method", method),
+            ("tls", tls),
+            ("session", &process_id.to_string()),
+        ],
+    );
     encode::authentication_ok(&mut out.buf);
     for (name, value) in session.parameters() {
         encode::parameter_status(&mut out.buf, &name, &value);

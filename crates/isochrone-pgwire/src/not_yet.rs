@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use isochrone_env::Timer;
+use isochrone_sql::session::login::LoginRole;
 use isochrone_types::Error as SqlError;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -23,6 +24,10 @@ struct NotYet<W> {
 
 impl<W: Fn() -> SqlError + Send + Sync + 'static> Backend for NotYet<W> {
     type Session = isochrone_sql::session::Session;
+
+    async fn login_role(&self, _user: &str) -> Result<LoginRole, SqlError> {
+        Err((self.why)())
+    }
 
     async fn connect(&self, _client: &ClientInfo) -> Result<Self::Session, SqlError> {
         Err((self.why)())

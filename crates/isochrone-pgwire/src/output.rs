@@ -35,6 +35,8 @@ struct Wire<W> {
     at: usize,
     /// Bytes written so far, for metrics.
     written: u64,
+    /// TLS may still hold some of them.
+    unflushed: bool,
 }
 
 impl<W: AsyncWrite + Unpin> Wire<W> {
@@ -62,7 +64,7 @@ impl<W: AsyncWrite + Unpin> Wire<W> {
     }
 
     fn is_empty(&self) -> bool {
-        self.bytes.is_empty() && self.shared.is_empty()
+        self.bytes.is_empty() && self.shared.is_empty() && !self.unflushed
     }
 
     /// Writes until nothing is left.
@@ -82,8 +84,10 @@ impl<W: AsyncWrite + Unpin> Wire<W> {
                 None => self.at += n,
             }
             self.written += n as u64;
+            self.unflushed = true;
         }
         ready!(Pin::new(&mut self.writer).poll_flush(cx))?;
+        self.unflushed = false;
         self.bytes.clear();
         self.at = 0;
         Poll::Ready(Ok(()))
@@ -128,6 +132,7 @@ impl<W: AsyncWrite + Unpin + Send> Output<W> {
                 bytes: Vec::new(),
                 at: 0,
                 written: 0,
+                unflushed: false,
             })),
         }
     }

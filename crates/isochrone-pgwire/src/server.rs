@@ -8,21 +8,25 @@ use std::any::Any;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use isochrone_env::Timer;
+use isochrone_net::Security;
+use isochrone_net::admission::{Admission, Ticket};
+use isochrone_net::tls::Port;
 use isochrone_types::{Error as SqlError, SqlState};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
+use crate::auth::{Peer, negotiate};
 use crate::backend::{Backend, Session as _};
 use crate::cancel::CancelKeys;
-use crate::connection::{Connection, Link, Login, Peer, Phase, Shared, login, serve};
+use crate::connection::{Connection, Link, Login, Phase, Shared, login, serve};
 use crate::encode::{self, Severity};
 use crate::error::{Error, Failure};
 use crate::metrics::{self, Metrics};
@@ -46,28 +50,28 @@ pub fn os_secrets() -> SecretSource {
 }
 
 /// The limits of a server.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct Config {
     /// Connections that are logged in; further logins get 53300. Default 1,000.
     pub connections_max: usize,
-    /// Connections before or in their login; further ones wait in the kernel's queue. Default 64.
+    /// Connections before or in their login; a further one evicts one of these ([`Admission`]). Default 1,024.
     pub logins_max: usize,
     /// How long a login may take, negotiation included. Default 10 s.
     pub login_timeout: Duration,
     /// How long a drain waits for transactions to end. Default 10 s.
     pub drain: Duration,
-    /// Accept clients from other machines, although nothing is encrypted and nobody asked for a password. Default no.
-    pub insecure: bool,
+    /// Certificates, and who is trusted. Default: none, and this machine.
+    pub security: Arc<Security>,
 }
 
 impl Default for Config {
     fn default() -> Config {
         Config {
             connections_max: 1_000,
-            logins_max: 64,
+            logins_max: 1_024,
             login_timeout: Duration::from_secs(10),
             drain: Duration::from_secs(10),
-            insecure: false,
+            security: Arc::default(),
         }
     }
 }
@@ -102,6 +106,7 @@ impl<B: Backend> Server<B> {
     ) -> Result<Server<B>, Error> {
         config.validate()?;
         let shared = Shared {
+            security: config.security.clone(),
             backend,
             keys: Arc::new(CancelKeys::default()),
             metrics: Metrics::new(),
@@ -164,10 +169,9 @@ impl<B: Backend> Server<B> {
         phase: &watch::Receiver<Phase>,
         tasks: &mut JoinSet<()>,
     ) -> Result<(), Error> {
-        let logins = Arc::new(Semaphore::new(self.config.logins_max));
+        let logins = Admission::new(self.config.logins_max);
         let mut failures = 0;
         loop {
-            let permit = Arc::clone(&logins).acquire_owned().await.expect("this semaphore is never closed");
             let (stream, peer) = tokio::select! {
                 biased;
                 Some(joined) = tasks.join_next() => {
@@ -192,20 +196,76 @@ impl<B: Backend> Server<B> {
             if let Err(e) = stream.set_nodelay(true) {
                 tracing::debug!(%peer, error = %e, "cannot set TCP_NODELAY");
             }
-            let trusted = self.config.insecure || peer.ip().to_canonical().is_loopback();
-            let peer = Peer { address: Some(peer), trusted };
-            let (reader, writer) = stream.into_split();
-            tasks.spawn(run(
-                reader,
-                writer,
-                Arc::clone(&self.shared),
+            let deadline = LoginDeadline {
+                ticket: logins.enter(peer.ip()).await,
+                timeout: self.timer.sleep(self.config.login_timeout),
+            };
+            tasks.spawn(accepted(
+                stream,
+                peer.ip(),
+                self.shared.clone(),
                 phase.clone(),
-                Arc::clone(&self.timer),
-                self.config.login_timeout,
-                peer,
-                permit,
+                self.timer.clone(),
+                deadline,
             ));
         }
+    }
+}
+
+/// What ends a connection that has not logged in.
+pub(crate) struct LoginDeadline {
+    pub ticket: Ticket,
+    pub timeout: Pin<Box<dyn Future<Output = ()> + Send>>,
+}
+
+impl LoginDeadline {
+    async fn bound<T>(&mut self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        let (sqlstate, why) = tokio::select! {
+            biased;
+            done = work => return done,
+            () = &mut self.timeout => (SqlState::INVALID_AUTHORIZATION_SPECIFICATION, "the login took too long"),
+            why = self.ticket.evicted() => (SqlState::TOO_MANY_CONNECTIONS, why),
+        };
+        Err(Failure::Fatal(SqlError::new(sqlstate, why)))
+    }
+}
+
+/// One socket as a task.
+async fn accepted<B: Backend>(
+    stream: TcpStream,
+    client: std::net::IpAddr,
+    shared: Arc<Shared<B>>,
+    mut phase: watch::Receiver<Phase>,
+    timer: Arc<dyn Timer>,
+    mut deadline: LoginDeadline,
+) {
+    let negotiation = Box::pin(async {
+        tokio::select! {
+            biased;
+            negotiated = negotiate(stream, &shared.security) => Ok(negotiated?),
+            _ = phase.wait_for(|p| *p >= Phase::Draining) => Err(Failure::Closed),
+        }
+    });
+    match deadline.bound(negotiation).await {
+        Ok((socket, head, peer)) => {
+            let (reader, writer) = socket.into_inner();
+            run(io::Cursor::new(head).chain(reader), writer, shared, phase, timer, deadline, peer).await;
+        }
+        Err(failure) => report(&shared.security, client, &failure),
+    }
+}
+
+/// Counts and logs a login that has failed.
+fn report(security: &Security, client: std::net::IpAddr, failure: &Failure) {
+    metrics::refused(reason(failure));
+    match failure {
+        Failure::Fatal(e) if e.sqlstate != SqlState::CANNOT_CONNECT_NOW => {
+            security.refused(Port::Sql, client, &e.message)
+        }
+        Failure::Io(e) if matches!(e.kind(), io::ErrorKind::InvalidData | io::ErrorKind::Other) => {
+            security.refused(Port::Sql, client, &e.to_string())
+        }
+        _ => {}
     }
 }
 
@@ -244,17 +304,15 @@ fn panicked(panic: &(dyn Any + Send), metrics: &Metrics) -> Failure {
     Failure::Fatal(SqlError::internal("internal error: the session is closed"))
 }
 
-/// One connection as a task.
-#[expect(clippy::too_many_arguments, reason = "one caller; a struct would only repeat the names")]
+/// One connection, from its startup packet on.
 pub(crate) async fn run<R, W, B>(
     reader: R,
     writer: W,
     shared: Arc<Shared<B>>,
     phase: watch::Receiver<Phase>,
     timer: Arc<dyn Timer>,
-    login_timeout: Duration,
+    mut deadline: LoginDeadline,
     peer: Peer,
-    login_permit: OwnedSemaphorePermit,
 ) where
     R: AsyncRead + Unpin + Send,
     W: AsyncWrite + Unpin + Send,
@@ -263,13 +321,16 @@ pub(crate) async fn run<R, W, B>(
     let mut link = Link::new(reader, phase, shared.metrics.clone());
     let mut out = Output::new(writer);
     // Boxed: the login's state is large and short-lived, the task's memory is for its whole life.
-    let login =
-        Box::pin(guarded(timed_login(&mut link, &mut out, &shared, &*timer, login_timeout, peer))).await;
+    let login = Box::pin(guarded(deadline.bound(login(&mut link, &mut out, &shared, &peer)))).await;
     let login = match login {
         Ok(Ok(login)) => login,
         Ok(Err(failure)) => {
-            metrics::refused(reason(&failure));
-            return finish(link, out, failure, &*timer).await;
+            report(&shared.security, peer.address.ip(), &failure);
+            tokio::select! {
+                biased;
+                () = finish(link, out, failure, &*timer) => return,
+                _ = deadline.ticket.evicted() => return,
+            }
         }
         Err(panic) => {
             metrics::refused("panic");
@@ -278,7 +339,7 @@ pub(crate) async fn run<R, W, B>(
             return finish(link, out, failure, &*timer).await;
         }
     };
-    drop(login_permit);
+    drop(deadline);
     shared.metrics.connections.increment(1.0);
     let Login { session, key, permit } = login;
     link.input.memory = Some(session.account());
@@ -301,29 +362,6 @@ pub(crate) async fn run<R, W, B>(
     drop(permit);
     shared.metrics.connections.decrement(1.0);
     finish(link, out, failure, &*timer).await;
-}
-
-async fn timed_login<R, W, B>(
-    link: &mut Link<R>,
-    out: &mut Output<W>,
-    shared: &Shared<B>,
-    timer: &dyn Timer,
-    limit: Duration,
-    peer: Peer,
-) -> Result<Login<B::Session>, Failure>
-where
-    R: AsyncRead + Unpin + Send,
-    W: AsyncWrite + Unpin + Send,
-    B: Backend,
-{
-    tokio::select! {
-        biased;
-        login = login(link, out, shared, peer) => login,
-        _ = timer.sleep(limit) => Err(Failure::Fatal(SqlError::new(
-            SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
-            "the login took too long",
-        ))),
-    }
 }
 
 fn reason(failure: &Failure) -> &'static str {

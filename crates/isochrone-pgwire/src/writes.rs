@@ -11,8 +11,9 @@ use isochrone_env::os::TokioTimer;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
 use tokio::sync::{Semaphore, watch};
 
+use crate::auth::Peer;
 use crate::cancel::CancelKeys;
-use crate::connection::{Peer, Phase, Shared};
+use crate::connection::{Phase, Shared};
 use crate::fake::*;
 use crate::metrics::Metrics;
 use crate::server::run;
@@ -72,24 +73,23 @@ where
     let keys = Arc::<CancelKeys>::default();
     let shared = Shared {
         backend: Fake::default(),
+        security: Arc::default(),
         keys: Arc::clone(&keys),
         metrics: Metrics::new(),
         connections: Arc::new(Semaphore::new(1)),
         secrets: Arc::new(|| Ok(7)),
     };
     let (sender, phase) = watch::channel(Phase::Running);
-    let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("a permit");
-    let limit = Duration::from_secs(10);
-    let task = run(
-        reader,
-        writer,
-        Arc::new(shared),
-        phase,
-        Arc::new(TokioTimer),
-        limit,
-        Peer { address: None, trusted: true },
-        permit,
-    );
+    let origin = isochrone_net::Origin { local: true, trusted: true };
+    let peer = Peer { address: ([127, 0, 0, 1], 1).into(), origin, tls: None };
+    let task = async move {
+        let ticket = isochrone_net::admission::Admission::new(1).enter(peer.address.ip()).await;
+        let deadline = crate::server::LoginDeadline {
+            ticket,
+            timeout: Box::pin(tokio::time::sleep(Duration::from_secs(10))),
+        };
+        run(reader, writer, Arc::new(shared), phase, Arc::new(TokioTimer), deadline, peer).await
+    };
     (task, keys, sender)
 }
 

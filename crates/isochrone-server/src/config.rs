@@ -97,8 +97,10 @@ pub struct ServerConfig {
     /// Cluster addresses of some nodes, as HOST:PORT, this one included or not. Empty: a cluster of one, from the first
     /// start on; otherwise a directory without identity waits for `isochrone init`. Harmless once there is one.
     pub join: Vec<String>,
-    /// Allow addresses other than loopback although nothing is encrypted or authenticated yet.
+    /// Trust every machine as this one: no TLS is required, and no password of a role that has none.
     pub insecure: bool,
+    /// Certificates, trust, audit.
+    pub security: crate::security::SecurityConfig,
     /// How long clients get to finish when the server drains. Default 10 s.
     pub drain: Duration,
     /// Where the error bound of the node's clock comes from. Default: clocks differ by at most 250 ms.
@@ -118,6 +120,7 @@ impl ServerConfig {
             advertise: None,
             join: Vec::new(),
             insecure: false,
+            security: Default::default(),
             drain: Duration::from_secs(10),
             clock: Source::Fixed(OFFSET_MAX),
             clock_offset_file: None,
@@ -132,13 +135,8 @@ impl ServerConfig {
     /// Refuses settings that would do harm, or cannot work, and says why.
     pub fn validate(&self) -> Result<(), String> {
         self.node.validate()?;
-        for (what, address) in [("--sql", self.sql), ("--http", self.http), ("--cluster", self.cluster)] {
-            if !address.ip().is_loopback() && !self.insecure {
-                return Err(format!(
-                    "{what} {address} can be reached from other machines, and connections are not encrypted or \
-                     authenticated yet: use a loopback address, or add --insecure if this network is yours alone"
-                ));
-            }
+        if let Some(name) = self.security.names.iter().find(|name| !isochrone_net::tls::is_host(name)) {
+            return Err(format!("--tls-name {name}: expected a host name or an address"));
         }
         if self.clock_offset_file.is_some() && !self.insecure {
             return Err("--unsafe-clock-offset-file makes this node's clock wrong, which is for tests only: it needs \
@@ -216,7 +214,7 @@ mod tests {
         assert_eq!(ServerConfig::new("data").validate(), Ok(()));
         let open = SocketAddr::from(([0, 0, 0, 0], 7433));
         let join = vec!["127.0.0.1:7433".to_string()];
-        assert!(refused(|c| c.cluster = open).contains("--insecure"));
+        assert!(refused(|c| c.security.names = vec!["a b".into()]).contains("--tls-name"));
         assert!(refused(|c| c.clock_offset_file = Some("x".into())).contains("--insecure"));
         let fixed = |ms| Source::Fixed(Duration::from_millis(ms));
         assert!(refused(|c| c.clock = fixed(251)).contains("--clock fixed"));

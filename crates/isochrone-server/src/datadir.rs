@@ -5,6 +5,7 @@
 //!       isochrone.doubt  there while this node's log may lack what it once acknowledged (a torn end was cut)
 //!       isochrone.peers  where other nodes were last seen: a hint, rewritten when it changes
 //!       LOCK             held (flock) while a process has the directory open
+//!       certs/           keys and certificates
 //!       wal/             the node log
 //!       store/           the LSM tree
 //!       snapshots/       snapshots of shards that arrived and are not installed yet
@@ -96,7 +97,9 @@ pub fn lock(dir: &Path) -> Result<DirLock, Error> {
         let path = path.to_path_buf();
         move |source| Error::Io { path, source }
     };
-    std::fs::create_dir_all(dir).map_err(io(dir))?;
+    std::os::unix::fs::DirBuilderExt::mode(std::fs::DirBuilder::new().recursive(true), 0o700)
+        .create(dir)
+        .map_err(io(dir))?;
     let names: Vec<_> = std::fs::read_dir(dir)
         .and_then(|entries| entries.map(|e| Ok(e?.file_name())).collect())
         .map_err(io(dir))?;
@@ -119,6 +122,7 @@ fn is_ours<'a>(names: impl Iterator<Item = std::borrow::Cow<'a, str>>) -> bool {
         match name.as_ref() {
             IDENTITY => return true,
             // A file system's own folder at its root, and what `lock` and `identity` themselves may have left.
+            "certs" | "audit.jsonl" => {}
             LOCK | PEERS | "isochrone.id.tmp" | "isochrone.peers.tmp" | "isochrone.tmp" | "lost+found" => {}
             _ => foreign = true,
         }

@@ -27,6 +27,7 @@ struct Shared {
 /// Serves `/health` and `/metrics` until `shutdown` resolves.
 pub async fn serve(
     listener: TcpListener,
+    access: Arc<crate::http_access::HttpAccess>,
     health: Arc<dyn Health>,
     metrics: PrometheusHandle,
     shutdown: impl Future<Output = ()> + Send + 'static,
@@ -35,7 +36,7 @@ pub async fn serve(
         .route("/health", get(health_page))
         .route("/metrics", get(metrics_page))
         .with_state(Shared { health, metrics });
-    axum::serve(listener, router).with_graceful_shutdown(shutdown).await
+    access.serve(listener, router, shutdown).await
 }
 
 async fn health_page(State(shared): State<Shared>) -> impl IntoResponse {

@@ -7,18 +7,22 @@
 //!     machine, services   adapters between the crates
 //!     readiness what a node answers before it serves
 //!     datadir, config, http
+//!     security, http_access, audit   certificates, logins over HTTP, the audit log
 //!     memory    what each part of a node may hold
 #![forbid(unsafe_code)]
 
+pub mod audit;
 pub mod cluster;
 pub mod config;
 pub mod datadir;
 pub mod http;
+pub mod http_access;
 mod machine;
 pub mod memory;
 pub mod node;
 mod readiness;
 pub mod running;
+pub mod security;
 mod server;
 mod services;
 

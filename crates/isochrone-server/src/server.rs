@@ -137,10 +137,22 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     env.memory = memory.budget_of_process();
     // A node alone is by definition right about the time.
     env.clock = Arc::new(Exact(clock.clone()));
-    let bootstrap = Arc::new(Bootstrap::new(env.clone(), dir.clone(), address.clone(), listed)?);
+    let audit = config.security.audit.as_ref().map(|path| crate::audit::open(path, clock.clone()));
+    let audit = audit.transpose().context("cannot write the file of --audit")?;
+    let security = crate::security::open(&config, audit.clone()).context("cannot use the certificates")?;
+    let bootstrap =
+        Arc::new(Bootstrap::new(env.clone(), dir.clone(), address.clone(), listed, security.clone())?);
     let door = FrontDoor::new(bootstrap.clone());
-    let transport = Transport::start(cluster, door.clone(), isochrone_net::Config::default())
-        .map_err(anyhow::Error::msg)?;
+    let certificates = crate::security::Certificates {
+        security: security.clone(),
+        bootstrap: bootstrap.clone(),
+        join: config.join.clone(),
+        token: config.security.token.clone(),
+        inner: door.clone(),
+    };
+    let net = isochrone_net::Config { security: security.clone(), ..Default::default() };
+    let transport =
+        Transport::start(cluster, Arc::new(certificates.clone()), net).map_err(anyhow::Error::msg)?;
     let readiness = Arc::new(Readiness::new(bootstrap.clone(), address.clone()));
     let (stop, stopping) = watch::channel(false);
     let stopped = |mut stopping: watch::Receiver<bool>| async move {
@@ -160,8 +172,14 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
         }
     });
     let (health, http_end) = (readiness.clone(), stopped(stopping.clone()));
-    let mut http = tokio::spawn(async move { http::serve(http, health, recorder, http_end).await });
-    let wire = pgwire::Config { drain: config.drain, insecure: config.insecure, ..pgwire::Config::default() };
+    let access = crate::http_access::HttpAccess::new(security.clone());
+    let mut http = tokio::spawn(http::serve(http, access.clone(), health, recorder, http_end));
+    let wire = pgwire::Config {
+        drain: config.drain,
+        security: security.clone(),
+        logins_max: crate::security::logins_max(),
+        ..pgwire::Config::default()
+    };
     let (serves, served) = tokio::sync::oneshot::channel::<()>();
     let turning_away = tokio::spawn({
         let (readiness, wire) = (readiness.clone(), wire.clone());
@@ -171,6 +189,8 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
             pgwire::turn_away(sql, wire, Arc::new(TokioTimer), pgwire::os_secrets(), why, until).await
         }
     });
+    certificates.try_to_obtain().await;
+    let _renewing = tokio::task::JoinSet::from_iter([certificates.keep()]);
     if bootstrap.identity().is_none() {
         println!("waiting for \"isochrone init\": cluster={cluster_address}");
     }
@@ -204,6 +224,7 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     };
     let node = running.node().clone();
     let database = Database::new(node.store.clone(), node.env.clone(), DATABASE);
+    access.open(&database);
     let processors = std::thread::available_parallelism().map_or(1, |n| n.get());
     let sessions = SessionThreads::start(processors).context("cannot start the threads of sessions")?;
     let scheduled =
@@ -230,6 +251,12 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     );
     println!("  SQL   psql -h {} -p {} -U root {DATABASE}", sql_address.ip(), sql_address.port());
     println!("  HTTP  http://{http_address}/health  http://{http_address}/metrics");
+    if security.has_certificate() {
+        println!(
+            "  TLS   sslmode=verify-full sslrootcert={}",
+            security.dir().join(isochrone_net::certs::CA).display()
+        );
+    }
     println!("ready sql={sql_address} http={http_address} cluster={cluster_address}");
 
     tokio::select! {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use clap::{Parser, Subcommand, ValueEnum};
+use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use isochrone_cli::{demo, init, node, sql, upgrade, wal};
 use isochrone_server::{ServerConfig, Storage};
 use isochrone_sim::command::SimArgs;
@@ -39,6 +39,22 @@ enum Command {
     /// Looks into a node's log.
     Wal(wal::WalArgs),
     Sim(SimArgs),
+    #[command(subcommand)]
+    Cert(isochrone_cli::cert::CertCommand),
+    /// Checks the hash chain of an audit log.
+    Audit {
+        /// Its files, oldest first.
+        #[arg(required = true)]
+        files: Vec<PathBuf>,
+    },
+    /// Prints the completions for a shell.
+    Completions {
+        shell: clap_complete::Shell,
+    },
+    /// Writes the man pages into a directory.
+    Man {
+        dir: PathBuf,
+    },
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -84,9 +100,24 @@ struct StartArgs {
     /// Where this node stands, for placement (reserved).
     #[arg(long, value_name = "KEY=VALUE,...")]
     locality: Option<String>,
-    /// Allow addresses other than loopback, although nothing is encrypted or authenticated yet.
+    /// Trust every machine as this one: whoever reaches a port needs no TLS, and can read and change everything.
     #[arg(long)]
     insecure: bool,
+    /// Do not trust this machine either: clients need a password or a certificate, nodes a token, tools ISOCHRONE_CERTS.
+    #[arg(long, conflicts_with = "insecure")]
+    no_trust: bool,
+    /// What "isochrone node token" has printed, to join from another machine; harmless on restart.
+    #[arg(long, env = "ISOCHRONE_TOKEN", hide_env_values = true)]
+    token: Option<String>,
+    /// The certificate directory. [default: certs in the data directory]
+    #[arg(long, value_name = "DIR")]
+    certs: Option<PathBuf>,
+    /// Further names under which clients reach this node, for its certificate.
+    #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
+    tls_name: Vec<String>,
+    /// Append logins, refusals, DDL and changes of privileges to this file.
+    #[arg(long, value_name = "FILE")]
+    audit: Option<PathBuf>,
     /// How this node knows how wrong its clock can be: fixed:DURATION (clocks of two nodes differ by at most that), ntp (what
     /// chronyd reports; without chronyd as fixed:250ms), or clockbound (AWS ClockBound's daemon).
     #[arg(long, value_name = "SOURCE", default_value = "fixed:250ms")]
@@ -137,6 +168,22 @@ fn run(command: Command) -> anyhow::Result<i32> {
         Command::Sql(args) => current_thread()?.block_on(sql::run(args)),
         Command::Wal(args) => current_thread()?.block_on(wal::run(args)),
         Command::Sim(args) => simulate(&args),
+        Command::Cert(command) => current_thread()?.block_on(isochrone_cli::cert::run(command)),
+        Command::Audit { files } => {
+            println!("{}", isochrone_server::audit::verify(&files)?);
+            Ok(0)
+        }
+        Command::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "isochrone", &mut script);
+            Ok(std::io::Write::write_all(&mut std::io::stdout(), &script).map(|()| 0)?)
+        }
+        Command::Man { dir } => {
+            std::fs::create_dir_all(&dir)
+                .and_then(|()| clap_mangen::generate_to(Cli::command(), &dir))
+                .with_context(|| format!("cannot write into {}", dir.display()))?;
+            Ok(0)
+        }
     }
 }
 
@@ -176,6 +223,23 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
     config.advertise = args.advertise;
     config.join = args.join;
     config.insecure = args.insecure;
+    let token = args
+        .token
+        .filter(|token| !token.is_empty())
+        .map(|token| token.parse())
+        .transpose()
+        .context("--token")?;
+    anyhow::ensure!(
+        token.is_none() || !config.join.is_empty(),
+        "--token needs --join with the node that made it"
+    );
+    config.security = isochrone_server::security::SecurityConfig {
+        no_trust: args.no_trust,
+        certs: args.certs,
+        names: args.tls_name,
+        token,
+        audit: args.audit,
+    };
     config.node.trust_cut_log = args.trust_cut_log;
     config.clock = args.clock;
     config.clock_offset_file = args.unsafe_clock_offset_file;

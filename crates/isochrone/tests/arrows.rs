@@ -20,7 +20,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("isochrone-model", &["isochrone-base", "isochrone-env", "isochrone-shard"]),
     ("isochrone-types", &["isochrone-base"]),
     ("isochrone-sql", &["isochrone-base", "isochrone-env", "isochrone-txn", "isochrone-types"]),
-    ("isochrone-pgwire", &["isochrone-base", "isochrone-env", "isochrone-sql", "isochrone-types"]),
+    (
+        "isochrone-pgwire",
+        &["isochrone-base", "isochrone-env", "isochrone-net", "isochrone-sql", "isochrone-types"],
+    ),
     (
         "isochrone-server",
         &[
@@ -90,6 +93,10 @@ const FOREIGN: &[(&str, &str)] = &[
     ("sqlparser", "isochrone-sql"),
     ("pgwire", "isochrone-pgwire"),
     ("axum", "isochrone-server"),
+    ("hyper", "isochrone-server"),
+    ("tokio-rustls", "isochrone-net"),
+    ("rcgen", "isochrone-net"),
+    ("ring", "isochrone-net"),
     ("num-bigint", "isochrone-types"),
     ("jiff", "isochrone-types"),
     ("rustyline", "isochrone-cli"),

@@ -47,14 +47,6 @@ fn a_second_process_on_the_same_directory() {
 }
 
 #[test]
-fn an_address_others_can_reach_needs_a_word() {
-    let dir = tempfile::tempdir().unwrap();
-    let out = isochrone().args(["start", "--sql", "0.0.0.0:0", "--data"]).arg(dir.path()).output().unwrap();
-    assert!(!out.status.success());
-    assert!(String::from_utf8_lossy(&out.stderr).contains("--insecure"));
-}
-
-#[test]
 fn a_memory_that_is_none() {
     let dir = tempfile::tempdir().unwrap();
     for (size, answer) in [("much", "is not a size"), ("1MB", "needs at least 64 MB")] {
@@ -80,7 +72,7 @@ fn words_that_make_no_sense_are_answered_at_once() {
         (&["start", "--data", data, "--join", "localhost"], "--join: \"localhost\" is not an address"),
         (&["start", "--data", data, "--join", "a:1,b:0"], "port 0"),
         (&["start", "--data", data, "--join", "192.0.2.1:7433"], "cannot reach --cluster"),
-        (&["start", "--data", data, "--cluster", "0.0.0.0:0"], "--insecure"),
+        (&["start", "--data", data, "--token", "iso1.cut"], "--token: not a token"),
         (
             &["start", "--data", data, "--insecure", "--cluster", "0.0.0.0:0", "--join", "a:1"],
             "--advertise HOST:PORT",

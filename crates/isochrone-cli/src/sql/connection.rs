@@ -8,19 +8,19 @@ use std::task::{Context, Poll, ready};
 
 use anyhow::Result;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_postgres::config::Host;
 use tokio_postgres::{AsyncMessage, Client, Config, NoTls};
 
+use super::tls::Tls;
+
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
-async fn dial((host, port): &(Host, u16)) -> io::Result<Box<dyn Socket>> {
+async fn dial((host, port): &(Host, u16), tls: &Tls) -> io::Result<Box<dyn Socket>> {
     Ok(match host {
-        Host::Tcp(name) => Box::new(
-            TcpStream::connect((name.as_str(), *port)).await.and_then(|s| s.set_nodelay(true).map(|()| s))?,
-        ),
+        Host::Tcp(name) => Box::new(tls.connect(name, *port).await?),
         Host::Unix(directory) => {
             Box::new(UnixStream::connect(directory.join(format!(".s.PGSQL.{port}"))).await?)
         }
@@ -30,6 +30,7 @@ async fn dial((host, port): &(Host, u16)) -> io::Result<Box<dyn Socket>> {
 pub(super) struct Connection {
     pub client: Client,
     pub database: String,
+    tls: Arc<Tls>,
     address: (Host, u16),
     status: Arc<AtomicU8>,
     task: JoinHandle<()>,
@@ -38,7 +39,12 @@ pub(super) struct Connection {
 impl Connection {
     /// Connects to the first host of the URL that lets it in.
     pub async fn open(url: &str) -> Result<Connection> {
-        let config: Config = url.parse()?;
+        let mut url = url.to_owned();
+        let tls = Arc::new(Tls::of(&mut url)?);
+        let mut config: Config = url.parse()?;
+        if let (None, Ok(password)) = (config.get_password(), std::env::var("PGPASSWORD")) {
+            config.password(password);
+        }
         let hosts = match config.get_hostaddrs() {
             [] => config.get_hosts().to_vec(),
             addresses => addresses.iter().map(|a| Host::Tcp(a.to_string())).collect(),
@@ -48,17 +54,20 @@ impl Connection {
         for (host, port) in
             hosts.into_iter().zip(config.get_ports().iter().cycle().copied().chain(std::iter::repeat(5432)))
         {
-            error = match tokio::time::timeout(patience, Connection::login(&config, (host, port))).await {
-                Ok(Ok(connection)) => return Ok(connection),
-                Ok(Err(refused)) => refused,
-                Err(late) => late.into(),
-            };
+            error =
+                match tokio::time::timeout(patience, Connection::login(&config, tls.clone(), (host, port)))
+                    .await
+                {
+                    Ok(Ok(connection)) => return Ok(connection),
+                    Ok(Err(refused)) => refused,
+                    Err(late) => late.into(),
+                };
         }
         Err(error)
     }
 
-    async fn login(config: &Config, address: (Host, u16)) -> Result<Connection> {
-        let (reader, writer) = tokio::io::split(dial(&address).await?);
+    async fn login(config: &Config, tls: Arc<Tls>, address: (Host, u16)) -> Result<Connection> {
+        let (reader, writer) = tokio::io::split(dial(&address, &tls).await?);
         let status = Arc::<AtomicU8>::default();
         let reader = StatusReader { reader, header: Vec::new(), tag: 0, left: 0, status: status.clone() };
         let (client, mut connection) = config.connect_raw(tokio::io::join(reader, writer), NoTls).await?;
@@ -78,7 +87,7 @@ impl Connection {
             }
         });
         let database = config.get_dbname().or(config.get_user()).unwrap_or_default().to_string();
-        Ok(Connection { client, database, address, status, task })
+        Ok(Connection { client, database, tls, address, status, task })
     }
 
     /// For the prompt.
@@ -93,9 +102,10 @@ impl Connection {
     /// While the result lives, Ctrl-C cancels the statement and not the shell.
     pub fn cancel_on_ctrl_c(&self) -> JoinSet<()> {
         let (address, token) = (self.address.clone(), self.client.cancel_token());
+        let tls = self.tls.clone();
         JoinSet::from_iter([async move {
             while tokio::signal::ctrl_c().await.is_ok()
-                && let Ok(socket) = dial(&address).await
+                && let Ok(socket) = dial(&address, &tls).await
             {
                 let _ = token.cancel_query_raw(socket, NoTls).await;
             }

@@ -29,7 +29,7 @@ use isochrone_api as api;
 use isochrone_base::version::Speaks;
 use isochrone_base::{Bytes, NodeId};
 use isochrone_env::Env;
-use isochrone_net::{CallError, Hello, call_once};
+use isochrone_net::{CallError, Hello, Security};
 use tokio::sync::watch;
 
 use super::message::{Address, Kind, Membership, Message};
@@ -55,6 +55,7 @@ struct State {
 /// See the module.
 pub struct Bootstrap {
     pub(super) env: Env,
+    security: std::sync::Arc<Security>,
     dir: PathBuf,
     /// Where others reach this node.
     pub(super) address: String,
@@ -82,6 +83,7 @@ impl Bootstrap {
         dir: PathBuf,
         address: String,
         join: Vec<String>,
+        security: std::sync::Arc<Security>,
     ) -> Result<Bootstrap, datadir::Error> {
         let identity = match datadir::identity(&env, &dir)? {
             None if join.is_empty() => Some(datadir::create_alone(&env, &dir)?),
@@ -90,6 +92,7 @@ impl Bootstrap {
         let (identity, _) = watch::channel(identity);
         let state = State { adopted: datadir::read_adopted(&env, &dir), made_here: None };
         Ok(Bootstrap {
+            security,
             env,
             dir,
             address,
@@ -155,7 +158,7 @@ impl Bootstrap {
     pub(super) async fn ask(&self, address: &str) -> Result<Hello, String> {
         let hello = self.hello();
         // An empty question: the handshake is what we want.
-        match call_once(address, hello, Bytes::new(), ANSWER_WAIT_MAX).await {
+        match self.security.call_once(address, hello, Bytes::new(), ANSWER_WAIT_MAX).await {
             Ok((theirs, _)) => Ok(theirs),
             Err(CallError::Refused(why) | CallError::NotSent(why) | CallError::Lost(why)) => Err(why),
         }
@@ -301,7 +304,7 @@ impl Bootstrap {
                 peers: peers.clone(),
             };
             let payload = Kind::Adopt.wrap(&membership.encode());
-            match call_once(address, self.hello(), payload, ANSWER_WAIT_MAX).await {
+            match self.security.call_once(address, self.hello(), payload, ANSWER_WAIT_MAX).await {
                 Ok(_) => self.has_its_identity(*node),
                 Err(CallError::Refused(why)) => {
                     tracing::error!(%node, address, why, "a chosen node does not become a member");
@@ -395,7 +398,8 @@ impl Bootstrap {
             }
             let payload =
                 Kind::Register.wrap(&Address { node: NodeId(0), address: self.address.clone() }.encode());
-            let answer = call_once(&answer.listed, self.hello(), payload, ANSWER_WAIT_MAX * 5).await;
+            let answer =
+                self.security.call_once(&answer.listed, self.hello(), payload, ANSWER_WAIT_MAX * 5).await;
             let membership = answer
                 .map_err(|e| e.to_string())
                 .and_then(|(_, bytes)| Membership::decode(bytes).map_err(|e| e.to_string()))

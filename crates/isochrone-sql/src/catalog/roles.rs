@@ -12,13 +12,15 @@ pub const SUPERUSER: u32 = 10;
 const SUPERUSER_NAME: &str = "root";
 /// In place of a role: everybody. It has a descriptor for the defaults of settings that are no role's.
 pub const PUBLIC: u32 = 0;
+/// `pg_monitor`.
+pub const MONITOR: u32 = 3373;
 /// `pg_read_all_data`.
 pub const READ_ALL: u32 = 6181;
 /// `pg_write_all_data`.
 pub const WRITE_ALL: u32 = 6182;
 /// Roles that every cluster has.
 const PREDEFINED: [(u32, &str); 12] = [
-    (3373, "pg_monitor"),
+    (MONITOR, "pg_monitor"),
     (3374, "pg_read_all_settings"),
     (3375, "pg_read_all_stats"),
     (3377, "pg_stat_scan_tables"),
@@ -116,6 +118,11 @@ impl Roles {
     /// Has the role the attribute SUPERUSER?
     pub fn is_superuser(&self, oid: u32) -> bool {
         self.0.get(&oid).is_some_and(|role| role.has("superuser"))
+    }
+
+    /// Is `role` a superuser, `other` itself, or a member that inherits from it?
+    pub fn has_privileges_of(&self, role: u32, other: u32) -> bool {
+        role == other || self.is_superuser(role) || self.memberships(role, true).contains(&other)
     }
 
     /// The role and those that it is a member of, at any distance. `inherited`: only those whose privileges it has.

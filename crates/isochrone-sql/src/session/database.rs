@@ -31,7 +31,7 @@ pub const LEASE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Between two looks at the lease meanwhile: the store can only be asked.
 const LEASE_POLL: Duration = Duration::from_millis(20);
 /// Longest wait of a login for what it needs of other nodes.
-const CONNECT_WAIT_MAX: Duration = Duration::from_secs(4);
+pub(super) const CONNECT_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Sessions of one node; one more is refused with 53300.
 pub const SESSIONS_MAX: usize = 10_000;
 /// Microseconds from 1970 to 2000, where PostgreSQL's time begins.
@@ -401,7 +401,7 @@ impl Database {
 }
 
 /// 57P03.
-fn lost_contact() -> Error {
+pub(super) fn lost_contact() -> Error {
     Error::new(SqlState::CANNOT_CONNECT_NOW, "this node has lost contact with the cluster").with_hint(
         "Are most of the cluster's nodes running, and can this one reach them? \"isochrone node ls\" shows who is there. It \
          serves again by itself.",

@@ -25,6 +25,7 @@ mod definitions;
 mod engine;
 mod error;
 mod listen;
+pub mod login;
 mod nested;
 mod objects;
 mod online_index;

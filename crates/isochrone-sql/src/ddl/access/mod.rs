@@ -5,7 +5,7 @@
 //!        they name cannot be dropped (2BP01).
 
 mod grants;
-mod password;
+pub mod password;
 mod roles;
 
 use isochrone_types::Error;

@@ -6,6 +6,8 @@ use isochrone_types::{Error, SqlState};
 use sha2::{Digest, Sha256};
 
 const ITERATIONS: u32 = 4_096;
+/// Rounds that the server itself computes for a login.
+const ITERATIONS_MAX: u32 = 100_000;
 /// Of a password or a verifier; a longer one is 54000.
 const BYTES_MAX: usize = 1_024;
 
@@ -18,17 +20,69 @@ fn hmac(key: &[u8], message: &[u8]) -> [u8; 32] {
         .into()
 }
 
+/// A stored verifier, taken apart.
+pub struct Verifier {
+    /// Rounds of the key derivation.
+    pub iterations: u32,
+    /// Its salt.
+    pub salt: Vec<u8>,
+    stored_key: [u8; 32],
+    server_key: [u8; 32],
+}
+
+impl Verifier {
+    pub(crate) fn parse(text: &str) -> Option<Verifier> {
+        let ["SCRAM-SHA-256", rounds, salt, stored, server] = text.split(['$', ':']).collect::<Vec<_>>()[..]
+        else {
+            return None;
+        };
+        let key = |key| BASE64.decode(key).ok()?.try_into().ok();
+        Some(Verifier {
+            iterations: rounds.parse().ok()?,
+            salt: BASE64.decode(salt).ok()?,
+            stored_key: key(stored)?,
+            server_key: key(server)?,
+        })
+    }
+
+    /// One that no password fits, and that a client cannot tell from a real one without `secret`.
+    pub fn mock(secret: &str, user: &str) -> Verifier {
+        let salt = hmac(secret.as_bytes(), user.as_bytes())[..16].to_vec();
+        Verifier { iterations: ITERATIONS, salt, stored_key: [0; 32], server_key: [0; 32] }
+    }
+
+    /// Compares in constant time.
+    fn is_client_key(&self, key: [u8; 32]) -> bool {
+        hmac::digest::CtOutput::<Sha256>::new(Sha256::digest(key))
+            == hmac::digest::CtOutput::new(self.stored_key.into())
+    }
+
+    /// The server's signature of an exchange, if the client's proof of it is right.
+    pub fn check_proof(&self, exchange: &[u8], proof: [u8; 32]) -> Option<[u8; 32]> {
+        let signature = hmac(&self.stored_key, exchange);
+        self.is_client_key(std::array::from_fn(|n| proof[n] ^ signature[n]))
+            .then(|| hmac(&self.server_key, exchange))
+    }
+
+    /// Is this the password? Takes milliseconds. False for a verifier of more than 100,000 rounds.
+    pub fn check_password(&self, password: &str) -> bool {
+        password.len() <= BYTES_MAX
+            && self.iterations <= ITERATIONS_MAX
+            && self.is_client_key(hmac(&salted(password, &self.salt, self.iterations), b"Client Key"))
+    }
+}
+
 /// Has the client hashed it already, as psql and pg_dumpall do?
 fn is_hashed(text: &str) -> bool {
-    let is_key = |key| BASE64.decode(key).is_ok_and(|key| key.len() == 32);
-    match text.split(['$', ':']).collect::<Vec<_>>()[..] {
-        ["SCRAM-SHA-256", rounds, salt, stored, server] => {
-            rounds.parse::<u32>().is_ok() && BASE64.decode(salt).is_ok() && is_key(stored) && is_key(server)
-        }
-        _ => text
+    Verifier::parse(text).is_some()
+        || text
             .strip_prefix("md5")
-            .is_some_and(|hex| hex.len() == 32 && hex.bytes().all(|b| b.is_ascii_hexdigit())),
-    }
+            .is_some_and(|hex| hex.len() == 32 && hex.bytes().all(|b| b.is_ascii_hexdigit()))
+}
+
+fn salted(password: &str, salt: &[u8], iterations: u32) -> [u8; 32] {
+    let password = stringprep::saslprep(password).unwrap_or(password.into());
+    pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(password.as_bytes(), salt, iterations)
 }
 
 pub(super) fn verifier(password: &str, salt: &[u8]) -> Result<String, Error> {
@@ -41,13 +95,7 @@ pub(super) fn verifier(password: &str, salt: &[u8]) -> Result<String, Error> {
     if is_hashed(password) {
         return Ok(password.to_owned());
     }
-    let password = stringprep::saslprep(password).unwrap_or(password.into());
-    let mut block = hmac(password.as_bytes(), &[salt, &1u32.to_be_bytes()].concat());
-    let mut salted = block;
-    for _ in 1..ITERATIONS {
-        block = hmac(password.as_bytes(), &block);
-        salted.iter_mut().zip(block).for_each(|(sum, byte)| *sum ^= byte);
-    }
+    let salted = salted(password, salt, ITERATIONS);
     let (stored, server) = (Sha256::digest(hmac(&salted, b"Client Key")), hmac(&salted, b"Server Key"));
     Ok(format!(
         "SCRAM-SHA-256${ITERATIONS}:{}${}:{}",

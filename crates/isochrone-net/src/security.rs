@@ -1,0 +1,283 @@
+//! Whom a node believes: its certificates, revoked keys, and where trust without proof ends. One for all ports.
+//!
+//! Invariants
+//!   N6  A stream of the cluster port is TLS with a node's certificate at both ends, or its other end is [`Trust`]ed. This is
+//!       settled before the greeting is read.
+//!   N7  A stream ends when the key at its other end is revoked.
+//!
+//! Failure: files that cannot be loaded leave the certificates in use as they are.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use isochrone_base::NodeId;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::admission::{Throttle, lock, now};
+use crate::certs::{self, AUTHORITY_KEY, CA, DAY, NODE_DAYS, NODE_NAME};
+use crate::frame::{Fault, Purpose};
+use crate::tls::{self, Channel, Credentials, Port, Socket, Subject};
+use crate::{Hello, handshake};
+
+/// A node's certificate is renewed when fewer days are left.
+const RENEW_DAYS: u32 = 60;
+/// Revoked keys; more are an error.
+const REVOKED_MAX: usize = 10_000;
+/// Refusals that are reported in a second. Further ones are counted, and their number goes with the next report.
+const REPORTS_MAX: u32 = 20;
+const REVOKED: &str = "revoked";
+/// What a dialler without TLS hears. It tries again with TLS when it hears these very words.
+pub(crate) const NEEDS_CERTIFICATE: &str = "this port needs a node's certificate: start a new node with --token (see \
+    \"isochrone node token\"); run a tool on the node's machine, or with ISOCHRONE_CERTS set to a node's certificate directory";
+
+/// Who is believed without proof.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Trust {
+    /// Nobody: `--no-trust`.
+    Nobody,
+    /// Processes of this machine.
+    #[default]
+    Local,
+    /// Everybody: `--insecure`.
+    Everybody,
+}
+
+/// Where a connection comes from, and what follows from it.
+#[derive(Clone, Copy, Debug)]
+pub struct Origin {
+    /// Both ends are on this machine.
+    pub local: bool,
+    /// It is believed without proof.
+    pub trusted: bool,
+}
+
+/// Takes an event and its fields for the audit log.
+pub type Audit = Arc<dyn Fn(&str, &[(&str, &str)]) + Send + Sync>;
+
+/// See the module. The default trusts this machine and has no certificates.
+#[derive(Default)]
+pub struct Security {
+    trust: Trust,
+    dir: PathBuf,
+    names: Vec<String>,
+    audit: Option<Audit>,
+    credentials: Mutex<Option<Arc<Credentials>>>,
+    revoked: watch::Sender<BTreeSet<String>>,
+    /// Held while files change.
+    pub(crate) writing: Mutex<()>,
+    /// When each token that is out expires, by the hash of its secret.
+    pub(crate) tokens: Mutex<BTreeMap<String, Instant>>,
+    /// The end of this second, the refusals reported in it, and those left out.
+    reports: Mutex<(Option<Instant>, u32, u64)>,
+    /// Of passwords, at all ports.
+    pub throttle: Throttle,
+}
+
+impl std::fmt::Debug for Security {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Security").field("trust", &self.trust).field("dir", &self.dir).finish_non_exhaustive()
+    }
+}
+
+impl Security {
+    /// Nothing is read before [`Security::reload`]. `names`: hosts and addresses for the node's certificate.
+    pub fn new(trust: Trust, dir: PathBuf, names: Vec<String>, audit: Option<Audit>) -> Security {
+        Security { trust, dir, names, audit, ..Security::default() }
+    }
+
+    /// The certificate directory.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Can it speak TLS?
+    pub fn has_certificate(&self) -> bool {
+        self.credentials().is_ok()
+    }
+
+    fn credentials(&self) -> io::Result<Arc<Credentials>> {
+        let missing = || {
+            io::Error::other(
+                "this node has no certificate: start it with --token (see \"isochrone node token\")",
+            )
+        };
+        lock(&self.credentials).clone().ok_or_else(missing)
+    }
+
+    /// A secret that outlasts restarts, the same on all nodes with the authority's key. Empty without certificates.
+    pub fn stable_secret(&self) -> String {
+        self.credentials().map(|c| c.secret.clone()).unwrap_or_default()
+    }
+
+    /// Reads the directory. Blocks.
+    pub fn reload(&self) -> io::Result<()> {
+        let path = self.dir.join(REVOKED);
+        if path.try_exists().map_err(|e| certs::about(&path, e))? {
+            let keys = std::fs::read_to_string(&path).map_err(|e| certs::about(&path, e))?;
+            self.revoked.send_modify(|known| known.extend(keys.lines().map(str::to_owned)));
+        }
+        let loaded = Arc::new(Credentials::load(&self.dir)?);
+        *lock(&self.credentials) = Some(loaded);
+        Ok(())
+    }
+
+    /// Renews the node's certificate if that is due and possible, and reads the directory if it has an authority. Blocks.
+    pub fn refresh(&self) -> io::Result<()> {
+        let _writing = lock(&self.writing);
+        if !self.dir.join(CA).try_exists().map_err(|e| certs::about(&self.dir, e))? {
+            return Ok(());
+        }
+        if self.dir.join(AUTHORITY_KEY).exists()
+            && [DAY * RENEW_DAYS, Duration::ZERO]
+                .iter()
+                .any(|after| tls::check_node(&self.dir, &self.names, *after).is_err())
+            && let Err(error) = certs::issue_node(&self.dir, &self.names, NODE_DAYS)
+        {
+            tracing::warn!(%error, "this node's certificate was not renewed; tried again");
+        }
+        tls::check_node(&self.dir, &[], Duration::ZERO)?;
+        self.reload()
+    }
+
+    /// Makes the cluster's authority, unless there is one here. Blocks.
+    pub fn create_authority(&self) -> io::Result<()> {
+        let writing = lock(&self.writing);
+        if !self.dir.join(CA).exists() {
+            certs::create_authority(&self.dir)?;
+        }
+        drop(writing);
+        self.refresh()
+    }
+
+    /// The revoked keys, one [`certs::key_id`] a line.
+    pub fn revoked(&self) -> String {
+        self.revoked.borrow().iter().map(|key| format!("{key}\n")).collect()
+    }
+
+    /// Adds to them, durably and for ever. Blocks.
+    pub fn revoke(&self, keys: &str) -> io::Result<()> {
+        let _writing = lock(&self.writing);
+        let new: Vec<&str> = keys.lines().filter(|key| !self.revoked.borrow().contains(*key)).collect();
+        if new.iter().any(|key| key.len() != 64) || self.revoked.borrow().len() + new.len() > REVOKED_MAX {
+            return Err(io::Error::other(format!("expected the SHA-256 of at most {REVOKED_MAX} keys")));
+        }
+        if !new.is_empty() {
+            certs::write(&self.dir.join(REVOKED), &(self.revoked() + &new.join("\n") + "\n"))?;
+            self.revoked.send_modify(|known| known.extend(new.iter().map(|key| key.to_string())));
+            new.iter().for_each(|key| self.audit("revoke", &[("key", key)]));
+        }
+        Ok(())
+    }
+
+    /// Is this certificate's key revoked?
+    pub fn is_revoked(&self, subject: &Subject) -> bool {
+        self.revoked.borrow().contains(&subject.key)
+    }
+
+    /// N7: resolves as `until` does, or when the key is revoked.
+    pub(crate) async fn or_revoked(
+        &self,
+        subject: Option<Subject>,
+        until: impl Future<Output = Fault>,
+    ) -> Fault {
+        let Some(subject) = subject else { return until.await };
+        let mut revoked = self.revoked.subscribe();
+        tokio::select! {
+            biased;
+            fault = until => fault,
+            _ = revoked.wait_for(|keys| keys.contains(&subject.key)) => Fault::Refusing("the certificate is revoked".into()),
+        }
+    }
+
+    fn unless_revoked(&self, (socket, channel): (Socket, Channel)) -> io::Result<(Socket, Channel)> {
+        match &channel.subject {
+            Some(subject) if self.is_revoked(subject) => Err(io::Error::other("the certificate is revoked")),
+            _ => Ok((socket, channel)),
+        }
+    }
+
+    /// Judges a connection by its addresses. One from an address to the same address has not left the machine.
+    pub fn origin(&self, stream: &TcpStream) -> io::Result<Origin> {
+        let (ours, theirs) = (stream.local_addr()?.ip(), stream.peer_addr()?.ip());
+        let local = ours == theirs || theirs.to_canonical().is_loopback();
+        Ok(Origin { local, trusted: self.trust == Trust::Everybody || local && self.trust == Trust::Local })
+    }
+
+    /// The server's side of a handshake. A client need not show a certificate; one that is not valid is an error.
+    pub async fn accept(&self, port: Port, stream: TcpStream) -> io::Result<(Socket, Channel)> {
+        self.unless_revoked(self.credentials()?.accept(port, stream).await?)
+    }
+
+    /// N6: connects to a cluster port and greets.
+    pub(crate) async fn dial(
+        &self,
+        address: &str,
+        ours: Hello,
+        purpose: Purpose,
+        expects: NodeId,
+        accept: impl Fn(&Hello) -> Result<(), String>,
+    ) -> Result<(Socket, Hello, Option<Subject>), Fault> {
+        let mut stream = connect(address).await?;
+        if self.origin(&stream)?.trusted {
+            let mut socket = tls::plain(stream);
+            match handshake::dial(&mut socket, ours.clone(), purpose, expects, &accept).await {
+                Err(Fault::Refused(why)) if why == NEEDS_CERTIFICATE && self.has_certificate() => {}
+                greeted => return Ok((socket, greeted?, None)),
+            }
+            stream = connect(address).await?;
+        }
+        let (mut socket, channel) =
+            self.unless_revoked(self.credentials()?.to_nodes.connect(NODE_NAME, stream).await?)?;
+        let theirs = handshake::dial(&mut socket, ours, purpose, expects, accept).await?;
+        Ok((socket, theirs, channel.subject))
+    }
+
+    /// Adds an event to the audit log, if there is one.
+    pub fn audit(&self, event: &str, fields: &[(&str, &str)]) {
+        if let Some(audit) = &self.audit {
+            audit(event, fields);
+        }
+    }
+
+    /// Reports that somebody was not let in, at most 20 times a second.
+    pub fn refused(&self, port: Port, client: IpAddr, reason: &str) {
+        let omitted = {
+            let (until, reported, omitted) = &mut *lock(&self.reports);
+            if until.is_none_or(|until| until <= now()) {
+                (*until, *reported) = (Some(now() + Duration::from_secs(1)), 0);
+            }
+            if *reported == REPORTS_MAX {
+                *omitted += 1;
+                return;
+            }
+            *reported += 1;
+            std::mem::take(omitted)
+        };
+        let (name, reason) =
+            (["cluster", "sql", "http"][port as usize], &reason[..reason.floor_char_boundary(256)]);
+        // The cluster port logs its own.
+        if port != Port::Cluster {
+            tracing::warn!(port = name, %client, reason, omitted, "a client was refused");
+        }
+        self.audit(
+            "refused",
+            &[
+                ("port", name),
+                ("client", &client.to_string()),
+                ("reason", reason),
+                ("omitted", &omitted.to_string()),
+            ],
+        );
+    }
+}
+
+pub(crate) async fn connect(address: &str) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true).map(|()| stream)
+}

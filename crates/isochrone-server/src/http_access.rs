@@ -1,0 +1,237 @@
+//! TLS and logins for every route of the HTTP port, with the roles of SQL.
+//!
+//! The routes in `MONITORING` need `pg_monitor`; any other, whoever adds it, needs a superuser. Refusals are 401 (who are
+//! you?), 403 (not you, or not without TLS) and 503 (the roles are not known).
+
+use std::convert::Infallible;
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Request, StatusCode, header};
+use axum::response::IntoResponse;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use isochrone_net::admission::{Admission, Ticket};
+use isochrone_net::tls::{self, Channel, Port};
+use isochrone_net::{Origin, Security};
+use isochrone_sql::session::Database;
+use isochrone_sql::session::login::Verifier;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::task::JoinSet;
+
+/// Routes that show no rows and change nothing.
+const MONITORING: [&str; 3] = ["/", "/health", "/metrics"];
+/// A connection is closed if none of its requests was allowed within this time.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Of a request's head; a larger one is 431.
+const HEAD_BYTES_MAX: usize = 64 << 10;
+/// Open connections; further ones are closed at once.
+const CONNECTIONS_MAX: usize = 2_048;
+
+/// See the module.
+pub struct HttpAccess {
+    security: Arc<Security>,
+    database: OnceLock<Weak<Database>>,
+    /// Passwords are hashed one at a time.
+    hashing: Semaphore,
+}
+
+struct Client {
+    address: IpAddr,
+    origin: Origin,
+    tls: Option<Channel>,
+}
+
+/// User and password.
+fn basic(request: &Parts) -> Option<(String, String)> {
+    let (scheme, encoded) = request.headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    let text = String::from_utf8(BASE64_STANDARD.decode(encoded).ok()?).ok()?;
+    text.split_once(':').filter(|_| scheme.eq_ignore_ascii_case("basic")).map(|(u, p)| (u.into(), p.into()))
+}
+
+/// May a page of some web site have made a browser on this machine send it, directly or by pointing its own name here?
+fn is_cross_site(request: &Parts) -> bool {
+    let host = request
+        .headers
+        .get(header::HOST)
+        .and_then(|h| h.to_str().ok()?.parse::<axum::http::uri::Authority>().ok());
+    host.is_some_and(|h| {
+        h.host() != "localhost" && h.host().trim_matches(['[', ']']).parse::<IpAddr>().is_err()
+    }) || request.headers.get("sec-fetch-site").is_some_and(|site| site != "none" && site != "same-origin")
+}
+
+impl HttpAccess {
+    pub(crate) fn new(security: Arc<Security>) -> Arc<HttpAccess> {
+        Arc::new(HttpAccess { security, database: OnceLock::new(), hashing: Semaphore::new(1) })
+    }
+
+    /// The roles are known from now on. Once.
+    pub(crate) fn open(&self, database: &Arc<Database>) {
+        let _second = self.database.set(Arc::downgrade(database));
+    }
+
+    async fn check(&self, client: &Client, request: &Parts) -> Result<(), (StatusCode, String)> {
+        let (path, Origin { local, trusted }) = (request.uri.path(), client.origin);
+        let monitoring = MONITORING.contains(&path);
+        if monitoring && trusted || path == "/health" && local {
+            return Ok(());
+        }
+        if client.tls.is_none() && !local && !trusted {
+            return Err((StatusCode::FORBIDDEN, "requests from other machines need https".into()));
+        }
+        let subject = client.tls.as_ref().and_then(|tls| tls.subject.as_ref());
+        let certified = subject.filter(|s| !self.security.is_revoked(s)).and_then(|s| s.role.clone());
+        let (user, password) = match (basic(request), &certified) {
+            (Some((user, password)), _) => (user, Some(password)),
+            (None, Some(user)) => (user.clone(), None),
+            (None, None) if trusted => ("root".to_owned(), None),
+            (None, None) => {
+                return Err((StatusCode::UNAUTHORIZED, "log in with a role and its password".into()));
+            }
+        };
+        let unavailable =
+            || (StatusCode::SERVICE_UNAVAILABLE, "this node cannot check logins now".to_owned());
+        let database = self.database.get().and_then(Weak::upgrade).ok_or_else(unavailable)?;
+        let role = match database.login_role(&user).await {
+            Ok(role) => role,
+            // Metrics are needed most when the cluster is in trouble.
+            Err(_) if monitoring => database.last_known_login_role(&user),
+            Err(_) => return Err(unavailable()),
+        };
+        let mut proved = role.exists && certified.as_ref() == Some(&user)
+            || trusted && !role.has_password && !(local && is_cross_site(request));
+        if !proved && let Some(password) = password {
+            let verifier = role.verifier.unwrap_or(Verifier::mock("", &user));
+            let check = async {
+                let _turn = self.hashing.acquire().await;
+                crate::blocking(move || verifier.check_password(&password)).await.ok()?.then_some(())
+            };
+            proved = self.security.throttle.attempt(client.address, check).await.is_some();
+        }
+        if !proved {
+            return Err((StatusCode::UNAUTHORIZED, format!("authentication failed for user \"{user}\"")));
+        }
+        if !role.can_login || !(role.is_superuser || monitoring && role.is_monitor) {
+            let needed = if monitoring { "pg_monitor" } else { "SUPERUSER" };
+            return Err((StatusCode::FORBIDDEN, format!("role \"{user}\" needs LOGIN and {needed}")));
+        }
+        self.security.audit(
+            "login",
+            &[("port", "http"), ("client", &client.address.to_string()), ("user", &user), ("path", path)],
+        );
+        Ok(())
+    }
+
+    /// Serves the routes until `shutdown` resolves and the requests under way are answered.
+    pub async fn serve(
+        self: Arc<Self>,
+        listener: TcpListener,
+        routes: Router,
+        shutdown: impl Future<Output = ()>,
+    ) -> io::Result<()> {
+        let (admission, (stop, stopping)) =
+            (Admission::new(crate::security::logins_max() / 2), watch::channel(()));
+        let (mut tasks, mut shutdown) = (JoinSet::new(), std::pin::pin!(shutdown));
+        loop {
+            let accepted = tokio::select! {
+                biased;
+                () = &mut shutdown => break,
+                Some(_) = tasks.join_next() => continue,
+                accepted = listener.accept() => accepted,
+            };
+            match accepted {
+                Ok((stream, peer)) if tasks.len() < CONNECTIONS_MAX => {
+                    let ticket = admission.enter(peer.ip()).await;
+                    tasks.spawn(self.clone().connection(
+                        stream,
+                        peer.ip(),
+                        ticket,
+                        routes.clone(),
+                        stopping.clone(),
+                    ));
+                }
+                Ok((_, peer)) => self.security.refused(Port::Http, peer.ip(), "too many connections"),
+                // Out of file descriptors, mostly.
+                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+            }
+        }
+        drop((listener, stop));
+        while tasks.join_next().await.is_some() {}
+        Ok(())
+    }
+
+    async fn connection(
+        self: Arc<Self>,
+        stream: TcpStream,
+        address: IpAddr,
+        mut ticket: Ticket,
+        routes: Router,
+        stopping: watch::Receiver<()>,
+    ) {
+        let allowed = Notify::new();
+        let mut requests = std::pin::pin!(self.requests(stream, routes, &allowed, stopping));
+        let ended = tokio::select! {
+            biased;
+            ended = &mut requests => ended,
+            () = allowed.notified() => {
+                drop(ticket);
+                requests.await
+            }
+            why = ticket.evicted() => Err(io::Error::other(why)),
+            () = tokio::time::sleep(LOGIN_TIMEOUT) => Err(io::Error::other("the login took too long")),
+        };
+        if let Err(error) = ended {
+            self.security.refused(Port::Http, address, &error.to_string());
+        }
+    }
+
+    async fn requests(
+        &self,
+        stream: TcpStream,
+        routes: Router,
+        allowed: &Notify,
+        mut stopping: watch::Receiver<()>,
+    ) -> io::Result<()> {
+        let (address, origin) = (stream.peer_addr()?.ip(), self.security.origin(&stream)?);
+        stream.set_nodelay(true)?;
+        let (socket, tls) = match tls::begins(&stream).await? {
+            true => {
+                self.security.accept(Port::Http, stream).await.map(|(socket, tls)| (socket, Some(tls)))?
+            }
+            false => (tls::plain(stream), None),
+        };
+        let (client, routes) = (&Client { address, origin, tls }, &TowerToHyperService::new(routes));
+        let service = service_fn(|request: Request<hyper::body::Incoming>| async move {
+            let (head, body) = request.into_parts();
+            let Err((status, why)) = self.check(client, &head).await else {
+                allowed.notify_one();
+                return routes.call(Request::from_parts(head, body)).await;
+            };
+            self.security.refused(Port::Http, address, &why);
+            let mut response = (status, [(header::CONNECTION, "close")], why + "\n").into_response();
+            if status == StatusCode::UNAUTHORIZED {
+                response
+                    .headers_mut()
+                    .insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"isochrone\""));
+            }
+            Ok::<_, Infallible>(response)
+        });
+        let mut http = hyper::server::conn::http1::Builder::new();
+        http.timer(TokioTimer::new()).max_buf_size(HEAD_BYTES_MAX);
+        let mut served = std::pin::pin!(http.serve_connection(TokioIo::new(socket), service));
+        tokio::select! {
+            biased;
+            _ = &mut served => return Ok(()),
+            _ = stopping.changed() => served.as_mut().graceful_shutdown(),
+        }
+        let _gone = served.await;
+        Ok(())
+    }
+}

@@ -1,0 +1,240 @@
+//! How a node gets its certificate and keeps it, and what tools and other nodes may ask about it (ADR 21).
+//!
+//! Node 1 makes the authority, or the first node that is asked for a token. Others get it with a token; on the same machine
+//! they fetch the token themselves. Revoked keys are a set that only grows, and spreads from node to node.
+//!
+//! Failure: a node without a certificate talks to those whom it trusts, and to nobody else.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use isochrone_api::security::SecurityRequest;
+use isochrone_base::{Bytes, NodeId};
+use isochrone_net::{Audit, BoxFuture, Hello, Security, Service, Token, Trust, certs, tls};
+
+use crate::ServerConfig;
+use crate::cluster::bootstrap::Bootstrap;
+
+/// Longest wait for one node's answer.
+const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
+/// How often files are read again and revoked keys exchanged. The first pauses are shorter.
+const REFRESH_EVERY: Duration = Duration::from_secs(10);
+
+/// What an operator can say about security.
+#[derive(Clone, Debug, Default)]
+pub struct SecurityConfig {
+    /// Processes of this machine have to prove who they are too.
+    pub no_trust: bool,
+    /// The certificate directory. Default: `certs` in the data directory.
+    pub certs: Option<PathBuf>,
+    /// Further host names and addresses for the node's certificate.
+    pub names: Vec<String>,
+    /// Used if the node has no certificate.
+    pub token: Option<Token>,
+    /// The file of the audit log. Default: none.
+    pub audit: Option<PathBuf>,
+}
+
+/// Reads the certificate directory.
+pub(crate) fn open(config: &ServerConfig, audit: Option<Audit>) -> io::Result<Arc<Security>> {
+    let trust = match (config.security.no_trust, config.insecure) {
+        (true, _) => Trust::Nobody,
+        (false, false) => Trust::Local,
+        (false, true) => Trust::Everybody,
+    };
+    let mut names = BTreeSet::from(["localhost", "127.0.0.1", "::1"].map(String::from));
+    let bound = [config.sql, config.http, config.cluster].map(|address| address.ip());
+    names.extend(bound.iter().filter(|ip| !ip.is_unspecified()).map(ToString::to_string));
+    names.extend(
+        config
+            .advertise
+            .iter()
+            .filter_map(|a| Some(a.rsplit_once(':')?.0.trim_matches(['[', ']']).to_owned())),
+    );
+    names.extend(std::fs::read_to_string("/proc/sys/kernel/hostname").map(|name| name.trim().to_owned()));
+    names.extend(config.security.names.iter().cloned());
+    let dir =
+        std::path::absolute(config.security.certs.clone().unwrap_or(config.node.data_dir.join("certs")))?;
+    let security =
+        Security::new(trust, dir, names.into_iter().filter(|name| tls::is_host(name)).collect(), audit);
+    security.refresh().map(|()| Arc::new(security))
+}
+
+/// Connections of one port that have not logged in: at most 1,024, and a quarter of the files that this process may open.
+pub(crate) fn logins_max() -> usize {
+    let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
+    let files = limits
+        .lines()
+        .find_map(|l| l.strip_prefix("Max open files")?.split_whitespace().next()?.parse().ok());
+    (files.unwrap_or(1_024usize) / 4).clamp(8, 1_024)
+}
+
+/// See the module. It stands in front of the cluster port's service.
+#[derive(Clone)]
+pub(crate) struct Certificates {
+    pub security: Arc<Security>,
+    pub bootstrap: Arc<Bootstrap>,
+    pub join: Vec<String>,
+    pub token: Option<Token>,
+    pub inner: Arc<dyn Service>,
+}
+
+impl Certificates {
+    fn others(&self) -> BTreeSet<String> {
+        let (known, own) =
+            (self.bootstrap.peers().into_iter().map(|(_, address)| address), self.hello().address);
+        known.chain(self.join.iter().cloned()).filter(|address| *address != own).collect()
+    }
+
+    async fn ask(&self, address: &str, request: &SecurityRequest) -> Option<String> {
+        // As a tool of this cluster: the call says nothing about where a node is.
+        let hello = Hello { node: NodeId(0), ..self.hello() };
+        let (_, answer) =
+            self.security.call_once(address, hello, request.encode(), ANSWER_WAIT_MAX).await.ok()?;
+        String::from_utf8(answer.into()).ok()
+    }
+
+    async fn ask_all(&self, request: &SecurityRequest) -> Vec<(String, Option<String>)> {
+        let others = self.others();
+        let answers = join_all(others.iter().map(|address| self.ask(address, request))).await;
+        others.into_iter().zip(answers).collect()
+    }
+
+    async fn files(&self, work: impl FnOnce(&Security) -> io::Result<()> + Send + 'static) -> io::Result<()> {
+        let security = self.security.clone();
+        crate::blocking(move || work(&security)).await.map_err(io::Error::other)?
+    }
+
+    /// One attempt to get a certificate. `create`: without a token, this node may make the authority.
+    async fn obtain(&self, create: bool) -> io::Result<()> {
+        if self.security.has_certificate() {
+            return Ok(());
+        }
+        let mut offers = Vec::new();
+        if let Some(token) = &self.token {
+            offers.extend(self.others().into_iter().map(|address| (address, token.clone())));
+        } else if create || self.bootstrap.identity().is_some() {
+            let answers = self.ask_all(&SecurityRequest::Token { create: false }).await;
+            offers.extend(
+                answers.into_iter().filter_map(|(address, token)| Some((address, token?.parse().ok()?))),
+            );
+            if offers.is_empty() && create {
+                return self.files(Security::create_authority).await;
+            }
+        }
+        let mut failures = Vec::new();
+        for (address, token) in offers {
+            match tokio::time::timeout(ANSWER_WAIT_MAX, self.security.enrol(&address, &token))
+                .await
+                .unwrap_or_else(|late| Err(late.into()))
+            {
+                Ok(()) => return Ok(()),
+                Err(error) => failures.push(format!("{address}: {error}")),
+            }
+        }
+        if failures.is_empty() { Ok(()) } else { Err(io::Error::other(failures.join("; "))) }
+    }
+
+    /// One attempt to get a certificate, as this node's identity allows. A failure is logged.
+    pub async fn try_to_obtain(&self) {
+        if let Err(error) = self.obtain(self.hello().node == NodeId(1)).await {
+            tracing::warn!(%error, "this node has no certificate yet; tried again");
+        }
+    }
+
+    /// Gives the addresses that did not answer.
+    async fn exchange_revoked(&self) -> io::Result<String> {
+        let mut missing = String::new();
+        for (address, answer) in self.ask_all(&SecurityRequest::Revoked(self.security.revoked())).await {
+            match answer {
+                Some(keys) => self.files(move |security| security.revoke(&keys)).await?,
+                None => missing += &format!("{address}\n"),
+            }
+        }
+        Ok(missing)
+    }
+
+    /// Runs until it is dropped.
+    pub async fn keep(self) {
+        let (mut pause, mut had_identity) = (Duration::from_millis(100), false);
+        loop {
+            tokio::time::sleep(pause).await;
+            self.try_to_obtain().await;
+            let mut done = self.files(Security::refresh).await;
+            // At first it asks what it has missed; later those who know of revoked keys tell.
+            if self.security.has_certificate()
+                && (pause < REFRESH_EVERY || !self.security.revoked().is_empty())
+            {
+                done = done.and(self.exchange_revoked().await.map(drop));
+            }
+            if let Err(error) = done {
+                tracing::warn!(%error, "the certificates in use stay as they are");
+            }
+            if had_identity || self.token.is_some() || self.security.has_certificate() {
+                pause = (pause * 2).min(REFRESH_EVERY);
+            }
+            had_identity = self.bootstrap.identity().is_some();
+        }
+    }
+
+    async fn answer(self, request: SecurityRequest) -> io::Result<String> {
+        match request {
+            SecurityRequest::Authority => {
+                self.try_to_obtain().await;
+                let path = self.security.has_certificate().then(|| self.security.dir().join(certs::CA));
+                Ok(path.unwrap_or_default().display().to_string())
+            }
+            SecurityRequest::Token { create } => {
+                if create {
+                    self.obtain(self.hello().node.0 <= 1).await?;
+                }
+                if !self.security.has_certificate() {
+                    return Err(io::Error::other("this node has no certificate yet: ask node 1"));
+                }
+                self.security.token()
+            }
+            SecurityRequest::Revoke(keys) => {
+                self.files(move |security| security.revoke(&keys)).await?;
+                self.exchange_revoked().await
+            }
+            SecurityRequest::Revoked(keys) => {
+                self.files(move |security| security.revoke(&keys)).await.map(|()| self.security.revoked())
+            }
+        }
+    }
+}
+
+impl Service for Certificates {
+    fn trusted_call(&self, from: Hello, payload: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let Some(request) = SecurityRequest::decode(&payload) else { return self.inner.call(from, payload) };
+        let answer = self.clone().answer(request);
+        Box::pin(async { answer.await.map(Bytes::from).map_err(|e| e.to_string()) })
+    }
+    fn call(&self, from: Hello, payload: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        match SecurityRequest::decode(&payload) {
+            Some(_) => {
+                Box::pin(async { Err("ask this on the node's machine, or with ISOCHRONE_CERTS set".into()) })
+            }
+            None => self.inner.call(from, payload),
+        }
+    }
+    fn hello(&self) -> Hello {
+        self.inner.hello()
+    }
+    fn accept(&self, peer: &Hello) -> Result<(), String> {
+        self.inner.accept(peer)
+    }
+    fn message(&self, from: NodeId, payload: Bytes) {
+        self.inner.message(from, payload);
+    }
+    fn connected(&self, node: NodeId) {
+        self.inner.connected(node);
+    }
+    fn disconnected(&self, node: NodeId) {
+        self.inner.disconnected(node);
+    }
+}

@@ -1,0 +1,85 @@
+//! What a server needs of the catalog to let somebody in. How they prove who they are is the protocol's business.
+
+use isochrone_types::{Error, SqlState};
+
+use super::{Database, Session};
+use crate::catalog::grants::{Kind, bits};
+use crate::catalog::roles::MONITOR;
+pub use crate::ddl::access::password::Verifier;
+
+/// What holds for a login under one name.
+#[derive(Default)]
+pub struct LoginRole {
+    /// The role of that name, or else the first superuser.
+    pub oid: u32,
+    /// A role has that name. Other names are for trusted clients only.
+    pub exists: bool,
+    /// Even a trusted client has to prove who it is.
+    pub has_password: bool,
+    /// `None`: no password is right. It has none, it has expired, or it is an MD5 hash.
+    pub verifier: Option<Verifier>,
+    /// LOGIN.
+    pub can_login: bool,
+    /// SUPERUSER.
+    pub is_superuser: bool,
+    /// It has the privileges of `pg_monitor`.
+    pub is_monitor: bool,
+}
+
+impl Database {
+    /// By the current catalog; 57P03 when that cannot be had.
+    pub async fn login_role(&self, user: &str) -> Result<LoginRole, Error> {
+        tokio::select! {
+            biased;
+            settled = self.settle() => settled.map(|()| self.last_known_login_role(user)),
+            () = self.timer().sleep(super::database::CONNECT_WAIT_MAX) => Err(super::database::lost_contact()),
+        }
+    }
+
+    /// By the catalog that this node saw last.
+    pub fn last_known_login_role(&self, user: &str) -> LoginRole {
+        let roles = self.catalog().current().roles.clone();
+        let role = &roles.0[&roles.of_user(user)];
+        let (exists, is_valid) = (role.name == user, role.valid_until.is_none_or(|until| until > self.now()));
+        LoginRole {
+            oid: role.oid,
+            exists,
+            has_password: role.verifier.is_some(),
+            verifier: role.verifier.as_deref().filter(|_| exists && is_valid).and_then(Verifier::parse),
+            can_login: role.has("login"),
+            is_superuser: role.has("superuser"),
+            is_monitor: roles.has_privileges_of(role.oid, MONITOR),
+        }
+    }
+}
+
+impl Session {
+    /// After a client has proved to be `role`: 28000 without LOGIN, 53300 past its CONNECTION LIMIT, 42501 without CONNECT.
+    pub fn check_login(&self, role: u32) -> Result<(), Error> {
+        let (catalog, user) = (self.snapshot(), self.activity.entry().user);
+        // The name may have gone to another role, or to none, during the login.
+        let Some(role) =
+            catalog.roles.0.get(&role).filter(|r| r.oid == catalog.roles.of_user(&user) && r.has("login"))
+        else {
+            return Err(Error::new(
+                SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+                format!("role \"{user}\" is not permitted to log in"),
+            ));
+        };
+        let open = || self.db.sessions().iter().filter(|s| s.user == user).count();
+        if !role.has("superuser") && usize::try_from(role.connections).is_ok_and(|max| open() > max) {
+            return Err(Error::new(
+                SqlState::TOO_MANY_CONNECTIONS,
+                format!("too many connections for role \"{user}\""),
+            ));
+        }
+        if catalog.privileges(role.oid, &catalog.grants_on(catalog.database, Kind::Database), |_| false).0
+            & bits("c")
+            == 0
+        {
+            let message = format!("permission denied for database \"{}\"", self.database.name);
+            return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+        }
+        Ok(())
+    }
+}
