@@ -309,10 +309,11 @@ impl Checks {
                             }
                             Some(_) => {}
                         }
-                        let whole = *self.commits.entry(info.txn).or_insert(end);
-                        // A piece that was never prepared may be blocked after its transaction was long over.
-                        let blocked = |r: &Record| *r == Record::Aborted && known.p.is_none();
-                        if whole != end && !blocked(&end) && !blocked(&whole) {
+                        // A piece that was never prepared may be blocked: after its transaction was long over, or because others
+                        // took its place (R27).
+                        let blocked = end == Record::Aborted && known.p.is_none();
+                        let whole = if blocked { end } else { *self.commits.entry(info.txn).or_insert(end) };
+                        if whole != end {
                             return fail("T1", format!("{end:?}; another piece: {whole:?}"));
                         }
                     }
