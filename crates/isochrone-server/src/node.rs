@@ -266,10 +266,12 @@ impl Node {
         let router = Arc::new(Router::new(id, local.clone(), clock.clone(), network.clone()));
         // Where all shards are here, nothing stands between the coordinator and them.
         let client: Arc<dyn ShardClient> = if alone { local.clone() } else { router.clone() };
+        let temp = isochrone_txn::TempSpace::for_node(&env, snapshots.with_file_name("tmp"));
         let config = isochrone_txn::Config {
             uncertainty: if alone { Duration::ZERO } else { cluster::UNCERTAINTY },
             memory: env.memory.clone(),
             version: local.shards().version().clone(),
+            temp: tuning.txn.temp.clone().or(Some(temp)),
             ..tuning.txn.clone()
         };
         let coordinator =

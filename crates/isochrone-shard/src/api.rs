@@ -320,12 +320,15 @@ pub trait ShardClient: Send + Sync {
 
     /// As [`ShardClient::lock`] for one key after the other, without waiting: it stops at the first key that somebody else holds,
     /// or that lies in another shard than the first. Answers for the keys before that one.
+    ///
+    /// `escalate`: only the first key has to be unlocked. The others are held by a span, with the keys between them (L5).
     fn lock_many<'a>(
         &'a self,
         txn: TxnId,
         keys: &'a [Key],
         mode: LockMode,
         read_ts: Timestamp,
+        escalate: bool,
     ) -> BoxFuture<'a, Result<Vec<Locked>, Error>>;
 
     /// Gives back locks, by key. Never fails: locks are memory.

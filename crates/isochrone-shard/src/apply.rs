@@ -18,6 +18,7 @@ use isochrone_base::{Bytes, KeyRange, LogIndex, Members, NodeId, ShardId, Term, 
 use isochrone_storage::{Engine, WriteBatch, mvcc};
 
 use crate::api::{Decision, Mode, PieceId, Record};
+use crate::body::Body;
 use crate::command::{self, Command, Entry, LoggedPiece, find_key};
 use crate::outcome::{ApplyError, ApplyResult, Outcome};
 use crate::record::{APPLIED, PreparedPiece, RecordKey, Replicated, SHARD, Tombstone};
@@ -116,7 +117,8 @@ impl Inner {
     fn assert_free(&self, piece: &LoggedPiece) -> Result<(), String> {
         for w in &piece.writes {
             let unresolved = |s: &Standing| match s {
-                Standing::Prepared(p) => self.repl.prepared.contains_key(&p.key()),
+                // What the engine shows of a body depends on how this replica cuts its batches.
+                Standing::Prepared(p) => !p.has_keys_in_body() && self.repl.prepared.contains_key(&p.key()),
                 Standing::InFlight(_) => false,
             };
             if let Some(other) = self.standing_on(&w.key, piece.txn, unresolved) {
@@ -259,8 +261,13 @@ impl Shard {
         let engine = &*self.engine;
         match &versions {
             Versions::No => Ok(()),
-            Versions::Of(piece, c) => write_versions(engine, batch, piece, *c),
-            Versions::OfPrepared(p, c) => write_versions(engine, batch, &p.piece, *c),
+            Versions::Of(piece, c) => write_versions(engine, batch, piece, None, *c),
+            Versions::OfPrepared(p, c) => match p.parts() {
+                Some(parts) if p.rows() > 1 => p
+                    .take_body(parts, engine, batch)
+                    .and_then(|piece| write_versions(engine, batch, &piece, None, *c)),
+                value => write_versions(engine, batch, &p.piece, value, *c),
+            },
         }
         .map_err(fail)?;
         effect.changes_from = match versions {
@@ -269,8 +276,15 @@ impl Shard {
             Versions::No => Timestamp::MAX,
         };
         if let Some(range) = clear {
-            let rest =
-                mvcc::clear_range(batch, engine, &range, CLEAR_KEYS_MAX).map_err(|e| fail(e.to_string()))?;
+            let staged = |key: &[u8]| {
+                let begins_here = |s: &Standing| matches!(s, Standing::Prepared(p) if p.first_key() == key);
+                match self.lock().standing.on(key, begins_here)? {
+                    Standing::Prepared(p) => p.parts(),
+                    Standing::InFlight(_) => None,
+                }
+            };
+            let rest = mvcc::clear_range_but(batch, engine, &range, CLEAR_KEYS_MAX, staged)
+                .map_err(|e| fail(e.to_string()))?;
             effect.outcome = Outcome::Cleared { rest };
         }
         let created = effect.created.as_ref().map(|s| s.id);
@@ -326,6 +340,18 @@ impl Shard {
                 g.repl.prepared.insert(key, prepared);
                 Outcome::Record(if staged { Record::Staged } else { Record::Prepared(p) })
             }
+            // R27, R31.
+            Command::Stage { piece, size, bytes } => {
+                let staged = Arc::new(PreparedPiece::with_body(piece, Body::new(size, 0)));
+                if let Some(found) = g.repl.recheck(&staged.piece, staged.key(), Timestamp::MAX) {
+                    return Ok(found);
+                }
+                g.assert_free(&staged.piece)?;
+                g.index_prepared(&staged);
+                g.repl.prepared.insert(staged.key(), staged.clone());
+                g.repl.append(batch, &staged.piece.id(), 0, &bytes)
+            }
+            Command::Append { id, offset, bytes } => g.repl.append(batch, &id, offset, &bytes),
             // R28. The floor does not matter: the record is there.
             Command::Fix { id, p, pieces } => {
                 if !g.repl.range.contains(&id.key) {
@@ -337,6 +363,9 @@ impl Shard {
                 };
                 if p <= g.repl.closed {
                     return Ok(Outcome::Rejected("its timestamp is closed"));
+                }
+                if staged.missing_from().is_some() {
+                    return Ok(Outcome::Illegal("T16: fix of a piece whose writes are not all there"));
                 }
                 staged.fix(p, pieces);
                 if let Some(fixed) = staged.encode_fixed() {
@@ -621,7 +650,12 @@ impl Inner {
                 *versions = Versions::OfPrepared(prepared.clone(), c);
                 Some(c)
             }
-            Decision::Abort => None,
+            Decision::Abort => {
+                if let Some(parts) = prepared.parts() {
+                    parts.delete(batch, prepared.first_key());
+                }
+                None
+            }
         };
         self.repl.bury(batch, prepared.key(), Tombstone { committed, keep: prepared.keep() });
         effect.resolved = Some(prepared.clone());
@@ -629,15 +663,20 @@ impl Inner {
     }
 }
 
+/// Every committed version is written here. `value`: where the value of the piece's only key lies already.
 fn write_versions(
     engine: &dyn Engine,
     batch: &mut WriteBatch,
     piece: &LoggedPiece,
+    value: Option<mvcc::Overflow>,
     c: Timestamp,
 ) -> Result<(), String> {
     // T5, T8: the engine refuses a version at or below the newest one.
-    mvcc::put_versions(batch, engine, piece.writes.iter().map(|w| (w.key.as_slice(), w.value.as_ref())), c)
-        .map_err(|e| {
-            format!("T5, T8: commit of {} at {c}, keys from {:02x?}: {e}", piece.txn, piece.find_key())
-        })
+    match (value, &piece.writes[..]) {
+        (Some(parts), [only]) => mvcc::put_version_of_parts(batch, engine, &only.key, c, parts),
+        (_, writes) => {
+            mvcc::put_versions(batch, engine, writes.iter().map(|w| (w.key.as_slice(), w.value.as_ref())), c)
+        }
+    }
+    .map_err(|e| format!("T5, T8: commit of {} at {c}, keys from {:02x?}: {e}", piece.txn, piece.find_key()))
 }

@@ -64,6 +64,26 @@ pub struct LoggedPiece {
     pub validated: Option<KeyRange>,
 }
 
+/// How large the writes are that a staged piece keeps in the engine.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct BodySize {
+    /// Keys written.
+    pub rows: u32,
+    /// Length of the body.
+    pub bytes: u64,
+}
+
+impl BodySize {
+    pub(crate) fn encode(self, out: &mut Vec<u8>) {
+        put_u64(out, u64::from(self.rows));
+        put_u64(out, self.bytes);
+    }
+
+    pub(crate) fn decode(r: &mut Reader) -> Result<BodySize, DecodeError> {
+        Ok(BodySize { rows: r.u32()?, bytes: r.u64()? })
+    }
+}
+
 /// What is validated beside what is written, as one range.
 fn validated(piece: &Piece) -> Option<KeyRange> {
     let spans = || piece.validate.iter().map(|v| &v.range);
@@ -115,6 +135,18 @@ pub(crate) fn mode_of(byte: u8) -> Result<Mode, DecodeError> {
 impl LoggedPiece {
     /// What the log needs of a piece.
     pub fn of(piece: &Piece) -> LoggedPiece {
+        let writes = piece.writes.iter().map(|w| Change { key: w.key.clone(), value: w.value.clone() });
+        LoggedPiece::with(piece, writes.collect())
+    }
+
+    /// The same for [`Command::Stage`]: of the writes only the first and the last key.
+    pub(crate) fn outline(piece: &Piece) -> LoggedPiece {
+        let mut writes = piece.writes.iter();
+        let ends = [writes.next(), writes.next_back()].into_iter().flatten();
+        LoggedPiece::with(piece, ends.map(|w| Change { key: w.key.clone(), value: None }).collect())
+    }
+
+    fn with(piece: &Piece, writes: Vec<Change>) -> LoggedPiece {
         LoggedPiece {
             txn: piece.txn,
             piece: piece.piece,
@@ -124,11 +156,7 @@ impl LoggedPiece {
             mode: piece.mode,
             deadline: piece.deadline,
             max_ts: piece.max_ts,
-            writes: piece
-                .writes
-                .iter()
-                .map(|w| Change { key: w.key.clone(), value: w.value.clone() })
-                .collect(),
+            writes,
             validated: validated(piece),
         }
     }
@@ -224,6 +252,24 @@ pub enum Command {
         piece: LoggedPiece,
         /// Its prepare timestamp; never changes. `MAX` for a piece that is staged: it has none yet.
         p: Timestamp,
+    },
+    /// R27 for a piece whose writes leave memory (R31).
+    Stage {
+        /// The piece; of its writes only the first and the last key.
+        piece: LoggedPiece,
+        /// Of the whole body.
+        size: BodySize,
+        /// The body, or its beginning.
+        bytes: Bytes,
+    },
+    /// R31: more of a body.
+    Append {
+        /// The piece.
+        id: PieceId,
+        /// Bytes before these.
+        offset: u64,
+        /// Whole parts, unless the body ends with them.
+        bytes: Bytes,
     },
     /// R28: a staged piece is prepared at p.
     Fix {
@@ -327,6 +373,7 @@ impl Command {
             Command::Commit1 { .. } => "commit1",
             Command::Prepare { piece, .. } if piece.mode == Mode::Staged => "stage",
             Command::Prepare { .. } | Command::Fix { .. } => "prepare",
+            Command::Stage { .. } | Command::Append { .. } => "stage",
             Command::Refuse { .. } => "refuse",
             Command::Decide { decision, .. } | Command::Resolve { decision, .. } => match decision {
                 Decision::Commit(_) => "commit",
@@ -347,8 +394,11 @@ impl Command {
     /// The transaction it belongs to.
     pub fn txn(&self) -> Option<TxnId> {
         match self {
-            Command::Commit1 { piece, .. } | Command::Prepare { piece, .. } => Some(piece.txn),
+            Command::Commit1 { piece, .. }
+            | Command::Prepare { piece, .. }
+            | Command::Stage { piece, .. } => Some(piece.txn),
             Command::Refuse { id }
+            | Command::Append { id, .. }
             | Command::Fix { id, .. }
             | Command::Decide { id, .. }
             | Command::Resolve { id, .. }
@@ -361,7 +411,7 @@ impl Command {
     /// The lowest version of the encoding that has it.
     fn version(&self) -> u8 {
         match self {
-            Command::Fix { .. } => VERSION_STAGED,
+            Command::Fix { .. } | Command::Stage { .. } | Command::Append { .. } => VERSION_STAGED,
             Command::Commit1 { piece, .. } | Command::Prepare { piece, .. } if piece.mode == Mode::Staged => {
                 VERSION_STAGED
             }
@@ -383,6 +433,7 @@ impl Command {
     pub fn keys(&self) -> u32 {
         match self {
             Command::Commit1 { piece, .. } | Command::Prepare { piece, .. } => piece.writes.len() as u32,
+            Command::Stage { size, .. } => size.rows,
             _ => 0,
         }
     }
@@ -448,6 +499,8 @@ impl Entry {
             Command::Release => 15,
             Command::Split { .. } => 16,
             Command::Fix { .. } => 17,
+            Command::Stage { .. } => 0x40,
+            Command::Append { .. } => 0x41,
         };
         out.extend_from_slice(&[c.version(), kind]);
         put_u64(&mut out, self.term);
@@ -458,6 +511,16 @@ impl Entry {
             Command::Commit1 { piece, p } | Command::Prepare { piece, p } => {
                 put_ts(&mut out, *p);
                 piece.encode(&mut out);
+            }
+            Command::Stage { piece, size, bytes } => {
+                piece.encode(&mut out);
+                size.encode(&mut out);
+                put_bytes(&mut out, bytes);
+            }
+            Command::Append { id, offset, bytes } => {
+                put_id(&mut out, id);
+                put_u64(&mut out, *offset);
+                put_bytes(&mut out, bytes);
             }
             Command::Fix { id, p, pieces } => {
                 put_id(&mut out, id);
@@ -523,6 +586,12 @@ impl Entry {
                 (_, _, 0) => return Err(DecodeError::Invalid("first index of a shard's log")),
                 (at, right, born_at) => Command::Split { at, right, born_at },
             },
+            0x40 => Command::Stage {
+                piece: LoggedPiece::decode(&mut r)?,
+                size: BodySize::decode(&mut r)?,
+                bytes: r.bytes()?,
+            },
+            0x41 => Command::Append { id: take_id(&mut r)?, offset: r.u64()?, bytes: r.bytes()? },
             17 => Command::Fix { id: take_id(&mut r)?, p: r.ts()?, pieces: take_pieces(&mut r)? },
             _ => return Err(DecodeError::Invalid("kind of a shard's log entry")),
         };
@@ -614,6 +683,16 @@ mod tests {
         prop_oneof![
             (piece(), ts()).prop_map(|(piece, p)| Command::Commit1 { piece, p }),
             (piece(), ts()).prop_map(|(piece, p)| Command::Prepare { piece, p }),
+            (piece(), any::<(u32, u64)>(), key()).prop_map(|(piece, (rows, bytes), body)| Command::Stage {
+                piece,
+                size: BodySize { rows, bytes },
+                bytes: body.into()
+            }),
+            (id(), any::<u64>(), key()).prop_map(|(id, offset, body)| Command::Append {
+                id,
+                offset,
+                bytes: body.into()
+            }),
             id().prop_map(|id| Command::Refuse { id }),
             (id(), ts(), vec((any::<u32>(), key()), 0..4)).prop_map(|(id, p, refs)| Command::Fix {
                 id,

@@ -40,6 +40,10 @@ pub struct Config {
     /// The right half of a split begins its log behind this index. Default [`INIT_INDEX`]; 0 only under a log layer
     /// that cannot begin anywhere but at the first index.
     pub born_at: LogIndex,
+    /// Rows from which a staged piece leaves memory even if it is short (R31). Default 64.
+    pub body_rows_min: usize,
+    /// Parts of 64 KiB that one log entry carries of a staged piece (R31). Default 16: other commits wait for that much.
+    pub entry_parts: usize,
     /// Pays for large values that clients read. Default: no limit.
     pub memory: Arc<Budget>,
 }
@@ -60,6 +64,8 @@ impl Default for Config {
             tombstones_crowded: 200_000,
             floor_lag_crowded: Duration::from_secs(5),
             born_at: INIT_INDEX,
+            body_rows_min: 64,
+            entry_parts: 16,
             memory: Budget::unlimited(),
         }
     }

@@ -13,11 +13,12 @@
 //! everything else goes through the log, and the answer is what application found (R2).
 
 use isochrone_base::limits::LOG_ENTRY_BYTES_MAX;
-use isochrone_base::{Term, Timestamp, bank};
+use isochrone_base::{KeyRange, Term, Timestamp, bank};
 use isochrone_storage::mvcc;
 
 use crate::api::{AnchorReply, Decision, Error, Fix, Mode, Piece, PieceId, Prepared, Record};
-use crate::command::{Command, LoggedPiece, find_key};
+use crate::body;
+use crate::command::{BodySize, Command, LoggedPiece, find_key};
 use crate::config::us;
 use crate::read::storage;
 use crate::record::RecordKey;
@@ -118,7 +119,8 @@ impl Shard {
         }
         let key = RecordKey { deadline: piece.deadline, txn: piece.txn, piece: piece.piece };
         let find = find_key(piece.piece, &piece.pieces, piece.writes.first().map(|w| w.key.as_slice()));
-        let mut logged = LoggedPiece::of(piece);
+        let body = (piece.mode == Mode::Staged).then(|| body::encode(&piece.writes, &self.config)).flatten();
+        let mut logged = if body.is_some() { LoggedPiece::outline(piece) } else { LoggedPiece::of(piece) };
         let latched = {
             let mut g = self.lock();
             let g = &mut *g;
@@ -158,12 +160,15 @@ impl Shard {
             if !inside {
                 return Ok(self.refuse_with(g, piece, Prepared::OutOfRange));
             }
-            // R11.4
+            // R11.4. Mostly nobody else writes anywhere near a large piece.
+            let ends = piece.writes.first().zip(piece.writes.last()).filter(|_| body.is_some());
+            let span = ends.map(|(first, last)| KeyRange::new(&*first.key, KeyRange::point(&last.key).end));
+            let alone = span.is_some_and(|span| g.standing_in(&span, piece.txn, |_| true).is_none());
             for w in &piece.writes {
                 if w.seen.is_some_and(|s| s < g.repl.gc_threshold) {
                     return Ok(self.refuse(g, piece, "what was read may have been collected".into()));
                 }
-                if let Some(by) = g.standing_on(&w.key, piece.txn, |_| true) {
+                if !alone && let Some(by) = g.standing_on(&w.key, piece.txn, |_| true) {
                     let by = by.clone();
                     if patient {
                         return Ok(Evaluated::Blocked(g.blocked_by(key_hash(&w.key), Some(&by))));
@@ -205,7 +210,14 @@ impl Shard {
                 latched.disarm();
                 return Ok(out);
             }
-            let command = Command::Prepare { piece: logged, p: Timestamp::MAX };
+            let command = match body {
+                Some(body) => Command::Stage {
+                    piece: logged,
+                    size: BodySize { rows: piece.writes.len() as u32, bytes: body.len() as u64 },
+                    bytes: body::entry_at(&body, 0, &self.config),
+                },
+                None => Command::Prepare { piece: logged, p: Timestamp::MAX },
+            };
             let proposal = self.proposal(g, latched.seq, command, Timestamp::MIN);
             latched.disarm();
             return Ok(Evaluated::Propose(proposal, None));
@@ -315,6 +327,8 @@ impl Shard {
         }
         let closed = g.repl.closed.max(g.closed_proposed);
         let reads = staged.piece.writes.iter().map(|w| g.cache.highest(&w.key, id.txn).next());
+        // Above every read of the shard is above those of the keys in its body.
+        let reads = reads.chain(staged.has_keys_in_body().then(|| g.cache.max().next()));
         let reads = reads.filter(|_| !bank::has("staged-ignores-reads"));
         let lowest = [fix.candidate, staged.piece.candidate, closed.next()];
         let p = reads.chain(lowest).max().expect("the candidate at least");

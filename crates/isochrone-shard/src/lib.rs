@@ -16,6 +16,7 @@
 
 pub mod api;
 mod apply;
+mod body;
 pub mod command;
 mod config;
 mod duties;
@@ -43,6 +44,7 @@ pub mod tscache;
 pub mod wire;
 
 pub use apply::CLEAR_KEYS_MAX;
+pub use body::{BODY_KEY_BYTES, BODY_KEYS_BYTES_MAX};
 pub use config::Config;
 pub use follower::{Closed, ClosedNews};
 pub use handover::{HAND_OVER_MAX, IDLE_WAIT_MAX};

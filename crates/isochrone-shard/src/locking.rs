@@ -58,14 +58,20 @@ impl LocalShards {
         keys: &[Key],
         mode: LockMode,
         read_ts: Timestamp,
+        escalate: bool,
     ) -> Result<Vec<Locked>, Error> {
         let Some(first) = keys.first() else { return Ok(Vec::new()) };
         let shard = self.shard_of(first)?;
         self.heard(shard.served(&shard.lock()))?;
         let range = shard.range();
-        let granted =
-            |key: &&Key| range.contains(key) && self.locks().try_lock(owner, key, mode) != TryLock::Busy;
-        let keys = &keys[..keys.iter().take_while(granted).count()];
+        let keys = &keys[..keys.iter().take_while(|key| range.contains(key)).count()];
+        let granted = match escalate {
+            true => self.locks().try_lock_span(owner, keys, mode),
+            false => {
+                keys.iter().take_while(|key| self.locks().try_lock(owner, key, mode) != TryLock::Busy).count()
+            }
+        };
+        let keys = &keys[..granted];
         // If it cannot be told, each row is asked for by itself.
         Ok(shard
             .each_moved_since(owner.txn, keys, read_ts)

@@ -18,6 +18,9 @@
 //!       (an upgrade goes back to the mode that was held before).
 //!   L4  A transaction waits at most once in a queue: a second request takes the place of the first, whose caller (a
 //!       copy of a message, or somebody who has given up) hears `NotServed`.
+//!   L5  A span stands for the locks of very many rows of one index (lock escalation). Before anybody asks for a key in a foreign
+//!       span, its owner is made a holder of that key, unless a holder conflicts; so L1 to L4 know rows only. A span and the
+//!       locks made for it go with the row lock that it began with.
 //!
 //! When the leadership of a shard moves, nothing of this goes with it. The old leaseholder forgets its locks at its next
 //! tick ([`LockManager::forget`]): who waits there hears `NotServed`, asks the new leaseholder, where the queue begins anew, and
@@ -48,6 +51,9 @@ pub const QUEUE_MAX: usize = 4_096;
 /// Obstacles of one waiter that are told ([`LockManager::obstacles`]), of either kind. A cycle through one that is not
 /// told is found when there are fewer, or ends with the wait.
 pub const OBSTACLES_MAX: usize = 1_024;
+
+/// The first bytes of a key name its table and index.
+const INDEX_BYTES: usize = 9;
 
 /// Whose lock it is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -152,6 +158,18 @@ impl Held {
     }
 }
 
+/// L5.
+struct Span {
+    owner: Owner,
+    mode: LockMode,
+    /// The row lock that it began with.
+    origin: Key,
+    first: Key,
+    last: Key,
+    /// Row locks that were made for it.
+    rows: Vec<Key>,
+}
+
 #[derive(Default)]
 struct Table {
     /// A tree: a hash table of a million locks stops everybody while it grows, and never shrinks.
@@ -159,9 +177,29 @@ struct Table {
     /// What each waiting transaction waits for.
     waits: FxHashMap<TxnId, Vec<Key>>,
     next_ticket: u64,
+    /// One for each large transaction, index and mode.
+    spans: Vec<Span>,
 }
 
 impl Table {
+    /// L5: `txn` is about to ask for this lock.
+    fn expand_spans(&mut self, txn: TxnId, key: &[u8], mode: LockMode) {
+        for span in &mut self.spans {
+            let Span { owner, first, last, .. } = &*span;
+            if owner.txn == txn || !span.mode.conflicts_with(mode) || *key < **first || *key > **last {
+                continue;
+            }
+            let held = self.held.entry(key).or_default();
+            // With a queue it could close a cycle unseen (L2); and then it has not locked this row in this mode.
+            let nobody_waits = !held.queue.iter().any(|w| w.mode.conflicts_with(span.mode));
+            if held.mode_of(owner.txn) < Some(span.mode) && held.allows(owner.txn, span.mode) && nobody_waits
+            {
+                held.add(*owner, span.mode, 0);
+                span.rows.push(key.to_vec());
+            }
+        }
+    }
+
     /// L2: does `txn`, which has just begun to wait, wait for itself?
     fn closes_cycle(&self, txn: TxnId) -> bool {
         let mut seen = FxHashSet::default();
@@ -344,6 +382,7 @@ impl LockManager {
     /// Takes the lock if nobody stands in the way. Never waits.
     pub fn try_lock(&self, owner: Owner, key: &[u8], mode: LockMode) -> TryLock {
         let mut t = self.lock_table();
+        t.expand_spans(owner.txn, key, mode);
         let Some(held) = t.held.get_mut(key) else {
             let first = Some(Holder { owner, mode, ticket: 0, before: None });
             t.held.insert(key, Box::new(Held { first, ..Held::default() }));
@@ -360,6 +399,35 @@ impl LockManager {
         }
         held.add(owner, mode, 0);
         TryLock::Granted
+    }
+
+    /// Locks the first key as a row and the others by a span (L5), up to one that is busy or of another index. Says how many.
+    pub fn try_lock_span(&self, owner: Owner, keys: &[Key], mode: LockMode) -> usize {
+        let Some(origin) = keys.first().filter(|key| self.try_lock(owner, key, mode) != TryLock::Busy) else {
+            return 0;
+        };
+        let same_index = |key: &Key| key.get(..INDEX_BYTES) == origin.get(..INDEX_BYTES);
+        let mut t = self.lock_table();
+        let is_free = |key: &&Key| {
+            t.expand_spans(owner.txn, key, mode);
+            let admits = |h: &Held| {
+                h.mode_of(owner.txn) >= Some(mode) || h.queue.is_empty() && h.allows(owner.txn, mode)
+            };
+            same_index(key) && t.held.get(key).is_none_or(|h| admits(h))
+        };
+        let keys = &keys[..1 + keys[1..].iter().take_while(is_free).count()];
+        let (first, last) =
+            keys.iter().fold((origin, origin), |(first, last), key| (first.min(key), last.max(key)));
+        match t.spans.iter_mut().find(|s| s.owner == owner && s.mode == mode && same_index(&s.origin)) {
+            Some(span) => {
+                (span.first, span.last) = (first.min(&span.first).clone(), last.max(&span.last).clone())
+            }
+            None => {
+                let [origin, first, last] = [origin, first, last].map(Key::clone);
+                t.spans.push(Span { owner, mode, origin, first, last, rows: Vec::new() });
+            }
+        }
+        keys.len()
     }
 
     /// Takes the lock; says whether it had to wait for it. `now`: since when it waits, for whoever looks.
@@ -412,6 +480,7 @@ impl LockManager {
         }
         let mut t = self.lock_table();
         let t = &mut *t;
+        t.expand_spans(owner.txn, key, mode);
         let Some(held) = t.held.get_mut(key) else {
             let first = Some(Holder { owner, mode, ticket: 0, before: None });
             t.held.insert(key, Box::new(Held { first, ..Held::default() }));
@@ -463,7 +532,9 @@ impl LockManager {
     /// was given up), it leaves the queue.
     pub fn unlock(&self, txn: TxnId, keys: &[Key]) {
         let mut t = self.lock_table();
-        for key in keys {
+        let ended: Vec<Span> =
+            t.spans.extract_if(.., |s| s.owner.txn == txn && keys.contains(&s.origin)).collect();
+        for key in keys.iter().chain(ended.iter().flat_map(|span| &span.rows)) {
             t.release(txn, key);
         }
     }

@@ -7,7 +7,8 @@
 //!     r shard deadline txn piece 01        what a staged piece was given later: p, and the anchor's list of pieces (R28)
 //!
 //! The lock space of the commit protocol is the prepared records: each holds its writes, and the keys are indexed in
-//! memory (loaded at open), so that a read costs one engine get. The order (deadline, txn, piece) makes raising the
+//! memory (loaded at open), so that a read costs one engine get. A large staged piece has a `body` instead.
+//! The order (deadline, txn, piece) makes raising the
 //! floor a walk over a prefix (R20, R21), and a record is found without an index because every message names its
 //! deadline.
 //!
@@ -31,13 +32,16 @@ use isochrone_base::{
 use isochrone_storage::mvcc;
 
 use crate::api::{Mode, PieceId, PieceRef, Record, Suspect};
-use crate::command::{LoggedPiece, mode_byte, mode_of, put_pieces, take_pieces};
+use crate::body::Body;
+use crate::command::{BodySize, LoggedPiece, mode_byte, mode_of, put_pieces, take_pieces};
 
 const VERSION: u8 = 1;
 /// Of the records of staged transactions, which older builds cannot read.
 const VERSION_STAGED: u8 = 2;
 /// Behind the key of a staged record: the key of what it was given later.
 const FIXED: u8 = 1;
+/// The state of a staged record that has a body.
+const WITH_BODY: u8 = 0x40;
 /// The descriptor's: version 1 had no voters and no truncation, version 2 no members but voters.
 const DESCRIPTOR_VERSION: u8 = 3;
 /// Name of the descriptor among a shard's state.
@@ -110,14 +114,21 @@ pub(crate) struct PreparedPiece {
     promised: AtomicU64,
     /// What a staged anchor was told: all pieces (R28).
     listed: OnceLock<Vec<PieceRef>>,
+    /// With a body, its writes are only the first and the last key.
     pub(crate) piece: LoggedPiece,
+    pub(crate) body: Option<Body>,
 }
 
 impl PreparedPiece {
     /// `p` is `MAX` for a piece that is staged.
     pub(crate) fn new(p: Timestamp, piece: LoggedPiece) -> PreparedPiece {
         let (p, promised) = (AtomicU64::new(p.0), AtomicU64::new(u64::MAX));
-        PreparedPiece { p, promised, listed: OnceLock::new(), piece }
+        PreparedPiece { p, promised, listed: OnceLock::new(), piece, body: None }
+    }
+
+    /// A staged piece with a body.
+    pub(crate) fn with_body(piece: LoggedPiece, body: Body) -> PreparedPiece {
+        PreparedPiece { body: Some(body), ..PreparedPiece::new(Timestamp::MAX, piece) }
     }
 
     /// Its prepare timestamp by the log; `MAX` while it is staged.
@@ -180,13 +191,20 @@ impl PreparedPiece {
     /// The record as it was when the piece was prepared or staged, in segments: large values are shared, not copied.
     pub(crate) fn encode(&self) -> Vec<Bytes> {
         let staged = self.piece.mode == Mode::Staged;
-        let mut out = vec![if staged { VERSION_STAGED } else { VERSION }, 1];
+        let mut out = vec![
+            if staged { VERSION_STAGED } else { VERSION },
+            if self.body.is_some() { WITH_BODY } else { 1 },
+        ];
         put_ts(&mut out, if staged { Timestamp::MAX } else { self.p() });
         let mut segments = Vec::new();
         self.piece.encode_with(&mut out, |out, value| match value.len() > mvcc::PART_BYTES {
             true => segments.extend([std::mem::take(out).into(), value.clone()]),
             false => out.extend_from_slice(value),
         });
+        if let Some(body) = &self.body {
+            body.size.encode(&mut out);
+            put_u64(&mut out, body.filled());
+        }
         segments.push(out.into());
         segments
     }
@@ -374,11 +392,16 @@ impl Replicated {
             return Ok(());
         }
         let committed = match r.u8()? {
-            1 => {
+            state @ (1 | WITH_BODY) => {
                 let p = r.ts()?;
                 let piece = LoggedPiece::decode(&mut r)?;
+                let prepared = match state {
+                    WITH_BODY => {
+                        PreparedPiece::with_body(piece, Body::new(BodySize::decode(&mut r)?, r.u64()?))
+                    }
+                    _ => PreparedPiece::new(p, piece),
+                };
                 r.finish()?;
-                let prepared = PreparedPiece::new(p, piece);
                 if prepared.key() != key {
                     return Err(DecodeError::Invalid("key of a prepared record"));
                 }

@@ -23,7 +23,7 @@ use crate::api::{
     AnchorReply, BoxFuture, Decision, Error, Fix, LockMode, Locked, Mode, Page, Piece, PieceId, Prepared,
     ReadAs, ReadSpan, Record, Recover, Seen, ShardClient,
 };
-use crate::command::{Command, find_key};
+use crate::command::{Command, LoggedPiece, find_key};
 use crate::config::us;
 use crate::evaluate::Evaluated;
 use crate::heartbeat::Heartbeats;
@@ -326,7 +326,7 @@ impl LocalShards {
     }
 
     /// R11 to R13, with waiting and proposing.
-    async fn piece(&self, piece: Piece, one_step: bool) -> Result<Prepared, Error> {
+    async fn piece(&self, piece: &Piece, one_step: bool) -> Result<Prepared, Error> {
         let key =
             find_key(piece.piece, &piece.pieces, piece.writes.first().map(|w| w.key.as_slice())).to_vec();
         let config = &self.shards.config;
@@ -350,7 +350,7 @@ impl LocalShards {
                     return Err(e);
                 }
             };
-            let (proposal, refusal) = match self.heard(shard.evaluate(&piece, one_step, patient)) {
+            let (proposal, refusal) = match self.heard(shard.evaluate(piece, one_step, patient)) {
                 Ok(Evaluated::Answer(answer)) => return Ok(answer),
                 Ok(Evaluated::Propose(proposal, refusal)) => (proposal, refusal),
                 Ok(Evaluated::Blocked(b)) if b.what.on_key() => {
@@ -400,7 +400,7 @@ impl LocalShards {
     }
 
     /// Runs a request that is decided by application.
-    async fn logged<T>(
+    pub(crate) async fn logged<T>(
         &self,
         key: &[u8],
         evaluate: impl Fn(&Shard) -> Result<Evaluated<T>, Error>,
@@ -647,8 +647,9 @@ impl ShardClient for LocalShards {
         keys: &'a [Key],
         mode: LockMode,
         read_ts: Timestamp,
+        escalate: bool,
     ) -> BoxFuture<'a, Result<Vec<Locked>, Error>> {
-        ready(self.lock_many_for(Owner { txn, gateway: self.shards.node }, keys, mode, read_ts))
+        ready(self.lock_many_for(Owner { txn, gateway: self.shards.node }, keys, mode, read_ts, escalate))
     }
 
     fn unlock(&self, txn: TxnId, keys: &[Key]) {
@@ -692,7 +693,10 @@ impl ShardClient for LocalShards {
         // R26: a large anchor takes long to be written, and its coordinator's first heartbeat comes behind the answer.
         let anchor = (piece.mode == Mode::Staged && piece.anchor == piece.piece).then_some(piece.txn);
         Box::pin(async move {
-            let answer = self.piece(piece, false).await;
+            let mut answer = self.piece(&piece, false).await;
+            if answer == Ok(Prepared::Staged) {
+                answer = self.complete(&LoggedPiece::outline(&piece).id(), &piece.writes).await;
+            }
             if let Some(txn) = anchor.filter(|_| answer == Ok(Prepared::Staged)) {
                 self.hear(txn);
             }
@@ -701,7 +705,7 @@ impl ShardClient for LocalShards {
     }
 
     fn commit1<'a>(&'a self, piece: Piece) -> BoxFuture<'a, Result<Prepared, Error>> {
-        Box::pin(self.piece(piece, true))
+        Box::pin(async move { self.piece(&piece, true).await })
     }
 
     fn decide<'a>(

@@ -6,7 +6,8 @@
 //!                    the shard's log ──▶ apply (one thread) ──▶ batch ──▶ engine
 //!
 //! Invariants
-//!   S1  The mutex is held for memory only: never over an engine call, a wait, or a proposal.
+//!   S1  The mutex is held for memory only: never over an engine call, a wait, or a proposal. The one exception is the
+//!       lookup of a key in the middle of another transaction's large piece (see `standing`).
 //!   S2  `repl` is what the entries applied so far made, whether or not the engine shows it yet. Whatever the engine
 //!       does not show yet stands in `standing`: a write in flight or prepared leaves it in `after_write` only. So who
 //!       finds nothing standing on a key at or below T finds everything at or below T in the engine.
@@ -307,6 +308,9 @@ impl Inner {
         self.standing.remove(what);
         if !self.waiters.is_empty() {
             what.keys().for_each(|key| self.wake(key_hash(key)));
+            if let Some(p) = what.with_keys_in_body() {
+                self.wake(piece_hash(p.piece.txn, p.piece.piece));
+            }
         }
     }
 
@@ -324,6 +328,8 @@ impl Inner {
             Some(Standing::InFlight(_)) => (None, Obstacle::InFlight),
             None => (None, Obstacle::Copy),
         };
+        let hash =
+            by.and_then(Standing::with_keys_in_body).map_or(hash, |p| piece_hash(p.piece.txn, p.piece.piece));
         Blocked { gone: self.wait(hash), suspect, what }
     }
 
@@ -422,7 +428,7 @@ impl Shard {
         config: Arc<Config>,
     ) -> Shard {
         let mut inner = Inner {
-            standing: StandingIndex::default(),
+            standing: StandingIndex::new(engine.clone()),
             pending: VecDeque::new(),
             term: 0,
             leader: None,

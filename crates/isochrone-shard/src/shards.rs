@@ -532,7 +532,7 @@ impl Shards {
                     mode: Some(p.piece.mode),
                     pieces: p.piece.pieces.clone(),
                     anchor: Some(p.piece.anchor),
-                    keys: p.piece.writes.len(),
+                    keys: p.rows(),
                 });
             }
         }

@@ -3,6 +3,9 @@
 //! A small piece is indexed key by key. A larger one is a sorted run with one entry, so that a transaction of a million rows costs a
 //! thousand entries. The runs of a level do not overlap; a piece that fits into no level is indexed key by key. Answers are exact
 //! either way: a run stands on its keys only, not on those between them.
+//!
+//! A piece whose keys are in its body is always a run. Who asks for something between its first and last key costs one lookup in
+//! the engine, if the piece counts for the asker at all.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,13 +13,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use isochrone_base::{Key, KeyRange, Timestamp, TxnId};
+use isochrone_storage::Engine;
 
 use crate::key_map::KeyMap;
 use crate::record::PreparedPiece;
 
 /// Keys from which a piece is a run. Low, so that simulated transactions are runs too.
 const RUN_KEYS_MIN: usize = 3;
-/// Runs that may overlap.
+/// Runs that may overlap, beside those with a body.
 const LEVELS: usize = 4;
 
 /// A write under evaluation or in flight.
@@ -51,7 +55,7 @@ pub(crate) enum Standing {
 }
 
 impl Standing {
-    /// Its keys, ascending.
+    /// Its keys, ascending; without those that are only in its body.
     pub(crate) fn keys(&self) -> impl DoubleEndedIterator<Item = &[u8]> + ExactSizeIterator {
         let len = match self {
             Standing::InFlight(l) => l.keys.len(),
@@ -74,9 +78,18 @@ impl Standing {
         Some(key)
     }
 
+    /// The piece, if it has keys that are only in its body.
+    pub(crate) fn with_keys_in_body(&self) -> Option<&PreparedPiece> {
+        match self {
+            Standing::Prepared(p) if p.has_keys_in_body() => Some(p),
+            _ => None,
+        }
+    }
+
     /// Its first and last key, if it has enough for a run.
     fn as_run(&self) -> Option<(&[u8], &[u8])> {
-        let mut keys = Some(self.keys()).filter(|keys| keys.len() >= RUN_KEYS_MIN)?;
+        let mut keys = Some(self.keys())
+            .filter(|keys| keys.len() >= RUN_KEYS_MIN || self.with_keys_in_body().is_some())?;
         Some((keys.next()?, keys.next_back()?))
     }
 
@@ -112,13 +125,17 @@ fn runs_from<'a>(level: &'a Level, key: &[u8]) -> impl Iterator<Item = &'a Stand
 }
 
 /// See the module.
-#[derive(Default)]
 pub(crate) struct StandingIndex {
     points: KeyMap<Vec<Standing>>,
-    levels: [Level; LEVELS],
+    levels: Vec<Level>,
+    engine: Arc<dyn Engine>,
 }
 
 impl StandingIndex {
+    pub(crate) fn new(engine: Arc<dyn Engine>) -> StandingIndex {
+        StandingIndex { points: KeyMap::default(), levels: Vec::new(), engine }
+    }
+
     pub(crate) fn insert(&mut self, what: &Standing) {
         if let Some((first, last)) = what.as_run() {
             let fits = |level: &&mut Level| {
@@ -127,6 +144,9 @@ impl StandingIndex {
             if let Some(level) = self.levels.iter_mut().find(fits) {
                 level.insert(last.to_vec(), what.clone());
                 return;
+            }
+            if self.levels.len() < LEVELS || what.with_keys_in_body().is_some() {
+                return self.levels.push(Level::from([(last.to_vec(), what.clone())]));
             }
         }
         for key in what.keys() {
@@ -155,21 +175,30 @@ impl StandingIndex {
     pub(crate) fn on(&self, key: &[u8], counts: impl Fn(&Standing) -> bool) -> Option<&Standing> {
         let point = self.points.get(key).and_then(|list| list.iter().find(|s| counts(s)));
         let mut runs = self.levels.iter().filter(|l| !l.is_empty()).filter_map(|l| runs_from(l, key).next());
-        point.or_else(|| runs.find(|run| counts(run) && run.key_from(key) == Some(key)))
+        let in_body =
+            |p: &PreparedPiece| p.first_key() < key && p.body_touches(&*self.engine, &KeyRange::point(key));
+        let has =
+            |run: &Standing| run.key_from(key) == Some(key) || run.with_keys_in_body().is_some_and(in_body);
+        point.or_else(|| runs.find(|run| counts(run) && has(run)))
     }
 
-    /// The same for a range, with its key.
+    /// The same for a range, with its key; for a key in a body, with another one of that piece.
     pub(crate) fn within(
         &self,
         range: &KeyRange,
         counts: impl Fn(&Standing) -> bool,
     ) -> Option<(&[u8], &Standing)> {
         let points = self.points.range(range).flat_map(|(key, list)| list.iter().map(move |s| (key, s)));
-        let runs = self.levels.iter().flat_map(|level| {
-            runs_from(level, &range.start)
-                .map_while(|run| Some((run.key_from(&range.start).filter(|key| range.contains(key))?, run)))
+        let begins_before_end =
+            |run: &&Standing| range.end.is_empty() || run.keys().next() < Some(&range.end[..]);
+        let runs =
+            self.levels.iter().flat_map(|level| runs_from(level, &range.start).take_while(begins_before_end));
+        let runs = runs.filter(|run| counts(run)).filter_map(|run| {
+            let key = run.key_from(&range.start)?;
+            let in_body = |p: &PreparedPiece| p.body_touches(&*self.engine, range);
+            (range.contains(key) || run.with_keys_in_body().is_some_and(in_body)).then_some((key, run))
         });
-        points.chain(runs).find(|(_, s)| counts(s))
+        points.filter(|(_, s)| counts(s)).chain(runs).next()
     }
 }
 
@@ -183,7 +212,8 @@ mod tests {
     proptest! {
         #[test]
         fn it_answers_as_a_list_does(steps in vec((0..30u8, btree_set(0..12u8, 0..6), 0..30usize), 1..30)) {
-            let (mut index, mut list) = (StandingIndex::default(), Vec::new());
+            let engine = Arc::new(isochrone_storage::MemEngine::new());
+            let (mut index, mut list) = (StandingIndex::new(engine), Vec::new());
             let counts = |s: &Standing| !s.txn().0.is_multiple_of(3);
             for (txn, (base, keys, gone)) in (0..).zip(steps) {
                 let keys = keys.into_iter().map(|k| vec![base + k]).collect();

@@ -101,6 +101,8 @@ pub struct TsCache {
     old_max: Timestamp,
     young_spans: Segments,
     old_spans: Segments,
+    /// Of all spans that were recorded.
+    spans_max: Timestamp,
 }
 
 impl TsCache {
@@ -143,6 +145,7 @@ impl TsCache {
         if range.is_point() {
             return self.record_point(key_hash(&range.start), ts, txn);
         }
+        self.spans_max = self.spans_max.max(ts);
         self.young_spans.raise(range, ReadAt { ts, owner: Some(txn) });
         if self.young_spans.0.len() >= SEGMENTS_MAX {
             let old = std::mem::replace(&mut self.old_spans, std::mem::take(&mut self.young_spans));
@@ -169,11 +172,7 @@ impl TsCache {
 
     /// The highest timestamp recorded for any key.
     pub fn max(&self) -> Timestamp {
-        self.low
-            .max(self.young_max)
-            .max(self.old_max)
-            .max(self.young_spans.highest())
-            .max(self.old_spans.highest())
+        self.low.max(self.young_max).max(self.old_max).max(self.spans_max)
     }
 }
 

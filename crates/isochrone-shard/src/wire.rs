@@ -73,6 +73,8 @@ pub enum Request {
         mode: LockMode,
         /// The timestamp at which the caller knows the rows.
         read_ts: Timestamp,
+        /// By a span.
+        escalate: bool,
     },
     /// [`ShardClient::unlock`].
     Unlock {
@@ -405,8 +407,8 @@ impl Request {
                 put_ts(&mut out, fix.max_ts);
                 put_pieces(&mut out, &fix.pieces);
             }
-            Request::LockMany { txn, keys, mode, read_ts } => {
-                out.push(15);
+            Request::LockMany { txn, keys, mode, read_ts, escalate } => {
+                out.push(if *escalate { 0x40 } else { 15 });
                 put_txn(&mut out, *txn);
                 put_list(&mut out, keys, |out, key| put_bytes(out, key));
                 out.push(*mode as u8);
@@ -456,7 +458,8 @@ impl Request {
                 pieces: take_pieces(r)?,
             }),
             14 => Request::Alive(take_id(r)?),
-            15 => Request::LockMany {
+            15 | 0x40 => Request::LockMany {
+                escalate: kind == 0x40,
                 txn: r.txn()?,
                 keys: take_list(r, 1, Reader::key)?,
                 mode: take_lock_mode(r)?,
@@ -524,8 +527,8 @@ impl Request {
                 Request::Resolve { piece, decision } => answer(client.resolve(piece, decision).await, done),
                 Request::Probe(piece) => answer(client.probe(piece).await, Response::Record),
                 Request::Acked(anchor) => answer(client.acked(anchor).await, done),
-                Request::LockMany { txn, keys, mode, read_ts } => {
-                    answer(client.lock_many(txn, &keys, mode, read_ts).await, Response::EachLocked)
+                Request::LockMany { txn, keys, mode, read_ts, escalate } => {
+                    answer(client.lock_many(txn, &keys, mode, read_ts, escalate).await, Response::EachLocked)
                 }
                 Request::Fix(fix) => answer(client.fix(fix).await, Response::Prepared),
                 Request::Alive(anchor) => answer(client.alive(anchor).await, done),
@@ -878,6 +881,7 @@ mod tests {
             scan,
             lock,
             (txn(), vec(key(), 0..4), ts()).prop_map(|(txn, keys, read_ts)| Request::LockMany {
+                escalate: keys.len() > 1,
                 txn,
                 keys,
                 mode: LockMode::Update,

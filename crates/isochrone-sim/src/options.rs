@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_env::SplitMix64;
-use isochrone_txn::Staging;
+use isochrone_env::fake::MemDisk;
+use isochrone_txn::{Staging, TempSpace};
 
 use crate::workload::custom::Script;
 
@@ -285,6 +286,7 @@ pub struct Tuning {
     /// Proposals that may wait for the store loop.
     pub proposals_max: usize,
     /// Transactions that write more rows than this stage them ahead (R27), in pieces of so many rows at most.
+    /// With 2, everything else that only very large transactions meet begins at a few rows too.
     pub staged_rows: usize,
 }
 
@@ -319,7 +321,7 @@ impl Tuning {
             closed_lag_ms: pick(&[100, 700]),
             ttl_ms: pick(&[1_000, 5_000, 60_000]),
             proposals_max: pick(&[1, 8, 16_384]) as usize,
-            staged_rows: pick(&[1, 4_096]) as usize,
+            staged_rows: pick(&[1, 2, 4_096, 4_096]) as usize,
         }
     }
 
@@ -327,7 +329,7 @@ impl Tuning {
     pub(crate) fn of_a_node(&self) -> isochrone_server::Tuning {
         let usual = isochrone_server::Tuning::default();
         let deadline = Duration::from_millis(self.deadline_ms);
-        isochrone_server::Tuning {
+        let mut tuning = isochrone_server::Tuning {
             keep_for_absent: self.keep_for_absent,
             batches_in_flight_max: self.batches_in_flight_max,
             clock_error_max: usual.clock_error_max,
@@ -347,7 +349,27 @@ impl Tuning {
                 },
                 ..usual.txn
             },
+        };
+        if self.all_is_large() {
+            (tuning.shard.body_rows_min, tuning.shard.entry_parts) = (2, 1);
+            tuning.txn.staging = Staging {
+                bytes_min: 4 << 10,
+                piece_bytes: 4 << 10,
+                piece_rows: 4,
+                spill_bytes: 200,
+                escalate_locks: 0,
+                ..tuning.txn.staging
+            };
+            // A disk of its own: a fault of the node's disk is expected to stop the node.
+            tuning.txn.temp =
+                Some(TempSpace::new(std::sync::Arc::new(MemDisk::new()), "/tmp".into(), u64::MAX));
         }
+        tuning
+    }
+
+    /// Do small transactions spill, lock spans and stage pieces with bodies?
+    pub(crate) fn all_is_large(&self) -> bool {
+        self.staged_rows == 2
     }
 }
 

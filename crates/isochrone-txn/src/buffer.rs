@@ -5,7 +5,7 @@
 //!   B2  Rolling back to a mark restores the entries exactly as they were when the mark was taken.
 //!   B3  [`WriteBuffer::overlay`] returns each key of the part it covers at most once, in the order of the scan;
 //!       a key deleted here never appears, a key written here appears with the written value.
-//!   B4  What is hidden is there again, as it was, before anything else happens to the buffer than reading.
+//!   B4  Writes are numbered from 1, and a mark is the number of the last one before it. Hiding changes no entry.
 //!
 //! Failure: a put of an oversized key or value changes nothing and says so. How much a transaction may hold in all is up to
 //! whoever owns the buffer ([`WriteBuffer::held`]).
@@ -19,24 +19,31 @@ use isochrone_shard::key_map::KeyMap;
 
 use crate::kv::{Error, Page, Savepoint, ScanOptions};
 
-/// Undo records one transaction may hold; past it a write is refused, as with too many bytes. (Overwriting one row
-/// over and over costs no buffer bytes, but each step must be undoable.)
-pub const UNDO_RECORDS_MAX: usize = 16 << 20;
-
 /// What a write takes in memory beside key and value, about.
 const WRITE_BYTES: usize = 96;
+
+/// One write of a key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Buffered {
+    /// `None` is a deletion.
+    pub value: Option<Value>,
+    /// B4.
+    pub number: usize,
+}
 
 /// Buffered writes with an undo log.
 #[derive(Debug, Default)]
 pub struct WriteBuffer {
-    writes: KeyMap<Option<Value>>,
+    writes: KeyMap<Buffered>,
     bytes: usize,
-    /// What each put replaced. Kept only from the first savepoint on: a transaction without savepoints pays nothing.
-    undo: Vec<(Key, Option<Option<Value>>)>,
+    /// The number of the last write, be it here or spilled.
+    last: usize,
+    /// What each of the last puts replaced. Kept only from the first savepoint on: a transaction without savepoints pays nothing.
+    undo: Vec<(Key, Option<Buffered>)>,
     /// Keys and values in `undo`.
     undo_bytes: usize,
     marked: bool,
-    /// From this undo record on, records hold what was written, and the entries what was there before.
+    /// Reads do not see writes above this number.
     hidden: Option<usize>,
 }
 
@@ -45,9 +52,9 @@ fn weight(key: &[u8], value: Option<&Value>) -> usize {
 }
 
 impl WriteBuffer {
-    /// Nothing written yet?
+    /// Nothing written yet, or all of it rolled back?
     pub fn is_empty(&self) -> bool {
-        self.writes.is_empty()
+        self.last == 0
     }
 
     /// Keys and values, in bytes.
@@ -67,43 +74,48 @@ impl WriteBuffer {
 
     /// The write of a key, if there is one; `Some(None)` is a deletion.
     pub fn get(&self, key: &[u8]) -> Option<&Option<Value>> {
-        if self.writes.is_empty() { None } else { self.writes.get(key) }
+        if self.writes.is_empty() { None } else { self.shown(self.writes.get(key)?) }
     }
 
-    /// All writes in key order.
-    pub fn writes(&self) -> &KeyMap<Option<Value>> {
-        &self.writes
+    /// The number of the last write that reads see.
+    pub(crate) fn visible(&self) -> usize {
+        self.hidden.unwrap_or(self.last)
     }
 
-    fn swap(&mut self, record: usize) {
-        let (key, other) = &mut self.undo[record];
-        *other = match other.take() {
-            Some(value) => self.writes.insert(key, value),
-            None => self.writes.remove(key),
-        };
+    /// A write, and those of its key before it that a rollback could bring back.
+    fn chain<'a>(&'a self, write: &'a Buffered) -> impl Iterator<Item = &'a Buffered> {
+        std::iter::successors(Some(write), |write| {
+            self.undo[self.undo.len().checked_sub(self.last - write.number + 1)?].1.as_ref()
+        })
     }
 
-    /// Reads do not see what was written since the mark, until [`WriteBuffer::show`]. Costs a step a write.
+    fn shown<'a>(&'a self, write: &'a Buffered) -> Option<&'a Option<Value>> {
+        self.chain(write).find(|write| write.number <= self.visible()).map(|write| &write.value)
+    }
+
+    /// Each key in order, with its writes from the last one back.
+    pub(crate) fn history(&self) -> impl Iterator<Item = (&[u8], impl Iterator<Item = &Buffered>)> {
+        self.writes.iter().map(|(key, write)| (key, self.chain(write)))
+    }
+
+    /// Forgets the entries. Numbers and marks go on.
+    pub(crate) fn clear(&mut self) {
+        *self = WriteBuffer { last: self.last, marked: self.marked, ..WriteBuffer::default() };
+    }
+
+    /// Reads do not see what was written since the mark, until [`WriteBuffer::show`].
     pub fn hide(&mut self, since: Savepoint) {
-        self.show();
-        (since.0..self.undo.len()).rev().for_each(|record| self.swap(record));
         self.hidden = Some(since.0);
     }
 
     /// Nothing is hidden any more.
     pub fn show(&mut self) {
-        if let Some(since) = self.hidden.take() {
-            (since..self.undo.len()).for_each(|record| self.swap(record));
-        }
+        self.hidden = None;
     }
 
     /// Takes all writes out.
-    pub fn take(&mut self) -> KeyMap<Option<Value>> {
-        self.show();
-        self.bytes = 0;
-        self.undo_bytes = 0;
-        self.undo.clear();
-        std::mem::take(&mut self.writes)
+    pub fn take(&mut self) -> KeyMap<Buffered> {
+        std::mem::take(self).writes
     }
 
     /// Buffers a write.
@@ -123,14 +135,12 @@ impl WriteBuffer {
             )));
         }
         self.show();
-        if self.undo.len() >= UNDO_RECORDS_MAX {
-            return Err(Error::TooLarge(format!("transaction makes more than {UNDO_RECORDS_MAX} writes")));
-        }
+        self.last += 1;
         self.bytes += weight(&key, value.as_ref());
-        let old = self.writes.insert(&key, value);
-        self.bytes -= old.as_ref().map_or(0, |old| weight(&key, old.as_ref()));
+        let old = self.writes.insert(&key, Buffered { value, number: self.last });
+        self.bytes -= old.as_ref().map_or(0, |old| weight(&key, old.value.as_ref()));
         if self.marked {
-            self.undo_bytes += weight(&key, old.as_ref().and_then(Option::as_ref));
+            self.undo_bytes += weight(&key, old.as_ref().and_then(|old| old.value.as_ref()));
             self.undo.push((key, old));
         }
         Ok(())
@@ -139,22 +149,24 @@ impl WriteBuffer {
     /// Marks the current state. A mark taken before anything was written is free.
     pub fn savepoint(&mut self) -> Savepoint {
         self.marked = true;
-        Savepoint(self.undo.len())
+        Savepoint(self.last)
     }
 
     /// Back to a mark (B2). A mark from a later state than now changes nothing.
     pub fn rollback_to(&mut self, savepoint: Savepoint) {
         self.show();
-        while self.undo.len() > savepoint.0 {
+        let undone = self.last.saturating_sub(savepoint.0);
+        self.last -= undone;
+        for _ in 0..undone {
             let Some((key, old)) = self.undo.pop() else { break };
-            self.undo_bytes -= weight(&key, old.as_ref().and_then(Option::as_ref));
+            self.undo_bytes -= weight(&key, old.as_ref().and_then(|old| old.value.as_ref()));
             if let Some(now) = self.writes.get(&key) {
-                self.bytes -= weight(&key, now.as_ref());
+                self.bytes -= weight(&key, now.value.as_ref());
             }
             match old {
-                Some(value) => {
-                    self.bytes += weight(&key, value.as_ref());
-                    self.writes.insert(&key, value);
+                Some(old) => {
+                    self.bytes += weight(&key, old.value.as_ref());
+                    self.writes.insert(&key, old);
                 }
                 None => {
                     self.writes.remove(&key);
@@ -166,55 +178,65 @@ impl WriteBuffer {
     /// Lays the buffer over a page of committed rows: `page` answers the scan of `range`; the result holds at most
     /// `rows_max` rows and says where to go on (B3).
     pub fn overlay(&self, range: &KeyRange, page: Page, options: ScanOptions) -> Page {
-        let rows_max = options.rows_max.max(1);
         let covered = covered(range, page.rest.as_ref(), options.reverse);
-        if page.rows.len() <= rows_max && self.range(&covered).next().is_none() {
-            return page;
-        }
-        let mut committed = page.rows.into_iter().peekable();
-        let mut own: Box<dyn Iterator<Item = (&[u8], &Option<Value>)>> = if options.reverse {
-            Box::new(self.range(&covered).rev())
+        let own = self.range(&covered);
+        if options.reverse {
+            overlay(range, page, options, own.rev())
         } else {
-            Box::new(self.range(&covered))
-        };
-        let mut next_own = own.next();
-        let mut rows = Vec::new();
-        while rows.len() < rows_max {
-            let take_own = match (committed.peek(), next_own) {
-                (None, None) => return Page { rows, rest: page.rest },
-                (None, Some(_)) => true,
-                (Some(_), None) => false,
-                (Some((c, _)), Some((o, _))) => {
-                    if c.as_ref() == o {
-                        committed.next();
-                        true
-                    } else {
-                        (o < c.as_ref()) != options.reverse
-                    }
-                }
-            };
-            if take_own {
-                if let Some((key, value)) = next_own {
-                    if let Some(value) = value {
-                        rows.push((Bytes::copy_from_slice(key), value.clone()));
-                    }
-                    next_own = own.next();
-                }
-            } else if let Some(row) = committed.next() {
-                rows.push(row);
-            }
+            overlay(range, page, options, own)
         }
-        if committed.peek().is_none() && next_own.is_none() {
-            return Page { rows, rest: page.rest };
-        }
-        let rest = rows.last().and_then(|(last, _)| rest_after(range, last, options.reverse));
-        Page { rows, rest }
     }
 
     /// The writes in a range, in order.
     pub fn range(&self, range: &KeyRange) -> impl DoubleEndedIterator<Item = (&[u8], &Option<Value>)> {
-        self.writes.range(range)
+        self.writes.range(range).filter_map(|(key, write)| Some((key, self.shown(write)?)))
     }
+}
+
+/// B3 for the writes in the part that the page covers, in the order of the scan.
+pub(crate) fn overlay<'a>(
+    range: &KeyRange,
+    page: Page,
+    options: ScanOptions,
+    mut own: impl Iterator<Item = (&'a [u8], &'a Option<Value>)>,
+) -> Page {
+    let rows_max = options.rows_max.max(1);
+    let mut next_own = own.next();
+    if page.rows.len() <= rows_max && next_own.is_none() {
+        return page;
+    }
+    let mut committed = page.rows.into_iter().peekable();
+    let mut rows = Vec::new();
+    while rows.len() < rows_max {
+        let take_own = match (committed.peek(), next_own) {
+            (None, None) => return Page { rows, rest: page.rest },
+            (None, Some(_)) => true,
+            (Some(_), None) => false,
+            (Some((c, _)), Some((o, _))) => {
+                if c.as_ref() == o {
+                    committed.next();
+                    true
+                } else {
+                    (o < c.as_ref()) != options.reverse
+                }
+            }
+        };
+        if take_own {
+            if let Some((key, value)) = next_own {
+                if let Some(value) = value {
+                    rows.push((Bytes::copy_from_slice(key), value.clone()));
+                }
+                next_own = own.next();
+            }
+        } else if let Some(row) = committed.next() {
+            rows.push(row);
+        }
+    }
+    if committed.peek().is_none() && next_own.is_none() {
+        return Page { rows, rest: page.rest };
+    }
+    let rest = rows.last().and_then(|(last, _)| rest_after(range, last, options.reverse));
+    Page { rows, rest }
 }
 
 /// The entries of a map within a key range; an inverted range is empty.
@@ -334,15 +356,11 @@ mod tests {
             let mark = buffer.savepoint();
             for (k, v) in after {
                 buffer.put(vec![k], v.map(|n| Bytes::from(vec![1; n]))).unwrap();
-                let sum: usize = buffer.writes.iter().map(|(k, v)| weight(k, v.as_ref())).sum();
+                let sum: usize = buffer.writes.iter().map(|(k, v)| weight(k, v.value.as_ref())).sum();
                 prop_assert_eq!(buffer.bytes, sum);
             }
-            let after = buffer.writes.clone();
             buffer.hide(mark);
-            prop_assert_eq!(&buffer.writes, &writes);
-            buffer.show();
-            prop_assert_eq!(&buffer.writes, &after);
-            buffer.hide(mark);
+            prop_assert!(buffer.range(&KeyRange::all()).eq(writes.iter().map(|(k, w)| (k, &w.value))));
             buffer.rollback_to(mark);
             prop_assert_eq!(&buffer.writes, &writes);
             prop_assert_eq!(buffer.bytes, bytes);

@@ -41,6 +41,7 @@ use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::{debug, warn};
 
+use crate::buffer::Buffered;
 use crate::coordinator::{Coordinator, not_committed};
 use crate::heartbeat::Heartbeat;
 use crate::kv::{ClockWaits, Committed, Error, Isolation};
@@ -183,22 +184,22 @@ impl Request {
 
 /// V by level (section 1). Rows in W are left out: `seen` in W is the stronger check (R11.5), and their prepares keep
 /// everybody else away until c.
-fn to_validate(txn: &Txn, written: &KeyMap<Option<Value>>) -> Vec<ReadSpan> {
+fn to_validate(txn: &Txn, written: &KeyMap<Buffered>, wrote: bool) -> Vec<ReadSpan> {
     let is_written = |k: &[u8]| written.contains_key(k);
     match txn.options.isolation {
-        Isolation::Serializable if !written.is_empty() => txn.reads.all_but(is_written),
+        Isolation::Serializable if wrote => txn.reads.all_but(is_written),
         _ => txn.reads.locked_but(is_written),
     }
 }
 
 /// W.
-fn writes(txn: &Txn, written: KeyMap<Option<Value>>) -> impl ExactSizeIterator<Item = Write> {
+fn writes(txn: &Txn, written: KeyMap<Buffered>) -> impl ExactSizeIterator<Item = Write> {
     let trusts_locks = bank::has("lock-trusted");
     let seen = move |key: &Key| match trusts_locks && txn.locks.contains_key(key) {
         true => None,
         false => txn.reads.seen(key),
     };
-    written.into_entries().map(move |(key, value)| Write { seen: seen(&key), key, value })
+    written.into_entries().map(move |(key, write)| Write { seen: seen(&key), key, value: write.value })
 }
 
 /// Is a transaction so large that its writes are staged?
@@ -206,7 +207,7 @@ fn is_large(txn: &Txn) -> bool {
     let config = &txn.coordinator.config;
     let exceeds =
         txn.buffer.bytes() > config.staging.bytes_min || txn.buffer.rows() > config.staging.rows_min;
-    exceeds && config.version.has(version::STAGING)
+    exceeds && config.version.has(version::STAGING) || !txn.spilled.is_empty()
 }
 
 /// Stages the writes of a large transaction; see [`crate::kv::KvTxn::stage`].
@@ -214,12 +215,25 @@ pub(crate) async fn stage_if_large(txn: &mut Txn) -> Result<(), Error> {
     if txn.staged.is_some() || !is_large(txn) {
         return Ok(());
     }
-    let bytes = txn.buffer.bytes();
-    let written = txn.buffer.take();
-    let validate = to_validate(txn, &written);
-    let coordinator = txn.coordinator.clone();
-    let staged = stage::stage(&coordinator, txn.id, writes(txn, written), bytes, validate).await?;
-    (txn.staged, txn.staged_bytes) = (Some(staged), bytes);
+    let (coordinator, wrote) = (txn.coordinator.clone(), !txn.buffer.is_empty());
+    let (rows, bytes) = (txn.buffer.rows() + txn.spilled.rows, txn.buffer.bytes() + txn.spilled.bytes);
+    let (mut staged, validate);
+    if txn.spilled.is_empty() {
+        let written = txn.buffer.take();
+        validate = to_validate(txn, &written, wrote);
+        staged =
+            stage::stage(&coordinator, txn.id, writes(txn, written).map(Some).map(Ok), rows, bytes).await?;
+    } else {
+        txn.spill()?;
+        let (spilled, none) = (std::mem::take(&mut txn.spilled), txn.buffer.take());
+        staged = stage::stage(&coordinator, txn.id, spilled.writes(&mut txn.reads)?, rows, bytes).await?;
+        validate = to_validate(txn, &none, wrote);
+    }
+    // Otherwise all was rolled back, and only its reads were left in the files.
+    if wrote {
+        staged.validate = txn.reads.in_steps(validate);
+        (txn.staged, txn.staged_bytes) = (Some(staged), bytes);
+    }
     Ok(())
 }
 
@@ -228,7 +242,11 @@ pub(crate) fn commit(mut txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, 
     let coordinator = txn.coordinator.clone();
     if txn.staged.is_some() || is_large(&txn) {
         return detached(&coordinator.clone(), async move {
-            let result = commit_staged(&mut txn).await;
+            let result = match stage_if_large(&mut txn).await.map(|()| txn.staged.take()) {
+                Ok(Some(staged)) => commit_staged(&mut txn, staged).await,
+                Ok(None) => return commit(txn).await,
+                Err(e) => Err(e),
+            };
             answer(&coordinator, result, txn.options.external.take(), &txn.options.committed).await
         });
     }
@@ -239,7 +257,7 @@ pub(crate) fn commit(mut txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, 
         return Box::pin(ready(Err(Error::TooLarge(why))));
     }
     let written = txn.buffer.take();
-    let validate = to_validate(&txn, &written);
+    let validate = to_validate(&txn, &written, !written.is_empty());
     let writes = writes(&txn, written).collect();
     let request = Request {
         txn: txn.id,
@@ -254,10 +272,8 @@ pub(crate) fn commit(mut txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, 
     commit_request(coordinator, request)
 }
 
-async fn commit_staged(txn: &mut Txn) -> Result<Timestamp, Error> {
-    stage_if_large(txn).await?;
+async fn commit_staged(txn: &mut Txn, staged: stage::Staged) -> Result<Timestamp, Error> {
     let coordinator = txn.coordinator.clone();
-    let staged = txn.staged.take().ok_or_else(|| Error::Internal("nothing was staged".into()))?;
     let keys = txn.take_locks().collect();
     let locks = Locks { client: coordinator.client.clone(), txn: txn.id, keys };
     let candidate = candidate(&coordinator, txn.read_ts, txn.options.external.is_some());
@@ -687,10 +703,11 @@ impl Finish {
         let Finish { coordinator, ids, locks, parallel, .. } = &mut self;
         let coordinator: &Coordinator = coordinator;
         let client = &coordinator.client;
-        let sends = ids.iter().enumerate().skip(1).map(|(i, id)| async move {
-            (i, coordinator.answer(|| client.resolve(id.clone(), decision), || false).await)
+        let ids = &*ids;
+        let sends = (1..ids.len()).map(|i| async move {
+            (i, coordinator.answer(|| client.resolve(ids[i].clone(), decision), || false).await)
         });
-        let mut answers = iter(sends.collect::<Vec<_>>()).buffer_unordered(*parallel);
+        let mut answers = iter(sends).buffer_unordered(*parallel);
         let mut acked = true;
         while let Some((i, answer)) = answers.next().await {
             if let Some(piece) = written.get(i) {

@@ -6,6 +6,8 @@ use std::time::Duration;
 use isochrone_base::ClusterVersion;
 use isochrone_base::memory::Budget;
 
+use crate::spill::TempSpace;
+
 /// When the writes of a transaction are staged ahead of its commit, and how (R27).
 #[derive(Clone, Debug)]
 pub struct Staging {
@@ -20,6 +22,11 @@ pub struct Staging {
     pub piece_rows: usize,
     /// Pieces under way at once. Default 8.
     pub parallel: usize,
+    /// Bytes of memory above which the write buffer goes to a temporary file. Default 16 MiB; at most an eighth of a
+    /// transaction's share.
+    pub spill_bytes: usize,
+    /// Row locks above which announced rows are locked by spans. Default 100,000; at most a quarter of a transaction's share.
+    pub escalate_locks: usize,
 }
 
 impl Staging {
@@ -43,6 +50,8 @@ impl Default for Staging {
             piece_bytes: 256 << 10,
             piece_rows: 1_024,
             parallel: 8,
+            spill_bytes: 16 << 20,
+            escalate_locks: 100_000,
         }
     }
 }
@@ -82,6 +91,8 @@ pub struct Config {
     pub staging: Staging,
     /// What transactions hold in memory until they end counts here: writes, what was read, locks.
     pub memory: Arc<Budget>,
+    /// Where large transactions keep their writes. Default none: in memory.
+    pub temp: Option<Arc<TempSpace>>,
     /// Large transactions are staged where every node of the cluster knows how. Default: it does.
     pub version: Arc<ClusterVersion>,
 }
@@ -102,6 +113,7 @@ impl Default for Config {
             heartbeat: Duration::from_millis(400),
             staging: Staging::default(),
             memory: Budget::new(usize::MAX, usize::MAX),
+            temp: None,
             version: Arc::default(),
         }
     }

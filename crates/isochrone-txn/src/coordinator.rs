@@ -286,6 +286,22 @@ impl Coordinator {
         result
     }
 
+    /// The same, one step after the other.
+    pub(crate) async fn validate_steps(
+        &self,
+        txn: TxnId,
+        steps: Vec<Vec<ReadSpan>>,
+        ts: Timestamp,
+    ) -> Result<(), api::Error> {
+        for (step, spans) in steps.into_iter().enumerate() {
+            if step > 0 {
+                tokio::task::yield_now().await;
+            }
+            self.validate(txn, spans, ts).await?;
+        }
+        Ok(())
+    }
+
     /// Boxed because a shard that was split in the meantime makes this recurse, over smaller spans.
     fn validate_on_one(
         &self,

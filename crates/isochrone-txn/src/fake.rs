@@ -388,9 +388,7 @@ impl FakeTxn {
     fn validate(&self, state: &State) -> Result<(), Error> {
         let fail =
             |key: &[u8]| Err(Error::Serialization(format!("key {key:02x?} changed since it was read")));
-        for key in
-            self.buffer.writes().iter().map(|(key, _)| key).chain(self.locked.iter().map(Vec::as_slice))
-        {
+        for key in self.buffer.history().map(|(key, _)| key).chain(self.locked.iter().map(Vec::as_slice)) {
             if self.seen(key).is_some_and(|seen| state.newest(key) > seen) {
                 return fail(key);
             }
@@ -654,7 +652,8 @@ impl KvTxn for FakeTxn {
                     self.options.max_ts
                 )));
             }
-            let writes: BTreeMap<_, _> = self.buffer.take().into_entries().collect();
+            let writes: BTreeMap<_, _> =
+                self.buffer.take().into_entries().map(|(key, write)| (key, write.value)).collect();
             if !writes.is_empty() {
                 state.write(writes, ts, Some(self.id));
             }

@@ -149,6 +149,14 @@ pub enum Error {
     /// 58030: the node's storage has stopped (disk full, I/O error); nothing more is acknowledged.
     #[error("storage stopped: {0}")]
     Stopped(String),
+    /// 53100 if there is no room, else 58030: the transaction has lost writes. The node goes on.
+    #[error("temporary file of a large transaction: {why}")]
+    TempFile {
+        /// The disk is full, or the limit of such files is reached.
+        full: bool,
+        /// What failed.
+        why: String,
+    },
     /// 42704: it names a node or a shard that does not exist.
     #[error("{0}")]
     NoSuch(String),
@@ -251,8 +259,8 @@ pub trait KvTxn: Send {
         range: &'a KeyRange,
         options: ScanOptions,
     ) -> BoxFuture<'a, Result<Page, Error>>;
-    /// Says that [`KvTxn::get`] is about to lock these rows, in this order, so that they can be locked together. A hint; it
-    /// replaces the one before.
+    /// Says that [`KvTxn::get`] or [`KvTxn::queue_for`] is about to lock these rows, in this order, so that they can be locked
+    /// together. A hint; it replaces the one before.
     fn announce_locks(&mut self, _keys: Vec<Key>, _lock: Lock) {}
     /// Takes a row's lock without reading the row. It orders who waits for whom; nothing is validated for it.
     fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>>;

@@ -3,6 +3,7 @@
 //!     kv          the face to the query layer: KvStore, KvTxn
 //!     store       that face on a node: transactions, bulk writes, counters
 //!     txn         a transaction: reads at a snapshot, read set, write buffer
+//!     spill       the writes of a large transaction, in temporary files
 //!     commit      COMMIT: pieces, prepares, decision, what the client hears
 //!     stage       COMMIT of large transactions, whose writes go ahead of it
 //!     heartbeat   a coordinator that is at work is heard from
@@ -11,7 +12,7 @@
 //!     retry       pauses, and transactions repeated by the server
 //!     fake        a store in memory, for tests of the layers above
 //!
-//! The specification is the commit protocol: its rules R1 to R30 and invariants T1 to T15 are cited where they are
+//! The specification is the commit protocol: its rules R1 to R31 and invariants T1 to T16 are cited where they are
 //! kept. This crate sees shards through [`isochrone_shard::api::ShardClient`] only: it knows nothing of logs, leases,
 //! storage or the network.
 #![forbid(unsafe_code)]
@@ -29,6 +30,7 @@ mod read_ahead;
 mod readset;
 pub mod recovery;
 pub mod retry;
+mod spill;
 mod stage;
 pub mod store;
 mod txn;
@@ -38,5 +40,6 @@ pub use config::{Config, Staging};
 pub use coordinator::Coordinator;
 pub use readset::READ_SET_BYTES_MAX;
 pub use recovery::{RecoverInBackground, Recoverer};
+pub use spill::TempSpace;
 pub use store::{NodeServices, Store};
 pub use txn::LOCKS_MAX;

@@ -6,6 +6,8 @@
 //!   LA1  Locks are taken in the order that the statement announced, and none behind a row that has to be waited for. So
 //!        statements that lock rows in the same order do not deadlock.
 //!   LA2  A row is read at the snapshot in place of the present only if it had no newer version when it was locked.
+//!   LA3  A transaction that holds very many locks has the leaseholder hold announced rows by a span, and keeps only the first key
+//!        of each request (lock escalation). Others then wait for the rows in between too; nothing more is validated.
 //!
 //! After an error the rows are locked one by one.
 
@@ -14,7 +16,7 @@ use std::collections::VecDeque;
 use isochrone_base::{Key, Timestamp, version};
 use isochrone_shard::api::LockMode;
 
-use crate::txn::{LOCKS_MAX, Txn};
+use crate::txn::{LOCK_BYTES, LOCKS_MAX, Txn};
 
 /// Keys that are kept of one announcement; the others are locked one by one.
 const KEYS_MAX: usize = 1_024;
@@ -59,15 +61,21 @@ impl Txn {
         if keys.len() < 2 || !fits || !self.coordinator.config.version.has(version::STAGING) {
             return;
         }
-        for key in keys {
+        let config = &self.coordinator.config;
+        let escalate =
+            self.locks.len() >= config.staging.escalate_locks.min(config.memory.share() / 4 / LOCK_BYTES);
+        if escalate && mode >= LockMode::NoKeyUpdate {
+            self.escalated = Some(self.escalated.map_or(mode, |held| held.min(mode)));
+        }
+        for key in if escalate { &keys[..1] } else { keys } {
             self.locks.entry(key).or_default(); // X3
         }
-        let Ok(granted) = client.lock_many(self.id, keys, mode, self.read_ts).await else {
+        let Ok(granted) = client.lock_many(self.id, keys, mode, self.read_ts, escalate).await else {
             return self.announced.keys.clear();
         };
         for (key, locked) in keys.iter().zip(granted) {
             // A row that has changed is asked for again by itself, which moves the snapshot.
-            if !locked.waited {
+            if !locked.waited && (!escalate || *key == keys[0]) {
                 let held = self.locks.entry(key).or_default();
                 *held = Some(mode).max(*held);
             }

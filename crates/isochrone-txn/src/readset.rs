@@ -11,13 +11,13 @@
 //!   S1  Every key that was read is covered by an item whose `seen` is not above the timestamp up to which it is known.
 //!   S2  A locked row keeps the `seen` of the read under its lock, however often it is read later: the lock promises
 //!       that it did not change since.
-//!   S3  At most [`READ_SET_BYTES_MAX`] (about). Past it, neighbours are joined into wider spans with the lowest `seen`
-//!       of their parts: more is validated than was read, never less.
+//!   S3  At most [`READ_SET_BYTES_MAX`] (about), or what its owner says; as much again in pins. Past it, neighbours are joined
+//!       into wider spans with the lowest `seen` of their parts: more is validated than was read, never less.
 //!   S4  A row that was written is known up to when it was read before the write; a later read is hidden by the write.
 //!   S5  A pinned range is in V at every level, with the `seen` of its first pin. It gives no write a `seen`.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use isochrone_base::{Key, KeyRange, Timestamp};
@@ -27,12 +27,30 @@ use isochrone_shard::key_map::KeyMap;
 /// Bytes of keys (and a constant for each item) a read set may hold; see S3. Wider spans are in the way of others, so the
 /// bound is high; what a transaction may hold in all is counted beside it.
 pub const READ_SET_BYTES_MAX: usize = 256 << 20;
+/// Scanned rows that one request validates, about.
+const STEP_ROWS: usize = 16_384;
 /// What an item costs beside its keys.
 const ITEM_BYTES: usize = 64;
 /// How many neighbours become one span.
 const JOIN: usize = 64;
 /// Items join only with items that share this many first bytes: the table and index.
-const JOIN_PREFIX: usize = 9;
+pub(crate) const INDEX_BYTES: usize = 9;
+
+/// How a row was read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadKind {
+    /// As part of a span, which stays in the read set.
+    Span = 1,
+    Point = 2,
+    Locked = 3,
+}
+
+/// Up to when a row is known, and by what.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Known {
+    pub kind: ReadKind,
+    pub seen: Timestamp,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Point {
@@ -61,6 +79,10 @@ pub(crate) struct ReadSet {
     bytes: usize,
     bytes_max: usize,
     joins: u64,
+    /// Keys at which long spans are cut for validation, and the rows scanned since the last one.
+    cuts: BTreeSet<Key>,
+    scanned: usize,
+    cut_bytes: usize,
 }
 
 impl Default for ReadSet {
@@ -84,7 +106,7 @@ fn end_after(a: &[u8], b: &[u8]) -> bool {
 }
 
 impl ReadSet {
-    fn with_bound(bytes_max: usize) -> ReadSet {
+    pub fn with_bound(bytes_max: usize) -> ReadSet {
         ReadSet {
             points: KeyMap::default(),
             spans: BTreeMap::new(),
@@ -96,6 +118,9 @@ impl ReadSet {
             bytes: 0,
             bytes_max,
             joins: 0,
+            cuts: BTreeSet::new(),
+            scanned: 0,
+            cut_bytes: 0,
         }
     }
 
@@ -106,7 +131,7 @@ impl ReadSet {
 
     /// Bytes that it takes in memory, about.
     pub fn held(&self) -> usize {
-        self.bytes + self.pin_bytes
+        self.bytes + self.pin_bytes + self.cut_bytes
     }
 
     /// S5.
@@ -116,6 +141,16 @@ impl ReadSet {
             self.pin_bytes += bytes;
             seen
         });
+        if self.pin_bytes > self.bytes_max {
+            self.joins += 1;
+            let pins =
+                std::mem::take(&mut self.pins).into_iter().map(|((start, end), seen)| (start, end, seen));
+            self.pins = joined(pins.collect(), true)
+                .into_iter()
+                .map(|(start, end, seen)| ((start, end), seen))
+                .collect();
+            self.pin_bytes = self.pins.keys().map(|(start, end)| start.len() + end.len() + ITEM_BYTES).sum();
+        }
     }
 
     fn pinned(&self) -> impl Iterator<Item = ReadSpan> {
@@ -188,6 +223,31 @@ impl ReadSet {
         self.keep_bound();
     }
 
+    /// A scan has passed so many rows, up to this key.
+    pub fn scanned(&mut self, rows: usize, key: &[u8]) {
+        self.scanned += rows;
+        if self.scanned >= STEP_ROWS && self.cut_bytes < self.bytes_max / 8 {
+            self.scanned = 0;
+            self.cut_bytes += usize::from(self.cuts.insert(key.to_vec())) * (key.len() + ITEM_BYTES);
+        }
+    }
+
+    /// The spans as requests of which none takes long: a shard looks at every row in them.
+    pub fn in_steps(&self, mut spans: Vec<ReadSpan>) -> Vec<Vec<ReadSpan>> {
+        let mut steps = Vec::new();
+        for ReadSpan { range, seen } in &mut spans {
+            while let Some(cut) =
+                self.cuts.range::<Key, _>((Bound::Excluded(&range.start), Bound::Unbounded)).next()
+                && range.contains(cut)
+            {
+                let start = std::mem::replace(&mut range.start, cut.clone());
+                steps.push(vec![ReadSpan { range: KeyRange::new(start, cut.clone()), seen: *seen }]);
+            }
+        }
+        steps.push(spans);
+        steps
+    }
+
     fn remove_span(&mut self, start: &[u8]) -> Option<(Key, Span)> {
         let (start, span) = self.spans.remove_entry(start)?;
         self.bytes -= start.len() + span.end.len() + ITEM_BYTES;
@@ -239,7 +299,28 @@ impl ReadSet {
 
     /// Up to when the transaction knows this row; `None`: it never read it.
     pub fn seen(&self, key: &[u8]) -> Option<Timestamp> {
-        let point = self.points.get(key);
+        self.seen_with(key, self.points.get(key))
+    }
+
+    /// The same for a row whose write is spilled. Its point goes along (SP2).
+    pub fn take(&mut self, key: &[u8]) -> Option<Known> {
+        let point = self.points.remove(key).inspect(|_| self.bytes -= key.len() + ITEM_BYTES);
+        let kind =
+            point.map_or(ReadKind::Span, |p| if p.locked { ReadKind::Locked } else { ReadKind::Point });
+        Some(Known { kind, seen: self.seen_with(key, point.as_ref())? })
+    }
+
+    /// The inverse, before any later read of the row.
+    pub fn restore(&mut self, key: &[u8], known: Known) {
+        if known.kind != ReadKind::Span {
+            let later = self.take(key).filter(|later| later.kind != ReadKind::Span);
+            for read in [known].into_iter().chain(later) {
+                self.point(key, read.seen, read.kind == ReadKind::Locked);
+            }
+        }
+    }
+
+    fn seen_with(&self, key: &[u8], point: Option<&Point>) -> Option<Timestamp> {
         if let Some(p) = point
             && p.locked
         {
@@ -356,7 +437,7 @@ impl ReadSet {
 /// Joins up to [`JOIN`] neighbours each into one span with the lowest `seen`. The results do not overlap.
 fn joined(mut items: Vec<(Key, Key, Timestamp)>, same_prefix: bool) -> Vec<(Key, Key, Timestamp)> {
     items.sort_unstable();
-    let prefix = |key: &Key| key.get(..JOIN_PREFIX.min(key.len())).unwrap_or_default().to_vec();
+    let prefix = |key: &Key| key.get(..INDEX_BYTES.min(key.len())).unwrap_or_default().to_vec();
     let mut out: Vec<(Key, Key, Timestamp)> = Vec::new();
     let mut count = 0;
     for (start, end, seen) in items {
@@ -469,6 +550,22 @@ mod tests {
         set.span(KeyRange::all(), ts(9));
         assert_eq!(set.seen(b"k"), Some(ts(5)));
         assert_eq!(set.seen(b"never read"), Some(ts(9)));
+    }
+
+    #[test]
+    fn a_long_span_is_validated_in_steps() {
+        let mut set = ReadSet::default();
+        [b"a", b"c", b"e", b"x"].into_iter().for_each(|key| set.scanned(STEP_ROWS, key));
+        let span = |start: &str, end: &str| vec![ReadSpan { range: KeyRange::new(start, end), seen: ts(1) }];
+        assert_eq!(set.in_steps(span("a", "x")), [span("a", "c"), span("c", "e"), span("e", "x")]);
+    }
+
+    #[test]
+    fn pins_survive_joining() {
+        let (mut set, key) = (ReadSet::with_bound(1_000), |n: u64| format!("one index {n:03}").into_bytes());
+        (0..200).for_each(|n| set.pin(KeyRange::point(&key(n)), ts(n)));
+        assert!(set.held() <= 1_000);
+        assert!((0..200).all(|n| set.pinned().any(|s| s.range.contains(&key(n)) && s.seen <= ts(n))));
     }
 
     #[test]

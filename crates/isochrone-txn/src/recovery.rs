@@ -160,13 +160,13 @@ impl Recoverer {
         if let Decision::Commit(c) = decision {
             coordinator.clock.update(c);
         }
-        let sends =
-            pieces.iter().map(|p| coordinator.answer(|| client.resolve(p.clone(), decision), || false));
+        let sends = (0..pieces.len())
+            .map(|i| coordinator.answer(move || client.resolve(pieces[i].clone(), decision), || false));
         let parallel = match suspect.mode {
             Mode::Staged => coordinator.config.staging.resolves(),
             _ => PARALLEL_MAX,
         };
-        let answers: Vec<_> = iter(sends.collect::<Vec<_>>()).buffer_unordered(parallel).collect().await;
+        let answers: Vec<_> = iter(sends).buffer_unordered(parallel).collect().await;
         answers.into_iter().collect::<Result<Vec<()>, api::Error>>()?;
         // R21: all have acknowledged, if these were all.
         let anchor = pieces.iter().find(|p| p.piece == suspect.anchor);

@@ -5,7 +5,7 @@
 //!                 readers do not notice                                                       ▼
 //!                                             answer, then resolve ◀── the anchor records commit(c)
 //!
-//! So a transaction may be of any size that memory holds, small commits beside it wait for one small piece at most, and the
+//! So a transaction may be of any size, small commits beside it wait for one small piece at most, and the
 //! time in which readers wait for its outcome does not grow with its values.
 //!
 //! Invariants (beside those of `commit`)
@@ -19,26 +19,29 @@
 //! changed. A transaction that was staged cannot go on: nothing but COMMIT follows.
 
 use std::collections::VecDeque;
-use std::iter::Peekable;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt, iter};
 use isochrone_base::{Bytes, Key, Timestamp, TxnId};
 use isochrone_shard::api::{
-    AnchorReply, Decision, Fix, Mode, Piece, PieceId, PieceRef, Prepared, ReadSpan, Write,
+    self, AnchorReply, Decision, Fix, Mode, Piece, PieceId, PieceRef, Prepared, ReadSpan, Write,
 };
+use isochrone_shard::{BODY_KEY_BYTES, BODY_KEYS_BYTES_MAX};
 
 use crate::commit::{Finish, GiveUp, Locks, moved};
 use crate::coordinator::{Coordinator, not_committed};
 use crate::heartbeat::Heartbeat;
 use crate::kv::Error;
+use crate::spill::STEP_ENTRIES;
 
 /// Time to stage a transaction, beside the deadline that every piece has: so much for each piece's worth of bytes and of rows.
 /// Far more than a busy node needs; a slower transaction is refused.
 const TIME_A_PIECE: Duration = Duration::from_millis(500);
-/// Pieces that get their timestamps at a time.
-const FIXES_MAX: usize = 64;
+/// Pieces that get their timestamps at a time: all must have them before the schema lease ends.
+const FIXES_MAX: usize = 512;
+/// For so many bytes a piece may take once more the time in which an answer is due: it is logged in steps (R31).
+const BYTES_A_WAIT: usize = 4 << 20;
 
 /// A piece that is staged, or may be.
 struct Sent {
@@ -51,8 +54,8 @@ pub(crate) struct Staged {
     coordinator: Arc<Coordinator>,
     /// The anchor first.
     sent: Vec<Sent>,
-    /// V, for the end.
-    validate: Vec<ReadSpan>,
+    /// V in steps, for the end.
+    pub(crate) validate: Vec<Vec<ReadSpan>>,
     heartbeat: Option<Heartbeat>,
 }
 
@@ -78,43 +81,44 @@ impl Drop for Staged {
     }
 }
 
-/// The writes that are left to stage, in key order but for those whose piece came to nothing.
-struct Rest<I: Iterator<Item = Write>> {
-    again: VecDeque<Write>,
-    writes: Peekable<I>,
+fn weight(write: &Write) -> usize {
+    write.key.len() + write.value.as_ref().map_or(0, Bytes::len)
 }
 
-impl<I: Iterator<Item = Write>> Rest<I> {
-    fn peek(&mut self) -> Option<&Write> {
-        match self.again.front() {
-            Some(write) => Some(write),
-            None => self.writes.peek(),
-        }
-    }
+/// The writes that are left to stage, in key order but for those whose piece came to nothing.
+struct Rest<I> {
+    again: VecDeque<Write>,
+    writes: I,
+}
 
-    fn next(&mut self) -> Option<Write> {
-        self.again.pop_front().or_else(|| self.writes.next())
-    }
-
+impl<I: Iterator<Item = Result<Option<Write>, Error>>> Rest<I> {
     /// The writes of the next piece: of one shard, and within the bounds of a piece.
-    fn cut(&mut self, coordinator: &Coordinator) -> Vec<Write> {
+    async fn cut(&mut self, coordinator: &Coordinator) -> Result<Vec<Write>, Error> {
         let staging = &coordinator.config.staging;
         let mut out: Vec<Write> = Vec::new();
-        let mut bytes = 0;
-        let Some(first) = self.peek() else { return out };
-        let shard = coordinator.client.route_key(&first.key);
-        while let Some(write) = self.peek() {
-            bytes += write.key.len() + write.value.as_ref().map_or(0, Bytes::len);
-            let fits = out.len() < staging.piece_rows && bytes <= staging.piece_bytes;
+        let (mut bytes, mut key_bytes, mut skipped, mut shard) = (0, 0, 0, None);
+        while let Some(next) = self.again.pop_front().map(Some).map(Ok).or_else(|| self.writes.next()) {
+            let Some(write) = next? else {
+                skipped += 1;
+                if skipped % STEP_ENTRIES == 0 {
+                    tokio::task::yield_now().await;
+                }
+                continue;
+            };
+            let shard = shard.get_or_insert_with(|| coordinator.client.route_key(&write.key));
+            bytes += weight(&write);
+            key_bytes += write.key.len() + BODY_KEY_BYTES;
+            let fits = out.len() < staging.piece_rows
+                && bytes <= staging.piece_bytes
+                && key_bytes <= BODY_KEYS_BYTES_MAX;
             // Those that come again may lie before the others.
-            let follows = out.last().is_none_or(|last| last.key < write.key) && shard.contains(&write.key);
-            let first = out.is_empty();
-            if !(first || fits && follows) {
+            if out.last().is_some_and(|last| !(fits && last.key < write.key && shard.contains(&write.key))) {
+                self.again.push_front(write);
                 break;
             }
-            out.extend(self.next());
+            out.push(write);
         }
-        out
+        Ok(out)
     }
 }
 
@@ -128,9 +132,15 @@ enum End {
 async fn send(coordinator: &Coordinator, piece: Piece) -> Result<(usize, End), Error> {
     let at = piece.piece as usize;
     let client = &coordinator.client;
-    let bytes = piece.writes.iter().map(|w| w.key.len() + w.value.as_ref().map_or(0, Bytes::len)).sum();
+    let bytes = piece.writes.iter().map(weight).sum();
     let room = coordinator.room_to_stage(bytes).await;
-    let answer = coordinator.answer(|| client.prepare(piece.clone()), || moved(coordinator, &piece)).await;
+    let ask = || coordinator.answer(|| client.prepare(piece.clone()), || moved(coordinator, &piece));
+    let mut answer = ask().await;
+    for _ in 0..bytes / BYTES_A_WAIT {
+        if matches!(answer, Err(api::Error::Ambiguous(_))) {
+            answer = ask().await;
+        }
+    }
     drop(room);
     match answer {
         Ok(Prepared::Staged) => return Ok((at, End::Staged)),
@@ -159,29 +169,30 @@ async fn send(coordinator: &Coordinator, piece: Piece) -> Result<(usize, End), E
     Ok((at, End::Split(piece.writes)))
 }
 
-/// Stages the writes of a transaction, `bytes` of keys and values in all. Takes back what it did if it fails, or is dropped.
+/// Stages the writes of a transaction: at most so many, with `bytes` of keys and values. `None` among them is work that gave no
+/// write. Takes back what it did if it fails, or is dropped.
 pub(crate) async fn stage(
     coordinator: &Arc<Coordinator>,
     txn: TxnId,
-    writes: impl ExactSizeIterator<Item = Write>,
+    writes: impl Iterator<Item = Result<Option<Write>, Error>>,
+    rows: usize,
     bytes: usize,
-    validate: Vec<ReadSpan>,
 ) -> Result<Staged, Error> {
     let staging = &coordinator.config.staging;
-    let pieces = bytes / staging.piece_bytes.max(1) + writes.len() / staging.piece_rows;
+    let pieces = bytes / staging.piece_bytes.max(1) + rows / staging.piece_rows;
     let time = coordinator.config.deadline + TIME_A_PIECE * u32::try_from(pieces).unwrap_or(u32::MAX);
     let now = coordinator.clock.now();
     let deadline = now.plus_micros(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
-    let mut staged = Staged { coordinator: coordinator.clone(), sent: Vec::new(), validate, heartbeat: None };
-    let mut rest = Rest { again: VecDeque::new(), writes: writes.peekable() };
+    let mut staged =
+        Staged { coordinator: coordinator.clone(), sent: Vec::new(), validate: Vec::new(), heartbeat: None };
+    let mut rest = Rest { again: VecDeque::new(), writes: writes.fuse() };
     let mut numbers = 0..;
-    let mut anchored = false;
+    let (mut anchored, mut alone) = (false, false);
     let mut under_way = FuturesUnordered::new();
     loop {
         // The anchor goes alone: whoever meets another piece finds its record.
-        let room = if anchored { staging.parallel } else { 1 };
-        while under_way.len() < room {
-            let writes = rest.cut(coordinator);
+        while under_way.is_empty() || anchored && !alone && under_way.len() < staging.parallel {
+            let writes = rest.cut(coordinator).await?;
             let (Some(first), Some(last)) = (writes.first(), writes.last()) else { break };
             let no = numbers.next().expect("there are more numbers than rows");
             let own = PieceRef { piece: no, key: first.key.clone() };
@@ -207,6 +218,8 @@ pub(crate) async fn stage(
                 validate: Vec::new(),
                 validated_elsewhere: false,
             };
+            // Large rows come from their file one or two at a time.
+            alone = piece.writes.iter().map(weight).sum::<usize>() > staging.parallel * staging.piece_bytes;
             under_way.push(send(coordinator, piece));
         }
         match under_way.next().await {
@@ -237,7 +250,7 @@ pub(crate) async fn conclude(
         Err(error) => return finish.give_up(GiveUp { error, certain: true }).await,
     };
     // As R15: everything is prepared, so what is unchanged up to c now stays so.
-    if let Err(e) = coordinator.validate(finish.ids()[0].txn, validate, c).await {
+    if let Err(e) = coordinator.validate_steps(finish.ids()[0].txn, validate, c).await {
         return finish.give_up(GiveUp { error: not_committed(e), certain: true }).await;
     }
     match finish.decide(Decision::Commit(c)).await {
@@ -260,12 +273,12 @@ async fn fix(
 ) -> Result<Timestamp, Error> {
     let all: Vec<PieceRef> = ids.iter().map(|id| PieceRef { piece: id.piece, key: id.key.clone() }).collect();
     let client = &coordinator.client;
-    let fixes = ids.iter().enumerate().map(|(i, id)| {
+    let fixes = (0..ids.len()).map(|i| {
         let pieces = if i == 0 { all.clone() } else { Vec::new() };
-        let fix = Fix { id: id.clone(), candidate, max_ts, pieces };
+        let fix = Fix { id: ids[i].clone(), candidate, max_ts, pieces };
         async move { coordinator.answer(|| client.fix(fix.clone()), || false).await }
     });
-    let mut answers = iter(fixes.collect::<Vec<_>>()).buffer_unordered(FIXES_MAX);
+    let mut answers = iter(fixes).buffer_unordered(FIXES_MAX);
     let mut c = candidate;
     while let Some(answer) = answers.next().await {
         match answer {

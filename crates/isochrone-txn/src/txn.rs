@@ -15,7 +15,7 @@
 //!   X1  A read is in the read set before its request leaves; abandoned, it stays there (R7).
 //!   X2  Above READ COMMITTED everything in the read set is unchanged up to `read_ts`.
 //!   X3  A key is in `locks` before its lock is asked for, and every key in `locks` is unlocked once: by the commit,
-//!       or when the transaction is dropped.
+//!       or when the transaction is dropped. Rows that a span holds are not there (LA3).
 //!   X4  After an error that breaks X2 or leaves the transaction half read, COMMIT answers that error.
 //!   X5  A transaction at a given timestamp ([`Snapshot::At`], [`Snapshot::Settled`]) reads at that timestamp only, has no
 //!       window, and neither writes nor locks: so nothing can move or abort it (R8).
@@ -41,7 +41,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::memory::Account;
-use isochrone_base::{Key, KeyRange, Timestamp, TxnId, Value, bank};
+use isochrone_base::{Key, KeyRange, Timestamp, TxnId, Value, bank, version};
 use isochrone_shard::api::{self, BoxFuture, LockMode, ReadAs, Seen};
 use isochrone_shard::key_map::KeyMap;
 
@@ -51,15 +51,16 @@ use crate::coordinator::{Coordinator, not_committed};
 use crate::kv::{Error, Isolation, KvTxn, Lock, Page, Savepoint, ScanOptions, Snapshot, TxnOptions};
 use crate::lock_ahead::LockAhead;
 use crate::read_ahead::{self, ReadAhead};
-use crate::readset::ReadSet;
+use crate::readset::{READ_SET_BYTES_MAX, ReadSet};
+use crate::spill::{STEP_ENTRIES, Spilled};
 use crate::stage::Staged;
 
 /// About how many bytes of rows one page of a scan carries.
 const SCAN_BYTES_MAX: usize = 1 << 20;
-/// Rows one transaction may lock; the next lock answers [`Error::TooLarge`].
+/// Rows one transaction may lock one by one; the next lock answers [`Error::TooLarge`].
 pub const LOCKS_MAX: usize = 4 << 20;
 /// What a lock takes in memory beside its key, about: at the gateway, and in the leaseholder's table.
-const LOCK_BYTES: usize = 192;
+pub(crate) const LOCK_BYTES: usize = 192;
 /// How often one read may move its timestamp before the transaction gives up with [`Error::Serialization`].
 const MOVES_MAX: u32 = 100;
 
@@ -78,11 +79,14 @@ pub(crate) struct Txn {
     /// X8: the last snapshot that was taken, and when by the monotonic clock.
     taken: (Timestamp, u64),
     pub(crate) buffer: WriteBuffer,
+    pub(crate) spilled: Spilled,
     pub(crate) reads: ReadSet,
     ahead: ReadAhead,
     /// Asked for (X3), and the strongest mode granted.
     pub(crate) locks: KeyMap<Option<LockMode>>,
     pub(crate) announced: LockAhead,
+    /// The weakest mode in which a span holds rows that may have been changed (LA3).
+    pub(crate) escalated: Option<LockMode>,
     failed: Option<Error>,
     /// `failed` is the conflict of a read or a lock, which a rollback to a savepoint undoes.
     read_conflicted: bool,
@@ -100,6 +104,10 @@ pub(crate) struct Txn {
 fn external_now(coordinator: &Coordinator, now: Timestamp) -> (Timestamp, Timestamp) {
     let ts = now.max(coordinator.clock.latest());
     (ts, ts)
+}
+
+fn empty_read_set(coordinator: &Coordinator) -> ReadSet {
+    ReadSet::with_bound(READ_SET_BYTES_MAX.min(coordinator.config.memory.share() / 4))
 }
 
 impl Txn {
@@ -141,6 +149,7 @@ impl Txn {
                 Some(gauge) => coordinator.config.memory.account_in(gauge),
                 None => coordinator.config.memory.account(),
             },
+            reads: empty_read_set(&coordinator),
             staged: None,
             staged_bytes: 0,
             uncertain_to,
@@ -150,7 +159,8 @@ impl Txn {
             statement_ts: read_ts,
             taken: (read_ts, taken_ns),
             buffer: WriteBuffer::default(),
-            reads: ReadSet::default(),
+            spilled: Spilled::default(),
+            escalated: None,
             ahead: ReadAhead::default(),
             locks: KeyMap::default(),
             announced: LockAhead::default(),
@@ -240,6 +250,49 @@ impl Txn {
             self.coordinator.wait_physical(ts).await;
             self.not_before = None;
         }
+        if self.spilled.merge_is_due()
+            && let Some(space) = self.coordinator.config.temp.clone()
+        {
+            let merged = Box::pin(self.spilled.merge(&space)).await;
+            merged.map_err(|e| self.fail(e))?;
+        }
+        Ok(())
+    }
+
+    /// Moves the buffer to a temporary file, if there can be one and the commit can be staged.
+    pub(crate) fn spill(&mut self) -> Result<(), Error> {
+        let config = &self.coordinator.config;
+        let Some(space) = config.temp.as_ref().filter(|_| config.version.has(version::STAGING)) else {
+            return Ok(());
+        };
+        self.spilled.spill(space, &mut self.buffer, &mut self.reads).inspect_err(|e| {
+            (self.failed, self.read_conflicted) = (Some(e.clone()), false);
+            self.spilled = Spilled::default();
+        })
+    }
+
+    /// Its own write of a key; `Some(None)` is a deletion.
+    fn own(&mut self, key: &[u8]) -> Result<Option<Option<Value>>, Error> {
+        match self.buffer.get(key) {
+            Some(own) => Ok(Some(own.clone())),
+            None => self.spilled.get(key, self.buffer.visible()),
+        }
+    }
+
+    /// Of a row that it has written. A new one nobody else can lock; one that was changed is locked, perhaps not so strongly.
+    fn may_need_lock(&self, key: &[u8], mode: LockMode) -> bool {
+        self.locks.contains_key(key) || self.escalated.is_some_and(|held| held < mode)
+    }
+
+    /// R5 for the reads that were spilled (SP2).
+    async fn validate_spilled(&self, from: Timestamp, to: Timestamp) -> Result<(), Error> {
+        let mut reads = self.spilled.reads(from)?.peekable();
+        while reads.peek().is_some() {
+            let spans =
+                reads.by_ref().take(STEP_ENTRIES).filter_map(Result::transpose).collect::<Result<_, _>>()?;
+            self.coordinator.validate(self.id, spans, to).await.map_err(not_committed)?;
+            tokio::task::yield_now().await;
+        }
         Ok(())
     }
 
@@ -258,7 +311,8 @@ impl Txn {
 
     /// X7.
     fn count(&mut self) -> Result<(), Error> {
-        let now = self.buffer.held() + self.reads.held() + self.locks.len() * LOCK_BYTES;
+        let now =
+            self.buffer.held() + self.spilled.held() + self.reads.held() + self.locks.len() * LOCK_BYTES;
         let held = self.memory.held();
         if now <= held {
             self.memory.shrink(held - now);
@@ -278,9 +332,12 @@ impl Txn {
         let from = if self.above_read_committed() { Timestamp::MIN } else { self.statement_ts };
         let mut spans = self.reads.stale(from, to);
         spans.retain(|_| !bank::has("moved-up-without-validation"));
-        if let Err(e) = self.coordinator.validate(self.id, spans, to).await {
+        if let Err(e) = self.coordinator.validate_steps(self.id, self.reads.in_steps(spans), to).await {
             self.coordinator.metrics.moved_up_failed.increment(1);
             return Err(not_committed(e));
+        }
+        if !self.spilled.is_empty() {
+            Box::pin(self.validate_spilled(from, to)).await?;
         }
         if self.above_read_committed() {
             self.reads.validated(to);
@@ -300,11 +357,10 @@ impl Txn {
         if mode.is_some() && self.options.read_only {
             return Err(Error::ReadOnly);
         }
-        if let Some(own) = self.buffer.get(key) {
-            let own = own.clone();
-            // A row of its own (an INSERT) nobody else can lock; one that was changed is locked, perhaps not so strongly.
+        if let Some(own) = self.own(key)? {
             if let Some(mode) = mode
-                && self.locks.contains_key(key)
+                && self.may_need_lock(key, mode)
+                && (wait_max.is_zero() || !self.lock_ahead(key, mode).await)
             {
                 self.lock(key, mode, wait_max).await?;
             }
@@ -424,7 +480,9 @@ impl Txn {
                 return Err(not_committed(e));
             }
         };
-        if locked.waited && self.above_read_committed() {
+        // A load would validate all its rows again for each parent that somebody has changed. COMMIT validates what it reads.
+        let stays = mode == LockMode::KeyShare && !self.spilled.is_empty();
+        if locked.waited && self.above_read_committed() && !stays {
             let (now, _) = self.now();
             self.move_up(now).await?;
         }
@@ -434,8 +492,8 @@ impl Txn {
     }
 
     async fn peek_at(&mut self, key: &[u8]) -> Result<Option<Value>, Error> {
-        if let Some(own) = self.buffer.get(key) {
-            return Ok(own.clone());
+        if let Some(own) = self.own(key)? {
+            return Ok(own);
         }
         Ok(self.read_at_snapshot(key).await?.0.map(|s| s.value))
     }
@@ -458,7 +516,12 @@ impl Txn {
             }
             let page = self.scan_page(&range, options.reverse, rows_max).await?;
             self.seen(page.newest).await?;
-            let page = self.buffer.overlay(&range, Page { rows: page.rows, rest: page.rest }, options);
+            if let Some((last, _)) = page.rows.last().filter(|_| tracked) {
+                self.reads.scanned(page.rows.len(), last);
+            }
+            let page = Page { rows: page.rows, rest: page.rest };
+            let page = self.spilled.overlay(&range, page, options, self.buffer.visible())?;
+            let page = self.buffer.overlay(&range, page, options);
             if tracked {
                 // Rows that were looked at but are left for the next page are not read yet.
                 let covered = covered(&range, page.rest.as_ref(), options.reverse);
@@ -561,7 +624,8 @@ impl KvTxn for Txn {
     }
 
     fn restart(&mut self, isolation: Isolation) {
-        (self.buffer, self.reads, self.ahead, self.announced) = Default::default();
+        (self.buffer, self.spilled, self.ahead, self.announced) = Default::default();
+        self.reads = empty_read_set(&self.coordinator);
         self.options.isolation = isolation;
         self.take_snapshot();
     }
@@ -627,7 +691,11 @@ impl KvTxn for Txn {
     fn announce_locks(&mut self, mut keys: Vec<Key>, lock: Lock) {
         // Rows under KEY SHARE may have changed since they were read: `get_at` must see that lock.
         keys.truncate(
-            keys.iter().take_while(|key| self.locks.get(key) != Some(&Some(LockMode::KeyShare))).count(),
+            keys.iter()
+                .take_while(|key| {
+                    lock == Lock::KeyShare || self.locks.get(key) != Some(&Some(LockMode::KeyShare))
+                })
+                .count(),
         );
         self.announced = LockAhead::new(keys, lock.mode());
     }
@@ -639,9 +707,11 @@ impl KvTxn for Txn {
             if self.options.read_only {
                 return Err(Error::ReadOnly);
             }
-            // A row of its own (an INSERT) nobody else can lock.
-            let inserted = self.buffer.get(key).is_some() && !self.locks.contains_key(key);
-            let Some(mode) = lock.mode().filter(|_| !inserted) else { return Ok(()) };
+            let Some(mode) = lock.mode() else { return Ok(()) };
+            if self.own(key)?.is_some() && !self.may_need_lock(key, mode) || self.lock_ahead(key, mode).await
+            {
+                return Ok(());
+            }
             self.lock(key, mode, self.options.lock_wait_max).await.map_err(|e| self.fail(e))
         })
     }
@@ -659,12 +729,16 @@ impl KvTxn for Txn {
         if self.options.read_only {
             return Err(Error::ReadOnly);
         }
+        let config = &self.coordinator.config;
+        if self.buffer.held() > config.staging.spill_bytes.min(config.memory.share() / 8) {
+            self.spill()?;
+        }
         self.buffer.put(key, value)?;
         self.count()
     }
 
     fn buffered_bytes(&self) -> usize {
-        self.buffer.bytes() + self.staged_bytes
+        if self.buffer.is_empty() { self.staged_bytes } else { self.buffer.bytes() + self.spilled.bytes }
     }
 
     fn savepoint(&mut self) -> Savepoint {
@@ -679,6 +753,7 @@ impl KvTxn for Txn {
         }
         self.announced = LockAhead::default();
         self.buffer.rollback_to(savepoint);
+        self.spilled.rollback_to(savepoint.0);
     }
 
     fn hide(&mut self, since: Savepoint) {

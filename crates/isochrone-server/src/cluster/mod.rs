@@ -432,10 +432,11 @@ impl Cluster {
                     Err(e) => Response::Error(e),
                 }
             }
-            Request::LockMany { txn, keys, mode, read_ts } => {
+            Request::LockMany { txn, keys, mode, read_ts, escalate } => {
                 let owner = Owner { txn: *txn, gateway: from };
-                let granted = self.local.lock_many_for(owner, keys, *mode, *read_ts);
-                let granted = granted.inspect(|each| self.note_granted(owner, &keys[..each.len()]));
+                let granted = self.local.lock_many_for(owner, keys, *mode, *read_ts, *escalate);
+                let rows = if *escalate { 1 } else { keys.len() };
+                let granted = granted.inspect(|each| self.note_granted(owner, &keys[..each.len().min(rows)]));
                 granted.map_or_else(Response::Error, Response::EachLocked)
             }
             Request::Unlock { txn, keys } => {

@@ -311,8 +311,8 @@ impl Router {
                     self.note_asked(*txn, std::slice::from_ref(key), node);
                     Some(self.begins_to_wait(HeldLock { txn: *txn, key: key.clone() }, node))
                 }
-                Request::LockMany { txn, keys, .. } => {
-                    self.note_asked(*txn, keys, node);
+                Request::LockMany { txn, keys, escalate, .. } => {
+                    self.note_asked(*txn, if *escalate { &keys[..1] } else { keys }, node);
                     None
                 }
                 _ => None,
@@ -487,11 +487,12 @@ impl ShardClient for Router {
         keys: &'a [Key],
         mode: LockMode,
         read_ts: Timestamp,
+        escalate: bool,
     ) -> BoxFuture<'a, Result<Vec<Locked>, Error>> {
         let Some(first) = keys.first().filter(|key| !self.leads(key)) else {
-            return self.local.lock_many(txn, keys, mode, read_ts);
+            return self.local.lock_many(txn, keys, mode, read_ts, escalate);
         };
-        let request = Request::LockMany { txn, keys: keys.to_vec(), mode, read_ts };
+        let request = Request::LockMany { txn, keys: keys.to_vec(), mode, read_ts, escalate };
         Box::pin(self.ask(first, request, ANSWER_WAIT_MAX, expect!(Response::EachLocked)))
     }
 

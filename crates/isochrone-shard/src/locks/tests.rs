@@ -406,3 +406,25 @@ proptest! {
         prop_assert!(empty(&m), "{deadlocks} deadlocks");
     }
 }
+
+/// L5.
+#[test]
+fn a_span_holds_its_rows_until_its_first_lock_goes() {
+    let m = LockManager::new(Arc::new(Never));
+    let keys = |keys: &[u8]| keys.iter().map(|k| vec![*k]).collect::<Vec<_>>();
+    assert!(take(&m, T[1], b"c") && take(&m, T[1], b"m"));
+    assert_eq!(m.try_lock_span(owner(T[0]), &keys(b"abd"), NoKeyUpdate), 3);
+    assert_eq!(m.try_lock_span(owner(T[0]), &keys(b"gkmn"), NoKeyUpdate), 2, "up to the row of another");
+    assert_eq!(m.list().len(), 4);
+    assert!(take(&m, T[1], b"c") && take(&m, T[2], b"l") && !take(&m, T[2], b"k"));
+    assert_eq!(m.try_lock(owner(T[2]), b"b", KeyShare), TryLock::Granted);
+    assert_eq!(m.try_lock_span(owner(T[2]), &keys(b"zh"), Update), 1);
+    let mut waits = ask(&m, T[1], b"d");
+    assert!(poll(&mut waits).is_pending());
+    assert_eq!(poll(&mut ask(&m, T[0], b"m")), Poll::Ready(Err(Error::Deadlock)));
+    m.unlock(T[0], &keys(b"ag"));
+    assert_eq!(poll(&mut waits), Poll::Ready(Ok(true)));
+    m.unlock(T[1], &keys(b"cdm"));
+    m.unlock(T[2], &keys(b"blz"));
+    assert!(empty(&m) && m.lock_table().spans.is_empty());
+}

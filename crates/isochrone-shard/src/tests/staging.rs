@@ -1,9 +1,9 @@
-//! R26 to R30 at the shard: what is staged, fixed, and who is alive.
+//! R26 to R31 at the shard: what is staged, fixed, and who is alive.
 
 use std::task::Poll;
 use std::time::Duration;
 
-use isochrone_base::{ShardId, Timestamp, TxnId};
+use isochrone_base::{KeyRange, ShardId, Timestamp, TxnId};
 use isochrone_storage::Engine;
 
 use super::harness::*;
@@ -225,4 +225,76 @@ fn splits_and_restarts_keep_what_is_staged() {
         w.config.clone(),
     );
     assert!(reopened.unwrap().states().iter().all(|s| s.prepared == 0));
+}
+
+fn with_bodies() -> World {
+    World::with(Config { body_rows_min: 2, entry_parts: 1, ..config() }, false)
+}
+
+fn parts(w: &World) -> usize {
+    everything(&w.engine).iter().filter(|(key, _)| key[0] == b'o').count()
+}
+
+/// R31: a body stands on its keys and on no others, through a split, a restart and the clearing of its first key.
+#[test]
+fn r31_a_body_is_as_good_as_writes_in_memory() {
+    let mut w = with_bodies();
+    w.put(9, "g", "old");
+    let (all, refs) = staged(1, &[&[("a", "x")], &[("c", "1"), ("e", "2"), ("g", ""), ("i", "4")]], w.now());
+    all.iter().for_each(|p| assert_eq!(w.prepare(p), Prepared::Staged));
+    assert!(now(w.client.split(b"f", ShardId(9))).is_err());
+    assert_eq!(now(w.client.split(b"c", ShardId(9))), Ok(true));
+    w.lead_new();
+    w.log_command(ShardId(9), crate::command::Command::ClearRange { range: KeyRange::new("c", "d") });
+    w.engine.flush().unwrap();
+    w.restart(true, &[]);
+    assert_eq!(parts(&w), 1);
+    w.put(2, "d", "between");
+    let mut writer = w.client.commit1(one(3, &[("e", "later")], None, w.now()));
+    assert!(poll(&mut writer).is_pending());
+    let read_at = w.now().plus_micros(900_000);
+    assert_eq!(w.get(4, "e", read_at), Ok(None));
+    let c = commit(&w, &all, &refs);
+    assert!(c > read_at, "T5");
+    let validate = |a, b| now(w.client.validate(TxnId(4), vec![span(a, b, read_at)], c));
+    assert!(validate("ea", "g").is_ok() && validate("ea", "ga").is_err());
+    let mut reader = w.client.get(as_of(4, c), b"g");
+    assert!(poll(&mut reader).is_pending());
+    w.resolve(&all[1], Decision::Commit(c)).unwrap();
+    assert_eq!(poll(&mut reader), Poll::Ready(Ok(None)));
+    assert!(matches!(poll(&mut writer), Poll::Ready(Ok(Prepared::Committed(_)))));
+    assert_eq!((w.versions("e")[1].clone(), parts(&w)), ((c, Some("2".into())), 0));
+}
+
+/// R31, T16: a long value takes several entries. What a restart leaves of it is not fixed; it is completed or removed.
+#[test]
+fn r31_a_long_value_comes_in_several_entries() {
+    let value: String = (0..40_000).map(|n| format!("{n:05}")).collect();
+    for commits in [true, false] {
+        let mut w = with_bodies();
+        let (all, refs) = staged(1, &[&[("a", &value)]], w.now());
+        w.hold();
+        let mut first = w.client.prepare(all[0].clone());
+        for _ in 0..2 {
+            assert!(poll(&mut first).is_pending());
+            assert_eq!(w.held(), ["stage"]);
+            w.land(0);
+        }
+        drop(first);
+        w.unhold();
+        w.put(2, "b", "passes");
+        w.engine.flush().unwrap();
+        w.restart(true, &[]);
+        assert_eq!(parts(&w), 2);
+        let fix = Fix { id: id(&all[0], 0), candidate: w.now(), max_ts: Timestamp::MAX, pieces: vec![] };
+        assert!(matches!(now(w.client.fix(fix)), Err(Error::Invalid(_))));
+        if commits {
+            assert_eq!(w.prepare(&all[0]), Prepared::Staged);
+            commit(&w, &all, &refs);
+        } else {
+            w.decide(&all[0], Decision::Abort).unwrap();
+        }
+        assert!(w.get(3, "a", w.now()).unwrap().as_ref() == commits.then_some(&value));
+        assert_eq!(parts(&w), if commits { 4 } else { 0 });
+    }
 }

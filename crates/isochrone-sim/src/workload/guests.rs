@@ -26,8 +26,12 @@ const PAUSE_MS_MAX: u64 = 200;
 
 /// Lets guests come until the load ends.
 pub(crate) async fn come(world: Arc<World>, node: Arc<Gateway>, life: u64) -> Result<(), Found> {
-    insist(&node, "CREATE TABLE IF NOT EXISTS guests (id int8 PRIMARY KEY, points int8 NOT NULL)", &[])
-        .await?;
+    insist(
+        &node,
+        "CREATE TABLE IF NOT EXISTS guests (id int8 PRIMARY KEY, points int8 NOT NULL, note text)",
+        &[],
+    )
+    .await?;
     let fill = format!(
         "INSERT INTO guests SELECT g, {POINTS} FROM generate_series(1, {ROWS}) g ON CONFLICT DO NOTHING"
     );
@@ -43,6 +47,7 @@ pub(crate) async fn come(world: Arc<World>, node: Arc<Gateway>, life: u64) -> Re
             match kind {
                 0 => compute(&mut client, &random).await,
                 1 => read_slowly(&mut client, &random).await,
+                2 if world.options.tuning.all_is_large() => write_long_note(&mut client, &random).await,
                 _ => move_points(&mut client, &random).await,
             }
         };
@@ -98,10 +103,23 @@ async fn move_points(client: &mut Client, random: &SplitMix64) -> Result<Result<
     Ok(expect("summed up", &rows, ROWS as i64 * POINTS))
 }
 
+/// A value that takes several log entries is there whole or not at all (T16).
+async fn write_long_note(client: &mut Client, random: &SplitMix64) -> Result<Result<(), Found>, Error> {
+    let write = "UPDATE guests SET note = repeat($1::int8::text, 70000) WHERE id = 1";
+    client.run(write, &[random.below(10) as i64]).await?;
+    let rows =
+        client.run("SELECT count(*) FROM guests WHERE note = repeat(left(note, 1), 70000)", &[]).await?;
+    Ok(expect("counted whole notes:", &rows, 1))
+}
+
 /// SIM8: nothing that guests held is in anybody's way.
 pub(crate) async fn touch_all(node: &Arc<Gateway>) -> Result<(), Found> {
-    insist(node, "CREATE TABLE IF NOT EXISTS guests (id int8 PRIMARY KEY, points int8 NOT NULL)", &[])
-        .await?;
+    insist(
+        node,
+        "CREATE TABLE IF NOT EXISTS guests (id int8 PRIMARY KEY, points int8 NOT NULL, note text)",
+        &[],
+    )
+    .await?;
     insist(node, "UPDATE guests SET points = points", &[]).await
 }
 

@@ -24,7 +24,8 @@ pub fn kv_error(e: kv::Error) -> Error {
         kv::Error::Unavailable(_) => Error::new(SqlState::CANNOT_CONNECT_NOW, message),
         kv::Error::Stopped(why) if is_disk_full(&why) => Error::new(SqlState::DISK_FULL, message)
             .with_hint("Nothing more is written until the node is started again with room on its disk."),
-        kv::Error::Stopped(_) => Error::new(SqlState::IO_ERROR, message),
+        kv::Error::TempFile { full: true, .. } => Error::new(SqlState::DISK_FULL, message),
+        kv::Error::Stopped(_) | kv::Error::TempFile { .. } => Error::new(SqlState::IO_ERROR, message),
         kv::Error::NoSuch(_) => Error::new(SqlState::UNDEFINED_OBJECT, message),
         kv::Error::Internal(_) => Error::internal(message),
     }

@@ -34,14 +34,13 @@ pub use keys::{
     lock_range, parse_history_key, record_key, record_prefix, state_key, state_prefix, user_key,
 };
 pub use newest::Newest;
-pub use overflow::{PART_BYTES, overflow_range, parse_overflow_key};
+pub use overflow::{Overflow, PART_BYTES, overflow_range, parse_overflow_key};
 pub use read::{
     MvccScan, Row, approximate_bytes, changed_between, changed_in, get_at, get_newest, newest_ts, scan_at,
 };
 
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
 
-use self::overflow::Overflow;
 use crate::{Error, Reader, Result, WriteBatch};
 
 /// Bytes before the value: commit or supersession timestamp, flags.
@@ -136,6 +135,19 @@ pub fn put_versions<'a, R: Reader + ?Sized>(
     Ok(())
 }
 
+/// [`put_version`] for a large value whose parts are written already.
+pub fn put_version_of_parts<R: Reader + ?Sized>(
+    batch: &mut WriteBatch,
+    reader: &R,
+    key: &[u8],
+    ts: Timestamp,
+    parts: Overflow,
+) -> Result<()> {
+    put_version(batch, reader, key, ts, Some(&[]))?;
+    batch.put(data_key(key), Held::Overflow(parts).row(ts));
+    Ok(())
+}
+
 fn supersede(
     batch: &mut WriteBatch,
     stored: impl FnOnce() -> Result<Option<(Timestamp, Held)>>,
@@ -188,6 +200,17 @@ pub fn clear_range<R: Reader + ?Sized>(
     range: &KeyRange,
     keys: usize,
 ) -> Result<Option<Key>> {
+    clear_range_but(batch, reader, range, keys, |_| None)
+}
+
+/// [`clear_range`], but the parts stay that `staged` names for a key.
+pub fn clear_range_but<R: Reader + ?Sized>(
+    batch: &mut WriteBatch,
+    reader: &R,
+    range: &KeyRange,
+    keys: usize,
+    staged: impl Fn(&[u8]) -> Option<Overflow>,
+) -> Result<Option<Key>> {
     let mut newest = Vec::new();
     let mut rest = None;
     for row in reader.scan(&Space::Data.range(range), false) {
@@ -216,10 +239,16 @@ pub fn clear_range<R: Reader + ?Sized>(
     }
     // Large values last: a reader that still finds a version finds its value.
     for row in reader.scan(&overflow_range(&part), false) {
+        let physical = row?.0;
+        let key = parse_overflow_key(&physical).map_err(|e| Error::Corruption(e.to_string()))?;
+        if staged(&key).is_some_and(|parts| physical >= parts.part_key(&key, 0)) {
+            // They are the last ones of their key.
+            return Ok(Some(KeyRange::point(&key).end));
+        }
         if left == 0 {
             return Ok(Some(part.start));
         }
-        batch.delete(row?.0.to_vec());
+        batch.delete(physical.to_vec());
         left = left.saturating_sub(PART_COST);
     }
     Ok(rest)

@@ -8,9 +8,11 @@
 //! a read of 40 MB. Parts fill blocks of their own, and a version that is superseded moves without its value.
 //!
 //! Invariants:
-//! 1. The parts of a version are written in the batch that writes the version, and removed in the one that removes it. So a
-//!    state that shows the version shows all parts. (`clear_range` removes versions first.)
-//! 2. `id` tells the values of one key apart. It is the commit timestamp.
+//! 1. The parts of a version are written in the batch that writes the version or before it, and removed in the one that removes
+//!    it. So a state that shows the version shows all parts. (`clear_range` removes versions first.)
+//! 2. `id` tells the values of one key apart. It lies above the key's earlier versions, and not above the commit timestamp.
+//!
+//! The shard layer keeps staged writes here too, which no version points to yet.
 
 use isochrone_base::codec::DecodeError;
 use isochrone_base::memory::{Account, Budget, SMALL_BYTES};
@@ -24,10 +26,11 @@ pub const PART_BYTES: usize = 64 << 10;
 
 /// Where a large value is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Overflow {
-    pub(super) id: Timestamp,
+pub struct Overflow {
+    /// Tells the values of one key apart.
+    pub id: Timestamp,
     /// Length of the value.
-    pub(super) bytes: u64,
+    pub bytes: u64,
 }
 
 /// A value that was put together, and what pays for it.
@@ -88,7 +91,8 @@ impl Overflow {
         Ok(Overflow { id: Timestamp((both >> 64) as u64), bytes: both as u64 })
     }
 
-    fn part_key(self, key: &[u8], number: u32) -> Key {
+    /// The physical key of a part.
+    pub fn part_key(self, key: &[u8], number: u32) -> Key {
         let mut out = self.prefix(key);
         out.extend_from_slice(&number.to_be_bytes());
         out
@@ -103,14 +107,19 @@ impl Overflow {
     /// Writes a value's parts.
     pub(super) fn write(batch: &mut WriteBatch, key: &[u8], id: Timestamp, value: &Bytes) -> Overflow {
         let out = Overflow { id, bytes: value.len() as u64 };
-        for (number, part) in (0..).zip(value.chunks(PART_BYTES)) {
-            batch.put(out.part_key(key, number), value.slice_ref(part));
-        }
+        out.write_at(batch, key, 0, value);
         out
     }
 
+    /// Writes some of them, from a multiple of [`PART_BYTES`] on. The bytes are shared, not copied.
+    pub fn write_at(self, batch: &mut WriteBatch, key: &[u8], offset: u64, bytes: &Bytes) {
+        for (number, part) in ((offset / PART_BYTES as u64) as u32..).zip(bytes.chunks(PART_BYTES)) {
+            batch.put(self.part_key(key, number), bytes.slice_ref(part));
+        }
+    }
+
     /// Removes them.
-    pub(super) fn delete(self, batch: &mut WriteBatch, key: &[u8]) {
+    pub fn delete(self, batch: &mut WriteBatch, key: &[u8]) {
         // Damage must not become an endless loop.
         let parts = self.bytes.min(limits::VALUE_BYTES_MAX as u64 * 2).div_ceil(PART_BYTES as u64);
         for number in 0..parts as u32 {

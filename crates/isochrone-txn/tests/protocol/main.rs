@@ -11,5 +11,6 @@ mod model;
 mod net;
 mod reads;
 mod rules;
+mod spilling;
 mod staging;
 mod store;

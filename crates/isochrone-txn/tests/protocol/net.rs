@@ -444,13 +444,17 @@ impl ShardClient for Net {
         keys: &'a [Key],
         mode: LockMode,
         read_ts: Timestamp,
+        escalate: bool,
     ) -> BoxFuture<'a, Result<Vec<Locked>, Error>> {
         Box::pin(async move {
             assert_eq!(mode, LockMode::Update, "this net knows no other");
             self.trace(Kind::Lock, 0, None);
             let keys = keys.to_vec();
             let op = move |s: &mut State| {
-                let free = keys.iter().take_while(|key| *s.locks.entry(key.to_vec()).or_insert(txn) == txn);
+                // It has no spans: those locks are lost at once (T13).
+                let free = keys.iter().take_while(|key| {
+                    escalate && **key != keys[0] || *s.locks.entry(key.to_vec()).or_insert(txn) == txn
+                });
                 let newest = |key| s.rows.get(key).and_then(|v| v.last()).map(|v| v.0);
                 Ok(free.map(|key| Locked { waited: newest(key) > Some(read_ts) }).collect())
             };

@@ -1,0 +1,247 @@
+//! The writes of a large transaction that have left memory: sorted runs in temporary files, below the write buffer.
+//!
+//!     put ──▶ write buffer ──full──▶ run, run, run .. ──COMMIT: merged──▶ staged pieces
+//!
+//! Shards know nothing of it. Runs are merged before COMMIT only if reads pay for it: a load in key order never looks at them.
+//!
+//! Invariants
+//!   SP1  Each write keeps its number. A read sees the last write of a key up to a number, so a savepoint is a number, and a
+//!        rollback or hiding rewrites nothing.
+//!   SP2  The read of a written row moves from the read set into the run. It is validated as before: when the snapshot moves, as the
+//!        write's `seen`, or, if the write was rolled back, in the read set again at COMMIT.
+//!
+//! Failure: after [`Error::TempFile`] writes may be lost, and the transaction cannot commit.
+
+mod file;
+mod run;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, Range};
+use std::sync::Arc;
+
+pub use file::TempSpace;
+use isochrone_base::{Bytes, Key, KeyRange, Timestamp, Value};
+use isochrone_shard::api::{ReadSpan, Write};
+use run::{Merge, Run, UNDONE, Writer};
+
+use crate::buffer::{WriteBuffer, covered, overlay, rest_after};
+use crate::kv::{Error, Page, ScanOptions};
+use crate::readset::{INDEX_BYTES, ReadKind, ReadSet};
+
+/// Runs of one level that are merged if reads pay for it, and that are merged in any case.
+const MERGE_RUNS: (usize, usize) = (if cfg!(test) { 2 } else { 8 }, 1_024);
+/// A seek in a run costs as much as merging so many entries.
+const SEEK_COST: usize = 32;
+/// Entries, and bytes of values, that are worked on between two turns for others.
+pub(crate) const STEP_ENTRIES: usize = if cfg!(test) { 3 } else { 4_096 };
+const STEP_BYTES: usize = 1 << 20;
+
+static ALL: KeyRange = KeyRange { start: Key::new(), end: Key::new() };
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Spilled {
+    /// Oldest first.
+    runs: Vec<Run>,
+    /// Of each index, the last key in any run.
+    ends: BTreeMap<Key, Key>,
+    /// Reads come here: new runs get filters.
+    is_read: bool,
+    /// What they have cost since the last merge, in entries.
+    cost: usize,
+    /// The runs to merge next, and at which cost.
+    due: Option<(Range<usize>, usize)>,
+    /// The newest read in any run.
+    seen_max: Option<Timestamp>,
+    held: usize,
+    /// Rows, and bytes of keys and values; with those that were overwritten or rolled back since.
+    pub rows: usize,
+    pub bytes: usize,
+}
+
+fn index_of(key: &[u8]) -> &[u8] {
+    key.get(..INDEX_BYTES).unwrap_or(key)
+}
+
+impl Spilled {
+    pub fn is_empty(&self) -> bool {
+        self.runs.is_empty()
+    }
+
+    /// Bytes that it takes in memory, about.
+    pub fn held(&self) -> usize {
+        self.held
+    }
+
+    /// The runs of a level share a file, which goes when they are merged.
+    fn writer(&self, space: &Arc<TempSpace>, level: u32, keys: usize) -> Result<Writer, Error> {
+        let file = match self.runs.iter().rfind(|run| run.level == level) {
+            Some(run) => run.file.clone(),
+            None => space.create()?,
+        };
+        Ok(Writer::new(file, level, if self.is_read { keys } else { 0 }))
+    }
+
+    /// Makes a run of everything in the buffer (SP2).
+    pub fn spill(
+        &mut self,
+        space: &Arc<TempSpace>,
+        buffer: &mut WriteBuffer,
+        reads: &mut ReadSet,
+    ) -> Result<(), Error> {
+        let mut writer = self.writer(space, 0, buffer.rows())?;
+        (self.rows, self.bytes) = (self.rows + buffer.rows(), self.bytes + buffer.bytes());
+        let mut keys = buffer.history().peekable();
+        while let Some((key, writes)) = keys.next() {
+            let known = reads.take(key);
+            self.seen_max = self.seen_max.max(known.map(|known| known.seen));
+            for write in writes {
+                writer.push(key, write.number, known, write.value.as_deref())?;
+            }
+            if keys.peek().is_none_or(|(next, _)| index_of(next) != index_of(key)) {
+                let end = self.ends.entry(index_of(key).to_vec()).or_default();
+                *end = key.max(end).to_vec();
+            }
+        }
+        drop(keys);
+        buffer.clear();
+        self.runs.push(writer.finish()?);
+        self.plan();
+        Ok(())
+    }
+
+    /// The runs have changed.
+    fn plan(&mut self) {
+        self.held = self.runs.iter().map(|run| run.held).sum();
+        let mut end = 0;
+        let levels = self.runs.chunk_by(|a, b| a.level == b.level).filter_map(|runs| {
+            end += runs.len();
+            let entries: usize = runs.iter().map(|run| run.entries).sum();
+            let helps =
+                runs.len() >= MERGE_RUNS.0 || runs.iter().any(|run| run.entries > 0 && !run.has_filter());
+            helps.then_some((end - runs.len()..end, if runs.len() < MERGE_RUNS.1 { entries } else { 0 }))
+        });
+        self.due = levels.min_by_key(|(_, cost)| *cost);
+    }
+
+    pub fn merge_is_due(&self) -> bool {
+        self.due.as_ref().is_some_and(|(_, cost)| self.cost >= *cost)
+    }
+
+    /// Merges the runs of a level into one of the next. Dropped, it changes nothing.
+    pub async fn merge(&mut self, space: &Arc<TempSpace>) -> Result<(), Error> {
+        let Some((which, _)) = self.due.clone() else { return Ok(()) };
+        let runs = &self.runs[which.clone()];
+        let mut writer = self.writer(space, runs[0].level + 1, runs.iter().map(|run| run.entries).sum())?;
+        let (mut entries, mut bytes) = (Merge::new(runs, &ALL, false)?, 0);
+        while let Some(entry) = entries.next()? {
+            let value = if entry.number == UNDONE { None } else { entry.value.load()? };
+            writer.push(&entry.key, entry.number, entry.known, value.as_deref())?;
+            bytes += STEP_BYTES / STEP_ENTRIES + value.map_or(0, |value| value.len());
+            if bytes >= STEP_BYTES {
+                bytes = 0;
+                tokio::task::yield_now().await;
+            }
+        }
+        drop(entries);
+        self.runs.splice(which, [writer.finish()?]);
+        self.cost = 0;
+        self.plan();
+        Ok(())
+    }
+
+    /// Undoes the writes above this number.
+    pub fn rollback_to(&mut self, number: usize) {
+        self.runs.iter_mut().for_each(|run| run.live_to = run.live_to.min(number));
+    }
+
+    /// The last write of a key up to this number; `Some(None)` is a deletion.
+    pub fn get(&mut self, key: &[u8], upto: usize) -> Result<Option<Option<Value>>, Error> {
+        if self.ends.get(index_of(key)).is_none_or(|end| **end < *key) {
+            return Ok(None);
+        }
+        let (hash, range) = (run::hash(key), KeyRange::point(key));
+        for run in self.runs.iter().rev().filter(|run| run.oldest <= upto.min(run.live_to)) {
+            (self.is_read, self.cost) = (true, self.cost + 1);
+            if !run.may_have(hash) {
+                continue;
+            }
+            match Merge::new([run], &range, false)?.next_key(upto)? {
+                Some(entry) if entry.number != UNDONE => return entry.value.load().map(Some),
+                _ => self.cost += SEEK_COST,
+            }
+        }
+        Ok(None)
+    }
+
+    /// As [`WriteBuffer::overlay`], for the writes up to this number. The result may end early, even without a row.
+    pub fn overlay(
+        &mut self,
+        range: &KeyRange,
+        mut page: Page,
+        options: ScanOptions,
+        upto: usize,
+    ) -> Result<Page, Error> {
+        if self.is_empty() {
+            return Ok(page);
+        }
+        let part = covered(range, page.rest.as_ref(), options.reverse);
+        let mut indexes =
+            self.ends.range::<[u8], _>((Bound::Included(index_of(&part.start)), Bound::Unbounded));
+        let next = indexes.find(|(_, end)| **end >= part.start);
+        if next.is_none_or(|(index, _)| !part.end.is_empty() && *index >= part.end) {
+            return Ok(page);
+        }
+        let runs = self.runs.iter().filter(|run| run.oldest <= upto.min(run.live_to));
+        let runs = runs.inspect(|_| (self.is_read, self.cost) = (true, self.cost + SEEK_COST));
+        let mut entries = Merge::new(runs, &part, options.reverse)?;
+        let mut own: Vec<(Bytes, Option<Value>)> = Vec::new();
+        let (mut keys, mut rows, mut bytes) = (0, 0, 0);
+        while let Some(entry) = entries.next_key(upto)? {
+            if entry.number != UNDONE {
+                let value = entry.value.load()?;
+                value.iter().for_each(|value| (rows, bytes) = (rows + 1, bytes + value.len()));
+                own.push((entry.key.clone(), value));
+            }
+            keys += 1;
+            if keys >= STEP_ENTRIES || rows >= options.rows_max || bytes >= STEP_BYTES {
+                page.rows
+                    .retain(|(key, _)| if options.reverse { *key >= entry.key } else { *key <= entry.key });
+                page.rest = rest_after(range, &entry.key, options.reverse);
+                break;
+            }
+        }
+        Ok(overlay(range, page, options, own.iter().map(|(key, value)| (&key[..], value))))
+    }
+
+    /// The reads that it holds and that are known at or above `from`; `None` for each other entry.
+    pub fn reads(
+        &self,
+        from: Timestamp,
+    ) -> Result<impl Iterator<Item = Result<Option<ReadSpan>, Error>>, Error> {
+        let mut entries = Merge::new(self.runs.iter().filter(|_| self.seen_max >= Some(from)), &ALL, false)?;
+        Ok(std::iter::from_fn(move || entries.next().transpose()).map(move |entry| {
+            let entry = entry?;
+            let known = entry.known.filter(|known| known.kind != ReadKind::Span && known.seen >= from);
+            Ok(known.map(|known| ReadSpan { range: KeyRange::point(&entry.key), seen: known.seen }))
+        }))
+    }
+
+    /// W, in key order; `None` for a key whose writes were rolled back, and whose read is in `reads` again (SP2).
+    pub fn writes(
+        &self,
+        reads: &mut ReadSet,
+    ) -> Result<impl Iterator<Item = Result<Option<Write>, Error>>, Error> {
+        let mut entries = Merge::new(&self.runs, &ALL, false)?;
+        Ok(std::iter::from_fn(move || entries.next_key(UNDONE - 1).transpose()).map(|entry| {
+            let run::Entry { key, number, known, value } = entry?;
+            if number == UNDONE {
+                known.into_iter().for_each(|known| reads.restore(&key, known));
+                return Ok(None);
+            }
+            Ok(Some(Write { key: key.to_vec(), value: value.load()?, seen: known.map(|known| known.seen) }))
+        }))
+    }
+}
