@@ -21,6 +21,7 @@
 //! index is filled at once.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::{KeyRange, Timestamp};
 use isochrone_txn::kv::{self, Isolation, Lock, ScanOptions, TxnOptions};
@@ -155,7 +156,9 @@ pub async fn build_index_online(
     online: &OnlineIndex,
     catalog: &dyn CatalogView,
     settings: &Settings,
+    activity: &crate::session::Activity,
 ) -> Result<(), Error> {
+    let progress = activity.begins_index(online.table_oid, online.index_id, true);
     let owner = db.next_owner();
     let database = catalog.names().ok_or_else(gone)?.snapshot.database;
     let lock = crate::catalog::locks::lock_id(database, online.table_oid);
@@ -193,12 +196,13 @@ pub async fn build_index_online(
                     .await
             }
             // TRUNCATE or a rewrite: whatever is under the new id was written with the index.
-            Some(table) if table.indexes.iter().any(|i| i.id == online.index_id) => Ok(None),
+            Some(table) if table.indexes.iter().any(|i| i.id == online.index_id) => Ok((0, None)),
             _ => Err(gone()),
         };
         drop(in_use);
         match result {
-            Ok(next) => {
+            Ok((rows, next)) => {
+                progress.rows.fetch_add(rows, Relaxed);
                 rest = next;
                 attempts = 0;
                 rows_max = (rows_max * 2).min(BATCH_ROWS);
@@ -213,7 +217,7 @@ pub async fn build_index_online(
     Ok(())
 }
 
-/// One batch; gives the rest of the range.
+/// One batch; gives its rows and the rest of the range.
 async fn batch(
     db: &Arc<Database>,
     max_ts: Timestamp,
@@ -222,7 +226,7 @@ async fn batch(
     range: &KeyRange,
     rows_max: usize,
     settings: &Settings,
-) -> Result<Option<KeyRange>, Error> {
+) -> Result<(u64, Option<KeyRange>), Error> {
     let rows = RowCodec::new(table)?;
     let options = TxnOptions { isolation: Isolation::Serializable, max_ts, ..TxnOptions::default() };
     let mut txn = db.store().begin(options);
@@ -251,7 +255,7 @@ async fn batch(
         // A batch is idempotent: an unknown outcome is tried again like a conflict.
         Err(kv::Error::Unknown(e)) => Err(Error::new(SqlState::SERIALIZATION_FAILURE, e)),
         Err(e) => Err(kv_error(e)),
-        Ok(_) => Ok(page.rest),
+        Ok(_) => Ok((page.rows.len() as u64, page.rest)),
     }
 }
 

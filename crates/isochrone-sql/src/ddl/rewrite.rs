@@ -16,6 +16,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::keyspace::index_prefix;
 use isochrone_base::{Key, KeyRange, Value};
@@ -380,7 +381,12 @@ pub(super) async fn fill_index(
     index: u32,
 ) -> Result<(), Error> {
     let mut loader = Loader::new(table, Target::Index(index), &ctx.query.view(ctx.names()), ctx.settings)?;
-    feed(ctx, table, &mut loader, None, &Ok).await?;
+    let progress = ctx.activity.begins_index(table.oid, index, false);
+    let count = |row| {
+        progress.rows.fetch_add(1, Relaxed);
+        Ok(row)
+    };
+    feed(ctx, table, &mut loader, None, &count).await?;
     if !loader.is_bulk() && loader.rows() > 0 {
         ctx.state.dirty.insert(table.oid);
     }

@@ -32,11 +32,16 @@ pub(crate) struct Noted {
     /// By oid of the foreign key, and whether they are deletions.
     losses: BTreeMap<(u32, bool), (Arc<Link>, Vec<Loss>)>,
     checks: Checks,
+    /// Keys that the last early check has left in `checks`.
+    kept: usize,
     /// Keys of deferrable constraints that several rows had, by the oid of the index.
     shared: BTreeMap<u32, (Arc<TableDescriptor>, IndexDescriptor, BTreeSet<Values>)>,
 }
 
 fn note_check(link: &Arc<Link>, side: Side, values: Values, x: &mut Exec<'_>) -> Result<(), Error> {
+    if x.txn.deferred().is_copying() {
+        return x.txn.deferred().add(link, side, [values], x.activity);
+    }
     let bytes = weight(&values);
     let (_, keys) =
         x.state.noted.checks.entry((side, link.key.oid)).or_insert_with(|| (link.clone(), BTreeSet::new()));
@@ -111,6 +116,20 @@ pub(super) async fn note_parent(
             .entry((link.key.oid, new.is_none()))
             .or_insert_with(|| (link.clone(), Vec::new()));
         losses.push((old, new));
+    }
+    Ok(())
+}
+
+/// Between two batches, while no write is hidden: [`Checker::check_early`], if it is time.
+pub(super) async fn check_early(x: &mut Exec<'_>) -> Result<(), Error> {
+    let keys = |checks: &Checks| checks.values().map(|(_, keys)| keys.len()).sum();
+    if Checker::is_early_due(keys(&x.state.noted.checks), x.state.noted.kept) {
+        let mut checks = std::mem::take(&mut x.state.noted.checks);
+        for (_, (link, keys)) in checks.range_mut((Side::Child, 0)..) {
+            let bytes = Box::pin(checker(x).check_early(link, keys)).await?;
+            x.state.release(bytes);
+        }
+        (x.state.noted.kept, x.state.noted.checks) = (keys(&checks), checks);
     }
     Ok(())
 }

@@ -135,7 +135,7 @@ impl Exec<'_> {
         self.state.changes.as_mut().filter(|c| c.reading.is_none()).map(|c| c.reading = Some(false)).is_some()
     }
 
-    /// XC1. Hiding takes time for every write, so it is done once for a batch, and only if need be.
+    /// XC1, until the end of the batch.
     pub(super) fn before_scan(&mut self, table: u32) {
         if let Some(c) = &mut self.state.changes
             && c.reading == Some(false)

@@ -1,7 +1,8 @@
 //! INSERT, UPDATE and DELETE.
 //!
-//! Rows are locked and computed first and written afterwards (X3); where the input cannot meet what is written, a
-//! batch at a time. A row that changed between being found and being locked is judged again by what it is now
+//! Rows are locked and computed first and written afterwards (X3): a batch at a time where the input cannot meet what is written,
+//! else in rounds whose writes are hidden from the input.
+//! A row that changed between being found and being locked is judged again by what it is now
 //! (READ COMMITTED; above it the transaction itself refuses).
 //!
 //! Subqueries see the tables as they were before the statement: where they read what an INSERT writes, its rows are hidden
@@ -23,11 +24,50 @@ use super::ops::Op;
 use super::row_by_row;
 use super::table::TableWriter;
 use super::triggers::Change;
-use super::{Exec, ROW_BYTES, cascade, collect, kv_error};
+use super::{Exec, ROW_BYTES, cascade, kv_error};
 use crate::descriptor::TableDescriptor;
 use crate::plan::node::Exprs;
 use crate::plan::{ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, PlanKind, UpdatePlan};
 use crate::routine::Event;
+
+/// Bytes of rows that wait to be written at which a round ends.
+pub(super) const ROUND_BYTES: usize = if cfg!(test) { 16 << 10 } else { 4 << 20 };
+
+/// Lets a statement that could meet its own writes make them before its input ends (X3).
+#[derive(Default)]
+struct Rounds {
+    /// Charged for the rows of this round.
+    bytes: usize,
+    /// Before the first write.
+    mark: Option<Savepoint>,
+}
+
+impl Rounds {
+    fn charge(&mut self, bytes: usize, x: &mut Exec<'_>) -> Result<(), Error> {
+        self.bytes += bytes;
+        x.state.charge(bytes)
+    }
+
+    /// True: the rows are to be written now, and [`Rounds::hide`] follows. Never where `changes` hides writes.
+    fn is_over(&mut self, x: &mut Exec<'_>) -> bool {
+        let over = self.bytes >= ROUND_BYTES && x.state.changes.is_none();
+        if over {
+            self.mark.get_or_insert_with(|| x.txn.savepoint());
+        }
+        over
+    }
+
+    /// Before the rows of a round are written.
+    fn show(&self, x: &mut Exec<'_>) {
+        self.mark.iter().for_each(|_| x.txn.show());
+    }
+
+    /// Before the next round is read.
+    fn hide(&mut self, x: &mut Exec<'_>) {
+        x.state.release(std::mem::take(&mut self.bytes));
+        self.mark.iter().for_each(|mark| x.txn.hide(*mark));
+    }
+}
 
 /// Rows of RETURNING, in batches.
 pub(super) struct Returned {
@@ -209,10 +249,19 @@ async fn insert(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
     let mut touched: FxHashSet<Key> = FxHashSet::default();
     let mut stored: VecDeque<Batch> = VecDeque::new();
     let mut op = Op::new(&p.source);
-    if p.source_reads_table {
-        stored = collect(&p.source, x).await?.into();
-    }
+    let (mut rounds, mut more) = (Rounds::default(), p.source_reads_table);
     loop {
+        cascade::check_early(x).await?;
+        if more && stored.is_empty() {
+            rounds.hide(x);
+            while more && !rounds.is_over(x) {
+                let next = op.next(&p.source, x).await?;
+                rounds.charge(next.as_ref().map_or(0, Batch::memory_bytes), x)?;
+                more = next.is_some();
+                stored.extend(next);
+            }
+            rounds.show(x);
+        }
         let next = if p.source_reads_table { stored.pop_front() } else { op.next(&p.source, x).await? };
         let Some(b) = next else { break };
         for r in 0..b.len() {
@@ -407,19 +456,25 @@ pub(crate) async fn remove_row(
     x.txn.put(key, None).map_err(kv_error)
 }
 
-/// Lets the transaction lock the targets of a batch together.
-pub(super) fn announce_locks(
+/// The keys of the targets of a batch. With a lock, the transaction hears of them, and can lock them together.
+pub(super) fn target_keys(
     writer: &TableWriter,
     slots: &[usize],
     batch: &Batch,
-    lock: Lock,
+    lock: Option<Lock>,
     x: &mut Exec<'_>,
-) -> Result<(), Error> {
-    if batch.len() > 1 {
-        let key = |r| writer.rows.key(&slots.iter().map(|s| batch.get(*s, r).clone()).collect::<Vec<_>>());
-        x.txn.announce_locks((0..batch.len()).map(key).collect::<Result<_, _>>()?, lock);
+) -> Result<Vec<Key>, Error> {
+    let mut row = Vec::with_capacity(slots.len());
+    let key = |r| {
+        row.clear();
+        row.extend(slots.iter().map(|s| batch.get(*s, r).clone()));
+        writer.rows.key(&row)
+    };
+    let keys: Vec<Key> = (0..batch.len()).map(key).collect::<Result<_, _>>()?;
+    if let Some(lock) = lock.filter(|_| keys.len() > 1) {
+        x.txn.announce_locks(keys.clone(), lock);
     }
-    Ok(())
+    Ok(keys)
 }
 
 /// Locks the row of a target in an input row, and brings the input row up to date; `None`: it no longer qualifies.
@@ -450,7 +505,7 @@ pub(super) async fn lock_target(
     Ok(Some((now, changed)))
 }
 
-/// A row that is written when everything was read: as it is stored, which is a fraction of what its values take.
+/// A row that is written when its round was read: as it is stored, which is a fraction of what its values take.
 struct Later {
     key: Key,
     /// For its index entries and foreign keys; empty if those stay.
@@ -480,23 +535,28 @@ impl Later {
     }
 }
 
+async fn write_all(p: &UpdatePlan, rows: Vec<Later>, x: &mut Exec<'_>) -> Result<(), Error> {
+    for row in rows {
+        x.pause(1).await?;
+        row.write(p, x).await?;
+    }
+    cascade::check_early(x).await
+}
+
 async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
     let mut returned = Returned::new(p.returning.as_ref());
     let mut changed = 0;
     let mut seen: FxHashSet<Key> = FxHashSet::default();
     let mut later: Vec<Later> = Vec::new();
     let mut op = Op::new(&p.input);
+    let mut rounds = Rounds::default();
     while let Some(b) = op.next(&p.input, x).await? {
-        if !p.locked {
-            announce_locks(&p.writer, &p.slots, &b, p.lock, x)?;
-        }
+        let keys = target_keys(&p.writer, &p.slots, &b, (!p.locked).then_some(p.lock), x)?;
         // Written only when the batch was read: see X3.
         let mut now = Vec::new();
-        for r in 0..b.len() {
+        for (r, key) in keys.into_iter().enumerate() {
             x.pause(1).await?;
             let mut input = b.row(r);
-            let found: Vec<Datum> = p.slots.iter().map(|s| input[*s].clone()).collect();
-            let key = p.writer.rows.key(&found)?;
             if !x.first_change(&key)? {
                 continue;
             }
@@ -507,7 +567,7 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                 x.state.charge(key.len() + ROW_BYTES)?;
             }
             let (old, moved) = if p.locked {
-                (found, false)
+                (p.slots.iter().map(|s| input[*s].clone()).collect(), false)
             } else {
                 match lock_target(&p.writer, &p.slots, &p.recheck, (&key, p.lock), &mut input, x).await? {
                     Some(row) => row,
@@ -538,45 +598,53 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                 now.push((key, old, new));
             } else {
                 let change = Later::new(p, key, old, &new)?;
-                x.state.charge(change.bytes())?;
+                rounds.charge(change.bytes(), x)?;
                 later.push(change);
             }
         }
         for (key, old, new) in now {
             replace_row(&p.writer, &p.indexes, p.moves, &key, &old, &new, x).await?;
         }
+        if p.streaming {
+            cascade::check_early(x).await?;
+        } else if rounds.is_over(x) {
+            rounds.show(x);
+            Box::pin(write_all(p, std::mem::take(&mut later), x)).await?;
+            rounds.hide(x);
+        }
     }
     drop(op);
-    for change in later {
-        x.pause(1).await?;
-        let bytes = change.bytes();
-        change.write(p, x).await?;
-        // From here on the transaction holds it.
-        x.state.release(bytes);
-    }
+    rounds.show(x);
+    write_all(p, later, x).await?;
+    x.state.release(rounds.bytes);
     cascade::finish(&p.writer, x).await?;
     Ok((changed, returned.finish()))
+}
+
+async fn remove_all(p: &DeletePlan, rows: Vec<(Key, Vec<Datum>)>, x: &mut Exec<'_>) -> Result<(), Error> {
+    for (key, old) in rows {
+        x.pause(1).await?;
+        remove_row(&p.writer, key, &old, x).await?;
+    }
+    Ok(())
 }
 
 async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
     let mut returned = Returned::new(p.returning.as_ref());
     let mut changed = 0;
     let mut seen: FxHashSet<Key> = FxHashSet::default();
-    // Rows that go when everything was read, with what their index entries are made of.
+    // Rows that go when its round was read, with what their index entries are made of.
     let mut later: Vec<(Key, Vec<Datum>)> = Vec::new();
     let bytes =
         |key: &Key, old: &[Datum]| key.len() + ROW_BYTES + old.iter().map(Datum::memory_bytes).sum::<usize>();
     let mut op = Op::new(&p.input);
+    let mut rounds = Rounds::default();
     while let Some(b) = op.next(&p.input, x).await? {
-        if !p.locked {
-            announce_locks(&p.writer, &p.slots, &b, Lock::Exclusive, x)?;
-        }
+        let keys = target_keys(&p.writer, &p.slots, &b, (!p.locked).then_some(Lock::Exclusive), x)?;
         let mut now = Vec::new();
-        for r in 0..b.len() {
+        for (r, key) in keys.into_iter().enumerate() {
             x.pause(1).await?;
             let mut input = b.row(r);
-            let found: Vec<Datum> = p.slots.iter().map(|s| input[*s].clone()).collect();
-            let key = p.writer.rows.key(&found)?;
             if !x.first_change(&key)? {
                 continue;
             }
@@ -587,7 +655,7 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                 x.state.charge(key.len() + ROW_BYTES)?;
             }
             let (old, moved) = if p.locked {
-                (found, false)
+                (p.slots.iter().map(|s| input[*s].clone()).collect(), false)
             } else {
                 match lock_target(&p.writer, &p.slots, &p.recheck, (&key, Lock::Exclusive), &mut input, x)
                     .await?
@@ -608,21 +676,23 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                 now.push((key, old));
             } else {
                 let old = if p.writer.indexes.is_empty() && !p.writer.is_linked() { Vec::new() } else { old };
-                x.state.charge(bytes(&key, &old))?;
+                rounds.charge(bytes(&key, &old), x)?;
                 later.push((key, old));
             }
         }
         for (key, old) in now {
             remove_row(&p.writer, key, &old, x).await?;
         }
+        if rounds.is_over(x) {
+            rounds.show(x);
+            Box::pin(remove_all(p, std::mem::take(&mut later), x)).await?;
+            rounds.hide(x);
+        }
     }
     drop(op);
-    for (key, old) in later {
-        x.pause(1).await?;
-        let bytes = bytes(&key, &old);
-        remove_row(&p.writer, key, &old, x).await?;
-        x.state.release(bytes);
-    }
+    rounds.show(x);
+    remove_all(p, later, x).await?;
+    x.state.release(rounds.bytes);
     cascade::finish(&p.writer, x).await?;
     Ok((changed, returned.finish()))
 }

@@ -13,7 +13,7 @@
 //!       come; what does not fit fails with 53200. Batches under way hold [`batch::BATCH_BYTES`] at most, and one row.
 //!   X2  The cancel flag is looked at once per batch of every operator, and per row of loops without batches (57014).
 //!   X3  A changing statement never meets its own changes: it writes only after it has read, unless what it reads
-//!       next cannot contain what it wrote.
+//!       next cannot contain what it wrote, or that is hidden.
 //!   X4  A statement that never waits lets others have the thread every few milliseconds: cancel requests, other
 //!       clients and the node's own duties must not wait for its end ([`Exec::pause`], [`crate::turns`]).
 

@@ -1,5 +1,5 @@
-//! Changes that call routines or fire triggers. Their input is read first; then each row is written before the next one's
-//! routines run, which see it.
+//! Changes that call routines or fire triggers. A round of their input is read first; then each row is written before the next
+//! one's routines run, which see it.
 //!
 //! Failure: 27000 when a routine changes a row that the statement has yet to write.
 
@@ -12,10 +12,11 @@ use rustc_hash::FxHashSet;
 
 use super::batch::Batch;
 use super::dml::{self, Returned};
+use super::ops::Op;
 use super::triggers::Change;
-use super::{Exec, ROW_BYTES, cascade, collect};
+use super::{Exec, ROW_BYTES, cascade};
 use crate::plan::PlanKind;
-use crate::plan::node::Exprs;
+use crate::plan::node::{Exprs, Node};
 use crate::routine::Event;
 
 type Checks = [(String, Exprs)];
@@ -75,6 +76,32 @@ pub(super) fn write<'a>(
     })
 }
 
+/// Replaces the batches by the next ones, from which the statement's writes are hidden (XC1). With subqueries, by all that are left.
+async fn next_round(
+    op: &mut Option<Op>,
+    source: &Node,
+    batches: &mut Vec<Batch>,
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    x.state.release(batches.drain(..).map(|batch| batch.memory_bytes()).sum());
+    cascade::check_early(x).await?;
+    let mut bytes = 0;
+    while let Some(input) = op
+        && (bytes < dml::ROUND_BYTES || !x.plan.subs.is_empty())
+    {
+        match input.next(source, x).await? {
+            Some(batch) => {
+                let more = batch.memory_bytes();
+                x.state.charge(more)?;
+                bytes += more;
+                batches.push(batch);
+            }
+            None => *op = None,
+        }
+    }
+    Ok(())
+}
+
 /// UPDATE or DELETE.
 pub(super) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
     let (writer, source, slots, recheck, returning, update) = match kind {
@@ -87,24 +114,40 @@ pub(super) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDe
     });
     let (change, mut returned, mut changed) = (Change { writer, event, set }, Returned::new(returning), 0);
     let (mut seen, mut ready) = (FxHashSet::default(), Vec::new());
-    let batches = collect(source, x).await?;
-    let (mut batch, mut row) = (0, 0);
-    while batch < batches.len() {
+    let distinct =
+        matches!(kind, PlanKind::Delete(p) if p.distinct_rows) || update.is_some_and(|p| p.distinct_rows);
+    let (mut op, mut batches) = (Some(Op::new(source)), Vec::new());
+    let (mut batch, mut row, mut keys) = (0, 0, Vec::new().into_iter());
+    let mut snapshot = (x.txn.read_ts(), x.txn.uncertain_to());
+    while batch < batches.len() || op.is_some() {
+        if batch == batches.len() {
+            batch = 0;
+            // Routines may have moved the snapshot of READ COMMITTED.
+            let moved = snapshot.0 != x.txn.read_ts();
+            if moved {
+                x.txn.resume_statement(snapshot.0, snapshot.1);
+            }
+            next_round(&mut op, source, &mut batches, x).await?;
+            snapshot = (x.txn.read_ts(), x.txn.uncertain_to());
+            if moved {
+                x.txn.begin_statement();
+            }
+        }
         while let Some(rows) = batches.get(batch) {
             x.pause(1).await?;
             if row == 0 && !change.is_of_view() {
-                dml::announce_locks(writer, slots, rows, lock, x)?;
+                keys = dml::target_keys(writer, slots, rows, Some(lock), x)?.into_iter();
             }
             let mut input = rows.row(row);
             (batch, row) = if row + 1 < rows.len() { (batch, row + 1) } else { (batch + 1, 0) };
             let (mut key, mut old, mut moved) =
                 (Key::new(), Vec::from_iter(slots.iter().map(|s| input[*s].clone())), false);
-            if !change.is_of_view() {
-                key = writer.rows.key(&old)?;
-                if !x.first_change(&key)? || !seen.insert(key.clone()) {
+            if let Some(target) = keys.next() {
+                key = target;
+                if !x.first_change(&key)? || !distinct && !seen.insert(key.clone()) {
                     continue;
                 }
-                x.state.charge(key.len() + ROW_BYTES)?;
+                x.state.charge(if distinct { 0 } else { key.len() + ROW_BYTES })?;
                 let now = dml::lock_target(writer, slots, recheck, (&key, lock), &mut input, x).await?;
                 if now.as_ref().is_none_or(|now| now.1)
                     && x.state.written_by_routines.contains(&writer.table.oid)
@@ -136,7 +179,7 @@ pub(super) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDe
                 3 * ROW_BYTES + new.iter().flatten().chain(&old).map(Datum::memory_bytes).sum::<usize>();
             x.state.charge(bytes)?;
             ready.push((key, old, new, input, bytes));
-            // Subqueries run before the first write: to hide the writes from each would cost quadratic time.
+            // Subqueries run before the first write: each would pass over the hidden ones, in quadratic time.
             if x.plan.subs.is_empty() {
                 break;
             }

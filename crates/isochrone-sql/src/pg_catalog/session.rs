@@ -44,6 +44,18 @@ pub(super) fn pg_stat_progress_copy(s: &Source) -> Rows {
     Ok(rows.collect())
 }
 
+pub(super) fn pg_stat_progress_create_index(s: &Source) -> Rows {
+    let rows = s.names.db.sessions().into_iter().filter_map(|e| {
+        let build = e.index?;
+        Some(row!(s; pid: e.pid, datid: s.names.database_oid(&e.database), datname: &e.database, relid: build.table,
+            index_relid: crate::catalog::snapshot::index_oid(build.table, build.index),
+            command: if build.online { "CREATE INDEX CONCURRENTLY" } else { "CREATE INDEX" }, phase: "building index",
+            lockers_total: 0i64, lockers_done: 0i64, current_locker_pid: 0i64, blocks_total: 0i64, blocks_done: 0i64,
+            tuples_total: 0i64, tuples_done: build.rows.load(Relaxed) as i64, partitions_total: 0i64, partitions_done: 0i64))
+    });
+    Ok(rows.collect())
+}
+
 pub(super) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShared>) -> Option<Found> {
     let (db, shared) = (names.db.clone(), shared.clone());
     match (name, n) {

@@ -61,6 +61,7 @@ const PARTS: &[(&str, MakeRows)] = &[
     ("pg_cursors", now!(super::session::pg_cursors)),
     ("pg_prepared_statements", now!(super::session::pg_prepared_statements)),
     ("pg_stat_progress_copy", now!(super::session::pg_stat_progress_copy)),
+    ("pg_stat_progress_create_index", now!(super::session::pg_stat_progress_create_index)),
     ("pg_stat_activity", now!(activity::pg_stat_activity)),
     ("pg_stat_all_indexes", now!(activity::index_statistics)),
     ("pg_stat_all_tables", now!(activity::table_statistics)),

@@ -2,6 +2,9 @@
 //! check needs only the key, and can wait while rows come and go.
 //!
 //! At READ COMMITTED checks move the snapshot to the present; they run when the statement has read all it needs.
+//!
+//! A statement that gives children very many keys looks for their parents on the way, and forgets the keys that it finds: whoever
+//! takes such a parent away later, in this transaction too, has a check of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -10,7 +13,7 @@ use std::sync::Arc;
 use isochrone_base::memory::Account;
 use isochrone_base::{Key, KeyRange};
 use isochrone_txn::kv::{KvTxn, Lock, ScanOptions};
-use isochrone_types::{Datum, Error, Settings, SqlState};
+use isochrone_types::{Error, Settings, SqlState};
 
 use super::{Link, UniqueKey, Values, guard, weight};
 use crate::catalog::CatalogSnapshot;
@@ -22,6 +25,10 @@ use crate::session::{Activity, kv_error};
 
 /// Reads between two turns for other sessions.
 const PAUSE_READS: usize = 256;
+/// New keys of children at which a statement looks for their parents before its end.
+const EARLY_KEYS: usize = if cfg!(test) { 100 } else { 32_768 };
+/// Parents that are locked together.
+const LOCK_KEYS: usize = 1_024;
 /// What a list of deferred keys costs beside them, in bytes, about.
 const LIST_BYTES: usize = 400;
 
@@ -65,14 +72,22 @@ impl<'a> Checker<'a> {
 
     /// 23503 unless each key has a parent or no child.
     pub async fn check(&mut self, link: &Link, side: Side, keys: BTreeSet<Values>) -> Result<(), Error> {
-        let mut missing = BTreeSet::new();
-        for values in keys {
-            self.pause(1).await?;
-            if !self.hold_parent(link, &values).await? {
-                missing.insert(values);
-            }
-        }
+        let missing = self.hold_parents(link, keys).await?;
         self.refuse_children(link, side, &missing).await
+    }
+
+    /// Is it time for [`Checker::check_early`] with so many keys, of which the last call left `kept`?
+    pub fn is_early_due(keys: usize, kept: usize) -> bool {
+        keys >= EARLY_KEYS + 2 * kept
+    }
+
+    /// In the middle of a statement: removes the keys of children that have their parent. Gives their [`weight`].
+    pub async fn check_early(&mut self, link: &Link, keys: &mut BTreeSet<Values>) -> Result<usize, Error> {
+        let bytes = |keys: &BTreeSet<Values>| keys.iter().map(|values| weight(values)).sum::<usize>();
+        let (before, read_ts, uncertain_to) = (bytes(keys), self.txn.read_ts(), self.txn.uncertain_to());
+        *keys = self.hold_parents(link, std::mem::take(keys)).await?;
+        self.txn.resume_statement(read_ts, uncertain_to);
+        Ok(before - bytes(keys))
     }
 
     /// 23505 if several rows have one of the keys.
@@ -85,18 +100,48 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    /// Has the parent this key? Then it has it at commit (FK2).
-    async fn hold_parent(&mut self, link: &Link, values: &[Datum]) -> Result<bool, Error> {
-        let Some(key) = link.parent_key(values)? else { return Ok(false) };
-        let row = match link.parents.index_id {
-            0 => Some(key.clone()),
-            _ => self.txn.peek(&key).await.map_err(kv_error)?.map(|value| link.parents.row(&key, &value)),
-        };
-        if let Some(row) = row {
-            let _wait = self.activity.waits_for(Wait::Row);
-            self.txn.queue_for(&row, Lock::KeyShare).await.map_err(kv_error)?;
+    /// The keys that the parent lacks. It has the others at commit (FK2).
+    async fn hold_parents(&mut self, link: &Link, keys: BTreeSet<Values>) -> Result<BTreeSet<Values>, Error> {
+        let (mut keys, mut missing) = (keys.into_iter(), BTreeSet::new());
+        while keys.len() > 0 {
+            let (mut some, mut rows) = (Vec::new(), Vec::new());
+            for values in keys.by_ref().take(LOCK_KEYS) {
+                self.pause(1).await?;
+                let Some(key) = link.parent_key(&values)? else {
+                    missing.insert(values);
+                    continue;
+                };
+                rows.extend(match link.parents.index_id {
+                    0 => Some(key.clone()),
+                    _ => self
+                        .txn
+                        .peek(&key)
+                        .await
+                        .map_err(kv_error)?
+                        .map(|value| link.parents.row(&key, &value)),
+                });
+                some.push((values, key));
+            }
+            if rows.len() > 1 {
+                self.txn.announce_locks(rows.clone(), Lock::KeyShare);
+            }
+            for row in rows {
+                let _wait = self.activity.waits_for(Wait::Row);
+                self.txn.queue_for(&row, Lock::KeyShare).await.map_err(kv_error)?;
+            }
+            self.txn.begin_statement();
+            for (values, key) in some {
+                self.pause(1).await?;
+                if !self.pin_parent(link, key).await? {
+                    missing.insert(values);
+                }
+            }
         }
-        self.txn.begin_statement();
+        Ok(missing)
+    }
+
+    /// False: the parent has no such key.
+    async fn pin_parent(&mut self, link: &Link, key: Key) -> Result<bool, Error> {
         // The client may hear that it is absent: that is an ordinary read.
         if self.txn.peek(&key).await.map_err(kv_error)?.is_none()
             && self.txn.get(&key, Lock::None).await.map_err(kv_error)?.is_none()
@@ -249,6 +294,8 @@ pub struct Deferred {
     memory: Option<Account>,
     /// COPY runs: all checks wait for its end, and join the lists from this one on.
     copying: Option<usize>,
+    /// Keys of that COPY that the last early check has left.
+    kept: usize,
 }
 
 impl std::fmt::Debug for Deferred {
@@ -287,9 +334,30 @@ impl Deferred {
         self.waiting.is_empty() && self.copying.is_none()
     }
 
+    /// Is a COPY running?
+    pub fn is_copying(&self) -> bool {
+        self.copying.is_some()
+    }
+
     /// The statements until the next [`Deferred::check`] are the rows of one COPY.
     pub fn begin_copy(&mut self) {
-        self.copying = Some(self.waiting.len());
+        (self.copying, self.kept) = (Some(self.waiting.len()), 0);
+    }
+
+    /// Between two rows of a COPY into the child of these links: [`Checker::check_early`], if it is time.
+    pub async fn check_early(&mut self, checker: &mut Checker<'_>, links: &[Arc<Link>]) -> Result<(), Error> {
+        let (Some(first), Some(memory)) = (self.copying, &mut self.memory) else { return Ok(()) };
+        let lists = &mut self.waiting[first..];
+        let keys = |lists: &[Waiting]| lists.iter().map(|list| list.keys.len()).sum();
+        if Checker::is_early_due(keys(lists), self.kept) {
+            for list in lists.iter_mut().filter(|list| list.side == Side::Child) {
+                if let Some(link) = links.iter().find(|link| link.key.oid == list.oid) {
+                    memory.shrink(2 * Box::pin(checker.check_early(link, &mut list.keys)).await?);
+                }
+            }
+            self.kept = keys(lists);
+        }
+        Ok(())
     }
 
     /// SET CONSTRAINTS, by oids; `None`: ALL.
@@ -305,7 +373,7 @@ impl Deferred {
         &mut self,
         link: &Link,
         side: Side,
-        keys: BTreeSet<Values>,
+        keys: impl IntoIterator<Item = Values>,
         activity: &Activity,
     ) -> Result<(), Error> {
         self.add_keys([link.key.oid, link.child.oid, link.parent.oid], side, keys, activity)
@@ -316,7 +384,7 @@ impl Deferred {
         &mut self,
         [oid, child, parent]: [u32; 3],
         side: Side,
-        keys: BTreeSet<Values>,
+        keys: impl IntoIterator<Item = Values>,
         activity: &Activity,
     ) -> Result<(), Error> {
         let memory = self.memory.get_or_insert_with(|| activity.account());

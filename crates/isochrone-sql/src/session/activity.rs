@@ -144,6 +144,8 @@ pub struct SessionEntry {
     pub cancel: Arc<CancelHandle>,
     /// The COPY that it runs.
     pub copy: Option<Arc<CopyProgress>>,
+    /// The index that it fills.
+    pub index: Option<Arc<IndexProgress>>,
 }
 
 /// How far a COPY is: a row of `pg_stat_progress_copy`.
@@ -161,8 +163,22 @@ pub struct CopyProgress {
     pub excluded: AtomicU64,
 }
 
+/// How far an index is filled: a row of `pg_stat_progress_create_index`.
+#[derive(Debug)]
+pub struct IndexProgress {
+    /// Oid of the table.
+    pub table: u32,
+    /// Id of the index within the table.
+    pub index: u32,
+    /// Others write the table meanwhile.
+    pub online: bool,
+    /// Rows that were read.
+    pub rows: AtomicU64,
+}
+
 struct Shown {
     copy: Weak<CopyProgress>,
+    index: Weak<IndexProgress>,
     application: String,
     client: Option<SocketAddr>,
     state: State,
@@ -211,6 +227,7 @@ impl Activity {
         let now = since_2000(&*clock);
         let shown = Shown {
             copy: Weak::new(),
+            index: Weak::new(),
             application: String::new(),
             client: None,
             state: State::Idle,
@@ -269,6 +286,13 @@ impl Activity {
     pub fn begins_copy(&self, from: bool, table: u32) -> Arc<CopyProgress> {
         let progress = Arc::new(CopyProgress { from, table, ..CopyProgress::default() });
         self.shown().copy = Arc::downgrade(&progress);
+        progress
+    }
+
+    /// The same for the filling of an index.
+    pub fn begins_index(&self, table: u32, index: u32, online: bool) -> Arc<IndexProgress> {
+        let progress = Arc::new(IndexProgress { table, index, online, rows: AtomicU64::new(0) });
+        self.shown().index = Arc::downgrade(&progress);
         progress
     }
 
@@ -373,6 +397,7 @@ impl Activity {
             memory: self.memory.load(Relaxed),
             cancel: self.cancel.clone(),
             copy: shown.copy.upgrade(),
+            index: shown.index.upgrade(),
         }
     }
 }

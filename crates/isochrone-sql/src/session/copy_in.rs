@@ -2,7 +2,7 @@
 //!
 //! Rows whose missing columns are constants, NULL or sequence values go through a [`Loader`]; a table with CHECK
 //! constraints, foreign keys, generated columns or other defaults takes them one by one through an INSERT's plan. Foreign keys
-//! are checked at the end.
+//! fail at the end.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,6 +21,7 @@ use crate::ddl::{Loader, Target};
 use crate::descriptor::{ColumnDescriptor, Generated, TableDescriptor, quoted};
 use crate::exec::{ExecContext, run_to_sink};
 use crate::face::{Outcome, TxnStatus};
+use crate::references::Checker;
 use crate::relation::{CatalogView, Sequences};
 
 /// Lines from here on are counted against the session's memory.
@@ -451,7 +452,10 @@ impl Session {
             activity: &self.activity,
         };
         let mut sink = cursor::Rows::default();
-        run_to_sink(&planned.plan, values, &mut context, &mut sink).await.map(|_| ())
+        run_to_sink(&planned.plan, values, &mut context, &mut sink).await?;
+        let links = planned.kind.writer().map_or(&[][..], |writer| &writer.parents);
+        let mut checker = Checker::new(&mut *txn.kv, self.settings.eval(), &self.activity);
+        txn.ddl.deferred.check_early(&mut checker, links).await
     }
 }
 

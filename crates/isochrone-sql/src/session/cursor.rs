@@ -31,7 +31,7 @@ use crate::pg_catalog::SessionShared;
 pub const PORTALS_MAX: usize = 1_024;
 /// See CU2.
 const WINDOW_BYTES: usize = 256 << 10;
-/// Hiding the transaction's later writes costs a step for each, so a cursor reads one row ahead for so many of them.
+/// A scan may pass over each of the transaction's later writes, so a cursor reads one row ahead for so many of them.
 const WRITES_PER_ROW_AHEAD: usize = 64;
 
 /// A row of `pg_cursors`.

@@ -24,10 +24,13 @@ impl Session {
         let made = self.ddl_step(Job::StartIndex(create)).await?;
         let Made::Index(Some((online, build))) = made else { return Ok(tag) };
         let eval = self.settings.eval().clone();
-        let built = match ddl::build_index_online(&self.db.clone(), &online, &*self.view(), &eval).await {
-            Ok(()) => self.ddl_step(Job::FinishIndex(&online)).await,
-            Err(e) => Err(e),
-        };
+        let built =
+            match ddl::build_index_online(&self.db.clone(), &online, &*self.view(), &eval, &self.activity)
+                .await
+            {
+                Ok(()) => self.ddl_step(Job::FinishIndex(&online)).await,
+                Err(e) => Err(e),
+            };
         drop(build);
         built.map(|_| tag)
     }

@@ -6,6 +6,7 @@
 mod activity;
 mod advisory;
 mod as_of;
+mod bulk;
 mod catalog;
 mod concurrency;
 mod copy;
