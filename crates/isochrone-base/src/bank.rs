@@ -277,6 +277,33 @@ pub const BUGS: &[Bug] = &[
         "a cluster version is raised although some nodes do not speak it",
         &["SIM7", "SIM4"],
     ),
+    bug(
+        "sole-voter-keeps-its-lease",
+        "the endless lease of a group of one outlasts the arrival of other voters",
+        &["SIM11", "CH5", "CH6"],
+    ),
+    bug("followers-not-woken", "followers go on hibernating when their leader's node is silent", &["SIM8"]),
+    bug(
+        "frozen-shard-applies",
+        "the right half of a merge serves and writes on",
+        &["SIM1", "SIM2", "SIM7", "SIM14", "SIM6", "T1"],
+    ),
+    bug(
+        "merge-forgets-reads",
+        "a merge keeps the read limit and timestamp cache of its left half only",
+        &["SIM30"],
+    ),
+    bug(
+        "merge-loses-records",
+        "a merge drops the records of its right half",
+        &["T1", "T3", "T9", "T10", "SIM0", "SIM2", "SIM3", "SIM7"],
+    ),
+    bug(
+        "merge-not-flushed",
+        "a merge commits before every replica holds the frozen half durably",
+        &["SIM31"],
+    ),
+    bug("old-copy-trusted", "a node votes with an old copy of its data directory", &["SIM31"]),
 ];
 
 thread_local! {

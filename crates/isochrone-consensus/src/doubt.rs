@@ -110,10 +110,10 @@ struct Doubter {
 }
 
 impl Doubters {
-    /// A follower is in doubt.
-    pub(crate) fn doubts(&mut self, follower: u64, number: u64, now: u64) {
+    /// A follower is in doubt. `proven`: the leader is a quorum by itself.
+    pub(crate) fn doubts(&mut self, follower: u64, number: u64, now: u64, proven: bool) {
         if self.0.get(&follower).is_none_or(|d| d.number != number) {
-            let doubter = Doubter { number, since: now, answered: BTreeSet::new(), proven: false };
+            let doubter = Doubter { number, since: now, answered: BTreeSet::new(), proven };
             self.0.insert(follower, doubter);
         }
     }
@@ -243,11 +243,11 @@ mod tests {
         let (mut doubters, mut doubt) = (Doubters::default(), Doubt::new(9));
         let two = |answered: &BTreeSet<u64>| !answered.is_empty();
         assert!(!doubt.heard(&heartbeat(&doubters)));
-        doubters.doubts(3, 9, 100);
+        doubters.doubts(3, 9, 100, false);
         doubters.answered(3, 101, two);
         doubters.answered(2, 100, two);
         assert!(!doubt.heard(&heartbeat(&doubters)), "not by itself, and not by what left before");
-        doubters.doubts(3, 9, 200);
+        doubters.doubts(3, 9, 200, false);
         doubters.answered(2, 101, two);
         let proof = heartbeat(&doubters);
         assert!(doubt.heard(&proof) && doubt.target == Some(40));

@@ -55,6 +55,12 @@ pub struct GroupStatus {
     pub first_index: LogIndex,
     /// Last index in the log.
     pub last_index: LogIndex,
+    /// Term of the last entry.
+    pub last_term: Term,
+    /// On the leader: the log may hold a membership change that is not applied yet.
+    pub changing: bool,
+    /// It is idle, and has no ticks.
+    pub hibernates: bool,
     /// Committed up to here.
     pub commit: LogIndex,
     /// Applied up to here.
@@ -326,6 +332,11 @@ impl GroupStorage {
                 _ => break,
             }
         }
+    }
+
+    /// Gives the cache's memory back. Every entry must be durable.
+    pub(crate) fn drop_cache(&mut self) {
+        (self.cache, self.cache_bytes) = (VecDeque::new(), 0);
     }
 
     /// Raft needs nothing at or below `upto`. Returns the first index that the log must keep; `None`: nothing to do.

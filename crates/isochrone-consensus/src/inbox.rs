@@ -5,6 +5,7 @@
 //! either, a batch of them is dropped, as the network might have done, and counted. Everything else is bounded by
 //! construction: durable marks by the batches in flight, control events by their few senders.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use isochrone_base::codec::DecodeError;
@@ -13,7 +14,7 @@ use isochrone_base::{Bytes, LogIndex, NodeId, ShardId, Term, bank};
 use tokio::sync::oneshot;
 
 use crate::store::Event;
-use crate::{LogEnd, RaftMessage, SnapshotMeta, Step, metrics, wire};
+use crate::{GroupStatus, LogEnd, RaftMessage, SnapshotMeta, Step, metrics, wire};
 
 /// Proposals waiting for the loop.
 pub const PROPOSALS_MAX: usize = 16_384;
@@ -253,9 +254,7 @@ impl Handle {
     /// Hands leadership of a shard over. `Ok`: that node leads. An error: it does not; this node may lead on, in the
     /// same term or (if the other was told already and might still try) in a new one.
     pub fn transfer(&self, shard: ShardId, to: NodeId) -> oneshot::Receiver<Result<(), String>> {
-        let (reply, receiver) = oneshot::channel();
-        self.inbox.push(Event::Transfer(shard, to, reply));
-        receiver
+        self.ask(|reply| Event::Transfer(shard, to, reply))
     }
 
     /// Goes on, by one step, from the voters of a group to these; to be called again until it says [`Step::Done`]. This node
@@ -265,17 +264,13 @@ impl Handle {
         shard: ShardId,
         voters: Vec<NodeId>,
     ) -> oneshot::Receiver<Result<Step, String>> {
-        let (reply, receiver) = oneshot::channel();
-        self.inbox.push(Event::ChangeMembers(shard, voters, reply));
-        receiver
+        self.ask(|reply| Event::ChangeMembers(shard, voters, reply))
     }
 
     /// This node is no part of the shard's group any more: its leaseholder said so, asked in this life, and had applied `upto`.
     /// The replica goes. `Ok`: its state is gone, durably. An error: not now.
     pub fn remove(&self, shard: ShardId, upto: LogEnd) -> oneshot::Receiver<Result<(), String>> {
-        let (reply, receiver) = oneshot::channel();
-        self.inbox.push(Event::Remove(shard, upto, reply));
-        receiver
+        self.ask(|reply| Event::Remove(shard, upto, reply))
     }
 
     /// Messages to this node were lost: its followers are probed before more is sent.
@@ -294,11 +289,51 @@ impl Handle {
         self.inbox.push(Event::Truncate(upto));
     }
 
-    /// Asks for the status of all groups.
-    pub fn status(&self) -> oneshot::Receiver<std::collections::BTreeMap<ShardId, crate::GroupStatus>> {
+    fn ask<T>(&self, event: impl FnOnce(oneshot::Sender<T>) -> Event) -> oneshot::Receiver<T> {
         let (reply, receiver) = oneshot::channel();
-        self.inbox.push(Event::Status(reply));
+        self.inbox.push(event(reply));
         receiver
+    }
+
+    /// The shard was merged into another one: its replica goes, as by [`Handle::remove`].
+    pub fn dissolve(&self, shard: ShardId) -> oneshot::Receiver<Result<(), String>> {
+        self.ask(|reply| Event::Dissolve(shard, reply))
+    }
+
+    /// Makes this replica the whole group without asking a majority; its whole log counts as committed. What only the others
+    /// hold is lost. They must never form a majority again. No answer: the shard is not here.
+    pub fn force(&self, shard: ShardId) -> oneshot::Receiver<Result<(), String>> {
+        self.ask(|reply| Event::Force(shard, reply))
+    }
+
+    /// This node is about to join the group, and no split will create it here: a blank replica is made at once (CS3).
+    pub fn expect(&self, shard: ShardId) {
+        self.inbox.push(Event::Expect(shard));
+    }
+
+    /// The group's lease is needed: it ends its hibernation.
+    pub fn wake(&self, shard: ShardId) {
+        self.inbox.push(Event::Wake(shard));
+    }
+
+    /// These nodes are silent or have started again: hibernating replicas that count on them wake up.
+    pub fn wake_with(&self, nodes: Vec<NodeId>) {
+        self.inbox.push(Event::WakeWith(nodes));
+    }
+
+    /// Asks for the status of those of these groups that are here.
+    pub fn status_of(&self, shards: Vec<ShardId>) -> oneshot::Receiver<BTreeMap<ShardId, GroupStatus>> {
+        self.ask(|reply| Event::StatusOf(Some(shards), reply))
+    }
+
+    /// Asks for the status of the groups that have ticks.
+    pub fn status_of_awake(&self) -> oneshot::Receiver<BTreeMap<ShardId, GroupStatus>> {
+        self.ask(|reply| Event::StatusOf(None, reply))
+    }
+
+    /// Asks for the status of all groups.
+    pub fn status(&self) -> oneshot::Receiver<BTreeMap<ShardId, GroupStatus>> {
+        self.ask(Event::Status)
     }
 
     /// The most that has waited for the loop at once.

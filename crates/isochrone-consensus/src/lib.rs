@@ -28,7 +28,8 @@
 //!       nothing from a leader that has not proved to be one, until it holds again everything up to where the
 //!       leader's log ended then (see the module `doubt`).
 //!
-//!   C10, L4  Members change one step at a time (see the module `membership`).
+//!   C10, L4, L5  Members change one step at a time (see the module `membership`).
+//!   C11  Hibernation only withholds ticks (see `replica::hibernation`).
 //!
 //! How it fails: C9's doubt is not in the log; a node that is started again before it is over has to be told again
 //! ([`GroupStatus::doubtful`]). A group without a leader gets none while one voter is missing and another in doubt.

@@ -18,6 +18,7 @@
 //!   L4   A lease that was given by the old voters only may outlive them. So the joint group is left only when every moment
 //!        of the leader's lease was answered for by both majorities. A leader that leaves with it does not ask for that; if
 //!        its predecessor had, it gives up the leadership as soon as it has applied it.
+//!   L5   The lease of a sole voter has no end. It is given up when the entry that brings other voters is applied.
 //!
 //! A node that does not take part any more is not told so by Raft. It asks the leaseholder, and takes its replica away
 //! ([`crate::Handle::remove`]). What it promised, voted and acknowledged stays in its log, or what the leaseholder had applied, if
@@ -26,7 +27,7 @@
 
 use std::collections::BTreeSet;
 
-use isochrone_base::codec::{DecodeError, Reader};
+use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 use isochrone_base::{Bytes, Members, NodeId, bank};
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState};
 
@@ -152,6 +153,9 @@ pub(crate) fn members_of(conf: &ConfState) -> Option<Members> {
 
 /// What an entry makes of the members. `None`: it is none that is ever proposed here.
 pub(crate) fn after(now: &Members, cc: &ConfChangeV2) -> Option<Members> {
+    if let Some(only) = forced(cc) {
+        return Some(vec![only].into());
+    }
     if cc.leave_joint() {
         return now.is_joint().then(|| Members { outgoing: Vec::new(), ..now.clone() });
     }
@@ -180,15 +184,43 @@ pub(crate) fn after(now: &Members, cc: &ConfChangeV2) -> Option<Members> {
     (!new.voters.is_empty()).then_some(new)
 }
 
+// Field number and wire type.
+const TRANSITION: u8 = 0x08;
+const CHANGE: u8 = 0x12;
+const KIND: u8 = 0x08;
+const NODE: u8 = 0x10;
+
+/// The entry that leaves one node as the whole group, without a majority. No other change has an implicit transition.
+pub(crate) fn encode_forced(only: NodeId) -> Bytes {
+    let mut change = vec![NODE];
+    put_u64(&mut change, u64::from(only.0));
+    let mut out = vec![TRANSITION, ConfChangeTransition::Implicit as u8, CHANGE];
+    put_bytes(&mut out, &change);
+    out.into()
+}
+
+/// The node of such an entry.
+fn forced(cc: &ConfChangeV2) -> Option<NodeId> {
+    match (cc.get_transition(), cc.get_changes()) {
+        (ConfChangeTransition::Implicit, [one]) => Some(node(one.node_id)),
+        _ => None,
+    }
+}
+
+/// A change as raft-rs takes it: a forced one as several simple ones.
+pub(crate) fn for_raft(now: &Members, cc: ConfChangeV2) -> Vec<ConfChangeV2> {
+    let Some(only) = forced(&cc) else { return vec![cc] };
+    let simple = |kind, node| changes(vec![change(kind, node)], ConfChangeTransition::Auto);
+    let mut steps = Vec::from_iter(now.is_joint().then(ConfChangeV2::default));
+    steps.push(simple(ConfChangeType::AddNode, only));
+    steps.extend(now.all().into_iter().filter(|n| *n != only).map(|n| simple(ConfChangeType::RemoveNode, n)));
+    steps
+}
+
 /// Reads the change in an entry. Raft writes it as protobuf, and only that: what a peer sent is read here (ADR 1).
 ///
 ///     change   1: transition   2: { 1: kind  2: node }*
 pub(crate) fn decode(bytes: Bytes) -> Result<ConfChangeV2, DecodeError> {
-    // Field number and wire type.
-    const TRANSITION: u8 = 0x08;
-    const CHANGE: u8 = 0x12;
-    const KIND: u8 = 0x08;
-    const NODE: u8 = 0x10;
     let mut r = Reader::new(bytes);
     let mut cc = ConfChangeV2::default();
     while r.remaining() > 0 {

@@ -1,21 +1,27 @@
 //! One replica of a group: raft-rs's node with what it does not know about: leases, doubts about its own log,
 //! snapshots that are being installed, transfers.
 
+mod hibernation;
+mod members;
+mod transfer;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use isochrone_base::{Bytes, INIT_TERM, LogIndex, Members, NodeId, ShardId, Term, bank};
+use isochrone_base::{Bytes, INIT_TERM, LogIndex, NodeId, ShardId, Term, bank};
 use isochrone_env::Random;
-use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType};
+use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use raft::{CAMPAIGN_TRANSFER, INVALID_ID, RawNode, StateRole};
 use tokio::sync::oneshot;
 
+use self::hibernation::Hibernation;
+use self::transfer::Transfer;
 use crate::doubt::{self, Doubt, Doubters, Tally};
 use crate::group::{GroupStatus, GroupStorage, Progress, Shared, to_log_entry};
 use crate::inbox::ProposeError;
 use crate::lease::{self, Lease, Terms};
 use crate::log::{HardState, LogBatch};
-use crate::membership::{self, Learner, Next, Step};
+use crate::membership;
 use crate::pace::Pace;
 use crate::store::{Output, StoreConfig};
 use crate::wire::node;
@@ -91,13 +97,6 @@ struct Installing {
     messages: Vec<Message>,
 }
 
-struct Transfer {
-    to: u64,
-    term: Term,
-    ticks: usize,
-    reply: oneshot::Sender<Result<(), String>>,
-}
-
 /// What changes whenever raft-rs draws an election timeout.
 type Shape = (Term, StateRole, u64);
 
@@ -126,7 +125,7 @@ pub(crate) struct Replica {
     applied: LogIndex,
     /// Bytes of entries applied since the last [`Replica::take_applied_bytes`].
     applied_bytes: usize,
-    pub(crate) single_voter: bool,
+    hibernation: Hibernation,
     /// The hard state's term that is durable.
     durable_term: Term,
     /// No leader can ever have had a promise from this replica, in any life.
@@ -184,7 +183,7 @@ impl Replica {
         let durable_term = env.shared.log.hard_state(shard).map_or(0, |hs| hs.term);
         let raft = RawNode::new(&config, storage, &env.logger).map_err(|e| format!("shard {shard}: {e}"))?;
         let term = raft.raft.term;
-        let doubt = (!single_voter && past.doubtful).then(|| Doubt::new(env.random.next_u64()));
+        let doubt = past.doubtful.then(|| Doubt::new(env.random.next_u64()));
         let mut replica = Replica {
             shard,
             raft,
@@ -194,7 +193,7 @@ impl Replica {
             unpersisted: VecDeque::new(),
             applied,
             applied_bytes: 0,
-            single_voter,
+            hibernation: Hibernation::default(),
             durable_term,
             fresh,
             promised_until: 0,
@@ -271,7 +270,7 @@ impl Replica {
 
     /// Campaigns at once; a group of one leads by that.
     pub(crate) fn campaign(&mut self, env: &Env) -> Result<(), String> {
-        if !self.single_voter && (!self.fresh || self.lacks_acknowledged() || self.is_blank()) {
+        if !self.is_alone() && (!self.fresh || self.lacks_acknowledged() || self.is_blank()) {
             return Ok(()); // it may have promised: it takes its turn
         }
         if !self.raft.store().members().voters.contains(&env.config.node) {
@@ -281,7 +280,7 @@ impl Replica {
         self.raft.campaign().map_err(|e| format!("shard {}: {e}", self.shard))?;
         self.hurry = HURRY_MAX;
         self.drawn_again(shape, env);
-        if !self.single_voter {
+        if !self.is_alone() {
             self.try_again_soon(env);
         }
         Ok(())
@@ -325,6 +324,10 @@ impl Replica {
         if self.installing.is_some() {
             return false;
         }
+        self.tick_idle(env);
+        if self.hibernates() {
+            return false;
+        }
         if let Some(doubt) = &mut self.doubt
             && doubt.tick()
         {
@@ -364,6 +367,7 @@ impl Replica {
         if m.to != env.me() || self.installing.is_some() || m.msg_type == MsgSnapshot {
             return;
         }
+        self.hear_idle(&m, env);
         let asks_for_vote = matches!(m.msg_type, MsgRequestVote | MsgRequestPreVote);
         let forgets = bank::has("blank-replica-votes");
         if asks_for_vote && !forgets && (m.log_term, m.index) < self.acknowledged {
@@ -394,7 +398,10 @@ impl Replica {
         let doubts = m.msg_type == MsgHeartbeatResponse && m.reject;
         if m.msg_type == MsgHeartbeatResponse && self.is_leader() && m.term == self.raft.raft.term {
             match doubts {
-                true => self.doubters.doubts(m.from, m.reject_hint, env.now),
+                true => {
+                    let is_sole_voter = self.others(env).is_empty();
+                    self.doubters.doubts(m.from, m.reject_hint, env.now, is_sole_voter);
+                }
                 false => self.doubters.trusts(m.from),
             }
             if doubts && m.context.is_empty() {
@@ -475,6 +482,7 @@ impl Replica {
 
     /// A snapshot has arrived. Returns whether Raft wants it.
     pub(crate) fn snapshot(&mut self, meta: &SnapshotMeta, m: Message, env: &Env) -> bool {
+        self.wake();
         let sent = SnapshotMeta::of_raft(m.get_snapshot());
         if m.to != env.me()
             || m.msg_type != MessageType::MsgSnapshot
@@ -513,6 +521,7 @@ impl Replica {
         } else {
             match self.raft.propose(Vec::new(), payload.into()) {
                 Ok(()) => {
+                    self.wake();
                     self.pace.began(waiting.bytes);
                     self.waiting.insert(self.raft.raft.raft_log.last_index(), waiting);
                     return true;
@@ -722,7 +731,7 @@ impl Replica {
         for e in committed {
             let change = self.change_in(&e, members.as_ref().unwrap_or(self.raft.store().members()))?;
             let changed = change.map(|(change, new)| {
-                changes.push(change);
+                changes.extend(change);
                 members = Some(new.clone());
                 new
             });
@@ -765,6 +774,12 @@ impl Replica {
             self.drawn_again(shape, env);
             self.tell_role(env);
         }
+        if let Role::Leader(term) = self.role
+            && !changes.is_empty()
+            && self.is_leader()
+        {
+            self.fit_lease(term, env);
+        }
         for entry in &entries {
             if let Some(waiting) = self.waiting.remove(&entry.index) {
                 self.pace.ended(waiting.bytes);
@@ -783,64 +798,6 @@ impl Replica {
         Ok(created)
     }
 
-    /// The change of members that an entry is, and what it makes of them.
-    fn change_in(&self, e: &Entry, now: &Members) -> Result<Option<(ConfChangeV2, Members)>, ApplyError> {
-        if e.get_entry_type() == EntryType::EntryNormal {
-            return Ok(None);
-        }
-        let fail = |reason: String| ApplyError { shard: self.shard, index: e.index, reason };
-        let change = membership::decode(e.data.clone()).map_err(|error| fail(error.to_string()))?;
-        let new = membership::after(now, &change);
-        let new =
-            new.ok_or_else(|| fail(format!("{change:?} is no change of {now:?} that is ever proposed")))?;
-        tracing::info!(shard = %self.shard, index = e.index, ?new, "the group's members change");
-        Ok(Some((change, new)))
-    }
-
-    /// Goes on towards other voters; one step at most (C10).
-    pub(crate) fn change_members(&mut self, wanted: &[NodeId], env: &Env) -> Result<Step, String> {
-        let raft = &self.raft.raft;
-        let term = raft.term;
-        if self.role != Role::Leader(term) || !self.is_leader() {
-            return Err("this node does not lead the shard".into());
-        }
-        if self.single_voter || wanted.len() < 2 {
-            return Err(
-                "the voters of a group of one cannot be changed yet, nor can a group become one of one"
-                    .into(),
-            );
-        }
-        if raft.has_pending_conf() || !raft.commit_to_current_term() {
-            return Ok(Step::UnderWay("the last change is not applied yet".into()));
-        }
-        if self.transfer.is_some() {
-            return Ok(Step::UnderWay("the leadership is being moved".into()));
-        }
-        let last = raft.raft_log.last_index();
-        let learner = |n: NodeId| {
-            raft.prs().get(u64::from(n.0)).map(|p| Learner {
-                behind: last - p.matched.min(last),
-                // One that was just added counts as active before it has said anything.
-                is_there: p.recent_active && p.matched > 0,
-                gets_snapshot: p.pending_snapshot != 0,
-            })
-        };
-        let wanted = wanted.iter().copied().collect();
-        let members = self.raft.store().members();
-        match membership::next(members, &wanted, env.config.node, self.lease.is_joint, learner) {
-            Next::Done => Ok(Step::Done),
-            Next::LeadElsewhere => Ok(Step::LeadElsewhere),
-            Next::Wait(why) => Ok(Step::UnderWay(why)),
-            Next::Propose(change, what) => {
-                tracing::info!(shard = %self.shard, ?members, ?wanted, what, "a change of the group's members");
-                match self.raft.propose_conf_change(Vec::new(), change) {
-                    Ok(()) => Ok(Step::UnderWay(what.into())),
-                    Err(error) => Ok(Step::UnderWay(format!("{what}: {error}; it is tried again"))),
-                }
-            }
-        }
-    }
-
     /// Tells the state machine who leads, if that is new. Before any message or entry of the new role.
     fn tell_role(&mut self, env: &Env) {
         if self.raft.store().members().is_empty() || self.installing.is_some() {
@@ -857,6 +814,7 @@ impl Replica {
         }
         tracing::debug!(node = %env.config.node, shard = %self.shard, ?role, last = self.raft.raft.raft_log.last_index(), "role");
         self.role = role;
+        self.wake();
         self.lease = Lease::default();
         self.refuse_waiting();
         env.shared.machine.role(self.shard, role);
@@ -870,12 +828,7 @@ impl Replica {
                 tracing::info!(shard = %self.shard, "all voters agree that this log lacks nothing that is left");
             }
             self.hurry = 0;
-            if self.single_voter {
-                self.lease.until_ns = u64::MAX;
-                env.shared.machine.lease(self.shard, term, u64::MAX);
-            } else {
-                self.raft.ping(); // the first lease need not wait for a tick
-            }
+            self.fit_lease(term, env);
         }
         let (term, leader) = match role {
             Role::Leader(term) => (term, Some(env.me())),
@@ -897,9 +850,11 @@ impl Replica {
             match m.msg_type {
                 MessageType::MsgHeartbeat => {
                     lease::stamp(&mut m, env.now);
+                    self.mark_idle(&mut m);
                     self.doubters.prove(&mut m, self.raft.raft.raft_log.last_index());
                 }
                 MessageType::MsgHeartbeatResponse => {
+                    self.mark_idle(&mut m);
                     if let Some(doubt) = &self.doubt {
                         doubt.sign(&mut m);
                     }
@@ -928,66 +883,6 @@ impl Replica {
             }
             out.messages.entry(to).or_default().push((self.shard, m));
         }
-    }
-
-    /// Hands leadership over. The lease is given up before anybody else may hear of it.
-    pub(crate) fn transfer(&mut self, to: NodeId, reply: oneshot::Sender<Result<(), String>>, env: &Env) {
-        let (to, term) = (u64::from(to.0), self.raft.raft.term);
-        let follower = self.raft.raft.prs().get(to);
-        let refused = if self.role != Role::Leader(term) || !self.is_leader() {
-            "this node does not lead the shard"
-        } else if to == env.me() {
-            "this node leads the shard already"
-        } else if self.transfer.is_some() {
-            "leadership of the shard is being transferred already"
-        } else if !self.raft.store().members().voters.contains(&node(to)) || follower.is_none() {
-            "that node has no vote in the shard"
-        } else if follower.is_some_and(|p| !p.recent_active) {
-            "that node was not heard of lately"
-        } else {
-            self.lease = Lease::default();
-            env.shared.machine.lease(self.shard, term, 0);
-            self.transfer = Some(Transfer { to, term, ticks: 0, reply });
-            self.raft.transfer_leader(to);
-            return;
-        };
-        let _ = reply.send(Err(refused.into()));
-    }
-
-    /// raft-rs gives a transfer up after one election timeout.
-    fn tick_transfer(&mut self, env: &Env) -> bool {
-        let patience = 3 * env.config.election_ticks;
-        let Some(transfer) = &mut self.transfer else { return false };
-        transfer.ticks += 1;
-        let raft = &self.raft.raft;
-        let leads_still = raft.state == StateRole::Leader && raft.term == transfer.term;
-        if (!leads_still || raft.lead_transferee.is_some()) && transfer.ticks <= patience {
-            return false;
-        }
-        let transfer = self.transfer.take().expect("it is there");
-        let _ = transfer.reply.send(Err(format!("node {} did not take over in time", transfer.to)));
-        if leads_still && self.given_up_term == transfer.term {
-            self.elect_anew(env);
-        }
-        true
-    }
-
-    /// The follower that was told to take over did not, but may still try: in this term there is no lease any more
-    /// (L1). So this leader asks for votes, by its own leave, in a new term, in which the follower cannot win.
-    fn elect_anew(&mut self, env: &Env) {
-        let shape = self.shape();
-        let raft = &mut self.raft.raft;
-        let term = raft.term;
-        raft.become_follower(term, INVALID_ID);
-        let me = env.me();
-        let message =
-            Message { msg_type: MessageType::MsgTimeoutNow, from: me, to: me, ..Message::default() };
-        if let Err(error) = raft.step(message) {
-            tracing::debug!(shard = %self.shard, %error, "no election");
-        }
-        self.hurry = HURRY_MAX;
-        self.drawn_again(shape, env);
-        self.try_again_soon(env);
     }
 
     pub(crate) fn unreachable(&mut self, node: NodeId) -> bool {
@@ -1078,6 +973,9 @@ impl Replica {
             followers,
             lease_until_ns: if leading { self.lease.until_ns } else { 0 },
             installing: self.installing.is_some(),
+            last_term: raft.raft_log.last_term(),
+            changing: raft.has_pending_conf(),
+            hibernates: self.hibernates(),
             doubtful: self.applies_in_doubt(),
             votes: self.doubt.is_none() && self.installing.is_none(),
         }

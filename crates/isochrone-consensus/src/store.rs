@@ -54,6 +54,10 @@ pub struct StoreConfig {
     pub batches_in_flight_max: usize,
     /// The log was cut at recovery: it may lack what was acknowledged (C9). Default no.
     pub recovering: bool,
+    /// The node has once lost more than the end of its log: a blank replica may have acknowledged anything (C9). Default no.
+    pub amnesic: bool,
+    /// Idle ticks after which a group hibernates. Who sets it must call [`crate::Handle::wake_with`]. Default: never.
+    pub hibernate_ticks: Option<usize>,
 }
 
 impl StoreConfig {
@@ -67,6 +71,8 @@ impl StoreConfig {
             promise_ticks: 9,
             batches_in_flight_max: 8,
             recovering: false,
+            amnesic: false,
+            hibernate_ticks: None,
         }
     }
 
@@ -138,6 +144,18 @@ pub enum Event {
     Truncate(Vec<(ShardId, LogIndex)>),
     /// See [`crate::Handle::status`].
     Status(oneshot::Sender<BTreeMap<ShardId, GroupStatus>>),
+    /// See [`crate::Handle::status_of`]; `None`: [`crate::Handle::status_of_awake`].
+    StatusOf(Option<Vec<ShardId>>, oneshot::Sender<BTreeMap<ShardId, GroupStatus>>),
+    /// See [`crate::Handle::wake`].
+    Wake(ShardId),
+    /// See [`crate::Handle::wake_with`].
+    WakeWith(Vec<NodeId>),
+    /// See [`crate::Handle::expect`].
+    Expect(ShardId),
+    /// See [`crate::Handle::dissolve`].
+    Dissolve(ShardId, oneshot::Sender<Result<(), String>>),
+    /// See [`crate::Handle::force`].
+    Force(ShardId, oneshot::Sender<Result<(), String>>),
     /// End the loop.
     Stop,
 }
@@ -232,8 +250,10 @@ pub struct Store {
     persisting: BTreeMap<u64, BTreeSet<ShardId>>,
     /// What groups that were just born want in the log.
     births: LogBatch,
-    /// Groups with more than one voter, or none yet.
-    ticking: usize,
+    /// Groups that need ticks.
+    awake: BTreeSet<ShardId>,
+    /// Replicas whose state is being removed: no blank one takes their place before that is done.
+    removing: BTreeSet<ShardId>,
     ticks: u64,
     /// Snapshots on their way out.
     sending: BTreeMap<(ShardId, NodeId), Slot>,
@@ -267,7 +287,8 @@ impl Store {
             turn: ShardId(0),
             persisting: BTreeMap::new(),
             births: LogBatch::default(),
-            ticking: 0,
+            awake: BTreeSet::new(),
+            removing: BTreeSet::new(),
             ticks: 0,
             sending: BTreeMap::new(),
             failed: None,
@@ -325,7 +346,7 @@ impl Store {
             (GroupStorage::blank(shard, shared), 0, past)
         };
         let mut replica = Replica::new(shard, storage, applied, past, &self.env)?;
-        if replica.single_voter || new.campaign {
+        if replica.is_alone() || new.campaign {
             replica.campaign(&self.env)?;
         }
         self.insert(shard, replica);
@@ -333,10 +354,9 @@ impl Store {
     }
 
     fn insert(&mut self, shard: ShardId, mut replica: Replica) {
-        self.ticking += usize::from(!replica.single_voter);
+        self.awake.extend(replica.needs_ticks().then_some(shard));
         if let Some(old) = self.groups.get(&shard) {
             // Votes of the old one that are not durable yet have not left, and will not: the log's hard state counts.
-            self.ticking -= usize::from(!old.single_voter);
             replica.take_over(old);
         }
         for message in self.held.take(shard) {
@@ -347,9 +367,12 @@ impl Store {
     }
 
     fn create_blank(&mut self, shard: ShardId, doubtful: bool) {
+        if self.removing.contains(&shard) && !self.groups.contains_key(&shard) {
+            return;
+        }
         let shared = self.env.shared.clone();
         let acknowledged = Extent::of(&*shared.log, shard).end(&*shared.log, shard);
-        let past = Past { doubtful, acknowledged };
+        let past = Past { doubtful: doubtful || self.config().amnesic, acknowledged };
         match Replica::new(shard, GroupStorage::blank(shard, shared), 0, past, &self.env) {
             Ok(replica) => {
                 tracing::info!(%shard, "a blank replica waits for a snapshot");
@@ -369,9 +392,9 @@ impl Store {
         Duration::from_nanos(self.env.terms.tick_ns)
     }
 
-    /// Does something need ticks? Groups of one do not: they have nobody to hear from.
+    /// Does something need ticks? Groups of one and hibernating groups do not.
     pub fn needs_ticks(&self) -> bool {
-        self.ticking > 0 || !self.held.is_empty()
+        !self.awake.is_empty() || !self.held.is_empty()
     }
 
     /// Has something to do even without an event. While too many batches wait for the disk it has not: the next
@@ -428,11 +451,13 @@ impl Store {
             }
             Event::Tick => {
                 self.ticks += 1;
-                for (&shard, group) in self.groups.iter_mut().filter(|(_, g)| !g.single_voter) {
+                self.awake.retain(|shard| {
+                    let group = self.groups.get_mut(shard).expect("groups that are awake exist");
                     if group.tick(&self.env) {
-                        self.active.insert(shard);
+                        self.active.insert(*shard);
                     }
-                }
+                    group.needs_ticks()
+                });
                 self.held
                     .forget(self.ticks, FORGOTTEN_AFTER_TIMEOUTS * self.env.config.election_ticks as u64);
             }
@@ -466,23 +491,40 @@ impl Store {
                 };
                 let _ = reply.send(answer);
             }
-            Event::Remove(shard, upto, reply) => self.remove(shard, upto, reply, out),
+            Event::Remove(shard, upto, reply) => self.remove(shard, Some(upto), reply, out),
+            Event::Dissolve(shard, reply) => self.remove(shard, None, reply, out),
+            Event::Force(shard, reply) => self.touch(shard, |g, env| {
+                let _ = reply.send(g.force(env));
+                true
+            }),
+            Event::Wake(shard) => self.touch(shard, |g, _| {
+                g.wake();
+                true
+            }),
+            Event::WakeWith(nodes) => self.wake_with(&nodes),
+            Event::Expect(shard) if self.groups.contains_key(&shard) => {}
+            Event::Expect(shard) => self.create_blank(shard, self.config().recovering),
+            Event::StatusOf(shards, reply) => {
+                let shards = shards.unwrap_or_else(|| self.awake.iter().copied().collect());
+                let _ = reply.send(
+                    shards.into_iter().filter_map(|s| Some((s, self.groups.get(&s)?.status()))).collect(),
+                );
+            }
             Event::Removed(RemovedEvent { gone, result }) => {
+                self.removing.remove(&gone.shard);
                 if result.is_ok() {
                     self.forget_entries(&gone, batch);
                 }
                 let _ = gone.reply.send(result);
             }
             Event::Unreachable(node) => {
-                let touched = self.groups.iter_mut().filter(|(_, g)| !g.single_voter);
+                let touched = self.groups.iter_mut().filter(|(_, g)| !g.is_alone());
                 let touched = touched.filter_map(|(s, g)| g.unreachable(node).then_some(*s));
                 self.active.extend(touched);
             }
             Event::PeerLost(node) => {
-                self.groups
-                    .values_mut()
-                    .filter(|g| !g.single_voter)
-                    .for_each(|g| g.peer_lost(node, &self.env));
+                self.wake_with(&[node]);
+                self.groups.values_mut().for_each(|g| g.peer_lost(node, &self.env));
             }
             Event::Truncate(list) => {
                 for (shard, upto) in list {
@@ -495,6 +537,10 @@ impl Store {
             }
             Event::Stop => out.stop = true,
         }
+    }
+
+    fn wake_with(&mut self, nodes: &[NodeId]) {
+        self.active.extend(self.groups.iter_mut().filter_map(|(s, g)| g.wake_with(nodes).then_some(*s)));
     }
 
     fn touch(&mut self, shard: ShardId, f: impl FnOnce(&mut Replica, &Env) -> bool) {
@@ -526,10 +572,11 @@ impl Store {
     }
 
     /// Takes a replica that is no part of its group any more away. What it promised and acknowledged stays in the log.
+    /// Without `upto` the whole group has ended.
     fn remove(
         &mut self,
         shard: ShardId,
-        upto: LogEnd,
+        upto: Option<LogEnd>,
         reply: oneshot::Sender<Result<(), String>>,
         out: &mut Output,
     ) {
@@ -544,17 +591,18 @@ impl Store {
         let refused = match self.groups.get(&shard) {
             None => "it is not on this node",
             Some(g) if g.is_installing() => "a snapshot is being installed",
-            Some(g) if g.leads() => "it leads",
+            Some(g) if g.leads() && upto.is_some() => "it leads",
             Some(g) if g.waits_for_disk() => "its last entries are on their way to the disk",
             // A leader of a later time sent them: the node belongs to the group again.
-            Some(_) if end > upto => "its log goes on behind the word that it left",
+            Some(_) if end > upto.unwrap_or(end) => "its log goes on behind the word that it left",
             Some(_) => {
                 let mut old = self.groups.remove(&shard).expect("it was there");
-                self.ticking -= usize::from(!old.single_voter);
+                self.awake.remove(&shard);
                 self.active.remove(&shard);
+                self.removing.insert(shard);
                 old.abandon("the replica is removed from this node");
                 tracing::info!(%shard, "the replica is no part of its group any more, and is removed");
-                let gone = Gone { shard, upto, doubtful: old.is_in_doubt(), reply };
+                let gone = Gone { shard, upto: upto.unwrap_or(end), doubtful: old.is_in_doubt(), reply };
                 out.removals.push(Removal { gone, machine: self.env.shared.machine.clone() });
                 return;
             }
@@ -672,6 +720,10 @@ impl Store {
                 }
                 applied_bytes += group.take_applied_bytes();
             }
+            match group.needs_ticks() {
+                true => self.awake.insert(shard),
+                false => self.awake.remove(&shard),
+            };
             if group.has_ready() {
                 self.active.insert(shard);
             }
