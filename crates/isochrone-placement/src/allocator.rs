@@ -1,0 +1,378 @@
+//! The allocator: from what is and what is wanted, the next moves (PL1, PL2).
+//!
+//! Moves under way count as done. While some shard has no leader, the counts are not known, and only repairs are planned.
+
+use std::collections::BTreeMap;
+
+use isochrone_base::{KeyRange, NodeId, ShardId};
+
+use crate::{Descriptor, Health, Intent, Reason, Shard, Survey, Wish, Zone};
+
+/// Replica counts within this part of the mean are balanced.
+const COUNT_TOLERANCE: f64 = 0.05;
+/// The same for size and load together.
+const WEIGHT_TOLERANCE: f64 = 0.1;
+/// One request a second weighs as much as so many bytes: by default a shard is split at about the same weight of either.
+const BYTES_PER_LOAD: u64 = 48 << 10;
+/// Shards of a light node that are tried in exchange for one of a heavy node.
+const EXCHANGES_TRIED: usize = 4;
+/// Merges begun by one plan.
+const MERGES_MAX: usize = 8;
+
+/// What to do next.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Plan {
+    /// New wishes.
+    pub moves: BTreeMap<ShardId, Wish>,
+    /// Neighbours to merge, left and right.
+    pub merges: Vec<(Descriptor, Descriptor)>,
+    /// Leaderships to move: shard, from, to.
+    pub transfers: Vec<(ShardId, NodeId, NodeId)>,
+}
+
+/// What is wrong with a set of voters, the worst first; in the order of [`DEFECTS`].
+type Defects = [u64; 4];
+const DEFECTS: [Reason; 4] = [Reason::Dead, Reason::Leaving, Reason::Constraints, Reason::Domains];
+
+/// What a node will hold when all moves are done.
+#[derive(Default)]
+struct Holdings {
+    /// Places in the survey.
+    shards: Vec<usize>,
+    weight: u64,
+    arriving: usize,
+}
+
+struct Allocator<'a> {
+    survey: &'a Survey,
+    nodes: BTreeMap<NodeId, Holdings>,
+    /// By place in the survey: nothing more is planned for it.
+    is_busy: Vec<bool>,
+    plan: Plan,
+}
+
+fn weight(shard: &Shard) -> u64 {
+    shard.bytes.unwrap_or(0).saturating_add(shard.load.saturating_mul(BYTES_PER_LOAD))
+}
+
+fn changed(voters: &[NodeId], out: Option<NodeId>, new: Option<NodeId>) -> Vec<NodeId> {
+    let mut voters: Vec<NodeId> = voters.iter().copied().filter(|n| Some(*n) != out).chain(new).collect();
+    voters.sort_unstable();
+    voters
+}
+
+/// See the module.
+pub fn plan(survey: &Survey) -> Plan {
+    let mut allocator = Allocator::new(survey);
+    let (may_move, is_complete) = (!survey.nodes.values().any(|n| n.volatile), survey.is_complete());
+    if may_move && allocator.repair() && is_complete {
+        allocator.merge();
+        while allocator.balance_counts() {}
+        // An exchange is two moves: while only one is done, the counts are off.
+        if survey.wishes.is_empty() && allocator.plan.moves.is_empty() {
+            while allocator.balance_weights() {}
+        }
+    }
+    if is_complete {
+        allocator.plan.transfers = crate::leaders::plan(survey, &allocator.is_busy);
+    }
+    allocator.plan
+}
+
+/// For each shard of the survey: why it is where it is, or where it goes.
+pub fn explain(survey: &Survey) -> Vec<String> {
+    let allocator = Allocator::new(survey);
+    let list = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(",");
+    let explain = |shard: &Shard| {
+        let (voters, zone) = (&shard.at.members.voters, allocator.zone(shard));
+        if let Some(wish) = survey.wishes.get(&shard.at.shard) {
+            return format!("moving to {{{}}}: {}", list(&wish.voters), wish.reason.words());
+        }
+        if let Some((to, reason)) = allocator.repair_of(shard) {
+            return format!("waiting to move to {{{}}}: {}", list(&to), reason.words());
+        }
+        let defects = DEFECTS.into_iter().zip(allocator.defects(zone, voters));
+        let mut defects =
+            defects.filter(|(reason, n)| *n > 0 && *reason != Reason::Domains).map(|(reason, _)| reason);
+        let silent = voters.iter().find(|n| survey.nodes[n].health == Health::Suspect);
+        match (defects.next().or((voters.len() < zone.replicas).then_some(Reason::TooFew)), silent) {
+            (Some(reason), _) => format!("no node to move to: {}", reason.words()),
+            (None, Some(node)) => format!("waiting for node {node}, which does not answer"),
+            (None, None) if shard.merging => "merging".into(),
+            (None, None) => "in place".into(),
+        }
+    };
+    survey.shards.iter().map(explain).collect()
+}
+
+impl<'a> Allocator<'a> {
+    fn new(survey: &'a Survey) -> Allocator<'a> {
+        let nodes = survey.nodes.keys().map(|n| (*n, Holdings::default())).collect();
+        let is_busy = survey.shards.iter().map(|s| s.merging || !s.at.members.is_settled()).collect();
+        let mut allocator = Allocator { survey, nodes, is_busy, plan: Plan::default() };
+        for (at, shard) in survey.shards.iter().enumerate() {
+            shard.at.members.voters.iter().for_each(|node| allocator.give(at, *node));
+            if let Some(wish) = survey.wishes.get(&shard.at.shard) {
+                allocator.count_move(at, &wish.voters);
+            }
+        }
+        allocator
+    }
+
+    fn holdings(&mut self, node: NodeId) -> &mut Holdings {
+        self.nodes.entry(node).or_default()
+    }
+
+    fn give(&mut self, at: usize, node: NodeId) {
+        self.holdings(node).shards.push(at);
+        self.holdings(node).weight += weight(&self.survey.shards[at]);
+    }
+
+    fn count_move(&mut self, at: usize, to: &[NodeId]) {
+        let shard = &self.survey.shards[at];
+        for node in shard.at.members.voters.iter().filter(|n| !to.contains(n)) {
+            self.holdings(*node).shards.retain(|s| *s != at);
+            self.holdings(*node).weight -= weight(shard);
+        }
+        for node in to.iter().filter(|n| !shard.at.members.voters.contains(n)) {
+            self.give(at, *node);
+            self.holdings(*node).arriving += 1;
+        }
+        self.is_busy[at] = true;
+    }
+
+    fn has_room(&self, node: NodeId) -> bool {
+        self.nodes[&node].arriving < self.survey.policy.moves_per_node
+    }
+
+    /// Plans a move, if those that get a replica have room for one more. Returns whether it did.
+    fn wish(&mut self, at: usize, voters: Vec<NodeId>, reason: Reason) -> bool {
+        let (shard, Survey { policy, wishes, nodes, now, .. }) = (&self.survey.shards[at].at, self.survey);
+        let fits = wishes.len() + self.plan.moves.len() < policy.moves_per_node * nodes.len()
+            && voters.iter().all(|n| shard.members.contains(*n) || self.has_room(*n));
+        if fits {
+            self.count_move(at, &voters);
+            self.plan.moves.insert(shard.shard, Wish { voters, reason, since: *now });
+        }
+        fits
+    }
+
+    fn zone(&self, shard: &Shard) -> &'a Zone {
+        self.survey.policy.zone(&shard.at.range.start)
+    }
+
+    fn count(&self, node: NodeId) -> usize {
+        self.nodes[&node].shards.len()
+    }
+
+    fn defects(&self, zone: &Zone, voters: &[NodeId]) -> Defects {
+        let nodes: Vec<_> = voters.iter().map(|n| &self.survey.nodes[n]).collect();
+        let dead = nodes
+            .iter()
+            .filter(|n| n.health == Health::Dead || (n.health == Health::Suspect && n.intent.is_some()));
+        let leaving = nodes.iter().filter(|n| n.intent.is_some() || n.health == Health::Full);
+        let missing = zone.constraints.missing(nodes.iter().map(|n| &n.locality));
+        let pairs = nodes
+            .iter()
+            .enumerate()
+            .flat_map(|(i, a)| nodes[..i].iter().map(|b| a.locality.shared(&b.locality)));
+        [dead.count() as u64, leaving.count() as u64, missing as u64, pairs.sum()]
+    }
+
+    /// Is a majority left when any of the widest domains is lost?
+    fn survives_a_domain(&self, voters: &[NodeId]) -> bool {
+        let domains = || voters.iter().filter_map(|n| self.survey.nodes[n].locality.widest());
+        domains().all(|lost| 2 * domains().filter(|d| *d == lost).count() < voters.len())
+    }
+
+    /// The nodes that may be given something.
+    fn available(&self) -> impl Iterator<Item = NodeId> + use<'a> {
+        self.survey.nodes.iter().filter(|(_, n)| n.is_available()).map(|(id, _)| *id)
+    }
+
+    /// The best voters that are one change away, if they are better.
+    fn repair_of(&self, shard: &Shard) -> Option<(Vec<NodeId>, Reason)> {
+        let (now, zone, nodes) = (&shard.at.members.voters, self.zone(shard), &self.survey.nodes);
+        let others = |voters: &[NodeId]| self.available().filter(|n| !voters.contains(n)).collect::<Vec<_>>();
+        let defects = self.defects(zone, now);
+        let mut voters = now.clone();
+        if now.len() > zone.replicas {
+            while voters.len() > zone.replicas {
+                let cost = |out: &NodeId| {
+                    let is_silent = nodes[out].health >= Health::Suspect;
+                    (
+                        !is_silent,
+                        self.defects(zone, &changed(&voters, Some(*out), None)),
+                        usize::MAX - self.count(*out),
+                    )
+                };
+                voters = changed(&voters, voters.iter().copied().min_by_key(cost), None);
+            }
+            return Some((voters, Reason::TooMany));
+        }
+        // An even number survives no more than the odd one below it.
+        let wanted = || (zone.replicas.min(now.len() + others(now).len()) - 1) | 1;
+        if now.len() < zone.replicas && defects[0] == 0 && wanted() > now.len() {
+            while voters.len() < wanted() {
+                let cost = |new: &NodeId| {
+                    (self.defects(zone, &changed(&voters, None, Some(*new))), self.count(*new))
+                };
+                voters = changed(&voters, None, others(&voters).into_iter().min_by_key(cost));
+            }
+            // More replicas are no gain if most of them then fail together.
+            if self.survives_a_domain(&voters) || !self.survives_a_domain(now) {
+                return Some((voters, Reason::TooFew));
+            }
+        }
+        if defects == Defects::default() {
+            return None;
+        }
+        // A node that was replaced is better than a dead one.
+        let spare = nodes.iter().filter(|(id, n)| {
+            defects[0] > 0
+                && n.health == Health::Live
+                && matches!(n.intent, Some(Intent::ReplacedBy(_)))
+                && !now.contains(id)
+        });
+        let candidates = others(now).into_iter().chain(spare.map(|(id, _)| *id));
+        let swaps = candidates.flat_map(|new| now.iter().map(move |out| (*out, new))).map(|(out, new)| {
+            let voters = changed(now, Some(out), Some(new));
+            let is_successor = nodes[&out].intent == Some(Intent::ReplacedBy(new));
+            (
+                self.defects(zone, &voters),
+                !is_successor,
+                self.count(new),
+                usize::MAX - self.count(out),
+                voters,
+            )
+        });
+        let (better, .., voters) = swaps.min().filter(|best| best.0 < defects)?;
+        Some((voters, DEFECTS[better.iter().zip(defects).position(|(a, b)| *a != b)?]))
+    }
+
+    /// Returns whether there was room for every repair.
+    fn repair(&mut self) -> bool {
+        let free = self.survey.shards.iter().enumerate().filter(|(at, _)| !self.is_busy[*at]);
+        let mut needed: Vec<_> =
+            free.filter_map(|(at, shard)| Some((self.repair_of(shard)?.1, at))).collect();
+        needed.sort_unstable();
+        let mut all = true;
+        for (_, at) in needed {
+            // Again: the repairs before it have changed the counts.
+            if let Some((voters, reason)) = self.repair_of(&self.survey.shards[at]) {
+                all &= self.wish(at, voters, reason);
+            }
+        }
+        all
+    }
+
+    /// Is nothing planned for it, and are all its replicas there?
+    fn is_free(&self, at: usize) -> bool {
+        let mut voters = self.survey.shards[at].at.members.voters.iter();
+        !self.is_busy[at] && voters.all(|n| self.survey.nodes[n].health == Health::Live)
+    }
+
+    fn merge(&mut self) {
+        for (at, two) in self.survey.shards.windows(2).enumerate() {
+            let (left, right) = (&two[0], &two[1]);
+            if right.sticky || !left.is_cold || !right.is_cold || !self.is_free(at) {
+                continue;
+            }
+            let both = KeyRange::new(left.at.range.start.clone(), right.at.range.end.clone());
+            let bytes = left.bytes.unwrap_or(0).saturating_add(right.bytes.unwrap_or(0));
+            if bytes > self.zone(left).bytes_max / 4 || self.survey.policy.boundaries(&both).next().is_some()
+            {
+                continue;
+            }
+            let voters = &left.at.members.voters;
+            if self.is_free(at + 1) && *voters == right.at.members.voters {
+                self.plan.merges.extend(
+                    (self.plan.merges.len() < MERGES_MAX).then(|| (left.at.clone(), right.at.clone())),
+                );
+            } else if self.is_free(at + 1) && voters.len() == right.at.members.voters.len() {
+                self.wish(at + 1, voters.clone(), Reason::Merge);
+            }
+            // Balancing would part them again.
+            self.is_busy[at..=at + 1].fill(true);
+        }
+    }
+
+    /// The shard's voters with one replica moved, if that makes nothing worse.
+    fn moved(&self, at: usize, from: NodeId, to: NodeId) -> Option<Vec<NodeId>> {
+        let shard = &self.survey.shards[at];
+        let (now, zone) = (&shard.at.members.voters, self.zone(shard));
+        // A second node would only be a second one that must not fail.
+        let waits_for_third = now.len() == 1 && zone.replicas > 1;
+        if now.contains(&to) || waits_for_third || !self.is_free(at) {
+            return None;
+        }
+        let admits = |n: NodeId| {
+            zone.lease_preferences.first().is_some_and(|c| c.admit(&self.survey.nodes[&n].locality))
+        };
+        let voters = changed(now, Some(from), Some(to));
+        (admits(to) >= admits(from) && self.defects(zone, &voters) <= self.defects(zone, now))
+            .then_some(voters)
+    }
+
+    /// Pairs of a fuller and an emptier node of which one is outside the tolerance, with their difference; the fullest first.
+    fn uneven(&self, of: impl Fn(&Holdings) -> u64, tolerance: f64) -> Vec<(NodeId, NodeId, u64)> {
+        let mut nodes: Vec<(u64, NodeId)> = self.available().map(|n| (of(&self.nodes[&n]), n)).collect();
+        nodes.sort_unstable();
+        let mean = nodes.iter().map(|n| n.0 as f64).sum::<f64>() / nodes.len() as f64;
+        let mut pairs = Vec::new();
+        for (more, from) in nodes.iter().rev() {
+            for (less, to) in nodes.iter().filter(|(less, to)| less < more && self.has_room(*to)) {
+                let is_outside = (*more as f64 - mean).max(mean - *less as f64) > mean * tolerance;
+                if is_outside && (more - less) as f64 > mean * tolerance {
+                    pairs.push((*from, *to, more - less));
+                }
+            }
+        }
+        pairs
+    }
+
+    /// Plans one move. Returns whether there was one.
+    fn balance_counts(&mut self) -> bool {
+        for (from, to, gap) in self.uneven(|h| h.shards.len() as u64, COUNT_TOLERANCE) {
+            // From the last key: the meta range moves last.
+            let mut shards = self.nodes[&from].shards.iter().rev();
+            if gap >= 2
+                && let Some((at, voters)) = shards.find_map(|at| Some((*at, self.moved(*at, from, to)?)))
+            {
+                return self.wish(at, voters, Reason::Count);
+            }
+        }
+        false
+    }
+
+    /// Plans that two nodes exchange a heavy replica for a light one. Returns whether there was such a pair.
+    fn balance_weights(&mut self) -> bool {
+        let shards = &self.survey.shards;
+        let worth = self.survey.policy.zone(&[]).bytes_max / 8;
+        for (from, to, gap) in self.uneven(|h| h.weight, WEIGHT_TOLERANCE) {
+            if gap < 2 * worth || !self.has_room(from) {
+                continue;
+            }
+            let movable = |from: NodeId, to| {
+                let all = self.nodes[&from].shards.iter();
+                let mut all: Vec<_> = all
+                    .filter_map(|at| Some((weight(&shards[*at]), *at, self.moved(*at, from, to)?)))
+                    .collect();
+                all.sort_unstable();
+                all
+            };
+            let (heavy, light) = (movable(from, to), movable(to, from));
+            let pairs = heavy.iter().flat_map(|h| {
+                light.iter().take(EXCHANGES_TRIED).map(move |l| (h.0.saturating_sub(l.0), h, l))
+            });
+            let best = pairs
+                .filter(|(by, ..)| (worth..=gap - worth).contains(by))
+                .min_by_key(|(by, ..)| by.abs_diff(gap / 2));
+            if let Some((_, heavy, light)) = best {
+                return self.wish(heavy.1, heavy.2.clone(), Reason::Weight)
+                    && self.wish(light.1, light.2.clone(), Reason::Weight);
+            }
+        }
+        false
+    }
+}

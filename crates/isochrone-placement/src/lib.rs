@@ -1,0 +1,27 @@
+//! Where replicas and leaders shall be. Plain data and pure functions: the server surveys the cluster and carries the moves out.
+//!
+//!     Settings (what operators said) ──▶ Policy ──┐
+//!     nodes, shards, moves under way ─────────────┴─▶ Survey ──▶ plan ──▶ moves, merges, leader transfers
+//!
+//! Invariants
+//!   PL1  A move adds live nodes only, and never lowers the number of voters below what the shard's zone asks for.
+//!   PL2  Every move lowers, in this order: dead replicas, replicas on nodes that leave, broken constraints, shared failure domains,
+//!        the spread of replica counts, the spread of size and load. So planning ends. A move for a merge is the exception, and is
+//!        followed by one shard less.
+//!   PL3  Size and load count as they were until they have changed by a quarter ([`Memory`]): noise moves nothing.
+//!
+//! Safety never depends on this crate. A bad plan costs bandwidth or availability.
+#![forbid(unsafe_code)]
+
+mod allocator;
+mod leaders;
+mod locality;
+mod policy;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+pub use allocator::{Plan, explain, plan};
+pub use locality::{Constraints, Locality};
+pub use policy::{CLUSTER_SETTINGS, Intent, Policy, Settings, Spans, Target, ZONE_SETTINGS, Zone};
+pub use survey::{Descriptor, Health, Memory, Node, Reason, Shard, Survey, Wish, current, leave_no_gap};

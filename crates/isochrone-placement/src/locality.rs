@@ -1,0 +1,118 @@
+//! Where a node stands, and conditions on that, written as in CockroachDB: `region=eu,zone=a` and `[+region=eu,-zone=b]`.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// Failure domains from the widest to the narrowest.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct Locality(Vec<String>);
+
+fn is_tier(text: &str) -> bool {
+    text.split_once('=').is_some_and(|(key, value)| !key.is_empty() && !value.is_empty())
+}
+
+impl FromStr for Locality {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Locality, String> {
+        let tiers: Vec<String> = text.split_terminator(',').map(|tier| tier.trim().to_string()).collect();
+        if tiers.iter().all(|t| is_tier(t)) {
+            Ok(Locality(tiers))
+        } else {
+            Err("expected KEY=VALUE,KEY=VALUE".into())
+        }
+    }
+}
+
+impl fmt::Display for Locality {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.join(","))
+    }
+}
+
+impl Locality {
+    /// The widest domain, such as `region=eu`.
+    pub fn widest(&self) -> Option<&str> {
+        self.0.first().map(String::as_str)
+    }
+
+    /// The domain with this key, and those around it.
+    pub fn domain(&self, key: &str) -> Option<&[String]> {
+        let at = self.0.iter().position(|t| t.split_once('=').is_some_and(|(k, _)| k == key))?;
+        Some(&self.0[..=at])
+    }
+
+    /// How likely both fail together. One shared domain outweighs all narrower ones among seven replicas.
+    pub(crate) fn shared(&self, other: &Locality) -> u64 {
+        let same = self.0.iter().zip(&other.0).take_while(|(a, b)| a == b);
+        same.zip([32, 24, 16, 8, 0]).map(|(_, bits)| 1 << bits).sum()
+    }
+}
+
+/// Conditions that all have to hold: a domain is required (true) or forbidden.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Conditions(Vec<(bool, String)>);
+
+fn inside(text: &str, open: char, close: char) -> Result<&str, String> {
+    let inner = text.trim().strip_prefix(open).and_then(|t| t.strip_suffix(close));
+    inner.map(str::trim).ok_or_else(|| format!("expected {open}..{close}"))
+}
+
+impl Conditions {
+    fn parse(list: &str) -> Result<Conditions, String> {
+        let one = |text: &str| match text.trim_matches([' ', '"']).split_at_checked(1) {
+            Some((sign @ ("+" | "-"), tier)) if is_tier(tier) => Ok((sign == "+", tier.to_string())),
+            _ => Err("expected +KEY=VALUE or -KEY=VALUE".to_string()),
+        };
+        list.split_terminator(',').map(one).collect::<Result<_, _>>().map(Conditions)
+    }
+
+    /// `[[+region=eu], [+region=us]]`.
+    pub(crate) fn parse_lists(text: &str) -> Result<Vec<Conditions>, String> {
+        let lists = inside(text, '[', ']')?.split_inclusive(']');
+        lists.map(|list| Conditions::parse(inside(list.trim_start_matches([' ', ',']), '[', ']')?)).collect()
+    }
+
+    pub(crate) fn admit(&self, locality: &Locality) -> bool {
+        self.0.iter().all(|(required, tier)| locality.0.contains(tier) == *required)
+    }
+}
+
+/// Where the replicas of a zone may be: `[+region=eu]` for all of them, or `{"+region=eu": 2, "+region=us": 1}` for so many.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Constraints(Vec<(Conditions, Option<u8>)>);
+
+impl FromStr for Constraints {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Constraints, String> {
+        let Ok(mut rest) = inside(text, '{', '}') else {
+            return Ok(Constraints(vec![(Conditions::parse(inside(text, '[', ']')?)?, None)]));
+        };
+        let mut all = Vec::new();
+        while !rest.is_empty() {
+            let (list, after) = rest.split_once(':').ok_or("expected CONSTRAINTS: COUNT")?;
+            let (count, after) = after.split_once(',').unwrap_or((after, ""));
+            let count = count.trim().parse().map_err(|_| "expected a number of replicas")?;
+            all.push((Conditions::parse(list)?, Some(count)));
+            rest = after.trim();
+        }
+        Ok(Constraints(all))
+    }
+}
+
+impl Constraints {
+    /// How many of the replicas asked for are not among these.
+    pub(crate) fn missing<'a>(&self, replicas: impl ExactSizeIterator<Item = &'a Locality> + Clone) -> usize {
+        let missing = |(conditions, count): &(Conditions, Option<u8>)| {
+            let admitted = replicas.clone().filter(|l| conditions.admit(l)).count();
+            count.map_or(replicas.len(), usize::from).saturating_sub(admitted)
+        };
+        self.0.iter().map(missing).sum()
+    }
+
+    /// Does each of them admit one of these nodes?
+    pub fn admit_some<'a>(&self, nodes: impl Iterator<Item = &'a Locality> + Clone) -> bool {
+        self.0.iter().all(|(conditions, _)| nodes.clone().any(|l| conditions.admit(l)))
+    }
+}

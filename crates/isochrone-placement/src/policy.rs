@@ -1,0 +1,314 @@
+//! What operators have said, as they said it ([`Settings`]), and what follows from it ([`Policy`]).
+//!
+//! A zone setting of an index wins over that of its table, then its database, then the cluster. A value is checked when it is set.
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, RangeInclusive};
+use std::sync::Arc;
+use std::time::Duration;
+
+use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
+use isochrone_base::{Key, KeyRange, NodeId, keyspace};
+
+use crate::locality::{Conditions, Constraints};
+
+/// Names and defaults of the settings of a zone.
+pub const ZONE_SETTINGS: [(&str, &str); 5] = [
+    ("num_replicas", "3"),
+    ("constraints", "[]"),
+    ("lease_preferences", "[]"),
+    ("gc.ttlseconds", "90000"),
+    ("range_max_bytes", "134217728"),
+];
+/// Names and defaults of the settings of the cluster.
+pub const CLUSTER_SETTINGS: [(&str, &str); 6] = [
+    ("dead_after", "5min"),
+    ("moves_per_node", "2"),
+    ("snapshot_rate", "32MB"),
+    ("split_load", "2500"),
+    ("merge_after", "5min"),
+    ("scrub_interval", "24h"),
+];
+/// Settings of all targets together, and bytes of one value; more are refused.
+const SETTINGS_MAX: usize = 10_000;
+const VALUE_BYTES_MAX: usize = 1_024;
+/// The one setting of a node.
+const INTENT: &str = "intent";
+
+/// What a setting is of; from the widest to the narrowest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Target {
+    /// The cluster, and the default zone.
+    Cluster,
+    /// A database, by oid.
+    Database(u32),
+    /// A table with its indexes, by oid.
+    Table(u32),
+    /// An index: its table's oid, and its id.
+    Index(u32, u32),
+    /// A node.
+    Node(NodeId),
+}
+
+/// The keys of databases, tables and indexes.
+pub type Spans = BTreeMap<Target, Vec<KeyRange>>;
+
+/// What an operator wants of a node that is to hold no replicas.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Intent {
+    /// They go to this node where they can. It stays a gateway.
+    ReplacedBy(NodeId),
+    /// It is removed when they have gone.
+    Decommissioning,
+    /// It is fenced for ever.
+    Removed,
+}
+
+/// Values by target and name.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Settings(BTreeMap<(Target, String), String>);
+
+impl Settings {
+    /// Sets a value; `None` goes back to the inherited one.
+    ///
+    /// # Errors
+    /// The target has no such setting, the value is none of it, or there are too many.
+    pub fn set(&mut self, target: Target, name: &str, value: Option<&str>) -> Result<(), String> {
+        let is_among = |all: &[(&str, &str)]| all.iter().any(|(n, _)| *n == name);
+        if !(is_among(&ZONE_SETTINGS) || (target == Target::Cluster && is_among(&CLUSTER_SETTINGS))) {
+            return Err(format!("unrecognized setting \"{name}\""));
+        }
+        let key = (target, name.to_string());
+        let Some(value) = value else {
+            self.0.remove(&key);
+            return Ok(());
+        };
+        if value.len() > VALUE_BYTES_MAX || (self.0.len() >= SETTINGS_MAX && !self.0.contains_key(&key)) {
+            return Err(format!("there may be {SETTINGS_MAX} settings of {VALUE_BYTES_MAX} bytes each"));
+        }
+        let checked = Zone::default().set(name, value).and(Policy::default().set(name, value));
+        checked.map_err(|why| format!("invalid value for \"{name}\": {why}"))?;
+        self.0.insert(key, value.to_string());
+        Ok(())
+    }
+
+    /// A value that was set on this very target.
+    pub fn get(&self, target: Target, name: &str) -> Option<&str> {
+        self.0.get(&(target, name.to_string())).map(String::as_str)
+    }
+
+    /// All values, by target and name.
+    pub fn iter(&self) -> impl Iterator<Item = (Target, &str, &str)> {
+        self.0.iter().map(|((target, name), value)| (*target, name.as_str(), value.as_str()))
+    }
+
+    /// Takes those of `defaults` that are not set here.
+    pub fn or(self, defaults: &Settings) -> Settings {
+        Settings(defaults.0.clone().into_iter().chain(self.0).collect())
+    }
+
+    /// What is wanted of a node.
+    pub fn intent(&self, node: NodeId) -> Option<Intent> {
+        match self.get(Target::Node(node), INTENT)? {
+            "decommissioning" => Some(Intent::Decommissioning),
+            "removed" => Some(Intent::Removed),
+            by => by.parse().ok().map(|by| Intent::ReplacedBy(NodeId(by))),
+        }
+    }
+
+    /// Sets it. A node that is removed stays so.
+    pub fn set_intent(&mut self, node: NodeId, intent: Option<Intent>) {
+        let key = (Target::Node(node), INTENT.to_string());
+        match intent {
+            _ if self.intent(node) == Some(Intent::Removed) => None,
+            None => self.0.remove(&key),
+            Some(Intent::Decommissioning) => self.0.insert(key, "decommissioning".into()),
+            Some(Intent::Removed) => self.0.insert(key, "removed".into()),
+            Some(Intent::ReplacedBy(by)) => self.0.insert(key, by.to_string()),
+        };
+    }
+
+    /// Appends them.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        put_u64(out, self.0.len() as u64);
+        for (target, name, value) in self.iter() {
+            let numbers = match target {
+                Target::Cluster => [0, 0, 0],
+                Target::Database(oid) => [1, oid, 0],
+                Target::Table(oid) => [2, oid, 0],
+                Target::Index(oid, id) => [3, oid, id],
+                Target::Node(node) => [4, node.0, 0],
+            };
+            numbers.into_iter().for_each(|n| put_u64(out, u64::from(n)));
+            put_bytes(out, name.as_bytes());
+            put_bytes(out, value.as_bytes());
+        }
+    }
+
+    /// The inverse of [`Settings::encode`].
+    ///
+    /// # Errors
+    /// The bytes are no settings.
+    pub fn decode(r: &mut Reader) -> Result<Settings, DecodeError> {
+        let mut all = BTreeMap::new();
+        for _ in 0..r.count(5)? {
+            let target = match [r.u32()?, r.u32()?, r.u32()?] {
+                [0, ..] => Target::Cluster,
+                [1, oid, _] => Target::Database(oid),
+                [2, oid, _] => Target::Table(oid),
+                [3, oid, id] => Target::Index(oid, id),
+                [4, node, _] => Target::Node(NodeId(node)),
+                _ => return Err(DecodeError::Invalid("target of a setting")),
+            };
+            let mut text = || String::from_utf8(r.key()?).map_err(|_| DecodeError::Invalid("text"));
+            all.insert((target, text()?), text()?);
+        }
+        Ok(Settings(all))
+    }
+}
+
+/// A whole number with one of these units, within bounds.
+fn number(text: &str, units: &[(&str, u64)], bounds: RangeInclusive<u64>) -> Option<u64> {
+    let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let factor = units.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit.trim()))?.1;
+    digits.parse::<u64>().ok()?.checked_mul(factor).filter(|n| bounds.contains(n))
+}
+
+fn count(text: &str, min: u64, max: u64) -> Result<u64, String> {
+    number(text, &[("", 1)], min..=max).ok_or_else(|| format!("expected a number from {min} to {max}"))
+}
+
+fn bytes(text: &str) -> Result<u64, &'static str> {
+    let units = [("", 1), ("kB", 1 << 10), ("MB", 1 << 20), ("GB", 1 << 30)];
+    number(text, &units, 1 << 10..=1 << 40).ok_or("expected a size from 1kB to 1024GB")
+}
+
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    let units = [("s", 1), ("min", 60), ("h", 3_600), ("d", 86_400)];
+    number(text, &units, 0..=3_650 * 86_400)
+        .map(Duration::from_secs)
+        .ok_or("expected a time such as 30s, 5min, 2h or 7d, up to 3650d")
+}
+
+/// How a span of keys is kept.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Zone {
+    /// Voters of each shard: 1, 3, 5 or 7.
+    pub replicas: usize,
+    /// Where they may be.
+    pub constraints: Constraints,
+    /// Where the leader shall be, best first.
+    pub(crate) lease_preferences: Vec<Conditions>,
+    /// How long old versions are kept; `None`: as each node was told.
+    pub ttl: Option<Duration>,
+    /// A larger shard is split.
+    pub bytes_max: u64,
+}
+
+impl Zone {
+    /// Other names are passed over.
+    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        match name {
+            "num_replicas" => {
+                self.replicas =
+                    value.parse().ok().filter(|n| [1, 3, 5, 7].contains(n)).ok_or("expected 1, 3, 5 or 7")?
+            }
+            "constraints" => self.constraints = value.parse()?,
+            "lease_preferences" => self.lease_preferences = Conditions::parse_lists(value)?,
+            "gc.ttlseconds" => self.ttl = Some(Duration::from_secs(count(value, 1, i32::MAX as u64)?)),
+            "range_max_bytes" => self.bytes_max = bytes(value)?,
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// Settings, ready for use. Made by [`Policy::new`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Policy {
+    /// What it was made of.
+    pub settings: Settings,
+    /// A node that is silent for so long has its replicas replaced.
+    pub dead_after: Duration,
+    /// Replicas that one node is given at a time; 0: nothing moves.
+    pub moves_per_node: usize,
+    /// Bytes a second that one node sends in snapshots.
+    pub snapshot_rate: u64,
+    /// Requests a second above which a shard is split; 0: never.
+    pub split_load: u64,
+    /// Small neighbours are merged when they have been cold for so long.
+    pub merge_after: Duration,
+    /// The replicas of every shard are read and compared once in this time; zero: never.
+    pub scrub_interval: Duration,
+    /// By first key; each ends at the next.
+    zones: BTreeMap<Key, Arc<Zone>>,
+}
+
+impl Policy {
+    /// Values that this release cannot read are passed over.
+    pub fn new(settings: Settings, spans: &Spans) -> Policy {
+        let (mut policy, mut default) = (Policy::default(), Zone::default());
+        let of_cluster =
+            settings.iter().filter(|s| s.0 == Target::Cluster).map(|(_, name, value)| (name, value));
+        let defaults =
+            CLUSTER_SETTINGS.into_iter().chain(ZONE_SETTINGS).filter(|(name, _)| *name != "gc.ttlseconds");
+        for (name, value) in defaults.chain(of_cluster) {
+            let _checked_when_set = (policy.set(name, value), default.set(name, value));
+        }
+        policy.zones.insert(keyspace::first_user_key(), Arc::new(default.clone()));
+        for (target, name, value) in settings.iter() {
+            for span in spans
+                .get(&target)
+                .into_iter()
+                .flatten()
+                .filter(|s| s.start >= keyspace::first_user_key() && s.start < s.end)
+            {
+                for key in [&span.start, &span.end] {
+                    policy.zones.insert(key.clone(), policy.zone(key).clone());
+                }
+                for (_, zone) in policy.zones.range_mut(span.start.clone()..span.end.clone()) {
+                    let _checked_when_set = Arc::make_mut(zone).set(name, value);
+                }
+            }
+        }
+        let mut before = None;
+        policy.zones.retain(|_, zone| before.replace(zone.clone()).as_ref() != Some(zone));
+        // Everything needs the system keys and the catalog: they last as long as any table.
+        default.replicas = policy.zones.values().map(|z| z.replicas).max().unwrap_or(default.replicas);
+        policy.zones.insert(Key::new(), Arc::new(default));
+        Policy { settings, ..policy }
+    }
+
+    /// Other names are passed over.
+    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+        match name {
+            "dead_after" => self.dead_after = duration(value)?,
+            "moves_per_node" => self.moves_per_node = count(value, 0, 64)? as usize,
+            "snapshot_rate" => self.snapshot_rate = bytes(value)?,
+            "split_load" => self.split_load = count(value, 0, 1_000_000_000)?,
+            "merge_after" => self.merge_after = duration(value)?,
+            "scrub_interval" => self.scrub_interval = duration(value)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// The zone of a key. That of the empty key has the most replicas.
+    pub fn zone(&self, key: &[u8]) -> &Arc<Zone> {
+        let mut before = self.zones.range::<[u8], _>((Bound::Unbounded, Bound::Included(key)));
+        before.next_back().expect("a zone starts at the empty key").1
+    }
+
+    /// The keys inside a range at which another zone begins.
+    pub fn boundaries<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Key> {
+        let behind = self.zones.range::<Key, _>((Bound::Excluded(&range.start), Bound::Unbounded));
+        behind.map(|(key, _)| key).take_while(|key| range.contains(key))
+    }
+
+    /// How long the old versions of a range are kept: the longest of its zones, and of all for the catalog.
+    pub fn ttl(&self, range: &KeyRange, default: Duration) -> Duration {
+        let range = if range.start.is_empty() { &KeyRange::all() } else { range };
+        let ttl = |key: &Key| self.zone(key).ttl.unwrap_or(default);
+        self.boundaries(range).map(ttl).fold(ttl(&range.start), Duration::max)
+    }
+}

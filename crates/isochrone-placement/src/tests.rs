@@ -1,0 +1,250 @@
+//! The allocator against clusters in which every plan comes true at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use isochrone_base::codec::Reader;
+use isochrone_base::keyspace::{index_prefix, table_prefix, table_range};
+use isochrone_base::{KeyRange, NodeId, ShardId, Timestamp};
+use isochrone_env::SplitMix64;
+
+use crate::*;
+
+struct Cluster {
+    is: Survey,
+    memory: Memory,
+}
+
+impl Cluster {
+    /// All shards are on the first `holders` nodes, and the first one leads.
+    fn new(localities: &[&str], shards: u32, holders: u32, settings: &[(&str, &str)]) -> Cluster {
+        let node = |l: &&str| Node {
+            locality: l.parse().unwrap(),
+            health: Health::Live,
+            intent: None,
+            volatile: false,
+            replicas: 0,
+            commits: 0,
+        };
+        let key = |n| if n % shards == 0 { Vec::new() } else { table_prefix(99 + n) };
+        let shard = |n| {
+            let (range, members) =
+                (KeyRange::new(key(n), key(n + 1)), Vec::from_iter((1..=holders).map(NodeId)).into());
+            let at = Descriptor {
+                shard: ShardId(u64::from(n) + 1),
+                range,
+                epoch: 1,
+                members,
+                leader: Some(NodeId(1)),
+                term: 6,
+            };
+            Shard { bytes: Some(0), ..at.into() }
+        };
+        let mut all = Settings::default();
+        settings.iter().for_each(|(name, value)| all.set(Target::Cluster, name, Some(value)).unwrap());
+        let is = Survey {
+            now: Timestamp::from_micros(1 << 40),
+            nodes: (1..).map(NodeId).zip(localities.iter().map(node)).collect(),
+            shards: (0..shards).map(shard).collect(),
+            wishes: BTreeMap::new(),
+            policy: Arc::new(Policy::new(all, &BTreeMap::new())),
+        };
+        Cluster { is, memory: Memory::default() }
+    }
+
+    fn node(&mut self, node: u32) -> &mut Node {
+        self.is.nodes.get_mut(&NodeId(node)).unwrap()
+    }
+
+    /// Plans five minutes later, with each load at so many percent, and carries the plan out. Returns whether there was one.
+    fn round(&mut self, percent: impl Fn() -> u64) -> bool {
+        self.is.now = self.is.now.plus_micros(300_000_000);
+        let mut seen = self.is.clone();
+        seen.shards.iter_mut().for_each(|s| s.load = s.load * percent() / 100);
+        self.memory.steady(&mut seen);
+        let plan = plan(&seen);
+        let mut arriving = BTreeMap::<NodeId, usize>::new();
+        for Shard { at, .. } in &mut self.is.shards {
+            if let Some(Wish { voters, .. }) = plan.moves.get(&at.shard) {
+                assert!(
+                    voters.len() >= at.members.voters.len().min(seen.policy.zone(&at.range.start).replicas),
+                    "PL1"
+                );
+                for new in voters.iter().filter(|n| !at.members.contains(**n)) {
+                    assert_eq!(seen.nodes[new].health, Health::Live, "PL1");
+                    *arriving.entry(*new).or_default() += 1;
+                }
+                at.leader = at.leader.filter(|n| voters.contains(n)).or(Some(voters[0]));
+                at.members = voters.clone().into();
+            }
+            at.leader = plan.transfers.iter().find(|t| t.0 == at.shard).map(|t| t.2).or(at.leader);
+        }
+        assert!(arriving.values().all(|n| *n <= seen.policy.moves_per_node));
+        for (left, right) in &plan.merges {
+            assert_eq!(left.members, right.members);
+            let at = self.is.shards.iter().position(|s| s.at == *left).unwrap();
+            let (right, left) = (self.is.shards.remove(at + 1), &mut self.is.shards[at]);
+            left.at.range.end = right.at.range.end;
+            left.bytes = left.bytes.zip(right.bytes).map(|(a, b)| a + b);
+        }
+        plan != Plan::default()
+    }
+
+    fn settle(&mut self) {
+        // Twice: shards are cold from the second survey on.
+        assert!((0..2_000).any(|_| !self.round(|| 100) && !self.round(|| 100)), "PL2: {:#?}", self.is);
+    }
+
+    fn replicas(&self) -> Vec<usize> {
+        self.is.nodes.keys().map(|n| self.is.held_by(*n).count()).collect()
+    }
+
+    fn leaders(&self) -> Vec<usize> {
+        self.is
+            .nodes
+            .keys()
+            .map(|n| self.is.shards.iter().filter(|s| s.at.leader == Some(*n)).count())
+            .collect()
+    }
+}
+
+#[test]
+fn random_clusters_settle_and_noise_moves_nothing_for_an_hour() {
+    for seed in 0..10_000 {
+        let random = SplitMix64::split(seed, "cluster");
+        let pick = |of: &[&'static str]| of[random.below(of.len() as u64) as usize];
+        let places =
+            [&[""][..], &["region=a,zone=1", "region=a,zone=2", "region=b,zone=1", "region=c,zone=1"]]
+                [seed as usize % 2];
+        let localities: Vec<&str> = (0..3 + random.below(7)).map(|_| pick(places)).collect();
+        let settings = [
+            ("num_replicas", pick(&["1", "3", "3", "5"])),
+            ("constraints", pick(&["[]", "[]", "[-region=c]", "{+region=a: 2}"])),
+            ("lease_preferences", pick(&["[]", "[[+region=b]]"])),
+        ];
+        let mut cluster =
+            Cluster::new(&localities, 2 + random.below(18) as u32, 1 + 2 * random.below(2) as u32, &settings);
+        for shard in &mut cluster.is.shards {
+            shard.bytes = Some(random.below(128 << 20) >> random.below(8));
+            shard.load = 100 * random.below(2) * (4 + random.below(30));
+            shard.sticky = random.below(2) == 0;
+        }
+        cluster.node(2).health =
+            [Health::Live, Health::Dead, Health::Suspect, Health::Full][random.below(4) as usize];
+        cluster.node(3).intent = (random.below(4) == 0).then_some(Intent::Decommissioning);
+        cluster.settle();
+        let said = explain(&cluster.is);
+        assert!(!said.iter().any(|s| s.starts_with("waiting to move")), "seed {seed}: {said:?}");
+        assert!((0..12).all(|_| !cluster.round(|| 90 + random.below(21))), "PL3, seed {seed}");
+    }
+}
+
+#[test]
+fn fifty_nodes_are_filled_evenly() {
+    let mut cluster = Cluster::new(&[""; 50], 5_000, 3, &[("moves_per_node", "8")]);
+    cluster.settle();
+    assert!(cluster.replicas().iter().all(|n| (270..=330).contains(n)), "{:?}", cluster.replicas());
+    assert!(cluster.leaders().iter().all(|n| (90..=110).contains(n)), "{:?}", cluster.leaders());
+}
+
+#[test]
+fn one_node_becomes_three_and_not_two() {
+    // A second node would only be a second one that must not fail.
+    for (nodes, replicas) in [(2, vec![6, 0]), (3, vec![6, 6, 6])] {
+        let mut cluster = Cluster::new(&vec![""; nodes], 6, 1, &[]);
+        cluster.settle();
+        assert_eq!(cluster.replicas(), replicas);
+    }
+}
+
+#[test]
+fn a_silent_node_is_waited_for_and_a_dead_one_replaced() {
+    let mut cluster = Cluster::new(&[""; 4], 6, 3, &[]);
+    cluster.node(2).health = Health::Suspect;
+    cluster.settle();
+    assert_eq!((cluster.replicas(), cluster.leaders()), (vec![6, 6, 6, 0], vec![3, 0, 3, 0]));
+    cluster.node(2).health = Health::Dead;
+    cluster.settle();
+    assert_eq!((cluster.replicas(), cluster.leaders()), (vec![6, 0, 6, 6], vec![2, 0, 2, 2]));
+}
+
+#[test]
+fn replicas_spread_over_regions_and_leaders_go_where_they_are_wanted() {
+    let places = ["region=a", "region=a", "region=a", "region=b", "region=c"];
+    let mut cluster = Cluster::new(&places, 6, 3, &[("lease_preferences", "[[+region=x], [+region=c]]")]);
+    cluster.settle();
+    assert_eq!((cluster.replicas(), cluster.leaders()), (vec![2, 2, 2, 6, 6], vec![0, 0, 0, 0, 6]));
+
+    let mut cluster = Cluster::new(&places, 6, 3, &[("constraints", r#"{"+region=a": 2, "+region=b": 1}"#)]);
+    cluster.is.shards.iter_mut().for_each(|s| (s.load, s.remote) = (100, vec![(NodeId(4), 90)]));
+    cluster.settle();
+    assert_eq!((cluster.replicas(), cluster.leaders()), (vec![4, 4, 4, 6, 0], vec![0, 0, 0, 6, 0]));
+}
+
+#[test]
+fn large_shards_and_hot_leaders_are_spread_and_pinned_ones_stay() {
+    let mut cluster = Cluster::new(&[""; 2], 8, 1, &[("num_replicas", "1")]);
+    cluster.is.shards[..4].iter_mut().for_each(|s| s.bytes = Some(100 << 20));
+    cluster.settle();
+    assert_eq!(cluster.is.held_by(NodeId(1)).filter_map(|s| s.bytes).sum::<u64>(), 200 << 20);
+
+    let mut cluster = Cluster::new(&[""; 3], 9, 3, &[]);
+    cluster.is.shards[1..4].iter_mut().for_each(|s| s.load = 5_000);
+    cluster.is.shards[3].pinned = true;
+    cluster.settle();
+    assert_eq!(BTreeSet::from_iter(cluster.is.shards[1..4].iter().map(|s| s.at.leader)).len(), 3);
+    assert_eq!(cluster.is.shards[3].at.leader, Some(NodeId(1)));
+}
+
+#[test]
+fn only_small_cold_neighbours_are_merged() {
+    let mut cluster = Cluster::new(&[""; 5], 10, 3, &[]);
+    cluster.settle();
+    cluster.is.shards.iter_mut().for_each(|s| s.sticky = s.at.shard.0 == 9);
+    (cluster.is.shards[3].load, cluster.is.shards[6].bytes) = (1_000, Some(64 << 20));
+    cluster.settle();
+    assert_eq!(Vec::from_iter(cluster.is.shards.iter().map(|s| s.at.shard.0)), [1, 2, 4, 5, 7, 8, 9]);
+}
+
+#[test]
+fn the_narrowest_zone_wins_setting_by_setting() {
+    let mut settings = Settings::default();
+    settings.set(Target::Database(1), "num_replicas", Some("5")).unwrap();
+    settings.set(Target::Table(7), "range_max_bytes", Some("1MB")).unwrap();
+    settings.set(Target::Index(7, 1), "num_replicas", Some("1")).unwrap();
+    settings.set_intent(NodeId(2), Some(Intent::Removed));
+    settings.set_intent(NodeId(2), None);
+    assert_eq!(settings.intent(NodeId(2)), Some(Intent::Removed));
+    let mut bytes = Vec::new();
+    settings.encode(&mut bytes);
+    assert_eq!(Settings::decode(&mut Reader::new(bytes.into())).as_ref(), Ok(&settings));
+    let spans = BTreeMap::from([
+        (Target::Database(1), [101, 102, 103].map(table_range).to_vec()),
+        (Target::Table(7), vec![table_range(103)]),
+        (Target::Index(7, 1), vec![KeyRange::prefix(&index_prefix(103, 1))]),
+    ]);
+    let policy = Policy::new(settings, &spans);
+    let zones = policy
+        .boundaries(&KeyRange::all())
+        .map(|key| (policy.zone(key).replicas, policy.zone(key).bytes_max >> 20))
+        .collect::<Vec<_>>();
+    assert_eq!(zones, [(3, 128), (5, 128), (5, 1), (1, 1), (5, 1), (3, 128)]);
+    assert_eq!(policy.zone(&[]).replicas, 5);
+}
+
+#[test]
+fn bad_values_are_refused() {
+    for (name, value) in [
+        ("num_replicas", "2"),
+        ("constraints", "+region=a"),
+        ("constraints", "[région]"),
+        ("constraints", "{+a=b: many}"),
+        ("lease_preferences", "[+a=b]"),
+        ("range_max_bytes", "99999999999999999GB"),
+        ("dead_after", "5"),
+        ("intent", "removed"),
+    ] {
+        assert!(Settings::default().set(Target::Cluster, name, Some(value)).is_err(), "{name} = {value}");
+    }
+    assert!(Settings::default().set(Target::Table(1), "dead_after", Some("5s")).is_err());
+}
