@@ -20,7 +20,7 @@ pub mod address;
 pub mod security;
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
-use isochrone_base::{Bytes, NodeId};
+use isochrone_base::{Bytes, NodeId, ShardId};
 
 /// The first byte of a payload on the cluster port that holds a [`Request`].
 pub const ADMIN_REQUEST: u8 = 0;
@@ -49,6 +49,28 @@ pub enum Request {
         old: NodeId,
         /// Who gets them; has none.
         new: NodeId,
+    },
+    /// Move a node's replicas to others, and remove it for good. Asked and answered as [`Request::Replace`] is.
+    Decommission {
+        /// Which; may be gone.
+        node: NodeId,
+    },
+    /// Let a node take replicas and leaderships again. Answered by [`Response::Lines`], or [`Response::NotYet`].
+    Recommission {
+        /// Which.
+        node: NodeId,
+    },
+    /// Why is a shard where it is? Answered in the same way.
+    Explain {
+        /// Which.
+        shard: ShardId,
+    },
+    /// What may be gone with these nodes? Answered in the same way.
+    Recover {
+        /// The nodes that are lost for good.
+        lost: Vec<NodeId>,
+        /// Go on without them.
+        act: bool,
     },
     /// Which versions do the nodes speak? Answered by [`Response::Upgrade`].
     Upgrade {
@@ -97,6 +119,13 @@ pub enum Response {
     },
     /// All shards are where they shall be.
     Replaced,
+    /// It is done; what there is to say.
+    Lines(Vec<String>),
+    /// Ask again.
+    NotYet {
+        /// What is waited for.
+        why: String,
+    },
     /// How far an upgrade is.
     Upgrade {
         /// The cluster's version.
@@ -139,6 +168,10 @@ pub enum NodeState {
     Dead,
     /// It is there, and an operator wants it to lead nothing.
     Draining,
+    /// Its replicas are being moved away.
+    Decommissioning,
+    /// It is no part of the cluster any more.
+    Removed,
 }
 
 impl NodeState {
@@ -148,6 +181,8 @@ impl NodeState {
             NodeState::Live => "live",
             NodeState::Dead => "dead",
             NodeState::Draining => "draining",
+            NodeState::Decommissioning => "decommissioning",
+            NodeState::Removed => "removed",
         }
     }
 }
@@ -168,6 +203,23 @@ impl Request {
                 put_u64(&mut out, u64::from(old.0));
                 put_u64(&mut out, u64::from(new.0));
             }
+            Request::Decommission { node } => {
+                out.push(6);
+                put_u64(&mut out, u64::from(node.0));
+            }
+            Request::Recommission { node } => {
+                out.push(7);
+                put_u64(&mut out, u64::from(node.0));
+            }
+            Request::Explain { shard } => {
+                out.push(8);
+                put_u64(&mut out, shard.0);
+            }
+            Request::Recover { lost, act } => {
+                out.push(9 + u8::from(*act));
+                put_u64(&mut out, lost.len() as u64);
+                lost.iter().for_each(|node| put_u64(&mut out, u64::from(node.0)));
+            }
             Request::Upgrade { finish } => out.extend([5, u8::from(*finish)]),
         }
         out.into()
@@ -185,6 +237,13 @@ impl Request {
             2 => Request::NodeList,
             3 => Request::Drain { node: node(&mut r)? },
             4 => Request::Replace { old: node(&mut r)?, new: node(&mut r)? },
+            6 => Request::Decommission { node: node(&mut r)? },
+            7 => Request::Recommission { node: node(&mut r)? },
+            8 => Request::Explain { shard: ShardId(r.u64()?) },
+            kind @ (9 | 10) => Request::Recover {
+                lost: (0..r.count(1)?).map(|_| node(&mut r)).collect::<Result<_, _>>()?,
+                act: kind == 10,
+            },
             5 => Request::Upgrade {
                 finish: match r.u8()? {
                     0 => false,
@@ -234,6 +293,8 @@ impl Response {
                         NodeState::Live => 0,
                         NodeState::Dead => 1,
                         NodeState::Draining => 2,
+                        NodeState::Decommissioning => 3,
+                        NodeState::Removed => 4,
                     });
                     put_u64(&mut out, u64::from(row.leaders));
                     put_u64(&mut out, u64::from(row.replicas));
@@ -249,6 +310,14 @@ impl Response {
                 put_u64(&mut out, u64::from(*shards_left));
             }
             Response::Replaced => out.push(9),
+            Response::Lines(lines) => {
+                out.push(11);
+                put_texts(&mut out, lines);
+            }
+            Response::NotYet { why } => {
+                out.push(12);
+                put_bytes(&mut out, why.as_bytes());
+            }
             Response::Upgrade { now, newest, behind } => {
                 out.push(10);
                 put_u64(&mut out, u64::from(*now));
@@ -289,6 +358,8 @@ impl Response {
                             0 => NodeState::Live,
                             1 => NodeState::Dead,
                             2 => NodeState::Draining,
+                            3 => NodeState::Decommissioning,
+                            4 => NodeState::Removed,
                             _ => return Err(DecodeError::Invalid("state of a node")),
                         },
                         leaders: r.u32()?,
@@ -301,6 +372,8 @@ impl Response {
             6 => Response::Drained,
             8 => Response::Replacing { shards_left: r.u32()? },
             9 => Response::Replaced,
+            11 => Response::Lines(texts(&mut r)?),
+            12 => Response::NotYet { why: text(&mut r)? },
             10 => Response::Upgrade { now: r.u32()?, newest: r.u32()?, behind: texts(&mut r)? },
             7 => Response::Error { message: text(&mut r)? },
             _ => return Err(DecodeError::Invalid("kind of admin response")),

@@ -1,6 +1,6 @@
 //! Where things live in the one ordered key space.
 //!
-//!     00 ..          system: shard descriptors (the meta range), id counters, node records, advisory locks, defaults of settings, index builds,
+//!     00 ..          system: placement (the meta range), id counters, node records, advisory locks, defaults of settings, index builds,
 //!                    notifications (`q`)
 //!     01 ii ii ii ii xx xx xx xx ..   table `i`, index `x` (0 is the primary key), then the columns
 //!
@@ -13,7 +13,7 @@ use crate::{Key, KeyRange, NodeId};
 pub const SYSTEM: u8 = 0x00;
 /// First byte of table keys.
 pub const TABLE: u8 = 0x01;
-/// Prefix of shard descriptors, by the start key of the shard.
+/// Prefix of shard descriptors, by the start key of the shard. The first release wrote them; nothing reads them.
 pub const META: [u8; 2] = [SYSTEM, b'm'];
 /// Prefix of counters (ids of tables, sequences, shards).
 pub const COUNTER: [u8; 2] = [SYSTEM, b'c'];
@@ -30,9 +30,24 @@ pub const BUILD: [u8; 2] = [SYSTEM, b'b'];
 /// Table ids from here on are the users'.
 pub const FIRST_USER_TABLE: u32 = 100;
 
-/// Who shall vote in every shard.
+/// Who shall vote in every shard, in cluster version 1.
 pub fn wished_voters_key() -> Key {
     [&WISH[..], b"voters"].concat()
+}
+
+/// What operators have set: zones, cluster settings, nodes that leave.
+pub fn placement_key() -> Key {
+    [&WISH[..], b"settings"].concat()
+}
+
+/// The voters that shards are on their way to.
+pub fn wishes_key() -> Key {
+    [&WISH[..], b"shards"].concat()
+}
+
+/// The mark that a shard was merged into another one.
+pub fn merged_key(shard: crate::ShardId) -> Key {
+    [&WISH[..], b"merged", &shard.0.to_be_bytes()].concat()
 }
 
 /// The common prefix of all rows of an index; index 0 is the primary key, which holds the rows themselves.
@@ -67,13 +82,6 @@ pub fn table_of(key: &[u8]) -> Option<u32> {
 /// The key that parts system and catalog (shard 1) from user tables (shard 2).
 pub fn first_user_key() -> Key {
     table_prefix(FIRST_USER_TABLE)
-}
-
-/// The key of the descriptor of the shard that starts at `start`.
-pub fn meta_key(start: &[u8]) -> Key {
-    let mut key = META.to_vec();
-    key.extend_from_slice(start);
-    key
 }
 
 /// The key of an advisory lock: its class (one number, or two) and its number.

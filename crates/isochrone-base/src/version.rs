@@ -27,6 +27,9 @@ pub const TIME_PRECISION: u32 = 2;
 /// The catalog has databases, schemas, extensions, and sequences that cycle.
 pub const CATALOG: u32 = 2;
 
+/// Shards are placed one by one, split and merged by themselves; nodes witness each other's logs.
+pub const PLACEMENT: u32 = 2;
+
 /// The versions that a release speaks, as a node says in handshakes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Speaks {

@@ -16,6 +16,7 @@ pub mod init;
 pub mod inspect;
 pub mod local;
 pub mod node;
+pub mod placement;
 pub mod sql;
 pub mod table;
 pub mod upgrade;

@@ -54,6 +54,15 @@ pub enum NodeCommand {
         #[arg(long, value_name = "SECONDS", default_value_t = 60)]
         wait: u64,
     },
+    /// Moves a node's replicas to the others and removes it from the cluster for good. It may be lost already.
+    ///
+    ///   isochrone node decommission 4 --cluster 127.0.0.1:7433 && kill PID-OF-NODE-4
+    ///
+    /// Giving up does not stop it; `recommission` does. Exit code 0 when the node is removed.
+    #[command(verbatim_doc_comment)]
+    Decommission(OfNode),
+    /// Lets a node that was drained or replaced, or is being decommissioned, take replicas and leaderships again.
+    Recommission(OfNode),
     /// Gives the replicas of a node to another one, shard by shard, while both serve; the old one may be lost for good.
     ///
     ///   isochrone start --data n4 --cluster 127.0.0.1:7436 --join 127.0.0.1:7433      a new node
@@ -78,6 +87,20 @@ pub enum NodeCommand {
     },
 }
 
+/// A node, and whom to ask.
+#[derive(clap::Args, Debug, Clone)]
+pub struct OfNode {
+    /// The node's number, as `isochrone node ls` shows it.
+    #[arg(value_name = "NODE", value_parser = clap::value_parser!(u32).range(1..))]
+    node: u32,
+    /// The cluster address of any node.
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    cluster: String,
+    /// Give up after this many seconds.
+    #[arg(long, value_name = "SECONDS", default_value_t = 3_600)]
+    wait: u64,
+}
+
 /// Runs the command. Exit code 0, or an error.
 pub async fn run(args: NodeArgs) -> Result<i32> {
     match args.command {
@@ -92,10 +115,17 @@ pub async fn run(args: NodeArgs) -> Result<i32> {
                 .await?;
         }
         NodeCommand::Replace { old, new, cluster, wait } => {
-            let request = Request::Replace { old: NodeId(old), new: NodeId(new) };
-            let ask = async || admin::call(&cluster, &request).await;
-            let read = |now| replacing(old, new, now);
-            follow(ask, read, Duration::from_secs(wait), &mut |line| println!("{line}")).await?;
+            let done = format!("node {new} holds what node {old} held; node {old} can be stopped");
+            follow_moves(&cluster, Request::Replace { old: NodeId(old), new: NodeId(new) }, &done, wait)
+                .await?;
+        }
+        NodeCommand::Decommission(OfNode { node, cluster, wait }) => {
+            let done = format!("node {node} is removed; it can be stopped");
+            follow_moves(&cluster, Request::Decommission { node: NodeId(node) }, &done, wait).await?;
+        }
+        NodeCommand::Recommission(OfNode { node, cluster, wait }) => {
+            lines(&cluster, Request::Recommission { node: NodeId(node) }, wait).await?;
+            println!("node {node} takes replicas and leaderships");
         }
     }
     Ok(0)
@@ -141,24 +171,65 @@ fn draining(node: u32, now: Response) -> Result<Progress> {
     }
 }
 
-fn replacing(old: u32, new: u32, now: Response) -> Result<Progress> {
-    match now {
-        Response::Replaced => {
-            Ok((format!("node {new} holds what node {old} held; node {old} can be stopped"), true))
+/// A bar, and an estimate from the time that the shards before took.
+fn bar(left: u32, all: u32, took: Duration) -> String {
+    const WIDTH: u64 = 20;
+    let filled =
+        "#".repeat((u64::from(all - left) * WIDTH).checked_div(u64::from(all)).unwrap_or(WIDTH) as usize);
+    let estimate =
+        took.checked_div(all - left).map(|each| format!(", about {} s", (each * left).as_secs() + 1));
+    format!(
+        "[{filled:.<20}] {left} shard{} left to move{}",
+        if left == 1 { "" } else { "s" },
+        estimate.unwrap_or_default()
+    )
+}
+
+async fn follow_moves(cluster: &str, request: Request, done: &str, wait: u64) -> Result<()> {
+    let (mut all, mut took, mut last) = (0, Duration::ZERO, (u32::MAX, String::new()));
+    let read = |now| {
+        took += ASK_EVERY;
+        match now {
+            Response::Replaced => Ok((done.to_string(), true)),
+            Response::Replacing { shards_left: u32::MAX } => {
+                Ok(("no quorum answers now; asking again".into(), false))
+            }
+            Response::Replacing { shards_left: left } => {
+                all = left.max(all);
+                if left != last.0 {
+                    last = (left, bar(left, all, took));
+                }
+                Ok((last.1.clone(), false))
+            }
+            other => Err(admin::unexpected(other)),
         }
-        Response::Replacing { shards_left: u32::MAX } => {
-            Ok(("no quorum answers now; asking again".into(), false))
+    };
+    follow(async || admin::call(cluster, &request).await, read, Duration::from_secs(wait), &mut |line| {
+        println!("{line}")
+    })
+    .await
+}
+
+/// Asks until there is an answer, for at most `wait` seconds.
+pub(crate) async fn lines(cluster: &str, request: Request, wait: u64) -> Result<Vec<String>> {
+    let mut answer = Vec::new();
+    let read = |now| match now {
+        Response::Lines(lines) => {
+            answer = lines;
+            Ok((String::new(), true))
         }
-        Response::Replacing { shards_left: 1 } => Ok(("1 shard left to move".into(), false)),
-        Response::Replacing { shards_left: n } => Ok((format!("{n} shards left to move"), false)),
+        Response::NotYet { why } => Ok((format!("{why}; asking again"), false)),
         other => Err(admin::unexpected(other)),
-    }
+    };
+    let mut say = |said: &str| said.lines().for_each(|line| eprintln!("{line}"));
+    follow(async || admin::call(cluster, &request).await, read, Duration::from_secs(wait), &mut say).await?;
+    Ok(answer)
 }
 
 /// Asks until it is done, and says how far it is whenever that changes.
 async fn follow(
     mut ask: impl AsyncFnMut() -> Result<Response, admin::Error>,
-    read: impl Fn(Response) -> Result<Progress>,
+    mut read: impl FnMut(Response) -> Result<Progress>,
     wait: Duration,
     say: &mut impl FnMut(&str),
 ) -> Result<()> {
@@ -212,6 +283,15 @@ mod tests {
                 "node 2 still leads 1 shard",
                 "node 2 leads no shard; it can be stopped",
             ]
+        );
+    }
+
+    #[test]
+    fn moves_have_a_bar_and_an_estimate() {
+        assert_eq!(bar(4, 4, Duration::ZERO), "[....................] 4 shards left to move");
+        assert_eq!(
+            bar(1, 4, Duration::from_secs(29)),
+            "[###############.....] 1 shard left to move, about 10 s"
         );
     }
 

@@ -51,6 +51,7 @@ pub struct Hlc {
     ahead_us: AtomicI64,
     /// H7.
     is_set: AtomicBool,
+    is_exact: AtomicBool,
 }
 
 /// Of a clock that is followed, what it showed is noted when it has moved by this much, so that not every reading writes.
@@ -75,6 +76,7 @@ impl Hlc {
             stood_us: AtomicI64::new(base_wall_us.cast_signed()),
             ahead_us: AtomicI64::new(0),
             is_set: AtomicBool::new(true),
+            is_exact: AtomicBool::new(false),
         }
     }
 
@@ -83,6 +85,29 @@ impl Hlc {
         self.is_set.store(false, Ordering::Release);
         self.stand(0);
         self.leap_max_us.store(u64::try_from(leap_max.as_micros()).unwrap_or(u64::MAX), Ordering::Release);
+    }
+
+    /// As [`Hlc::guard`], for a clock that is in use: time goes on as it is.
+    pub fn guard_in_use(&self, leap_max: Duration) {
+        if self.leap_max_us.load(Ordering::Acquire) == 0 {
+            self.stand(self.ahead_us());
+            self.leap_max_us
+                .store(u64::try_from(leap_max.as_micros()).unwrap_or(u64::MAX), Ordering::Release);
+        }
+    }
+
+    /// A node that is alone is by definition right about the time: its clock has no error.
+    pub fn set_exact(&self, exact: bool) {
+        self.is_exact.store(exact, Ordering::Release);
+    }
+
+    /// See [`Hlc::set_exact`].
+    pub fn is_exact(&self) -> bool {
+        self.is_exact.load(Ordering::Acquire)
+    }
+
+    fn error_us(&self, reading: isochrone_env::ClockReading) -> u64 {
+        if self.is_exact() { 0 } else { reading.error_us }
     }
 
     /// H7: the wall clock is right, and time in the cluster is ahead of it by this. Before anything is served, so that time may
@@ -177,7 +202,7 @@ impl Hlc {
     fn physical_us(&self) -> (u64, u64) {
         let reading = self.clock.wall();
         let elapsed_us = self.elapsed_us(self.clock.monotonic_ns());
-        (self.physical_at(reading.now_us, elapsed_us), reading.error_us)
+        (self.physical_at(reading.now_us, elapsed_us), self.error_us(reading))
     }
 
     fn physical_at(&self, wall_us: u64, elapsed_us: u64) -> u64 {
@@ -254,7 +279,7 @@ impl Hlc {
     /// The width of the uncertainty window of a reader here, in microseconds (R5): how far ahead of this node's clock
     /// a timestamp can be that was already acknowledged elsewhere. 0 where this node's clock is the only one.
     pub fn uncertainty_us(&self) -> u64 {
-        2 * self.clock.wall().error_us
+        2 * self.error_us(self.clock.wall())
     }
 }
 

@@ -344,27 +344,6 @@ impl Clock for SourcedClock {
     }
 }
 
-/// A clock that is by definition right: that of a cluster of one node. Its source is still asked what it thinks.
-pub struct Exact(pub Arc<dyn Clock>);
-
-impl Clock for Exact {
-    fn wall(&self) -> ClockReading {
-        ClockReading { error_us: 0, ..self.0.wall() }
-    }
-
-    fn monotonic_ns(&self) -> u64 {
-        self.0.monotonic_ns()
-    }
-
-    fn is_disrupted(&self) -> bool {
-        self.0.is_disrupted()
-    }
-
-    fn state(&self) -> ClockState {
-        self.0.state()
-    }
-}
-
 /// A clock whose wall readings are off by what a file says, in milliseconds; the monotonic clock is left alone. For tests: the
 /// file is read again every 10 ms, and a file that cannot be read, or holds no number, leaves the offset as it was.
 pub struct OffsetClock {

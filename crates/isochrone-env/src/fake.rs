@@ -163,6 +163,11 @@ impl MemDisk {
         MemDisk(Arc::new(Mutex::new(self.lock().clone())))
     }
 
+    /// Holds what another disk holds, as after a restore.
+    pub fn restore(&self, from: &MemDisk) {
+        *self.lock() = from.lock().clone();
+    }
+
     /// The files that survive a power cut, and their sizes in bytes.
     pub fn durable_files(&self) -> Vec<(PathBuf, usize)> {
         let s = self.lock();

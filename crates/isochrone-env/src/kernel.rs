@@ -1,4 +1,4 @@
-//! The calls of system and C library for clocks and memory that neither `std` nor a safe crate in our tree has. All of this
+//! The calls of system and C library for clocks, memory and disk space that neither `std` nor a safe crate in our tree has. All of this
 //! crate's `unsafe`.
 #![allow(unsafe_code)]
 
@@ -29,6 +29,18 @@ const SINCE_BOOT: libc::clockid_t = libc::CLOCK_MONOTONIC;
 pub(crate) fn since_boot_ns() -> u64 {
     let now = read(SINCE_BOOT).expect("every kernel that we run on has this clock");
     u64::try_from(now).expect("it has not run for 500 years")
+}
+
+/// Free and total bytes of a file system.
+#[allow(clippy::useless_conversion, reason = "the fields are narrower on some systems")]
+pub(crate) fn space(dir: &std::path::Path) -> Option<(u64, u64)> {
+    let path = std::ffi::CString::new(dir.as_os_str().as_encoded_bytes()).ok()?;
+    // SAFETY: `statvfs` is a C struct of integers only, for which all zeros is a value.
+    let mut found: libc::statvfs = unsafe { std::mem::zeroed() };
+    // SAFETY: both pointers are to whole values of ours, which outlive the call; the path ends with a zero.
+    let is_known = unsafe { libc::statvfs(path.as_ptr(), &raw mut found) } == 0;
+    let bytes = |blocks| u64::from(found.f_frsize).saturating_mul(u64::from(blocks));
+    is_known.then(|| (bytes(found.f_bavail), bytes(found.f_blocks)))
 }
 
 /// Bytes of a page, in which the kernel counts memory.

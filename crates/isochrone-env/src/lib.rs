@@ -70,6 +70,10 @@ pub trait Disk: Send + Sync {
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     /// Is there a file or directory of that name?
     fn exists(&self, path: &Path) -> io::Result<bool>;
+    /// Free and total bytes of the file system that holds a directory, if that can be told.
+    fn space(&self, _dir: &Path) -> Option<(u64, u64)> {
+        None
+    }
 }
 
 /// Reads a whole (small) file.

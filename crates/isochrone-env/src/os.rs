@@ -68,6 +68,10 @@ impl DiskFile for OsFile {
 }
 
 impl Disk for OsDisk {
+    fn space(&self, dir: &Path) -> Option<(u64, u64)> {
+        crate::kernel::space(dir)
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = OpenOptions::new();
         match mode {

@@ -97,6 +97,8 @@ pub struct ServerConfig {
     /// Cluster addresses of some nodes, as HOST:PORT, this one included or not. Empty: a cluster of one, from the first
     /// start on; otherwise a directory without identity waits for `isochrone init`. Harmless once there is one.
     pub join: Vec<String>,
+    /// Where this node stands, from the widest failure domain to the narrowest. Default: nowhere.
+    pub locality: isochrone_placement::Locality,
     /// Trust every machine as this one: no TLS is required, and no password of a role that has none.
     pub insecure: bool,
     /// Certificates, trust, audit.
@@ -119,6 +121,7 @@ impl ServerConfig {
             cluster: SocketAddr::from(([127, 0, 0, 1], 7433)),
             advertise: None,
             join: Vec::new(),
+            locality: Default::default(),
             insecure: false,
             security: Default::default(),
             drain: Duration::from_secs(10),

@@ -2,11 +2,13 @@
 //!
 //!     data/
 //!       isochrone.id     format version, cluster id, node id, first voters: written once, when the node gets its identity
-//!       isochrone.doubt  there while this node's log may lack what it once acknowledged (a torn end was cut)
+//!       isochrone.doubt  and other flags ([`Flag`])
+//!       isochrone.witness  how far the logs of other nodes were
 //!       isochrone.peers  where other nodes were last seen: a hint, rewritten when it changes
 //!       LOCK             held (flock) while a process has the directory open
 //!       certs/           keys and certificates
 //!       wal/             the node log
+//!       quarantine/      log and tree that were damaged, until the node is refilled
 //!       store/           the LSM tree
 //!       snapshots/       snapshots of shards that arrived and are not installed yet
 //!
@@ -33,7 +35,7 @@ const IDENTITY: &str = "isochrone.id";
 const PEERS: &str = "isochrone.peers";
 /// Where the cluster was made: voters that have their identities.
 const ADOPTED: &str = "isochrone.adopted";
-const DOUBT: &str = "isochrone.doubt";
+const IDENTITY_COPY: &str = "isochrone.id-copy";
 /// Peers remembered; more are learned from the cluster itself.
 const PEERS_MAX: usize = 1_000;
 const LOCK: &str = "LOCK";
@@ -79,7 +81,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Is this node the only one that holds shards?
+    /// Did the cluster begin with this node alone? [`is_alone`] says how it is now.
     pub fn is_alone(&self) -> bool {
         self.voters == [self.node]
     }
@@ -139,7 +141,8 @@ pub fn identity(env: &Env, dir: &Path) -> Result<Option<Identity>, Error> {
         return Ok(None);
     }
     let bytes = read_file(disk, &path).map_err(io)?;
-    parse_identity(&bytes).map(Some).map_err(|reason| Error::Identity { path, reason })
+    let copy = |reason| read_identity(env, &dir.join(IDENTITY_COPY)).ok_or(reason);
+    parse_identity(&bytes).or_else(copy).map(Some).map_err(|reason| Error::Identity { path, reason })
 }
 
 /// The identity of a directory; if it has none, it becomes node 1 of a cluster of its own.
@@ -240,25 +243,80 @@ fn parse_identity(bytes: &[u8]) -> Result<Identity, String> {
     Ok(identity)
 }
 
-/// Remembers, durably, that the log may lack what was acknowledged (C9 of crate consensus): until
-/// [`clear_doubt`], every start has to be told so.
-pub fn set_doubt(env: &Env, dir: &Path) -> Result<(), Error> {
-    let path = dir.join(DOUBT);
-    replace_file(&*env.disk, &path, b"the end of the log was cut\n")
-        .map_err(|source| Error::Io { path, source })
+/// What a data directory says by having a file. What the file holds does not matter.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Flag {
+    /// The log may lack what was acknowledged (C9 of crate consensus).
+    Doubt,
+    /// The node has once lost more than the end of its log. It stays.
+    Amnesic,
+    /// Log and rows are to be set aside.
+    Damaged,
+    /// A node that began alone is not any more.
+    Grown,
+    /// A node that began among others is alone.
+    Alone,
 }
 
-/// See [`set_doubt`].
-pub fn is_doubtful(env: &Env, dir: &Path) -> Result<bool, Error> {
-    let path = dir.join(DOUBT);
+impl Flag {
+    fn path(self, dir: &Path) -> PathBuf {
+        dir.join(match self {
+            Flag::Doubt => "isochrone.doubt",
+            Flag::Amnesic => "isochrone.amnesic",
+            Flag::Damaged => "isochrone.damaged",
+            Flag::Grown => "isochrone.grown",
+            Flag::Alone => "isochrone.alone",
+        })
+    }
+}
+
+/// Is it set?
+pub fn has_flag(env: &Env, dir: &Path, flag: Flag) -> Result<bool, Error> {
+    let path = flag.path(dir);
     env.disk.exists(&path).map_err(|source| Error::Io { path, source })
 }
 
-/// The log holds everything again.
-pub fn clear_doubt(env: &Env, dir: &Path) -> Result<(), Error> {
-    let path = dir.join(DOUBT);
-    let cleared = env.disk.remove(&path).and_then(|()| env.disk.sync_dir(dir));
-    cleared.map_err(|source| Error::Io { path, source })
+/// Sets or clears it, durably.
+pub fn set_flag(env: &Env, dir: &Path, flag: Flag, on: bool) -> Result<(), Error> {
+    let path = flag.path(dir);
+    let done = match (on, has_flag(env, dir, flag)?) {
+        (true, false) => replace_file(&*env.disk, &path, b""),
+        (false, true) => env.disk.remove(&path).and_then(|()| env.disk.sync_dir(dir)),
+        _ => env.disk.sync_dir(dir),
+    };
+    done.map_err(|source| Error::Io { path, source })
+}
+
+/// Is this node the only member of every shard (N10)?
+pub fn is_alone(env: &Env, dir: &Path, identity: &Identity) -> Result<bool, Error> {
+    Ok(if identity.is_alone() { !has_flag(env, dir, Flag::Grown)? } else { has_flag(env, dir, Flag::Alone)? })
+}
+
+/// See [`is_alone`].
+pub fn set_alone(env: &Env, dir: &Path, identity: &Identity, alone: bool) -> Result<(), Error> {
+    if !alone {
+        copy_identity(env, dir, identity)?;
+    }
+    if identity.is_alone() {
+        set_flag(env, dir, Flag::Grown, !alone)
+    } else {
+        set_flag(env, dir, Flag::Alone, alone)
+    }
+}
+
+/// Keeps the identity twice, so that a node among others can heal from damage to any one file.
+pub fn copy_identity(env: &Env, dir: &Path, identity: &Identity) -> Result<(), Error> {
+    for path in [IDENTITY_COPY, IDENTITY].map(|name| dir.join(name)) {
+        if read_identity(env, &path).as_ref() != Some(identity) {
+            replace_file(&*env.disk, &path, format_identity(identity).as_bytes())
+                .map_err(|source| Error::Io { path, source })?;
+        }
+    }
+    Ok(())
+}
+
+fn read_identity(env: &Env, path: &Path) -> Option<Identity> {
+    parse_identity(&read_file(&*env.disk, path).ok()?).ok()
 }
 
 /// Where other nodes were last seen. A hint: what cannot be read is forgotten, and learned again from the cluster.

@@ -24,18 +24,20 @@ struct Shared {
     metrics: PrometheusHandle,
 }
 
-/// Serves `/health` and `/metrics` until `shutdown` resolves.
+/// Serves `/health`, `/metrics` and `more` until `shutdown` resolves.
 pub async fn serve(
     listener: TcpListener,
     access: Arc<crate::http_access::HttpAccess>,
     health: Arc<dyn Health>,
     metrics: PrometheusHandle,
+    more: Router,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
     let router = Router::new()
         .route("/health", get(health_page))
         .route("/metrics", get(metrics_page))
-        .with_state(Shared { health, metrics });
+        .with_state(Shared { health, metrics })
+        .merge(more);
     access.serve(listener, router, shutdown).await
 }
 

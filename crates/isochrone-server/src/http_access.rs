@@ -27,7 +27,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 
 /// Routes that show no rows and change nothing.
-const MONITORING: [&str; 3] = ["/", "/health", "/metrics"];
+const MONITORING: [&str; 4] = ["/", "/events", "/health", "/metrics"];
 /// A connection is closed if none of its requests was allowed within this time.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Of a request's head; a larger one is 431.

@@ -6,6 +6,8 @@
 //!     cluster   a node among others: identity, routing, liveness, snapshots, leaderships
 //!     machine, services   adapters between the crates
 //!     readiness what a node answers before it serves
+//!     quarantine, disk_watch   a damaged directory, a slow disk
+//!     console   the live page
 //!     datadir, config, http
 //!     security, http_access, audit   certificates, logins over HTTP, the audit log
 //!     memory    what each part of a node may hold
@@ -14,12 +16,15 @@
 pub mod audit;
 pub mod cluster;
 pub mod config;
+mod console;
 pub mod datadir;
+mod disk_watch;
 pub mod http;
 pub mod http_access;
 mod machine;
 pub mod memory;
 pub mod node;
+mod quarantine;
 mod readiness;
 pub mod running;
 pub mod security;

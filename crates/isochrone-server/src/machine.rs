@@ -65,26 +65,7 @@ impl Machine {
         }
     }
 
-    /// What the engine's next flush will hold, at least.
-    pub fn written(&self) -> Vec<(ShardId, LogIndex)> {
-        let written = self.written.lock().expect("nothing panics while it is held");
-        written.iter().map(|(s, i)| (*s, *i)).collect()
-    }
-}
-
-/// The group of a shard.
-pub fn group(meta: ShardMeta) -> consensus::NewGroup {
-    consensus::NewGroup {
-        shard: meta.shard,
-        members: meta.members,
-        applied: meta.applied,
-        applied_term: meta.applied_term,
-        campaign: meta.campaign,
-    }
-}
-
-impl consensus::StateMachine for Machine {
-    fn apply(
+    fn apply_all(
         &self,
         shard: ShardId,
         entries: &[consensus::CommittedEntry],
@@ -110,6 +91,37 @@ impl consensus::StateMachine for Machine {
         }
         self.written.lock().expect("nothing panics while it is held").insert(shard, last);
         Ok(created.into_iter().map(group).collect())
+    }
+
+    /// What the engine's next flush will hold, at least.
+    pub fn written(&self) -> Vec<(ShardId, LogIndex)> {
+        let written = self.written.lock().expect("nothing panics while it is held");
+        written.iter().map(|(s, i)| (*s, *i)).collect()
+    }
+}
+
+/// The group of a shard.
+pub fn group(meta: ShardMeta) -> consensus::NewGroup {
+    consensus::NewGroup {
+        shard: meta.shard,
+        members: meta.members,
+        applied: meta.applied,
+        applied_term: meta.applied_term,
+        campaign: meta.campaign,
+    }
+}
+
+impl consensus::StateMachine for Machine {
+    fn apply(
+        &self,
+        shard: ShardId,
+        entries: &[consensus::CommittedEntry],
+    ) -> Result<Vec<consensus::NewGroup>, consensus::ApplyError> {
+        match self.apply_all(shard, entries) {
+            // Its group goes on for a moment.
+            Err(_) if self.shards.is_absorbed(shard) => Ok(Vec::new()),
+            applied => applied,
+        }
     }
 
     fn role(&self, shard: ShardId, role: consensus::Role) {
@@ -143,9 +155,14 @@ impl consensus::StateMachine for Machine {
 
     fn remove(&self, shard: ShardId, done: consensus::RemoveDone) {
         let (shards, written) = (self.shards.clone(), self.written.clone());
+        let is_blank = shards.get(shard).is_none() && !shards.interrupted().contains(&shard);
         let _goes_on = self.runtime.spawn(async move {
             written.lock().expect("nothing panics while it is held").remove(&shard);
-            let removed = crate::blocking(move || shards.remove(shard)).await;
+            let removed =
+                crate::blocking(
+                    move || if is_blank { shards.remove_blank(shard) } else { shards.remove(shard) },
+                )
+                .await;
             done(removed.and_then(|r| r.map_err(|e| e.to_string())));
         });
     }

@@ -17,28 +17,29 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
-use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 use isochrone_base::held::Held;
-use isochrone_base::{Bytes, Key, KeyRange, LogIndex, NodeId, ShardId, Timestamp, bank, keyspace};
+use isochrone_base::{LogIndex, NodeId, ShardId, Timestamp, bank};
 use isochrone_clock::Hlc;
 use isochrone_consensus::wal_log::WalLog;
 use isochrone_consensus::{GroupStatus, Handle, Progress, Store as Groups, StoreConfig};
 use isochrone_env::Env;
 use isochrone_net::Network;
-use isochrone_shard::api::{Error as ShardError, Recover, ShardClient, Suspect};
-use isochrone_shard::{LocalShards, Routing, ShardMeta, Shards, SnapshotError, StagedReader};
+use isochrone_placement::{Locality, Settings, leave_no_gap};
+use isochrone_shard::api::{Error as ShardError, Recover, Suspect};
+use isochrone_shard::{LocalShards, Routing, Shard, ShardMeta, Shards, SnapshotError, StagedReader};
 use isochrone_storage::Engine;
-use isochrone_txn::kv::{Error, TxnOptions};
+use isochrone_txn::kv::Error;
 use isochrone_txn::{Coordinator, RecoverInBackground, Recoverer, Store};
-use isochrone_wal::LogReader;
+use isochrone_wal::{LogReader, Position};
 
 use crate::cluster::clocks::Clocks;
+use crate::cluster::healing::Healing;
 use crate::cluster::liveness::Liveness;
-use crate::cluster::message::{Ask, ReplicaStatus};
+use crate::cluster::placement::Placing;
 use crate::cluster::router::Router;
 use crate::cluster::snapshots::Incoming;
 use crate::cluster::{self, Cluster, Parts};
-use crate::datadir::Identity;
+use crate::datadir::{self, Flag, Identity};
 use crate::machine::{Machine, Staging, ToConsensus, group};
 use crate::services::Services;
 
@@ -77,7 +78,6 @@ pub struct Node {
     pub cluster: Arc<Cluster>,
     tuning: Tuning,
     machine: Arc<Machine>,
-    services: Arc<Services>,
     flushes: Mutex<Flushes>,
 }
 
@@ -105,6 +105,10 @@ pub struct Tuning {
     pub clock_error_max: Duration,
     /// The times that commits live by. How wide the uncertainty window is, the node says itself.
     pub txn: isochrone_txn::Config,
+    /// Idle ticks of 100 ms after which a shard hibernates.
+    pub hibernate_ticks: usize,
+    /// Placement settings that count where the cluster has none.
+    pub settings: Settings,
 }
 
 impl Default for Tuning {
@@ -115,6 +119,8 @@ impl Default for Tuning {
             clock_error_max: cluster::CLOCK_ERROR_MAX,
             shard: isochrone_shard::Config::default(),
             txn: isochrone_txn::Config::default(),
+            hibernate_ticks: 100,
+            settings: Settings::default(),
         }
     }
 }
@@ -131,6 +137,14 @@ pub struct NodeParts {
     pub log: LogReader,
     /// The log was cut at its end when it was opened: see [`StoreConfig::recovering`].
     pub log_was_cut: bool,
+    /// Where the log ended then.
+    pub log_end: Position,
+    /// Its data directory.
+    pub dir: PathBuf,
+    /// Where it stands.
+    pub locality: Locality,
+    /// What the engine flushes does not outlive the process.
+    pub volatile: bool,
     /// The store loop's inbox.
     pub groups: Handle,
     /// The way to other nodes.
@@ -220,6 +234,10 @@ impl Node {
             engine,
             log,
             log_was_cut,
+            log_end,
+            dir,
+            locality,
+            volatile,
             groups,
             network,
             address,
@@ -228,8 +246,11 @@ impl Node {
             tuning,
         } = parts;
         let id = identity.node;
-        let alone = identity.is_alone();
+        let alone = datadir::is_alone(&env, &dir, &identity)?;
+        let amnesic = datadir::has_flag(&env, &dir, Flag::Amnesic)?;
+        let in_doubt = log_was_cut && !alone;
         let clock = Arc::new(Hlc::new(env.clock.clone(), Timestamp::MIN));
+        clock.set_exact(alone);
         let config = isochrone_shard::Config { memory: env.memory.clone(), ..tuning.shard.clone() };
         let open = || Shards::open(engine.clone(), id, clock.clone(), config.clone());
         let mut shards = open()?;
@@ -238,7 +259,7 @@ impl Node {
         shards.finish_removals()?;
         let blank =
             shards.list().is_empty() && shards.interrupted().is_empty() && shards.removed().is_empty();
-        if blank && identity.voters.contains(&id) {
+        if blank && !amnesic && identity.voters.contains(&id) {
             Shards::bootstrap(&*engine, &Shards::initial(&identity.voters))?;
             if identity.voters.first() == Some(&id) {
                 // The cluster is new, and all its nodes are of this release. The others hear it from this one.
@@ -250,7 +271,9 @@ impl Node {
         }
         let machine = Arc::new(Machine::new(shards.clone(), staging));
         let config = StoreConfig {
-            recovering: log_was_cut && !bank::has("cut-log-not-doubted"),
+            amnesic,
+            hibernate_ticks: Some(tuning.hibernate_ticks),
+            recovering: in_doubt && !bank::has("cut-log-not-doubted"),
             batches_in_flight_max: tuning.batches_in_flight_max,
             ..StoreConfig::new(id)
         };
@@ -260,22 +283,22 @@ impl Node {
         for meta in shards.list() {
             store.create_group(group(meta)).map_err(anyhow::Error::msg)?;
         }
+        let waker = groups.clone();
+        shards.on_lease_wanted(move |shard| waker.wake(shard));
         let routing = if alone { Routing::Alone } else { Routing::Cluster };
         let proposer = Arc::new(ToConsensus(groups.clone()));
         let local = Arc::new(LocalShards::new(shards, proposer, env.timer.clone(), routing));
         let router = Arc::new(Router::new(id, local.clone(), clock.clone(), network.clone()));
-        // Where all shards are here, nothing stands between the coordinator and them.
-        let client: Arc<dyn ShardClient> = if alone { local.clone() } else { router.clone() };
         let temp = isochrone_txn::TempSpace::for_node(&env, snapshots.with_file_name("tmp"));
         let config = isochrone_txn::Config {
-            uncertainty: if alone { Duration::ZERO } else { cluster::UNCERTAINTY },
+            uncertainty: cluster::UNCERTAINTY,
             memory: env.memory.clone(),
             version: local.shards().version().clone(),
             temp: tuning.txn.temp.clone().or(Some(temp)),
             ..tuning.txn.clone()
         };
         let coordinator =
-            Coordinator::new(client, clock.clone(), env.random.clone(), env.timer.clone(), config)?;
+            Coordinator::new(router.clone(), clock.clone(), env.random.clone(), env.timer.clone(), config)?;
         let recoverer = Recoverer::new(coordinator.clone());
         let recover = WeakRecover(OnceLock::new());
         let _first = recover.0.set(Arc::downgrade(&recoverer));
@@ -288,7 +311,7 @@ impl Node {
             network.clone(),
             env.timer.clone(),
         ));
-        let others = identity.voters.iter().filter(|n| **n != id).count();
+        let others = if alone { 0 } else { identity.voters.iter().filter(|n| **n != id).count().max(1) };
         let clocks = Clocks::new(id, others, tuning.clock_error_max, env.clock.clone(), clock.clone());
         let cluster = Arc::new(Cluster::new(Parts {
             identity,
@@ -303,6 +326,8 @@ impl Node {
             liveness: liveness.clone(),
             incoming: Incoming::new(snapshots),
             clocks,
+            placing: Placing::new(locality, volatile, tuning.settings.clone()),
+            healing: Healing::new(&env, dir, engine.clone(), (log.clone(), log_end), in_doubt, amnesic),
         }));
         let services = Arc::new(Services::new(local.clone(), log.clone(), groups.clone(), cluster.clone()));
         let store_face = Arc::new(Store::new(coordinator, services.clone()));
@@ -321,16 +346,15 @@ impl Node {
             cluster,
             tuning,
             machine,
-            services,
             flushes: Mutex::new(Flushes::default()),
         });
         Ok(Assembled { node, groups: store, recoverer })
     }
 
-    /// Waits until this node can be of use (see the module), then brings the meta range up to date. Returns the number of
+    /// Waits until this node can be of use (see the module). Returns the number of
     /// shards that have a replica here.
     pub async fn serve(&self) -> anyhow::Result<usize> {
-        if self.cluster.identity.is_alone() {
+        if self.local.is_alone() {
             self.serve_alone().await?;
             // ADR 3: time goes on above everything that an earlier life may have served or written. Among others it does
             // not: read limits lie ahead of time, and this clock would stay ahead of the others' by that much.
@@ -347,18 +371,8 @@ impl Node {
             let shards = self.local.shards();
             shards.raise_version(shards.version().newest())?;
         }
-        // The quorum may go again at any moment: that is no reason not to start.
-        loop {
-            let replicas = self.services.replicas_here(false).await?;
-            let shards = replicas.len();
-            match write_meta(&self.store, replicas).await {
-                Ok(()) => return Ok(shards),
-                Err(error @ (Error::Stopped(_) | Error::Internal(_))) => return Err(error.into()),
-                Err(error) => tracing::info!(%error, "the meta range was not brought up to date yet"),
-            }
-            self.stopped()?;
-            self.env.timer.sleep(QUORUM_POLL).await;
-        }
+        self.cluster.begin_placing().await;
+        Ok(self.local.shards().counts().1)
     }
 
     fn stopped(&self) -> anyhow::Result<()> {
@@ -398,7 +412,10 @@ impl Node {
         for attempt in 0u32.. {
             self.stopped()?;
             self.cluster.exchange_news().await;
-            self.complete_routes().await;
+            self.cluster.admit(self.id).map_err(anyhow::Error::msg)?;
+            if !self.cluster.router.knows_everything() {
+                self.cluster.learn_routes().await;
+            }
             // N7: not even a lease is written with a clock that may be wrong.
             let trouble = match self.cluster.clocks.trouble() {
                 None => match self.cluster.liveness.keep().await {
@@ -419,30 +436,16 @@ impl Node {
         unreachable!("the loop ends by returning")
     }
 
-    /// Renews the lease, and asks others where keys live if that is not clear; to be called every
-    /// [`RENEW_EVERY`](crate::cluster::liveness::RENEW_EVERY). Both at once: the lease may need a way that is not known any
-    /// more, and does not wait for those who do not answer.
+    /// Renews the lease; to be called every [`RENEW_EVERY`](crate::cluster::liveness::RENEW_EVERY).
     pub async fn keep_lease(&self) -> Result<(), Error> {
-        futures_util::future::join(self.cluster.liveness.keep(), self.complete_routes()).await.0
-    }
-
-    /// Asks others where keys live, if there are any of which this node does not know; to be called now and then.
-    async fn complete_routes(&self) {
-        if !self.cluster.router.knows_everything() {
-            self.learn_routes().await;
-        }
-    }
-
-    /// A node without replicas asks others where every key lives.
-    async fn learn_routes(&self) {
-        let heard = self.services.ask_all::<Vec<ReplicaStatus>>(Ask::Replicas { bytes: false }).await;
-        self.cluster.router.hear(heard.into_iter().flat_map(|(_, replicas)| replicas).collect());
+        self.cluster.liveness.keep().await
     }
 
     /// What is due now and then: leases, floors, recovery (the shards' own duties), flushes and truncation. To be
     /// called every 50 to 250 ms.
     pub async fn tick(&self, wal_bytes_max: u64, durable_engine: bool) -> anyhow::Result<()> {
         self.cluster.tell_closed();
+        let active = self.local.shards().active();
         match self.local.tick().await {
             // A leadership that has just gone took the duty with it.
             Ok(()) | Err(ShardError::NotLeader { .. } | ShardError::NotServed(_)) => {}
@@ -450,29 +453,33 @@ impl Node {
         }
         if durable_engine {
             let wal_bytes: u64 = self.log.segments().iter().map(|s| s.live_bytes).sum();
-            self.flush_step(wal_bytes > wal_bytes_max)?;
-            self.truncate_step(wal_bytes > wal_bytes_max).await?;
+            let flushed = self.flush_step(wal_bytes > wal_bytes_max)?;
+            let shards = if flushed { self.local.shards().all() } else { active };
+            self.truncate_step(&shards, wal_bytes > wal_bytes_max).await?;
         }
         Ok(())
     }
 
-    /// Starts a flush when it is time, and takes note of one that has finished. Never waits.
-    fn flush_step(&self, force: bool) -> anyhow::Result<()> {
+    /// Starts a flush when it is time, and takes note of one that has finished: then true. Never waits.
+    fn flush_step(&self, force: bool) -> anyhow::Result<bool> {
         let mut flushes = self.flushes.lock().expect("nothing panics while it is held");
         let done = flushes.asked.take_if(|(seq, _)| self.engine.flushed_seq() >= *seq);
+        let flushed = done.is_some();
         if let Some((_, applied)) = done {
-            flushes.held.extend(applied);
+            let Flushes { held, truncated, .. } = &mut *flushes;
+            *held = applied.into_iter().collect();
+            truncated.retain(|shard, _| held.contains_key(shard));
         }
         if flushes.asked.is_none() && (force || self.engine.needs_flush()) {
             let applied = self.machine.written(); // before the request: the flush holds at least this
             if bank::has("log-truncated-unflushed") {
                 flushes.held.extend(applied);
-                return Ok(());
+                return Ok(true);
             }
             let seq = self.engine.request_flush()?;
             flushes.asked = Some((seq, applied));
         }
-        Ok(())
+        Ok(flushed)
     }
 
     /// Do all replicas hold what they may have acknowledged before the log was cut (C9 of the crate consensus)? A shard that
@@ -484,48 +491,58 @@ impl Node {
         let removed = self.local.shards().removed();
         let known = |shard: &ShardId| status.contains_key(shard) || removed.contains(shard);
         let known = self.log.shards().iter().all(known);
-        Some(known && !status.values().any(|s| s.doubtful))
+        Some(known && !status.values().any(|s| s.doubtful) && self.cluster.is_refilled().await)
     }
 
     /// N1: truncates logs as far as may be, and lets the leaders of shards with followers decide how far that is.
-    async fn truncate_step(&self, force: bool) -> anyhow::Result<()> {
-        let (held, done) = {
+    async fn truncate_step(&self, shards: &[Arc<Shard>], force: bool) -> anyhow::Result<()> {
+        let behind: Vec<(ShardMeta, LogIndex, LogIndex)> = {
             let flushes = self.flushes.lock().expect("nothing panics while it is held");
-            (flushes.held.clone(), flushes.truncated.clone())
+            let open = |s: &Arc<Shard>| {
+                let (held, done) =
+                    (*flushes.held.get(&s.id())?, flushes.truncated.get(&s.id()).copied().unwrap_or(0));
+                (held > done).then(|| (s.meta(), held, done))
+            };
+            shards.iter().filter_map(open).collect()
         };
-        let done = |shard: &ShardId| done.get(shard).copied().unwrap_or(0);
-        let open = |m: &ShardMeta| held.get(&m.shard).copied().unwrap_or(0) > done(&m.shard);
-        let behind: Vec<ShardMeta> = self.local.shards().list().into_iter().filter(open).collect();
         if behind.is_empty() {
             return Ok(());
         }
-        let several = behind.iter().any(|m| !m.members.is_only(self.id));
-        let status = match several {
-            true => self.groups.status().await.map_err(|_| anyhow::anyhow!("the store loop has ended"))?,
-            false => BTreeMap::new(),
+        let several: Vec<ShardId> =
+            behind.iter().filter(|b| !b.0.members.is_only(self.id)).map(|b| b.0.shard).collect();
+        let status = match several.is_empty() {
+            false => self
+                .groups
+                .status_of(several)
+                .await
+                .map_err(|_| anyhow::anyhow!("the store loop has ended"))?,
+            true => BTreeMap::new(),
         };
         let live = self.cluster.live();
         let (mut now, mut proposals) = (Vec::new(), Vec::new());
-        for meta in behind {
-            let flushed = held[&meta.shard];
+        for (meta, flushed, done) in behind {
             if meta.members.is_only(self.id) {
                 now.push((meta.shard, flushed));
                 continue;
             }
             let allowed = flushed.min(meta.truncate_to);
-            if allowed > done(&meta.shard) {
+            if allowed > done {
                 now.push((meta.shard, allowed));
             }
             let Some(group) = status.get(&meta.shard).filter(|s| s.leader == Some(self.id)) else { continue };
             let upto = truncate_to(group, &live, flushed, force, self.tuning.keep_for_absent);
-            if upto > meta.truncate_to && (force || upto >= meta.truncate_to + TRUNCATE_STEP) {
+            // The entry that says so is not worth another one.
+            if upto > meta.truncate_to + 1 && (force || upto >= meta.truncate_to + TRUNCATE_STEP) {
                 proposals.push((meta.shard, upto));
             }
         }
         self.flushes.lock().expect("nothing panics while it is held").truncated.extend(now.iter().copied());
         self.groups.truncate(now);
-        for (shard, upto) in proposals {
-            match self.local.propose_truncate(shard, upto).await {
+        let proposed = proposals
+            .into_iter()
+            .map(|(shard, upto)| async move { (shard, self.local.propose_truncate(shard, upto).await) });
+        for (shard, done) in futures_util::future::join_all(proposed).await {
+            match done {
                 Ok(()) | Err(ShardError::NotLeader { .. } | ShardError::NotServed(_)) => {}
                 Err(e) => anyhow::bail!("truncating the log of shard {shard}: {e}"),
             }
@@ -613,71 +630,6 @@ fn truncate_to(
     };
     let needed = group.followers.iter().filter(waits_for).map(needs).min();
     needed.map_or(flushed, |n| n.min(flushed))
-}
-
-/// Do these hold every key? On a node that holds every shard, a gap between them is a split in the log that is just being
-/// applied again: the left side may serve a moment before the right one can be seen.
-pub(crate) fn leave_no_gap<'a>(ranges: impl Iterator<Item = &'a KeyRange>) -> bool {
-    let mut ranges: Vec<&KeyRange> = ranges.collect();
-    ranges.sort_by(|a, b| a.start.cmp(&b.start));
-    let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { return false };
-    first.start.is_empty()
-        && last.end.is_empty()
-        && ranges.windows(2).all(|pair| !pair[0].end.is_empty() && pair[0].end == pair[1].start)
-}
-
-/// Version of the encoding of descriptors in the meta range.
-const DESCRIPTOR_VERSION: u8 = 1;
-
-/// A shard's descriptor as the meta range holds it: id, range, epoch, replicas.
-fn encode_descriptor(r: &ReplicaStatus) -> Bytes {
-    let mut out = vec![DESCRIPTOR_VERSION];
-    put_u64(&mut out, r.shard.0);
-    put_bytes(&mut out, &r.range.start);
-    put_bytes(&mut out, &r.range.end);
-    put_u64(&mut out, r.epoch);
-    put_u64(&mut out, r.members.voters.len() as u64);
-    for node in &r.members.voters {
-        put_u64(&mut out, u64::from(node.0));
-    }
-    out.into()
-}
-
-/// The epoch of a descriptor.
-fn epoch_of(descriptor: &Bytes) -> Result<u64, DecodeError> {
-    let mut r = Reader::new(descriptor.clone());
-    let _ = (r.u8()?, r.u64()?, r.key()?, r.key()?);
-    r.u64()
-}
-
-/// Writes descriptors into the meta range where they are newer than what it holds: at start, and after a split.
-pub(crate) async fn write_meta(store: &Store, replicas: Vec<ReplicaStatus>) -> Result<(), Error> {
-    let wanted: Vec<(Key, u64, Bytes)> = replicas
-        .iter()
-        .map(|r| (keyspace::meta_key(&r.range.start), r.epoch, encode_descriptor(r)))
-        .collect();
-    let backoff = store.coordinator().backoff();
-    isochrone_txn::retry::retry(store, backoff, &TxnOptions::default(), 100, |mut txn| {
-        let wanted = &wanted;
-        async move {
-            let mut changed = false;
-            for (key, epoch, value) in wanted {
-                let there = txn.get(key, isochrone_txn::kv::Lock::None).await?;
-                let known = there.as_ref().and_then(|d| epoch_of(d).ok());
-                if known.is_none_or(|known| known < *epoch) {
-                    txn.put(key.clone(), Some(value.clone()))?;
-                    changed = true;
-                }
-            }
-            if changed {
-                txn.commit().await?;
-            } else {
-                txn.rollback();
-            }
-            Ok(())
-        }
-    })
-    .await
 }
 
 #[cfg(test)]

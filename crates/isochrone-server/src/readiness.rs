@@ -43,6 +43,11 @@ impl Readiness {
         let _second = self.serving.set(health);
     }
 
+    /// The node, once it takes part.
+    pub fn node(&self) -> Option<&Arc<Node>> {
+        self.node.get()
+    }
+
     fn reason(&self) -> Reason {
         let address = &self.address;
         if self.bootstrap.identity().is_none() {
@@ -98,7 +103,7 @@ impl Health for Readiness {
 pub(crate) fn no_majority(cluster: &Cluster) -> Option<String> {
     let mut voters = cluster.identity.voters.clone();
     // Nodes may have taken others' places since the cluster was made.
-    if let Some(shard) = cluster.local.shards().list().into_iter().find(|s| !s.members.is_empty()) {
+    if let Some(shard) = cluster.router.descriptor(&[]) {
         voters = shard.members.voters;
     }
     let live = cluster.live();

@@ -14,15 +14,17 @@ use std::time::Duration;
 use anyhow::Context;
 use isochrone_base::held::Held;
 use isochrone_base::{Bytes, NodeId};
+use isochrone_consensus::Handle;
 use isochrone_consensus::shell::{self, Wiring};
 use isochrone_consensus::wal_log::WalSink;
 use isochrone_env::Env;
 use isochrone_net::{BoxFuture, CallError, Lane, Network, PeerStatus};
+use isochrone_placement::Locality;
 use isochrone_storage::metrics::{Kind, METRICS};
 use isochrone_storage::{Engine, LsmConfig, LsmEngine, MemEngine};
 use isochrone_txn::Recoverer;
 use isochrone_wal::writer::{self, LogWriter};
-use isochrone_wal::{Log, Tail};
+use isochrone_wal::{Log, RecoveryReport, Tail};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -30,10 +32,12 @@ use crate::cluster::NEWS_EVERY;
 use crate::cluster::liveness::RENEW_EVERY;
 use crate::cluster::snapshots::ToPeers;
 use crate::config::{NodeConfig, Storage};
-use crate::datadir::{self, DirLock, Identity};
+use crate::datadir::{self, DirLock, Flag, Identity};
+use crate::disk_watch::{self, DiskWatch, Pace};
 use crate::http::Health;
 use crate::memory::Parts;
 use crate::node::{Assembled, Node, NodeParts, Tuning};
+use crate::quarantine;
 
 /// A node's place in the world.
 pub struct Place {
@@ -45,6 +49,8 @@ pub struct Place {
     pub address: String,
     /// Where SQL clients reach it; empty if they cannot.
     pub sql: String,
+    /// Where it stands.
+    pub locality: Locality,
 }
 
 /// Nobody else is there.
@@ -78,8 +84,6 @@ const GC_EVERY: Duration = Duration::from_secs(60);
 
 /// How often a node whose log was cut looks whether it has got back what it may have lost.
 const DOUBT_EVERY: Duration = Duration::from_secs(2);
-/// How often leaderships are looked at.
-const PLACE_EVERY: Duration = Duration::from_secs(1);
 /// Longest wait for the engine of a node that was dropped in this process.
 const ENGINE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The pause between two tries.
@@ -111,15 +115,20 @@ impl Running {
         env.memory = Parts::of(config).budget();
         let lock = datadir::lock(&config.data_dir)?;
         let identity = datadir::create_alone(&env, &config.data_dir)?;
-        if !identity.is_alone() {
+        if !datadir::is_alone(&env, &config.data_dir, &identity)? {
             anyhow::bail!(
                 "{} is the directory of node {} of a cluster of several nodes: run it with `isochrone start`",
                 config.data_dir.display(),
                 identity.node
             );
         }
-        let place =
-            Place { identity, network: Arc::new(NoNetwork), address: String::new(), sql: String::new() };
+        let place = Place {
+            identity,
+            network: Arc::new(NoNetwork),
+            address: String::new(),
+            sql: String::new(),
+            locality: Locality::default(),
+        };
         let opened = Running::prepare(config, env, lock, place).await?;
         opened.serve().await
     }
@@ -133,57 +142,46 @@ impl Running {
         place: Place,
     ) -> anyhow::Result<Opened> {
         let dir = &config.data_dir;
-        let (log, log_was_cut) = open_log(&env, config, !place.identity.is_alone())?;
-        let doubted = datadir::is_doubtful(&env, dir)?;
-        if (log_was_cut || doubted) && config.trust_cut_log {
-            tracing::warn!(
-                "the end of the log was cut, and is trusted as --trust-cut-log says: what this node had acknowledged may be lost"
-            );
-            if doubted {
-                datadir::clear_doubt(&env, dir)?;
-            }
+        let several = !datadir::is_alone(&env, dir, &place.identity)?;
+        if several {
+            datadir::copy_identity(&env, dir, &place.identity)?;
         }
-        let log_was_cut = (log_was_cut || doubted) && !config.trust_cut_log;
-        let engine: Arc<dyn Engine> = match config.storage {
-            Storage::Memory => Arc::new(MemEngine::new()),
-            Storage::Lsm => {
-                let path = config.data_dir.join("store");
-                let opened = open_engine(&env, config, &path).await;
-                Arc::new(opened.with_context(|| format!("cannot open the rows in {}", path.display()))?)
-            }
-        };
+        if datadir::has_flag(&env, dir, Flag::Damaged)? {
+            quarantine::set_aside(&env, dir)?;
+        }
         let (wiring, handle) = Wiring::new();
-        let Assembled { node, groups, recoverer } = Node::assemble(NodeParts {
-            env: env.clone(),
-            identity: place.identity.clone(),
-            engine,
-            log: log.reader(),
-            log_was_cut,
-            groups: handle.clone(),
-            network: place.network.clone(),
-            address: place.address,
-            sql: place.sql,
-            snapshots: config.data_dir.join("snapshots"),
-            tuning: Tuning { clock_error_max: config.clock_error_max, ..Tuning::default() },
-        })?;
+        let (log, Assembled { node, groups, recoverer }) =
+            match assemble(config, &env, &place, &handle, several).await {
+                Err(error) if several && quarantine::is_damage(&error) => {
+                    tracing::error!("this node's data is damaged: {error:#}");
+                    quarantine::set_aside(&env, dir)?;
+                    assemble(config, &env, &place, &handle, several).await?
+                }
+                assembled => assembled?,
+            };
+        let log_was_cut = datadir::has_flag(&env, dir, Flag::Doubt)?;
         let writer = Arc::new(writer::spawn(log).context("cannot start the log writer")?);
         let failure = Arc::new(Mutex::new(None));
         let on_fatal = {
-            let (failure, local) = (failure.clone(), node.local.clone());
+            let (failure, cluster) = (failure.clone(), node.cluster.clone());
             Box::new(move |reason: String| {
                 tracing::error!(reason, "the store loop has ended");
-                local.shards().stop(&reason);
+                cluster.local.shards().stop(&reason);
+                if reason.ends_with(isochrone_shard::merge::RIGHT_HALF_LOST) {
+                    cluster.found_damage(reason.clone());
+                }
                 *failure.lock().expect("nothing panics while it is held") = Some(reason);
             })
         };
-        let sink = Box::new(WalSink(writer.clone()));
-        let to_peers = Box::new(ToPeers::new(place.network, handle));
+        let watch = DiskWatch::default();
+        let sink = watch.watch(WalSink(writer.clone()));
+        let to_peers = Box::new(ToPeers::new(&node.cluster));
         let loop_thread = shell::run(groups, wiring, sink, to_peers, env.clock.clone(), on_fatal)
             .context("cannot start the store loop")?;
         let (stop, stopping) = watch::channel(false);
         let durable_engine = config.storage == Storage::Lsm;
         let running_node = node.clone();
-        let running = Running {
+        let mut running = Running {
             node: node.clone(),
             identity: place.identity,
             durable_engine,
@@ -192,7 +190,7 @@ impl Running {
             duties: vec![
                 tokio::spawn(duties(node.clone(), config.clone(), durable_engine, stopping.clone())),
                 tokio::spawn(exchange_news(node.clone(), stopping.clone())),
-                tokio::spawn(leave_service(node, stopping.clone())),
+                tokio::spawn(until(stopping.clone(), watch_disk(node.clone(), watch))),
                 tokio::spawn(settle_doubt(
                     running_node,
                     config.data_dir.clone(),
@@ -206,6 +204,9 @@ impl Running {
             _recoverer: recoverer,
             _lock: lock,
         };
+        running.duties.extend(
+            node.cluster.duties().into_iter().map(|duty| tokio::spawn(until(stopping.clone(), duty))),
+        );
         Ok(Opened { running, gc_ttl: config.gc_ttl, stopping })
     }
 
@@ -272,9 +273,7 @@ impl Opened {
         running.duties.extend([
             tokio::spawn(collect_garbage(node.clone(), gc_ttl, stopping.clone())),
             tokio::spawn(keep_lease(node.clone(), stopping.clone())),
-            tokio::spawn(break_deadlocks(node.clone(), stopping.clone())),
-            tokio::spawn(retire_replicas(node.clone(), stopping.clone())),
-            tokio::spawn(place_leaders(node, stopping)),
+            tokio::spawn(until(stopping, async move { node.cluster.watch_deadlocks().await })),
         ]);
         Ok(running)
     }
@@ -320,7 +319,7 @@ async fn settle_doubt(node: Arc<Node>, dir: PathBuf, doubtful: bool, mut stoppin
             Some(false) => continue,
             Some(true) => {}
         }
-        if let Err(error) = datadir::clear_doubt(&node.env, &dir) {
+        if let Err(error) = quarantine::end(&node.env, &dir) {
             tracing::warn!(%error, "the doubt about the log is over, and could not be cleared; the next start doubts again");
         }
         return;
@@ -336,50 +335,75 @@ async fn keep_lease(node: Arc<Node>, stopping: watch::Receiver<bool>) {
     .await;
 }
 
-async fn break_deadlocks(node: Arc<Node>, mut stopping: watch::Receiver<bool>) {
+/// Runs a loop until the node stops.
+async fn until(mut stopping: watch::Receiver<bool>, duty: impl Future<Output = ()>) {
     tokio::select! {
         biased;
         _ = stopping.changed() => {}
-        () = node.cluster.watch_deadlocks() => {}
+        () = duty => {}
     }
 }
 
-async fn place_leaders(node: Arc<Node>, stopping: watch::Receiver<bool>) {
-    every(PLACE_EVERY, stopping, || async {
-        node.cluster.release_orphans().await;
-        if node.cluster.clocks().is_out() {
-            return;
+async fn watch_disk(node: Arc<Node>, mut watch: DiskWatch) {
+    loop {
+        tokio::time::sleep(disk_watch::LOOK_EVERY).await;
+        let pace = watch.look();
+        node.cluster.healing.set_slow(pace != Pace::Quick);
+        if pace == Pace::Stuck && !node.local.is_alone() {
+            tracing::error!("this node's disk is stuck: it ends, so that others take over");
+            std::process::exit(1);
         }
-        if let Err(error) = node.cluster.place_leaders().await {
-            tracing::debug!(%error, "a leadership was not moved; tried again");
-        }
-        if let Err(error) = node.cluster.place_replicas().await {
-            tracing::debug!(%error, "no replica was moved; tried again");
-        }
-    })
-    .await;
+    }
 }
 
-/// By itself: it waits for nodes that do not answer, and leaderships shall not wait for those.
-async fn retire_replicas(node: Arc<Node>, stopping: watch::Receiver<bool>) {
-    every(PLACE_EVERY, stopping, || async {
-        if !node.cluster.clocks().is_out() {
-            node.cluster.retire_replicas().await;
+/// Opens log and engine, and joins the layers.
+async fn assemble(
+    config: &NodeConfig,
+    env: &Env,
+    place: &Place,
+    handle: &Handle,
+    several: bool,
+) -> anyhow::Result<(Log, Assembled)> {
+    let dir = &config.data_dir;
+    let (log, report) = open_log(env, config, several)?;
+    let log_was_cut = matches!(report.tail, Tail::Cut { .. });
+    let doubted = datadir::has_flag(env, dir, Flag::Doubt)?;
+    if (log_was_cut || doubted) && config.trust_cut_log {
+        tracing::warn!(
+            "the end of the log was cut, and is trusted as --trust-cut-log says: what this node had acknowledged may be lost"
+        );
+        if doubted {
+            datadir::set_flag(env, dir, Flag::Doubt, false)?;
         }
-    })
-    .await;
-}
+    }
+    let log_was_cut = (log_was_cut || doubted) && !config.trust_cut_log;
+    let engine: Arc<dyn Engine> = match config.storage {
+        Storage::Memory => Arc::new(MemEngine::new()),
+        Storage::Lsm => {
+            let path = config.data_dir.join("store");
+            let opened = open_engine(env, config, &path).await;
+            Arc::new(opened.with_context(|| format!("cannot open the rows in {}", path.display()))?)
+        }
+    };
 
-/// A node with a wrong clock can be elected before it serves, and then leads nothing for long either.
-async fn leave_service(node: Arc<Node>, stopping: watch::Receiver<bool>) {
-    every(PLACE_EVERY, stopping, || async {
-        if node.cluster.clocks().is_out()
-            && let Err(error) = node.cluster.place_leaders().await
-        {
-            tracing::debug!(%error, "a leadership was not given away; tried again");
-        }
-    })
-    .await;
+    let assembled = Node::assemble(NodeParts {
+        env: env.clone(),
+        identity: place.identity.clone(),
+        engine,
+        log: log.reader(),
+        log_was_cut,
+        log_end: report.end,
+        dir: dir.clone(),
+        locality: place.locality.clone(),
+        volatile: config.storage == Storage::Memory,
+        groups: handle.clone(),
+        network: place.network.clone(),
+        address: place.address.clone(),
+        sql: place.sql.clone(),
+        snapshots: config.data_dir.join("snapshots"),
+        tuning: Tuning { clock_error_max: config.clock_error_max, ..Tuning::default() },
+    })?;
+    Ok((log, assembled))
 }
 
 /// The directory's lock is ours: whoever still has the engine open is a node of this process that was dropped, and
@@ -399,14 +423,14 @@ async fn open_engine(env: &Env, config: &NodeConfig, path: &Path) -> isochrone_s
     }
 }
 
-/// The log, and whether its end was cut. Among several nodes the doubt that follows is durable before the cut.
-fn open_log(env: &Env, config: &NodeConfig, several: bool) -> anyhow::Result<(Log, bool)> {
+/// The log, and how it ended. Among several nodes the doubt that follows is durable before the cut.
+fn open_log(env: &Env, config: &NodeConfig, several: bool) -> anyhow::Result<(Log, RecoveryReport)> {
     let dir = config.data_dir.join("wal");
     let mut wal = isochrone_wal::Config::new(&dir);
     wal.segment_bytes = config.wal_segment_bytes;
     let mut before_a_cut = |tail: &Tail| match tail {
         Tail::Cut { .. } if several => {
-            datadir::set_doubt(env, &config.data_dir).map_err(std::io::Error::other)
+            datadir::set_flag(env, &config.data_dir, Flag::Doubt, true).map_err(std::io::Error::other)
         }
         _ => Ok(()),
     };
@@ -416,7 +440,7 @@ fn open_log(env: &Env, config: &NodeConfig, several: bool) -> anyhow::Result<(Lo
     if let Tail::Cut { file, offset, what } = &report.tail {
         tracing::warn!(file = %file.display(), offset, what, "the log ended in a torn write, which was cut");
     }
-    Ok((log, matches!(report.tail, Tail::Cut { .. })))
+    Ok((log, report))
 }
 
 /// The node's own duties, in time for leases.
@@ -526,6 +550,10 @@ impl Health for NodeHealth {
         }
         if let Some(reason) = &*self.failure.lock().expect("nothing panics while it is held") {
             return Err(reason.clone());
+        }
+        self.node.cluster.admit(self.node.id)?;
+        if let Some(what) = self.node.cluster.damage() {
+            return Err(format!("this node's data is damaged: {what}"));
         }
         if let Some(why) = self.node.cluster.clocks().trouble() {
             return Err(format!("out of service: {why}"));

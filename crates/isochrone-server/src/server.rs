@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use isochrone_env::Clock;
-use isochrone_env::clocks::{Exact, OffsetClock, SourcedClock};
+use isochrone_env::clocks::{OffsetClock, SourcedClock};
 use isochrone_env::os::TokioTimer;
 use isochrone_net::{Network, Transport};
 use isochrone_pgwire as pgwire;
@@ -105,6 +105,17 @@ impl Drop for SessionThreads {
     }
 }
 
+/// Replaces the process by a new one with the same arguments, when healing asks for it. Like a kill, it loses nothing.
+async fn restart_to_heal(cluster: Arc<crate::cluster::Cluster>) {
+    use std::os::unix::process::CommandExt;
+    let why = cluster.restart().wait().await;
+    tracing::warn!(why, "this node starts again, to be refilled");
+    let start = |program| std::process::Command::new(program).args(std::env::args_os().skip(1)).exec();
+    let error = std::env::current_exe().map_or_else(|e| e, start);
+    tracing::error!(%error, "it cannot start by itself: start it again");
+    std::process::exit(1);
+}
+
 /// Runs a server until it is told to stop. Returns the process's exit code.
 pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     config.validate().map_err(anyhow::Error::msg)?;
@@ -135,8 +146,7 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
         "memory"
     );
     env.memory = memory.budget_of_process();
-    // A node alone is by definition right about the time.
-    env.clock = Arc::new(Exact(clock.clone()));
+    env.clock = clock.clone();
     let audit = config.security.audit.as_ref().map(|path| crate::audit::open(path, clock.clone()));
     let audit = audit.transpose().context("cannot write the file of --audit")?;
     let security = crate::security::open(&config, audit.clone()).context("cannot use the certificates")?;
@@ -172,8 +182,9 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
         }
     });
     let (health, http_end) = (readiness.clone(), stopped(stopping.clone()));
+    let more = crate::console::routes(readiness.clone());
     let access = crate::http_access::HttpAccess::new(security.clone());
-    let mut http = tokio::spawn(http::serve(http, access.clone(), health, recorder, http_end));
+    let mut http = tokio::spawn(http::serve(http, access.clone(), health, recorder, more, http_end));
     let wire = pgwire::Config {
         drain: config.drain,
         security: security.clone(),
@@ -200,16 +211,20 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
         _ = terminate.recv() => return Ok(0),
         _ = interrupt.recv() => return Ok(0),
     };
-    if !identity.is_alone() {
-        env.clock = clock;
-    }
     bootstrap.look_around().await.map_err(anyhow::Error::msg)?;
     for (node, address) in bootstrap.peers() {
         transport.set_peer(node, &address);
     }
-    let place = Place { identity, network: transport.clone(), address, sql: sql_at };
+    let place = Place {
+        identity,
+        network: transport.clone(),
+        address,
+        sql: sql_at,
+        locality: config.locality.clone(),
+    };
     let opened = Running::prepare(&config.node, env, lock, place).await?;
     door.open(opened.node().cluster.clone());
+    tokio::spawn(restart_to_heal(opened.node().cluster.clone()));
     readiness.takes_part(opened.node().clone());
     let finding = tokio::spawn(addresses::keep(bootstrap.clone(), opened.node().cluster.clone()));
     let adopting = tokio::spawn({
@@ -250,7 +265,7 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
         config.node.data_dir.display()
     );
     println!("  SQL   psql -h {} -p {} -U root {DATABASE}", sql_address.ip(), sql_address.port());
-    println!("  HTTP  http://{http_address}/health  http://{http_address}/metrics");
+    println!("  HTTP  http://{http_address}/  http://{http_address}/health  http://{http_address}/metrics");
     if security.has_certificate() {
         println!(
             "  TLS   sslmode=verify-full sslrootcert={}",

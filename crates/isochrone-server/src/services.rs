@@ -5,24 +5,23 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId, keyspace};
+use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId};
 use isochrone_consensus::Handle;
+use isochrone_placement::leave_no_gap;
 use isochrone_shard::api::{BoxFuture, Error as ShardError, Record, ShardClient};
 use isochrone_shard::locks::LockInfo;
 use isochrone_shard::{LocalShards, command};
 use isochrone_txn::kv::{
-    ClockInfo, Error, Gateway, KvStore, LockRow, NodeInfo, ReplicaInfo, ShardInfo, TxnInfo, WalRow,
+    ClockInfo, Error, Gateway, LockRow, NodeInfo, ReplicaInfo, ShardInfo, TxnInfo, WalRow,
 };
+use isochrone_txn::placement::Placement;
 use isochrone_txn::{NodeServices, Store};
 use isochrone_wal::{Kind, LogReader};
 
 use crate::cluster::Cluster;
 use crate::cluster::members::freshest;
 use crate::cluster::message::{Ask, ReplicaStatus};
-use crate::node::{leave_no_gap, write_meta};
 
-/// Ids below are the shards of a new cluster.
-const FIRST_SPLIT_SHARD: u64 = 3;
 /// Attempts at a split point that an unresolved prepare lies across, or whose shard moves; in between it is being recovered.
 const SPLIT_ATTEMPTS_MAX: u32 = 50;
 /// Attempts to clear one shard's part of a range; what was cleared stays cleared.
@@ -76,29 +75,25 @@ impl Services {
     /// Asks the leader of a key's shard, which may be this node.
     async fn at_leader(&self, key: &[u8], ask: Ask) -> Result<(), Error> {
         let leader = self.cluster.router.leader(key);
-        match leader {
+        let done = match leader {
             Some(node) if node != self.node => self.cluster.ask(node, &ask, WORK_WAIT_MAX).await,
             _ => match ask {
-                Ask::Split { at, right } => self.local.split(&at, right).await.map(drop).map_err(error),
+                Ask::Split { at, right } => self.cluster.split_as_asked(&at, right).await,
                 Ask::ClearRange { range } => self.local.clear_range(&range).await.map_err(error),
                 other => Err(Error::Internal(format!("{other:?} is not for a shard's leader"))),
             },
-        }
+        };
+        done.inspect_err(|_| self.cluster.router.doubt(key))
     }
 
     async fn split_one(&self, store: &Store, key: &Key) -> Result<(), Error> {
         let mut right = None;
         for attempt in 0.. {
-            if self.cluster.router.route_key(key).start == *key {
-                return Ok(());
-            }
             let right = match right {
+                _ if self.cluster.places() => ShardId(0),
+                _ if self.cluster.router.route_key(key).start == *key => return Ok(()),
                 Some(id) => id,
-                None => {
-                    let counter = [&keyspace::COUNTER[..], b"shard"].concat();
-                    let id = ShardId(FIRST_SPLIT_SHARD + store.add_counter(counter, 1).await?);
-                    *right.insert(id)
-                }
+                None => *right.insert(self.cluster.new_shard_id().await?),
             };
             match self.at_leader(key, Ask::Split { at: key.clone(), right }).await {
                 Ok(()) => return Ok(()),
@@ -118,21 +113,22 @@ impl Services {
                 return Ok(());
             }
             if self.local.shards().of_key(key).is_none() {
-                let replicas = self.replicas_anywhere().await?;
-                self.cluster.router.hear(replicas);
+                self.cluster.locate(vec![key.clone()]).await;
             }
             store.coordinator().backoff().wait(attempt).await;
         }
         Err(Error::Unavailable("the shard was split, and this node has not heard of it yet".into()))
     }
 
-    async fn clear_part(&self, store: &Store, part: KeyRange) -> Result<(), Error> {
+    /// Clears what the first shard of a range holds of it. Answers where that ends.
+    async fn clear_part(&self, store: &Store, range: &KeyRange) -> Result<Key, Error> {
         for attempt in 0.. {
+            let part = self.cluster.router.route_key(&range.start).intersect(range);
             match self.at_leader(&part.start, Ask::ClearRange { range: part.clone() }).await {
                 Err(Error::Unavailable(_)) if attempt < CLEAR_ATTEMPTS_MAX => {
-                    store.coordinator().backoff().wait(attempt).await;
+                    store.coordinator().backoff().wait(attempt).await
                 }
-                other => return other,
+                other => return other.map(|()| part.end),
             }
         }
         unreachable!("the loop ends by returning")
@@ -267,13 +263,15 @@ impl NodeServices for Services {
     fn clear_range<'a>(&'a self, range: KeyRange) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let store = self.store()?;
-            for shard in self.cluster.router.route(&range) {
-                let part = shard.intersect(&range);
-                if !part.is_empty() {
-                    self.clear_part(&store, part).await?;
+            let mut rest = range.clone();
+            while !rest.is_empty() {
+                rest.start = self.clear_part(&store, &rest).await?;
+                if rest.start.is_empty() {
+                    break;
                 }
             }
-            Ok(())
+            // Nobody needs the boundaries of what is gone.
+            self.cluster.unsplit(range).await
         })
     }
 
@@ -286,7 +284,7 @@ impl NodeServices for Services {
             for key in &keys {
                 self.see_split(&store, key).await?;
             }
-            write_meta(&store, self.replicas_anywhere().await?).await
+            Ok(())
         })
     }
 
@@ -385,7 +383,13 @@ impl NodeServices for Services {
             let info = |(node, r): (NodeId, ReplicaStatus)| ReplicaInfo {
                 shard: r.shard,
                 node,
-                role: if r.leader == Some(node) { "leader" } else { "follower" },
+                role: if r.leader == Some(node) {
+                    "leader"
+                } else if r.members.learners.contains(&node) {
+                    "learner"
+                } else {
+                    "follower"
+                },
                 applied: r.applied,
                 lag: last[&r.shard].saturating_sub(r.applied),
                 last_index: r.last_index,
@@ -411,6 +415,10 @@ impl NodeServices for Services {
             all.sort_by_key(|c| (c.node, c.peer));
             Ok(all)
         })
+    }
+
+    fn placement(&self) -> Option<&dyn Placement> {
+        Some(&*self.cluster)
     }
 
     fn out_of_service(&self) -> Option<String> {

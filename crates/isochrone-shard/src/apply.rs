@@ -156,21 +156,10 @@ impl Shard {
         }
         (g.repl.applied, g.repl.applied_term) = (index, term);
         g.repl.members.clone_from(members);
-        // What others know of the shard is out of date.
-        g.repl.epoch += 1;
+        g.repl.members_changed();
         g.repl.put_shard(batch);
         g.repl.put_applied(batch);
-        let effect = Effect {
-            index,
-            term,
-            proposal: None,
-            outcome: Outcome::Done,
-            closed: g.repl.closed,
-            changes_from: Timestamp::MAX,
-            resolved: None,
-            created: None,
-            shrunk: false,
-        };
+        let effect = Effect::plain(index, term, g.repl.closed);
         g.pending.push_back(effect);
         Ok(())
     }
@@ -213,23 +202,18 @@ impl Shard {
         if entry.as_ref().is_some_and(scans) && !g.pending.is_empty() {
             return Ok(ApplyResult::Cut);
         }
-        let mut effect = Effect {
-            index,
-            term,
-            proposal: entry.as_ref().map(|e| (e.term, e.seq)),
-            outcome: Outcome::Done,
-            closed: Timestamp::MIN,
-            changes_from: Timestamp::MAX,
-            resolved: None,
-            created: None,
-            shrunk: false,
-        };
+        let proposal = entry.as_ref().map(|e| (e.term, e.seq));
+        let mut effect = Effect { proposal, ..Effect::plain(index, term, Timestamp::MIN) };
+        if entry.as_ref().is_some_and(|e| e.command.txn().is_some()) {
+            g.meter.usage.written += payload.len() as u64;
+        }
         let mut versions = Versions::No;
         let mut clear = None;
         g.repl.applied = index;
         g.repl.applied_term = term;
         if let Some(entry) = entry {
-            if entry.term == term {
+            // M1.
+            if entry.term == term && (!g.repl.is_frozen() || bank::has("frozen-shard-applies")) {
                 g.repl.read_limit = match entry.command {
                     // R1: exactly what was read; what it promised beyond was not used and never will be.
                     Command::Release => entry.read_limit,
@@ -510,7 +494,11 @@ impl Shard {
                 Outcome::Done
             }
             Command::Close => Outcome::Done,
-            Command::Split { at, right, born_at } => {
+            Command::Admin(_) => return Err("an administrative entry among others".into()),
+            Command::Split { at, right, born_at, sticky } => {
+                if g.repl.merge.is_some() {
+                    return Ok(Outcome::Rejected("the shard is being merged"));
+                }
                 if !g.repl.range.contains(&at) || at == g.repl.range.start {
                     return Ok(Outcome::Rejected("the split point is not inside the shard"));
                 }
@@ -530,10 +518,17 @@ impl Shard {
                     return Err(format!("split: shard {right} is here already, with keys {range:02x?}"));
                 }
                 effect.created = self.split(g, batch, at, right, born_at, right_here.is_some());
+                if let Some(right) = effect.created.as_ref().filter(|_| !sticky) {
+                    let repl = &mut right.lock().repl;
+                    repl.sticky = false;
+                    repl.put_shard(batch);
+                }
+                g.meter = Default::default();
                 effect.shrunk = true;
                 Outcome::Done
             }
             Command::ClearRange { range } => {
+                g.meter.usage.measured = None;
                 *clear = Some(g.repl.range.intersect(&range));
                 Outcome::Cleared { rest: None }
             }

@@ -17,6 +17,7 @@ use isochrone_base::{
     Bytes, Key, KeyRange, LogIndex, NodeId, PieceNo, ShardId, Term, Timestamp, TxnId, Value, version,
 };
 
+use crate::admin::Admin;
 use crate::api::{Decision, Mode, Piece, PieceId, PieceRef};
 
 /// The version of the encoding.
@@ -28,6 +29,9 @@ pub const VERSION_STAGED: u8 = 2;
 pub(crate) fn cluster_version(payload: &[u8]) -> u32 {
     if payload.first() == Some(&VERSION_STAGED) { version::STAGING } else { version::OLDEST }
 }
+
+/// The kind of [`Command::Admin`], an entry's second byte.
+pub(crate) const ADMIN: u8 = 19;
 
 /// A write as the log has it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -330,7 +334,11 @@ pub enum Command {
         /// Everything up to this index is in the right half when it is born: its log begins at the next one. 0 in the
         /// logs of the first builds.
         born_at: LogIndex,
+        /// The boundary stays: somebody asked for it.
+        sticky: bool,
     },
+    /// See [`Admin`].
+    Admin(Admin),
     /// Removes versions of a range that nobody can see any more, a bounded number at a time.
     ClearRange {
         /// The range.
@@ -385,6 +393,7 @@ impl Command {
             Command::Lease { .. } | Command::Release => "lease",
             Command::Close => "closed",
             Command::Split { .. } => "split",
+            Command::Admin(admin) => admin.kind(),
             Command::ClearRange { .. } => "clear",
             Command::RaiseGcThreshold { .. } => "gc",
             Command::Truncate { .. } => "truncate",
@@ -412,6 +421,7 @@ impl Command {
     fn version(&self) -> u8 {
         match self {
             Command::Fix { .. } | Command::Stage { .. } | Command::Append { .. } => VERSION_STAGED,
+            Command::Admin(_) | Command::Split { sticky: false, .. } => VERSION_STAGED,
             Command::Commit1 { piece, .. } | Command::Prepare { piece, .. } if piece.mode == Mode::Staged => {
                 VERSION_STAGED
             }
@@ -492,6 +502,8 @@ impl Entry {
             Command::RaiseFloor { .. } => 8,
             Command::Lease { .. } => 9,
             Command::Close => 10,
+            Command::Split { sticky: false, .. } => 18,
+            Command::Admin(_) => ADMIN,
             Command::Split { born_at: 0, .. } => 11,
             Command::ClearRange { .. } => 12,
             Command::RaiseGcThreshold { .. } => 13,
@@ -535,10 +547,11 @@ impl Entry {
             Command::RaiseFloor { to } | Command::RaiseGcThreshold { to } => put_ts(&mut out, *to),
             Command::Lease { holder } => put_u64(&mut out, u64::from(holder.0)),
             Command::Close | Command::Release => {}
-            Command::Split { at, right, born_at } => {
+            Command::Admin(admin) => admin.encode(&mut out),
+            Command::Split { at, right, born_at, sticky } => {
                 put_bytes(&mut out, at);
                 put_u64(&mut out, right.0);
-                if *born_at > 0 {
+                if *born_at > 0 || !sticky {
                     put_u64(&mut out, *born_at);
                 }
             }
@@ -577,14 +590,16 @@ impl Entry {
             8 => Command::RaiseFloor { to: r.ts()? },
             9 => Command::Lease { holder: NodeId(r.u32()?) },
             10 => Command::Close,
-            11 => Command::Split { at: r.key()?, right: ShardId(r.u64()?), born_at: 0 },
+            11 => Command::Split { at: r.key()?, right: ShardId(r.u64()?), born_at: 0, sticky: true },
+            18 => Command::Split { at: r.key()?, right: ShardId(r.u64()?), born_at: r.u64()?, sticky: false },
+            ADMIN => Command::Admin(Admin::decode(&mut r)?),
             12 => Command::ClearRange { range: KeyRange { start: r.key()?, end: r.key()? } },
             13 => Command::RaiseGcThreshold { to: r.ts()? },
             14 => Command::Truncate { upto: r.u64()? },
             15 => Command::Release,
             16 => match (r.key()?, ShardId(r.u64()?), r.u64()?) {
                 (_, _, 0) => return Err(DecodeError::Invalid("first index of a shard's log")),
-                (at, right, born_at) => Command::Split { at, right, born_at },
+                (at, right, born_at) => Command::Split { at, right, born_at, sticky: true },
             },
             0x40 => Command::Stage {
                 piece: LoggedPiece::decode(&mut r)?,
@@ -707,6 +722,7 @@ mod tests {
             any::<u32>().prop_map(|n| Command::Lease { holder: NodeId(n) }),
             Just(Command::Close),
             (key(), any::<u64>(), 0u64..20).prop_map(|(at, s, born_at)| Command::Split {
+                sticky: s % 2 == 0,
                 at,
                 right: ShardId(s),
                 born_at

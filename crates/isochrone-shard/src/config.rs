@@ -46,6 +46,8 @@ pub struct Config {
     pub entry_parts: usize,
     /// Pays for large values that clients read. Default: no limit.
     pub memory: Arc<Budget>,
+    /// What the shards share; [`crate::Shards::open`] makes a new one.
+    pub activity: Arc<crate::Activity>,
 }
 
 impl Default for Config {
@@ -67,6 +69,7 @@ impl Default for Config {
             body_rows_min: 64,
             entry_parts: 16,
             memory: Budget::unlimited(),
+            activity: Arc::default(),
         }
     }
 }

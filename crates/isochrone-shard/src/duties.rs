@@ -30,10 +30,12 @@ impl LocalShards {
     /// nevertheless, and the next tick does what is left).
     pub async fn tick(&self) -> Result<(), Error> {
         let now = self.shards.clock.latest();
-        let shards = self.shards.all();
+        let shards = self.shards.active();
         let mut proposed = Vec::new();
         let mut stuck = Vec::new();
         for shard in &shards {
+            shard.rest_if_idle();
+            shard.drop_old_checkpoint();
             shard.look_after_left_alone();
             if shard.take_left() {
                 self.locks().forget(&shard.range());
@@ -79,7 +81,7 @@ impl Shard {
         let suspects = self.suspects(now.minus_micros(us(self.config.recover_after)), SUSPECTS_MAX);
         let mut g = self.lock();
         let g = &mut *g;
-        if !g.serving {
+        if !g.serving || g.repl.is_frozen() {
             return (suspects, Vec::new());
         }
         let mut proposals = Vec::new();

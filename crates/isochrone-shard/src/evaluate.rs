@@ -160,6 +160,7 @@ impl Shard {
             if !inside {
                 return Ok(self.refuse_with(g, piece, Prepared::OutOfRange));
             }
+            g.meter.count(find, piece.writes.last().map(|w| w.key.as_slice()));
             // R11.4. Mostly nobody else writes anywhere near a large piece.
             let ends = piece.writes.first().zip(piece.writes.last()).filter(|_| body.is_some());
             let span = ends.map(|(first, last)| KeyRange::new(&*first.key, KeyRange::point(&last.key).end));

@@ -75,7 +75,7 @@ pub(crate) struct Following {
     /// The closed timestamp of the entries that the engine shows.
     visible: Timestamp,
     /// A read was answered here since the last message.
-    served: bool,
+    pub(crate) served: bool,
     /// The leaseholder closes timestamps although nothing is written, until this moment of the monotonic clock.
     pub(crate) wanted_until_ns: u64,
     /// The highest write when the leaseholder looked last.
@@ -125,6 +125,7 @@ impl Following {
 impl Shard {
     /// The leaseholder closes timestamps for a while, whether or not anything is written.
     pub(crate) fn want_closed(&self, g: &mut Inner) {
+        self.touch();
         let keep_ns = u64::try_from(self.config.closed_keep.as_nanos()).unwrap_or(u64::MAX);
         g.following.wanted_until_ns = self.clock.monotonic_ns().saturating_add(keep_ns);
     }
@@ -204,6 +205,7 @@ impl Shard {
             return Err(not_here);
         }
         g.following.served = true;
+        self.touch();
         Ok(())
     }
 
@@ -266,7 +268,7 @@ impl LocalShards {
     /// made good by later ones.
     pub fn closed_news(&self) -> BTreeMap<NodeId, ClosedNews> {
         let mut news: BTreeMap<NodeId, ClosedNews> = BTreeMap::new();
-        for shard in self.shards.all() {
+        for shard in self.shards.active() {
             let mut g = shard.lock();
             let g = &mut *g;
             let full = |news: &BTreeMap<NodeId, ClosedNews>, n: NodeId| {

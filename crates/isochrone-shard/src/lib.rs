@@ -10,10 +10,11 @@
 //! [`snapshot`].
 //!
 //! Between nodes: [`wire`] carries requests and answers of [`api::ShardClient`], [`snapshot`] a replica's whole state.
-//!
-//! Missing: merges.
+//! Merges have their own invariants, M.. in [`merge`].
 #![forbid(unsafe_code)]
 
+mod activity;
+mod admin;
 pub mod api;
 mod apply;
 mod body;
@@ -28,6 +29,7 @@ mod held;
 pub mod key_map;
 mod locking;
 pub mod locks;
+pub mod merge;
 mod outcome;
 pub mod proposer;
 mod read;
@@ -37,12 +39,17 @@ mod service;
 pub mod shard;
 mod shards;
 pub mod snapshot;
+mod split;
 mod standing;
+mod state;
 #[cfg(test)]
 mod tests;
 pub mod tscache;
+mod usage;
 pub mod wire;
 
+pub use activity::Activity;
+pub use admin::Admin;
 pub use apply::CLEAR_KEYS_MAX;
 pub use body::{BODY_KEY_BYTES, BODY_KEYS_BYTES_MAX};
 pub use config::Config;
@@ -54,3 +61,4 @@ pub use service::{LocalShards, Routing};
 pub use shard::{Shard, ShardState};
 pub use shards::{NewShard, RecordInfo, ShardMeta, Shards};
 pub use snapshot::{ShardSnapshot, SnapshotError, SnapshotMeta, Staged, StagedReader};
+pub use usage::Usage;

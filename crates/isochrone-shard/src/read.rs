@@ -106,6 +106,7 @@ impl Shard {
                 Ok(term) => term,
                 Err(step) => return Ok(step.retype()),
             };
+            g.meter.count(key, None);
             if let Some(by) = g.standing_on(key, who.txn, stops(who)) {
                 let by = by.clone();
                 return Ok(Step::Blocked(met(g, who, hash, &by)?));
@@ -159,6 +160,7 @@ impl Shard {
             if let Err(step) = self.may_read(g, who.ts)? {
                 return Ok(step.retype());
             }
+            g.meter.count(&range.start, None);
             (g.repl.range.intersect(range), g.visible, self.window(who))
         };
         let mut page = self.page(window, &here, reverse, rows_max, bytes_max)?;

@@ -34,6 +34,7 @@ use isochrone_storage::mvcc;
 use crate::api::{Mode, PieceId, PieceRef, Record, Suspect};
 use crate::body::Body;
 use crate::command::{BodySize, LoggedPiece, mode_byte, mode_of, put_pieces, take_pieces};
+use crate::merge::{MergeId, MergeStep};
 
 const VERSION: u8 = 1;
 /// Of the records of staged transactions, which older builds cannot read.
@@ -44,6 +45,8 @@ const FIXED: u8 = 1;
 const WITH_BODY: u8 = 0x40;
 /// The descriptor's: version 1 had no voters and no truncation, version 2 no members but voters.
 const DESCRIPTOR_VERSION: u8 = 3;
+/// That of a shard that may be merged, or takes part in a merge.
+const DESCRIPTOR_VERSION_MERGES: u8 = 4;
 /// Name of the descriptor among a shard's state.
 pub(crate) const SHARD: &[u8] = b"shard";
 /// Name of the progress among a shard's state.
@@ -267,6 +270,10 @@ pub(crate) struct Replicated {
     /// The members of its Raft group; empty in shards of the first builds, whose one node is the voter.
     pub(crate) members: Members,
     pub(crate) epoch: u64,
+    /// Its first key stays a boundary.
+    pub(crate) sticky: bool,
+    /// The last step of a merge that has not ended.
+    pub(crate) merge: Option<(MergeStep, MergeId)>,
     /// No replica needs entries up to here, once a flush of its own holds them.
     pub(crate) truncate_to: LogIndex,
     pub(crate) floor: Timestamp,
@@ -289,6 +296,8 @@ impl Replicated {
             range,
             members: Members::default(),
             epoch: 1,
+            sticky: true,
+            merge: None,
             truncate_to: 0,
             floor: Timestamp::MIN,
             gc_threshold: Timestamp::MIN,
@@ -327,6 +336,13 @@ impl Replicated {
         put_u64(&mut out, u64::from(self.holder.0));
         self.members.encode(&mut out);
         put_u64(&mut out, self.truncate_to);
+        if !self.sticky || self.merge.is_some() {
+            out[0] = DESCRIPTOR_VERSION_MERGES;
+            out.push(u8::from(self.sticky));
+            if let Some((step, id)) = self.merge {
+                id.encode(step, &mut out);
+            }
+        }
         out
     }
 
@@ -347,7 +363,7 @@ impl Replicated {
     ) -> Result<Replicated, DecodeError> {
         let mut r = Reader::new(descriptor);
         let version = r.u8()?;
-        if version == 0 || version > DESCRIPTOR_VERSION {
+        if version == 0 || version > DESCRIPTOR_VERSION_MERGES {
             return Err(DecodeError::Invalid("version of a shard's descriptor"));
         }
         let mut out = Replicated::new(shard, KeyRange { start: r.key()?, end: r.key()? });
@@ -361,6 +377,10 @@ impl Replicated {
                 _ => Members::decode(&mut r)?,
             };
             out.truncate_to = r.u64()?;
+        }
+        if version >= DESCRIPTOR_VERSION_MERGES {
+            out.sticky = r.u8()? != 0;
+            out.merge = (r.remaining() > 0).then(|| MergeId::decode(&mut r)).transpose()?;
         }
         r.finish()?;
         let mut r = Reader::new(applied);

@@ -13,6 +13,7 @@
 //! Between evaluation and the call of [`Proposer::propose`] nothing is awaited: a registered proposal is always handed
 //! over.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -65,7 +66,8 @@ pub enum Routing {
 pub struct LocalShards {
     pub(crate) shards: Arc<Shards>,
     pub(crate) proposer: Arc<dyn Proposer>,
-    routing: Routing,
+    /// [`Routing::Alone`].
+    alone: AtomicBool,
     timer: Arc<dyn Timer>,
     locks: LockManager,
     pub(crate) heartbeats: Heartbeats,
@@ -106,7 +108,8 @@ impl LocalShards {
     ) -> LocalShards {
         let locks = LockManager::new(timer.clone());
         let heartbeats = Heartbeats::default();
-        LocalShards { shards, proposer, routing, timer, locks, heartbeats, recover: OnceLock::new() }
+        let alone = AtomicBool::new(routing == Routing::Alone);
+        LocalShards { shards, proposer, alone, timer, locks, heartbeats, recover: OnceLock::new() }
     }
 
     /// Who recovers suspected transactions (R18). Until it is set, nobody does. The second call is ignored. (It keeps
@@ -124,6 +127,16 @@ impl LocalShards {
     /// The shards themselves.
     pub fn shards(&self) -> &Arc<Shards> {
         &self.shards
+    }
+
+    /// Does this node hold every shard by itself ([`Routing::Alone`])?
+    pub fn is_alone(&self) -> bool {
+        self.alone.load(Ordering::Acquire)
+    }
+
+    /// The cluster grows from one node, or has shrunk to one.
+    pub fn set_routing(&self, routing: Routing) {
+        self.alone.store(routing == Routing::Alone, Ordering::Release);
     }
 
     /// The lock table.
@@ -147,7 +160,7 @@ impl LocalShards {
     /// A shard's answer as this client's callers hear it.
     pub(crate) fn heard<T>(&self, answer: Result<T, Error>) -> Result<T, Error> {
         answer.map_err(|e| match e {
-            Error::NotLeader { .. } if self.routing == Routing::Alone => Error::NotServed(e.to_string()),
+            Error::NotLeader { .. } if self.is_alone() => Error::NotServed(e.to_string()),
             e => e,
         })
     }
@@ -187,7 +200,7 @@ impl LocalShards {
 
     /// After "not served": may the request be routed again?
     async fn again(&self, patience: &mut Patience) -> bool {
-        if self.routing == Routing::Cluster {
+        if !self.is_alone() {
             return false;
         }
         if patience.left.is_zero() || self.shards.clock.latest() >= patience.until {
@@ -433,41 +446,6 @@ impl LocalShards {
             }
         }
         Err(Error::NotServed("the request was evaluated too often".into()))
-    }
-
-    /// Cuts the shard that holds `at` so that `at` starts the new shard `right`. Harmless if `at` starts a shard already:
-    /// then it answers false, and `right` was not used.
-    ///
-    /// # Errors
-    /// `Conflict`: an unresolved prepare lies across the split point; it is being recovered, try again. Others as
-    /// for every request.
-    pub async fn split(&self, at: &[u8], right: ShardId) -> Result<bool, Error> {
-        let mut patience = self.patience(self.shards.config.serve_wait_max);
-        loop {
-            let shard = self.shard_of(at)?;
-            if self.shards.get(right).is_some_and(|s| s.range().start != at) {
-                return Err(Error::Invalid(format!("a shard {right} exists")));
-            }
-            let proposal = match self.heard(shard.evaluate_split(at, right))? {
-                Evaluated::Answer(Some(suspect)) => {
-                    self.recover(suspect);
-                    return Err(Error::Conflict("an unresolved prepare lies across the split point".into()));
-                }
-                Evaluated::Answer(None) => return Ok(false),
-                Evaluated::Blocked(b) => {
-                    if self.wait(b, &mut patience).await {
-                        continue;
-                    }
-                    return Err(Error::NotServed(format!("shard {} is not served here", shard.id())));
-                }
-                Evaluated::Propose(p, _) => p,
-            };
-            return match self.propose(&shard, proposal).await? {
-                Outcome::Done => Ok(true),
-                Outcome::Rejected(why) => Err(Error::Conflict(why.into())),
-                _ => Err(Error::NotServed("leadership changed".into())),
-            };
-        }
     }
 
     /// Removes every version of a range that nobody can see any more, in bounded steps. Prepared writes stay.
@@ -826,30 +804,5 @@ impl Shard {
             return Ok(Evaluated::Answer(()));
         }
         self.evaluate_plain(Command::Truncate { upto })
-    }
-
-    /// `Answer(None)`: the key starts a shard already. `Answer(Some)`: who stands in the way.
-    pub(crate) fn evaluate_split(
-        &self,
-        at: &[u8],
-        right: ShardId,
-    ) -> Result<Evaluated<Option<crate::api::Suspect>>, Error> {
-        let mut g = self.lock();
-        let g = &mut *g;
-        if self.served(g)?.is_none() {
-            return Ok(Evaluated::Blocked(self.wait_serving(g)));
-        }
-        if g.repl.range.start == at {
-            return Ok(Evaluated::Answer(None));
-        }
-        let across = g.repl.prepared.values().find(|p| {
-            let keys = || p.piece.writes.iter().map(|w| w.key.as_slice()).chain([p.piece.find_key()]);
-            keys().any(|k| k < at) && keys().any(|k| k >= at)
-        });
-        if let Some(p) = across {
-            return Ok(Evaluated::Answer(Some(p.suspect())));
-        }
-        let command = Command::Split { at: at.to_vec(), right, born_at: self.config.born_at };
-        Ok(Evaluated::Propose(self.propose_plain(g, command, Timestamp::MIN), None))
     }
 }

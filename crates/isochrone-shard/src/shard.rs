@@ -28,7 +28,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
@@ -40,6 +40,7 @@ use isochrone_storage::Engine;
 use rustc_hash::FxHashMap;
 use tokio::sync::oneshot;
 
+use crate::admin::Checkpoint;
 use crate::api::{BoxFuture, Error, Suspect};
 use crate::command::{Command, Entry};
 use crate::config::{Config, us};
@@ -48,7 +49,9 @@ use crate::outcome::Outcome;
 use crate::proposer::{Applied, ProposeError};
 use crate::record::{PreparedPiece, RecordKey, Replicated};
 use crate::standing::{Latch, Standing, StandingIndex};
+pub use crate::state::ShardState;
 use crate::tscache::{TsCache, key_hash};
+use crate::usage::Meter;
 
 /// Proposals of one shard that may be in flight; one more is answered "not served" (the caller backs off).
 pub const INFLIGHT_MAX: usize = 65_536;
@@ -153,6 +156,23 @@ pub(crate) struct Effect {
     pub(crate) shrunk: bool,
 }
 
+impl Effect {
+    /// Of an entry that writes nothing, and that nobody waits for.
+    pub(crate) fn plain(index: LogIndex, term: Term, closed: Timestamp) -> Effect {
+        Effect {
+            index,
+            term,
+            proposal: None,
+            outcome: Outcome::Done,
+            closed,
+            changes_from: Timestamp::MAX,
+            resolved: None,
+            created: None,
+            shrunk: false,
+        }
+    }
+}
+
 pub(crate) struct Inner {
     pub(crate) repl: Replicated,
     pub(crate) standing: StandingIndex,
@@ -181,6 +201,8 @@ pub(crate) struct Inner {
     /// The highest of them that went into an entry.
     pub(crate) closed_logged: Timestamp,
     pub(crate) following: Following,
+    pub(crate) meter: Meter,
+    pub(crate) checkpoint: Option<Box<Checkpoint>>,
     /// Since when it serves, by the monotonic clock.
     pub(crate) serving_since_ns: u64,
     /// Where the next look for suspects goes on.
@@ -198,61 +220,6 @@ pub(crate) struct Inner {
     pub(crate) written: LogIndex,
 }
 
-/// What inspection shows of a shard.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ShardState {
-    /// Its id.
-    pub shard: ShardId,
-    /// Its keys.
-    pub range: KeyRange,
-    /// Counts the changes of its range.
-    pub epoch: u64,
-    /// Last applied index.
-    pub applied: LogIndex,
-    /// Term of the last applied entry.
-    pub applied_term: Term,
-    /// The term this node leads it in, if it does.
-    pub leads: Option<Term>,
-    /// It answers reads and writes.
-    pub serving: bool,
-    /// R20.
-    pub floor: Timestamp,
-    /// No new write at or below, by the log.
-    pub closed: Timestamp,
-    /// The same, as the leaseholder's node has told this one; it counts here (F3).
-    pub told_closed: Timestamp,
-    /// `min(closed, lowest unresolved p - 1)`: nothing at or below will ever change.
-    pub resolved: Timestamp,
-    /// Nothing below can be read.
-    pub gc_threshold: Timestamp,
-    /// The members of its group.
-    pub members: Members,
-    /// Who leads it, as far as this node knows.
-    pub leader: Option<NodeId>,
-    /// Reads are served until this moment of the monotonic clock; `MAX`: without a bound. 0 where it is not led.
-    pub lease_until_ns: u64,
-    /// It is being handed over to another node.
-    pub handing_over: bool,
-    /// No replica needs its log up to here.
-    pub truncate_to: LogIndex,
-    /// The leaseholder.
-    pub holder: NodeId,
-    /// Nothing above was served.
-    pub read_limit: Timestamp,
-    /// Unresolved prepares.
-    pub prepared: usize,
-    /// Candidate timestamp of the oldest unresolved prepare.
-    pub oldest_prepare: Option<Timestamp>,
-    /// Decided records kept.
-    pub tombstones: usize,
-    /// Proposals in flight.
-    pub inflight: usize,
-    /// About how many bytes its versions take.
-    pub bytes: u64,
-    /// Why it stopped, if it did.
-    pub stopped: Option<String>,
-}
-
 /// One shard. See the module.
 pub struct Shard {
     pub(crate) id: ShardId,
@@ -264,10 +231,12 @@ pub struct Shard {
     /// The term in which reads are served now, 0 for none: looked at again after the engine answered.
     pub(crate) serving_term: AtomicU64,
     /// Reads and validations are allowed while the monotonic clock is below; 0: not led. Written under the mutex.
-    lease_until: AtomicU64,
+    pub(crate) lease_until: AtomicU64,
     pub(crate) gc_threshold: AtomicU64,
     /// Held from the first entry of a batch to its `after_write`, and by garbage collection.
     pub(crate) applying: Mutex<()>,
+    /// See the module `activity`.
+    pub(crate) active: AtomicBool,
 }
 
 pub(crate) fn piece_hash(txn: TxnId, piece: PieceNo) -> u64 {
@@ -427,6 +396,7 @@ impl Shard {
         node: NodeId,
         config: Arc<Config>,
     ) -> Shard {
+        config.activity.note_bounds(&repl);
         let mut inner = Inner {
             standing: StandingIndex::new(engine.clone()),
             pending: VecDeque::new(),
@@ -445,6 +415,8 @@ impl Shard {
             closed_proposed: Timestamp::MIN,
             closed_logged: Timestamp::MIN,
             following: Following::new(repl.closed),
+            meter: Meter::default(),
+            checkpoint: None,
             serving_since_ns: 0,
             suspects_after: None,
             limit_proposed: Timestamp::MIN,
@@ -471,6 +443,7 @@ impl Shard {
             serving_term: AtomicU64::new(0),
             lease_until: AtomicU64::new(0),
             applying: Mutex::new(()),
+            active: AtomicBool::new(false),
         }
     }
 
@@ -510,6 +483,8 @@ impl Shard {
         self.stop_serving(&mut g);
         self.lease_until.store(0, Ordering::Release);
         g.forget_leadership();
+        self.config.activity.leading.fetch_add(usize::from(g.term == 0), Ordering::Relaxed);
+        self.touch();
         g.term = term;
         if bank::has("serves-before-its-first-entry") {
             g.cache = TsCache::new(g.repl.read_limit);
@@ -521,12 +496,14 @@ impl Shard {
     pub(crate) fn follow(&self, leader: Option<NodeId>) {
         let mut g = self.lock();
         g.leader = leader;
+        self.touch();
         if g.term == 0 {
             return;
         }
         self.stop_serving(&mut g);
         self.lease_until.store(0, Ordering::Release);
         g.forget_leadership();
+        self.config.activity.leading.fetch_sub(1, Ordering::Relaxed);
         g.term = 0;
         g.left = true;
     }
@@ -548,6 +525,7 @@ impl Shard {
     }
 
     pub(crate) fn wait_lease(&self, g: &mut Inner) -> Blocked {
+        self.config.activity.wake(self.id);
         g.blocked(LEASE, Obstacle::Lease)
     }
 
@@ -580,6 +558,7 @@ impl Shard {
     pub(crate) fn retire(&self) {
         self.follow(None);
         self.lock().retired = true;
+        self.config.activity.forget(self.id);
         // Whoever is writing for it is done when this returns.
         drop(self.applying.lock().expect("nothing panics while entries are applied"));
     }
@@ -596,6 +575,15 @@ impl Shard {
 
     /// Is it served here, in which term? `Ok(None)`: soon.
     pub(crate) fn served(&self, g: &Inner) -> Result<Option<Term>, Error> {
+        if g.repl.is_frozen() && !bank::has("frozen-shard-applies") {
+            return Err(Error::NotServed(format!("shard {} is being merged", self.id)));
+        }
+        self.led(g)
+    }
+
+    /// The same, frozen or not.
+    pub(crate) fn led(&self, g: &Inner) -> Result<Option<Term>, Error> {
+        self.touch();
         if let Some(why) = &g.stopped {
             return Err(Error::Stopped(why.clone()));
         }
@@ -740,6 +728,8 @@ impl Shard {
         let g = &mut *g;
         // S6: before anybody hears of it.
         self.clock.update(g.repl.newest);
+        self.config.activity.note_bounds(&g.repl);
+        self.touch();
         while g.pending.front().is_some_and(|e| e.index <= index) {
             let effect = g.pending.pop_front().expect("looked at just now");
             g.visible += 1;
@@ -775,47 +765,6 @@ impl Shard {
         match g.repl.members.is_empty() {
             true => vec![self.node].into(),
             false => g.repl.members.clone(),
-        }
-    }
-
-    /// What inspection shows.
-    pub fn state(&self) -> ShardState {
-        let mut state = self.state_light();
-        state.bytes = isochrone_storage::mvcc::approximate_bytes(&*self.engine, &state.range);
-        state
-    }
-
-    /// The same without asking the engine: `bytes` is 0.
-    pub fn state_light(&self) -> ShardState {
-        let g = self.lock();
-        let r = &g.repl;
-        let resolved = r.lowest_prepared().map_or(r.closed, |p| r.closed.min(p.prev()));
-        ShardState {
-            shard: self.id,
-            range: r.range.clone(),
-            epoch: r.epoch,
-            applied: r.applied,
-            applied_term: r.applied_term,
-            leads: (g.term != 0).then_some(g.term),
-            serving: g.serving,
-            floor: r.floor,
-            closed: r.closed,
-            told_closed: g.following.told,
-            resolved,
-            gc_threshold: r.gc_threshold,
-            members: self.members(&g),
-            leader: g.leader,
-            lease_until_ns: self.lease_until.load(Ordering::Acquire),
-            handing_over: g.handing_over.is_some(),
-            truncate_to: r.truncate_to,
-            holder: r.holder,
-            read_limit: r.read_limit,
-            prepared: r.prepared.len(),
-            oldest_prepare: r.prepared.values().map(|p| p.piece.candidate).min(),
-            tombstones: r.tombstones.len(),
-            inflight: g.inflight.len(),
-            bytes: 0,
-            stopped: g.stopped.clone(),
         }
     }
 

@@ -22,6 +22,7 @@ use isochrone_storage::{Engine, WriteBatch};
 
 use crate::api::{Mode, PieceRef, Record};
 use crate::config::Config;
+use crate::merge::{MergeId, MergeStep};
 use crate::outcome::{ApplyError, ApplyResult, OpenError};
 use crate::record::{APPLIED, INSTALLING, REMOVED, Replicated, SHARD};
 use crate::rows::Gather;
@@ -50,6 +51,12 @@ pub struct ShardMeta {
     pub truncate_to: LogIndex,
     /// A split has just made it, and its left half is led here: no other node is nearer to leading it.
     pub campaign: bool,
+    /// Who leads it, as far as this replica knows.
+    pub leader: Option<NodeId>,
+    /// Its first key stays a boundary.
+    pub sticky: bool,
+    /// The last step of a merge that has not ended.
+    pub merge: Option<(MergeStep, MergeId)>,
 }
 
 /// A shard of a new cluster.
@@ -99,6 +106,8 @@ pub(crate) struct Map {
     pub(crate) installing: BTreeMap<ShardId, Vec<KeyRange>>,
     /// Shards that had a replica here, which left its group.
     pub(crate) removed: BTreeSet<ShardId>,
+    /// See [`Shards::absorbed`].
+    pub(crate) absorbed: BTreeSet<ShardId>,
 }
 
 impl Map {
@@ -122,7 +131,8 @@ impl Map {
 }
 
 impl Shard {
-    pub(crate) fn meta(&self) -> ShardMeta {
+    /// Its descriptor and progress.
+    pub fn meta(&self) -> ShardMeta {
         let g = self.lock();
         ShardMeta {
             shard: self.id,
@@ -133,6 +143,9 @@ impl Shard {
             members: self.members(&g),
             truncate_to: g.repl.truncate_to,
             campaign: false,
+            leader: g.leader,
+            sticky: g.repl.sticky,
+            merge: g.repl.merge,
         }
     }
 }
@@ -214,7 +227,7 @@ impl Shards {
         clock: Arc<Hlc>,
         config: Config,
     ) -> Result<Arc<Shards>, OpenError> {
-        let config = Arc::new(config);
+        let config = Arc::new(Config { activity: Arc::default(), ..config });
         let mut map = Map::default();
         let mut found: BTreeMap<ShardId, (Option<Bytes>, Option<Bytes>)> = BTreeMap::new();
         for row in engine.scan(&Space::State.all(), false) {
@@ -287,7 +300,7 @@ impl Shards {
     }
 
     /// All shards, by id.
-    pub(crate) fn all(&self) -> Vec<Arc<Shard>> {
+    pub fn all(&self) -> Vec<Arc<Shard>> {
         self.read_map().by_id.values().cloned().collect()
     }
 
@@ -361,6 +374,7 @@ impl Shards {
 
     /// The node's log or storage has failed: every shard answers `Stopped` from now on.
     pub fn stop(&self, reason: &str) {
+        self.config.activity.stopped.store(true, std::sync::atomic::Ordering::Relaxed);
         for s in self.all() {
             s.stop(reason);
         }
@@ -387,6 +401,16 @@ impl Shards {
             term,
             reason: "no such shard on this node".into(),
         })?;
+        if payload.get(1) == Some(&crate::command::ADMIN) {
+            if !batch.is_empty() {
+                return Ok(ApplyResult::Cut);
+            }
+            self.apply_admin(&s, index, term, payload).map_err(|reason| {
+                s.stop(&reason);
+                ApplyError { shard, index, term, reason }
+            })?;
+            return Ok(ApplyResult::Applied { created: None, led_here: false });
+        }
         s.apply(index, term, payload, batch, &|id| self.get(id).map(|s| s.range()))
     }
 
@@ -502,6 +526,8 @@ impl Shards {
             (g.repl.range.clone(), g.repl.gc_threshold)
         };
         let progress = mvcc::gc(&*self.engine, &range, threshold, mvcc::GcBudget::default(), resume)?;
+        // What was removed counts as a change, so that the shard is measured again when that is much.
+        s.lock().meter.usage.written += progress.batch.bytes() as u64;
         self.engine.write(progress.batch)?;
         Ok(progress.resume)
     }

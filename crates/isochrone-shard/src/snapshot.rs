@@ -29,6 +29,8 @@
 //! touches nothing. A crash or an error in the middle leaves a shard that is not there ([`Shards::interrupted`]) until
 //! the same or a newer snapshot is installed.
 
+mod install;
+
 use std::collections::VecDeque;
 use std::io;
 use std::ops::RangeInclusive;
@@ -39,12 +41,12 @@ use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 use isochrone_base::{Bytes, KeyRange, LogIndex, Members, ShardId, Term, bank, version};
 use isochrone_env::{Disk, DiskFile, OpenMode};
 use isochrone_storage::mvcc::{self, Space};
-use isochrone_storage::{ScanIter, Snapshot, WriteBatch};
+use isochrone_storage::{ScanIter, Snapshot};
 
-use crate::record::{APPLIED, INSTALLING, REMOVED, Replicated, SHARD};
+use crate::merge::{MergeId, MergeStep};
+use crate::record::{APPLIED, Replicated, SHARD};
 use crate::rows::Gather;
-use crate::shard::Shard;
-use crate::shards::{ShardMeta, Shards};
+use crate::shards::Shards;
 
 /// Version 1 of a file's description had voters in place of members.
 const META_VERSION: u8 = 2;
@@ -425,6 +427,8 @@ pub struct StagedReader {
     meta: SnapshotMeta,
     chunks: Vec<(u64, u32)>,
     range: KeyRange,
+    epoch: u64,
+    merge: Option<(MergeStep, MergeId)>,
 }
 
 impl StagedReader {
@@ -475,7 +479,15 @@ impl StagedReader {
         if described != (meta.shard, meta.index, meta.term, &meta.members) {
             return damaged(format!("it holds {described:?} and is described as {meta:?}"));
         }
-        Ok(StagedReader { path: path.to_path_buf(), file, meta, chunks, range: repl.range })
+        Ok(StagedReader {
+            path: path.to_path_buf(),
+            file,
+            meta,
+            chunks,
+            range: repl.range,
+            epoch: repl.epoch,
+            merge: repl.merge,
+        })
     }
 
     /// What it is of.
@@ -600,212 +612,4 @@ impl Shards {
             version,
         })
     }
-
-    /// Shards whose installation was interrupted, and that are not here until a snapshot of them is installed.
-    pub fn interrupted(&self) -> Vec<ShardId> {
-        self.read_map().installing.keys().copied().collect()
-    }
-
-    /// Puts a snapshot in the place of this node's replica of its shard, if there is one (see the module). Meanwhile the
-    /// shard is not here; nothing of it must be applied. Blocks. Where the replica holds as much already, nothing
-    /// happens. When this returns, the engine's flush holds it, and the file may be removed.
-    ///
-    /// # Errors
-    /// See [`SnapshotError`]. `Refused`: SN1.
-    pub fn install(&self, staged: &StagedReader) -> Result<ShardMeta, SnapshotError> {
-        self.install_in_batches(staged, CLEAR_BATCH_KEYS, FILL_BATCH_BYTES)
-    }
-
-    pub(crate) fn install_in_batches(
-        &self,
-        staged: &StagedReader,
-        clear_keys: usize,
-        fill_bytes: usize,
-    ) -> Result<ShardMeta, SnapshotError> {
-        let _one = self.installs.lock().expect("nothing panics while a snapshot is installed");
-        let shard = staged.meta.shard;
-        let doomed = match self.claim(staged)? {
-            Claim::Done(meta) => return Ok(meta),
-            Claim::Doomed(ranges) => ranges,
-        };
-        let mut batch = WriteBatch::new();
-        batch.delete(mvcc::state_key(shard, SHARD));
-        batch.delete(mvcc::state_key(shard, APPLIED));
-        batch.put(mvcc::state_key(shard, INSTALLING), encode_mark(&doomed));
-        self.engine.write(batch)?;
-        self.clear(shard, &doomed, clear_keys)?;
-        let mut repl = self.fill(staged, fill_bytes)?;
-
-        let mut batch = WriteBatch::new();
-        batch.delete(mvcc::state_key(shard, INSTALLING));
-        batch.delete(mvcc::state_key(shard, REMOVED));
-        repl.put_shard(&mut batch);
-        repl.put_applied(&mut batch);
-        self.engine.write(batch)?;
-        self.engine.flush()?;
-
-        crate::shards::load_records(&*self.engine, &mut repl).map_err(|e| match e {
-            crate::OpenError::Storage(e) => SnapshotError::Storage(e),
-            e => SnapshotError::Damaged(e.to_string()),
-        })?;
-        self.clock.update(repl.newest);
-        let (engine, clock, config) = (self.engine.clone(), self.clock.clone(), self.config.clone());
-        let new = Arc::new(Shard::new(repl, engine, clock, self.node, config));
-        let meta = new.meta();
-        new.lock().left = true; // what stands in the lock table is the old replica's
-        let mut map = self.write_map();
-        map.installing.remove(&shard);
-        map.removed.remove(&shard);
-        map.insert(new);
-        Ok(meta)
-    }
-
-    /// Removes the replica of a shard that left its group, if there is one, and remembers that it did. Nothing of it must
-    /// be applied any more. Blocks. When this returns, the engine's flush holds it.
-    ///
-    /// # Errors
-    /// `Storage`: the engine failed.
-    pub fn remove(&self, shard: ShardId) -> Result<(), SnapshotError> {
-        let _one = self.installs.lock().expect("nothing panics while a snapshot is installed");
-        let (old, doomed) = {
-            let mut map = self.write_map();
-            let old = map.by_id.get(&shard).cloned();
-            let mut doomed = map.installing.get(&shard).cloned().unwrap_or_default();
-            doomed.extend(old.as_ref().map(|s| s.range()));
-            map.installing.insert(shard, doomed.clone());
-            map.removed.insert(shard);
-            map.remove(shard);
-            (old, doomed)
-        };
-        if let Some(old) = old {
-            old.retire();
-        }
-        let mut batch = WriteBatch::new();
-        batch.delete(mvcc::state_key(shard, SHARD));
-        batch.delete(mvcc::state_key(shard, APPLIED));
-        batch.put(mvcc::state_key(shard, REMOVED), vec![VERSION]);
-        batch.put(mvcc::state_key(shard, INSTALLING), encode_mark(&doomed));
-        self.engine.write(batch)?;
-        self.clear(shard, &doomed, CLEAR_BATCH_KEYS)?;
-        let mut batch = WriteBatch::new();
-        batch.delete(mvcc::state_key(shard, INSTALLING));
-        self.engine.write(batch)?;
-        self.engine.flush()?;
-        self.write_map().installing.remove(&shard);
-        Ok(())
-    }
-
-    /// Shards that had a replica here, which left its group.
-    pub fn removed(&self) -> Vec<ShardId> {
-        self.read_map().removed.iter().copied().collect()
-    }
-
-    /// Goes on with removals that a crash interrupted. Blocks.
-    ///
-    /// # Errors
-    /// `Storage`: the engine failed.
-    pub fn finish_removals(&self) -> Result<(), SnapshotError> {
-        let half: Vec<ShardId> = {
-            let map = self.read_map();
-            map.removed.iter().filter(|s| map.installing.contains_key(s)).copied().collect()
-        };
-        half.into_iter().try_for_each(|shard| self.remove(shard))
-    }
-
-    /// SN1, and takes the present replica out of everybody's sight.
-    fn claim(&self, staged: &StagedReader) -> Result<Claim, SnapshotError> {
-        let shard = staged.meta.shard;
-        let mut map = self.write_map();
-        let old = map.by_id.get(&shard).cloned();
-        if let Some(meta) = old.as_ref().map(|s| s.meta()).filter(|m| m.applied >= staged.meta.index) {
-            return Ok(Claim::Done(meta));
-        }
-        let mut doomed = map.installing.get(&shard).cloned().unwrap_or_default();
-        doomed.extend(old.as_ref().map(|s| s.range()));
-        doomed.push(staged.range.clone());
-        doomed.sort_unstable();
-        doomed.dedup();
-        for (other, s) in map.by_id.iter().filter(|(id, _)| **id != shard) {
-            let range = s.range();
-            if doomed.iter().any(|d| d.overlaps(&range)) {
-                return Err(SnapshotError::Refused(format!(
-                    "SN1: keys {:02x?} of the snapshot of shard {shard} are covered by shard {other}: {range:02x?}",
-                    staged.range
-                )));
-            }
-        }
-        for (other, ranges) in map.installing.iter().filter(|(id, _)| **id != shard) {
-            if ranges.iter().any(|r| doomed.iter().any(|d| d.overlaps(r))) {
-                return Err(SnapshotError::Refused(format!(
-                    "SN1: keys of the snapshot of shard {shard} are in the unfinished one of shard {other}"
-                )));
-            }
-        }
-        map.installing.insert(shard, doomed.clone());
-        map.remove(shard);
-        drop(map);
-        if let Some(old) = old {
-            old.retire();
-        }
-        Ok(Claim::Doomed(doomed))
-    }
-
-    fn clear(&self, shard: ShardId, doomed: &[KeyRange], keys: usize) -> Result<(), SnapshotError> {
-        for range in doomed {
-            let mut part = range.clone();
-            loop {
-                let mut batch = WriteBatch::new();
-                let rest = mvcc::clear_range(&mut batch, &*self.engine, &part, keys)?;
-                self.engine.write(batch)?;
-                let Some(rest) = rest else { break };
-                part.start = rest;
-            }
-        }
-        let mut batch = WriteBatch::new();
-        for row in self.engine.scan(&KeyRange::prefix(&mvcc::record_prefix(shard)), false) {
-            batch.delete(row?.0.to_vec());
-            if batch.len() >= keys {
-                self.engine.write(std::mem::take(&mut batch))?;
-            }
-        }
-        self.engine.write(batch)?;
-        Ok(())
-    }
-
-    /// Writes all rows but descriptor and progress, which it answers.
-    fn fill(&self, staged: &StagedReader, bytes: usize) -> Result<Replicated, SnapshotError> {
-        let shard = staged.meta.shard;
-        let state = mvcc::state_prefix(shard);
-        let (mut descriptor, mut applied) = (None, None);
-        let mut batch = WriteBatch::new();
-        for at in &staged.chunks {
-            let chunk = staged.chunk(*at)?;
-            self.engine.raise_version(chunk.version)?; // V3
-            for (key, value) in chunk.rows {
-                match key.strip_prefix(state.as_slice()) {
-                    Some(SHARD) => descriptor = Some(value),
-                    Some(APPLIED) => applied = Some(value),
-                    Some(_) => return damaged("it has changed since it was checked"),
-                    // A copy, so that no row keeps its whole chunk in memory.
-                    None => batch.put(key.to_vec(), Bytes::copy_from_slice(&value)),
-                }
-                if batch.bytes() >= bytes {
-                    self.engine.write(std::mem::take(&mut batch))?;
-                }
-            }
-        }
-        self.engine.write(batch)?;
-        match (descriptor, applied) {
-            (Some(descriptor), Some(applied)) => Ok(Replicated::decode(shard, descriptor, applied)?),
-            _ => damaged("it has changed since it was checked"),
-        }
-    }
-}
-
-/// What a snapshot finds.
-enum Claim {
-    /// The replica is as far already.
-    Done(ShardMeta),
-    /// Keys to be cleared.
-    Doomed(Vec<KeyRange>),
 }

@@ -4,6 +4,7 @@ mod between;
 mod cluster;
 mod follower;
 mod harness;
+mod merge;
 mod mistakes;
 mod random;
 mod rules;

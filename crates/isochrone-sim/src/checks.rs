@@ -7,9 +7,11 @@ use std::sync::Arc;
 use isochrone_base::hash::Fnv64;
 use isochrone_base::held::Held;
 use isochrone_base::{Bytes, LogIndex, NodeId, PieceNo, ShardId, Term, Timestamp, TxnId};
+use isochrone_placement::leave_no_gap;
 use isochrone_server::Node;
 use isochrone_shard::api::Record;
 use isochrone_shard::command::{Command, Entry};
+use isochrone_shard::merge::MergeStep;
 use isochrone_shard::{ShardMeta, ShardState};
 use isochrone_storage::mvcc;
 
@@ -108,6 +110,8 @@ pub(crate) struct Checks {
     /// What was said to be resolved, by whom, and what that replica had applied.
     resolved: BTreeMap<ShardId, (Timestamp, NodeId, LogIndex)>,
     told: BTreeMap<ShardId, Told>,
+    /// The read limits of frozen shards, by shard and epoch.
+    frozen: BTreeMap<(ShardId, u64), Timestamp>,
     pieces: BTreeMap<(TxnId, PieceNo), Piece>,
     commits: BTreeMap<TxnId, Record>,
     nodes: BTreeMap<NodeId, Seen>,
@@ -166,6 +170,16 @@ impl Checks {
                         ));
                     }
                     self.serves(&state, node.id)?;
+                }
+                match state.merge {
+                    Some((MergeStep::Freeze, id)) => _ = self.frozen.insert(id.right, state.read_limit),
+                    Some((MergeStep::Commit, id)) if self.frozen.get(&id.right) > Some(&state.read_limit) => {
+                        return Err(Found::new(
+                            "SIM30",
+                            format!("shard {shard} has a lower read limit than shard {} had", id.right.0),
+                        ));
+                    }
+                    _ => {}
                 }
                 let promise = (state.told_closed, node.id, state.applied);
                 self.told.entry(shard).or_default().promise(shard, promise)?;
@@ -439,9 +453,10 @@ fn key_space(node: NodeId, states: &[ShardState]) -> Result<(), Found> {
 
 /// When nothing goes on any more: all replicas are the same, and every key belongs to a shard.
 pub(crate) fn at_the_end(nodes: &[Arc<Node>]) -> Result<(), Found> {
+    let mut ranges = BTreeMap::new();
     let mut first: BTreeMap<ShardId, (NodeId, u64)> = BTreeMap::new();
     for node in nodes {
-        let mut metas = node.local.shards().list();
+        let metas = node.local.shards().list();
         let records = record_hashes(node);
         for meta in &metas {
             let hash = content_hash(node, meta, records.get(&meta.shard).copied().unwrap_or_default())?;
@@ -453,18 +468,16 @@ pub(crate) fn at_the_end(nodes: &[Arc<Node>]) -> Result<(), Found> {
                 ));
             }
         }
-        metas.sort_by(|a, b| a.range.start.cmp(&b.range.start));
-        let whole = metas.first().is_some_and(|m| m.range.start.is_empty())
-            && metas.last().is_some_and(|m| m.range.end.is_empty())
-            && metas.windows(2).all(|pair| pair[0].range.end == pair[1].range.start);
-        if !metas.is_empty() && !whole {
-            return Err(Found::new("SIM15", format!("the shards of node {} leave gaps", node.id)));
-        }
+        ranges.extend(metas.into_iter().map(|m| (m.shard, m.range)));
     }
-    Ok(())
+    if leave_no_gap(ranges.values()) {
+        Ok(())
+    } else {
+        Err(Found::new("SIM15", "the shards leave gaps, or overlap"))
+    }
 }
 
-/// Have all replicas applied the same, are they where the groups' members are, and are these the same in all groups?
+/// Have all replicas applied the same, and are they where the groups' members are?
 pub(crate) fn level(nodes: &[Arc<Node>]) -> bool {
     let mut holders: BTreeMap<ShardId, Vec<NodeId>> = BTreeMap::new();
     let mut first: BTreeMap<ShardId, ShardState> = BTreeMap::new();
@@ -477,10 +490,9 @@ pub(crate) fn level(nodes: &[Arc<Node>]) -> bool {
             }
         }
     }
-    let voters = first.values().next().map(|s| &s.members.voters);
-    first.values().all(|s| {
-        s.members.is_settled() && Some(&s.members.voters) == voters && holders.get(&s.shard) == voters
-    })
+    first
+        .values()
+        .all(|s| s.members.is_settled() && s.merge.is_none() && holders[&s.shard] == s.members.voters)
 }
 
 #[cfg(test)]

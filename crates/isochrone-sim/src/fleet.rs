@@ -1,5 +1,7 @@
 //! The nodes of a run: which are up, and a step of virtual time for each.
 
+mod restore;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use isochrone_env::fake;
 
 use crate::life::Life;
 use crate::options::Fault;
-use crate::replicas::{Replicas, is_majority};
+use crate::replicas::Replicas;
 use crate::rot::{self, Rotten};
 use crate::world::{Found, World};
 use crate::{STEP, panics};
@@ -69,6 +71,11 @@ pub(crate) struct Fleet {
     hurt: Option<Hurt>,
     /// The node whose disk is gone, until others have its place in every shard.
     vacant: Option<NodeId>,
+    copy: Option<restore::Copy>,
+    /// The node that runs on an old copy and has not noticed yet, and since when.
+    restored: Option<(NodeId, Duration)>,
+    /// Nodes that have lost something of their logs.
+    were_hurt: BTreeSet<NodeId>,
     pub(crate) crashes: u64,
 }
 
@@ -95,6 +102,9 @@ impl Fleet {
             replicas: Replicas::default(),
             hurt: None,
             vacant: None,
+            copy: None,
+            restored: None,
+            were_hurt: BTreeSet::new(),
             crashes: 0,
         }
     }
@@ -106,6 +116,7 @@ impl Fleet {
         self.world.set_now(self.now);
         self.world.net.deliver(self.now);
         self.end_failed();
+        self.look_after_restored()?;
         self.look_after_hurt();
         let nodes: Vec<NodeId> = self.places.keys().copied().collect();
         for node in nodes {
@@ -238,11 +249,16 @@ impl Fleet {
         };
         world.fault(fault.name(), &[u64::from(node.0), what]);
         if came == Rotten::Cut {
-            self.hurt = Some(Hurt { node, target: BTreeMap::new(), seen: BTreeSet::new(), since: None });
-            // What it has lost, one other node may be the only one to have.
-            world.machines.values().for_each(|machine| machine.disk.disarm());
+            self.hurt(node);
         }
         Ok(())
+    }
+
+    fn hurt(&mut self, node: NodeId) {
+        self.were_hurt.insert(node);
+        self.hurt = Some(Hurt { node, target: BTreeMap::new(), seen: BTreeSet::new(), since: None });
+        // What it has lost, one other node may be the only one to have.
+        self.world.machines.values().for_each(|machine| machine.disk.disarm());
     }
 
     /// Are all others up, and in every shard whose members change no more, level with each other? Otherwise what this one
@@ -289,7 +305,7 @@ impl Fleet {
             applied.get(shard).map_or(!takes_part, |at| at >= upto)
         });
         // An entry that was in one log only, and was never committed, may have no successor for a long time.
-        if life.is_whole() && (level || self.now > since + HURT_MAX) {
+        if self.restored.is_none() && life.is_whole() && (level || self.now > since + HURT_MAX) {
             self.world.note("caught up", &[u64::from(hurt.node.0), u64::from(level)]);
             self.hurt = None;
             self.world.nodes().into_iter().for_each(|node| self.arm(node));
@@ -459,35 +475,14 @@ impl Fleet {
             }
         }
         self.look_after_vacancy();
-        self.look_after_wishes();
-    }
-
-    /// What was wished for before counts no more once every shard has the voters that were wished for last.
-    fn look_after_wishes(&mut self) {
-        let wishes = self.world.wishes();
-        if let [_, .., last] = &wishes[..]
-            && self.replicas.have_all(last)
-        {
-            self.world.wish_came_true(last);
-        }
-    }
-
-    /// Everybody who votes, or may soon.
-    pub(crate) fn voting(&self) -> BTreeSet<NodeId> {
-        let mut all = self.replicas.voting();
-        all.extend(self.world.wishes().into_iter().flatten());
-        if all.is_empty() {
-            all.extend(self.world.founders());
-        }
-        all.retain(|n| self.world.is_present(*n));
-        all
     }
 
     /// Are these a majority of every shard that anybody has, with replicas as far as was seen, whatever change of its
     /// members may be under way?
     pub(crate) fn are_a_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
-        let wishes = self.world.wishes();
-        self.replicas.have_a_majority(nodes) && wishes.iter().all(|wish| is_majority(nodes, wish))
+        // Any node may be about to hold the only replica of a shard.
+        (self.world.founders().len() > 1 || nodes.len() == self.world.nodes().len())
+            && self.replicas.have_a_majority(nodes)
     }
 
     /// Where all nodes stand, for a report.
@@ -498,7 +493,7 @@ impl Fleet {
             Place::Down(_) => format!("node {node}: gone"),
         };
         let all: Vec<_> = self.places.iter().map(stage).collect();
-        format!("wishes {:?}\n  {}", self.world.wishes(), all.join("\n  "))
+        format!("\n  {}", all.join("\n  "))
     }
 
     /// Are all of these up, and say so of themselves?

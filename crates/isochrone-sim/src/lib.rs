@@ -20,7 +20,7 @@
 //!   SIM4   Every restart comes up by itself.
 //!   SIM5   The same seed gives the same trace.
 //!   SIM6   When faults stop, all replicas of a shard come to the same versions and records, where the group's members are and
-//!          nowhere else; all groups have the same members, and no change of them stays under way.
+//!          nowhere else; no membership change and no merge stays under way.
 //!   SIM7   No assertion of the product fires.
 //!   SIM8   With a majority whole, what was begun ends within 30 virtual seconds and leaves no prepare and no lock (T11),
 //!          and new transactions on every shard succeed.
@@ -39,6 +39,8 @@
 //!   SIM21  No queue or table of a node holds more than its bound.
 //!   SIM22  What a node keeps in memory beside rows, and beside queues with a bound in bytes (SIM21), stays small, however long
 //!          the run.
+//!   SIM30  A merged shard writes nothing below the read limit of its right half (M3).
+//!   SIM31  A node notices an old copy of its disk (N11); one that has lost nothing never finds damage (M2).
 //!
 //! Beside these runs: [`script`] kills a node at a chosen step of one transaction, and changes leaders under clients of single
 //! keys.
@@ -233,15 +235,17 @@ impl Run {
     /// A majority is healed, the others are down.
     fn core(&mut self) -> Result<(), Found> {
         let world = self.fleet.world.clone();
-        let mut core = self.fleet.voting();
+        // Any three nodes may be about to hold a shard: one is down.
+        let mut core = BTreeSet::from_iter(world.nodes());
         // A replica that waits to be filled is no part of a majority. If two may be such, nobody is left out.
         let mut left: Vec<NodeId> = core.iter().copied().collect();
         while !left.is_empty() {
             let out = left.swap_remove(self.choice.below(left.len() as u64) as usize);
             core.remove(&out);
-            if !self.fleet.are_a_majority(&core) {
-                core.insert(out);
+            if self.fleet.are_a_majority(&core) {
+                break;
             }
+            core.insert(out);
         }
         world.enter(Phase::Core);
         world.net.heal();

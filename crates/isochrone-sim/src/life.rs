@@ -15,14 +15,14 @@ use isochrone_env::os::TokioTimer;
 use isochrone_env::{Clock, Env, SplitMix64};
 use isochrone_server::cluster::liveness::RENEW_EVERY;
 use isochrone_server::cluster::snapshots::ToPeers;
-use isochrone_server::cluster::{CLOCK_ERROR_MAX, NEWS_EVERY};
-use isochrone_server::datadir::{self, Identity};
+use isochrone_server::cluster::{CLOCK_ERROR_MAX, Cluster, NEWS_EVERY};
+use isochrone_server::datadir::{self, Flag, Identity};
 use isochrone_server::{Assembled, Node, NodeParts};
 use isochrone_wal::{Log, Tail};
 use tokio::runtime::Runtime;
 use tokio::sync::{Notify, mpsc};
 
-use crate::net::{Mailbox, Port, receive};
+use crate::net::{Mailbox, Port, receive, region};
 use crate::operator::operator;
 use crate::options::{Fault, Tuning};
 use crate::skew::{SkewedClock, Slept};
@@ -35,11 +35,9 @@ pub(crate) const EPOCH_US: u64 = 1_704_067_200_000_000;
 /// Log batches on their way to the disk; the store holds back more by itself.
 const BATCHES_MAX: usize = 64;
 /// What a node keeps beside its log.
-const DIR: &str = "/data";
+pub(crate) const DIR: &str = "/data";
 /// How often a node looks whether its log holds everything again.
 pub(crate) const DOUBT_EVERY: Duration = Duration::from_secs(1);
-/// How often a node looks at who leads and who holds shards.
-const PLACE_EVERY: Duration = Duration::from_secs(1);
 /// Raft's tick.
 const TICK: Duration = Duration::from_millis(100);
 
@@ -111,14 +109,16 @@ impl Life {
         // The doubt outlives the process, as in a server.
         let dir = Path::new(DIR);
         let mut before_a_cut = |tail: &Tail| match tail {
-            Tail::Cut { .. } if several => datadir::set_doubt(&env, dir).map_err(std::io::Error::other),
+            Tail::Cut { .. } if several => {
+                datadir::set_flag(&env, dir, Flag::Doubt, true).map_err(std::io::Error::other)
+            }
             _ => Ok(()),
         };
         let (log, report) = Log::open_telling(env.disk.clone(), log_config(tuning), &mut before_a_cut)
             .map_err(|e| Found::new("SIM4", format!("the log of node {id} does not open: {e}")))?;
         let log_was_cut = matches!(report.tail, Tail::Cut { .. });
         world.note("log opened", &[u64::from(id.0), life, u64::from(log_was_cut)]);
-        let doubtful = datadir::is_doubtful(&env, dir)
+        let doubtful = datadir::has_flag(&env, dir, Flag::Doubt)
             .map_err(|e| Found::new("SIM4", format!("node {id} does not come up: {e}")))?;
         let log_was_cut = several && (log_was_cut || doubtful);
 
@@ -134,31 +134,39 @@ impl Life {
             engine: Arc::new(machine.engine.clone()),
             log: log.reader(),
             log_was_cut,
-            groups: handle.clone(),
-            network: port.clone(),
+            log_end: report.end,
+            dir: dir.into(),
+            volatile: false,
+            locality: if world.options.regions {
+                format!("region={}", region(id)).parse()?
+            } else {
+                Default::default()
+            },
+            groups: handle,
+            network: port,
             address: world.address(id),
             sql: String::new(),
             snapshots: "/snapshots".into(),
-            tuning: tuning.of_a_node(),
+            tuning: world.options.of_a_node(),
         })
         .map_err(|e| Found::new("SIM4", format!("node {id} does not come up: {e:#}")))?;
         let (to_disk, batches) = mpsc::channel(BATCHES_MAX);
         let latency = SplitMix64::split(seed, &format!("disk {id}.{life}"));
         let slowest_us = if world.options.rate(Fault::SlowDisk) > 0 { 50_000 } else { 1_000 };
         tokio::spawn(disk_task(log, batches, inbox.clone(), latency, slowest_us));
-        let to_peers = ToPeers::new(port, handle);
-        tokio::spawn(store_task(world.clone(), groups, inbox, notify, to_disk, to_peers, clock));
+        tokio::spawn(store_task(world.clone(), groups, inbox, notify, to_disk, node.cluster.clone(), clock));
         tokio::spawn(receive(world.clone(), id, mailbox.clone(), node.cluster.clone()));
         let state = Arc::new(State { whole: AtomicBool::new(!log_was_cut), ..State::default() });
         for duty in [
             ticks(world.clone(), node.clone(), draw),
             news(node.clone(), several),
-            places(node.clone(), several),
-            retirements(node.clone(), several),
             Box::pin(operator(world.clone(), node.clone(), life)),
             deadlocks(node.clone(), several),
             doubts(node.clone(), state.clone(), log_was_cut),
-        ] {
+        ]
+        .into_iter()
+        .chain(node.cluster.duties())
+        {
             tokio::spawn(duty);
         }
         tokio::spawn({
@@ -234,7 +242,8 @@ impl Life {
             .map(|s| {
                 let last = self.node.log.last_index(s.shard).unwrap_or_default();
                 let mark = if s.leads.is_some() { "*" } else { "" };
-                format!("{}{mark} of {} at {} of {last}", s.shard, s.members, s.applied)
+                let merge = s.merge.map(|merge| format!(" {merge:?}")).unwrap_or_default();
+                format!("{}{mark} of {} at {} of {last}{merge}", s.shard, s.members, s.applied)
             })
             .collect();
         let doubt = if self.is_whole() { "" } else { "in doubt, " };
@@ -307,39 +316,6 @@ fn news(node: Arc<Node>, several: bool) -> Duty {
     })
 }
 
-/// What a server does about who leads shards, and who holds them.
-fn places(node: Arc<Node>, several: bool) -> Duty {
-    Box::pin(async move {
-        if !several {
-            return;
-        }
-        loop {
-            tokio::time::sleep(PLACE_EVERY).await;
-            node.cluster.release_orphans().await;
-            // What does not work now is tried again.
-            let _ = node.cluster.place_leaders().await;
-            if !node.cluster.clocks().is_out() {
-                let _ = node.cluster.place_replicas().await;
-            }
-        }
-    })
-}
-
-/// What a server does about replicas that left their groups.
-fn retirements(node: Arc<Node>, several: bool) -> Duty {
-    Box::pin(async move {
-        if !several {
-            return;
-        }
-        loop {
-            tokio::time::sleep(PLACE_EVERY).await;
-            if !node.cluster.clocks().is_out() {
-                node.cluster.retire_replicas().await;
-            }
-        }
-    })
-}
-
 /// What a server does about deadlocks over several nodes.
 fn deadlocks(node: Arc<Node>, several: bool) -> Duty {
     Box::pin(async move {
@@ -359,7 +335,7 @@ fn doubts(node: Arc<Node>, state: Arc<State>, mut doubtful: bool) -> Duty {
             state.whole.store(whole, Ordering::Relaxed);
             if whole && doubtful {
                 // If it cannot be forgotten, the next life doubts again.
-                let _ = datadir::clear_doubt(&node.env, Path::new(DIR));
+                let _ = datadir::set_flag(&node.env, Path::new(DIR), Flag::Doubt, false);
                 doubtful = false;
             }
         }
@@ -395,11 +371,13 @@ async fn store_task(
     inbox: Arc<Inbox>,
     notify: Arc<Notify>,
     to_disk: mpsc::Sender<(u64, LogBatch)>,
-    mut to_peers: ToPeers,
+    cluster: Arc<Cluster>,
     clock: Arc<dyn Clock>,
 ) {
+    let mut to_peers = ToPeers::new(&cluster);
     let mut events = Vec::new();
     let mut tick = tokio::time::interval(groups.tick());
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         if !groups.has_work() {
             tokio::select! {
@@ -411,7 +389,12 @@ async fn store_task(
         inbox.drain(&mut events);
         let mut out = Output::default();
         if let Err(e) = groups.step(clock.monotonic_ns(), &mut events, &mut out) {
-            panic!("a state machine could not apply: {e}");
+            assert_eq!(
+                e.reason,
+                isochrone_shard::merge::RIGHT_HALF_LOST,
+                "a state machine could not apply: {e}"
+            );
+            return drop(cluster.restart().set(e.reason));
         }
         for (to, messages) in out.messages {
             to_peers.send(to, messages);

@@ -53,6 +53,11 @@ const KINDS: &[Fault] = &[
     Fault::Replace,
     Fault::Wipe,
     Fault::Swap,
+    Fault::Move,
+    Fault::Merge,
+    Fault::Refill,
+    Fault::OldCopy,
+    Fault::Resize,
     Fault::Upgrade,
     Fault::Sleep,
     Fault::ClockSet,
@@ -60,6 +65,8 @@ const KINDS: &[Fault] = &[
 ];
 /// What takes nothing from any disk. The others wait until a node whose log was cut has caught up.
 const SPARES_DISKS: &[Fault] = &[
+    Fault::Move,
+    Fault::Merge,
     Fault::Kill,
     Fault::Pause,
     Fault::Clog,
@@ -110,7 +117,7 @@ impl Nemesis {
         }
         let due: Vec<Fault> = self.next.iter().filter(|(_, (at, _))| *at <= now).map(|(f, _)| *f).collect();
         for fault in due {
-            if fleet.is_hurt() && !SPARES_DISKS.contains(&fault) {
+            if fleet.runs_old_copy() || (fleet.is_hurt() && !SPARES_DISKS.contains(&fault)) {
                 continue;
             }
             let (at, random) = self.next.get_mut(&fault).expect("it is due");
@@ -169,6 +176,14 @@ impl Nemesis {
                 world.fault("replace a node", &[]);
                 world.order(random.below(u64::MAX));
             }
+            Fault::Move | Fault::Merge | Fault::Resize => {
+                let random = SplitMix64::split(random.below(u64::MAX), "meddle");
+                if let Some(life) = fleet.life(node).filter(|_| world.books.are_set_up()) {
+                    life.spawn(crate::operator::meddle(world, life.node.clone(), fault, random));
+                }
+            }
+            Fault::Refill => fleet.refill(node),
+            Fault::OldCopy => fleet.copy_or_restore(node),
             Fault::Wipe => fleet.wipe(node),
             Fault::Swap => fleet.swap(node, other),
             Fault::Upgrade => {

@@ -33,6 +33,14 @@ const REPLAYED_AFTER_MS_MAX: u64 = 10_000;
 /// A caller notices a lost call after this long.
 const LOST_AFTER: Duration = Duration::from_millis(100);
 
+/// Between regions 0 and 1, 0 and 2, 1 and 2.
+const ONE_WAY_MS: [u64; 3] = [40, 60, 75];
+
+/// Where a node stands, in runs with regions.
+pub(crate) fn region(node: NodeId) -> usize {
+    (node.0 as usize + 2) % 3
+}
+
 pub(crate) enum Body {
     Message(Bytes),
     Call(u64, Bytes),
@@ -102,6 +110,7 @@ pub(crate) struct SimNet {
     random_again: SplitMix64,
     /// Every message takes this long, in microseconds; 0: as usual.
     fixed_us: AtomicU64,
+    regions: bool,
 }
 
 impl SimNet {
@@ -118,6 +127,7 @@ impl SimNet {
             call_again: options.rate(Fault::CallAgain),
             random_again: SplitMix64::split(options.seed, "network call-again"),
             fixed_us: AtomicU64::new(0),
+            regions: options.regions,
         }
     }
 
@@ -150,6 +160,9 @@ impl SimNet {
 
     fn put(&self, s: &mut State, to: NodeId, after: Duration, envelope: Envelope) {
         s.sent += 1;
+        let (a, b) = (region(envelope.from), region(to));
+        let after =
+            after + Duration::from_millis(if self.regions && a != b { ONE_WAY_MS[a + b - 1] } else { 0 });
         let held = s.clogged.get(&(envelope.from, to)).copied().unwrap_or_default();
         let key = ((s.now + after).max(held), s.sent);
         s.on_the_way.insert(key, (to, envelope));
@@ -397,6 +410,7 @@ impl Network for Port {
 fn version_of(payload: &Bytes) -> u32 {
     let version = match Kind::split(payload) {
         Ok((Kind::News, news)) => news.first().copied(),
+        Ok((Kind::Call | Kind::Routes, _)) => Some(2),
         // Behind the sender's clock.
         Ok((Kind::Shard, request)) => request.get(8).copied(),
         _ => None,

@@ -1,5 +1,5 @@
 //! Who finishes upgrades, and who replaces nodes, as people with `isochrone node replace` would: one that is there when the nemesis asks for it, or one whose
-//! disk is gone.
+//! disk is gone in cluster version 1. Others move shards, let them be merged, and change the number of replicas.
 //!
 //! Every node has somebody who looks once in a while, so that no node's death keeps a lost one from being replaced. They know what
 //! the cluster knows: whom it was asked to have as voters, and who can be reached.
@@ -7,11 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::NodeId;
 use isochrone_base::version::NEWEST;
+use isochrone_base::{KeyRange, NodeId};
 use isochrone_env::SplitMix64;
+use isochrone_placement::Target;
 use isochrone_server::Node;
-use isochrone_txn::kv::Error;
+use isochrone_txn::kv::KvStore;
+use isochrone_txn::placement::Placement;
 
 use crate::options::Fault;
 use crate::world::{Phase, World};
@@ -35,30 +37,21 @@ pub(crate) async fn operator(world: Arc<World>, node: Arc<Node>, life: u64) {
         if !replaces {
             continue;
         }
-        // Nobody answers, or not now: tried again.
-        let Ok(voters) = node.cluster.wished_voters().await else { continue };
-        // Looked at last: who the core is was chosen by what was wished for until then.
-        if world.phase() == Phase::Core {
-            continue;
-        }
-        let Some((old, new)) = change(&world, &voters) else { continue };
-        let mut wish: Vec<NodeId> = voters.into_iter().filter(|n| *n != old).chain([new]).collect();
-        wish.sort_unstable();
-        world.wished(wish.clone());
+        let Some((old, new)) = change(&world, &node).await else { continue };
         let asked = node.cluster.replace(old, new).await;
-        match &asked {
-            Ok(_) => world.wish_ended(&wish, true),
-            Err(Error::NoSuch(_)) => world.wish_ended(&wish, false),
-            Err(_) => {}
-        }
         world.note("asked to replace", &[u64::from(old.0), u64::from(new.0), u64::from(asked.is_ok())]);
     }
 }
 
 /// Whose place is to be given to whom.
-fn change(world: &World, voters: &[NodeId]) -> Option<(NodeId, NodeId)> {
+async fn change(world: &World, node: &Node) -> Option<(NodeId, NodeId)> {
+    let heals_itself = node.cluster.version().has(NEWEST);
+    let voters = match heals_itself {
+        true => node.store.shards(KeyRange::point(&[])).await.ok()?.pop()?.replicas,
+        false => node.cluster.wished_voters().await.ok()?,
+    };
     let others: Vec<NodeId> = world.nodes().into_iter().filter(|n| !voters.contains(n)).collect();
-    let gone = voters.iter().find(|n| !world.is_present(**n));
+    let gone = voters.iter().find(|n| !world.is_present(**n) && !heals_itself);
     let number = match gone {
         // The newest: it has no replica that still is to go.
         Some(old) => return Some((*old, *others.last()?)),
@@ -67,4 +60,24 @@ fn change(world: &World, voters: &[NodeId]) -> Option<(NodeId, NodeId)> {
     };
     let new = others.get(number as usize % others.len().max(1))?;
     Some((voters[(number >> 32) as usize % voters.len()], *new))
+}
+
+/// One request to placement. Whether it is taken does not matter.
+pub(crate) async fn meddle(world: Arc<World>, node: Arc<Node>, fault: Fault, random: SplitMix64) {
+    let asked = match fault {
+        Fault::Move => {
+            let (shards, mut voters) = (node.local.shards().list(), world.nodes());
+            let Some(shard) = shards.get(random.below(shards.len().max(1) as u64) as usize) else { return };
+            while voters.len() > 3 {
+                voters.remove(random.below(voters.len() as u64) as usize);
+            }
+            node.cluster.relocate(shard.shard, voters).await
+        }
+        Fault::Resize => {
+            let replicas = ["1", "3"][random.below(2) as usize];
+            node.cluster.configure(Target::Cluster, &[("num_replicas".into(), Some(replicas.into()))]).await
+        }
+        _ => node.cluster.unsplit(KeyRange::all()).await,
+    };
+    world.fault(fault.name(), &[u64::from(node.id.0), u64::from(asked.is_ok())]);
 }

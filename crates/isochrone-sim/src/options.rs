@@ -95,6 +95,18 @@ pub enum Fault {
     ClocksSet,
     /// Sessions come that compute for long, read slowly, and leave in the middle of everything.
     Guests,
+    /// A shard is wished to three nodes that are drawn by lot, often before its last move is over.
+    Move,
+    /// Shards split when they have a few kilobytes, and all are merged again as soon as they may be.
+    Merge,
+    /// Shards hibernate after 200 ms.
+    Hibernate,
+    /// A node's log and rows are set aside as damaged, and it starts empty. Only when everybody else is whole.
+    Refill,
+    /// A node starts from an old copy of its disk, of which all others know that it is old. Only when they are whole.
+    OldCopy,
+    /// The cluster begins as one node, and goes to and fro between one replica and three. No disk is lost then, and no clock set.
+    Resize,
 }
 
 /// What the number of a fault counts.
@@ -147,6 +159,12 @@ impl Fault {
         (Fault::ClockSet, "clock-set"),
         (Fault::ClocksSet, "clocks-set"),
         (Fault::Guests, "guests"),
+        (Fault::Move, "move"),
+        (Fault::Merge, "merge"),
+        (Fault::Hibernate, "hibernate"),
+        (Fault::Refill, "refill"),
+        (Fault::OldCopy, "old-copy"),
+        (Fault::Resize, "resize"),
     ];
 
     /// Its name on the command line.
@@ -164,7 +182,12 @@ impl Fault {
             Fault::Drop | Fault::Duplicate | Fault::Delay | Fault::Replay | Fault::CallAgain => {
                 Rate::PerMille
             }
-            Fault::SlowDisk | Fault::Flush | Fault::Collect | Fault::Drift | Fault::Tuning => Rate::On,
+            Fault::SlowDisk
+            | Fault::Flush
+            | Fault::Collect
+            | Fault::Drift
+            | Fault::Tuning
+            | Fault::Hibernate => Rate::On,
             _ => Rate::Every,
         }
     }
@@ -184,6 +207,7 @@ impl Fault {
                 | Fault::Stale
                 | Fault::Misdirected
                 | Fault::Split
+                | Fault::Merge
                 | Fault::Flush
                 | Fault::Collect
                 | Fault::Tuning
@@ -200,6 +224,7 @@ impl Fault {
             Rate::PerMille => 1 + random.below(10),
             // All of them, and some time after the last.
             Rate::Every if self == Fault::Upgrade => 500 << random.below(4),
+            Rate::Every if matches!(self, Fault::Move | Fault::Merge) => 200 << random.below(4),
             Rate::Every => 1_000 << random.below(5),
             Rate::On => 1,
         }
@@ -326,13 +351,15 @@ impl Tuning {
     }
 
     /// As a node takes it.
-    pub(crate) fn of_a_node(&self) -> isochrone_server::Tuning {
+    fn of_a_node(&self) -> isochrone_server::Tuning {
         let usual = isochrone_server::Tuning::default();
         let deadline = Duration::from_millis(self.deadline_ms);
         let mut tuning = isochrone_server::Tuning {
             keep_for_absent: self.keep_for_absent,
             batches_in_flight_max: self.batches_in_flight_max,
             clock_error_max: usual.clock_error_max,
+            hibernate_ticks: usual.hibernate_ticks,
+            settings: usual.settings,
             shard: isochrone_shard::Config {
                 floor_lag: Duration::from_millis(self.floor_lag_ms),
                 recover_after: Duration::from_millis(self.recover_after_ms),
@@ -398,6 +425,8 @@ pub struct Options {
     pub early: bool,
     /// What goes wrong, and how often: messages in a thousand, or milliseconds between two.
     pub faults: BTreeMap<Fault, u64>,
+    /// Nodes stand in three regions in turn, with round trips of 80 to 150 ms between them.
+    pub regions: bool,
     /// The product's constants.
     pub tuning: Tuning,
 }
@@ -417,6 +446,7 @@ impl Options {
             accounts: 40,
             early: false,
             faults: BTreeMap::new(),
+            regions: false,
             tuning: Tuning::USUAL,
         }
     }
@@ -471,11 +501,47 @@ impl Options {
                 options.faults.insert(*fault, number);
             }
         }
+        if let (Some(merges), Some(splits)) =
+            (options.faults.get(&Fault::Merge).copied(), options.faults.get_mut(&Fault::Split))
+        {
+            *splits = merges;
+        }
+        // A single replica rules much out, so it comes rarely.
+        let needs_three = |f: &Fault| {
+            use Fault::*;
+            matches!(f, Wipe | Refill | OldCopy | Replace | Upgrade | ClockSet | ClocksSet | ClockBeyond)
+        };
+        if options.rate(Fault::Resize) > 0 && options.faults.keys().any(needs_three) {
+            let resizes = !wanted.exactly && seed.is_multiple_of(4);
+            options.faults.retain(|f, _| if resizes { !needs_three(f) } else { *f != Fault::Resize });
+        }
         let tuning = Tuning::draw(&random);
         if options.faults.contains_key(&Fault::Tuning) {
             options.tuning = tuning;
         }
         options
+    }
+
+    /// The constants of a node.
+    pub(crate) fn of_a_node(&self) -> isochrone_server::Tuning {
+        let mut tuning = self.tuning.of_a_node();
+        let settings = [
+            (Fault::Wipe, "dead_after", "5s"),
+            (Fault::Merge, "merge_after", "0s"),
+            (Fault::Merge, "split_load", "0"),
+            (Fault::Merge, "range_max_bytes", "64kB"),
+            (Fault::Collect, "scrub_interval", "10s"),
+        ];
+        for (_, name, value) in settings.into_iter().filter(|(fault, ..)| self.rate(*fault) > 0) {
+            tuning
+                .settings
+                .set(isochrone_placement::Target::Cluster, name, Some(value))
+                .expect("it is a setting");
+        }
+        if self.rate(Fault::Hibernate) > 0 {
+            tuning.hibernate_ticks = 2;
+        }
+        tuning
     }
 
     /// Invariants that nobody promises in this run.
@@ -487,7 +553,10 @@ impl Options {
 
     /// Nodes beside [`Options::nodes`], so that there is one that can take another's place.
     pub fn spares(&self) -> u32 {
-        u32::from(self.nodes == 3 && self.rate(Fault::Replace) + self.rate(Fault::Wipe) > 0)
+        u32::from(
+            self.nodes == 3
+                && self.rate(Fault::Replace) + self.rate(Fault::Wipe) + self.rate(Fault::Move) > 0,
+        )
     }
 
     /// The number of a fault; 0 if it is not on.

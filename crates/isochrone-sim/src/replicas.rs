@@ -2,24 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use isochrone_base::{LogIndex, Members, NodeId, ShardId};
+use isochrone_base::{Members, NodeId, ShardId};
+use isochrone_placement::current;
 use isochrone_server::Node;
-
-/// What was seen of a replica.
-struct Replica {
-    applied: LogIndex,
-    members: Members,
-}
+use isochrone_shard::ShardMeta;
 
 /// Of each node, what it had when it was seen last.
 #[derive(Default)]
-pub(crate) struct Replicas(BTreeMap<NodeId, BTreeMap<ShardId, Replica>>);
+pub(crate) struct Replicas(BTreeMap<NodeId, BTreeMap<ShardId, ShardMeta>>);
 
 impl Replicas {
     /// Looks at a node.
     pub(crate) fn see(&mut self, node: &Node) {
-        let states = node.local.shards().states_light();
-        let here = states.into_iter().map(|s| (s.shard, Replica { applied: s.applied, members: s.members }));
+        let states = node.local.shards().list();
+        let here = states.into_iter().map(|s| (s.shard, s));
         self.0.insert(node.id, here.collect());
     }
 
@@ -35,14 +31,8 @@ impl Replicas {
 
     /// The members of every shard, as whoever had applied most has them.
     pub(crate) fn groups(&self) -> BTreeMap<ShardId, &Members> {
-        let mut all: BTreeMap<ShardId, &Replica> = BTreeMap::new();
-        for (shard, replica) in self.0.values().flatten() {
-            let best = all.entry(*shard).or_insert(replica);
-            if best.applied < replica.applied {
-                *best = replica;
-            }
-        }
-        all.into_iter().map(|(shard, replica)| (shard, &replica.members)).collect()
+        let all = current(self.0.values().flatten().collect(), |(_, r)| (&r.range, (r.epoch, r.applied)));
+        all.into_iter().map(|(shard, replica)| (*shard, &replica.members)).collect()
     }
 
     /// Is no change of a shard's members under way, and do all of them, but for one, know of the last?
@@ -60,16 +50,6 @@ impl Replicas {
         groups.all(|(shard, members)| !members.contains(gone) && self.is_settled(shard, members, None))
     }
 
-    /// Has every shard these voters, with nothing under way?
-    pub(crate) fn have_all(&self, voters: &[NodeId]) -> bool {
-        self.groups().values().all(|members| members.is_settled() && members.voters == voters)
-    }
-
-    /// Everybody who votes somewhere.
-    pub(crate) fn voting(&self) -> BTreeSet<NodeId> {
-        self.groups().values().flat_map(|members| members.voting()).collect()
-    }
-
     /// Are these, with the replicas that they have, a majority of every shard that anybody has? In a joint group of both sides.
     pub(crate) fn have_a_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
         self.groups().into_iter().all(|(shard, members)| {
@@ -82,6 +62,6 @@ impl Replicas {
 }
 
 /// Are these most of those?
-pub(crate) fn is_majority(these: &BTreeSet<NodeId>, of: &[NodeId]) -> bool {
+fn is_majority(these: &BTreeSet<NodeId>, of: &[NodeId]) -> bool {
     of.iter().filter(|n| these.contains(n)).count() > of.len() / 2
 }

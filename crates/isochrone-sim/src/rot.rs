@@ -99,7 +99,7 @@ pub(crate) fn strike(
 }
 
 /// What a log says when it is opened: how it ends, and a hash of all that can be read. Changes nothing.
-fn contents(disk: &MemDisk, tuning: &Tuning) -> Result<(RecoveryReport, u64), Error> {
+pub(crate) fn contents(disk: &MemDisk, tuning: &Tuning) -> Result<(RecoveryReport, u64), Error> {
     let copy = disk.fork();
     copy.heal();
     let (log, report) = Log::open(Arc::new(copy), log_config(tuning))?;

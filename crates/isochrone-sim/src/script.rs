@@ -14,6 +14,7 @@
 //! A script that did not come to the chosen moment has failed: no case passes by not happening.
 
 pub mod deadlocks;
+pub mod placement;
 pub mod registers;
 pub mod round_trips;
 pub mod steps;
@@ -353,11 +354,16 @@ impl Stage {
     /// A cluster that is up, with accounts on several shards. `clocks_us`: how far the nodes' clocks are off; inside their
     /// bound, or the rules that are tested do not hold.
     pub(crate) fn open(seed: u64, silent: bool, clocks_us: [i64; 3]) -> Result<Stage, String> {
-        let options = Options { nodes: 3, workloads: BTreeSet::new(), clients: 0, ..Options::quiet(seed) };
+        Stage::open_with(Options { nodes: 3, ..Options::quiet(seed) }, silent, &clocks_us)
+    }
+
+    /// The same with any number of nodes.
+    pub(crate) fn open_with(options: Options, silent: bool, clocks_us: &[i64]) -> Result<Stage, String> {
+        let options = Options { workloads: BTreeSet::new(), clients: 0, ..options };
         let mut world = World::new(options, None);
         world.net.watch = Some(Watch::new(silent));
         for (node, off) in world.nodes().into_iter().zip(clocks_us) {
-            world.skew(node).set(off);
+            world.skew(node).set(*off);
         }
         // No clients but those of the script.
         world.enter(Phase::Last);
@@ -416,11 +422,13 @@ impl Stage {
             self.stay_down(victim);
         }
         let ms = self.fleet.now.as_millis();
-        if ms.is_multiple_of(LOOK_EVERY_MS) {
+        // A look takes as long as there are replicas.
+        let rarer = 1 + u128::from(self.world.options.nodes / 10).pow(2) * 4;
+        if ms.is_multiple_of(LOOK_EVERY_MS * rarer) {
             let moving: Vec<_> = self.fleet.moving().map(|l| (l.node.clone(), l.monotonic_ns())).collect();
             self.checks.look(&moving).map_err(said)?;
         }
-        if ms.is_multiple_of(LOOK_CLOSELY_EVERY_MS) {
+        if ms.is_multiple_of(LOOK_CLOSELY_EVERY_MS * rarer) {
             let nodes = self.nodes();
             self.checks.look_closely(&nodes, &nodes).map_err(said)?;
         }

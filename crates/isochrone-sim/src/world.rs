@@ -62,16 +62,6 @@ pub(crate) enum Phase {
 
 /// Nodes that may lose their disks in one run; each needs another one to take its place.
 const WIPES_MAX: u32 = 4;
-/// A wish for other voters may still be under way for so long after another one.
-const WISHED_MAX: Duration = Duration::from_secs(30);
-
-/// Voters that an operator wished for, and when.
-struct Wish {
-    at: Duration,
-    voters: Vec<NodeId>,
-    /// The operator was told that it is written down.
-    is_taken: bool,
-}
 
 /// What outlives a crash of a node: its disk, its engine's flushed image, and its clock's faults as long as the disk is not
 /// put into another machine.
@@ -81,7 +71,7 @@ pub(crate) struct Machine {
     pub(crate) skew: Skew,
 }
 
-/// Who is there, where, and who was asked to vote.
+/// Who is there, and where.
 struct Seats {
     /// Nodes that are part of the cluster, up or not: their disks exist.
     present: BTreeSet<NodeId>,
@@ -89,8 +79,6 @@ struct Seats {
     to_come: BTreeSet<NodeId>,
     /// The machine that a node's disk is in, by the node that began there; its own if it is not named.
     moved: BTreeMap<NodeId, NodeId>,
-    /// What operators wished for.
-    wishes: Vec<Wish>,
     /// An operator is to give one node's place to another one; which, follows from the number.
     order: Option<u64>,
 }
@@ -141,7 +129,6 @@ impl World {
             present: (1..=there).map(NodeId).collect(),
             to_come: (there + 1..=all).map(NodeId).collect(),
             moved: BTreeMap::new(),
-            wishes: Vec::new(),
             order: None,
         };
         World {
@@ -179,7 +166,9 @@ impl World {
 
     /// The nodes that hold the replicas when the cluster begins.
     pub(crate) fn founders(&self) -> Vec<NodeId> {
-        (1..=if self.options.nodes < 3 { 1 } else { 3 }).map(NodeId).collect()
+        (1..=if self.options.nodes < 3 || self.options.rate(Fault::Resize) > 0 { 1 } else { 3 })
+            .map(NodeId)
+            .collect()
     }
 
     /// A node's disk is gone for good. Says who comes in its place; `None`: nobody can, and nothing is gone.
@@ -188,8 +177,6 @@ impl World {
         let new = seats.to_come.pop_first()?;
         seats.present.remove(&node);
         seats.present.insert(new);
-        // Nobody gets to voters of whom one is gone: it does not answer.
-        seats.wishes.retain(|wish| !wish.voters.contains(&node));
         Some(new)
     }
 
@@ -226,42 +213,6 @@ impl World {
     /// All clocks are right from now on.
     pub(crate) fn put_clocks_right(&self) {
         self.machines.values().for_each(|machine| machine.skew.put_right());
-    }
-
-    /// An operator wishes for these voters. Of no account when one of them is gone.
-    pub(crate) fn wished(&self, voters: Vec<NodeId>) {
-        let now = Duration::from_micros(self.now_us());
-        let Seats { wishes, present, .. } = &mut *self.seats();
-        if !voters.iter().all(|n| present.contains(n)) {
-            return;
-        }
-        let last = wishes.pop();
-        wishes.retain(|wish| wish.at + WISHED_MAX > now);
-        wishes.extend(last);
-        wishes.push(Wish { at: now, voters, is_taken: false });
-    }
-
-    /// What became of the last wish for these voters: it is written down; or it certainly is not, and counts for nothing.
-    pub(crate) fn wish_ended(&self, voters: &[NodeId], is_taken: bool) {
-        let wishes = &mut self.seats().wishes;
-        let Some(at) = wishes.iter().rposition(|wish| wish.voters == voters) else { return };
-        match is_taken {
-            true => wishes[at].is_taken = true,
-            false => _ = wishes.remove(at),
-        }
-    }
-
-    /// Every shard has these voters. If that was wished for last, and written down, what was wished for before counts no more.
-    pub(crate) fn wish_came_true(&self, voters: &[NodeId]) {
-        let wishes = &mut self.seats().wishes;
-        if wishes.last().is_some_and(|wish| wish.is_taken && wish.voters == voters) {
-            wishes.drain(..wishes.len() - 1);
-        }
-    }
-
-    /// Voters that shards may be on their way to.
-    pub(crate) fn wishes(&self) -> Vec<Vec<NodeId>> {
-        self.seats().wishes.iter().map(|wish| wish.voters.clone()).collect()
     }
 
     /// Asks an operator to give a node's place to another one.

@@ -156,4 +156,6 @@ pub struct EngineStats {
     pub snapshots: u64,
     /// Why flushes stopped, if they did.
     pub poisoned: Option<String>,
+    /// The first bytes found on disk that are not what was written.
+    pub damage: Option<String>,
 }

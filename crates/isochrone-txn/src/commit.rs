@@ -513,6 +513,7 @@ async fn commit_one(
             coordinator.clock.update(c); // C5
             locks.release_all();
             coordinator.metrics.commits_one.increment(1);
+            coordinator.commits.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             return Ok(Ok(c));
         }
         // Its own anchor: the refusal's record is the anchor's record.
@@ -667,6 +668,7 @@ impl Finish {
         let coordinator = self.coordinator.clone();
         coordinator.clock.update(c); // C5
         coordinator.metrics.commits_many.increment(1);
+        coordinator.commits.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let _goes_on = coordinator.runtime.spawn(self.apply_commit(c, decided));
         Ok(c)
     }

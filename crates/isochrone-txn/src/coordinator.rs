@@ -60,6 +60,7 @@ pub struct Coordinator {
     pub(crate) unfinished: Arc<Semaphore>,
     staging: Staging,
     broken: OnceLock<(&'static str, String)>,
+    pub(crate) commits: std::sync::atomic::AtomicU64,
 }
 
 impl Coordinator {
@@ -84,6 +85,7 @@ impl Coordinator {
             unfinished: Arc::new(Semaphore::new(config.unfinished_max)),
             staging: Staging::new(config.memory.limit() / STAGED_PART),
             broken: OnceLock::new(),
+            commits: 0.into(),
             config,
         }))
     }
@@ -91,6 +93,11 @@ impl Coordinator {
     /// Begins a transaction whose snapshot is now.
     pub fn begin(self: &Arc<Coordinator>, options: TxnOptions) -> Box<dyn KvTxn> {
         Box::new(Txn::new(self.clone(), options))
+    }
+
+    /// Transactions with writes that it has committed.
+    pub fn commits(&self) -> u64 {
+        self.commits.load(std::sync::atomic::Ordering::Relaxed)
     }
 
     /// The node's clock.
@@ -139,7 +146,7 @@ impl Coordinator {
     pub(crate) fn uncertain_to(&self, ts: Timestamp) -> Timestamp {
         let configured = u64::try_from(self.config.uncertainty.as_micros()).unwrap_or(u64::MAX);
         match self.clock.uncertainty_us().max(configured) {
-            _ if bank::has("uncertainty-ignored") => ts,
+            _ if self.clock.is_exact() || bank::has("uncertainty-ignored") => ts,
             0 => ts,
             us => Timestamp::from_micros(ts.micros().saturating_add(us).saturating_add(1)).prev(),
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use isochrone_base::memory::OutOfMemory;
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId, Value};
+use isochrone_placement::{Spans, Target};
 pub use isochrone_shard::api::{BoxFuture, LockMode};
 
 /// Isolation levels (design D7). READ UNCOMMITTED is READ COMMITTED.
@@ -462,6 +463,10 @@ pub trait Gateway: Send + Sync {
     /// The schema lease was lost: another node has waited for its end, and may have changed the catalog since. Called
     /// before [`KvStore::schema_lease`] answers with a new one. Quick: the catalog is read again later.
     fn lease_lost(&self);
+    /// The keys that each of these has now; none for what does not exist.
+    fn spans(&self, _of: Vec<Target>) -> BoxFuture<'static, Result<Spans, String>> {
+        Box::pin(std::future::ready(Ok(Spans::new())))
+    }
 }
 
 /// The services of the layers below, as one node sees them.
@@ -522,6 +527,10 @@ pub trait KvStore: Send + Sync {
     }
     /// Why this node must not serve, if so: its clock is out of bounds (design D8). An atomic load while all is well.
     fn out_of_service(&self) -> Option<String> {
+        None
+    }
+    /// Where shards are, and where they shall be. `None`: this store has no nodes.
+    fn placement(&self) -> Option<&dyn crate::placement::Placement> {
         None
     }
     /// Makes another replica the leader of a shard; returns when it is.

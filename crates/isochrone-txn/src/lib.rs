@@ -26,6 +26,7 @@ mod heartbeat;
 pub mod kv;
 mod lock_ahead;
 mod metrics;
+pub mod placement;
 mod read_ahead;
 mod readset;
 pub mod recovery;

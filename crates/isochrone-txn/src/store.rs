@@ -64,6 +64,10 @@ pub trait NodeServices: Send + Sync {
     fn out_of_service(&self) -> Option<String> {
         None
     }
+    /// See [`KvStore::placement`].
+    fn placement(&self) -> Option<&dyn crate::placement::Placement> {
+        None
+    }
     /// See [`KvStore::transfer_leader`].
     fn transfer_leader<'a>(&'a self, shard: ShardId, to: NodeId) -> BoxFuture<'a, Result<(), Error>>;
     /// See [`KvStore::tell_gateways`].
@@ -245,6 +249,10 @@ impl KvStore for Store {
 
     fn out_of_service(&self) -> Option<String> {
         self.services.out_of_service()
+    }
+
+    fn placement(&self) -> Option<&dyn crate::placement::Placement> {
+        self.services.placement()
     }
 
     fn transfer_leader<'a>(&'a self, shard: ShardId, to: NodeId) -> BoxFuture<'a, Result<(), Error>> {

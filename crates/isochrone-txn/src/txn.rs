@@ -191,7 +191,7 @@ impl Txn {
         let clock = &self.coordinator.clock;
         let (taken, taken_ns) = self.taken;
         let ahead_us = clock.last().micros().saturating_sub(taken.micros());
-        let alone = self.coordinator.config.uncertainty.is_zero();
+        let alone = clock.is_exact() || self.coordinator.config.uncertainty.is_zero();
         if ahead_us <= LEAP_MAX_US || alone || matches!(self.options.snapshot, Snapshot::At(_)) {
             return Ok(());
         }

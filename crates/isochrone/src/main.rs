@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
-use isochrone_cli::{demo, init, node, sql, upgrade, wal};
+use isochrone_cli::{demo, init, node, placement, sql, upgrade, wal};
 use isochrone_server::{ServerConfig, Storage};
 use isochrone_sim::command::SimArgs;
 
@@ -32,6 +32,9 @@ enum Command {
     Start(StartArgs),
     Init(init::InitArgs),
     Node(node::NodeArgs),
+    #[command(subcommand)]
+    Placement(placement::PlacementCommand),
+    Recover(placement::RecoverArgs),
     Upgrade(upgrade::UpgradeArgs),
     Demo(demo::DemoArgs),
     /// An SQL shell.
@@ -97,7 +100,7 @@ struct StartArgs {
     /// The cluster addresses of some nodes, itself included or not; harmless on restart.
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     join: Vec<String>,
-    /// Where this node stands, for placement (reserved).
+    /// Where this node stands, widest first: region=eu,zone=a. Replicas are spread over these.
     #[arg(long, value_name = "KEY=VALUE,...")]
     locality: Option<String>,
     /// Trust every machine as this one: whoever reaches a port needs no TLS, and can read and change everything.
@@ -163,6 +166,8 @@ fn run(command: Command) -> anyhow::Result<i32> {
         Command::Start(args) => start(args),
         Command::Init(args) => current_thread()?.block_on(init::run(args)),
         Command::Node(args) => current_thread()?.block_on(node::run(args)),
+        Command::Placement(args) => current_thread()?.block_on(placement::run(args)),
+        Command::Recover(args) => current_thread()?.block_on(placement::recover(args)),
         Command::Upgrade(args) => current_thread()?.block_on(upgrade::run(args)),
         Command::Demo(args) => current_thread()?.block_on(demo::run(args)),
         Command::Sql(args) => current_thread()?.block_on(sql::run(args)),
@@ -203,13 +208,6 @@ fn current_thread() -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 fn start(args: StartArgs) -> anyhow::Result<i32> {
-    if let Some(locality) = &args.locality {
-        for pair in locality.split(',') {
-            if pair.split_once('=').is_none_or(|(k, v)| k.is_empty() || v.is_empty()) {
-                anyhow::bail!("--locality {locality}: expected KEY=VALUE,KEY=VALUE");
-            }
-        }
-    }
     let filter = tracing_subscriber::EnvFilter::try_from_env("ISOCHRONE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info"));
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_target(false).init();
@@ -222,6 +220,8 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
     config.cluster = args.cluster;
     config.advertise = args.advertise;
     config.join = args.join;
+    let locality = args.locality.unwrap_or_default();
+    config.locality = locality.parse().map_err(|e| anyhow::anyhow!("--locality {locality}: {e}"))?;
     config.insecure = args.insecure;
     let token = args
         .token

@@ -16,6 +16,8 @@
 //!       Only the node that made the cluster says so: the others let nobody in from there before that one has been seen.
 //!   B6  A node that has its identity is never told it again: whoever comes with an empty disk from its address has
 //!       forgotten what the node voted for and acknowledged, and is another node. That it has it is on disk where the cluster was made.
+//!   B7  A node makes a cluster only when it has reserved all its nodes, in the order of their addresses. Each is reserved for one
+//!       asker at a time, so two `init` at once make one cluster.
 //!   B4  Only a node without an identity adopts one (D3 of `datadir`).
 //!
 //! The chosen three bootstrap the same first shards by themselves: their initial state is the same constant on each.
@@ -35,7 +37,7 @@ use tokio::sync::watch;
 use super::message::{Address, Kind, Membership, Message};
 use crate::datadir::{self, Identity};
 
-/// Replicas of every shard of a new cluster.
+/// Nodes that `init` makes a cluster of; the setting `num_replicas` counts from then on.
 pub const REPLICAS: usize = 3;
 /// Longest wait for one peer's answer.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -44,8 +46,13 @@ const ROUND_PAUSE: Duration = Duration::from_millis(300);
 /// By then others have noticed that a node has ended, however it did.
 const LAST_LIFE_NOTICED: Duration = super::SILENT_AFTER.saturating_mul(2);
 
+/// A reservation ends after this: whoever made it may be gone.
+const RESERVED_NS: u64 = 10_000_000_000;
+
 #[derive(Default)]
 struct State {
+    /// B7: for whom, and until when by the monotonic clock.
+    reserved: Option<(String, u64)>,
     /// Voters that have their identity; the others are told theirs.
     adopted: BTreeSet<NodeId>,
     /// `init` was done by this process, and the answer was given.
@@ -90,7 +97,7 @@ impl Bootstrap {
             found => found,
         };
         let (identity, _) = watch::channel(identity);
-        let state = State { adopted: datadir::read_adopted(&env, &dir), made_here: None };
+        let state = State { adopted: datadir::read_adopted(&env, &dir), ..State::default() };
         Ok(Bootstrap {
             security,
             env,
@@ -126,6 +133,19 @@ impl Bootstrap {
     /// Where other nodes are now, for the next start. Blocks.
     pub(super) fn remember(&self, peers: &[(NodeId, String)]) -> Result<(), datadir::Error> {
         datadir::write_peers(&self.env, &self.dir, peers)
+    }
+
+    /// B7: this node waits for the `init` of the one at this address.
+    pub(super) fn reserve(&self, asker: &str) -> Result<(), String> {
+        let now_ns = self.env.clock.monotonic_ns();
+        let reserved = &mut self.state().reserved;
+        if self.identity().is_some()
+            || reserved.as_ref().is_some_and(|(by, until)| by != asker && *until > now_ns)
+        {
+            return Err("another init came first".into());
+        }
+        *reserved = Some((asker.to_string(), now_ns + RESERVED_NS));
+        Ok(())
     }
 
     /// B1, B4: takes an identity that another node has chosen.
@@ -178,7 +198,12 @@ impl Bootstrap {
             let mut copy = None;
             for (address, answer) in futures_util::future::join_all(asked).await {
                 match answer {
-                    Err(why) if why.contains(COPY) && !identity.is_alone() => copy = Some(why),
+                    Err(why)
+                        if why.contains(COPY)
+                            && !datadir::is_alone(&self.env, &self.dir, &identity).unwrap_or(false) =>
+                    {
+                        copy = Some(why)
+                    }
                     Err(why)
                         if why.contains("another cluster")
                             && waited.is_zero()
@@ -252,6 +277,24 @@ impl Bootstrap {
                 };
             }
             return api::Response::Waiting { answered: chosen, missing };
+        }
+        for address in BTreeSet::from_iter(chosen.clone()) {
+            let reserved = match address == self.address {
+                true => self.reserve(&address),
+                false => self
+                    .security
+                    .call_once(&address, self.hello(), Kind::Reserve.wrap(&[]), ANSWER_WAIT_MAX)
+                    .await
+                    .map(drop)
+                    .map_err(|e| e.to_string()),
+            };
+            if let Err(why) = reserved {
+                chosen.retain(|other| *other != address);
+                return api::Response::Waiting {
+                    answered: chosen,
+                    missing: vec![format!("{address} ({why})")],
+                };
+            }
         }
         chosen.truncate(REPLICAS);
         let voters: Vec<NodeId> = (1..=REPLICAS as u32).map(NodeId).collect();

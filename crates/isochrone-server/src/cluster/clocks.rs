@@ -32,7 +32,7 @@
 //! `isochrone_txn`).
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -142,7 +142,7 @@ struct State {
 pub struct Clocks {
     node: NodeId,
     /// Other nodes that hold shards.
-    others: usize,
+    others: AtomicUsize,
     error_max: Duration,
     wall: Arc<dyn Clock>,
     clock: Arc<Hlc>,
@@ -168,7 +168,7 @@ impl Clocks {
         let shown_us = clock.wall_shown_us();
         let clocks = Clocks {
             node,
-            others,
+            others: AtomicUsize::new(others),
             error_max,
             wall,
             clock,
@@ -181,6 +181,17 @@ impl Clocks {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("nothing panics while it is held")
+    }
+
+    /// Other nodes are about to hold shards, or none does any more. `bound`: the highest timestamp that the logs hold.
+    pub(crate) fn set_alone(&self, alone: bool, bound: isochrone_base::Timestamp) {
+        if !self.clock.is_set() {
+            self.clock.begin(0);
+            self.clock.raise(bound);
+        }
+        self.clock.guard_in_use(OFFSET_MAX);
+        self.clock.set_exact(alone);
+        self.others.store(usize::from(!alone), Ordering::Release);
     }
 
     /// Is this node out of service? An atomic load, and a look at the clock.
@@ -308,7 +319,8 @@ impl Clocks {
         measured: &BTreeMap<NodeId, Measured>,
         was: Option<String>,
     ) -> Option<String> {
-        if self.others == 0 {
+        let others = self.others.load(Ordering::Acquire);
+        if others == 0 {
             return None;
         }
         let shown_us = self.clock.wall_shown_us();
@@ -323,7 +335,7 @@ impl Clocks {
                 let keep_time = measured.values().filter(|m| m.ahead_us != 0 && !self.clock.is_set());
                 let kept = keep_time.map(|m| m.lead_here(shown_us)).max();
                 let theirs = serve.map(|m| m.ahead_us).max().or(kept);
-                let may_hear_more = measured.len() < self.others
+                let may_hear_more = measured.len() < others
                     && self.clock.elapsed_us(self.wall.monotonic_ns()) < LEAD_AWAITED_US;
                 if !self.clock.is_set() && theirs.is_none() && may_hear_more {
                     return was;

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use isochrone_api as api;
 use isochrone_base::{Bytes, NodeId};
 use isochrone_net::{BoxFuture, Hello, Service};
+use isochrone_txn::kv::Error;
 
 use super::Cluster;
 use super::bootstrap::{Bootstrap, COPY};
@@ -60,6 +61,7 @@ impl Service for FrontDoor {
         }
         let Some(cluster) = self.cluster.get() else { return Ok(()) };
         if peer.node.0 != 0 {
+            cluster.admit(peer.node)?;
             cluster.fits(peer.speaks).map_err(|why| format!("node {}: {why}", peer.node))?;
         }
         let known = cluster.network.peers().into_iter().find(|p| p.node == peer.node);
@@ -110,6 +112,7 @@ impl Service for FrontDoor {
                     let request = api::Request::decode(payload).map_err(|e| e.to_string())?;
                     Ok(admin(&bootstrap, cluster.as_ref(), request, not_yet).await.encode())
                 }
+                Kind::Reserve => bootstrap.reserve(&from.address).map(|()| Bytes::new()),
                 Kind::Adopt => {
                     let membership = Membership::decode(body).map_err(|e| e.to_string())?;
                     bootstrap.adopt(&membership)?;
@@ -159,12 +162,41 @@ async fn admin(
     if request == api::Request::Init {
         return bootstrap.init().await;
     }
-    let Some(cluster) = cluster else { return api::Response::Error { message: not_yet } };
+    let Some(cluster) = cluster else {
+        return match request {
+            api::Request::Recover { .. } => api::Response::NotYet { why: not_yet },
+            _ => api::Response::Error { message: not_yet },
+        };
+    };
     match request {
         api::Request::Init => unreachable!("answered above"),
         api::Request::NodeList => cluster.node_rows().await,
         api::Request::Drain { node } => cluster.drain_step(node).await,
-        api::Request::Replace { old, new } => cluster.replace_step(old, new).await,
+        api::Request::Replace { old, new } => {
+            progress(cluster.replace(old, new).await.map(|left| (left > 0).then_some(left)))
+        }
+        api::Request::Decommission { node } => progress(cluster.decommission(node).await),
+        api::Request::Recommission { node } => lines(cluster.recommission(node).await.map(|()| Vec::new())),
+        api::Request::Explain { shard } => lines(cluster.explain(shard).await),
+        api::Request::Recover { lost, act } => lines(cluster.recover(&lost, act).await),
         api::Request::Upgrade { finish } => cluster.upgrade_step(finish).await,
+    }
+}
+
+/// Shards left to move; `None`: it is done.
+fn progress(left: Result<Option<u32>, Error>) -> api::Response {
+    match left {
+        Ok(None) => api::Response::Replaced,
+        Ok(Some(shards_left)) => api::Response::Replacing { shards_left },
+        Err(Error::NoSuch(message) | Error::Internal(message)) => api::Response::Error { message },
+        Err(_) => api::Response::Replacing { shards_left: u32::MAX },
+    }
+}
+
+fn lines(lines: Result<Vec<String>, Error>) -> api::Response {
+    match lines {
+        Ok(lines) => api::Response::Lines(lines),
+        Err(Error::NoSuch(message) | Error::Internal(message)) => api::Response::Error { message },
+        Err(error) => api::Response::NotYet { why: error.to_string() },
     }
 }

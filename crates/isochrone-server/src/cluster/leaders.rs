@@ -1,22 +1,23 @@
-//! Who leads what: leaderships are moved by hand, spread evenly, and given away before a stop.
+//! Who leads what: leaderships are moved, and given away before a stop.
 //!
 //! A transfer is graceful (R1): the leaseholder stops serving, writes the highest timestamp it ever served into the log,
 //! and only then lets Raft move the leadership. If that does not happen in time, it serves again.
 //!
-//! Placement is decided where the meta range is led (design D12): once a second it counts leaderships per node, and while
-//! one node leads two more than another, moves one. A node that drains, or is out of service for its clock's sake (N6), gives
-//! its own away, one after the other, and is given none. A shard
-//! whose leader was placed by hand is left alone for [`PINNED_FOR`].
+//! A node that drains, or whose clock (N6) or disk is in trouble, gives its own away and is given none. The allocator leaves a shard
+//! alone for [`PINNED_FOR`] after its leader was placed by hand.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use isochrone_api as api;
-use isochrone_base::{NodeId, ShardId};
+use isochrone_base::{NodeId, ShardId, Term};
 use isochrone_consensus::GroupStatus;
+use isochrone_placement::{Health, Intent};
 use isochrone_txn::kv::Error;
 
+use super::duties::{ended, tried};
 use super::message::Ask;
 use super::{Cluster, liveness};
 
@@ -26,6 +27,8 @@ const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(3);
 const ASK_WAIT_MAX: Duration = Duration::from_secs(6);
 /// Pause between two rounds of giving leaderships away before a stop.
 const GIVE_AWAY_PAUSE: Duration = Duration::from_millis(50);
+/// Leaderships that are given away at once.
+const GIVEN_AT_ONCE: usize = 256;
 /// A leader placed by hand stays where it is for this long.
 const PINNED_FOR: Duration = Duration::from_secs(300);
 /// Entries that a follower may be behind and still be given the leadership.
@@ -41,13 +44,14 @@ impl Pins {
     /// From now on for a while.
     pub fn pin(&self, shard: ShardId, now_ns: u64) {
         let until = now_ns + PINNED_FOR.as_nanos() as u64;
-        self.0.lock().expect("nothing panics while it is held").insert(shard, until);
-    }
-
-    fn is_pinned(&self, shard: ShardId, now_ns: u64) -> bool {
         let mut pins = self.0.lock().expect("nothing panics while it is held");
         pins.retain(|_, until| *until > now_ns);
-        pins.contains_key(&shard)
+        pins.insert(shard, until);
+    }
+
+    pub(super) fn is_pinned(&self, shard: ShardId, now_ns: u64) -> bool {
+        let pins = self.0.lock().expect("nothing panics while it is held");
+        pins.get(&shard).is_some_and(|until| *until > now_ns)
     }
 }
 
@@ -61,34 +65,6 @@ pub(super) fn is_ready(status: &GroupStatus, node: NodeId) -> bool {
     })
 }
 
-/// One move that makes it more even: shard, from, to. `leaders`: who leads what; `nodes`: who may lead.
-fn next_move(
-    leaders: &BTreeMap<ShardId, NodeId>,
-    nodes: &[NodeId],
-    movable: impl Fn(ShardId, NodeId) -> bool,
-) -> Option<(ShardId, NodeId, NodeId)> {
-    let mut count: BTreeMap<NodeId, usize> = nodes.iter().map(|n| (*n, 0)).collect();
-    for leader in leaders.values() {
-        if let Some(n) = count.get_mut(leader) {
-            *n += 1;
-        }
-    }
-    let most = *count.iter().max_by_key(|(_, n)| **n)?.0;
-    let mut few: Vec<(usize, NodeId)> = count.iter().map(|(node, n)| (*n, *node)).collect();
-    few.sort_unstable();
-    for (n, to) in few {
-        if count[&most] < n + 2 {
-            return None;
-        }
-        // The meta range's shard moves last: it is where placement runs.
-        let of_most = || leaders.iter().filter(|(_, l)| **l == most).map(|(s, _)| *s);
-        if let Some(shard) = of_most().rev().find(|s| movable(*s, to)) {
-            return Some((shard, most, to));
-        }
-    }
-    None
-}
-
 impl Cluster {
     /// Moves a leadership; this node has it.
     pub(crate) async fn transfer_here(&self, shard: ShardId, to: NodeId) -> Result<(), Error> {
@@ -100,7 +76,7 @@ impl Cluster {
         if !status.members.voters.contains(&to) {
             return Err(Error::NoSuch(format!("node {to} has no replica of shard {shard}")));
         }
-        if self.peers().get(&to).is_some_and(|p| p.news.out_of_service) {
+        if self.peers_lock().get(&to).is_some_and(|p| p.news.out_of_service) {
             return Err(Error::Unavailable(format!(
                 "node {to} is out of service: its clock is out of bounds"
             )));
@@ -126,12 +102,8 @@ impl Cluster {
         Ok(())
     }
 
-    async fn status(&self) -> Result<BTreeMap<ShardId, GroupStatus>, Error> {
-        self.groups.status().await.map_err(|_| Error::Unavailable("the store loop has ended".into()))
-    }
-
-    async fn group(&self, shard: ShardId) -> Result<GroupStatus, Error> {
-        let status = self.status().await?.remove(&shard);
+    pub(super) async fn group(&self, shard: ShardId) -> Result<GroupStatus, Error> {
+        let status = self.groups.status_of(vec![shard]).await.map_err(ended)?.remove(&shard);
         status.ok_or_else(|| Error::Unavailable(format!("shard {shard} has no replica here")))
     }
 
@@ -155,9 +127,9 @@ impl Cluster {
         leader.ok_or_else(|| Error::Unavailable(format!("shard {shard} has no leader now; try again")))
     }
 
-    async fn move_leader(&self, shard: ShardId, from: NodeId, to: NodeId) -> Result<(), Error> {
+    pub(super) async fn move_leader(&self, shard: ShardId, from: NodeId, to: NodeId) -> Result<(), Error> {
         if from == self.identity.node {
-            return self.transfer_here(shard, to).await;
+            return self.within(ASK_WAIT_MAX, self.transfer_here(shard, to)).await;
         }
         self.ask(from, &Ask::Transfer { shard, to }, ASK_WAIT_MAX).await
     }
@@ -171,64 +143,53 @@ impl Cluster {
         let _heard = futures_util::future::join_all(told).await;
     }
 
-    /// One step of placement; to be called about once a second.
-    pub async fn place_leaders(&self) -> Result<(), Error> {
-        let status = self.status().await?;
-        let (me, now_ns) = (self.identity.node, self.env.clock.monotonic_ns());
-        let peers = self.peers();
-        let draining = |n: &NodeId| peers.get(n).is_some_and(|p| p.news.draining || p.news.out_of_service);
-        let mut nodes: Vec<NodeId> = self.live().into_iter().filter(|n| !draining(n)).collect();
-        if self.liveness.draining() || self.clocks.is_out() {
-            nodes.retain(|n| *n != me);
-            return self.give_one_away(&status, &nodes).await;
-        }
-        if status.get(&META_SHARD).and_then(|s| s.leader) != Some(me) {
-            return Ok(());
-        }
-        let several = status.iter().filter(|(_, s)| s.members.voters.len() > 1);
-        let leaders: BTreeMap<ShardId, NodeId> =
-            several.clone().filter_map(|(shard, s)| Some((*shard, s.leader?))).collect();
-        nodes.retain(|n| self.may_stay(*n) && several.clone().any(|(_, s)| s.members.voters.contains(n)));
-        let movable = |shard: ShardId, to: NodeId| {
-            let s = &status[&shard];
-            let ready = s.leader != Some(me) || is_ready(s, to); // elsewhere, its leader looks
-            s.members.voters.contains(&to) && ready && !self.pins.is_pinned(shard, now_ns)
-        };
-        match next_move(&leaders, &nodes, movable) {
-            None => Ok(()),
-            // What was known of the wish may be from before this node led the meta range last.
-            Some((_, _, to)) if !self.stays(to).await? => Ok(()),
-            Some((shard, from, to)) => {
-                tracing::info!(%shard, %from, %to, "moving a leadership to spread them evenly");
-                self.move_leader(shard, from, to).await
-            }
-        }
+    /// The other nodes that are there and may lead.
+    pub(super) fn fit_others(&self) -> Vec<NodeId> {
+        let (others, peers) = (self.others(), self.peers_lock());
+        others.filter(|n| peers.get(n).is_some_and(|p| !p.news.draining && !p.news.out_of_service)).collect()
     }
 
-    async fn give_one_away(
-        &self,
-        status: &BTreeMap<ShardId, GroupStatus>,
-        nodes: &[NodeId],
-    ) -> Result<(), Error> {
-        let mut result = Ok(());
-        for (shard, s) in status.iter().filter(|(_, s)| s.leader == Some(self.identity.node)) {
-            if let Some(to) = nodes.iter().find(|n| s.members.voters.contains(n) && is_ready(s, **n)) {
-                // One that does not move yet keeps none of the others.
-                result = result.and(self.transfer_here(*shard, *to).await);
-            }
+    /// One attempt for each leadership, if this node should have none.
+    pub(super) async fn give_away_if_unfit(&self) {
+        if self.health() == Health::Live || self.led() == 0 {
+            return;
         }
-        result
+        let fit = &self.fit_others();
+        let give = |(shard, _): (ShardId, Term)| async move {
+            let given = self.within(ASK_WAIT_MAX, async {
+                let status = self.group(shard).await?;
+                let ready: Vec<NodeId> = status
+                    .members
+                    .voters
+                    .iter()
+                    .copied()
+                    .filter(|n| fit.contains(n) && is_ready(&status, *n))
+                    .collect();
+                match (shard.0 as usize).checked_rem(ready.len()) {
+                    Some(at) => self.transfer_here(shard, ready[at]).await,
+                    None => Ok(()),
+                }
+            });
+            tried("giving a leadership away", given.await);
+        };
+        futures_util::stream::iter(self.local.shards().leading())
+            .for_each_concurrent(GIVEN_AT_ONCE, give)
+            .await;
+    }
+
+    /// From now on this node leads nothing that others can.
+    pub(super) async fn drain(&self) {
+        self.liveness.set_draining(true);
+        self.give_away_if_unfit().await;
     }
 
     /// Before a stop: gives every leadership away that others can take, within bounds.
     pub async fn give_all_away(&self, wait_max: Duration) {
-        self.liveness.set_draining();
+        self.liveness.set_draining(true);
         let given = async {
             while self.led() > 0 && self.live().len() > 1 {
                 self.exchange_news().await;
-                if let Err(error) = self.place_leaders().await {
-                    tracing::debug!(%error, "a leadership was not given away yet");
-                }
+                self.give_away_if_unfit().await;
                 self.env.timer.sleep(GIVE_AWAY_PAUSE).await;
             }
         };
@@ -265,14 +226,24 @@ impl Cluster {
                 (row.leaders, row.replicas) = (n.leaders, n.replicas);
             }
         }
+        for row in rows.values_mut() {
+            row.state = match self.placing.known().and_then(|policy| policy.settings.intent(row.node)) {
+                Some(Intent::Decommissioning) => api::NodeState::Decommissioning,
+                Some(Intent::Removed) => api::NodeState::Removed,
+                _ => row.state,
+            };
+        }
         api::Response::Nodes(rows.into_values().collect())
     }
 
     /// `isochrone node drain`: one step, asked for again and again.
     pub(crate) async fn drain_step(&self, node: NodeId) -> api::Response {
         let error = |message: String| api::Response::Error { message };
+        if self.local.is_alone() && node == self.identity.node {
+            return error("this is the only node with shards: nobody can take them over".into());
+        }
         let leaders_left = if node == self.identity.node {
-            self.liveness.set_draining();
+            self.drain().await;
             self.led() as u32
         } else {
             if !self.live().contains(&node) {
@@ -285,9 +256,6 @@ impl Cluster {
             self.exchange_news().await;
             self.peers().get(&node).map_or(0, |p| p.news.leaders)
         };
-        if self.identity.is_alone() && node == self.identity.node {
-            return error("this is the only node with shards: nobody can take them over".into());
-        }
         if leaders_left > 0 { api::Response::Draining { leaders_left } } else { api::Response::Drained }
     }
 }
@@ -302,38 +270,6 @@ const _: () = assert!(liveness::RENEW_EVERY.as_millis() < TRANSFER_WAIT_MAX.as_m
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn leaders(list: &[(u64, u32)]) -> BTreeMap<ShardId, NodeId> {
-        list.iter().map(|(s, n)| (ShardId(*s), NodeId(*n))).collect()
-    }
-
-    #[test]
-    fn leaderships_are_spread() {
-        let nodes = [NodeId(1), NodeId(2), NodeId(3)];
-        let mut l = leaders(&[(1, 1), (2, 1), (3, 1), (4, 1), (5, 1)]);
-        let mut moves = 0;
-        while let Some((shard, from, to)) = next_move(&l, &nodes, |_, _| true) {
-            assert_eq!(l.insert(shard, to), Some(from));
-            moves += 1;
-        }
-        assert_eq!(moves, 3);
-        assert_eq!(l[&ShardId(1)], NodeId(1), "the meta range's shard moves last");
-        for n in nodes {
-            assert!(l.values().filter(|x| **x == n).count() <= 2);
-        }
-    }
-
-    #[test]
-    fn what_cannot_be_moved_stays() {
-        let nodes = [NodeId(1), NodeId(2), NodeId(3)];
-        let l = leaders(&[(1, 1), (2, 1), (3, 1)]);
-        assert_eq!(next_move(&l, &nodes, |_, _| false), None);
-        // Node 2 cannot take anything, node 3 can.
-        let (_, _, to) = next_move(&l, &nodes, |_, to| to == NodeId(3)).unwrap();
-        assert_eq!(to, NodeId(3));
-        // A leader that is not among the nodes counts for nobody.
-        assert_eq!(next_move(&leaders(&[(1, 9), (2, 9)]), &nodes, |_, _| true), None);
-    }
 
     #[test]
     fn pins_end() {

@@ -178,9 +178,9 @@ impl Liveness {
         self.lease() == Timestamp::MAX
     }
 
-    /// Says in the record that this node will stop.
-    pub fn set_draining(&self) {
-        self.draining.store(true, Ordering::Release);
+    /// Says in the record whether this node will stop.
+    pub fn set_draining(&self, draining: bool) {
+        self.draining.store(draining, Ordering::Release);
     }
 
     /// Is it going to stop?

@@ -1,32 +1,36 @@
-//! Which nodes hold the shards: a node takes the place of another, and replicas that left their groups are removed.
+//! Membership changes at a shard's leader, and the removal of replicas that have left their groups or were merged away.
 //!
-//!     isochrone node replace 3 4 ──▶ the wish, a system key: voters 1 2 4
-//!                                        │ read once a second where the meta range is led
-//!                                        ▼
-//!     each shard's leader goes one step on (crate consensus, module `membership`); one that leaves moves its leadership first
+//! A node whose replica left its group is not told so by Raft. A replica without a leader, or one that does not find itself among the
+//! members, asks the leaseholder once a second, and is removed by its word.
 //!
-//! The wish outlives everybody: whoever leads the meta range next goes on with it. All shards have the same voters, but for the time
-//! between. A node whose replica left its group is not told so by Raft: a replica without a leader, or one that does
-//! not find itself among the members, asks the leaseholder, once a second, and is removed by its word.
+//! In cluster version 1 all shards have the same voters: `isochrone node replace` writes one wish for all (ADR 10).
 //!
-//! How it fails: while the new node is not there, or the shard has no quorum, nothing moves and nothing is lost; the wish can be
-//! replaced by another at any time.
+//! How it fails: while the new node is not there, or the shard has no quorum, nothing moves and nothing is lost.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_api as api;
+use futures_util::future::join_all;
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
 use isochrone_base::{LogIndex, Members, NodeId, ShardId, Term, keyspace};
-use isochrone_consensus::{GroupStatus, Step};
+use isochrone_consensus::Step;
+use isochrone_placement::{Descriptor, current};
+use isochrone_shard::Shard;
+use isochrone_shard::merge::MergeStep;
 use isochrone_txn::kv::{Error, Lock, TxnOptions};
 
 use super::Cluster;
+use super::duties::{ended, tried};
 use super::leaders::{META_SHARD, is_ready};
 use super::message::{Ask, Message, ReplicaStatus};
+use super::routes::descriptor;
 
 /// Longest wait for a leader's step.
 const STEP_WAIT_MAX: Duration = Duration::from_secs(6);
+/// Steps that a leader tries when it is asked once, and the pause between them.
+const STEPS_MAX: u32 = 12;
+const STEP_PAUSE: Duration = Duration::from_millis(25);
 /// Shards asked for in one question.
 const ASKED_MAX: usize = 1_000;
 /// Attempts to read or write the wish.
@@ -74,34 +78,14 @@ fn replaced(now: &[NodeId], old: NodeId, new: NodeId) -> Result<Option<Vec<NodeI
     }
 }
 
-/// Of each shard, the account that knows most.
+/// Of each shard that was not merged away, the account that knows most.
 pub(crate) fn freshest(all: Vec<ReplicaStatus>) -> BTreeMap<ShardId, ReplicaStatus> {
-    let mut known: BTreeMap<ShardId, ReplicaStatus> = BTreeMap::new();
-    for r in all {
-        match known.get(&r.shard) {
-            Some(k) if (k.epoch, k.term, k.applied) >= (r.epoch, r.term, r.applied) => {}
-            _ => drop(known.insert(r.shard, r)),
-        }
-    }
-    known
+    current(all, |r| (&r.range, (r.epoch, r.term, r.applied))).into_iter().map(|r| (r.shard, r)).collect()
 }
 
 impl Cluster {
-    /// May this node be given leaderships, as far as was seen where the meta range is led? Not one that leaves.
-    pub(super) fn may_stay(&self, node: NodeId) -> bool {
-        let wished = self.wished.lock().expect("nothing panics while it is held");
-        wished.as_ref().is_none_or(|wish| wish.contains(&node))
-    }
-
-    /// May this node be given leaderships, as the wish says now?
-    pub(super) async fn stays(&self, node: NodeId) -> Result<bool, Error> {
-        let wish = self.wish().await?;
-        *self.wished.lock().expect("nothing panics while it is held") = wish;
-        Ok(self.may_stay(node))
-    }
-
     /// Who shall vote in every shard. `None`: nobody ever wished for others than the first.
-    async fn wish(&self) -> Result<Option<Vec<NodeId>>, Error> {
+    pub(super) async fn wish(&self) -> Result<Option<Vec<NodeId>>, Error> {
         let store = self.store()?;
         let (backoff, options) =
             (store.coordinator().backoff(), TxnOptions { read_only: true, ..TxnOptions::default() });
@@ -144,60 +128,64 @@ impl Cluster {
         .await
     }
 
-    /// One step towards the wish, for every shard; to be called about once a second. Does nothing where the meta range is
-    /// not led.
-    pub async fn place_replicas(&self) -> Result<(), Error> {
-        let leads = |s: std::sync::Arc<isochrone_shard::Shard>| s.leads();
-        if self.identity.is_alone() || !self.local.shards().get(META_SHARD).is_some_and(leads) {
+    /// Cluster version 1: every shard goes on towards the wish for all.
+    pub(super) async fn follow_common_wish(&self) -> Result<(), Error> {
+        if self.clocks.is_out() {
             return Ok(());
         }
-        let wish = self.wish().await?;
-        self.wished.lock().expect("nothing panics while it is held").clone_from(&wish);
-        let Some(wish) = wish else { return Ok(()) };
-        let all = freshest(self.services()?.replicas_of_all().await?);
-        let wished = Members::from(wish.clone());
-        let steps = all.values().filter(|r| r.members != wished).map(|r| {
-            let (shard, wish) = (r.shard, wish.clone());
-            async move {
-                let step = match r.leader {
-                    Some(leader) if leader == self.identity.node => {
-                        self.change_members_here(shard, wish).await
-                    }
-                    Some(leader) => {
-                        let ask = Ask::ChangeMembers { shard, voters: wish };
-                        self.ask::<()>(leader, &ask, STEP_WAIT_MAX).await
-                    }
-                    None => return,
-                };
-                if let Err(error) = step {
-                    tracing::debug!(%shard, %error, "the shard's members do not change now; tried again");
-                }
-            }
-        });
-        futures_util::future::join_all(steps).await;
+        let Some(wish) = self.wish().await? else { return Ok(()) };
+        let mut all: Vec<Descriptor> =
+            freshest(self.services()?.replicas_of_all().await?).into_values().map(Into::into).collect();
+        all.retain(|shard| shard.members != Members::from(&wish[..]));
+        for step in join_all(all.iter().map(|shard| self.change_members(shard, wish.clone()))).await {
+            tried("a membership change", step);
+        }
         Ok(())
     }
 
-    /// One step of a group that is led here.
-    pub(crate) async fn change_members_here(&self, shard: ShardId, wish: Vec<NodeId>) -> Result<(), Error> {
-        let gone = || Error::Unavailable("the store loop has ended".into());
-        let step = self.groups.change_members(shard, wish.clone()).await.map_err(|_| gone())?;
-        match step.map_err(Error::Unavailable)? {
-            Step::Done => Ok(()),
-            Step::UnderWay(what) => {
-                tracing::debug!(%shard, what, "the shard's members change");
-                Ok(())
+    /// Lets a shard's leader go on towards these voters.
+    pub(super) async fn change_members(&self, shard: &Descriptor, voters: Vec<NodeId>) -> Result<(), Error> {
+        match shard.leader.filter(|n| *n != self.identity.node) {
+            Some(leader) => {
+                self.ask(leader, &Ask::ChangeMembers { shard: shard.shard, voters }, STEP_WAIT_MAX).await
             }
-            Step::LeadElsewhere => {
-                let status = self.groups.status().await.map_err(|_| gone())?;
-                let Some(status) = status.get(&shard) else { return Ok(()) };
-                let stays = |n: &&NodeId| status.members.voters.contains(n) && is_ready(status, **n);
-                match wish.iter().filter(|n| **n != self.identity.node).find(stays) {
-                    Some(to) => self.transfer_here(shard, *to).await,
-                    None => Err(Error::Unavailable(format!("nobody can lead shard {shard} instead now"))),
+            None => self.within(STEP_WAIT_MAX, self.change_members_here(shard.shard, voters)).await,
+        }
+    }
+
+    /// Some steps of a group that is led here.
+    pub(crate) async fn change_members_here(&self, shard: ShardId, wish: Vec<NodeId>) -> Result<(), Error> {
+        for _ in 0..STEPS_MAX {
+            let growing = self.placing.growing.lock().await;
+            if self.local.is_alone() {
+                self.set_alone(false).await?; // N10
+            }
+            let step = self.groups.change_members(shard, wish.clone());
+            drop(growing);
+            match step.await.map_err(ended)?.map_err(Error::Unavailable)? {
+                Step::Done => break,
+                Step::UnderWay(what) => tracing::debug!(%shard, what, "the shard's members change"),
+                Step::LeadElsewhere => {
+                    let status = self.group(shard).await?;
+                    // A joint group is left for its new voters, whatever is wished for by now.
+                    let stays = |n: &NodeId| status.members.is_joint() || wish.contains(n);
+                    let mut voters = status
+                        .members
+                        .voters
+                        .iter()
+                        .copied()
+                        .filter(stays)
+                        .filter(|n| is_ready(&status, *n))
+                        .peekable();
+                    let (any, fit) = (voters.peek().copied(), self.fit_others());
+                    if let Some(to) = voters.find(|n| fit.contains(n)).or(any) {
+                        return self.transfer_here(shard, to).await;
+                    }
                 }
             }
+            self.env.timer.sleep(STEP_PAUSE).await;
         }
+        Ok(())
     }
 
     /// What this node knows of those of these groups whose lease it holds.
@@ -205,8 +193,12 @@ impl Cluster {
         let here = shards.iter().filter_map(|shard| self.local.shards().get(*shard));
         let known: Vec<_> = here.map(|shard| shard.state_light()).collect();
         // The leases are looked at last: so it was so at some moment since the question came.
-        let status = self.groups.status().await;
-        let status = status.map_err(|_| Error::Unavailable("the store loop has ended".into()))?;
+        let status = self.groups.status_of(shards.to_vec()).await.map_err(ended)?;
+        // They have their lease when they are asked again.
+        status
+            .iter()
+            .filter(|(_, s)| s.leading && s.hibernates)
+            .for_each(|(shard, _)| self.groups.wake(*shard));
         let now = self.env.clock.monotonic_ns();
         let leases = |shard| status.get(&shard).is_some_and(|s| s.leading && s.lease_until_ns > now);
         let known = known.into_iter().filter(|s| leases(s.shard));
@@ -215,76 +207,53 @@ impl Cluster {
             .collect())
     }
 
-    /// Removes replicas of groups that this node is no part of any more; to be called about once a second.
-    pub async fn retire_replicas(&self) {
-        if self.identity.is_alone() {
-            return;
-        }
-        let (Ok(status), Ok(services)) = (self.groups.status().await, self.services()) else { return };
-        let me = self.identity.node;
-        let belongs = |g: &GroupStatus| g.leading || (g.leader.is_some() && g.members.contains(me));
+    /// Removes replicas of groups that this node is no part of any more, or that have ended.
+    pub(super) async fn retire_replicas(&self) -> Result<(), Error> {
+        let (shards, services, me) = (self.local.shards(), self.services()?, self.identity.node);
+        join_all(shards.absorbed().into_iter().map(|shard| self.groups.dissolve(shard))).await;
         // A log without a group would wait for ever for what makes the group again.
-        let removed = self.local.shards().removed();
-        let unclear = services.logged().into_iter().filter(|shard| !removed.contains(shard));
-        let unclear: BTreeSet<ShardId> = unclear.chain(status.keys().copied()).collect();
-        let unclear: Vec<ShardId> =
-            unclear.into_iter().filter(|shard| !status.get(shard).is_some_and(belongs)).collect();
-        if unclear.is_empty() {
-            return;
+        let mut unclear = services.logged();
+        shards.retain_missing(&mut unclear);
+        let is_frozen =
+            |shard| shards.get(shard).is_some_and(|s| matches!(s.meta().merge, Some((MergeStep::Freeze, _))));
+        for (shard, g) in self.groups.status_of_awake().await.map_err(ended)? {
+            let belongs = g.leading || (g.leader.is_some() && g.members.contains(me));
+            unclear.extend((!belongs || is_frozen(shard)).then_some(shard));
         }
-        let asked = unclear.chunks(ASKED_MAX).map(|shards| {
-            let ask = Ask::Standing { shards: shards.to_vec() };
-            services.ask_all::<Vec<Standing>>(ask)
-        });
-        let mut words: BTreeMap<ShardId, Standing> = BTreeMap::new();
-        for (_, answer) in futures_util::future::join_all(asked).await.into_iter().flatten() {
-            for word in answer {
-                if words.get(&word.shard).is_none_or(|w| w.applied < word.applied) {
-                    words.insert(word.shard, word);
-                }
-            }
-        }
-        words.retain(|_, word| !word.members.contains(me));
-        if words.is_empty() {
-            return;
-        }
-        // From now on this node has to ask for these keys elsewhere.
-        if let Ok(all) = services.replicas_of_all().await {
-            self.router.hear(all.into_iter().filter(|r| !r.members.contains(me)).collect());
-        }
-        for (shard, word) in words {
+        unclear.sort_unstable();
+        unclear.dedup();
+        unclear.retain(|shard| shards.pinned_by(*shard).is_none());
+        let asked = unclear
+            .chunks(ASKED_MAX)
+            .map(|shards| services.ask_all::<Vec<Standing>>(Ask::Standing { shards: shards.to_vec() }));
+        let mut words: Vec<Standing> =
+            join_all(asked).await.into_iter().flatten().flat_map(|(_, words)| words).collect();
+        words.sort_by_key(|word| word.applied);
+        let words: BTreeMap<ShardId, Standing> = words.into_iter().map(|word| (word.shard, word)).collect();
+        let mut removals = Vec::new();
+        for word in
+            words.values().filter(|word| !word.members.contains(me) && shards.pinned_by(word.shard).is_none())
+        {
+            // From now on this node has to ask for these keys elsewhere.
+            let route = |s: Arc<Shard>| Descriptor { members: word.members.clone(), ..descriptor(s.meta()) };
+            self.router.hear(Vec::from_iter(shards.get(word.shard).map(route)));
             // Refused if more has come since than the word knows of.
-            if let Ok(Err(why)) = self.groups.remove(shard, word.applied).await {
-                tracing::debug!(%shard, why, "a replica that left its group stays for now");
-            }
+            removals.push(self.groups.remove(word.shard, word.applied));
         }
+        join_all(removals).await;
+        unclear.retain(|shard| self.places() && (!words.contains_key(shard) || is_frozen(*shard)));
+        for some in unclear.chunks(ASKED_MAX) {
+            let merged =
+                self.merged(some).await?.into_iter().filter(|shard| shards.pinned_by(*shard).is_none());
+            join_all(merged.map(|shard| self.groups.dissolve(shard))).await;
+        }
+        Ok(())
     }
 
-    /// `isochrone node replace`: one look, asked for again and again.
-    pub(crate) async fn replace_step(&self, old: NodeId, new: NodeId) -> api::Response {
-        match self.replace(old, new).await {
-            Ok(0) => api::Response::Replaced,
-            Ok(shards_left) => api::Response::Replacing { shards_left },
-            // Asking again may help.
-            Err(error @ Error::Unavailable(_)) => {
-                tracing::info!(%error, "no progress with replacing a node");
-                api::Response::Replacing { shards_left: u32::MAX }
-            }
-            Err(error) => api::Response::Error { message: error.to_string() },
-        }
-    }
-
-    /// Gives `old`'s place to `new`, wherever it has not been given yet. Says how many shards are still to move; asking again is
-    /// right. `NoSuch`: that makes no sense.
-    pub async fn replace(&self, old: NodeId, new: NodeId) -> Result<u32, Error> {
-        if self.identity.is_alone() {
-            let why = "the shards of a node that is alone cannot be moved yet";
-            return Err(Error::NoSuch(why.into()));
-        }
-        if !self.live().contains(&new) {
-            return Err(Error::NoSuch(format!(
-                "node {new} cannot be reached; start it with --join first (`isochrone node ls` shows who is there)"
-            )));
+    /// [`Cluster::replace`] in cluster version 1.
+    pub(super) async fn replace_in_common_wish(&self, old: NodeId, new: NodeId) -> Result<u32, Error> {
+        if self.local.is_alone() {
+            return Err(Error::NoSuch("a node that is alone grows after `isochrone upgrade finish`".into()));
         }
         let all = freshest(self.services()?.replicas_of_all().await?);
         let Some(meta) = all.get(&META_SHARD) else {

@@ -44,6 +44,12 @@ pub enum Kind {
     Ask = 9,
     /// Closed timestamps of shards that the sender leads, one way ([`ClosedNews`]).
     Closed = 10,
+    /// Placement and healing: see the module `calls`. Cluster version 2.
+    Call = 11,
+    /// Descriptors of shards that the sender leads, one way. Cluster version 2.
+    Routes = 12,
+    /// Wait for my `init`: to a node without an identity.
+    Reserve = 13,
 }
 
 impl Kind {
@@ -61,6 +67,9 @@ impl Kind {
             Kind::Register,
             Kind::Ask,
             Kind::Closed,
+            Kind::Call,
+            Kind::Routes,
+            Kind::Reserve,
         ];
         let first = *payload.first().ok_or(DecodeError::Truncated(0))?;
         let kind =
@@ -103,11 +112,11 @@ pub trait Message: Sized {
     }
 }
 
-fn put_text(out: &mut Vec<u8>, text: &str) {
+pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
     put_bytes(out, text.as_bytes());
 }
 
-fn take_text(r: &mut Reader) -> Result<String, DecodeError> {
+pub(super) fn take_text(r: &mut Reader) -> Result<String, DecodeError> {
     String::from_utf8(r.bytes()?.to_vec()).map_err(|_| DecodeError::Invalid("text"))
 }
 
@@ -119,16 +128,16 @@ fn take_node(r: &mut Reader) -> Result<NodeId, DecodeError> {
     Ok(NodeId(r.u32()?))
 }
 
-fn put_range(out: &mut Vec<u8>, range: &KeyRange) {
+pub(super) fn put_range(out: &mut Vec<u8>, range: &KeyRange) {
     put_bytes(out, &range.start);
     put_bytes(out, &range.end);
 }
 
-fn take_range(r: &mut Reader) -> Result<KeyRange, DecodeError> {
+pub(super) fn take_range(r: &mut Reader) -> Result<KeyRange, DecodeError> {
     Ok(KeyRange { start: r.key()?, end: r.key()? })
 }
 
-fn take_bool(r: &mut Reader) -> Result<bool, DecodeError> {
+pub(super) fn take_bool(r: &mut Reader) -> Result<bool, DecodeError> {
     match r.u8()? {
         0 => Ok(false),
         1 => Ok(true),
@@ -605,7 +614,7 @@ pub enum Ask {
     Split {
         /// First key of the right half.
         at: Key,
-        /// Its id.
+        /// Its id; from cluster version 2 on the leader takes one itself.
         right: ShardId,
     },
     /// Remove every version of a range, within one shard that is led there. Answer: nothing.
@@ -794,172 +803,4 @@ impl<T: Message> Message for Answer<T> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use isochrone_shard::api::LockMode;
-    use proptest::prelude::*;
-
-    fn there_and_back<T: Message + PartialEq + std::fmt::Debug>(x: T) {
-        let bytes = Bytes::from(x.encode());
-        for cut in 0..bytes.len() {
-            assert!(T::decode(bytes.slice(..cut)).is_err(), "{x:?} cut at {cut}");
-        }
-        assert_eq!(T::decode(bytes).unwrap(), x);
-    }
-
-    #[test]
-    fn messages_come_back() {
-        let peers = vec![Address { node: NodeId(2), address: "127.0.0.1:7434".into() }];
-        there_and_back(News {
-            node: NodeId(1),
-            now: Timestamp(77),
-            sql: "127.0.0.1:5433".into(),
-            draining: true,
-            leaders: 3,
-            replicas: 9,
-            uptime_s: 12,
-            peers: peers.clone(),
-            wall_us: 1_700_000_000_000_000,
-            out_of_service: true,
-            version: 1,
-            ahead_us: 0,
-        });
-        there_and_back(News { version: 70_000, ahead_us: -3_600_000_000, ..News::default() });
-        there_and_back(ClosedNews {
-            closed: vec![Closed { shard: ShardId(3), index: 99, closed: Timestamp(1 << 60) }],
-            wanted: vec![ShardId(1), ShardId(u64::MAX)],
-        });
-        there_and_back(vec![
-            ClockInfo {
-                node: NodeId(1),
-                source: "ntp".into(),
-                error_us: 1_500,
-                peer: Some(NodeId(2)),
-                offset_us: Some(-20),
-                offset_error_us: Some(300),
-                in_service: false,
-                reason: Some("why".into()),
-            },
-            ClockInfo {
-                node: NodeId(2),
-                source: "fixed".into(),
-                error_us: 125_000,
-                peer: None,
-                offset_us: None,
-                offset_error_us: None,
-                in_service: true,
-                reason: None,
-            },
-        ]);
-        there_and_back(Membership {
-            cluster: u128::MAX - 1,
-            node: NodeId(2),
-            voters: vec![NodeId(1), NodeId(2), NodeId(3)],
-            peers,
-        });
-        there_and_back(SnapshotPart {
-            shard: ShardId(7),
-            index: 1_000_000,
-            term: 8,
-            members: vec![NodeId(1)].into(),
-            seq: 3,
-            body: Bytes::from_static(b"rows"),
-            last: true,
-        });
-        there_and_back(ReplicaStatus {
-            shard: ShardId(3),
-            range: KeyRange::new(b"a".to_vec(), Key::new()),
-            epoch: 2,
-            members: Members { learners: vec![NodeId(3)], ..vec![NodeId(1), NodeId(2)].into() },
-            leader: Some(NodeId(2)),
-            term: 4,
-            first_index: 11,
-            last_index: 200,
-            applied: 199,
-            bytes: 12_345,
-        });
-        there_and_back(vec![TxnInfo {
-            txn: TxnId(5),
-            state: "prepared",
-            pieces: 2,
-            anchor: Some(ShardId(3)),
-            started: None,
-        }]);
-        for ask in [
-            Ask::Replicas { bytes: true },
-            Ask::Transactions,
-            Ask::Split { at: b"k".to_vec(), right: ShardId(9) },
-            Ask::ClearRange { range: KeyRange::all() },
-            Ask::Transfer { shard: ShardId(1), to: NodeId(3) },
-            Ask::Pin { shard: ShardId(1) },
-            Ask::Drain,
-            Ask::ChangeMembers { shard: ShardId(9), voters: vec![NodeId(1), NodeId(70_000)] },
-            Ask::Standing { shards: vec![ShardId(0), ShardId(u64::MAX)] },
-            Ask::Orphans { locks: vec![HeldLock { txn: TxnId(7), key: b"k".to_vec() }] },
-            Ask::Locks,
-            Ask::Waits { txns: vec![TxnId(7), TxnId(u128::MAX)] },
-            Ask::InTheWay { waits: vec![HeldLock { txn: TxnId(7), key: b"k".to_vec() }] },
-            Ask::GiveWay { lock: HeldLock { txn: TxnId(7), key: b"k".to_vec() }, ticket: 300 },
-            Ask::Clocks,
-        ] {
-            there_and_back(ask);
-        }
-        let lock = HeldLock { txn: TxnId(7), key: b"k".to_vec() };
-        let owner = |n| Owner { txn: TxnId(n), gateway: NodeId(2) };
-        there_and_back(vec![Wait { lock: lock.clone(), node: NodeId(3) }]);
-        there_and_back(vec![InTheWay {
-            lock,
-            ticket: 70_000,
-            holders: vec![owner(1), owner(2)],
-            earlier: vec![owner(3)],
-        }]);
-        for (mode, waiting_since) in LockMode::ALL.into_iter().zip([None, Some(Timestamp(5)), None, None]) {
-            there_and_back(LockRow {
-                node: NodeId(1),
-                shard: Some(ShardId(4)).filter(|_| mode != LockMode::Share),
-                key: b"k".to_vec(),
-                txn: TxnId(9),
-                gateway: NodeId(2),
-                mode,
-                waiting_since,
-            });
-        }
-    }
-
-    #[test]
-    fn answers_keep_their_kind() {
-        let errors = [
-            Error::Serialization("a".into()),
-            Error::Unavailable("b".into()),
-            Error::Stopped("c".into()),
-            Error::Unknown("d".into()),
-            Error::TooLarge("e".into()),
-            Error::Internal("f".into()),
-            Error::NoSuch("g".into()),
-        ];
-        for e in errors {
-            let back = Answer::<()>::decode(Answer::<()>(Err(e.clone())).encode().into()).unwrap();
-            assert_eq!(back.0, Err(e));
-        }
-        let deadlock = Answer::<()>::decode(Answer::<()>(Err(Error::Deadlock)).encode().into()).unwrap();
-        assert_eq!(deadlock.0, Err(Error::Internal("deadlock detected".into())));
-    }
-
-    proptest! {
-        #[test]
-        fn garbage_is_an_error_or_a_message(bytes: Vec<u8>) {
-            let bytes = Bytes::from(bytes);
-            let _ = Kind::split(&bytes);
-            let _ = News::decode(bytes.clone());
-            let _ = Membership::decode(bytes.clone());
-            let _ = SnapshotPart::decode(bytes.clone());
-            let _ = Ask::decode(bytes.clone());
-            let _ = Answer::<Vec<ReplicaStatus>>::decode(bytes.clone());
-            let _ = Answer::<Vec<LockRow>>::decode(bytes.clone());
-            let _ = Answer::<Vec<Wait>>::decode(bytes.clone());
-            let _ = Answer::<Vec<InTheWay>>::decode(bytes.clone());
-            let _ = Answer::<Vec<TxnInfo>>::decode(bytes.clone());
-            let _ = Answer::<Vec<ClockInfo>>::decode(bytes);
-        }
-    }
-}
+mod tests;

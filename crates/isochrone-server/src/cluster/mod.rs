@@ -5,10 +5,14 @@
 //!     addresses  where the other nodes are now
 //!     door       the cluster port: who is let in, and to whom what arrives belongs
 //!     router     requests for keys, to the leaders of their shards
+//!     routes     where keys live
 //!     liveness   records of nodes in the system keys; schema leases
 //!     snapshots  snapshots of shards, sent and received
-//!     leaders    leaderships: moved, spread evenly, given away before a stop
-//!     members    which nodes hold the shards: one takes another's place
+//!     leaders    leaderships: moved, given away before a stop
+//!     members    membership changes; replicas that have left
+//!     placement  shards move, split and merge
+//!     healing    damage, old copies, lost majorities
+//!     calls, duties   what those two ask of other nodes, and their loops
 //!     deadlocks  cycles of transactions that wait for each other at several nodes
 //!     clocks     clocks of other nodes, measured; out of service with a wrong one
 //!     upgrade    which versions the nodes speak, and the end of an upgrade
@@ -22,14 +26,19 @@
 
 pub mod addresses;
 pub mod bootstrap;
+mod calls;
 pub mod clocks;
 pub mod deadlocks;
 pub mod door;
+mod duties;
+pub(crate) mod healing;
 pub mod leaders;
 pub mod liveness;
 pub mod members;
 pub mod message;
+pub(crate) mod placement;
 pub mod router;
+mod routes;
 pub mod snapshots;
 pub mod upgrade;
 
@@ -44,17 +53,21 @@ use isochrone_clock::Hlc;
 use isochrone_consensus::Handle;
 use isochrone_env::Env;
 use isochrone_net::{BoxFuture, Hello, Network};
-use isochrone_shard::api::ShardClient;
+use isochrone_placement::{Health, Locality};
+use isochrone_shard::api::{Error as ShardError, Prepared, ShardClient};
 use isochrone_shard::locks::Owner;
 use isochrone_shard::wire::{Request, Response};
 use isochrone_shard::{ClosedNews, LocalShards};
 use isochrone_txn::Store;
 use isochrone_txn::kv::{Error, KvStore, NodeInfo};
 
+use self::calls::{Call, encode};
 use self::clocks::Clocks;
+use self::healing::Healing;
 use self::leaders::Pins;
 use self::liveness::Liveness;
 use self::message::{Address, Answer, Ask, HeldLock, Kind, Membership, Message, News};
+use self::placement::Placing;
 use self::router::Router;
 use self::snapshots::Incoming;
 use crate::datadir::Identity;
@@ -122,6 +135,8 @@ pub struct Peer {
     pub heard_ns: u64,
     /// The cluster versions that its release speaks; `None`: it has not called yet.
     pub speaks: Option<Speaks>,
+    /// Where it stood at the last survey.
+    pub locality: Locality,
 }
 
 /// See the module.
@@ -139,8 +154,8 @@ pub struct Cluster {
     pub(crate) incoming: Incoming,
     pub(crate) pins: Pins,
     pub(crate) clocks: Clocks,
-    /// Who shall hold the shards, as it was read last where the meta range is led.
-    wished: Mutex<Option<Vec<NodeId>>>,
+    placing: Placing,
+    pub(crate) healing: Healing,
     pub(crate) services: OnceLock<Weak<Services>>,
     store: OnceLock<Weak<Store>>,
     runtime: tokio::runtime::Handle,
@@ -164,6 +179,8 @@ pub(crate) struct Parts {
     pub liveness: Arc<Liveness>,
     pub incoming: Incoming,
     pub clocks: Clocks,
+    pub placing: Placing,
+    pub healing: Healing,
 }
 
 impl Cluster {
@@ -184,7 +201,8 @@ impl Cluster {
             incoming: parts.incoming,
             pins: Pins::default(),
             clocks: parts.clocks,
-            wished: Mutex::default(),
+            placing: parts.placing,
+            healing: parts.healing,
             services: OnceLock::new(),
             store: OnceLock::new(),
             runtime: tokio::runtime::Handle::current(),
@@ -237,18 +255,24 @@ impl Cluster {
         live
     }
 
+    /// The same without this one.
+    fn others(&self) -> impl Iterator<Item = NodeId> + use<> {
+        let me = self.identity.node;
+        self.live().into_iter().filter(move |n| *n != me)
+    }
+
     /// This node's news.
     pub fn news(&self) -> News {
         let known = self.network.peers();
         let mut peers: Vec<Address> =
             known.into_iter().map(|p| Address { node: p.node, address: p.address }).collect();
         peers.push(Address { node: self.identity.node, address: self.address.clone() });
-        let (leaders, replicas) = (self.led(), self.local.shards().list().len());
+        let (leaders, replicas) = self.local.shards().counts();
         News {
             node: self.identity.node,
             now: self.clock.last(),
             sql: self.sql.clone(),
-            draining: self.liveness.draining(),
+            draining: self.liveness.draining() || (self.health() != Health::Live && !self.clocks.is_out()),
             leaders: leaders as u32,
             replicas: replicas as u32,
             uptime_s: self.env.clock.monotonic_ns().saturating_sub(self.started_ns) / 1_000_000_000,
@@ -262,7 +286,7 @@ impl Cluster {
 
     /// How many shards this node leads.
     pub(crate) fn led(&self) -> usize {
-        self.local.shards().leading().len()
+        self.local.shards().counts().0
     }
 
     /// Takes in a peer's news: it is there, and where it saw others. `speaks`: as it said when it called.
@@ -282,7 +306,8 @@ impl Cluster {
         let heard_ns = self.env.clock.monotonic_ns();
         let mut peers = self.peers_lock();
         let speaks = speaks.or_else(|| peers.get(&news.node).and_then(|p| p.speaks));
-        peers.insert(news.node, Peer { news, heard_ns, speaks });
+        let locality = peers.remove(&news.node).map(|p| p.locality).unwrap_or_default();
+        peers.insert(news.node, Peer { news, heard_ns, speaks, locality });
         Ok(())
     }
 
@@ -290,14 +315,24 @@ impl Cluster {
     /// all have answered or not.
     pub async fn exchange_news(&self) {
         let was_out = self.clocks.is_out();
-        for shard in self.local.shards().states_light() {
-            self.clocks.logged(shard.floor.max(shard.closed).max(shard.gc_threshold).max(shard.read_limit));
-        }
+        self.clocks.logged(self.local.shards().highest_bound());
         self.exchange_once().await;
         self.judge_clock();
         if self.clocks.is_out() != was_out {
             // Nobody shall give it a leadership that it has to give away.
             self.exchange_once().await;
+        }
+    }
+
+    /// Groups do not hibernate with a node that is silent or in trouble.
+    fn wake_with_unfit(&self) {
+        let fit = self.fit_others();
+        let mut peers: BTreeSet<NodeId> = self.network.peers().into_iter().map(|p| p.node).collect();
+        peers.extend(self.peers_lock().keys());
+        let unfit: Vec<NodeId> =
+            peers.into_iter().filter(|n| !fit.contains(n) && !self.is_fenced(*n)).collect();
+        if !unfit.is_empty() {
+            self.groups.wake_with(unfit);
         }
     }
 
@@ -309,7 +344,8 @@ impl Cluster {
 
     async fn exchange_once(&self) {
         let payload = Kind::News.wrap(&self.news().encode());
-        let peers = self.network.peers();
+        let mut peers = self.network.peers();
+        peers.retain(|p| !self.is_fenced(p.node));
         let calls = peers.iter().map(|p| {
             let call = self.network.call(p.node, isochrone_net::Lane::Main, payload.clone(), NEWS_WAIT_MAX);
             async move {
@@ -344,6 +380,12 @@ impl Cluster {
     /// A message without an answer.
     pub fn message(&self, from: NodeId, payload: Bytes) {
         match Kind::split(&payload) {
+            _ if self.is_fenced(from) => {}
+            Ok((Kind::Raft, _)) if !self.is_confirmed_by(from) => {}
+            Ok((Kind::Routes, body)) => match Vec::decode(body) {
+                Ok(heard) => self.router.hear(heard),
+                Err(error) => tracing::warn!(%from, %error, "descriptors that cannot be read were dropped"),
+            },
             Ok((Kind::Raft, body)) => {
                 if let Err(error) = self.groups.deliver(from, body) {
                     tracing::warn!(%from, %error, "a batch of Raft messages that cannot be read was dropped");
@@ -376,7 +418,9 @@ impl Cluster {
             if from.node.0 == 0 && !matches!(kind, Kind::Admin | Kind::Register) {
                 return Err("only members of the cluster may ask this".into());
             }
+            this.admit(from.node)?;
             match kind {
+                Kind::Call => Ok(this.obey(from.node, Call::decode(body).map_err(|e| e.to_string())?).await),
                 Kind::Shard => this.shard_request(from.node, body).await,
                 Kind::News => {
                     // Who sends a time that is refused is answered all the same: how else would it learn what time it is?
@@ -401,9 +445,13 @@ impl Cluster {
                     let ask = Ask::decode(body).map_err(|e| e.to_string())?;
                     Ok(this.answer(ask).await)
                 }
-                Kind::Admin | Kind::Adopt | Kind::Raft | Kind::Unlock | Kind::Closed => {
-                    Err(format!("{kind:?} is not answered here"))
-                }
+                Kind::Admin
+                | Kind::Adopt
+                | Kind::Raft
+                | Kind::Unlock
+                | Kind::Closed
+                | Kind::Routes
+                | Kind::Reserve => Err(format!("{kind:?} is not answered here")),
             }
         })
     }
@@ -412,10 +460,36 @@ impl Cluster {
         let (now, body) = take_stamp(body)?;
         hear_clock(&self.clock, now)?;
         let request = Request::decode(body).map_err(|e| format!("a request that cannot be read: {e}"))?;
+        let key = request.key().to_vec();
+        let is_counted = matches!(
+            request,
+            Request::Get { .. } | Request::Scan { .. } | Request::Prepare(_) | Request::Commit1(_)
+        );
+        if is_counted
+            && self.placing.has_locality()
+            && let Some(shard) = self.local.shards().of_key(&key)
+        {
+            shard.count_remote(from);
+        }
         let response = self.serve(from, request).await;
+        let is_misdirected = matches!(
+            response,
+            Response::Error(ShardError::NotServed(_) | ShardError::NotLeader { .. })
+                | Response::Prepared(Prepared::OutOfRange)
+        );
         let response = response.encode();
         let mut out = Vec::with_capacity(8 + response.len());
         put_ts(&mut out, self.clock.last());
+        if is_misdirected && self.places() {
+            // With its right neighbour: the asker may have missed a split.
+            let first = self.router.descriptor(&key);
+            let next = first
+                .as_ref()
+                .filter(|d| !d.range.end.is_empty())
+                .and_then(|d| self.router.descriptor(&d.range.end));
+            out.push(router::REDIRECT);
+            Vec::from_iter(first.into_iter().chain(next)).put(&mut out);
+        }
         out.extend_from_slice(&response);
         Ok(out.into())
     }
@@ -498,7 +572,7 @@ impl Cluster {
 
     /// Asks other nodes for locks that their transactions have held here for long: an unlock may have been lost, or a lock
     /// granted to who had given up. A node that cannot be reached is not asked. To be called about once a second.
-    pub async fn release_orphans(&self) {
+    async fn release_orphans(&self) {
         let now = self.env.clock.monotonic_ns();
         let old = |since: &u64| now.saturating_sub(*since) > LOCKS_ASKED_AFTER.as_nanos() as u64;
         let suspects: Vec<(NodeId, Vec<HeldLock>)> = self
@@ -543,9 +617,6 @@ impl Cluster {
     }
 
     async fn answer(self: &Arc<Cluster>, ask: Ask) -> Bytes {
-        fn encode<T: Message>(result: Result<T, Error>) -> Bytes {
-            Answer(result).encode().into()
-        }
         let services = match self.services() {
             Ok(services) => services,
             Err(e) => return encode::<()>(Err(e)),
@@ -553,9 +624,7 @@ impl Cluster {
         match ask {
             Ask::Replicas { bytes } => encode(services.replicas_here(bytes).await),
             Ask::Transactions => encode(Ok(services.transactions_here())),
-            Ask::Split { at, right } => {
-                encode(self.local.split(&at, right).await.map(drop).map_err(crate::services::error))
-            }
+            Ask::Split { at, right } => encode(self.split_as_asked(&at, right).await),
             Ask::ClearRange { range } => {
                 encode(self.local.clear_range(&range).await.map_err(crate::services::error))
             }
@@ -576,7 +645,7 @@ impl Cluster {
             }
             Ask::Clocks => encode(Ok(self.clocks.rows())),
             Ask::Drain => {
-                self.liveness.set_draining();
+                self.drain().await;
                 encode(Ok(()))
             }
         }
@@ -636,7 +705,15 @@ impl Cluster {
         ask: &Ask,
         wait_max: Duration,
     ) -> Result<T, Error> {
-        let payload = Kind::Ask.wrap(&ask.encode());
+        self.ask_raw(node, Kind::Ask.wrap(&ask.encode()), wait_max).await
+    }
+
+    async fn ask_raw<T: Message>(
+        &self,
+        node: NodeId,
+        payload: Bytes,
+        wait_max: Duration,
+    ) -> Result<T, Error> {
         let answer = self
             .network
             .call(node, isochrone_net::Lane::Main, payload, wait_max)

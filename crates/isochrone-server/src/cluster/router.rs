@@ -5,7 +5,7 @@
 //!                              ▼
 //!                     the leader, as far as known ──▶ "ask node 2" ──▶ node 2 ...   (at most HOPS_MAX)
 //!
-//! Where a key lives is known from the replicas here; a node that has none asks others and keeps what it heard
+//! Where a key lives is known from the replicas here; for other keys a node keeps what it heard
 //! ([`Routes`]). Both may be old: every node checks for itself what it serves, a wrong address costs a hop.
 //!
 //! Locks stay where they were granted: the router remembers which nodes were asked for which lock, and gives it back to all
@@ -20,11 +20,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use isochrone_base::codec::put_ts;
+use isochrone_base::codec::{DecodeError, Reader, put_ts};
 use isochrone_base::held::Held;
-use isochrone_base::{Key, KeyRange, NodeId, ShardId, Timestamp, TxnId};
+use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId};
 use isochrone_clock::Hlc;
 use isochrone_net::{CallError, Lane, Network};
+use isochrone_placement::Descriptor;
 use isochrone_shard::LocalShards;
 use isochrone_shard::api::{
     AnchorReply, BoxFuture, Decision, Error, Fix, LockMode, Locked, Page, Piece, PieceId, Prepared, ReadAs,
@@ -32,8 +33,8 @@ use isochrone_shard::api::{
 };
 use isochrone_shard::wire::{Request, Response};
 
-use super::members::freshest;
-use super::message::{HeldLock, Kind, ReplicaStatus, Wait};
+use super::message::{HeldLock, Kind, Message, Wait};
+use super::routes::{ROUTES_MAX, Routes, descriptor};
 
 /// Nodes asked for one request before it is "not served".
 const HOPS_MAX: usize = 4;
@@ -42,61 +43,8 @@ const HOPS_MAX: usize = 4;
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(35);
 /// Longest wait for the answer to a heartbeat: the next one is due.
 const ALIVE_WAIT_MAX: Duration = Duration::from_millis(500);
-/// Shards remembered by a node without replicas; past it the cache begins anew.
-const ROUTES_MAX: usize = 100_000;
-
-/// A shard as this node knows it.
-#[derive(Clone, Debug)]
-struct Route {
-    shard: ShardId,
-    end: Key,
-    epoch: u64,
-    voters: Vec<NodeId>,
-    leader: Option<NodeId>,
-}
-
-/// What a node without replicas has heard of shards.
-#[derive(Default)]
-struct Routes {
-    by_start: BTreeMap<Key, Route>,
-    /// Somebody was asked in vain: what was heard is old, or nobody can be reached. It stays until others were asked again: a hole in
-    /// the map would be worse than an old address.
-    in_doubt: bool,
-}
-
-impl Routes {
-    fn at(&self, key: &[u8]) -> Option<(&Key, &Route)> {
-        let (start, route) = self
-            .by_start
-            .range::<[u8], _>((std::ops::Bound::Unbounded, std::ops::Bound::Included(key)))
-            .next_back()?;
-        (route.end.is_empty() || key < route.end.as_slice()).then_some((start, route))
-    }
-
-    /// Takes in what was heard: of overlapping ranges the one with the higher epoch stays.
-    fn hear(&mut self, heard: ReplicaStatus) {
-        if self.by_start.len() >= ROUTES_MAX {
-            self.by_start.clear();
-        }
-        let overlapping: Vec<Key> = self
-            .by_start
-            .iter()
-            .filter(|(start, r)| {
-                KeyRange { start: (*start).clone(), end: r.end.clone() }.overlaps(&heard.range)
-            })
-            .map(|(start, _)| start.clone())
-            .collect();
-        if overlapping.iter().any(|s| self.by_start[s].epoch > heard.epoch) {
-            return;
-        }
-        for start in overlapping {
-            self.by_start.remove(&start);
-        }
-        let ReplicaStatus { shard, range, epoch, members, leader, .. } = heard;
-        let voters = members.voting();
-        self.by_start.insert(range.start, Route { shard, end: range.end, epoch, voters, leader });
-    }
-}
+/// In place of the version of a shard's answer: descriptors come first.
+pub(super) const REDIRECT: u8 = 0xfe;
 
 /// See the module.
 pub struct Router {
@@ -153,11 +101,11 @@ fn unanswered(request: &Request, why: String) -> Error {
 impl Router {
     /// What it remembers of shards elsewhere, and of locks asked of others.
     pub fn held(&self) -> [Held; 3] {
-        let routes = self.routes().by_start.len();
+        let routes = self.routes().len();
         let asked = self.asked().len();
         let waiting = self.waiting().len();
         [
-            Held::counted("router.routes", routes, ROUTES_MAX, size_of::<(Key, Route)>()),
+            Held::counted("router.routes", routes, ROUTES_MAX, size_of::<(Key, Descriptor)>()),
             Held::counted("router.locks_asked", asked, usize::MAX, size_of::<(HeldLock, Vec<NodeId>)>()),
             Held::counted("router.lock_waits", waiting, usize::MAX, size_of::<(TxnId, u64, Wait)>()),
         ]
@@ -230,18 +178,33 @@ impl Router {
         self.leaders.lock().expect("nothing panics while it is held")
     }
 
-    /// What others said of shards that have no replica here.
-    pub fn hear(&self, heard: Vec<ReplicaStatus>) {
-        let mut routes = self.routes();
-        routes.in_doubt &= heard.is_empty();
-        for status in freshest(heard).into_values() {
-            routes.hear(status);
+    /// What others said of shards.
+    pub fn hear(&self, heard: Vec<Descriptor>) {
+        for descriptor in heard {
+            let shard = descriptor.shard;
+            if self.routes().hear(descriptor) {
+                self.leaders().remove(&shard);
+            }
         }
+    }
+
+    /// The keys whose routes have led nowhere since the last call.
+    pub(super) fn take_doubts(&self) -> Vec<Key> {
+        std::mem::take(&mut self.routes().doubts).into_iter().collect()
+    }
+
+    /// The shard of a key: by the replica here, or by what was heard if that is newer.
+    pub(crate) fn descriptor(&self, key: &[u8]) -> Option<Descriptor> {
+        let here =
+            self.local.shards().of_key(key).map(|s| descriptor(s.meta())).filter(|d| d.range.contains(key));
+        let routes = self.routes();
+        let is_newer = |heard: &&Descriptor| here.as_ref().is_none_or(|here| heard.epoch > here.epoch);
+        routes.at(key).filter(is_newer).cloned().or(here)
     }
 
     /// Does this node know where every key lives, as far as it can tell?
     pub fn knows_everything(&self) -> bool {
-        if self.routes().in_doubt {
+        if !self.routes().doubts.is_empty() {
             return false;
         }
         let mut at = Key::new();
@@ -259,17 +222,8 @@ impl Router {
 
     /// The shard of a key, and the nodes that have it; the likely leader first.
     fn shard_at(&self, key: &[u8]) -> Option<(ShardId, Vec<NodeId>)> {
-        let (shard, leader, mut voters) = match self.local.shards().of_key(key) {
-            Some(shard) => {
-                let (leader, voters) = shard.leader_and_voters();
-                (shard.id(), leader, voters)
-            }
-            None => {
-                let routes = self.routes();
-                let (_, route) = routes.at(key)?;
-                (route.shard, route.leader, route.voters.clone())
-            }
-        };
+        let Descriptor { shard, leader, members, .. } = self.descriptor(key)?;
+        let mut voters = members.voting();
         let likely = self.leaders().get(&shard).copied().or(leader);
         if let Some(leader) = likely {
             voters.retain(|n| *n != leader);
@@ -287,16 +241,19 @@ impl Router {
     }
 
     fn leads(&self, key: &[u8]) -> bool {
-        self.local.shards().of_key(key).is_some_and(|s| s.leads())
+        self.local.is_alone() || self.local.shards().of_key(key).is_some_and(|s| s.leads())
     }
 
     /// Where the request goes when it is not for this node; see the module.
     async fn remote(&self, key: &[u8], request: Request, wait_max: Duration) -> Result<Response, Error> {
-        let Some((shard, nodes)) = self.shard_at(key) else {
+        let Some((shard, _)) = self.shard_at(key) else {
+            self.doubt(key);
             return Err(Error::NotServed(format!("where key {key:02x?} lives is not known")));
         };
-        let untried =
-            |asked: &[NodeId]| nodes.iter().copied().find(|n| *n != self.node && !asked.contains(n));
+        // Looked up each time: an answer may have brought a newer descriptor.
+        let untried = |asked: &[NodeId]| {
+            self.shard_at(key)?.1.into_iter().find(|n| *n != self.node && !asked.contains(n))
+        };
         let mut asked = Vec::new();
         let mut next = untried(&asked);
         let mut last = Error::NotServed(format!("no node of shard {shard} can be asked"));
@@ -367,11 +324,9 @@ impl Router {
         Err(last)
     }
 
-    /// What was heard of a key's shard led nowhere: others are asked soon ([`Router::knows_everything`]).
-    fn doubt(&self, key: &[u8]) {
-        if self.local.shards().of_key(key).is_none() {
-            self.routes().in_doubt = true;
-        }
+    /// What is known of a key's shard led nowhere: others are asked soon.
+    pub(crate) fn doubt(&self, key: &[u8]) {
+        self.routes().doubt(key);
     }
 
     /// R6: what the replica here answers by itself to a read of the past.
@@ -380,7 +335,7 @@ impl Router {
         who: ReadAs,
         read: impl FnOnce(&LocalShards) -> Result<T, Error>,
     ) -> Option<BoxFuture<'a, Result<T, Error>>> {
-        if who.uncertain_to > who.ts {
+        if who.uncertain_to > who.ts || self.local.is_alone() {
             return None;
         }
         match read(&self.local) {
@@ -406,7 +361,16 @@ impl Router {
         let answer = self.network.call(node, Lane::Main, payload.into(), wait_max).await?;
         let (now, response) = super::take_stamp(answer).map_err(CallError::Lost)?;
         super::hear_clock(&self.clock, now).map_err(CallError::Lost)?;
-        Response::decode(response).map_err(|e| CallError::Lost(format!("an answer that cannot be read: {e}")))
+        self.decode(response).map_err(|e| CallError::Lost(format!("an answer that cannot be read: {e}")))
+    }
+
+    fn decode(&self, answer: Bytes) -> Result<Response, DecodeError> {
+        if answer.first() != Some(&REDIRECT) {
+            return Response::decode(answer);
+        }
+        let mut r = Reader::new(answer.slice(1..));
+        self.hear(Vec::take(&mut r)?);
+        Response::decode(r.take(r.remaining())?)
     }
 
     async fn ask<T>(
@@ -640,13 +604,10 @@ impl ShardClient for Router {
     }
 
     fn route_key(&self, key: &[u8]) -> KeyRange {
-        if let Some(shard) = self.local.shards().of_key(key) {
-            return shard.range();
-        }
-        match self.routes().at(key) {
-            Some((start, route)) => KeyRange { start: start.clone(), end: route.end.clone() },
+        match self.local.shards().of_key(key).filter(|s| s.leads()).map(|s| s.range()) {
+            Some(range) if range.contains(key) => range,
             // Not known: a request for it is answered "not served", which makes this node ask around.
-            None => KeyRange::all(),
+            _ => self.descriptor(key).map_or_else(KeyRange::all, |d| d.range),
         }
     }
 }
@@ -679,216 +640,4 @@ impl Router {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::sync::atomic::{AtomicBool, AtomicUsize};
-
-    use isochrone_base::{Bytes, TxnId};
-    use isochrone_env::fake::{ManualClock, NoWait};
-    use isochrone_net::PeerStatus;
-    use isochrone_shard::api::{Mode, PieceRef, Write};
-    use isochrone_shard::command::{Command, Entry, LoggedPiece};
-    use isochrone_shard::{
-        Applied, Closed, ClosedNews, Config, NewShard, ProposeError, Proposer, Routing, Shards,
-    };
-    use isochrone_storage::MemEngine;
-
-    use super::*;
-
-    /// Counts the calls, and reaches nobody.
-    #[derive(Default)]
-    struct Counting(AtomicUsize);
-
-    impl Network for Counting {
-        fn send(&self, _: NodeId, _: Bytes) -> bool {
-            false
-        }
-        fn call(
-            &self,
-            _: NodeId,
-            _: Lane,
-            _: Bytes,
-            _: Duration,
-        ) -> isochrone_net::BoxFuture<'static, Result<Bytes, CallError>> {
-            self.0.fetch_add(1, Ordering::Relaxed);
-            Box::pin(std::future::ready(Err(CallError::NotSent("nobody is there".into()))))
-        }
-        fn set_peer(&self, _: NodeId, _: &str) {}
-        fn peers(&self) -> Vec<PeerStatus> {
-            Vec::new()
-        }
-    }
-
-    struct Never;
-
-    impl Proposer for Never {
-        fn propose(
-            &self,
-            _: ShardId,
-            _: isochrone_base::Term,
-            _: Bytes,
-        ) -> BoxFuture<'static, Result<Applied, ProposeError>> {
-            Box::pin(std::future::ready(Err(ProposeError::NotLeader)))
-        }
-    }
-
-    /// R6: a gateway with a replica asks nobody for what is old enough: for one key, for a range, for what is not there. For
-    /// anything newer it asks the leaseholder.
-    #[tokio::test]
-    async fn reads_of_the_past_take_no_hop() {
-        let engine: Arc<dyn isochrone_storage::Engine> = Arc::new(MemEngine::new());
-        let voters: Vec<NodeId> = (1..=3).map(NodeId).collect();
-        let new = NewShard { shard: ShardId(1), range: KeyRange::all(), voters, applied: 10 };
-        Shards::bootstrap(&*engine, &[new]).unwrap();
-        let clock = Arc::new(Hlc::new(Arc::new(ManualClock::new(1_000_000)), Timestamp::MIN));
-        let shards = Shards::open(engine, NodeId(2), clock.clone(), Config::default()).unwrap();
-        shards.follow(ShardId(1), Some(NodeId(1)));
-        let p = Timestamp::from_micros(500_000);
-        let piece = Piece {
-            txn: TxnId(1),
-            piece: 0,
-            pieces: vec![PieceRef { piece: 0, key: b"k".to_vec() }],
-            anchor: 0,
-            candidate: p,
-            mode: Mode::AtMax,
-            deadline: p.plus_micros(1_000_000),
-            max_ts: Timestamp::MAX,
-            writes: vec![Write { key: b"k".to_vec(), value: Some(Bytes::from_static(b"v")), seen: None }],
-            validate: Vec::new(),
-            validated_elsewhere: false,
-        };
-        let command = Command::Commit1 { piece: LoggedPiece::of(&piece), p };
-        let entry = Entry { term: 6, seq: 1, closed: Timestamp::MIN, read_limit: p, command };
-        shards.apply_entries(ShardId(1), &[(11, 6, entry.encode())]).unwrap();
-        let local = Arc::new(LocalShards::new(shards, Arc::new(Never), Arc::new(NoWait), Routing::Cluster));
-        let network = Arc::new(Counting::default());
-        let router = Router::new(NodeId(2), local.clone(), clock, network.clone());
-        let closed = p.plus_micros(1_000);
-        let told = Closed { shard: ShardId(1), index: 11, closed };
-        local.hear_closed(&ClosedNews { closed: vec![told], wanted: vec![] });
-
-        let who = |ts| ReadAs { txn: TxnId(9), ts, uncertain_to: ts };
-        assert_eq!(local.readable_here(&[KeyRange::all()]), Some(closed));
-        for ts in [p, closed] {
-            let seen = router.get(who(ts), b"k").await.unwrap().unwrap();
-            assert_eq!((seen.value.as_ref(), seen.ts), (b"v".as_slice(), p));
-            assert_eq!(router.get(who(ts), b"none").await, Ok(None));
-            for reverse in [false, true] {
-                let page = router.scan(who(ts), &KeyRange::all(), reverse, 10, 1_000).await.unwrap();
-                assert_eq!((page.rows.len(), page.rest, page.newest), (1, None, p));
-            }
-        }
-        assert_eq!(router.get(who(p.prev()), b"k").await, Ok(None));
-        assert_eq!((router.hops(), network.0.load(Ordering::Relaxed)), (0, 0));
-        // Not closed yet; with a window.
-        assert!(router.get(who(closed.next()), b"k").await.is_err());
-        let window = ReadAs { uncertain_to: closed.next(), ..who(closed) };
-        assert!(router.scan(window, &KeyRange::all(), false, 10, 1_000).await.is_err());
-        assert!(router.hops() >= 2);
-        assert_eq!(router.hops(), network.0.load(Ordering::Relaxed) as u64);
-    }
-
-    /// Some nodes have a shard, and nothing in it; who was asked; and whether nobody can be reached at all.
-    struct Holders(Mutex<(Vec<NodeId>, Vec<NodeId>)>, AtomicBool);
-
-    impl Network for Holders {
-        fn send(&self, _: NodeId, _: Bytes) -> bool {
-            false
-        }
-        fn call(
-            &self,
-            node: NodeId,
-            _: Lane,
-            body: Bytes,
-            _: Duration,
-        ) -> isochrone_net::BoxFuture<'static, Result<Bytes, CallError>> {
-            let (_, body) = super::super::take_stamp(body.slice(1..)).unwrap();
-            let request = Request::decode(body).unwrap();
-            let (holders, asked) = &mut *self.0.lock().unwrap();
-            asked.push(node);
-            if self.1.load(Ordering::Relaxed) {
-                return Box::pin(std::future::ready(Err(CallError::NotSent("it is gone".into()))));
-            }
-            let response = match (holders.contains(&node), request.key()) {
-                (true, b"split") => Response::Prepared(Prepared::OutOfRange),
-                (true, _) => Response::Seen(None),
-                (false, _) => Response::Error(Error::NotServed("no shard of this node holds it".into())),
-            };
-            let mut answer = Vec::new();
-            put_ts(&mut answer, Timestamp::MIN);
-            answer.extend_from_slice(&response.encode());
-            Box::pin(std::future::ready(Ok(answer.into())))
-        }
-        fn set_peer(&self, _: NodeId, _: &str) {}
-        fn peers(&self) -> Vec<PeerStatus> {
-            Vec::new()
-        }
-    }
-
-    /// Whoever led a shard may have left its group: it says so, and is not asked for ever.
-    #[tokio::test]
-    async fn who_has_no_replica_any_more_costs_a_hop() {
-        let clock = Arc::new(Hlc::new(Arc::new(ManualClock::new(1_000_000)), Timestamp::MIN));
-        let engine = Arc::new(MemEngine::new());
-        let shards = Shards::open(engine, NodeId(5), clock.clone(), Config::default()).unwrap();
-        let local = Arc::new(LocalShards::new(shards, Arc::new(Never), Arc::new(NoWait), Routing::Cluster));
-        let network = Arc::new(Holders(Mutex::new((vec![NodeId(3)], Vec::new())), AtomicBool::new(false)));
-        let router = Router::new(NodeId(5), local, clock, network.clone());
-        let heard = ReplicaStatus {
-            shard: ShardId(1),
-            range: KeyRange::all(),
-            epoch: 1,
-            members: vec![NodeId(1), NodeId(3)].into(),
-            leader: Some(NodeId(1)),
-            term: 6,
-            first_index: 1,
-            last_index: 10,
-            applied: 10,
-            bytes: 0,
-        };
-        router.hear(vec![heard.clone()]);
-        let who = ReadAs { txn: TxnId(9), ts: Timestamp::from_micros(9), uncertain_to: Timestamp::MAX };
-        let asked = || std::mem::take(&mut network.0.lock().unwrap().1);
-        for expected in [vec![NodeId(1), NodeId(3)], vec![NodeId(3)]] {
-            assert_eq!(router.get(who, b"k").await, Ok(None));
-            assert_eq!(asked(), expected);
-        }
-        assert!(router.knows_everything());
-        // It was split, and nobody said so: others are asked where its keys are. Until they say so it is asked as before.
-        let piece = PieceId { txn: TxnId(9), piece: 0, key: b"split".to_vec(), deadline: Timestamp::MAX };
-        assert!(router.probe(piece).await.is_err() && !router.knows_everything());
-        assert_eq!(asked(), [NodeId(3)]);
-        router.hear(Vec::new());
-        assert!(!router.knows_everything(), "nobody said anything");
-        assert_eq!((router.get(who, b"k").await, asked()), (Ok(None), vec![NodeId(3)]));
-        // Of what is said the newest counts, whoever is heard last.
-        let moved =
-            ReplicaStatus { members: vec![NodeId(3), NodeId(4)].into(), applied: 12, ..heard.clone() };
-        router.hear(vec![moved, heard.clone()]);
-        assert!(router.knows_everything());
-        // All of them left, or their machines are gone: what was heard is of no use.
-        for is_gone in [false, true] {
-            *network.0.lock().unwrap() = (Vec::new(), Vec::new());
-            network.1.store(is_gone, Ordering::Relaxed);
-            assert!(router.get(who, b"k").await.is_err());
-            assert_eq!(asked().len(), 2);
-            assert!(!router.knows_everything(), "gone: {is_gone}");
-            router.hear(vec![heard.clone()]);
-            assert!(router.knows_everything());
-        }
-    }
-
-    #[test]
-    fn parts_do_not_overlap_where_a_shard_is_not_known() {
-        let known = KeyRange::new(*b"b", *b"f");
-        let route_key = |key: &[u8]| if known.contains(key) { known.clone() } else { KeyRange::all() };
-        let whole = KeyRange::new(*b"c", *b"x");
-        let cut = parts(&whole, route_key);
-        assert_eq!(cut, [known.clone(), KeyRange::new(*b"f", *b"")]);
-        // Each part of a span, cut again, is itself.
-        for part in cut.iter().map(|p| p.intersect(&whole)) {
-            let again: Vec<KeyRange> = parts(&part, route_key).iter().map(|p| p.intersect(&part)).collect();
-            assert_eq!(again, [part]);
-        }
-        assert_eq!(parts(&KeyRange::new(*b"g", *b"h"), route_key), [KeyRange::all()]);
-    }
-}
+mod tests;

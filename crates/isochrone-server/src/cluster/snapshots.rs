@@ -6,19 +6,19 @@
 //! Invariant: Raft hears of a snapshot only when all of it is in a synced file here. So an install that a crash interrupts can
 //! be done again from the file ([`reinstall`]), and a snapshot of which a part is missing is none.
 //!
-//! Bounds: [`SENDING_MAX`] and [`RECEIVING_MAX`] at once; more are refused, and Raft tries again. A part that does not come in
-//! time ends the transfer at both ends.
+//! Bounds: [`SENDING_MAX`] and [`RECEIVING_MAX`] at once; more are refused, and Raft tries again. Together they keep to
+//! `snapshot_rate`. When the stream breaks the transfer resumes with the same part, [`PART_ATTEMPTS_MAX`] times.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use isochrone_base::held::Held;
 use isochrone_base::{Bytes, NodeId, ShardId};
 use isochrone_consensus::{Handle, OutgoingSnapshot, RaftMessage, SnapshotMeta, shell, wire};
 use isochrone_env::Env;
-use isochrone_net::{Lane, Network};
+use isochrone_net::{CallError, Lane, Network};
 use isochrone_shard::snapshot::Staged;
 use tokio::sync::Semaphore;
 
@@ -28,7 +28,10 @@ use super::message::{Kind, Message, SnapshotPart};
 /// Bytes of rows in one part, about.
 const PART_BYTES: usize = 512 << 10;
 /// Snapshots being sent at once.
-const SENDING_MAX: usize = 2;
+const SENDING_MAX: usize = 4;
+/// Attempts to send one part, and the pause between them.
+const PART_ATTEMPTS_MAX: u32 = 8;
+const PART_PAUSE: Duration = Duration::from_millis(250);
 /// Snapshots being received at once.
 const RECEIVING_MAX: usize = 4;
 /// Longest wait for a part to be taken.
@@ -75,10 +78,14 @@ impl Incoming {
         let now_ns = env.clock.monotonic_ns();
         let mut all = self.receiving();
         let idle_ns = IDLE_MAX.as_nanos() as u64;
-        all.retain(|_, r| now_ns.saturating_sub(r.heard_ns) < idle_ns); // their files go at the next start
+        // With part 0 the sender begins anew; what it sent before is worth nothing.
+        let is_over = |shard: &ShardId, r: &mut Receiving| {
+            now_ns.saturating_sub(r.heard_ns) >= idle_ns || (*shard == part.shard && part.seq == 0)
+        };
+        for (_, over) in all.extract_if(.., is_over) {
+            let _or_at_the_next_start = over.staged.discard();
+        }
         if part.seq == 0 {
-            // The sender begins anew; what it sent before is worth nothing.
-            all.remove(&part.shard);
             if all.len() >= RECEIVING_MAX {
                 return Err("too many snapshots are arriving".into());
             }
@@ -87,13 +94,16 @@ impl Incoming {
             let receiving = Receiving { from, index: part.index, next_seq: 0, heard_ns: now_ns, staged };
             all.insert(part.shard, receiving);
         }
-        let expected = all
-            .get_mut(&part.shard)
-            .filter(|r| r.from == from && r.index == part.index && r.next_seq == part.seq);
+        let expected = all.get_mut(&part.shard).filter(|r| {
+            r.from == from
+                && r.index == part.index
+                && (part.seq..=part.seq.saturating_add(1)).contains(&r.next_seq)
+        });
         let Some(receiving) = expected else {
             return Err(format!("part {} of a snapshot of shard {} was not expected", part.seq, part.shard));
         };
-        receiving.next_seq += 1;
+        // The answer to a part may have been lost: the file takes it once.
+        receiving.next_seq = part.seq + 1;
         receiving.heard_ns = now_ns;
         if !part.last {
             return receiving.staged.append(&part.body).map(|()| None).map_err(|e| e.to_string());
@@ -125,16 +135,18 @@ pub(crate) async fn receive(cluster: &Arc<Cluster>, from: NodeId, body: Bytes) -
 pub struct ToPeers {
     network: Arc<dyn Network>,
     groups: Handle,
+    cluster: Weak<Cluster>,
     runtime: tokio::runtime::Handle,
     sending: Arc<Semaphore>,
 }
 
 impl ToPeers {
     /// Must be called inside the runtime that shall carry the transfers.
-    pub fn new(network: Arc<dyn Network>, groups: Handle) -> ToPeers {
+    pub fn new(cluster: &Arc<Cluster>) -> ToPeers {
         ToPeers {
-            network,
-            groups,
+            network: cluster.network.clone(),
+            groups: cluster.groups.clone(),
+            cluster: Arc::downgrade(cluster),
             runtime: tokio::runtime::Handle::current(),
             sending: Arc::new(Semaphore::new(SENDING_MAX)),
         }
@@ -148,12 +160,13 @@ impl shell::Transport for ToPeers {
     }
 
     fn send_snapshot(&mut self, out: OutgoingSnapshot) {
-        let (network, groups) = (self.network.clone(), self.groups.clone());
+        let Some(cluster) = self.cluster.upgrade() else { return };
+        let groups = self.groups.clone();
         let place = self.sending.clone().try_acquire_owned();
         let _goes_on = self.runtime.spawn(async move {
             let (shard, to) = (out.shard, out.to);
             let sent = match place {
-                Ok(_place) => send(&*network, out).await,
+                Ok(place) => send(&cluster, place.semaphore(), out).await,
                 Err(_) => Err("too many snapshots are being sent".into()),
             };
             match &sent {
@@ -165,7 +178,7 @@ impl shell::Transport for ToPeers {
     }
 }
 
-async fn send(network: &dyn Network, out: OutgoingSnapshot) -> Result<usize, String> {
+async fn send(cluster: &Cluster, sending: &Semaphore, out: OutgoingSnapshot) -> Result<usize, String> {
     let OutgoingSnapshot { to, shard, meta, message, mut source } = out;
     let mut bytes = 0;
     for seq in 0.. {
@@ -186,7 +199,25 @@ async fn send(network: &dyn Network, out: OutgoingSnapshot) -> Result<usize, Str
             last,
         };
         let payload = Kind::Snapshot.wrap(&part.encode());
-        network.call(to, Lane::Bulk, payload, PART_WAIT_MAX).await.map_err(|e| e.to_string())?;
+        for attempt in 1.. {
+            match cluster.network.call(to, Lane::Bulk, payload.clone(), PART_WAIT_MAX).await {
+                Ok(_) => break,
+                Err(CallError::Lost(_) | CallError::NotSent(_))
+                    if attempt < PART_ATTEMPTS_MAX && seq > 0 && cluster.live().contains(&to) =>
+                {
+                    cluster.env.timer.sleep(PART_PAUSE).await
+                }
+                Err(error) => return Err(error.to_string()),
+            }
+        }
+        if let Some(policy) = cluster.placing.known().filter(|_| !last) {
+            let all = payload.len() * (SENDING_MAX - sending.available_permits());
+            cluster
+                .env
+                .timer
+                .sleep(Duration::from_secs_f64(all as f64 / policy.snapshot_rate as f64).min(IDLE_MAX / 2))
+                .await;
+        }
         if last {
             break;
         }

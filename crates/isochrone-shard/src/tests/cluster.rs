@@ -601,7 +601,7 @@ fn splits_look_the_same_on_every_replica() {
     assert_eq!(isochrone_storage::mvcc::newest_ts(&f.engine, b"f").unwrap(), Some(later));
     // An id that another shard has stops the replica: it is never guessed.
     let f = follower(&w);
-    let bad = Command::Split { at: Key::from("e"), right: RIGHT, born_at: INIT_INDEX };
+    let bad = Command::Split { at: Key::from("e"), right: RIGHT, born_at: INIT_INDEX, sticky: true };
     let entry = crate::command::Entry {
         term: 1,
         seq: 1,
@@ -629,7 +629,7 @@ fn the_right_half_is_campaigned_for_where_the_left_one_is_led() {
 fn shards_of_the_first_builds_split_as_they_did() {
     // Their logs begin at the first index, and so do those of the right halves that their logs create.
     let f = follower(&World::new());
-    let old = Command::Split { at: Key::from("e"), right: ShardId(3), born_at: 0 };
+    let old = Command::Split { at: Key::from("e"), right: ShardId(3), born_at: 0, sticky: true };
     let entry = crate::command::Entry {
         term: 1,
         seq: 1,

@@ -121,7 +121,7 @@ fn r2_application_checks_closed_and_bounds_again() {
     let p = one(2, &[("d", "x"), ("f", "x")], None, w.now());
     let mut f = w.client.prepare(p.clone());
     assert!(poll(&mut f).is_pending());
-    w.log_command(LEFT, Command::Split { at: Key::from("e"), right: ShardId(7), born_at: 10 });
+    w.log_command(LEFT, Command::Split { at: Key::from("e"), right: ShardId(7), born_at: 10, sticky: true });
     w.land(0);
     assert!(poll(&mut f).is_pending());
     assert_eq!(w.held(), ["refuse"], "R11.3");
@@ -145,7 +145,10 @@ fn r2_what_was_validated_is_still_in_the_shard() {
         p.validate = vec![seen];
         let mut f = if one_step { w.client.commit1(p.clone()) } else { w.client.prepare(p.clone()) };
         assert!(poll(&mut f).is_pending());
-        w.log_command(LEFT, Command::Split { at: Key::from("e"), right: ShardId(7), born_at: 10 });
+        w.log_command(
+            LEFT,
+            Command::Split { at: Key::from("e"), right: ShardId(7), born_at: 10, sticky: true },
+        );
         w.land(0);
         if is_left {
             assert!(matches!(poll(&mut f), Poll::Ready(Ok(Prepared::Committed(_)))));

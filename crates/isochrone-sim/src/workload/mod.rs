@@ -314,8 +314,9 @@ async fn mover(world: Arc<World>, node: Arc<Gateway>, life: u64) -> Result<(), F
     let random = SplitMix64::split(world.options.seed, &format!("mover {}.{life}", node.id));
     while goes_on(&world) {
         rest(&world, Duration::from_millis(1 + random.below(2 * world.options.rate(Fault::Transfer)))).await;
-        let shards = node.local.shards().list().len().max(1) as u64;
-        let shard = ShardId(1 + random.below(shards));
+        let shards = node.local.shards().list();
+        let shard =
+            shards.get(random.below(shards.len().max(1) as u64) as usize).map_or(ShardId(1), |s| s.shard);
         let nodes = world.nodes();
         let to = nodes[random.below(nodes.len() as u64) as usize];
         let moved = node.store.transfer_leader(shard, to).await;

@@ -355,6 +355,18 @@ async fn end_of_freeze(db: Arc<Database>, id: TxnId) {
 pub struct DatabaseGateway(pub Weak<Database>);
 
 impl Gateway for DatabaseGateway {
+    fn spans(
+        &self,
+        of: Vec<isochrone_placement::Target>,
+    ) -> BoxFuture<'static, Result<isochrone_placement::Spans, String>> {
+        let db = self.0.upgrade();
+        Box::pin(async move {
+            let db = db.ok_or("the node is going down")?;
+            db.settle().await.map_err(|e| e.to_string())?;
+            Ok(crate::session::placement::spans(&db.catalog().current(), of))
+        })
+    }
+
     fn told(&self, from: NodeId, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let db = self.0.upgrade();
         Box::pin(async move {

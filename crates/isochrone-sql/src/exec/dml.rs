@@ -184,6 +184,7 @@ pub(super) fn check_violation(name: &str, row: &[Datum], table: &TableDescriptor
 
 /// Writes a new row and its index entries. The primary key was checked by the caller.
 async fn put_row(writer: &TableWriter, key: Key, row: &[Datum], x: &mut Exec<'_>) -> Result<(), Error> {
+    crate::session::placement::check_room(&**x.store)?;
     cascade::note_child(writer, None, row, x)?;
     for codec in &writer.indexes {
         super::entries::replace(writer, codec, None, Some(row), x).await?;

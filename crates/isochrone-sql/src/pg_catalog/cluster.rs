@@ -36,7 +36,7 @@ pub(super) fn sessions(s: &Source) -> Rows {
     Ok(s.names.db.sessions().into_iter().map(row).collect())
 }
 
-fn count(v: u64) -> Datum {
+pub(super) fn count(v: u64) -> Datum {
     Int8(i64::try_from(v).unwrap_or(i64::MAX))
 }
 
@@ -87,7 +87,7 @@ pub(super) async fn shards(s: &Source<'_>) -> Rows {
     Ok(out)
 }
 
-fn moment(ts: isochrone_base::Timestamp) -> Datum {
+pub(super) fn moment(ts: isochrone_base::Timestamp) -> Datum {
     Datum::Timestamptz(ts.micros() as i64 - EPOCH_2000_US)
 }
 
@@ -106,7 +106,9 @@ pub(super) async fn replicas(s: &Source<'_>) -> Rows {
 
 pub(super) async fn nodes(s: &Source<'_>) -> Rows {
     let rows = s.context.store.nodes().await.map_err(kv_error)?;
+    let survey = super::placement::survey(s).await.unwrap_or_default();
     let row = |n: isochrone_txn::kv::NodeInfo| {
+        let seen = survey.as_ref().and_then(|survey| survey.nodes.get(&n.node));
         vec![
             Int4(n.node.0 as i32),
             Datum::text(n.address),
@@ -118,6 +120,8 @@ pub(super) async fn nodes(s: &Source<'_>) -> Rows {
             Int4(n.replicas as i32),
             Bool(n.draining),
             n.uptime.map_or(Null, |d| span(i64::try_from(d.as_micros()).unwrap_or(i64::MAX))),
+            seen.map_or(Null, |n| Datum::text(n.locality.to_string())),
+            seen.map_or(Null, |n| Datum::text(n.state())),
         ]
     };
     Ok(rows.into_iter().map(row).collect())

@@ -24,6 +24,7 @@ pub mod functions;
 pub mod keys;
 mod objects;
 pub mod opclass;
+mod placement;
 mod privileges;
 mod relations;
 mod roles;

@@ -123,7 +123,7 @@ const OWN_TABLES: &[(&str, &str, MakeRows)] = &[
     ),
     (
         "nodes",
-        "node int4, address text, sql_address text, live bool, epoch int8, expires timestamptz, leaders int4, replicas int4, draining bool, uptime interval",
+        "node int4, address text, sql_address text, live bool, epoch int8, expires timestamptz, leaders int4, replicas int4, draining bool, uptime interval, locality text, state text",
         later!(cluster::nodes),
     ),
     (
@@ -136,6 +136,22 @@ const OWN_TABLES: &[(&str, &str, MakeRows)] = &[
         "schema_name text, table_name text, key text, column_name text, problem text, value text, fix text",
         later!(super::damage::damaged_rows),
     ),
+    (
+        "placement",
+        "shard int8, table text, start_key text, leader int4, bytes int8, requests_per_second int8, voters text, num_replicas int4, sticky bool, state text",
+        later!(super::placement::placement),
+    ),
+    (
+        "hot_shards",
+        "shard int8, table text, start_key text, leader int4, bytes int8, requests_per_second int8",
+        later!(super::placement::hot_shards),
+    ),
+    (
+        "jobs",
+        "id text, kind text, description text, state text, fraction float8, started_at timestamptz, error text",
+        later!(super::placement::jobs),
+    ),
+    ("checksums", "shard int8, node int4, checksum text, agrees bool", later!(super::placement::checksums)),
 ];
 
 /// The query of a view, or of a part of views.

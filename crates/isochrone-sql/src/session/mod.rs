@@ -29,6 +29,7 @@ pub mod login;
 mod nested;
 mod objects;
 mod online_index;
+pub mod placement;
 mod plans;
 mod portal;
 mod prepared;

@@ -55,6 +55,7 @@ impl Session {
                 Some(vec![text_column("name"), text_column("setting"), text_column("description")])
             }
             Statement::ShowShards(_) => Some(shard_columns()),
+            Statement::Placement(p) => p.columns().map(|names| names.into_iter().map(text_column).collect()),
             Statement::Explain(e) => Some(vec![OutputColumn { ty: e.ty(), ..text_column("QUERY PLAN") }]),
             Statement::Execute { name, .. } => {
                 self.statement(name, false).ok().and_then(|p| p.columns.clone())
@@ -357,6 +358,12 @@ impl Session {
                 let rows = self.shards_of(name).await?;
                 self.start_rows(portal, rows, "SHOW SHARDS", rows_max, sink).await
             }
+            Statement::Placement(p) => match Box::pin(self.place(p)).await? {
+                (name, rows) if p.columns().is_some() => {
+                    self.start_rows(portal, rows, name, rows_max, sink).await
+                }
+                (name, _) => tag(name),
+            },
             Statement::SplitAt(name, rows) => {
                 self.split_at(name, rows).await?;
                 tag("ALTER TABLE")

@@ -189,6 +189,8 @@ pub enum Statement {
     Show(String),
     /// SHOW ALL.
     ShowAll,
+    /// Zones and cluster settings.
+    Placement(Box<super::placement::Statement>),
     /// SHOW SHARDS FROM TABLE.
     ShowShards(Name),
     /// ALTER SHARD .. TRANSFER LEADER TO ..
@@ -318,6 +320,9 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
         && let Some(statement) = super::type_definitions::parse(text)?
     {
         return Ok(statement);
+    }
+    if let Some(statement) = super::placement::parse(text, &word)? {
+        return Ok(Statement::Placement(Box::new(statement)));
     }
     let by_hand = matches!(
         word.as_str(),
@@ -481,7 +486,7 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
     Ok(statement)
 }
 
-fn has_word(text: &str, word: &str) -> bool {
+pub(super) fn has_word(text: &str, word: &str) -> bool {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').any(|w| w.eq_ignore_ascii_case(word))
 }
 

@@ -143,12 +143,23 @@ impl Gate {
 
 fn map_error(doing: &'static str, e: lsm_tree::Error) -> Error {
     match e {
-        lsm_tree::Error::Io(e) => Error::io(doing, e),
+        // Without a word of the system, a file is shorter than the tree remembers, or its bytes do not decode.
+        lsm_tree::Error::Io(e) if e.raw_os_error().is_some() && e.kind() != std::io::ErrorKind::NotFound => {
+            Error::io(doing, e)
+        }
         e => Error::Corruption(format!("{doing}: {e:?}")),
     }
 }
 
 impl Shared {
+    /// Remembers the first damage that a read meets.
+    fn noted(&self, error: Error) -> Error {
+        if let Error::Corruption(what) = &error {
+            self.gate().stats.damage.get_or_insert_with(|| what.clone());
+        }
+        error
+    }
+
     fn gate(&self) -> MutexGuard<'_, Gate> {
         self.gate.lock().expect("no panic while the gate is held")
     }
@@ -236,7 +247,7 @@ impl Reader for LsmSnapshot {
         if key.len() > ENGINE_KEY_BYTES_MAX {
             return Ok(None);
         }
-        self.0.view.get(key, self.0.seqno)
+        self.0.view.get(key, self.0.seqno).map_err(|e| self.0.shared.noted(e))
     }
 
     fn scan(&self, range: &KeyRange, reverse: bool) -> ScanIter {
@@ -244,7 +255,7 @@ impl Reader for LsmSnapshot {
             return Box::new(std::iter::empty());
         }
         let rows = self.0.shared.tree.range::<&[u8], _>(bounds(range), self.0.seqno, None);
-        Box::new(LsmScan { rows: Some(rows), reverse, _pin: self.0.clone() })
+        Box::new(LsmScan { rows: Some(rows), reverse, pin: self.0.clone() })
     }
 }
 
@@ -255,7 +266,7 @@ type Rows = Box<dyn DoubleEndedIterator<Item = lsm_tree::IterGuardImpl> + Send>;
 struct LsmScan {
     rows: Option<Rows>,
     reverse: bool,
-    _pin: Arc<Pin>,
+    pin: Arc<Pin>,
 }
 
 impl Iterator for LsmScan {
@@ -268,7 +279,7 @@ impl Iterator for LsmScan {
             Ok((key, value)) => Some(Ok((key.into(), value.into()))),
             Err(e) => {
                 self.rows = None;
-                Some(Err(map_error("scan", e)))
+                Some(Err(self.pin.shared.noted(map_error("scan", e))))
             }
         }
     }
@@ -386,7 +397,7 @@ impl Reader for LsmEngine {
         }
         // In this order: invariant 2 of `view`.
         let view = self.shared.view();
-        view.get(key, self.shared.published.load(Ordering::Acquire))
+        view.get(key, self.shared.published.load(Ordering::Acquire)).map_err(|e| self.shared.noted(e))
     }
 
     fn scan(&self, range: &KeyRange, reverse: bool) -> ScanIter {
@@ -521,6 +532,10 @@ impl Engine for LsmEngine {
             disk_bytes,
             memtable_bytes: gate.active_bytes + gate.sealed_bytes,
             snapshots: snapshots as u64,
+            damage: match gate.poison.as_deref() {
+                Some(Error::Corruption(what)) => Some(what.clone()),
+                _ => gate.stats.damage.clone(),
+            },
             poisoned: gate.poison.as_ref().map(|e| e.to_string()),
             ..gate.stats.clone()
         }

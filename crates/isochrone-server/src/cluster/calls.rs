@@ -1,0 +1,279 @@
+//! What nodes ask of each other for placement and healing, with its encoding. Every call may be repeated or arrive late.
+
+use std::time::Duration;
+
+use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_u64};
+use isochrone_base::{Bytes, Key, Members, NodeId, ShardId};
+use isochrone_placement::{Descriptor, Health, Node, Reason, Settings, Shard, Wish};
+use isochrone_shard::Admin;
+use isochrone_txn::kv::Error;
+
+use super::Cluster;
+use super::healing::witness::Mark;
+use super::message::{Answer, Kind, Message, put_range, put_text, take_bool, take_range, take_text};
+use super::routes::descriptor;
+use crate::services::error;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Call {
+    /// Your replicas of these keys. Answer: `Vec<Descriptor>`.
+    Locate(Vec<Key>),
+    /// You, and the shards that you lead. Answer: `(Node, Vec<Shard>)`.
+    Survey,
+    /// You are about to get a replica of this shard.
+    Expect(Descriptor),
+    /// Log this in the shard of a key, which you lead.
+    Administer(Key, Admin),
+    /// M2: answer when you hold this shard durably, frozen at this epoch.
+    Frozen(ShardId, u64),
+    /// The hash of your replica at a checkpoint. Answer: `u64`.
+    Checksum(ShardId, u64),
+    /// Your replica of this shard differs from the majority.
+    Differs(ShardId),
+    /// My log is so far. Answer: `Testimony`.
+    Witness(Mark),
+    /// May I drop all my replicas, and be refilled? Answer: `bool`.
+    MayRefill,
+    /// Your replicas, and where their logs end. Answer: `Vec<Remnant>`.
+    LogEnds,
+    /// Make your replica the whole group.
+    Force(ShardId),
+    /// Take leaderships again.
+    Undrain,
+}
+
+impl Message for Call {
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            Call::Locate(keys) => {
+                (1, keys.len() as u64).put(out);
+                keys.iter().for_each(|key| put_bytes(out, key));
+            }
+            Call::Survey => out.push(2),
+            Call::Expect(shard) => (3, shard.clone()).put(out),
+            Call::Administer(key, admin) => {
+                out.push(4);
+                put_bytes(out, key);
+                admin.encode(out);
+            }
+            Call::Frozen(shard, epoch) => (5, (*shard, *epoch)).put(out),
+            Call::Checksum(shard, number) => (6, (*shard, *number)).put(out),
+            Call::Differs(shard) => (7, *shard).put(out),
+            Call::Witness(mark) => (8, *mark).put(out),
+            Call::MayRefill => out.push(9),
+            Call::LogEnds => out.push(10),
+            Call::Undrain => out.push(12),
+            Call::Force(shard) => (11, *shard).put(out),
+        }
+    }
+
+    fn take(r: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(match r.u8()? {
+            1 => Call::Locate((0..r.count(1)?).map(|_| r.key()).collect::<Result<_, _>>()?),
+            2 => Call::Survey,
+            3 => Call::Expect(Message::take(r)?),
+            4 => Call::Administer(r.key()?, Admin::decode(r)?),
+            5 => Call::Frozen(Message::take(r)?, r.u64()?),
+            6 => Call::Checksum(Message::take(r)?, r.u64()?),
+            7 => Call::Differs(Message::take(r)?),
+            8 => Call::Witness(Message::take(r)?),
+            9 => Call::MayRefill,
+            10 => Call::LogEnds,
+            11 => Call::Force(Message::take(r)?),
+            12 => Call::Undrain,
+            _ => return Err(DecodeError::Invalid("call")),
+        })
+    }
+}
+
+impl Message for u64 {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_u64(out, *self);
+    }
+
+    fn take(r: &mut Reader) -> Result<Self, DecodeError> {
+        r.u64()
+    }
+}
+
+impl Message for bool {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.push(u8::from(*self));
+    }
+
+    fn take(r: &mut Reader) -> Result<Self, DecodeError> {
+        take_bool(r)
+    }
+}
+
+impl<A: Message, B: Message> Message for (A, B) {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.0.put(out);
+        self.1.put(out);
+    }
+
+    fn take(r: &mut Reader) -> Result<Self, DecodeError> {
+        Ok((A::take(r)?, B::take(r)?))
+    }
+}
+
+impl Message for Descriptor {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.shard, self.epoch).put(out);
+        put_range(out, &self.range);
+        self.members.encode(out);
+        (self.leader, self.term).put(out);
+    }
+
+    fn take(r: &mut Reader) -> Result<Self, DecodeError> {
+        let ((shard, epoch), range, members) = (Message::take(r)?, take_range(r)?, Members::decode(r)?);
+        Ok(Descriptor { shard, range, epoch, members, leader: Message::take(r)?, term: r.u64()? })
+    }
+}
+
+/// What its leader knows.
+impl Message for Shard {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.at.put(out);
+        (self.applied, (self.bytes, self.load)).put(out);
+        self.remote.put(out);
+        (self.sticky, self.merging).put(out);
+    }
+
+    fn take(r: &mut Reader) -> Result<Self, DecodeError> {
+        let at = Descriptor::take(r)?;
+        let ((applied, (bytes, load)), (remote, (sticky, merging))) = Message::take(r)?;
+        if at.members.is_empty() {
+            return Err(DecodeError::Invalid("members"));
+        }
+        Ok(Shard { applied, bytes, load, remote, sticky, merging, ..at.into() })
+    }
+}
+
+/// What it knows itself.
+impl Message for Node {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_text(out, &self.locality.to_string());
+        out.push(self.health as u8);
+        (self.volatile, (self.replicas, self.commits)).put(out);
+    }
+
+    fn take(r: &mut Reader) -> Result<Self, DecodeError> {
+        let locality = take_text(r)?.parse().map_err(|_| DecodeError::Invalid("locality"))?;
+        let health = *[Health::Live, Health::Draining, Health::Full]
+            .get(usize::from(r.u8()?))
+            .ok_or(DecodeError::Invalid("health"))?;
+        let (volatile, (replicas, commits)) = Message::take(r)?;
+        Ok(Node { locality, health, intent: None, volatile, replicas, commits })
+    }
+}
+
+impl Message for Wish {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.voters.put(out);
+        out.push(self.reason as u8);
+        put_ts(out, self.since);
+    }
+
+    fn take(r: &mut Reader) -> Result<Self, DecodeError> {
+        let voters = Vec::take(r)?;
+        let reason = Reason::ALL.get(usize::from(r.u8()?)).ok_or(DecodeError::Invalid("reason of a move"))?.0;
+        Ok(Wish { voters, reason, since: r.ts()? })
+    }
+}
+
+impl Message for Settings {
+    fn put(&self, out: &mut Vec<u8>) {
+        Settings::encode(self, out);
+    }
+
+    fn take(r: &mut Reader) -> Result<Self, DecodeError> {
+        Settings::decode(r)
+    }
+}
+
+pub(super) fn encode<T: Message>(result: Result<T, Error>) -> Bytes {
+    Answer(result).encode().into()
+}
+
+impl Cluster {
+    /// Asks a node, which may be this one.
+    pub(super) async fn order<T: Message>(
+        &self,
+        node: NodeId,
+        call: &Call,
+        wait_max: Duration,
+    ) -> Result<T, Error> {
+        if node != self.identity.node {
+            return self.ask_raw(node, Kind::Call.wrap(&call.encode()), wait_max).await;
+        }
+        let answer =
+            self.within(wait_max, async { Ok(Box::pin(self.obey(node, call.clone())).await) }).await?;
+        Answer::decode(answer).map_err(|e| Error::Internal(e.to_string()))?.0
+    }
+
+    /// Asks several nodes at once.
+    pub(super) async fn order_all<T: Message>(
+        &self,
+        nodes: Vec<NodeId>,
+        call: &Call,
+        wait_max: Duration,
+    ) -> Vec<(NodeId, Result<T, Error>)> {
+        futures_util::future::join_all(
+            nodes.into_iter().map(|node| async move { (node, self.order(node, call, wait_max).await) }),
+        )
+        .await
+    }
+
+    pub(super) async fn obey(&self, from: NodeId, call: Call) -> Bytes {
+        let shards = self.local.shards();
+        match call {
+            Call::Locate(keys) => encode(Ok(Vec::from_iter(
+                keys.iter().filter_map(|k| shards.of_key(k)).map(|s| descriptor(s.meta())),
+            ))),
+            Call::Survey => encode(Ok(self.report())),
+            Call::Expect(shard) => {
+                if shards.ranges(&shard.range).is_empty() {
+                    self.groups.expect(shard.shard);
+                }
+                encode(Ok(()))
+            }
+            Call::Administer(key, admin) => encode(self.local.administer(&key, admin).await.map_err(error)),
+            Call::Frozen(shard, epoch) => encode(self.hold_frozen((shard, epoch)).await),
+            Call::Checksum(shard, number) => encode(self.checksum(shard, number).await),
+            Call::Differs(shard) => {
+                self.found_damage(format!("the replica of shard {shard} differs from the others"));
+                encode(Ok(()))
+            }
+            Call::Witness(mark) => encode(Ok(self.testify(from, mark))),
+            Call::MayRefill => encode(Ok(self.lets_refill(from))),
+            Call::Undrain => {
+                self.liveness.set_draining(false);
+                encode(Ok(()))
+            }
+            Call::LogEnds => encode(self.log_ends().await),
+            Call::Force(shard) => encode(self.force(shard).await),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn any_bytes_are_refused_or_come_back(bytes in proptest::collection::vec(0u8..12, 0..40)) {
+            fn check<T: Message + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
+                if let Ok(x) = T::take(&mut Reader::new(Bytes::copy_from_slice(bytes))) {
+                    assert_eq!(T::decode(x.encode().into()), Ok(x));
+                }
+            }
+            check::<Call>(&bytes);
+            check::<Node>(&bytes);
+            check::<Shard>(&bytes);
+            check::<Wish>(&bytes);
+            check::<Settings>(&bytes);
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! What a node does again and again for placement and healing. Each duty has a loop of its own: none waits for another.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use isochrone_net::BoxFuture;
+use isochrone_txn::kv::Error;
+
+use super::Cluster;
+
+/// The pause of duties that requests may wait for.
+const OFTEN: Duration = Duration::from_millis(100);
+/// That of the others.
+pub(super) const SECOND: Duration = Duration::from_secs(1);
+
+/// A duty that fails is done again in its next round.
+pub(super) fn tried<T>(what: &str, result: Result<T, Error>) -> Option<T> {
+    result.inspect_err(|error| tracing::debug!(%error, "{what}: tried again")).ok()
+}
+
+impl Cluster {
+    /// The loops, to be run as tasks for as long as the node takes part in its cluster.
+    pub fn duties(self: &Arc<Cluster>) -> Vec<BoxFuture<'static, ()>> {
+        let (a, b, c, d, e) = (self.clone(), self.clone(), self.clone(), self.clone(), self.clone());
+        vec![
+            Box::pin(async move { a.keep_witnesses().await }),
+            Box::pin(async move { b.control().await }),
+            Box::pin(async move { c.keep_sizes().await }),
+            Box::pin(async move { d.scrub().await }),
+            Box::pin(async move {
+                let mut told = BTreeMap::new();
+                loop {
+                    e.env.timer.sleep(OFTEN).await;
+                    e.announce_routes(&mut told);
+                }
+            }),
+            self.every(OFTEN, |this| async move { this.locate(this.router.take_doubts()).await }),
+            self.every(OFTEN, |this| async move { this.drive_merges().await }),
+            self.every(SECOND / 2, |this| async move { this.wake_with_unfit() }),
+            self.every(SECOND, |this| async move { this.release_orphans().await }),
+            self.every(SECOND, |this| async move { this.give_away_if_unfit().await }),
+            self.every(
+                SECOND,
+                |this| async move { _ = tried("removing replicas", this.retire_replicas().await) },
+            ),
+            self.every(SECOND, |this| async move { _ = tried("standing alone", this.become_alone().await) }),
+            self.every(SECOND, |this| async move { _ = tried("healing", this.heal().await) }),
+            self.every(
+                2 * SECOND,
+                |this| async move { _ = tried("reading the settings", this.policy().await) },
+            ),
+        ]
+    }
+
+    fn every<F: Future<Output = ()> + Send + 'static>(
+        self: &Arc<Cluster>,
+        pause: Duration,
+        duty: fn(Arc<Cluster>) -> F,
+    ) -> BoxFuture<'static, ()> {
+        let this = self.clone();
+        Box::pin(async move {
+            loop {
+                this.env.timer.sleep(pause).await;
+                duty(this.clone()).await;
+            }
+        })
+    }
+
+    /// Gives work up after a time.
+    pub(crate) async fn within<T>(
+        &self,
+        wait_max: Duration,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        tokio::select! {
+            biased;
+            done = work => done,
+            () = self.env.timer.sleep(wait_max) => Err(Error::Unavailable(format!("not done within {wait_max:?}"))),
+        }
+    }
+}
+
+/// Runs work on files or the engine.
+pub(super) async fn on_disk<T: Send + 'static, E: ToString>(
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, Error> {
+    crate::blocking(|| work().map_err(|e| e.to_string())).await.and_then(|done| done).map_err(Error::Stopped)
+}
+
+/// The store loop has not answered.
+pub(super) fn ended<E>(_: E) -> Error {
+    Error::Unavailable("the store loop has ended".into())
+}

@@ -1,0 +1,99 @@
+//! `isochrone recover`: the last resort when a majority of a shard's voters is lost for good.
+//!
+//! The replica with the longest log becomes the whole group, and the lost nodes are fenced. Commits that only they held are gone, and
+//! a transaction over several shards may be left in part. It needs no quorum until it fences.
+
+use std::collections::BTreeMap;
+
+use isochrone_base::{NodeId, ShardId};
+use isochrone_consensus::LogEnd;
+use isochrone_placement::{Descriptor, current};
+use isochrone_txn::kv::Error;
+
+use crate::cluster::calls::Call;
+use crate::cluster::duties::ended;
+use crate::cluster::routes::descriptor;
+use crate::cluster::{Cluster, SILENT_AFTER};
+
+/// A replica, where its log ends, and the timestamp up to which it lacks nothing.
+type Remnant = (Descriptor, (LogEnd, u64));
+
+impl Cluster {
+    pub(in crate::cluster) async fn log_ends(&self) -> Result<Vec<Remnant>, Error> {
+        let groups = self.groups.status().await.map_err(ended)?;
+        let remnants = groups.into_iter().filter(|(_, g)| !g.members.is_empty()).filter_map(|(id, g)| {
+            let shard = self.local.shards().get(id)?;
+            Some((
+                descriptor(shard.meta()),
+                ((g.last_term, g.last_index), shard.state_light().resolved.micros()),
+            ))
+        });
+        Ok(remnants.collect())
+    }
+
+    pub(in crate::cluster) async fn force(&self, shard: ShardId) -> Result<(), Error> {
+        tracing::warn!(%shard, "this replica becomes the whole group, as an operator asks");
+        self.groups.force(shard).await.map_err(ended)?.map_err(Error::Unavailable)
+    }
+
+    /// Says what may be gone. With `act` it does one round; `Unavailable` until everything is done.
+    pub(in crate::cluster) async fn recover(&self, lost: &[NodeId], act: bool) -> Result<Vec<String>, Error> {
+        if !self.places() {
+            return Err(Error::NoSuch("this needs cluster version 2".into()));
+        }
+        if self.env.clock.monotonic_ns() < self.started_ns + SILENT_AFTER.as_nanos() as u64 {
+            return Err(Error::Unavailable("this node has just started".into()));
+        }
+        let live = self.live();
+        if let Some(node) = lost.iter().find(|n| live.contains(n)) {
+            return Err(Error::NoSuch(format!("node {node} is not lost: it was heard just now")));
+        }
+        let mut best: BTreeMap<ShardId, (NodeId, Remnant)> = BTreeMap::new();
+        for (node, answer) in
+            self.order_all::<Vec<Remnant>>(Vec::from_iter(live.clone()), &Call::LogEnds, SILENT_AFTER).await
+        {
+            for remnant in answer? {
+                if best
+                    .get(&remnant.0.shard)
+                    .is_none_or(|(_, known)| (known.1.0, known.0.epoch) < (remnant.1.0, remnant.0.epoch))
+                {
+                    best.insert(remnant.0.shard, (node, remnant));
+                }
+            }
+        }
+        let shards = current(best.into_values().collect(), |(_, (shard, _))| (&shard.range, shard.epoch));
+        let mut voters = shards.iter().flat_map(|(_, (shard, _))| shard.members.voting());
+        if let Some(node) = voters.find(|n| !lost.contains(n) && !live.contains(n)) {
+            return Err(Error::NoSuch(format!("node {node} does not answer: start it, or name it as lost")));
+        }
+        let is_lost = |side: &[NodeId]| {
+            !side.is_empty() && 2 * side.iter().filter(|n| lost.contains(n)).count() >= side.len()
+        };
+        let (mut lines, mut forced, mut next) = (Vec::new(), 0, Some(Vec::new()));
+        let gap = |from: Vec<u8>| format!("keys from {from:02x?}: no replica is left; they stay unavailable");
+        for (node, (shard, ((_, index), complete_us))) in shards {
+            lines.extend(next.filter(|key| *key < shard.range.start).map(gap));
+            next = Some(shard.range.end).filter(|end| !end.is_empty());
+            if is_lost(&shard.members.voters) || is_lost(&shard.members.outgoing) {
+                lines.push(format!(
+                    "shard {}: goes on from entry {index} on node {node}; commits after {} (seconds since 1970) may be gone",
+                    shard.shard,
+                    complete_us / 1_000_000
+                ));
+                if act {
+                    self.order::<()>(node, &Call::Force(shard.shard), SILENT_AFTER).await?;
+                    forced += 1;
+                }
+            }
+        }
+        lines.extend(next.map(gap));
+        if forced > 0 {
+            // The ends of their logs may hold splits.
+            return Err(Error::Unavailable(format!("{forced} shards are being recovered")));
+        }
+        if act {
+            self.remove_lost(lost).await?;
+        }
+        Ok(lines)
+    }
+}

@@ -1,0 +1,96 @@
+//! Replicas are read and compared: by a hash of their rows at one entry of the log.
+//!
+//! A leader goes through its shards once in `scrub_interval`. Each replica also reads all its old versions, so that the engine checks
+//! every block. A replica that differs from a majority of the voters is told so, and its node heals as from any damage.
+
+use std::time::Duration;
+
+use isochrone_base::ShardId;
+use isochrone_placement::Descriptor;
+use isochrone_shard::Admin;
+use isochrone_txn::kv::Error;
+use isochrone_txn::placement::Compared;
+
+use crate::cluster::Cluster;
+use crate::cluster::calls::Call;
+use crate::cluster::duties::{SECOND, on_disk, tried};
+use crate::cluster::routes::descriptor;
+
+/// Longest wait for a replica's hash.
+const HASH_WAIT_MAX: Duration = Duration::from_secs(60);
+/// A replica looks for the checkpoint so often, with this pause.
+const LOOKS: (u32, Duration) = (100, Duration::from_millis(20));
+
+impl Cluster {
+    pub(in crate::cluster) async fn scrub(&self) {
+        let (mut round, mut waited) = (Vec::new(), Duration::ZERO);
+        loop {
+            self.env.timer.sleep(SECOND).await;
+            waited += SECOND;
+            let interval = self.placing.known().map_or(Duration::ZERO, |policy| policy.scrub_interval);
+            if interval.is_zero() || waited * (self.led() as u32) < interval {
+                continue;
+            }
+            waited = Duration::ZERO;
+            if round.is_empty() {
+                round = self.local.shards().leading();
+            }
+            // In any order: a node that starts often reaches all of them too.
+            let next = (self.env.random.next_u64() as usize)
+                .checked_rem(round.len())
+                .map(|at| round.swap_remove(at).0);
+            if let Some(shard) = next.and_then(|id| self.local.shards().get(id)) {
+                self.compare(&descriptor(shard.meta())).await;
+            }
+        }
+    }
+
+    /// One row for each voter.
+    pub(in crate::cluster) async fn compare(&self, shard: &Descriptor) -> Vec<Compared> {
+        let (number, voters) = (self.env.random.next_u64(), &shard.members.voters);
+        let mut found: Vec<_> = voters
+            .iter()
+            .map(|node| Compared { shard: shard.shard, node: *node, checksum: None, agrees: None })
+            .collect();
+        if !self.places()
+            || tried("a checkpoint", self.administer(&shard.range.start, Admin::Checkpoint(number)).await)
+                .is_none()
+        {
+            return found;
+        }
+        let answers =
+            self.order_all::<u64>(voters.clone(), &Call::Checksum(shard.shard, number), HASH_WAIT_MAX).await;
+        let sums: Vec<Option<u64>> = answers.into_iter().map(|(_, sum)| sum.ok()).collect();
+        let majority = sums
+            .iter()
+            .flatten()
+            .copied()
+            .find(|sum| 2 * sums.iter().filter(|s| **s == Some(*sum)).count() > sums.len());
+        if sums.iter().flatten().min() != sums.iter().flatten().max() {
+            tracing::error!(shard = %shard.shard, ?voters, ?sums, "replicas differ");
+        }
+        for (replica, sum) in found.iter_mut().zip(sums) {
+            (replica.checksum, replica.agrees) = (sum, sum.zip(majority).map(|(a, b)| a == b));
+            if replica.agrees == Some(false) {
+                tried(
+                    "telling a replica that it differs",
+                    self.order::<()>(replica.node, &Call::Differs(shard.shard), SECOND).await,
+                );
+            }
+        }
+        metrics::counter!("isochrone_scrubbed_shards_total").increment(1);
+        found
+    }
+
+    pub(in crate::cluster) async fn checksum(&self, shard: ShardId, number: u64) -> Result<u64, Error> {
+        for _ in 0..LOOKS.0 {
+            let Some(shard) = self.local.shards().get(shard) else { break };
+            let hash = move || shard.checksum(number)?.map(|sum| shard.measure().map(|_| sum)).transpose();
+            if let Some(sum) = on_disk(hash).await? {
+                return Ok(sum);
+            }
+            self.env.timer.sleep(LOOKS.1).await;
+        }
+        Err(Error::Unavailable(format!("the replica of shard {shard} has not reached the checkpoint")))
+    }
+}

@@ -1,0 +1,141 @@
+//! Where the meta range is led: survey, plan, write the wishes, let the leaders go on towards them.
+//!
+//! A round remembers nothing that matters, so the next leader of the meta range goes on from wherever this one stops. A wish ends when
+//! it has come true, when a node that it adds is gone, or after [`WISH_AGE_MAX`]. A membership change without a wish is brought to its
+//! nearest end.
+
+use std::time::Duration;
+
+use futures_util::future::{join, join_all, join3};
+use isochrone_base::{Members, NodeId};
+use isochrone_placement::{Descriptor, Health, Intent, Memory, Plan, Survey, plan};
+use isochrone_shard::Admin;
+use isochrone_shard::merge::{MergeId, MergeStep};
+use isochrone_txn::kv::Error;
+
+use crate::cluster::Cluster;
+use crate::cluster::calls::Call;
+use crate::cluster::duties::{SECOND, tried};
+use crate::cluster::leaders::META_SHARD;
+
+/// The pause after a round that had something to do.
+const BUSY_PAUSE: Duration = Duration::from_millis(100);
+/// After any other, one more second for so many shards, unless nodes or settings change: surveys cost the same at any size.
+const SHARDS_PER_SECOND: usize = 250;
+/// A move that takes longer makes room for others, and is planned anew.
+const WISH_AGE_MAX: Duration = Duration::from_secs(3_600);
+
+fn drop_ended_wishes(survey: &mut Survey) {
+    let is_complete = survey.is_complete();
+    let Survey { wishes, shards, nodes, now, .. } = survey;
+    wishes.retain(|id, wish| {
+        let Some(Descriptor { members, .. }) = shards.iter().map(|s| &s.at).find(|at| at.shard == *id) else {
+            return !is_complete;
+        };
+        let is_there = |n: &NodeId| members.voters.contains(n) || nodes[n].health <= Health::Draining;
+        *members != Members::from(&wish.voters[..])
+            && wish.voters.iter().all(is_there)
+            && *now < wish.since.plus_micros(WISH_AGE_MAX.as_micros() as u64)
+    });
+}
+
+/// Nodes whose decommissioning is done.
+fn emptied(survey: &Survey) -> Vec<NodeId> {
+    let leaving =
+        survey.nodes.iter().filter(|(_, n)| n.intent == Some(Intent::Decommissioning) && n.replicas == 0);
+    leaving
+        .map(|(id, _)| *id)
+        .filter(|id| survey.held_by(*id).next().is_none() && survey.is_complete())
+        .collect()
+}
+
+impl Cluster {
+    pub(in crate::cluster) async fn control(&self) {
+        let (mut memory, mut seconds) = (Memory::default(), 1);
+        loop {
+            let world = || (self.fit_others(), self.placing.known());
+            let before = world();
+            self.env.timer.sleep(if seconds == 0 { BUSY_PAUSE } else { SECOND }).await;
+            while seconds > 1 && world() == before {
+                self.env.timer.sleep(SECOND).await;
+                seconds -= 1;
+            }
+            if self.local.shards().get(META_SHARD).is_some_and(|s| s.leads()) {
+                seconds = tried("placement", self.control_once(&mut memory).await).unwrap_or(1);
+            } else {
+                (memory, seconds) = (Memory::default(), 1);
+            }
+        }
+    }
+
+    /// Answers in how many seconds the next round is due.
+    async fn control_once(&self, memory: &mut Memory) -> Result<usize, Error> {
+        if !self.places() {
+            self.follow_common_wish().await?;
+        }
+        let mut survey = self.survey().await?;
+        let read = survey.wishes.clone();
+        drop_ended_wishes(&mut survey);
+        memory.steady(&mut survey);
+        let planned = crate::blocking(move || (plan(&survey), survey)).await;
+        let (Plan { moves, merges, transfers }, mut survey) = planned.map_err(Error::Internal)?;
+        for (shard, wish) in moves {
+            tracing::info!(%shard, voters = ?wish.voters, why = wish.reason.words(), "a shard moves");
+            metrics::counter!("isochrone_placement_moves_total").increment(1);
+            survey.wishes.insert(shard, wish);
+        }
+        let emptied = emptied(&survey);
+        if survey.wishes != read || !emptied.is_empty() {
+            self.edit(&|stored| {
+                if stored.wishes != read
+                    || stored.settings.clone().or(&self.placing.defaults) != survey.policy.settings
+                {
+                    return Err("wishes or settings have changed meanwhile".into());
+                }
+                stored.wishes.clone_from(&survey.wishes);
+                emptied.iter().for_each(|node| stored.settings.set_intent(*node, Some(Intent::Removed)));
+                Ok(())
+            })
+            .await?;
+        }
+        let steps: Vec<_> = survey
+            .shards
+            .iter()
+            .filter_map(|shard| {
+                let Descriptor { shard: id, members, .. } = &shard.at;
+                let nearest = (self.places() && !members.is_settled()).then_some(&members.voters);
+                Some(self.step_towards(&shard.at, survey.wishes.get(id).map(|w| &w.voters).or(nearest)?))
+            })
+            .collect();
+        let merges = merges.into_iter().map(|(left, right)| async move {
+            let id = MergeId { left: (left.shard, left.epoch), right: (right.shard, right.epoch) };
+            self.administer(&left.range.start, Admin::Merge(MergeStep::Begin, id)).await
+        });
+        let transfers = transfers.into_iter().map(|(shard, from, to)| {
+            tracing::info!(%shard, %from, %to, "a leadership moves");
+            self.move_leader(shard, from, to)
+        });
+        let (steps, merges, transfers) = join3(join_all(steps), join_all(merges), join_all(transfers)).await;
+        let is_busy = steps.iter().any(Result::is_ok);
+        let done = steps
+            .into_iter()
+            .chain(merges)
+            .chain(transfers)
+            .map(|result| tried("a step of placement", result))
+            .count();
+        let waits =
+            !survey.is_complete() || survey.nodes.values().any(|n| n.intent == Some(Intent::Decommissioning));
+        Ok(if done > 0 || waits {
+            usize::from(!is_busy)
+        } else {
+            1 + survey.shards.len() / SHARDS_PER_SECOND
+        })
+    }
+
+    async fn step_towards(&self, shard: &Descriptor, voters: &[NodeId]) -> Result<(), Error> {
+        let new = voters.iter().copied().filter(|n| !shard.members.voters.contains(n)).collect();
+        // Who misses it makes the replica when the leader has spoken for a while.
+        let call = Call::Expect(shard.clone());
+        join(self.order_all::<()>(new, &call, SECOND), self.change_members(shard, voters.to_vec())).await.1
+    }
+}

@@ -1,0 +1,166 @@
+//! Placement at work (ADR 14). What is decided, and how, is in the crate `isochrone_placement`.
+//!
+//!     mod         settings and wishes in the meta range
+//!     survey      asking all nodes what is
+//!     controller  where the meta range is led: plans, and carries the plan out
+//!     reshape     where a shard is led: splits, and the steps of merges
+//!     operator    what SQL and `isochrone node` ask for
+//!     alone       from one node to several, and back
+//!
+//! Settings and wishes change in serializable transactions, so two controllers at once do not both get their way.
+//!
+//! How it fails: without a quorum for the meta range nothing moves or splits. In cluster version 1 only leaderships are placed.
+
+mod alone;
+mod controller;
+mod operator;
+mod reshape;
+mod survey;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use isochrone_base::{ShardId, keyspace, version};
+use isochrone_placement::{Locality, Policy, Settings, Target, Wish};
+use isochrone_txn::kv::{Error, KvTxn, Lock, TxnOptions};
+use isochrone_txn::retry::retry;
+
+use super::Cluster;
+use super::message::Message;
+
+/// Attempts of one transaction in the meta range.
+const ATTEMPTS_MAX: u32 = 20;
+
+/// What the meta range holds.
+#[derive(Clone, PartialEq, Eq, Default)]
+struct Stored {
+    settings: Settings,
+    wishes: BTreeMap<ShardId, Wish>,
+}
+
+/// A node's part in placement.
+#[derive(Default)]
+pub(crate) struct Placing {
+    locality: Locality,
+    /// See [`isochrone_placement::Node::volatile`].
+    volatile: bool,
+    /// Count where nothing is set.
+    defaults: Settings,
+    /// The node has begun to serve.
+    is_on: AtomicBool,
+    /// While the cluster has no other node, nobody else writes it: an idle node does not read it again.
+    stored: tokio::sync::Mutex<Option<Stored>>,
+    policy: Mutex<Option<Arc<Policy>>>,
+    /// Held while a membership change is proposed, and while the node finds that it is alone.
+    pub(super) growing: tokio::sync::Mutex<()>,
+}
+
+impl Placing {
+    pub(crate) fn new(locality: Locality, volatile: bool, defaults: Settings) -> Placing {
+        Placing { locality, volatile, defaults, ..Placing::default() }
+    }
+
+    /// The policy as it was read last, at most seconds ago while the meta range can be reached.
+    pub(super) fn known(&self) -> Option<Arc<Policy>> {
+        self.policy.lock().expect("nothing panics while it is held").clone()
+    }
+
+    pub(super) fn has_locality(&self) -> bool {
+        self.locality.widest().is_some()
+    }
+}
+
+async fn row<T: Message + Default>(txn: &mut dyn KvTxn, key: &[u8]) -> Result<T, Error> {
+    let row = txn.get(key, Lock::None).await?.map(T::decode).transpose();
+    Ok(row.map_err(|e| Error::Internal(format!("placement in the meta range: {e}")))?.unwrap_or_default())
+}
+
+impl Cluster {
+    /// Does the cluster's version have placement?
+    pub(crate) fn places(&self) -> bool {
+        self.version().has(version::PLACEMENT)
+    }
+
+    /// The node serves from now on.
+    pub(crate) async fn begin_placing(&self) {
+        self.placing.is_on.store(true, Ordering::Release);
+        if self.liveness.is_alone() {
+            super::duties::tried("reading the settings", self.stored().await);
+        }
+    }
+
+    /// Runs a transaction of the node's own.
+    pub(super) async fn transact<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        body: impl FnMut(Box<dyn KvTxn>) -> F,
+    ) -> Result<T, Error> {
+        if self.clocks.is_out() || !self.placing.is_on.load(Ordering::Acquire) {
+            return Err(Error::Unavailable("this node does not serve".into()));
+        }
+        let store = self.store()?;
+        retry(&*store, store.coordinator().backoff(), &TxnOptions::default(), ATTEMPTS_MAX, body).await
+    }
+
+    /// Reads settings and wishes, and writes what `change` makes of them. Its error is an [`Error::NoSuch`].
+    async fn edit(
+        &self,
+        change: &(dyn Fn(&mut Stored) -> Result<(), String> + Sync),
+    ) -> Result<Stored, Error> {
+        let mut kept = if self.liveness.is_alone() { Some(self.placing.stored.lock().await) } else { None };
+        kept.iter_mut().for_each(|kept| **kept = None);
+        let edited = self.transact(|mut txn| async move {
+            let settings = row(&mut *txn, &keyspace::placement_key()).await?;
+            let wishes = row::<Vec<(ShardId, Wish)>>(&mut *txn, &keyspace::wishes_key()).await?;
+            let old = Stored { settings, wishes: wishes.into_iter().collect() };
+            let mut new = old.clone();
+            change(&mut new).map_err(Error::NoSuch)?;
+            if new != old && !self.places() {
+                return Err(Error::NoSuch(
+                    "this needs cluster version 2: run `isochrone upgrade finish`".into(),
+                ));
+            }
+            if new.settings != old.settings {
+                txn.put(keyspace::placement_key(), Some(Message::encode(&new.settings).into()))?;
+            }
+            if new.wishes != old.wishes {
+                txn.put(keyspace::wishes_key(), Some(Vec::from_iter(new.wishes.clone()).encode().into()))?;
+            }
+            txn.commit().await?;
+            Ok(new)
+        });
+        let stored = edited.await?;
+        kept.iter_mut().for_each(|kept| **kept = Some(stored.clone()));
+        Ok(stored)
+    }
+
+    async fn stored(&self) -> Result<Stored, Error> {
+        let kept = self.placing.stored.lock().await.clone();
+        match kept.filter(|_| self.liveness.is_alone()) {
+            Some(stored) => Ok(stored),
+            None => self.edit(&|_| Ok(())).await,
+        }
+    }
+
+    /// The policy as it is now.
+    pub(crate) async fn policy(&self) -> Result<Arc<Policy>, Error> {
+        self.policy_of(self.stored().await?.settings).await
+    }
+
+    async fn policy_of(&self, settings: Settings) -> Result<Arc<Policy>, Error> {
+        let mut targets: Vec<Target> = settings
+            .iter()
+            .map(|s| s.0)
+            .filter(|t| !matches!(t, Target::Cluster | Target::Node(_)))
+            .collect();
+        targets.dedup();
+        let spans = match self.liveness.gateway() {
+            _ if targets.is_empty() => BTreeMap::new(),
+            Some(gateway) => gateway.spans(targets).await.map_err(Error::Unavailable)?,
+            None => return Err(Error::Unavailable("the catalog is not open yet".into())),
+        };
+        let policy = Arc::new(Policy::new(settings.or(&self.placing.defaults), &spans));
+        *self.placing.policy.lock().expect("nothing panics while it is held") = Some(policy.clone());
+        Ok(policy)
+    }
+}

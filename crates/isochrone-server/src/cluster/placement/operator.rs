@@ -1,0 +1,238 @@
+//! What SQL and `isochrone node` ask of placement. They write what is wanted; the controller does the rest, also when they give up.
+
+use isochrone_base::{KeyRange, NodeId, ShardId};
+use isochrone_net::BoxFuture;
+use isochrone_placement::{Health, Intent, Reason, Settings, Survey, Target, Wish, explain};
+use isochrone_shard::Admin;
+use isochrone_shard::api::ShardClient;
+use isochrone_txn::kv::Error;
+use isochrone_txn::placement::{Compared, Placement};
+
+use crate::cluster::Cluster;
+
+/// Attempts to reach the leader of a shard.
+const ATTEMPTS_MAX: u32 = 20;
+
+fn no_such(node: NodeId) -> String {
+    format!("there is no node {node}; `isochrone node ls` shows who is there")
+}
+
+/// Are enough nodes left for every zone, as far as it has its replicas now?
+fn check_enough(survey: &Survey, settings: &Settings, leaves: NodeId) -> Result<(), String> {
+    let needed = survey
+        .held_by(leaves)
+        .map(|s| s.at.members.voters.len().min(survey.policy.zone(&s.at.range.start).replicas));
+    let left = survey
+        .nodes
+        .iter()
+        .filter(|(id, n)| n.health != Health::Dead && settings.intent(**id).is_none())
+        .count();
+    match needed.max() {
+        Some(needed) if needed > left => Err(format!(
+            "shards of node {leaves} have {needed} replicas, and {left} nodes would be left: start another node with --join, or lower \
+             the number with SET CLUSTER SETTING num_replicas"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Shards that still are on a node.
+fn left_on(survey: &Survey, node: NodeId) -> Result<u32, Error> {
+    match survey.held_by(node).count() {
+        0 if !survey.is_complete() => Err(Error::Unavailable("some shards have no leader".into())),
+        left => Ok(left as u32),
+    }
+}
+
+impl Cluster {
+    /// Moves a node's replicas away, then fences it. Answers how many are left; `None`: it is removed. To be asked again and again.
+    ///
+    /// # Errors
+    /// `NoSuch`: there is no such node, or too few would be left.
+    pub async fn decommission(&self, node: NodeId) -> Result<Option<u32>, Error> {
+        if self.is_fenced(node) {
+            return Ok(None);
+        }
+        let survey = self.survey().await?;
+        self.edit(&|stored| {
+            if matches!(stored.settings.intent(node), Some(Intent::Decommissioning | Intent::Removed)) {
+                return Ok(());
+            }
+            survey.nodes.get(&node).ok_or_else(|| no_such(node))?;
+            stored.settings.set_intent(node, Some(Intent::Decommissioning));
+            check_enough(&survey, &stored.settings, node)
+        })
+        .await?;
+        left_on(&survey, node).map(Some)
+    }
+
+    /// A node that was drained, replaced or being decommissioned gets replicas and leaderships again.
+    ///
+    /// # Errors
+    /// `NoSuch`: there is no such node, or it was removed.
+    pub async fn recommission(&self, node: NodeId) -> Result<(), Error> {
+        let survey = self.survey().await?;
+        self.edit(&|stored| {
+            survey.nodes.get(&node).ok_or_else(|| no_such(node))?;
+            if stored.settings.intent(node) == Some(Intent::Removed) {
+                return Err(format!(
+                    "node {node} was removed for good: start a new node with an empty directory"
+                ));
+            }
+            stored.settings.set_intent(node, None);
+            Ok(())
+        })
+        .await?;
+        if survey.nodes[&node].health < Health::Suspect && self.places() {
+            self.order::<()>(node, &crate::cluster::calls::Call::Undrain, crate::cluster::SILENT_AFTER)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Gives `old`'s replicas to `new`, or to others where `new` has one. Answers how many are left. To be asked again and again.
+    ///
+    /// # Errors
+    /// `NoSuch`: that makes no sense.
+    pub async fn replace(&self, old: NodeId, new: NodeId) -> Result<u32, Error> {
+        if !self.live().contains(&new) {
+            return Err(Error::NoSuch(format!(
+                "node {new} cannot be reached; start it with --join first (`isochrone node ls` shows who is there)"
+            )));
+        }
+        if !self.places() {
+            return self.replace_in_common_wish(old, new).await;
+        }
+        let survey = self.survey().await?;
+        self.edit(&|stored| {
+            if old == new {
+                return Err(format!("node {new} holds the shards already; name another node"));
+            }
+            survey.nodes.get(&old).ok_or_else(|| no_such(old))?;
+            stored.settings.set_intent(old, Some(Intent::ReplacedBy(new)));
+            stored.settings.set_intent(new, None);
+            check_enough(&survey, &stored.settings, old)
+        })
+        .await?;
+        left_on(&survey, old)
+    }
+
+    /// Fences nodes that are lost, whatever they hold.
+    pub(in crate::cluster) async fn remove_lost(&self, lost: &[NodeId]) -> Result<(), Error> {
+        let remove = |stored: &mut super::Stored| {
+            lost.iter().for_each(|node| stored.settings.set_intent(*node, Some(Intent::Removed)));
+            Ok(())
+        };
+        self.edit(&remove).await.map(drop)
+    }
+
+    /// Wishes for a shard's voters, at least one. The allocator may move it on afterwards.
+    ///
+    /// # Errors
+    /// The meta range cannot be reached.
+    pub async fn relocate(&self, shard: ShardId, voters: Vec<NodeId>) -> Result<(), Error> {
+        let wish = Wish {
+            voters: isochrone_base::Members::from(voters).voters,
+            reason: Reason::Operator,
+            since: self.clock.physical(),
+        };
+        let insert = |stored: &mut super::Stored| {
+            stored.wishes.insert(shard, wish.clone());
+            Ok(())
+        };
+        self.edit(&insert).await.map(drop)
+    }
+
+    /// `isochrone placement explain`.
+    pub(in crate::cluster) async fn explain(&self, shard: ShardId) -> Result<Vec<String>, Error> {
+        let survey = self.survey().await?;
+        let found = survey.shards.iter().zip(explain(&survey)).find(|(s, _)| s.at.shard == shard);
+        let (found, state) =
+            found.ok_or_else(|| Error::NoSuch(format!("shard {shard} does not exist, or has no leader")))?;
+        let zone = survey.policy.zone(&found.at.range.start);
+        let bytes = found.bytes.map_or("an unknown number".into(), |bytes| bytes.to_string());
+        let mut lines = vec![
+            format!("shard {shard}: {state}"),
+            format!(
+                "it has {} of {} replicas, {bytes} of at most {} bytes, {} requests a second",
+                found.at.members.voters.len(),
+                zone.replicas,
+                zone.bytes_max,
+                found.load
+            ),
+        ];
+        for (id, node) in &survey.nodes {
+            let role = found.at.role_of(*id).unwrap_or("no replica");
+            lines.push(format!(
+                "node {id}: {role}; {}, holds {} replicas {}",
+                node.state(),
+                survey.held_by(*id).count(),
+                node.locality
+            ));
+        }
+        Ok(lines)
+    }
+}
+
+impl Placement for Cluster {
+    fn settings(&self) -> BoxFuture<'_, Result<Settings, Error>> {
+        Box::pin(async { Ok(self.stored().await?.settings) })
+    }
+
+    fn configure<'a>(
+        &'a self,
+        target: Target,
+        values: &'a [(String, Option<String>)],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let set = |stored: &mut super::Stored| {
+                values
+                    .iter()
+                    .try_for_each(|(name, value)| stored.settings.set(target, name, value.as_deref()))
+            };
+            self.edit(&set).await.map(drop)
+        })
+    }
+
+    fn survey(&self) -> BoxFuture<'_, Result<Survey, Error>> {
+        Box::pin(Cluster::survey(self))
+    }
+
+    fn unsplit(&self, range: KeyRange) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let mut shards = self.router.route(&range);
+            shards.retain(|s| {
+                self.places()
+                    && range.contains(&s.start)
+                    && s.start > isochrone_base::keyspace::first_user_key()
+            });
+            for shard in shards {
+                for attempt in 0.. {
+                    match self.administer(&shard.start, Admin::Sticky(false)).await {
+                        Err(Error::Unavailable(_)) if attempt < ATTEMPTS_MAX => {
+                            self.store()?.coordinator().backoff().wait(attempt).await
+                        }
+                        // It is being merged already.
+                        Ok(()) | Err(Error::Serialization(_)) => break,
+                        Err(e) => return Err(e),
+                    }
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn compare_replicas(&self) -> BoxFuture<'_, Result<Vec<Compared>, Error>> {
+        Box::pin(async {
+            let mut all = Vec::new();
+            for shard in self.survey().await?.shards {
+                all.extend(self.compare(&shard.at).await);
+            }
+            Ok(all)
+        })
+    }
+
+    fn is_full(&self) -> bool {
+        self.healing.most_are_full()
+    }
+}

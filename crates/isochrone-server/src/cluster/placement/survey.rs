@@ -1,0 +1,111 @@
+//! Asking all nodes what is. Each says how it is, and reports the shards that it leads. Who does not answer is suspect.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use isochrone_base::NodeId;
+use isochrone_placement::{Descriptor, Health, Intent, Locality, Node, Shard, Survey, current};
+use isochrone_txn::kv::Error;
+
+use super::Stored;
+use crate::cluster::calls::Call;
+use crate::cluster::routes::descriptor;
+use crate::cluster::{Cluster, SILENT_AFTER};
+
+fn unknown(health: Health) -> Node {
+    Node { locality: Locality::default(), health, intent: None, volatile: false, replicas: 0, commits: 0 }
+}
+
+impl Cluster {
+    pub(in crate::cluster) fn report(&self) -> (Node, Vec<Shard>) {
+        let shards = self.local.shards();
+        let report = |shard: &isochrone_shard::Shard| {
+            let (meta, usage) = (shard.meta(), shard.usage());
+            Shard {
+                applied: meta.applied,
+                bytes: usage.measured.map(|bytes| bytes + usage.written),
+                load: usage.load,
+                remote: usage.remote,
+                sticky: meta.sticky,
+                merging: meta.merge.is_some(),
+                ..Descriptor { leader: Some(self.identity.node), ..descriptor(meta) }.into()
+            }
+        };
+        let node = Node {
+            locality: self.placing.locality.clone(),
+            health: self.health(),
+            intent: None,
+            volatile: self.placing.volatile,
+            replicas: shards.counts().1 as u64,
+            commits: self.store().map_or(0, |store| store.coordinator().commits()),
+        };
+        (node, shards.all().iter().filter(|s| s.leads()).map(|s| report(s)).collect())
+    }
+
+    /// See the module.
+    ///
+    /// # Errors
+    /// The meta range cannot be reached.
+    pub async fn survey(&self) -> Result<Survey, Error> {
+        let Stored { settings, wishes } = self.stored().await?;
+        let policy = self.policy_of(settings).await?;
+        let (mut nodes, shards) =
+            if self.places() { self.reports().await } else { self.reports_of_version_1().await? };
+        let mut shards = current(shards, |s| (&s.at.range, (s.at.epoch, s.at.term)));
+        let now_ns = self.env.clock.monotonic_ns();
+        shards.iter_mut().for_each(|s| s.pinned = self.pins.is_pinned(s.at.shard, now_ns));
+
+        let mut named: BTreeSet<NodeId> = self.network.peers().iter().map(|p| p.node).collect();
+        named.extend(shards.iter().flat_map(|s| s.at.members.all()));
+        named.extend(wishes.values().flat_map(|w| &w.voters));
+        let mut peers = self.peers_lock();
+        for node in named {
+            let peer = peers.get_mut(&node);
+            let silent = Duration::from_nanos(
+                now_ns.saturating_sub(peer.as_ref().map_or(self.started_ns, |p| p.heard_ns)),
+            );
+            let health =
+                if silent > policy.dead_after.max(SILENT_AFTER) { Health::Dead } else { Health::Suspect };
+            let locality = peer.as_ref().map(|p| p.locality.clone()).unwrap_or_default();
+            let seen = nodes.entry(node).or_insert(Node { locality, ..unknown(health) });
+            peer.into_iter().for_each(|p| p.locality.clone_from(&seen.locality));
+        }
+        nodes.iter_mut().for_each(|(id, node)| node.intent = node.intent.or(policy.settings.intent(*id)));
+        Ok(Survey { now: self.clock.physical(), nodes, shards, wishes, policy })
+    }
+
+    async fn reports(&self) -> (BTreeMap<NodeId, Node>, Vec<Shard>) {
+        let (mut nodes, mut shards) = (BTreeMap::new(), Vec::new());
+        for (id, answer) in self
+            .order_all::<(Node, Vec<Shard>)>(Vec::from_iter(self.live()), &Call::Survey, SILENT_AFTER)
+            .await
+        {
+            if let Ok((node, led)) = answer {
+                nodes.insert(id, node);
+                shards.extend(led.into_iter().filter(|s| s.at.leader == Some(id)));
+            }
+        }
+        (nodes, shards)
+    }
+
+    /// Enough to place leaders. Every node counts as volatile, so that no replica moves.
+    async fn reports_of_version_1(&self) -> Result<(BTreeMap<NodeId, Node>, Vec<Shard>), Error> {
+        let wish = self.wish().await?;
+        let replicas = self.services()?.replicas_anywhere().await?;
+        let fit = self.fit_others();
+        let node = |id: NodeId| {
+            let health = match id == self.identity.node {
+                true => self.health(),
+                false if fit.contains(&id) => Health::Live,
+                false => Health::Draining,
+            };
+            let intent = wish.as_ref().filter(|voters| !voters.contains(&id)).map(|_| Intent::ReplacedBy(id));
+            (id, Node { volatile: true, intent, ..unknown(health) })
+        };
+        let led = replicas.into_iter().filter(|r| r.leader.is_some_and(|n| r.members.contains(n)));
+        Ok((
+            self.live().into_iter().map(node).collect(),
+            led.map(|r| Shard { applied: r.applied, ..Descriptor::from(r).into() }).collect(),
+        ))
+    }
+}

@@ -1,0 +1,207 @@
+//! Log entries about a shard as a whole: the steps of a merge, whether it may be merged, and checkpoints to compare replicas at.
+//!
+//! They write no versions. Each is applied in a batch of its own, and does nothing where its conditions do not hold any more, so each
+//! may be repeated or arrive late. All need cluster version 2.
+
+use std::sync::Arc;
+
+use isochrone_base::codec::{DecodeError, Reader, put_u64};
+use isochrone_base::{Bytes, KeyRange, LogIndex, Term, Timestamp, version};
+use isochrone_storage::{Snapshot, WriteBatch, mvcc};
+
+use crate::api::Error;
+use crate::command::{Command, Entry};
+use crate::merge::{MergeId, MergeStep};
+use crate::outcome::Outcome;
+use crate::service::LocalShards;
+use crate::shard::{Effect, Shard};
+use crate::shards::Shards;
+
+/// A checkpoint that nobody asks for is dropped after this, in nanoseconds: it holds the engine's files.
+const CHECKPOINT_KEPT_NS: u64 = 10_000_000_000;
+
+/// See the module.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Admin {
+    /// A step of a merge.
+    Merge(MergeStep, MergeId),
+    /// Whether the shard's first key stays a boundary.
+    Sticky(bool),
+    /// Every replica keeps its state at this entry under this number, for [`Shard::checksum`].
+    Checkpoint(u64),
+}
+
+impl Admin {
+    /// Appends it.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Admin::Sticky(sticky) => out.push(u8::from(*sticky)),
+            Admin::Checkpoint(number) => {
+                out.push(2);
+                put_u64(out, *number);
+            }
+            Admin::Merge(step, id) => {
+                out.push(3);
+                id.encode(*step, out);
+            }
+        }
+    }
+
+    /// The inverse of [`Admin::encode`].
+    ///
+    /// # Errors
+    /// The bytes are none.
+    pub fn decode(r: &mut Reader) -> Result<Admin, DecodeError> {
+        match r.u8()? {
+            flag @ (0 | 1) => Ok(Admin::Sticky(flag == 1)),
+            2 => Ok(Admin::Checkpoint(r.u64()?)),
+            3 => MergeId::decode(r).map(|(step, id)| Admin::Merge(step, id)),
+            _ => Err(DecodeError::Invalid("kind of an administrative entry")),
+        }
+    }
+
+    pub(crate) fn kind(&self) -> &'static str {
+        match self {
+            Admin::Merge(..) => "merge",
+            Admin::Sticky(_) => "sticky",
+            Admin::Checkpoint(_) => "checkpoint",
+        }
+    }
+}
+
+/// A replica's state at an entry.
+pub(crate) struct Checkpoint {
+    number: u64,
+    range: KeyRange,
+    rows: Arc<dyn Snapshot>,
+    taken_ns: u64,
+}
+
+impl LocalShards {
+    /// Logs an entry in the shard of `key`, which is led here. Returns when it is applied.
+    ///
+    /// # Errors
+    /// `Conflict`: its conditions do not hold. Others as for every request.
+    pub async fn administer(&self, key: &[u8], admin: Admin) -> Result<(), Error> {
+        let shard = self.shard_of(key)?;
+        let proposal = {
+            let mut g = shard.lock();
+            if self.heard(shard.led(&g))?.is_none() {
+                return Err(Error::NotServed(format!("shard {} is not served yet", shard.id)));
+            }
+            if let Admin::Sticky(sticky) = admin {
+                if g.repl.range.start != key || g.repl.is_frozen() {
+                    return Err(Error::Conflict("no shard starts at this key".into()));
+                }
+                if g.repl.sticky == sticky {
+                    return Ok(());
+                }
+            }
+            shard.propose_plain(&mut g, Command::Admin(admin), Timestamp::MIN)
+        };
+        match self.propose(&shard, proposal).await? {
+            Outcome::Done => Ok(()),
+            Outcome::Rejected(why) => Err(Error::Conflict(why.into())),
+            _ => Err(Error::NotServed("leadership changed".into())),
+        }
+    }
+}
+
+impl Shards {
+    /// Applies such an entry and makes it visible. All entries before it are.
+    pub(crate) fn apply_admin(
+        &self,
+        shard: &Arc<Shard>,
+        index: LogIndex,
+        term: Term,
+        payload: &Bytes,
+    ) -> Result<(), String> {
+        let Ok(Some(entry @ Entry { command: Command::Admin(admin), .. })) = Entry::decode(payload) else {
+            return Err("unreadable entry".into());
+        };
+        self.engine.raise_version(version::PLACEMENT).map_err(|e| e.to_string())?; // V3
+        let rows = self.engine.snapshot();
+        // Held until the batch is written: no snapshot or removal finds a merge half done.
+        let mut map = self.write_map();
+        let mut g = shard.lock();
+        if let Some(why) = g.stopped.clone().or(g.retired.then(|| "a snapshot is taking its place".into())) {
+            return Err(why);
+        }
+        if index <= g.repl.applied {
+            return Ok(());
+        }
+        (g.repl.applied, g.repl.applied_term) = (index, term);
+        if entry.term == term && !g.repl.is_frozen() {
+            g.repl.read_limit = g.repl.read_limit.max(entry.read_limit);
+            g.repl.closed = g.repl.closed.max(entry.closed);
+        }
+        let (mut batch, mut absorbed) = (WriteBatch::new(), None);
+        let outcome = match admin {
+            _ if entry.term != term => Outcome::StaleTerm,
+            Admin::Merge(MergeStep::Commit, id) if g.repl.merge == Some((MergeStep::Begin, id)) => {
+                absorbed = g.absorb(id, &map, &mut batch)?;
+                if absorbed.is_some() {
+                    Outcome::Done
+                } else {
+                    Outcome::Rejected("an old prepare is in the way")
+                }
+            }
+            Admin::Merge(step, id) => g.merge_step(step, id),
+            _ if g.repl.is_frozen() => Outcome::Rejected("the shard is being merged"),
+            Admin::Sticky(sticky) => {
+                g.repl.sticky = sticky;
+                Outcome::Done
+            }
+            Admin::Checkpoint(number) => {
+                let (range, taken_ns) = (g.repl.range.clone(), self.clock.monotonic_ns());
+                g.checkpoint = Some(Box::new(Checkpoint { number, range, rows, taken_ns }));
+                Outcome::Done
+            }
+        };
+        g.repl.put_shard(&mut batch);
+        g.repl.put_applied(&mut batch);
+        let effect = Effect {
+            proposal: Some((entry.term, entry.seq)),
+            outcome,
+            ..Effect::plain(index, term, g.repl.closed)
+        };
+        g.pending.push_back(effect);
+        drop(g);
+        self.engine.write(batch).map_err(|e| e.to_string())?;
+        if let Some(right) = &absorbed {
+            map.absorbed.insert(right.id);
+            map.remove(right.id);
+            map.insert(shard.clone());
+        }
+        drop(map);
+        if let Some(right) = absorbed {
+            right.retire();
+        }
+        self.after_write(shard.id, index);
+        Ok(())
+    }
+}
+
+impl Shard {
+    /// A hash of the newest versions at a checkpoint, once. `None`: this replica has not reached it, or has dropped it. Blocks.
+    ///
+    /// # Errors
+    /// The engine failed.
+    pub fn checksum(&self, number: u64) -> Result<Option<u64>, isochrone_storage::Error> {
+        let Some(checkpoint) = self.lock().checkpoint.take_if(|c| c.number == number) else {
+            return Ok(None);
+        };
+        let (mut keys, mut values) = (0, 0);
+        let append = |crc, bytes: &[u8]| crc32c::crc32c_append(crc ^ bytes.len() as u32, bytes);
+        for row in mvcc::scan_at(&checkpoint.rows, &checkpoint.range, Timestamp::MAX, false) {
+            let row = row?;
+            (keys, values) = (append(keys, &row.key), append(values, &row.value));
+        }
+        Ok(Some(u64::from(keys) << 32 | u64::from(values)))
+    }
+
+    pub(crate) fn drop_old_checkpoint(&self) {
+        let is_old = |c: &mut Box<Checkpoint>| self.clock.monotonic_ns() > c.taken_ns + CHECKPOINT_KEPT_NS;
+        let _outside_the_mutex = self.lock().checkpoint.take_if(is_old);
+    }
+}

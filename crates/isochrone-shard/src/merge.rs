@@ -1,0 +1,190 @@
+//! Merges: a shard takes over the keys of its right neighbour. No row is copied, because both have their replicas on the same nodes.
+//!
+//!     left    Begin ─────────────────────────────────┬── Commit ─────────────── End
+//!     right          Freeze ── flushed on all nodes ─┤
+//!                                                    └── Abort (left) ── Thaw ── End (left)
+//!
+//! The left shard's log decides. Whoever leads it goes on from the step that its descriptor holds.
+//!
+//! Invariants
+//!   M1  A frozen shard serves nothing, and no entry changes what the left one takes from it. Only a Thaw of the same merge ends that,
+//!       and it is sent only after Abort. A Freeze that comes after its Thaw finds another epoch.
+//!   M2  Commit is proposed only when every member of the left shard holds Begin and Freeze durably. A membership change aborts the
+//!       merge, and a frozen replica stays while the left one beside it may still commit. So every replica finds the same right half.
+//!   M3  Floor, closed timestamp, read limit and GC threshold become the maximum of both, and the records of both are kept (T5, T7, T10).
+//!   M4  The epoch of the shard that holds a key only rises.
+//!
+//! How it fails: while a member is away the merge is aborted, and the right shard was unavailable until then. A replica that has lost
+//! its right half by damage cannot apply Commit ([`RIGHT_HALF_LOST`]).
+
+use std::sync::Arc;
+
+use isochrone_base::codec::{DecodeError, Reader, put_u64};
+use isochrone_base::{ShardId, Timestamp, TxnId, bank};
+use isochrone_storage::{WriteBatch, mvcc};
+
+use crate::outcome::Outcome;
+use crate::record::{APPLIED, Replicated, SHARD};
+use crate::shard::{Inner, Shard};
+use crate::shards::{Map, Shards};
+use crate::usage::Meter;
+
+/// Why a replica cannot apply a merge. Its node has to be refilled.
+pub const RIGHT_HALF_LOST: &str = "M2: this node has lost the right half of a merge";
+
+/// One attempt to merge: both shards, with their epochs before it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MergeId {
+    /// The shard that stays.
+    pub left: (ShardId, u64),
+    /// The shard that ends.
+    pub right: (ShardId, u64),
+}
+
+/// See the module.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MergeStep {
+    /// Left: it is not split from now on.
+    Begin,
+    /// Right: M1.
+    Freeze,
+    /// Left: it takes the keys.
+    Commit,
+    /// Left: it never will.
+    Abort,
+    /// Right: it serves again.
+    Thaw,
+    /// Left: nothing is left to do.
+    End,
+}
+
+impl MergeId {
+    pub(crate) fn encode(&self, step: MergeStep, out: &mut Vec<u8>) {
+        out.push(step as u8);
+        [self.left.0.0, self.left.1, self.right.0.0, self.right.1].into_iter().for_each(|n| put_u64(out, n));
+    }
+
+    pub(crate) fn decode(r: &mut Reader) -> Result<(MergeStep, MergeId), DecodeError> {
+        use MergeStep::*;
+        let step = [Begin, Freeze, Commit, Abort, Thaw, End].get(usize::from(r.u8()?)).copied();
+        let step = step.ok_or(DecodeError::Invalid("step of a merge"))?;
+        Ok((step, MergeId { left: (ShardId(r.u64()?), r.u64()?), right: (ShardId(r.u64()?), r.u64()?) }))
+    }
+}
+
+impl Replicated {
+    pub(crate) fn is_frozen(&self) -> bool {
+        matches!(self.merge, Some((MergeStep::Freeze, _)))
+    }
+
+    /// M2, M4: the members have changed.
+    pub(crate) fn members_changed(&mut self) {
+        self.epoch += u64::from(!self.is_frozen());
+        if let Some((step @ MergeStep::Begin, _)) = &mut self.merge {
+            *step = MergeStep::Abort;
+        }
+    }
+}
+
+impl Inner {
+    /// Every step but a Commit that is due.
+    pub(crate) fn merge_step(&mut self, step: MergeStep, id: MergeId) -> Outcome {
+        use MergeStep::*;
+        let r = &mut self.repl;
+        let me = (r.shard, r.epoch);
+        let at = r.merge.filter(|(_, of)| *of == id).map(|(step, _)| step);
+        let is_free = r.merge.is_none();
+        match (step, at) {
+            _ if at == Some(step) => {}
+            (Begin, _) if is_free && me == id.left && !r.range.end.is_empty() => r.merge = Some((step, id)),
+            (Freeze, _) if is_free && me == id.right && !r.sticky && r.prepared.is_empty() => {
+                r.merge = Some((step, id))
+            }
+            (Abort, Some(Begin)) => r.merge = Some((step, id)),
+            (End, Some(Commit | Abort)) | (Thaw, Some(Freeze)) => {
+                (r.merge, r.epoch) = (None, r.epoch + 1);
+                // What entries carried while it was frozen did not count.
+                (self.limit_proposed, self.closed_logged) = (Timestamp::MIN, Timestamp::MIN);
+            }
+            // The end of another merge raises the epoch.
+            (Thaw, _) if me == id.right => r.epoch += u64::from(is_free),
+            (Thaw, _) if r.epoch > id.right.1 => {}
+            _ => return Outcome::Rejected("the shard has changed, or is busy"),
+        }
+        Outcome::Done
+    }
+
+    /// M3. Answers the right shard; `None`: nothing was done.
+    pub(crate) fn absorb(
+        &mut self,
+        id: MergeId,
+        map: &Map,
+        batch: &mut WriteBatch,
+    ) -> Result<Option<Arc<Shard>>, String> {
+        let shard = map.by_id.get(&id.right.0).filter(|s| s.id != self.repl.shard).ok_or(RIGHT_HALF_LOST)?;
+        let (left, right) = (&mut self.repl, &shard.lock().repl);
+        if right.merge != Some((MergeStep::Freeze, id)) || right.range.start != left.range.end {
+            return Err(RIGHT_HALF_LOST.into());
+        }
+        if left.lowest_prepared().is_some_and(|p| p <= right.gc_threshold) {
+            return Ok(None);
+        }
+        left.merge = Some((MergeStep::Commit, id));
+        left.range.end.clone_from(&right.range.end);
+        left.epoch = left.epoch.max(right.epoch) + 1;
+        left.floor = left.floor.max(right.floor);
+        left.closed = left.closed.max(right.closed);
+        left.newest = left.newest.max(right.newest);
+        left.gc_threshold = left.gc_threshold.max(right.gc_threshold);
+        if !bank::has("merge-forgets-reads") {
+            left.read_limit = left.read_limit.max(right.read_limit);
+            self.cache.record_span(&right.range, right.read_limit, TxnId(0));
+        }
+        for (key, tombstone) in &right.tombstones {
+            batch.delete(key.physical(right.shard));
+            if !bank::has("merge-loses-records") {
+                batch.put(key.physical(left.shard), tombstone.encode());
+                left.tombstones.insert(*key, tombstone.clone());
+            }
+        }
+        batch.delete(mvcc::state_key(right.shard, SHARD));
+        batch.delete(mvcc::state_key(right.shard, APPLIED));
+        self.meter = Meter::default();
+        Ok(Some(shard.clone()))
+    }
+}
+
+impl Map {
+    /// M2: the merge whose Commit may still need this replica.
+    pub(crate) fn pinned_by(&self, shard: ShardId) -> Option<MergeId> {
+        let right = self.by_id.get(&shard)?.meta();
+        let (MergeStep::Freeze, id) = right.merge? else { return None };
+        let left = self.by_id.get(&id.left.0)?.meta();
+        (left.merge == Some((MergeStep::Begin, id)) && left.range.end == right.range.start).then_some(id)
+    }
+}
+
+impl Shards {
+    /// The merge that has begun and has frozen this shard, by the replicas here.
+    pub fn pinned_by(&self, shard: ShardId) -> Option<MergeId> {
+        self.read_map().pinned_by(shard)
+    }
+
+    /// Shards that were merged into others, until [`Shards::remove`] says that their groups have ended.
+    pub fn absorbed(&self) -> Vec<ShardId> {
+        self.read_map().absorbed.iter().copied().collect()
+    }
+
+    /// Is it one of them? Their entries mean nothing.
+    pub fn is_absorbed(&self, shard: ShardId) -> bool {
+        self.read_map().absorbed.contains(&shard)
+    }
+
+    /// Makes everything applied durable. Blocks.
+    ///
+    /// # Errors
+    /// The engine failed.
+    pub fn flush(&self) -> Result<(), isochrone_storage::Error> {
+        self.engine.flush()
+    }
+}

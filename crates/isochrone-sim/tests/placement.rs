@@ -1,0 +1,32 @@
+//! Placement in simulated clusters. `NODES=50 SHARDS=5000` makes the first one large; `--nocapture` shows the figures.
+
+use std::time::Duration;
+
+use isochrone_sim::script::placement::{balance, continents, idle_leader_dies};
+
+#[test]
+fn a_cluster_balances_and_goes_quiet() {
+    let size = |name, default: usize| std::env::var(name).map_or(default, |n| n.parse().unwrap());
+    let (nodes, shards) = (size("NODES", 6), size("SHARDS", 60));
+    let found = balance(1, nodes as u32, shards as u64).unwrap();
+    println!("{found:?}");
+    let is_even = |(min, max): (usize, usize)| max - min <= (max / 10).max(2);
+    assert!(is_even(found.replicas) && is_even(found.leaders), "{found:?}");
+    assert_eq!((found.changed, found.awake), (0, 3), "only the meta range is busy");
+}
+
+#[test]
+fn a_hibernating_shard_gets_another_leader() {
+    let took = idle_leader_dies(1).unwrap();
+    assert!(took < Duration::from_secs(5), "{took:?}");
+}
+
+#[test]
+fn a_region_is_lost() {
+    let found = continents(1).unwrap();
+    println!("{found:?}");
+    let ms = |what| found.medians.iter().find(|m| m.0 == what).unwrap().1.map(|took| took.as_millis());
+    assert!(matches!(ms("write"), [80..100, 200..220]), "one round trip to a quorum, one to the leader");
+    assert!(matches!(ms("read, 2 s old"), [..5, ..5]), "any replica answers");
+    assert!(found.resumed < Duration::from_secs(3));
+}

@@ -1,0 +1,278 @@
+//! Statements about where shards are, in CockroachDB's words: zones, survival goals, cluster settings, UNSPLIT.
+//!
+//! Like SPLIT AT they are not part of the transaction. They return when what is wanted is stored; the shards follow.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use isochrone_base::{KeyRange, keyspace, version};
+use isochrone_placement::{CLUSTER_SETTINGS, Constraints, Settings, Spans, Target, ZONE_SETTINGS};
+use isochrone_txn::kv::KvStore;
+use isochrone_txn::placement::Placement;
+use isochrone_types::{Datum, Error, SqlState};
+use sqlparser::tokenizer::Token;
+
+use super::utility::{Tokens, has_word};
+use super::{Session, kv_error};
+use crate::catalog::{CatalogSnapshot, Found, Name, Object};
+
+/// What has a zone.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Of {
+    /// `RANGE default`.
+    Cluster,
+    /// A database.
+    Database(String),
+    /// A table or an index.
+    Relation(Name),
+}
+
+/// See the module.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Statement {
+    /// Values by name; `None` inherits.
+    Configure(Of, Vec<(String, Option<String>)>),
+    /// A database is to survive the loss of a `zone` or a `region`.
+    Survive(String, &'static str),
+    /// All settings of a zone, or with a name one.
+    Show(Of, Option<String>),
+    /// The shards of a table may be merged.
+    Unsplit(Name),
+}
+
+impl Statement {
+    /// The names of the columns that it returns, all of text.
+    pub(super) fn columns(&self) -> Option<Vec<&str>> {
+        match self {
+            Statement::Show(_, Some(name)) => Some(vec![name]),
+            Statement::Show(_, None) => Some(vec!["name", "setting", "source"]),
+            _ => None,
+        }
+    }
+}
+
+/// `None`: it is another statement. `word` is the first of the text.
+pub(super) fn parse(text: &str, word: &str) -> Result<Option<Statement>, Error> {
+    let marks: &[&str] = match word {
+        "alter" => &["configure", "survive", "unsplit"],
+        "set" | "reset" | "show" => &["cluster", "configuration"],
+        _ => &[],
+    };
+    if !marks.iter().any(|mark| has_word(text, mark)) {
+        return Ok(None);
+    }
+    let t = &mut Tokens::new(text)?;
+    let statement = if t.eat(&["set", "cluster", "setting"]) {
+        Statement::Configure(Of::Cluster, vec![assignment(t)?])
+    } else if t.eat(&["reset", "cluster", "setting"]) {
+        Statement::Configure(Of::Cluster, vec![(setting(t)?, None)])
+    } else if t.eat(&["show", "cluster", "setting"]) {
+        Statement::Show(Of::Cluster, Some(setting(t)?))
+    } else if t.eat(&["show", "cluster", "settings"]) || t.eat(&["show", "all", "cluster", "settings"]) {
+        Statement::Show(Of::Cluster, None)
+    } else if ["from", "for"].iter().any(|word| t.eat(&["show", "zone", "configuration", word])) {
+        Statement::Show(of(t)?, None)
+    } else {
+        let Some(Ok(of)) = t.eat(&["alter"]).then(|| of(t)) else { return Ok(None) };
+        match of {
+            _ if t.eat(&["configure", "zone", "discard"]) => {
+                Statement::Configure(of, ZONE_SETTINGS.map(|(name, _)| (name.to_string(), None)).to_vec())
+            }
+            _ if t.eat(&["configure", "zone"]) => {
+                t.expect(&["using"])?;
+                let mut values = vec![assignment(t)?];
+                while t.eat_token(&Token::Comma) {
+                    values.push(assignment(t)?);
+                }
+                Statement::Configure(of, values)
+            }
+            Of::Database(name) if t.eat(&["survive"]) => {
+                let domain = ["zone", "region"].into_iter().find(|domain| t.eat(&[domain, "failure"]));
+                Statement::Survive(name, domain.ok_or_else(|| t.unexpected())?)
+            }
+            Of::Relation(name) if t.eat(&["unsplit", "all"]) => Statement::Unsplit(name),
+            Of::Relation(_) if t.eat(&["unsplit", "at"]) => return Err(Error::unsupported("UNSPLIT AT")),
+            _ => return Ok(None),
+        }
+    };
+    t.end()?;
+    Ok(Some(statement))
+}
+
+fn of(t: &mut Tokens) -> Result<Of, Error> {
+    if t.eat(&["database"]) {
+        return t.ident().map(Of::Database);
+    }
+    if t.eat(&["table"]) || t.eat(&["index"]) {
+        return t.name().map(Of::Relation);
+    }
+    t.expect(&["range", "default"]).map(|()| Of::Cluster)
+}
+
+fn setting(t: &mut Tokens) -> Result<String, Error> {
+    let mut parts = vec![t.ident()?];
+    while t.eat_token(&Token::Period) {
+        parts.push(t.ident()?);
+    }
+    Ok(parts.join("."))
+}
+
+fn assignment(t: &mut Tokens) -> Result<(String, Option<String>), Error> {
+    let name = setting(t)?;
+    if !t.eat(&["to"]) {
+        t.expect_token(&Token::Eq)?;
+    }
+    if t.eat(&["default"]) {
+        return Ok((name, None));
+    }
+    Ok((name, Some(t.string().map_or_else(|| t.number().map(|n| n.to_string()), Ok)?)))
+}
+
+/// 0A000 for a store without nodes.
+pub(crate) fn placement(store: &dyn KvStore) -> Result<&dyn Placement, Error> {
+    store.placement().ok_or_else(|| Error::unsupported("placement in a store without nodes"))
+}
+
+/// 53100 while disks are nearly full: what is left is kept for reads, deletions and the node's own work.
+pub(crate) fn check_room(store: &dyn KvStore) -> Result<(), Error> {
+    match store.placement().is_some_and(Placement::is_full) {
+        true => Err(Error::new(SqlState::DISK_FULL, "no rows are added: the disk is nearly full")
+            .with_hint("Free space, drop or truncate tables, or add nodes.")),
+        false => Ok(()),
+    }
+}
+
+/// The keys that these have in a catalog. They change when a table is truncated or rewritten.
+pub(crate) fn spans(root: &CatalogSnapshot, of: Vec<Target>) -> Spans {
+    let id = |oid| root.everywhere().find_map(|c| c.table_by_oid(oid)).map(|e| e.table.table_id);
+    let table =
+        |id: u32| KeyRange::new(keyspace::table_prefix(id), keyspace::table_prefix(id.saturating_add(1)));
+    let spans = |target| match target {
+        Target::Database(oid) => {
+            // Ids that no table has count as the table's before them: they need no shard of their own.
+            let all: BTreeMap<u32, u32> =
+                root.everywhere().flat_map(|c| c.tables().map(|t| (t.table_id, c.database))).collect();
+            let ends = all.keys().copied().skip(1).chain([u32::MAX]);
+            let own = all.iter().zip(ends).filter(|((_, database), _)| **database == oid);
+            own.map(|((id, _), end)| KeyRange::new(table(*id).start, table(end).start)).collect()
+        }
+        Target::Table(oid) => Vec::from_iter(id(oid).map(table)),
+        Target::Index(oid, index) => {
+            Vec::from_iter(id(oid).map(|id| KeyRange::prefix(&keyspace::index_prefix(id, index))))
+        }
+        Target::Cluster | Target::Node(_) => Vec::new(),
+    };
+    of.into_iter().map(|target| (target, spans(target))).collect()
+}
+
+impl Session {
+    /// The target, then those that it inherits from.
+    fn targets(&self, of: &Of) -> Result<Vec<(Target, &'static str)>, Error> {
+        let names = self.names();
+        let database = (Target::Database(names.snapshot.database), "database");
+        let mut targets = match of {
+            Of::Cluster => Vec::new(),
+            Of::Database(name) => {
+                let missing = || {
+                    Error::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
+                };
+                vec![(Target::Database(names.database_oid(name).ok_or_else(missing)?), "database")]
+            }
+            Of::Relation(name) => match names.get(name)? {
+                Found::Stored(Object::Index(table, id)) => {
+                    vec![(Target::Index(table, id), "index"), (Target::Table(table), "table"), database]
+                }
+                _ => vec![(Target::Table(self.table_named(name)?.oid), "table"), database],
+            },
+        };
+        targets.push((Target::Cluster, "cluster"));
+        Ok(targets)
+    }
+
+    /// Answers the command tag, and the rows if it has columns.
+    pub(super) async fn place(
+        &mut self,
+        statement: &Statement,
+    ) -> Result<(&'static str, Vec<Vec<Datum>>), Error> {
+        let store = self.db.store().clone();
+        let placement = placement(&*store)?;
+        if statement.columns().is_none() && !store.has_version(version::PLACEMENT) {
+            let error =
+                Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "placement needs cluster version 2");
+            return Err(error.with_hint("Run \"isochrone upgrade finish\"."));
+        }
+        let tag = match statement {
+            Statement::Show(of, name) => {
+                let targets = self.targets(of)?;
+                return Ok((
+                    "SHOW",
+                    show(&placement.settings().await.map_err(kv_error)?, &targets, name.as_deref())?,
+                ));
+            }
+            Statement::Configure(of, values) => {
+                let target = self.targets(of)?[0].0;
+                configure(placement, target, values).await?;
+                if target == Target::Cluster { "SET CLUSTER SETTING" } else { "CONFIGURE ZONE" }
+            }
+            Statement::Survive(database, domain) => {
+                let target = self.targets(&Of::Database(database.clone()))?[0].0;
+                let nodes = placement.survey().await.map_err(kv_error)?.nodes;
+                let found = BTreeSet::from_iter(
+                    nodes.values().filter(|n| n.intent.is_none()).filter_map(|n| n.locality.domain(domain)),
+                )
+                .len();
+                if found < 3 {
+                    let error = Error::invalid_parameter(format!(
+                        "surviving the loss of a {domain} needs nodes in 3 {domain}s; there are {found}"
+                    ));
+                    return Err(error.with_hint(format!("Start nodes with --locality {domain}=NAME.")));
+                }
+                let replicas = if *domain == "region" { "5" } else { "3" };
+                let values = [("num_replicas", replicas), ("constraints", "[]")]
+                    .map(|(name, value)| (name.to_string(), Some(value.to_string())));
+                configure(placement, target, &values).await?;
+                "ALTER DATABASE"
+            }
+            Statement::Unsplit(name) => {
+                let range = keyspace::table_range(self.table_named(name)?.table_id);
+                placement.unsplit(range).await.map_err(kv_error)?;
+                "ALTER TABLE"
+            }
+        };
+        Ok((tag, Vec::new()))
+    }
+}
+
+async fn configure(
+    placement: &dyn Placement,
+    target: Target,
+    values: &[(String, Option<String>)],
+) -> Result<(), Error> {
+    let mut checked = Settings::default();
+    for (name, value) in values {
+        checked.set(target, name, value.as_deref()).map_err(Error::invalid_parameter)?;
+    }
+    if let Some(Ok(constraints)) = checked.get(target, "constraints").map(str::parse::<Constraints>) {
+        let nodes = placement.survey().await.map_err(kv_error)?.nodes;
+        if !constraints.admit_some(nodes.values().map(|n| &n.locality)) {
+            return Err(Error::invalid_parameter("a constraint matches no node")
+                .with_hint("isochrone.nodes shows their localities."));
+        }
+    }
+    placement.configure(target, values).await.map_err(kv_error)
+}
+
+fn show(
+    settings: &Settings,
+    targets: &[(Target, &str)],
+    only: Option<&str>,
+) -> Result<Vec<Vec<Datum>>, Error> {
+    let names = ZONE_SETTINGS.into_iter().chain(CLUSTER_SETTINGS.into_iter().filter(|_| targets.len() == 1));
+    let mut rows = names.map(|(name, default)| {
+        let set =
+            targets.iter().find_map(|(target, source)| Some([name, settings.get(*target, name)?, source]));
+        set.unwrap_or([name, default, "default"])
+    });
+    let Some(only) = only else { return Ok(rows.map(|row| row.map(Datum::text).to_vec()).collect()) };
+    let missing = || Error::new(SqlState::UNDEFINED_OBJECT, format!("unrecognized setting \"{only}\""));
+    Ok(vec![vec![Datum::text(rows.find(|row| row[0] == only).ok_or_else(missing)?[1])]])
+}

@@ -1,0 +1,39 @@
+//! Placement, as the query layer sees it. Nothing here is part of a transaction.
+
+use isochrone_base::{KeyRange, NodeId, ShardId};
+use isochrone_placement::{Settings, Survey, Target};
+
+use crate::kv::{BoxFuture, Error};
+
+/// What comparing the replicas of a shard found for one of them.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Compared {
+    /// The shard.
+    pub shard: ShardId,
+    /// The replica's node.
+    pub node: NodeId,
+    /// The hash of its rows; `None`: it did not answer.
+    pub checksum: Option<u64>,
+    /// Whether a majority of the voters has the same; `None`: no answer, or no majority.
+    pub agrees: Option<bool>,
+}
+
+/// See the module. What changes something needs cluster version 2.
+pub trait Placement: Send + Sync {
+    /// What operators have set.
+    fn settings(&self) -> BoxFuture<'_, Result<Settings, Error>>;
+    /// Sets all of these values or none, as [`Settings::set`] does. Nodes act on them within seconds.
+    fn configure<'a>(
+        &'a self,
+        target: Target,
+        values: &'a [(String, Option<String>)],
+    ) -> BoxFuture<'a, Result<(), Error>>;
+    /// Asks all nodes.
+    fn survey(&self) -> BoxFuture<'_, Result<Survey, Error>>;
+    /// The shards that start in a range may be merged from now on.
+    fn unsplit(&self, range: KeyRange) -> BoxFuture<'_, Result<(), Error>>;
+    /// Reads every replica of every shard, and compares them.
+    fn compare_replicas(&self) -> BoxFuture<'_, Result<Vec<Compared>, Error>>;
+    /// Is the disk nearly full on so many nodes that no rows should be added? An atomic load.
+    fn is_full(&self) -> bool;
+}
