@@ -260,6 +260,10 @@ pub const BUGS: &[Bug] = &[
         "leases are measured by a clock that stands still while the machine sleeps",
         &["SIM11", "CH5", "CH6"],
     ),
+    bug("log-overlooks-prepares", "changes are read without waiting for what is prepared", &["SIM41"]),
+    bug("log-loses-changes-at-a-split", "a new index of changed keys is taken for complete", &["SIM41"]),
+    bug("log-in-order-of-arrival", "changes are handed out shard by shard", &["SIM40", "SIM41"]),
+    bug("log-resolved-too-early", "an interval is resolved while commits can still land in it", &["SIM41"]),
     bug("wrong-clock-serves", "nobody looks at what other nodes' clocks say", &["SIM19"]),
     bug("inbox-has-no-bound", "the store loop's inbox takes every proposal, however many wait", &["SIM21"]),
     bug(

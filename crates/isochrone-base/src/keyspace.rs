@@ -1,7 +1,7 @@
 //! Where things live in the one ordered key space.
 //!
 //!     00 ..          system: placement (the meta range), id counters, node records, advisory locks, defaults of settings, index builds,
-//!                    notifications (`q`)
+//!                    notifications (`q`), the global log (`P`)
 //!     01 ii ii ii ii xx xx xx xx ..   table `i`, index `x` (0 is the primary key), then the columns
 //!
 //! Table ids below [`FIRST_USER_TABLE`] are the catalog's own. The system keys and the catalog start in shard 1,

@@ -26,6 +26,8 @@ pub const STAGING: u32 = 2;
 pub const TIME_PRECISION: u32 = 2;
 /// The catalog has databases, schemas, extensions, and sequences that cycle.
 pub const CATALOG: u32 = 2;
+/// The global log: versions name their writer, and there are slots and publications.
+pub const GLOBAL_LOG: u32 = 2;
 
 /// Shards are placed one by one, split and merged by themselves; nodes witness each other's logs.
 pub const PLACEMENT: u32 = 2;

@@ -15,6 +15,7 @@ pub mod demo;
 pub mod init;
 pub mod inspect;
 pub mod local;
+pub mod log;
 pub mod node;
 pub mod placement;
 pub mod sql;

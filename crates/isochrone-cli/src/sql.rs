@@ -1,7 +1,7 @@
 //! The SQL shell: statements in, tables out, history kept. Speaks to any PostgreSQL URL.
 
 mod catalog;
-mod connection;
+pub(crate) mod connection;
 mod input;
 mod tls;
 

@@ -28,6 +28,9 @@ impl Backend for Arc<Database> {
         for (name, value) in &client.settings {
             session.set_at_login(name, value)?;
         }
+        if client.replication {
+            session.allow_replication()?;
+        }
         Ok(session)
     }
 }
@@ -152,6 +155,9 @@ impl Session for SqlSession {
     }
     async fn step(&mut self, step: Step, last: bool, sink: &mut dyn ScriptSink) -> Result<Outcome, Error> {
         SqlSession::step(self, step, last, sink).await
+    }
+    fn take_sender(&mut self) -> Option<isochrone_sql::log::Sender> {
+        SqlSession::take_sender(self)
     }
     fn copy_end(&self) -> Option<IdleEnd> {
         Some(SqlSession::copy_end(self))

@@ -24,6 +24,8 @@ pub struct ClientInfo {
     pub role: u32,
     /// The database's name. The backend answers 3D000 if it has none of that name.
     pub database: String,
+    /// It came with `replication=database`.
+    pub replication: bool,
     /// Where it is, if it came over a socket.
     pub address: Option<SocketAddr>,
     /// Settings given at startup, in order: parameters of the packet and `-c name=value` of its `options`.
@@ -159,6 +161,11 @@ pub trait Session: Send + 'static {
         last: bool,
         sink: &mut dyn ScriptSink,
     ) -> impl Future<Output = Result<Outcome, Error>> + Send;
+
+    /// The stream, if the last step was START_REPLICATION.
+    fn take_sender(&mut self) -> Option<isochrone_sql::log::Sender> {
+        None
+    }
 
     /// COPY FROM STDIN waits for its client from now on: resolves with the reason when the statement is broken off.
     /// `None`: it never is.

@@ -172,7 +172,7 @@ impl<R: AsyncRead + Unpin + Send> Link<R> {
         }
         out.idle();
         self.metrics.messages.increment(std::mem::take(&mut self.messages));
-        let written = out.written();
+        let written = out.written().max(self.written);
         self.metrics.bytes_out.increment(written - self.written);
         self.written = written;
         let idle = idle && self.input.rest().is_empty();

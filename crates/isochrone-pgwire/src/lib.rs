@@ -38,6 +38,7 @@ mod input;
 pub mod metrics;
 mod not_yet;
 mod output;
+mod replication;
 mod server;
 mod simple;
 mod sink;

@@ -67,6 +67,9 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
                 )
                 .await?;
             self.notices();
+            if let Some(sender) = self.session.take_sender().filter(|_| outcome.is_ok()) {
+                Box::pin(self.copy_both(link, sender)).await?;
+            }
             match outcome? {
                 Outcome::Suspended => {
                     return Err(Error::internal("a statement without a row limit was suspended").into());

@@ -89,7 +89,8 @@ fn startup(version: i32, mut r: Reader<'_>) -> Result<Startup, Error> {
             "options" => startup.client.settings.append(&mut options(value)?),
             "replication" => match value {
                 "false" | "off" | "no" | "0" => {}
-                _ => return Err(Error::unsupported("a replication connection")),
+                "database" => startup.client.replication = true,
+                _ => return Err(Error::unsupported("physical replication")),
             },
             _ if name.starts_with("_pq_.") => startup.unknown_options.push(name.to_owned()),
             _ => startup.client.settings.push((name.to_owned(), value.to_owned())),

@@ -37,7 +37,8 @@ pub async fn serve(
         .route("/health", get(health_page))
         .route("/metrics", get(metrics_page))
         .with_state(Shared { health, metrics })
-        .merge(more);
+        .merge(more)
+        .merge(crate::http_changes::routes(access.clone()));
     access.serve(listener, router, shutdown).await
 }
 

@@ -77,6 +77,10 @@ impl HttpAccess {
         let _second = self.database.set(Arc::downgrade(database));
     }
 
+    pub(crate) fn database(&self) -> Option<Arc<Database>> {
+        self.database.get()?.upgrade()
+    }
+
     async fn check(&self, client: &Client, request: &Parts) -> Result<(), (StatusCode, String)> {
         let (path, Origin { local, trusted }) = (request.uri.path(), client.origin);
         let monitoring = MONITORING.contains(&path);

@@ -590,6 +590,11 @@ impl Node {
         if to == Timestamp::MIN {
             return Ok(());
         }
+        let to = tokio::select! {
+            biased;
+            protected = isochrone_sql::log::protected(&*self.store) => to.min(protected?),
+            () = self.env.timer.sleep(Duration::from_secs(2)) => anyhow::bail!("the replication slots cannot be read"),
+        };
         self.local.raise_gc_threshold(to).await?;
         for state in self.local.shards().states_light() {
             let mut resume = None;

@@ -240,6 +240,7 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     let node = running.node().clone();
     let database = Database::new(node.store.clone(), node.env.clone(), DATABASE);
     access.open(&database);
+    database.set_dial(crate::publisher::dial(node.env.memory.clone()));
     let processors = std::thread::available_parallelism().map_or(1, |n| n.get());
     let sessions = SessionThreads::start(processors).context("cannot start the threads of sessions")?;
     let scheduled =

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, PieceNo, ShardId, Timestamp, TxnId, Value};
 
+use crate::changes::{ChangePage, ChangeRequest};
+
 /// A boxed future, as trait objects need it. Ready at once when nothing has to be waited for.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -305,6 +307,12 @@ pub trait ShardClient: Send + Sync {
         rows_max: usize,
         bytes_max: usize,
     ) -> BoxFuture<'a, Result<Page, Error>>;
+
+    /// GL1: a page of the global log. Waits for prepares as a read does.
+    fn changes<'a>(&'a self, request: &'a ChangeRequest) -> BoxFuture<'a, Result<ChangePage, Error>> {
+        let _ = request;
+        Box::pin(std::future::ready(Err(Error::Invalid("changes are not kept here".into()))))
+    }
 
     /// Takes the lock of a key in the leaseholder's memory, waiting in a fair queue. `read_ts` is the timestamp at which
     /// the caller knows the row. With a `wait_max` of zero nobody is waited for: neither holders of the lock, nor who has

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use isochrone_base::ids::INIT_TERM;
 use isochrone_base::{Bytes, KeyRange, LogIndex, Members, NodeId, ShardId, Term, Timestamp, bank, version};
-use isochrone_storage::{Engine, WriteBatch, mvcc};
+use isochrone_storage::{WriteBatch, mvcc};
 
 use crate::api::{Decision, Mode, PieceId, Record};
 use crate::body::Body;
@@ -245,12 +245,12 @@ impl Shard {
         let engine = &*self.engine;
         match &versions {
             Versions::No => Ok(()),
-            Versions::Of(piece, c) => write_versions(engine, batch, piece, None, *c),
+            Versions::Of(piece, c) => write_versions(self, batch, piece, None, *c),
             Versions::OfPrepared(p, c) => match p.parts() {
                 Some(parts) if p.rows() > 1 => p
                     .take_body(parts, engine, batch)
-                    .and_then(|piece| write_versions(engine, batch, &piece, None, *c)),
-                value => write_versions(engine, batch, &p.piece, value, *c),
+                    .and_then(|piece| write_versions(self, batch, &piece, None, *c)),
+                value => write_versions(self, batch, &p.piece, value, *c),
             },
         }
         .map_err(fail)?;
@@ -660,12 +660,18 @@ impl Inner {
 
 /// Every committed version is written here. `value`: where the value of the piece's only key lies already.
 fn write_versions(
-    engine: &dyn Engine,
+    shard: &Shard,
+
     batch: &mut WriteBatch,
     piece: &LoggedPiece,
     value: Option<mvcc::Overflow>,
     c: Timestamp,
 ) -> Result<(), String> {
+    let engine = &*shard.engine;
+    if engine.version().has(version::GLOBAL_LOG) {
+        batch.set_writer(piece.txn);
+    }
+    shard.index_changes(piece, c);
     // T5, T8: the engine refuses a version at or below the newest one.
     match (value, &piece.writes[..]) {
         (Some(parts), [only]) => mvcc::put_version_of_parts(batch, engine, &only.key, c, parts),

@@ -48,6 +48,8 @@ pub struct Config {
     pub memory: Arc<Budget>,
     /// What the shards share; [`crate::Shards::open`] makes a new one.
     pub activity: Arc<crate::Activity>,
+    /// Counts what the indexes of changed keys hold, over all shards.
+    pub change_index_bytes: Arc<std::sync::atomic::AtomicUsize>,
 }
 
 impl Default for Config {
@@ -70,6 +72,7 @@ impl Default for Config {
             entry_parts: 16,
             memory: Budget::unlimited(),
             activity: Arc::default(),
+            change_index_bytes: Arc::default(),
         }
     }
 }

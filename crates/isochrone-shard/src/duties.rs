@@ -37,6 +37,7 @@ impl LocalShards {
             shard.rest_if_idle();
             shard.drop_old_checkpoint();
             shard.look_after_left_alone();
+            shard.lock().changes.take_if(|index| !index.trim(now));
             if shard.take_left() {
                 self.locks().forget(&shard.range());
             }

@@ -181,7 +181,7 @@ impl Shard {
     }
 
     /// F4, before the engine is read. `whole`: what is read.
-    fn may_follow(&self, g: &mut Inner, who: ReadAs, whole: &KeyRange) -> Result<(), Error> {
+    pub(crate) fn may_follow(&self, g: &mut Inner, who: ReadAs, whole: &KeyRange) -> Result<(), Error> {
         let not_here = Error::NotLeader { shard: self.id, leader: g.leader };
         if let Some(why) = &g.stopped {
             return Err(Error::Stopped(why.clone()));
@@ -210,7 +210,7 @@ impl Shard {
     }
 
     /// F4, after the engine was read.
-    fn followed(&self, who: ReadAs) -> Result<(), Error> {
+    pub(crate) fn followed(&self, who: ReadAs) -> Result<(), Error> {
         let g = self.lock();
         if g.retired || g.stopped.is_some() {
             return Err(Error::NotServed(format!("shard {} was replaced while it was read", self.id)));

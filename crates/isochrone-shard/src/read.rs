@@ -76,7 +76,7 @@ impl Shard {
         Counted(&*self.engine, &self.config.memory)
     }
 
-    fn may_read(&self, g: &mut Inner, ts: Timestamp) -> Result<Result<u64, Step<()>>, Error> {
+    pub(crate) fn may_read(&self, g: &mut Inner, ts: Timestamp) -> Result<Result<u64, Step<()>>, Error> {
         let Some(term) = self.served(g)? else { return Ok(Err(Step::Blocked(self.wait_serving(g)))) };
         if ts < g.repl.gc_threshold {
             return Err(Error::BelowThreshold { ts, threshold: g.repl.gc_threshold });

@@ -24,6 +24,7 @@ use crate::api::{
     AnchorReply, BoxFuture, Decision, Error, Fix, LockMode, Locked, Mode, Page, Piece, PieceId, Prepared,
     ReadAs, ReadSpan, Record, Recover, Seen, ShardClient,
 };
+use crate::changes::{ChangePage, ChangeRequest};
 use crate::command::{Command, LoggedPiece, find_key};
 use crate::config::us;
 use crate::evaluate::Evaluated;
@@ -605,6 +606,12 @@ impl ShardClient for LocalShards {
             return Box::pin(self.read(first, route, attempt));
         }
         finished(first)
+    }
+
+    fn changes<'a>(&'a self, request: &'a ChangeRequest) -> BoxFuture<'a, Result<ChangePage, Error>> {
+        let route = || self.shard_of(request.key());
+        let attempt = move || self.heard(route()?.changes(request));
+        Box::pin(self.read(attempt(), route, attempt))
     }
 
     fn lock<'a>(

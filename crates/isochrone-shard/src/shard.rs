@@ -203,6 +203,8 @@ pub(crate) struct Inner {
     pub(crate) following: Following,
     pub(crate) meter: Meter,
     pub(crate) checkpoint: Option<Box<Checkpoint>>,
+    /// While somebody follows the global log here.
+    pub(crate) changes: Option<crate::changes::ChangeIndex>,
     /// Since when it serves, by the monotonic clock.
     pub(crate) serving_since_ns: u64,
     /// Where the next look for suspects goes on.
@@ -417,6 +419,7 @@ impl Shard {
             following: Following::new(repl.closed),
             meter: Meter::default(),
             checkpoint: None,
+            changes: None,
             serving_since_ns: 0,
             suspects_after: None,
             limit_proposed: Timestamp::MIN,

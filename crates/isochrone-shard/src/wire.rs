@@ -20,6 +20,7 @@ use crate::api::{
     AnchorReply, BoxFuture, Decision, Error, Fix, LockMode, Locked, Mode, Page, Piece, PieceId, Prepared,
     ReadAs, ReadSpan, Record, Seen, ShardClient, Write,
 };
+use crate::changes::{Change, ChangeKind, ChangePage, ChangeRequest, Position};
 use crate::command::{mode_byte, mode_of, put_pieces, take_pieces};
 
 /// The version of the encoding.
@@ -92,6 +93,8 @@ pub enum Request {
         /// Up to this timestamp.
         ts: Timestamp,
     },
+    /// [`ShardClient::changes`].
+    Changes(ChangeRequest),
     /// [`ShardClient::prepare`].
     Prepare(Piece),
     /// [`ShardClient::commit1`].
@@ -129,6 +132,8 @@ pub enum Response {
     Seen(Option<Seen>),
     /// To `Scan`.
     Page(Page),
+    /// To `Changes`.
+    Changes(ChangePage),
     /// To `Lock`.
     Locked(Locked),
     /// To `LockMany`.
@@ -225,6 +230,19 @@ fn put_range(out: &mut Vec<u8>, range: &KeyRange) {
 
 fn take_range(r: &mut Reader) -> Result<KeyRange, DecodeError> {
     Ok(KeyRange { start: r.key()?, end: r.key()? })
+}
+
+fn put_position(out: &mut Vec<u8>, at: &Position) {
+    put_ts(out, at.ts);
+    put_u64(out, at.writer);
+    out.push(at.kind as u8);
+    put_bytes(out, &at.key);
+}
+
+fn take_position(r: &mut Reader) -> Result<Position, DecodeError> {
+    let (ts, writer) = (r.ts()?, r.u64()?);
+    let kind = [ChangeKind::Delete, ChangeKind::Update, ChangeKind::Insert].get(usize::from(r.u8()?));
+    Ok(Position { ts, writer, kind: *kind.ok_or(DecodeError::Invalid("kind of a change"))?, key: r.key()? })
 }
 
 fn put_who(out: &mut Vec<u8>, who: ReadAs) {
@@ -329,6 +347,7 @@ impl Request {
     fn version(&self) -> u8 {
         match self {
             Request::Fix(_) | Request::Alive(_) | Request::LockMany { .. } => VERSION_STAGED,
+            Request::Changes(_) => VERSION_STAGED,
             Request::Prepare(piece) | Request::Commit1(piece) if piece.mode == Mode::Staged => VERSION_STAGED,
             _ => VERSION,
         }
@@ -369,6 +388,13 @@ impl Request {
                 put_txn(&mut out, *txn);
                 put_list(&mut out, spans, put_span);
                 put_ts(&mut out, *ts);
+            }
+            Request::Changes(request) => {
+                out.push(0x50);
+                put_list(&mut out, &request.spans, put_range);
+                put_position(&mut out, &request.interval.start);
+                put_position(&mut out, &request.interval.end);
+                put_ts(&mut out, request.resume);
             }
             Request::Prepare(piece) => {
                 out.push(6);
@@ -444,6 +470,11 @@ impl Request {
             }
             4 => Request::Unlock { txn: r.txn()?, keys: take_list(r, 1, Reader::key)? },
             5 => Request::Validate { txn: r.txn()?, spans: take_list(r, 10, take_span)?, ts: r.ts()? },
+            0x50 => Request::Changes(ChangeRequest {
+                spans: take_list(r, 2, take_range)?,
+                interval: take_position(r)?..take_position(r)?,
+                resume: r.ts()?,
+            }),
             6 => Request::Prepare(take_piece(r)?),
             7 => Request::Commit1(take_piece(r)?),
             8 => Request::Decide { anchor: take_id(r)?, decision: take_decision(r)? },
@@ -479,6 +510,7 @@ impl Request {
         match self {
             Request::Get { key, .. } | Request::Lock { key, .. } => key,
             Request::Scan { range, .. } => &range.start,
+            Request::Changes(request) => request.key(),
             Request::Unlock { keys, .. } | Request::LockMany { keys, .. } => {
                 keys.first().map_or(&[], Vec::as_slice)
             }
@@ -518,6 +550,7 @@ impl Request {
                     Response::Done
                 }
                 Request::Validate { txn, spans, ts } => answer(client.validate(txn, spans, ts).await, done),
+                Request::Changes(request) => answer(client.changes(&request).await, Response::Changes),
                 Request::Prepare(piece) => answer(client.prepare(piece).await, Response::Prepared),
                 Request::Commit1(piece) => answer(client.commit1(piece).await, Response::Prepared),
                 Request::Decide { anchor, decision } => {
@@ -627,6 +660,7 @@ impl Response {
         match self {
             Response::Prepared(Prepared::Staged)
             | Response::EachLocked(_)
+            | Response::Changes(_)
             | Response::Anchor(AnchorReply::Alive)
             | Response::Error(Error::OutOfMemory(_))
             | Response::Record(Record::Staged) => VERSION_STAGED,
@@ -659,6 +693,19 @@ impl Response {
                 });
                 put_option(&mut out, page.rest.as_ref(), put_range);
                 put_ts(&mut out, page.newest);
+            }
+            Response::Changes(page) => {
+                out.push(0x50);
+                put_u64(&mut out, page.shard.0);
+                put_list(&mut out, &page.changes, |out, change| {
+                    put_position(out, &change.at);
+                    put_option(out, change.old.as_ref(), put_value);
+                    put_option(out, change.new.as_ref(), put_value);
+                });
+                put_option(&mut out, page.resume.as_ref(), |out, (key, ts)| {
+                    put_bytes(out, key);
+                    put_ts(out, *ts);
+                });
             }
             Response::Locked(locked) => {
                 out.push(3);
@@ -747,6 +794,15 @@ impl Response {
             3 => Response::Locked(Locked { waited: take_bool(r)? }),
             9 => Response::EachLocked(take_list(r, 1, |r| Ok(Locked { waited: take_bool(r)? }))?),
             4 => Response::Done,
+            0x50 => Response::Changes(ChangePage {
+                shard: ShardId(r.u64()?),
+                changes: take_list(r, 13, |r| {
+                    // Copies: a window keeps a few changes of many pages.
+                    let value = |r: &mut Reader| take_option(r, |r| r.key().map(Bytes::from));
+                    Ok(Change { at: take_position(r)?, old: value(r)?, new: value(r)? })
+                })?,
+                resume: take_option(r, |r| Ok((r.key()?, r.ts()?)))?,
+            }),
             5 => Response::Prepared(match r.u8()? {
                 1 => Prepared::At(r.ts()?),
                 2 => Prepared::Committed(r.ts()?),

@@ -17,6 +17,8 @@ pub const CPU_MAX: Duration = Duration::from_secs(60);
 pub enum Arena {
     /// Power cuts, a bad network, a busy bank ([`Options::cluster`]).
     Cluster,
+    /// Consumers of the global log, while leaders move and nodes die.
+    Log,
     /// A few lists that everybody appends to, while leaders move, die and are cut off.
     Hot,
     /// A few single rows, clocks that are set and stand still, leaders that move.
@@ -55,7 +57,7 @@ pub enum Arena {
 }
 
 impl Arena {
-    const ALL: [Arena; 18] = [
+    const ALL: [Arena; 19] = [
         Arena::Cluster,
         Arena::Hot,
         Arena::Registers,
@@ -74,6 +76,7 @@ impl Arena {
         Arena::OneNode,
         Arena::Staged,
         Arena::Upgrades,
+        Arena::Log,
     ];
 
     /// The run of a seed.
@@ -84,6 +87,16 @@ impl Arena {
             Arena::Cluster => Options::cluster(seed),
             Arena::Swarm => Options::draw(seed, 3, 20, &Wanted::all()),
             Arena::OneNode => Options::one_node(seed),
+            Arena::Log => Options {
+                workloads: BTreeSet::from([Workload::Log]),
+                faults: with(&[
+                    (Fault::Delay, 10),
+                    (Fault::Transfer, 2_000),
+                    (Fault::Kill, 8_000),
+                    (Fault::Drift, 1),
+                ]),
+                ..cluster
+            },
             Arena::Hot => Options {
                 accounts: 4,
                 clients: 3,
@@ -329,6 +342,10 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("batch-checksum-ignored", Arena::Cluster, 1),
     ("external-readers-do-not-wait", Arena::External, 2),
     ("follower-ignores-closed", Arena::Cluster, 2),
+    ("log-in-order-of-arrival", Arena::Log, 1),
+    ("log-loses-changes-at-a-split", Arena::Log, 1),
+    ("log-overlooks-prepares", Arena::Log, 1),
+    ("log-resolved-too-early", Arena::Log, 1),
     ("commit-at-own-p", Arena::Cluster, 1),
     ("leader-counts-unsynced", Arena::OneNode, 1),
     ("lease-does-not-end", Arena::Cluster, 1),

@@ -240,12 +240,18 @@ pub enum Workload {
     Append,
     /// Single rows are read, written and compared-and-set, by key-value transactions.
     Register,
+    /// Consumers follow the global log of tables that are written, altered and truncated.
+    Log,
 }
 
 impl Workload {
     /// Every one, with its name on the command line.
-    pub const ALL: &[(Workload, &str)] =
-        &[(Workload::Bank, "bank"), (Workload::Append, "append"), (Workload::Register, "register")];
+    pub const ALL: &[(Workload, &str)] = &[
+        (Workload::Bank, "bank"),
+        (Workload::Append, "append"),
+        (Workload::Register, "register"),
+        (Workload::Log, "log"),
+    ];
 
     /// Its name on the command line.
     pub fn name(self) -> &'static str {
@@ -477,7 +483,11 @@ impl Options {
     pub fn draw(seed: u64, nodes: u32, seconds: u64, wanted: &Wanted) -> Options {
         let random = SplitMix64::split(seed, "options");
         let mut options = Options { nodes, seconds, ..Options::quiet(seed) };
-        let picked = Workload::ALL.iter().filter(|_| random.below(2) == 0).map(|(w, _)| *w);
+        let log = SplitMix64::split(seed, "log").below(3) == 0;
+        let picked = Workload::ALL
+            .iter()
+            .map(|(w, _)| *w)
+            .filter(|w| if *w == Workload::Log { log } else { random.below(2) == 0 });
         options.workloads = picked.filter(|w| wanted.workloads.contains(w)).collect();
         if options.workloads.is_empty() || wanted.exactly || wanted.every_workload {
             options.workloads = wanted.workloads.clone();

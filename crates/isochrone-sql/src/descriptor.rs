@@ -318,6 +318,8 @@ pub struct TableDescriptor {
     pub row_estimate: u64,
     /// Of a view: its definition.
     pub view: Option<Arc<ViewDescriptor>>,
+    /// Its replica identity and publications.
+    pub replication: crate::log::publication::Replication,
     /// Its triggers.
     pub triggers: crate::routine::Triggers,
 }
@@ -382,7 +384,8 @@ impl TableDescriptor {
             let keys = i.keys.values_mut().filter_map(|k| k.expression.as_mut().map(|(text, _)| text));
             keys.chain(&mut i.predicate)
         });
-        defaults.chain(self.checks.iter_mut().map(|c| &mut c.expr)).chain(indexes)
+        let filters = self.replication.listings.values_mut().filter_map(|l| l.filter.as_mut());
+        defaults.chain(filters).chain(self.checks.iter_mut().map(|c| &mut c.expr)).chain(indexes)
     }
 
     /// Schema and name, as SQL takes them anywhere.

@@ -15,6 +15,7 @@ pub mod ddl;
 pub mod descriptor;
 pub mod exec;
 pub mod face;
+pub mod log;
 mod notify;
 pub mod parse;
 mod parse_locks;

@@ -90,7 +90,7 @@ pub trait CatalogView: Send + Sync {
         None
     }
     /// The session; `None` in a test's fake.
-    fn session(&self) -> Option<&crate::pg_catalog::SessionShared> {
+    fn session(&self) -> Option<&Arc<crate::pg_catalog::SessionShared>> {
         None
     }
     /// Of the routine that the statement stands in.
@@ -116,6 +116,8 @@ pub enum WaitingCall {
     Sleep,
     /// `pg_terminate_backend` with a timeout.
     Terminate,
+    /// A function of the global log, by its name.
+    Log(&'static str),
     /// `pg_trigger_depth`.
     TriggerDepth,
     /// `nextval`, `currval` or `setval`, by its name, of a sequence that is known only when it runs.

@@ -84,6 +84,7 @@ const SETTINGS: &[Setting] = &[
     s("client_min_messages", "notice", Kind::Enum(MESSAGES)),
     s("constraint_exclusion", "partition", Kind::Enum(&["on", "off", "partition"])),
     s("cursor_tuple_fraction", "0.1", Kind::Float),
+    s("data_directory_mode", "0700", Kind::Fixed),
     r("DateStyle", "ISO, MDY", Kind::DateStyle),
     s("deadlock_timeout", "1s", Kind::Duration),
     s("default_statistics_target", "100", I32),
@@ -138,6 +139,9 @@ const SETTINGS: &[Setting] = &[
     s("max_index_keys", "32", Kind::Fixed),
     s("max_parallel_workers_per_gather", "0", I32),
     s("max_prepared_transactions", "0", Kind::Fixed),
+    s("max_replication_slots", "1000", Kind::Fixed),
+    s("max_slot_retention", "3d", Kind::Duration),
+    s("max_slot_retention_size", "10485760", Kind::Int { min: 0, max: i32::MAX as i64 }),
     s("parallel_setup_cost", "1000", Kind::Float),
     s("parallel_tuple_cost", "0.1", Kind::Float),
     s("password_encryption", "scram-sha-256", Kind::Enum(&["scram-sha-256", "md5"])),
@@ -171,6 +175,7 @@ const SETTINGS: &[Setting] = &[
     s("transform_null_equals", "off", Kind::Enum(&["off"])),
     s("vacuum_cost_delay", "0", I32),
     s("wal_level", "logical", Kind::Fixed),
+    s("wal_sender_timeout", "1min", Kind::Duration),
     s("work_mem", "4096", I32),
     s("xmlbinary", "base64", Kind::Enum(&["base64", "hex"])),
     s("xmloption", "content", Kind::Enum(&["content", "document"])),
@@ -711,6 +716,11 @@ impl Settings {
     /// Equal for settings under which a plan means the same.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
+    }
+
+    /// A setting that is a length of time, or its default; `None` for 0.
+    pub(crate) fn duration_or_default(&self, name: &str) -> Option<Duration> {
+        parse_ms(&self.get_opt(name)?).filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms as u64))
     }
 
     fn duration(&self, name: &str) -> Option<Duration> {

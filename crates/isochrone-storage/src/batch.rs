@@ -13,6 +13,7 @@ pub struct WriteBatch {
     ops: BTreeMap<Key, Option<Bytes>>,
     bytes: usize,
     keeps_whole: bool,
+    pub(crate) writer: u64,
 }
 
 impl WriteBatch {
@@ -24,6 +25,11 @@ impl WriteBatch {
     /// From here on large values and records are written whole, into one row, as clusters of version 1 have them.
     pub fn keep_whole(&mut self, yes: bool) {
         self.keeps_whole = yes;
+    }
+
+    /// From here on versions name this transaction as their writer, by the first half of its id.
+    pub fn set_writer(&mut self, txn: isochrone_base::TxnId) {
+        self.writer = (txn.0 >> 64) as u64;
     }
 
     /// Is a value or record of this length written in parts?

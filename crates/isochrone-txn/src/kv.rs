@@ -11,6 +11,8 @@ use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId, Va
 use isochrone_placement::{Spans, Target};
 pub use isochrone_shard::api::{BoxFuture, LockMode};
 
+use crate::changes::{Window, WindowRequest};
+
 /// Isolation levels (design D7). READ UNCOMMITTED is READ COMMITTED.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Isolation {
@@ -492,6 +494,15 @@ pub trait KvStore: Send + Sync {
     fn has_version(&self, since: u32) -> bool {
         let _ = since;
         true
+    }
+    /// Is there a global log? Not before the upgrade to it is finished, and not in a fake.
+    fn has_log(&self) -> bool {
+        false
+    }
+    /// A window of the global log.
+    fn changes(&self, request: WindowRequest) -> BoxFuture<'_, Result<Window, Error>> {
+        let _ = request;
+        Box::pin(std::future::ready(Err(Error::Internal("this store has no log".into()))))
     }
     /// Until when this node may use its cached catalog; [`Timestamp::MAX`] in a cluster of one. Cheap: an atomic load.
     fn schema_lease(&self) -> Timestamp;

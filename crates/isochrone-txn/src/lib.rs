@@ -18,6 +18,7 @@
 #![forbid(unsafe_code)]
 
 pub mod buffer;
+pub mod changes;
 mod commit;
 pub mod config;
 pub mod coordinator;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::stream::{StreamExt, iter};
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, Value};
 
+use crate::changes::{Window, WindowRequest};
 use crate::commit::{Request, commit_request};
 use crate::coordinator::Coordinator;
 use crate::kv::{
@@ -150,6 +151,14 @@ impl KvStore for Store {
 
     fn now(&self) -> Timestamp {
         self.coordinator.clock.now()
+    }
+
+    fn has_log(&self) -> bool {
+        self.has_version(isochrone_base::version::GLOBAL_LOG)
+    }
+
+    fn changes(&self, request: WindowRequest) -> BoxFuture<'_, Result<Window, Error>> {
+        Box::pin(self.coordinator.window(request))
     }
 
     fn has_version(&self, since: u32) -> bool {

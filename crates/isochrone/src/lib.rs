@@ -17,6 +17,7 @@
 //! told otherwise. Statements that need more bring it along.
 #![forbid(unsafe_code)]
 
+mod changes;
 mod convert;
 
 use std::borrow::BorrowMut;
@@ -26,14 +27,17 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+pub use changes::{Change, ChangeStream, LogEvent};
 pub use convert::{Converted, FromDatum, IntoDatum};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+pub use isochrone_base::Timestamp;
 use isochrone_base::memory::Account;
 pub use isochrone_server::NodeConfig;
 use isochrone_server::Running;
 pub use isochrone_server::config::Storage;
 pub use isochrone_sql::face::OutputColumn;
 use isochrone_sql::face::{Outcome, RowSink};
+pub use isochrone_sql::log::Op;
 pub use isochrone_sql::parse::STACK_BYTES_MIN;
 use isochrone_sql::session::utility::Statement;
 use isochrone_sql::session::{self, Portal, Session};

@@ -39,6 +39,7 @@ enum Command {
     Demo(demo::DemoArgs),
     /// An SQL shell.
     Sql(sql::SqlArgs),
+    Log(isochrone_cli::log::LogArgs),
     /// Looks into a node's log.
     Wal(wal::WalArgs),
     Sim(SimArgs),
@@ -171,6 +172,7 @@ fn run(command: Command) -> anyhow::Result<i32> {
         Command::Upgrade(args) => current_thread()?.block_on(upgrade::run(args)),
         Command::Demo(args) => current_thread()?.block_on(demo::run(args)),
         Command::Sql(args) => current_thread()?.block_on(sql::run(args)),
+        Command::Log(args) => current_thread()?.block_on(isochrone_cli::log::run(args)),
         Command::Wal(args) => current_thread()?.block_on(wal::run(args)),
         Command::Sim(args) => simulate(&args),
         Command::Cert(command) => current_thread()?.block_on(isochrone_cli::cert::run(command)),

@@ -47,8 +47,7 @@ async fn what_was_committed_is_there_after_closing_and_after_dropping() {
 async fn what_is_not_there_says_so() {
     let dir = tempfile::tempdir().unwrap();
     let db = Database::open(dir.path()).await.unwrap();
-    for sql in ["COPY t FROM STDIN", "CREATE PUBLICATION p", "SELECT 1 FROM pg_class TABLESAMPLE SYSTEM (1)"]
-    {
+    for sql in ["COPY t FROM STDIN", "CREATE TABLESPACE p", "SELECT 1 FROM pg_class TABLESAMPLE SYSTEM (1)"] {
         let error = db.execute(sql, &[]).await.unwrap_err();
         assert!(["0A000", "42P01"].contains(&error.sqlstate.code()), "{sql}: {error}");
     }

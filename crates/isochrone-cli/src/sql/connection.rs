@@ -27,7 +27,7 @@ async fn dial((host, port): &(Host, u16), tls: &Tls) -> io::Result<Box<dyn Socke
     })
 }
 
-pub(super) struct Connection {
+pub(crate) struct Connection {
     pub client: Client,
     pub database: String,
     tls: Arc<Tls>,

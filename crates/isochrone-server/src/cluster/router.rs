@@ -31,6 +31,7 @@ use isochrone_shard::api::{
     AnchorReply, BoxFuture, Decision, Error, Fix, LockMode, Locked, Page, Piece, PieceId, Prepared, ReadAs,
     ReadSpan, Record, Seen, ShardClient,
 };
+use isochrone_shard::changes::{ChangePage, ChangeRequest};
 use isochrone_shard::wire::{Request, Response};
 
 use super::message::{HeldLock, Kind, Message, Wait};
@@ -86,6 +87,7 @@ fn only_looks(request: &Request) -> bool {
         request,
         Request::Get { .. }
             | Request::Scan { .. }
+            | Request::Changes(_)
             | Request::Lock { .. }
             | Request::LockMany { .. }
             | Request::Validate { .. }
@@ -427,6 +429,21 @@ impl ShardClient for Router {
         let (rows_max, bytes_max) = (rows_max as u64, bytes_max as u64);
         let request = Request::Scan { who, range: range.clone(), reverse, rows_max, bytes_max };
         Box::pin(async move { self.ask(&at, request, ANSWER_WAIT_MAX, expect!(Response::Page)).await })
+    }
+
+    fn changes<'a>(&'a self, request: &'a ChangeRequest) -> BoxFuture<'a, Result<ChangePage, Error>> {
+        if self.leads(request.key()) {
+            return self.local.changes(request);
+        }
+        if let Some(page) = self.local.changes_here(request) {
+            return Box::pin(std::future::ready(Ok(page)));
+        }
+        Box::pin(self.ask(
+            request.key(),
+            Request::Changes(request.clone()),
+            ANSWER_WAIT_MAX,
+            expect!(Response::Changes),
+        ))
     }
 
     fn lock<'a>(

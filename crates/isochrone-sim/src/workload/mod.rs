@@ -7,6 +7,7 @@ mod append;
 mod bank;
 pub mod custom;
 mod guests;
+mod log;
 mod register;
 mod split;
 mod sql;
@@ -41,6 +42,7 @@ pub(crate) struct Books {
     append: append::Book,
     register: register::Book,
     custom: custom::Book,
+    log: log::Book,
     /// How many workloads are set up, in the order of [`Workload::ALL`]; the user's own comes last.
     set_up: AtomicUsize,
 }
@@ -71,6 +73,7 @@ impl Books {
             append: append::Book::new(options),
             register: register::Book::new(options),
             custom: custom::Book::default(),
+            log: log::Book::default(),
             set_up: AtomicUsize::new(0),
         }
     }
@@ -86,6 +89,7 @@ impl Books {
         sum += self.append.counts();
         sum += self.register.counts();
         sum += self.custom.counts();
+        sum += self.log.counts();
         sum
     }
 }
@@ -166,6 +170,12 @@ pub(crate) async fn load(world: &Arc<World>, node: &Arc<Gateway>, life: u64) -> 
                     tasks.push(Box::pin(append::client(world.clone(), node.clone(), life, id)));
                 }
             }
+            Workload::Log => {
+                for id in 0..world.options.clients {
+                    tasks.push(Box::pin(log::writer(world.clone(), node.clone(), life, id)));
+                }
+                tasks.push(Box::pin(log::consumer(world.clone(), node.clone(), life)));
+            }
             Workload::Register => {
                 for id in 0..world.options.clients {
                     tasks.push(Box::pin(register::client(world.clone(), node.clone(), life, id)));
@@ -235,6 +245,7 @@ async fn set_up_all(world: &Arc<World>, node: &Arc<Gateway>) -> Result<(), Found
                     bank::set_up(world, node).await?;
                 }
                 Workload::Append => append::set_up(world, node).await?,
+                Workload::Log => log::set_up(node).await?,
                 Workload::Register => register::set_up(world, node).await?,
             }
         }
@@ -302,6 +313,9 @@ pub(crate) async fn last_checks(world: &Arc<World>, node: &Arc<Gateway>) -> Resu
     }
     if is_there(world, Workload::Register) {
         register::last_checks(world, node).await?;
+    }
+    if is_there(world, Workload::Log) {
+        log::last_checks(world, node).await?;
     }
     if let Some(script) = world.options.custom.as_ref().filter(|_| world.books.are_set_up()) {
         custom::last_checks(script, node).await?;

@@ -154,7 +154,7 @@ impl Binder<'_> {
         for e in exprs {
             bound.push(self.expr(e)?);
         }
-        if function::sets::is_set_function(&name) {
+        if function::sets::is_set_function(&name) || crate::log::functions::gives_rows(&name) {
             return self.set_function_value(&name, bound);
         }
         self.call(&name, bound, span)

@@ -490,6 +490,9 @@ impl<'a> Binder<'a> {
             Some(schema) if schema == SYSTEM || isochrone_types::function::is_of_extension(&function) => {
                 return Ok(function);
             }
+            Some(schema) if let Some(f) = crate::log::functions::find(&format!("{schema}.{function}")) => {
+                return Ok(f.name.to_owned());
+            }
             Some(schema) if !self.catalog.has_schema(schema) => no_schema(schema),
             Some(schema) => {
                 let message = format!("function {schema}.{function} does not exist");

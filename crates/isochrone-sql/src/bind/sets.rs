@@ -79,6 +79,11 @@ impl Binder<'_> {
             let channels = self.call(name, args, sqlparser::tokenizer::Span::empty())?;
             return self.set_call("unnest", vec![channels]);
         }
+        if let Some(f) = crate::log::functions::find(name) {
+            let function =
+                isochrone_types::function::sets::SetFunction::of_records(f.name, f.columns.to_vec());
+            return Ok(SetCall { function: Some(function), args: vec![self.log_rows(f, args)?] });
+        }
         let function = resolve_set_function(name, &args.iter().map(|a| a.ty).collect::<Vec<_>>())?;
         let args = args
             .into_iter()
@@ -153,7 +158,8 @@ impl Binder<'_> {
                 "a column definition list is only allowed for functions returning \"record\"",
             ));
         }
-        let shown: Arc<str> = alias.map_or_else(|| first.as_str().into(), |a| ident(&a.name).into());
+        let shown: Arc<str> =
+            alias.map_or_else(|| first.trim_start_matches("isochrone.").into(), |a| ident(&a.name).into());
         let mut entries = Vec::new();
         for (function, call) in &calls {
             for (name, ty) in columns(call) {
@@ -199,7 +205,7 @@ impl Binder<'_> {
             for array in args {
                 calls.extend(self.item_calls(name, &[array])?);
             }
-        } else if is_set_function(name) {
+        } else if is_set_function(name) || crate::log::functions::gives_rows(name) {
             let args = args.iter().map(|a| self.expr(a)).collect::<Result<_, _>>()?;
             calls.push((name.to_owned(), self.set_call(name, args)?));
         } else {

@@ -6,6 +6,7 @@ use sqlparser::tokenizer::Span;
 
 use super::Binder;
 use crate::catalog::advisory::Mode;
+use crate::log::functions::{self, Function};
 use crate::plan::expr::{Expr, Kind};
 use crate::relation::{AdvisoryCall, WaitingCall};
 
@@ -25,6 +26,9 @@ pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
         ("pg_sleep_for", 1) => (WaitingCall::Sleep, &[Type::Interval(None)], Type::Void),
         ("pg_sleep_until", 1) => (WaitingCall::Sleep, &[Type::Timestamptz(None)], Type::Void),
         ("pg_terminate_backend", 2) => (WaitingCall::Terminate, &[Type::Int4, Type::Int8], Type::Bool),
+        _ if let Some(f) = functions::find(name).filter(|f| f.columns.len() == 1 && f.args.len() == args) => {
+            (WaitingCall::Log(f.name), f.args, f.columns[0].1)
+        }
         _ => {
             let call = advisory_call(name, args)?;
             let result = match call {
@@ -41,6 +45,19 @@ pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
 }
 
 impl Binder<'_> {
+    /// A function of the log that gives rows: they are waited for as an array of records.
+    pub(super) fn log_rows(&mut self, f: &Function, args: Vec<Expr>) -> Result<Expr, Error> {
+        let types = || f.args.iter().chain(std::iter::repeat(&Type::Text));
+        let fit = args.iter().zip(types()).all(|(a, ty)| can_cast(&a.ty, ty, CastContext::Implicit));
+        if !fit || !(f.arity.0..=f.arity.1).contains(&args.len()) {
+            let message = format!("function {} does not exist for these arguments", f.name);
+            return Err(Error::new(isochrone_types::SqlState::UNDEFINED_FUNCTION, message));
+        }
+        let args =
+            args.into_iter().zip(types()).map(|(a, ty)| self.coerce(a, *ty)).collect::<Result<_, _>>()?;
+        Ok(Expr::new(Kind::Waiting(WaitingCall::Log(f.name), args), Type::Array(&Type::Record)))
+    }
+
     pub(super) fn waiting_call(
         &mut self,
         (call, types, result): Signature,

@@ -6,8 +6,10 @@
 
 mod access;
 mod records;
+mod replication;
 mod routines;
 
+pub use replication::encode_publication;
 pub use routines::encode_routine;
 
 pub use access::{encode_grants, encode_role};
@@ -52,6 +54,8 @@ pub enum Descriptor {
     Type(super::types::TypeDescriptor),
     /// A database.
     Database(DatabaseDescriptor),
+    /// A publication.
+    Publication(crate::log::publication::Publication),
     /// A comment.
     Comment(CommentDescriptor),
     /// A role.
@@ -345,6 +349,7 @@ fn get_table(r: &mut Reader) -> Result<TableDescriptor, Error> {
         row_estimate: r.u64()?,
         foreign_keys: Vec::new(),
         view: None,
+        replication: Default::default(),
         triggers: Default::default(),
     })
 }
@@ -388,6 +393,7 @@ pub fn decode(bytes: Bytes) -> Result<Descriptor, Error> {
         }
         access::ROLE => Descriptor::Role(access::get_role(&mut r)?),
         access::GRANTS => Descriptor::Grants(access::get_grants(&mut r)?),
+        replication::PUBLICATION => Descriptor::Publication(replication::get_publication(&mut r)?),
         ROUTINE => Descriptor::Routine(routines::get_routine(&mut r)?),
         SEQUENCE => Descriptor::Sequence(get_sequence(&mut r)?),
         SCHEMA => Descriptor::Schema(SchemaDescriptor { oid: r.u32()?, name: get_opt_str(&mut r)? }),
@@ -475,6 +481,7 @@ mod tests {
             row_estimate: 12,
             foreign_keys: Vec::new(),
             view: None,
+            replication: Default::default(),
             triggers: Default::default(),
         }
     }

@@ -53,7 +53,7 @@ pub struct NodeSequences {
 }
 
 /// What the keys of a sequence's counters begin with.
-pub(super) fn counters_prefix(oid: u32) -> Key {
+pub(crate) fn counters_prefix(oid: u32) -> Key {
     [&COUNTER[..], b"seq", &oid.to_be_bytes()].concat()
 }
 

@@ -84,6 +84,8 @@ pub struct CatalogSnapshot {
     schemas: BTreeMap<String, u32>,
     /// Domains, composite types, ranges and multiranges by oid.
     pub types: BTreeMap<u32, Arc<super::types::TypeDescriptor>>,
+    /// Publications by oid.
+    pub publications: BTreeMap<u32, Arc<crate::log::publication::Publication>>,
     /// Enums by oid.
     pub enums: BTreeMap<u32, Arc<super::types::EnumDescriptor>>,
     /// Functions and procedures.
@@ -117,6 +119,7 @@ impl CatalogSnapshot {
             others: BTreeMap::new(),
             types: BTreeMap::new(),
             enums: BTreeMap::new(),
+            publications: BTreeMap::new(),
             tables: BTreeMap::new(),
             sequences: BTreeMap::new(),
             names: BTreeMap::new(),

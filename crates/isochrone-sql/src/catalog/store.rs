@@ -87,7 +87,7 @@ pub fn sequence_key(oid: u32) -> Key {
 }
 
 /// The counter that oids come from.
-fn oid_counter() -> Key {
+pub(crate) fn oid_counter() -> Key {
     [&COUNTER[..], b"oid"].concat()
 }
 
@@ -108,7 +108,24 @@ pub async fn new_oid(store: &Arc<dyn KvStore>) -> Result<u32, Error> {
 
 /// A new id for a table's keys, never given out before.
 pub async fn new_table_id(store: &Arc<dyn KvStore>) -> Result<u32, Error> {
-    let n = store.add_counter(table_id_counter(), 1).await.map_err(kv_error)?;
+    new_table_ids(store, 1).await
+}
+
+/// The keys of the counter of oids, and of the states of all sequences.
+pub(crate) fn counters() -> [isochrone_base::KeyRange; 3] {
+    [oid_counter(), [&COUNTER[..], b"seq"].concat(), index_prefix(SEQUENCES, 0)]
+        .map(|prefix| isochrone_base::KeyRange::prefix(&prefix))
+}
+
+/// None of the first `count` oids is given out from now on.
+pub(crate) async fn skip_oids(store: &Arc<dyn KvStore>, count: u64) -> Result<(), Error> {
+    let given = store.add_counter(oid_counter(), 0).await.map_err(kv_error)?;
+    store.add_counter(oid_counter(), count.saturating_sub(given)).await.map(drop).map_err(kv_error)
+}
+
+/// The first of so many new table ids.
+pub(crate) async fn new_table_ids(store: &Arc<dyn KvStore>, count: u32) -> Result<u32, Error> {
+    let n = store.add_counter(table_id_counter(), count.into()).await.map_err(kv_error)?;
     u32::try_from(n)
         .ok()
         .and_then(|n| n.checked_add(isochrone_base::keyspace::FIRST_USER_TABLE))
@@ -184,6 +201,7 @@ pub(crate) fn add(snapshot: &mut CatalogSnapshot, descriptor: Descriptor) {
         Descriptor::Extension(e) => snapshot.put_extension(e),
         Descriptor::Type(t) => _ = snapshot.types.insert(t.ty.oid(), t.into()),
         Descriptor::Enum(e) => _ = snapshot.enums.insert(e.oid, e.into()),
+        Descriptor::Publication(p) => _ = snapshot.publications.insert(p.oid, p.into()),
         Descriptor::Routine(r) => snapshot.routines.put(r.oid, Some(r)),
         Descriptor::Comment(c) => snapshot.put_comment(c.oid, Some(c)),
         Descriptor::Role(r) => _ = Arc::make_mut(&mut snapshot.roles).0.insert(r.oid, r.into()),

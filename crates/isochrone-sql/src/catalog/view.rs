@@ -111,7 +111,7 @@ impl CatalogView for SessionView {
         Some(&self.names)
     }
 
-    fn session(&self) -> Option<&SessionShared> {
+    fn session(&self) -> Option<&Arc<SessionShared>> {
         Some(&self.shared)
     }
 

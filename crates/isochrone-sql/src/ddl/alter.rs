@@ -249,10 +249,11 @@ async fn apply(
         AlterTableOperation::AlterColumn { column_name, op } => {
             column::alter(ctx, table, &fold(column_name), op).await
         }
+        AlterTableOperation::ReplicaIdentity { identity } => {
+            super::publication::set_identity(ctx, table, identity)
+        }
         // These have nothing to change.
-        AlterTableOperation::ReplicaIdentity { .. }
-        | AlterTableOperation::SetLogged
-        | AlterTableOperation::SetOptionsParens { .. } => Ok(()),
+        AlterTableOperation::SetLogged | AlterTableOperation::SetOptionsParens { .. } => Ok(()),
         AlterTableOperation::ValidateConstraint { name } => validate(ctx, table, &fold(name)).await,
         other => {
             let text = other.to_string();

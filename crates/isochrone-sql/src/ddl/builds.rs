@@ -135,6 +135,8 @@ impl Database {
         else {
             return;
         };
+        let mut log = tokio::task::JoinSet::new();
+        crate::log::start_duties(&this, &mut log);
         let mut looks_left = 0;
         loop {
             tokio::select! {

@@ -644,6 +644,7 @@ pub(super) async fn create_from_parts(
         row_estimate: 0,
         foreign_keys: Vec::new(),
         view: None,
+        replication: Default::default(),
         triggers: Default::default(),
     };
     for (i, c) in table.columns.iter_mut().enumerate() {

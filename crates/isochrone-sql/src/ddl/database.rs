@@ -125,6 +125,13 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Res
                 return Ok(tag.to_string());
             };
             check_made(ctx, oid, name, "drop")?;
+            if crate::log::subscription::Subscription::all(&**ctx.db.store())
+                .await?
+                .iter()
+                .any(|s| s.database == oid)
+            {
+                return Err(in_use(format!("database \"{name}\" is being used by a subscription")));
+            }
             vacate(ctx, oid, name, *force).await?;
             drop_database(ctx, oid).await?;
         }
@@ -167,7 +174,7 @@ async fn vacate(ctx: &mut DdlContext<'_>, database: u32, name: &str, force: bool
     Err(in_use(format!("database \"{name}\" is being accessed by other users")))
 }
 
-fn check_free(ctx: &DdlContext<'_>, name: &str) -> Result<(), Error> {
+pub(super) fn check_free(ctx: &DdlContext<'_>, name: &str) -> Result<(), Error> {
     if name == "template0" || find(ctx, name).is_some() {
         let message = format!("database \"{name}\" already exists");
         return Err(Error::new(SqlState::DUPLICATE_DATABASE, message));
@@ -191,7 +198,7 @@ fn check_made(ctx: &DdlContext<'_>, oid: u32, name: &str, verb: &str) -> Result<
     Ok(())
 }
 
-fn put(ctx: &mut DdlContext<'_>, database: DatabaseDescriptor) -> Result<(), Error> {
+pub(super) fn put(ctx: &mut DdlContext<'_>, database: DatabaseDescriptor) -> Result<(), Error> {
     let row = codec::encode_database(&database);
     let key = store::descriptor_key(FIRST_DATABASE, database.oid);
     ctx.txn.put(key, Some(row.into())).map_err(kv_error)?;

@@ -32,7 +32,9 @@ mod foreign_key;
 mod index;
 mod index_keys;
 mod like;
+pub mod publication;
 mod relation;
+pub(crate) mod restore;
 mod rewrite;
 pub(crate) mod routine;
 pub(crate) mod schema;
@@ -264,6 +266,7 @@ impl DdlContext<'_> {
     pub(crate) fn put_table(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
         trigger::follow_change(self, &mut table)?;
         view::check_change(self, &table)?;
+        publication::check_change(self, &table)?;
         self.write_table(table)
     }
 

@@ -20,7 +20,7 @@ impl WaitingCall {
             WaitingCall::Advisory(_) => "pg_advisory",
             WaitingCall::Sleep => "pg_sleep",
             WaitingCall::TriggerDepth => "pg_trigger_depth",
-            WaitingCall::Sequence(name) => name,
+            WaitingCall::Sequence(name) | WaitingCall::Log(name) => name,
             WaitingCall::Terminate => "pg_terminate_backend",
         }
     }
@@ -30,6 +30,12 @@ impl WaitingCall {
         match self {
             WaitingCall::TriggerDepth => {
                 return Ok(Datum::Int4(x.txn.session().map_or(0, |s| s.nesting.triggers)));
+            }
+            WaitingCall::Log(name) => {
+                let (names, shared) = x.catalog.names().zip(x.catalog.session()).ok_or_else(no_session)?;
+                let call: isochrone_txn::kv::BoxFuture<'_, _> =
+                    Box::pin(crate::log::functions::call(name, &args, names, shared.clone(), x.eval));
+                return call.await;
             }
             WaitingCall::Sequence(name) => return sequence(name, &args, x).await,
             _ => {}

@@ -28,6 +28,7 @@ fn expression(view: &dyn CatalogView, node: &str, pretty: bool) -> Option<String
     let show = |text: &str, ty| shown(view, table, text, ty, pretty);
     Some(match kind {
         "DEFAULT" => show(table.column(part)?.default.as_ref()?, table.column(part)?.ty),
+        "FILTER" => show(table.replication.listings.get(&part)?.filter.as_ref()?, Type::Bool),
         "CHECK" => show(&table.checks.get(part as usize)?.expr, Type::Bool),
         "PREDICATE" => show(index?.predicate.as_ref()?, Type::Bool),
         _ => index?

@@ -93,6 +93,16 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                 Arc::new(move |_: &[Datum], _: &EvalContext| Ok(Datum::Int8(shared.snapshot().0 as i64)));
             found(vec![], Int8, false, true, call)
         }
+        ("pg_export_snapshot", 0) => {
+            let shared = shared.clone();
+            found(
+                vec![],
+                Type::Text,
+                false,
+                true,
+                Arc::new(move |_, _| Ok(crate::log::snapshot_name(shared.snapshot()).into())),
+            )
+        }
         ("cluster_logical_timestamp", 0) => {
             let shared = shared.clone();
             let call = Arc::new(move |_: &[Datum], _: &EvalContext| {
@@ -177,7 +187,6 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             )
         }
         ("pg_function_is_visible", 1) => constant(vec![Oid], Bool, Datum::Bool(true)),
-        ("pg_relation_is_publishable", 1) => constant(vec![Type::Regclass], Bool, Datum::Bool(true)),
         ("pg_get_userbyid", 1) => found(
             vec![Oid],
             Name,

@@ -27,6 +27,7 @@ pub mod opclass;
 mod placement;
 mod privileges;
 mod relations;
+pub(crate) mod replication;
 mod roles;
 pub(crate) mod routines;
 pub mod sequence;
@@ -81,6 +82,7 @@ pub struct SessionShared {
     /// `pg_backend_pid()`.
     pub pid: i32,
     pub(crate) objects: crate::session::Objects,
+    pub(crate) log: crate::log::SessionLog,
     settings: Mutex<Settings>,
     /// Generation of `settings`.
     generation: AtomicU64,
@@ -97,6 +99,7 @@ impl SessionShared {
         SessionShared {
             pid,
             objects: Default::default(),
+            log: Default::default(),
             settings: Mutex::new(settings.clone()),
             generation: AtomicU64::new(settings.generation()),
             changes: Mutex::default(),
@@ -131,6 +134,16 @@ impl SessionShared {
             }
         }
         all
+    }
+
+    /// `max_slot_retention`, and `max_slot_retention_size` in bytes.
+    pub(crate) fn slot_retention(&self) -> (std::time::Duration, u64) {
+        let settings = crate::log::lock(&self.settings);
+        let kib = settings.get_opt("max_slot_retention_size").and_then(|kib| kib.parse::<u64>().ok());
+        (
+            settings.duration_or_default("max_slot_retention").unwrap_or_default(),
+            kib.unwrap_or_default() << 10,
+        )
     }
 
     /// A statement reads at this timestamp.

@@ -144,6 +144,13 @@ pub(super) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
                 Some(all.join(", "))
             })
         }
+        ("pg_relation_is_publishable", 1) => simple(&[Regclass], Bool, move |a, _| {
+            names.snapshot.table_by_oid(oid(&a[0])).is_some_and(|e| e.table.is_logged())
+        }),
+        ("pg_get_replica_identity_index", 1) => simple(&[Regclass], Regclass, move |a, _| {
+            let table = &names.snapshot.table_by_oid(oid(&a[0]))?.table;
+            Some(crate::catalog::snapshot::index_oid(table.oid, table.identity_index()?.id))
+        }),
         ("pg_relation_filenode", 1) => simple(&[Regclass], Oid, move |a, _| {
             let is_view =
                 names.snapshot.table_by_oid(oid(&a[0])).is_some_and(|e| e.table.plain_view().is_some());

@@ -63,7 +63,7 @@ pub(super) async fn hot_shards(s: &Source<'_>) -> Rows {
 
 /// What is under way.
 pub(super) async fn jobs(s: &Source<'_>) -> Rows {
-    let mut rows = Vec::new();
+    let mut rows = super::replication::jobs(s).await?;
     let Some(survey) = survey(s).await? else { return Ok(rows) };
     let mut job = |kind: &str, of: u64, what: String, fraction: Datum, started: Datum| {
         rows.push(vec![

@@ -39,6 +39,7 @@ fn table_class(s: &Source, table: &TableDescriptor) -> Row {
     let mut row = class(s, table.oid, &table.schema, &table.name, kind, last_attnum(table) as usize);
     set!(s, row; reltype: row_type_oid(table.oid), relchecks: table.checks.len() as i16,
         relhasindex: table.named_indexes().next().is_some(),
+        relreplident: if kind == "v" { "n" } else { table.replication.identity.letter() },
         reltuples: if table.row_estimate == 0 { -1.0 } else { table.row_estimate as f32 },
         // Tools look for foreign keys only where there are triggers, as PostgreSQL makes them of those.
         relhastriggers: !table.triggers.list.is_empty()
@@ -169,6 +170,7 @@ pub(super) fn pg_index(s: &Source) -> Rows {
         row!(s; indexrelid: index_oid(table.oid, i.id), indrelid: table.oid,
             indnatts: i.column_ids().count() as i16, indnkeyatts: i.columns.len() as i16,
             indisunique: i.unique, indnullsnotdistinct: i.nulls_equal, indisprimary: i.is_primary(),
+            indisreplident: table.replication.identity == crate::log::publication::Identity::Index(i.id),
             indimmediate: !i.deferrable, indisvalid: i.state == IndexState::Public, indisready: true, indislive: true,
             indkey: array(Type::Int2, i.column_ids().map(|id| id as i16)),
             indcollation: array(Type::Oid, table.key_types(i).map(collation)),

@@ -96,7 +96,7 @@ pub(crate) fn shown(names: &Names, oid: u32) -> Option<String> {
 }
 
 /// `format_type`.
-pub(super) fn format_type(
+pub(crate) fn format_type(
     names: &Names,
     settings: &isochrone_types::Settings,
     oid: u32,

@@ -88,7 +88,7 @@ fn number(digits: &str) -> Option<Timestamp> {
 }
 
 /// What a string means: a number, a moment, or a length of time.
-fn words(s: &str) -> Result<Moment, Error> {
+pub(crate) fn words(s: &str) -> Result<Moment, Error> {
     let s = s.trim();
     if let Some(ts) = number(s) {
         return Ok(Moment::At(ts));

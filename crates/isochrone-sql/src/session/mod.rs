@@ -25,6 +25,7 @@ mod definitions;
 mod engine;
 mod error;
 mod listen;
+mod log;
 pub mod login;
 mod nested;
 mod objects;
@@ -52,6 +53,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use activity::{Activity, SessionEntry};
+pub(crate) use as_of::words as parse_moment;
 pub use as_of::{AsOf, FOLLOWER_READ_LAG_US, Moment};
 pub use copy_in::CopyIn;
 pub use cursor::PORTALS_MAX;

@@ -377,7 +377,13 @@ impl Session {
             let mut step =
                 Step { text: text.into(), parsed: None, first: steps.is_empty(), offset, script: None };
             if !cached {
-                let (statement, account) = self.parse_counted(text).map_err(|e| shifted(e, offset))?;
+                let command =
+                    || compile::bounded(text, self.settings.eval(), || super::log::parse_command(text));
+                let (statement, account) =
+                    match (step.first && self.is_replication()).then(command).transpose()?.flatten() {
+                        Some(command) => (command, self.activity.account()),
+                        None => self.parse_counted(text).map_err(|e| shifted(e, offset))?,
+                    };
                 tree_bytes += account.held();
                 step.parsed = (step.first || tree_bytes <= SCRIPT_TREE_BYTES_MAX)
                     .then(|| (Arc::new(statement), account));

@@ -54,6 +54,7 @@ impl Session {
             Statement::ShowAll => {
                 Some(vec![text_column("name"), text_column("setting"), text_column("description")])
             }
+            Statement::Log(statement) => statement.columns(),
             Statement::ShowShards(_) => Some(shard_columns()),
             Statement::Placement(p) => p.columns().map(|names| names.into_iter().map(text_column).collect()),
             Statement::Explain(e) => Some(vec![OutputColumn { ty: e.ty(), ..text_column("QUERY PLAN") }]),
@@ -336,6 +337,11 @@ impl Session {
             }
             Statement::Routine(routine) => {
                 self.run_routine_statement(routine).await.and_then(|()| tag(&routine.tag))
+            }
+            Statement::Log(statement) => {
+                let work: isochrone_txn::kv::BoxFuture<'_, _> = Box::pin(self.run_log(statement));
+                let rows = work.await?;
+                self.start_rows(portal, rows, &statement.tag, rows_max, sink).await
             }
             Statement::Lock(lock) => self.lock_tables(lock, last).await.and_then(|()| tag("LOCK TABLE")),
             Statement::Access(access) => {
@@ -916,6 +922,8 @@ pub(super) enum Job<'a> {
     FinishIndex(&'a ddl::OnlineIndex),
     AbandonIndex(&'a ddl::OnlineIndex),
     RowEstimate(u32, u64),
+    Restore(&'a crate::log::backup::Restored),
+    Publication(&'a str, &'a [(String, ddl::publication::PublicationStep)]),
     Access(&'a ddl::access::AccessStatement),
     BeforeCommit,
     Comment(&'a ddl::Comment),
@@ -945,6 +953,8 @@ impl Job<'_> {
             Job::Statement(tree) => ddl::first_words(tree),
             Job::CreateAs(..) => "CREATE TABLE AS".to_string(),
             Job::StartIndex(_) | Job::FinishIndex(_) | Job::AbandonIndex(_) => "CREATE INDEX".to_string(),
+            Job::Publication(tag, _) => tag.to_string(),
+            Job::Restore(_) => "RESTORE".to_string(),
             Job::Comment(_) => "COMMENT".to_string(),
             Job::BeforeTruncate(_) => "TRUNCATE TABLE".to_string(),
             Job::Routine(statement, _) => statement.tag.clone(),
@@ -976,6 +986,8 @@ impl Job<'_> {
             Job::Type(statement) => Made::Tag(Box::pin(ddl::types::run(ctx, statement)).await?),
             Job::AlterRelation(alter) => Made::Tag(ddl::alter_relation(ctx, alter).await?),
             Job::Database(statement) => Made::Tag(ddl::run_database(ctx, statement).await?),
+            Job::Publication(_, steps) => ddl::publication::run(ctx, steps).await.map(|()| Made::Nothing)?,
+            Job::Restore(restored) => ddl::restore::run(ctx, restored).await.map(|()| Made::Nothing)?,
             Job::Comment(comment) => ddl::comment(ctx, comment).await.map(|()| Made::Nothing)?,
             Job::BeforeCommit => ddl::temporary::on_commit(ctx).await.map(|()| Made::Nothing)?,
             Job::Access(access) => ddl::access::run(ctx, access).await.map(|()| Made::Nothing)?,
@@ -1015,6 +1027,9 @@ impl Made {
 /// May this statement be run again after a conflict? Not when it steers transactions, nor an index that is built online:
 /// its steps are run again by themselves.
 fn retryable(statement: &Statement, alone: bool) -> bool {
+    if let Statement::Log(statement) = statement {
+        return statement.is_transactional();
+    }
     if let Statement::Ddl(tree) = statement
         && let ast::Statement::CreateIndex(_) = **tree
         && alone

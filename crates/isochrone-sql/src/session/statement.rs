@@ -167,6 +167,7 @@ impl Session {
     /// DL1: a statement begins. It ends with [`Session::end_statement`].
     pub(super) fn begin_statement(&mut self) {
         self.statement_time = self.db.now();
+        self.shared.log.acted.store(false, Ordering::Relaxed);
         let number = self.cancel.begin();
         // In a task of its own, so that it reaches work that never waits.
         self.deadline = self.settings.statement_timeout().map(|limit| {

@@ -698,6 +698,7 @@ impl Session {
         first
             && !sent
             && !self.nesting.committed
+            && !self.shared.log.acted.load(std::sync::atomic::Ordering::Relaxed)
             && e.is_retryable()
             && attempt < RETRIES_MAX
             && !self.cancel.is_asked()
@@ -876,6 +877,9 @@ fn finish(
                     hold.forget();
                 }
                 db.locks().release(owner, locked);
+                if overlay.is_some() && db.store().has_log() {
+                    crate::log::retention::defer_clear(&db, *ts, &mut ddl.on_commit);
+                }
                 run_actions(&db, ddl.on_commit);
             }
             // It may have been committed, and may still be, but not above `max_ts`: until that is past nobody may

@@ -179,6 +179,8 @@ pub enum Statement {
     SetConstraints(Vec<Name>, bool),
     /// DO, and DDL of routines and triggers.
     Routine(Box<crate::routine::syntax::RoutineStatement>),
+    /// One of the global log.
+    Log(Box<super::log::LogStatement>),
     /// LOCK TABLE.
     Lock(super::tables::LockTables),
     /// CREATE, ALTER and REFRESH of views.
@@ -300,6 +302,9 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
         };
     }
     let word = script::first_word(text);
+    if let Some(statement) = super::log::parse(text, &word)? {
+        return Ok(statement);
+    }
     if let Some(statement) = super::roles::parse(text, &word)? {
         return Ok(statement);
     }

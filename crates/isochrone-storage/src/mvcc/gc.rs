@@ -78,14 +78,14 @@ pub fn gc<R: Reader + ?Sized>(
         }
         let (key, ts) = parse_history_key(&physical)?;
         // A marker and nothing else is superseded when it begins (invariant 4).
-        if superseded == ts && held == Held::Deletion {
+        if superseded == ts && matches!(held, Held::Deletion(_)) {
             let newest = read::newest_row(reader, &key)?;
-            if newest == Some((ts, Held::Deletion)) {
+            if matches!(newest, Some((at, Held::Deletion(_))) if at == ts) {
                 done.bytes += (key.len() + 1 + bytes.len()) as u64;
                 done.batch.delete(data_key(&key));
             }
         }
-        if let Held::Overflow(at) = held {
+        if let Held::Overflow(at, _) = held {
             at.delete(&mut done.batch, &key);
             done.bytes += at.bytes;
         }

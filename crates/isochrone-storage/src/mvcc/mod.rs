@@ -22,12 +22,14 @@
 //!
 //! Missing: a read far in the past over keys that changed since costs one seek per such key.
 
+mod changes;
 mod gc;
 mod keys;
 mod newest;
 mod overflow;
 mod read;
 
+pub use changes::{Change, ChangeKind, ChangeScan, Position};
 pub use gc::{GcBudget, GcProgress, gc, logical_hash};
 pub use keys::{
     Space, data_key, history_between, history_key, history_prefix, history_range, history_upto, lock_key,
@@ -48,6 +50,8 @@ const HEADER_BYTES: usize = 9;
 const FLAG_VALUE: u8 = 0;
 const FLAG_TOMBSTONE: u8 = 1;
 const FLAG_OVERFLOW: u8 = 2;
+/// Added to the others: eight bytes follow that name the writer.
+const FLAG_WRITER: u8 = 0x80;
 /// What clearing a part of a large value counts for, in keys: it is read to be found.
 const PART_COST: usize = 8;
 
@@ -60,19 +64,24 @@ pub struct Version {
     pub value: Option<Bytes>,
 }
 
-/// What stands in a version's row.
+/// What stands in a version's row, with its writer ([`Position::writer`]).
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Held {
-    Deletion,
-    Value(Bytes),
-    Overflow(Overflow),
+    Deletion(u64),
+    Value(Bytes, u64),
+    Overflow(Overflow, u64),
 }
 
 /// Timestamp (of the commit in the data space, of the supersession in the history), flags, value or where it is.
-fn row(ts: Timestamp, flags: u8, rest: &[u8]) -> Bytes {
-    let mut out = Vec::with_capacity(HEADER_BYTES + rest.len());
+fn row(ts: Timestamp, flags: u8, writer: u64, rest: &[u8]) -> Bytes {
+    let mut out = Vec::with_capacity(HEADER_BYTES + size_of::<u64>() + rest.len());
     out.extend_from_slice(&ts.0.to_be_bytes());
-    out.push(flags);
+    if writer == 0 {
+        out.push(flags);
+    } else {
+        out.push(flags | FLAG_WRITER);
+        out.extend_from_slice(&writer.to_be_bytes());
+    }
     out.extend_from_slice(rest);
     out.into()
 }
@@ -80,9 +89,9 @@ fn row(ts: Timestamp, flags: u8, rest: &[u8]) -> Bytes {
 impl Held {
     fn row(&self, ts: Timestamp) -> Bytes {
         match self {
-            Held::Deletion => row(ts, FLAG_TOMBSTONE, &[]),
-            Held::Value(value) => row(ts, FLAG_VALUE, value),
-            Held::Overflow(at) => row(ts, FLAG_OVERFLOW, &at.encode()),
+            Held::Deletion(writer) => row(ts, FLAG_TOMBSTONE, *writer, &[]),
+            Held::Value(value, writer) => row(ts, FLAG_VALUE, *writer, value),
+            Held::Overflow(at, writer) => row(ts, FLAG_OVERFLOW, *writer, &at.encode()),
         }
     }
 }
@@ -91,11 +100,18 @@ fn decode(bytes: &Bytes) -> Result<(Timestamp, Held)> {
     let Some((ts, rest)) = bytes.split_first_chunk::<8>() else {
         return Err(Error::Corruption(format!("a version of {} bytes", bytes.len())));
     };
-    let held = match rest {
-        [FLAG_VALUE, ..] => Held::Value(bytes.slice(HEADER_BYTES..)),
-        [FLAG_TOMBSTONE] => Held::Deletion,
-        [FLAG_OVERFLOW, at @ ..] => Held::Overflow(Overflow::decode(at)?),
-        _ => return Err(Error::Corruption(format!("a version with flags {:?}", rest.first()))),
+    let (flags, writer, rest) = match rest {
+        [flags @ FLAG_WRITER..=u8::MAX, rest @ ..] if let Some((writer, rest)) = rest.split_first_chunk() => {
+            (flags - FLAG_WRITER, u64::from_be_bytes(*writer), rest)
+        }
+        [flags, rest @ ..] => (*flags, 0, rest),
+        [] => return Err(Error::Corruption("a version without flags".into())),
+    };
+    let held = match (flags, rest) {
+        (FLAG_VALUE, value) => Held::Value(bytes.slice_ref(value), writer),
+        (FLAG_TOMBSTONE, []) => Held::Deletion(writer),
+        (FLAG_OVERFLOW, at) => Held::Overflow(Overflow::decode(at)?, writer),
+        _ => return Err(Error::Corruption(format!("a version with flags {flags}"))),
     };
     Ok((Timestamp(u64::from_be_bytes(*ts)), held))
 }
@@ -144,7 +160,7 @@ pub fn put_version_of_parts<R: Reader + ?Sized>(
     parts: Overflow,
 ) -> Result<()> {
     put_version(batch, reader, key, ts, Some(&[]))?;
-    batch.put(data_key(key), Held::Overflow(parts).row(ts));
+    batch.put(data_key(key), Held::Overflow(parts, batch.writer).row(ts));
     Ok(())
 }
 
@@ -166,17 +182,17 @@ fn supersede(
         }
         let superseded = match held {
             // From before large values lay apart.
-            Held::Value(value) => row_of(batch, key, *newest, ts, value),
+            Held::Value(value, writer) => row_of(batch, key, *newest, ts, *writer, value),
             held => held.row(ts),
         };
         batch.put(history_key(key, *newest), superseded);
     }
     let new = match value {
-        Some(value) => row_of(batch, key, ts, ts, value),
+        Some(value) => row_of(batch, key, ts, ts, batch.writer, value),
         None => {
             // The marker of invariant 4.
-            batch.put(history_key(key, ts), row(ts, FLAG_TOMBSTONE, &[]));
-            row(ts, FLAG_TOMBSTONE, &[])
+            batch.put(history_key(key, ts), Held::Deletion(0).row(ts));
+            Held::Deletion(batch.writer).row(ts)
         }
     };
     batch.put(physical, new);
@@ -184,10 +200,17 @@ fn supersede(
 }
 
 /// The row of a version with a value, at `ts` or superseded then; a large value is put apart, under `id`.
-fn row_of(batch: &mut WriteBatch, key: &[u8], id: Timestamp, ts: Timestamp, value: &Bytes) -> Bytes {
+fn row_of(
+    batch: &mut WriteBatch,
+    key: &[u8],
+    id: Timestamp,
+    ts: Timestamp,
+    writer: u64,
+    value: &Bytes,
+) -> Bytes {
     match batch.in_parts(value.len()) {
-        true => Held::Overflow(Overflow::write(batch, key, id, value)).row(ts),
-        false => row(ts, FLAG_VALUE, value),
+        true => Held::Overflow(Overflow::write(batch, key, id, value), writer).row(ts),
+        false => row(ts, FLAG_VALUE, writer, value),
     }
 }
 

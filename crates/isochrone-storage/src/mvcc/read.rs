@@ -34,9 +34,9 @@ fn lost(key: &[u8]) -> Error {
 /// The value of a version that the reader, which does not change, shows.
 pub(super) fn value_of<R: Reader + ?Sized>(reader: &R, key: &[u8], held: Held) -> Result<Option<Bytes>> {
     match held {
-        Held::Deletion => Ok(None),
-        Held::Value(value) => Ok(Some(value)),
-        Held::Overflow(at) => at.read(reader, key)?.map(Some).ok_or_else(|| lost(key)),
+        Held::Deletion(_) => Ok(None),
+        Held::Value(value, _) => Ok(Some(value)),
+        Held::Overflow(at, _) => at.read(reader, key)?.map(Some).ok_or_else(|| lost(key)),
     }
 }
 
@@ -51,9 +51,9 @@ fn version<R: Reader + ?Sized>(
     loop {
         let Some((ts, held)) = look()? else { return Ok(None) };
         let value = match held {
-            Held::Deletion => None,
-            Held::Value(value) => Some(value),
-            Held::Overflow(at) => match at.read(reader, key)? {
+            Held::Deletion(_) => None,
+            Held::Value(value, _) => Some(value),
+            Held::Overflow(at, _) => match at.read(reader, key)? {
                 Some(value) => Some(value),
                 None if missed == Some(at) => return Err(lost(key)),
                 None => {
@@ -89,7 +89,7 @@ pub fn get_at<R: Reader + ?Sized>(reader: &R, key: &[u8], ts: Timestamp) -> Resu
 }
 
 /// The superseded version that a read at `ts` sees, without a large value.
-fn history_at<R: Reader + ?Sized>(
+pub(super) fn history_at<R: Reader + ?Sized>(
     reader: &R,
     key: &[u8],
     ts: Timestamp,

@@ -30,6 +30,20 @@ pub struct SetFunction {
 }
 
 impl SetFunction {
+    /// One whose rows the query layer computes: its argument is an array of records with these columns.
+    pub fn of_records(name: &'static str, columns: Vec<(&'static str, Type)>) -> SetFunction {
+        let open: SetFn = |a, _| {
+            let (records, mut at) = (a[0].clone(), 0);
+            Ok(Box::new(move |out, _| {
+                let Some(Datum::Record(record)) = array(&records)?.items.get(at) else { return Ok(false) };
+                out.extend_from_slice(record.values());
+                at += 1;
+                Ok(true)
+            }))
+        };
+        SetFunction { name, arg_types: vec![Type::Array(&Type::Record)], columns, open, packed: None }
+    }
+
     /// Makes several columns one row value, as a select list needs it; its fields. `None` when there is one column.
     pub fn pack(&mut self) -> Option<crate::record::Fields> {
         if self.columns.len() > 1 {

@@ -11,6 +11,11 @@ use tokio_postgres::Config;
 const PLACES: [&str; 3] =
     ["/usr/lib/postgresql/15/bin", "/usr/pgsql-15/bin", "/opt/homebrew/opt/postgresql@15/bin"];
 
+/// Where its programs are, if it is installed.
+pub fn tools() -> Option<&'static Path> {
+    PLACES.into_iter().map(Path::new).find(|p| p.join("initdb").exists())
+}
+
 pub struct Postgres {
     pub config: Config,
     _temporary: Option<Temporary>,
@@ -30,7 +35,7 @@ impl Postgres {
         if let Ok(address) = std::env::var("DIFFERENTIAL_POSTGRES") {
             return Some(Postgres { config: address.parse().expect("an address"), _temporary: None });
         }
-        let tools = PLACES.into_iter().map(Path::new).find(|p| p.join("initdb").exists())?;
+        let tools = tools()?;
         // Not below TMPDIR: another user must reach it, and the path of a socket is short.
         let dir = tempfile::tempdir_in("/tmp").expect("a directory");
         let root = dir.path().metadata().expect("the directory is there").uid() == 0;
@@ -48,7 +53,10 @@ impl Postgres {
             "UTF8",
             "--locale=C.UTF-8",
         ]));
-        let options = format!("-h '' -p 5432 -k {} -F -c timezone=UTC", server.dir.path().display());
+        let options = format!(
+            "-h '' -p 5432 -k {} -F -c timezone=UTC -c wal_level=logical",
+            server.dir.path().display()
+        );
         run(server.tool("pg_ctl").args(["-o", &options, "-l", "log", "-w", "start"]));
         let mut config = Config::new();
         config.host_path(server.dir.path()).user("root").dbname("postgres");

@@ -15,6 +15,7 @@ const COLUMN: u8 = 1;
 const INDEX: u8 = 2;
 const CHECK: u8 = 3;
 const FOREIGN_KEY: u8 = 4;
+const REPLICATION: u8 = super::replication::PUBLICATION;
 const VIEW: u8 = 16;
 const TRIGGERS: u8 = 20;
 const DOMAIN: u8 = 40;
@@ -84,6 +85,7 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
             put_opt_str(out, check.comment.as_deref());
         });
     }
+    record(REPLICATION, 0, &|out| super::replication::put_record(out, &table.replication));
     record(TRIGGERS, 0, &|out| super::routines::put_triggers(out, &table.triggers));
     if let Some(view) = &table.view {
         record(VIEW, 0, &|out| put_view(out, view));
@@ -112,6 +114,7 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
                 check.comment = get_opt_str(r)?;
             }
             (FOREIGN_KEY, n) if n == table.foreign_keys.len() => table.foreign_keys.push(get_foreign_key(r)?),
+            (REPLICATION, 0) => table.replication = super::replication::get_record(r)?,
             (TRIGGERS, 0) => table.triggers = super::routines::get_triggers(r)?,
             (VIEW, 0) => table.view = Some(get_view(r)?.into()),
             _ => return Err(misplaced()),

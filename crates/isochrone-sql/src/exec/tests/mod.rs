@@ -264,6 +264,7 @@ impl Db {
             row_estimate: 0,
             foreign_keys: Vec::new(),
             view: None,
+            replication: Default::default(),
             triggers: Default::default(),
         };
         self.catalog.tables.insert(name, Arc::new(table));

@@ -104,7 +104,8 @@ fn dotted(t: &mut Tokens) -> Result<String, Error> {
 pub(super) fn set(t: &mut Tokens) -> Result<Statement, Error> {
     if t.eat(&["transaction"]) {
         if t.eat(&["snapshot"]) {
-            return Err(Error::unsupported("SET TRANSACTION SNAPSHOT"));
+            let name = t.string().ok_or_else(|| t.unexpected())?;
+            return crate::session::log::import_snapshot(&name).map(Statement::SetTransaction);
         }
         return Ok(Statement::SetTransaction(modes(t)?));
     }

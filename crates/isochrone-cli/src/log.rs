@@ -1,0 +1,114 @@
+//! `isochrone log`: the global log on a terminal. It asks `isochrone.changes` for one interval after the other.
+
+use std::collections::BTreeSet;
+use std::io::{self, IsTerminal, Write};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use isochrone_base::Timestamp;
+use tokio_postgres::Row;
+use tokio_postgres::types::ToSql;
+
+use crate::sql::DEFAULT_URL;
+use crate::sql::connection::Connection;
+
+/// Changes that are asked for at once; a transaction always comes whole.
+const CHANGES_MAX: usize = 20_000;
+const POLL: Duration = Duration::from_millis(100);
+
+/// Shows the committed transactions of a database, in their order.
+///
+///   isochrone log --follow                     as they happen
+///   isochrone log --from -1h --table orders    one table's last hour
+#[derive(clap::Args)]
+#[command(verbatim_doc_comment)]
+pub struct LogArgs {
+    /// The server, as postgresql://USER@HOST:PORT/DATABASE.
+    #[arg(default_value = DEFAULT_URL)]
+    url: String,
+    /// Begin after this: -1h, a time, a commit timestamp, or now.
+    #[arg(long, value_name = "WHEN", default_value = "-1m", allow_hyphen_values = true)]
+    from: String,
+    /// Wait for more.
+    #[arg(short, long)]
+    follow: bool,
+    /// Only this table; may be repeated.
+    #[arg(long, value_name = "NAME")]
+    table: Vec<String>,
+    /// A line of JSON for each row.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Writes a transaction: a heading, and a line for each row.
+fn show(out: &mut impl Write, rows: &[Row], colour: bool) -> io::Result<()> {
+    let paint =
+        |code: u8, text: &str| if colour { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() };
+    let shards: BTreeSet<i64> = rows.iter().filter_map(|row| row.get("shard")).collect();
+    let list = Vec::from_iter(shards.iter().map(i64::to_string)).join(", ");
+    let shards = ["", "  shard ", "  shards "][shards.len().min(2)];
+    let [time, ts, txn]: [&str; 3] = ["time", "commit_ts", "txn"].map(|name| rows[0].get(name));
+    writeln!(out, "{}  commit {ts}  txn {txn}{shards}{list}", paint(1, time))?;
+    for row in rows {
+        let (op, text): (&str, &str) = (row.get("op"), row.get("text"));
+        let code = match op {
+            "insert" => 32,
+            "update" => 33,
+            _ => 31,
+        };
+        // Names and values must not steer the terminal.
+        writeln!(out, "  {} {}", paint(code, op), text.replace(char::is_control, "?"))?;
+    }
+    Ok(())
+}
+
+/// Runs the command.
+pub async fn run(args: LogArgs) -> Result<i32> {
+    let connection = Connection::open(&args.url).await.context("cannot connect")?;
+    let text = if args.json {
+        "row_to_json(c)::text"
+    } else {
+        "rtrim(\"table\" || ' ' || concat_ws(' -> ', old, new))"
+    };
+    let tables: String = (0..args.table.len()).map(|n| format!(", ${}", n + 3)).collect();
+    let query = format!(
+        "SELECT commit_ts, txn, shard, op, {text} AS text, to_timestamp(commit_ts::float8 / 1e6)::text AS time \
+         FROM isochrone.changes($1, $2, {CHANGES_MAX}{tables}) c"
+    );
+    let (client, mut from) = (&connection.client, args.from);
+    let query = client.prepare(&query).await?;
+    let colour = io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+    loop {
+        let now =
+            Timestamp(client.query_one("SELECT cluster_timestamp()", &[]).await?.get::<_, i64>(0) as u64)
+                .to_string();
+        // A read that is a little behind pushes no commit.
+        tokio::time::sleep(POLL).await;
+        while from != now {
+            let parameters: Vec<_> =
+                [&from, &now].into_iter().chain(&args.table).map(|p| p as &(dyn ToSql + Sync)).collect();
+            let rows = client
+                .query(&query, &parameters)
+                .await
+                .with_context(|| format!("cannot read on --from {from}"))?;
+            let mut out = io::BufWriter::new(io::stdout().lock());
+            let written = if args.json {
+                rows.iter().try_for_each(|row| writeln!(out, "{}", row.get::<_, &str>("text")))
+            } else {
+                let same = |a: &Row, b: &Row| (0..2).all(|at| a.get::<_, &str>(at) == b.get::<_, &str>(at));
+                rows.chunk_by(same).try_for_each(|rows| show(&mut out, rows, colour))
+            };
+            match written.and_then(|()| out.flush()) {
+                Err(e) if e.kind() == io::ErrorKind::BrokenPipe => return Ok(0),
+                written => written?,
+            }
+            from = rows
+                .last()
+                .filter(|_| rows.len() >= CHANGES_MAX)
+                .map_or(now.clone(), |row| row.get("commit_ts"));
+        }
+        if !args.follow {
+            return Ok(0);
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! BACKUP and RESTORE, as jobs: rows of `state` that any gateway takes up when nobody has the claim to them.
+//!
+//! Invariant
+//!   GL8  A job has its effect in one step, the manifest or the transaction that shows the database, and has it once. An attempt
+//!        that is broken off is made again from its beginning.
+
+mod archive;
+mod restore;
+mod write;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use isochrone_base::codec::{Reader, put_bytes, put_u64};
+use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace};
+use isochrone_txn::kv::KvStore;
+use isochrone_types::{Error, SqlState};
+
+use self::archive::{Archive, Manifest};
+use super::Consumer;
+use super::claims::Claim;
+use super::state::{self, Space};
+use crate::session::{Database, kv_error};
+
+pub(crate) use restore::Restored;
+
+/// How long a job that has ended is shown: a day from its start.
+const SHOWN_US: u64 = 86_400_000_000;
+/// Between two writes of a job's progress, and two looks of the statement that waits for it.
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_millis(50);
+/// `max_rate` if none is given, in MiB a second.
+pub(crate) const RATE_DEFAULT: u64 = 64;
+
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Job {
+    pub id: u64,
+    pub location: String,
+    /// The database to restore into; empty for a backup.
+    pub target: String,
+    pub incremental: bool,
+    /// MiB a second.
+    pub rate: u64,
+    pub started: Timestamp,
+    /// The moment that is restored, or was backed up.
+    pub as_of: Timestamp,
+    /// The id in the manifest.
+    pub archive: u64,
+    /// Bytes that are done, and that are expected.
+    pub done: u64,
+    pub total: u64,
+    /// Table ids that the present attempt of a restore fills.
+    pub table_ids: Range<u32>,
+    /// Empty while it runs; then 00000 or the error.
+    pub sqlstate: String,
+    pub error: String,
+}
+
+const SUCCEEDED: &str = "00000";
+
+fn key(id: u64) -> Key {
+    Space::Job.key(id.to_be_bytes())
+}
+
+impl Job {
+    fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        [&self.location, &self.target, &self.sqlstate, &self.error]
+            .into_iter()
+            .for_each(|text| put_bytes(&mut out, text.as_bytes()));
+        let head = [self.id, self.incremental.into(), self.rate, self.started.0, self.as_of.0, self.archive];
+        head.into_iter()
+            .chain([self.done, self.total, self.table_ids.start.into(), self.table_ids.end.into()])
+            .for_each(|n| put_u64(&mut out, n));
+        out.into()
+    }
+
+    fn decode(row: Option<Bytes>) -> Result<Job, Error> {
+        let r = &mut Reader::new(
+            row.ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, "the job does not exist"))?,
+        );
+        Ok(Job {
+            location: state::text(r)?,
+            target: state::text(r)?,
+            sqlstate: state::text(r)?,
+            error: state::text(r)?,
+            id: r.u64()?,
+            incremental: r.u64()? == 1,
+            rate: r.u64()?,
+            started: Timestamp(r.u64()?),
+            as_of: Timestamp(r.u64()?),
+            archive: r.u64()?,
+            done: r.u64()?,
+            total: r.u64()?,
+            table_ids: r.u32()?..r.u32()?,
+        })
+    }
+
+    pub async fn all(store: &dyn KvStore) -> Result<Vec<Job>, Error> {
+        Space::Job.rows(store, &[]).await?.into_iter().map(|(_, row)| Job::decode(Some(row))).collect()
+    }
+
+    async fn get(store: &dyn KvStore, id: u64) -> Result<Job, Error> {
+        Job::decode(state::get(store, &key(id)).await?)
+    }
+
+    /// Changes a job that still runs.
+    async fn change(store: &dyn KvStore, id: u64, change: impl Fn(Job) -> Job + Sync) -> Result<(), Error> {
+        state::update(store, &key(id), |row| {
+            Job::decode(row).map(|job| Some(if job.runs() { change(job) } else { job }.encode()))
+        })
+        .await
+    }
+
+    pub fn runs(&self) -> bool {
+        self.sqlstate.is_empty()
+    }
+
+    /// Ends a job, unless it has ended.
+    pub async fn fail(store: &dyn KvStore, id: u64, e: &Error) -> Result<(), Error> {
+        Job::change(store, id, |job| Job {
+            sqlstate: e.sqlstate.code().into(),
+            error: e.message.to_string(),
+            ..job
+        })
+        .await
+    }
+
+    /// Starts the job and waits for its end. It goes on if this is dropped.
+    pub async fn submit(mut self, consumer: &Consumer) -> Result<Job, Error> {
+        let (db, store) = (&consumer.names.db, &**consumer.names.db.store());
+        let archive = Archive::new(db, &self.location)?;
+        let (cluster, database) = (consumer.system_id().await?, consumer.names.snapshot.database);
+        let manifest = match archive.manifest().await {
+            Err(e)
+                if e.sqlstate == SqlState::UNDEFINED_FILE && self.target.is_empty() && !self.incremental =>
+            {
+                let new = Manifest { id: db.env().random.next_u64(), cluster, database, layers: Vec::new() };
+                archive.put_manifest(&new).await.map(|()| new)?
+            }
+            manifest => manifest?,
+        };
+        if self.target.is_empty() && (manifest.cluster, manifest.database) != (cluster, database) {
+            return Err(Error::invalid_parameter(format!(
+                "\"{}\" holds the backups of another database",
+                self.location
+            )));
+        }
+        (self.id, self.started, self.archive) = (db.env().random.next_u64() >> 1, store.now(), manifest.id);
+        state::update(store, &key(self.id), |_| Ok(Some(self.encode()))).await?;
+        tokio::spawn(take_up(db.clone(), self.id));
+        db.log.started.notify_one();
+        while self.runs() {
+            db.timer().sleep(POLL).await;
+            match Job::get(store, self.id).await {
+                Err(e) if state::is_transient(&e) => {}
+                job => self = job?,
+            }
+        }
+        match self.sqlstate.as_str() {
+            SUCCEEDED => Ok(self),
+            "72000" => Err(Error::new(super::retention::TOO_OLD, self.error)),
+            code => Err(Error::new(SqlState::from_code(code).unwrap_or(SqlState::IO_ERROR), self.error)),
+        }
+    }
+}
+
+/// One attempt at a job.
+struct Attempt {
+    db: Arc<Database>,
+    job: Job,
+    archive: Archive,
+    began_ns: u64,
+    done: AtomicU64,
+    total: AtomicU64,
+}
+
+impl Attempt {
+    /// Counts bytes, and waits for as long as the job's rate asks.
+    async fn pace(&self, bytes: u64) {
+        let mib = (self.done.fetch_add(bytes, Relaxed) + bytes) as f64 / f64::from(1 << 20);
+        let spent = Duration::from_nanos(self.db.env().clock.monotonic_ns() - self.began_ns);
+        self.db
+            .timer()
+            .sleep(Duration::from_secs_f64(mib / self.job.rate as f64).saturating_sub(spent))
+            .await;
+    }
+
+    async fn manifest(&self) -> Result<Manifest, Error> {
+        let other = || {
+            Error::invalid_parameter(format!(
+                "\"{}\" is not the same directory on every node",
+                self.job.location
+            ))
+        };
+        Some(self.archive.manifest().await?)
+            .filter(|manifest| manifest.id == self.job.archive)
+            .ok_or_else(other)
+    }
+
+    /// Stores the progress until the job is canceled.
+    async fn report(&self) {
+        let (store, id) = (&**self.db.store(), self.job.id);
+        while !Job::get(store, id).await.is_ok_and(|job| !job.error.is_empty()) {
+            self.db.timer().sleep(REPORT_EVERY).await;
+            let _again_soon = Job::change(store, id, |job| Job {
+                done: self.done.load(Relaxed),
+                total: self.total.load(Relaxed),
+                ..job
+            })
+            .await;
+        }
+    }
+}
+
+/// Removes what an attempt has written that can no longer show it.
+async fn clear(store: &dyn KvStore, ids: &Range<u32>) -> Result<(), Error> {
+    if ids.is_empty() {
+        return Ok(());
+    }
+    store
+        .clear_range(KeyRange::new(keyspace::table_prefix(ids.start), keyspace::table_prefix(ids.end)))
+        .await
+        .map_err(kv_error)
+}
+
+/// Does what is left of a job, unless somebody is at it. After an error the next look tries again.
+async fn take_up(db: Arc<Database>, id: u64) -> Result<(), Error> {
+    let (_claim, store) = (Claim::take(&db, &key(id), 0, "the job").await?, &**db.store());
+    let job = Job::get(store, id).await?;
+    if job.runs() {
+        let (archive, began_ns) = (Archive::new(&db, &job.location)?, db.env().clock.monotonic_ns());
+        let attempt = Attempt { db: db.clone(), job, archive, began_ns, done: 0.into(), total: 0.into() };
+        let work = async {
+            if attempt.job.target.is_empty() { attempt.back_up().await } else { attempt.restore().await }
+        };
+        let result = tokio::select! {
+            biased;
+            result = work => result,
+            () = attempt.report() => Ok(()),
+        };
+        match result {
+            Err(e) if state::is_transient(&e) || e.sqlstate == SqlState::OBJECT_IN_USE => return Err(e),
+            Err(e) => Job::fail(store, id, &e).await?,
+            Ok(()) => {}
+        }
+    }
+    let job = Job::get(store, id).await?;
+    if job.runs() {
+        return Ok(());
+    }
+    clear(store, &job.table_ids).await?;
+    state::update(store, &key(id), |_| Ok(Some(Job { table_ids: 0..0, ..job.clone() }.encode()))).await
+}
+
+/// Takes up the jobs that nobody is at, and forgets old ones. True: some are not over.
+pub(super) async fn adopt(db: &Arc<Database>) -> Result<bool, Error> {
+    let (store, mut busy) = (&**db.store(), false);
+    for job in Job::all(store).await? {
+        if job.runs() || !job.table_ids.is_empty() {
+            tokio::spawn(take_up(db.clone(), job.id));
+            busy = true;
+        } else if job.started.plus_micros(SHOWN_US) < store.now() {
+            state::update(store, &key(job.id), |_| Ok(None)).await?;
+        }
+    }
+    Ok(busy)
+}

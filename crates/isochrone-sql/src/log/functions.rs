@@ -1,0 +1,246 @@
+//! The SQL functions of the log. One that gives rows computes them all at once, within the statement's memory (53200).
+
+use std::sync::Arc;
+
+use isochrone_base::Timestamp;
+use isochrone_base::memory::Account;
+use isochrone_types::Type::{Bool, Bytea, Int4, Int8, Jsonb, Name, Oid, Text, Void};
+use isochrone_types::record::{self, Fields};
+use isochrone_types::{Datum, Error, EvalContext, Packed, Settings, SqlState, Type};
+
+use super::plugin::Decoding;
+use super::{Consumer, Event, lsn_datum, settled_now};
+use crate::catalog::Names;
+use crate::pg_catalog::SessionShared;
+
+const LSN: Type = Type::Packed(Packed::PgLsn);
+const XID: Type = Type::Packed(Packed::Xid);
+
+/// A function of this module.
+#[derive(Clone, Copy)]
+pub(crate) struct Function {
+    pub name: &'static str,
+    /// How many arguments it takes.
+    pub arity: (usize, usize),
+    /// Their types; further ones are text.
+    pub args: &'static [Type],
+    /// The columns of its rows; one without a name: it gives a value.
+    pub columns: &'static [(&'static str, Type)],
+}
+
+const fn function(
+    name: &'static str,
+    arity: (usize, usize),
+    args: &'static [Type],
+    columns: &'static [(&'static str, Type)],
+) -> Function {
+    Function { name, arity, args, columns }
+}
+
+const DECODE: Function =
+    function("", (3, 100), &[Name, LSN, Int4], &[("lsn", LSN), ("xid", XID), ("data", Text)]);
+const DECODE_BINARY: Function =
+    Function { columns: &[("lsn", LSN), ("xid", XID), ("data", Bytea)], ..DECODE };
+const FUNCTIONS: &[Function] = &[
+    function(
+        "isochrone.changes",
+        (1, 100),
+        &[Text, Text, Int8],
+        &[
+            ("commit_ts", Text),
+            ("txn", Text),
+            ("seq", Int8),
+            ("table", Text),
+            ("op", Text),
+            ("key", Jsonb),
+            ("old", Jsonb),
+            ("new", Jsonb),
+            ("shard", Int8),
+        ],
+    ),
+    function(
+        "pg_create_logical_replication_slot",
+        (2, 4),
+        &[Name, Name, Bool, Bool],
+        &[("slot_name", Name), ("lsn", LSN)],
+    ),
+    function("pg_drop_replication_slot", (1, 1), &[Name], &[("", Void)]),
+    function("pg_replication_slot_advance", (2, 2), &[Name, LSN], &[("slot_name", Name), ("end_lsn", LSN)]),
+    Function { name: "pg_logical_slot_get_changes", ..DECODE },
+    Function { name: "pg_logical_slot_peek_changes", ..DECODE },
+    Function { name: "pg_logical_slot_get_binary_changes", ..DECODE_BINARY },
+    Function { name: "pg_logical_slot_peek_binary_changes", ..DECODE_BINARY },
+    function("pg_current_wal_lsn", (0, 0), &[], &[("", LSN)]),
+    function("pg_current_wal_flush_lsn", (0, 0), &[], &[("", LSN)]),
+    function("pg_current_wal_insert_lsn", (0, 0), &[], &[("", LSN)]),
+    function(
+        "pg_get_publication_tables",
+        (1, 1),
+        &[Text],
+        &[("relid", Oid), ("attrs", Type::Int2Vector), ("qual", Text)],
+    ),
+];
+
+/// The function of this name.
+pub(crate) fn find(name: &str) -> Option<&'static Function> {
+    FUNCTIONS.iter().find(|f| f.name == name)
+}
+
+/// Is it one that gives rows?
+pub(crate) fn gives_rows(name: &str) -> bool {
+    find(name).is_some_and(|f| f.columns.len() > 1)
+}
+
+/// The result of a call, as records.
+struct Rows<'a> {
+    fields: Fields,
+    rows: Vec<Datum>,
+    settings: &'a Settings,
+    memory: Account,
+}
+
+impl Rows<'_> {
+    fn push(&mut self, values: Vec<Datum>) -> Result<(), Error> {
+        self.memory.grow(values.iter().map(Datum::memory_bytes).sum::<usize>() + 128)?;
+        self.rows.push(record::construct(self.fields.clone(), values, self.settings)?);
+        Ok(())
+    }
+
+    fn has(&self, limit: Option<&Datum>) -> bool {
+        limit.and_then(Datum::as_i64).is_some_and(|limit| limit > 0 && self.rows.len() as i64 >= limit)
+    }
+}
+
+fn text(arg: &Datum) -> Result<&str, Error> {
+    arg.as_str().ok_or_else(|| Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "this argument must not be null"))
+}
+
+/// The LSN in an argument, or the end of the log if that comes first.
+async fn lsn_or_end(names: &Names, arg: &Datum) -> Timestamp {
+    let given = match arg {
+        Datum::Packed(_, bytes) => Timestamp(bytes.iter().fold(0, |n, byte| n << 8 | u64::from(*byte))),
+        _ => Timestamp::MAX,
+    };
+    if given <= names.db.store().now() { given } else { given.min(settled_now(&names.db).await.next()) }
+}
+
+/// Runs a call. Rows come as an array of records.
+pub(crate) async fn call(
+    name: &str,
+    args: &[Datum],
+    names: &Names,
+    shared: Arc<SessionShared>,
+    eval: &EvalContext<'_>,
+) -> Result<Datum, Error> {
+    let fields = find(name).iter().flat_map(|f| f.columns).map(|(name, ty)| ((*name).into(), *ty)).collect();
+    let mut rows =
+        Rows { fields, rows: Vec::new(), settings: eval.settings, memory: eval.settings.memory.account() };
+    let consumer = Consumer::new(names.clone(), shared, eval.settings, &eval.session.current_user);
+    let is_true = |at: usize| args.get(at).is_some_and(Datum::is_true);
+    match name {
+        "isochrone.changes" => changes(&consumer?, args, &mut rows).await?,
+        _ if name.starts_with("pg_logical_slot") => decode(&consumer?, name, args, &mut rows).await?,
+        _ if args.iter().any(Datum::is_null) => return Ok(Datum::Null),
+        "pg_create_logical_replication_slot" => {
+            if is_true(3) {
+                return Err(Error::unsupported("decoding of prepared transactions"));
+            }
+            let position = consumer?.create_slot(text(&args[0])?, text(&args[1])?, is_true(2)).await?;
+            rows.push(vec![args[0].clone(), lsn_datum(position)])?;
+        }
+        "pg_drop_replication_slot" => {
+            return consumer?.drop_slot(text(&args[0])?, false).await.map(|()| "".into());
+        }
+        "pg_replication_slot_advance" => {
+            let ((mut slot, _claim), to) =
+                (consumer?.acquire_slot(text(&args[0])?).await?, lsn_or_end(names, &args[1]).await);
+            if to < slot.position {
+                let [to, least] = [to, slot.position].map(super::lsn_text);
+                let message = format!("cannot advance replication slot to {to}, minimum is {least}");
+                return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            }
+            slot.confirm(&**names.db.store(), to).await?;
+            rows.push(vec![args[0].clone(), lsn_datum(to)])?;
+        }
+        "pg_get_publication_tables" => {
+            let publication = names.snapshot.publication(text(&args[0])?)?;
+            for table in names.snapshot.tables() {
+                if let Some(listing) = publication.listing(&names.snapshot, table) {
+                    let [columns, filter] =
+                        crate::pg_catalog::replication::listed(table, publication.oid, listing)?;
+                    rows.push(vec![Datum::Oid(table.oid), columns, filter])?;
+                }
+            }
+        }
+        _ => return Ok(lsn_datum(lsn_or_end(names, &Datum::Null).await)),
+    }
+    Ok(Datum::array(Type::Record, rows.rows))
+}
+
+/// `isochrone.changes(after [, upto [, limit [, table, ..]]])`
+async fn changes(consumer: &Consumer, args: &[Datum], rows: &mut Rows<'_>) -> Result<(), Error> {
+    let after = consumer.moment(text(&args[0])?).await?;
+    let upto = consumer.moment(args.get(1).and_then(Datum::as_str).unwrap_or("now")).await?;
+    let tables: Vec<_> = args.iter().skip(3).map(text).collect::<Result<_, _>>()?;
+    let mut reader = consumer.read(after, &tables).await?;
+    while let Some(event) = reader.next(upto).await? {
+        match event {
+            Event::Change(c) => {
+                let ([key, old, new], shard) =
+                    (c.objects()?, c.shard.map_or(Datum::Null, |s| Datum::Int8(s.0 as i64)));
+                let [ts, txn, table] =
+                    [c.ts.to_string(), format!("{:016x}", c.txn), c.table.name()].map(Datum::from);
+                rows.push(vec![
+                    ts,
+                    txn,
+                    Datum::Int8(c.seq as i64),
+                    table,
+                    c.op.name().into(),
+                    key,
+                    old,
+                    new,
+                    shard,
+                ])?;
+            }
+            Event::Resolved(_) if rows.has(args.get(2)) => break,
+            Event::Resolved(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// `pg_logical_slot_{get,peek}[_binary]_changes(slot, upto_lsn, upto_nchanges [, option, value, ..])`
+async fn decode(consumer: &Consumer, name: &str, args: &[Datum], rows: &mut Rows<'_>) -> Result<(), Error> {
+    let (options, []) = args[3..].as_chunks() else {
+        return Err(Error::invalid_parameter("array must have even number of elements"));
+    };
+    let options = options
+        .iter()
+        .map(|[name, value]| Ok((text(name)?.to_owned(), text(value)?.to_owned())))
+        .collect::<Result<_, Error>>()?;
+    let mut decoding = Decoding::open(consumer, text(&args[0])?, Timestamp::MIN, &options).await?;
+    let binary = name.contains("binary");
+    if !binary && decoding.slot.plugin == "pgoutput" {
+        let message = format!(
+            "output plugin \"pgoutput\" produces binary output, but function \"{name}\" expects textual data"
+        );
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    let (upto, mut messages) = (lsn_or_end(&consumer.names, &args[1]).await.prev(), Vec::new());
+    while let Some(event) = decoding.reader.next(upto).await.transpose() {
+        let between = matches!(event, Ok(Event::Resolved(_)));
+        decoding.decode(event, &mut messages)?;
+        for m in messages.drain(..) {
+            let data =
+                if binary { Datum::bytes(m.data) } else { Datum::text(String::from_utf8_lossy(&m.data)) };
+            rows.push(vec![lsn_datum(m.lsn), Packed::Xid.numbered(m.xid.into()), data])?;
+        }
+        if between && rows.has(args.get(2)) {
+            break;
+        }
+    }
+    if name.contains("get") {
+        decoding.slot.confirm(&**consumer.names.db.store(), decoding.position).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,183 @@
+//! Publications, replication slots, subscriptions, and the jobs of the log.
+
+use isochrone_base::Timestamp;
+use isochrone_types::{Datum, Error, Type};
+
+use super::definitions::node;
+use super::source::{Cell, array};
+use super::{Rows, Source};
+use crate::descriptor::TableDescriptor;
+use crate::log::backup::Job;
+use crate::log::publication::Listing;
+use crate::log::slots::Slot;
+use crate::log::subscription::{Subscription, UNCOPIED};
+use crate::log::{lsn_datum, time_of};
+
+pub(super) fn pg_publication(s: &Source) -> Rows {
+    let rows = s.names.snapshot.publications.values().map(|p| {
+        let [insert, update, delete, truncate] = p.operations;
+        let owner = if s.names.snapshot.roles.0.contains_key(&p.owner) { p.owner } else { super::ROLE_OID };
+        row!(s; oid: p.oid, pubname: &p.name, pubowner: owner, puballtables: p.all_tables, pubinsert: insert,
+            pubupdate: update, pubdelete: delete, pubtruncate: truncate, pubviaroot: p.via_root)
+    });
+    Ok(rows.collect())
+}
+
+pub(super) fn pg_publication_namespace(s: &Source) -> Rows {
+    let pairs =
+        s.names.snapshot.publications.values().flat_map(|p| p.schemas.iter().map(|schema| (p.oid, *schema)));
+    let pairs = pairs.filter(|(_, schema)| s.names.schema_name(*schema).is_some()).zip(1_u32..);
+    Ok(pairs
+        .map(|((publication, schema), oid)| row!(s; oid: oid, pnpubid: publication, pnnspid: schema))
+        .collect())
+}
+
+/// `prattrs` and `prqual`.
+pub(crate) fn listed(
+    table: &TableDescriptor,
+    publication: u32,
+    listing: &Listing,
+) -> Result<[Datum; 2], Error> {
+    let columns = match array(Type::Int2, listing.columns.iter().map(|id| *id as i16)) {
+        Datum::Array(ids) if !listing.columns.is_empty() => ids.to_vector()?,
+        _ => Datum::Null,
+    };
+    Ok([columns, listing.filter.as_ref().map(|_| node("FILTER", table.oid, publication)).datum()])
+}
+
+pub(super) fn pg_publication_rel(s: &Source) -> Rows {
+    let listings =
+        s.tables().flat_map(|table| table.replication.listings.iter().map(move |listing| (table, listing)));
+    let rows = listings.map(|(table, (publication, listing))| {
+        let [columns, filter] = listed(table, *publication, listing)?;
+        Ok(row!(s; oid: listing.oid, prpubid: *publication, prrelid: table.oid, prqual: filter, prattrs: columns))
+    });
+    rows.collect()
+}
+
+pub(super) fn pg_publication_tables(s: &Source) -> Rows {
+    let pairs = s.names.snapshot.publications.values().flat_map(|p| s.tables().map(move |table| (p, table)));
+    let rows = pairs.filter_map(|(p, table)| {
+        let listing = p.listing(&s.names.snapshot, table)?;
+        let shown = |text| super::deparse::shown(s.context.catalog, table, text, Type::Bool, false);
+        Some(row!(s; pubname: &p.name, schemaname: &table.schema, tablename: &table.name,
+            attnames: array(Type::Name, listing.positions(table).into_iter().map(|at| &table.columns[at].name)),
+            rowfilter: listing.filter.as_deref().map(shown)))
+    });
+    Ok(rows.collect())
+}
+
+/// `pg_replication_slots`, and `isochrone.slots`, whose rows have all columns in order.
+pub(super) async fn slots(s: &Source<'_>) -> Rows {
+    let (store, databases, mut rows) = (&**s.context.store, s.names.databases(), Vec::new());
+    for slot in Slot::all(store).await? {
+        let (holder, status) = (slot.holder(&s.names.db).await?, slot.status(store).await?);
+        if slot.temporary && holder.is_none() {
+            continue;
+        }
+        let database = databases.iter().find(|(_, oid)| *oid == slot.database).map(|(name, _)| &**name);
+        let (node, pid) = holder.map(|(node, pid)| (node as i32, pid)).unzip();
+        let (lag_bytes, bytes_max) = (slot.lag_bytes() as i64, slot.retention_bytes as i64);
+        let seconds = |us: u64| Datum::Float8(us as f64 / 1e6);
+        rows.push(if s.table.schema == super::tables::OWN {
+            vec![
+                slot.name.datum(),
+                slot.plugin.datum(),
+                database.datum(),
+                status.datum(),
+                node.datum(),
+                pid.datum(),
+                slot.position.prev().to_string().datum(),
+                seconds(store.now().micros().saturating_sub(slot.position.micros())),
+                lag_bytes.datum(),
+                seconds(slot.retention_us),
+                bytes_max.datum(),
+            ]
+        } else {
+            row!(s; slot_name: slot.name, plugin: slot.plugin, slot_type: "logical", datoid: slot.database,
+                database: database, temporary: slot.temporary, active: holder.is_some(), active_pid: pid,
+                restart_lsn: lsn_datum(slot.position), confirmed_flush_lsn: lsn_datum(slot.position),
+                wal_status: status, safe_wal_size: bytes_max - lag_bytes, two_phase: false)
+        });
+    }
+    Ok(rows)
+}
+
+/// Connection strings, paths and errors are for superusers' eyes.
+fn secret(s: &Source, text: String) -> String {
+    let roles = &s.names.snapshot.roles;
+    if roles.is_superuser(roles.of_user(&s.context.eval.session.current_user)) { text } else { String::new() }
+}
+
+/// `pg_subscription` and `pg_stat_subscription`.
+pub(super) async fn subscriptions(s: &Source<'_>) -> Rows {
+    let mut rows = Vec::new();
+    for x in Subscription::all(&**s.context.store).await? {
+        let (holder, lsn) = (x.holder(&s.names.db).await?, lsn_datum(Timestamp(x.position)));
+        rows.push(row!(s; oid: x.oid, subid: x.oid, subdbid: x.database, subname: x.name, subowner: super::ROLE_OID,
+            subenabled: x.enabled, subskiplsn: lsn_datum(Timestamp::MIN), subtwophasestate: "d", subsynccommit: "on",
+            subconninfo: secret(s, x.connection), subslotname: Some(x.slot).filter(|slot| !slot.is_empty()),
+            subpublications: array(Type::Text, x.publications), pid: holder.map(|(_, pid)| pid),
+            received_lsn: lsn.clone(), latest_end_lsn: lsn));
+    }
+    Ok(rows)
+}
+
+pub(super) async fn pg_subscription_rel(s: &Source<'_>) -> Rows {
+    let all = Subscription::all(&**s.context.store).await?;
+    let tables = all
+        .iter()
+        .filter(|x| x.database == s.names.snapshot.database)
+        .flat_map(|x| x.tables.iter().map(|(table, lsn)| (x.oid, *table, *lsn)));
+    let rows = tables.map(|(oid, table, lsn)| {
+        row!(s; srsubid: oid, srrelid: table, srsubstate: if lsn == UNCOPIED { "i" } else { "r" },
+            srsublsn: (lsn != UNCOPIED).then(|| lsn_datum(Timestamp(lsn))))
+    });
+    Ok(rows.collect())
+}
+
+/// Rows of `isochrone.jobs`.
+pub(super) async fn jobs(s: &Source<'_>) -> Rows {
+    let mut rows = Vec::new();
+    let mut add = |id: u64, kind: &str, what: String, state: &str, fraction: f64, started, error: String| {
+        let (started, error) =
+            (Datum::Timestamptz(time_of(started)), Some(secret(s, error)).filter(|e| !e.is_empty()));
+        rows.push(vec![
+            id.to_string().datum(),
+            kind.datum(),
+            what.datum(),
+            state.datum(),
+            Datum::Float8(fraction),
+            started,
+            error.datum(),
+        ]);
+    };
+    for job in Job::all(&**s.context.store).await? {
+        let fraction = if job.total == 0 { 0.0 } else { (job.done as f64 / job.total as f64).min(0.99) };
+        let (state, fraction) = match (job.runs(), job.error.is_empty()) {
+            (true, _) => ("running", fraction),
+            (false, true) => ("succeeded", 1.0),
+            (false, false) => ("failed", fraction),
+        };
+        let (kind, what) = if job.target.is_empty() {
+            ("backup", format!("into {}", job.location))
+        } else {
+            ("restore", format!("{} from {}", job.target, job.location))
+        };
+        add(job.id, kind, secret(s, what), state, fraction, job.started, job.error);
+    }
+    for x in Subscription::all(&**s.context.store).await? {
+        let uncopied =
+            x.tables.values().filter(|lsn| **lsn == UNCOPIED).count() as f64 / x.tables.len().max(1) as f64;
+        add(
+            x.oid.into(),
+            "subscription",
+            x.name,
+            if x.enabled { "running" } else { "paused" },
+            1.0 - uncopied,
+            x.created,
+            x.error,
+        );
+    }
+    Ok(rows)
+}

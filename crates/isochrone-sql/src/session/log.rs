@@ -1,0 +1,291 @@
+//! The statements of the global log, and the commands of a replication connection.
+
+mod syntax;
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use isochrone_base::Timestamp;
+use isochrone_txn::kv::{BoxFuture, Isolation, KvTxn};
+use isochrone_types::{Datum, Error, SqlState, Type};
+
+use super::run::Job;
+use super::utility::Modes;
+use super::{AsOf, Database, Moment, Session};
+use crate::ddl::publication::PublicationStep;
+use crate::face::{OutputColumn, TxnStatus};
+use crate::log::plugin::{Options, flag};
+use crate::log::subscription::Definition;
+use crate::log::{Consumer, Sender, backup, lock, lsn_text};
+
+pub(super) use syntax::{parse, parse_command};
+
+/// A statement of this module.
+#[derive(Clone, Debug)]
+pub struct LogStatement {
+    pub(super) tag: String,
+    action: Action,
+}
+
+#[derive(Clone, Debug)]
+enum Action {
+    Publication(Vec<(String, PublicationStep)>),
+    Backup(Box<backup::Job>, Option<Moment>),
+    CancelJob(u64),
+    Subscription(Definition),
+    DropSubscription { if_exists: bool, name: String },
+    IdentifySystem,
+    CreateSlot { name: String, plugin: String, temporary: bool, options: Options },
+    DropSlot { name: String, wait: bool },
+    StartReplication { slot: String, from: Timestamp, options: Options },
+}
+
+impl LogStatement {
+    pub(super) fn columns(&self) -> Option<Vec<OutputColumn>> {
+        use Type::{Int4, Text};
+        let columns: &[_] = match self.action {
+            Action::IdentifySystem => {
+                &[("systemid", Text), ("timeline", Int4), ("xlogpos", Text), ("dbname", Text)]
+            }
+            Action::CreateSlot { .. } => &[
+                ("slot_name", Text),
+                ("consistent_point", Text),
+                ("snapshot_name", Text),
+                ("output_plugin", Text),
+            ],
+            Action::Backup(..) => &[("job", Text), ("as_of", Text), ("bytes", Type::Int8)],
+            _ => return None,
+        };
+        Some(
+            columns
+                .iter()
+                .map(|&(name, ty)| OutputColumn { name: name.to_owned(), ty, table_oid: 0, attnum: 0 })
+                .collect(),
+        )
+    }
+
+    /// Does a rollback undo all of it?
+    pub(super) fn is_transactional(&self) -> bool {
+        matches!(self.action, Action::Publication(_))
+    }
+}
+
+fn reading_at(ts: Timestamp) -> Modes {
+    Modes { as_of: Some(AsOf::Exact(Moment::At(ts))), ..Modes::default() }
+}
+
+/// SET TRANSACTION SNAPSHOT. A snapshot's name is its timestamp.
+pub(super) fn import_snapshot(name: &str) -> Result<Modes, Error> {
+    let ts = crate::log::parse_lsn(&name.replace('-', "/"));
+    ts.map(reading_at)
+        .ok_or_else(|| Error::invalid_parameter(format!("invalid snapshot identifier: \"{name}\"")))
+}
+
+impl Database {
+    /// A superuser's session for a job, on which the defaults of the database's owner have no bearing.
+    pub(crate) async fn own_session(
+        self: &std::sync::Arc<Database>,
+        database: u32,
+    ) -> Result<Session, Error> {
+        self.settle().await?;
+        let root = self.catalog().current();
+        let name = root.databases().find(|(_, oid)| *oid == database).map(|(name, _)| name.to_string());
+        let name = name.unwrap_or_else(|| {
+            if database == root.database { self.name().to_owned() } else { format!("with oid {database}") }
+        });
+        let mut session = self.connect("root", &name).await?;
+        for (name, value) in [
+            ("role", "none"),
+            ("search_path", "pg_catalog"),
+            ("client_encoding", "UTF8"),
+            ("statement_timeout", "0"),
+            ("default_transaction_isolation", "read committed"),
+            ("default_transaction_read_only", "off"),
+        ] {
+            session.set_initial(name, value)?;
+        }
+        Ok(session)
+    }
+}
+
+impl Session {
+    /// The way to the global log; 42501 without the right to read it.
+    pub fn consumer(&self) -> Result<Consumer, Error> {
+        Consumer::new(self.names(), self.shared.clone(), self.settings.eval(), &self.info.current_user)
+    }
+
+    /// `replication=database`: scripts may have the commands of the replication protocol.
+    pub fn allow_replication(&mut self) -> Result<(), Error> {
+        self.consumer().map(|_| self.shared.log.replication.store(true, Relaxed))
+    }
+
+    pub(super) fn is_replication(&self) -> bool {
+        self.shared.log.replication.load(Relaxed)
+    }
+
+    /// The stream, if the last statement was START_REPLICATION.
+    pub fn take_sender(&mut self) -> Option<Sender> {
+        lock(&self.shared.log.sender).take()
+    }
+
+    /// Gives the statement's rows.
+    pub(super) async fn run_log(&mut self, statement: &LogStatement) -> Result<Vec<Vec<Datum>>, Error> {
+        let consumer = self.consumer()?;
+        match &statement.action {
+            Action::Publication(steps) => _ = self.with_ddl(Job::Publication(&statement.tag, steps)).await?,
+            Action::IdentifySystem => {
+                let (id, now) = (consumer.system_id().await?, lsn_text(self.db.store().now()));
+                return Ok(vec![vec![
+                    id.to_string().into(),
+                    Datum::Int4(1),
+                    now.into(),
+                    Datum::text(&self.database.name),
+                ]]);
+            }
+            Action::CreateSlot { name, plugin, temporary, options } => {
+                let snapshot = self.snapshot_option(options)?;
+                let position = consumer.create_slot(name, plugin, *temporary).await?;
+                if snapshot == "use" {
+                    self.set_modes(reading_at(position.prev()))?;
+                }
+                let exported = (snapshot == "export").then(|| crate::log::snapshot_name(position.prev()));
+                return Ok(vec![vec![
+                    Datum::text(name),
+                    lsn_text(position).into(),
+                    exported.into(),
+                    Datum::text(plugin),
+                ]]);
+            }
+            Action::Backup(job, moment) => {
+                self.check_administration(&statement.tag)?;
+                if let Some(oid) = self.names().database_oid(&job.target) {
+                    crate::ddl::restore::check_empty(&self.db.catalog().current().of(oid), &job.target)?;
+                }
+                let as_of = moment
+                    .map(|moment| moment.resolve(self.db.store().now()))
+                    .transpose()?
+                    .unwrap_or_default();
+                let work: BoxFuture<'_, _> =
+                    Box::pin(backup::Job { as_of, ..backup::Job::clone(job) }.submit(&consumer));
+                let job = work.await?;
+                return Ok(vec![vec![
+                    job.id.to_string().into(),
+                    job.as_of.to_string().into(),
+                    Datum::Int8(job.done as i64),
+                ]]);
+            }
+            Action::CancelJob(id) => {
+                self.check_administration(&statement.tag)?;
+                backup::Job::fail(
+                    &**self.db.store(),
+                    *id,
+                    &Error::new(SqlState::QUERY_CANCELED, "the job was canceled"),
+                )
+                .await?;
+            }
+            Action::Subscription(definition) => {
+                self.check_administration(&statement.tag)?;
+                consumer.define_subscription(definition).await?;
+            }
+            Action::DropSubscription { if_exists, name } => {
+                self.check_administration(&statement.tag)?;
+                consumer.drop_subscription(name, *if_exists).await?;
+            }
+            Action::DropSlot { name, wait } => consumer.drop_slot(name, *wait).await?,
+            Action::StartReplication { slot, from, options } => {
+                self.refuse_block(&statement.tag)?;
+                let sender = Sender::start(
+                    &consumer,
+                    slot,
+                    *from,
+                    options,
+                    self.settings.duration_or_default("wal_sender_timeout"),
+                )
+                .await?;
+                *lock(&self.shared.log.sender) = Some(sender);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// What reaches files and other servers is for superusers, and outside of transactions.
+    fn check_administration(&self, what: &str) -> Result<(), Error> {
+        let roles = self.snapshot().roles.clone();
+        if !roles.is_superuser(roles.of_user(&self.info.current_user)) {
+            return Err(Error::new(
+                SqlState::INSUFFICIENT_PRIVILEGE,
+                format!("must be superuser to run {what}"),
+            ));
+        }
+        self.refuse_block(what)
+    }
+
+    /// The last step of RESTORE.
+    pub(crate) fn show_restored<'a>(
+        &'a mut self,
+        restored: &'a backup::Restored,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.ddl_step(Job::Restore(restored)).await.map(drop) })
+    }
+
+    /// Runs a statement without rows, whose parameters are in text form.
+    pub(crate) fn run_own<'a>(
+        &'a mut self,
+        sql: &'a str,
+        parameters: &'a [(Type, Option<&'a str>)],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let (mut types, mut values) = (Vec::new(), Vec::new());
+            for (ty, text) in parameters {
+                types.push(Some(ty.base()));
+                values.push(match text {
+                    Some(text) => isochrone_types::text::parse_text(&ty.base(), text, self.settings())?,
+                    None => Datum::Null,
+                });
+            }
+            let prepared = self.parse(sql, &types).await?;
+            let mut portal = self.bind(&prepared, values)?;
+            self.execute(&mut portal, 0, false, &mut super::cursor::Rows::default()).await.map(drop)
+        })
+    }
+
+    /// The transaction of the session's statements.
+    pub(crate) fn own_transaction(&mut self) -> &mut dyn KvTxn {
+        &mut *self.transaction().kv
+    }
+
+    fn refuse_block(&self, what: &str) -> Result<(), Error> {
+        if self.in_block() || self.txn.is_some() {
+            return Err(Error::new(
+                SqlState::ACTIVE_SQL_TRANSACTION,
+                format!("{what} cannot run inside a transaction block"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// What CREATE_REPLICATION_SLOT is to do with its snapshot.
+    fn snapshot_option<'a>(&self, options: &'a Options) -> Result<&'a str, Error> {
+        let mut snapshot = "export";
+        for (name, value) in options {
+            snapshot = match (name.as_str(), value.as_str()) {
+                ("snapshot", "export" | "use" | "nothing") => value,
+                ("export_snapshot", _) => "export",
+                ("use_snapshot", _) => "use",
+                ("noexport_snapshot", _) => "nothing",
+                ("two_phase", _) if flag(name, value)? => {
+                    return Err(Error::unsupported("decoding of prepared transactions"));
+                }
+                ("two_phase", _) => continue,
+                _ => return Err(Error::syntax(format!("unrecognized option: {name} '{value}'"))),
+            };
+        }
+        let begins_block = self.status == TxnStatus::InBlock
+            && self.txn.is_none()
+            && self.isolation() != Isolation::ReadCommitted;
+        if snapshot == "use" && !begins_block {
+            let message = "SNAPSHOT 'use' must come before any query in a REPEATABLE READ transaction";
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        Ok(snapshot)
+    }
+}

@@ -1,0 +1,161 @@
+//! Versions as changes: each with the value that it replaced, and the transaction that wrote it.
+//!
+//! The caller reads a snapshot, and refuses an interval that begins at or below the GC threshold.
+
+use std::ops::Range;
+
+use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
+
+use super::read::{history_at, history_ts, newest_row, value_of};
+use super::{Held, PART_BYTES, Space, decode, history_between, user_key};
+use crate::{Reader, Result};
+
+/// A page ends after so much work: a byte returned counts 1, a key or version looked at [`STEP_COST`].
+const PAGE_COST: usize = 1 << 20;
+const STEP_COST: usize = 128;
+
+/// What a change does. In this order a transaction's changes free unique values before they take them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum ChangeKind {
+    /// The key had a value, and has none.
+    #[default]
+    Delete,
+    /// It had one, and has one.
+    Update,
+    /// It had none.
+    Insert,
+}
+
+/// A place in the order of all changes.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct Position {
+    /// The commit timestamp.
+    pub ts: Timestamp,
+    /// The first half of the transaction's id; 0 for versions of cluster version 1.
+    pub writer: u64,
+    /// What it does.
+    pub kind: ChangeKind,
+    /// To which key.
+    pub key: Key,
+}
+
+impl Position {
+    /// Before all changes at this timestamp.
+    pub fn at(ts: Timestamp) -> Position {
+        Position { ts, ..Position::default() }
+    }
+}
+
+/// One version of a key, and the one before it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Change {
+    /// Its place.
+    pub at: Position,
+    /// The value before.
+    pub old: Option<Bytes>,
+    /// The value after.
+    pub new: Option<Bytes>,
+}
+
+impl Change {
+    /// About what it takes in memory.
+    pub fn bytes(&self) -> usize {
+        size_of::<Change>()
+            + self.at.key.len()
+            + self.old.iter().chain(&self.new).map(Bytes::len).sum::<usize>()
+    }
+}
+
+/// Collects one page of the changes in an interval, by key and then by timestamp.
+pub struct ChangeScan<'a> {
+    reader: &'a dyn Reader,
+    interval: &'a Range<Position>,
+    /// Where the page before ended.
+    begin: (&'a [u8], Timestamp),
+    cost: usize,
+    /// What was found.
+    pub changes: Vec<Change>,
+    /// Set when the page is full: the first version that was not looked at.
+    pub resume: Option<(Key, Timestamp)>,
+}
+
+impl<'a> ChangeScan<'a> {
+    /// Versions of the key in `begin` that are below its timestamp are left out.
+    pub fn new(reader: &'a dyn Reader, interval: &'a Range<Position>, begin: (&'a [u8], Timestamp)) -> Self {
+        ChangeScan { reader, interval, begin, cost: 0, changes: Vec::new(), resume: None }
+    }
+
+    /// Looks at every key of a range, until the page is full.
+    pub fn range(&mut self, range: &KeyRange) -> Result<()> {
+        let mut rows = self.reader.scan(&Space::Data.range(range), false);
+        while self.resume.is_none()
+            && let Some((physical, bytes)) = rows.next().transpose()?
+        {
+            self.versions(user_key(&physical), decode(&bytes)?)?;
+        }
+        Ok(())
+    }
+
+    /// Looks at one key, unless the page is full.
+    pub fn key(&mut self, key: &[u8]) -> Result<()> {
+        if self.resume.is_none()
+            && let Some(newest) = newest_row(self.reader, key)?
+        {
+            self.versions(key, newest)?;
+        }
+        Ok(())
+    }
+
+    fn is_full_at(&mut self, key: &[u8], ts: Timestamp) -> bool {
+        self.cost += STEP_COST;
+        self.resume = (self.cost > PAGE_COST).then(|| (key.to_vec(), ts));
+        self.resume.is_some()
+    }
+
+    fn versions(&mut self, key: &[u8], newest: (Timestamp, Held)) -> Result<()> {
+        let (reader, last) = (self.reader, self.interval.end.ts);
+        let first =
+            self.interval.start.ts.max(if key == self.begin.0 { self.begin.1 } else { Timestamp::MIN });
+        if self.is_full_at(key, first) || newest.0 < first || last < first {
+            return Ok(());
+        }
+        // Most keys change once in an interval, and cost one seek. A deletion's marker lies above `below`.
+        let below = last.min(newest.0.prev());
+        let (mut old, mut between) = (history_at(reader, key, below)?, None);
+        if old.as_ref().is_some_and(|(ts, _)| *ts >= first) {
+            old = history_at(reader, key, first.prev())?;
+            between = Some(reader.scan(&history_between(key, first.prev(), below), true));
+        }
+        let between = between.into_iter().flatten().map(|row| -> Result<_> {
+            let (physical, bytes) = row?;
+            Ok((history_ts(&physical)?, decode(&bytes)?.1))
+        });
+        // A copy, so that the block that it lies in is not kept.
+        let value = |held| -> Result<_> {
+            Ok(value_of(reader, key, held)?
+                .map(|v| if v.len() > PART_BYTES { v } else { Bytes::copy_from_slice(&v) }))
+        };
+        let mut old = old.map_or(Held::Deletion(0), |(_, held)| held);
+        for version in between.chain((newest.0 <= last).then_some(Ok(newest))) {
+            let (ts, new) = version?;
+            if self.is_full_at(key, ts) {
+                break;
+            }
+            let old = std::mem::replace(&mut old, new.clone());
+            let kind = match (&old, &new) {
+                (Held::Deletion(_), Held::Deletion(_)) => continue,
+                (_, Held::Deletion(_)) => ChangeKind::Delete,
+                (Held::Deletion(_), _) => ChangeKind::Insert,
+                _ => ChangeKind::Update,
+            };
+            let (Held::Deletion(writer) | Held::Value(_, writer) | Held::Overflow(_, writer)) = new;
+            let at = Position { ts, writer, kind, key: key.to_vec() };
+            if self.interval.contains(&at) {
+                let change = Change { at, old: value(old)?, new: value(new)? };
+                self.cost += change.bytes();
+                self.changes.push(change);
+            }
+        }
+        Ok(())
+    }
+}

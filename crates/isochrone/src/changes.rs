@@ -1,0 +1,99 @@
+//! The global log as a stream.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+use isochrone_base::Timestamp;
+use isochrone_sql::log::{self, Op};
+
+use crate::{Database, Datum, Error, OutputColumn, Row};
+
+/// What a transaction did to a row or a table.
+#[derive(Clone, Debug)]
+pub struct Change {
+    /// When it was committed.
+    pub commit_ts: Timestamp,
+    /// Tells the transactions of one timestamp apart.
+    pub txn: u64,
+    /// The table, with its schema.
+    pub table: String,
+    /// What was done.
+    pub op: Op,
+    /// The row before.
+    pub old: Option<Row>,
+    /// The row after.
+    pub new: Option<Row>,
+}
+
+/// An item of the log.
+#[derive(Clone, Debug)]
+pub enum LogEvent {
+    /// The changes of a transaction come one after the other.
+    Change(Change),
+    /// All transactions up to here are complete. Its text is where to go on after a restart.
+    Resolved(Timestamp),
+}
+
+/// See [`Database::changes`]. Also a `futures::Stream`. It ends only after an error.
+pub struct ChangeStream(BoxStream<'static, Result<LogEvent, Error>>);
+
+fn row(table: &log::Table, values: Vec<Datum>) -> Result<Row, Error> {
+    let (mut columns, mut shown) = (Vec::new(), Vec::new());
+    for (c, value) in table.descriptor.columns.iter().zip(values).filter(|(c, _)| !c.hidden) {
+        columns.push(OutputColumn {
+            name: c.name.clone(),
+            ty: c.ty,
+            table_oid: table.descriptor.oid,
+            attnum: c.id as i16,
+        });
+        shown.push(match value {
+            Datum::Enum(..) => isochrone_types::text::try_to_text(&value, &c.ty, &table.settings)?.into(),
+            value => value,
+        });
+    }
+    Ok(Row { columns: columns.into(), values: shown })
+}
+
+impl Database {
+    /// Follows the transactions committed after `from`, in their order: `now`, `-5m`, a time, or the text of a resolved mark.
+    /// 72000 if that is older than the history that is kept.
+    pub async fn changes(&self, from: &str) -> Result<ChangeStream, Error> {
+        let consumer = self.session().await?.consumer()?;
+        let reader = consumer.read(consumer.moment(from).await?, &[]).await?;
+        let events = stream::try_unfold(reader, |mut reader| async move {
+            let event = match reader.follow().await? {
+                log::Event::Resolved(ts) => LogEvent::Resolved(ts),
+                log::Event::Change(c) => {
+                    let [old, new] =
+                        [c.old, c.new].map(|values| values.map(|values| row(&c.table, values)).transpose());
+                    LogEvent::Change(Change {
+                        commit_ts: c.ts,
+                        txn: c.txn,
+                        table: c.table.name(),
+                        op: c.op,
+                        old: old?,
+                        new: new?,
+                    })
+                }
+            };
+            Ok(Some((event, reader)))
+        });
+        Ok(ChangeStream(events.boxed()))
+    }
+}
+
+impl ChangeStream {
+    /// Waits for the next event.
+    pub async fn next(&mut self) -> Option<Result<LogEvent, Error>> {
+        self.0.next().await
+    }
+}
+
+impl Stream for ChangeStream {
+    type Item = Result<LogEvent, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.as_mut().poll_next(cx)
+    }
+}

@@ -1,0 +1,137 @@
+//! SQL, HTTP, the command line and the library.
+
+use isochrone::{Database, LogEvent, Op};
+
+use super::*;
+
+#[tokio::test]
+async fn slots_and_publications_answer_as_in_postgresql() {
+    let Some((_postgres, theirs)) = start_postgres().await else { return };
+    let (_dir, _server, ours) = start().await;
+    let mut differences = String::new();
+    for sql in include_str!("decoding.sql").lines() {
+        let (here, there) = (answer(&ours, sql).await, answer(&theirs, sql).await);
+        if here != there {
+            differences += &format!("{sql}\nhere:\n{here}\nPostgreSQL:\n{there}\n\n");
+        }
+    }
+    assert!(differences.is_empty(), "{differences}");
+}
+
+#[tokio::test]
+async fn a_transfer_over_two_shards_is_one_transaction_also_after_a_kill() {
+    let (dir, server, client) = start().await;
+    run(
+        &client,
+        "CREATE TABLE a (id int PRIMARY KEY, n int); INSERT INTO a VALUES (1, 5), (9, 5)
+        ALTER TABLE a SPLIT AT VALUES (5)",
+    )
+    .await;
+    let from = answer(&client, "SELECT cluster_timestamp()").await;
+    run(&client, "UPDATE a SET n = n + 1 WHERE id = 9; UPDATE a SET n = n - 1 WHERE id = 1").await;
+    let query = format!("SELECT seq, op, key, old->'n', new->'n' FROM isochrone.changes('{from}')");
+    assert_eq!(answer(&client, &query).await, "1|update|{\"id\": 1}|5|4\n2|update|{\"id\": 9}|5|6");
+    server.kill();
+    let server = Server::start(&dir.path().join("data"));
+    let shown = common::isochrone()
+        .args(["log", &url(server.sql), "--from", &from, "--table", "a"])
+        .output()
+        .unwrap();
+    let lines: Vec<_> = str::from_utf8(&shown.stdout).unwrap().lines().collect();
+    assert!(lines.len() == 3 && lines[0].ends_with("shards 2, 3"), "{shown:?}");
+    assert_eq!(lines[1], r#"  update public.a {"n": 5, "id": 1} -> {"n": 4, "id": 1}"#);
+}
+
+#[tokio::test]
+async fn a_transaction_larger_than_a_window_comes_whole() {
+    let (_dir, _server, client) = start().await;
+    run(&client, "CREATE TABLE t (id int PRIMARY KEY, v text); CREATE PUBLICATION p FOR TABLE t
+        SELECT pg_create_logical_replication_slot('s', 'pgoutput')
+        INSERT INTO t SELECT g, repeat('x', CASE g WHEN 7 THEN 16 << 20 ELSE 1 << 20 END) FROM generate_series(1, 49) g").await;
+    let query = "SELECT string_agg(chr(get_byte(data, 0)), ''), sum(length(data)) >> 20
+        FROM pg_logical_slot_get_binary_changes('s', NULL, 1, 'proto_version', '1', 'publication_names', 'p')";
+    assert_eq!(answer(&client, query).await, format!("BR{}C|64", "I".repeat(49)));
+}
+
+#[tokio::test]
+async fn rows_loaded_in_bulk_belong_to_the_transaction_that_shows_them() {
+    let (_dir, _server, client) = start().await;
+    run(
+        &client,
+        "CREATE TABLE t AS SELECT g FROM generate_series(1, 6000) g
+        BEGIN; ALTER TABLE t ALTER g TYPE text; ROLLBACK
+        ALTER TABLE t ALTER g TYPE text",
+    )
+    .await;
+    let query = "SELECT op, jsonb_typeof(new->'g'), count(*), max(seq) FROM isochrone.changes('-1h')
+        GROUP BY commit_ts, 1, 2 ORDER BY commit_ts, 4";
+    assert_eq!(
+        answer(&client, query).await,
+        "insert|number|6000|6000\ntruncate||1|1\ninsert|string|6000|6001"
+    );
+}
+
+#[tokio::test]
+async fn a_snapshot_is_exported() {
+    let (_dir, _server, client) = start().await;
+    run(&client, "CREATE TABLE t AS SELECT 1").await;
+    let name = answer(&client, "SELECT pg_export_snapshot()").await;
+    run(&client, &format!("DELETE FROM t\nBEGIN; SET TRANSACTION SNAPSHOT '{name}'")).await;
+    assert_eq!(answer(&client, "TABLE t").await, "1");
+}
+
+#[tokio::test]
+async fn the_library_follows_and_resumes() {
+    let dir = tempfile::tempdir().unwrap();
+    let db = Database::open(dir.path()).await.unwrap();
+    db.execute("CREATE TABLE t (n int)", &[]).await.unwrap();
+    let mut from = "-1m".to_owned();
+    for n in 0..2 {
+        let mut log = db.changes(&from).await.unwrap();
+        db.execute("INSERT INTO t VALUES ($1)", isochrone::params![n]).await.unwrap();
+        let change = loop {
+            if let LogEvent::Change(change) = log.next().await.unwrap().unwrap() {
+                break change;
+            }
+        };
+        assert_eq!((change.op, change.new.unwrap().get::<i32>("n").unwrap()), (Op::Insert, n));
+        let Some(Ok(LogEvent::Resolved(ts))) = log.next().await else { panic!("a mark follows") };
+        from = ts.to_string();
+    }
+}
+
+#[tokio::test]
+async fn http_begins_with_a_snapshot_and_resumes() {
+    use std::io::{BufRead, BufReader, Write};
+    let (_dir, server, client) = start().await;
+    let get = |headers: &str| {
+        let mut socket = std::net::TcpStream::connect(server.http).unwrap();
+        write!(socket, "GET /changes/snapshot?tables=t HTTP/1.0\r\n{headers}\r\n\r\n").unwrap();
+        BufReader::new(socket).lines().map(Result::unwrap).take(100)
+    };
+    run(&client, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await;
+    let mut events = get("Accept: text/event-stream");
+    assert!(events.any(|line| line.ends_with(r#""op": "insert", "key": {"id": 1}, "old": null, "new": {"id": 1}}"#)));
+    let id = events.find(|line| line.starts_with("id: ")).unwrap();
+    run(&client, "DELETE FROM t").await;
+    let line = get(&format!("Last-Event-{id}")).find(|line| line.starts_with(r#"{"commit_ts""#)).unwrap();
+    assert!(line.contains(r#""seq": 1, "table": "public.t", "op": "delete""#), "{line}");
+    assert_eq!(
+        ["from=never", "tables=none", "x=1"].map(|query| server.http_get(&format!("/changes?{query}")).0),
+        [400, 404, 400]
+    );
+}
+
+#[tokio::test]
+async fn a_page_may_end_between_two_versions_of_a_key() {
+    let (_dir, _server, client) = start().await;
+    run(&client, "CREATE TABLE t (id int PRIMARY KEY, n int, v text)").await;
+    // The first reading scans, the second has the index.
+    for _ in 0..2 {
+        let from = answer(&client, "SELECT cluster_timestamp()").await;
+        let life = "INSERT INTO t VALUES (1, 1, repeat('x', 600000))\nUPDATE t SET n = 2\nDELETE FROM t\n";
+        run(&client, &life.repeat(2)).await;
+        let query = format!("SELECT old->'n', new->'n' FROM isochrone.changes('{from}')");
+        assert_eq!(answer(&client, &query).await, ["|1\n1|2\n2|"; 2].join("\n"));
+    }
+}
