@@ -22,6 +22,9 @@ impl Backend for Arc<Database> {
     async fn connect(&self, client: &ClientInfo) -> Result<SqlSession, Error> {
         let mut session = Database::connect(self, &client.user, &client.database).await?;
         session.check_login(client.role)?;
+        if client.encrypted {
+            session.set_encrypted();
+        }
         if let Some(address) = client.address {
             session.activity().set_client(address);
         }

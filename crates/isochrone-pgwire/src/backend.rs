@@ -22,6 +22,8 @@ pub struct ClientInfo {
     pub user: String,
     /// The oid of the role that it has proved to be.
     pub role: u32,
+    /// It has TLS.
+    pub encrypted: bool,
     /// The database's name. The backend answers 3D000 if it has none of that name.
     pub database: String,
     /// It came with `replication=database`.

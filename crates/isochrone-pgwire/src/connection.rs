@@ -277,7 +277,7 @@ where
         encode::negotiate_protocol_version(&mut out.buf, &unknown_options);
     }
     let role = shared.backend.login_role(&client.user).await.map_err(Failure::Fatal)?;
-    client.role = role.oid;
+    (client.role, client.encrypted) = (role.oid, peer.tls.is_some());
     let method = authenticate(link, out, &shared.security, peer, &client.user, role).await?;
     let permit = Arc::clone(&shared.connections).try_acquire_owned().map_err(|_| {
         Failure::Fatal(Error::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already"))

@@ -241,6 +241,7 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     let database = Database::new(node.store.clone(), node.env.clone(), DATABASE);
     access.open(&database);
     database.set_dial(crate::publisher::dial(node.env.memory.clone()));
+    audit.into_iter().for_each(|audit| database.set_audit(audit));
     let processors = std::thread::available_parallelism().map_or(1, |n| n.get());
     let sessions = SessionThreads::start(processors).context("cannot start the threads of sessions")?;
     let scheduled =

@@ -6,6 +6,7 @@
 //! Keys of an index entry: `index_prefix(table id, index id)`, the index columns, then, unless the index is unique
 //! and no column is NULL, the primary key columns. Value: the primary key columns in key encoding.
 
+mod policy;
 mod view;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 use isochrone_types::{Datum, Type};
 
+pub use policy::{Policy, RowSecurity};
 pub use view::{SourceColumn, ViewDescriptor, ViewSource};
 
 /// An identifier in quotes.
@@ -322,6 +324,8 @@ pub struct TableDescriptor {
     pub replication: crate::log::publication::Replication,
     /// Its triggers.
     pub triggers: crate::routine::Triggers,
+    /// Its policies.
+    pub row_security: RowSecurity,
 }
 
 impl TableDescriptor {

@@ -24,6 +24,10 @@ pub trait VirtualTable: Send + Sync {
     fn schema(&self) -> &str;
     /// Name.
     fn name(&self) -> &str;
+    /// Its oid, if privileges can be needed to read it.
+    fn oid(&self) -> Option<u32> {
+        None
+    }
     /// Columns, in order.
     fn columns(&self) -> &[ColumnDescriptor];
     /// Of a view: the query that is bound in its place. Bare names in it are those of `pg_catalog`.

@@ -340,7 +340,12 @@ pub(crate) fn unique_violation(
         (format!("duplicate key value violates unique constraint \"{}\"", index.name), "already exists")
     };
     Error::new(SqlState::UNIQUE_VIOLATION, message)
-        .with_detail(format!("Key ({})=({}) {verb}.", names.join(", "), values.join(", ")))
+        .with_detail(
+            settings.catalog.row_detail(
+                &[table.oid],
+                format!("Key ({})=({}) {verb}.", names.join(", "), values.join(", ")),
+            ),
+        )
         .with_table(table.schema.clone(), table.name.clone())
         .with_constraint(index.name.clone())
 }

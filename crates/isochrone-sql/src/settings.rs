@@ -8,17 +8,20 @@
 //! Not here: what the settings do. [`Settings::eval`] gives the typed part that text forms depend on.
 
 mod listed;
+mod users;
+
+pub(crate) use users::Definer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::hash::Fnv64;
 use isochrone_base::memory::Budget;
 use isochrone_txn::kv::Isolation;
 use isochrone_types::{
     ByteaOutput, DateOrder, DateStyle, Encoding, Error, IntervalStyle, SqlState, TimeZone,
 };
+use sha2::{Digest, Sha256};
 
 /// What `server_version` says. Clients parse the number in front.
 pub const SERVER_VERSION: &str = "15.0 (Isochrone 0.1.0)";
@@ -411,6 +414,7 @@ type Values = BTreeMap<String, String>;
 /// A mark to come back to ([`Settings::restore`]).
 #[derive(Clone, Debug)]
 pub struct Mark {
+    definer: Definer,
     session: Arc<Values>,
     current: Arc<Values>,
 }
@@ -431,6 +435,7 @@ pub struct Settings {
     eval: isochrone_types::Settings,
     path: Arc<[String]>,
     fingerprint: u64,
+    users: users::Users,
     /// Raised by every change.
     generation: u64,
 }
@@ -446,6 +451,7 @@ impl Default for Settings {
             eval: isochrone_types::Settings::default(),
             path: Arc::from([]),
             fingerprint: 0,
+            users: Default::default(),
             generation: 0,
         };
         settings.derive();
@@ -551,12 +557,6 @@ impl Settings {
         self.derive();
     }
 
-    /// The names of the session's user and of the current one.
-    pub fn users(&self) -> [String; 2] {
-        let user = self.get_opt("session_authorization").unwrap_or_default();
-        [user.clone(), self.current.get("role").cloned().unwrap_or(user)]
-    }
-
     /// RESET ALL, which leaves the role.
     pub fn reset_all(&mut self) {
         let stays = |name: &String| name == "role" || name == "session_authorization";
@@ -594,13 +594,18 @@ impl Settings {
 
     /// A mark for a savepoint.
     pub fn mark(&self) -> Mark {
-        Mark { session: self.session.clone(), current: self.current.clone() }
+        Mark {
+            definer: self.users.definer.clone(),
+            session: self.session.clone(),
+            current: self.current.clone(),
+        }
     }
 
     /// ROLLBACK TO a savepoint.
     pub fn restore(&mut self, mark: &Mark) {
         self.session = mark.session.clone();
         self.current = mark.current.clone();
+        self.users.definer.clone_from(&mark.definer);
         self.derive();
     }
 
@@ -658,7 +663,8 @@ impl Settings {
             catalog: self.eval.catalog.clone(),
             memory: self.eval.memory.clone(),
         };
-        let mut hash = Fnv64::default();
+        // Plans are shared by it, so a client must not be able to make it that of another role.
+        let mut hash = Sha256::new();
         for name in [
             "TimeZone",
             "DateStyle",
@@ -666,9 +672,10 @@ impl Settings {
             "extra_float_digits",
             "bytea_output",
             "session_replication_role",
+            "row_security",
         ] {
             hash.update(get(name).as_bytes());
-            hash.update(&[0]);
+            hash.update([0]);
         }
         let [session_user, current_user] = self.users();
         hash.update(format!("{session_user}\0{current_user}\0").as_bytes());
@@ -676,10 +683,12 @@ impl Settings {
         self.path = split_path(&get("search_path")).into_iter().map(user).collect();
         for schema in &*self.path {
             hash.update(schema.as_bytes());
-            hash.update(&[0]);
+            hash.update([0]);
         }
+        self.users.resolve(&session_user, &current_user);
+        hash.update(self.role().to_be_bytes());
         self.eval = eval;
-        self.fingerprint = hash.finish();
+        self.fingerprint = hash.finalize().iter().fold(0, |bits, byte| bits << 8 | u64::from(*byte));
         self.generation += 1;
     }
 

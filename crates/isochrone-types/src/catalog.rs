@@ -35,6 +35,10 @@ pub trait Catalog: Send + Sync {
     fn domain_base(&self, domain: u32) -> Option<Type>;
     /// The constraints that a domain adds to those of its base type.
     fn domain_check(&self, domain: u32) -> Result<DomainCheck>;
+    /// Is some row or column of this table not for the session to read?
+    fn hides_rows(&self, _table: u32) -> bool {
+        false
+    }
 }
 
 /// Tests a value: 23502 or 23514, naming the given type.
@@ -79,6 +83,12 @@ impl CurrentCatalog {
 
     fn get(&self) -> Option<Arc<dyn Catalog>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|c| c.1.clone())
+    }
+
+    /// The detail of an error, which has values of these tables, unless the session may not read all of them.
+    pub fn row_detail(&self, tables: &[u32], detail: String) -> String {
+        let hidden = self.get().is_some_and(|c| tables.iter().any(|table| c.hides_rows(*table)));
+        if hidden { "The values are not shown to this role.".to_owned() } else { detail }
     }
 
     /// The text form of an oid of a `reg` type.

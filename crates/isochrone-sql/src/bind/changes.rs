@@ -58,6 +58,9 @@ impl Binder<'_> {
         if self.through.is_some() {
             return Err(Error::unsupported("MERGE into a view"));
         }
+        if self.has_policies(&table, self.reader()) {
+            return Err(Error::unsupported("MERGE with row-level security"));
+        }
         let target = Rel::Table { table: table.clone(), cols: cols.clone(), alias: alias.clone() };
         self.scopes.push(Scope { no_aggregates: Some("MERGE"), ..Scope::default() });
 
@@ -66,6 +69,9 @@ impl Binder<'_> {
         let mut out = Vec::new();
         for e in &mut source_entries {
             let ty = self.cols[e.col as usize].ty;
+            if e.visible {
+                self.note_use(e.col);
+            }
             let col = std::mem::replace(&mut e.col, self.new_col(&e.name, ty));
             out.push(OutCol { name: e.name.to_string(), col, ty });
         }
@@ -75,6 +81,7 @@ impl Binder<'_> {
             alias: Arc::from("source"),
         };
         self.ctes.push(CteDef { rel, out });
+        self.note_read(table.oid, &table.columns, &cols, false);
         let mut both = Self::table_entries(&table, &cols, &alias);
         check_aliases(&both, &source_entries)?;
         both.extend(source_entries.clone());
@@ -138,6 +145,7 @@ impl Binder<'_> {
                 MergeAction::Insert(insert) if !matched => self.merge_insert(name, insert, rel)?,
                 _ => return Err(Error::syntax("syntax error in a WHEN clause of MERGE")),
             };
+            self.require_change(&change);
             self.add_change(change);
         }
         self.scopes.pop();

@@ -50,7 +50,11 @@ impl Binder<'_> {
             for (n, (id, _)) in index.columns.iter().enumerate() {
                 match index.expression(n) {
                     Some((text, _)) => keys.push(bind(self, text, &name)?),
-                    None => keys.extend(table.position(*id).map(|at| self.col_expr(cols[at]))),
+                    None => keys.extend(
+                        table
+                            .position(*id)
+                            .map(|at| crate::plan::expr::Expr::col(cols[at], table.columns[at].ty)),
+                    ),
                 }
             }
             let predicate = index.predicate.as_ref().map(|text| bind(self, text, &name)).transpose()?;

@@ -46,6 +46,8 @@ pub struct BoundConflict {
     pub index: Option<usize>,
     /// What to do.
     pub action: BoundConflictAction,
+    /// Under row-level security: one check of the old row, then all checks of the updated one. Else empty.
+    pub checks: Vec<(String, Expr)>,
 }
 
 /// DO NOTHING or DO UPDATE.
@@ -105,6 +107,7 @@ impl Binder<'_> {
         event: Option<Event>,
     ) -> Result<Arc<TableDescriptor>, Error> {
         let table = Name::of(name)?;
+        self.require_usage(&table)?;
         match self.catalog.relation(&table)? {
             Some(Relation::Table(t)) => self.target_for(t, event),
             Some(Relation::Virtual(_)) => Err(Error::new(
@@ -394,6 +397,15 @@ impl Binder<'_> {
                 })?)
             }
         };
+        if let Some(index) = index {
+            // Whether there is a conflict tells what the key's columns hold.
+            self.target_entries(table, cols, alias);
+            let key = index.checked_sub(1).map_or(&table.primary, |n| &table.indexes[n]);
+            key.columns
+                .iter()
+                .filter_map(|(id, _)| table.position(*id))
+                .for_each(|at| self.note_use(cols[at]));
+        }
         let action = match &c.action {
             OnConflictAction::DoNothing => BoundConflictAction::Nothing,
             OnConflictAction::DoUpdate(u) => {
@@ -420,7 +432,7 @@ impl Binder<'_> {
                 BoundConflictAction::Update { excluded, set: set?, filter: filter? }
             }
         };
-        Ok(BoundConflict { index, action })
+        Ok(BoundConflict { index, action, checks: Vec::new() })
     }
 
     pub(super) fn assignments(

@@ -41,6 +41,8 @@ pub struct Formula {
     pub immutable: bool,
     /// A literal in it was read with the time zone, the date order or the time.
     pub settings_dependent: bool,
+    /// Why the current role may not evaluate it.
+    refusal: Option<Error>,
 }
 
 impl Formula {
@@ -92,6 +94,7 @@ impl Formula {
         context: &EvalContext<'_>,
         sequences: &dyn Sequences,
     ) -> Result<Datum, Error> {
+        self.refusal.clone().map_or(Ok(()), Err)?;
         let cx = EvalCx { params: &[], outers: &[], subs: &[], eval: context, sequences };
         let run = || eval(&self.expr, RowRef::Slice(row), &cx);
         match self.expr.depth() {
@@ -172,6 +175,7 @@ impl Binder<'_> {
             draws,
             immutable: !expr.is_volatile() && !expr.any(&is_mutable),
             settings_dependent: self.settings_dependent,
+            refusal: self.refusal(),
             expr: Tree::new(self.depth, || expr),
         })
     }

@@ -292,6 +292,7 @@ impl Binder<'_> {
         match self.catalog.relation(&table)? {
             Some(Relation::Table(t)) => {
                 let (rel, cols) = self.read(&t, &shown)?;
+                let rel = self.visible_rows(rel, &t, &cols)?;
                 let mut entries = match source {
                     Some(source) => self.source_entries(&source, &t, &cols, &shown),
                     None => Self::table_entries(&t, &cols, &shown),

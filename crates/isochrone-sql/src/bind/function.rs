@@ -120,6 +120,7 @@ impl Binder<'_> {
             }
             ("nextval" | "currval", [a]) if let Some(oid) = self.known_sequence(a)? => {
                 self.sequences.push(oid);
+                self.require(|names| names.require_sequence(oid, &name));
                 let kind = if name == "nextval" { Kind::NextVal(oid) } else { Kind::CurrVal(oid) };
                 return Ok(Expr::new(kind, Type::Int8));
             }
@@ -131,6 +132,7 @@ impl Binder<'_> {
             ("lastval", []) => return Ok(Expr::new(Kind::LastVal, Type::Int8)),
             ("setval", [a, v] | [a, v, _]) if let Some(oid) = self.known_sequence(a)? => {
                 self.sequences.push(oid);
+                self.require(|names| names.require_sequence(oid, &name));
                 let v = self.expr(v)?;
                 let v = self.coerce(v, Type::Int8)?;
                 let called = match exprs.get(2) {

@@ -23,6 +23,8 @@ struct Lockable {
     ctes: Vec<Arc<str>>,
     /// What must hold for a row of a table that cannot be missing.
     predicates: Vec<Expr>,
+    /// The same, from behind barriers.
+    barriers: Vec<Expr>,
     outer: bool,
     /// There is a subquery whose rows are not rows of tables.
     opaque: bool,
@@ -69,6 +71,15 @@ impl Lockable {
                 self.look(right, nullable || *kind != JoinKind::Inner);
             }
             Rel::Sort { input, .. } | Rel::Lock { input, .. } => self.look(input, nullable),
+            // The barrier of policies.
+            Rel::Limit { input, limit: None, offset: None, .. }
+                if let Rel::Filter { input: scan, .. } = &**input
+                    && matches!(&**scan, Rel::Table { table, .. } if table.row_security.enabled) =>
+            {
+                let own = std::mem::take(&mut self.predicates);
+                self.look(input, nullable);
+                self.barriers.append(&mut std::mem::replace(&mut self.predicates, own));
+            }
             Rel::Cte { alias, .. } => self.ctes.push(alias.clone()),
             Rel::One | Rel::Virtual { .. } | Rel::Values { .. } | Rel::Function { .. } => {}
             Rel::Project { .. }
@@ -116,7 +127,8 @@ pub(super) fn lock_rows(mut rel: Rel, clauses: &[ast::LockClause]) -> Result<Rel
             _ => {}
         }
     }
-    let Lockable { tables, predicates, outer, .. } = at;
+    let Lockable { tables, mut predicates, barriers, outer, .. } = at;
+    crate::plan::barrier::guard(barriers, &mut predicates);
     if predicates.iter().any(Expr::has_subquery) && tables.iter().filter(|t| t.wish.is_some()).count() > 1 {
         return Err(Error::unsupported("FOR UPDATE of a join with a subquery in WHERE"));
     }

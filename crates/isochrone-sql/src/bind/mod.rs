@@ -30,6 +30,8 @@ mod locking;
 mod moments;
 mod ordered_set;
 mod overloads;
+mod permissions;
+pub mod policies;
 mod predicates;
 mod query;
 pub mod routine;
@@ -203,6 +205,7 @@ pub struct Binder<'a> {
     /// While a new definition is bound.
     moments: Option<moments::Moments>,
     views: view::Views,
+    permissions: permissions::Permissions,
     /// Constants are computed; not so for an expression that is only printed.
     folds: bool,
     pub(crate) calls: routine::Calls,
@@ -285,6 +288,7 @@ impl<'a> Binder<'a> {
             cte_count: 0,
             moments: None,
             views: view::Views::default(),
+            permissions: Default::default(),
             folds: true,
             calls: routine::Calls::default(),
             optional: Default::default(),
@@ -337,6 +341,7 @@ impl<'a> Binder<'a> {
 
     pub(crate) fn col_expr(&self, col: ColId) -> Expr {
         self.note_column(col);
+        self.note_use(col);
         Expr::col(col, self.cols[col as usize].ty)
     }
 
@@ -550,7 +555,10 @@ impl<'a> Binder<'a> {
             }
             None => Ok(Expr::constant(Datum::Null, column.ty)),
             Some(text) => {
+                let allowed = self.permissions.denied.is_none();
                 let e = self.stored_expr(text, Stored::of(table, true), Vec::new())?;
+                // These sequences are part of the table.
+                self.permissions.denied.take_if(|_| allowed && (column.hidden || column.is_identity()));
                 self.assign(e, column.declared(), &column.name)
             }
         }

@@ -611,6 +611,7 @@ impl Binder<'_> {
         }
         if !locks.is_empty() {
             rel = lock_rows(rel, locks)?;
+            self.restrict_locks(&mut rel)?;
         }
         if let Some(a) = around {
             rel = self.limits(rel, a, &own)?;

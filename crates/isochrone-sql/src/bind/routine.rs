@@ -159,6 +159,8 @@ impl Binder<'_> {
             .with_hint("A procedure is run by CALL, a function by SELECT."));
         }
         self.note_routine(&name, written, routine.oid);
+        self.require_usage(&name)?;
+        self.require(|names| names.require(routine.oid, crate::catalog::grants::Kind::Routine, "X"));
         let mut call = Call::new(routine, names, self.settings, |ty| fit.concrete(ty))?;
         call.detached = !procedure
             && (self.catalog.variables().is_some_and(|v| v.detached)

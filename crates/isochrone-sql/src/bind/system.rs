@@ -66,6 +66,7 @@ impl Binder<'_> {
         alias: &Arc<str>,
     ) -> Result<(Rel, Vec<ColId>), Error> {
         let cols: Vec<_> = table.columns().iter().map(|c| self.new_col(&c.name, c.ty)).collect();
+        self.note_virtual_read(&*table, &cols);
         let Some(text) = table.query() else {
             return Ok((Rel::Virtual { table, cols: cols.clone(), alias: alias.clone() }, cols));
         };

@@ -161,7 +161,7 @@ impl super::Binder<'_> {
                     .cloned()
                     .chain(names.snapshot.schemas().map(|s| s.0.to_owned()))
                     .collect();
-                resolve_declared(t, &Names { path, ..names.clone() })
+                resolve_declared(t, &Names { path, role: crate::catalog::roles::SUPERUSER, ..names.clone() })
             }
         }
     }

@@ -58,17 +58,7 @@ pub fn define(
     Binder::run(catalog, settings, text, &[], Depth::Shallow, |binder| {
         binder.views.recording = Some(RefCell::default());
         let query = binder.query_text(text)?;
-        if !binder.params.is_empty() {
-            return Err(Error::new(
-                SqlState::UNDEFINED_PARAMETER,
-                format!("there is no parameter ${}", binder.params.len()),
-            ));
-        }
-        let Recording { mut sources, used, .. } =
-            binder.views.recording.take().unwrap_or_default().into_inner();
-        for source in &mut sources {
-            source.columns.iter_mut().for_each(|c| c.used = used.contains(&(source.oid, c.id)));
-        }
+        let sources = binder.recorded()?;
         let declared =
             |o: OutCol| OutCol { ty: binder.declared(&crate::plan::expr::Expr::col(o.col, o.ty)), ..o };
         Ok((query.out.into_iter().map(declared).collect(), sources))
@@ -84,7 +74,43 @@ pub fn stored_text(catalog: &dyn CatalogView, settings: &Settings, text: &str) -
     })
 }
 
+/// The condition of a policy on a table, as it is stored.
+pub fn define_policy(
+    catalog: &dyn CatalogView,
+    settings: &Settings,
+    table: &Arc<TableDescriptor>,
+    text: &str,
+) -> Result<ViewDescriptor, Error> {
+    let bind = |text: &str| {
+        Binder::run(catalog, settings, text, &[], Depth::Shallow, |binder| {
+            (binder.views.recording, binder.moments) = (Some(RefCell::default()), Some(Default::default()));
+            let name = Name { database: None, schema: Some(table.schema.clone()), name: table.name.clone() };
+            let (source, cols) = (binder.present_name(name)?.1.unwrap_or_default(), binder.table_cols(table));
+            binder.policy_text(text, &source, table, &cols)?;
+            Ok((binder.moments.take().unwrap_or_default().fix(text), binder.recorded()?))
+        })
+    };
+    let query = bind(text)?.0;
+    Ok(ViewDescriptor { sources: bind(&query)?.1, query, ..ViewDescriptor::default() })
+}
+
 impl Binder<'_> {
+    /// Ends a recording.
+    fn recorded(&mut self) -> Result<Vec<ViewSource>, Error> {
+        if !self.params.is_empty() {
+            return Err(Error::new(
+                SqlState::UNDEFINED_PARAMETER,
+                format!("there is no parameter ${}", self.params.len()),
+            ));
+        }
+        let Recording { mut sources, used, .. } =
+            self.views.recording.take().unwrap_or_default().into_inner();
+        for source in &mut sources {
+            source.columns.iter_mut().for_each(|c| c.used = used.contains(&(source.oid, c.id)));
+        }
+        Ok(sources)
+    }
+
     pub(super) fn query_text(&mut self, text: &str) -> Result<BoundQuery, Error> {
         if let [parsed] = &parse::parse(text)?[..]
             && let ast::Statement::Query(query) = &*parsed.statement
@@ -117,12 +143,15 @@ impl Binder<'_> {
         }
     }
 
-    fn expand(
+    /// Binds the text of a view or a policy, whose relations `role` reads.
+    pub(super) fn within<R>(
         &mut self,
         table: &Arc<TableDescriptor>,
         view: &ViewDescriptor,
-    ) -> Result<(Rel, Vec<ColId>), Error> {
-        if self.views.open.iter().any(|open| open.oid == table.oid) {
+        role: u32,
+        bind: impl FnOnce(&mut Self) -> Result<R, Error>,
+    ) -> Result<R, Error> {
+        if self.views.open.iter().flat_map(|open| open.view.as_deref()).any(|open| std::ptr::eq(open, view)) {
             let message = format!("infinite recursion detected in rules for relation \"{}\"", table.name);
             return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
         }
@@ -145,14 +174,24 @@ impl Binder<'_> {
             std::mem::replace(&mut self.places, Places::new("")),
         );
         self.views.open.push(table.clone());
-        let query = self.query_text(&view.query);
+        self.permissions.owners.push((table.oid, role));
+        let bound = bind(self);
+        self.permissions.owners.pop();
         self.views.open.pop();
         (self.scopes, self.cte_scope, self.places) = outside;
         self.views.stack_bytes = around;
-        let query = query.map_err(|mut e| {
+        bound.map_err(|mut e| {
             e.position = None;
             e
-        })?;
+        })
+    }
+
+    fn expand(
+        &mut self,
+        table: &Arc<TableDescriptor>,
+        view: &ViewDescriptor,
+    ) -> Result<(Rel, Vec<ColId>), Error> {
+        let query = self.within(table, view, self.reader_in(table), |b| b.query_text(&view.query))?;
         let types: Vec<Type> = table.columns.iter().filter(|c| !c.hidden).map(|c| c.ty).collect();
         if query.out.len() != types.len() {
             return Err(Error::new(
@@ -175,15 +214,16 @@ impl Binder<'_> {
         }
         if let Some(layers) = &mut self.views.layers {
             layers.extend(super::view_target::Layer::of(table, &rel, &cols));
-        } else if view.option("security_barrier") == Some("true") {
-            // No predicate moves below a limit.
-            rel = Rel::Limit { input: Box::new(rel), limit: None, offset: None, ties: Vec::new() };
+        }
+        if view.option("security_barrier") == Some("true") {
+            rel = crate::plan::barrier::over(rel);
         }
         Ok((rel, cols))
     }
 
     /// What the relation that the text calls so is called now; inside a view, also what the view knows of it.
     pub(super) fn present_name(&self, name: Name) -> Result<(Name, Option<ViewSource>), Error> {
+        self.require_usage(&name)?;
         if self.views.system {
             return Ok((
                 Name { schema: name.schema.or(Some(crate::catalog::names::SYSTEM.into())), ..name },
@@ -254,6 +294,7 @@ impl Binder<'_> {
             return ty;
         };
         let name = Name::of(written)?;
+        self.require_usage(&name)?;
         let is_meant = |s: &ViewSource| s.is_written(name.schema.as_deref(), &name.name);
         if let Some(view) = self.views.open.last() {
             return view
@@ -285,6 +326,11 @@ impl Binder<'_> {
             }
         }
         self.note_place(&name, written, true).map(|()| ty)
+    }
+
+    /// Is a new view or policy bound, only to learn its names?
+    pub(super) fn is_defining(&self) -> bool {
+        self.views.recording.is_some()
     }
 
     pub(super) fn is_in_view(&self) -> bool {

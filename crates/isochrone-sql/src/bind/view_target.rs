@@ -13,6 +13,7 @@ use sqlparser::ast;
 
 use super::{Binder, Bound, BoundConflictAction, Entry, ident};
 use crate::descriptor::TableDescriptor;
+use crate::plan::barrier;
 use crate::plan::expr::{ColId, Expr, Kind};
 use crate::plan::rel::Rel;
 use crate::relation::CatalogView;
@@ -40,7 +41,9 @@ impl Layer {
                 Rel::Filter { input, predicates } => {
                     (rel, conditions) = (input, conditions + predicates.len())
                 }
-                Rel::Project { input, .. } | Rel::Sort { input, .. } => rel = input,
+                Rel::Project { input, .. }
+                | Rel::Sort { input, .. }
+                | Rel::Limit { input, limit: None, offset: None, .. } => rel = input,
                 Rel::Table { table, cols: table_cols, .. } if table.view.is_none() => {
                     return Some(Layer {
                         view: view.clone(),
@@ -67,6 +70,8 @@ pub(super) struct Through {
     layers: Vec<Layer>,
     /// Over the table's columns, those of the lowest view first.
     conditions: Vec<Expr>,
+    /// How many of them lie below each security barrier, the lowest first.
+    barriers: Vec<usize>,
     /// What computed columns stand for.
     computed: BTreeMap<ColId, Expr>,
 }
@@ -119,6 +124,10 @@ impl Through {
     fn take_apart(&mut self, rel: Rel) {
         match rel {
             Rel::Sort { input, .. } => self.take_apart(*input),
+            Rel::Limit { input, .. } => {
+                self.take_apart(*input);
+                self.barriers.push(self.conditions.len());
+            }
             Rel::Filter { input, mut predicates } => {
                 self.take_apart(*input);
                 self.substitute(&mut predicates);
@@ -148,12 +157,24 @@ impl Through {
 
     /// Keeps the rows that the view shows.
     fn narrow(&self, rel: &mut Rel, predicates: &mut Vec<Expr>, cols: &[ColId]) {
-        predicates.splice(..0, self.conditions.iter().map(|e| self.over(e.clone(), cols)));
-        let input = match std::mem::replace(rel, Rel::One) {
-            Rel::Filter { input, .. } => input,
-            other => Box::new(other),
+        let mut conditions: Vec<Expr> = self.conditions.iter().map(|e| self.over(e.clone(), cols)).collect();
+        predicates.splice(..0, conditions.split_off(self.barriers.last().copied().unwrap_or(0)));
+        let mut hidden = Vec::new();
+        for start in self.barriers.iter().rev().skip(1).chain([&0]) {
+            barrier::guard(conditions.split_off(*start), &mut hidden);
+        }
+        barrier::narrow(rel, predicates, hidden);
+    }
+
+    /// The views from the top, each with the ids of its columns that show these positions of the table.
+    pub fn views(&self, positions: &[usize]) -> Vec<(Arc<TableDescriptor>, Vec<u32>)> {
+        let ids = |l: &Layer| {
+            (0..l.cols.len())
+                .filter(|n| l.position(*n).is_some_and(|at| positions.contains(&at)))
+                .map(|n| l.view.columns[n].id)
+                .collect()
         };
-        *rel = Rel::Filter { input, predicates: predicates.clone() };
+        self.layers.iter().map(|l| (l.view.clone(), ids(l))).collect()
     }
 
     fn checks(&self, cols: &[ColId]) -> Result<Vec<(String, Expr)>, Error> {
@@ -211,7 +232,8 @@ impl Binder<'_> {
         // The others stand in subqueries.
         layers.retain(|l| l.table_cols == cols);
         layers.reverse();
-        let mut through = Through { layers, conditions: Vec::new(), computed: BTreeMap::new() };
+        let mut through =
+            Through { layers, conditions: Vec::new(), barriers: Vec::new(), computed: BTreeMap::new() };
         through.take_apart(rel);
         self.through = Some(through);
         Ok(table)
@@ -251,7 +273,10 @@ impl Binder<'_> {
         cols: &[ColId],
         alias: &Arc<str>,
     ) -> Vec<Entry> {
-        let Some(mut through) = self.through.take() else { return Self::table_entries(table, cols, alias) };
+        let Some(mut through) = self.through.take() else {
+            self.note_read(table.oid, &table.columns, cols, true);
+            return Self::table_entries(table, cols, alias);
+        };
         let mut shown = Vec::new();
         for (n, column) in through.layers[0].view.columns.iter().enumerate() {
             shown.push(match through.layers[0].position(n) {
@@ -264,6 +289,7 @@ impl Binder<'_> {
                 }
             });
         }
+        self.note_read(through.layers[0].view.oid, &through.layers[0].view.columns, &shown, true);
         let entries = Self::table_entries(&through.layers[0].view, &shown, alias);
         self.through = Some(through);
         entries
@@ -274,7 +300,13 @@ impl Binder<'_> {
         &mut self,
         bind: impl FnOnce(&mut Self) -> Result<Bound, Error>,
     ) -> Result<Bound, Error> {
-        let mut bound = bind(self)?;
+        let bound = bind(self)?;
+        let role = self.require_change(&bound);
+        let mut bound = self.through_view(bound)?;
+        self.restrict_change(&mut bound, role).map(|()| bound)
+    }
+
+    fn through_view(&mut self, mut bound: Bound) -> Result<Bound, Error> {
         let Some(through) = self.through.take() else { return Ok(bound) };
         let returning = match &mut bound {
             Bound::Query(_) => &mut None,

@@ -351,6 +351,7 @@ fn get_table(r: &mut Reader) -> Result<TableDescriptor, Error> {
         view: None,
         replication: Default::default(),
         triggers: Default::default(),
+        row_security: Default::default(),
     })
 }
 
@@ -483,6 +484,7 @@ mod tests {
             view: None,
             replication: Default::default(),
             triggers: Default::default(),
+            row_security: Default::default(),
         }
     }
 

@@ -1,13 +1,13 @@
-//! Owners of objects and privileges on them. They are kept and shown, not enforced.
+//! Owners of objects and privileges on them. [`super::permissions`] asks them.
 //!
-//! An object without a [`Grants`] belongs to the superuser and has the usual privileges of its kind. The grantor of every
-//! privilege is the owner.
+//! An object without a [`Grants`] belongs to the superuser and has the usual privileges of its kind.
 
 use std::collections::BTreeMap;
 
 use isochrone_types::{Datum, Type};
 
 use super::CatalogSnapshot;
+use super::permissions::is_restricted;
 use super::roles::{PUBLIC, READ_ALL, SUPERUSER, WRITE_ALL};
 use super::snapshot::PUBLIC_OID;
 
@@ -92,23 +92,31 @@ impl Kind {
     }
 }
 
-/// Grantees in the order of their first grant, each with its privileges and those of them that it may grant.
+/// As a grantor: whoever owns the object.
+pub const OWNER: u32 = 0;
+
+/// In the order of the first grant: grantee, privileges, those of them that it may grant, grantor.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Acl(pub Vec<[u32; 3]>);
+pub struct Acl(pub Vec<[u32; 4]>);
 
 impl Acl {
-    /// Adds privileges and grant options.
+    /// Adds privileges and grant options, as the owner.
     pub fn grant(&mut self, role: u32, privileges: u32, options: u32) {
-        match self.0.iter_mut().find(|item| item[0] == role) {
-            Some(item) => *item = [role, item[1] | privileges, item[2] | options],
-            None => self.0.extend((privileges != 0).then_some([role, privileges, options])),
+        self.add([role, privileges, options, OWNER]);
+    }
+
+    /// Adds an item.
+    pub fn add(&mut self, new @ [role, privileges, options, grantor]: [u32; 4]) {
+        match self.0.iter_mut().find(|item| item[0] == role && item[3] == grantor) {
+            Some(item) => *item = [role, item[1] | privileges, item[2] | options, grantor],
+            None => self.0.extend((privileges != 0).then_some(new)),
         }
     }
 
-    /// Takes them away.
-    pub fn revoke(&mut self, role: u32, privileges: u32, options: u32) {
-        for item in self.0.iter_mut().filter(|item| item[0] == role) {
-            *item = [role, item[1] & !privileges, item[2] & !options];
+    /// Takes away what an item has.
+    pub fn revoke(&mut self, [role, privileges, options, grantor]: [u32; 4]) {
+        for item in self.0.iter_mut().filter(|item| item[0] == role && item[3] == grantor) {
+            *item = [role, item[1] & !privileges, item[2] & !options, grantor];
         }
         self.0.retain(|item| item[1] != 0);
     }
@@ -142,6 +150,28 @@ impl Grants {
         self.acls.get(&column).cloned().unwrap_or_else(usual)
     }
 
+    /// Takes away what no chain of grant options leads to from the owner. False: there was nothing.
+    pub fn revoke_abandoned(&mut self) -> bool {
+        let (before, whole) = (self.acls.clone(), self.acl(0));
+        for acl in self.acls.values_mut() {
+            let (mut options, mut todo) = (BTreeMap::from([(OWNER, u32::MAX)]), vec![OWNER]);
+            while let Some(grantor) = todo.pop() {
+                for item in acl.0.iter().chain(&whole.0).filter(|item| item[3] == grantor) {
+                    let given = item[2] & options[&grantor];
+                    let held = options.entry(item[0]).or_default();
+                    todo.extend((given & !*held != 0).then_some(item[0]));
+                    *held |= given;
+                }
+            }
+            acl.0.retain_mut(|item| {
+                let allowed = options.get(&item[3]).unwrap_or(&0);
+                (item[1], item[2]) = (item[1] & allowed, item[2] & allowed);
+                item[1] != 0
+            });
+        }
+        self.acls != before
+    }
+
     /// Is the role its owner, or one of its grantees?
     pub fn mentions(&self, role: u32) -> bool {
         self.owner == role || self.acls.values().flat_map(|acl| &acl.0).any(|item| item[0] == role)
@@ -172,17 +202,22 @@ impl CatalogSnapshot {
         if let Some(grants) = self.grants.get(&oid) {
             return Grants::clone(grants);
         }
-        let mut grants = Grants { oid, kind, owner: SUPERUSER, defaults_in: None, acls: BTreeMap::new() };
-        if oid < super::store::FIRST_USER_OID && matches!(kind, Kind::Schema | Kind::Table) {
+        let mut grants =
+            Grants { oid, kind, owner: self.owner(oid), defaults_in: None, acls: BTreeMap::new() };
+        if oid < super::store::FIRST_USER_OID
+            && matches!(kind, Kind::Schema | Kind::Table)
+            && !is_restricted(oid)
+        {
             grants.acls.entry(0).or_insert(kind.usual(SUPERUSER)).grant(PUBLIC, kind.all() & bits("rU"), 0);
         }
         grants
     }
 
-    /// The owner of an object. That of an index is its table's.
+    /// The owner of an object. That of an index is its table's, and so is that of a column's new sequence.
     pub fn owner(&self, oid: u32) -> u32 {
         let oid = self.index_by_oid(oid).map_or(oid, |(table, _)| table.oid);
-        self.grants.get(&oid).map_or(SUPERUSER, |grants| grants.owner)
+        let table = || self.grants.get(&self.sequence_by_oid(oid)?.owned_by?.0);
+        self.grants.get(&oid).or_else(table).map_or(SUPERUSER, |grants| grants.owner)
     }
 
     /// The privileges that a role has on an object or on any of these columns, and those that it may grant.
@@ -190,15 +225,18 @@ impl CatalogSnapshot {
         if self.roles.is_superuser(role) {
             return (u32::MAX, u32::MAX);
         }
-        let roles = self.roles.memberships(role, true);
+        let mut roles = self.effective_roles(role);
+        roles.extend((grants.oid == PUBLIC_OID && self.owns(role, PUBLIC_OID)).then_some(grants.owner));
         let mut acl = grants.acl(0);
         acl.0.extend(grants.acls.iter().filter(|(id, _)| columns(**id)).flat_map(|(_, acl)| &acl.0));
         let usage = if grants.kind == Kind::Schema { bits("U") } else { 0 };
-        acl.0.extend([
-            [READ_ALL, bits("r") | usage, 0],
-            [WRITE_ALL, bits("awd") | usage, 0],
-            [grants.owner, 0, u32::MAX],
-        ]);
+        acl.0.push([grants.owner, 0, u32::MAX, OWNER]);
+        if !is_restricted(grants.oid) {
+            acl.0.extend([
+                [READ_ALL, bits("r") | usage, 0, OWNER],
+                [WRITE_ALL, bits("awd") | usage, 0, OWNER],
+            ]);
+        }
         acl.0
             .iter()
             .filter(|item| item[0] == PUBLIC || roles.contains(&item[0]))
@@ -211,13 +249,17 @@ impl CatalogSnapshot {
         let grants =
             if oid == PUBLIC_OID { &self.grants_on(oid, Kind::Schema) } else { &**self.grants.get(&oid)? };
         let name = |role| acl_name(self.roles.name(role, user).unwrap_or_default());
-        let item = |&[role, privileges, options]: &[u32; 3]| {
+        let item = |&[role, privileges, options, grantor]: &[u32; 4]| {
             let held = PRIVILEGES.iter().enumerate().filter(|(n, _)| (privileges >> n) & 1 == 1);
             let letters: String = held
                 .flat_map(|(n, (letter, _))| [Some(*letter), ((options >> n) & 1 == 1).then_some('*')])
                 .flatten()
                 .collect();
-            Datum::from(format!("{}={letters}/{}", name(role), name(grants.owner)))
+            Datum::from(format!(
+                "{}={letters}/{}",
+                name(role),
+                name(if grantor == OWNER { grants.owner } else { grantor })
+            ))
         };
         Some(Datum::array(Type::Text, grants.acls.get(&column)?.0.iter().map(item).collect()))
     }

@@ -10,6 +10,7 @@ pub mod grants;
 pub mod locks;
 pub mod messages;
 pub mod names;
+pub mod permissions;
 pub mod roles;
 pub mod sequences;
 pub mod snapshot;

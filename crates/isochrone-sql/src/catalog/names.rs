@@ -134,6 +134,8 @@ pub struct Names {
     pub database: Arc<str>,
     /// The search path.
     pub path: Arc<[String]>,
+    /// The current role. Schemas that it may not use are left out of the path.
+    pub role: u32,
 }
 
 impl Names {
@@ -173,7 +175,7 @@ impl Names {
             let first = self.snapshot.temporary.as_deref().into_iter().chain([SYSTEM]);
             found.extend(first.filter(|schema| !path().any(|s| s == *schema)));
         }
-        for schema in path().filter(|s| self.has_schema(s)) {
+        for schema in path().filter(|s| self.has_schema(s) && self.require_on_schema(s, "U").is_ok()) {
             if !found.contains(&schema) {
                 found.push(schema);
             }
@@ -237,6 +239,7 @@ impl Names {
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
                 .with_detail("System catalog modifications are currently disallowed."));
         }
+        self.require_on_schema(schema, "C")?;
         Ok(schema.to_string())
     }
 

@@ -1,6 +1,6 @@
-//! Roles, which all databases share. They are kept and shown; nothing is enforced, and nobody is authenticated.
+//! Roles, which all databases share. What they may do: [`super::permissions`].
 //!
-//! Who logs in under a name that no role has is the superuser, and sees it under that name. To all others it is `root`.
+//! A trusted client that logs in under a name that no role has is the superuser, and sees it under that name. To all others it is `root`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,6 +12,14 @@ pub const SUPERUSER: u32 = 10;
 const SUPERUSER_NAME: &str = "root";
 /// In place of a role: everybody. It has a descriptor for the defaults of settings that are no role's.
 pub const PUBLIC: u32 = 0;
+/// The oid of no role: it has what [`PUBLIC`] has.
+pub const NOBODY: u32 = u32::MAX;
+/// `pg_read_all_stats`.
+pub const READ_ALL_STATS: u32 = 3375;
+/// `pg_signal_backend`.
+pub const SIGNAL_BACKEND: u32 = 4200;
+/// `pg_database_owner`.
+pub const DATABASE_OWNER: u32 = 6171;
 /// `pg_monitor`.
 pub const MONITOR: u32 = 3373;
 /// `pg_read_all_data`.
@@ -22,14 +30,14 @@ pub const WRITE_ALL: u32 = 6182;
 const PREDEFINED: [(u32, &str); 12] = [
     (MONITOR, "pg_monitor"),
     (3374, "pg_read_all_settings"),
-    (3375, "pg_read_all_stats"),
+    (READ_ALL_STATS, "pg_read_all_stats"),
     (3377, "pg_stat_scan_tables"),
-    (4200, "pg_signal_backend"),
+    (SIGNAL_BACKEND, "pg_signal_backend"),
     (4544, "pg_checkpoint"),
     (4569, "pg_read_server_files"),
     (4570, "pg_write_server_files"),
     (4571, "pg_execute_server_program"),
-    (6171, "pg_database_owner"),
+    (DATABASE_OWNER, "pg_database_owner"),
     (READ_ALL, "pg_read_all_data"),
     (WRITE_ALL, "pg_write_all_data"),
 ];
@@ -93,7 +101,7 @@ impl Roles {
         self.0.values().filter(|role| role.oid != PUBLIC)
     }
 
-    /// The role of a session's user.
+    /// The role of a name at login. Later a session goes by oids: a role may be renamed or dropped under it.
     pub fn of_user(&self, user: &str) -> u32 {
         self.oid(user, user).unwrap_or(SUPERUSER)
     }
@@ -118,6 +126,24 @@ impl Roles {
     /// Has the role the attribute SUPERUSER?
     pub fn is_superuser(&self, oid: u32) -> bool {
         self.0.get(&oid).is_some_and(|role| role.has("superuser"))
+    }
+
+    /// Is the role a superuser, or has it this one of [`ATTRIBUTES`]?
+    pub fn has(&self, oid: u32, attribute: &str) -> bool {
+        self.0.get(&oid).is_some_and(|role| role.has("superuser") || role.has(attribute))
+    }
+
+    /// May `role` take on `other`?
+    pub fn is_member(&self, role: u32, other: u32) -> bool {
+        self.is_superuser(role) || self.memberships(role, false).contains(&other)
+    }
+
+    /// Has `role` the ADMIN OPTION on `group`?
+    pub fn is_admin(&self, role: u32, group: u32) -> bool {
+        self.memberships(role, false)
+            .iter()
+            .filter_map(|r| self.0.get(r))
+            .any(|r| r.member_of.get(&group) == Some(&true))
     }
 
     /// Is `role` a superuser, `other` itself, or a member that inherits from it?

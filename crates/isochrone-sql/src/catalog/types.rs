@@ -189,6 +189,12 @@ fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
 pub struct SessionNames(pub Names, pub String);
 
 impl Catalog for SessionNames {
+    fn hides_rows(&self, table: u32) -> bool {
+        let Names { snapshot, role, .. } = &self.0;
+        !snapshot.allows(*role, table, super::grants::Kind::Table, "r")
+            || snapshot.table_by_oid(table).is_some_and(|e| snapshot.policies_apply(*role, &e.table))
+    }
+
     fn name(&self, ty: Type, oid: u32) -> Option<String> {
         let SessionNames(names, role) = self;
         match ty {

@@ -9,6 +9,7 @@ use sqlparser::ast::{
     TableConstraint,
 };
 
+use super::access::policies;
 use super::create_table::{
     Parts, WantedKey, add_checks, add_row_id, check_expressions, constraint_name, make_index,
 };
@@ -251,6 +252,18 @@ async fn apply(
         }
         AlterTableOperation::ReplicaIdentity { identity } => {
             super::publication::set_identity(ctx, table, identity)
+        }
+        AlterTableOperation::EnableRowLevelSecurity => {
+            policies::change(ctx, table.oid, |s| s.enabled = true).await
+        }
+        AlterTableOperation::DisableRowLevelSecurity => {
+            policies::change(ctx, table.oid, |s| s.enabled = false).await
+        }
+        AlterTableOperation::ForceRowLevelSecurity => {
+            policies::change(ctx, table.oid, |s| s.forced = true).await
+        }
+        AlterTableOperation::NoForceRowLevelSecurity => {
+            policies::change(ctx, table.oid, |s| s.forced = false).await
         }
         // These have nothing to change.
         AlterTableOperation::SetLogged | AlterTableOperation::SetOptionsParens { .. } => Ok(()),

@@ -117,6 +117,12 @@ pub async fn run(ctx: &mut DdlContext<'_>, comment: &Comment) -> Result<(), Erro
             return ctx.annotate(table);
         }
     };
+    match class {
+        PG_CLASS | crate::pg_catalog::PG_TYPE => {}
+        PG_NAMESPACE => ctx.names().require_owner(oid, crate::catalog::grants::Kind::Schema)?,
+        _ if ctx.catalog().owns(ctx.names().role, ctx.database.oid) && class == PG_EXTENSION => {}
+        _ => ctx.names().require_attribute("superuser", "comment on this object")?,
+    }
     ctx.put_comment(oid, text.map(|text| CommentDescriptor { oid, class, text }))
 }
 

@@ -646,6 +646,7 @@ pub(super) async fn create_from_parts(
         view: None,
         replication: Default::default(),
         triggers: Default::default(),
+        row_security: Default::default(),
     };
     for (i, c) in table.columns.iter_mut().enumerate() {
         c.id = i as u32 + 1;

@@ -86,10 +86,14 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Res
     ctx.begin().await?;
     match statement {
         DatabaseStatement::Create { name, template, owner } => {
+            ctx.names().require_attribute("createdb", "create database")?;
             check_free(ctx, name)?;
             check_version(ctx, tag)?;
             let template = template.as_deref().unwrap_or("template1");
             let source = find(ctx, template);
+            if let Some(source) = source.filter(|_| template != "template1") {
+                ctx.names().require_owner(source, Kind::Database)?;
+            }
             if source.is_none() && template != "template0" {
                 return Err(Error::new(
                     SqlState::INVALID_CATALOG_NAME,
@@ -98,7 +102,7 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Res
             }
             let oid = store::new_oid(ctx.store()).await?;
             put(ctx, DatabaseDescriptor { oid, name: name.clone() })?;
-            access::owner_to(ctx, oid, Kind::Database, owner)?;
+            access::first_owner(ctx, oid, Kind::Database, owner)?;
             if let Some(source) = source {
                 let own = std::mem::replace(&mut ctx.database.oid, source);
                 let copied = copy_content(ctx, oid).await;
@@ -111,6 +115,7 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Res
         }
         DatabaseStatement::Rename { name, to } => {
             let oid = named(ctx, name)?;
+            ctx.names().require_attribute("createdb", "rename database")?;
             check_free(ctx, to)?;
             check_made(ctx, oid, name, "rename")?;
             vacate(ctx, oid, name, false).await?;
@@ -184,6 +189,7 @@ pub(super) fn check_free(ctx: &DdlContext<'_>, name: &str) -> Result<(), Error> 
 
 /// Only what CREATE DATABASE made can be renamed and dropped, from another database.
 fn check_made(ctx: &DdlContext<'_>, oid: u32, name: &str, verb: &str) -> Result<(), Error> {
+    ctx.names().require_owner(oid, Kind::Database)?;
     if oid == ctx.database.oid && verb == "rename" {
         let message = "current database cannot be renamed";
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));

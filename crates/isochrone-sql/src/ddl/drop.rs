@@ -10,6 +10,7 @@ use std::sync::Arc;
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast::{CascadeOption, ObjectName, ObjectType, Truncate, TruncateIdentityOption};
 
+use super::access::Need;
 use super::{Action, DdlContext, foreign_key, schema, stored};
 use crate::catalog::names::no_schema;
 use crate::catalog::{Name, Object};
@@ -51,7 +52,7 @@ pub(super) async fn run(
         // What is not there needs no lock: scripts say this before they make a temporary table.
         let absent = if_exists && ctx.find(&name)?.is_none();
         if !absent {
-            ctx.begin_on(&name).await?;
+            ctx.begin_with(&name, Need::Drop).await?;
         }
         let Some(object) = ctx.find(&name)?.filter(|_| !absent) else {
             let error = missing(ctx, word, &name);
@@ -264,7 +265,7 @@ pub(super) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
     let mut going = BTreeSet::new();
     for target in &truncate.table_names {
         let name = Name::of(&target.name)?;
-        ctx.begin_on(&name).await?;
+        ctx.begin_with(&name, Need::Privilege("D")).await?;
         if truncate.if_exists && ctx.find(&name)?.is_none() {
             continue;
         }
@@ -272,6 +273,7 @@ pub(super) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
     }
     let mut todo = going.clone();
     while let Some(oid) = todo.pop_first() {
+        ctx.names().require(oid, crate::catalog::grants::Kind::Table, "D")?;
         let table = ctx.lock_table(oid).await?;
         ctx.state.deferred.refuse("TRUNCATE", &table, false)?;
         for (child, _) in ctx.catalog().referring(oid).filter(|(child, _)| going.insert(child.oid)) {
@@ -295,6 +297,7 @@ pub(super) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
         if truncate.identity == Some(TruncateIdentityOption::Restart) {
             for oid in owned_sequences(ctx, &table, None) {
                 if !ctx.catalog().is_row_id(oid) {
+                    ctx.names().require_owner(oid, crate::catalog::grants::Kind::Sequence)?;
                     let restart = super::SequenceChange { restart: Some(None), ..Default::default() };
                     if ctx.is_temporary(oid) {
                         super::sequence::alter(ctx, oid, &restart).await?;

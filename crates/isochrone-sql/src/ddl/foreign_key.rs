@@ -125,6 +125,9 @@ pub(super) async fn add(
     }
     let ids = column_ids(&child, wanted.columns.iter().map(fold))?;
     let (parent_index, parent_ids) = referenced(&parent, &wanted.referred_columns)?;
+    if parent.oid != table && !ctx.catalog().allows_columns(ctx.names().role, parent.oid, "x", &parent_ids) {
+        return Err(ctx.names().no_privilege(parent.oid, crate::catalog::grants::Kind::Table));
+    }
     if ids.len() != parent_ids.len() {
         return Err(Error::new(
             SqlState::INVALID_FOREIGN_KEY,

@@ -62,6 +62,7 @@ async fn prepare(
     ctx.begin_on(&name).await?;
     let table = ctx.named(&name)?;
     let schema = &table.schema;
+    ctx.names().require_on_schema(schema, "C")?;
     let index = index_keys::describe(ctx, &table, create)?;
     let name = match &create.name {
         Some(name) => {

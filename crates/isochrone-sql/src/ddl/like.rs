@@ -45,6 +45,7 @@ impl Like {
         }
         let name = Name::parse(text).map_err(|_| Error::syntax("syntax error in the LIKE clause"))?;
         let table = ctx.named(&name)?;
+        ctx.names().require(table.oid, crate::catalog::grants::Kind::Table, "r")?;
         let mut source = TableDescriptor::clone(&table);
         expressions::follow_names(ctx, &table, &mut source)?;
         source.texts_mut().for_each(|text| *text = stored::to_shown(text, &table.schema, &ctx.names()));

@@ -267,11 +267,13 @@ impl DdlContext<'_> {
         trigger::follow_change(self, &mut table)?;
         view::check_change(self, &table)?;
         publication::check_change(self, &table)?;
+        access::policies::check_change(self, &table)?;
         self.write_table(table)
     }
 
     fn write_table(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
         types::check_table(self, &table)?;
+        self.require_types(&table)?;
         let precise = |t: Type| {
             matches!(
                 t,
@@ -389,11 +391,13 @@ impl DdlContext<'_> {
             snapshot: self.catalog(),
             database: self.database.name.clone(),
             path: self.path.clone(),
+            role: self.query.roles[1],
         }
     }
 
     /// What users made under that name, if anything; 42501 for what belongs to the system.
     pub(crate) fn find(&self, name: &Name) -> Result<Option<Object>, Error> {
+        self.names().require_usage(name)?;
         match self.names().find(name)? {
             None => Ok(None),
             Some(Found::Stored(object)) => Ok(Some(object)),

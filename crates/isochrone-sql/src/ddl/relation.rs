@@ -110,6 +110,7 @@ pub(super) async fn rename(ctx: &mut DdlContext<'_>, oid: u32, new: &str) -> Res
     let Some(schema) = ctx.catalog().name_of(oid).map(|(schema, _)| schema.to_string()) else {
         return Err(Error::internal("a relation is missing in the catalog"));
     };
+    ctx.names().require_on_schema(&schema, "C")?;
     ctx.catalog().check_free(&schema, new)?;
     relocate(ctx, BTreeMap::from([(oid, (schema, new.to_string()))])).await
 }

@@ -60,15 +60,16 @@ pub(crate) async fn run(
             let mut routine = define(ctx, head, result.as_deref(), *set)?;
             apply(ctx, &mut routine, options, settings)?;
             check(&routine, options)?;
+            routine.types().try_for_each(|ty| ctx.names().require_type(ty.or(Type::Void)))?;
             let oid = match twin(ctx, &routine).filter(|_| *replace) {
-                Some(old) => check_replacement(&old, &routine).map(|()| old.oid)?,
+                Some(old) => check_replacement(&*owned(ctx, old.clone())?, &routine).map(|()| old.oid)?,
                 None => store::new_oid(ctx.store()).await?,
             };
             put(ctx, Routine { oid, ..routine })?;
             return Ok(ctx.catalog().routines.get(oid).cloned());
         }
         Action::Alter(reference, clauses) => {
-            let old = find(reference, &ctx.names(), ctx.settings)?;
+            let old = owned(ctx, find(reference, &ctx.names(), ctx.settings)?)?;
             let mut new = Routine::clone(&old);
             apply(ctx, &mut new, clauses, settings)?;
             let (from, to) = (ctx.names().qualified_routine(&old), ctx.names().qualified_routine(&new));
@@ -80,7 +81,7 @@ pub(crate) async fn run(
         Action::Drop { routines, if_exists, cascade } => {
             for reference in routines {
                 match find(reference, &ctx.names(), ctx.settings) {
-                    Ok(routine) => remove(ctx, routine, *cascade).await?,
+                    Ok(routine) => remove(ctx, owned(ctx, routine)?, *cascade).await?,
                     Err(e) => ctx.skip_if(
                         *if_exists
                             && [
@@ -96,7 +97,7 @@ pub(crate) async fn run(
         }
         Action::Comment(reference, text) => {
             check_size(text.as_ref().map_or(0, String::len))?;
-            let oid = find(reference, &ctx.names(), ctx.settings)?.oid;
+            let oid = owned(ctx, find(reference, &ctx.names(), ctx.settings)?)?.oid;
             ctx.put_comment(oid, text.clone().map(|text| CommentDescriptor { oid, class: PG_PROC, text }))?;
         }
         Action::CreateTrigger { replace, table, trigger, columns, function } => {
@@ -107,6 +108,10 @@ pub(crate) async fn run(
         }
     }
     Ok(None)
+}
+
+fn owned(ctx: &DdlContext<'_>, routine: Arc<Routine>) -> Result<Arc<Routine>, Error> {
+    ctx.names().require_owner(routine.oid, crate::catalog::grants::Kind::Routine).map(|()| routine)
 }
 
 /// The name of a type, `table%ROWTYPE`, or `table.column%TYPE`.
@@ -166,6 +171,7 @@ pub(crate) fn find(
     settings: &isochrone_types::Settings,
 ) -> Result<Arc<Routine>, Error> {
     let Reference { kind, name, parameters } = reference;
+    names.require_usage(name)?;
     let (mut found, mut shown) = (names.routines(name), name.to_string());
     let is_of_kind = |r: &Routine| *kind == "routine" || r.kind() == *kind;
     if let Some(parameters) = parameters {
@@ -274,6 +280,7 @@ fn apply(
             Clause::Definer(on) => routine.definer = *on,
             Clause::Set(name, value) => {
                 let value = value.clone().map_or_else(|| settings.get(name), Ok)?;
+                ctx.names().require_setting(name)?;
                 settings.clone().set(name, Some(&value), true)?;
                 routine.config.retain(|c| c.0 != canonical(name));
                 routine.config.push((canonical(name), value));
@@ -281,7 +288,10 @@ fn apply(
             Clause::Reset(name) => {
                 routine.config.retain(|c| name.as_ref().is_some_and(|name| c.0 != canonical(name)))
             }
-            Clause::Rename(name) => routine.name.clone_from(name),
+            Clause::Rename(name) => {
+                ctx.names().require_on_schema(ctx.names().routine_schema(routine), "C")?;
+                routine.name.clone_from(name)
+            }
             Clause::Schema(name) => {
                 routine.schema =
                     schema_for(ctx, &Name { schema: Some(name.clone()), ..Name::default() }, false)?
@@ -289,6 +299,9 @@ fn apply(
             _ if routine.procedure => return invalid("invalid attribute in procedure definition"),
             Clause::Volatility(volatility) => routine.volatility = *volatility,
             Clause::Strict(on) => routine.strict = *on,
+            Clause::Leakproof(true) if !ctx.names().is_superuser() => {
+                return ctx.names().require_attribute("superuser", "define a leakproof function");
+            }
             Clause::Leakproof(on) => routine.leakproof = *on,
             Clause::Parallel(letter) => routine.parallel = *letter,
             Clause::Cost(cost) => routine.cost = *cost,

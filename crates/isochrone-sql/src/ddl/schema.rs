@@ -72,6 +72,7 @@ pub(super) async fn create(
         },
     };
     ctx.begin().await?;
+    ctx.require_on_database("C")?;
     match check_new(ctx, &name) {
         Err(e) if if_not_exists && e.sqlstate == SqlState::DUPLICATE_SCHEMA => {
             ctx.notice("42P06", format!("{}, skipping", e.message));
@@ -84,7 +85,7 @@ pub(super) async fn create(
     ctx.put_schema(SchemaDescriptor { oid, name: Some(name) })?;
     owner
         .iter()
-        .try_for_each(|role| access::owner_to(ctx, oid, crate::catalog::grants::Kind::Schema, role))?;
+        .try_for_each(|role| access::first_owner(ctx, oid, crate::catalog::grants::Kind::Schema, role))?;
     Ok(tag)
 }
 
@@ -108,6 +109,7 @@ pub(super) async fn drop(
             }
             return Err(error);
         };
+        ctx.names().require_owner(oid, crate::catalog::grants::Kind::Schema)?;
         if VIRTUAL_SCHEMAS.contains(&name.as_str()) {
             return Err(Error::new(
                 SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
@@ -145,6 +147,8 @@ pub(super) async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterSchema) -> Resu
     let old = schema_name(&alter.name)?;
     ctx.begin().await?;
     let oid = ctx.catalog().schema_oid(&old).ok_or_else(|| no_schema(&old))?;
+    ctx.names().require_owner(oid, crate::catalog::grants::Kind::Schema)?;
+    ctx.require_on_database("C")?;
     for operation in &alter.operations {
         match operation {
             AlterSchemaOperation::Rename { name } => {
@@ -205,6 +209,7 @@ pub(super) async fn create_extension(
         )
         .with_hint("The extensions that there are: citext, hstore, pg_trgm, pgcrypto, plpgsql, uuid-ossp."));
     };
+    ctx.require_on_database("C")?;
     let wanted = create.schema.as_ref().map(fold);
     let schema = match wanted {
         Some(schema) if ctx.names().has_schema(&schema) => schema,

@@ -145,6 +145,7 @@ fn owner_of(ctx: &DdlContext<'_>, mut parts: Vec<String>) -> Result<Option<(u32,
         Some(none) if none == "none" && parts.is_empty() => Ok(None),
         Some(column) if !parts.is_empty() => {
             let table = ctx.named(&Name::from_parts(parts)?)?;
+            ctx.names().require_owner(table.oid, crate::catalog::grants::Kind::Table)?;
             let at = table.position_of(&column).ok_or_else(|| {
                 let message = format!("column \"{column}\" of relation \"{}\" does not exist", table.name);
                 Error::new(SqlState::UNDEFINED_COLUMN, message)

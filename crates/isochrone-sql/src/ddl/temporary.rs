@@ -9,7 +9,7 @@ use isochrone_types::{Error, SqlState};
 use super::{Action, DdlContext, DdlState, drop, schema, stored};
 use crate::catalog::codec::{self, Descriptor};
 use crate::catalog::temporary::{Stored, TemporarySchema, is_temporary};
-use crate::catalog::{CatalogSnapshot, Name, Object, store};
+use crate::catalog::{CatalogSnapshot, Name, store};
 use crate::descriptor::TableDescriptor;
 use crate::session::kv_error;
 
@@ -32,16 +32,9 @@ impl DdlContext<'_> {
         })
     }
 
-    /// [`DdlContext::begin`], for a statement on this relation.
+    /// [`DdlContext::begin`], for a statement that needs to own this relation.
     pub(crate) async fn begin_on(&mut self, name: &Name) -> Result<(), Error> {
-        match self.find(name)? {
-            Some(Object::Table(oid) | Object::Sequence(oid) | Object::Index(oid, _))
-                if self.is_temporary(oid) =>
-            {
-                Ok(())
-            }
-            _ => self.begin().await,
-        }
+        self.begin_with(name, super::access::Need::Owner).await
     }
 
     /// [`DdlContext::begin`], for a statement that makes an object which may be temporary. Gives its schema.
@@ -59,6 +52,7 @@ impl DdlContext<'_> {
                 ));
             }
         }
+        self.require_on_database("T")?;
         if let Some(schema) = &self.state.temporary {
             return Ok(schema.name());
         }

@@ -25,6 +25,7 @@ pub(super) async fn create(
     function: &Name,
     replace: bool,
 ) -> Result<(), Error> {
+    ctx.require_on(table, super::access::Need::Privilege("t"))?;
     let (table, names) = (ctx.lock_named(table).await?, ctx.names());
     if let Some(n) = (0..columns.len()).find(|n| columns[..*n].contains(&columns[*n])) {
         return Err(Error::new(
@@ -43,6 +44,7 @@ pub(super) async fn create(
         &names,
         ctx.settings,
     )?;
+    names.require(function.oid, crate::catalog::grants::Kind::Routine, "X")?;
     if function.result != Declared::Trigger {
         return Err(Error::new(
             SqlState::INVALID_OBJECT_DEFINITION,
@@ -122,7 +124,7 @@ pub(super) async fn change(
     changes: &[(Which, TriggerChange)],
     if_exists: bool,
 ) -> Result<(), Error> {
-    if ctx.find(table)?.is_none() {
+    if ctx.require_on(table, super::access::Need::Owner)?.is_none() {
         return ctx.skip_if(if_exists, ctx.names().missing(table));
     }
     let mut next = TableDescriptor::clone(&*ctx.lock_named(table).await?);
@@ -150,6 +152,11 @@ pub(super) async fn change(
             TriggerChange::Enable(state) => {
                 triggers.list[range].iter_mut().for_each(|t| t.enabled = *state);
                 if let Which::All = which {
+                    if !next.foreign_keys.is_empty() || ctx.catalog().referring(next.oid).next().is_some() {
+                        ctx.names().require_attribute("superuser", "switch the triggers of foreign keys")?;
+                    } else if *state == b'D' && !ctx.names().is_superuser() {
+                        continue;
+                    }
                     triggers.foreign_keys_disabled = *state == b'D';
                 }
             }

@@ -125,7 +125,12 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &TypeStatement) -> Result<
             for name in names {
                 match named(ctx, name, statement.is_domain) {
                     Ok(ty) => going.push(ty),
-                    Err(e) => ctx.skip_if(*if_exists && e.sqlstate != SqlState::WRONG_OBJECT_TYPE, e)?,
+                    Err(e) => ctx.skip_if(
+                        *if_exists
+                            && ![SqlState::WRONG_OBJECT_TYPE, SqlState::INSUFFICIENT_PRIVILEGE]
+                                .contains(&e.sqlstate),
+                        e,
+                    )?,
                 }
             }
             users::drop_named(ctx, going, *cascade).await?;
@@ -139,8 +144,14 @@ pub fn check_collation(name: &Name) -> Result<(), Error> {
     super::create_table::check_collation(&vec![sqlparser::ast::Ident::with_quote('"', &name.name)].into())
 }
 
-/// The user-defined type of this name. 42704 or 3F000 without one, 42809 when it should be a domain and is none.
+/// [`find`], for a statement that needs to own the type.
 pub(super) fn named(ctx: &DdlContext<'_>, name: &Name, is_domain: bool) -> Result<Type, Error> {
+    ctx.require_type_owner(find(ctx, name, is_domain)?)
+}
+
+/// The user-defined type of this name. 42704 or 3F000 without one, 42809 when it should be a domain and is none.
+pub(super) fn find(ctx: &DdlContext<'_>, name: &Name, is_domain: bool) -> Result<Type, Error> {
+    ctx.names().require_usage(name)?;
     match (ctx.names().find_type(name), &name.schema) {
         (Some(ty), _) if !is_domain || matches!(ty, Type::Domain(_)) => Ok(ty),
         (Some(_), _) => Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a domain"))),
@@ -162,7 +173,9 @@ fn descriptor(ctx: &DdlContext<'_>, ty: Type) -> Result<TypeDescriptor, Error> {
 fn composite(ctx: &DdlContext<'_>, name: &Name) -> Result<TypeDescriptor, Error> {
     descriptor(
         ctx,
-        ctx.names().find_type(name).filter(|ty| ty.is_row()).ok_or_else(|| ctx.names().missing(name))?,
+        ctx.require_type_owner(
+            ctx.names().find_type(name).filter(|ty| ty.is_row()).ok_or_else(|| ctx.names().missing(name))?,
+        )?,
     )
 }
 
@@ -235,7 +248,8 @@ pub(super) fn relocate(ctx: &mut DdlContext<'_>, ty: Type, change: &RelationChan
 
 fn column(ctx: &DdlContext<'_>, id: u32, name: &str, ty: &str) -> Result<ColumnDescriptor, Error> {
     let (names, mut column) = (ctx.names(), ColumnDescriptor::new(id, name.to_owned(), Type::Unknown));
-    column.declare(type_from_text(ty, &names)?, &names).map(|()| column)
+    column.declare(type_from_text(ty, &names)?, &names)?;
+    names.require_type(column.declared()).map(|()| column)
 }
 
 async fn create_domain(

@@ -127,6 +127,7 @@ pub async fn run(
 
 fn named(ctx: &DdlContext<'_>, name: &Name, kind: &str) -> Result<(TableDescriptor, ViewDescriptor), Error> {
     let table = ctx.named(name)?;
+    ctx.names().require_owner(table.oid, crate::catalog::grants::Kind::Table)?;
     match table.view.as_deref() {
         Some(view) if table.kind() == kind => Ok((TableDescriptor::clone(&table), view.clone())),
         _ => Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a {kind}", name.name))),

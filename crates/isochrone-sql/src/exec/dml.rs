@@ -128,7 +128,7 @@ fn failing_row(row: &[Datum], table: &TableDescriptor, x: &Exec<'_>) -> String {
             if s.chars().count() > 64 { s.chars().take(64).chain("...".chars()).collect() } else { s }
         })
         .collect();
-    format!("Failing row contains ({}).", values.join(", "))
+    x.eval.settings.catalog.row_detail(&[table.oid], format!("Failing row contains ({}).", values.join(", ")))
 }
 
 /// Computes the generated columns; then NOT NULL, and the checks that need no session.
@@ -168,6 +168,12 @@ pub(crate) fn check_row(
 }
 
 pub(super) fn check_violation(name: &str, row: &[Datum], table: &TableDescriptor, x: &Exec<'_>) -> Error {
+    if name == crate::bind::policies::POLICY_CHECK {
+        return crate::catalog::permissions::denied(format!(
+            "new row violates row-level security policy for table \"{}\"",
+            table.name
+        ));
+    }
     if let Some(view) = name.strip_prefix(crate::bind::view_target::CHECK_OPTION) {
         let message = format!("new row violates check option for view \"{view}\"");
         return Error::new(SqlState::WITH_CHECK_OPTION_VIOLATION, message)
@@ -371,6 +377,11 @@ async fn update_conflicting(
         ));
     };
     let old = p.writer.rows.decode(&key, &value)?;
+    let checks = match p.conflict.as_ref().and_then(|c| c.checks.split_first()) {
+        None => &p.checks[..],
+        Some(((_, visible), checks)) if x.exprs(visible, &old).await?[0].is_true() => checks,
+        Some(((name, _), _)) => return Err(check_violation(name, &old, &p.writer.table, x)),
+    };
     let mut both = old.clone();
     both.extend_from_slice(proposed);
     if let Some(before) = before {
@@ -388,9 +399,9 @@ async fn update_conflicting(
     }
     if x.plan.calls {
         let change = Change { writer: &p.writer, event: Event::Update, set };
-        return Ok(row_by_row::write(change, &p.checks, &key, &old, Some(&mut new), x).await?.then_some(new));
+        return Ok(row_by_row::write(change, checks, &key, &old, Some(&mut new), x).await?.then_some(new));
     }
-    check_row(&p.writer, &p.checks, &mut new, x)?;
+    check_row(&p.writer, checks, &mut new, x)?;
     let all: Vec<usize> = (1..=p.writer.indexes.len()).collect();
     replace_row(&p.writer, &all, true, &key, &old, &new, x).await?;
     Ok(Some(new))

@@ -54,7 +54,7 @@ impl WaitingCall {
                 let negative =
                     |_| Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "\"timeout\" must not be negative");
                 let polls = u64::try_from(timeout_ms).map_err(negative)?.div_ceil(TERMINATE_POLL_MS);
-                if !db.terminate(pid) {
+                if !x.catalog.names().ok_or_else(no_session)?.require_signal(pid)? || !db.terminate(pid) {
                     return Ok(Datum::Bool(false));
                 }
                 for _ in 0..polls {
@@ -82,6 +82,7 @@ async fn sequence(function: &str, args: &[Datum], x: &mut Exec<'_>) -> Result<Da
         let name = x.eval.settings.catalog.name(isochrone_types::Type::Regclass, oid);
         return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence")));
     }
+    x.catalog.names().map_or(Ok(()), |names| names.require_sequence(oid, function))?;
     let value = match args.get(1).and_then(Datum::as_i64) {
         Some(value) => {
             x.sequences.set(oid, value, args.get(2).is_none_or(Datum::is_true)).await.map(|()| value)

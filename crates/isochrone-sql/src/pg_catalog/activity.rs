@@ -22,6 +22,10 @@ pub(super) fn pg_settings(s: &Source) -> Rows {
 
 pub(super) fn pg_stat_activity(s: &Source) -> Rows {
     let row = |e: SessionEntry| {
+        if !s.names.sees_sessions_of(&e.user) {
+            return row!(s; datid: s.names.database_oid(&e.database), datname: &*e.database, pid: e.pid, usename: &*e.user,
+                usesysid: s.names.snapshot.roles.of_user(&e.user), application_name: &*e.application, query: "<insufficient privilege>");
+        }
         let (wait, at) = (e.wait.map(|(wait, _)| wait.names()), Datum::Timestamptz);
         let address = e
             .client
@@ -35,6 +39,12 @@ pub(super) fn pg_stat_activity(s: &Source) -> Rows {
             state: e.state, query: &*e.query, backend_type: "client backend")
     };
     Ok(s.names.db.sessions().into_iter().map(row).collect())
+}
+
+pub(super) fn pg_stat_ssl(s: &Source) -> Rows {
+    let encrypted =
+        |pid| s.names.db.session(pid).map(|a| a.encrypted.load(std::sync::atomic::Ordering::Relaxed));
+    Ok(s.names.db.sessions().into_iter().map(|e| row!(s; pid: e.pid, ssl: encrypted(e.pid))).collect())
 }
 
 pub(super) fn table_statistics(s: &Source) -> Rows {

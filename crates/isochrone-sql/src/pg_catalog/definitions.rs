@@ -30,6 +30,7 @@ fn expression(view: &dyn CatalogView, node: &str, pretty: bool) -> Option<String
         "DEFAULT" => show(table.column(part)?.default.as_ref()?, table.column(part)?.ty),
         "FILTER" => show(table.replication.listings.get(&part)?.filter.as_ref()?, Type::Bool),
         "CHECK" => show(&table.checks.get(part as usize)?.expr, Type::Bool),
+        "USING" | "WITH" => super::policies::condition(table, part, kind, view.names()?)?,
         "PREDICATE" => show(index?.predicate.as_ref()?, Type::Bool),
         _ => index?
             .keys

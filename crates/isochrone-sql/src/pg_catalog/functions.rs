@@ -321,6 +321,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
         ("pg_tablespace_location", 1) => constant(vec![Oid], Text, Datum::text("")),
         ("pg_cancel_backend" | "pg_terminate_backend", 1) => {
             let terminates = name == "pg_terminate_backend";
+            let names = names.clone();
             let db = db.clone();
             let mut f = found(
                 vec![Int4],
@@ -329,7 +330,10 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                 true,
                 Arc::new(move |a, _| {
                     let pid = a[0].as_i64().and_then(|p| i32::try_from(p).ok()).unwrap_or(0);
-                    Ok(Datum::Bool(if terminates { db.terminate(pid) } else { db.cancel(pid) }))
+                    Ok(Datum::Bool(
+                        names.require_signal(pid)?
+                            && if terminates { db.terminate(pid) } else { db.cancel(pid) },
+                    ))
                 }),
             )?;
             f.function.stable = false;
@@ -339,7 +343,12 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
         ("pg_relation_is_updatable", 2) | ("pg_column_is_updatable", 3) => {
             super::views::updatable(n == 3, crate::catalog::SessionView::new(names.clone(), shared.clone()))
         }
-        ("row_security_active", 1) => constant(vec![Oid], Bool, Datum::Bool(false)),
+        ("row_security_active", 1) => {
+            let (catalog, role) = (names.snapshot.clone(), names.role);
+            super::standard::simple(&[Type::Regclass], Bool, move |a, _| {
+                catalog.table_by_oid(oid(&a[0])).is_some_and(|e| catalog.policies_apply(role, &e.table))
+            })
+        }
         _ => super::definitions::find(name, n, names, shared)
             .or_else(|| super::session::find(name, n, names, shared))
             .or_else(|| super::objects::find(name, n, names))

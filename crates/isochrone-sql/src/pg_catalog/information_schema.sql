@@ -35,7 +35,7 @@ SELECT current_database() AS catalog_name, nspname AS schema_name, pg_get_userby
 CREATE VIEW tables AS
 SELECT *, CASE WHEN relpersistence = 't' THEN 'LOCAL TEMPORARY' WHEN relkind = 'v' THEN 'VIEW' ELSE 'BASE TABLE' END AS table_type,
     _pg_yes(relkind = 'r' OR pg_relation_is_updatable(rel, false) > 0) AS is_insertable_into, 'NO' AS is_typed
-FROM _relations WHERE relkind IN ('r', 'v') AND NOT pg_is_other_temp_schema(relnamespace);
+FROM _relations WHERE relkind IN ('r', 'v') AND NOT pg_is_other_temp_schema(relnamespace) AND _pg_accessible(rel, 0);
 
 CREATE VIEW columns AS
 SELECT *, CASE attgenerated WHEN '' THEN pg_get_expr(adbin, rel) END AS column_default, 'NO' AS is_self_referencing,
@@ -45,7 +45,7 @@ SELECT *, CASE attgenerated WHEN '' THEN pg_get_expr(adbin, rel) END AS column_d
     CASE attgenerated WHEN 's' THEN pg_get_expr(adbin, rel) END AS generation_expression,
     _pg_yes(relkind = 'r' OR pg_column_is_updatable(rel, attnum, false)) AS is_updatable
 FROM _columns LEFT JOIN pg_attrdef ON adrelid = rel AND adnum = attnum LEFT JOIN pg_sequence ON seqrelid = _pg_identity_sequence(rel, attnum)
-WHERE relkind IN ('r', 'v') AND NOT pg_is_other_temp_schema(relnamespace);
+WHERE relkind IN ('r', 'v') AND NOT pg_is_other_temp_schema(relnamespace) AND _pg_accessible(rel, attnum);
 
 CREATE VIEW column_udt_usage AS
 SELECT * FROM _columns WHERE relkind IN ('r', 'v');
@@ -238,13 +238,14 @@ FROM _triggers JOIN (VALUES ('INSERT', 4), ('DELETE', 8), ('UPDATE', 16)) e (eve
 CREATE VIEW triggered_update_columns AS
 SELECT *, attname AS event_object_column FROM _triggers JOIN pg_attribute ON attrelid = tgrelid AND attnum = ANY (tgattr);
 
--- Roles and privileges. Everybody sees what a superuser does.
+-- Roles and privileges. A role sees the grants that it has given or got.
 
 CREATE VIEW enabled_roles AS
-SELECT rolname AS role_name FROM pg_authid;
+SELECT rolname AS role_name FROM pg_authid WHERE _pg_enabled(oid);
 
 CREATE VIEW applicable_roles AS
-SELECT pg_get_userbyid(member) AS grantee, pg_get_userbyid(roleid) AS role_name, _pg_yes(admin_option) AS is_grantable FROM pg_auth_members;
+SELECT pg_get_userbyid(member) AS grantee, pg_get_userbyid(roleid) AS role_name, _pg_yes(admin_option) AS is_grantable FROM pg_auth_members
+WHERE _pg_enabled(member);
 
 CREATE VIEW administrable_role_authorizations AS
 SELECT * FROM information_schema.applicable_roles WHERE is_grantable = 'YES';
@@ -252,40 +253,44 @@ SELECT * FROM information_schema.applicable_roles WHERE is_grantable = 'YES';
 CREATE VIEW table_privileges AS
 SELECT _pg_role(grantor) AS grantor, _pg_role(grantee) AS grantee, _pg_yes(is_grantable OR grantee = relowner) AS is_grantable,
     _pg_yes(privilege_type = 'SELECT') AS with_hierarchy, *
-FROM _relations, aclexplode(coalesce(relacl, acldefault('r', relowner))) WHERE relkind IN ('r', 'v');
+FROM _relations, aclexplode(coalesce(relacl, acldefault('r', relowner))) WHERE relkind IN ('r', 'v')
+    AND (grantee = 0 OR _pg_enabled(grantor) OR _pg_enabled(grantee));
 
 CREATE VIEW column_privileges AS
 SELECT DISTINCT _pg_role(grantor) AS grantor, _pg_role(grantee) AS grantee, _pg_yes(is_grantable OR grantee = relowner) AS is_grantable,
     table_schema, table_name, column_name, privilege_type
 FROM _attributes, aclexplode(coalesce(relacl, acldefault('r', relowner)) || attacl)
-WHERE relkind IN ('r', 'v') AND privilege_type NOT IN ('DELETE', 'TRUNCATE', 'TRIGGER');
+WHERE relkind IN ('r', 'v') AND privilege_type NOT IN ('DELETE', 'TRUNCATE', 'TRIGGER')
+    AND (grantee = 0 OR _pg_enabled(grantor) OR _pg_enabled(grantee));
 
 CREATE VIEW routine_privileges AS
 SELECT _pg_role(grantor) AS grantor, _pg_role(grantee) AS grantee, _pg_yes(is_grantable OR grantee = proowner) AS is_grantable, *
-FROM _routines, aclexplode(coalesce(proacl, acldefault('f', proowner)));
+FROM _routines, aclexplode(coalesce(proacl, acldefault('f', proowner))) WHERE grantee = 0 OR _pg_enabled(grantor) OR _pg_enabled(grantee);
 
 CREATE VIEW udt_privileges AS
 SELECT _pg_role(grantor) AS grantor, _pg_role(grantee) AS grantee, _pg_yes(is_grantable OR grantee = typowner) AS is_grantable,
     'TYPE USAGE' AS privilege_type, *
-FROM _types, aclexplode(coalesce(typacl, acldefault('T', typowner))) WHERE typtype = 'c';
+FROM _types, aclexplode(coalesce(typacl, acldefault('T', typowner))) WHERE typtype = 'c'
+    AND (grantee = 0 OR _pg_enabled(grantor) OR _pg_enabled(grantee));
 
 CREATE VIEW usage_privileges AS
 SELECT _pg_role(grantor) AS grantor, _pg_role(grantee) AS grantee, _pg_yes(is_grantable OR grantee = owner) AS is_grantable, *
 FROM (SELECT udt_schema, typname, 'DOMAIN', typowner, coalesce(typacl, acldefault('T', typowner)) FROM _types WHERE typtype = 'd'
     UNION ALL SELECT table_schema, relname, 'SEQUENCE', relowner, relacl FROM _relations WHERE relkind = 'S'
-) o (object_schema, object_name, object_type, owner, acl), aclexplode(acl) WHERE privilege_type = 'USAGE';
+) o (object_schema, object_name, object_type, owner, acl), aclexplode(acl) WHERE privilege_type = 'USAGE'
+    AND (grantee = 0 OR _pg_enabled(grantor) OR _pg_enabled(grantee));
 
 CREATE VIEW role_table_grants AS
-SELECT * FROM information_schema.table_privileges;
+SELECT * FROM information_schema.table_privileges WHERE grantee <> 'PUBLIC' OR pg_has_role(grantor, 'USAGE');
 
 CREATE VIEW role_column_grants AS
-SELECT * FROM information_schema.column_privileges;
+SELECT * FROM information_schema.column_privileges WHERE grantee <> 'PUBLIC' OR pg_has_role(grantor, 'USAGE');
 
 CREATE VIEW role_routine_grants AS
-SELECT * FROM information_schema.routine_privileges;
+SELECT * FROM information_schema.routine_privileges WHERE grantee <> 'PUBLIC' OR pg_has_role(grantor, 'USAGE');
 
 CREATE VIEW role_udt_grants AS
-SELECT * FROM information_schema.udt_privileges;
+SELECT * FROM information_schema.udt_privileges WHERE grantee <> 'PUBLIC' OR pg_has_role(grantor, 'USAGE');
 
 CREATE VIEW role_usage_grants AS
-SELECT * FROM information_schema.usage_privileges;
+SELECT * FROM information_schema.usage_privileges WHERE grantee <> 'PUBLIC' OR pg_has_role(grantor, 'USAGE');

@@ -5,7 +5,7 @@
 //! written). `information_schema` and most views of `pg_catalog` are queries over those, so they cannot disagree. Tables
 //! for things we do not have are there, with PostgreSQL's columns, and empty.
 //!
-//! Not here: the counters of statistics views, access rights (everybody may do everything).
+//! Not here: the counters of statistics views.
 
 #[macro_use]
 pub(crate) mod source;
@@ -25,6 +25,7 @@ pub mod keys;
 mod objects;
 pub mod opclass;
 mod placement;
+mod policies;
 mod privileges;
 mod relations;
 pub(crate) mod replication;
@@ -209,6 +210,10 @@ impl Computed {
 }
 
 impl VirtualTable for Computed {
+    fn oid(&self) -> Option<u32> {
+        Some(self.oid)
+    }
+
     fn schema(&self) -> &str {
         self.schema
     }

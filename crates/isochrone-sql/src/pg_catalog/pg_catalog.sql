@@ -38,8 +38,13 @@ CREATE VIEW pg_available_extensions AS
 SELECT *, version AS default_version, extversion AS installed_version
 FROM pg_available_extension_versions LEFT JOIN pg_extension ON extname = name;
 
-CREATE VIEW pg_stat_ssl AS
-SELECT pid, false AS ssl FROM pg_stat_activity;
+CREATE VIEW pg_policies AS
+SELECT table_schema AS schemaname, relname AS tablename, polname AS policyname,
+    CASE WHEN polpermissive THEN 'PERMISSIVE' ELSE 'RESTRICTIVE' END AS permissive,
+    ARRAY(SELECT CASE r WHEN 0 THEN 'public' ELSE pg_get_userbyid(r) END FROM unnest(polroles) r ORDER BY 1) AS roles,
+    CASE polcmd WHEN '*' THEN 'ALL' WHEN 'r' THEN 'SELECT' WHEN 'a' THEN 'INSERT' WHEN 'w' THEN 'UPDATE' ELSE 'DELETE' END AS cmd,
+    pg_get_expr(polqual, rel) AS qual, pg_get_expr(polwithcheck, rel) AS with_check
+FROM pg_policy JOIN _relations ON rel = polrelid;
 
 CREATE VIEW pg_stat_gssapi AS
 SELECT pid, false AS gss_authenticated, false AS encrypted FROM pg_stat_activity;

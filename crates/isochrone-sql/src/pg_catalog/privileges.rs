@@ -75,10 +75,7 @@ pub(super) fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<Sessio
     let (names, shared) = (names.clone(), shared.clone());
     let call = move |a: &[Datum], cx: &EvalContext| {
         let (user, rest) = if with_user { (Some(&a[0]), &a[1..]) } else { (None, a) };
-        let who = user.map_or_else(
-            || Ok(names.snapshot.roles.of_user(&cx.session.current_user)),
-            |u| role(u, cx, &names, kind != Kind::Role),
-        )?;
+        let who = user.map_or(Ok(names.role), |u| role(u, cx, &names, kind != Kind::Role))?;
         let found = target(kind, rest, cx, &names, &shared)?;
         let asked = rest.last().and_then(Datum::as_str).unwrap_or_default();
         let asked = asked.split(',').map(|p| privilege(p, privileges)).collect::<Result<Vec<_>, _>>()?;
@@ -126,13 +123,7 @@ fn holds(
     let (catalog, roles) = (&names.snapshot, &names.snapshot.roles);
     let grants = match kind {
         _ if roles.is_superuser(role) => return true,
-        Kind::Role if option => {
-            return roles
-                .memberships(role, false)
-                .iter()
-                .filter_map(|r| roles.0.get(r))
-                .any(|r| r.member_of.get(&oid) == Some(&true));
-        }
+        Kind::Role if option => return roles.is_admin(role, oid),
         Kind::Role => return roles.memberships(role, privilege == "USAGE").contains(&oid),
         Kind::Table | Kind::Column | Kind::AnyColumn => catalog.grants_on(oid, grants::Kind::Table),
         Kind::Sequence => catalog.grants_on(oid, grants::Kind::Sequence),

@@ -42,6 +42,7 @@ fn table_class(s: &Source, table: &TableDescriptor) -> Row {
         relreplident: if kind == "v" { "n" } else { table.replication.identity.letter() },
         reltuples: if table.row_estimate == 0 { -1.0 } else { table.row_estimate as f32 },
         // Tools look for foreign keys only where there are triggers, as PostgreSQL makes them of those.
+        relrowsecurity: table.row_security.enabled, relforcerowsecurity: table.row_security.forced,
         relhastriggers: !table.triggers.list.is_empty()
             || !table.foreign_keys.is_empty() || s.names.snapshot.referring(table.oid).next().is_some());
     if let Some(view) = &table.view {

@@ -25,6 +25,10 @@ impl SequenceTable {
 }
 
 impl VirtualTable for SequenceTable {
+    fn oid(&self) -> Option<u32> {
+        Some(self.sequence.oid)
+    }
+
     fn schema(&self) -> &str {
         &self.sequence.schema
     }
@@ -72,7 +76,8 @@ pub(super) async fn pg_sequences(s: &Source<'_>) -> Rows {
     let rows = sequences.into_iter().zip(positions).map(|(q, (last, called))| {
         row!(s; schemaname: &q.schema, sequencename: &q.name, sequenceowner: s.role_name(s.owner(q.oid)),
             data_type: sequence_type(q).oid(), start_value: q.start, min_value: q.min, max_value: q.max,
-            increment_by: q.increment, cycle: q.cycle, cache_size: i64::from(q.cache), last_value: called.then_some(last))
+            increment_by: q.increment, cycle: q.cycle, cache_size: i64::from(q.cache),
+            last_value: (called && s.names.require_sequence(q.oid, "currval").is_ok()).then_some(last))
     });
     Ok(rows.collect())
 }

@@ -131,6 +131,16 @@ pub(super) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
             0 => Some("PUBLIC".to_owned()),
             role => Some(Name::parse(&cx.settings.catalog.name(Type::Regrole, role)).ok()?.name),
         }),
+        ("enabled", 1) => {
+            simple(&[Oid], Bool, move |a, _| names.snapshot.roles.has_privileges_of(names.role, oid(&a[0])))
+        }
+        // A relation and one of its columns, or 0 for any.
+        ("accessible", 2) => simple(&[Oid, Type::Int4], Bool, move |a, _| {
+            let (relation, column) = (oid(&a[0]), Some(oid(&a[1])).filter(|id| *id != 0));
+            let letters = if column.is_some() { "arwx" } else { "arwdDxt" };
+            names.snapshot.owns(names.role, relation)
+                || names.snapshot.allows_columns(names.role, relation, letters, column.as_slice())
+        }),
         ("yes", 1) => simple(&[Bool], Text, |a, _| if a[0].is_true() { "YES" } else { "NO" }),
         _ => None,
     }

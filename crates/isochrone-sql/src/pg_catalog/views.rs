@@ -58,9 +58,8 @@ fn from_item(source: &ViewSource, query: &str, names: &Names) -> (String, bool) 
     )
 }
 
-/// NULL for what is no view.
-fn definition(table: &TableDescriptor, names: &Names) -> Result<Datum, Error> {
-    let Some(view) = &table.view else { return Ok(Datum::Null) };
+/// The stored text, with the names of today.
+pub(super) fn present_text(view: &crate::descriptor::ViewDescriptor, names: &Names) -> Result<String, Error> {
     let lower = view.query.to_lowercase();
     let items: Vec<_> = view.sources.iter().map(|s| (s, from_item(s, &lower, names))).collect();
     let mut places: Vec<_> =
@@ -86,14 +85,20 @@ fn definition(table: &TableDescriptor, names: &Names) -> Result<Datum, Error> {
         copied = end as usize;
     }
     text.push_str(view.query.get(copied..).unwrap_or_default());
-    let mut text = map_relations(&text, |literal| {
+    map_relations(&text, |literal| {
         let name = Name::parse(literal)?;
         Ok(view
             .sources
             .iter()
             .find(|s| s.is_written(name.schema.as_deref(), &name.name))
             .map(|s| present_name(s, names)))
-    })?;
+    })
+}
+
+/// NULL for what is no view.
+fn definition(table: &TableDescriptor, names: &Names) -> Result<Datum, Error> {
+    let Some(view) = &table.view else { return Ok(Datum::Null) };
+    let mut text = present_text(view, names)?;
     let columns = || table.columns.iter().filter(|c| !c.hidden).map(|c| &c.name);
     if !columns().eq(&view.outputs) {
         let list = columns().map(|c| quote_ident(c)).collect::<Vec<_>>().join(", ");

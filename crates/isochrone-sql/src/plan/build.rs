@@ -130,6 +130,8 @@ impl<'p, 'a> Planner<'p, 'a> {
             Bound::Query(q) => used.extend(q.out.iter().map(|o| o.col)),
             Bound::Insert(i) => {
                 used.extend(&i.source_cols);
+                exprs
+                    .extend(i.checks.iter().chain(i.conflict.iter().flat_map(|c| &c.checks)).map(|(_, e)| e));
                 exprs.extend(i.returning.iter().flatten().map(|(_, e)| e));
                 if let Some(crate::bind::BoundConflict {
                     action: crate::bind::BoundConflictAction::Update { set, filter, .. },
@@ -142,6 +144,7 @@ impl<'p, 'a> Planner<'p, 'a> {
             }
             Bound::Update(u) => {
                 used.extend(&u.cols);
+                exprs.extend(u.checks.iter().map(|(_, e)| e));
                 exprs.extend(u.set.iter().map(|(_, e)| e));
                 exprs.extend(u.returning.iter().flatten().map(|(_, e)| e));
             }
@@ -365,6 +368,11 @@ impl<'p, 'a> Planner<'p, 'a> {
             Rel::Sort { input, keys } => {
                 let node = self.sort(*input, predicates, keys, hint, None)?;
                 Ok(node)
+            }
+            Rel::Limit { input, limit: None, offset: None, .. } => {
+                let (below, above) = predicates.into_iter().partition(super::barrier::is_leakproof);
+                let node = self.plan(*input, below, hint)?;
+                self.filter(node, above)
             }
             Rel::Limit { input, limit, offset, mut ties } => {
                 let limit = limit.map(|e| self.count(e)).transpose()?;

@@ -57,6 +57,8 @@ pub struct ConflictPlan {
     pub index: Option<usize>,
     /// What to do.
     pub action: ConflictAction,
+    /// Under row-level security: one check of the old row, then all checks of the updated one. Else empty.
+    pub checks: Vec<(String, Exprs)>,
     /// How the old row is locked for that.
     pub lock: Lock,
 }
@@ -238,6 +240,7 @@ impl Planner<'_, '_> {
             None => None,
             Some(c) => Some(ConflictPlan {
                 index: c.index,
+                checks: self.checks(c.checks, &i.cols)?,
                 lock: match &c.action {
                     BoundConflictAction::Nothing => Lock::None,
                     BoundConflictAction::Update { set, .. } => {

@@ -44,6 +44,7 @@ impl Planner<'_, '_> {
         let mut conditions = predicates;
         let rel = if relations(&rel) > LEAVES_MAX { self.cut(rel, LEAVES_MAX) } else { rel };
         flatten(rel, &mut leaves, &mut conditions);
+        super::barrier::remove_needless(&mut leaves, &mut conditions);
         debug_assert!(leaves.len() <= LEAVES_MAX);
         let mut conjuncts = Vec::new();
         conditions.into_iter().for_each(|c| c.into_conjuncts(&mut conjuncts));

@@ -11,6 +11,7 @@
 //! Missing: column statistics, semi joins, merge joins, parallel plans, evaluation at the shards.
 
 mod access;
+pub(crate) mod barrier;
 pub mod branches;
 mod build;
 mod cascade;
@@ -116,6 +117,7 @@ pub struct Plan {
     /// Of a CALL.
     pub procedure: Option<crate::bind::routine::Procedure>,
     read_only: bool,
+    refusal: Option<Error>,
     settings_dependent: bool,
     tables: Vec<u32>,
     /// Oids of the tables that referential actions may change.
@@ -135,6 +137,11 @@ impl Plan {
     /// The stack that walks over it need.
     pub fn depth(&self) -> Depth {
         self.tree.depth()
+    }
+
+    /// 42501 if the role that it was made for may not run it.
+    pub fn permitted(&self) -> Result<(), Error> {
+        self.refusal.clone().map_or(Ok(()), Err)
     }
 
     /// Types of the parameters.
@@ -234,6 +241,7 @@ fn prepare_here(
         calls,
         procedure,
         first_clause: binder.first_clause,
+        refusal: binder.refusal(),
         params: binder.param_types(),
         columns,
         outers,

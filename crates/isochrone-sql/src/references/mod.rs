@@ -237,7 +237,7 @@ impl Link {
             ),
         };
         Error::new(SqlState::FOREIGN_KEY_VIOLATION, message)
-            .with_detail(detail)
+            .with_detail(settings.catalog.row_detail(&[self.child.oid, self.parent.oid], detail))
             .with_table(self.child.schema.clone(), child.clone())
             .with_constraint(name.clone())
     }

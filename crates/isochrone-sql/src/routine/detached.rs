@@ -106,6 +106,7 @@ impl Routines {
         let (mut todo, mut seen) = (vec![routine], BTreeSet::from([routine.oid]));
         while let Some(routine) = todo.pop() {
             if routine.volatility != Volatility::Immutable
+                || routine.definer
                 || routine.config.iter().any(|c| c.0 != "search_path")
             {
                 return false;
@@ -138,6 +139,7 @@ impl Detached<'_> {
     ) -> Result<Arc<Planned>, Error> {
         let view = self.view().within(Some(variables), false);
         let planned = make_plan(tree, text, &view, &[], self.eval.settings)?;
+        planned.permitted()?;
         if view.is_session_bound() || !planned.tables().is_empty() || planned.calls {
             return Err(needs_session());
         }

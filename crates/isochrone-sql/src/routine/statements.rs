@@ -78,6 +78,7 @@ impl Compiled {
         let NodeOp::Project { input, exprs, .. } = &node.op else { return None };
         let bare = matches!(input.op, NodeOp::One)
             && plan.subs.is_empty()
+            && plan.permitted().is_ok()
             && plan.tables().is_empty()
             && plan.depth() == Depth::Shallow;
         (bare && slots.len() == 1 && !self.session_bound).then(|| &exprs[slots[0]])

@@ -190,6 +190,7 @@ struct Shown {
 
 /// See the file's head.
 pub struct Activity {
+    pub(crate) encrypted: std::sync::atomic::AtomicBool,
     pid: i32,
     user: String,
     database: String,
@@ -237,6 +238,7 @@ impl Activity {
             state_changed: now,
         };
         Arc::new(Activity {
+            encrypted: false.into(),
             pid,
             user: user.to_string(),
             database: database.to_string(),

@@ -126,6 +126,9 @@ impl Session {
         let dirty = self.transaction().ddl.dirty.contains(&table.oid);
         self.admit(&planned, true).await?;
         let table = self.table_named(name)?;
+        if self.snapshot().policies_apply(self.settings.role(), &table) {
+            return Err(Error::unsupported("COPY FROM with row-level security"));
+        }
         let columns: Vec<usize> = names.iter().filter_map(|n| table.position_of(n)).collect();
         let fill = if planned.calls { None } else { self.fill(&table, &columns).await? };
         let settings = self.settings.eval().clone();

@@ -131,6 +131,7 @@ pub struct Database {
     virtual_tables: VirtualTables,
     processors: Arc<Processors>,
     builds: Builds,
+    pub(super) audit: std::sync::OnceLock<super::Audit>,
     temporary_schemas: LiveSchemas,
     pub(crate) log: crate::log::NodeLog,
     pub(crate) notifier: Arc<crate::notify::Notifier>,
@@ -160,6 +161,7 @@ impl Database {
             processors: Arc::default(),
             builds: Builds::default(),
             log: Default::default(),
+            audit: Default::default(),
             temporary_schemas: LiveSchemas::default(),
             sessions: Mutex::default(),
             next_owner: AtomicU64::new(1),
@@ -276,7 +278,8 @@ impl Database {
         let (clock, memory) = (self.env.clock.clone(), self.env.memory.clone());
         let activity = Activity::new(pid, user, &database.name, clock, cancel.clone(), memory);
         self.sessions.lock().expect("no panic while the lock is held").insert(pid, activity.clone());
-        let mut session = Session::new(self.clone(), pid, user, database, cancel, activity);
+        let mut session = Session::new(self.clone(), pid, (user, role), database, cancel, activity);
+        session.settings_changed();
         for (name, value) in defaults {
             // A newer version may have set what this one does not know.
             if let Err(error) = session.set_initial(&name, &value) {

@@ -221,8 +221,6 @@ fn tuning(t: &mut Tokens) -> Result<bool, Error> {
         || t.eat(&["set", "unlogged"])
         || t.eat(&["set", "tablespace", "pg_default"])
         || t.eat(&["set", "access", "method", "heap"])
-        || t.eat(&["disable", "row", "level", "security"])
-        || t.eat(&["no", "force", "row", "level", "security"])
     {
     } else if (t.eat(&["set"]) || t.eat(&["reset"])) && t.eat_token(&Token::LParen) {
         while !t.eat_token(&Token::RParen) {

@@ -74,6 +74,8 @@ pub struct Internal {
     pub(super) db: Arc<Database>,
     pub(super) shared: Arc<SessionShared>,
     pub(super) info: SessionInfo,
+    /// Oids of `session_user` and `current_user`.
+    pub(crate) roles: [u32; 2],
     pub(super) sequences: Arc<SessionSequences>,
 }
 
@@ -165,6 +167,7 @@ impl Session {
             let losses = self.db.catalog().losses();
             self.db.settle().await?;
             let reference = self.current_plan(prepared)?;
+            reference.plan.permitted()?;
             let wait = self.table_lock_wait();
             let db = self.db.clone();
             let owner = self.owner();
@@ -190,6 +193,7 @@ impl Session {
 
     /// Checks that need the transaction: levels, snapshots, tables loaded in bulk.
     pub(super) async fn admit(&mut self, planned: &Planned, loading: bool) -> Result<(), Error> {
+        planned.permitted()?;
         let (nested, keeps_snapshot) = (self.nesting.depth > 0, self.nesting.keeps_snapshot());
         if !nested || planned.as_of.is_some() {
             self.choose_snapshot(planned)?;

@@ -3,7 +3,7 @@
 use isochrone_types::{Error, SqlState};
 
 use super::{Database, Session};
-use crate::catalog::grants::{Kind, bits};
+use crate::catalog::grants::Kind;
 use crate::catalog::roles::MONITOR;
 pub use crate::ddl::access::password::Verifier;
 
@@ -54,13 +54,18 @@ impl Database {
 }
 
 impl Session {
+    /// Its client has TLS: for `pg_stat_ssl` and the setting `ssl`.
+    pub fn set_encrypted(&mut self) {
+        self.activity.encrypted.store(true, std::sync::atomic::Ordering::Relaxed);
+        self.settings.set_fixed("ssl", "on");
+        self.settings_changed();
+    }
+
     /// After a client has proved to be `role`: 28000 without LOGIN, 53300 past its CONNECTION LIMIT, 42501 without CONNECT.
     pub fn check_login(&self, role: u32) -> Result<(), Error> {
         let (catalog, user) = (self.snapshot(), self.activity.entry().user);
         // The name may have gone to another role, or to none, during the login.
-        let Some(role) =
-            catalog.roles.0.get(&role).filter(|r| r.oid == catalog.roles.of_user(&user) && r.has("login"))
-        else {
+        let Some(role) = catalog.roles.0.get(&role).filter(|r| r.oid == self.login && r.has("login")) else {
             return Err(Error::new(
                 SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
                 format!("role \"{user}\" is not permitted to log in"),
@@ -73,10 +78,7 @@ impl Session {
                 format!("too many connections for role \"{user}\""),
             ));
         }
-        if catalog.privileges(role.oid, &catalog.grants_on(catalog.database, Kind::Database), |_| false).0
-            & bits("c")
-            == 0
-        {
+        if !catalog.allows(role.oid, catalog.database, Kind::Database, "c") {
             let message = format!("permission denied for database \"{}\"", self.database.name);
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
         }

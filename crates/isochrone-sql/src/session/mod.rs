@@ -17,6 +17,8 @@
 
 pub mod activity;
 mod as_of;
+mod audit;
+mod authorize;
 mod copy_in;
 mod copy_out;
 mod cursor;
@@ -32,6 +34,7 @@ mod objects;
 mod online_index;
 pub mod placement;
 mod plans;
+mod policies;
 mod portal;
 mod prepared;
 mod roles;
@@ -55,6 +58,7 @@ use std::sync::Arc;
 pub use activity::{Activity, SessionEntry};
 pub(crate) use as_of::words as parse_moment;
 pub use as_of::{AsOf, FOLLOWER_READ_LAG_US, Moment};
+pub use audit::Audit;
 pub use copy_in::CopyIn;
 pub use cursor::PORTALS_MAX;
 pub use database::{CancelHandle, Database, EPOCH_2000_US, LEASE_WAIT_MAX, SESSIONS_MAX};
@@ -109,6 +113,10 @@ pub struct Session {
     refusal_delay: std::time::Duration,
     settings: Settings,
     info: SessionInfo,
+    /// The role that logged in.
+    login: u32,
+    /// The running statement is in the audit log.
+    audited: bool,
     shared: Arc<SessionShared>,
     sequences: Arc<SessionSequences>,
     claims: Arc<Claims>,
@@ -153,12 +161,13 @@ impl Session {
     pub(super) fn new(
         db: Arc<Database>,
         pid: i32,
-        user: &str,
+        (user, login): (&str, u32),
         database: InDatabase,
         cancel: Arc<CancelHandle>,
         activity: Arc<Activity>,
     ) -> Session {
         let mut settings = Settings::default();
+        settings.admit(user, login);
         settings.set_fixed("session_authorization", user);
         settings.set_interrupt(cancel.interrupt());
         settings.set_memory(db.env().memory.clone());
@@ -185,6 +194,8 @@ impl Session {
             statement_time: 0,
             refusal_delay: std::time::Duration::ZERO,
             settings,
+            login,
+            audited: false,
             info,
             shared,
             txn: None,
@@ -256,6 +267,7 @@ impl Session {
     /// # Errors
     /// The value means nothing, or text would be read and written wrongly without it (`client_encoding`).
     pub fn set_at_login(&mut self, name: &str, value: &str) -> Result<(), Error> {
+        self.names().require_setting(name)?;
         let Err(error) = self.set_initial(name, value) else { return Ok(()) };
         if ![SqlState::FEATURE_NOT_SUPPORTED, SqlState::UNDEFINED_OBJECT].contains(&error.sqlstate) {
             return Err(error);
@@ -268,6 +280,7 @@ impl Session {
 
     /// A default of the session: RESET goes back to it.
     pub fn set_initial(&mut self, name: &str, value: &str) -> Result<(), Error> {
+        self.admit_role(name, Some(value))?;
         self.settings.set_initial(name, value)?;
         self.settings_changed();
         Ok(())
@@ -300,6 +313,7 @@ impl Session {
 
     /// After any change of settings: what depends on them.
     fn settings_changed(&mut self) {
+        self.report_superuser();
         self.shared.set_settings(&self.settings);
         [self.info.session_user, self.info.current_user] = self.settings.users();
         self.view = None;
@@ -336,6 +350,7 @@ impl Session {
             snapshot: self.snapshot(),
             database: self.database.name.clone(),
             path: self.settings.path().clone(),
+            role: self.settings.role(),
         }
     }
 

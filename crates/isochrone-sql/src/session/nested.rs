@@ -80,6 +80,7 @@ impl Nesting {
 
 /// What to put back when a routine ends.
 pub(crate) struct Entered {
+    definer: crate::settings::Definer,
     atomic: usize,
     settings: Vec<(String, Option<String>)>,
     variables: Option<Arc<Variables>>,
@@ -124,22 +125,23 @@ impl Session {
         self.settings.eval().interrupt.check()?;
         self.transaction();
         self.after_query()?;
-        let (mut settings, user) = (Vec::new(), self.info.current_user.clone());
-        let owner = routine.definer.then(|| {
-            let catalog = self.snapshot();
-            let owner = catalog.grants_on(routine.oid, crate::catalog::grants::Kind::Routine).owner;
-            Some(("role".to_owned(), catalog.roles.name(owner, &self.activity.entry().user)?.to_owned()))
-        });
-        for (name, value) in owner.iter().flatten().filter(|(_, owner)| *owner != user).chain(&routine.config)
-        {
+        let (mut settings, definer) = (Vec::new(), self.settings.definer().clone());
+        if routine.definer {
+            self.act_as_owner(routine.oid);
+        }
+        for (name, value) in &routine.config {
             let old = self.settings.get_opt(name);
             if old.as_ref() != Some(value) {
                 self.set_to(name, Some(value), true)?;
             }
             settings.push((name.clone(), old));
         }
-        let entered =
-            Entered { atomic: self.nesting.atomic, settings, variables: self.nesting.variables.take() };
+        let entered = Entered {
+            definer,
+            atomic: self.nesting.atomic,
+            settings,
+            variables: self.nesting.variables.take(),
+        };
         self.nesting.atomic += usize::from(
             !routine.procedure || !routine.plpgsql || routine.definer || !routine.config.is_empty(),
         );
@@ -158,6 +160,7 @@ impl Session {
                 self.view();
             }
         }
+        self.set_definer(entered.definer);
         Ok(())
     }
 
@@ -247,6 +250,7 @@ impl Session {
 
     /// X1 for an inner statement. True if it has locked a table: the catalog may have changed before.
     pub(crate) async fn lock_nested(&mut self, plan: &Plan) -> Result<bool, Error> {
+        plan.permitted()?;
         let (db, activity, mut locked) = (self.db.clone(), self.activity.clone(), false);
         for oid in plan.tables() {
             let id = crate::catalog::locks::lock_id(self.database.oid, *oid);

@@ -293,7 +293,7 @@ impl Session {
         if self.cancel.is_asked() {
             return Err(self.cancel.error());
         }
-        self.activity.begins(text);
+        self.announce(text);
         Ok(())
     }
 
@@ -302,6 +302,8 @@ impl Session {
         self.in_script = false;
         let result = result.map_err(|e| self.cancel.explain(e));
         if let Err(e) = &result {
+            self.set_definer(None);
+            self.audit_failure(e);
             self.failed(e);
             self.claims.settled().await;
         } else if last {

@@ -1,11 +1,10 @@
-//! Statements on roles, owners and privileges, from their tokens; and the role of a session.
+//! Statements on roles, owners and privileges, from their tokens.
 
 use std::mem::discriminant;
 
 use isochrone_types::Error;
 use sqlparser::tokenizer::{Span, Token};
 
-use super::Session;
 use super::utility::{Statement, Tokens, default_change};
 use crate::catalog::grants::Kind;
 use crate::catalog::roles::ATTRIBUTES;
@@ -56,6 +55,7 @@ pub(super) fn parse(text: &str, verb: &str) -> Result<Option<Statement>, Error> 
             t.expect(&["to"])?;
             ("owned", Access::Reassign(from, role(t)?))
         }
+        _ if t.eat(&["policy"]) => ("policy", super::policies::parse(t, verb)?),
         _ if on_role && t.eat(&[&noun]) => ("role", role_statement(t, verb, &noun)?),
         "drop" if t.eat(&["owned", "by"]) => ("owned", Access::DropOwned(list(t, role)?, cascade(t))),
         "alter" if t.eat(&["default", "privileges"]) => ("default privileges", default_privileges(t)?),
@@ -78,7 +78,10 @@ pub(super) fn parse(text: &str, verb: &str) -> Result<Option<Statement>, Error> 
     Ok(Some(Statement::Access(Box::new(AccessStatement { tag, access }))))
 }
 
-fn list<T>(t: &mut Tokens, item: impl Fn(&mut Tokens) -> Result<T, Error>) -> Result<Vec<T>, Error> {
+pub(super) fn list<T>(
+    t: &mut Tokens,
+    item: impl Fn(&mut Tokens) -> Result<T, Error>,
+) -> Result<Vec<T>, Error> {
     let mut items = vec![item(t)?];
     while t.eat_token(&Token::Comma) {
         items.push(item(t)?);
@@ -91,7 +94,7 @@ fn idents(t: &mut Tokens) -> Result<Vec<String>, Error> {
     list(t, |t| t.ident())
 }
 
-fn cascade(t: &mut Tokens) -> bool {
+pub(super) fn cascade(t: &mut Tokens) -> bool {
     !t.eat(&["restrict"]) && t.eat(&["cascade"])
 }
 
@@ -158,10 +161,8 @@ fn grant(
     t.expect(&[if revoke { "from" } else { "to" }])?;
     let grantees = list(t, role)?;
     option |= !revoke && t.eat(&["with", if objects.is_some() { "grant" } else { "admin" }, "option"]);
-    // The grantor is always the owner, so no grant depends on another.
-    t.eat(&["granted", "by"]).then(|| role(t)).transpose()?;
-    let _ = revoke && cascade(t);
-    let grant = Grant { revoke, option, what, grantees };
+    let by = t.eat(&["granted", "by"]).then(|| role(t)).transpose()?;
+    let grant = Grant { revoke, option, what, grantees, by, cascade: revoke && cascade(t) };
     Ok(match objects {
         Some(objects) => Access::Privileges(grant, objects),
         None => Access::Membership(grant),
@@ -204,6 +205,8 @@ fn role_statement(t: &mut Tokens, verb: &str, noun: &str) -> Result<Access, Erro
             Access::Membership(Grant {
                 revoke: word == "drop",
                 option: false,
+                by: None,
+                cascade: false,
                 what: vec![(group, Vec::new())],
                 grantees: list(t, role)?,
             })
@@ -255,19 +258,4 @@ fn role_options(t: &mut Tokens) -> Result<Vec<RoleOption>, Error> {
 pub(super) fn setting(t: &mut Tokens) -> Option<String> {
     let session = t.eat(&["session", "authorization"]) || t.eat(&["authorization"]);
     (session || t.eat(&["role"])).then(|| if session { "session_authorization" } else { "role" }.to_owned())
-}
-
-impl Session {
-    /// Before a setting is changed: 22023 if it would name a role that is not there. Another user has no role set.
-    pub(super) fn before_set(&mut self, name: &str, value: Option<&str>, local: bool) -> Result<(), Error> {
-        let user = name.eq_ignore_ascii_case("session_authorization");
-        if let Some(role) = value.filter(|role| user || name.eq_ignore_ascii_case("role") && *role != "none")
-        {
-            self.snapshot()
-                .roles
-                .oid(role, &self.activity.entry().user)
-                .map_err(|e| Error::invalid_parameter(e.message.clone()))?;
-        }
-        if user { self.settings.set("role", Some("none"), local) } else { Ok(()) }
-    }
 }

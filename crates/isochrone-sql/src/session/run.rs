@@ -13,6 +13,7 @@ use super::plans::Prepared;
 use super::portal::{Portal, PortalState};
 use super::utility::{Discard, Explain, Modes, Statement};
 use crate::catalog::{Found, Name, Object};
+use crate::ddl::access::Need;
 use crate::ddl::{self, DdlContext};
 use crate::descriptor::TableDescriptor;
 use crate::face::{Outcome, OutputColumn, RowSink, TxnStatus};
@@ -217,6 +218,7 @@ impl Session {
         last: bool,
         sink: &mut dyn RowSink,
     ) -> Result<Outcome, Error> {
+        self.authorize(statement, &prepared.text).await?;
         let tag = |s: &str| Ok(Outcome::Complete(s.to_string()));
         match statement {
             Statement::Query(_) => Err(Error::internal("queries do not come here")),
@@ -633,6 +635,7 @@ impl Session {
     /// The table of that name in this session's catalog.
     pub(super) fn table_named(&self, name: &Name) -> Result<Arc<TableDescriptor>, Error> {
         let names = self.names();
+        names.require_usage(name)?;
         match names.get(name)? {
             Found::Stored(Object::Table(oid)) => names
                 .snapshot
@@ -688,6 +691,7 @@ impl Session {
             db: db.clone(),
             shared,
             info: self.info.clone(),
+            roles: [self.settings.session_role(), self.settings.role()],
             sequences: self.sequences.clone(),
         };
         let txn = self.txn.as_mut().expect("it was just begun");
@@ -715,8 +719,12 @@ impl Session {
             query: &query,
         };
         ctx.state.settled = Some(ctx.catalog());
+        let cascades = job.cascades();
         // Boxed, so that the future of every other statement stays small.
-        let work: isochrone_txn::kv::BoxFuture<'_, _> = Box::pin(job.run(&mut ctx));
+        let work: isochrone_txn::kv::BoxFuture<'_, _> = Box::pin(async {
+            let made = job.run(&mut ctx).await?;
+            ddl::access::policies::drop_dependent(&mut ctx, cascades).await.map(|()| made)
+        });
         let result = work.await.and_then(|made| ddl::access::settle(&mut ctx).map(|()| made));
         self.notices.extend(notices.into_iter().take(super::NOTICES_MAX.saturating_sub(self.notices.len())));
         self.view = None;
@@ -902,6 +910,16 @@ impl Session {
             self.tables_named(names)?
         };
         for table in tables {
+            if ![table.oid, self.database.oid]
+                .iter()
+                .any(|oid| self.snapshot().owns(self.settings.role(), *oid))
+            {
+                self.warn(
+                    SqlState::WARNING,
+                    &format!("skipping \"{}\": only its owner can analyze it", table.name),
+                );
+                continue;
+            }
             let db = self.db.clone();
             let rows = ddl::estimate_rows(&db, &table).await?;
             if rows.abs_diff(table.row_estimate) * 10 <= table.row_estimate {
@@ -991,12 +1009,14 @@ impl Job<'_> {
             Job::Comment(comment) => ddl::comment(ctx, comment).await.map(|()| Made::Nothing)?,
             Job::BeforeCommit => ddl::temporary::on_commit(ctx).await.map(|()| Made::Nothing)?,
             Job::Access(access) => ddl::access::run(ctx, access).await.map(|()| Made::Nothing)?,
-            Job::BeforeTruncate(name) => ctx.begin_on(name).await.map(|()| Made::Nothing)?,
+            Job::BeforeTruncate(name) => {
+                ctx.begin_with(name, Need::Privilege("D")).await.map(|()| Made::Nothing)?
+            }
             Job::Routine(statement, settings) => {
                 Made::Routine(ddl::routine::run(ctx, statement, settings).await?)
             }
             Job::Lock(name) => {
-                ctx.begin_on(name).await?;
+                ctx.begin_with(name, Need::Privilege("wdD")).await?;
                 ctx.lock_named(name).await.map(|_| Made::Nothing)?
             }
             Job::RowEstimate(oid, rows) => {

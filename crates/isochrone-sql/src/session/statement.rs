@@ -166,6 +166,8 @@ impl Drop for Deadline {
 impl Session {
     /// DL1: a statement begins. It ends with [`Session::end_statement`].
     pub(super) fn begin_statement(&mut self) {
+        // The last one may have been dropped inside a routine.
+        self.set_definer(None);
         self.statement_time = self.db.now();
         self.shared.log.acted.store(false, Ordering::Relaxed);
         let number = self.cancel.begin();

@@ -22,6 +22,8 @@ use crate::relation::Sequences;
 pub struct LockTables {
     tables: Vec<Name>,
     exclusive: bool,
+    /// Of a shared mode: one of these is needed.
+    privileges: &'static str,
     nowait: bool,
 }
 
@@ -58,6 +60,11 @@ pub(super) fn lock(t: &mut Tokens) -> Result<Statement, Error> {
     ];
     let _ = t.eat(&["table"]);
     let (tables, mut exclusive) = (names(t)?, true);
+    let privileges = match [t.word_at(1), t.word_at(2)].each_ref().map(Option::as_deref) {
+        [Some("access"), _] => "r",
+        [_, Some("exclusive")] => "awdD",
+        _ => "wdD",
+    };
     if t.eat(&["in"]) {
         exclusive = !SHARED.iter().any(|mode| t.eat(mode));
         if exclusive && !EXCLUSIVE.iter().any(|mode| t.eat(mode)) {
@@ -69,7 +76,7 @@ pub(super) fn lock(t: &mut Tokens) -> Result<Statement, Error> {
     if nowait && exclusive {
         return Err(Error::unsupported("LOCK TABLE .. NOWAIT in this mode"));
     }
-    Ok(Statement::Lock(LockTables { tables, exclusive, nowait }))
+    Ok(Statement::Lock(LockTables { tables, exclusive, privileges, nowait }))
 }
 
 /// Oids of the foreign keys and unique indexes of that name, in the first schema that has such a constraint.
@@ -179,6 +186,9 @@ impl Session {
                 self.with_ddl(Job::Lock(name)).await?;
                 continue;
             }
+            let names = self.names();
+            names.require_usage(name)?;
+            names.require(names.get(name)?.oid(), crate::catalog::grants::Kind::Table, lock.privileges)?;
             let (oid, owner) = (
                 crate::catalog::locks::lock_id(self.database.oid, self.names().get(name)?.oid()),
                 self.owner(),

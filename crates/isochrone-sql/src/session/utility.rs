@@ -550,9 +550,9 @@ fn unsupported_object(text: &str) -> Option<String> {
         "foreign" | "text" | "event" | "access" | "user" | "default" | "operator" => {
             format!("{} {} {}", verb.to_uppercase(), object.to_uppercase(), second.to_uppercase())
         }
-        "type" | "domain" | "extension" | "role" | "database" | "rule" | "policy" | "publication"
-        | "subscription" | "aggregate" | "cast" | "collation" | "conversion" | "language" | "server"
-        | "statistics" | "tablespace" | "transform" | "group" | "routine" | "constraint" | "trusted" => {
+        "type" | "domain" | "extension" | "role" | "database" | "rule" | "publication" | "subscription"
+        | "aggregate" | "cast" | "collation" | "conversion" | "language" | "server" | "statistics"
+        | "tablespace" | "transform" | "group" | "routine" | "constraint" | "trusted" => {
             format!("{} {}", verb.to_uppercase(), object.to_uppercase())
         }
         _ => return None,

@@ -183,14 +183,37 @@ fn alter(t: &mut Tokens, materialized: bool) -> Result<Statement, Error> {
 impl Session {
     /// Gives the command tag.
     pub(super) async fn run_view(&mut self, statement: &ViewStatement) -> Result<String, Error> {
-        let Made::Table(Some(mut table)) = self.with_ddl(Job::View(statement)).await? else {
+        let Made::Table(Some(table)) = self.with_ddl(Job::View(statement)).await? else {
             return Ok(statement.tag.to_owned());
         };
+        // Its query is its owner's code, whoever refreshes it.
+        let (role, settings, before) = (self.settings.role(), self.settings.mark(), self.leftovers());
+        self.act_as_owner(table.oid);
+        let is_other = role != self.settings.role();
+        let filled = self.fill_view(statement, table).await;
+        self.shared.take_changes();
+        self.settings.restore(&settings);
+        self.settings_changed();
+        if is_other && self.leftovers() != before {
+            self.close_statements();
+            return Err(crate::catalog::permissions::denied(
+                "the query of another role's materialized view cannot leave anything in the session",
+            ));
+        }
+        filled
+    }
+
+    async fn fill_view(
+        &mut self,
+        statement: &ViewStatement,
+        mut table: TableDescriptor,
+    ) -> Result<String, Error> {
+        let options = vec![("security_invoker".to_owned(), "true".to_owned())];
         // For these two statements it is a table, and its query a plain view under a name that no user can give.
         let view = table
             .view
             .take()
-            .map(|v| Arc::new(ViewDescriptor { materialized: false, ..ViewDescriptor::clone(&v) }));
+            .map(|v| Arc::new(ViewDescriptor { materialized: false, options, ..ViewDescriptor::clone(&v) }));
         let query = TableDescriptor {
             oid: 0,
             schema: "pg_refresh".to_owned(),

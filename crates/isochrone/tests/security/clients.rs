@@ -125,7 +125,13 @@ async fn certificates_http_and_audit_without_trust() {
 
     server.terminate();
     let log = std::fs::read_to_string(&audit).unwrap();
-    for words in ["\"method\":\"certificate\"", "expired", "UnknownIssuer", "needs LOGIN and pg_monitor"] {
+    for words in [
+        "\"method\":\"certificate\"",
+        "expired",
+        "create user bob password '***'",
+        "UnknownIssuer",
+        "needs LOGIN and pg_monitor",
+    ] {
         assert!(log.contains(words) && !log.contains("pencil"), "{words}: {log}");
     }
     let verify = |text: &str| {

@@ -5,6 +5,9 @@ mod common;
 
 mod clients;
 mod nodes;
+#[path = "../differential/postgres.rs"]
+mod postgres;
+mod privileges;
 
 /// What the binary prints: `Ok` if it succeeds.
 fn run(args: &[&str], certs: Option<&std::path::Path>) -> Result<String, String> {

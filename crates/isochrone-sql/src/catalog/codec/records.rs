@@ -19,6 +19,7 @@ const REPLICATION: u8 = super::replication::PUBLICATION;
 const VIEW: u8 = 16;
 const TRIGGERS: u8 = 20;
 const DOMAIN: u8 = 40;
+const ROW_SECURITY: u8 = 96;
 
 /// By their stored numbers.
 const GENERATED: [Generated; 4] =
@@ -87,6 +88,7 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
     }
     record(REPLICATION, 0, &|out| super::replication::put_record(out, &table.replication));
     record(TRIGGERS, 0, &|out| super::routines::put_triggers(out, &table.triggers));
+    record(ROW_SECURITY, 0, &|out| super::access::put_row_security(out, &table.row_security));
     if let Some(view) = &table.view {
         record(VIEW, 0, &|out| put_view(out, view));
     }
@@ -116,6 +118,7 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
             (FOREIGN_KEY, n) if n == table.foreign_keys.len() => table.foreign_keys.push(get_foreign_key(r)?),
             (REPLICATION, 0) => table.replication = super::replication::get_record(r)?,
             (TRIGGERS, 0) => table.triggers = super::routines::get_triggers(r)?,
+            (ROW_SECURITY, 0) => table.row_security = super::access::get_row_security(r)?,
             (VIEW, 0) => table.view = Some(get_view(r)?.into()),
             _ => return Err(misplaced()),
         }
@@ -135,7 +138,7 @@ pub(super) fn get_list<T>(
     (0..r.count(1)?).map(|_| get(r)).collect()
 }
 
-fn put_view(out: &mut Vec<u8>, view: &ViewDescriptor) {
+pub(super) fn put_view(out: &mut Vec<u8>, view: &ViewDescriptor) {
     put_flags(out, [view.materialized, view.unpopulated]);
     put_str(out, &view.query);
     put_list(out, &view.outputs, |out, name| put_str(out, name));
@@ -161,7 +164,7 @@ fn put_view(out: &mut Vec<u8>, view: &ViewDescriptor) {
     });
 }
 
-fn get_view(r: &mut Reader) -> Result<ViewDescriptor, DecodeError> {
+pub(super) fn get_view(r: &mut Reader) -> Result<ViewDescriptor, DecodeError> {
     let source = |r: &mut Reader| {
         let [qualified, needs_key] = get_flags(r)?;
         Ok(ViewSource {

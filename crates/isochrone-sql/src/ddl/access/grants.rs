@@ -6,7 +6,7 @@ use std::sync::Arc;
 use isochrone_types::{Error, SqlState};
 
 use super::{Grant, Objects, Role, Target, check_version};
-use crate::catalog::grants::{Grants, Kind, bits, privilege};
+use crate::catalog::grants::{Grants, Kind, OWNER, bits, privilege};
 use crate::catalog::names::no_schema;
 use crate::catalog::roles::{PUBLIC, SUPERUSER};
 use crate::catalog::{Found, Object, codec, store};
@@ -45,10 +45,11 @@ fn schema_oid(ctx: &DdlContext<'_>, name: &str) -> Result<u32, Error> {
 }
 
 pub(super) fn resolve(ctx: &DdlContext<'_>, Target(word, name, text): &Target) -> Result<(u32, Kind), Error> {
+    ctx.names().require_usage(name)?;
     Ok(match *word {
         "schema" => (schema_oid(ctx, &name.name)?, Kind::Schema),
         "database" => (database::named(ctx, &name.name)?, Kind::Database),
-        "type" | "domain" => match crate::ddl::types::named(ctx, name, *word == "domain")?.oid() {
+        "type" | "domain" => match crate::ddl::types::find(ctx, name, *word == "domain")?.oid() {
             oid if ctx.catalog().owned_objects().contains_key(&oid) => (oid, Kind::Type),
             _ => return Err(Error::unsupported("an owner or privileges for this type")),
         },
@@ -91,10 +92,10 @@ fn invalid(message: String) -> Error {
 }
 
 pub(super) async fn grant(ctx: &mut DdlContext<'_>, grant: &Grant, objects: &Objects) -> Result<(), Error> {
-    let grantee = |role: &Role| {
-        if matches!(role, Role::Named(name) if name == "public") { Ok(PUBLIC) } else { ctx.role(role) }
-    };
-    let roles = grant.grantees.iter().map(grantee).collect::<Result<Vec<_>, _>>()?;
+    let roles = ctx.grantees(&grant.grantees)?;
+    if ctx.role(grant.by.as_ref().unwrap_or(&Role::Current))? != ctx.role(&Role::Current)? {
+        return Err(Error::unsupported("a grantor other than the current user"));
+    }
     if grant.option && !grant.revoke && roles.contains(&PUBLIC) {
         return Err(invalid("grant options can only be granted to roles".to_owned()));
     }
@@ -129,7 +130,7 @@ pub(super) async fn grant(ctx: &mut DdlContext<'_>, grant: &Grant, objects: &Obj
         &Objects::Future(kind, ref owners, ref schemas) => {
             for schema in if schemas.is_empty() { vec![0] } else { oids(ctx, schemas)? } {
                 for owner in owners {
-                    let owner = ctx.role(owner)?;
+                    let owner = ctx.require_member(ctx.role(owner)?)?;
                     let grants = match defaults(ctx, kind, owner, schema) {
                         Some(grants) => grants,
                         None => Grants {
@@ -175,25 +176,66 @@ fn apply(ctx: &mut DdlContext<'_>, grant: &Grant, roles: &[u32], mut grants: Gra
                 .for_each(|id| *changes.entry(*id).or_default() |= privileges);
         }
     }
-    for (column, privileges) in changes {
+    let (mut whole, mut some) = (true, false);
+    for (column, wanted) in changes {
         ctx.settings.interrupt.check()?;
+        let (grantor, privileges) = grantor(ctx, &grants, column, wanted)?;
+        (whole, some) = (whole && privileges == wanted, some || privileges != 0);
         let (mut acl, options) = (grants.acl(column), if grant.option { privileges } else { 0 });
         for role in roles {
             if grant.revoke {
-                acl.revoke(*role, privileges & !options, privileges)
+                acl.revoke([*role, privileges & !options, privileges, grantor])
             } else {
-                acl.grant(*role, privileges, options)
+                acl.add([*role, privileges, options, grantor])
             }
         }
         grants.acls.insert(column, acl);
     }
+    if !some || !whole && grant.what.iter().all(|(name, _)| name != "all") {
+        let (code, verb) = if grant.revoke { ("01006", "revoked") } else { ("01007", "granted") };
+        ctx.notices.push(Notice::new(
+            "WARNING",
+            code,
+            format!("{} privileges were {verb}", if some { "not all" } else { "no" }),
+        ));
+    }
+    if grants.revoke_abandoned() && !grant.cascade {
+        return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, "dependent privileges exist")
+            .with_hint("Use CASCADE to revoke them too."));
+    }
     put(ctx, grants.oid, Some(grants))
 }
 
-/// OWNER TO. A name that no role has is the superuser's, as it is at login; so dumps load without their roles.
-pub fn owner_to(ctx: &mut DdlContext<'_>, oid: u32, kind: Kind, role: &Role) -> Result<(), Error> {
+/// As whom the current role can grant most of these privileges, and which. 42501 if it has none at all on the object.
+fn grantor(ctx: &DdlContext<'_>, grants: &Grants, column: u32, wanted: u32) -> Result<(u32, u32), Error> {
+    let names = ctx.names();
+    if grants.defaults_in.is_some() || names.require_owner(grants.oid, grants.kind).is_ok() {
+        return Ok((OWNER, wanted));
+    }
+    if names.snapshot.privileges(names.role, grants, |id| id == column).0 & grants.kind.all() == 0 {
+        return Err(names.no_privilege(grants.oid, grants.kind));
+    }
+    let items = [grants.acl(0).0, grants.acl(column).0].concat();
+    let options =
+        |role| items.iter().filter(|item| item[0] == role).fold(0, |sum, item| sum | item[2]) & wanted;
+    let best = names
+        .snapshot
+        .effective_roles(names.role)
+        .into_iter()
+        .max_by_key(|role| (options(*role).count_ones(), *role == names.role));
+    Ok(best.map_or((names.role, 0), |role| (role, options(role))))
+}
+
+/// The owner that CREATE names.
+pub fn first_owner(ctx: &mut DdlContext<'_>, oid: u32, kind: Kind, role: &Role) -> Result<(), Error> {
+    let owner = new_owner(ctx, role)?;
+    set_owner(ctx, oid, kind, owner)
+}
+
+/// A name that no role has is the superuser's, as it is at login; so dumps load without their roles.
+fn new_owner(ctx: &mut DdlContext<'_>, role: &Role) -> Result<u32, Error> {
     let owner = match ctx.role(role) {
-        Err(e) if e.sqlstate == SqlState::UNDEFINED_OBJECT => {
+        Err(e) if e.sqlstate == SqlState::UNDEFINED_OBJECT && ctx.names().is_superuser() => {
             ctx.notices.push(Notice {
                 severity: "WARNING",
                 fields: None,
@@ -204,6 +246,23 @@ pub fn owner_to(ctx: &mut DdlContext<'_>, oid: u32, kind: Kind, role: &Role) -> 
         }
         other => other?,
     };
+    ctx.require_member(owner)
+}
+
+/// OWNER TO. The new owner must be able to make such an object.
+pub fn owner_to(ctx: &mut DdlContext<'_>, oid: u32, kind: Kind, role: &Role) -> Result<(), Error> {
+    let names = ctx.names();
+    names.require_owner(oid, kind)?;
+    let owner = new_owner(ctx, role)?;
+    match kind {
+        _ if names.is_superuser() || owner == get(ctx, oid, kind).owner || ctx.is_temporary(oid) => {}
+        Kind::Database => names.require_attribute("createdb", "change the owner of a database")?,
+        Kind::Schema => ctx.require_on_database("C")?,
+        _ => {
+            let schema = names.snapshot.owned_objects().get(&oid).map_or(0, |object| object.1);
+            crate::catalog::Names { role: owner, ..names }.require(schema, Kind::Schema, "C")?;
+        }
+    }
     if table_of(ctx, oid).is_some_and(|table| ctx.catalog().owner(table) != owner) {
         return Err(Error::unsupported("another owner for a sequence than that of its table"));
     }
@@ -225,8 +284,13 @@ fn set_owner(ctx: &mut DdlContext<'_>, oid: u32, kind: Kind, owner: u32) -> Resu
         return Ok(());
     }
     for acl in grants.acls.values_mut() {
-        for [role, privileges, options] in std::mem::take(&mut acl.0) {
-            acl.grant(if role == grants.owner { owner } else { role }, privileges, options);
+        for [role, privileges, options, grantor] in std::mem::take(&mut acl.0) {
+            acl.add([
+                if role == grants.owner { owner } else { role },
+                privileges,
+                options,
+                if grantor == owner { OWNER } else { grantor },
+            ]);
         }
     }
     put(ctx, oid, Some(Grants { owner, ..grants }))
@@ -266,7 +330,8 @@ pub(super) async fn drop_owned(ctx: &mut DdlContext<'_>, roles: &[u32], cascade:
                 owned.insert(grants.oid, grants.kind);
                 continue;
             }
-            grants.acls.values_mut().for_each(|acl| acl.revoke(role, u32::MAX, u32::MAX));
+            grants.acls.values_mut().for_each(|acl| acl.0.retain(|item| item[0] != role));
+            grants.revoke_abandoned();
             put(ctx, grants.oid, Some(grants).filter(|grants| grants.owner != role))?;
         }
     }
@@ -323,7 +388,7 @@ pub fn settle(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
         }
         let owner = table_of(ctx, oid).map_or(creator, |table| ctx.catalog().owner(table));
         let mut acl = defaults(ctx, kind, owner, 0).map_or_else(|| kind.usual(owner), |g| g.acl(0));
-        for [role, privileges, options] in
+        for [role, privileges, options, _] in
             defaults(ctx, kind, owner, schema).into_iter().flat_map(|g| g.acl(0).0)
         {
             acl.grant(role, privileges, options);

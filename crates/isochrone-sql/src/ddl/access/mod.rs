@@ -1,24 +1,27 @@
-//! Statements on roles, owners and privileges. They change what the catalog says; nobody's right to run them is checked.
+//! Statements on roles, owners and privileges. `checks` says who may run them, and other DDL.
 //!
 //! Invariant
 //!   AC1  Grants name only objects, columns and roles that are there: [`settle`] follows every DDL statement, and a role that
 //!        they name cannot be dropped (2BP01).
 
+mod checks;
 mod grants;
 pub mod password;
+pub mod policies;
 mod roles;
 
 use isochrone_types::Error;
 
-pub(super) use grants::owner_to;
+pub use checks::Need;
 pub use grants::settle;
+pub(super) use grants::{first_owner, owner_to};
 pub(super) use roles::forget_database;
 
 use super::{DdlContext, schema};
 use crate::catalog::Name;
 use crate::catalog::defaults::Change;
 use crate::catalog::grants::Kind;
-use crate::catalog::roles::PUBLIC;
+use crate::catalog::roles::{PUBLIC, SUPERUSER};
 
 /// A role as a statement names it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -72,6 +75,10 @@ pub struct Grant {
     pub what: Vec<(String, Vec<String>)>,
     /// To or from whom.
     pub grantees: Vec<Role>,
+    /// GRANTED BY.
+    pub by: Option<Role>,
+    /// CASCADE.
+    pub cascade: bool,
 }
 
 /// An object, by the word for its kind, its name, and for a routine the text of its signature.
@@ -106,6 +113,8 @@ pub enum Access {
     Privileges(Grant, Objects),
     /// OWNER TO; true: IF EXISTS.
     Owner(Target, Role, bool),
+    /// CREATE, ALTER and DROP POLICY.
+    Policy(policies::PolicyStatement),
     /// REASSIGN OWNED.
     Reassign(Vec<Role>, Role),
     /// DROP OWNED; true: CASCADE.
@@ -141,17 +150,22 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &AccessStatement) -> Resul
             )
             .await
         }
+        Access::Policy(statement) => policies::run(ctx, statement).await,
         Access::Membership(grant) => roles::grant(ctx, grant),
         Access::Privileges(grant, objects) => grants::grant(ctx, grant, objects).await,
         Access::Owner(target, role, if_exists) => match grants::resolve(ctx, target) {
             Ok((oid, kind)) => owner_to(ctx, oid, kind, role),
             Err(missing) => ctx.skip_if(*if_exists, missing),
         },
-        Access::Reassign(from, to) => {
-            from.iter().try_for_each(|from| grants::reassign(ctx, ctx.role(from)?, ctx.role(to)?))
-        }
+        Access::Reassign(from, to) => from.iter().try_for_each(|from| {
+            grants::reassign(ctx, ctx.require_privileges_of(from)?, ctx.require_privileges_of(to)?)
+        }),
         Access::DropOwned(roles, cascade) => {
-            let roles = roles.iter().map(|role| ctx.role(role)).collect::<Result<Vec<_>, _>>()?;
+            let roles =
+                roles.iter().map(|role| ctx.require_privileges_of(role)).collect::<Result<Vec<_>, _>>()?;
+            for role in &roles {
+                policies::forget_role(ctx, *role).await?;
+            }
             grants::drop_owned(ctx, &roles, *cascade).await
         }
     }
@@ -161,12 +175,36 @@ impl DdlContext<'_> {
     /// The oid of a role; 42704 if there is none.
     pub(super) fn role(&self, role: &Role) -> Result<u32, Error> {
         self.settings.interrupt.check()?;
-        let (root, session) = (self.root(), self.query.session());
-        match role {
-            Role::Named(name) => root.roles.oid(name, &session.session_user),
-            Role::Current => Ok(root.roles.of_user(&session.current_user)),
-            Role::Session => Ok(root.roles.of_user(&session.session_user)),
-        }
+        let (root, [session, current]) = (self.root(), self.query.roles);
+        let oid = match role {
+            Role::Named(name) => {
+                return root.roles.oid(
+                    name,
+                    if session == SUPERUSER { &self.query.session().session_user } else { "root" },
+                );
+            }
+            Role::Current => current,
+            Role::Session => session,
+        };
+        root.roles
+            .0
+            .contains_key(&oid)
+            .then_some(oid)
+            .ok_or_else(|| crate::catalog::permissions::denied("the role of this session was dropped"))
+    }
+
+    /// The oids of roles, where PUBLIC may stand for one.
+    fn grantees(&self, roles: &[Role]) -> Result<Vec<u32>, Error> {
+        roles
+            .iter()
+            .map(|role| {
+                if matches!(role, Role::Named(name) if name == "public") {
+                    Ok(PUBLIC)
+                } else {
+                    self.role(role)
+                }
+            })
+            .collect()
     }
 }
 

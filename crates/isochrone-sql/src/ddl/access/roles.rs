@@ -79,6 +79,7 @@ pub(super) async fn create(
     name: &str,
     options: &[RoleOption],
 ) -> Result<(), Error> {
+    ctx.names().require_attribute("createrole", "create role")?;
     check_free(ctx, name)?;
     if ctx.root().roles.0.len() >= ROLES_MAX {
         return Err(Error::new(
@@ -94,6 +95,7 @@ pub(super) async fn create(
 pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) -> Result<(), Error> {
     let (mut role, mut memberships) = (get(ctx, oid)?, Vec::new());
     check_unreserved(&role.name)?;
+    ctx.require_role_options(oid, options)?;
     for option in options {
         match option {
             RoleOption::Attribute(at, on) => role.attributes[*at] = *on,
@@ -139,6 +141,10 @@ pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) 
 }
 
 fn join(ctx: &mut DdlContext<'_>, group: u32, member: u32, admin: bool) -> Result<(), Error> {
+    ctx.require_group_admin(group)?;
+    if [group, member].contains(&crate::catalog::roles::DATABASE_OWNER) {
+        return Err(Error::unsupported("a membership of or in pg_database_owner"));
+    }
     let mut role = get(ctx, member)?;
     if ctx.root().roles.memberships(group, false).contains(&member) {
         return Err(Error::new(
@@ -153,6 +159,7 @@ fn join(ctx: &mut DdlContext<'_>, group: u32, member: u32, admin: bool) -> Resul
 pub(super) fn grant(ctx: &mut DdlContext<'_>, grant: &Grant) -> Result<(), Error> {
     for (group, _) in &grant.what {
         let group = ctx.role(&Role::Named(group.clone()))?;
+        ctx.require_group_admin(group)?;
         for member in &grant.grantees {
             let mut role = get(ctx, ctx.role(member)?)?;
             if !grant.revoke {
@@ -167,6 +174,7 @@ pub(super) fn grant(ctx: &mut DdlContext<'_>, grant: &Grant) -> Result<(), Error
 }
 
 pub(super) fn remove(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
+    ctx.require_role_admin(oid)?;
     if is_in_use(ctx, oid)? {
         return Err(Error::new(SqlState::OBJECT_IN_USE, "current user cannot be dropped"));
     }
@@ -177,6 +185,7 @@ pub(super) fn remove(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
             .chain([&*ctx.catalog()])
             .flat_map(|c| c.grants.values())
             .any(|grants| grants.mentions(oid))
+        || ctx.root().everywhere().flat_map(|c| c.tables()).any(|t| super::policies::mentions(t, oid))
     {
         let message =
             format!("role \"{}\" cannot be dropped because some objects depend on it", get(ctx, oid)?.name);
@@ -193,6 +202,20 @@ pub(super) async fn set(
     database: u32,
     change: &Change,
 ) -> Result<(), Error> {
+    let names = ctx.names();
+    match (oid, database) {
+        (PUBLIC, 0) => names.require_attribute("superuser", "alter settings globally")?,
+        (PUBLIC, _) => names.require_owner(database, crate::catalog::grants::Kind::Database)?,
+        _ if oid == names.role => {}
+        _ => ctx.require_role_admin(oid)?,
+    }
+    match change {
+        Change::Set(name, _) | Change::Reset(name) => names.require_setting(name)?,
+        Change::ResetAll if (oid, database) == (PUBLIC, FIRST_DATABASE) => {
+            names.require_attribute("superuser", "reset all settings")?
+        }
+        Change::ResetAll => {}
+    }
     if (oid, database) == (PUBLIC, FIRST_DATABASE) {
         return defaults::change(ctx.txn, change).await;
     }
@@ -200,7 +223,9 @@ pub(super) async fn set(
     match change.checked()? {
         Change::Set(name, value) => _ = role.settings.insert((database, name), value),
         Change::Reset(name) => _ = role.settings.remove(&(database, name)),
-        Change::ResetAll => role.settings.retain(|(of, _), _| *of != database),
+        Change::ResetAll => {
+            role.settings.retain(|(of, name), _| *of != database || names.require_setting(name).is_err())
+        }
     }
     put(ctx, oid, Some(role))
 }

@@ -266,6 +266,7 @@ impl Db {
             view: None,
             replication: Default::default(),
             triggers: Default::default(),
+            row_security: Default::default(),
         };
         self.catalog.tables.insert(name, Arc::new(table));
     }

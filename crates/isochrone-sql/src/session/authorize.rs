@@ -1,0 +1,214 @@
+//! Which statements a role may run at all, and which roles a session may take.
+//!
+//! Invariants
+//!   AU1  A kind of statement that is not listed here needs a superuser.
+//!   AU2  Code that runs as its owner cannot change the role, and the owner's privileges end with it.
+//!
+//! Queries are checked by their plans (`bind::permissions`), DDL where it finds its objects (`ddl::access::checks`).
+
+use isochrone_types::Error;
+use sqlparser::ast;
+
+use super::Session;
+use super::run::Job;
+use super::utility::Statement;
+use crate::catalog::grants::Kind;
+use crate::catalog::permissions::denied;
+use crate::catalog::roles::SUPERUSER;
+use crate::ddl::access::Access;
+use crate::ddl::{RelationChange, TableChange};
+use crate::settings::Definer;
+
+/// It concerns the session alone, or runs queries.
+fn is_ordinary(statement: &Statement) -> bool {
+    use Statement::*;
+    matches!(
+        statement,
+        Query(_)
+            | Begin(..)
+            | Commit { .. }
+            | Rollback { .. }
+            | Savepoint(_)
+            | Release(_)
+            | RollbackTo(_)
+            | SetTransaction(_)
+            | SetCharacteristics(_)
+            | Set { .. }
+            | Reset(_)
+            | SetConstraints(..)
+            | Lock(_)
+            | Show(_)
+            | ShowAll
+            | Prepare { .. }
+            | Execute { .. }
+            | Deallocate(_)
+            | Discard(_)
+            | Explain(_)
+            | Vacuum { .. }
+            | Analyze(_)
+            | Copy(_)
+            | Declare { .. }
+            | Fetch { .. }
+            | Listen(_)
+            | Unlisten(_)
+            | Notify(..)
+            | Close(_)
+            | Accepted(_)
+    )
+}
+
+/// DDL that checks the privileges on its objects.
+fn checks_itself(statement: &Statement) -> bool {
+    use Statement::{Access, AlterRelation, Comment, Database, Ddl, Routine, Type, View};
+    use ast::Statement::{
+        AlterSchema, AlterTable, AlterType, CreateExtension, CreateIndex, CreateSchema, CreateSequence,
+        CreateTable, CreateType, Drop, Truncate,
+    };
+    match statement {
+        Ddl(tree) => matches!(
+            **tree,
+            CreateTable(_)
+                | CreateIndex(_)
+                | AlterTable(_)
+                | Drop { .. }
+                | CreateSchema { .. }
+                | AlterSchema(_)
+                | CreateType { .. }
+                | AlterType(_)
+                | CreateExtension(_)
+                | Truncate(_)
+                | CreateSequence { .. }
+        ),
+        _ => matches!(
+            statement,
+            Database(_) | AlterRelation(_) | Type(_) | Comment(_) | Routine(_) | View(_) | Access(_)
+        ),
+    }
+}
+
+impl Job<'_> {
+    /// Does it drop something with CASCADE?
+    pub(super) fn cascades(&self) -> bool {
+        match self {
+            Job::Statement(ast::Statement::Drop { cascade, .. }) => *cascade,
+            Job::Statement(ast::Statement::AlterTable(alter)) => alter.operations.iter().any(|operation| {
+                matches!(operation, ast::AlterTableOperation::DropColumn { drop_behavior: Some(ast::DropBehavior::Cascade), .. })
+            }),
+            Job::AlterRelation(alter) if let RelationChange::Table(changes) = &alter.change => changes.iter().any(|change| {
+                matches!(change, TableChange::ForParser(text) if text.to_lowercase().ends_with(" cascade") && super::script::first_word(text) == "drop")
+            }),
+            Job::Type(s) => matches!(s.action, crate::ddl::types::TypeAction::Drop { cascade: true, .. }),
+            Job::Routine(s, _) => matches!(s.action, crate::routine::syntax::Action::Drop { cascade: true, .. }),
+            Job::Access(s) => matches!(s.access, Access::DropOwned(_, true)),
+            _ => false,
+        }
+    }
+}
+
+impl Session {
+    /// AU1, for what is not a query.
+    pub(super) async fn authorize(&mut self, statement: &Statement, text: &str) -> Result<(), Error> {
+        // It may have been prepared before a REVOKE through another gateway.
+        let sets = matches!(statement, Statement::Set { .. }) && self.db.catalog().is_doubtful();
+        if self.login != SUPERUSER && (sets || statement.needs_catalog()) {
+            Box::pin(self.db.settle()).await?;
+        }
+        if is_ordinary(statement) {
+            return Ok(());
+        }
+        self.audit_statement("ddl", text);
+        match statement {
+            Statement::SplitAt(name, _) | Statement::ShowShards(name) => {
+                self.names().require_owner(self.table_named(name)?.oid, Kind::Table)
+            }
+            _ if checks_itself(statement) => Ok(()),
+            _ => self.names().require_attribute("superuser", "run this statement"),
+        }
+    }
+
+    /// Before a client changes a setting. Another user has no role set.
+    pub(super) fn before_set(&mut self, name: &str, value: Option<&str>, local: bool) -> Result<(), Error> {
+        self.names().require_setting(name)?;
+        self.admit_role(name, value)?;
+        if name.eq_ignore_ascii_case("session_authorization") {
+            self.settings.set("role", Some("none"), local)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// If the setting names a role: 22023 when there is none, 42501 when the session may not take it.
+    pub(super) fn admit_role(&mut self, setting: &str, value: Option<&str>) -> Result<(), Error> {
+        let user = setting.eq_ignore_ascii_case("session_authorization");
+        if !user && !setting.eq_ignore_ascii_case("role") {
+            return Ok(());
+        }
+        if self.settings.definer().is_some() {
+            return Err(denied(format!(
+                "cannot set parameter \"{setting}\" within security-definer function"
+            )));
+        }
+        let Some(name) = value.filter(|name| user || *name != "none") else { return Ok(()) };
+        let roles = self.snapshot().roles.clone();
+        let role = match roles.iter().find(|role| role.name == name) {
+            _ if name == self.activity.entry().user => self.login,
+            Some(role) => role.oid,
+            None => return Err(Error::invalid_parameter(format!("role \"{name}\" does not exist"))),
+        };
+        let allowed = if user {
+            role == self.login || roles.is_superuser(self.login)
+        } else {
+            roles.is_member(self.settings.session_role(), role)
+        };
+        if !allowed {
+            return Err(denied(format!("permission denied to set {} \"{name}\"", setting.replace('_', " "))));
+        }
+        self.settings.admit(name, role);
+        Ok(())
+    }
+
+    /// Keeps the setting `is_superuser`.
+    pub(super) fn report_superuser(&mut self) {
+        let value = if self.snapshot().roles.is_superuser(self.settings.role()) { "on" } else { "off" };
+        if self.settings.definer().is_none()
+            && self.settings.get_opt("is_superuser").as_deref() != Some(value)
+        {
+            self.settings.set_fixed("is_superuser", value);
+        }
+    }
+
+    pub(super) fn set_definer(&mut self, definer: Definer) {
+        if *self.settings.definer() != definer {
+            self.settings.set_definer(definer);
+            self.settings_changed();
+            self.view();
+        }
+    }
+
+    /// AU2: the owner of this object is the current role, until [`Session::set_definer`], a rollback to a savepoint, or the
+    /// client's next statement.
+    pub(super) fn act_as_owner(&mut self, oid: u32) {
+        let (catalog, user) = (self.snapshot(), self.activity.entry().user);
+        let owner = catalog.owner(oid);
+        self.set_definer(Some((owner, catalog.roles.name(owner, &user).unwrap_or_default().to_owned())));
+    }
+
+    /// Changes when code leaves something that would run later, as the session's own role.
+    pub(super) fn leftovers(&self) -> impl PartialEq + Send + use<> {
+        let prepared: Vec<_> = self
+            .shared
+            .objects
+            .statements()
+            .by_name
+            .iter()
+            .map(|(name, n)| (name.clone(), n.prepared.text.clone()))
+            .collect();
+        let temporary = self.temporary().as_ref().map(|t| t.objects.keys().cloned().collect::<Vec<_>>());
+        (
+            self.txn.as_ref().map(|t| t.ddl.triggers.mark()),
+            temporary,
+            self.shared.objects.cursors().keys().last().copied(),
+            prepared,
+        )
+    }
+}
