@@ -31,7 +31,7 @@ ISOCHRONE_LOG=warn "$BIN" start --data "$work/iso/data" --sql 127.0.0.1:5542 --h
 iso=$!
 for _ in $(seq 500); do grep -q ^ready "$work/iso.log" && break; sleep 0.02; done
 
-export PGHOST=127.0.0.1 PGUSER=root
+export PGHOST=127.0.0.1 PGUSER=root PGSSLMODE=disable
 use() { case $1 in pg) export PGPORT=5541 PGDATABASE=postgres ;; iso) export PGPORT=5542 PGDATABASE=isochrone ;; esac; }
 cpu_us() { # of a process, its children, and its reaped children
   local pids; pids="$1 $(pgrep -P "$1" | tr '\n' ' ')"

@@ -16,7 +16,7 @@ cleanup() {
 }
 trap cleanup EXIT
 cd "$work"
-export PGHOST=127.0.0.1 PGUSER=root
+export PGHOST=127.0.0.1 PGUSER=root PGSSLMODE=disable
 
 as "$PG/initdb" -D "$work/p" -U root -A trust -E UTF8 --locale=C >/dev/null
 as tee -a "$work/p/postgresql.conf" >/dev/null <<CONF
