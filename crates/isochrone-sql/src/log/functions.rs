@@ -135,7 +135,7 @@ pub(crate) async fn call(
     let fields = find(name).iter().flat_map(|f| f.columns).map(|(name, ty)| ((*name).into(), *ty)).collect();
     let mut rows =
         Rows { fields, rows: Vec::new(), settings: eval.settings, memory: eval.settings.memory.account() };
-    let consumer = Consumer::new(names.clone(), shared, eval.settings, &eval.session.current_user);
+    let consumer = Consumer::new(names.clone(), shared, eval.settings);
     let is_true = |at: usize| args.get(at).is_some_and(Datum::is_true);
     match name {
         "isochrone.changes" => changes(&consumer?, args, &mut rows).await?,

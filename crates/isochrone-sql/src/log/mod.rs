@@ -86,14 +86,8 @@ impl Consumer {
         names: Names,
         shared: Arc<SessionShared>,
         settings: &Settings,
-        user: &str,
     ) -> Result<Consumer, Error> {
-        let roles = &names.snapshot.roles;
-        if !roles
-            .0
-            .get(&roles.of_user(user))
-            .is_some_and(|role| role.has("superuser") || role.has("replication"))
-        {
+        if !names.snapshot.roles.has(names.role, "replication") {
             return Err(Error::new(
                 SqlState::INSUFFICIENT_PRIVILEGE,
                 "must be superuser or replication role to read the log",

@@ -105,8 +105,7 @@ pub(super) async fn slots(s: &Source<'_>) -> Rows {
 
 /// Connection strings, paths and errors are for superusers' eyes.
 fn secret(s: &Source, text: String) -> String {
-    let roles = &s.names.snapshot.roles;
-    if roles.is_superuser(roles.of_user(&s.context.eval.session.current_user)) { text } else { String::new() }
+    if s.names.snapshot.roles.is_superuser(s.names.role) { text } else { String::new() }
 }
 
 /// `pg_subscription` and `pg_stat_subscription`.

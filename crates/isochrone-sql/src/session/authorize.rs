@@ -121,6 +121,9 @@ impl Session {
             Statement::SplitAt(name, _) | Statement::ShowShards(name) => {
                 self.names().require_owner(self.table_named(name)?.oid, Kind::Table)
             }
+            Statement::Log(log) if log.is_command() => {
+                self.names().require_attribute("replication", "read the log")
+            }
             _ if checks_itself(statement) => Ok(()),
             _ => self.names().require_attribute("superuser", "run this statement"),
         }

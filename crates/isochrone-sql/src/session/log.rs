@@ -63,6 +63,12 @@ impl LogStatement {
         )
     }
 
+    /// Is it one of the replication protocol, for which REPLICATION is enough?
+    pub(super) fn is_command(&self) -> bool {
+        use Action::*;
+        matches!(self.action, IdentifySystem | CreateSlot { .. } | DropSlot { .. } | StartReplication { .. })
+    }
+
     /// Does a rollback undo all of it?
     pub(super) fn is_transactional(&self) -> bool {
         matches!(self.action, Action::Publication(_))
@@ -110,7 +116,7 @@ impl Database {
 impl Session {
     /// The way to the global log; 42501 without the right to read it.
     pub fn consumer(&self) -> Result<Consumer, Error> {
-        Consumer::new(self.names(), self.shared.clone(), self.settings.eval(), &self.info.current_user)
+        Consumer::new(self.names(), self.shared.clone(), self.settings.eval())
     }
 
     /// `replication=database`: scripts may have the commands of the replication protocol.
@@ -209,13 +215,7 @@ impl Session {
 
     /// What reaches files and other servers is for superusers, and outside of transactions.
     fn check_administration(&self, what: &str) -> Result<(), Error> {
-        let roles = self.snapshot().roles.clone();
-        if !roles.is_superuser(roles.of_user(&self.info.current_user)) {
-            return Err(Error::new(
-                SqlState::INSUFFICIENT_PRIVILEGE,
-                format!("must be superuser to run {what}"),
-            ));
-        }
+        self.names().require_attribute("superuser", &format!("run {what}"))?;
         self.refuse_block(what)
     }
 

@@ -32,17 +32,22 @@ select r from @ r order by k
 select k from @ order by v
 select k from @ where open.tell(v) order by k
 select count(*) from @ natural join open.free
-select count(*) from open.free f left join @ r on r.k = f.k and 1 / r.v >= 0
+select count(*) from open.free f left join @ r on r.k >= f.k - 100 and 1 / r.v >= 0
 select (select max(w) from @)
 select k from @ order by k for update
 with c as (select v from @) select sum(v) from c
 with c as (delete from @ where k = 3 returning k) select * from c
 explain select v from @
-insert into @ (k, v) values (7, 7)
-insert into @ values (8, 8, 8)
-insert into @ (k, v) values (7, 700)
+-- A blind insert through `invoker` needs SELECT here: docs/privileges.md.
+insert into t (k, v) values (7, 7)
+insert into definer (k, v) values (7, 7)
+insert into t values (8, 8, 8)
+insert into definer values (8, 8, 8)
+insert into t (k, v) values (7, 700)
+insert into definer (k, v) values (7, 700)
 insert into @ (k, v) values (8, 8) returning k
-insert into @ (k, v) values (1, 7) on conflict do nothing
+insert into t (k, v) values (1, 7) on conflict do nothing
+insert into definer (k, v) values (1, 7) on conflict do nothing
 insert into @ (k, v) values (1, 7) on conflict (k) do update set v = 3
 insert into @ (k, v) values (3, 7) on conflict (k) do update set v = excluded.v
 insert into open.free select k, v from @
@@ -58,7 +63,6 @@ insert into open.child values (4)
 copy t to stdout
 copy t (k) to stdout
 copy (select v from @ order by k) to stdout
-copy t (k, v) from stdin
 select open.as_owner()
 select open.as_caller()
 select f()
@@ -138,7 +142,7 @@ drop schema closed cascade
 drop role outsider
 reassign owned by keeper to current_user
 grant select on t to outsider; select has_table_privilege('outsider', 't', 'select')
-revoke select on t from regranted; select has_table_privilege('regranted', 't', 'select')
+revoke delete on t from regranted; select has_table_privilege('regranted', 't', 'delete')
 grant keeper to outsider
 set local role granted
 select set_config('role', 'keeper', true)

@@ -26,12 +26,13 @@ const OBJECTS: [&str; 5] = [
 ];
 
 fn code(error: Error) -> String {
-    error.code().map_or_else(|| format!("{error:?}"), |code| code.code().to_owned())
+    error.code().unwrap_or_else(|| panic!("{error:?}")).code().to_owned()
 }
 
 /// Rows and counts, or the SQLSTATE.
 async fn ask(client: &Client, sql: &str) -> String {
     let answer = async {
+        // The driver loses its connection when this is refused: a COPY that is to fail ends in `;`.
         if sql.ends_with("from stdin") {
             let mut sink = std::pin::pin!(client.copy_in(sql).await?);
             sink.send(&b"7\t7\n"[..]).await?;

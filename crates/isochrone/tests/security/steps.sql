@@ -66,7 +66,7 @@ root: create policy bad on docs for insert using (true)
 root: create policy bad on docs using (count(*) > 0)
 root: create policy bad on docs using (k)
 root: create policy bad on wall using (true)
-root: create table members (who name); grant select on members to public; create policy listed on docs to made using (who in (table members))
+root: create table members (who name); grant select on members to public; create policy listed on docs to made using (who in (select m.who from members m))
 made: create temp table members as select 'keeper'::name who; select count(*) from docs; drop table members
 root: alter table members rename to people; insert into people values ('keeper')
 made: table docs
@@ -78,3 +78,10 @@ outsider: table docs
 root: alter table docs disable row level security
 outsider: select count(*) from docs
 root: drop policy self on docs; drop policy if exists self on docs
+
+root: create role loader; create table loaded (k int, v int, w int); grant insert (k, v) on loaded to loader
+loader: copy loaded (k, v) from stdin
+loader: copy loaded (k, w) from stdin;
+loader: copy loaded from stdin;
+root: alter table loaded enable row level security
+loader: copy loaded (k, v) from stdin;
