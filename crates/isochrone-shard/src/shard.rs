@@ -56,6 +56,9 @@ use crate::usage::Meter;
 /// Proposals of one shard that may be in flight; one more is answered "not served" (the caller backs off).
 pub const INFLIGHT_MAX: usize = 65_536;
 
+/// Pieces of a staged transaction that one look for suspects names; the others follow when these are gone.
+const SUSPECT_PIECES_MAX: usize = 1_024;
+
 /// Entries that may be applied during a scan; after more it is read again, whatever they wrote.
 const RECENT_MAX: usize = 128;
 
@@ -780,6 +783,10 @@ impl Shard {
         let mut last_key = None;
         let from = g.suspects_after.take().map_or(Bound::Unbounded, Bound::Excluded);
         for (key, p) in g.repl.prepared.range((from, Bound::Unbounded)) {
+            if out.last().is_some_and(|last| last.txn == key.txn && last.pieces.len() >= SUSPECT_PIECES_MAX) {
+                last_key = Some(*key);
+                continue;
+            }
             if p.piece.candidate > before {
                 continue;
             }

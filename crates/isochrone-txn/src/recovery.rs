@@ -12,14 +12,15 @@
 //! Suspicion may be wrong: a probe blocks what has not been prepared yet, which costs its transaction an abort, never
 //! safety. Recovery never validates, so a pushed at-candidate transaction ends in an abort unless its coordinator is faster.
 //!
-//! Bounds: one flight per transaction and node, `recoveries_max` flights; each request is sent a bounded number of
-//! times. A flight that cannot go on ends; whoever waits for the prepare names the transaction again.
+//! Bounds: one flight per transaction and node, and one per staged piece that somebody waits for; `recoveries_max` flights.
+//! Each request is sent a bounded number of times.
+//! A flight that cannot go on ends; whoever waits for the prepare names the transaction again.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use futures_util::stream::{StreamExt, iter};
-use isochrone_base::{Timestamp, TxnId, bank};
+use isochrone_base::{PieceNo, Timestamp, TxnId, bank};
 use isochrone_shard::api::{self, AnchorReply, Decision, Mode, PieceId, Record, Recover, Suspect};
 use tracing::{debug, info};
 
@@ -29,6 +30,17 @@ use crate::coordinator::Coordinator;
 const ROUNDS_MAX: u32 = 8;
 /// Probes and resolves under way at once in one flight.
 const PARALLEL_MAX: usize = 64;
+
+/// A transaction, and the piece if the flight is for one only.
+type FlightId = (TxnId, Option<PieceNo>);
+
+/// Resolving all of a large transaction takes minutes. Who waits for one piece waits neither for that nor for other pieces.
+fn only_piece(suspect: &Suspect) -> Option<PieceNo> {
+    match &suspect.pieces[..] {
+        [_anchor, only] if !suspect.is_whole => Some(only.piece),
+        _ => None,
+    }
+}
 
 /// What a flight found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,7 +56,7 @@ pub enum Outcome {
 /// The node's recoverer.
 pub struct Recoverer {
     coordinator: Arc<Coordinator>,
-    flights: Mutex<BTreeSet<TxnId>>,
+    flights: Mutex<BTreeSet<FlightId>>,
 }
 
 impl Recoverer {
@@ -53,12 +65,12 @@ impl Recoverer {
         Arc::new(Recoverer { coordinator, flights: Mutex::new(BTreeSet::new()) })
     }
 
-    fn flights(&self) -> MutexGuard<'_, BTreeSet<TxnId>> {
+    fn flights(&self) -> MutexGuard<'_, BTreeSet<FlightId>> {
         // A set of ids: whole after every call, even one that panicked.
         self.flights.lock().unwrap_or_else(|e| e.into_inner())
     }
 
-    /// Transactions that are being recovered now.
+    /// Flights that are under way.
     pub fn in_flight(&self) -> usize {
         self.flights().len()
     }
@@ -71,7 +83,10 @@ impl Recoverer {
         match &result {
             Ok(Outcome::Decided(Decision::Commit(ts))) => {
                 c.metrics.recoveries_committed.increment(1);
-                info!(txn = %suspect.txn, commit_ts = %ts, "recovered: committed");
+                match only_piece(suspect) {
+                    Some(piece) => debug!(txn = %suspect.txn, piece, "resolved ahead of the others"),
+                    None => info!(txn = %suspect.txn, commit_ts = %ts, "recovered: committed"),
+                }
             }
             Ok(Outcome::Left) => debug!(txn = %suspect.txn, "not recovered: its coordinator is at work"),
             Ok(outcome) => {
@@ -209,12 +224,12 @@ fn verdict(mode: Mode, candidate: Timestamp, records: &[Record]) -> Option<Decis
 /// Ends a flight however it ends, a panic included.
 struct Flight<'a> {
     recoverer: &'a Recoverer,
-    txn: TxnId,
+    id: FlightId,
 }
 
 impl Drop for Flight<'_> {
     fn drop(&mut self) {
-        self.recoverer.flights().remove(&self.txn);
+        self.recoverer.flights().remove(&self.id);
     }
 }
 
@@ -225,19 +240,20 @@ pub struct RecoverInBackground(pub Arc<Recoverer>);
 impl Recover for RecoverInBackground {
     fn recover(&self, suspect: Suspect) {
         let recoverer = self.0.clone();
+        let id = (suspect.txn, only_piece(&suspect));
         {
             let mut flights = recoverer.flights();
             if flights.len() >= recoverer.coordinator.config.recoveries_max {
                 recoverer.coordinator.metrics.recoveries_dropped.increment(1);
                 return;
             }
-            if !flights.insert(suspect.txn) {
+            if !flights.insert(id) {
                 return;
             }
         }
         let runtime = recoverer.coordinator.runtime.clone();
         let _goes_on = runtime.spawn(async move {
-            let flight = Flight { recoverer: &recoverer, txn: suspect.txn };
+            let flight = Flight { recoverer: &recoverer, id };
             let _counted = recoverer.run(&suspect).await;
             drop(flight);
         });

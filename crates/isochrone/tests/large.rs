@@ -34,6 +34,25 @@ async fn a_hundred_thousand_rows_in_one_transaction() {
 }
 
 #[tokio::test]
+async fn a_transaction_larger_than_memory_reads_and_undoes_its_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start_with(dir.path(), &["--memory", "128MB"]);
+    let client = server.connect().await;
+    client.batch_execute("CREATE TABLE big (id int PRIMARY KEY, name text UNIQUE, v text)").await.unwrap();
+    let fill =
+        "BEGIN; INSERT INTO big SELECT g, md5(g::text), repeat('x', 7000) FROM generate_series(1, 20000) g;
+        SAVEPOINT s; UPDATE big SET id = -id WHERE id <= 9000";
+    client.batch_execute(fill).await.unwrap();
+    let twice = client.batch_execute("INSERT INTO big VALUES (0, md5('7'))").await.unwrap_err();
+    assert_eq!(twice.code().unwrap().code(), "23505");
+    client.batch_execute("ROLLBACK TO s; DELETE FROM big WHERE id = 7; COMMIT").await.unwrap();
+    // Most of it is not resolved yet.
+    server.kill();
+    let server = Server::start(dir.path());
+    assert_eq!(count(&server.connect().await, "big WHERE id > 0 AND length(v) = 7000").await, 19_999);
+}
+
+#[tokio::test]
 async fn large_values_of_one_transaction_come_and_go_together() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(dir.path());

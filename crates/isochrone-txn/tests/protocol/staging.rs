@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{Bytes, Timestamp};
-use isochrone_shard::api::{AnchorReply, Decision, Mode, Record};
+use isochrone_shard::api::{AnchorReply, Decision, Mode, Record, Recover};
 use isochrone_txn::kv::{Error, Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_txn::recovery::Outcome;
-use isochrone_txn::{Config, Staging};
+use isochrone_txn::{Config, RecoverInBackground, Staging};
 use tokio::sync::Notify;
 
 use crate::net::{Action, Kind, Node, Reply, World, node};
@@ -145,6 +145,22 @@ async fn a_long_commit_is_recovered_only_when_nobody_is_heard() {
     assert_eq!(other.recoverer.run(&suspect).await, Ok(Outcome::Decided(Decision::Abort)));
     assert!(world.sent(Kind::Probe).is_empty() && world.sent(Kind::Acked).is_empty());
     world.assert_clean();
+}
+
+/// R30: a piece that somebody waits for is resolved although another one's flight is stuck.
+#[tokio::test(start_paused = true)]
+async fn a_piece_that_is_waited_for_goes_first() {
+    let (world, n) = setup(&[b"m"]);
+    world.script(Kind::Resolve, Some(1), 9, Action::Hold(Arc::new(Notify::new())));
+    let txn = large(&n, "1");
+    let id = txn.id();
+    txn.commit().await.unwrap();
+    for piece in [1, 3] {
+        let suspect = world.state().suspect(id, piece).unwrap();
+        RecoverInBackground(n.recoverer.clone()).recover(suspect);
+    }
+    settle().await;
+    assert_eq!((world.value(b"c"), world.value(b"r").as_deref()), (None, Some("1")));
 }
 
 /// R29: between the request to commit and its answer the outcome is the anchor's, whatever gets lost.
