@@ -11,7 +11,7 @@ set -euo pipefail
 ROWS=${ROWS:-1000000} NODES=${NODES:-1} GATEWAY=${GATEWAY:-iso}
 if [ "$NODES" = 1 ]; then . "$(dirname "$0")/lib.sh"; else . "$(dirname "$0")/lib_cluster.sh"; fi
 seq "$ROWS" | awk '{ printf "%d\t%d\t%040d\n", $1, $1 % 1000, 0 }' >rows
-scan="SELECT 'scan' FROM (SELECT count(pad) FROM t) a, (SELECT count(*) FROM t WHERE g BETWEEN 0 AND 1000) b;"
+scan="SELECT 'scan' FROM (SELECT count(pad) FROM t) a, (SELECT count(*) FROM t WHERE g BETWEEN 0 AND 1000) b WHERE a.count = b.count;"
 for server in pg "$GATEWAY"; do
   use "$server"
   pgbench -i -q >/dev/null 2>&1
