@@ -184,7 +184,7 @@ mod tests {
             framed(3 << 16, b"user\0u\0\0extra"),
             framed(3 << 16, b"\0"),
             framed(3 << 16, b"user\0\xff\0\0"),
-            framed(3 << 16, b"user\0u\0replication\0database\0\0"),
+            framed(3 << 16, b"user\0u\0replication\0true\0\0"),
             framed(3 << 16, b"user\0u\0options\0-x\0\0"),
             framed(CANCEL_REQUEST, b"123"),
         ] {

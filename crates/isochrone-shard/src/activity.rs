@@ -76,7 +76,13 @@ impl Shard {
             || r.merge.is_some()
             || r.newest > r.closed
             || self.clock.monotonic_ns() < g.following.wanted_until_ns;
-        if !((g.term != 0 && has_duties) || g.left || g.following.served || g.checkpoint.is_some()) {
+        let is_indexed = g.changes.as_ref().is_some_and(|index| !index.is_empty());
+        if !((g.term != 0 && has_duties)
+            || is_indexed
+            || g.left
+            || g.following.served
+            || g.checkpoint.is_some())
+        {
             self.active.store(false, Ordering::Relaxed);
             self.config.activity.forget(self.id);
         }

@@ -80,6 +80,10 @@ fn weight(keys: &Arc<[Key]>) -> usize {
 }
 
 impl ChangeIndex {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
     /// Forgets what is old or too much. False: nobody uses it any more.
     pub(crate) fn trim(&mut self, now: Timestamp) -> bool {
         let old = now.minus_micros(INDEX_KEEPS_US);

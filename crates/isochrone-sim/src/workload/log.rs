@@ -130,7 +130,8 @@ async fn consume(
     let (session, mut client) =
         (node.database.connect("root", "isochrone").await?, Client::connect(&node.database).await?);
     let consumer = session.consumer()?;
-    if !book.told().copies.contains_key(&node.id) {
+    let is_new = !book.told().copies.contains_key(&node.id);
+    if is_new {
         let create = format!("SELECT pg_create_logical_replication_slot('{slot}', 'test_decoding')");
         client.run(&format!("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '{slot}'"), &[]).await?;
         client.run(&create, &[]).await?;

@@ -258,7 +258,7 @@ proptest! {
         batch.put(mvcc::data_key(b"k"), bytes.clone());
         batch.put([&b"h"[..], &bytes].concat(), bytes.clone());
         engine.write(batch).unwrap();
-        let well_formed = bytes.len() > 8 && (bytes[8] == 0 || (bytes[8] == 1 && bytes.len() == 9));
+        let well_formed = matches!((bytes.get(8), bytes.len()), (Some(0), _) | (Some(1), 9) | (Some(0x80), 17..) | (Some(0x81), 17));
         // The place of a value that is not there is damage as well.
         match mvcc::get_newest(&engine, b"k") {
             Ok(_) => prop_assert!(well_formed),
