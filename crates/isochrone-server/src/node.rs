@@ -665,6 +665,9 @@ mod tests {
                 installing: false,
                 doubtful: false,
                 votes: true,
+                changing: false,
+                hibernates: false,
+                last_term: 6,
             };
             truncate_to(&group, &[NodeId(2)].into(), 90, force, 30)
         };

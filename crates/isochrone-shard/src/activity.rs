@@ -70,7 +70,9 @@ impl Shard {
     pub(crate) fn rest_if_idle(&self) {
         let g = self.lock();
         let r = &g.repl;
-        let has_duties = !(r.prepared.is_empty() && r.tombstones.is_empty() && g.inflight.is_empty())
+        let has_duties = !r.prepared.is_empty()
+            || !r.tombstones.is_empty()
+            || !g.inflight.is_empty()
             || !g.serving
             || g.read_lately
             || r.merge.is_some()

@@ -27,6 +27,10 @@ use crate::tscache::key_hash;
 
 /// What evaluation of a request came to.
 #[derive(Debug)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "returned and taken apart at once; a box would cost every commit"
+)]
 pub(crate) enum Evaluated<T> {
     /// Known already; nothing is logged.
     Answer(T),

@@ -159,7 +159,7 @@ impl Shards {
         shards.sort_unstable();
         shards.retain(|shard| {
             while here.next_if(|id| *id < shard).is_some() {}
-            here.peek() != Some(&&*shard) && !map.removed.contains(shard)
+            here.peek() != Some(&shard) && !map.removed.contains(shard)
         });
     }
 

@@ -81,6 +81,7 @@ async fn shards_split_by_size_and_merge_again() {
         ("SET CLUSTER SETTING num_replicas = 2", "expected 1, 3, 5 or 7"),
         ("SHOW CLUSTER SETTING nothing", "unrecognized setting"),
         ("ALTER TABLE t CONFIGURE ZONE USING dead_after = '1s'", "unrecognized setting"),
+        ("ALTER TABLE t CONFIGURE ZONE USING gc.ttlseconds = 600", "gc.ttlseconds"),
         ("ALTER TABLE t CONFIGURE ZONE USING constraints = '[+zone=z9]'", "matches no node"),
         ("ALTER DATABASE nothing CONFIGURE ZONE DISCARD", "does not exist"),
         ("ALTER DATABASE isochrone SURVIVE ZONE FAILURE", "there are 1"),

@@ -117,12 +117,10 @@ impl Cluster {
         });
         let (steps, merges, transfers) = join3(join_all(steps), join_all(merges), join_all(transfers)).await;
         let is_busy = steps.iter().any(Result::is_ok);
-        let done = steps
-            .into_iter()
-            .chain(merges)
-            .chain(transfers)
-            .map(|result| tried("a step of placement", result))
-            .count();
+        let done = steps.len() + merges.len() + transfers.len();
+        for result in steps.into_iter().chain(merges).chain(transfers) {
+            tried("a step of placement", result);
+        }
         let waits =
             !survey.is_complete() || survey.nodes.values().any(|n| n.intent == Some(Intent::Decommissioning));
         Ok(if done > 0 || waits {
