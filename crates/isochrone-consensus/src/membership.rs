@@ -154,7 +154,8 @@ pub(crate) fn members_of(conf: &ConfState) -> Option<Members> {
 /// What an entry makes of the members. `None`: it is none that is ever proposed here.
 pub(crate) fn after(now: &Members, cc: &ConfChangeV2) -> Option<Members> {
     if let Some(only) = forced(cc) {
-        return Some(vec![only].into());
+        // Only a member has a replica to go on with.
+        return now.all().contains(&only).then(|| vec![only].into());
     }
     if cc.leave_joint() {
         return now.is_joint().then(|| Members { outgoing: Vec::new(), ..now.clone() });
@@ -202,7 +203,9 @@ pub(crate) fn encode_forced(only: NodeId) -> Bytes {
 /// The node of such an entry.
 fn forced(cc: &ConfChangeV2) -> Option<NodeId> {
     match (cc.get_transition(), cc.get_changes()) {
-        (ConfChangeTransition::Implicit, [one]) => Some(node(one.node_id)),
+        (ConfChangeTransition::Implicit, [one]) if one.get_change_type() == ConfChangeType::AddNode => {
+            Some(node(one.node_id))
+        }
         _ => None,
     }
 }

@@ -98,6 +98,9 @@ impl Replica {
         if self.is_blank() || self.installing.is_some() {
             return Err("the replica holds nothing".into());
         }
+        if !self.raft.store().members().all().contains(&env.config.node) {
+            return Err("this node is not a member of the group".into());
+        }
         let Some(from) = self.others(env).pop_first() else { return Ok(()) };
         let log = &self.raft.raft.raft_log;
         let (term, index) = (self.raft.raft.term + FORCED_TERMS, log.last_index() + 1);
