@@ -143,6 +143,8 @@ impl Gate {
 
 fn map_error(doing: &'static str, e: lsm_tree::Error) -> Error {
     match e {
+        // A flush only creates files: its failure says nothing about what is stored.
+        lsm_tree::Error::Io(e) if doing == "flush" => Error::io(doing, e),
         // Without a word of the system, a file is shorter than the tree remembers, or its bytes do not decode.
         lsm_tree::Error::Io(e) if e.raw_os_error().is_some() && e.kind() != std::io::ErrorKind::NotFound => {
             Error::io(doing, e)
