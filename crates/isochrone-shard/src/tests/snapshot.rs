@@ -283,7 +283,8 @@ fn what_is_installed_is_what_was_exported() {
         assert_eq!(engine.written_seq(), written);
         drop(shards);
         same(&w, LEFT, &open_shards(engine.clone()), &*engine);
-        // The log goes on behind it.
+        // The log goes on behind it. The bytes that an entry writes depend on the cluster version.
+        engine.version().raised(w.engine.version().now());
         let shards = open_shards(engine.clone());
         w.unhold();
         let before = w.log.state().logs[&LEFT].len();
