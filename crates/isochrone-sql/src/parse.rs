@@ -196,15 +196,16 @@ fn parse_one(
 ) -> Result<Parsed, Error> {
     let tokens = storage::rewrite(tokens)?;
     let last = tokens.iter().rev().find(|t| !matches!(t.token, Token::Whitespace(_))).cloned();
-    let mut before = [Keyword::NoKeyword; 3];
-    for token in tokens.iter().filter(|t| !matches!(t.token, Token::Whitespace(_))) {
-        before = [
-            before[1],
-            before[2],
-            if let Token::Word(w) = &token.token { w.keyword } else { Keyword::NoKeyword },
-        ];
-        if before == [Keyword::WHERE, Keyword::CURRENT, Keyword::OF] {
-            return Err(Error::unsupported("WHERE CURRENT OF"));
+    let unexpected = |t: &TokenWithSpan| {
+        let error = Error::syntax(format!("syntax error at or near \"{}\"", t.token));
+        places.position(t.span.start).into_iter().fold(error, Error::with_position)
+    };
+    // The parser takes any word for a collation.
+    for three in tokens.windows(3).filter(|t| forms::keyword(&t[1].token) == Keyword::COLLATE) {
+        if !clauses::is(three.first(), "as|.")
+            && isochrone_types::function::RESERVED.iter().any(|word| marks::is(&three[2], word))
+        {
+            return Err(unexpected(&three[2]));
         }
     }
     let mut parser = parser(depth).with_tokens_with_locations(tokens);
@@ -212,10 +213,7 @@ fn parse_one(
         (Ok(statement), next) if next.token == Token::EOF => {
             return Ok(Parsed { statement: Tree::new(depth, || statement), range });
         }
-        (Ok(_), next) => {
-            let error = Error::syntax(format!("syntax error at or near \"{}\"", next.token));
-            places.position(next.span.start).into_iter().fold(error, Error::with_position)
-        }
+        (Ok(_), next) => unexpected(&next),
         (Err(e), _) => syntax_error(e, places, last.as_ref()),
     };
     Err(missing::feature(&parser.into_tokens())

@@ -13,6 +13,8 @@
 //!   TU1  At most as many sessions that have computed for long run at once as there are permits.
 //!   TU2  A runtime with more threads than permits has a free one within some ticks, whatever its sessions compute, and that
 //!        thread watches sockets and timers.
+//!   TU5  Finding a session out takes two ticks, which add up when many begin at once. So while several that have just begun
+//!        wait for permits, work that may be long queues before it runs ([`Seat::before_long_work`]).
 //!   MEM5 When the process is well above its memory limit and still grows, the long statements that run are ended (53200).
 //!        This bounds what no account counts.
 //!
@@ -223,6 +225,15 @@ impl Seat {
         }
         let _running = Running(self, shared);
         work()
+    }
+
+    /// TU5; to be called inside [`Seat::run`].
+    pub(crate) async fn before_long_work(&self) {
+        if self.spent() < LIGHT_TICKS && self.processors.shared.get().is_some_and(|s| s.permits.is_crowded())
+        {
+            self.spent.store(LIGHT_TICKS, Ordering::Relaxed);
+            tokio::task::yield_now().await;
+        }
     }
 
     fn spent(&self) -> u32 {

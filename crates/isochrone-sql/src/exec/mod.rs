@@ -220,6 +220,12 @@ impl Exec<'_> {
         self.check_cancel()?;
         self.state.work += work;
         if self.state.work >= PAUSE_WORK || self.eval.settings.interrupt.is_due() {
+            // Coming back maps a stack and polls every level again, which may take a whole turn by itself.
+            if self.plan.depth() == Depth::Deep
+                && self.state.work as usize / self.plan.nodes.max(1) < PAUSE_WORK as usize
+            {
+                return self.eval.settings.interrupt.check();
+            }
             self.state.work = 0;
             if let Host::Detached(..) = self.txn {
                 return self.eval.settings.interrupt.check();

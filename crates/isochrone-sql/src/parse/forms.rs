@@ -122,10 +122,29 @@ fn substring(parser: &mut Parser) -> Parsed {
     Ok(Expr::Substring { expr, substring_from, substring_for, special, shorthand: false })
 }
 
-/// The operation on `left` that begins here; `None` when the parser is to go on by itself.
+/// The operations on `left` that begin here and bind as tightly as the first; `None` when the parser is to go on by itself.
 ///
-/// The parser only lends `left`, so a chain of these copies it again and again. Forms that it reads well are left to it.
-pub(super) fn infix(parser: &mut Parser, left: &Expr) -> Option<Parsed> {
+/// The parser only lends `left`. It is copied once for such a chain, and the copy counts against the statement's size.
+pub(super) fn infix(parser: &mut Parser, left: &Expr, precedence: u8) -> Option<Parsed> {
+    let (form, negated) = take_form(parser)?;
+    crate::compile::build(left.to_string().len() / TEXT_BYTES_PER_NODE);
+    Some(form.parse(parser, Box::new(left.clone()), negated).and_then(|mut expr| {
+        loop {
+            let next = parser.get_next_precedence()?;
+            if next < precedence || parser.peek_token_ref().token == Token::Period {
+                return Ok(expr);
+            }
+            super::operators::check_grouping(parser, &expr, next)?;
+            expr = match take_form(parser) {
+                Some((form, negated)) => form.parse(parser, Box::new(expr), negated)?,
+                None => parser.parse_infix(expr, next)?,
+            };
+        }
+    }))
+}
+
+/// Takes the words of a form that the parser does not read well. Says whether it is negated.
+fn take_form(parser: &mut Parser) -> Option<(Form, bool)> {
     let negated = parser.peek_keyword(NOT);
     let next = |n: usize| &parser.peek_nth_token_ref(n + usize::from(negated)).token;
     let quantifier = |n| matches!(keyword(next(n)), ANY | SOME | ALL) && *next(n + 1) == Token::LParen;
@@ -150,14 +169,12 @@ pub(super) fn infix(parser: &mut Parser, left: &Expr) -> Option<Parsed> {
         }
         _ => return None,
     };
-    // The copy is no larger than all tokens so far.
-    (0..parser.index().min(COPY_STEPS_MAX)).for_each(|_| crate::compile::step());
     (0..words + usize::from(negated)).for_each(|_| parser.advance_token());
-    Some(form.parse(parser, Box::new(left.clone()), negated))
+    Some((form, negated))
 }
 
-/// Steps that a copy of an operand counts for, at most.
-const COPY_STEPS_MAX: usize = 256;
+/// The size of an operand is told from its text.
+const TEXT_BYTES_PER_NODE: usize = 4;
 
 enum Form {
     Collate,

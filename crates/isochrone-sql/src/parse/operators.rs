@@ -127,18 +127,10 @@ impl Dialect for Grammar {
         left: &Expr,
         precedence: u8,
     ) -> Option<Result<Expr, ParserError>> {
-        let line = match left {
-            Expr::BinaryOp { op, .. } if is_comparison(op) => Precedence::Eq,
-            Expr::Like { .. } | Expr::ILike { .. } | Expr::SimilarTo { .. } | Expr::Between { .. } => {
-                Precedence::Between
-            }
-            Expr::IsDistinctFrom(..) | Expr::IsNotDistinctFrom(..) => Precedence::Is,
-            _ => return forms::infix(parser, left),
-        };
-        if precedence == self.prec_value(line) {
-            return Some(parser.expected_ref("an operator that binds otherwise", parser.peek_token_ref()));
+        match check_grouping(parser, left, precedence) {
+            Ok(()) => forms::infix(parser, left, precedence),
+            Err(e) => Some(Err(e)),
         }
-        forms::infix(parser, left)
     }
 
     fn identifier_quote_style(&self, identifier: &str) -> Option<char> {
@@ -197,6 +189,22 @@ impl Dialect for Grammar {
         supports_comma_separated_trim supports_xml_expressions supports_aliased_function_args
         supports_comment_optimizer_hint
     }
+}
+
+/// Refuses the next operator if it cannot stand beside that of `left`.
+pub(super) fn check_grouping(parser: &Parser, left: &Expr, precedence: u8) -> Result<(), ParserError> {
+    let line = match left {
+        Expr::BinaryOp { op, .. } if is_comparison(op) => Precedence::Eq,
+        Expr::Like { .. } | Expr::ILike { .. } | Expr::SimilarTo { .. } | Expr::Between { .. } => {
+            Precedence::Between
+        }
+        Expr::IsDistinctFrom(..) | Expr::IsNotDistinctFrom(..) => Precedence::Is,
+        _ => return Ok(()),
+    };
+    if precedence == Grammar.prec_value(line) {
+        return parser.expected_ref("an operator that binds otherwise", parser.peek_token_ref());
+    }
+    Ok(())
 }
 
 fn is_comparison(op: &BinaryOperator) -> bool {

@@ -47,6 +47,8 @@ pub(crate) struct Planner<'p, 'a> {
     pub outers: usize,
     /// What is being planned may run many times in one execution.
     pub repeated: bool,
+    /// Of the costliest node so far.
+    pub cost_max: f64,
     /// Something locks rows.
     pub locks: bool,
     /// Subqueries around what is being planned.
@@ -93,6 +95,7 @@ impl<'p, 'a> Planner<'p, 'a> {
             subs: Vec::new(),
             outers: 0,
             repeated: false,
+            cost_max: 0.0,
             locks: false,
             subqueries: 0,
             hoisted: Vec::new(),
@@ -181,6 +184,8 @@ impl<'p, 'a> Planner<'p, 'a> {
     }
 
     pub fn node(&mut self, op: NodeOp, cols: Vec<ColId>, rows: f64, cost: f64) -> Node {
+        self.cost_max =
+            self.cost_max.max(if let NodeOp::Recursive { .. } = op { f64::INFINITY } else { cost });
         let mut node = Node {
             id: self.new_id(),
             op,

@@ -79,6 +79,9 @@ impl PlanKind {
     }
 }
 
+/// See [`Plan::is_short`]; reading a row costs 1.
+const SHORT_COST: f64 = 100.0;
+
 /// The trees of a plan.
 #[derive(Debug)]
 pub struct PlanTree {
@@ -112,6 +115,8 @@ pub struct Plan {
     pub extra_bytes: usize,
     /// It calls routines or fires triggers, and must be lent its session.
     pub calls: bool,
+    /// It is expected to read few rows, and calls no routine.
+    pub is_short: bool,
     /// Of a MERGE: how many of the changes are those of its WITH.
     pub first_clause: usize,
     /// Of a CALL.
@@ -230,6 +235,7 @@ fn prepare_here(
     let (calls, procedure) = (planner.binder.calls.need_session, planner.binder.calls.procedure.take());
     let columns = procedure.as_ref().map_or(columns.filter(|_| !is_merge), |p| p.columns.clone());
     let read_only = kind.target().is_none() && changes.is_empty() && !planner.locks && !calls;
+    let is_short = planner.cost_max < SHORT_COST && !calls && procedure.is_none();
     let hoisted = std::mem::take(&mut planner.hoisted);
     let build::Parts { ctes, subs, outers, nodes } = planner.finish();
     let mut tables: Vec<u32> = binder.instances.iter().map(|(t, _)| t.oid).collect();
@@ -239,6 +245,7 @@ fn prepare_here(
     Ok(Arc::new(Plan {
         tree: Tree::new(depth, || PlanTree { kind, ctes, subs, changes, is_merge, triggers, hoisted }),
         calls,
+        is_short,
         procedure,
         first_clause: binder.first_clause,
         refusal: binder.refusal(),

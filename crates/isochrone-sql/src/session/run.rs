@@ -91,6 +91,13 @@ impl Session {
                 "portal has been run to its end",
             ));
         }
+        if prepared
+            .plan
+            .as_ref()
+            .map_or(matches!(statement, Statement::Routine(_) | Statement::Copy(_)), |p| !p.plan.is_short)
+        {
+            self.seat.before_long_work().await;
+        }
         self.claims.check()?;
         self.claims.begin_statement();
         self.window_end = None;

@@ -7,6 +7,7 @@
 //! The queue holds one entry a session, and those of cancelled waits until they reach its head.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::oneshot;
@@ -15,6 +16,8 @@ use tokio::sync::oneshot;
 const LONG_TICKS: u32 = 16;
 /// Ticks that a session is put back in the queue for each one that it has computed.
 const PENALTY_TICKS: u64 = 128;
+/// So many sessions that are not long yet, at the head of the queue, are a crowd.
+const CROWD: usize = 3;
 /// See TU4.
 const BUSY_PART: usize = 4;
 /// The longest pause that TU4 imposes, in ticks.
@@ -23,6 +26,7 @@ const PAUSE_TICKS_MAX: usize = 200;
 /// See the module.
 pub(super) struct Permits {
     count: usize,
+    crowded: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -51,7 +55,7 @@ impl Drop for Permit {
 
 impl Permits {
     pub fn new(count: usize) -> Arc<Permits> {
-        Arc::new(Permits { count, state: Mutex::default() })
+        Arc::new(Permits { count, crowded: AtomicBool::new(false), state: Mutex::default() })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -76,10 +80,17 @@ impl Permits {
         state.ticks += 1;
         let debt = if busy { state.debt + state.held * BUSY_PART } else { 0 };
         state.debt = debt.saturating_sub(self.count).min(PAUSE_TICKS_MAX * self.count);
+        let new = state.waiting.values().take(4 * CROWD).filter(|(spent, _)| *spent < LONG_TICKS).count();
+        self.crowded.store(new >= CROWD, Ordering::Relaxed);
         let in_use = state.held > 0 || !state.waiting.is_empty();
         drop(state);
         self.grant();
         in_use
+    }
+
+    /// Did the last tick find several sessions waiting that have just begun to compute?
+    pub fn is_crowded(&self) -> bool {
+        self.crowded.load(Ordering::Relaxed)
     }
 
     fn grant(self: &Arc<Permits>) {
@@ -120,6 +131,19 @@ mod tests {
         drop(second);
         drop((long.try_recv().unwrap(), late));
         assert!(!permits.tick(false), "every permit is back");
+    }
+
+    #[test]
+    fn tu5_only_sessions_that_have_just_begun_are_a_crowd() {
+        for (spent, crowded) in [(2, true), (LONG_TICKS, false)] {
+            let permits = Permits::new(1);
+            let requests: Vec<_> = (0..=CROWD).map(|_| permits.request(spent)).collect();
+            permits.tick(false);
+            assert_eq!(permits.is_crowded(), crowded);
+            drop(requests);
+            permits.tick(false);
+            assert!(!permits.is_crowded());
+        }
     }
 
     #[test]
