@@ -13,6 +13,7 @@ pub mod names;
 pub mod permissions;
 pub mod roles;
 pub mod sequences;
+pub mod shared_map;
 pub mod snapshot;
 pub mod store;
 pub mod temporary;

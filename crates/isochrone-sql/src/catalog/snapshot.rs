@@ -5,13 +5,14 @@
 //! A DDL transaction works on a copy of its own (the overlay) whose `stamp` no other snapshot has, so that a plan made
 //! under an overlay is never taken for one made under the committed catalog.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use isochrone_base::Timestamp;
 use isochrone_types::{Error, SqlState};
 
+use super::shared_map::SharedMap;
 use crate::descriptor::{
     CommentDescriptor, DatabaseDescriptor, ExtensionDescriptor, ForeignKeyDescriptor, IndexDescriptor,
     SchemaDescriptor, SequenceDescriptor, TableDescriptor,
@@ -71,15 +72,15 @@ pub struct CatalogSnapshot {
     /// The same in all databases: see [`CatalogSnapshot::share_roles`].
     pub roles: Arc<super::roles::Roles>,
     /// Owners and privileges, by the oids of their objects.
-    pub grants: BTreeMap<u32, Arc<super::grants::Grants>>,
+    pub grants: SharedMap<u32, Arc<super::grants::Grants>>,
     /// In the catalog of a session that has a temporary schema: its name.
     pub temporary: Option<String>,
     /// In the root: the other databases, by oid.
     others: BTreeMap<u32, (Arc<str>, Arc<CatalogSnapshot>)>,
-    tables: BTreeMap<u32, TableEntry>,
-    sequences: BTreeMap<u32, Arc<SequenceDescriptor>>,
+    tables: SharedMap<u32, TableEntry>,
+    sequences: SharedMap<u32, Arc<SequenceDescriptor>>,
     /// By schema and name.
-    names: BTreeMap<String, BTreeMap<String, Object>>,
+    names: BTreeMap<String, SharedMap<Arc<str>, Object>>,
     /// Those that users have made, and `public`: names and oids.
     schemas: BTreeMap<String, u32>,
     /// Domains, composite types, ranges and multiranges by oid.
@@ -91,9 +92,9 @@ pub struct CatalogSnapshot {
     /// Functions and procedures.
     pub routines: Arc<crate::routine::Routines>,
     extensions: BTreeMap<u32, ExtensionDescriptor>,
-    comments: BTreeMap<u32, Arc<CommentDescriptor>>,
+    comments: SharedMap<u32, Arc<CommentDescriptor>>,
     /// Oids of parent and child of every foreign key.
-    references: BTreeSet<(u32, u32)>,
+    references: SharedMap<(u32, u32), ()>,
 }
 
 impl Default for CatalogSnapshot {
@@ -114,18 +115,18 @@ impl CatalogSnapshot {
             version: 0,
             database,
             roles: Arc::default(),
-            grants: BTreeMap::new(),
+            grants: SharedMap::default(),
             temporary: None,
             others: BTreeMap::new(),
             types: BTreeMap::new(),
             enums: BTreeMap::new(),
             publications: BTreeMap::new(),
-            tables: BTreeMap::new(),
-            sequences: BTreeMap::new(),
+            tables: SharedMap::default(),
+            sequences: SharedMap::default(),
             names: BTreeMap::new(),
-            comments: BTreeMap::new(),
+            comments: SharedMap::default(),
             routines: Arc::default(),
-            references: BTreeSet::new(),
+            references: SharedMap::default(),
             schemas: BTreeMap::from([(PUBLIC.to_string(), PUBLIC_OID)]),
             extensions: BTreeMap::from([(PLPGSQL_OID, plpgsql())]),
         }
@@ -277,7 +278,8 @@ impl CatalogSnapshot {
     ) -> impl Iterator<Item = (&Arc<TableDescriptor>, &ForeignKeyDescriptor)> {
         let children = self
             .references
-            .range((parent, 0)..=(parent, u32::MAX))
+            .keys_from((parent, 0))
+            .take_while(move |(of, _)| *of == parent)
             .filter_map(|(_, child)| self.tables.get(child));
         children.flat_map(move |e| {
             e.table.foreign_keys.iter().filter(move |k| k.parent == parent).map(|k| (&e.table, k))
@@ -285,7 +287,7 @@ impl CatalogSnapshot {
     }
 
     /// The comments on whole objects, by their oids.
-    pub fn comments(&self) -> &BTreeMap<u32, Arc<CommentDescriptor>> {
+    pub fn comments(&self) -> &SharedMap<u32, Arc<CommentDescriptor>> {
         &self.comments
     }
 
@@ -293,8 +295,8 @@ impl CatalogSnapshot {
     pub fn put_comment(&mut self, oid: u32, comment: Option<CommentDescriptor>) {
         match comment {
             Some(comment) => self.comments.insert(oid, Arc::new(comment)),
-            None => self.comments.remove(&oid),
-        };
+            None => _ = self.comments.remove(&oid),
+        }
     }
 
     /// All extensions.
@@ -389,6 +391,24 @@ impl CatalogSnapshot {
         self.sequences.values()
     }
 
+    /// A copy without the tables and sequences that `other` has too, and without those of row ids.
+    pub fn apart_from(&self, other: &CatalogSnapshot) -> CatalogSnapshot {
+        let mut part =
+            CatalogSnapshot { tables: SharedMap::default(), sequences: SharedMap::default(), ..self.clone() };
+        for entry in self.tables.unshared(&other.tables).filter(|e| other.tables.get(&e.table.oid).is_none())
+        {
+            part.tables.insert(entry.table.oid, entry.clone());
+        }
+        for s in self
+            .sequences
+            .unshared(&other.sequences)
+            .filter(|s| other.sequences.get(&s.oid).is_none() && !self.is_row_id(s.oid))
+        {
+            part.sequences.insert(s.oid, s.clone());
+        }
+        part
+    }
+
     /// 42P07 if the name is taken in the schema.
     pub fn check_free(&self, schema: &str, name: &str) -> Result<(), Error> {
         match self.object(schema, name) {
@@ -421,9 +441,9 @@ impl CatalogSnapshot {
         self.remove_table(table.oid);
         let names = self.names.entry(table.schema.clone()).or_default();
         for (name, object) in names_of(&table) {
-            names.insert(name.to_string(), object);
+            names.insert(name.into(), object);
         }
-        self.references.extend(table.foreign_keys.iter().map(|k| (k.parent, table.oid)));
+        self.references.extend(table.foreign_keys.iter().map(|k| ((k.parent, table.oid), ())));
         self.tables.insert(table.oid, TableEntry { table: Arc::new(table), valid_from });
     }
 
@@ -431,7 +451,7 @@ impl CatalogSnapshot {
     pub fn put_sequence(&mut self, sequence: SequenceDescriptor) {
         self.remove_sequence(sequence.oid);
         let names = self.names.entry(sequence.schema.clone()).or_default();
-        names.insert(sequence.name.clone(), Object::Sequence(sequence.oid));
+        names.insert(sequence.name.as_str().into(), Object::Sequence(sequence.oid));
         self.sequences.insert(sequence.oid, Arc::new(sequence));
     }
 
@@ -455,8 +475,8 @@ impl CatalogSnapshot {
     /// Tables that are as they were in an earlier reading of the same catalog are true since then, and not only since
     /// they were read again.
     pub fn keep_valid_from(&mut self, earlier: &CatalogSnapshot) {
-        for (oid, entry) in &mut self.tables {
-            if let Some(before) = earlier.tables.get(oid)
+        for entry in self.tables.values_mut(|_| true) {
+            if let Some(before) = earlier.tables.get(&entry.table.oid)
                 && before.table.version == entry.table.version
             {
                 entry.valid_from = before.valid_from;
@@ -471,10 +491,7 @@ impl CatalogSnapshot {
 
     /// Marks the given tables as true from `ts` on: called when their DDL transaction has committed.
     pub fn set_valid_from(&mut self, changed: &dyn Fn(&TableDescriptor) -> bool, ts: Timestamp) {
-        self.tables
-            .values_mut()
-            .filter(|entry| changed(&entry.table))
-            .for_each(|entry| entry.valid_from = ts);
+        self.tables.values_mut(|entry| changed(&entry.table)).for_each(|entry| entry.valid_from = ts);
         for (_, catalog) in self.others.values_mut() {
             if catalog.tables().any(|table| changed(table)) {
                 let catalog = Arc::make_mut(catalog);

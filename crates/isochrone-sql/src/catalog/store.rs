@@ -205,7 +205,7 @@ pub(crate) fn add(snapshot: &mut CatalogSnapshot, descriptor: Descriptor) {
         Descriptor::Routine(r) => snapshot.routines.put(r.oid, Some(r)),
         Descriptor::Comment(c) => snapshot.put_comment(c.oid, Some(c)),
         Descriptor::Role(r) => _ = Arc::make_mut(&mut snapshot.roles).0.insert(r.oid, r.into()),
-        Descriptor::Grants(g) => _ = snapshot.grants.insert(g.oid, g.into()),
+        Descriptor::Grants(g) => snapshot.grants.insert(g.oid, g.into()),
         Descriptor::Database(_) => {}
     }
 }

@@ -129,7 +129,7 @@ pub async fn run(ctx: &mut DdlContext<'_>, comment: &Comment) -> Result<(), Erro
 impl DdlContext<'_> {
     /// Writes or removes the comment on an object (D2).
     pub(crate) fn put_comment(&mut self, oid: u32, comment: Option<CommentDescriptor>) -> Result<(), Error> {
-        if comment.is_some() || self.catalog().comments().contains_key(&oid) {
+        if comment.is_some() || self.catalog().comments().get(&oid).is_some() {
             let (key, row) =
                 (store::comment_key(self.database.oid, oid), comment.as_ref().map(codec::encode_comment));
             self.put_row(key, row, self.is_temporary(oid), |c| c.put_comment(oid, comment))?;

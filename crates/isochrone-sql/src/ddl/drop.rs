@@ -79,12 +79,16 @@ pub(super) async fn run(
 }
 
 /// Which defaults draw from which sequences: by the sequence, table and column.
-fn sequence_users(ctx: &DdlContext<'_>) -> BTreeMap<u32, Vec<(u32, u32)>> {
+fn sequence_users(
+    ctx: &DdlContext<'_>,
+    sequences: impl Iterator<Item = u32>,
+) -> BTreeMap<u32, Vec<(u32, u32)>> {
     let names = ctx.names();
+    let concerned = stored::may_name(sequences, &names);
     let mut users: BTreeMap<u32, Vec<(u32, u32)>> = BTreeMap::new();
     for table in names.snapshot.tables() {
         for column in &table.columns {
-            let Some(default) = &column.default else { continue };
+            let Some(default) = column.default.as_ref().filter(|text| concerned(text)) else { continue };
             for oid in stored::relations(default, &table.schema, &names) {
                 users.entry(oid).or_default().push((table.oid, column.id));
             }
@@ -136,7 +140,7 @@ pub(super) async fn drop_relations(
     // The row ids of a table are nobody else's.
     let users = match sequences.iter().all(|(s, _)| ctx.catalog().is_row_id(*s)) {
         true => BTreeMap::new(),
-        false => sequence_users(ctx),
+        false => sequence_users(ctx, sequences.iter().map(|s| s.0)),
     };
     for (sequence, dropped) in &sequences {
         for &(table, column) in users.get(sequence).into_iter().flatten() {

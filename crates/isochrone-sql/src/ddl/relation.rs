@@ -153,7 +153,15 @@ pub(super) async fn relocate(
 ) -> Result<(), Error> {
     let names = ctx.names();
     let mut changed = Vec::new();
+    let concerned = stored::may_name(moved.keys().copied(), &names);
     for table in names.snapshot.tables() {
+        let defaults = table.columns.iter().flat_map(|c| &c.default);
+        let mut texts = defaults
+            .chain(table.checks.iter().map(|c| &c.expr))
+            .chain(table.indexes.iter().flat_map(|i| i.texts()));
+        if !moved.contains_key(&table.oid) && !texts.any(|text| concerned(text)) {
+            continue;
+        }
         let mut next = TableDescriptor::clone(table);
         if let Some((schema, name)) = moved.get(&table.oid) {
             next.schema.clone_from(schema);
@@ -168,6 +176,7 @@ pub(super) async fn relocate(
             changed.push(next);
         }
     }
+    drop(concerned);
     for table in changed {
         ctx.lock_table(table.oid).await?;
         ctx.put_table(table)?;

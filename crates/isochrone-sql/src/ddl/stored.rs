@@ -84,6 +84,21 @@ pub fn to_stored(text: &str, schema: &str, names: &Names) -> Result<String, Erro
     })
 }
 
+/// A quick test whether a stored expression may name one of these relations.
+pub fn may_name(oids: impl Iterator<Item = u32>, names: &Names) -> impl Fn(&str) -> bool {
+    /// Looking for more takes longer than reading the expression.
+    const NAMES_MAX: usize = 32;
+    // Quotes are doubled in the text, and older releases kept the case that was written.
+    let start = |name: &str| {
+        name.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().map(str::to_ascii_lowercase)
+    };
+    let words: Vec<String> = oids.filter_map(|oid| start(names.snapshot.name_of(oid)?.1)).collect();
+    move |text| {
+        let text = text.to_ascii_lowercase();
+        words.len() > NAMES_MAX || words.iter().any(|word| text.contains(word))
+    }
+}
+
 /// The relations (oids) that a stored expression of a table of the schema names.
 pub fn relations(text: &str, schema: &str, names: &Names) -> Vec<u32> {
     let mut found = Vec::new();

@@ -144,7 +144,7 @@ pub(super) fn descriptions(
     // Where `public` lacks its usual comment, pg_dump writes a statement that removes it.
     let usual = "standard public schema";
     let untouched =
-        catalog.schema_oid(PUBLIC) == Some(PUBLIC_OID) && !catalog.comments().contains_key(&PUBLIC_OID);
+        catalog.schema_oid(PUBLIC) == Some(PUBLIC_OID) && catalog.comments().get(&PUBLIC_OID).is_none();
     let whole = whole.chain(untouched.then_some((PUBLIC_OID, PG_NAMESPACE, 0, usual)));
     whole.chain(catalog.tables_and_parts().flat_map(comments))
 }

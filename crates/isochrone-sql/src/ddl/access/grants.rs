@@ -367,7 +367,8 @@ pub fn settle(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
     if creator == SUPERUSER && now.grants.is_empty() {
         return Ok(());
     }
-    let (before, objects) = (before.owned_objects(), now.owned_objects());
+    let (before, objects) =
+        (before.apart_from(&now).owned_objects(), now.apart_from(&before).owned_objects());
     // Without the catalog's lock, what differs in permanent objects is the work of others.
     let locked = ctx.state.overlay.is_some();
     for grants in now.grants.values() {
