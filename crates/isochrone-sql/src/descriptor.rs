@@ -47,6 +47,8 @@ pub struct ColumnDescriptor {
     pub hidden: bool,
     /// GENERATED.
     pub generated: Generated,
+    /// COLLATE, unless it is the default.
+    pub collation: Option<String>,
     /// COMMENT ON COLUMN.
     pub comment: Option<String>,
 }
@@ -77,6 +79,7 @@ impl ColumnDescriptor {
             missing: None,
             hidden: false,
             generated: Generated::Never,
+            collation: None,
             comment: None,
         }
     }
@@ -147,6 +150,8 @@ pub struct IndexDescriptor {
     pub deferred: bool,
     /// A deferrable PRIMARY KEY. Rows cannot be stored by it, so the table has row ids.
     pub primary: bool,
+    /// Storage parameters, which are only kept and shown.
+    pub parameters: Vec<(String, String)>,
     /// COMMENT ON INDEX.
     pub comment: Option<String>,
     /// COMMENT ON CONSTRAINT.
@@ -160,6 +165,8 @@ pub struct KeyOptions {
     pub expression: Option<(String, Type)>,
     /// An operator class that is not the type's default. All of them order alike, since text sorts by code points.
     pub class: Option<String>,
+    /// COLLATE. Entries are in the order of code points all the same.
+    pub collation: Option<String>,
     /// ASC NULLS FIRST or DESC NULLS LAST. Entries keep the default order, so the index does not give this one.
     pub nulls_flipped: bool,
 }
@@ -312,6 +319,8 @@ pub struct TableDescriptor {
     pub checks: Vec<CheckDescriptor>,
     /// Its foreign keys.
     pub foreign_keys: Vec<ForeignKeyDescriptor>,
+    /// Storage parameters, which are only kept and shown.
+    pub parameters: Vec<(String, String)>,
     /// Next column id.
     pub next_column_id: u32,
     /// Next index id.

@@ -194,7 +194,7 @@ fn parse_one(
     range: Range<usize>,
     places: &Places,
 ) -> Result<Parsed, Error> {
-    let tokens = storage::rewrite(tokens)?;
+    let tokens = storage::rewrite(tokens);
     let last = tokens.iter().rev().find(|t| !matches!(t.token, Token::Whitespace(_))).cloned();
     let unexpected = |t: &TokenWithSpan| {
         let error = Error::syntax(format!("syntax error at or near \"{}\"", t.token));

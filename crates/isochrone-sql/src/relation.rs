@@ -105,6 +105,10 @@ pub trait CatalogView: Send + Sync {
     fn is_replica(&self) -> bool {
         false
     }
+    /// Is a cursor's query being planned? Its rows may then end with a value for WHERE CURRENT OF that is no column.
+    fn is_for_cursor(&self) -> bool {
+        false
+    }
     /// The settings of the session: name, value.
     fn settings(&self) -> Vec<(String, String)> {
         Vec::new()
@@ -120,6 +124,8 @@ pub enum WaitingCall {
     Sleep,
     /// `pg_terminate_backend` with a timeout.
     Terminate,
+    /// `pg_relation_size` or one of its kin, by its name.
+    Size(&'static str),
     /// A function of the global log, by its name.
     Log(&'static str),
     /// `pg_trigger_depth`.

@@ -28,7 +28,7 @@ pub fn key_loses(ty: Type) -> bool {
     match ty {
         Type::Numeric(_) | Type::Char(_) | Type::Interval(_) | Type::Float4 | Type::Float8 => true,
         ty if let Some(e) = ty.element() => key_loses(e),
-        Type::Citext | Type::Composite(_) => true,
+        Type::Citext | Type::Composite(_) | Type::Jsonb => true,
         ty if let Some(subtype) = ty.subtype() => key_loses(subtype),
         _ => false,
     }

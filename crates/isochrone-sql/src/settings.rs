@@ -660,6 +660,7 @@ impl Settings {
             },
             transaction_time: self.eval.transaction_time,
             interrupt: self.eval.interrupt.clone(),
+            seed: self.eval.seed.clone(),
             catalog: self.eval.catalog.clone(),
             memory: self.eval.memory.clone(),
         };

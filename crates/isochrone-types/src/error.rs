@@ -177,6 +177,8 @@ sqlstates! {
     INVALID_FOREIGN_KEY "42830" "invalid_foreign_key",
     CANNOT_COERCE "42846" "cannot_coerce",
     UNDEFINED_FUNCTION "42883" "undefined_function",
+    EXTERNAL_ROUTINE_INVOCATION_EXCEPTION "39000" "external_routine_invocation_exception",
+    INVALID_SCHEMA_DEFINITION "42P15" "invalid_schema_definition",
     RESERVED_NAME "42939" "reserved_name",
     GENERATED_ALWAYS "428C9" "generated_always",
     UNDEFINED_TABLE "42P01" "undefined_table",

@@ -37,9 +37,12 @@ mod to_char;
 mod unicode;
 
 pub use arrays::array_subscript;
+pub use like::like_range;
+pub(crate) use like::literals;
 pub use regexp::regexp_matches;
 use registry::{P, Sig};
 pub use strings::RESERVED;
+pub(crate) use strings::lower;
 pub use unicode::unescape_unicode;
 
 /// Longest string that a function makes, in bytes. More is 54000.

@@ -1,4 +1,4 @@
-//! The terms under which an inverted index lists a `jsonb` or an array, and those that a search looks for.
+//! The terms under which an inverted index lists a `jsonb`, an array or a text, and those that a search looks for.
 //!
 //! A term is a hash, so it has one size, and a row that is found must be checked again. Terms are stored: what goes into
 //! them is part of the format (`docs/formats/rows.md`).
@@ -31,12 +31,14 @@ pub enum Strategy {
     AllKeys,
     /// `?|`.
     AnyKey,
+    /// LIKE and ILIKE.
+    Like,
 }
 
 impl Strategy {
     /// See IV1.
     pub fn needs_all(self) -> bool {
-        matches!(self, Strategy::Contains | Strategy::AllKeys)
+        matches!(self, Strategy::Contains | Strategy::AllKeys | Strategy::Like)
     }
 }
 
@@ -73,9 +75,23 @@ impl<'a> Terms<'a> {
                 self.add(0, b'e', &key)
             }),
             (Datum::Jsonb(text), _) => self.document(text, keys),
+            (Datum::Text(text) | Datum::Citext(text), _) => self.trigrams(text.chars().map(Some)),
             (Datum::Null, _) => Ok(()),
             _ => Err(Error::internal(format!("a value of type {ty} has no terms"))),
         }
+    }
+
+    /// Each three characters in a row, in lower case. `None` parts them.
+    fn trigrams(&mut self, chars: impl Iterator<Item = Option<char>>) -> Result<()> {
+        let mut last = [None; 3];
+        for next in chars {
+            self.settings.interrupt.check()?;
+            last = [last[1], last[2], next.map(|c| u32::from(crate::function::lower(c)).to_be_bytes())];
+            if let [Some(a), Some(b), Some(c)] = last {
+                self.add(0, b't', [a, b, c].as_flattened())?;
+            }
+        }
+        Ok(())
     }
 
     /// Each scalar with the keys that lead to it. Arrays leave no trace in a path.
@@ -127,6 +143,8 @@ pub fn search(strategy: Strategy, operand: &Datum, ty: Type, settings: &Settings
         let keys =
             if let Datum::Array(array) = operand { &array.items } else { std::slice::from_ref(operand) };
         keys.iter().filter_map(Datum::as_str).try_for_each(|key| terms.add(0, b'k', key.as_bytes()))?;
+    } else if strategy == Strategy::Like {
+        terms.trigrams(crate::function::literals(operand.as_str().unwrap_or_default()))?;
     } else {
         terms.value(operand, ty, false)?;
     }

@@ -18,6 +18,8 @@
 //!
 //! Floats of 4 bytes are stored as 8. Integers of different widths have different encodings: cast first.
 
+mod jsonb;
+
 use crate::datetime::DAY_MICROS;
 use crate::error::{Error, Result, SqlState};
 use crate::{CastContext, Datum, Interval, Numeric, Type, cast};
@@ -46,15 +48,19 @@ pub fn encode_key(datum: &Datum, ty: &Type, desc: bool, out: &mut Vec<u8>) -> Re
     if out.len() - start > KEY_BYTES_MAX {
         let size = out.len() - start;
         out.truncate(start);
-        return Err(Error::new(
-            SqlState::PROGRAM_LIMIT_EXCEEDED,
-            format!("key value of {size} bytes exceeds the maximum of {KEY_BYTES_MAX} bytes"),
-        ));
+        return Err(too_long(size));
     }
     if desc {
         out[start..].iter_mut().for_each(|b| *b = !*b);
     }
     Ok(())
+}
+
+fn too_long(size: usize) -> Error {
+    Error::new(
+        SqlState::PROGRAM_LIMIT_EXCEEDED,
+        format!("key value of {size} bytes exceeds the maximum of {KEY_BYTES_MAX} bytes"),
+    )
 }
 
 fn encode(datum: &Datum, ty: &Type, out: &mut Vec<u8>) -> Result<()> {
@@ -101,6 +107,7 @@ fn encode(datum: &Datum, ty: &Type, out: &mut Vec<u8>) -> Result<()> {
         (Datum::Record(r), Type::Composite(_)) => {
             encode_parts(r.significant().iter().cloned(), ROW_END, out)?
         }
+        (Datum::Jsonb(document), Type::Jsonb) => jsonb::encode(document, out)?,
         (Datum::Bits(s), _) => ordered::put_bytes(out, s.as_bytes()),
         (Datum::Packed(kind, bytes), _) if ty.is_ordered() => ordered::put_bytes(out, &kind.sortable(bytes)),
         (Datum::Ranges(r), _) => encode_parts(r.parts(), ARRAY_END, out)?,
@@ -255,6 +262,7 @@ fn decode(ty: &Type, input: &mut &[u8]) -> Result<Datum> {
         Type::Packed(kind) => kind.value(kind.sortable(&ordered::take_bytes(input)?)),
         Type::Composite(_) => crate::record::stored(*ty, decode_parts(input)?)?,
         Type::Range(_) | Type::Multirange(_) => crate::range::from_parts(*ty, &decode_parts(input)?),
+        Type::Jsonb => jsonb::decode(input)?,
         Type::Citext => Datum::Citext(take_str(input)?.into()),
         Type::Enum(oid) => Datum::Enum(*oid, ordered::take_f64(input)? as f32),
         Type::Timetz(_) => {

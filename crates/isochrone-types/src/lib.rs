@@ -26,6 +26,9 @@ macro_rules! reg_types {
             | Type::Regprocedure
             | Type::Regoper
             | Type::Regoperator
+            | Type::Regcollation
+            | Type::Regconfig
+            | Type::Regdictionary
     };
 }
 

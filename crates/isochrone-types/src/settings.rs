@@ -168,6 +168,8 @@ pub struct Settings {
     pub memory: Arc<Budget>,
     /// Where names of objects and labels of enums are looked up.
     pub catalog: crate::catalog::CurrentCatalog,
+    /// After `setseed`, the state of `random()`; 0 before. Keys and UUIDs never come from it.
+    pub seed: Arc<std::sync::atomic::AtomicU64>,
 }
 
 impl Default for Settings {
@@ -184,6 +186,7 @@ impl Default for Settings {
             interrupt: Interrupt::default(),
             memory: Budget::unlimited(),
             catalog: Default::default(),
+            seed: Arc::default(),
         }
     }
 }

@@ -543,13 +543,33 @@ fn write_general(v: f64, digits: i32, out: &mut Vec<u8>) {
     write_shortest(&format!("{m}e{e}"), digits as i32, out);
 }
 
+/// The fewest digits that are nearer to this float than to any other. Rust's own may lie just half-way to the next.
+fn shortest<F: Copy + PartialEq + Into<f64> + std::fmt::LowerExp + std::str::FromStr>(v: F) -> String {
+    let text = format!("{v:e}");
+    // Only there is the half-way point an integer that can end in zeros.
+    if !(if size_of::<F>() == 4 { 1e7 } else { 1e15 }..1e40).contains(&v.into().abs()) {
+        return text;
+    }
+    let is_inside = |text: &str| {
+        let (mantissa, exponent) = text.split_once('e')?;
+        let scale = mantissa.split_once('.').map_or(0, |m| m.1.len() as i32) + 20;
+        let (digits, exponent) = (
+            mantissa.replace('.', "").parse::<i128>().ok()? * 10_i128.pow(20),
+            exponent.parse::<i32>().ok()? - scale,
+        );
+        Some([-1, 1].iter().all(|step| format!("{}e{exponent}", digits + step).parse().ok() == Some(v)))
+    };
+    let mut candidates = [text.clone()].into_iter().chain((1..17).map(|places| format!("{v:.places$e}")));
+    candidates.find(|text| is_inside(text) == Some(true)).unwrap_or(text)
+}
+
 /// Appends a double.
 pub(crate) fn write_f64(v: f64, extra_digits: i32, out: &mut Vec<u8>) {
     if write_special(v, out) {
     } else if extra_digits <= 0 {
         write_general(v, 15 + extra_digits, out);
     } else {
-        write_shortest(&format!("{v:e}"), 15, out);
+        write_shortest(&shortest(v), 15, out);
     }
 }
 
@@ -558,6 +578,6 @@ fn write_f32(v: f32, extra_digits: i32, out: &mut Vec<u8>) {
     } else if extra_digits <= 0 {
         write_general(v as f64, 6 + extra_digits, out);
     } else {
-        write_shortest(&format!("{v:e}"), 6, out);
+        write_shortest(&shortest(v), 6, out);
     }
 }

@@ -76,6 +76,12 @@ pub enum Type {
     Regoper,
     /// regoperator: the oid of an operator, shown with its argument types
     Regoperator,
+    /// regcollation: the oid of a collation
+    Regcollation,
+    /// regconfig: the oid of a text search configuration
+    Regconfig,
+    /// regdictionary: the oid of a text search dictionary
+    Regdictionary,
     /// int2vector: the catalog's array of smallint, from 0
     Int2Vector,
     /// oidvector: the catalog's array of oid, from 0
@@ -216,6 +222,9 @@ const TABLE: &[Row] = &[
     (Type::Regprocedure, 2202, 2207, 4, "regprocedure", "regprocedure"),
     (Type::Regoper, 2203, 2208, 4, "regoper", "regoper"),
     (Type::Regoperator, 2204, 2209, 4, "regoperator", "regoperator"),
+    (Type::Regcollation, 4191, 4192, 4, "regcollation", "regcollation"),
+    (Type::Regconfig, 3734, 3735, 4, "regconfig", "regconfig"),
+    (Type::Regdictionary, 3769, 3770, 4, "regdictionary", "regdictionary"),
     (Type::Int2Vector, 22, 0, -1, "int2vector", "int2vector"),
     (Type::OidVector, 30, 0, -1, "oidvector", "oidvector"),
     (Type::Json, 114, 199, -1, "json", "json"),
@@ -591,13 +600,7 @@ impl Type {
             Type::Packed(kind) => kind < Packed::Xid,
             t => !matches!(
                 t,
-                Type::Void
-                    | Type::Unknown
-                    | Type::Json
-                    | Type::Jsonb
-                    | Type::Record
-                    | Type::Int2Vector
-                    | Type::OidVector
+                Type::Void | Type::Unknown | Type::Json | Type::Record | Type::Int2Vector | Type::OidVector
             ),
         }
     }

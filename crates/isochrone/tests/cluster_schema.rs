@@ -219,7 +219,10 @@ async fn a_hundred_tables_are_made_quickly() {
     // The machine may be busy: the quickest hundred count.
     for n in 0..2_000 {
         let began = tokio::time::Instant::now();
-        client.batch_execute(&format!("CREATE TABLE t{n} (k serial PRIMARY KEY, v text UNIQUE)")).await.unwrap();
+        client
+            .batch_execute(&format!("CREATE TABLE t{n} (k serial PRIMARY KEY, v text UNIQUE)"))
+            .await
+            .unwrap();
         times.push(began.elapsed());
         times.sort();
         if times.get(..100).is_some_and(|best| best.iter().sum::<Duration>() < Duration::from_secs(1)) {

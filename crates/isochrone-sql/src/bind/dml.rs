@@ -542,7 +542,7 @@ impl Binder<'_> {
         self.scope().entries = entries;
         let mut predicates = Vec::new();
         if let Some(w) = selection {
-            self.condition(w, "WHERE")?.into_conjuncts(&mut predicates);
+            self.changed_where(w, table, cols)?.into_conjuncts(&mut predicates);
         }
         if !predicates.is_empty() {
             rel = Rel::Filter { input: Box::new(rel), predicates: predicates.clone() };

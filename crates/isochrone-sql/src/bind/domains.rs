@@ -10,7 +10,6 @@ use super::Binder;
 use super::formula::{Formula, Yields};
 use crate::catalog::{Names, SessionView};
 use crate::descriptor::TableDescriptor;
-use crate::pg_catalog::SessionShared;
 use crate::plan::expr::{ColId, Expr, Function, Kind};
 
 /// The name of that call. Its arguments are the value and the domain's oid.
@@ -36,7 +35,7 @@ pub(crate) fn conversion(e: &Expr) -> Option<(&Expr, Type)> {
 /// Binds the constraints of a domain. They mean the same in every session, and are tested in the order of their names.
 pub(crate) fn compile(names: &Names, domain: Type) -> Result<DomainCheck, Error> {
     let parts = names.parts_of(domain).ok_or_else(|| Error::internal("a domain is gone"))?;
-    let view = SessionView::new(names.clone(), Arc::new(SessionShared::new(0, &Default::default())));
+    let view = SessionView::detached(names);
     let mut checks = std::collections::BTreeMap::new();
     for check in &parts.checks {
         checks.insert(check.name.clone(), Formula::fixed(&view, parts, &check.expr, Yields::Condition)?);

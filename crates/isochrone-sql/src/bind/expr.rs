@@ -205,10 +205,8 @@ impl Binder<'_> {
             }
             ast::Expr::Collate { expr, collation } => {
                 let name = name_parts(collation)?.pop().unwrap_or_default();
-                if !matches!(name.as_str(), "default" | "C" | "c" | "POSIX" | "posix" | "ucs_basic") {
-                    return Err(Error::unsupported(format!("collation \"{name}\"")));
-                }
-                self.expr(expr)
+                let e = self.expr(expr)?;
+                self.collate(e, &name)
             }
             ast::Expr::Function(f) if let Some(call) = self.routine_call(f)? => Ok(call),
             ast::Expr::Function(f) => self.special_call(f).transpose().unwrap_or_else(|| self.function(f)),
@@ -283,6 +281,11 @@ impl Binder<'_> {
                     && let Some(row) = self.whole_row(&n)
                 {
                     return Ok(row);
+                }
+                if e.sqlstate == SqlState::UNDEFINED_COLUMN
+                    && let Some(column) = self.system_column(q.as_deref(), &n)?
+                {
+                    return Ok(column);
                 }
                 // The few functions that PostgreSQL calls without parentheses.
                 let bare = matches!(
@@ -507,6 +510,7 @@ impl Binder<'_> {
                 "cannot compare rows with dissimilar columns",
             ));
         }
+        self.check_operands(op, [&l, &r])?;
         if Self::is_trigram_operation(op, [l.ty, r.ty]) {
             return self.trigram_operation(op, vec![l, r]);
         }
@@ -691,6 +695,7 @@ impl Binder<'_> {
                 return Err(Error::syntax("subquery has too many columns"));
             };
             let value = Expr::col(out.col, out.ty);
+            self.check_operands(&symbol, [&l, &value])?;
             let (op, l, rt) = self.quant_op(&symbol, l, out.ty)?;
             let value = self.coerce(value, rt)?;
             let col = self.new_col(&out.name, value.ty);
@@ -700,6 +705,7 @@ impl Binder<'_> {
             return Ok(Expr::new(Kind::Sub(Box::new(sub)), Type::Bool));
         }
         let mut r = self.expr(right)?;
+        self.check_operands(&symbol, [&l, &r])?;
         if r.ty == Type::Unknown {
             let element = if l.ty == Type::Unknown { Type::Text } else { l.ty };
             let array = element.base().array_of().ok_or_else(|| Error::unsupported("arrays of arrays"))?;

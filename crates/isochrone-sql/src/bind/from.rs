@@ -314,6 +314,7 @@ impl Binder<'_> {
                         col,
                         bare: true,
                         visible: !hidden,
+                        stored: false,
                     })
                     .collect();
                 rename(&mut entries, alias)?;

@@ -95,6 +95,7 @@ impl Binder<'_> {
             ("greatest" | "least", [_, ..]) => {
                 let items = self.same_type(&exprs, if name == "greatest" { "GREATEST" } else { "LEAST" })?;
                 let ty = items[0].ty;
+                self.check_order(&items)?;
                 return Ok(Expr::new(Kind::Extreme(name == "greatest", items), ty));
             }
             ("nullif", [a, b]) => {
@@ -326,6 +327,7 @@ impl Binder<'_> {
             let e = self.expr(&o.expr)?;
             let e = self.known(e)?;
             super::query::check_comparable(e.ty)?;
+            self.check_order([&e])?;
             let (desc, nulls_first) = super::query::direction(&o.options)?;
             keys.push(SortKey { expr: e, desc, nulls_first });
         }
@@ -347,6 +349,9 @@ impl Binder<'_> {
                 FunctionArg::Unnamed(FunctionArgExpr::Wildcard) if name == "count" && args.len() == 1 => {}
                 a => bound.push(self.argument(a)?),
             }
+        }
+        if matches!(name, "min" | "max") {
+            self.check_order(&bound)?;
         }
         if name == "count" && args.is_empty() {
             return Err(Error::new(

@@ -70,6 +70,23 @@ impl Binder<'_> {
         Ok(Some(GroupBy { keys, sets }))
     }
 
+    /// Two columns of a subquery that show the same one get ids of their own: a grouping set may have one without the other.
+    pub(super) fn separate_twins(&mut self, rel: Rel, entries: &mut [super::Entry]) -> Rel {
+        let (mut seen, mut exprs) = (BTreeSet::new(), Vec::new());
+        for entry in entries.iter_mut().filter(|e| e.qualifier.is_some()) {
+            if !seen.insert((entry.qualifier.clone(), entry.col)) {
+                let value = self.col_expr(entry.col);
+                entry.col = self.col_for(&entry.name, &value);
+                exprs.push((entry.col, value));
+            }
+        }
+        if exprs.is_empty() {
+            return rel;
+        }
+        exprs.extend(rel.output().into_iter().map(|col| (col, Expr::col(col, self.cols[col as usize].ty))));
+        Rel::Project { input: Box::new(rel), exprs }
+    }
+
     /// Each set of one list united with each of the other.
     fn product(&mut self, mut left: Sets, right: &[BTreeSet<usize>]) -> Result<Sets, Error> {
         check_sets(left.len() * right.len())?;

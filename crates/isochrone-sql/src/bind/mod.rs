@@ -16,6 +16,7 @@
 
 pub mod assign;
 mod changes;
+mod collation;
 mod conflict;
 mod containers;
 mod dml;
@@ -25,6 +26,7 @@ pub mod formula;
 mod from;
 mod function;
 mod grouping;
+mod identity;
 mod json;
 mod locking;
 mod moments;
@@ -69,6 +71,7 @@ use crate::stack::Depth;
 /// An identifier as PostgreSQL folds it.
 pub use crate::ddl::fold as ident;
 pub use dml::{BoundConflict, BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
+pub use moments::fix_literals;
 pub(crate) use rows::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
 
 /// Columns of a select list, of a row, of GROUP BY and of ORDER BY, as in PostgreSQL; more are 54011.
@@ -132,6 +135,8 @@ pub(crate) struct Entry {
     pub bare: bool,
     /// Part of `t.*` and `*`.
     pub visible: bool,
+    /// Of a stored table, which has system columns too.
+    pub stored: bool,
 }
 
 impl Entry {
@@ -149,6 +154,7 @@ impl Entry {
             col,
             bare: true,
             visible: true,
+            stored: false,
         }
     }
 }
@@ -202,6 +208,8 @@ pub struct Binder<'a> {
     cte_scope: Vec<(String, with::Source)>,
     /// WITH queries so far, shared or not.
     cte_count: usize,
+    /// The first collation of a language that a value has had.
+    language: std::cell::OnceCell<String>,
     /// While a new definition is bound.
     moments: Option<moments::Moments>,
     views: view::Views,
@@ -287,6 +295,7 @@ impl<'a> Binder<'a> {
             cte_scope: Vec::new(),
             cte_count: 0,
             moments: None,
+            language: Default::default(),
             views: view::Views::default(),
             permissions: Default::default(),
             folds: true,
@@ -342,6 +351,7 @@ impl<'a> Binder<'a> {
     pub(crate) fn col_expr(&self, col: ColId) -> Expr {
         self.note_column(col);
         self.note_use(col);
+        self.note_collation(col);
         Expr::col(col, self.cols[col as usize].ty)
     }
 
@@ -382,6 +392,7 @@ impl<'a> Binder<'a> {
                 col,
                 bare: true,
                 visible: !c.hidden,
+                stored: table.plain_view().is_none(),
             })
             .collect()
     }

@@ -5,12 +5,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isochrone_types::{Category, Datum, Settings, Type, text};
+use isochrone_types::{Category, Datum, Error, Settings, Type, text};
 use sqlparser::tokenizer::Span;
 
-use super::Binder;
+use super::{Binder, Stored};
+use crate::descriptor::TableDescriptor;
 use crate::parse::OffsetCursor;
 use crate::plan::expr::Expr;
+use crate::relation::CatalogView;
+use crate::stack::Depth;
 
 /// The strings of a text that is being bound.
 #[derive(Default)]
@@ -19,6 +22,8 @@ pub(super) struct Moments {
     strings: BTreeMap<usize, (Arc<str>, Span)>,
     /// Those that were read as dates or times, in ISO form.
     read: BTreeMap<Span, String>,
+    /// The text is a stored expression, and no query.
+    stored: bool,
 }
 
 impl Moments {
@@ -33,13 +38,36 @@ impl Moments {
     }
 }
 
+/// A DEFAULT or CHECK of a table as it is kept. A bare literal is of type `ty`.
+pub fn fix_literals(
+    catalog: &dyn CatalogView,
+    settings: &Settings,
+    table: &Arc<TableDescriptor>,
+    text: &str,
+    ty: Type,
+) -> Result<String, Error> {
+    if !text.contains(['\'', '$']) {
+        return Ok(text.to_owned());
+    }
+    Binder::run(catalog, settings, text, &[], Depth::Shallow, |binder| {
+        binder.moments = Some(Moments { stored: true, ..Moments::default() });
+        let cols = binder.table_cols(table);
+        let entries = Binder::table_entries(table, &cols, &table.name.as_str().into());
+        let e = binder.stored_expr(text, Stored::of(table, false), entries)?;
+        if e.ty == Type::Unknown {
+            binder.coerce(e, ty.base())?;
+        }
+        Ok(binder.moments.take().unwrap_or_default().fix(text))
+    })
+}
+
 impl Binder<'_> {
     /// A string without a type.
     pub(super) fn string_literal(&mut self, value: String, span: Span) -> Expr {
         let value: Arc<str> = value.into();
         // The texts of other definitions have no places.
         if let Some(moments) = &mut self.moments
-            && !self.places.text.is_empty()
+            && (moments.stored || !self.places.text.is_empty())
             && span != Span::empty()
         {
             moments.strings.insert(value.as_ptr().addr(), (value.clone(), span));
@@ -50,7 +78,8 @@ impl Binder<'_> {
     /// The string was read as this value.
     pub(super) fn note_literal(&mut self, string: &str, value: &Datum, ty: Type) {
         if let Some(moments) = &mut self.moments
-            && ty.element().unwrap_or(ty).category() == Category::DateTime
+            && let element = ty.element().unwrap_or(ty)
+            && element.subtype().unwrap_or(element).category() == Category::DateTime
             && let Some((_, span)) = moments.strings.get(&string.as_ptr().addr())
         {
             moments.read.insert(*span, text::to_text(value, &ty, &Settings::default()));

@@ -226,6 +226,7 @@ impl Binder<'_> {
                 }
             };
             check_comparable(expr.ty)?;
+            self.check_order([&expr])?;
             keys.push(SortKey { expr, desc, nulls_first });
         }
         if !keys.is_empty() {
@@ -387,7 +388,10 @@ impl Binder<'_> {
         around: Option<&Around>,
         keep_unknown: bool,
     ) -> Result<BoundQuery, Error> {
-        let (mut rel, entries) = self.bind_from(&s.from)?;
+        let (mut rel, mut entries) = self.bind_from(&s.from)?;
+        if matches!(&s.group_by, ast::GroupByExpr::Expressions(keys, _) if !keys.is_empty()) {
+            rel = self.separate_twins(rel, &mut entries);
+        }
         let own: Vec<ColId> = entries.iter().map(|e| e.col).collect();
         self.scope().entries = entries;
         self.scope().has_from = !s.from.is_empty();
@@ -446,6 +450,7 @@ impl Binder<'_> {
                     (self.known(e)?, None)
                 }
             };
+            self.check_order([&expr])?;
             order.push((SortKey { expr, desc, nulls_first }, item));
         }
 

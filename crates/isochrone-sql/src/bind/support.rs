@@ -16,7 +16,6 @@ const MISSING: &[&str] = &[
     "decrypt_iv",
     "encrypt",
     "encrypt_iv",
-    "gen_random_bytes",
     "gen_salt",
     "pgp_pub_decrypt",
     "pgp_pub_encrypt",

@@ -379,7 +379,11 @@ impl Binder<'_> {
         let schema: Option<Arc<str>> = (**alias == *source.name).then(|| source.schema.as_str().into());
         let entry = |c: &SourceColumn| {
             let col = table.position(c.id).map_or_else(|| self.new_col(&c.name, Type::Text), |at| cols[at]);
-            Entry { schema: schema.clone(), ..Entry::derived(Some(alias), &c.name, col) }
+            Entry {
+                schema: schema.clone(),
+                stored: table.plain_view().is_none(),
+                ..Entry::derived(Some(alias), &c.name, col)
+            }
         };
         source.columns.iter().map(entry).collect()
     }

@@ -15,6 +15,7 @@ type Signature = (WaitingCall, &'static [Type], Type);
 
 /// The waiting function of this name with so many arguments.
 pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
+    let size = |name, types: &'static [Type]| (WaitingCall::Size(name), types, Type::Int8);
     Some(match (name, args) {
         ("pg_trigger_depth", 0) => (WaitingCall::TriggerDepth, &[], Type::Int4),
         ("nextval", 1) => (WaitingCall::Sequence("nextval"), &[Type::Regclass], Type::Int8),
@@ -22,6 +23,12 @@ pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
         ("setval", 2 | 3) => {
             (WaitingCall::Sequence("setval"), &[Type::Regclass, Type::Int8, Type::Bool][..args], Type::Int8)
         }
+        ("pg_relation_size", 1 | 2) => size("pg_relation_size", &[Type::Regclass, Type::Text][..args]),
+        ("pg_table_size", 1) => size("pg_table_size", &[Type::Regclass]),
+        ("pg_indexes_size", 1) => size("pg_indexes_size", &[Type::Regclass]),
+        ("pg_total_relation_size", 1) => size("pg_total_relation_size", &[Type::Regclass]),
+        ("pg_database_size", 1) => size("pg_database_size", &[Type::Name]),
+        ("pg_tablespace_size", 1) => size("pg_tablespace_size", &[Type::Name]),
         ("pg_sleep", 1) => (WaitingCall::Sleep, &[Type::Float8], Type::Void),
         ("pg_sleep_for", 1) => (WaitingCall::Sleep, &[Type::Interval(None)], Type::Void),
         ("pg_sleep_until", 1) => (WaitingCall::Sleep, &[Type::Timestamptz(None)], Type::Void),
@@ -66,6 +73,9 @@ impl Binder<'_> {
         span: Span,
     ) -> Result<Expr, Error> {
         let args = exprs.iter().map(|e| self.expr(e)).collect::<Result<Vec<_>, _>>()?;
+        // A database or a tablespace is given by its name or its oid.
+        let by_oid = types == [Type::Name] && !can_cast(&args[0].ty, &Type::Name, CastContext::Implicit);
+        let types = if by_oid { &[Type::Oid] } else { types };
         if !args.iter().zip(types).all(|(a, ty)| can_cast(&a.ty, ty, CastContext::Implicit)) {
             return self.call(name, args, span); // there is no such function, in PostgreSQL's words
         }

@@ -352,6 +352,7 @@ fn get_table(r: &mut Reader) -> Result<TableDescriptor, Error> {
         replication: Default::default(),
         triggers: Default::default(),
         row_security: Default::default(),
+        parameters: Vec::new(),
     })
 }
 
@@ -443,6 +444,7 @@ mod tests {
                     missing: None,
                     hidden: false,
                     generated: crate::descriptor::Generated::Never,
+                    collation: None,
                     comment: None,
                 },
                 ColumnDescriptor {
@@ -455,6 +457,7 @@ mod tests {
                     missing: Some(Datum::text("x")),
                     hidden: true,
                     generated: crate::descriptor::Generated::Never,
+                    collation: None,
                     comment: None,
                 },
             ],
@@ -485,6 +488,7 @@ mod tests {
             replication: Default::default(),
             triggers: Default::default(),
             row_security: Default::default(),
+            parameters: Vec::new(),
         }
     }
 

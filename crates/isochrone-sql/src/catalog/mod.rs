@@ -4,6 +4,7 @@
 
 pub mod advisory;
 pub mod codec;
+pub mod collations;
 pub mod defaults;
 pub mod gateways;
 pub mod grants;

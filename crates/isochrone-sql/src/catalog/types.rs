@@ -199,6 +199,10 @@ impl Catalog for SessionNames {
         let SessionNames(names, role) = self;
         match ty {
             Type::Regclass => names.shown(oid),
+            Type::Regcollation => {
+                super::collations::listed(&names.snapshot).get(&oid).map(|name| quote_ident(name))
+            }
+            Type::Regconfig | Type::Regdictionary => None,
             Type::Regnamespace => names.schema_name(oid).map(quote_ident),
             Type::Regrole => names.snapshot.roles.name(oid, role).map(quote_ident),
             Type::Regproc if let Some(routine) = names.snapshot.routines.get(oid) => {
@@ -249,6 +253,10 @@ impl Catalog for SessionNames {
         let name = Name::parse(text)?;
         let missing = |state, what| Error::new(state, format!("{what} \"{}\" does not exist", name.name));
         match ty {
+            Type::Regcollation => {
+                super::collations::check(&name.name).map(|()| super::collations::oid(&name.name))
+            }
+            Type::Regconfig | Type::Regdictionary => Err(Error::unsupported("text search")),
             Type::Regclass => names.get(&name).map(|found| found.oid()),
             Type::Regnamespace => names.snapshot.schema_oid(&name.name).ok_or_else(|| no_schema(&name.name)),
             Type::Regrole => names.snapshot.roles.oid(&name.name, role),

@@ -20,12 +20,25 @@ pub struct SessionView {
     bound: AtomicBool,
     variables: Option<Arc<Variables>>,
     replica: bool,
+    cursor: bool,
 }
 
 impl SessionView {
     /// A view in which names mean this.
     pub fn new(names: Names, shared: Arc<SessionShared>) -> SessionView {
-        SessionView { names, shared, bound: AtomicBool::new(false), variables: None, replica: false }
+        SessionView {
+            names,
+            shared,
+            bound: AtomicBool::new(false),
+            variables: None,
+            replica: false,
+            cursor: false,
+        }
+    }
+
+    /// One that belongs to no session.
+    pub fn detached(names: &Names) -> SessionView {
+        SessionView::new(names.clone(), Arc::new(SessionShared::new(0, &Default::default())))
     }
 
     /// For a statement of a routine, if it has variables; see [`CatalogView::is_replica`].
@@ -35,6 +48,11 @@ impl SessionView {
         SessionView { bound, variables, replica, ..self }
     }
 
+    /// See [`CatalogView::is_for_cursor`].
+    pub(crate) fn for_cursor(self, cursor: bool) -> SessionView {
+        SessionView { cursor, ..self }
+    }
+
     /// The catalog behind it.
     pub fn snapshot(&self) -> &Arc<CatalogSnapshot> {
         &self.names.snapshot
@@ -42,7 +60,7 @@ impl SessionView {
 
     /// Was a function looked up that belongs to this session alone? A plan made with it is not for others.
     pub fn is_session_bound(&self) -> bool {
-        self.bound.load(Ordering::Relaxed)
+        self.cursor || self.bound.load(Ordering::Relaxed)
     }
 }
 
@@ -57,6 +75,10 @@ impl CatalogView for SessionView {
 
     fn variables(&self) -> Option<&Variables> {
         self.variables.as_deref()
+    }
+
+    fn is_for_cursor(&self) -> bool {
+        self.cursor
     }
 
     fn is_replica(&self) -> bool {

@@ -25,7 +25,9 @@ use crate::stack::Deep;
 pub enum TableChange {
     /// The text of one that it knows.
     ForParser(String),
-    /// Storage parameters, CLUSTER ON and their like, which have nothing to tune here.
+    /// SET or RESET of storage parameters.
+    Parameters(super::Parameters),
+    /// CLUSTER ON and its like, which have nothing to tune here.
     Tuning,
     /// ALTER CONSTRAINT: its name, DEFERRABLE if that was said, INITIALLY DEFERRED.
     Deferral(String, Option<bool>, bool),
@@ -85,6 +87,16 @@ pub(super) async fn change(
         let table = ctx.table(oid)?;
         match change {
             TableChange::Tuning => {}
+            TableChange::Parameters(_) if table.plain_view().is_some() => {
+                return Err(
+                    Error::unsupported("ALTER TABLE of the options of a view").with_hint("Use ALTER VIEW.")
+                );
+            }
+            TableChange::Parameters(change) => {
+                let mut next = TableDescriptor::clone(&table);
+                change.apply("heap", &mut next.parameters)?;
+                ctx.put_table(next)?;
+            }
             TableChange::Owner(role) => {
                 super::access::owner_to(ctx, oid, crate::catalog::grants::Kind::Table, role)?
             }
@@ -339,7 +351,7 @@ pub(super) async fn add_constraints(
         let table = ctx.table(oid)?;
         let mut next = TableDescriptor::clone(&table);
         add_checks(ctx, &mut next, parts.checks, not_valid)?;
-        check_expressions(ctx, &next)?;
+        check_expressions(ctx, &mut next)?;
         for check in &next.checks[table.checks.len()..] {
             verify_check(ctx, &table, check).await?;
         }

@@ -26,6 +26,8 @@ use crate::descriptor::{ColumnDescriptor, Generated, TableDescriptor, quoted};
 pub enum ColumnChange {
     /// SET STATISTICS, SET STORAGE and their like, which have nothing to tune here.
     Tuning,
+    /// The COLLATE of a new type.
+    Collation(String),
     /// ADD GENERATED .. AS IDENTITY, with the name and options of its sequence.
     AddIdentity(Generated, Option<Name>, SequenceChange),
     /// SET GENERATED, RESTART, and SET of the sequence's options.
@@ -100,7 +102,7 @@ pub(super) async fn add(
         add_owned_sequence(ctx, &mut next, column, parts.sequence_names.get(column), options).await?;
     }
     settle_generated(ctx, &mut next, at..at + 1)?;
-    check_expressions(ctx, &next)?;
+    check_expressions(ctx, &mut next)?;
     let column = &next.columns[at];
     let default = ctx.names().default_of(column).cloned();
     if (default.is_some() || column.not_null || column.domain.is_some())
@@ -240,7 +242,7 @@ pub(super) async fn alter(
         SetDefault { value } => {
             column.default = Some(stored::to_stored(&value.to_string(), &table.schema, &ctx.names())?)
                 .filter(|text| text != "NULL" || column.domain.is_some());
-            check_expressions(ctx, &next)?;
+            check_expressions(ctx, &mut next)?;
         }
         DropDefault => column.default = None,
         SetNotNull => {
@@ -296,9 +298,10 @@ async fn set_type(
     }
     let mut next = TableDescriptor::clone(table);
     next.columns[at].declare(declared, &ctx.names())?;
+    next.columns[at].collation = None;
     index_keys::retype(ctx, &mut next)?;
     settle_generated(ctx, &mut next, at..at + 1)?;
-    check_expressions(ctx, &next)?;
+    check_expressions(ctx, &mut next)?;
     let widens = match (column.ty, to) {
         (Type::Varchar(_) | Type::Text, Type::Text | Type::Varchar(None)) => true,
         (Type::Varchar(Some(a)), Type::Varchar(Some(b))) => a <= b,
@@ -379,6 +382,12 @@ pub(super) async fn change(
     let unfit = |what| about(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, table, name, what);
     match change {
         ColumnChange::Tuning => return Ok(()),
+        ColumnChange::Collation(name) => {
+            column.collation = crate::catalog::collations::declared(name, column.ty)?;
+            index_keys::retype(ctx, &mut next)?;
+            settle_generated(ctx, &mut next, 0..table.columns.len())?;
+            check_expressions(ctx, &mut next)?;
+        }
         ColumnChange::AddIdentity(kind, sequence, options) => {
             check_identity_type(column.ty)?;
             if !column.not_null {

@@ -38,6 +38,8 @@ pub enum CommentOn {
     DomainConstraint(Name, String),
     /// A schema.
     Schema(String),
+    /// A database.
+    Database(String),
     /// An extension.
     Extension(String),
 }
@@ -70,6 +72,13 @@ pub async fn run(ctx: &mut DdlContext<'_>, comment: &Comment) -> Result<(), Erro
         }
         CommentOn::Schema(name) => {
             (PG_NAMESPACE, ctx.catalog().schema_oid(name).ok_or_else(|| no_schema(name))?)
+        }
+        CommentOn::Database(name) if **name == *ctx.database.name => {
+            (crate::pg_catalog::PG_DATABASE, ctx.database.oid)
+        }
+        CommentOn::Database(name) => {
+            ctx.names().database_oid(name).ok_or_else(|| super::database::missing(name))?;
+            return Err(Error::unsupported("COMMENT ON DATABASE from another database"));
         }
         CommentOn::Extension(name) => {
             let oid = ctx.catalog().extensions().find(|e| e.name == *name).map(|e| e.oid);

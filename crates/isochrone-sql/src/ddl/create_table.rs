@@ -86,6 +86,7 @@ impl WantedKey {
 pub(super) struct Parts {
     pub columns: Vec<ColumnDescriptor>,
     pub keys: Vec<WantedKey>,
+    pub parameters: Vec<(String, String)>,
     /// Name if given, condition.
     pub checks: Vec<(Option<String>, String)>,
     /// Column name, options of its sequence.
@@ -121,23 +122,10 @@ pub(super) fn check_ordered(ty: Type) -> Result<(), Error> {
     if ty.is_ordered() {
         return Ok(());
     }
-    if ty == Type::Jsonb {
-        return Err(Error::unsupported("jsonb in the key of a B-tree index"));
-    }
     Err(Error::new(
         SqlState::UNDEFINED_OBJECT,
         format!("data type {ty} has no default operator class for access method \"btree\""),
     ))
-}
-
-/// Takes the collations that sort by code points.
-pub fn check_collation(collation: &ast::ObjectName) -> Result<(), Error> {
-    let name = Name::of(collation)?.name.to_lowercase();
-    if ["c", "posix", "default", "ucs_basic"].contains(&name.as_str()) {
-        Ok(())
-    } else {
-        Err(Error::unsupported(format!("collation {name}")))
-    }
 }
 
 pub(super) fn check_identity_type(ty: Type) -> Result<(), Error> {
@@ -253,7 +241,10 @@ impl Parts {
                 }
                 ColumnOption::Collation(c) => match self.keys.last_mut() {
                     Some(key) if Name::of(c)?.name == NULLS_EQUAL => key.nulls_equal = true,
-                    _ => check_collation(c)?,
+                    _ => {
+                        column.collation =
+                            crate::catalog::collations::declared(&Name::of(c)?.name, column.ty)?
+                    }
                 },
                 other => return Err(Error::unsupported(format!("the column option {other}"))),
             }
@@ -503,12 +494,25 @@ pub(super) fn add_checks(
 }
 
 /// Binds defaults and checks once, so that a wrong one is refused now and not by the first INSERT.
-pub(super) fn check_expressions(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Result<(), Error> {
-    let view = ctx.query.view(ctx.names());
-    crate::bind::check_stored(&view, ctx.settings, &Arc::new(table.clone())).map_err(|mut e| {
+/// Their literals of dates and times keep the meaning that they have now.
+pub(super) fn check_expressions(ctx: &DdlContext<'_>, table: &mut TableDescriptor) -> Result<(), Error> {
+    let (view, shared) = (ctx.query.view(ctx.names()), Arc::new(table.clone()));
+    crate::bind::check_stored(&view, ctx.settings, &shared).map_err(|mut e| {
         e.position = None;
         e
-    })
+    })?;
+    // What an older release has stored is not changed on the side.
+    let old = ctx.table(table.oid).unwrap_or_default();
+    let checks = table.checks.iter_mut().skip(old.checks.len());
+    let defaults = table
+        .columns
+        .iter_mut()
+        .filter(|c| old.column(c.id) != Some(&**c))
+        .filter_map(|c| Some((c.default.as_mut()?, c.ty)));
+    for (text, ty) in defaults.chain(checks.map(|c| (&mut c.expr, Type::Bool))) {
+        *text = crate::bind::fix_literals(&view, ctx.settings, &shared, text, ty)?;
+    }
+    Ok(())
 }
 
 fn refuse(create: &CreateTable) -> Result<(), Error> {
@@ -521,24 +525,6 @@ fn refuse(create: &CreateTable) -> Result<(), Error> {
     ];
     if let Some((_, what)) = checks.iter().find(|(is, _)| *is) {
         return Err(Error::unsupported(what));
-    }
-    if let CreateTableOptions::With(options) = &create.table_options {
-        for option in options {
-            let text = option.to_string().to_lowercase();
-            // Storage parameters of a heap that we do not have change nothing.
-            let known = [
-                "fillfactor",
-                "oids = false",
-                "autovacuum_",
-                "toast",
-                "parallel_workers",
-                "log_autovacuum",
-                "vacuum_",
-            ];
-            if !known.iter().any(|k| text.starts_with(k)) {
-                return Err(Error::invalid_parameter(format!("unrecognized parameter \"{text}\"")));
-            }
-        }
     }
     Ok(())
 }
@@ -597,8 +583,11 @@ async fn finish(
     ctx: &mut DdlContext<'_>,
     create: &CreateTable,
     name: (String, String),
-    parts: Parts,
+    mut parts: Parts,
 ) -> Result<Option<TableDescriptor>, Error> {
+    if let CreateTableOptions::With(options) = &create.table_options {
+        super::Parameters::set(options)?.apply("heap", &mut parts.parameters)?;
+    }
     let table = create_from_parts(ctx, name, parts, create.if_not_exists).await?;
     if let (Some(table), Some(action @ (ast::OnCommit::Drop | ast::OnCommit::DeleteRows))) =
         (&table, create.on_commit)
@@ -641,6 +630,7 @@ pub(super) async fn create_from_parts(
         indexes: Vec::new(),
         checks: Vec::new(),
         next_index_id: 1,
+        parameters: parts.parameters,
         row_estimate: 0,
         foreign_keys: Vec::new(),
         view: None,
@@ -670,7 +660,7 @@ pub(super) async fn create_from_parts(
     let columns = 0..table.columns.len();
     expressions::settle_generated(ctx, &mut table, columns)?;
     add_checks(ctx, &mut table, parts.checks, false)?;
-    check_expressions(ctx, &table)?;
+    check_expressions(ctx, &mut table)?;
     ctx.put_table(table.clone())?;
     for key in &parts.foreign_keys {
         foreign_key::add(ctx, oid, key, false).await?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{CreateIndex, Expr, IndexColumn, IndexType, OrderBySort};
 
-use super::create_table::{check_collation, check_key_count, check_ordered};
+use super::create_table::{check_key_count, check_ordered};
 use super::{DdlContext, fold, made_name};
 use crate::bind::formula::Yields;
 use crate::catalog::Name;
@@ -33,7 +33,7 @@ pub(super) fn describe(
         inverted: create.using == Some(IndexType::GIN),
         ..IndexDescriptor::default()
     };
-
+    super::Parameters::set(&create.with)?.apply(index.method(), &mut index.parameters)?;
     for key in &create.columns {
         add_key(ctx, table, key, &mut index)?;
     }
@@ -109,11 +109,14 @@ fn add_key(
         nulls_flipped: order.nulls_first.is_some_and(|first| first != descending),
         ..KeyOptions::default()
     };
-    let mut expr = &key.column.expr;
+    let (mut expr, mut named) = (&key.column.expr, None);
     loop {
         expr = match expr {
             Expr::Nested(inner) => inner,
-            Expr::Collate { expr, collation } => check_collation(collation).map(|()| expr)?,
+            Expr::Collate { expr, collation } => {
+                named.get_or_insert(collation);
+                expr
+            }
             _ => break,
         };
     }
@@ -132,6 +135,9 @@ fn add_key(
                 .1,
         ),
     };
+    if let Some(name) = named {
+        options.collation = crate::catalog::collations::declared(&Name::of(name)?.name, ty)?;
+    }
     let class = key.operator_class.as_ref().map(Name::of).transpose()?.map(|class| class.name);
     let default = check_key(index, class.as_deref(), ty)?;
     options.class = class.filter(|class| *class != default);
@@ -154,11 +160,14 @@ fn check_key(index: &IndexDescriptor, class: Option<&str>, ty: Type) -> Result<S
         None | Some("array_ops") if ty.element().is_some_and(|e| e.is_ordered()) => {
             return Ok("array_ops".to_owned());
         }
+        Some(opclass::TRIGRAMS) if matches!(ty, Type::Text | Type::Varchar(_) | Type::Citext) => {
+            return Ok(String::new());
+        }
         None => (
             SqlState::UNDEFINED_OBJECT,
             format!("data type {ty} has no default operator class for access method \"gin\""),
         ),
-        Some(class @ ("jsonb_ops" | "jsonb_path_ops" | "array_ops")) => (
+        Some(class @ ("jsonb_ops" | "jsonb_path_ops" | "array_ops" | opclass::TRIGRAMS)) => (
             SqlState::DATATYPE_MISMATCH,
             format!("operator class \"{class}\" does not accept data type {ty}"),
         ),
@@ -197,6 +206,9 @@ pub(super) fn retype(ctx: &DdlContext<'_>, table: &mut TableDescriptor) -> Resul
         }
         for (n, ty) in shared.key_types(index).enumerate() {
             check_key(index, index.class(n), ty)?;
+            if let Some(name) = index.keys.get(&n).and_then(|key| key.collation.as_ref()) {
+                crate::catalog::collations::declared(name, ty)?;
+            }
         }
     }
     Ok(())

@@ -32,6 +32,7 @@ mod foreign_key;
 mod index;
 mod index_keys;
 mod like;
+mod parameters;
 pub mod publication;
 mod relation;
 pub(crate) mod restore;
@@ -69,9 +70,10 @@ pub use alter::TableChange;
 pub use builds::{Build, Builds};
 pub use column::ColumnChange;
 pub use comment::{Comment, CommentOn, run as comment};
-pub use create_table::{check_collation, create_as};
+pub use create_table::create_as;
 pub use database::{DatabaseStatement, run as run_database};
 pub use index::{OnlineIndex, abandon_index, build_index_online, finish_index, start_index};
+pub use parameters::Parameters;
 pub use relation::{AlterRelation, RelationChange, alter as alter_relation};
 pub use rewrite::{BATCH_ROWS, Loader, Target, estimate_rows, index_range};
 pub use sequence::SequenceChange;
@@ -295,6 +297,9 @@ impl DdlContext<'_> {
             .columns
             .iter()
             .try_for_each(|c| crate::rows::check_forms(c.missing.as_slice(), &**self.store()))?;
+        if !self.store().has_version(isochrone_base::version::CATALOG) {
+            parameters::forget(&mut table);
+        }
         if codec::has_records(&table) {
             schema::check_version(self, "this definition of a table")?;
         }

@@ -32,6 +32,8 @@ pub enum RelationChange {
     Name(String),
     /// SET LOGGED, and OWNER TO of an index, which follows its table.
     Nothing,
+    /// Storage parameters of an index.
+    Parameters(super::Parameters),
     /// REINDEX.
     Reindex,
     /// Actions on a table.
@@ -68,6 +70,13 @@ pub async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterRelation) -> Result<St
                     super::alter::rename_index(ctx, table, id, new).await.map(|()| tag)
                 }
                 RelationChange::Nothing => Ok(tag),
+                RelationChange::Parameters(change) => {
+                    let mut next = TableDescriptor::clone(&*ctx.lock_table(table).await?);
+                    for index in next.named_indexes_mut().filter(|i| i.id == id) {
+                        change.apply(index.method(), &mut index.parameters)?;
+                    }
+                    ctx.put_table(next).map(|()| tag)
+                }
                 RelationChange::Reindex => reindex(ctx, table).await,
                 _ => Err(Error::syntax("an index is in the schema of its table")),
             };
@@ -85,6 +94,12 @@ pub async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterRelation) -> Result<St
     };
     match &alter.change {
         RelationChange::Nothing => {}
+        RelationChange::Parameters(_) => {
+            return Err(Error::new(
+                SqlState::WRONG_OBJECT_TYPE,
+                format!("\"{}\" is not an index", name.name),
+            ));
+        }
         RelationChange::Reindex => return reindex(ctx, ctx.named(name)?.oid).await,
         RelationChange::Table(changes) => super::alter::change(ctx, name, changes).await?,
         RelationChange::Schema(schema) => set_schema(ctx, oid, schema).await?,

@@ -141,7 +141,10 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &TypeStatement) -> Result<
 
 /// Takes the collations that sort by code points; others are 0A000.
 pub fn check_collation(name: &Name) -> Result<(), Error> {
-    super::create_table::check_collation(&vec![sqlparser::ast::Ident::with_quote('"', &name.name)].into())
+    if crate::catalog::collations::is_linguistic(&name.name) {
+        return Err(Error::unsupported(format!("collation \"{}\" in a type", name.name)));
+    }
+    crate::catalog::collations::check(&name.name)
 }
 
 /// [`find`], for a statement that needs to own the type.
@@ -307,7 +310,7 @@ async fn change_domain(
         DomainChange::Default(text) => {
             let text = text.as_ref().filter(|text| !text.eq_ignore_ascii_case("null"));
             parts.columns[0].default = text.map(|text| stored::to_stored(text, "", &names)).transpose()?;
-            crate::bind::check_stored(&ctx.query.view(names), ctx.settings, &Arc::new(parts.clone()))?;
+            super::create_table::check_expressions(ctx, &mut parts)?;
         }
         DomainChange::NotNull(set) => {
             if !std::mem::replace(&mut parts.columns[0].not_null, *set) && *set {
@@ -321,6 +324,13 @@ async fn change_domain(
                 &name.clone().or_else(|| candidates.find(|name| unused(name).is_ok())).unwrap_or_default(),
             )?;
             let expr = stored::to_stored(condition, "", &names)?;
+            let expr = crate::bind::fix_literals(
+                &ctx.query.view(names),
+                ctx.settings,
+                &domain.parts,
+                &expr,
+                Type::Bool,
+            )?;
             let formula = ctx.formula(&domain.parts, &expr, Yields::Condition)?;
             if !formula.draws.is_empty() {
                 return Err(Error::unsupported("nextval in the constraint of a domain"));

@@ -34,6 +34,7 @@ mod postings;
 mod repeat;
 mod row_by_row;
 mod scan;
+mod size;
 mod sort;
 mod spool;
 pub mod table;

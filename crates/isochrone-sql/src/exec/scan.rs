@@ -151,8 +151,16 @@ impl ScanRun {
                 Some((e, inclusive)) => Ok(Some((eval(e, row, &cx)?, *inclusive))),
             }
         };
-        let bounds: Vec<_> =
-            scan.spans.iter().map(|s| Ok((value(&s.low)?, value(&s.high)?))).collect::<Result<_, Error>>()?;
+        let mut bounds = Vec::with_capacity(scan.spans.len());
+        for span in &scan.spans {
+            bounds.push(match value(&span.low)? {
+                Some((Datum::Text(pattern), _)) if span.pattern => {
+                    let (low, high) = isochrone_types::function::like_range(&pattern);
+                    (Some((low.into(), true)), high.map(|high| (high.into(), false)))
+                }
+                low => (low, value(&span.high)?),
+            });
+        }
         if prefixes.len().saturating_mul(bounds.len()) > KEYS_MAX {
             return Err(too_many());
         }

@@ -20,7 +20,7 @@ impl WaitingCall {
             WaitingCall::Advisory(_) => "pg_advisory",
             WaitingCall::Sleep => "pg_sleep",
             WaitingCall::TriggerDepth => "pg_trigger_depth",
-            WaitingCall::Sequence(name) | WaitingCall::Log(name) => name,
+            WaitingCall::Sequence(name) | WaitingCall::Log(name) | WaitingCall::Size(name) => name,
             WaitingCall::Terminate => "pg_terminate_backend",
         }
     }
@@ -38,6 +38,7 @@ impl WaitingCall {
                 return call.await;
             }
             WaitingCall::Sequence(name) => return sequence(name, &args, x).await,
+            WaitingCall::Size(name) => return Box::pin(super::size::call(name, &args, x)).await,
             _ => {}
         }
         if let WaitingCall::Advisory(call) = self {

@@ -12,7 +12,6 @@ const FORMS: &[(&str, &[&str], &str)] = &[
     ("create", &[")", "partition", "by", "range|list|hash"], "a partitioned table"),
     ("alter", &["inherit", "_", ";|.|,"], "table inheritance"),
     ("create|alter", &["table|.|exists", "_", "of"], "a typed table"),
-    ("create|explain", &["as", "execute", "_"], "CREATE TABLE AS EXECUTE"),
     ("_", &["alter|on", "large", "object"], "a large object"),
     ("_", &["xmlelement|xmlexists|xmlpi|xmlroot", "("], "XML"),
     ("_", &["is|not", "document"], "XML"),

@@ -1,22 +1,17 @@
 //! Clauses of DDL that the parser does not know, and that ask for what always holds here: there is one tablespace, one
-//! table access method and one collation, no inheritance, and no page to fill. They are taken out of the tokens.
-//!
-//! Failure: 0A000 for another collation, and for statements inside CREATE SCHEMA.
+//! table access method, no inheritance, and no page to fill. They are taken out of the tokens.
 
-use isochrone_types::Error;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::marks::{begins, is};
 
 /// The tokens of one statement, without those clauses.
-pub(super) fn rewrite(mut tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpan>, Error> {
+pub(super) fn rewrite(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     let is_word = |t: &TokenWithSpan| !matches!(t.token, Token::Whitespace(_));
     let head: Vec<_> = tokens.iter().filter(|t| is_word(t)).take(4).collect();
     let verb = ["create", "alter", "drop"].into_iter().find(|verb| head.first().is_some_and(|t| is(t, verb)));
-    let noun = head
-        .iter()
-        .find_map(|t| ["table", "index", "sequence", "schema"].into_iter().find(|noun| is(t, noun)));
-    let (Some(verb), Some(noun)) = (verb, noun) else { return Ok(tokens) };
+    let noun = head.iter().find_map(|t| ["table", "index", "sequence"].into_iter().find(|noun| is(t, noun)));
+    let (Some(verb), Some(noun)) = (verb, noun) else { return tokens };
     tokens.retain(is_word);
     let (mut rest, mut out, mut depth, mut retypes) = (&tokens[..], Vec::<TokenWithSpan>::new(), 0i64, false);
     while let Some(first) = rest.first() {
@@ -29,21 +24,30 @@ pub(super) fn rewrite(mut tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpa
         let after = |words: &[&str]| out.last().is_some_and(|t| words.iter().any(|word| is(t, word)));
         let skipped = match (verb, noun, depth) {
             ("create", "table", 0) if is(first, "as") => break,
-            ("create", "schema", 0) if !out.is_empty() && any(&["create", "grant"]).is_some() => {
-                return Err(Error::unsupported("a statement inside CREATE SCHEMA"));
-            }
             ("create", "table", 1) | ("alter", "table", 0)
                 if after(&[")", "key", "unique"]) && has("with (").is_some() =>
             {
                 Some(rest.iter().position(|t| is(t, ")")).map_or(1, |end| end + 1))
             }
+            ("create", "table", 1)
+                if after(&["(", ","])
+                    && is(first, "toast")
+                    && rest.get(1).is_some_and(|t| t.token == Token::Period)
+                    && rest.get(3).is_some_and(|t| t.token == Token::Eq) =>
+            {
+                // The parser takes one word as the name of a storage parameter.
+                out.push(TokenWithSpan {
+                    token: Token::make_word(&format!("toast.{}", rest[2]), None),
+                    span: first.span,
+                });
+                Some(3)
+            }
             // A new table has no rows that are not valid.
             ("create", "table", 1) if after(&[")"]) && is(first, "not") => has("not valid"),
+            // `session::definitions` has made it an action of its own.
             ("alter", "table", 0) if retypes && is(first, "collate") => {
                 let end = if rest.get(2).is_some_and(|t| t.token == Token::Period) { 3 } else { 1 };
-                let Some(Token::Word(name)) = rest.get(end).map(|t| &t.token) else { break };
-                crate::ddl::check_collation(&vec![name.to_ident(first.span)].into())?;
-                Some(end + 1)
+                Some(rest.len().min(end + 1))
             }
             ("create", "table", 1) | ("alter", "table", 0) => {
                 any(&["using index tablespace pg_default", "compression pglz", "compression lz4"])
@@ -62,5 +66,5 @@ pub(super) fn rewrite(mut tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpa
         rest = &rest[skipped.unwrap_or(1)..];
     }
     out.extend_from_slice(rest);
-    Ok(out)
+    out
 }

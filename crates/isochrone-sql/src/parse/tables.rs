@@ -10,6 +10,7 @@
 //! | `CYCLE a SET m TO x DEFAULT y USING p` | likewise `CYCLE(a, m, p) AS (VALUES (x, y))` |
 //! | `INSERT INTO t (VALUES ..)` | without the brackets |
 //! | `THEN INSERT DEFAULT VALUES` | `THEN INSERT VALUES (DEFAULT)` |
+//! | `WHERE CURRENT OF c` | the column `c`, qualified by [`CURRENT_OF`] |
 //! | `FOR READ ONLY` | nothing |
 //!
 //! What is not well formed is left to the parser, which says so.
@@ -22,6 +23,7 @@ use super::forms::keyword;
 
 pub const JOIN_ALIAS: &str = "\u{1}join alias";
 pub const NO_COLUMNS: &str = "\u{1}no columns";
+pub const CURRENT_OF: &str = "\u{1}current of";
 pub const DEPTH: &str = "\u{1}depth";
 pub const BREADTH: &str = "\u{1}breadth";
 pub const CYCLE: &str = "\u{1}cycle";
@@ -96,6 +98,11 @@ pub(super) fn rewrite(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
             // Any word is a name here.
             (_, k) if after(".") || after("as") && k != K::SELECT => {}
             (_, K::ONLY) if after("from|join|update|into|using|,|(") && ahead(&["_"]) => continue,
+            (_, K::CURRENT) if after("where") && ahead(&["of", "_", ";|)|returning"]) => {
+                rest.next();
+                out.extend([mark(CURRENT_OF), Token::Period].map(put));
+                continue;
+            }
             (_, K::FOR) if ahead(&["read", "only"]) => {
                 rest.nth(1);
                 continue;

@@ -140,7 +140,11 @@ pub(super) fn comments(table: &Arc<TableDescriptor>) -> impl Iterator<Item = (u3
 pub(super) fn descriptions(
     catalog: &crate::catalog::CatalogSnapshot,
 ) -> impl Iterator<Item = (u32, u32, u32, &str)> {
-    let whole = catalog.comments().values().map(|c| (c.oid, c.class, 0, &*c.text));
+    let whole = catalog
+        .comments()
+        .values()
+        .filter(|c| c.class != super::PG_DATABASE)
+        .map(|c| (c.oid, c.class, 0, &*c.text));
     // Where `public` lacks its usual comment, pg_dump writes a statement that removes it.
     let usual = "standard public schema";
     let untouched =

@@ -37,3 +37,29 @@ pub(super) fn pg_database(s: &Source) -> Rows {
     });
     Ok(rows.collect())
 }
+
+/// The comment on a database is kept in that database.
+pub(super) fn comment(names: &crate::catalog::Names, database: u32) -> Option<String> {
+    names.catalog_of(database).comments().get(&database).map(|c| c.text.clone())
+}
+
+pub(super) fn pg_shdescription(s: &Source) -> Rows {
+    let row = |(_, oid)| {
+        comment(s.names, oid)
+            .map(|text| row!(s; objoid: oid, classoid: super::PG_DATABASE, description: text))
+    };
+    Ok(s.names.databases().into_iter().filter_map(row).collect())
+}
+
+pub(super) fn pg_collation(s: &Source) -> Rows {
+    let listed = crate::catalog::collations::listed(&s.names.snapshot).into_iter();
+    let rows =
+        listed.filter(|(oid, _)| super::builtin::entry("pg_collation", *oid).is_none()).map(|(oid, name)| {
+            let icu = name.strip_suffix("-x-icu");
+            let libc = icu.is_none().then_some(name);
+            row!(s; oid: oid, collname: name, collnamespace: s.schema_oid("pg_catalog"), collowner: ROLE_OID,
+                collprovider: icu.map_or("c", |_| "i"), collisdeterministic: true, collencoding: -1,
+                collcollate: libc, collctype: libc, colliculocale: icu)
+        });
+    Ok(rows.collect())
+}

@@ -4,9 +4,8 @@ use isochrone_types::Type;
 
 use super::constraints::constraints;
 use super::definitions::node;
-use super::depend::{dependency, made_type, named_in};
+use super::depend::{called_in, dependency, made_type, named_in};
 use super::relations::{class, table_attribute};
-use super::routines::PG_PROC;
 use super::types::{collation, function, type_rows};
 use super::{PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE, PG_TYPE, Rows, Source, deparse, opclass};
 use crate::catalog::types::TypeDescriptor;
@@ -94,8 +93,7 @@ pub(super) fn pg_depend(s: &Source) -> Rows {
     for t in all(s) {
         let (this, parts) = ((PG_TYPE, t.ty.oid(), 0), &t.parts);
         let named = |text| {
-            let calls = crate::ddl::routine::named_in(text, s.names).into_iter().map(|oid| (PG_PROC, oid, 0));
-            named_in(s, parts, text).into_iter().filter(|on| on.1 != parts.oid).chain(calls)
+            named_in(s, parts, text).into_iter().filter(|on| on.1 != parts.oid).chain(called_in(s, text))
         };
         add(this, (PG_NAMESPACE, t.schema, 0), "n");
         add((PG_TYPE, t.ty.array_oid(), 0), this, "i");

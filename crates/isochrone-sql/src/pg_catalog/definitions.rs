@@ -84,15 +84,31 @@ pub(super) fn index_definition(
     index: &IndexDescriptor,
     pretty: bool,
 ) -> String {
-    let key = |(n, (_, descending)): (usize, &(u32, bool))| {
+    let key = |(n, (id, descending)): (usize, &(u32, bool))| {
         let options = index.keys.get(&n).cloned().unwrap_or_default();
-        let class = options.class.map(|class| format!(" {class}")).unwrap_or_default();
+        let class = options
+            .class
+            .zip(view.names())
+            .map(|(class, names)| format!(" {}", super::opclass::shown(&class, names)))
+            .unwrap_or_default();
+        let collation = options
+            .collation
+            .filter(|name| table.column(*id).is_none_or(|c| c.collation.as_ref() != Some(name)));
+        let collation = collation.map(|name| format!(" COLLATE {}", quote_ident(&name))).unwrap_or_default();
         let nulls = when(options.nulls_flipped, if *descending { " NULLS LAST" } else { " NULLS FIRST" });
-        format!("{}{class}{}{nulls}", index_column(view, table, index, n, pretty), when(*descending, " DESC"))
+        format!(
+            "{}{collation}{class}{}{nulls}",
+            index_column(view, table, index, n, pretty),
+            when(*descending, " DESC")
+        )
     };
+    let parameter = |(name, value): &(String, String)| {
+        if quote_ident(value) == *value { format!("{name}={value}") } else { format!("{name}='{value}'") }
+    };
+    let with = format!(" WITH ({})", index.parameters.iter().map(parameter).collect::<Vec<_>>().join(", "));
     let short = view.names().filter(|_| pretty).and_then(|names| names.shown(table.oid));
     format!(
-        "CREATE {}INDEX {} ON {} USING {} ({}){}{}{}",
+        "CREATE {}INDEX {} ON {} USING {} ({}){}{}{}{}",
         when(index.unique, "UNIQUE "),
         quote_ident(&index.name),
         short.unwrap_or_else(|| format!("{}.{}", quote_ident(&table.schema), quote_ident(&table.name))),
@@ -100,6 +116,7 @@ pub(super) fn index_definition(
         index.columns.iter().enumerate().map(key).collect::<Vec<_>>().join(", "),
         included(table, index),
         when(index.nulls_equal, " NULLS NOT DISTINCT"),
+        when(!index.parameters.is_empty(), &with),
         index
             .predicate
             .as_ref()

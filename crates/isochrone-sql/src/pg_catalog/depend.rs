@@ -43,14 +43,15 @@ pub(super) fn named_in(s: &Source, table: &Arc<TableDescriptor>, text: &str) -> 
     columns.iter().map(|(_, at)| (PG_CLASS, table.oid, table.columns[*at].id)).chain(relations).collect()
 }
 
+/// The routines that a stored expression calls.
+pub(super) fn called_in(s: &Source, text: &str) -> impl Iterator<Item = Address> + use<> {
+    crate::ddl::routine::named_in(text, s.names).into_iter().map(|oid| (super::routines::PG_PROC, oid, 0))
+}
+
 fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Address, &'static str)> {
     let column = |id| (PG_CLASS, table.oid, id);
     let index = |id| (PG_CLASS, index_oid(table.oid, id), 0);
-    let calls = |this, text| {
-        crate::ddl::routine::named_in(text, s.names)
-            .into_iter()
-            .map(move |oid| (this, (super::routines::PG_PROC, oid, 0), "n"))
-    };
+    let calls = |this, text| called_in(s, text).map(move |on| (this, on, "n"));
     let row_type = (PG_TYPE, row_type_oid(table.oid), 0);
     let mut out = BTreeSet::from([
         (column(0), schema(s, &table.schema), "n"),

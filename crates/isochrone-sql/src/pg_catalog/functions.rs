@@ -76,16 +76,6 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
         ("pg_postmaster_start_time" | "pg_conf_load_time", 0) => {
             constant(vec![], Type::Timestamptz(None), Datum::Timestamptz(db.started()))
         }
-        ("txid_current" | "pg_current_xact_id", 0) => {
-            let db = db.clone();
-            found(
-                vec![],
-                Int8,
-                false,
-                false,
-                Arc::new(move |_, _| Ok(Datum::Int8(db.store().now().0 as i64))),
-            )
-        }
         // What the statement reads at, in the two forms that AS OF SYSTEM TIME takes.
         ("cluster_timestamp", 0) => {
             let shared = shared.clone();
@@ -117,8 +107,8 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             false,
             Arc::new(|_, c| Ok(Datum::Timestamptz(c.statement_time - FOLLOWER_READ_LAG_US as i64))),
         ),
-        ("inet_server_addr" | "inet_client_addr", 0) => constant(vec![], Text, Datum::Null),
-        ("inet_server_port" | "inet_client_port", 0) => constant(vec![], Int4, Datum::Null),
+        ("inet_server_addr", 0) => constant(vec![], Type::Inet, Datum::Null),
+        ("inet_server_port", 0) => constant(vec![], Int4, Datum::Null),
         ("current_setting", 1 | 2) => {
             let shared = shared.clone();
             let types = if n == 1 { vec![Text] } else { vec![Text, Bool] };
@@ -250,7 +240,12 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                 }),
             )
         }
-        ("shobj_description", 2) => constant(vec![Oid, Name], Text, Datum::Null),
+        ("shobj_description", 2) => {
+            let names = names.clone();
+            super::standard::simple(&[Oid, Name], Text, move |a, _| {
+                super::databases::comment(&names, oid(&a[0])).filter(|_| a[1].as_str() == Some("pg_database"))
+            })
+        }
         ("pg_client_encoding", 0) => {
             let shared = shared.clone();
             let call = Arc::new(move |_: &[Datum], _: &EvalContext| {
@@ -259,26 +254,14 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             found(vec![], Name, true, true, call)
         }
         ("getdatabaseencoding", 0) => constant(vec![], Name, Datum::text("UTF8")),
-        (
-            "pg_relation_size"
-            | "pg_total_relation_size"
-            | "pg_table_size"
-            | "pg_indexes_size"
-            | "pg_database_size"
-            | "pg_tablespace_size",
-            1 | 2,
-        ) => {
-            // Sizes are of shards, which tables share: no table has one of its own.
-            let object = match name {
-                "pg_database_size" | "pg_tablespace_size"
-                    if args[0].is_string() || args[0] == Type::Unknown =>
-                {
-                    Name
-                }
-                _ => Type::Regclass,
+        ("pg_column_size", 1) => {
+            let ty = if args[0] == Type::Unknown { Text } else { args[0] };
+            let call = move |a: &[Datum], c: &EvalContext| {
+                let mut out = Vec::new();
+                isochrone_types::binary::write_binary(&a[0], &ty, c.settings, &mut out)?;
+                Ok(Datum::Int4(if ty.typlen() > 0 { ty.typlen().into() } else { out.len() as i32 + 4 }))
             };
-            let types = if n == 1 { vec![object] } else { vec![object, Text] };
-            constant(types, Int8, Datum::Int8(0))
+            found(vec![ty], Int4, true, false, Arc::new(call))
         }
         ("pg_size_pretty", 1) => {
             super::standard::simple(&[Type::Float8], Text, |a, _| a[0].as_f64().map(size_pretty))
@@ -296,7 +279,11 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                 }),
             )
         }
-        ("to_regtype" | "to_regrole" | "to_regnamespace" | "to_regproc", 1) => {
+        (
+            "to_regtype" | "to_regrole" | "to_regnamespace" | "to_regproc" | "to_regprocedure" | "to_regoper"
+            | "to_regoperator" | "to_regcollation",
+            1,
+        ) => {
             let ty = Type::from_sql_name(&name["to_".len()..])?;
             let call = move |a: &[Datum], c: &EvalContext| {
                 Ok(isochrone_types::text::parse_text(&ty, a[0].as_str().unwrap_or_default(), c.settings)

@@ -21,6 +21,7 @@ mod definitions;
 pub mod deparse;
 mod depend;
 pub mod functions;
+mod index_faults;
 pub mod keys;
 mod objects;
 pub mod opclass;
@@ -295,6 +296,7 @@ pub(crate) const PG_REWRITE: u32 = 2618;
 pub(crate) const PG_CLASS: u32 = 1259;
 pub(crate) const PG_NAMESPACE: u32 = 2615;
 pub(crate) const PG_EXTENSION: u32 = 3079;
+pub(crate) const PG_DATABASE: u32 = 1262;
 
 /// A name, quoted where SQL needs it.
 pub(crate) fn quote_ident(name: &str) -> String {

@@ -2,6 +2,42 @@
 
 use isochrone_types::Type;
 
+use super::{Rows, Source};
+use crate::catalog::Names;
+
+/// The class of `pg_trgm` for GIN indexes, and its oid.
+pub const TRIGRAMS: &str = "gin_trgm_ops";
+const TRIGRAMS_OID: u32 = 13_590;
+
+fn trigram_schema(names: &Names) -> Option<&str> {
+    names.snapshot.extensions().find(|e| e.name == "pg_trgm").map(|e| &*e.schema)
+}
+
+/// The name of a class, with its schema if that is not in the path.
+pub(super) fn shown(class: &str, names: &Names) -> String {
+    match trigram_schema(names).filter(|schema| class == TRIGRAMS && !names.schemas(true).contains(schema)) {
+        Some(schema) => format!("{}.{class}", super::quote_ident(schema)),
+        None => class.to_owned(),
+    }
+}
+
+/// The classes of extensions.
+pub(super) fn pg_opclass(s: &Source) -> Rows {
+    let row = |schema| {
+        row!(s; oid: TRIGRAMS_OID, opcname: TRIGRAMS, opcmethod: super::relations::GIN_AM,
+            opcnamespace: s.schema_oid(schema), opcowner: super::ROLE_OID, opcintype: Type::Text.oid())
+    };
+    Ok(trigram_schema(s.names).map(row).into_iter().collect())
+}
+
+/// They belong to their extensions, and so are not dumped.
+pub(super) fn pg_depend(s: &Source) -> Rows {
+    const PG_OPCLASS: u32 = 2616;
+    let member =
+        |of| super::depend::dependency(s, (PG_OPCLASS, TRIGRAMS_OID, 0), (super::PG_EXTENSION, of, 0), "e");
+    Ok(s.names.snapshot.extensions().filter(|e| e.name == "pg_trgm").map(|e| member(e.oid)).collect())
+}
+
 /// An operator class.
 pub struct Class {
     /// Its name.
@@ -50,6 +86,7 @@ pub(super) fn oid(method: u32, name: Option<&str>, ty: Type) -> u32 {
     static OIDS: LazyLock<BTreeMap<(u32, &str), u32>> = LazyLock::new(|| {
         super::builtin::entries("pg_opclass")
             .map(|c| ((c.oid("opcmethod"), c.text("opcname")), c.oid("oid")))
+            .chain([((super::relations::GIN_AM, TRIGRAMS), TRIGRAMS_OID)])
             .collect()
     });
     let default = default_of(if ty == Type::Citext { Type::Text } else { ty }).name;

@@ -6,13 +6,14 @@ use super::definitions::node;
 use super::source::array;
 use super::types::{collation, layout, row_type_oid};
 use super::{Row, Rows, Source, opclass, sequence};
+use crate::catalog::collations;
 use crate::catalog::snapshot::index_oid;
 use crate::descriptor::{Generated, IndexDescriptor, IndexState, TableDescriptor};
 
 const HEAP_AM: u32 = 2;
 pub(super) const BTREE_AM: u32 = 403;
 const HASH_AM: u32 = 405;
-const GIN_AM: u32 = 2742;
+pub(super) const GIN_AM: u32 = 2742;
 
 pub(super) fn access_method(index: &IndexDescriptor) -> u32 {
     if index.inverted {
@@ -45,12 +46,20 @@ fn table_class(s: &Source, table: &TableDescriptor) -> Row {
         relrowsecurity: table.row_security.enabled, relforcerowsecurity: table.row_security.forced,
         relhastriggers: !table.triggers.list.is_empty()
             || !table.foreign_keys.is_empty() || s.names.snapshot.referring(table.oid).next().is_some());
-    if let Some(view) = &table.view {
-        let options = view.options.iter().map(|(name, value)| format!("{name}={value}"));
-        set!(s, row; relispopulated: !view.unpopulated,
-            reloptions: (!view.options.is_empty()).then(|| array(Type::Text, options)));
-    }
+    set!(s, row; relispopulated: table.view.as_ref().is_none_or(|view| !view.unpopulated),
+        reloptions: options(table.view.as_ref().map_or(&table.parameters, |view| &view.options)));
     row
+}
+
+fn options(all: &[(String, String)]) -> Option<isochrone_types::Datum> {
+    (!all.is_empty()).then(|| array(Type::Text, all.iter().map(|(name, value)| format!("{name}={value}"))))
+}
+
+/// The oid of the collation of an index's n-th column, which has this type.
+fn key_collation(table: &TableDescriptor, index: &IndexDescriptor, n: usize, ty: Type) -> u32 {
+    let Some((id, _)) = index.columns.get(n) else { return 0 };
+    let own = index.keys.get(&n).and_then(|key| key.collation.as_deref());
+    own.or_else(|| table.column(*id)?.collation.as_deref()).map_or(collation(ty), collations::oid)
 }
 
 pub(super) fn pg_class(s: &Source) -> Rows {
@@ -60,7 +69,7 @@ pub(super) fn pg_class(s: &Source) -> Rows {
         for i in table.named_indexes() {
             let mut row =
                 class(s, index_oid(table.oid, i.id), &table.schema, &i.name, "i", i.column_ids().count());
-            set!(s, row; relam: access_method(i), reltuples: table.row_estimate as f32);
+            set!(s, row; relam: access_method(i), reloptions: options(&i.parameters), reltuples: table.row_estimate as f32);
             out.push(row);
         }
     }
@@ -104,6 +113,9 @@ pub(super) fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> R
         Generated::Stored => ("", "s"),
     };
     let mut row = attribute(s, table.oid, id, &c.name, c.ty, c.not_null);
+    if let Some(name) = &c.collation {
+        set!(s, row; attcollation: collations::oid(name));
+    }
     if let Some(domain) = c.domain {
         set!(s, row; atttypid: domain.oid(), atttypmod: -1, attndims: i32::from(domain.element().is_some()));
     }
@@ -128,7 +140,7 @@ pub(super) fn pg_attribute(s: &Source) -> Rows {
             for (n, id) in i.column_ids().enumerate() {
                 let row = |name: &str, ty| {
                     let mut row = attribute(s, index_oid(table.oid, i.id), n as u32 + 1, name, ty, false);
-                    set!(s, row; attcollation: if n < i.columns.len() { collation(ty) } else { 0 });
+                    set!(s, row; attcollation: key_collation(table, i, n, ty));
                     row
                 };
                 out.extend(table.column(id).map(|c| row(&c.name, c.ty)));
@@ -174,7 +186,7 @@ pub(super) fn pg_index(s: &Source) -> Rows {
             indisreplident: table.replication.identity == crate::log::publication::Identity::Index(i.id),
             indimmediate: !i.deferrable, indisvalid: i.state == IndexState::Public, indisready: true, indislive: true,
             indkey: array(Type::Int2, i.column_ids().map(|id| id as i16)),
-            indcollation: array(Type::Oid, table.key_types(i).map(collation)),
+            indcollation: array(Type::Oid, table.key_types(i).enumerate().map(|(n, ty)| key_collation(table, i, n, ty))),
             indclass: array(Type::Oid, table.key_types(i).enumerate().map(class)),
             indoption: array(Type::Int2, i.columns.iter().enumerate().map(option)),
             indexprs: i.column_ids().any(|id| id == 0).then(|| node("KEYS", table.oid, i.id)),

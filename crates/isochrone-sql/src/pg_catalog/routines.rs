@@ -1,6 +1,6 @@
 //! Users' routines and triggers in the system catalogs, and their definitions as `pg_dump` and psql ask for them.
 //!
-//! Defaults and conditions are shown as they were written. A body that was written as SQL is shown as a string.
+//! Conditions are shown as they were written. A body that was written as SQL is shown as a string.
 
 use std::sync::Arc;
 
@@ -34,13 +34,22 @@ fn list(items: impl Iterator<Item = String>) -> String {
 }
 
 fn default(r: &Routine, p: &Parameter, names: &Names) -> Option<String> {
-    let shown = to_shown(p.default.as_ref()?, names.routine_schema(r), names);
-    // A bare string is shown with its type.
-    let quoted = shown.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
-    let bare = quoted.is_some_and(|inside| !inside.replace("''", "").contains('\''));
-    let typed =
-        bare && matches!(p.ty.or(Type::Void), Type::Text | Type::Varchar(_) | Type::Json | Type::Jsonb);
-    Some(if typed { format!("{shown}::{}", names.declared_name(p.ty)) } else { shown })
+    let text = p.default.as_ref()?;
+    let home = Arc::new(TableDescriptor {
+        schema: names.routine_schema(r).to_owned(),
+        ..TableDescriptor::default()
+    });
+    Some(match p.ty.or(Type::Void) {
+        // A literal for a polymorphic parameter has no type.
+        Type::Void => to_shown(text, &home.schema, names),
+        ty => super::deparse::shown(
+            &crate::catalog::SessionView::detached(names),
+            &home,
+            text,
+            names.plain(ty).unwrap_or(ty),
+            false,
+        ),
+    })
 }
 
 pub(super) fn pg_proc(s: &Source) -> Rows {

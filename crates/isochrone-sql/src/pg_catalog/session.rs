@@ -9,6 +9,7 @@ use super::functions::{Found, found};
 use super::source::array;
 use super::{Rows, SessionShared, Source};
 use crate::catalog::Names;
+use crate::session::{Position, SessionEntry};
 
 pub(super) fn pg_cursors(s: &Source) -> Rows {
     let Some(session) = s.context.catalog.session() else { return Ok(Vec::new()) };
@@ -67,6 +68,31 @@ pub(super) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
             let mut f = found(vec![Type::Text; 2], Type::Void, false, true, Arc::new(call))?;
             f.function.stable = false;
             Some(f)
+        }
+        ("txid_current" | "pg_current_xact_id", 0) => {
+            let call = move |_: &[Datum], _: &EvalContext| {
+                Ok(Datum::Int8(
+                    *shared.objects.transaction_number().get_or_insert_with(|| db.store().now().0 as i64),
+                ))
+            };
+            found(vec![], Type::Int8, true, true, Arc::new(call))
+        }
+        ("current_query" | "inet_client_addr" | "inet_client_port", 0) => {
+            let (ty, part): (_, fn(SessionEntry) -> Option<String>) = match name {
+                "current_query" => (Type::Text, |e| Some(e.query.to_string())),
+                "inet_client_addr" => (Type::Inet, |e| Some(e.client?.ip().to_string())),
+                _ => (Type::Int4, |e| Some(e.client?.port().to_string())),
+            };
+            let call = move |_: &[Datum], c: &EvalContext| {
+                let text = db.session(shared.pid).and_then(|session| part(session.entry()));
+                text.map_or(Ok(Datum::Null), |text| isochrone_types::text::parse_text(&ty, &text, c.settings))
+            };
+            found(vec![], ty, true, true, Arc::new(call))
+        }
+        (crate::parse::tables::CURRENT_OF, 1) => {
+            let call =
+                move |a: &[Datum], _: &EvalContext| Position::of(&shared, a[0].as_str().unwrap_or_default());
+            found(vec![Type::Text], Type::Bytea, false, true, Arc::new(call))
         }
         // The binder unnests it.
         ("pg_listening_channels", 0) => {

@@ -54,6 +54,10 @@ const PARTS: &[(&str, MakeRows)] = &[
     ("pg_language", now!(builtin::pg_language)),
     ("pg_locks", later!(cluster::pg_locks)),
     ("pg_namespace", now!(databases::pg_namespace)),
+    ("pg_opclass", now!(super::opclass::pg_opclass)),
+    ("pg_depend", now!(super::opclass::pg_depend)),
+    ("pg_collation", now!(databases::pg_collation)),
+    ("pg_shdescription", now!(databases::pg_shdescription)),
     ("pg_publication", now!(super::replication::pg_publication)),
     ("pg_publication_namespace", now!(super::replication::pg_publication_namespace)),
     ("pg_publication_rel", now!(super::replication::pg_publication_rel)),
@@ -150,6 +154,11 @@ const OWN_TABLES: &[(&str, &str, MakeRows)] = &[
         "damaged_rows",
         "schema_name text, table_name text, key text, column_name text, problem text, value text, fix text",
         later!(super::damage::damaged_rows),
+    ),
+    (
+        "index_faults",
+        "schema_name text, table_name text, index_name text, problem text, row_key text, entry_key text",
+        later!(super::index_faults::index_faults),
     ),
     (
         "placement",

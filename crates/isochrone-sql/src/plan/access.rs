@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_txn::kv::Lock;
+use isochrone_types::function::like_range;
 use isochrone_types::inverted::Strategy;
 use isochrone_types::{Datum, Error, Type};
 
@@ -79,6 +80,8 @@ enum Form<'e> {
     Spans(Vec<Span>),
     /// For an inverted index.
     Search(Strategy, &'e Expr),
+    /// LIKE, whose pattern may begin with a fixed text.
+    Pattern(&'e Expr),
 }
 
 /// Part of the rows expected in each range of an OR: who writes many wants few rows of each.
@@ -94,6 +97,7 @@ fn strategy(operator: &str, flipped: bool, ty: Type, operand: Type) -> Option<St
         ("?" | "?&", false) => Strategy::AllKeys,
         ("?|", false) => Strategy::AnyKey,
         _ if !alike(ty, operand) => return None,
+        ("~~" | "~~*", false) if alike(ty, Type::Text) => Strategy::Like,
         ("@>", false) | ("<@", true) => Strategy::Contains,
         ("@>" | "<@", _) if ty != Type::Jsonb => Strategy::Within,
         ("&&", _) => Strategy::Overlaps,
@@ -109,7 +113,7 @@ fn search(t: &TableRef, number: usize, index: &IndexDescriptor, terms: &[Term], 
         for term in terms.iter().filter(|term| term.col == col) {
             // `jsonb_path_ops` lists no keys.
             if let Form::Search(strategy, operand) = term.form
-                && (strategy == Strategy::Contains || index.class(key).is_none())
+                && (matches!(strategy, Strategy::Contains | Strategy::Like) || index.class(key).is_none())
             {
                 searches.push((term.number, Search { key, strategy, operand: operand.clone() }));
             }
@@ -133,7 +137,11 @@ fn spans_of<'e>(
             if *col.get_or_insert(c) != c {
                 return None;
             }
-            let exactly = |e: &Expr| Span { low: Some((e.clone(), true)), high: Some((e.clone(), true)) };
+            let exactly = |e: &Expr| Span {
+                pattern: false,
+                low: Some((e.clone(), true)),
+                high: Some((e.clone(), true)),
+            };
             spans.extend(items.iter().map(exactly));
             continue;
         }
@@ -141,7 +149,7 @@ fn spans_of<'e>(
             Kind::And(items) => items.as_slice(),
             _ => std::slice::from_ref(arm),
         };
-        let mut span = Span { low: None, high: None };
+        let mut span = Span { pattern: false, low: None, high: None };
         for e in conjuncts {
             let (c, op, bound) = compare(e)?;
             if *col.get_or_insert(c) != c {
@@ -217,6 +225,11 @@ fn terms<'e>(
                         && constant(operand)
                     {
                         out.push(Term { number, col, form: Form::Search(strategy, operand) });
+                        out.extend((function.name() == "~~").then_some(Term {
+                            number,
+                            col,
+                            form: Form::Pattern(operand),
+                        }));
                     }
                 }
             }
@@ -384,9 +397,9 @@ impl Planner<'_, '_> {
             let col = table.position(*id).map_or(computed_key(i), |at| t.cols[at]);
             let of_column = terms.iter().filter(|x| x.col == col);
             let equal = of_column.clone().find(|x| matches!(x.form, Form::Compare(Comparison::Eq, _)));
-            let several = of_column
-                .clone()
-                .find(|x| !matches!(x.form, Form::Compare(..) | Form::Spans(_) | Form::Search(..)));
+            let several = of_column.clone().find(|x| {
+                !matches!(x.form, Form::Compare(..) | Form::Spans(_) | Form::Search(..) | Form::Pattern(_))
+            });
             let unique_here = index.unique && i + 1 == width;
             if let Some(x) = equal {
                 if let Form::Compare(_, e) = &x.form {
@@ -402,7 +415,7 @@ impl Planner<'_, '_> {
                     Form::List(items) => (KeyPart::Many(items.to_vec()), items.len() as f64),
                     Form::Set(items) => (KeyPart::Many(items.clone()), items.len() as f64),
                     Form::Array(e) => (KeyPart::Array((*e).clone()), 10.0),
-                    Form::Compare(..) | Form::Spans(_) | Form::Search(..) => break,
+                    Form::Compare(..) | Form::Spans(_) | Form::Search(..) | Form::Pattern(_) => break,
                 };
                 parts.push(part);
                 consumed.insert(x.number);
@@ -414,6 +427,15 @@ impl Planner<'_, '_> {
             let ranges = of_column.clone().find_map(|x| match &x.form {
                 Form::Spans(spans) => Some((x.number, spans)),
                 _ => None,
+            });
+            let pattern = of_column.clone().find_map(|x| {
+                let Form::Pattern(e) = x.form else { return None };
+                let narrows = match &e.kind {
+                    Kind::Const(pattern) => like_range(pattern.as_str()?).1.is_some(),
+                    // It may begin with a wildcard, and all of a secondary index costs more than its table.
+                    _ => number == 0 || index.class(i).is_some_and(|class| class.ends_with("_pattern_ops")),
+                };
+                narrows.then_some(e)
             });
             let (mut low, mut high) = (None, None);
             for x in of_column {
@@ -429,7 +451,7 @@ impl Planner<'_, '_> {
             }
             if low.is_some() || high.is_some() {
                 found *= if low.is_some() && high.is_some() { 0.05 } else { 0.33 };
-                spans.push(Span { low, high });
+                spans.push(Span { pattern: false, low, high });
             } else if let Some((number, list)) = ranges {
                 let part: f64 = list
                     .iter()
@@ -439,6 +461,9 @@ impl Planner<'_, '_> {
                 lookups *= list.len() as f64;
                 spans = list.clone();
                 consumed.insert(number);
+            } else if let Some(pattern) = pattern {
+                found *= OR_SPAN_SELECTIVITY;
+                spans.push(Span { pattern: true, low: Some((pattern.clone(), true)), high: None });
             }
             break;
         }
@@ -552,7 +577,7 @@ impl Planner<'_, '_> {
         let spans = access
             .spans
             .into_iter()
-            .map(|s| Ok(Span { low: bound(s.low)?, high: bound(s.high)? }))
+            .map(|s| Ok(Span { pattern: s.pattern, low: bound(s.low)?, high: bound(s.high)? }))
             .collect::<Result<Vec<_>, Error>>()?;
         let used = access.consumed.iter().chain(access.searches.iter().map(|(n, _)| n));
         let condition = used.map(|i| predicates[*i].clone()).collect();

@@ -217,7 +217,12 @@ fn prepare_here(
     binder: &mut Binder<'_>,
     depth: Depth,
 ) -> Result<Arc<Plan>, Error> {
-    let bound = binder.statement(statement)?;
+    let mut bound = binder.statement(statement)?;
+    let positioned = if let Bound::Query(query) = &mut bound {
+        binder.catalog.is_for_cursor() && binder.add_position(query)
+    } else {
+        false
+    };
     let mut planner = build::Planner::new(binder);
     planner.collect_used(&bound);
     let changes = std::mem::take(&mut planner.binder.changes);
@@ -229,7 +234,10 @@ fn prepare_here(
         .into_iter()
         .map(|(id, change)| Ok((id, plan_part(&mut planner, change)?.0)))
         .collect::<Result<Vec<_>, Error>>()?;
-    let (kind, columns) = plan_part(&mut planner, bound)?;
+    let (kind, mut columns) = plan_part(&mut planner, bound)?;
+    if positioned {
+        columns.as_mut().and_then(Vec::pop);
+    }
     let is_merge = planner.binder.is_merge;
     let triggers = planner.triggers(changes.iter().map(|c| &c.1).chain([&kind]))?;
     let (calls, procedure) = (planner.binder.calls.need_session, planner.binder.calls.procedure.take());

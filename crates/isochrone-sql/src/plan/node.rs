@@ -51,6 +51,8 @@ pub enum KeyPart {
 /// Values of one key column between two bounds. A NULL bound: no value.
 #[derive(Clone, Debug)]
 pub struct Span {
+    /// `low` is a pattern of LIKE, which gives both bounds.
+    pub pattern: bool,
     /// Lower bound; inclusive?
     pub low: Option<(Expr, bool)>,
     /// Upper bound.

@@ -19,7 +19,6 @@ use crate::bind::formula::NoSequences;
 use crate::catalog::{Names, SessionView};
 use crate::exec::eval::{EvalCx, RowRef, eval};
 use crate::exec::{Cursor, ExecContext, Host};
-use crate::pg_catalog::SessionShared;
 use crate::plan::expr::Expr;
 use crate::session::{Activity, Planned, make_plan};
 use crate::stack::{Depth, Tree, with_room};
@@ -128,7 +127,7 @@ impl Routines {
 
 impl Detached<'_> {
     fn view(&self) -> SessionView {
-        SessionView::new(self.names.clone(), Arc::new(SessionShared::new(0, &Default::default())))
+        SessionView::detached(&self.names)
     }
 
     pub fn plan(

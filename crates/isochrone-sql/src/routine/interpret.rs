@@ -10,6 +10,7 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::frame::{Frame, members, mismatch, null};
 use super::program::{Handler, Op, Part, Query, Source, Target};
+use super::statements::CURSOR_ROWS;
 use super::statements::{Answer, Runner};
 use super::variables::Transition;
 use super::{Call, Declared, plpgsql, raise};
@@ -63,7 +64,8 @@ enum Sequence {
         to: i64,
         step: i64,
     },
-    Rows(Answer, Fields),
+    /// With a position if they are those of a cursor.
+    Rows(Answer, Fields, Option<crate::session::Position>),
     /// With the dimensions of SLICE, and what pays for it.
     Array {
         array: Arc<Array>,
@@ -234,7 +236,7 @@ impl<'a> Frame<'a> {
             }
             Op::Finish(commit) => self.runner.session()?.finish_in_routine(*commit).await?,
             Op::Open(slot, query) => {
-                let (answer, _) = self.rows(query).await?;
+                let (answer, _) = self.rows(query, CURSOR_ROWS).await?;
                 let name = self.runner.session()?.open_cursor(self.values[*slot].0.as_str(), answer)?;
                 self.assign(&Target::from(*slot), (name.into(), Type::Text)).await?;
             }
@@ -324,8 +326,8 @@ impl<'a> Frame<'a> {
         }
     }
 
-    async fn rows(&mut self, query: &Query) -> Result<(Answer, Fields), Error> {
-        let answer = self.query(query, usize::MAX).await?;
+    async fn rows(&mut self, query: &Query, wanted: usize) -> Result<(Answer, Fields), Error> {
+        let answer = self.query(query, wanted).await?;
         let columns = answer.columns.clone().ok_or_else(|| {
             Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open a statement without rows as cursor")
         })?;
@@ -343,7 +345,14 @@ impl<'a> Frame<'a> {
                 }
             }
             Source::Rows(query) => {
-                self.rows(query).await.map(|(answer, columns)| Sequence::Rows(answer, columns))
+                let cursor =
+                    if let Query::Bound(slot) = query { Some(self.values[*slot].0.clone()) } else { None };
+                let (answer, columns) =
+                    self.rows(query, if cursor.is_some() { CURSOR_ROWS } else { usize::MAX }).await?;
+                let position = cursor.and_then(|name| {
+                    Some(crate::session::Position::new(self.runner.session().ok()?, name.as_str()?))
+                });
+                Ok(Sequence::Rows(answer, columns, position))
             }
             Source::Array(array, slice) => {
                 let ((value, ty), mut memory) = (self.value(array).await?, self.runner.account());
@@ -370,8 +379,12 @@ impl<'a> Frame<'a> {
                 i if (*to - i) * step.signum() < 0 => return Ok(false),
                 i => (Datum::Int4(i as i32), Type::Int4),
             },
-            Sequence::Rows(answer, columns) => {
-                let row = answer.rows.get_mut(n).map(std::mem::take);
+            Sequence::Rows(answer, columns, position) => {
+                let mut row = answer.rows.get_mut(n).map(std::mem::take);
+                let key = row.as_mut().map(|row| row.drain(columns.len()..).next().unwrap_or_default());
+                if let Some(position) = position {
+                    position.set(key);
+                }
                 let more = row.is_some();
                 if more || n == 0 {
                     self.assign_row(targets, columns, row).await?;

@@ -22,6 +22,9 @@ use crate::session::utility::{Statement, parse_statement};
 use crate::session::{Planned, Session, script, statement_bytes};
 use crate::stack::Depth;
 
+/// As [`Answer::wanted`]: all rows, planned for a cursor ([`crate::relation::CatalogView::is_for_cursor`]).
+pub(super) const CURSOR_ROWS: usize = usize::MAX - 1;
+
 /// Who runs the statements of a routine.
 pub(super) enum Runner<'a> {
     Session(&'a mut Session),
@@ -190,6 +193,15 @@ impl Frame<'_> {
 
     /// `None`: it is not for the planner.
     pub fn compile(&mut self, sql: &Sql, using: Option<&[Value]>) -> Result<Option<Arc<Compiled>>, Error> {
+        self.compile_as(sql, using, false)
+    }
+
+    fn compile_as(
+        &mut self,
+        sql: &Sql,
+        using: Option<&[Value]>,
+        cursor: bool,
+    ) -> Result<Option<Arc<Compiled>>, Error> {
         let (version, settings) = (self.runner.version(), self.runner.settings());
         // A plan holds the rows of its transition tables.
         let cache = || {
@@ -212,7 +224,10 @@ impl Frame<'_> {
             return Ok(None);
         };
         let (planned, session_bound) = match &mut self.runner {
-            Runner::Session(session) => session.plan_nested(&tree, &sql.text, variables.clone())?,
+            Runner::Session(session) => {
+                session.nesting.cursor = cursor;
+                session.plan_nested(&tree, &sql.text, variables.clone())?
+            }
             Runner::Detached(detached) => (detached.plan(&tree, &sql.text, variables.clone())?, false),
         };
         memory.grow(planned.extra_bytes)?;
@@ -257,7 +272,7 @@ impl Frame<'_> {
         Box::pin(async move {
             let mut answer = Answer::new(wanted, self.runner.account());
             // Again if DDL came in while it waited for its tables, which stay locked.
-            while let Some(compiled) = self.compile(sql, using)? {
+            while let Some(compiled) = self.compile_as(sql, using, wanted == CURSOR_ROWS)? {
                 if compiled.planned.writes.is_some() {
                     self.may_write(&sql.text)?;
                 }

@@ -55,6 +55,7 @@ pub(super) struct Cursor {
     window: Window,
     /// The current row: 0 is before the first, and one more than there are is behind the last.
     position: i64,
+    shown: super::Position,
     /// The command tag, once all rows are computed.
     tag: Option<String>,
     failed: bool,
@@ -75,6 +76,10 @@ struct Window {
     rows: VecDeque<Vec<Datum>>,
     /// Rows in front of it.
     dropped: i64,
+    /// Values of a row that are columns. One more is for WHERE CURRENT OF.
+    width: usize,
+    /// That value of the last row that was dropped.
+    dropped_key: Datum,
     /// Rows that the cursor has passed go while it holds more.
     bytes_max: usize,
     memory: Account,
@@ -96,14 +101,31 @@ impl Window {
             && let Some(row) = self.rows.pop_front()
         {
             self.memory.shrink(row_bytes(&row));
-            self.dropped += 1;
+            self.note_dropped(&row);
         }
+    }
+
+    fn note_dropped(&mut self, row: &[Datum]) {
+        self.dropped += 1;
+        self.dropped_key = row.get(self.width).cloned().unwrap_or_default();
+    }
+
+    /// For [`super::Position::set`].
+    fn key(&self, number: i64) -> Option<Datum> {
+        if number == self.dropped {
+            return (number > 0).then(|| self.dropped_key.clone());
+        }
+        let row = self.rows.get(usize::try_from(number - 1 - self.dropped).ok()?)?;
+        Some(row.get(self.width).cloned().unwrap_or_default())
     }
 
     /// Gives the rows of these numbers, which have been computed.
     async fn give(&self, numbers: impl Iterator<Item = i64>, sink: &mut dyn RowSink) -> Result<(), Error> {
         for number in numbers {
-            sink.row(&self.rows[usize::try_from(number - 1 - self.dropped).map_err(|_| forward_only())?])?;
+            sink.row(
+                &self.rows[usize::try_from(number - 1 - self.dropped).map_err(|_| forward_only())?]
+                    [..self.width],
+            )?;
             sink.ready().await?;
             tokio::task::coop::consume_budget().await;
         }
@@ -135,7 +157,10 @@ impl Session {
         if self.cursors.len() >= NAMED_MAX {
             return Err(Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many cursors"));
         }
-        let prepared = self.prepare_inner(body, "DECLARE", outer.parameter_types())?;
+        self.nesting.cursor = true;
+        let prepared = self.prepare_inner(body, "DECLARE", outer.parameter_types());
+        self.nesting.cursor = false;
+        let prepared = prepared?;
         if prepared.plan.as_ref().is_none_or(|p| p.plan.writes.is_some()) {
             return Err(Error::syntax("DECLARE CURSOR needs a query that changes nothing"));
         }
@@ -222,13 +247,22 @@ impl Session {
         self.declared += 1;
         let entry = CursorEntry { name: name.to_string(), source, options, created: self.db.now() };
         self.shared.objects.cursors().insert(self.declared, entry);
+        let width = portal.columns().map_or(0, <[_]>::len);
         Ok(Box::new(Cursor {
+            shown: super::Position::new(self, name),
             portal,
             options,
             formats: Formats::All(false),
             number: self.declared,
             snapshot: None,
-            window: Window { rows: VecDeque::new(), dropped: 0, bytes_max, memory: self.activity.account() },
+            window: Window {
+                rows: VecDeque::new(),
+                dropped: 0,
+                width,
+                dropped_key: Datum::Null,
+                bytes_max,
+                memory: self.activity.account(),
+            },
             position: 0,
             tag: None,
             failed: false,
@@ -256,6 +290,11 @@ impl Session {
             return Err(cannot_run(name));
         }
         self.cursors.remove(name).ok_or_else(|| unknown("cursor", name))
+    }
+
+    fn return_cursor(&mut self, name: &str, cursor: Box<Cursor>) {
+        cursor.shown.set(cursor.window.key(cursor.position).filter(|_| !cursor.held));
+        self.cursors.insert(name.to_string(), cursor);
     }
 
     /// The protocol's Execute.
@@ -295,7 +334,7 @@ impl Session {
                 }
             })
         };
-        self.cursors.insert(name.to_string(), cursor);
+        self.return_cursor(name, cursor);
         result
     }
 
@@ -312,7 +351,7 @@ impl Session {
         }
         let mut cursor = self.take_cursor(name)?;
         let result = self.travel(&mut cursor, fetch, (!skip).then_some(sink)).await;
-        self.cursors.insert(name.to_string(), cursor);
+        self.return_cursor(name, cursor);
         result
     }
 
@@ -441,6 +480,7 @@ impl Session {
     pub(super) fn end_cursors(&mut self, committed: bool) {
         self.cursors.retain(|_, c| {
             c.held |= committed && c.options.hold && !c.failed;
+            c.shown.set(None);
             c.held
         });
     }
@@ -457,10 +497,10 @@ impl RowSink for Filling<'_> {
     fn row(&mut self, row: &[Datum]) -> Result<(), Error> {
         let (passed, bytes) = (self.window.end() < self.wanted, row_bytes(row));
         if passed && let Some(sink) = &mut self.sink {
-            sink.row(row)?;
+            sink.row(&row[..self.window.width])?;
         }
         if passed && self.window.rows.is_empty() && bytes > self.window.bytes_max {
-            self.window.dropped += 1;
+            self.window.note_dropped(row);
             return Ok(());
         }
         self.window.memory.grow(bytes)?;

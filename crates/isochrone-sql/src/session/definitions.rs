@@ -8,8 +8,8 @@ use super::utility::{Tokens, type_named};
 use crate::catalog::Name;
 use crate::ddl::access::Role;
 use crate::ddl::{
-    AlterRelation, ColumnChange, Comment, CommentOn, DatabaseStatement, RelationChange, SequenceChange,
-    TableChange,
+    AlterRelation, ColumnChange, Comment, CommentOn, DatabaseStatement, Parameters, RelationChange,
+    SequenceChange, TableChange,
 };
 use crate::descriptor::Generated;
 
@@ -91,6 +91,10 @@ pub(super) fn alter_relation(t: &mut Tokens) -> Result<Option<AlterRelation>, Er
         return Ok(None);
     } else if t.eat(&["set", "logged"]) || t.eat(&["set", "unlogged"]) {
         RelationChange::Nothing
+    } else if kind == "INDEX"
+        && let Some(change) = parameters(t)?
+    {
+        RelationChange::Parameters(change)
     } else if kind == "INDEX" {
         if !tuning(t)? {
             return Err(Error::unsupported("this form of ALTER INDEX"));
@@ -169,7 +173,7 @@ fn table_changes(t: &mut Tokens) -> Result<Option<Vec<TableChange>>, Error> {
         let change = table_change(t)?;
         if change.is_none() {
             t.rewind(from);
-            skip_action(t);
+            actions.extend(skip_action(t)?.map(|collation| (Some(collation), from..from)));
         }
         actions.push((change, from..t.position_now()));
         if !t.eat_token(&Token::Comma) {
@@ -195,10 +199,18 @@ fn table_changes(t: &mut Tokens) -> Result<Option<Vec<TableChange>>, Error> {
     ))
 }
 
-/// Goes to the next comma outside of brackets, or to the end.
-fn skip_action(t: &mut Tokens) {
-    let mut depth = 0i64;
-    while let Some(token) = t.peek() {
+/// Goes to the next comma outside of brackets, or to the end. Gives the COLLATE of a new type, which the parser does not know.
+fn skip_action(t: &mut Tokens) -> Result<Option<TableChange>, Error> {
+    let (mut depth, mut retyped, mut collation) = (0i64, None, None);
+    if t.eat(&["alter", "column"]) || t.eat(&["alter"]) {
+        retyped = Some(t.ident()?).filter(|_| t.eat(&["type"]) || t.eat(&["set", "data", "type"]));
+    }
+    loop {
+        retyped.take_if(|_| t.eat(&["using"]));
+        if let Some(column) = retyped.take_if(|_| t.eat(&["collate"])) {
+            collation = Some(TableChange::Column(column, Box::new(ColumnChange::Collation(t.name()?.name))));
+        }
+        let Some(token) = t.peek() else { break };
         match token {
             Token::Comma if depth == 0 => break,
             Token::LParen | Token::LBracket => depth += 1,
@@ -207,6 +219,17 @@ fn skip_action(t: &mut Tokens) {
         }
         t.next();
     }
+    Ok(collation)
+}
+
+/// `SET (..)` or `RESET (..)`.
+fn parameters(t: &mut Tokens) -> Result<Option<Parameters>, Error> {
+    let (from, set) = (t.position_now(), t.eat(&["set"]));
+    if (set || t.eat(&["reset"])) && t.peek() == Some(&Token::LParen) {
+        return Parameters::read(&t.bracketed()?, set).map(Some);
+    }
+    t.rewind(from);
+    Ok(None)
 }
 
 /// Takes what tunes PostgreSQL's heap or its statistics.
@@ -233,6 +256,9 @@ fn tuning(t: &mut Tokens) -> Result<bool, Error> {
 }
 
 fn table_change(t: &mut Tokens) -> Result<Option<TableChange>, Error> {
+    if let Some(change) = parameters(t)? {
+        return Ok(Some(TableChange::Parameters(change)));
+    }
     if tuning(t)? {
         return Ok(Some(TableChange::Tuning));
     }
@@ -314,6 +340,7 @@ pub(super) fn comment(t: &mut Tokens) -> Result<Comment, Error> {
         "materialized" if t.eat(&["view"]) => CommentOn::Relation("materialized view".to_owned(), t.name()?),
         "type" | "domain" => CommentOn::Type(t.name()?, kind == "domain"),
         "schema" => CommentOn::Schema(t.ident()?),
+        "database" => CommentOn::Database(t.ident()?),
         "extension" => CommentOn::Extension(t.ident()?),
         "column" => {
             let mut parts = dotted(t)?;

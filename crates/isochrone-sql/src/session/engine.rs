@@ -101,7 +101,8 @@ impl Session {
     ) -> Result<(PlanRef, bool), Error> {
         self.share_names();
         let view = SessionView::new(self.names(), self.shared.clone())
-            .within(self.nesting.variables.clone(), self.settings.is_replica());
+            .within(self.nesting.variables.clone(), self.settings.is_replica())
+            .for_cursor(std::mem::take(&mut self.nesting.cursor));
         let stamp = crate::relation::CatalogView::version(&view);
         if self.txn.is_none() && self.status == crate::face::TxnStatus::Idle {
             // Literals such as 'now' are read while binding.

@@ -49,6 +49,8 @@ pub(crate) struct Nesting {
     pub plans: Vec<(Arc<Plan>, bool)>,
     /// Of the statement that is being planned.
     pub(super) variables: Option<Arc<Variables>>,
+    /// The next plan is a cursor's.
+    pub cursor: bool,
     pub(super) depth: usize,
     pub(super) has_called: bool,
     /// NE3.

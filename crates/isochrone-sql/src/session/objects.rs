@@ -3,17 +3,22 @@
 //! Only the session's running statement takes these locks, and never across a wait.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use isochrone_types::{Datum, Error, SqlState};
 
 use super::cursor::CursorEntry;
 use super::listen::Channels;
 use super::prepared::Statements;
+use crate::pg_catalog::SessionShared;
 
 #[derive(Default)]
 pub(crate) struct Objects {
     statements: Mutex<Statements>,
     cursors: Mutex<BTreeMap<u64, CursorEntry>>,
     channels: Mutex<Channels>,
+    positions: Mutex<BTreeMap<String, Option<Datum>>>,
+    transaction_number: Mutex<Option<i64>>,
 }
 
 /// A session that has panicked is only dropped, which must not panic again.
@@ -31,7 +36,47 @@ impl Objects {
         lock(&self.cursors)
     }
 
+    /// What `txid_current()` has answered in this transaction.
+    pub fn transaction_number(&self) -> MutexGuard<'_, Option<i64>> {
+        lock(&self.transaction_number)
+    }
+
     pub fn channels(&self) -> MutexGuard<'_, Channels> {
         lock(&self.channels)
+    }
+}
+
+/// Tells WHERE CURRENT OF on which row a cursor is, as long as this lives.
+pub(crate) struct Position {
+    shared: Arc<SessionShared>,
+    cursor: String,
+}
+
+impl Position {
+    pub fn new(session: &super::Session, cursor: &str) -> Position {
+        let position = Position { shared: session.shared.clone(), cursor: cursor.to_owned() };
+        position.set(None);
+        position
+    }
+
+    /// The value behind the columns of its row; NULL if the rows have none.
+    pub fn set(&self, row: Option<Datum>) {
+        lock(&self.shared.objects.positions).insert(self.cursor.clone(), row);
+    }
+
+    /// 34000 without such a cursor, 24000 if it is on no row.
+    pub fn of(shared: &SessionShared, cursor: &str) -> Result<Datum, Error> {
+        let (state, what) = match lock(&shared.objects.positions).get(cursor) {
+            Some(Some(row)) => return Ok(row.clone()),
+            Some(None) => (SqlState::INVALID_CURSOR_STATE, "is not positioned on a row"),
+            None => (SqlState::INVALID_CURSOR_NAME, "does not exist"),
+        };
+        Err(Error::new(state, format!("cursor \"{cursor}\" {what}")))
+    }
+}
+
+impl Drop for Position {
+    fn drop(&mut self) {
+        lock(&self.shared.objects.positions).remove(&self.cursor);
     }
 }

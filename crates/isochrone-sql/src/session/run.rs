@@ -338,6 +338,7 @@ impl Session {
             Statement::AlterRelation(alter) => {
                 self.with_ddl(Job::AlterRelation(alter)).await.map(|made| Outcome::Complete(made.tag()))
             }
+            Statement::Compound(compound) => self.run_compound(compound, sink).await,
             Statement::Comment(comment) => {
                 self.with_ddl(Job::Comment(comment)).await.and_then(|_| tag("COMMENT"))
             }
@@ -596,7 +597,11 @@ impl Session {
     }
 
     /// The values of EXECUTE's arguments.
-    async fn arguments(&mut self, prepared: &Prepared, args: &[String]) -> Result<Vec<Datum>, Error> {
+    pub(super) async fn arguments(
+        &mut self,
+        prepared: &Prepared,
+        args: &[String],
+    ) -> Result<Vec<Datum>, Error> {
         if args.len() != prepared.params.len() {
             return Err(Error::syntax("wrong number of parameters for prepared statement").with_detail(
                 format!("Expected {} parameters but got {}.", prepared.params.len(), args.len()),
@@ -1070,6 +1075,7 @@ fn retryable(statement: &Statement, alone: bool) -> bool {
             | Statement::Type(_)
             | Statement::AlterRelation(_)
             | Statement::View(_)
+            | Statement::Compound(_)
             | Statement::Comment(_)
             | Statement::Access(_)
             | Statement::Routine(_)

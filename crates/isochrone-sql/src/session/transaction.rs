@@ -470,6 +470,7 @@ impl Session {
     pub(super) fn end_implicit(&mut self) {
         if self.status == TxnStatus::Idle && self.txn.is_none() {
             self.block = BlockModes::default();
+            *self.shared.objects.transaction_number() = None;
             self.end_cursors(true);
             self.settings.commit();
             self.settings_changed_if_needed();
@@ -519,6 +520,7 @@ impl Session {
                 }
             }
             Err(_) => {
+                *self.shared.objects.transaction_number() = None;
                 self.end_cursors(false);
                 self.rollback_channels();
             }
@@ -589,6 +591,7 @@ impl Session {
     /// Gives up the transaction, if there is one, and everything that hangs on it.
     pub(super) fn abandon(&mut self) {
         self.copy = None;
+        *self.shared.objects.transaction_number() = None;
         self.end_cursors(false);
         self.rollback_channels();
         self.claims.back_to(0);

@@ -173,6 +173,8 @@ pub enum Statement {
     AlterRelation(Box<AlterRelation>),
     /// A domain, a composite type or a range; DROP of any type.
     Type(Box<crate::ddl::types::TypeStatement>),
+    /// One that holds others.
+    Compound(Box<super::compound::Compound>),
     /// COMMENT ON.
     Comment(Box<crate::ddl::Comment>),
     /// SET CONSTRAINTS: which (empty: ALL), and whether DEFERRED.
@@ -308,7 +310,12 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
     if let Some(statement) = super::roles::parse(text, &word)? {
         return Ok(statement);
     }
-
+    if word == "create"
+        && (has_word(text, "schema") || has_word(text, "execute"))
+        && let Some(compound) = super::compound::parse(text)?
+    {
+        return Ok(Statement::Compound(Box::new(compound)));
+    }
     if ["do", "create", "alter", "drop", "comment"].contains(&word.as_str())
         && let Some(statement) = crate::routine::syntax::parse(text)?
     {
@@ -376,7 +383,7 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
     let splits = word == "alter"
         && (["table", "index", "sequence", "type"].contains(&second.as_str())
             || ["split", "shard", "schema"].iter().any(|w| has_word(text, w)))
-        && second != "schema";
+        && !["schema", "extension"].contains(&second.as_str());
     if !(by_hand || splits || database) {
         if let Some(feature) = unsupported_object(text) {
             return Err(Error::unsupported(feature));

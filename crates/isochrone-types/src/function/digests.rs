@@ -72,6 +72,18 @@ fn random_uuid(_: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     Ok(uuid([(c.random)(), (c.random)()].map(u64::to_be_bytes).as_flattened(), 4))
 }
 
+fn random_bytes(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let length @ 1..=1_024 = int4(&a[0])? else {
+        return Err(Error::new(
+            crate::SqlState::EXTERNAL_ROUTINE_INVOCATION_EXCEPTION,
+            "the length must be from 1 to 1024",
+        ));
+    };
+    Ok(Datum::bytes(
+        std::iter::repeat_with(c.random).flat_map(u64::to_be_bytes).take(length as usize).collect::<Vec<_>>(),
+    ))
+}
+
 /// The node is a random multicast address.
 fn time_uuid(_: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     /// Ticks of 100 ns from 1582-10-15 to 2000-01-01.
@@ -103,6 +115,7 @@ pub(super) const OF_EXTENSIONS: &[Sig] = &[
     sig("digest", &[BYTEA, TEXT], BYTEA, digest),
     sig("hmac", &[TEXT, TEXT, TEXT], BYTEA, hmac),
     sig("hmac", &[BYTEA, BYTEA, TEXT], BYTEA, hmac),
+    sig("gen_random_bytes", &[I4], BYTEA, random_bytes).volatile(),
     sig("gen_random_uuid", &[], UUID, random_uuid).volatile(),
     sig("uuid_generate_v1", &[], UUID, time_uuid).volatile(),
     sig("uuid_generate_v1mc", &[], UUID, time_uuid).volatile(),

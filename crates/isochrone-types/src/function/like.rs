@@ -92,6 +92,30 @@ fn is_like(a: &[Datum], c: &EvalContext<'_>) -> Result<Datum> {
     Ok(Datum::Bool(like(text(&a[0])?.as_bytes(), text(&a[1])?.as_bytes(), &c.settings.interrupt)?))
 }
 
+/// The characters that a pattern asks for; `None` for a wildcard.
+pub(crate) fn literals(pattern: &str) -> impl Iterator<Item = Option<char>> {
+    let mut chars = pattern.chars();
+    std::iter::from_fn(move || {
+        Some(match chars.next()? {
+            '%' | '_' => None,
+            '\\' => chars.next(),
+            c => Some(c),
+        })
+    })
+}
+
+/// All texts that match a LIKE pattern lie from the first on, and below the second if there is one.
+pub fn like_range(pattern: &str) -> (String, Option<String>) {
+    /// The bounds must fit in a key.
+    const CHARS_MAX: usize = 256;
+    let prefix: String = literals(pattern).map_while(|c| c).take(CHARS_MAX).collect();
+    let above = prefix
+        .char_indices()
+        .rev()
+        .find_map(|(at, c)| Some(format!("{}{}", &prefix[..at], (c..=char::MAX).nth(1)?)));
+    (prefix, above)
+}
+
 fn not_like(a: &[Datum], c: &EvalContext<'_>) -> Result<Datum> {
     Ok(Datum::Bool(!like(text(&a[0])?.as_bytes(), text(&a[1])?.as_bytes(), &c.settings.interrupt)?))
 }

@@ -1,6 +1,7 @@
 //! Mathematical functions, and random values.
 
 use std::f64::consts::FRAC_PI_4;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::args::*;
 use super::numbers::*;
@@ -388,6 +389,29 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("atan2d", &[F8, F8], F8, |a, _| {
         Ok(Datum::Float8(float8(&a[0])?.atan2(float8(&a[1])?) / FRAC_PI_4 * 45.0))
     }),
-    sig("random", &[], F8, |_, c| Ok(Datum::Float8(((c.random)() >> 11) as f64 / (1u64 << 53) as f64)))
-        .volatile(),
+    sig("random", &[], F8, random).volatile(),
+    sig("setseed", &[F8], P::T(crate::Type::Void), set_seed).volatile(),
 ];
+
+fn set_seed(a: &[Datum], c: &crate::EvalContext<'_>) -> Result<Datum> {
+    let seed = float8(&a[0])?;
+    if !(-1.0..=1.0).contains(&seed) {
+        return Err(Error::invalid_parameter(format!(
+            "setseed parameter {seed} is out of allowed range [-1,1]"
+        )));
+    }
+    c.settings.seed.store(!seed.to_bits(), Relaxed);
+    Ok(Datum::text(""))
+}
+
+fn random(_: &[Datum], c: &crate::EvalContext<'_>) -> Result<Datum> {
+    let bits = if c.settings.seed.load(Relaxed) == 0 {
+        (c.random)()
+    } else {
+        // SplitMix64.
+        let state = c.settings.seed.fetch_add(0x9e37_79b9_7f4a_7c15, Relaxed);
+        let rounds = [(30, 0xbf58_476d_1ce4_e5b9), (27, 0x94d0_49bb_1331_11eb), (31, 1)];
+        rounds.into_iter().fold(state, |x, (shift, factor)| (x ^ x >> shift).wrapping_mul(factor))
+    };
+    Ok(Datum::Float8((bits >> 11) as f64 / (1u64 << 53) as f64))
+}

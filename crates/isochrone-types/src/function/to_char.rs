@@ -68,6 +68,10 @@ pub(super) const FUNCTIONS: &[Sig] = &[
         template => number::read(text(&a[0])?, template).map(Datum::Numeric),
     })
     .stable(),
+    sig("timeofday", &[], TEXT, |_, c| {
+        zoned_to_char(&[Datum::Timestamptz((c.clock)()), "Dy Mon DD HH24:MI:SS.US YYYY TZ".into()], c)
+    })
+    .volatile(),
     sig("to_char", &[TS, TEXT], TEXT, stamp_to_char).stable(),
     sig("to_char", &[INTERVAL, TEXT], TEXT, |a, _| match short_text(&a[1])? {
         "" => Ok(Datum::Null),

@@ -15,6 +15,10 @@ const COLUMN: u8 = 1;
 const INDEX: u8 = 2;
 const CHECK: u8 = 3;
 const FOREIGN_KEY: u8 = 4;
+const COLLATION: u8 = 5;
+const KEY_COLLATION: u8 = 6;
+const PARAMETERS: u8 = 7;
+const INDEX_PARAMETERS: u8 = 8;
 const REPLICATION: u8 = super::replication::PUBLICATION;
 const VIEW: u8 = 16;
 const TRIGGERS: u8 = 20;
@@ -72,6 +76,7 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
     };
     for (n, column) in table.columns.iter().enumerate() {
         record(DOMAIN, n, &|out| column.domain.into_iter().for_each(|ty| put_type(out, ty)));
+        record(COLLATION, n, &|out| put_opt_str(out, column.collation.as_deref()));
         record(COLUMN, n, &|out| {
             put_choice(out, &GENERATED, column.generated);
             put_opt_str(out, column.comment.as_deref());
@@ -79,7 +84,12 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
     }
     for (n, index) in std::iter::once(&table.primary).chain(&table.indexes).enumerate() {
         record(INDEX, n, &|out| put_index(out, index));
+        record(INDEX_PARAMETERS, n, &|out| put_pairs(out, &index.parameters));
+        record(KEY_COLLATION, n, &|out| {
+            index.keys.values().for_each(|key| put_opt_str(out, key.collation.as_deref()))
+        });
     }
+    record(PARAMETERS, 0, &|out| put_pairs(out, &table.parameters));
     for (n, check) in table.checks.iter().enumerate() {
         record(CHECK, n, &|out| {
             put_flags(out, [check.not_valid]);
@@ -108,8 +118,23 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
                 column.generated = get_choice(r, &GENERATED)?;
                 column.comment = get_opt_str(r)?;
             }
-            (INDEX, 0) => get_index(r, &mut table.primary)?,
-            (INDEX, n) => get_index(r, table.indexes.get_mut(n - 1).ok_or_else(misplaced)?)?,
+            (COLLATION, n) => table.columns.get_mut(n).ok_or_else(misplaced)?.collation = get_opt_str(r)?,
+            (PARAMETERS, 0) => table.parameters = get_pairs(r)?,
+            (tag @ (INDEX | INDEX_PARAMETERS | KEY_COLLATION), n) => {
+                let index = std::iter::once(&mut table.primary)
+                    .chain(&mut table.indexes)
+                    .nth(n)
+                    .ok_or_else(misplaced)?;
+                match tag {
+                    INDEX => get_index(r, index)?,
+                    INDEX_PARAMETERS => index.parameters = get_pairs(r)?,
+                    _ => {
+                        for key in index.keys.values_mut() {
+                            key.collation = get_opt_str(r)?;
+                        }
+                    }
+                }
+            }
             (CHECK, n) => {
                 let check = table.checks.get_mut(n).ok_or_else(misplaced)?;
                 [check.not_valid] = get_flags(r)?;
@@ -138,14 +163,22 @@ pub(super) fn get_list<T>(
     (0..r.count(1)?).map(|_| get(r)).collect()
 }
 
+fn put_pairs(out: &mut Vec<u8>, pairs: &[(String, String)]) {
+    put_list(out, pairs, |out, (name, value)| {
+        put_str(out, name);
+        put_str(out, value);
+    });
+}
+
+fn get_pairs(r: &mut Reader) -> Result<Vec<(String, String)>, DecodeError> {
+    get_list(r, |r| Ok((get_str(r)?, get_str(r)?)))
+}
+
 pub(super) fn put_view(out: &mut Vec<u8>, view: &ViewDescriptor) {
     put_flags(out, [view.materialized, view.unpopulated]);
     put_str(out, &view.query);
     put_list(out, &view.outputs, |out, name| put_str(out, name));
-    put_list(out, &view.options, |out, (name, value)| {
-        put_str(out, name);
-        put_str(out, value);
-    });
+    put_pairs(out, &view.options);
     put_list(out, &view.sources, |out, source| {
         put_flags(out, [source.qualified, source.needs_key]);
         put_str(out, &source.schema);
@@ -185,7 +218,7 @@ pub(super) fn get_view(r: &mut Reader) -> Result<ViewDescriptor, DecodeError> {
         unpopulated,
         query: get_str(r)?,
         outputs: get_list(r, get_str)?,
-        options: get_list(r, |r| Ok((get_str(r)?, get_str(r)?)))?,
+        options: get_pairs(r)?,
         sources: get_list(r, source)?,
     })
 }
@@ -221,7 +254,7 @@ fn get_index(r: &mut Reader, index: &mut IndexDescriptor) -> Result<(), DecodeEr
     for _ in 0..r.count(3)? {
         let (n, [nulls_flipped, computed], class) = (r.u32()?, get_flags(r)?, get_opt_str(r)?);
         let expression = if computed { Some((get_str(r)?, get_type(r)?)) } else { None };
-        index.keys.insert(n as usize, KeyOptions { expression, class, nulls_flipped });
+        index.keys.insert(n as usize, KeyOptions { expression, class, nulls_flipped, collation: None });
     }
     Ok(())
 }

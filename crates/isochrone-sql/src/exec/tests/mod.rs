@@ -267,6 +267,7 @@ impl Db {
             replication: Default::default(),
             triggers: Default::default(),
             row_security: Default::default(),
+            parameters: Vec::new(),
         };
         self.catalog.tables.insert(name, Arc::new(table));
     }

@@ -209,6 +209,7 @@ const SHAPES: &[Shape] = &[
     slow(shape("checks", "create table x (a int", ", check (a > {})", "", "", "); drop table x")),
     slow(shape("keys", "create table x (a int", ", unique (a)", "", "", "); drop table x")),
     slow(shape("as", "create table x as select ", "(select ", "1", ")", " as x; drop table x")),
+    slow(shape("schema elements", "begin; create schema s", " create sequence q{}", "", "", "")),
     shape("drop", "drop table if exists x", ", x{}", "", "", ""),
     shape("prepare", "prepare p as select ", "(", "1", ")", "; execute p; deallocate p"),
     shape("cursor", "begin; declare c cursor for select 1", " + 1", "", "", "; fetch c; rollback"),

@@ -53,6 +53,56 @@ async fn forms_of_the_grammar() {
 }
 
 #[tokio::test]
+async fn system_columns_and_positions_of_cursors() {
+    as_recorded("identity").await;
+}
+
+#[tokio::test]
+async fn patterns_and_documents_in_indexes() {
+    as_recorded("keys").await;
+}
+
+#[tokio::test]
+async fn what_definitions_keep() {
+    as_recorded("kept").await;
+}
+
+#[tokio::test]
+async fn like_uses_indexes() {
+    let mut c = Client::new(&database()).await;
+    c.ok("CREATE TABLE t (a varchar, b text); CREATE INDEX ON t (a varchar_pattern_ops); CREATE INDEX ON t USING gin (b gin_trgm_ops)").await;
+    for (condition, way) in [
+        ("a LIKE 'x%'", "t_a_idx"),
+        ("a LIKE current_user::text", "t_a_idx"),
+        ("a LIKE '%x'", "Seq Scan"),
+        ("b ILIKE '%xyz%'", "t_b_idx"),
+    ] {
+        let plan = c.run(&format!("EXPLAIN SELECT * FROM t WHERE {condition}")).await;
+        assert!(plan.contains(way), "{plan}");
+    }
+}
+
+#[tokio::test]
+async fn nothing_is_ordered_by_a_language() {
+    let mut c = Client::new(&database()).await;
+    c.ok("CREATE TABLE t (a text COLLATE \"sv-x-icu\", b text); CREATE VIEW v AS TABLE t").await;
+    for sql in [
+        "TABLE t ORDER BY 1",
+        "TABLE v ORDER BY lower(a)",
+        "TABLE t ORDER BY t",
+        "TABLE t ORDER BY b COLLATE \"en_US\"",
+        "TABLE t UNION TABLE t ORDER BY 1",
+        "WITH w AS MATERIALIZED (TABLE t) SELECT max(a) FROM w",
+        "SELECT rank() OVER (ORDER BY a) FROM t",
+        "SELECT least(a, b) FROM t",
+        "SELECT 'a' < ALL (SELECT a FROM t)",
+        "DELETE FROM t WHERE a BETWEEN 'a' AND 'b'",
+    ] {
+        assert!(c.run(sql).await.contains("ERROR 0A000"), "{sql}");
+    }
+}
+
+#[tokio::test]
 async fn built_in_functions() {
     as_recorded("built_in").await;
 }

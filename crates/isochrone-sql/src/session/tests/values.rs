@@ -115,3 +115,29 @@ async fn what_older_versions_damaged_is_found_named_and_mended() {
     assert_eq!(c.rows("SELECT id FROM t WHERE d = '2024-01-02'").await, ["1"]);
     assert_eq!(c.rows("SELECT * FROM isochrone.damaged_rows").await, [""; 0]);
 }
+
+#[tokio::test]
+async fn an_index_that_differs_from_its_table_is_found() {
+    let db = database();
+    let mut c = Client::new(&db).await;
+    c.ok("CREATE TABLE t (id int PRIMARY KEY, a int UNIQUE, b int[]); INSERT INTO t VALUES (1, 1, NULL), (2, 2, NULL), (3, NULL, '{1,2}')").await;
+    c.ok("CREATE INDEX ON t USING gin (b); CREATE INDEX ON t ((-id)) WHERE a IS NULL").await;
+    let faults = "SELECT index_name, problem, row_key FROM isochrone.index_faults";
+    assert_eq!(c.rows(faults).await, [""; 0]);
+    let codec = RowCodec::new(&db.catalog().current().table("public", "t").unwrap().table).unwrap();
+    let row = |id| [Datum::Int4(id), Datum::Int4(9), Datum::Null];
+    let mut txn = db.store().begin(TxnOptions::default());
+    txn.put(codec.key(&row(1)).unwrap(), None).unwrap();
+    txn.put(codec.key(&row(2)).unwrap(), codec.value(&row(2)).ok()).unwrap();
+    txn.commit().await.unwrap();
+    assert_eq!(
+        c.rows(faults).await,
+        [
+            "t_a_key|row without its entry|/t/primary/2",
+            "t_a_key|entry without a row|/t/primary/1",
+            "t_a_key|entry that differs from its row|/t/primary/2"
+        ]
+    );
+    c.ok("REINDEX TABLE t").await;
+    assert_eq!(c.rows(faults).await, [""; 0]);
+}

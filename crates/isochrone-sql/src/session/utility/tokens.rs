@@ -170,6 +170,7 @@ impl<'a> Tokens<'a> {
         let mut parts = Vec::new();
         let mut from = self.at;
         let mut depth = 0;
+        let mut offsets = parse::OffsetCursor::new(self.text);
         loop {
             match self.peek() {
                 None => return Err(self.unexpected()),
@@ -179,7 +180,8 @@ impl<'a> Tokens<'a> {
                     if self.at == from {
                         return Err(self.unexpected());
                     }
-                    parts.push(self.text[self.byte(from)..self.byte(self.at)].trim().to_string());
+                    let [start, end] = [from, self.at].map(|at| offsets.byte(self.tokens[at].span.start));
+                    parts.push(self.text[start..end].trim().to_string());
                     let done = *t == Token::RParen;
                     self.at += 1;
                     if done {
