@@ -4,8 +4,3 @@ SECRET_KEY = "tests"
 PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
 DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
 USE_TZ = False
-
-# Some of the tests' tables take a collation from this list, which otherwise has ICU's.
-from django.db.backends.postgresql.features import DatabaseFeatures
-
-DatabaseFeatures.test_collations = {"deterministic": "C", "virtual": "C"}
