@@ -109,6 +109,13 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
         } else {
             PG_CLASS
         };
+        // With it, pg_dump makes a view that groups by a key after that key.
+        if source.needs_key
+            && let Some(entry) = s.names.snapshot.table_by_oid(source.oid)
+        {
+            let keys = constraints(&entry.table).filter(|c| matches!(c.kind, Kind::Key(i) if i.is_primary()));
+            out.extend(keys.map(|c| (rule, (PG_CONSTRAINT, c.oid, 0), "n")));
+        }
         let used: Vec<u32> = source.columns.iter().filter(|c| c.used).map(|c| c.id).collect();
         out.extend(
             used.is_empty()

@@ -57,6 +57,9 @@ ALTER TABLE "Other side"."Order" ADD CONSTRAINT later CHECK (coalesce(price, 0) 
 
 CREATE VIEW adults AS SELECT id, name, age + 1 AS soon FROM people WHERE age > 17 WITH LOCAL CHECK OPTION;
 CREATE VIEW totals AS SELECT name, sum(price) FROM adults JOIN "Other side"."Order" ON "user" = name GROUP BY name;
+CREATE TABLE tuned (id int PRIMARY KEY, name text COLLATE "C", other text, doc jsonb UNIQUE) WITH (fillfactor = 70);
+CREATE INDEX ON tuned (name, other COLLATE "POSIX") WITH (fillfactor = 80);
+CREATE VIEW by_key AS SELECT other, count(*) FROM tuned GROUP BY id;
 CREATE MATERIALIZED VIEW moods AS SELECT aa, count(*) FROM kinds WHERE aa > 'sad' GROUP BY aa;
 CREATE UNIQUE INDEX ON moods (aa);
 
