@@ -624,7 +624,15 @@ impl Binder<'_> {
         let x = self.expr(expr)?;
         let items = list.iter().map(|e| self.expr(e)).collect::<Result<Vec<_>, _>>()?;
         if x.ty.is_row() || items.iter().any(|i| i.ty != x.ty && common_type(&[x.ty, i.ty], "IN").is_err()) {
-            let each = items.into_iter().map(|item| self.operator("=", x.clone(), item, None));
+            // Here, unlike in `=`, rows that are cast to a composite type still compare field by field.
+            let each = items.into_iter().map(|item| match (&x.kind, &item.kind) {
+                (Kind::Call(f, l), Kind::Call(g, r))
+                    if [f.name(), g.name()] == [super::COMPOSITE_VALUE; 2] =>
+                {
+                    self.row_comparison(&l[1..], "=", &r[1..])
+                }
+                _ => self.operator("=", x.clone(), item, None),
+            });
             return Ok(Expr::new(Kind::Or(each.collect::<Result<_, _>>()?), Type::Bool).negated(negated));
         }
         if items.len() == 1 && items[0].ty != Type::Unknown {
@@ -864,6 +872,7 @@ impl Binder<'_> {
                 }
                 Kind::Param(n) => {
                     let n = *n;
+                    self.inferred.push((n, ty));
                     let known = match self.params[n] {
                         None => {
                             self.params[n] = Some(ty.base());

@@ -46,6 +46,12 @@ impl Binder<'_> {
         }
         let (table, cols) = &self.instances[instance];
         let (key, oid) = (key_of(table, cols), Expr::constant(Datum::Oid(table.oid), Type::Oid));
+        // `ctid` shows the key, and so reads it.
+        for (column, col) in table.columns.iter().zip(cols) {
+            if name == "ctid" && !column.hidden && key.iter().any(|part| part.refers_to(&[*col])) {
+                self.col_expr(*col);
+            }
+        }
         Ok(Some(match (name, &key[..]) {
             ("tableoid", [first, ..]) if cols.iter().any(|col| self.outer_joined.contains(col)) => {
                 let found = Expr::new(Kind::IsNull(Box::new(first.clone())), Type::Bool).negated(true);

@@ -185,6 +185,8 @@ pub struct Binder<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) places: Places<'a>,
     pub(crate) params: Vec<Option<Type>>,
+    /// Each time that a parameter without a type got one: its number, and that type with its modifier.
+    pub(crate) inferred: Vec<(usize, Type)>,
     /// By column id.
     pub cols: Vec<ColInfo>,
     pub(crate) scopes: Vec<Scope>,
@@ -282,6 +284,7 @@ impl<'a> Binder<'a> {
             settings,
             places: Places::new(source),
             params: param_types.iter().map(|t| t.filter(|t| *t != Type::Unknown)).collect(),
+            inferred: Vec::new(),
             cols: Vec::new(),
             scopes: Vec::new(),
             outer_joined: Default::default(),

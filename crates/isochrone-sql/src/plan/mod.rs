@@ -119,6 +119,9 @@ pub struct Plan {
     pub is_short: bool,
     /// Of a MERGE: how many of the changes are those of its WITH.
     pub first_clause: usize,
+    /// As what strings would be read that stood in place of its parameters. `None`: with constants it could be a better
+    /// plan, as a table has a partial or an expression index.
+    pub literal_types: Option<Vec<(usize, Type)>>,
     /// Of a CALL.
     pub procedure: Option<crate::bind::routine::Procedure>,
     read_only: bool,
@@ -255,6 +258,11 @@ fn prepare_here(
         calls,
         is_short,
         procedure,
+        literal_types: binder
+            .instances
+            .iter()
+            .all(|(t, _)| t.indexes.iter().all(|i| i.is_plain()))
+            .then(|| std::mem::take(&mut binder.inferred)),
         first_clause: binder.first_clause,
         refusal: binder.refusal(),
         params: binder.param_types(),

@@ -43,6 +43,7 @@ mod routines;
 mod run;
 pub mod script;
 mod select_into;
+mod shapes;
 mod statement;
 mod tables;
 mod transaction;

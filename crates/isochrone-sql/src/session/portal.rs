@@ -10,6 +10,7 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 use super::activity::Wait;
 use super::engine::Running;
 use super::plans::{self, Prepared};
+use super::shapes::Shape;
 use super::utility::{self, Statement};
 use super::{Session, script};
 use crate::compile;
@@ -23,6 +24,8 @@ const COLUMNS_ATTEMPTS_MAX: usize = 10;
 const REFUSAL_DELAY: (Duration, Duration) = (Duration::from_millis(4), Duration::from_millis(500));
 /// Bytes of trees that a script keeps from its syntax check; later statements are parsed twice.
 const SCRIPT_TREE_BYTES_MAX: usize = 256 << 10;
+/// Statements of a script that may run by the plans of their shapes.
+const SCRIPT_SHAPES_MAX: usize = 32;
 
 /// A statement with its parameters, on its way.
 pub struct Portal {
@@ -64,6 +67,8 @@ pub struct Step {
     pub(super) text: Arc<str>,
     /// Its tree and what that takes. `None`: its plan is cached, or it is parsed again when it runs.
     parsed: Option<(Arc<Statement>, Account)>,
+    /// Where it has constants that its plan need not know.
+    shape: Option<Shape>,
     /// Its deadline has run since the script arrived.
     first: bool,
     /// Characters of the script in front of it.
@@ -376,8 +381,17 @@ impl Session {
             let text = &sql[range];
             let cached = script::is_query(text)
                 && self.db.plans().get(text, &[], self.stamp(), self.settings.fingerprint()).is_some();
-            let mut step =
-                Step { text: text.into(), parsed: None, first: steps.is_empty(), offset, script: None };
+            // A long script does not keep the shapes of all its statements.
+            let shape = if cached || steps.len() >= SCRIPT_SHAPES_MAX { None } else { Shape::of(text) };
+            let cached = cached || shape.as_ref().is_some_and(|shape| self.cached_shape(shape).is_some());
+            let mut step = Step {
+                text: text.into(),
+                parsed: None,
+                shape,
+                first: steps.is_empty(),
+                offset,
+                script: None,
+            };
             if !cached {
                 let command =
                     || compile::bounded(text, self.settings.eval(), || super::log::parse_command(text));
@@ -431,6 +445,13 @@ impl Session {
         last: bool,
         sink: &mut dyn ScriptSink,
     ) -> Result<Outcome, Error> {
+        if let Some(shape) = step.shape.filter(|_| self.status != TxnStatus::Failed) {
+            self.settle().await?;
+            if let Some(mut portal) = self.bind_shape(shape).await? {
+                portal.columns().map_or(Ok(()), |columns| sink.columns(columns))?;
+                return self.run_portal(&mut portal, 0, last, sink).await;
+            }
+        }
         let statement = match step.parsed {
             Some((s, _memory)) => {
                 self.check_failed(Some(&s))?;

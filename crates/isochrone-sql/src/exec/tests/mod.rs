@@ -173,6 +173,7 @@ impl Db {
         for (i, c) in t.columns.iter().enumerate() {
             let id = i as u32 + 1;
             let mut column = ColumnDescriptor {
+                collation: None,
                 domain: None,
                 id,
                 name: ident(&c.name),
@@ -220,6 +221,7 @@ impl Db {
             let sequence = format!("{name}_rowid_seq");
             self.sequence(&sequence);
             columns.push(ColumnDescriptor {
+                collation: None,
                 domain: None,
                 id,
                 name: ROW_ID.into(),

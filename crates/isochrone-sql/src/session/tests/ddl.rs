@@ -210,7 +210,7 @@ async fn what_is_not_supported_says_so() {
         ("create index on t using gist (a)", "access method"),
         ("create table f (a int) partition by range (a)", "partition"),
         ("comment on role root is 'x'", "COMMENT"),
-        ("delete from t where current of c", "CURRENT OF"),
+        ("select xmin from t", "xmin"),
         ("load 'x'", "LOAD"),
         ("lock table t nowait", "LOCK TABLE"),
         ("grant usage on language sql to root", "LANGUAGE"),

@@ -68,6 +68,19 @@ async fn what_definitions_keep() {
 }
 
 #[tokio::test]
+async fn texts_that_differ_in_constants_share_a_plan() {
+    as_recorded("constants").await;
+    let db = database();
+    let mut c = Client::new(&db).await;
+    c.ok("CREATE TABLE t (a int PRIMARY KEY, b varchar(3))").await;
+    for n in 0..10 {
+        c.ok(&format!("INSERT INTO t VALUES ({n}, 'v{n}')")).await;
+        assert_eq!(c.rows(&format!("SELECT b FROM t WHERE a = {n}")).await, [format!("v{n}")]);
+    }
+    assert_eq!(db.plans().len(), 2);
+}
+
+#[tokio::test]
 async fn like_uses_indexes() {
     let mut c = Client::new(&database()).await;
     c.ok("CREATE TABLE t (a varchar, b text); CREATE INDEX ON t (a varchar_pattern_ops); CREATE INDEX ON t USING gin (b gin_trgm_ops)").await;

@@ -1,0 +1,191 @@
+//! Statements that differ only in their constants share one plan: that of their shape, the text with parameters in their place.
+//!
+//! Only constants are taken whose values no plan depends on: numbers and strings in the outermost WHERE, SET and VALUES, outside
+//! of calls, lists, casts and subqueries.
+//!
+//! Invariant
+//!   SH1  A client cannot tell. Where the shape cannot be planned, might be planned worse, or a constant is not of its type,
+//!        the statement's own text is planned, and gives the error.
+
+use std::fmt::Write;
+use std::sync::Arc;
+
+use isochrone_types::{Category, Datum, Error, Settings, Type, text};
+
+use super::portal::{Portal, PortalState};
+use super::{Prepared, Session, script};
+
+/// Longer statements seldom have the same shape twice.
+const TEXT_BYTES_MAX: usize = 4 << 10;
+/// No constant is taken behind one of these.
+const LAST_WORDS: [&str; 13] = [
+    "as",
+    "except",
+    "fetch",
+    "group",
+    "having",
+    "intersect",
+    "limit",
+    "offset",
+    "on",
+    "order",
+    "returning",
+    "select",
+    "window",
+];
+
+/// A statement, apart from its constants.
+#[derive(Default)]
+pub(super) struct Shape {
+    text: String,
+    /// Those of numbers; a string gets its type from its place.
+    types: Vec<Option<Type>>,
+    values: Vec<Datum>,
+}
+
+fn is(token: &[u8], words: &[&str]) -> bool {
+    words.iter().any(|word| token.eq_ignore_ascii_case(word.as_bytes()))
+}
+
+/// The constant with which `rest` begins, and its length. `token` is the first of `rest`.
+fn constant(token: &[u8], rest: &str) -> Option<(Datum, usize)> {
+    if let [b'\'', inside @ .., b'\''] = token {
+        let plain = !inside.contains(&b'\\') && !inside.contains(&b'\'');
+        return plain.then(|| (Datum::text(&rest[1..=inside.len()]), token.len()));
+    }
+    let digits = &rest[..rest.bytes().take_while(|c| c.is_ascii_digit() || *c == b'.').count()];
+    let value = match digits.parse::<i64>() {
+        // Behind a minus this one is an int4.
+        Ok(0x8000_0000) => return None,
+        Ok(n) => i32::try_from(n).map_or(Datum::Int8(n), Datum::Int4),
+        Err(_) if digits.contains('.') => Datum::Numeric(digits.parse().ok()?),
+        Err(_) => return None,
+    };
+    Some((value, digits.len()))
+}
+
+impl Shape {
+    /// `None` if no constant can be taken.
+    pub fn of(sql: &str) -> Option<Shape> {
+        let first = script::tokens(sql).next().filter(|_| sql.len() <= TEXT_BYTES_MAX)?;
+        let clauses = [("select", "where"), ("delete", "where"), ("update", "set"), ("insert", "values")];
+        let (_, clause) = clauses.into_iter().find(|(verb, _)| is(first, &[verb]))?;
+        let (mut shape, mut previous, mut end, mut copied) = (Shape::default(), first, 0, 0);
+        // `closed`: brackets around this place that keep their constants.
+        let (mut begun, mut ended, mut closed) = (false, false, 0usize);
+        for token in script::tokens(sql) {
+            let start = end;
+            end += token.len();
+            match token[0] {
+                c if c.is_ascii_whitespace() || start < copied => continue,
+                b'$' => return None,
+                b'(' if begun && closed == 0 && is(previous, &["(", ",", "where", "and", clause]) => {}
+                b'(' | b'[' => closed += 1,
+                b')' | b']' => closed = closed.saturating_sub(1),
+                _ if closed > 0 || ended => {}
+                _ if !begun => begun = is(token, &[clause]) && !is(previous, &[".", "as"]),
+                b'\'' | b'0'..=b'9' => {
+                    let is_operand = is(previous, &["=", "<", ">", "+", "-", "between", "and"])
+                        || clause == "values" && is(previous, &["(", ","]);
+                    if is_operand
+                        && let Some((value, length)) = constant(token, &sql[start..])
+                        && let rest = &sql[start + length..]
+                        && rest.bytes().next().is_none_or(|c| c.is_ascii_whitespace() || b",)+".contains(&c))
+                        && !rest.trim_ascii_start().starts_with(':')
+                    {
+                        shape.types.push((token[0] != b'\'').then(|| value.natural_type()));
+                        shape.values.push(value);
+                        write!(shape.text, "{} ${}", &sql[copied..start], shape.values.len()).ok()?;
+                        copied = start + length;
+                    }
+                }
+                // The planner looks for what the branches have in common.
+                _ if is(token, &["or"]) => return None,
+                _ => ended = is(token, &LAST_WORDS),
+            }
+            previous = token;
+        }
+        (copied > 0).then(|| Shape { text: shape.text + &sql[copied..], ..shape })
+    }
+
+    /// Its constants as the parameters of its plan.
+    fn arguments(mut self, prepared: &Prepared, settings: &Settings) -> Option<Vec<Datum>> {
+        let read_as = prepared.plan.as_ref()?.plan.literal_types.as_ref()?;
+        for (n, value) in self.values.iter_mut().enumerate() {
+            let Datum::Text(string) = value else { continue };
+            let mut uses = read_as.iter().filter(|(of, _)| *of == n).map(|(_, ty)| *ty);
+            let ty = uses.next().filter(|first| uses.all(|ty| ty == *first))?;
+            // 'now' needs its transaction; other types may hold such words, or names.
+            let plain = match ty.category() {
+                Category::DateTime => !string.contains(|c: char| c.is_alphabetic() && !"TZ".contains(c)),
+                _ => {
+                    ty.is_string()
+                        || ty.is_integer()
+                        || matches!(
+                            ty,
+                            Type::Numeric(_) | Type::Bool | Type::Uuid | Type::Jsonb | Type::Enum(_)
+                        )
+                }
+            };
+            *value = plain.then(|| text::parse_text(&ty, string, settings).ok())??;
+        }
+        Some(self.values)
+    }
+}
+
+impl Session {
+    /// The plan of a shape, if the node has it.
+    pub(super) fn cached_shape(&self, shape: &Shape) -> Option<Arc<Prepared>> {
+        self.db.plans().get(&shape.text, &shape.types, self.stamp(), self.settings.fingerprint())
+    }
+
+    /// The statement by the plan of its shape, with its tables locked. `None`: see SH1.
+    pub(super) async fn bind_shape(&mut self, shape: Shape) -> Result<Option<Portal>, Error> {
+        let prepared = self.cached_shape(&shape).or_else(|| {
+            let statement = self
+                .parse_text(&shape.text)
+                .ok()
+                .filter(|s| matches!(s, super::utility::Statement::Query(_)))?;
+            self.prepare_statement(shape.text.as_str().into(), Some(statement.into()), shape.types.clone())
+                .ok()
+        });
+        let Some(prepared) = prepared else { return Ok(None) };
+        self.share_names();
+        let Some(params) = shape.arguments(&prepared, self.settings.eval()) else { return Ok(None) };
+        let cancel = self.cancel.clone();
+        match cancel.guard(self.lock_plan(&prepared)).await {
+            // DDL came in between: the constants may have other types now.
+            _ if prepared.plan.as_ref().is_none_or(|p| p.stamp != self.stamp()) && !cancel.is_asked() => {
+                Ok(None)
+            }
+            Err(e) if !e.is_retryable() => Err(e),
+            Err(_) => Ok(None),
+            Ok(_) => Ok(Some(Portal { prepared, params: params.into(), state: PortalState::Start })),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn which_constants_are_taken() {
+        for (sql, shape) in [
+            (
+                "SELECT a+1 FROM t WHERE (a=5 AND b>='é') AND c IN (1) ORDER BY a+1",
+                "SELECT a+1 FROM t WHERE (a= $1 AND b>= $2) AND c IN (1) ORDER BY a+1",
+            ),
+            ("update t set a=a+-1.50, b=f(1+2) where c=1e3", "update t set a=a+- $1, b=f(1+2) where c=1e3"),
+            (
+                "insert into t(a) values(1),('x') on conflict (a) where a>0 do nothing",
+                "insert into t(a) values( $1),( $2) on conflict (a) where a>0 do nothing",
+            ),
+            ("select from t where a=1 or b=2", ""),
+            ("select from t where a=1 and b=$1", ""),
+            ("select from t where a='1'::int and b like 'x' and c=e'x' and d='open''", ""),
+        ] {
+            assert_eq!(Shape::of(sql).unwrap_or_default().text, shape);
+        }
+    }
+}
