@@ -13,6 +13,13 @@ pub(super) fn rewrite(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     let noun = head.iter().find_map(|t| ["table", "index", "sequence"].into_iter().find(|noun| is(t, noun)));
     let (Some(verb), Some(noun)) = (verb, noun) else { return tokens };
     tokens.retain(is_word);
+    for token in &mut tokens {
+        if let Token::Word(w) = &mut token.token
+            && w.value == "pg_default"
+        {
+            w.quote_style = None;
+        }
+    }
     let (mut rest, mut out, mut depth, mut retypes) = (&tokens[..], Vec::<TokenWithSpan>::new(), 0i64, false);
     while let Some(first) = rest.first() {
         crate::compile::step();
