@@ -129,7 +129,8 @@ pub async fn run(ctx: &mut DdlContext<'_>, comment: &Comment) -> Result<(), Erro
     match class {
         PG_CLASS | crate::pg_catalog::PG_TYPE => {}
         PG_NAMESPACE => ctx.names().require_owner(oid, crate::catalog::grants::Kind::Schema)?,
-        _ if ctx.catalog().owns(ctx.names().role, ctx.database.oid) && class == PG_EXTENSION => {}
+        _ if ctx.catalog().owns(ctx.names().role, ctx.database.oid)
+            && matches!(class, PG_EXTENSION | crate::pg_catalog::PG_DATABASE) => {}
         _ => ctx.names().require_attribute("superuser", "comment on this object")?,
     }
     ctx.put_comment(oid, text.map(|text| CommentDescriptor { oid, class, text }))

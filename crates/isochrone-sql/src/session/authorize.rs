@@ -54,6 +54,8 @@ fn is_ordinary(statement: &Statement) -> bool {
             | Notify(..)
             | Close(_)
             | Accepted(_)
+            // Its parts are authorized one by one.
+            | Compound(_)
     )
 }
 

@@ -145,8 +145,13 @@ impl Session {
                         ));
                     }
                     let params = self.arguments(&query, args).await?;
-                    self.run_part(&format!("{before}{}\n{behind}", query.text), &query.params, params, sink)
-                        .await
+                    // Its parameters are not those of a routine around it.
+                    let variables = self.nesting.variables.take();
+                    let outcome = self
+                        .run_part(&format!("{before}{}\n{behind}", query.text), &query.params, params, sink)
+                        .await;
+                    self.nesting.variables = variables;
+                    outcome
                 }
             }
         })
