@@ -503,18 +503,19 @@ impl Options {
         options.level = wanted.level.unwrap_or(options.level);
         options.accounts = [4, 12, 40][random.below(3) as usize];
         options.early = random.below(4) == 0 && !wanted.late;
-        for (fault, name) in Fault::ALL {
-            let random = SplitMix64::split(seed, &format!("fault {name}"));
-            let (on, number) = (random.below(2) == 0, fault.draw(&random));
-            let possible = nodes > 1 || !fault.of_a_cluster();
-            if wanted.faults.contains(fault) && possible && (on || wanted.exactly) {
+        let draw = |fault: Fault| {
+            let random = SplitMix64::split(seed, &format!("fault {}", fault.name()));
+            (random.below(2) == 0, fault.draw(&random))
+        };
+        for fault in wanted.faults.iter().filter(|fault| nodes > 1 || !fault.of_a_cluster()) {
+            let (on, number) = match (draw(*fault), draw(Fault::Merge)) {
+                // Splits keep up with merges.
+                ((on, _), (true, merges)) if *fault == Fault::Split => (on, merges),
+                (drawn, _) => drawn,
+            };
+            if on || wanted.exactly {
                 options.faults.insert(*fault, number);
             }
-        }
-        if let (Some(merges), Some(splits)) =
-            (options.faults.get(&Fault::Merge).copied(), options.faults.get_mut(&Fault::Split))
-        {
-            *splits = merges;
         }
         // A single replica rules much out, so it comes rarely.
         let needs_three = |f: &Fault| {

@@ -175,7 +175,8 @@ async fn who_has_no_replica_any_more_costs_a_hop() {
     assert!(!router.knows_everything(), "nobody said anything");
     assert_eq!((router.get(who, b"k").await, asked()), (Ok(None), vec![NodeId(3)]));
     // Of what is said the newest counts, whoever is heard last.
-    let moved = Descriptor { members: vec![NodeId(3), NodeId(4)].into(), epoch: 2, ..heard.clone() };
+    let members = vec![NodeId(3), NodeId(4)].into();
+    let moved = Descriptor { members, leader: Some(NodeId(3)), epoch: 2, ..heard.clone() };
     router.hear(vec![moved.clone(), heard]);
     assert!(router.knows_everything());
     // All of them left, or their machines are gone: what was heard is of no use.
