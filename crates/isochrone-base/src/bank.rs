@@ -307,6 +307,11 @@ pub const BUGS: &[Bug] = &[
         "a merge commits before every replica holds the frozen half durably",
         &["SIM31"],
     ),
+    bug(
+        "former-member-merges",
+        "a replica that returns applies a merge from the time when it was no member",
+        &["SIM31"],
+    ),
     bug("old-copy-trusted", "a node votes with an old copy of its data directory", &["SIM31"]),
 ];
 

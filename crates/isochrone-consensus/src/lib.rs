@@ -30,6 +30,8 @@
 //!
 //!   C10, L4, L5  Members change one step at a time (see the module `membership`).
 //!   C11  Hibernation only withholds ticks (see `replica::hibernation`).
+//!   C12  A replica that left its group and is added again applies no entry for members only from the time between. It
+//!        becomes blank there, and gets a snapshot ([`StateMachine::is_for_members_only`]).
 //!
 //! How it fails: C9's doubt is not in the log; a node that is started again before it is over has to be told again
 //! ([`GroupStatus::doubtful`]). A group without a leader gets none while one voter is missing and another in doubt.
@@ -158,6 +160,11 @@ pub trait StateMachine: Send + Sync {
     /// Applies entries of one shard, in order; each atomically with the applied index. What they did is visible to
     /// readers when this returns. Returns groups that these entries created (splits).
     fn apply(&self, shard: ShardId, entries: &[CommittedEntry]) -> Result<Vec<NewGroup>, ApplyError>;
+
+    /// C12: does this entry need state that only the members at its index are known to hold?
+    fn is_for_members_only(&self, _payload: &Bytes) -> bool {
+        false
+    }
 
     /// Leadership of a shard changed. Called before any entry of that term is applied.
     fn role(&self, shard: ShardId, role: Role);

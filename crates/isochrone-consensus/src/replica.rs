@@ -148,6 +148,8 @@ pub(crate) struct Replica {
     voted_term_max: Term,
     transfer: Option<Transfer>,
     hurry: u32,
+    /// C12: it has met an entry that it cannot apply, and does nothing more.
+    pub(crate) needs_snapshot: bool,
 }
 
 impl Replica {
@@ -210,6 +212,7 @@ impl Replica {
             acknowledged: past.acknowledged,
             transfer: None,
             hurry: if fresh { 0 } else { HURRY_MAX },
+            needs_snapshot: false,
         };
         replica.draw_timeout(env);
         Ok(replica)
@@ -256,7 +259,7 @@ impl Replica {
     }
 
     pub(crate) fn has_ready(&self) -> bool {
-        self.installing.is_none() && self.raft.has_ready()
+        self.installing.is_none() && !self.needs_snapshot && self.raft.has_ready()
     }
 
     fn is_leader(&self) -> bool {
@@ -488,6 +491,7 @@ impl Replica {
             || m.msg_type != MessageType::MsgSnapshot
             || sent != *meta
             || self.installing.is_some()
+            || self.needs_snapshot
             || self.raft.snap().is_some()
             || !meta.members.contains(env.config.node)
         {
@@ -729,14 +733,22 @@ impl Replica {
         let mut changes = Vec::new();
         let mut entries = Vec::with_capacity(committed.len());
         for e in committed {
-            let change = self.change_in(&e, members.as_ref().unwrap_or(self.raft.store().members()))?;
+            let now = members.as_ref().unwrap_or(self.raft.store().members());
+            let payload = to_log_entry(&e).payload;
+            if !now.contains(env.config.node) && env.shared.machine.is_for_members_only(&payload) {
+                self.needs_snapshot = true;
+                break;
+            }
+            let change = self.change_in(&e, now)?;
             let changed = change.map(|(change, new)| {
                 changes.extend(change);
                 members = Some(new.clone());
                 new
             });
-            let payload = to_log_entry(&e).payload;
             entries.push(CommittedEntry { index: e.index, term: e.term, payload, members: changed });
+        }
+        if entries.is_empty() {
+            return Ok(Vec::new());
         }
         let (first, last) = (entries[0].index, entries[entries.len() - 1].index);
         assert_eq!(

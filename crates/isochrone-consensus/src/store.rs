@@ -727,6 +727,10 @@ impl Store {
             if group.has_ready() {
                 self.active.insert(shard);
             }
+            if group.needs_snapshot && !group.waits_for_disk() {
+                // In doubt, so that it tells a leader that has nothing more to send.
+                self.create_blank(shard, true);
+            }
             for (new, doubtful) in created {
                 let shard = new.shard;
                 self.create(new, doubtful).map_err(|reason| ApplyError { shard, index: 0, reason })?;

@@ -148,6 +148,9 @@ impl StateMachine for Recorder {
         }
         Ok(created)
     }
+    fn is_for_members_only(&self, payload: &Bytes) -> bool {
+        payload.as_ref() == b"merge"
+    }
     fn role(&self, shard: ShardId, role: Role) {
         self.roles.lock().unwrap().push((shard, role));
     }

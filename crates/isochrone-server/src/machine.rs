@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use isochrone_base::{Bytes, LogIndex, ShardId, Term};
+use isochrone_base::{Bytes, LogIndex, ShardId, Term, bank};
 use isochrone_consensus as consensus;
 use isochrone_env::Disk;
 use isochrone_shard::api::BoxFuture;
@@ -122,6 +122,10 @@ impl consensus::StateMachine for Machine {
             Err(_) if self.shards.is_absorbed(shard) => Ok(Vec::new()),
             applied => applied,
         }
+    }
+
+    fn is_for_members_only(&self, payload: &Bytes) -> bool {
+        isochrone_shard::merge::is_commit(payload) && !bank::has("former-member-merges")
     }
 
     fn role(&self, shard: ShardId, role: consensus::Role) {

@@ -11,6 +11,7 @@
 //!       and it is sent only after Abort. A Freeze that comes after its Thaw finds another epoch.
 //!   M2  Commit is proposed only when every member of the left shard holds Begin and Freeze durably. A membership change aborts the
 //!       merge, and a frozen replica stays while the left one beside it may still commit. So every replica finds the same right half.
+//!       A replica that was no member then takes a snapshot instead (C12 of the crate consensus).
 //!   M3  Floor, closed timestamp, read limit and GC threshold become the maximum of both, and the records of both are kept (T5, T7, T10).
 //!   M4  The epoch of the shard that holds a key only rises.
 //!
@@ -20,9 +21,11 @@
 use std::sync::Arc;
 
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
-use isochrone_base::{ShardId, Timestamp, TxnId, bank};
+use isochrone_base::{Bytes, ShardId, Timestamp, TxnId, bank};
 use isochrone_storage::{WriteBatch, mvcc};
 
+use crate::admin::Admin;
+use crate::command::{Command, Entry};
 use crate::outcome::Outcome;
 use crate::record::{APPLIED, Replicated, SHARD};
 use crate::shard::{Inner, Shard};
@@ -56,6 +59,12 @@ pub enum MergeStep {
     Thaw,
     /// Left: nothing is left to do.
     End,
+}
+
+/// Is this log entry the Commit of a merge?
+pub fn is_commit(payload: &Bytes) -> bool {
+    let command = Entry::decode(payload).ok().flatten().map(|entry| entry.command);
+    matches!(command, Some(Command::Admin(Admin::Merge(MergeStep::Commit, _))))
 }
 
 impl MergeId {

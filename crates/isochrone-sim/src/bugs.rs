@@ -52,12 +52,18 @@ pub enum Arena {
     Members,
     /// Nodes of two releases, while large transactions are written.
     Upgrades,
+    /// Shards split, merge and move all the time, under a few busy rows.
+    Merges,
+    /// Idle shards, a cluster that grows and shrinks, nodes that are cut off.
+    Resizes,
+    /// Nodes start from old copies of their disks.
+    Copies,
     /// One node that loses power ([`Options::one_node`]).
     OneNode,
 }
 
 impl Arena {
-    const ALL: [Arena; 19] = [
+    const ALL: [Arena; 22] = [
         Arena::Cluster,
         Arena::Hot,
         Arena::Registers,
@@ -77,6 +83,9 @@ impl Arena {
         Arena::Staged,
         Arena::Upgrades,
         Arena::Log,
+        Arena::Merges,
+        Arena::Resizes,
+        Arena::Copies,
     ];
 
     /// The run of a seed.
@@ -95,6 +104,37 @@ impl Arena {
                     (Fault::Kill, 8_000),
                     (Fault::Drift, 1),
                 ]),
+                ..cluster
+            },
+            Arena::Merges => Options {
+                pause_us_max: [20_000, 500_000][seed as usize % 2],
+                workloads: BTreeSet::from([Workload::Bank, Workload::Register]),
+                faults: with(&[
+                    (Fault::Split, 200),
+                    (Fault::Merge, 200),
+                    (Fault::Move, 400),
+                    (Fault::Power, 8_000),
+                    (Fault::Drop, 5),
+                    (Fault::CallAgain, 100),
+                    (Fault::Drift, 1),
+                ]),
+                ..cluster
+            },
+            Arena::Resizes => Options {
+                pause_us_max: 500_000,
+                workloads: BTreeSet::from([Workload::Register]),
+                faults: with(&[
+                    (Fault::Resize, 4_000),
+                    (Fault::Hibernate, 1),
+                    (Fault::Isolate, 2_000),
+                    (Fault::Kill, 8_000),
+                ]),
+                ..cluster
+            },
+            Arena::Copies => Options {
+                seconds: 60,
+                pause_us_max: 500_000,
+                faults: with(&[(Fault::OldCopy, 2_000)]),
                 ..cluster
             },
             Arena::Hot => Options {
@@ -397,6 +437,14 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("past-deadline-is-abort", Arena::Late, 1),
     ("recovery-commits-pushed", Arena::Pushed, 123),
     ("torn-middle-is-a-tail", Arena::Disks, 2),
+    ("sole-voter-keeps-its-lease", Arena::Resizes, 1),
+    ("followers-not-woken", Arena::Resizes, 1),
+    ("frozen-shard-applies", Arena::Merges, 1),
+    ("merge-forgets-reads", Arena::Merges, 1),
+    ("merge-loses-records", Arena::Merges, 1),
+    ("merge-not-flushed", Arena::Merges, 1),
+    ("former-member-merges", Arena::Merges, 1),
+    ("old-copy-trusted", Arena::Copies, 1),
     ("cut-log-not-doubted", Arena::Hurt, 55),
 ];
 

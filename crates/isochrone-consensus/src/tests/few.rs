@@ -417,6 +417,29 @@ fn a_learner_that_never_answered_does_not_vote() {
     assert!(!members.is_joint());
 }
 
+#[test]
+fn c12_a_replica_that_returns_gets_a_snapshot_for_what_only_members_apply() {
+    let mut t = Trio::new(3);
+    let leader = t.leader();
+    let away = (leader + 1) % 3;
+    let change = |t: &mut Trio, voters: &[NodeId]| {
+        let mut step = t.nodes[leader].handle.change_members(SHARD, voters.to_vec());
+        t.for_ms(100);
+        step.try_recv().unwrap()
+    };
+    t.off.insert(away);
+    let others = Vec::from_iter(VOTERS.into_iter().filter(|n| *n != VOTERS[away]));
+    t.until("it has left", |t| change(t, &others) == Ok(Step::Done));
+    t.propose(leader, 1);
+    let mut merged = t.nodes[leader].propose(b"merge");
+    t.until("the merge", |_| merged.try_recv().is_ok());
+    t.off.clear();
+    change(&mut t, &VOTERS).unwrap();
+    t.until("a snapshot", |t| !t.nodes[away].machine.installs.lock().unwrap().is_empty());
+    let applied = t.nodes[away].machine.applied.lock().unwrap();
+    assert_eq!(applied[&SHARD].last().unwrap().payload, "x");
+}
+
 /// Nobody tells a learner that it was removed: it asks, once it hears nothing any more.
 #[test]
 fn a_learner_that_hears_nothing_knows_no_leader() {
