@@ -19,6 +19,7 @@ pub mod config;
 mod console;
 pub mod datadir;
 mod disk_watch;
+mod gc;
 pub mod http;
 pub mod http_access;
 mod http_changes;

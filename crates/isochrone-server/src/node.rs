@@ -40,11 +40,10 @@ use crate::cluster::router::Router;
 use crate::cluster::snapshots::Incoming;
 use crate::cluster::{self, Cluster, Parts};
 use crate::datadir::{self, Flag, Identity};
+use crate::gc::Collector;
 use crate::machine::{Machine, Staging, ToConsensus, group};
 use crate::services::Services;
 
-/// Shards that one pass of garbage collection visits before it lets others in; each visit is bounded by itself.
-const GC_STEPS_MAX: usize = 10_000;
 /// Longest wait for all shards of a node that is alone to serve at start. Replay is part of it.
 const SERVE_WAIT_MAX: Duration = Duration::from_secs(600);
 /// The pause between two looks while waiting for it.
@@ -79,6 +78,7 @@ pub struct Node {
     tuning: Tuning,
     machine: Arc<Machine>,
     flushes: Mutex<Flushes>,
+    collector: Collector,
 }
 
 /// What was asked to be flushed, and what flushes hold.
@@ -347,6 +347,7 @@ impl Node {
             tuning,
             machine,
             flushes: Mutex::new(Flushes::default()),
+            collector: Collector::default(),
         });
         Ok(Assembled { node, groups: store, recoverer })
     }
@@ -583,30 +584,12 @@ impl Node {
         Ok(())
     }
 
-    /// Drops versions that nobody can read any more: raises the threshold of every shard led here to `ttl` ago and removes
-    /// what lies below, in bounded steps.
+    /// One round of garbage collection. `ttl`: how long old versions are kept where no zone says it.
+    ///
+    /// # Errors
+    /// The engine failed, or the meta range cannot be reached. The next round makes up for it.
     pub async fn collect_garbage(&self, ttl: Duration) -> anyhow::Result<()> {
-        let to = self.clock.latest().minus_micros(u64::try_from(ttl.as_micros()).unwrap_or(u64::MAX));
-        if to == Timestamp::MIN {
-            return Ok(());
-        }
-        let to = tokio::select! {
-            biased;
-            protected = isochrone_sql::log::protected(&*self.store) => to.min(protected?),
-            () = self.env.timer.sleep(Duration::from_secs(2)) => anyhow::bail!("the replication slots cannot be read"),
-        };
-        self.local.raise_gc_threshold(to).await?;
-        for state in self.local.shards().states_light() {
-            let mut resume = None;
-            for _ in 0..GC_STEPS_MAX {
-                resume = self.local.shards().collect_garbage(state.shard, resume)?;
-                if resume.is_none() {
-                    break;
-                }
-                tokio::task::yield_now().await;
-            }
-        }
-        Ok(())
+        self.collector.collect(self, ttl).await
     }
 }
 

@@ -80,7 +80,7 @@ impl Network for NoNetwork {
 }
 
 /// How often old versions are collected.
-const GC_EVERY: Duration = Duration::from_secs(60);
+const GC_EVERY: Duration = Duration::from_secs(10);
 
 /// How often a node whose log was cut looks whether it has got back what it may have lost.
 const DOUBT_EVERY: Duration = Duration::from_secs(2);
@@ -485,7 +485,7 @@ async fn duties(
 async fn collect_garbage(node: Arc<Node>, ttl: Duration, stopping: watch::Receiver<bool>) {
     every(GC_EVERY, stopping, || async {
         if let Err(error) = node.collect_garbage(ttl).await {
-            tracing::warn!(%error, "old versions could not be collected; tried again in a minute");
+            tracing::warn!(%error, "old versions could not be collected; tried again");
         }
     })
     .await;

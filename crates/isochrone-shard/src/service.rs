@@ -476,13 +476,13 @@ impl LocalShards {
         Ok(())
     }
 
-    /// Raises the GC threshold of every shard that this node leads: nothing below can be read from then on. It never passes an
-    /// unresolved prepare. The caller keeps it below every protected timestamp.
+    /// Raises the GC threshold of the shards of these keys that this node leads: nothing below can be read from then on. It never
+    /// passes an unresolved prepare. The caller keeps it below every protected timestamp.
     ///
     /// # Errors
     /// As for every request.
-    pub async fn raise_gc_threshold(&self, to: Timestamp) -> Result<(), Error> {
-        for range in self.shards.ranges(&KeyRange::all()) {
+    pub async fn raise_gc_threshold(&self, keys: &KeyRange, to: Timestamp) -> Result<(), Error> {
+        for range in self.shards.ranges(keys) {
             let command = Command::RaiseGcThreshold { to };
             match self.logged(&range.start, |s| s.evaluate_plain(command.clone()), |_| Ok(())).await {
                 // Another node leads it, and does the same.

@@ -154,7 +154,7 @@ pub struct Cluster {
     pub(crate) incoming: Incoming,
     pub(crate) pins: Pins,
     pub(crate) clocks: Clocks,
-    placing: Placing,
+    pub(crate) placing: Placing,
     pub(crate) healing: Healing,
     pub(crate) services: OnceLock<Weak<Services>>,
     store: OnceLock<Weak<Store>>,

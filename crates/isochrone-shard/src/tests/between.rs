@@ -197,7 +197,7 @@ fn versions_collected_while_they_are_validated_count_as_changed() {
         let (client, shards) = (w.client.clone(), w.shards.clone());
         let to = w.now();
         let collect = move || {
-            now(client.raise_gc_threshold(to)).unwrap();
+            now(client.raise_gc_threshold(&KeyRange::all(), to)).unwrap();
             shards.collect_garbage(LEFT, None).unwrap();
         };
         let mut piece = one(3, &[("a", "x")], None, w.now());

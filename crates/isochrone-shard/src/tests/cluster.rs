@@ -49,7 +49,7 @@ fn who_does_not_lead_says_so_at_once_and_who_does() {
     assert_eq!(now(w.client.propose_truncate(LEFT, 11)), Err(no()));
     assert_eq!(now(w.client.hand_over(LEFT)), Err(no()));
     assert_eq!(now(w.client.resume(LEFT)), Err(no()));
-    assert_eq!(now(w.client.raise_gc_threshold(Timestamp(9))), Ok(()), "of what it leads");
+    assert_eq!(now(w.client.raise_gc_threshold(&KeyRange::all(), Timestamp(9))), Ok(()), "of what it leads");
     assert_eq!(state(&w, RIGHT).gc_threshold, Timestamp(9));
     assert_eq!((state(&w, LEFT).leader, w.shards.leading().len()), (Some(OTHER), 1));
     // The right shard goes on.

@@ -316,7 +316,7 @@ fn r10_validate() {
     let c = w.put(3, "c", "y");
     assert!(matches!(v("b", "d", seen, w.now()), Err(Error::Conflict(_))), "a foreign version");
     assert_eq!(v("b", "d", c, w.now()), Ok(()));
-    now(w.client.raise_gc_threshold(w.now())).unwrap();
+    now(w.client.raise_gc_threshold(&KeyRange::all(), w.now())).unwrap();
     assert!(matches!(v("b", "d", c, w.now()), Err(Error::Conflict(_))), "below the GC threshold");
     // Several shards in one request.
     let seen = w.now();
@@ -769,7 +769,7 @@ fn clearing_and_collecting() {
     assert_eq!((w.versions("a").len(), w.versions("b").len()), (5, 0));
     let open = one(200, &[("k", "x")], None, w.now());
     w.prepare(&open);
-    now(w.client.raise_gc_threshold(w.now())).unwrap();
+    now(w.client.raise_gc_threshold(&KeyRange::all(), w.now())).unwrap();
     assert_eq!(state(&w, LEFT).gc_threshold, open.candidate.prev(), "not past an unresolved p");
     assert!(matches!(w.get(1, "a", Timestamp(5)), Err(Error::BelowThreshold { .. })));
     assert_eq!(w.shards.collect_garbage(LEFT, None).unwrap(), None);

@@ -65,7 +65,7 @@ fn past(rng: &SplitMix64) -> World {
                 now(w.client.tick()).unwrap();
             }
             18 => {
-                now(w.client.raise_gc_threshold(w.now())).unwrap();
+                now(w.client.raise_gc_threshold(&KeyRange::all(), w.now())).unwrap();
                 w.shards.collect_garbage(LEFT, None).unwrap();
             }
             _ => {

@@ -118,10 +118,6 @@ fn setting(t: &mut Tokens) -> Result<String, Error> {
 
 fn assignment(t: &mut Tokens) -> Result<(String, Option<String>), Error> {
     let name = setting(t)?;
-    if name == "gc.ttlseconds" {
-        // Garbage collection has one threshold for all shards.
-        return Err(Error::unsupported("the setting gc.ttlseconds"));
-    }
     if !t.eat(&["to"]) {
         t.expect_token(&Token::Eq)?;
     }

@@ -81,7 +81,7 @@ async fn shards_split_by_size_and_merge_again() {
         ("SET CLUSTER SETTING num_replicas = 2", "expected 1, 3, 5 or 7"),
         ("SHOW CLUSTER SETTING nothing", "unrecognized setting"),
         ("ALTER TABLE t CONFIGURE ZONE USING dead_after = '1s'", "unrecognized setting"),
-        ("ALTER TABLE t CONFIGURE ZONE USING gc.ttlseconds = 600", "gc.ttlseconds"),
+        ("ALTER TABLE t CONFIGURE ZONE USING gc.ttlseconds = 0", "gc.ttlseconds"),
         ("ALTER TABLE t CONFIGURE ZONE USING constraints = '[+zone=z9]'", "matches no node"),
         ("ALTER DATABASE nothing CONFIGURE ZONE DISCARD", "does not exist"),
         ("ALTER DATABASE isochrone SURVIVE ZONE FAILURE", "there are 1"),
@@ -137,6 +137,29 @@ async fn zones_place_tables_and_the_page_shows_it() {
         }
         Err(_) => println!("skipped: chromium is not installed"),
     }
+}
+
+#[tokio::test]
+async fn a_zone_says_how_long_old_versions_are_kept() {
+    let nodes = Nodes::start(1).await;
+    nodes.sql(1, "CREATE TABLE short AS SELECT 1 AS v; CREATE TABLE long AS SELECT 1 AS v").await;
+    nodes.sql(1, "ALTER TABLE short CONFIGURE ZONE USING gc.ttlseconds = 1").await;
+    let then = nodes.sql(1, "SELECT now()").await;
+    nodes.sql(1, "UPDATE short SET v = 2; UPDATE long SET v = 2").await;
+    let old = |table| format!("SELECT v FROM {table} AS OF SYSTEM TIME '{then}'");
+    let refused = tokio::time::timeout(PATIENCE, async {
+        loop {
+            match nodes.try_sql(1, &old("short")).await {
+                Ok(v) => assert_eq!(v, "1"),
+                Err(why) => return why,
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        }
+    });
+    let why = refused.await.unwrap();
+    assert!(why.contains("too old"), "{why}");
+    assert_eq!(nodes.sql(1, &old("long")).await, "1");
+    assert_eq!(nodes.sql(1, "SELECT v FROM short").await, "2");
 }
 
 #[tokio::test]

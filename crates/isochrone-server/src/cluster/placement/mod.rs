@@ -62,7 +62,7 @@ impl Placing {
     }
 
     /// The policy as it was read last, at most seconds ago while the meta range can be reached.
-    pub(super) fn known(&self) -> Option<Arc<Policy>> {
+    pub(crate) fn known(&self) -> Option<Arc<Policy>> {
         self.policy.lock().expect("nothing panics while it is held").clone()
     }
 
