@@ -224,6 +224,7 @@ async fn a_hundred_tables_are_made_quickly() {
             .await
             .unwrap();
         times.push(began.elapsed());
+        assert!(n >= 100 || times.iter().sum::<Duration>() < Duration::from_secs(10), "the first hundred");
         times.sort();
         if times.get(..100).is_some_and(|best| best.iter().sum::<Duration>() < Duration::from_secs(1)) {
             return;
