@@ -157,7 +157,7 @@ async fn a_zone_says_how_long_old_versions_are_kept() {
         }
     });
     let why = refused.await.unwrap();
-    assert!(why.contains("too old"), "{why}");
+    assert!(why.contains("garbage collection threshold"), "{why}");
     assert_eq!(nodes.sql(1, &old("long")).await, "1");
     assert_eq!(nodes.sql(1, "SELECT v FROM short").await, "2");
 }
