@@ -1,25 +1,64 @@
 #!/usr/bin/env bash
-# What followers of the global log cost pgbench, and how long after its commit they have a transaction.
-#   bench/changes.sh [SECONDS [CLIENTS]]
+# The global log: what followers cost pgbench, how late they are, and how fast a slot catches up beside PostgreSQL's.
+#   bench/changes.sh [SECONDS [PART..]]      parts: catch_up, followers
 set -euo pipefail
-seconds=${1:-20} clients=${2:-8}
+seconds=${1:-10} parts=${*:2}
+PG_SETTINGS='wal_level = logical'
 . "$(dirname "$0")/lib.sh"
-use iso
-export PGSSLMODE=disable
-pgbench -i -q -s 2 2>/dev/null
+q() { psql -qXAt -v ON_ERROR_STOP=1 -c "$1"; }
+load() { pgbench -n -N -M prepared --max-tries 10 "$@" | awk '/actually processed/ { print $NF + 0 }'; }
+follow() { curl -sN -m $((seconds + 2)) http://127.0.0.1:8542/changes || true; }
 delays='import sys, time
-ms = sorted(time.time() * 1e3 - float(line[15:31]) / 1e3 for line in sys.stdin if "\"seq\": 1," in line)
-print(f"{len(ms)} seen, delay p50 {ms[len(ms) // 2]:.0f} ms, p99 {ms[len(ms) * 99 // 100]:.0f} ms" if ms else "")'
-follow() { curl -sN -m $((seconds + 3)) http://127.0.0.1:8542/changes || true; }
-for followers in 0 1 0 1 10; do
-  pids=()
-  for n in $(seq "$followers"); do
+ms = sorted(time.time() * 1e3 - float(line[15:31]) / 1e3 for line in sys.stdin if "\"seq\": 1," in line) or [0]
+print(f"; {len(ms)} seen, delay p50 {ms[len(ms) // 2]:.0f} ms, p99 {ms[len(ms) * 99 // 100]:.0f} ms", end="")'
+
+cell() { # followers, arguments of pgbench
+  local pids=() before count n
+  for n in $(seq "$1"); do
     if [ "$n" = 1 ]; then follow | python3 -c "$delays" & else follow >/dev/null & fi
     pids+=($!)
   done
-  sleep 1
+  [ "$1" = 0 ] || sleep 0.7
   before=$(cpu_us "$iso")
-  count=$(pgbench -n -N -M prepared -c "$clients" -T "$seconds" --max-tries 10 | awk '/actually processed/ { print $NF }')
-  echo "$followers followers: $count transactions, $((count / seconds)) a second, $((($(cpu_us "$iso") - before) / count)) us of CPU each"
-  for pid in "${pids[@]}"; do wait "$pid"; done
-done
+  count=$(load -T "$seconds" "${@:2}")
+  echo -n "$shards shards, $1 followers, ${*:2}: $count transactions, $((count / seconds)) a second, $((($(cpu_us "$iso") - before) / count)) us of CPU each"
+  for n in "${pids[@]}"; do wait "$n"; done
+  echo
+}
+
+followers() {
+  use iso
+  pgbench -i -q -s 1 2>/dev/null
+  shards=1
+  cell 1 -R 20
+  for n in 0 1 0 1; do cell "$n" -c 32; done
+  for n in 0 1 0 1 10 100; do cell "$n" -c 8; done
+  for shards in 10 100; do
+    q "ALTER TABLE pgbench_accounts SPLIT AT VALUES $(seq -s, -f '(%.0f)' $((100000 / shards)) $((100000 / shards)) 99999)" >/dev/null
+    for n in 0 1 0 1; do cell "$n" -c 8; done
+  done
+}
+
+drain() { # what is in the slot
+  local began lines
+  began=$(date +%s%N)
+  lines=$("$PG/pg_recvlogical" -d "$PGDATABASE" -S s --start -n -E "$(q 'SELECT pg_current_wal_lsn()')" -f - | grep -c ^table)
+  echo "$server catches up on $1: $lines changes, $((lines * 1000000000 / ($(date +%s%N) - began))) a second"
+}
+
+catch_up() {
+  for server in pg iso; do
+    use "$server"
+    pgbench -i -q -s 1 2>/dev/null
+    q "SELECT pg_create_logical_replication_slot('s', 'test_decoding')" >/dev/null
+    load -c 8 -t 5000 >/dev/null
+    drain pgbench
+    for rounds in 3 12; do
+      for _ in $(seq "$rounds"); do q 'UPDATE pgbench_accounts SET abalance = abalance + 1'; done
+      drain "$rounds updates of all rows"
+    done
+    q "SELECT pg_drop_replication_slot('s')" >/dev/null
+  done
+}
+
+for part in ${parts:-followers catch_up}; do "$part"; done

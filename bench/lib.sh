@@ -22,6 +22,7 @@ unix_socket_directories = '$work'
 port = 5541
 shared_buffers = 1GB
 max_wal_size = 4GB
+${PG_SETTINGS:-}
 CONF
 as "$PG/pg_ctl" -D "$work/pg" -l "$work/pg.log" -w start >/dev/null
 pg=$(head -1 "$work/pg/postmaster.pid")

@@ -1,6 +1,5 @@
-"""Three nodes and a PostgreSQL follow each other under load, kills, splits and backups. Started by run.sh."""
+"""Three nodes and a PostgreSQL follow each other under load, kills and splits. Started by run.sh."""
 import atexit
-import os
 import random
 import subprocess
 import sys
@@ -11,38 +10,13 @@ from contextlib import closing, suppress
 import psycopg2
 from psycopg2.extras import LogicalReplicationConnection
 
+from cluster import ISO, crash, sql, start_cluster, until
+
 SECONDS, ROWS = int(sys.argv[1]), int(sys.argv[2]) // 8
-BIN, PG_BIN, BACKUPS = os.environ["ISOCHRONE_BIN"], "/usr/lib/postgresql/15/bin/", os.path.abspath("backups")
-ISO = "host=127.0.0.1,127.0.0.1,127.0.0.1 port=5441,5442,5443 user=root dbname=isochrone"
+PG_BIN = "/usr/lib/postgresql/15/bin/"
 PG = "host=127.0.0.1 port=5440 user=root password=soak dbname=postgres"
 SIDES = {"ours": (ISO, PG), "theirs": (PG, ISO)}  # by schema: publisher, subscriber
-nodes, score = {}, {}
-
-
-def sql(server, text):
-    with closing(psycopg2.connect(server)) as connection:
-        connection.autocommit = True
-        cursor = connection.cursor()
-        cursor.execute(text)
-        return cursor.fetchall() if cursor.description else True
-
-
-def until(condition, seconds=120):
-    deadline, error = time.time() + seconds, None
-    while time.time() < deadline:
-        try:
-            if result := condition():
-                return result
-        except psycopg2.Error as e:
-            error = e
-        time.sleep(1)
-    raise TimeoutError(error, sql(ISO, "TABLE isochrone.jobs"), open("pg.log").read()[-1000:])
-
-
-def start(n):
-    ports = f"--sql 127.0.0.1:544{n} --http 127.0.0.1:844{n} --cluster 127.0.0.1:744{n}"
-    command = f"start --data node{n} {ports} --join 127.0.0.1:7441,127.0.0.1:7442,127.0.0.1:7443 --stop-with-stdin"
-    nodes[n] = subprocess.Popen([BIN, *command.split()], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+score = {}
 
 
 def postgres(tool, *args):
@@ -64,17 +38,9 @@ def write(schema):
                     for sign in "+-":
                         cursor.execute(f"UPDATE {schema}.t{random.randrange(8)} SET n = n {sign} 1 WHERE id = {random.randint(1, ROWS)}")
                 commits += 1
-                time.sleep(0.1)
+                time.sleep(0.25)
         time.sleep(0.2)
     return commits
-
-
-def back_up():
-    while time.time() < end:
-        with suppress(psycopg2.Error):
-            sql(ISO, f"BACKUP INTO LATEST IN '{BACKUPS}'")
-        time.sleep(2)
-    return 0
 
 
 with open("password", "w") as file:
@@ -82,18 +48,20 @@ with open("password", "w") as file:
 postgres("initdb", "-N", "-U", "root", "-A", "scram-sha-256", "--pwfile=password", "--locale=C.UTF-8")
 postgres("pg_ctl", "-o", "-p 5440 -k '' -F -c wal_level=logical -c wal_retrieve_retry_interval=500", "-l", "pg.log", "-w", "start")
 atexit.register(postgres, "pg_ctl", "-m", "immediate", "stop")
-for n in 1, 2, 3:
-    start(n)
-until(lambda: subprocess.run([BIN, "init", "--cluster", "127.0.0.1:7441"], stdout=subprocess.DEVNULL).returncode == 0)
+start_cluster()
 until(lambda: sql(ISO, "CREATE TABLE t (id int PRIMARY KEY); CREATE PUBLICATION p FOR TABLE t"))
 
 with closing(psycopg2.connect(ISO, connection_factory=LogicalReplicationConnection)) as connection:
     cursor = connection.cursor()
     cursor.create_replication_slot("python", output_plugin="test_decoding")
+    cursor.create_replication_slot("recvlogical", output_plugin="test_decoding")
     cursor.create_replication_slot("node", output_plugin="pgoutput")
     cursor.start_replication("python", decode=True)
     sql(ISO, "INSERT INTO t VALUES (7)")
     score["psycopg2"] = [until(cursor.read_message).payload for _ in range(3)][1] == "table public.t: INSERT: id[integer]:7"
+lsn = sql(ISO, "SELECT pg_current_wal_lsn()")[0][0]
+received = subprocess.check_output([PG_BIN + "pg_recvlogical", "-d", ISO, "-S", "recvlogical", "--start", "-E", lsn, "-f", "-"], timeout=60)
+score["pg_recvlogical"] = b"INSERT: id[integer]:7" in received
 score["pg-logical-replication"] = 7 == subprocess.run(["node", "-e", """
     const { LogicalReplicationService, PgoutputPlugin } = require('pg-logical-replication');
     const service = new LogicalReplicationService({ host: '127.0.0.1', port: 5441, user: 'root', database: 'isochrone' });
@@ -110,26 +78,19 @@ for schema, (publisher, subscriber) in SIDES.items():
     for t in range(8):
         sql(publisher, f"INSERT INTO {schema}.t{t} SELECT generate_series(1, {ROWS}), 0")
     sql(publisher, f"CREATE PUBLICATION {schema} FOR TABLES IN SCHEMA {schema}")
-first = float(sql(ISO, f"BACKUP INTO '{BACKUPS}'")[0][1])
 end, kills = time.time() + SECONDS, 0
-with ThreadPoolExecutor(17) as pool:
-    work = [pool.submit(write, schema) for schema in list(SIDES) * 8] + [pool.submit(back_up)]
+with ThreadPoolExecutor(16) as pool:
+    work = [pool.submit(write, schema) for schema in list(SIDES) * 8]
     for schema, (publisher, subscriber) in SIDES.items():
         sql(subscriber, f"CREATE SUBSCRIPTION {schema} CONNECTION '{publisher}' PUBLICATION {schema}")
     while time.time() < end:
         time.sleep(random.uniform(5, 20))
         for schema in SIDES:
             until(lambda: sql(ISO, f"ALTER TABLE {schema}.t{random.randrange(8)} SPLIT AT VALUES ({random.randint(1, ROWS)})"))
-        n, kills = kills % 3 + 1, kills + 1
-        nodes[n].kill()
-        nodes[n].wait()
-        start(n)
+        crash(kills % 3 + 1)
+        kills += 1
 for schema in SIDES:
     score[f"{schema} equal"] = until(lambda: digest(ISO, schema) == digest(PG, schema))
-last = float(until(lambda: sql(ISO, f"BACKUP INTO LATEST IN '{BACKUPS}'"))[0][1])
-for n in range(5):
-    sql(ISO, f"RESTORE DATABASE d{n} FROM '{BACKUPS}' AS OF SYSTEM TIME {random.randrange(int(first) + 1, int(last))}")
-score["5 restores add up"] = all(digest(f"{ISO} dbname=d{n}", "ours")[0] == 0 for n in range(5))
 
 
 def is_told():

@@ -1,13 +1,13 @@
 //! `isochrone log`: the global log on a terminal. It asks `isochrone.changes` for one interval after the other.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use isochrone_base::Timestamp;
-use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
+use tokio_postgres::{Client, Row};
 
 use crate::sql::DEFAULT_URL;
 use crate::sql::connection::Connection;
@@ -15,6 +15,8 @@ use crate::sql::connection::Connection;
 /// Changes that are asked for at once; a transaction always comes whole.
 const CHANGES_MAX: usize = 20_000;
 const POLL: Duration = Duration::from_millis(100);
+/// To find the phases, the node reads its whole log. Once that takes longer, they are left out.
+const PHASES_WAIT_MAX: Duration = Duration::from_millis(200);
 
 /// Shows the committed transactions of a database, in their order.
 ///
@@ -40,15 +42,41 @@ pub struct LogArgs {
     json: bool,
 }
 
+/// By transaction: its records in the log of the node that is asked, as `  prepare 2@14 3@9  commit 2@15 3@10` (shard@index).
+/// Nothing for records that are not there, or for a role that may not read that log.
+async fn phases(client: &Client, changes: &[Row]) -> BTreeMap<String, String> {
+    let query = "SELECT left(txn, 16), kind, string_agg(shard || '@' || log_index, ' ' ORDER BY shard, log_index) FROM isochrone.wal \
+                 WHERE kind IN ('prepare', 'commit', 'commit1') AND left(txn, 16) IN (SELECT unnest($1::text[])) \
+                 GROUP BY 1, 2 ORDER BY 2 DESC";
+    let (txns, mut phases) = (
+        BTreeSet::from_iter(changes.iter().map(|row| row.get::<_, &str>("txn"))),
+        BTreeMap::<_, String>::new(),
+    );
+    for row in client.query(query, &[&Vec::from_iter(txns)]).await.unwrap_or_default() {
+        let kind = match row.get(1) {
+            "commit1" => "one phase",
+            kind => kind,
+        };
+        *phases.entry(row.get(0)).or_default() += &format!("  {kind} {}", row.get::<_, &str>(2));
+    }
+    phases
+}
+
 /// Writes a transaction: a heading, and a line for each row.
-fn show(out: &mut impl Write, rows: &[Row], colour: bool) -> io::Result<()> {
+fn show(
+    out: &mut impl Write,
+    rows: &[Row],
+    phases: &BTreeMap<String, String>,
+    colour: bool,
+) -> io::Result<()> {
     let paint =
         |code: u8, text: &str| if colour { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() };
     let shards: BTreeSet<i64> = rows.iter().filter_map(|row| row.get("shard")).collect();
     let list = Vec::from_iter(shards.iter().map(i64::to_string)).join(", ");
     let shards = ["", "  shard ", "  shards "][shards.len().min(2)];
     let [time, ts, txn]: [&str; 3] = ["time", "commit_ts", "txn"].map(|name| rows[0].get(name));
-    writeln!(out, "{}  commit {ts}  txn {txn}{shards}{list}", paint(1, time))?;
+    let phases = paint(36, phases.get(txn).map_or("", String::as_str));
+    writeln!(out, "{}  at {ts}  txn {txn}{shards}{list}{phases}", paint(1, time))?;
     for row in rows {
         let (op, text): (&str, &str) = (row.get("op"), row.get("text"));
         let code = match op {
@@ -75,7 +103,7 @@ pub async fn run(args: LogArgs) -> Result<i32> {
         "SELECT commit_ts, txn, shard, op, {text} AS text, to_timestamp(commit_ts::float8 / 1e6)::text AS time \
          FROM isochrone.changes($1, $2, {CHANGES_MAX}{tables}) c"
     );
-    let (client, mut from) = (&connection.client, args.from);
+    let (client, mut from, mut shows_phases) = (&connection.client, args.from, !args.json);
     let query = client.prepare(&query).await?;
     let colour = io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     loop {
@@ -91,12 +119,19 @@ pub async fn run(args: LogArgs) -> Result<i32> {
                 .query(&query, &parameters)
                 .await
                 .with_context(|| format!("cannot read on --from {from}"))?;
+            #[expect(clippy::disallowed_methods, reason = "the time that a person waits")]
+            let began = std::time::Instant::now();
+            let phases =
+                if shows_phases && !rows.is_empty() { phases(client, &rows).await } else { BTreeMap::new() };
+            if began.elapsed() > PHASES_WAIT_MAX && std::mem::take(&mut shows_phases) {
+                eprintln!("the node's log is long: later transactions are shown without their phases");
+            }
             let mut out = io::BufWriter::new(io::stdout().lock());
             let written = if args.json {
                 rows.iter().try_for_each(|row| writeln!(out, "{}", row.get::<_, &str>("text")))
             } else {
                 let same = |a: &Row, b: &Row| (0..2).all(|at| a.get::<_, &str>(at) == b.get::<_, &str>(at));
-                rows.chunk_by(same).try_for_each(|rows| show(&mut out, rows, colour))
+                rows.chunk_by(same).try_for_each(|rows| show(&mut out, rows, &phases, colour))
             };
             match written.and_then(|()| out.flush()) {
                 Err(e) if e.kind() == io::ErrorKind::BrokenPipe => return Ok(0),

@@ -3,6 +3,7 @@
 mod catalog;
 pub(crate) mod connection;
 mod input;
+mod progress;
 mod tls;
 
 use std::io::{IsTerminal, Read, Write};
@@ -49,6 +50,7 @@ pub async fn run(args: SqlArgs) -> Result<i32> {
     };
     let mut shell = Shell {
         connection,
+        url: args.url.clone(),
         pending: String::new(),
         previous: String::new(),
         expanded: false,
@@ -87,6 +89,7 @@ The prompt shows * in a transaction and ! in one that has failed.
 
 struct Shell {
     connection: Connection,
+    url: String,
     /// Typed and not sent yet.
     pending: String,
     /// Sent last.
@@ -249,7 +252,7 @@ impl Shell {
             }
             Ok::<(), tokio_postgres::Error>(())
         };
-        let result = results.await;
+        let result = progress::during(&self.url, sql, results).await;
         if self.timing {
             out += &format!("Time: {:.3} ms\n", began.elapsed().as_secs_f64() * 1e3);
         }

@@ -240,7 +240,12 @@ impl Wire for Connection {
             let text = String::from_utf8_lossy(&body);
             let field = |tag| text.split('\0').find_map(|field| field.strip_prefix(tag)).unwrap_or_default();
             // Other codes would say something about this node.
-            let state = SqlState::from_code(field('C')).filter(|state| state.code().starts_with("42"));
+            let state = match field('C') {
+                "72000" => Some(SqlState("72000")),
+                code => {
+                    SqlState::from_code(code).filter(|_| code.starts_with("42") || code.starts_with("22"))
+                }
+            };
             Err(Error::new(
                 state.unwrap_or(SqlState::CONNECTION_FAILURE),
                 format!("the publisher says: {}", field('M')),
@@ -250,7 +255,7 @@ impl Wire for Connection {
 }
 
 /// Messages are charged to this budget.
-pub(crate) fn dial(memory: Arc<Budget>) -> Dial {
+pub fn dial(memory: Arc<Budget>) -> Dial {
     Arc::new(move |text| {
         let memory = memory.account();
         Box::pin(async move {

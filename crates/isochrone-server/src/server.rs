@@ -241,6 +241,10 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     let database = Database::new(node.store.clone(), node.env.clone(), DATABASE);
     access.open(&database);
     database.set_dial(crate::publisher::dial(node.env.memory.clone()));
+    database.set_buckets(crate::s3::open);
+    if let Ok(disk) = rustix::fs::statvfs(&config.node.data_dir) {
+        database.set_disk_bytes(disk.f_blocks.saturating_mul(disk.f_frsize));
+    }
     audit.into_iter().for_each(|audit| database.set_audit(audit));
     let processors = std::thread::available_parallelism().map_or(1, |n| n.get());
     let sessions = SessionThreads::start(processors).context("cannot start the threads of sessions")?;

@@ -30,6 +30,8 @@ const INDEXES_BYTES_MAX: usize = 32 << 20;
 const INDEX_BYTES_MIN: usize = 64 << 10;
 /// How long the index keeps a key, and lives without a request: two minutes.
 const INDEX_KEEPS_US: u64 = 120_000_000;
+/// Keys of the index that are sorted for one page, which has no room for more.
+const PAGE_KEYS: usize = 8_192;
 
 /// Asks the shard of the first key for one page.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -182,9 +184,12 @@ impl Shard {
                 spans[..spans.partition_point(|s| s.start <= **key)].last().is_some_and(|s| s.contains(key))
             };
             let mut keys: Vec<&Key> = indexed.iter().flat_map(|keys| keys.iter()).filter(wanted).collect();
+            let last = (keys.len() > PAGE_KEYS).then(|| *keys.select_nth_unstable(PAGE_KEYS).1);
+            keys.truncate(PAGE_KEYS + 1);
             keys.sort();
             keys.dedup();
             keys.into_iter().try_for_each(|key| scan.key(key)).map_err(storage)?;
+            scan.resume = scan.resume.or(last.map(|key| (KeyRange::point(key).end, Timestamp::MIN)));
         } else {
             spans.iter().try_for_each(|span| scan.range(span)).map_err(storage)?;
         }

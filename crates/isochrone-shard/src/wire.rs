@@ -245,6 +245,19 @@ fn take_position(r: &mut Reader) -> Result<Position, DecodeError> {
     Ok(Position { ts, writer, kind: *kind.ok_or(DecodeError::Invalid("kind of a change"))?, key: r.key()? })
 }
 
+/// Appends a change of the global log.
+pub fn put_change(out: &mut Vec<u8>, change: &Change) {
+    put_position(out, &change.at);
+    put_option(out, change.old.as_ref(), put_value);
+    put_option(out, change.new.as_ref(), put_value);
+}
+
+/// Reads one. Its values are copies: a window keeps a few changes of many pages.
+pub fn take_change(r: &mut Reader) -> Result<Change, DecodeError> {
+    let value = |r: &mut Reader| take_option(r, |r| r.key().map(Bytes::from));
+    Ok(Change { at: take_position(r)?, old: value(r)?, new: value(r)? })
+}
+
 fn put_who(out: &mut Vec<u8>, who: ReadAs) {
     put_txn(out, who.txn);
     put_ts(out, who.ts);
@@ -697,11 +710,7 @@ impl Response {
             Response::Changes(page) => {
                 out.push(0x50);
                 put_u64(&mut out, page.shard.0);
-                put_list(&mut out, &page.changes, |out, change| {
-                    put_position(out, &change.at);
-                    put_option(out, change.old.as_ref(), put_value);
-                    put_option(out, change.new.as_ref(), put_value);
-                });
+                put_list(&mut out, &page.changes, put_change);
                 put_option(&mut out, page.resume.as_ref(), |out, (key, ts)| {
                     put_bytes(out, key);
                     put_ts(out, *ts);
@@ -796,11 +805,7 @@ impl Response {
             4 => Response::Done,
             0x50 => Response::Changes(ChangePage {
                 shard: ShardId(r.u64()?),
-                changes: take_list(r, 13, |r| {
-                    // Copies: a window keeps a few changes of many pages.
-                    let value = |r: &mut Reader| take_option(r, |r| r.key().map(Bytes::from));
-                    Ok(Change { at: take_position(r)?, old: value(r)?, new: value(r)? })
-                })?,
+                changes: take_list(r, 13, take_change)?,
                 resume: take_option(r, |r| Ok((r.key()?, r.ts()?)))?,
             }),
             5 => Response::Prepared(match r.u8()? {

@@ -144,7 +144,7 @@ const SETTINGS: &[Setting] = &[
     s("max_prepared_transactions", "0", Kind::Fixed),
     s("max_replication_slots", "1000", Kind::Fixed),
     s("max_slot_retention", "3d", Kind::Duration),
-    s("max_slot_retention_size", "10485760", Kind::Int { min: 0, max: i32::MAX as i64 }),
+    s("max_slot_retention_size", "-1", Kind::Int { min: -1, max: i32::MAX as i64 }),
     s("parallel_setup_cost", "1000", Kind::Float),
     s("parallel_tuple_cost", "0.1", Kind::Float),
     s("password_encryption", "scram-sha-256", Kind::Enum(&["scram-sha-256", "md5"])),

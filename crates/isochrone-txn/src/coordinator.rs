@@ -61,6 +61,7 @@ pub struct Coordinator {
     staging: Staging,
     broken: OnceLock<(&'static str, String)>,
     pub(crate) commits: std::sync::atomic::AtomicU64,
+    pub(crate) backlogs: crate::changes::Backlogs,
 }
 
 impl Coordinator {
@@ -86,6 +87,7 @@ impl Coordinator {
             staging: Staging::new(config.memory.limit() / STAGED_PART),
             broken: OnceLock::new(),
             commits: 0.into(),
+            backlogs: Default::default(),
             config,
         }))
     }

@@ -2,12 +2,17 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use isochrone_base::Timestamp;
-use isochrone_sql::log::{self, Op};
+use isochrone_base::memory::Budget;
+use isochrone_sql::log::{self, Op, RemoteEvent, RemoteReader};
 
-use crate::{Database, Datum, Error, OutputColumn, Row};
+use crate::{Database, Datum, Error, Row, SqlState};
+
+/// A server that is silent for so long is given up.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// What a transaction did to a row or a table.
 #[derive(Clone, Debug)]
@@ -35,24 +40,18 @@ pub enum LogEvent {
     Resolved(Timestamp),
 }
 
-/// See [`Database::changes`]. Also a `futures::Stream`. It ends only after an error.
+/// See [`Database::changes`] and [`ChangeStream::connect`]. Also a `futures::Stream`. It ends only after an error.
 pub struct ChangeStream(BoxStream<'static, Result<LogEvent, Error>>);
 
 fn row(table: &log::Table, values: Vec<Datum>) -> Result<Row, Error> {
-    let (mut columns, mut shown) = (Vec::new(), Vec::new());
+    let mut shown = Vec::new();
     for (c, value) in table.descriptor.columns.iter().zip(values).filter(|(c, _)| !c.hidden) {
-        columns.push(OutputColumn {
-            name: c.name.clone(),
-            ty: c.ty,
-            table_oid: table.descriptor.oid,
-            attnum: c.id as i16,
-        });
         shown.push(match value {
             Datum::Enum(..) => isochrone_types::text::try_to_text(&value, &c.ty, &table.settings)?.into(),
             value => value,
         });
     }
-    Ok(Row { columns: columns.into(), values: shown })
+    Ok(Row { columns: table.columns().into(), values: shown })
 }
 
 impl Database {
@@ -84,6 +83,30 @@ impl Database {
 }
 
 impl ChangeStream {
+    /// As [`Database::changes`], from a server. `connection` is a `postgresql://` URL or `name=value` pairs, with a role that may
+    /// replicate. Values of user-defined and `reg` types come as text. The runtime must have I/O enabled.
+    ///
+    /// After 08006, connect to any node with the last resolved mark, and discard the changes that came after that mark.
+    pub async fn connect(connection: &str, from: &str) -> Result<ChangeStream, Error> {
+        let wire = isochrone_server::publisher::dial(Budget::unlimited())(connection.to_owned()).await?;
+        let events = stream::try_unfold(RemoteReader::open(wire, from).await?, |mut reader| async move {
+            let silent = |_| Error::new(SqlState::CONNECTION_FAILURE, "the server has stopped sending");
+            loop {
+                let event = match tokio::time::timeout(SILENCE_MAX, reader.next()).await.map_err(silent)?? {
+                    RemoteEvent::Keepalive => continue,
+                    RemoteEvent::Resolved(ts) => LogEvent::Resolved(ts),
+                    RemoteEvent::Change(commit_ts, txn, op, rows) => {
+                        let [old, new] =
+                            rows.map(|row| row.map(|values| Row { columns: reader.columns.clone(), values }));
+                        LogEvent::Change(Change { commit_ts, txn, table: reader.table.clone(), op, old, new })
+                    }
+                };
+                return Ok(Some((event, reader)));
+            }
+        });
+        Ok(ChangeStream(events.boxed()))
+    }
+
     /// Waits for the next event.
     pub async fn next(&mut self) -> Option<Result<LogEvent, Error>> {
         self.0.next().await

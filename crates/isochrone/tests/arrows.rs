@@ -106,6 +106,8 @@ const FOREIGN: &[(&str, &str)] = &[
     ("tokio-rustls", "isochrone-net"),
     ("rcgen", "isochrone-net"),
     ("ring", "isochrone-net"),
+    ("ring", "isochrone-sql"),
+    ("object_store", "isochrone-server"),
     ("num-bigint", "isochrone-types"),
     ("jiff", "isochrone-types"),
     ("rustyline", "isochrone-cli"),
@@ -139,7 +141,7 @@ fn arrows_point_down() {
             for (foreign, home) in FOREIGN {
                 assert!(
                     dependency != *foreign
-                        || name == *home
+                        || FOREIGN.contains(&(foreign, &name))
                         || (name == "isochrone" && CONVERTED.contains(foreign)),
                     "{foreign} stops at {home}, but {name} uses it"
                 );

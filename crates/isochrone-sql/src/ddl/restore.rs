@@ -1,4 +1,6 @@
-//! The last step of RESTORE: the descriptors go into a database that is new or empty.
+//! The last step of RESTORE: the descriptors go into a database that is new or empty, or single tables into any.
+
+mod table;
 
 use isochrone_types::{Error, SqlState};
 
@@ -10,6 +12,8 @@ use crate::catalog::{CatalogSnapshot, store};
 use crate::descriptor::DatabaseDescriptor;
 use crate::log::backup::Restored;
 use crate::session::kv_error;
+
+pub(crate) use table::TableCopy;
 
 /// 42P04 unless a database is as it was made from `template0`.
 pub(crate) fn check_empty(catalog: &CatalogSnapshot, name: &str) -> Result<(), Error> {
@@ -30,6 +34,18 @@ pub(crate) fn check_empty(catalog: &CatalogSnapshot, name: &str) -> Result<(), E
 pub(crate) async fn run(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result<(), Error> {
     ctx.begin().await?;
     restored.end_job(ctx.txn).await?;
+    for (key, row) in &restored.counters {
+        ctx.txn.put(key.clone(), Some(row.clone())).map_err(kv_error)?;
+    }
+    // A database brings its owners and privileges with it. A table gets none, not even default ones.
+    ctx.state.settled = None;
+    for copy in &restored.job.tables {
+        copy.create(ctx, &restored.names).await?;
+    }
+    if restored.job.tables.is_empty() { whole_database(ctx, restored).await } else { Ok(()) }
+}
+
+async fn whole_database(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result<(), Error> {
     let name = &restored.job.target;
     let target = match database::named(ctx, name) {
         Ok(oid) => check_empty(&ctx.root().of(oid), name).map(|()| oid)?,
@@ -77,14 +93,8 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result
             store::add(catalog, descriptor);
         }
     }
-    restored
-        .counters
-        .iter()
-        .try_for_each(|(key, row)| ctx.txn.put(key.clone(), Some(row.clone())))
-        .map_err(kv_error)?;
     root.share_roles();
-    // The objects bring their owners and privileges with them.
-    (ctx.state.overlay, ctx.state.settled) = (Some(root.into()), None);
+    ctx.state.overlay = Some(root.into());
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use isochrone_types::record::{self, Fields};
 use isochrone_types::{Datum, Error, EvalContext, Packed, Settings, SqlState, Type};
 
 use super::plugin::Decoding;
-use super::{Consumer, Event, lsn_datum, settled_now};
+use super::{Consumer, Event, Reader, lsn_datum, settled_now};
 use crate::catalog::Names;
 use crate::pg_catalog::SessionShared;
 
@@ -111,6 +111,16 @@ impl Rows<'_> {
     }
 }
 
+/// A call with a limit reads about as far ahead as it needs. The rest waits in a backlog for the next call.
+fn fit_window(reader: &mut Reader, limit: Option<&Datum>) {
+    const CHANGE_BYTES: usize = 512;
+    const WINDOW_BYTES_MIN: usize = 4 << 20;
+    if let Some(limit @ 1..) = limit.and_then(Datum::as_i64) {
+        reader.window_bytes =
+            reader.window_bytes.min((limit as usize).saturating_mul(CHANGE_BYTES).max(WINDOW_BYTES_MIN));
+    }
+}
+
 fn text(arg: &Datum) -> Result<&str, Error> {
     arg.as_str().ok_or_else(|| Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "this argument must not be null"))
 }
@@ -183,6 +193,7 @@ async fn changes(consumer: &Consumer, args: &[Datum], rows: &mut Rows<'_>) -> Re
     let upto = consumer.moment(args.get(1).and_then(Datum::as_str).unwrap_or("now")).await?;
     let tables: Vec<_> = args.iter().skip(3).map(text).collect::<Result<_, _>>()?;
     let mut reader = consumer.read(after, &tables).await?;
+    fit_window(&mut reader, args.get(2));
     while let Some(event) = reader.next(upto).await? {
         match event {
             Event::Change(c) => {
@@ -219,6 +230,7 @@ async fn decode(consumer: &Consumer, name: &str, args: &[Datum], rows: &mut Rows
         .map(|[name, value]| Ok((text(name)?.to_owned(), text(value)?.to_owned())))
         .collect::<Result<_, Error>>()?;
     let mut decoding = Decoding::open(consumer, text(&args[0])?, Timestamp::MIN, &options).await?;
+    fit_window(&mut decoding.reader, args.get(2));
     let binary = name.contains("binary");
     if !binary && decoding.slot.plugin == "pgoutput" {
         let message = format!(

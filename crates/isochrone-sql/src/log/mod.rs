@@ -18,6 +18,7 @@ mod pgoutput;
 pub(crate) mod plugin;
 pub mod publication;
 mod reader;
+mod remote;
 pub(crate) mod retention;
 mod sender;
 pub(crate) mod slots;
@@ -38,8 +39,10 @@ use crate::catalog::{Found, Name, Names, Object};
 use crate::pg_catalog::SessionShared;
 use crate::session::Database;
 
+pub use backup::{OpenBucket, Storage};
 pub use json::JsonLines;
 pub use reader::{Change, Event, Op, Reader, Table};
+pub use remote::{RemoteEvent, RemoteReader};
 pub use retention::protected;
 pub use sender::Sender;
 pub use subscription::{Dial, Wire};
@@ -55,6 +58,8 @@ pub(crate) struct NodeLog {
     /// A job or a subscription was started here.
     started: Arc<tokio::sync::Notify>,
     dial: std::sync::OnceLock<Dial>,
+    buckets: std::sync::OnceLock<OpenBucket>,
+    disk_bytes: std::sync::OnceLock<u64>,
 }
 
 /// What a session keeps of it.
@@ -141,6 +146,16 @@ impl Database {
     /// How subscriptions reach their publishers. Once.
     pub fn set_dial(&self, dial: Dial) {
         let _second = self.log.dial.set(dial);
+    }
+
+    /// The size of the file system that has the data: by default a slot may hold back a tenth. Once.
+    pub fn set_disk_bytes(&self, bytes: u64) {
+        let _second = self.log.disk_bytes.set(bytes);
+    }
+
+    /// How backups reach object storage. Once.
+    pub fn set_buckets(&self, open: OpenBucket) {
+        let _second = self.log.buckets.set(open);
     }
 }
 

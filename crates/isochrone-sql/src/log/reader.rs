@@ -133,6 +133,8 @@ pub struct Reader {
     /// Where the next window begins, and the schema there.
     position: Position,
     schema: Schema,
+    /// The last timestamp that the last window was asked for. Until it is reached, no later table joins: the backlog lacks it.
+    aim: Timestamp,
     window: SharedWindow,
     /// Kept for other readers to find.
     _catalog_window: SharedWindow,
@@ -219,6 +221,7 @@ impl Reader {
             consumer: consumer.clone(),
             wanted,
             position: Position::at(after.next()),
+            aim: after,
             schema: Schema { catalog: catalog.clone(), tables: BTreeMap::new() },
             window: Arc::default(),
             _catalog_window: Arc::default(),
@@ -319,7 +322,9 @@ impl Reader {
     /// Fills the empty queue from the next window.
     async fn fill(&mut self, upto: Timestamp) -> Result<(), Error> {
         self.window = Arc::default();
+        let upto = if self.position.ts <= self.aim { self.aim.min(upto) } else { upto };
         let (mut schemas, end) = self.schemas(upto).await?;
+        self.aim = end.ts.prev();
         let ids: BTreeSet<u32> = schemas
             .iter()
             .flat_map(|(_, s)| s.tables.keys())

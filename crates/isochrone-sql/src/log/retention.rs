@@ -17,7 +17,8 @@ use isochrone_types::{Error, SqlState};
 use super::claims;
 use super::slots::Slot;
 use super::state::{self, Space};
-use crate::ddl::Action;
+use crate::catalog::CatalogSnapshot;
+use crate::ddl::{Action, index_range};
 use crate::session::{Database, kv_error};
 
 /// History that was asked for is gone.
@@ -40,7 +41,29 @@ pub async fn protected(store: &dyn KvStore) -> Result<Timestamp, Error> {
 
 /// Is the catalog of that moment gone? Then no reader can begin there.
 pub(super) async fn is_collected(store: &dyn KvStore, ts: Timestamp) -> Result<bool, Error> {
-    match state::at(store, ts).get(&crate::catalog::store::version_key(), Lock::None).await {
+    is_below_threshold(store, &crate::catalog::store::version_key(), ts).await
+}
+
+/// Are the rows of that moment gone in some shard of these tables? Each shard has a threshold of its own.
+pub(super) async fn rows_are_collected(
+    store: &dyn KvStore,
+    catalog: &CatalogSnapshot,
+    ts: Timestamp,
+) -> Result<bool, Error> {
+    let spans =
+        Vec::from_iter(catalog.tables().filter(|t| t.is_logged()).map(|t| index_range(t.table_id, 0)));
+    for shard in store.shards(KeyRange::all()).await.map_err(kv_error)? {
+        if let Some(span) = spans.iter().find(|span| span.overlaps(&shard.range))
+            && is_below_threshold(store, &span.intersect(&shard.range).start, ts).await?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+async fn is_below_threshold(store: &dyn KvStore, key: &[u8], ts: Timestamp) -> Result<bool, Error> {
+    match state::at(store, ts).get(key, Lock::None).await {
         Err(kv::Error::SnapshotTooOld(_)) => Ok(true),
         read => read.map(|_| false).map_err(kv_error),
     }

@@ -1,4 +1,4 @@
-//! START_REPLICATION: what goes to and fro in the CopyData messages of a replication connection.
+//! START_REPLICATION and READ_CHANGES: what goes to and fro in the CopyData messages of a replication connection.
 //!
 //! A task decodes one batch ahead, so that a long read does not hold up keepalives. What the client has flushed is stored once a
 //! second and at the end: after a crash, a client that does not say where to begin may get that second again.
@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use super::claims::Claim;
 use super::plugin::{Decoding, Message, Options};
 use super::slots::Slot;
-use super::{Consumer, state};
+use super::{Consumer, Event, Reader, Table, remote, state};
 use crate::session::Database;
 
 const BATCH_BYTES: usize = 64 << 10;
@@ -28,8 +28,7 @@ type Batch = (Vec<Message>, Timestamp, Account);
 /// See the module.
 pub struct Sender {
     db: Arc<Database>,
-    slot: Slot,
-    _claim: Arc<Claim>,
+    slot: Option<(Slot, Arc<Claim>)>,
     task: JoinSet<()>,
     batches: mpsc::Receiver<Result<Batch, Error>>,
     sent: Timestamp,
@@ -42,14 +41,34 @@ pub struct Sender {
     store_due: Duration,
 }
 
-async fn batch(decoding: &mut Decoding, mut memory: Account) -> Result<Batch, Error> {
+enum Source {
+    Slot(Decoding),
+    /// With the position behind its last mark, and the table that was described last.
+    Reader(Reader, Timestamp, Option<Arc<Table>>),
+}
+
+async fn batch(source: &mut Source, mut memory: Account) -> Result<Batch, Error> {
     let mut messages = Vec::new();
     loop {
-        let (event, before) = (decoding.reader.follow().await, messages.len());
-        decoding.decode(event, &mut messages)?;
+        let before = messages.len();
+        let (has_more, position) = match source {
+            Source::Slot(decoding) => {
+                let event = decoding.reader.follow().await;
+                decoding.decode(event, &mut messages)?;
+                (decoding.reader.has_more(), decoding.position)
+            }
+            Source::Reader(reader, position, described) => {
+                let event = reader.follow().await?;
+                if let Event::Resolved(ts) = event {
+                    *position = ts.next();
+                }
+                messages.push(Message { lsn: *position, xid: 0, data: remote::encode(&event, described)? });
+                (reader.has_more(), *position)
+            }
+        };
         memory.grow(messages[before..].iter().map(|m| m.data.len() + size_of::<Message>()).sum())?;
-        if memory.held() >= BATCH_BYTES || !decoding.reader.has_more() {
-            return Ok((messages, decoding.position, memory));
+        if memory.held() >= BATCH_BYTES || !has_more {
+            return Ok((messages, position, memory));
         }
     }
 }
@@ -66,17 +85,31 @@ impl Sender {
         options: &Options,
         timeout: Option<Duration>,
     ) -> Result<Sender, Error> {
-        let mut decoding = Decoding::open(consumer, slot, from, options).await?;
+        let decoding = Decoding::open(consumer, slot, from, options).await?;
+        let slot = Some((decoding.slot.clone(), decoding.claim.clone()));
+        Ok(Sender { slot, timeout, ..Sender::new(consumer, decoding.position, Source::Slot(decoding)) })
+    }
+
+    /// READ_CHANGES. Its client need not answer.
+    pub(crate) async fn without_slot(consumer: &Consumer, after: &str) -> Result<Sender, Error> {
+        let after = consumer.moment(after).await?;
+        Ok(Sender::new(
+            consumer,
+            after.next(),
+            Source::Reader(consumer.read(after, &[]).await?, after.next(), None),
+        ))
+    }
+
+    fn new(consumer: &Consumer, sent: Timestamp, mut source: Source) -> Sender {
         let (db, (queue, batches)) = (consumer.names.db.clone(), mpsc::channel(1));
         let memory = db.env().memory.clone();
         let mut sender = Sender {
-            slot: decoding.slot.clone(),
-            _claim: decoding.claim.clone(),
+            slot: None,
             task: JoinSet::new(),
             batches,
-            sent: decoding.position,
+            sent,
             flushed: Timestamp::MIN,
-            timeout,
+            timeout: None,
             heard: now(&db),
             keepalive_due: Duration::ZERO,
             store_due: Duration::ZERO,
@@ -84,10 +117,10 @@ impl Sender {
         };
         sender.task.spawn(async move {
             while let Ok(place) = queue.reserve().await {
-                place.send(batch(&mut decoding, memory.account()).await);
+                place.send(batch(&mut source, memory.account()).await);
             }
         });
-        Ok(sender)
+        sender
     }
 
     /// The next messages for the client; within a second there is one. May be dropped. An error ends the stream.
@@ -144,10 +177,11 @@ impl Sender {
 
     /// Stores what the client has flushed, if that is due.
     pub async fn store(&mut self) -> Result<(), Error> {
-        if self.flushed <= self.slot.position || now(&self.db) < self.store_due {
+        let Some((slot, _)) = &mut self.slot else { return Ok(()) };
+        if self.flushed <= slot.position || now(&self.db) < self.store_due {
             return Ok(());
         }
-        let stored = self.slot.confirm(&**self.db.store(), self.flushed).await;
+        let stored = slot.confirm(&**self.db.store(), self.flushed).await;
         self.store_due = now(&self.db) + KEEPALIVE;
         stored.or_else(|e| if state::is_transient(&e) { Ok(()) } else { Err(e) })
     }
@@ -155,6 +189,7 @@ impl Sender {
     /// Stores what the client has flushed, and frees the slot.
     pub async fn finish(mut self) -> Result<(), Error> {
         self.task.shutdown().await;
-        self.slot.confirm(&**self.db.store(), self.flushed).await
+        let Some((slot, _)) = &mut self.slot else { return Ok(()) };
+        slot.confirm(&**self.db.store(), self.flushed).await
     }
 }

@@ -17,10 +17,13 @@ use isochrone_types::{Error, SqlState};
 use super::claims::{self, Claim};
 use super::state::{self, Space};
 use super::{Consumer, lock, plugin, retention, settled_now};
+use crate::catalog::CatalogSnapshot;
 use crate::session::Database;
 
 /// Slots of a cluster; one more is 53400.
 const SLOTS_MAX: usize = 1_000;
+/// Where the size of the disk is not known.
+const DISK_BYTES_ASSUMED: u64 = 100 << 30;
 /// A consumer that has just left may still have its claim: so often, and so far apart, it is asked for.
 const LEAVING: (usize, Duration) = (10, Duration::from_millis(50));
 
@@ -87,11 +90,18 @@ impl Slot {
         self.position.plus_micros(self.retention_us) >= now && self.lag_bytes() <= self.retention_bytes
     }
 
-    /// `wal_status`.
-    pub async fn status(&self, store: &dyn KvStore) -> Result<&'static str, Error> {
-        Ok(if retention::is_collected(store, self.position.prev()).await? {
+    /// `wal_status`, given the catalog of its database.
+    pub async fn status(
+        &self,
+        store: &dyn KvStore,
+        catalog: &CatalogSnapshot,
+    ) -> Result<&'static str, Error> {
+        let (ts, is_reserved) = (self.position.prev(), self.is_reserved(store.now()));
+        let is_lost = retention::is_collected(store, ts).await?
+            || !is_reserved && retention::rows_are_collected(store, catalog, ts).await?;
+        Ok(if is_lost {
             "lost"
-        } else if self.is_reserved(store.now()) {
+        } else if is_reserved {
             "reserved"
         } else {
             "unreserved"
@@ -214,7 +224,8 @@ impl Consumer {
             created,
             position: created,
             retention_us: u64::try_from(retention.as_micros()).unwrap_or(u64::MAX),
-            retention_bytes,
+            retention_bytes: retention_bytes
+                .unwrap_or(db.log.disk_bytes.get().unwrap_or(&DISK_BYTES_ASSUMED) / 10),
             sample: Default::default(),
         };
         state::update(store, &Space::Slot.key(name), |_| Ok(Some(slot.encode()))).await?;

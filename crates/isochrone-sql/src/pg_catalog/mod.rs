@@ -138,14 +138,11 @@ impl SessionShared {
         all
     }
 
-    /// `max_slot_retention`, and `max_slot_retention_size` in bytes.
-    pub(crate) fn slot_retention(&self) -> (std::time::Duration, u64) {
+    /// `max_slot_retention`, and `max_slot_retention_size` in bytes unless it is -1.
+    pub(crate) fn slot_retention(&self) -> (std::time::Duration, Option<u64>) {
         let settings = crate::log::lock(&self.settings);
         let kib = settings.get_opt("max_slot_retention_size").and_then(|kib| kib.parse::<u64>().ok());
-        (
-            settings.duration_or_default("max_slot_retention").unwrap_or_default(),
-            kib.unwrap_or_default() << 10,
-        )
+        (settings.duration_or_default("max_slot_retention").unwrap_or_default(), kib.map(|kib| kib << 10))
     }
 
     /// A statement reads at this timestamp.

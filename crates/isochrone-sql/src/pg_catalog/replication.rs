@@ -71,7 +71,8 @@ pub(super) fn pg_publication_tables(s: &Source) -> Rows {
 pub(super) async fn slots(s: &Source<'_>) -> Rows {
     let (store, databases, mut rows) = (&**s.context.store, s.names.databases(), Vec::new());
     for slot in Slot::all(store).await? {
-        let (holder, status) = (slot.holder(&s.names.db).await?, slot.status(store).await?);
+        let (holder, status) =
+            (slot.holder(&s.names.db).await?, slot.status(store, &s.names.catalog_of(slot.database)).await?);
         if slot.temporary && holder.is_none() {
             continue;
         }
@@ -156,6 +157,9 @@ pub(super) async fn jobs(s: &Source<'_>) -> Rows {
         let (state, fraction) = match (job.runs(), job.error.is_empty()) {
             (true, _) => ("running", fraction),
             (false, true) => ("succeeded", 1.0),
+            (false, false) if job.sqlstate == isochrone_types::SqlState::QUERY_CANCELED.code() => {
+                ("canceled", fraction)
+            }
             (false, false) => ("failed", fraction),
         };
         let (kind, what) = if job.target.is_empty() {

@@ -29,11 +29,12 @@ pub struct LogStatement {
 #[derive(Clone, Debug)]
 enum Action {
     Publication(Vec<(String, PublicationStep)>),
-    Backup(Box<backup::Job>, Option<Moment>),
+    Backup(Box<backup::Request>),
     CancelJob(u64),
     Subscription(Definition),
     DropSubscription { if_exists: bool, name: String },
     IdentifySystem,
+    ReadChanges(String),
     CreateSlot { name: String, plugin: String, temporary: bool, options: Options },
     DropSlot { name: String, wait: bool },
     StartReplication { slot: String, from: Timestamp, options: Options },
@@ -66,7 +67,10 @@ impl LogStatement {
     /// Is it one of the replication protocol, for which REPLICATION is enough?
     pub(super) fn is_command(&self) -> bool {
         use Action::*;
-        matches!(self.action, IdentifySystem | CreateSlot { .. } | DropSlot { .. } | StartReplication { .. })
+        matches!(
+            self.action,
+            IdentifySystem | ReadChanges(_) | CreateSlot { .. } | DropSlot { .. } | StartReplication { .. }
+        )
     }
 
     /// Does a rollback undo all of it?
@@ -161,17 +165,9 @@ impl Session {
                     Datum::text(plugin),
                 ]]);
             }
-            Action::Backup(job, moment) => {
+            Action::Backup(request) => {
                 self.check_administration(&statement.tag)?;
-                if let Some(oid) = self.names().database_oid(&job.target) {
-                    crate::ddl::restore::check_empty(&self.db.catalog().current().of(oid), &job.target)?;
-                }
-                let as_of = moment
-                    .map(|moment| moment.resolve(self.db.store().now()))
-                    .transpose()?
-                    .unwrap_or_default();
-                let work: BoxFuture<'_, _> =
-                    Box::pin(backup::Job { as_of, ..backup::Job::clone(job) }.submit(&consumer));
+                let work: BoxFuture<'_, _> = Box::pin(request.run(&consumer));
                 let job = work.await?;
                 return Ok(vec![vec![
                     job.id.to_string().into(),
@@ -197,6 +193,11 @@ impl Session {
                 consumer.drop_subscription(name, *if_exists).await?;
             }
             Action::DropSlot { name, wait } => consumer.drop_slot(name, *wait).await?,
+            Action::ReadChanges(after) => {
+                self.refuse_block(&statement.tag)?;
+                let sender = Sender::without_slot(&consumer, after).await?;
+                *lock(&self.shared.log.sender) = Some(sender);
+            }
             Action::StartReplication { slot, from, options } => {
                 self.refuse_block(&statement.tag)?;
                 let sender = Sender::start(

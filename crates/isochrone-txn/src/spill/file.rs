@@ -35,7 +35,7 @@ fn io_error(e: io::Error) -> Error {
     Error::TempFile { full, why: e.to_string() }
 }
 
-pub(super) fn damaged(why: impl ToString) -> Error {
+pub(crate) fn damaged(why: impl ToString) -> Error {
     Error::TempFile { full: false, why: why.to_string() }
 }
 
@@ -55,7 +55,11 @@ impl TempSpace {
         self.bytes.load(Relaxed)
     }
 
-    pub(super) fn create(self: &Arc<TempSpace>) -> Result<Arc<TempFile>, Error> {
+    pub(crate) fn is_half_full(&self) -> bool {
+        self.bytes() >= self.bytes_max / 2
+    }
+
+    pub(crate) fn create(self: &Arc<TempSpace>) -> Result<Arc<TempFile>, Error> {
         let path = self.dir.join(self.files.fetch_add(1, Relaxed).to_string());
         self.disk.create_dir_all(&self.dir).map_err(io_error)?;
         // A crash may have left the name.
@@ -71,13 +75,13 @@ impl TempSpace {
 
 /// Bytes that were appended at once.
 #[derive(Clone, Copy)]
-pub(super) struct Extent {
+pub(crate) struct Extent {
     pub offset: u64,
     pub bytes: u32,
     pub checksum: u32,
 }
 
-pub(super) struct TempFile {
+pub(crate) struct TempFile {
     file: Arc<dyn DiskFile>,
     space: Arc<TempSpace>,
     bytes: AtomicU64,

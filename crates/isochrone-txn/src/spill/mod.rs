@@ -12,7 +12,7 @@
 //!
 //! Failure: after [`Error::TempFile`] writes may be lost, and the transaction cannot commit.
 
-mod file;
+pub(crate) mod file;
 mod run;
 #[cfg(test)]
 mod tests;

@@ -70,8 +70,10 @@ async fn jobs_outlive_their_node() {
     let place = cluster.dir().join("backups");
     run(&client, "CREATE TABLE t AS SELECT g, repeat('x', 10000) FROM generate_series(1, 200) g").await;
     for (kind, statement) in [("backup", "BACKUP INTO"), ("restore", "RESTORE DATABASE copy FROM")] {
-        let (doomed, sql) =
-            (cluster.connect(1).await, format!("{statement} '{}' WITH (max_rate = 1)", place.display()));
+        let (doomed, sql) = (
+            cluster.connect(1).await,
+            format!("{statement} '{}' WITH (max_rate = 1, encryption_passphrase = 'x')", place.display()),
+        );
         tokio::spawn(async move { answer(&doomed, &sql).await });
         until(&client, &format!("SELECT fraction > 0 FROM isochrone.jobs WHERE kind = '{kind}'"), "t").await;
         cluster.kill(1);
@@ -87,4 +89,78 @@ async fn jobs_outlive_their_node() {
         .await
         .unwrap();
     until(&copy, &digest("t"), &answer(&client, &digest("t")).await).await;
+}
+
+#[tokio::test]
+async fn tables_come_back_beside_the_live_ones() {
+    let (dir, _server, client) = start().await;
+    let from = format!("'{}'", dir.path().join("backups").display());
+    run(&client, &format!("CREATE TYPE mood AS ENUM ('ok'); CREATE SCHEMA s; CREATE SEQUENCE q; CREATE TABLE d (n int DEFAULT nextval('q'))
+        CREATE TABLE t (id serial PRIMARY KEY, v text UNIQUE CHECK (t.v <> ''), m mood DEFAULT 'ok'); CREATE INDEX i ON t (upper(v))
+        CREATE TABLE u (t int REFERENCES t, n int GENERATED ALWAYS AS IDENTITY); CREATE PUBLICATION p FOR TABLE t
+        INSERT INTO t (v) VALUES ('a'), ('b'); INSERT INTO u VALUES (1); ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC
+        BACKUP INTO {from}
+        UPDATE t SET v = 'c' WHERE id = 2")).await;
+    let moment = answer(&client, "SELECT cluster_timestamp()").await;
+    let then = format!("FROM {from} AS OF SYSTEM TIME {moment}");
+    run(
+        &client,
+        &format!(
+            "DROP TABLE u; DELETE FROM t; ALTER TYPE mood ADD VALUE 'low'; DROP SEQUENCE q CASCADE
+        BACKUP INTO LATEST IN {from}
+        RESTORE TABLE t AS s.old, u {then}
+        RESTORE TABLE t AS copy {then}"
+        ),
+    )
+    .await;
+    for (sql, expected) in [
+        ("TABLE t", ""),
+        ("SELECT tablename FROM pg_publication_tables", "t"),
+        ("SELECT relacl FROM pg_class WHERE relname = 'copy'", ""),
+        (&format!("SELECT count(*) FROM isochrone.changes('{moment}') WHERE op = 'insert'"), "5"),
+        (&format!("RESTORE TABLE t {then}"), "42P07"),
+        (&format!("RESTORE TABLE t AS x, t AS y {then}"), "42P07"),
+        (&format!("RESTORE TABLE t AS x, u AS x {then}"), "42P07"),
+        (&format!("RESTORE TABLE t AS nowhere.x {then}"), "3F000"),
+        (&format!("RESTORE TABLE u AS x FROM {from}"), "42P01"),
+        (&format!("RESTORE TABLE d AS x {then}"), "42P01"),
+        (&format!("RESTORE DATABASE \"\" {then}"), "42601"),
+        ("DROP TABLE t; TABLE s.old", "1|a|ok\n2|c|ok"),
+        ("SELECT id FROM copy WHERE upper(v) = 'C'", "2"),
+        ("INSERT INTO s.old (v) VALUES ('d') RETURNING id > 2", "t"),
+        ("INSERT INTO copy (v) VALUES ('a')", "23505"),
+        ("INSERT INTO copy (v) VALUES ('')", "23514"),
+        ("INSERT INTO u VALUES (9); SELECT count(DISTINCT n) FROM u", "2"),
+        ("DROP TABLE s.old, copy; DROP SCHEMA s; DROP TYPE mood", ""),
+        (&format!("RESTORE TABLE t {then}"), "42804"),
+    ] {
+        assert_eq!(answer(&client, sql).await, expected, "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn a_canceled_job_has_no_effect() {
+    let (dir, server, client) = start().await;
+    let place = format!("'{}'", dir.path().join("backups").display());
+    run(&client, "CREATE TABLE t AS SELECT g, repeat('x', 1 << 20) FROM generate_series(1, 20) g").await;
+    for statement in ["BACKUP INTO", "RESTORE TABLE t AS copy FROM"] {
+        let (waiting, sql) = (server.connect().await, format!("{statement} {place} WITH max_rate = 1"));
+        let waiting = tokio::spawn(async move { answer(&waiting, &sql).await });
+        until(&client, "SELECT fraction > 0 FROM isochrone.jobs WHERE state = 'running'", "t").await;
+        let job = answer(&client, "SELECT id FROM isochrone.jobs WHERE state = 'running'").await;
+        run(&client, &format!("CANCEL JOB {job}")).await;
+        assert_eq!(waiting.await.unwrap(), "57014");
+        assert_eq!(
+            answer(&client, &format!("SELECT state FROM isochrone.jobs WHERE id = '{job}'")).await,
+            "canceled"
+        );
+        if statement == "BACKUP INTO" {
+            assert_eq!(answer(&client, &format!("RESTORE DATABASE d FROM {place}")).await, "22023");
+            run(&client, &format!("BACKUP INTO {place}")).await;
+        }
+    }
+    assert_eq!(
+        [answer(&client, "TABLE copy").await, answer(&client, "CANCEL JOB 1").await],
+        ["42P01", "42704"]
+    );
 }

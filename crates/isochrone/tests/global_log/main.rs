@@ -7,6 +7,8 @@ mod common;
 mod postgres;
 mod reading;
 mod replication;
+mod retention;
+mod s3;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -52,6 +54,11 @@ async fn answer(client: &Client, sql: &str) -> String {
             e.code().map_or("closed", |code| code.code()).to_owned()
         }
     }
+}
+
+/// The message of a statement that fails.
+async fn refusal(client: &Client, sql: &str) -> String {
+    client.batch_execute(sql).await.expect_err(sql).as_db_error().unwrap().message().to_owned()
 }
 
 /// Runs each line by itself.

@@ -1,6 +1,6 @@
 //! SQL, HTTP, the command line and the library.
 
-use isochrone::{Database, LogEvent, Op};
+use isochrone::{ChangeStream, Database, LogEvent, Op};
 
 use super::*;
 
@@ -38,7 +38,7 @@ async fn a_transfer_over_two_shards_is_one_transaction_also_after_a_kill() {
         .output()
         .unwrap();
     let lines: Vec<_> = str::from_utf8(&shown.stdout).unwrap().lines().collect();
-    assert!(lines.len() == 3 && lines[0].ends_with("shards 2, 3"), "{shown:?}");
+    assert!(lines.len() == 3 && lines[0].contains("shards 2, 3"), "{shown:?}");
     assert_eq!(lines[1], r#"  update public.a {"n": 5, "id": 1} -> {"n": 4, "id": 1}"#);
 }
 
@@ -133,5 +133,78 @@ async fn a_page_may_end_between_two_versions_of_a_key() {
         run(&client, &life.repeat(2)).await;
         let query = format!("SELECT old->'n', new->'n' FROM isochrone.changes('{from}')");
         assert_eq!(answer(&client, &query).await, ["|1\n1|2\n2|"; 2].join("\n"));
+    }
+}
+
+#[tokio::test]
+async fn the_command_follows_and_shows_the_phases() {
+    use std::io::{BufRead, BufReader};
+    let (_dir, server, client) = start().await;
+    run(&client, "CREATE TABLE a (id int PRIMARY KEY, n int)\nALTER TABLE a SPLIT AT VALUES (5)\nINSERT INTO a VALUES (1, 5), (9, 5)").await;
+    let resolved = "SELECT count(DISTINCT shard) FROM isochrone.wal WHERE kind = 'commit' AND shard > 1";
+    until(&client, resolved, "2").await;
+    let mut child = common::isochrone()
+        .args(["log", &url(server.sql), "--follow", "--from", "-1h"])
+        .stdout(std::process::Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let before = Vec::from_iter(lines.by_ref().take(3));
+    run(&client, "UPDATE a SET n = n + 1 WHERE id = 9; UPDATE a SET n = n - 1 WHERE id = 1").await;
+    let after = Vec::from_iter(lines.take(3));
+    child.kill().and(child.wait()).unwrap();
+    assert!(before[0].contains("shards 2, 3  prepare 2@") && before[0].contains("  commit 2@"), "{before:?}");
+    assert!(after[0].contains("shards 2, 3") && after[1].ends_with(r#"{"n": 4, "id": 1}"#), "{after:?}");
+    assert!(after[2].ends_with(r#"{"n": 6, "id": 9}"#), "{after:?}");
+}
+
+#[tokio::test]
+async fn the_library_follows_a_server() {
+    let (_dir, server, client) = start().await;
+    run(
+        &client,
+        "CREATE TYPE mood AS ENUM ('ok'); CREATE TABLE t (n int8, m mood, a text[]); CREATE ROLE ann LOGIN",
+    )
+    .await;
+    let mut log = ChangeStream::connect(&url(server.sql), "now").await.unwrap();
+    run(&client, "INSERT INTO t VALUES (1, 'ok', '{x,y}')\nALTER TABLE t ADD b bool\nUPDATE t SET b = true")
+        .await;
+    let next = async |log: &mut ChangeStream| loop {
+        if let LogEvent::Change(change) = log.next().await.unwrap().unwrap() {
+            break change;
+        }
+    };
+    let first = next(&mut log).await;
+    let row = first.new.unwrap();
+    assert_eq!((&*first.table, row.values().len(), row.get::<i64>("n").unwrap()), ("public.t", 3, 1));
+    assert_eq!(row.get::<String>("m").unwrap() + &row.get::<Vec<String>>("a").unwrap().concat(), "okxy");
+    let mut resumed = ChangeStream::connect(&url(server.sql), &first.commit_ts.to_string()).await.unwrap();
+    for change in [next(&mut log).await, next(&mut resumed).await] {
+        assert_eq!(
+            [change.old, change.new].map(|row| row.unwrap().get::<Option<bool>>("b").unwrap()),
+            [None, Some(true)]
+        );
+    }
+    for (user, from, code) in [("root", "never", "22023"), ("ann", "now", "42501")] {
+        let refused = ChangeStream::connect(&url(server.sql).replace("root", user), from).await;
+        assert_eq!(refused.err().unwrap().sqlstate.code(), code);
+    }
+    server.kill();
+    while log.next().await.unwrap().is_ok() {}
+    assert!(log.next().await.is_none());
+}
+
+#[tokio::test]
+async fn pages_of_a_backlog_have_each_change_once() {
+    let (_dir, _server, client) = start().await;
+    run(&client, "CREATE TABLE t AS SELECT g, 0 n, repeat('x', 200) FROM generate_series(1, 3000) g").await;
+    let mut from = answer(&client, "SELECT max(commit_ts) FROM isochrone.changes('-1h')").await;
+    run(&client, &"UPDATE t SET n = n + 1\n".repeat(4)).await;
+    for n in 1..=4 {
+        let page = format!(
+            "SELECT count(*), count(DISTINCT key), new->'n', commit_ts FROM isochrone.changes('{from}', 'now', 1) GROUP BY 3, 4"
+        );
+        let page = answer(&client, &page).await;
+        from = page.strip_prefix(&format!("3000|3000|{n}|")).expect(&page).to_owned();
     }
 }

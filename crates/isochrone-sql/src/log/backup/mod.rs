@@ -5,7 +5,10 @@
 //!        that is broken off is made again from its beginning.
 
 mod archive;
+mod cipher;
+mod request;
 mod restore;
+mod storage;
 mod write;
 
 use std::ops::Range;
@@ -19,27 +22,36 @@ use isochrone_txn::kv::KvStore;
 use isochrone_types::{Error, SqlState};
 
 use self::archive::{Archive, Manifest};
-use super::Consumer;
+use self::cipher::Cipher;
 use super::claims::Claim;
 use super::state::{self, Space};
+use crate::ddl::restore::TableCopy;
 use crate::session::{Database, kv_error};
 
+pub(crate) use request::{Request, Task};
 pub(crate) use restore::Restored;
+pub use storage::{OpenBucket, Storage};
 
 /// How long a job that has ended is shown: a day from its start.
 const SHOWN_US: u64 = 86_400_000_000;
-/// Between two writes of a job's progress, and two looks of the statement that waits for it.
+/// Between two writes of a job's progress.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
-const POLL: Duration = Duration::from_millis(50);
-/// `max_rate` if none is given, in MiB a second.
-pub(crate) const RATE_DEFAULT: u64 = 64;
 
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Default)]
 pub(crate) struct Job {
     pub id: u64,
+    /// A path, or a URL without its query.
     pub location: String,
-    /// The database to restore into; empty for a backup.
+    /// The secrets that another node needs to take it up: that query, and the key. They leave the row when the job ends.
+    query: String,
+    cipher: Option<Cipher>,
+    /// The name of the database, or the names of the tables, that a restore makes; empty for a backup.
     pub target: String,
+    /// Of RESTORE TABLE: the tables, and the database that they go into.
+    pub tables: Vec<TableCopy>,
+    database: u32,
+    /// Drawn by the attempt of a restore that may end it.
+    attempt: u64,
     pub incremental: bool,
     /// MiB a second.
     pub rate: u64,
@@ -74,6 +86,17 @@ impl Job {
         head.into_iter()
             .chain([self.done, self.total, self.table_ids.start.into(), self.table_ids.end.into()])
             .for_each(|n| put_u64(&mut out, n));
+        if self.runs() {
+            put_bytes(&mut out, self.query.as_bytes());
+            put_bytes(&mut out, &self.cipher.map(Cipher::encode).unwrap_or_default());
+            put_u64(&mut out, self.attempt);
+            put_u64(&mut out, self.database.into());
+            for TableCopy { from, to } in &self.tables {
+                [&from.0, &from.1, &to.0, &to.1]
+                    .into_iter()
+                    .for_each(|name| put_bytes(&mut out, name.as_bytes()));
+            }
+        }
         out.into()
     }
 
@@ -81,7 +104,7 @@ impl Job {
         let r = &mut Reader::new(
             row.ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, "the job does not exist"))?,
         );
-        Ok(Job {
+        let mut job = Job {
             location: state::text(r)?,
             target: state::text(r)?,
             sqlstate: state::text(r)?,
@@ -95,7 +118,19 @@ impl Job {
             done: r.u64()?,
             total: r.u64()?,
             table_ids: r.u32()?..r.u32()?,
-        })
+            ..Job::default()
+        };
+        if r.remaining() > 0 {
+            (job.query, job.cipher) = (state::text(r)?, Cipher::decode(&r.bytes()?));
+            (job.attempt, job.database) = (r.u64()?, r.u32()?);
+        }
+        while r.remaining() > 0 {
+            job.tables.push(TableCopy {
+                from: (state::text(r)?, state::text(r)?),
+                to: (state::text(r)?, state::text(r)?),
+            });
+        }
+        Ok(job)
     }
 
     pub async fn all(store: &dyn KvStore) -> Result<Vec<Job>, Error> {
@@ -127,44 +162,10 @@ impl Job {
         })
         .await
     }
+}
 
-    /// Starts the job and waits for its end. It goes on if this is dropped.
-    pub async fn submit(mut self, consumer: &Consumer) -> Result<Job, Error> {
-        let (db, store) = (&consumer.names.db, &**consumer.names.db.store());
-        let archive = Archive::new(db, &self.location)?;
-        let (cluster, database) = (consumer.system_id().await?, consumer.names.snapshot.database);
-        let manifest = match archive.manifest().await {
-            Err(e)
-                if e.sqlstate == SqlState::UNDEFINED_FILE && self.target.is_empty() && !self.incremental =>
-            {
-                let new = Manifest { id: db.env().random.next_u64(), cluster, database, layers: Vec::new() };
-                archive.put_manifest(&new).await.map(|()| new)?
-            }
-            manifest => manifest?,
-        };
-        if self.target.is_empty() && (manifest.cluster, manifest.database) != (cluster, database) {
-            return Err(Error::invalid_parameter(format!(
-                "\"{}\" holds the backups of another database",
-                self.location
-            )));
-        }
-        (self.id, self.started, self.archive) = (db.env().random.next_u64() >> 1, store.now(), manifest.id);
-        state::update(store, &key(self.id), |_| Ok(Some(self.encode()))).await?;
-        tokio::spawn(take_up(db.clone(), self.id));
-        db.log.started.notify_one();
-        while self.runs() {
-            db.timer().sleep(POLL).await;
-            match Job::get(store, self.id).await {
-                Err(e) if state::is_transient(&e) => {}
-                job => self = job?,
-            }
-        }
-        match self.sqlstate.as_str() {
-            SUCCEEDED => Ok(self),
-            "72000" => Err(Error::new(super::retention::TOO_OLD, self.error)),
-            code => Err(Error::new(SqlState::from_code(code).unwrap_or(SqlState::IO_ERROR), self.error)),
-        }
-    }
+fn taken_away() -> Error {
+    Error::new(SqlState::OBJECT_IN_USE, "the job was taken away")
 }
 
 /// One attempt at a job.
@@ -231,7 +232,7 @@ async fn take_up(db: Arc<Database>, id: u64) -> Result<(), Error> {
     let (_claim, store) = (Claim::take(&db, &key(id), 0, "the job").await?, &**db.store());
     let job = Job::get(store, id).await?;
     if job.runs() {
-        let (archive, began_ns) = (Archive::new(&db, &job.location)?, db.env().clock.monotonic_ns());
+        let (archive, began_ns) = (Archive::new(&db, &job)?, db.env().clock.monotonic_ns());
         let attempt = Attempt { db: db.clone(), job, archive, began_ns, done: 0.into(), total: 0.into() };
         let work = async {
             if attempt.job.target.is_empty() { attempt.back_up().await } else { attempt.restore().await }

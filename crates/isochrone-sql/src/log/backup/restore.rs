@@ -1,6 +1,7 @@
 //! RESTORE: checks every file, replays rows under new table ids, builds the indexes, and shows all in one transaction.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -10,25 +11,27 @@ use isochrone_txn::store::counter_value;
 use isochrone_types::{Error, SqlState};
 
 use super::archive::{File, Layer};
-use super::{Attempt, Job, SUCCEEDED, clear, key};
+use super::{Attempt, Job, SUCCEEDED, clear, key, taken_away};
 use crate::bind::formula::fixed_settings;
 use crate::catalog::codec::{self, Descriptor};
 use crate::catalog::snapshot::FIRST_DATABASE;
 use crate::catalog::{CatalogSnapshot, Names, SessionView, sequences, store};
 use crate::ddl::index_range;
-use crate::descriptor::IndexState;
+use crate::descriptor::{IndexState, TableDescriptor};
 use crate::log::state;
 use crate::rows::{IndexCodec, RowCodec};
 use crate::session::kv_error;
 
 /// What the last transaction of a restore writes.
 pub(crate) struct Restored {
-    /// The job as it is when it has succeeded, but for its table ids.
+    /// The job as it is when it has succeeded.
     pub job: Job,
     /// Roles are known by their oids in the cluster that the backup is from.
     pub same_cluster: bool,
     /// Keys without the prefix of their database, and rows.
     pub descriptors: Vec<(Key, Bytes)>,
+    /// The same as a catalog.
+    pub names: Names,
     /// The states of sequences.
     pub counters: Vec<(Key, Bytes)>,
 }
@@ -37,11 +40,10 @@ impl Restored {
     /// GL8: ends the job in this transaction, unless it was canceled or another attempt has begun.
     pub async fn end_job(&self, txn: &mut dyn KvTxn) -> Result<(), Error> {
         let stored = Job::decode(txn.get(&key(self.job.id), Lock::Exclusive).await.map_err(kv_error)?)?;
-        if !stored.runs() || stored.table_ids != self.job.table_ids {
-            return Err(Error::new(SqlState::OBJECT_IN_USE, "the job was taken away"));
+        if !stored.runs() || stored.attempt != self.job.attempt {
+            return Err(taken_away());
         }
-        txn.put(key(self.job.id), Some(Job { table_ids: 0..0, ..self.job.clone() }.encode()))
-            .map_err(kv_error)
+        txn.put(key(self.job.id), Some(self.job.encode())).map_err(kv_error)
     }
 }
 
@@ -92,9 +94,9 @@ impl Attempt {
         self.db.store().bulk_write(written).await.map_err(kv_error)
     }
 
-    async fn build_indexes(&self, view: &SessionView) -> Result<(), Error> {
+    async fn build_indexes(&self, tables: &[Arc<TableDescriptor>], view: &SessionView) -> Result<(), Error> {
         let (kv, settings) = (&**self.db.store(), fixed_settings(view));
-        for table in view.snapshot().tables() {
+        for table in tables {
             let indexes: Vec<_> = (0..table.indexes.len())
                 .map(|at| IndexCodec::new(table, at, view))
                 .collect::<Result<_, _>>()?;
@@ -118,6 +120,42 @@ impl Attempt {
         Ok(())
     }
 
+    /// Shuts out earlier attempts, clears what they wrote, and only then forgets their table ids. Gives the new ones.
+    async fn take_table_ids(&self, attempt: u64, count: u32) -> Result<Range<u32>, Error> {
+        let (kv, id) = (&**self.db.store(), self.job.id);
+        let own = || async move {
+            Some(Job::get(kv, id).await?)
+                .filter(|job| job.runs() && job.attempt == attempt)
+                .ok_or_else(taken_away)
+        };
+        Job::change(kv, id, |job| Job { attempt, ..job }).await?;
+        clear(kv, &own().await?.table_ids).await?;
+        let first = store::new_table_ids(self.db.store(), count).await?;
+        Job::change(kv, id, |job| {
+            if job.attempt == attempt { Job { table_ids: first..first + count, ..job } } else { job }
+        })
+        .await?;
+        Ok(own().await?.table_ids)
+    }
+
+    /// The oids of the tables that RESTORE TABLE names.
+    fn chosen(&self, descriptors: impl Iterator<Item = Bytes>, now: &Names) -> Result<BTreeSet<u32>, Error> {
+        let (mut catalog, mut oids) = (CatalogSnapshot::default(), BTreeSet::new());
+        for row in descriptors {
+            store::add(&mut catalog, codec::decode(row)?);
+        }
+        let then = Names { snapshot: Arc::new(catalog), ..now.clone() };
+        for copy in &self.job.tables {
+            if !oids.insert(copy.source(&then, now)?.oid) {
+                return Err(Error::new(
+                    SqlState::DUPLICATE_TABLE,
+                    format!("table \"{}\" is named twice", copy.from.1),
+                ));
+            }
+        }
+        Ok(oids)
+    }
+
     pub(super) async fn restore(&self) -> Result<(), Error> {
         let (kv, manifest) = (self.db.store(), self.manifest().await?);
         let newest =
@@ -128,30 +166,35 @@ impl Attempt {
         let done: u64 = files.iter().map(|file| file.bytes).sum();
         self.total.store(2 * done, Relaxed);
         let (mut system, user) = (BTreeMap::new(), keyspace::first_user_key());
+        let mut contents = Vec::new();
         for file in &files {
-            for (key, value) in self.replay(file, as_of).await?.into_iter().take_while(|(key, _)| *key < user)
-            {
+            let records = self.replay(file, as_of).await?;
+            contents.push(BTreeSet::from_iter(records.keys().filter_map(|key| keyspace::table_of(key))));
+            for (key, value) in records.into_iter().take_while(|(key, _)| *key < user) {
                 system.remove(&key[..]);
                 system.extend(value.map(|value| (key.to_vec(), Bytes::copy_from_slice(&value))));
             }
         }
-        // Objects keep their oids, which rows hold too.
-        store::skip_oids(kv, counter_value(system.get(&store::oid_counter())).map_err(kv_error)?).await?;
+        let whole = self.job.tables.is_empty();
+        if whole {
+            // Objects keep their oids, which rows hold too.
+            store::skip_oids(kv, counter_value(system.get(&store::oid_counter())).map_err(kv_error)?).await?;
+        }
 
-        let mut session = self.db.own_session(FIRST_DATABASE).await?;
+        let mut session = self.db.own_session(if whole { FIRST_DATABASE } else { self.job.database }).await?;
         let (consumer, prefix) = (session.consumer()?, store::descriptors_of(manifest.database).start);
         let rows = system.iter().filter(|(key, _)| keyspace::table_of(key) == keyspace::table_of(&prefix));
         let rows: Vec<_> = rows
             .map(|(key, row)| Ok((key, row.clone(), codec::decode(row.clone())?)))
             .collect::<Result<_, Error>>()?;
-        let tables = rows.iter().filter(|row| matches!(row.2, Descriptor::Table(_))).count() as u32;
-        let first = store::new_table_ids(kv, tables).await?;
-        Job::change(&**kv, self.job.id, |job| Job { table_ids: first..first + tables, ..job }).await?;
-        // An earlier attempt may have committed just now.
-        if !Job::get(&**kv, self.job.id).await?.runs() {
-            return Ok(());
-        }
-        clear(&**kv, &self.job.table_ids).await?;
+        let chosen = self.chosen(rows.iter().map(|row| row.1.clone()), &consumer.names)?;
+        let is_wanted = |table: u32| whole || chosen.contains(&table);
+        let count = rows
+            .iter()
+            .filter(|row| matches!(&row.2, Descriptor::Table(table) if is_wanted(table.oid)))
+            .count();
+        let attempt = self.db.env().random.next_u64();
+        let first = self.take_table_ids(attempt, count as u32).await?.start;
 
         let (mut descriptors, mut counters, mut ids, mut catalog) =
             (Vec::new(), Vec::new(), BTreeMap::new(), CatalogSnapshot::default());
@@ -159,13 +202,13 @@ impl Attempt {
             match &mut descriptor {
                 Descriptor::Database(_) => continue,
                 Descriptor::Grants(grants) if grants.oid == manifest.database => continue,
-                Descriptor::Table(table) => {
+                Descriptor::Table(table) if is_wanted(table.oid) => {
                     let id = first + ids.len() as u32;
                     ids.insert(std::mem::replace(&mut table.table_id, id), id);
                     table.indexes.retain(|index| index.state == IndexState::Public);
                     row = codec::encode_table(table).into();
                 }
-                Descriptor::Sequence(sequence) => {
+                Descriptor::Sequence(sequence) if is_wanted(sequence.owned_by.unwrap_or_default().0) => {
                     let old = std::mem::replace(&mut sequence.counter, store::new_oid(kv).await?);
                     for key_of in [store::sequence_key, sequences::counters_prefix] {
                         let (old, new) = (key_of(old), key_of(sequence.counter));
@@ -181,22 +224,22 @@ impl Attempt {
             descriptors.push((key.get(prefix.len()..).unwrap_or_default().to_vec(), row));
             store::add(&mut catalog, descriptor);
         }
-        for file in files {
-            self.load(self.replay(file, as_of).await?, &ids).await?;
+        for (file, table_ids) in files.into_iter().zip(contents) {
+            if table_ids.iter().any(|id| ids.contains_key(id)) {
+                self.load(self.replay(file, as_of).await?, &ids).await?;
+            } else {
+                self.total.fetch_sub(file.bytes, Relaxed);
+            }
         }
-        self.build_indexes(&SessionView::new(
-            Names { snapshot: Arc::new(catalog), ..consumer.names.clone() },
-            consumer.shared.clone(),
-        ))
-        .await?;
-        let job = Job {
-            sqlstate: SUCCEEDED.into(),
-            as_of,
-            done,
-            table_ids: first..first + tables,
-            ..self.job.clone()
-        };
+        let tables = Vec::from_iter(catalog.tables().filter(|table| is_wanted(table.oid)).cloned());
+        let names = Names { snapshot: Arc::new(catalog), ..consumer.names.clone() };
+        // Entries are computed with the functions that the tables will live with.
+        let view =
+            SessionView::new(if whole { &names } else { &consumer.names }.clone(), consumer.shared.clone());
+        self.build_indexes(&tables, &view).await?;
+        let job =
+            Job { sqlstate: SUCCEEDED.into(), as_of, done, attempt, table_ids: 0..0, ..self.job.clone() };
         let same_cluster = consumer.system_id().await? == manifest.cluster;
-        session.show_restored(&Restored { job, same_cluster, descriptors, counters }).await
+        session.show_restored(&Restored { job, same_cluster, descriptors, names, counters }).await
     }
 }

@@ -13,7 +13,7 @@ use isochrone_txn::changes::{Position, WindowRequest};
 use isochrone_types::{Error, SqlState};
 
 use super::archive::{File, Layer, put_record};
-use super::{Attempt, Job, SUCCEEDED};
+use super::{Attempt, Job, SUCCEEDED, taken_away};
 use crate::catalog::codec::{self, Descriptor};
 use crate::catalog::roles::RoleDescriptor;
 use crate::catalog::snapshot::FIRST_DATABASE;
@@ -106,6 +106,16 @@ impl Writer<'_> {
                 .changes(WindowRequest { spans: spans.clone(), interval: interval.clone(), bytes_max })
                 .await
                 .map_err(kv_error)?;
+            // The rest of the interval is expected to be like what was read of it.
+            let bytes: usize = window
+                .changes
+                .iter()
+                .map(|(_, c)| c.at.key.len() + c.new.as_ref().map_or(0, Bytes::len))
+                .sum();
+            let part = (window.end.ts.0 - after.0) as f64 / (interval.end.ts.0 - after.0) as f64;
+            self.attempt
+                .total
+                .store(((self.attempt.done.load(Relaxed) + bytes as u64) as f64 / part) as u64, Relaxed);
             for (_, change) in &window.changes {
                 self.put(change.at.ts, &change.at.key, change.new.clone()).await?;
             }
@@ -226,6 +236,9 @@ impl Attempt {
                 // This node may have been cut off for long enough that another has gone on.
                 if self.manifest().await?.layers.len() != manifest.layers.len() {
                     return Err(Error::new(SqlState::OBJECT_IN_USE, "another backup was made meanwhile"));
+                }
+                if !Job::get(kv, job.id).await?.runs() {
+                    return Err(taken_away());
                 }
                 manifest.layers.push(layer.clone());
                 self.archive.put_manifest(&manifest).await.map(|()| layer)?

@@ -7,7 +7,7 @@
 //! After an error the worker notes it, and some gateway begins again within seconds.
 
 mod apply;
-mod publisher;
+pub(super) mod publisher;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -22,7 +22,7 @@ pub trait Wire: Send {
 /// Connects as a connection string says. Its errors do not quote the string.
 pub type Dial = Arc<dyn Fn(String) -> BoxFuture<'static, Result<Box<dyn Wire>, Error>> + Send + Sync>;
 
-pub(super) fn malformed() -> Error {
+pub(in crate::log) fn malformed() -> Error {
     Error::new(SqlState::PROTOCOL_VIOLATION, "the publisher sent an invalid message")
 }
 
@@ -59,13 +59,13 @@ impl Fields {
     }
 }
 
-pub(super) fn literal(text: &str) -> String {
+pub(in crate::log) fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
 /// What the publications send of a table.
 #[derive(Default)]
-pub(super) struct Published {
+pub(in crate::log) struct Published {
     /// Quoted.
     pub columns: BTreeSet<String>,
     /// A row is sent if one of them holds.
@@ -73,7 +73,7 @@ pub(super) struct Published {
     pub partitioned: bool,
 }
 
-pub(super) struct Publisher(pub Box<dyn Wire>);
+pub(in crate::log) struct Publisher(pub Box<dyn Wire>);
 
 impl Publisher {
     pub async fn connect(db: &Database, connection: &str) -> Result<Publisher, Error> {

@@ -1,11 +1,11 @@
 //! The statements of the global log, from their tokens. Errors are 42601.
 
-use isochrone_types::Error;
+use isochrone_types::{Error, SqlState};
 use sqlparser::tokenizer::Token;
 
 use super::{Action, LogStatement};
 use crate::ddl::publication::{Member, PublicationStep};
-use crate::log::backup::{Job, RATE_DEFAULT};
+use crate::log::backup::{Request, Task};
 use crate::log::plugin::Options;
 use crate::log::subscription::Definition;
 use crate::session::utility::{Statement, Tokens};
@@ -62,7 +62,7 @@ pub(in crate::session) fn parse(text: &str, verb: &str) -> Result<Option<Stateme
     let t = &mut Tokens::new(text)?;
     t.next();
     let (noun, action) = match verb {
-        "backup" | "restore" => ("", backup(t, verb)?),
+        "backup" | "restore" => ("", backup(t, verb).map_err(without_token)?),
         "cancel" => (" job", Action::CancelJob(t.expect(&["job"]).and_then(|()| t.number())?)),
         _ if t.eat(&["subscription"]) => (" subscription", subscription(t, verb)?),
         _ if t.eat(&["publication"]) => (" publication", Action::Publication(publication(t, verb)?)),
@@ -75,32 +75,52 @@ fn string(t: &mut Tokens) -> Result<String, Error> {
     t.string().ok_or_else(|| t.unexpected())
 }
 
-/// `BACKUP INTO [LATEST IN] 'dir'` and `RESTORE DATABASE name FROM 'dir' [AS OF SYSTEM TIME ..]`, `[WITH (max_rate = n)]`
+/// A syntax error keeps its position, but does not quote what may be a secret.
+fn without_token(mut e: Error) -> Error {
+    if e.sqlstate == SqlState::SYNTAX_ERROR {
+        e.message = "syntax error".into();
+    }
+    e
+}
+
+/// `BACKUP INTO [LATEST IN] 'place'` and `RESTORE {DATABASE name | TABLE name [AS name], ..} FROM [LATEST IN] 'place' [AS OF ..]`
 fn backup(t: &mut Tokens, verb: &str) -> Result<Action, Error> {
-    let mut job = Job { rate: RATE_DEFAULT, ..Job::default() };
-    if t.eat(&["table"]) {
-        return Err(Error::unsupported("BACKUP and RESTORE of single tables"));
-    }
-    if verb == "backup" {
-        t.expect(&["into"])?;
-        job.incremental = t.eat(&["latest", "in"]);
-    } else {
-        t.expect(&["database"])?;
-        job.target = t.ident()?;
+    let task = match (verb, t.eat(&["table"])) {
+        ("backup", true) => return Err(Error::unsupported("BACKUP of single tables")),
+        ("backup", false) => {
+            t.expect(&["into"]).map(|()| Task::Backup { incremental: t.eat(&["latest", "in"]) })?
+        }
+        (_, true) => Task::Tables(list(t, |t| {
+            let from = t.name()?;
+            Ok((from.clone(), if t.eat(&["as"]) { t.name()? } else { from }))
+        })?),
+        (_, false) => Task::Database(t.expect(&["database"]).and_then(|()| t.ident())?),
+    };
+    if verb == "restore" {
         t.expect(&["from"])?;
+        t.eat(&["latest", "in"]);
     }
-    job.location = string(t)?;
-    let moment = match as_of::clause(t)? {
+    let mut request = Request { task, location: string(t)?, moment: None, rate: None, passphrase: None };
+    request.moment = match as_of::clause(t)? {
         None => None,
         Some(AsOf::Exact(moment)) if verb == "restore" => Some(moment),
         Some(_) => return Err(Error::unsupported("this AS OF SYSTEM TIME in BACKUP or RESTORE")),
     };
-    for (name, value) in with_options(t)? {
-        let rate = value.parse().ok().filter(|rate| *rate > 0 && name == "max_rate");
-        job.rate =
-            rate.ok_or_else(|| Error::invalid_parameter("the only option is max_rate, in MiB a second"))?;
+    if t.eat(&["with"]) && bracketed(t, |t| backup_option(t, &mut request))?.is_empty() {
+        list(t, |t| backup_option(t, &mut request))?;
     }
-    Ok(Action::Backup(job.into(), moment))
+    t.end().map(|()| Action::Backup(request.into()))
+}
+
+fn backup_option(t: &mut Tokens, request: &mut Request) -> Result<(), Error> {
+    let (name, _) = (t.ident()?, t.eat_token(&Token::Eq));
+    let is_valid = match name.as_str() {
+        "max_rate" => *request.rate.insert(t.number()?) > 0,
+        "encryption_passphrase" => !request.passphrase.insert(string(t)?).is_empty(),
+        _ => false,
+    };
+    let known = "the options are max_rate, in MiB a second, and encryption_passphrase, which is not empty";
+    is_valid.then_some(()).ok_or_else(|| Error::invalid_parameter(known))
 }
 
 fn subscription(t: &mut Tokens, verb: &str) -> Result<Action, Error> {
@@ -184,6 +204,12 @@ pub(in crate::session) fn parse_command(text: &str) -> Result<Option<Statement>,
     let physical = || Err(Error::unsupported("physical replication"));
     match verb.as_str() {
         "identify_system" | "create_replication_slot" | "drop_replication_slot" | "start_replication" => {}
+        "read_changes" => {
+            let t = &mut Tokens::new(text)?;
+            t.next();
+            let after = string(t)?;
+            return statement(t, &verb, Action::ReadChanges(after));
+        }
         "base_backup" | "timeline_history" | "read_replication_slot" => return physical(),
         _ => return Ok(None),
     }
