@@ -79,7 +79,7 @@ impl WriteBatch {
     }
 
     /// The writes in key order; `None` removes.
-    pub fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&Bytes>)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&Bytes>)> + Clone {
         self.ops.iter().map(|(k, v)| (k.as_slice(), v.as_ref()))
     }
 

@@ -27,6 +27,7 @@
 //! one sync when a flush or compaction ends. Point reads and writes do not.
 
 mod dir;
+mod pack;
 mod view;
 mod worker;
 
@@ -143,8 +144,6 @@ impl Gate {
 
 fn map_error(doing: &'static str, e: lsm_tree::Error) -> Error {
     match e {
-        // A flush only creates files: its failure says nothing about what is stored.
-        lsm_tree::Error::Io(e) if doing == "flush" => Error::io(doing, e),
         // Without a word of the system, a file is shorter than the tree remembers, or its bytes do not decode.
         lsm_tree::Error::Io(e) if e.raw_os_error().is_some() && e.kind() != std::io::ErrorKind::NotFound => {
             Error::io(doing, e)
@@ -419,6 +418,7 @@ impl Engine for LsmEngine {
         }
         let shared = &*self.shared;
         let bytes = batch.bytes() as u64;
+        let rows = pack::pack(batch);
         let mut gate = shared.gate();
         let mut waited = false;
         while gate.active_bytes >= shared.config.stall_bytes()
@@ -437,7 +437,7 @@ impl Engine for LsmEngine {
         let seqno = shared.seq.next();
         // Rotation needs the gate, so this stays the active memtable for the whole batch.
         let memtable = shared.view().active.clone();
-        for (key, value) in batch.into_ops() {
+        for (key, value) in rows {
             let item = match value {
                 Some(value) => InternalValue::from_components(key, value, seqno, ValueType::Value),
                 None => InternalValue::new_tombstone(key, seqno),

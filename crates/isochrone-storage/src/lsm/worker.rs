@@ -61,7 +61,11 @@ pub(super) fn flush_loop(shared: &Shared) -> Result<()> {
         let watermark = shared.watermark();
         {
             let lock = shared.tree.get_flush_lock();
-            shared.tree.flush(&lock, watermark).map_err(|e| map_error("flush", e))?;
+            // A flush only creates files: its failure says nothing about what is stored.
+            shared.tree.flush(&lock, watermark).map_err(|e| match e {
+                lsm_tree::Error::Io(e) => Error::io("flush", e),
+                e => map_error("flush", e),
+            })?;
         }
         publish_and_tidy(shared, true)?;
         {
