@@ -24,6 +24,8 @@ pub(super) const LEVEL_BYTES: usize = 96 << 10;
 const TABLE_BYTES: usize = 32 << 10;
 /// Stack for an operator of a row.
 const OPERATOR_BYTES: usize = 8 << 10;
+/// More for a cast, a subscript, ANY, and operators that are words. Rows of these are bound by recursion.
+const POSTFIX_BYTES: usize = 40 << 10;
 
 /// Why a text is refused, and the token where that was seen.
 pub(super) struct TooDeep {
@@ -40,6 +42,11 @@ struct Level {
     /// Prefix operators inside each other at this place, and at most in this item.
     prefixes: usize,
     prefixes_max: usize,
+    /// What takes [`POSTFIX_BYTES`] since the last AND or OR, and at most in this item.
+    postfixes: usize,
+    postfixes_max: usize,
+    /// BETWEENs whose AND is still to come.
+    betweens: usize,
     /// Bytes of the deepest thing in this item.
     inside: usize,
     /// Bytes of the deepest item of this arm.
@@ -53,7 +60,16 @@ struct Level {
 
 impl Level {
     fn item(&self) -> usize {
-        self.operators * OPERATOR_BYTES + self.prefixes_max * LEVEL_BYTES + self.inside
+        self.operators * OPERATOR_BYTES
+            + self.prefixes_max * LEVEL_BYTES
+            + self.postfixes_max * POSTFIX_BYTES
+            + self.inside
+    }
+
+    fn postfix(&mut self) {
+        self.operators += 1;
+        self.postfixes += 1;
+        self.postfixes_max = self.postfixes_max.max(self.postfixes);
     }
 
     /// What looks like a prefix operator may stand behind an operand with an odd name: it counts as both.
@@ -68,6 +84,7 @@ impl Level {
         self.operators = 0;
         self.prefixes = 0;
         self.prefixes_max = 0;
+        (self.postfixes, self.postfixes_max, self.betweens) = (0, 0, 0);
         self.inside = 0;
     }
 
@@ -144,7 +161,9 @@ pub(super) fn bytes(tokens: &[TokenWithSpan]) -> Result<usize, TooDeep> {
                 around = 0;
             }
             Token::LParen | Token::LBracket | Token::LBrace => {
-                level.operators += usize::from(*token == Token::LBracket);
+                if *token == Token::LBracket {
+                    level.postfix();
+                }
                 around += level.path() + LEVEL_BYTES;
                 levels.push(Level::default());
             }
@@ -153,6 +172,7 @@ pub(super) fn bytes(tokens: &[TokenWithSpan]) -> Result<usize, TooDeep> {
                 while levels.len() > 1 && close(&mut levels, &mut around) {}
             }
             Token::Comma => level.end_item(),
+            Token::DoubleColon => level.postfix(),
             Token::Word(w) if *previous == Token::Period || w.keyword == Keyword::NoKeyword => grows = false,
             Token::Word(w) => match w.keyword {
                 Keyword::CASE => {
@@ -167,13 +187,19 @@ pub(super) fn bytes(tokens: &[TokenWithSpan]) -> Result<usize, TooDeep> {
                 }
                 Keyword::WHEN | Keyword::THEN | Keyword::ELSE if !level.is_case => grows = false,
                 Keyword::JOIN => level.joins += 1,
+                Keyword::BETWEEN => {
+                    level.betweens += 1;
+                    level.postfix();
+                }
+                Keyword::AND if level.betweens > 0 => level.betweens -= 1,
+                Keyword::ANY | Keyword::ALL | Keyword::SOME => level.postfix(),
                 Keyword::AND | Keyword::OR => {
                     level.operators += 1;
-                    level.prefixes = 0;
+                    (level.prefixes, level.postfixes) = (0, 0);
                 }
                 Keyword::NOT if !ends_operand(previous) => level.prefix(),
                 k if ends_expression(k) && ends_operand(previous) => level.end_item(),
-                k if is_infix(k) => level.operators += 1,
+                k if is_infix(k) => level.postfix(),
                 _ => grows = false,
             },
             // A sign takes one operand: only others before that make it deeper.
