@@ -248,3 +248,26 @@ async fn after_a_failed_fsync_nothing_is_acknowledged() {
     drop(client);
     assert!(server.terminate_within(PATIENCE).success());
 }
+
+#[tokio::test]
+async fn a_nearly_full_disk_refuses_new_versions_until_it_has_room() {
+    let Some(disk) = Tmpfs::mount("1100m") else { return };
+    let server = Server::start(&disk.path().join("data"));
+    let client = server.connect().await;
+    let state = async |sql| client.batch_execute(sql).await.err().map(|e| code(&e));
+    let inserts_get = async |expected| {
+        while state("INSERT INTO t VALUES (2)").await.as_deref() != expected {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    assert_eq!(state("CREATE TABLE t AS SELECT 1 AS v").await, None);
+    let ballast = disk.path().join("ballast");
+    assert!(Command::new("fallocate").args(["-l", "860M"]).arg(&ballast).status().unwrap().success());
+    within("the refusal", inserts_get(Some("53100"))).await;
+    assert_eq!(state("UPDATE t SET v = 3").await.as_deref(), Some("53100"));
+    for sql in ["SELECT * FROM t", "DELETE FROM t WHERE v = 1", "TRUNCATE t"] {
+        assert_eq!(state(sql).await, None, "{sql}");
+    }
+    std::fs::remove_file(ballast).unwrap();
+    within("room", inserts_get(None)).await;
+}

@@ -434,6 +434,7 @@ pub(crate) async fn replace_row(
     new: &[Datum],
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
+    crate::session::placement::check_room(&**x.store)?;
     cascade::note_parent(writer, old_key, old, Some(new), x).await?;
     let mut new_key = None;
     if moves {

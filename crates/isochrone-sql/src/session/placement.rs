@@ -135,7 +135,7 @@ pub(crate) fn placement(store: &dyn KvStore) -> Result<&dyn Placement, Error> {
 /// 53100 while disks are nearly full: what is left is kept for reads, deletions and the node's own work.
 pub(crate) fn check_room(store: &dyn KvStore) -> Result<(), Error> {
     match store.placement().is_some_and(Placement::is_full) {
-        true => Err(Error::new(SqlState::DISK_FULL, "no rows are added: the disk is nearly full")
+        true => Err(Error::new(SqlState::DISK_FULL, "no rows are added or changed: the disk is nearly full")
             .with_hint("Free space, drop or truncate tables, or add nodes.")),
         false => Ok(()),
     }
