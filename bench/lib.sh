@@ -28,7 +28,7 @@ as "$PG/pg_ctl" -D "$work/pg" -l "$work/pg.log" -w start >/dev/null
 pg=$(head -1 "$work/pg/postmaster.pid")
 mkdir "$work/iso"
 ISOCHRONE_LOG=warn "$BIN" start --data "$work/iso/data" --sql 127.0.0.1:5542 --http 127.0.0.1:8542 \
-  --cluster 127.0.0.1:7542 >"$work/iso.log" 2>&1 &
+  --cluster 127.0.0.1:7542 ${MEMORY:+--memory "$MEMORY"} >"$work/iso.log" 2>&1 &
 iso=$!
 for _ in $(seq 500); do grep -q ^ready "$work/iso.log" && break; sleep 0.02; done
 
