@@ -54,10 +54,10 @@ fn replicas_answer_the_past_as_it_was() {
         assert!(report.audits > 20, "{report:?}");
     }
     if bank::IN_THIS_BUILD {
-        let found = mistaken("follower-ignores-closed", (1..=6).map(|seed| cluster(seed, 700)));
+        let found = mistaken("follower-ignores-closed", (1..=60).map(|seed| cluster(seed, 700)));
         println!("{}", found.expect("it is found"));
         // Nodes that stood still hear what is closed before they have written what came meanwhile.
-        let found = mistaken("follower-believes-early", (1..=8).map(|seed| cluster(seed, 100)));
+        let found = mistaken("follower-believes-early", (1..=60).map(|seed| cluster(seed, 100)));
         println!("{}", found.expect("it is found"));
     }
 }
