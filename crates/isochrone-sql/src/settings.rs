@@ -434,7 +434,7 @@ pub struct Settings {
     reported: Values,
     eval: isochrone_types::Settings,
     path: Arc<[String]>,
-    fingerprint: u64,
+    fingerprint: u128,
     users: users::Users,
     /// Raised by every change.
     generation: u64,
@@ -664,7 +664,7 @@ impl Settings {
             catalog: self.eval.catalog.clone(),
             memory: self.eval.memory.clone(),
         };
-        // Plans are shared by it, so a client must not be able to make it that of another role.
+        // Plans are shared by it. The role is not hashed, so that no choice of settings gives that of another role.
         let mut hash = Sha256::new();
         for name in [
             "TimeZone",
@@ -687,9 +687,9 @@ impl Settings {
             hash.update([0]);
         }
         self.users.resolve(&session_user, &current_user);
-        hash.update(self.role().to_be_bytes());
         self.eval = eval;
-        self.fingerprint = hash.finalize().iter().fold(0, |bits, byte| bits << 8 | u64::from(*byte));
+        self.fingerprint =
+            hash.finalize()[..12].iter().fold(self.role().into(), |bits, byte| bits << 8 | u128::from(*byte));
         self.generation += 1;
     }
 
@@ -724,7 +724,7 @@ impl Settings {
     }
 
     /// Equal for settings under which a plan means the same.
-    pub fn fingerprint(&self) -> u64 {
+    pub fn fingerprint(&self) -> u128 {
         self.fingerprint
     }
 

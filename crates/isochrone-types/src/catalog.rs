@@ -59,7 +59,7 @@ fn no_type(oid: u32) -> Error {
 #[derive(Clone, Default)]
 pub struct CurrentCatalog(Arc<Mutex<Option<Stamped>>>);
 
-type Stamped = ([u64; 2], Arc<dyn Catalog>, Cache);
+type Stamped = ((u64, u128), Arc<dyn Catalog>, Cache);
 
 impl std::fmt::Debug for CurrentCatalog {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -69,7 +69,7 @@ impl std::fmt::Debug for CurrentCatalog {
 
 impl CurrentCatalog {
     /// From now on it is the one with this stamp, which is made unless it is there already.
-    pub fn set<C: Catalog + 'static>(&self, stamp: [u64; 2], make: impl FnOnce() -> C) {
+    pub fn set<C: Catalog + 'static>(&self, stamp: (u64, u128), make: impl FnOnce() -> C) {
         let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if current.as_ref().is_none_or(|c| c.0 != stamp) {
             *current = Some((stamp, Arc::new(make()), Cache::default()));

@@ -27,12 +27,20 @@ impl Binder<'_> {
                 .stored_expr(text, Stored::of(table, false), Self::table_entries(table, cols, alias))
                 .map(normal)
         };
+        let written = |binder: &mut Self, text: &str| {
+            let stored = binder
+                .catalog
+                .names()
+                .map(|names| crate::ddl::stored::to_stored(text, &table.schema, names))
+                .transpose()?;
+            bind(binder, stored.as_deref().unwrap_or(text), alias)
+        };
         let (mut wanted, mut facts) = (Vec::new(), Vec::new());
         for item in target {
             if let Some(text) = item.value.strip_prefix(PREDICATE) {
-                bind(self, text, alias)?.into_conjuncts(&mut facts);
+                written(self, text)?.into_conjuncts(&mut facts);
             } else if let Some(text) = item.value.strip_prefix(KEY) {
-                wanted.push(bind(self, text, alias)?);
+                wanted.push(written(self, text)?);
             } else {
                 wanted.push(self.col_expr(cols[self.position(table, item)?]));
             }

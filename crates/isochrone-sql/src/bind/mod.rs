@@ -277,7 +277,7 @@ impl<'a> Binder<'a> {
         if let Some(names) = catalog.names().filter(|_| !settings.catalog.is_set()) {
             settings
                 .catalog
-                .set([0; 2], || crate::catalog::types::SessionNames(names.clone(), String::new()));
+                .set((0, 0), || crate::catalog::types::SessionNames(names.clone(), String::new()));
         }
         Binder {
             catalog,
@@ -589,6 +589,13 @@ pub(crate) struct Stored {
 impl Stored {
     pub fn of(table: &TableDescriptor, is_default: bool) -> Stored {
         Stored { schema: table.schema.clone(), is_default }
+    }
+
+    /// May the owner of this object create in the table's schema? Other roles must not decide what a bare name means.
+    fn trusts_owner(&self, oid: u32, names: &crate::catalog::Names) -> bool {
+        crate::catalog::Names { role: names.snapshot.owner(oid), ..names.clone() }
+            .require_on_schema(&self.schema, "C")
+            .is_ok()
     }
 
     pub fn singular(&self) -> &'static str {

@@ -33,6 +33,10 @@ pub(super) struct Permissions {
     pub denied: Option<Error>,
     /// For each view or policy that is being bound: its oid, and the role that its text reads as.
     pub owners: Vec<(u32, u32)>,
+    /// A view is bound as a target, and the next relation is taken for its table: that gets the policies of the change.
+    pub expects_target: bool,
+    /// The columns of that relation, if it has policies.
+    pub unrestricted: Option<Vec<ColId>>,
 }
 
 /// A relation that a text names.
@@ -143,6 +147,13 @@ impl Binder<'_> {
         targets
             .take_while(|read| read.cols.iter().any(|c| c.0 >= first))
             .any(|read| !self.columns_read(read).is_empty())
+    }
+
+    /// The relation with these column ids is only changed, through a view.
+    pub(super) fn forget_read(&mut self, oid: u32, cols: &[ColId]) {
+        self.permissions.reads.retain(|read| {
+            read.is_target || read.oid != oid || cols.is_empty() || !read.cols.iter().map(|c| &c.0).eq(cols)
+        });
     }
 
     /// FOR UPDATE and its relatives need UPDATE on the table and on the views that lead to it. Gives who reads the table.

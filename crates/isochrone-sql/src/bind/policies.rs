@@ -139,8 +139,11 @@ impl Binder<'_> {
         cols: &[ColId],
     ) -> Result<Rel, Error> {
         self.note_read(table.oid, &table.columns, cols, false);
-        let role = self.reader();
+        let (role, is_target) = (self.reader(), std::mem::take(&mut self.permissions.expects_target));
         if !self.has_policies(table, role) {
+            return Ok(rel);
+        } else if is_target {
+            self.permissions.unrestricted = Some(cols.to_vec());
             return Ok(rel);
         }
         let predicates = self.policies(Subject { table, cols, role }, "r", false)?;

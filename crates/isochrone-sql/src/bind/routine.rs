@@ -1,6 +1,7 @@
 //! Calls of users' routines: in expressions, in FROM, and by CALL.
 //!
-//! A built-in function of the same name goes first, unless more arguments have exactly the types of the user's.
+//! A built-in function of the same name goes first, unless more arguments have exactly the types of the user's. In a stored
+//! expression it always does: a later overload must not change a constraint or an index.
 
 use std::sync::Arc;
 
@@ -94,7 +95,9 @@ impl Binder<'_> {
             .or_else(|_| resolve_set_function(name, &types).map(|f| f.arg_types))
             .ok()
             .or_else(|| aggregate::aggregate(name, &types).ok().flatten().map(|a| a.arg_types));
-        builtin.is_some_and(|types| exact(arguments, types.into_iter()) >= exact(arguments, fit.wanted()))
+        builtin.is_some_and(|types| {
+            self.stored.is_some() || exact(arguments, types.into_iter()) >= exact(arguments, fit.wanted())
+        })
     }
 
     fn parameter_default(

@@ -155,13 +155,28 @@ impl super::Binder<'_> {
             (None, _) => data_type(t),
             (Some(names), None) => self.present_type(t, names),
             (Some(names), Some(stored)) => {
-                let path = [&stored.schema]
+                let path: std::sync::Arc<[String]> = [&stored.schema]
                     .into_iter()
                     .chain(&*names.path)
                     .cloned()
                     .chain(names.snapshot.schemas().map(|s| s.0.to_owned()))
                     .collect();
-                resolve_declared(t, &Names { path, role: crate::catalog::roles::SUPERUSER, ..names.clone() })
+                let on = |path| {
+                    resolve_declared(
+                        t,
+                        &Names { path, role: crate::catalog::roles::SUPERUSER, ..names.clone() },
+                    )
+                };
+                let is_trusted = |ty: &Type| {
+                    let ty = ty.element().unwrap_or(*ty);
+                    let table = ty.relation().filter(|oid| names.snapshot.table_by_oid(*oid).is_some());
+                    !ty.is_user_defined() || stored.trusts_owner(table.unwrap_or(ty.oid()), names)
+                };
+                let first = on(path.clone())?;
+                let others = path.iter().filter_map(|schema| {
+                    on([schema.clone(), crate::catalog::temporary::ALIAS.to_owned()].into()).ok()
+                });
+                Ok([first].into_iter().chain(others).find(is_trusted).unwrap_or(first))
             }
         }
     }

@@ -339,6 +339,16 @@ impl Binder<'_> {
 
     /// The routines that the text may mean. A view knows one as a source whose name ends in `()`.
     pub(super) fn present_routines(&self, name: &Name, names: &Names) -> Vec<Arc<crate::routine::Routine>> {
+        if self.views.system {
+            return Vec::new();
+        } else if let (Some(stored), None) = (&self.stored, &name.schema)
+            && names.snapshot.routines.named(&name.name).next().is_some()
+        {
+            let path = [&stored.schema].into_iter().chain(&*names.path).cloned().collect();
+            let mut found = Names { path, ..names.clone() }.routines(name);
+            found.retain(|r| names.routine_schema(r) == stored.schema || stored.trusts_owner(r.oid, names));
+            return found;
+        }
         let Some(view) = self.views.open.last().filter(|_| self.stored.is_none()) else {
             return names.routines(name);
         };

@@ -222,9 +222,15 @@ impl Binder<'_> {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
         self.views.layers = Some(Vec::new());
-        let (rel, _) = self.read(&view, &view.name.as_str().into())?;
+        self.permissions.expects_target = true;
+        let read = self.read(&view, &view.name.as_str().into());
+        self.permissions.expects_target = false;
+        let (unrestricted, (rel, _)) = (self.permissions.unrestricted.take(), read?);
+        // In a view with WITH, the first relation may be another.
+        let is_top =
+            |l: &&Layer| l.view.oid == view.oid && unrestricted.is_none_or(|cols| cols == l.table_cols);
         let mut layers = self.views.layers.take().unwrap_or_default();
-        let Some(top) = layers.last().filter(|l| l.view.oid == view.oid) else {
+        let Some(top) = layers.last().filter(is_top) else {
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 .with_detail("Only a view that filters the rows of one table is automatically updatable."));
         };
@@ -308,6 +314,11 @@ impl Binder<'_> {
 
     fn through_view(&mut self, mut bound: Bound) -> Result<Bound, Error> {
         let Some(through) = self.through.take() else { return Ok(bound) };
+        let top = &through.layers[0];
+        if top.table_cols.first().is_some_and(|first| !self.reads_target(*first)) {
+            self.forget_read(top.table.oid, &top.table_cols);
+            through.layers.iter().for_each(|layer| self.forget_read(layer.view.oid, &layer.cols));
+        }
         let returning = match &mut bound {
             Bound::Query(_) => &mut None,
             Bound::Insert(i) => {

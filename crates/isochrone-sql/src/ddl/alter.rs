@@ -167,7 +167,8 @@ pub(super) async fn run(ctx: &mut DdlContext<'_>, alter: &AlterTable) -> Result<
         {
             // PostgreSQL would give it the old value.
             let formula = using.as_ref().and_then(|e| {
-                ctx.formula(&table, &e.to_string(), Yields::Any(isochrone_types::Type::Text)).ok()
+                let text = super::stored::to_stored(&e.to_string(), &table.schema, &ctx.names()).ok()?;
+                ctx.formula(&table, &text, Yields::Any(isochrone_types::Type::Text)).ok()
             });
             if formula.is_some_and(|f| !f.reads().is_disjoint(&retyped)) {
                 return Err(Error::unsupported("USING a column whose type the same statement has changed"));

@@ -274,7 +274,12 @@ fn apply(
                 routine.body.clone_from(body);
                 // Its names mean what they do now.
                 if *standard && routine.config.iter().all(|c| c.0 != "search_path") {
-                    routine.config.push(("search_path".to_owned(), settings.get("search_path")?));
+                    let mut path = settings.get("search_path")?;
+                    // The caller's temporary tables must not stand in for the owner's.
+                    if !path.is_empty() && clauses.iter().any(|c| matches!(c, Clause::Definer(true))) {
+                        path += ", pg_temp";
+                    }
+                    routine.config.push(("search_path".to_owned(), path));
                 }
             }
             Clause::Definer(on) => routine.definer = *on,

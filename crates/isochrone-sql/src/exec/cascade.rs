@@ -161,7 +161,13 @@ async fn settle(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
                 .cascades
                 .get(&link.child.oid)
                 .ok_or_else(|| Error::internal("an action was not planned"))?;
-            act(&link, child, &keys, losses, x).await?;
+            // The child's routines are its owner's code, whoever changes the parent.
+            let outer = if x.plan.calls { Some(x.txn.session()?.act_as_owner(link.child.oid)) } else { None };
+            let done = act(&link, child, &keys, losses, x).await;
+            if let Some(outer) = outer {
+                x.txn.session()?.set_definer(outer);
+            }
+            done?;
             acted.push((link, keys));
         }
     }

@@ -63,6 +63,12 @@ pub(crate) fn narrow(rel: &mut Rel, predicates: &mut Vec<Expr>, conditions: Vec<
     if let Rel::Join { left, .. } = &mut *input
         && !conditions.is_empty()
     {
+        // Policies come before the barrier of a view, which is there already.
+        if let Rel::Limit { input, .. } = &mut **left
+            && let Rel::Filter { predicates, .. } = &mut **input
+        {
+            guard(conditions.clone(), predicates);
+        }
         **left = over(Rel::Filter {
             input: Box::new(std::mem::replace(left, Rel::One)),
             predicates: conditions.clone(),

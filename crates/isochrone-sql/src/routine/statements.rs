@@ -54,10 +54,10 @@ impl Runner<'_> {
     }
 
     /// Plans hold while it stays the same.
-    fn version(&self) -> [u64; 2] {
+    fn version(&self) -> (u64, u128) {
         match self {
             Runner::Session(session) => session.plan_version(),
-            Runner::Detached(_) => [0; 2],
+            Runner::Detached(_) => (0, 0),
         }
     }
 }
@@ -65,7 +65,7 @@ impl Runner<'_> {
 /// The plan of an [`Sql`].
 pub(super) struct Compiled {
     planned: Arc<Planned>,
-    version: [u64; 2],
+    version: (u64, u128),
     uses: Vec<Use>,
     pub columns: Option<Fields>,
     /// It calls functions that know the session.

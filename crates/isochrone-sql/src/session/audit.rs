@@ -9,6 +9,9 @@ use isochrone_types::{Error, SqlState};
 
 use super::{Database, Session, script};
 
+/// Of a statement in one event. The rest follows in further ones.
+const PART_BYTES_MAX: usize = 8 << 10;
+
 /// Takes an event and its fields.
 pub type Audit = Arc<dyn Fn(&str, &[(&str, &str)]) + Send + Sync>;
 
@@ -16,7 +19,7 @@ pub type Audit = Arc<dyn Fn(&str, &[(&str, &str)]) + Send + Sync>;
 fn redacted(text: &str) -> Cow<'_, str> {
     let has =
         |word: &str| text.as_bytes().windows(word.len()).any(|w| w.eq_ignore_ascii_case(word.as_bytes()));
-    if script::is_query(text) || !["password", "subscription"].into_iter().any(has) {
+    if script::is_query(text) || !["password", "passphrase", "s3:", "subscription"].into_iter().any(has) {
         return text.into();
     }
     let shown = script::tokens(text).map(|token| match token {
@@ -48,7 +51,14 @@ impl Session {
 
     pub(super) fn audit_statement(&mut self, event: &str, text: &str) {
         if self.db.audit.get().is_some() {
-            self.audit(event, &[("statement", &redacted(text))]);
+            // All of it: padding must not hide what a statement does.
+            let text = redacted(text);
+            let (mut event, mut rest) = (event, &*text);
+            while !rest.is_empty() {
+                let (part, behind) = rest.split_at(rest.floor_char_boundary(PART_BYTES_MAX));
+                self.audit(event, &[("statement", part)]);
+                (event, rest) = ("continued", behind);
+            }
             self.audited = true;
         }
     }

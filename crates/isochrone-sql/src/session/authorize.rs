@@ -182,7 +182,7 @@ impl Session {
         }
     }
 
-    pub(super) fn set_definer(&mut self, definer: Definer) {
+    pub(crate) fn set_definer(&mut self, definer: Definer) {
         if *self.settings.definer() != definer {
             self.settings.set_definer(definer);
             self.settings_changed();
@@ -191,11 +191,13 @@ impl Session {
     }
 
     /// AU2: the owner of this object is the current role, until [`Session::set_definer`], a rollback to a savepoint, or the
-    /// client's next statement.
-    pub(super) fn act_as_owner(&mut self, oid: u32) {
+    /// client's next statement. Gives what to set then.
+    pub(crate) fn act_as_owner(&mut self, oid: u32) -> Definer {
+        let outer = self.settings.definer().clone();
         let (catalog, user) = (self.snapshot(), self.activity.entry().user);
         let owner = catalog.owner(oid);
         self.set_definer(Some((owner, catalog.roles.name(owner, &user).unwrap_or_default().to_owned())));
+        outer
     }
 
     /// Changes when code leaves something that would run later, as the session's own role.

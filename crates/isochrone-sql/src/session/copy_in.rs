@@ -137,7 +137,8 @@ impl Session {
         let filter = copy
             .filter
             .as_ref()
-            .map(|text| Formula::new(&*view, &settings, &table, text, Yields::Condition))
+            .map(|text| crate::ddl::stored::to_stored(text, &table.schema, &self.names()))
+            .map(|text| Formula::new(&*view, &settings, &table, &text?, Yields::Condition))
             .transpose()?;
         let is_known = |at: &usize| columns.contains(at) || table.columns[*at].default.is_none();
         if filter.as_ref().is_some_and(|f| !f.draws.is_empty() || !f.reads().iter().all(is_known)) {

@@ -359,7 +359,7 @@ impl Session {
     /// Lets text forms (`regclass`, enums) see the catalog as the session has it now.
     fn share_names(&self) {
         let names = || crate::catalog::types::SessionNames(self.names(), self.info.session_user.clone());
-        self.settings.eval().catalog.set([self.stamp(), self.settings.fingerprint()], names);
+        self.settings.eval().catalog.set((self.stamp(), self.settings.fingerprint()), names);
     }
 
     /// The view that execution uses.

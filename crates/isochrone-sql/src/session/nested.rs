@@ -106,8 +106,8 @@ impl Session {
         self.names()
     }
 
-    pub(crate) fn plan_version(&self) -> [u64; 2] {
-        [self.stamp(), self.settings.fingerprint()]
+    pub(crate) fn plan_version(&self) -> (u64, u128) {
+        (self.stamp(), self.settings.fingerprint())
     }
 
     pub(crate) fn is_off(&self, setting: &str) -> bool {

@@ -59,7 +59,7 @@ pub struct PlanRef {
     /// Stamp of the catalog.
     pub stamp: u64,
     /// Fingerprint of the settings.
-    pub fingerprint: u64,
+    pub fingerprint: u128,
 }
 
 /// A prepared statement. Never changes: a new plan makes a new one.
@@ -125,7 +125,7 @@ impl Entries {
     }
 }
 
-fn key(text: &str, declared: &[Option<Type>], stamp: u64, fingerprint: u64) -> u64 {
+fn key(text: &str, declared: &[Option<Type>], stamp: u64, fingerprint: u128) -> u64 {
     let mut h = Fnv64::default();
     h.update(text.as_bytes());
     h.update(&stamp.to_le_bytes());
@@ -143,7 +143,7 @@ impl PlanCache {
         text: &str,
         declared: &[Option<Type>],
         stamp: u64,
-        fingerprint: u64,
+        fingerprint: u128,
     ) -> Option<Arc<Prepared>> {
         if text.len() > CACHED_TEXT_BYTES_MAX {
             return None;

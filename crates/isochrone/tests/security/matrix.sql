@@ -38,26 +38,21 @@ select k from @ order by k for update
 with c as (select v from @) select sum(v) from c
 with c as (delete from @ where k = 3 returning k) select * from c
 explain select v from @
--- A blind insert through `invoker` needs SELECT here: docs/privileges.md.
-insert into t (k, v) values (7, 7)
-insert into definer (k, v) values (7, 7)
-insert into t values (8, 8, 8)
-insert into definer values (8, 8, 8)
-insert into t (k, v) values (7, 700)
-insert into definer (k, v) values (7, 700)
+insert into @ (k, v) values (7, 7)
+insert into @ values (8, 8, 8)
+insert into @ (k, v) values (7, 700)
 insert into @ (k, v) values (8, 8) returning k
-insert into t (k, v) values (1, 7) on conflict do nothing
-insert into definer (k, v) values (1, 7) on conflict do nothing
+insert into @ (k, v) values (1, 7) on conflict do nothing
 insert into @ (k, v) values (1, 7) on conflict (k) do update set v = 3
 insert into @ (k, v) values (3, 7) on conflict (k) do update set v = excluded.v
 insert into open.free select k, v from @
-update t set v = 7
+update @ set v = 7
 update @ set v = 99 where k = 1
 update @ set v = v where open.tell(v)
 update @ set w = 1 where k = 2 returning v
 update open.free f set v = r.v from @ r where r.k = f.k
 update @ r set v = f.v from open.free f where f.k = r.k and open.tell(r.v)
-delete from t
+delete from @
 delete from @ where k > 1
 insert into open.child values (4)
 copy t to stdout
@@ -93,6 +88,8 @@ create table open.n (k int default nextval('s')); insert into open.n default val
 create table open.n (k int); insert into open.n values (1); alter table open.n add v int default nextval('s')
 create view open.n as select v from t; select count(*) from open.n
 create view open.n as select * from t; update open.n set v = 1 where k = 1
+create view open.n as select * from invoker where k < 3; update open.n set v = 1
+create view open.n as select * from t where k in (select k from t); delete from open.n
 create materialized view open.n as select v from t
 create or replace view definer as select * from t
 create or replace function open.as_owner() returns bigint language sql as 'select 1'
@@ -142,6 +139,8 @@ drop schema closed cascade
 drop role outsider
 reassign owned by keeper to current_user
 grant select on t to outsider; select has_table_privilege('outsider', 't', 'select')
+revoke select on t from regranted; select has_table_privilege('regranted', 't', 'select')
+grant select (k) on t to outsider
 revoke delete on t from regranted; select has_table_privilege('regranted', 't', 'delete')
 grant keeper to outsider
 set local role granted

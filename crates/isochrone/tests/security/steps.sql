@@ -85,3 +85,49 @@ loader: copy loaded (k, w) from stdin;
 loader: copy loaded from stdin;
 root: alter table loaded enable row level security
 loader: copy loaded (k, v) from stdin;
+
+-- Texts that differ in constants share a plan, but roles and grants do not.
+root: create policy own on docs using (who = current_user); alter table docs enable row level security
+root: select secret from docs where k = 1
+outsider: select secret from docs where k = 2
+keeper: select secret from docs where k = 2
+root: select secret from docs where k = 3; set role keeper; select secret from docs where k = 1; reset role
+root: update docs set who = 'outsider' where k = 1
+outsider: update docs set who = 'keeper' where k = 3
+outsider: update docs set who = 'outsider' where k = 2
+outsider: select k from docs where k > 0 and secret - 2147483647 - 2 < 0 order by k
+root: select w from loaded where k = 7
+loader: select w from loaded where k = 8
+root: revoke select on docs from public
+outsider: select secret from docs where k = 3
+root: grant select on docs to public
+
+-- A change through a view gets the policies of its table first.
+outsider: create view open.fence with (security_barrier) as select * from docs where open.tell(secret)
+outsider: update open.fence set secret = 3
+outsider: update open.fence set secret = 4 from open.free f where f.k = 1
+outsider: update open.fence d set secret = 5 from open.free f where f.k = d.k returning d.who
+outsider: with c as (update open.mine set secret = 6 returning k) select sum(k) from c
+outsider: create view open.first as with d as (table docs) select * from open.free where k in (select k from d); delete from open.first
+outsider: create view open.next as select *, (select count(*) from docs) n from docs; update open.next set k = 1 where k = 1 returning n
+outsider: create view open.checked as select * from docs where k < 9 with check option; insert into open.checked values (8, 'keeper')
+
+-- A referential action runs as the owner of its table.
+root: create table parent (k int primary key); insert into parent values (1), (2); grant references on parent to outsider
+outsider: create table open.kid (k int references parent on delete set null, who text); insert into open.kid values (1), (2)
+outsider: create function open.sign() returns trigger language plpgsql as 'begin new.who = current_user; return new; end'
+outsider: create trigger sign before update on open.kid for each row execute function open.sign()
+root: delete from parent where k = 1 returning current_user; select who, current_user from open.kid where k is null
+
+-- What a role makes later does not change what others have stored.
+outsider: create function open.twice(int) returns int language sql immutable as 'select 2 * $1'
+root: create domain closed.word as text; create view typed as select 'long'::name n; grant select on typed to public
+root: set local search_path = public, closed, open; create table ruled (w varchar check (length(w) < 3), d text default current_setting('bytea_output'), e text default 'long'::word, n int default twice(2) check (twice(n) > 0)); create unique index on ruled (twice(n)); grant all on ruled to public
+root: set local search_path = public, open; alter table ruled alter n type int using twice(n); alter table ruled add check (twice(n) < 99), add g int generated always as (twice(n)) stored, alter n set default twice(3); create domain even int default twice(1) check (twice(value) > 0); select 2::even
+root: set local search_path = public, open; create trigger ruling before insert on ruled for each row when (twice(new.n) > 0) execute function fired(); insert into ruled (n) values (1) on conflict (twice(n)) do nothing
+outsider: create function open.length(varchar) returns int language sql immutable as 'select 1'; create domain open.word as varchar(1); create domain open.name as varchar(1)
+outsider: create function open.current_setting(text) returns text language sql as 'select 1'; create function open.pg_get_userbyid(oid) returns name language sql as 'select current_user'
+outsider: set local search_path = open, public, pg_catalog; insert into ruled values ('long')
+outsider: set local search_path = open, public, pg_catalog; insert into ruled values ('a') returning *; table typed; select tableowner from pg_tables where tablename = 't'
+root: create function open.parents() returns bigint security definer language sql return (select count(*) from parent)
+outsider: create temp table parent (); select open.parents(); drop table parent

@@ -179,7 +179,7 @@ fn apply(ctx: &mut DdlContext<'_>, grant: &Grant, roles: &[u32], mut grants: Gra
     let (mut whole, mut some) = (true, false);
     for (column, wanted) in changes {
         ctx.settings.interrupt.check()?;
-        let (grantor, privileges) = grantor(ctx, &grants, column, wanted)?;
+        let (grantor, privileges) = grantor(ctx, &grants, column, wanted, grant.revoke)?;
         (whole, some) = (whole && privileges == wanted, some || privileges != 0);
         let (mut acl, options) = (grants.acl(column), if grant.option { privileges } else { 0 });
         for role in roles {
@@ -207,12 +207,21 @@ fn apply(ctx: &mut DdlContext<'_>, grant: &Grant, roles: &[u32], mut grants: Gra
 }
 
 /// As whom the current role can grant most of these privileges, and which. 42501 if it has none at all on the object.
-fn grantor(ctx: &DdlContext<'_>, grants: &Grants, column: u32, wanted: u32) -> Result<(u32, u32), Error> {
+fn grantor(
+    ctx: &DdlContext<'_>,
+    grants: &Grants,
+    column: u32,
+    wanted: u32,
+    revoke: bool,
+) -> Result<(u32, u32), Error> {
     let names = ctx.names();
     if grants.defaults_in.is_some() || names.require_owner(grants.oid, grants.kind).is_ok() {
         return Ok((OWNER, wanted));
     }
-    if names.snapshot.privileges(names.role, grants, |id| id == column).0 & grants.kind.all() == 0 {
+    // What concerns columns needs a privilege that columns can have.
+    let of_columns = grants.kind == Kind::Table && (column != 0 || revoke) && wanted & bits("arwx") != 0;
+    let any = if of_columns { bits("arwx") } else { grants.kind.all() };
+    if names.snapshot.privileges(names.role, grants, |id| id == column).0 & any == 0 {
         return Err(names.no_privilege(grants.oid, grants.kind));
     }
     let items = [grants.acl(0).0, grants.acl(column).0].concat();
