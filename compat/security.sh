@@ -1,32 +1,9 @@
 #!/bin/bash
 # Three nodes in three network namespaces, without --insecure, and clients in a fourth. Prints one line a check.
 # Needs root, iproute2, tcpdump, psql, curl and python3. Nothing leaves the namespaces.
-set -euo pipefail
-[ -n "${INSIDE:-}" ] || INSIDE=1 exec unshare -nm "$0"
-bin=$(realpath "${ISOCHRONE_BIN:-target/release/isochrone}")
-dir=$(mktemp -d) && cd "$dir"
-trap 'kill -9 $(jobs -p) 2>/dev/null; wait 2>/dev/null; rm -rf "$dir"' EXIT
-mkdir -p /run/netns && mount -t tmpfs none /run/netns
-ulimit -n 12000
-ip link set lo up && ip link add hub type bridge && ip link set hub up
-ip addr add 192.0.2.9/24 dev hub && ip addr add 192.0.2.66/24 dev hub
-for n in 1 2 3; do
-  ip netns add n$n && ip link add v$n type veth peer name eth netns n$n && ip link set v$n master hub up
-  ip -n n$n addr add 192.0.2.$n/24 dev eth && ip -n n$n link set eth up && ip -n n$n link set lo up
-done
+. "$(dirname "$0")/namespaces.sh"
 tcpdump -Z root -U -i hub -w capture 2>/dev/null &
-
-first() { ip netns exec n1 "$@"; }
-start() {
-  ip netns exec n$1 "$bin" start --data d$1 --sql 192.0.2.$1:5433 --http 192.0.2.$1:8433 --cluster 192.0.2.$1:7433 \
-    --join 192.0.2.1:7433,192.0.2.2:7433,192.0.2.3:7433 "${@:2}" >log$1 2>&1 &
-}
-await() { timeout 60 sh -c "until grep -qs '$1' $2; do sleep 0.1; done" || { cat "$2"; exit 1; }; }
-failed=0
-check() {
-  local out; out=$("${@:3}" 2>&1) || true
-  if grep -q -- "$2" <<<"$out"; then echo "ok    $1"; else echo "FAIL  $1: $out"; failed=1; fi
-}
+capturing=$!
 
 start 1 && await waiting log1
 for n in 2 3; do start $n --token "$(first "$bin" node token --cluster 192.0.2.1:7433)"; done
@@ -43,11 +20,13 @@ check "no root from elsewhere" "authentication failed" psql -X "$ann user=root" 
 check "no login without TLS" "without encryption" psql -X "$ann sslmode=disable" -c ""
 check "no tool from elsewhere" "needs a node's certificate" "$bin" node token --cluster 192.0.2.1:7433
 check "metrics with a login" isochrone_ curl -sS --noproxy '*' --cacert "$ca" -u ann:pencil https://192.0.2.2:8433/metrics
+check "metrics with a token" isochrone_ curl -sS --noproxy '*' --cacert "$ca" --oauth2-bearer "$("$bin" cert monitor m --certs d1/certs)" https://192.0.2.2:8433/metrics
 check "no metrics without" "log in" curl -sS --noproxy '*' --cacert "$ca" https://192.0.2.2:8433/metrics
 check "no HTTP without TLS" "need https" curl -sS --noproxy '*' http://192.0.2.2:8433/health
 sleep 1.5
 for port in 5433 7433; do check "the capture has port $port" "length" tcpdump -nr capture -c 1 port $port; done
 check "and no SQL, row or password" '^0$' grep -ac 'plain_name\|plain_value\|pencil\|PRIVATE KEY' capture
+kill $capturing
 
 python3 -c "
 import socket
@@ -60,4 +39,28 @@ while kill -0 $flood 2>/dev/null; do
 done
 wait $flood
 check "10,000 idle connections: $logins logins beside them, the slowest $slowest ms" "have not logged in" cat log2
+check "half a handshake is closed at every port" closed python3 -c "
+import socket
+held = [socket.create_connection(('192.0.2.3', port), 20) for port in (5433, 7433, 8433)]
+for s in held: s.send(bytes([0x16, 3, 1]))
+for s in held: s.makefile('rb').read()
+print('CLOSED'.lower())"
+sleep 0.5
+check "and named in the log" '^3$' grep -c 'was refused.*192.0.2.9' log3
+
+start 4 --token "$(first "$bin" node token --cluster 192.0.2.1:7433)" && await ^ready log4
+first "$bin" node decommission 4 --cluster 192.0.2.1:7433 >/dev/null
+kill -9 "${pids[4]}" && wait "${pids[4]}" 2>/dev/null || start 4
+check "a removed node is refused" yes eval "await 'was refused.*node 4 was removed' log1 && echo yes"
+
+# The steps of docs/security.md.
+"$bin" cert authority new
+for n in 1 2 3; do cat new/ca.crt >>d$n/certs/ca.crt; done && sleep 15
+for n in 1 2 3; do cp new/authority.key d$n/certs && rm d$n/certs/node.crt; done && sleep 15
+for n in 1 2 3; do
+  cp new/ca.crt d$n/certs && restart $n
+  check "a new authority at node $n" "INSERT 0 1" psql -X "$ann host=192.0.2.$n" -c "insert into plain_name values ('')"
+done
+cp new/ca.crt d4/certs && ISOCHRONE_CERTS=d4/certs "$bin" node ls --cluster 192.0.2.1:7433 &>/dev/null && failed=1
+check "the removed node's keys open nothing" UnknownIssuer cat log1
 exit $failed

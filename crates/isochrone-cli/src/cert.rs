@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use isochrone_api::security::SecurityRequest;
-use isochrone_net::certs;
+use isochrone_net::{Security, Trust, certs};
 
 use crate::admin;
 use crate::init::address;
 
-/// Makes and revokes certificates.
+/// Makes and revokes certificates and bearer tokens.
 #[derive(clap::Subcommand, Debug, Clone)]
 pub enum CertCommand {
     /// Writes ROLE.crt and ROLE.key, with which a role logs in without a password.
@@ -26,9 +26,20 @@ pub enum CertCommand {
         #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
         days: u32,
     },
-    /// Makes every node refuse the key of a certificate, for ever.
+    /// Prints a bearer token for monitoring over HTTP: /metrics, /health and the console.
+    Monitor {
+        /// What the audit log calls it.
+        name: String,
+        /// A node's certificate directory.
+        #[arg(long, value_name = "DIR", env = "ISOCHRONE_CERTS", default_value = "isochrone-data/certs")]
+        certs: PathBuf,
+        /// How long it is valid.
+        #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
+        days: u32,
+    },
+    /// Makes every node refuse a bearer token or the key of a certificate, for ever.
     Revoke {
-        /// The certificate, of a client or a node.
+        /// The token, or the certificate of a client or a node.
         file: PathBuf,
         /// The cluster address of any node.
         #[arg(long, value_name = "HOST:PORT", value_parser = address)]
@@ -52,6 +63,11 @@ pub async fn run(command: CertCommand) -> Result<i32> {
             let stem = out.join(&role);
             certs::issue_client(&certs, &role, days, &stem)?;
             println!("sslcert={0}.crt sslkey={0}.key", stem.display());
+        }
+        CertCommand::Monitor { name, certs, days } => {
+            let security = Security::new(Trust::Nobody, certs, Vec::new(), None);
+            security.reload()?;
+            println!("{}", security.monitor_token(&name, days)?);
         }
         CertCommand::Revoke { file, cluster } => {
             let key = certs::key_id(&file)?;

@@ -56,7 +56,15 @@ pub async fn run(args: WalArgs) -> Result<i32> {
     | WalCommand::Dump(target)
     | WalCommand::Verify(target)
     | WalCommand::Follow(target)) = &args.command;
-    let dir = target.data.join("wal");
+    let mut dir = target.data.join("wal");
+    if target.data.join("isochrone.key").exists() {
+        dir = target.data.join("encrypted/wal");
+        anyhow::ensure!(
+            dir.exists(),
+            "{} is encrypted: run `isochrone key unlock` first",
+            target.data.display()
+        );
+    }
     if !OsDisk.exists(&dir)? {
         bail!(
             "{} has no log: is --data the directory that `isochrone start` was given?",

@@ -1,4 +1,4 @@
-//! The calls of system and C library for clocks, memory and disk space that neither `std` nor a safe crate in our tree has. All of this
+//! The calls of system and C library for clocks, memory and disks that neither `std` nor a safe crate in our tree has. All of this
 //! crate's `unsafe`.
 #![allow(unsafe_code)]
 
@@ -41,6 +41,46 @@ pub(crate) fn space(dir: &std::path::Path) -> Option<(u64, u64)> {
     let is_known = unsafe { libc::statvfs(path.as_ptr(), &raw mut found) } == 0;
     let bytes = |blocks| u64::from(found.f_frsize).saturating_mul(u64::from(blocks));
     is_known.then(|| (bytes(found.f_bavail), bytes(found.f_blocks)))
+}
+
+/// The ioctls of [`crate::fscrypt`], each with its argument.
+pub(crate) enum Fscrypt<'a> {
+    /// `fscrypt_add_key_arg`, and the key.
+    AddKey(&'a mut [u8; 80 + crate::fscrypt::KEY_BYTES]),
+    /// `fscrypt_remove_key_arg`.
+    RemoveKey(&'a mut [u8; 64]),
+    /// `fscrypt_policy_v2`.
+    SetPolicy(&'a mut [u8; 24]),
+}
+
+#[cfg(target_os = "linux")]
+pub(crate) fn fscrypt(file: &std::fs::File, call: Fscrypt) -> io::Result<()> {
+    const GROUP: u32 = b'f' as u32;
+    let (request, argument) = match call {
+        Fscrypt::AddKey(argument) => {
+            argument[40..44].copy_from_slice(&(crate::fscrypt::KEY_BYTES as u32).to_ne_bytes());
+            (libc::_IOWR::<[u8; 80]>(GROUP, 23), argument.as_mut_ptr())
+        }
+        Fscrypt::RemoveKey(argument) => (libc::_IOWR::<[u8; 64]>(GROUP, 24), argument.as_mut_ptr()),
+        // The number has the size of a version 1 policy.
+        Fscrypt::SetPolicy(argument) => (libc::_IOR::<[u8; 12]>(GROUP, 19), argument.as_mut_ptr()),
+    };
+    // SAFETY: each array is as large as what the kernel copies for its request; the one length among them is set above. They hold
+    // no pointers, and outlive the call.
+    if unsafe { libc::ioctl(std::os::fd::AsRawFd::as_raw_fd(file), request, argument) } == 0 {
+        return Ok(());
+    }
+    let error = io::Error::last_os_error();
+    Err(if matches!(error.raw_os_error(), Some(libc::ENOTTY | libc::EOPNOTSUPP)) {
+        io::ErrorKind::Unsupported.into()
+    } else {
+        error
+    })
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn fscrypt(_: &std::fs::File, _: Fscrypt) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// Bytes of a page, in which the kernel counts memory.

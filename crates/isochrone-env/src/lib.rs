@@ -17,6 +17,7 @@ use isochrone_base::memory::Budget;
 mod chrony;
 pub mod clocks;
 pub mod fake;
+pub mod fscrypt;
 mod kernel;
 pub mod memory;
 pub mod os;

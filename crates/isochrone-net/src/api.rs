@@ -25,6 +25,17 @@ pub struct Hello {
     pub speaks: Speaks,
 }
 
+/// What a connection shows of its dialler, whatever that says in its [`Hello`].
+#[derive(Clone, Debug)]
+pub struct Caller {
+    /// Where it comes from.
+    pub address: std::net::IpAddr,
+    /// It would be let in without `--insecure` too.
+    pub trusted: bool,
+    /// The [`crate::certs::key_id`] of its certificate; empty without TLS.
+    pub key: String,
+}
+
 /// What a node does with what arrives. Implementations must not block.
 pub trait Service: Send + Sync + 'static {
     /// Who we are; asked at every handshake, as an identity may appear later.
@@ -36,8 +47,13 @@ pub trait Service: Send + Sync + 'static {
     fn message(&self, from: NodeId, payload: Bytes);
     /// A call; runs as a task of its own. Goes on to its end also if the caller's stream ends before.
     fn call(&self, from: Hello, payload: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
-    /// A call of somebody who would be let in without `--insecure` too.
-    fn trusted_call(&self, from: Hello, payload: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    /// The same, with what the connection shows of the caller.
+    fn call_by(
+        &self,
+        _caller: &Caller,
+        from: Hello,
+        payload: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, String>> {
         self.call(from, payload)
     }
     /// Our main stream to that node is open.

@@ -34,8 +34,7 @@ pub fn sha256(bytes: &[u8]) -> String {
 
 /// 256 bits that nobody can guess, in hexadecimal.
 pub fn secret() -> io::Result<String> {
-    let bits = ring::rand::generate::<[u8; 32]>(&ring::rand::SystemRandom::new());
-    Ok(sha256(&bits.map_err(|_| io::Error::other("the system gives no entropy"))?.expose()))
+    Ok(sha256(&crate::seal::random::<32>()?))
 }
 
 pub(crate) fn about(path: &Path, error: impl std::fmt::Display) -> io::Error {
@@ -140,7 +139,14 @@ pub fn issue_client(dir: &Path, role: &str, days: u32, stem: &Path) -> io::Resul
 }
 
 /// The SHA-256 of the public key of the first certificate in a file. Revocation goes by it, and so outlasts a renewal.
+/// For a file with a bearer token, that of the token.
 pub fn key_id(path: &Path) -> io::Result<String> {
+    if let Ok(text) = std::fs::read_to_string(path)
+        && let Some(token) = text.split_whitespace().next()
+        && token.starts_with(crate::bearer::PREFIX)
+    {
+        return Ok(sha256(token.as_bytes()));
+    }
     crate::tls::Subject::of(&read_chain(path)?[0]).map(|subject| subject.key).map_err(|e| about(path, e))
 }
 

@@ -32,6 +32,7 @@
 
 pub mod admission;
 mod api;
+mod bearer;
 pub mod certs;
 mod enrol;
 mod frame;
@@ -40,12 +41,13 @@ pub mod limits;
 mod link;
 pub mod metrics;
 mod once;
+pub mod seal;
 mod security;
 mod stream;
 pub mod tls;
 mod transport;
 
-pub use api::{BoxFuture, CallError, Hello, Lane, Network, PeerStatus, Service};
+pub use api::{BoxFuture, CallError, Caller, Hello, Lane, Network, PeerStatus, Service};
 pub use enrol::{TOKEN_LIFE, Token};
 pub use limits::Config;
 pub use once::call_once;

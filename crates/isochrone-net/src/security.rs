@@ -68,7 +68,7 @@ pub struct Security {
     names: Vec<String>,
     audit: Option<Audit>,
     credentials: Mutex<Option<Arc<Credentials>>>,
-    revoked: watch::Sender<BTreeSet<String>>,
+    pub(crate) revoked: watch::Sender<BTreeSet<String>>,
     /// Held while files change.
     pub(crate) writing: Mutex<()>,
     /// When each token that is out expires, by the hash of its secret.
@@ -101,7 +101,7 @@ impl Security {
         self.credentials().is_ok()
     }
 
-    fn credentials(&self) -> io::Result<Arc<Credentials>> {
+    pub(crate) fn credentials(&self) -> io::Result<Arc<Credentials>> {
         let missing = || {
             io::Error::other(
                 "this node has no certificate: start it with --token (see \"isochrone node token\")",

@@ -32,8 +32,7 @@ pub(crate) enum Role {
 /// Where what arrives goes.
 pub(crate) struct Serving {
     pub peer: Hello,
-    /// See [`Service::trusted_call`].
-    pub trusted: bool,
+    pub caller: Arc<crate::Caller>,
     pub service: Arc<dyn Service>,
     /// Calls of this stream, and of all.
     pub calls_of_stream: Arc<Semaphore>,
@@ -184,14 +183,9 @@ impl Stream<'_> {
                 };
                 let (service, from, link) =
                     (serving.service.clone(), serving.peer.clone(), self.link.clone());
-                let trusted = serving.trusted;
+                let caller = serving.caller.clone();
                 self.calls.spawn(async move {
-                    let result = if trusted {
-                        service.trusted_call(from, payload)
-                    } else {
-                        service.call(from, payload)
-                    }
-                    .await;
+                    let result = service.call_by(&caller, from, payload).await;
                     link.answer(call, result).await;
                     drop((of_stream, of_all));
                 });

@@ -484,7 +484,11 @@ impl Incoming {
         let shared = self.shared.clone();
         let serving = Serving {
             peer: greeted.peer,
-            trusted: greeted.trusted,
+            caller: Arc::new(crate::Caller {
+                address: self.remote.ip(),
+                trusted: greeted.trusted,
+                key: greeted.subject.as_ref().map(|s| s.key.clone()).unwrap_or_default(),
+            }),
             service: shared.service.clone(),
             calls_of_stream: Arc::new(Semaphore::new(shared.config.calls_in_max)),
             calls_of_all: shared.calls_of_all.clone(),

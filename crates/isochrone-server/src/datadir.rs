@@ -31,7 +31,7 @@ use isochrone_env::{Disk, Env, read_file, replace_file};
 
 /// Version 1 had no voters: its node was the only one.
 const FORMAT_VERSION: u32 = 2;
-const IDENTITY: &str = "isochrone.id";
+pub(crate) const IDENTITY: &str = "isochrone.id";
 const PEERS: &str = "isochrone.peers";
 /// Where the cluster was made: voters that have their identities.
 const ADOPTED: &str = "isochrone.adopted";
@@ -48,6 +48,9 @@ pub enum Error {
         "{0} holds files but is not an Isochrone data directory: choose an empty or new directory with --data"
     )]
     NotOurs(PathBuf),
+    /// See [`crate::encryption`].
+    #[error("{0} is encrypted: start it with --key-file or --key-command")]
+    Encrypted(PathBuf),
     /// D2.
     #[error("{0} is in use by another process: stop that one first, or choose another directory with --data")]
     InUse(PathBuf),
@@ -95,6 +98,18 @@ pub struct DirLock {
 
 /// Takes the lock; creates the directory if need be. D1 is checked first, so a foreign directory is not touched.
 pub fn lock(dir: &Path) -> Result<DirLock, Error> {
+    if crate::encryption::is_encrypted(dir) {
+        return Err(Error::Encrypted(dir.to_path_buf()));
+    }
+    hold(dir, || {
+        let names =
+            std::fs::read_dir(dir)?.map(|e| Ok(e?.file_name())).collect::<std::io::Result<Vec<_>>>()?;
+        Ok(is_ours(names.iter().map(|n| n.to_string_lossy())))
+    })
+}
+
+/// As [`lock`], with the caller's check for D1.
+pub(crate) fn hold(dir: &Path, may_use: impl FnOnce() -> std::io::Result<bool>) -> Result<DirLock, Error> {
     let io = |path: &Path| {
         let path = path.to_path_buf();
         move |source| Error::Io { path, source }
@@ -102,10 +117,7 @@ pub fn lock(dir: &Path) -> Result<DirLock, Error> {
     std::os::unix::fs::DirBuilderExt::mode(std::fs::DirBuilder::new().recursive(true), 0o700)
         .create(dir)
         .map_err(io(dir))?;
-    let names: Vec<_> = std::fs::read_dir(dir)
-        .and_then(|entries| entries.map(|e| Ok(e?.file_name())).collect())
-        .map_err(io(dir))?;
-    if !is_ours(names.iter().map(|n| n.to_string_lossy())) {
+    if !may_use().map_err(io(dir))? {
         return Err(Error::NotOurs(dir.to_path_buf()));
     }
     let path = dir.join(LOCK);

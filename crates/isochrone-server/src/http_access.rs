@@ -1,6 +1,6 @@
 //! TLS and logins for every route of the HTTP port, with the roles of SQL.
 //!
-//! The routes in `MONITORING` need `pg_monitor`; any other, whoever adds it, needs a superuser. Refusals are 401 (who are
+//! The routes in `MONITORING` need `pg_monitor` or a bearer token; any other, whoever adds it, needs a superuser. Refusals are 401 (who are
 //! you?), 403 (not you, or not without TLS) and 503 (the roles are not known).
 
 use std::convert::Infallible;
@@ -49,11 +49,16 @@ struct Client {
     tls: Option<Channel>,
 }
 
+/// What follows this scheme in `Authorization`.
+fn credentials<'a>(request: &'a Parts, scheme: &str) -> Option<&'a str> {
+    let (named, rest) = request.headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    named.eq_ignore_ascii_case(scheme).then_some(rest.trim())
+}
+
 /// User and password.
 fn basic(request: &Parts) -> Option<(String, String)> {
-    let (scheme, encoded) = request.headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    let text = String::from_utf8(BASE64_STANDARD.decode(encoded).ok()?).ok()?;
-    text.split_once(':').filter(|_| scheme.eq_ignore_ascii_case("basic")).map(|(u, p)| (u.into(), p.into()))
+    let text = String::from_utf8(BASE64_STANDARD.decode(credentials(request, "basic")?).ok()?).ok()?;
+    text.split_once(':').map(|(u, p)| (u.into(), p.into()))
 }
 
 /// May a page of some web site have made a browser on this machine send it, directly or by pointing its own name here?
@@ -90,6 +95,20 @@ impl HttpAccess {
         if client.tls.is_none() && !local && !trusted {
             return Err((StatusCode::FORBIDDEN, "requests from other machines need https".into()));
         }
+        let log_in = |who: (&str, &str)| {
+            self.security.audit(
+                "login",
+                &[("port", "http"), ("client", &client.address.to_string()), who, ("path", path)],
+            );
+            Ok(())
+        };
+        if let Some(token) = credentials(request, "bearer") {
+            return match self.security.check_monitor_token(token) {
+                Ok(name) if monitoring => log_in(("token", &name)),
+                Ok(name) => Err((StatusCode::FORBIDDEN, format!("token \"{name}\" is for monitoring only"))),
+                Err(why) => Err((StatusCode::UNAUTHORIZED, why.into())),
+            };
+        }
         let subject = client.tls.as_ref().and_then(|tls| tls.subject.as_ref());
         let certified = subject.filter(|s| !self.security.is_revoked(s)).and_then(|s| s.role.clone());
         let (user, password) = match (basic(request), &certified) {
@@ -97,7 +116,10 @@ impl HttpAccess {
             (None, Some(user)) => (user.clone(), None),
             (None, None) if trusted => ("root".to_owned(), None),
             (None, None) => {
-                return Err((StatusCode::UNAUTHORIZED, "log in with a role and its password".into()));
+                return Err((
+                    StatusCode::UNAUTHORIZED,
+                    "log in with a role and its password, or with a token".into(),
+                ));
             }
         };
         let unavailable =
@@ -126,11 +148,7 @@ impl HttpAccess {
             let needed = if monitoring { "pg_monitor" } else { "SUPERUSER" };
             return Err((StatusCode::FORBIDDEN, format!("role \"{user}\" needs LOGIN and {needed}")));
         }
-        self.security.audit(
-            "login",
-            &[("port", "http"), ("client", &client.address.to_string()), ("user", &user), ("path", path)],
-        );
-        Ok(())
+        log_in(("user", &user))
     }
 
     /// Serves the routes until `shutdown` resolves and the requests under way are answered.

@@ -8,7 +8,7 @@
 //!     readiness what a node answers before it serves
 //!     quarantine, disk_watch   a damaged directory, a slow disk
 //!     console   the live page
-//!     datadir, config, http
+//!     datadir, encryption, config, http
 //!     security, http_access, audit   certificates, logins over HTTP, the audit log
 //!     memory    what each part of a node may hold
 #![forbid(unsafe_code)]
@@ -19,6 +19,7 @@ pub mod config;
 mod console;
 pub mod datadir;
 mod disk_watch;
+pub mod encryption;
 mod gc;
 pub mod http;
 pub mod http_access;

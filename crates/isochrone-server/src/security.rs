@@ -8,13 +8,13 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use isochrone_api::security::SecurityRequest;
 use isochrone_base::{Bytes, NodeId};
-use isochrone_net::{Audit, BoxFuture, Hello, Security, Service, Token, Trust, certs, tls};
+use isochrone_net::{Audit, BoxFuture, Caller, Hello, Security, Service, Token, Trust, certs, tls};
 
 use crate::ServerConfig;
 use crate::cluster::bootstrap::Bootstrap;
@@ -37,6 +37,8 @@ pub struct SecurityConfig {
     pub token: Option<Token>,
     /// The file of the audit log. Default: none.
     pub audit: Option<PathBuf>,
+    /// The data directory is an [`crate::encryption::Unlocked::path`].
+    pub encrypted: bool,
 }
 
 /// Reads the certificate directory.
@@ -46,6 +48,9 @@ pub(crate) fn open(config: &ServerConfig, audit: Option<Audit>) -> io::Result<Ar
         (false, false) => Trust::Local,
         (false, true) => Trust::Everybody,
     };
+    if trust == Trust::Everybody {
+        tracing::warn!("--insecure: whoever reaches a port of this node can read and change everything");
+    }
     let mut names = BTreeSet::from(["localhost", "127.0.0.1", "::1"].map(String::from));
     let bound = [config.sql, config.http, config.cluster].map(|address| address.ip());
     names.extend(bound.iter().filter(|ip| !ip.is_unspecified()).map(ToString::to_string));
@@ -81,9 +86,24 @@ pub(crate) struct Certificates {
     pub join: Vec<String>,
     pub token: Option<Token>,
     pub inner: Arc<dyn Service>,
+    /// The fields of the last `admin` event, until the next refresh.
+    pub last_admin: Arc<Mutex<[String; 3]>>,
 }
 
 impl Certificates {
+    /// Tools ask again and again until their work is done: a repetition is logged once between two refreshes.
+    fn audit_admin(&self, caller: &Caller, request: String) {
+        let fields = [caller.address.to_string(), caller.key.clone(), request];
+        if self.swap_last_admin(fields.clone()) != fields {
+            let [client, key, request] = &fields;
+            self.security.audit("admin", &[("client", client), ("key", key), ("request", request)]);
+        }
+    }
+
+    fn swap_last_admin(&self, fields: [String; 3]) -> [String; 3] {
+        std::mem::replace(&mut self.last_admin.lock().unwrap_or_else(PoisonError::into_inner), fields)
+    }
+
     fn others(&self) -> BTreeSet<String> {
         let (known, own) =
             (self.bootstrap.peers().into_iter().map(|(_, address)| address), self.hello().address);
@@ -163,6 +183,7 @@ impl Certificates {
         let (mut pause, mut had_identity) = (Duration::from_millis(100), false);
         loop {
             tokio::time::sleep(pause).await;
+            self.swap_last_admin(Default::default());
             self.try_to_obtain().await;
             let mut done = self.files(Security::refresh).await;
             // At first it asks what it has missed; later those who know of revoked keys tell.
@@ -209,18 +230,31 @@ impl Certificates {
 }
 
 impl Service for Certificates {
-    fn trusted_call(&self, from: Hello, payload: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let Some(request) = SecurityRequest::decode(&payload) else { return self.inner.call(from, payload) };
+    fn call_by(
+        &self,
+        caller: &Caller,
+        from: Hello,
+        payload: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, String>> {
+        if payload.first() == Some(&isochrone_api::ADMIN_REQUEST)
+            && let Ok(request) = isochrone_api::Request::decode(payload.clone())
+        {
+            self.audit_admin(caller, format!("{request:?}"));
+        }
+        let Some(request) = SecurityRequest::decode(&payload) else { return self.call(from, payload) };
+        if !caller.trusted {
+            let why = "ask this on the node's machine, or with ISOCHRONE_CERTS set";
+            self.security.refused(tls::Port::Cluster, caller.address, why);
+            return Box::pin(std::future::ready(Err(why.into())));
+        }
+        if matches!(request, SecurityRequest::Token { .. } | SecurityRequest::Revoke(_)) {
+            self.audit_admin(caller, format!("{request:?}"));
+        }
         let answer = self.clone().answer(request);
         Box::pin(async { answer.await.map(Bytes::from).map_err(|e| e.to_string()) })
     }
     fn call(&self, from: Hello, payload: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        match SecurityRequest::decode(&payload) {
-            Some(_) => {
-                Box::pin(async { Err("ask this on the node's machine, or with ISOCHRONE_CERTS set".into()) })
-            }
-            None => self.inner.call(from, payload),
-        }
+        self.inner.call(from, payload)
     }
     fn hello(&self) -> Hello {
         self.inner.hello()

@@ -159,6 +159,7 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
         join: config.join.clone(),
         token: config.security.token.clone(),
         inner: door.clone(),
+        last_admin: Arc::default(),
     };
     let net = isochrone_net::Config { security: security.clone(), ..Default::default() };
     let transport =

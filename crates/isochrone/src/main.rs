@@ -1,6 +1,8 @@
 //! The `isochrone` binary: one program for server, shell and inspection.
 #![forbid(unsafe_code)]
 
+mod key;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -29,7 +31,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    Start(StartArgs),
+    Start(Box<StartArgs>),
     Init(init::InitArgs),
     Node(node::NodeArgs),
     #[command(subcommand)]
@@ -45,6 +47,8 @@ enum Command {
     Sim(SimArgs),
     #[command(subcommand)]
     Cert(isochrone_cli::cert::CertCommand),
+    #[command(subcommand)]
+    Key(key::KeyCommand),
     /// Checks the hash chain of an audit log.
     Audit {
         /// Its files, oldest first.
@@ -122,6 +126,8 @@ struct StartArgs {
     /// Append logins, refusals, DDL and changes of privileges to this file.
     #[arg(long, value_name = "FILE")]
     audit: Option<PathBuf>,
+    #[command(flatten)]
+    key: key::KeyArgs,
     /// How this node knows how wrong its clock can be: fixed:DURATION (clocks of two nodes differ by at most that), ntp (what
     /// chronyd reports; without chronyd as fixed:250ms), or clockbound (AWS ClockBound's daemon).
     #[arg(long, value_name = "SOURCE", default_value = "fixed:250ms")]
@@ -164,7 +170,7 @@ fn main() -> ExitCode {
 
 fn run(command: Command) -> anyhow::Result<i32> {
     match command {
-        Command::Start(args) => start(args),
+        Command::Start(args) => start(*args),
         Command::Init(args) => current_thread()?.block_on(init::run(args)),
         Command::Node(args) => current_thread()?.block_on(node::run(args)),
         Command::Placement(args) => current_thread()?.block_on(placement::run(args)),
@@ -176,6 +182,7 @@ fn run(command: Command) -> anyhow::Result<i32> {
         Command::Wal(args) => current_thread()?.block_on(wal::run(args)),
         Command::Sim(args) => simulate(&args),
         Command::Cert(command) => current_thread()?.block_on(isochrone_cli::cert::run(command)),
+        Command::Key(command) => key::run(command),
         Command::Audit { files } => {
             println!("{}", isochrone_server::audit::verify(&files)?);
             Ok(0)
@@ -216,7 +223,7 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
     if args.stop_with_stdin {
         stop_with_stdin().context("cannot watch standard input")?;
     }
-    let mut config = ServerConfig::new(args.data);
+    let mut config = ServerConfig::new(&args.data);
     config.sql = args.sql;
     config.http = args.http;
     config.cluster = args.cluster;
@@ -235,12 +242,14 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
         token.is_none() || !config.join.is_empty(),
         "--token needs --join with the node that made it"
     );
+    let key = args.key.source();
     config.security = isochrone_server::security::SecurityConfig {
         no_trust: args.no_trust,
         certs: args.certs,
         names: args.tls_name,
         token,
         audit: args.audit,
+        encrypted: key.is_some(),
     };
     config.node.trust_cut_log = args.trust_cut_log;
     config.clock = args.clock;
@@ -259,9 +268,16 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
         .thread_name("gateway")
         .thread_stack_size(isochrone_sql::parse::STACK_BYTES_MIN)
         .build()?;
-    let code = runtime.block_on(isochrone_server::run(config))?;
+    let unlocked = key.map(|key| isochrone_server::encryption::unlock(&args.data, &key, true)).transpose()?;
+    if let Some(unlocked) = &unlocked {
+        config.node.data_dir = unlocked.path();
+    }
+    let code = runtime.block_on(isochrone_server::run(config));
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
-    Ok(code)
+    match unlocked {
+        Some(unlocked) => Err(key::leave(&args.data, unlocked, code)),
+        None => code,
+    }
 }
 
 /// Nobody is left who could stop us in order: what was acknowledged is durable without that.

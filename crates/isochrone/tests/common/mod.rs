@@ -43,7 +43,11 @@ impl Server {
 
     /// What it printed on standard error, when it ends before it is ready.
     pub fn try_start(dir: &Path) -> Result<Server, String> {
-        Server::launch(isochrone(), dir, &[])
+        Server::try_start_with(dir, &[])
+    }
+
+    pub fn try_start_with(dir: &Path, more: &[&str]) -> Result<Server, String> {
+        Server::launch(isochrone(), dir, more)
     }
 
     /// As [`Server::start`], in the control group of this directory.

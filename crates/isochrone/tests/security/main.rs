@@ -3,6 +3,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 
+mod at_rest;
 mod clients;
 mod nodes;
 #[path = "../differential/postgres.rs"]

@@ -1,5 +1,6 @@
 //! The cluster port: tokens, mutual TLS, revocation.
 
+use std::io::{Read, Write};
 use std::time::Duration;
 
 use isochrone_cli::local::{NodeProcess, reserve_ports};
@@ -15,8 +16,11 @@ async fn a_cluster_that_trusts_nobody() {
     let [certs, foreign, stranger] = ["0/certs", "foreign", "stranger"].map(|name| dir.path().join(name));
     let start = |n: usize, token: &str| {
         let data = dir.path().join(n.to_string());
+        let audit = data.with_extension("audit");
         let args = [
             "--no-trust",
+            "--audit",
+            audit.to_str().unwrap(),
             "--data",
             data.to_str().unwrap(),
             "--sql",
@@ -81,6 +85,42 @@ async fn a_cluster_that_trusts_nobody() {
     tool(&["cert", "revoke", certs.join("root1.crt").to_str().unwrap()], Some(&certs)).unwrap();
     refused(sql(gateways[2], &root, "select 1"), "cannot connect");
     sql(gateways[2], &certified(&certs, "root", 2), "insert into t values ('y')").unwrap();
+
+    let (http, file) = (nodes[2].ready(PATIENCE).await.unwrap().http, dir.path().join("token"));
+    let get = |path: &str, token: &str| {
+        let (mut socket, mut answer) = (std::net::TcpStream::connect(http).unwrap(), String::new());
+        write!(socket, "GET {path} HTTP/1.0\r\nAuthorization: Bearer {}\r\n\r\n", token.trim()).unwrap();
+        socket.read_to_string(&mut answer).unwrap();
+        if answer[9..].starts_with("200") { Ok(answer) } else { Err(answer) }
+    };
+    let [token, other] =
+        [&certs, &foreign].map(|dir| run(&["cert", "monitor", "scraper"], Some(dir)).unwrap());
+    get("/metrics", &token).unwrap();
+    refused(get("/changes", &token), "for monitoring only");
+    refused(get("/metrics", &joiner.monitor_token("old", 0).unwrap()), "expired");
+    for wrong in [&other, &token[..20], &token[..token.len() - 5], &token.replace('\n', "=")] {
+        refused(get("/metrics", wrong), "not of this cluster");
+    }
+    std::fs::write(&file, &token).unwrap();
+    tool(&["cert", "revoke", file.to_str().unwrap()], Some(&certs)).unwrap();
+    refused(get("/metrics", &token), "revoked");
+
+    tool(&["upgrade", "finish"], Some(&certs)).unwrap();
+    sql(
+        gateways[0],
+        &certified(&certs, "root", 3),
+        &format!("create /*{}*/ role behind_padding", "é".repeat(9_000)),
+    )
+    .unwrap();
+    let audit =
+        ["0.audit", "2.audit"].map(|name| std::fs::read_to_string(dir.path().join(name)).unwrap()).concat();
+    let init = format!(
+        r#""admin","client":"127.0.0.1","key":"{}","request":"Init""#,
+        certs::key_id(&certs.join("node.crt")).unwrap()
+    );
+    for words in [&init, "NodeList", "Upgrade { finish: true }", r#""token":"scraper""#, "behind_padding"] {
+        assert!(audit.contains(words) && !audit.contains(token.trim()), "{words}: {audit}");
+    }
     let log = std::fs::read_to_string(dir.path().join("0.log")).unwrap();
     for why in ["token is used", "certificate expired", "revoked", "UnknownIssuer", "not a node's"] {
         assert!(log.contains(why) && !log.contains(tokens[0][70..].trim()), "{why}: {log}");
