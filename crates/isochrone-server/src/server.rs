@@ -240,6 +240,7 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     };
     let node = running.node().clone();
     let database = Database::new(node.store.clone(), node.env.clone(), DATABASE);
+    database.set_encrypted_at_rest(config.security.encrypted);
     access.open(&database);
     database.set_dial(crate::publisher::dial(node.env.memory.clone()));
     database.set_buckets(crate::s3::open);

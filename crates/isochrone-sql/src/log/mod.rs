@@ -58,6 +58,7 @@ pub(crate) struct NodeLog {
     /// A job or a subscription was started here.
     started: Arc<tokio::sync::Notify>,
     dial: std::sync::OnceLock<Dial>,
+    encrypted_at_rest: std::sync::OnceLock<bool>,
     buckets: std::sync::OnceLock<OpenBucket>,
     disk_bytes: std::sync::OnceLock<u64>,
 }
@@ -143,6 +144,11 @@ impl Consumer {
 }
 
 impl Database {
+    /// If so, a BACKUP at this node needs a passphrase or the option `unencrypted`. Once.
+    pub fn set_encrypted_at_rest(&self, encrypted: bool) {
+        let _second = self.log.encrypted_at_rest.set(encrypted);
+    }
+
     /// How subscriptions reach their publishers. Once.
     pub fn set_dial(&self, dial: Dial) {
         let _second = self.log.dial.set(dial);

@@ -50,6 +50,12 @@ fn a_disk_tells_nothing_without_its_key() {
     fails(data, &["--key-file", old], "in use");
     refused(key(&["lock"], old), "in use");
     fill(&server, "hidden_word");
+    let backup = |dir: &str, with: &str| {
+        sql(server.sql, "user=root", &format!("backup into '{}' {with}", image.0.path().join(dir).display()))
+    };
+    refused(backup("disk/backup", ""), "the backup would not be");
+    backup("disk/backup", "with encryption_passphrase = 'hidden_word'").unwrap();
+    backup("elsewhere", "with unencrypted").unwrap();
     refused(key(&["rotate", "--new-key-file", old], new), "key is wrong");
     refused(key(&["rotate", "--new-key-command", "head -c 32 /dev/urandom"], old), "second time");
     key(&["rotate", "--new-key-file", new], old).unwrap();

@@ -35,6 +35,8 @@ pub(crate) struct Request {
     pub moment: Option<Moment>,
     pub rate: Option<u64>,
     pub passphrase: Option<String>,
+    /// A plain backup is meant.
+    pub unencrypted: bool,
 }
 
 impl std::fmt::Debug for Request {
@@ -61,6 +63,21 @@ impl Request {
             ..Job::default()
         };
         match &self.task {
+            _ if self.unencrypted && self.passphrase.is_some() => {
+                return Err(Error::invalid_parameter(
+                    "unencrypted and encryption_passphrase exclude each other",
+                ));
+            }
+            Task::Backup { .. }
+                if !self.unencrypted
+                    && self.passphrase.is_none()
+                    && names.db.log.encrypted_at_rest.get() == Some(&true) =>
+            {
+                return Err(Error::invalid_parameter(
+                    "this node's data is encrypted, and the backup would not be",
+                )
+                .with_hint("Add WITH encryption_passphrase = '..', or WITH unencrypted."));
+            }
             Task::Backup { incremental } => job.incremental = *incremental,
             Task::Database(name) if name.is_empty() => {
                 return Err(Error::syntax("zero-length delimited identifier"));

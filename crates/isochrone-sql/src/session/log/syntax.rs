@@ -100,7 +100,14 @@ fn backup(t: &mut Tokens, verb: &str) -> Result<Action, Error> {
         t.expect(&["from"])?;
         t.eat(&["latest", "in"]);
     }
-    let mut request = Request { task, location: string(t)?, moment: None, rate: None, passphrase: None };
+    let mut request = Request {
+        task,
+        location: string(t)?,
+        moment: None,
+        rate: None,
+        passphrase: None,
+        unencrypted: false,
+    };
     request.moment = match as_of::clause(t)? {
         None => None,
         Some(AsOf::Exact(moment)) if verb == "restore" => Some(moment),
@@ -115,11 +122,12 @@ fn backup(t: &mut Tokens, verb: &str) -> Result<Action, Error> {
 fn backup_option(t: &mut Tokens, request: &mut Request) -> Result<(), Error> {
     let (name, _) = (t.ident()?, t.eat_token(&Token::Eq));
     let is_valid = match name.as_str() {
+        "unencrypted" => !std::mem::replace(&mut request.unencrypted, true),
         "max_rate" => *request.rate.insert(t.number()?) > 0,
         "encryption_passphrase" => !request.passphrase.insert(string(t)?).is_empty(),
         _ => false,
     };
-    let known = "the options are max_rate, in MiB a second, and encryption_passphrase, which is not empty";
+    let known = "the options are max_rate, in MiB a second, unencrypted, and encryption_passphrase, which is not empty";
     is_valid.then_some(()).ok_or_else(|| Error::invalid_parameter(known))
 }
 
