@@ -244,8 +244,8 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     access.open(&database);
     database.set_dial(crate::publisher::dial(node.env.memory.clone()));
     database.set_buckets(crate::s3::open);
-    if let Ok(disk) = rustix::fs::statvfs(&config.node.data_dir) {
-        database.set_disk_bytes(disk.f_blocks.saturating_mul(disk.f_frsize));
+    if let Some((_, total)) = node.env.disk.space(&config.node.data_dir) {
+        database.set_disk_bytes(total);
     }
     audit.into_iter().for_each(|audit| database.set_audit(audit));
     let processors = std::thread::available_parallelism().map_or(1, |n| n.get());
