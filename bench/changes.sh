@@ -7,17 +7,18 @@ PG_SETTINGS='wal_level = logical'
 . "$(dirname "$0")/lib.sh"
 q() { psql -qXAt -v ON_ERROR_STOP=1 -c "$1"; }
 load() { pgbench -n -N -M prepared --max-tries 10 "$@" | awk '/actually processed/ { print $NF + 0 }'; }
-follow() { curl -sN -m $((seconds + 2)) http://127.0.0.1:8542/changes || true; }
+follow() { # so many times at once
+  seq "$1" | sed 's|.*|url = http://127.0.0.1:8542/changes|' |
+    curl -sNZ --parallel-immediate --parallel-max 100 -m $((seconds + 2)) -K - 2>/dev/null || true
+}
 delays='import sys, time
 ms = sorted(time.time() * 1e3 - float(line[15:31]) / 1e3 for line in sys.stdin if "\"seq\": 1," in line) or [0]
 print(f"; {len(ms)} seen, delay p50 {ms[len(ms) // 2]:.0f} ms, p99 {ms[len(ms) * 99 // 100]:.0f} ms", end="")'
 
 cell() { # followers, arguments of pgbench
   local pids=() before count n
-  for n in $(seq "$1"); do
-    if [ "$n" = 1 ]; then follow | python3 -c "$delays" & else follow >/dev/null & fi
-    pids+=($!)
-  done
+  if [ "$1" -gt 1 ]; then follow $(($1 - 1)) >/dev/null & pids+=($!); fi
+  if [ "$1" -gt 0 ]; then follow 1 | python3 -c "$delays" & pids+=($!); fi
   [ "$1" = 0 ] || sleep 0.7
   before=$(cpu_us "$iso")
   count=$(load -T "$seconds" "${@:2}")

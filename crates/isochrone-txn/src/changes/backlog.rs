@@ -166,3 +166,61 @@ impl Backlogs {
         self.lock().clear();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use isochrone_base::Timestamp;
+    use isochrone_base::memory::Budget;
+    use isochrone_env::fake::MemDisk;
+    use isochrone_env::os::TokioTimer;
+
+    use super::*;
+
+    /// Reads changes that arrive by key, in windows of about 20. Gives the number of scans.
+    async fn scans(count: u64, per_timestamp: u64, disk_bytes: u64) -> usize {
+        let change = |n: u64| Change {
+            at: Position {
+                key: n.to_be_bytes().into(),
+                ..Position::at(Timestamp(n * 7_919 % count / per_timestamp))
+            },
+            old: None,
+            new: Some("value".into()),
+        };
+        let space = TempSpace::new(Arc::new(MemDisk::new()), "/tmp".into(), disk_bytes);
+        let (memory, backlogs, mut read, mut scans) =
+            (Budget::unlimited(), Backlogs::default(), Vec::new(), 0);
+        let interval = Position::default()..Position::at(Timestamp(count));
+        let mut request =
+            WindowRequest { spans: vec![KeyRange::all()], interval, bytes_max: 20 * change(0).bytes() };
+        while !request.interval.is_empty() {
+            let (mut merge, backlog) =
+                (Merge::new(&request, &memory, Some(space.clone())), backlogs.find(&request));
+            if backlog.is_none() {
+                scans += 1;
+                let mut found = (0..count).map(change).filter(|change| request.interval.contains(&change.at));
+                found.try_for_each(|change| merge.add(ShardId(1), change)).unwrap();
+            }
+            let window = merge.finish(&request, backlog, &backlogs, Arc::new(TokioTimer)).await.unwrap();
+            assert!(per_timestamp > 20 || window.end == Position::at(window.end.ts), "GL3");
+            read.extend(window.changes.into_iter().map(|(_, change)| change));
+            request.interval.start = window.end;
+        }
+        let mut expected = Vec::from_iter((0..count).map(change));
+        expected.sort_by_key(|change| change.at.clone());
+        assert_eq!(read, expected);
+        tokio::time::sleep(4 * LINGER).await;
+        assert_eq!(space.bytes(), 0);
+        scans
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_scan_serves_many_windows_if_there_is_room() {
+        for per_timestamp in [1, 3, 2_000] {
+            assert_eq!(scans(300, per_timestamp, u64::MAX).await, 1);
+            assert!(scans(2_000, per_timestamp, u64::MAX).await < 15);
+            for disk_bytes in [0, 300, 5_000] {
+                assert!(scans(300, per_timestamp, disk_bytes).await > 1);
+            }
+        }
+    }
+}
