@@ -54,7 +54,7 @@ impl Postgres {
             "--locale=C.UTF-8",
         ]));
         let options = format!(
-            "-h '' -p 5432 -k {} -F -c timezone=UTC -c wal_level=logical",
+            "-h '' -p 5432 -k {} -F -c timezone=UTC -c wal_level=logical -c autovacuum=off",
             server.dir.path().display()
         );
         run(server.tool("pg_ctl").args(["-o", &options, "-l", "log", "-w", "start"]));
