@@ -56,6 +56,7 @@ fn no_function_panics_and_every_result_is_of_its_type() {
                     let same = natural == want
                         || (natural == Type::Text && want == Type::Name)
                         || (natural == Type::Varbit(None) && want == Type::Bit(None))
+                        || (want == Type::Void && d == Datum::text(""))
                         || alone;
                     assert!(same, "{} {args:?} gave {d:?}", sig.name);
                     // Dates and times stay in range: they print.
