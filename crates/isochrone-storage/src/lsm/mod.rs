@@ -1,4 +1,4 @@
-//! The engine on disk: one `lsm-tree` per store, which has neither log nor write batch.
+//! The engine on disk: a memtable of our own in front of the tables of one `lsm-tree`, which has neither log nor write batch.
 //!
 //! How a batch is atomic: all writers take the gate; a batch inserts under one sequence number and then raises the
 //! published one, which is what readers read at. Memtables rotate only under the gate, so a flush holds whole
@@ -8,13 +8,12 @@
 //! 1. `published` rises only under the gate, to a number above every finished batch and at most the number of the
 //!    next one. The tree takes numbers from the same counter for its versions, so we never use the tree's own
 //!    "visible" counter: it would rise in the middle of a batch.
-//! 2. The tree keeps a version for every number that somebody scans at: versions are dropped only below the
-//!    watermark, the minimum of `published` and of all pinned numbers. Point reads use a [`View`] instead, which
-//!    keeps alive what it shows.
+//! 2. Nobody reads through the tree: a [`View`] keeps alive what it shows. So flushes and compactions keep only the
+//!    newest row of a key, whoever reads.
 //! 3. `flushed <= sealed <= written`, in batches.
 //!
 //! Threads: `storage-flush` and `storage-compact`, one each per engine. Lock order: gate, then the tree's locks, then
-//! view; pins alone.
+//! view, then a memtable.
 //!
 //! Bounds: a flush begins by itself at [`LsmConfig::memtable_bytes`] times 1.5; at 3 times, or with
 //! [`L0_RUNS_MAX`] runs in level 0, writes wait. So memory holds at most 3 + 3 times that (one memtable being
@@ -22,38 +21,28 @@
 //!
 //! How it fails: the first error of a flush or compaction is kept and repeated (`Poisoned`); data written after the
 //! last flush stays readable until the engine is closed. A read error is returned to its reader only.
-//!
-//! Missing: the tree syncs its manifest under a lock that opening a scan takes for a moment, so a scan can wait for
-//! one sync when a flush or compaction ends. Point reads and writes do not.
 
 mod dir;
-mod pack;
+mod memtable;
+mod scan;
 mod view;
 mod worker;
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, RwLock};
 
 use isochrone_base::{Bytes, ClusterVersion, KeyRange, version};
 use lsm_tree::config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PinningPolicy};
-use lsm_tree::{AbstractTree, AnyTree, Cache, Guard, InternalValue, SequenceNumberCounter, Tree, ValueType};
+use lsm_tree::{AbstractTree, AnyTree, Cache, SequenceNumberCounter, Tree};
 
 use self::view::View;
-use crate::{
-    ENGINE_KEY_BYTES_MAX, Engine, EngineStats, Error, FlushCallback, Reader, Result, ScanIter, Snapshot,
-    WriteBatch,
-};
+use crate::{Engine, EngineStats, Error, FlushCallback, Reader, Result, ScanIter, Snapshot, WriteBatch};
 
 /// Runs in level 0 at which writes wait for the compaction. Compaction begins at 4.
 pub const L0_RUNS_MAX: u64 = 16;
 /// Smallest [`LsmConfig::memtable_bytes`]; smaller ones are raised to it, so that a write never waits for ever.
 pub const MEMTABLE_BYTES_MIN: u64 = 4 << 10;
-/// Rows of one table or memtable that [`Engine::approximate_bytes`] looks at, and their bytes.
-const ESTIMATE_ROWS_MAX: usize = 1_024;
-const ESTIMATE_BYTES_MAX: u64 = 1 << 20;
 
 /// How an engine on disk is set up.
 #[derive(Clone, Debug)]
@@ -95,12 +84,12 @@ struct Shared {
     seq: SequenceNumberCounter,
     /// Readers see everything below it.
     published: AtomicU64,
-    /// What point reads look at; exchanged as a whole.
+    /// What readers look at; exchanged as a whole.
     view: RwLock<Arc<View>>,
     /// Held while new tables are put into the view, so that it never goes back to older ones.
     tables: Mutex<()>,
-    /// How often each number is pinned by snapshots and scans.
-    pins: Mutex<BTreeMap<u64, usize>>,
+    /// Snapshots and scans that are held.
+    pins: AtomicU64,
     gate: Mutex<Gate>,
     /// Work for the flush thread.
     flush_work: Condvar,
@@ -165,49 +154,37 @@ impl Shared {
         self.gate.lock().expect("no panic while the gate is held")
     }
 
-    fn pins(&self) -> MutexGuard<'_, BTreeMap<u64, usize>> {
-        self.pins.lock().expect("no panic while the pins are held")
-    }
-
-    /// Below this number nobody reads, now or later.
+    /// For the tree: nobody reads what a row or version below this number has replaced (invariant 2).
     fn watermark(&self) -> u64 {
-        let published = self.published.load(Ordering::Acquire);
-        // Who pins after we looked pins a number not below `published`.
-        self.pins().keys().next().map_or(published, |oldest| published.min(*oldest))
+        self.seq.get()
     }
 
     fn view(&self) -> Arc<View> {
         self.view.read().expect("no panic while the view is exchanged").clone()
     }
 
-    fn change_view(&self, change: impl FnOnce(&View) -> View) {
+    fn change_view(&self, change: impl FnOnce(View) -> View) {
         let _old = {
             let mut view = self.view.write().expect("no panic while the view is exchanged");
-            let new = Arc::new(change(&view));
+            let new = Arc::new(change(View::clone(&view)));
             std::mem::replace(&mut *view, new)
         };
         // Dropped here, after the lock: it may hold the last reference to much.
     }
 
     fn pin(self: &Arc<Shared>) -> Arc<Pin> {
-        let mut view = self.view();
-        loop {
-            let seqno = {
-                let mut pins = self.pins();
-                let seqno = self.published.load(Ordering::Acquire);
-                *pins.entry(seqno).or_insert(0) += 1;
-                seqno
-            };
-            let pin = Pin { shared: self.clone(), seqno, view };
-            // Still current after the number was taken: then every batch below the number is in the view.
-            view = self.view();
-            if Arc::ptr_eq(&view, &pin.view) {
-                return Arc::new(pin);
-            }
-        }
+        self.pins.fetch_add(1, Ordering::Relaxed);
+        // While the view stays, every batch below the number is in it.
+        let view = self.view.read().expect("no panic while the view is exchanged");
+        Arc::new(Pin {
+            shared: self.clone(),
+            seqno: self.published.load(Ordering::Acquire),
+            view: view.clone(),
+        })
     }
 }
 
+/// One published state.
 struct Pin {
     shared: Arc<Shared>,
     seqno: u64,
@@ -216,75 +193,25 @@ struct Pin {
 
 impl Drop for Pin {
     fn drop(&mut self) {
-        let mut pins = self.shared.pins();
-        if let Some(n) = pins.get_mut(&self.seqno) {
-            *n -= 1;
-            if *n == 0 {
-                pins.remove(&self.seqno);
-            }
-        }
+        self.shared.pins.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 struct LsmSnapshot(Arc<Pin>);
 
-/// The tree's bounds of a range. The tree refuses long keys, as bounds too; there are none, so a long bound means the
-/// same as its beginning, with the key that equals the beginning below it.
-fn bounds(range: &KeyRange) -> (Bound<&[u8]>, Bound<&[u8]>) {
-    let start = match range.start.get(..ENGINE_KEY_BYTES_MAX) {
-        Some(cut) if range.start.len() > cut.len() => Bound::Excluded(cut),
-        _ => Bound::Included(range.start.as_slice()),
-    };
-    let end = match range.end.get(..ENGINE_KEY_BYTES_MAX) {
-        _ if range.end.is_empty() => Bound::Unbounded,
-        Some(cut) if range.end.len() > cut.len() => Bound::Included(cut),
-        _ => Bound::Excluded(range.end.as_slice()),
-    };
-    (start, end)
-}
-
 impl Reader for LsmSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        if key.len() > ENGINE_KEY_BYTES_MAX {
-            return Ok(None);
-        }
         self.0.view.get(key, self.0.seqno).map_err(|e| self.0.shared.noted(e))
     }
 
     fn scan(&self, range: &KeyRange, reverse: bool) -> ScanIter {
-        if range.is_empty() {
-            return Box::new(std::iter::empty());
-        }
-        let rows = self.0.shared.tree.range::<&[u8], _>(bounds(range), self.0.seqno, None);
-        Box::new(LsmScan { rows: Some(rows), reverse, pin: self.0.clone() })
+        let pin = self.0.clone();
+        let rows = pin.view.scan(range, reverse, pin.seqno);
+        Box::new(rows.map(move |row| row.map_err(|e| pin.shared.noted(map_error("scan", e)))))
     }
 }
 
 impl Snapshot for LsmSnapshot {}
-
-type Rows = Box<dyn DoubleEndedIterator<Item = lsm_tree::IterGuardImpl> + Send>;
-
-struct LsmScan {
-    rows: Option<Rows>,
-    reverse: bool,
-    pin: Arc<Pin>,
-}
-
-impl Iterator for LsmScan {
-    type Item = Result<(Bytes, Bytes)>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let rows = self.rows.as_mut()?;
-        let row = if self.reverse { rows.next_back() } else { rows.next() }?;
-        match row.into_inner() {
-            Ok((key, value)) => Some(Ok((key.into(), value.into()))),
-            Err(e) => {
-                self.rows = None;
-                Some(Err(self.pin.shared.noted(map_error("scan", e))))
-            }
-        }
-    }
-}
 
 impl LsmEngine {
     /// Opens the directory, or makes it if it is missing or empty. The state is that of the last flush.
@@ -317,13 +244,13 @@ impl LsmEngine {
         seq.fetch_max(first);
         let shared = Arc::new(Shared {
             l0_runs: AtomicU64::new(tree.l0_run_count() as u64),
-            view: RwLock::new(Arc::new(View::of(&tree))),
+            view: RwLock::new(Arc::new(View::of(&tree, config.memtable_bytes))),
             tables: Mutex::new(()),
             tree,
             config,
             published: AtomicU64::new(seq.get()),
             seq,
-            pins: Mutex::default(),
+            pins: AtomicU64::new(0),
             gate: Mutex::new(Gate { compact_wanted: true, ..Gate::default() }),
             flush_work: Condvar::new(),
             compact_work: Condvar::new(),
@@ -393,9 +320,6 @@ impl Drop for LsmEngine {
 
 impl Reader for LsmEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        if key.len() > ENGINE_KEY_BYTES_MAX {
-            return Ok(None);
-        }
         // In this order: invariant 2 of `view`.
         let view = self.shared.view();
         view.get(key, self.shared.published.load(Ordering::Acquire)).map_err(|e| self.shared.noted(e))
@@ -417,8 +341,6 @@ impl Engine for LsmEngine {
             return Ok(());
         }
         let shared = &*self.shared;
-        let bytes = batch.bytes() as u64;
-        let rows = pack::pack(batch);
         let mut gate = shared.gate();
         let mut waited = false;
         while gate.active_bytes >= shared.config.stall_bytes()
@@ -436,17 +358,10 @@ impl Engine for LsmEngine {
         }
         let seqno = shared.seq.next();
         // Rotation needs the gate, so this stays the active memtable for the whole batch.
-        let memtable = shared.view().active.clone();
-        for (key, value) in rows {
-            let item = match value {
-                Some(value) => InternalValue::from_components(key, value, seqno, ValueType::Value),
-                None => InternalValue::new_tombstone(key, seqno),
-            };
-            gate.active_bytes = memtable.insert(item).1;
-        }
+        gate.active_bytes = shared.view().active.insert(&batch, seqno);
         gate.written += 1;
         gate.stats.batches += 1;
-        gate.stats.bytes_written += bytes;
+        gate.stats.bytes_written += batch.bytes() as u64;
         shared.published.store(seqno + 1, Ordering::Release);
         if gate.active_bytes >= shared.config.flush_bytes() && gate.wanted <= gate.sealed {
             gate.wanted = gate.written;
@@ -499,7 +414,7 @@ impl Engine for LsmEngine {
     }
 
     fn approximate_bytes(&self, range: &KeyRange) -> u64 {
-        worker::approximate_bytes(&self.shared.tree, range)
+        self.shared.view().approximate_bytes(range)
     }
 
     fn version(&self) -> &Arc<ClusterVersion> {
@@ -526,14 +441,13 @@ impl Engine for LsmEngine {
     fn stats(&self) -> EngineStats {
         let tree = &self.shared.tree;
         let (l0_runs, tables, disk_bytes) = (tree.l0_run_count(), tree.table_count(), tree.disk_space());
-        let snapshots: usize = self.shared.pins().values().sum();
         let gate = self.shared.gate();
         EngineStats {
             l0_runs: l0_runs as u64,
             tables: tables as u64,
             disk_bytes,
             memtable_bytes: gate.active_bytes + gate.sealed_bytes,
-            snapshots: snapshots as u64,
+            snapshots: self.shared.pins.load(Ordering::Relaxed),
             damage: match gate.poison.as_deref() {
                 Some(Error::Corruption(what)) => Some(what.clone()),
                 _ => gate.stats.damage.clone(),

@@ -10,11 +10,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use isochrone_base::KeyRange;
 use lsm_tree::compaction::filter::Context;
 use lsm_tree::compaction::{CompactionFilter, Factory, ItemAccessor, Leveled, Verdict};
-use lsm_tree::{AbstractTree, InternalValue, Memtable, Tree, ValueType};
+use lsm_tree::{AbstractTree, SeqNo};
 
-use super::view::View;
-use super::{ESTIMATE_BYTES_MAX, ESTIMATE_ROWS_MAX, Shared, map_error};
-use crate::{ENGINE_KEY_BYTES_MAX, Error, Result};
+use super::memtable::Memtable;
+use super::view::{View, runs_of};
+use super::{Shared, map_error};
+use crate::{Error, Result};
 
 /// Runs a thread's body and keeps its error.
 pub(super) fn guarded(shared: &Shared, name: &'static str, body: fn(&Shared) -> Result<()>) {
@@ -31,12 +32,8 @@ pub(super) fn guarded(shared: &Shared, name: &'static str, body: fn(&Shared) -> 
 }
 
 pub(super) fn flush_loop(shared: &Shared) -> Result<()> {
-    // Freeing a memtable takes some hundred milliseconds. The last reference to one stays here, so that neither a
-    // reader nor the tree, which would do it under its lock, has to. One that is still read stays until the next flush.
-    let mut flushed_memtables: Vec<Arc<Memtable>> = Vec::new();
     loop {
-        flushed_memtables.retain(|memtable| Arc::strong_count(memtable) > 1);
-        let sealed = {
+        let (sealed, memtable) = {
             let mut gate = shared.gate();
             loop {
                 if shared.stopping.load(Ordering::Acquire) || gate.poison.is_some() {
@@ -47,26 +44,26 @@ pub(super) fn flush_loop(shared: &Shared) -> Result<()> {
                 }
                 gate = shared.flush_work.wait(gate).expect("no panic while the gate is held");
             }
-            if let Some(memtable) = shared.tree.rotate_memtable() {
-                flushed_memtables.push(memtable);
-                let active = shared.tree.active_memtable();
-                shared.change_view(|view| view.rotated(active));
-            }
+            let (memtable, active) =
+                (shared.view().active.clone(), Memtable::new(shared.config.memtable_bytes));
+            shared.change_view(|view| View { active, sealed: Some(memtable.clone()), ..view });
             gate.sealed = gate.written;
             gate.sealed_bytes = std::mem::take(&mut gate.active_bytes);
             // Writers that waited for room in the active memtable go on now.
             shared.progress.notify_all();
-            gate.sealed
+            (gate.sealed, memtable)
         };
-        let watermark = shared.watermark();
-        {
-            let lock = shared.tree.get_flush_lock();
-            // A flush only creates files: its failure says nothing about what is stored.
-            shared.tree.flush(&lock, watermark).map_err(|e| match e {
-                lsm_tree::Error::Io(e) => Error::io("flush", e),
-                e => map_error("flush", e),
-            })?;
-        }
+        let rows = memtable.scan(&KeyRange::all(), false, SeqNo::MAX).map(Ok);
+        let flushed = shared.tree.flush_to_tables(rows).and_then(|made| match made {
+            Some((tables, _)) => shared.tree.register_tables(&tables, None, None, &[], shared.watermark()),
+            None => Ok(()),
+        });
+        // A flush only creates files: its failure says nothing about what is stored.
+        flushed.map_err(|e| match e {
+            lsm_tree::Error::Io(e) => Error::io("flush", e),
+            e => map_error("flush", e),
+        })?;
+        drop(memtable);
         publish_and_tidy(shared, true)?;
         {
             let mut gate = shared.gate();
@@ -118,83 +115,18 @@ pub(super) fn compact_loop(shared: &Shared) -> Result<()> {
     }
 }
 
-/// Lets readers use the tree's newest version (which holds the sealed memtables, after a flush), and drops the versions
-/// with their memtables and files that nobody reads any more.
+/// Lets readers use the tree's newest version (which holds the sealed memtable, after a flush), and drops the older ones.
 pub(super) fn publish_and_tidy(shared: &Shared, flushed: bool) -> Result<()> {
     {
         let _tables = shared.tables.lock().expect("no panic while tables are exchanged");
-        let tables = View::of(&shared.tree);
-        shared.change_view(|view| view.with_tables(&tables, flushed));
-    }
-    {
-        let _gate = shared.gate();
-        // No batch is half written while we hold the gate.
-        shared.published.store(shared.seq.get(), Ordering::Release);
+        let runs = runs_of(&shared.tree);
+        shared.change_view(|view| View { runs, sealed: view.sealed.filter(|_| !flushed), ..view });
     }
     shared.l0_runs.store(shared.tree.l0_run_count() as u64, Ordering::Release);
     let watermark = shared.watermark();
     let path = shared.tree.tree_config().path.clone();
     let mut versions = shared.tree.get_version_history_lock();
     versions.maintenance(&path, watermark).map_err(|e| map_error("drop old versions", e))
-}
-
-/// Whole tables and memtables inside the range count in full; of those that reach over its ends up to
-/// [`ESTIMATE_ROWS_MAX`] rows or [`ESTIMATE_BYTES_MAX`] are looked at, and when that is not all, half of the table counts.
-pub(super) fn approximate_bytes(tree: &Tree, range: &KeyRange) -> u64 {
-    if range.is_empty() {
-        return 0;
-    }
-    let inside = |key: &[u8]| range.contains(key);
-    // The tree has no empty keys (this is the smallest there can be), and no long ones.
-    let start = match range.start.as_slice() {
-        [] => &[0],
-        start => &start[..start.len().min(ENGINE_KEY_BYTES_MAX)],
-    };
-    let mut bytes = 0;
-    for table in tree.current_version().iter_tables() {
-        let (min, max) = (table.metadata.key_range.min(), table.metadata.key_range.max());
-        if &**max < range.start.as_slice() || (!range.end.is_empty() && &**min >= range.end.as_slice()) {
-            continue;
-        }
-        let size = table.metadata.file_size;
-        if inside(min) && inside(max) {
-            bytes += size;
-            continue;
-        }
-        let mut part = 0;
-        let mut rows = 0;
-        for row in table.range(lsm_tree::Slice::from(start)..) {
-            let Ok(row) = row else { break };
-            let key = &row.key.user_key;
-            if !inside(key) && **key >= *range.start {
-                break;
-            }
-            part += (row.key.user_key.len() + row.value.len()) as u64;
-            rows += 1;
-            if rows == ESTIMATE_ROWS_MAX || part >= ESTIMATE_BYTES_MAX {
-                part = part.max(size / 2);
-                break;
-            }
-        }
-        bytes += part;
-    }
-    let memtable = tree.active_memtable();
-    let from = InternalValue::from_components(start, [], u64::MAX, ValueType::Value);
-    let mut part = 0;
-    let mut rows = 0;
-    for row in memtable.items.range(from.key..) {
-        let key = &row.key().user_key;
-        if !inside(key) && **key >= *range.start {
-            break;
-        }
-        part += (row.key().user_key.len() + row.value().len()) as u64;
-        rows += 1;
-        if rows == ESTIMATE_ROWS_MAX || part >= ESTIMATE_BYTES_MAX {
-            part = part.max(memtable.size() / 2);
-            break;
-        }
-    }
-    bytes + part
 }
 
 /// Ends a running compaction when the engine is closed; otherwise keeps everything.

@@ -69,7 +69,8 @@ pub fn user_key(physical: &[u8]) -> &[u8] {
 
 /// What all superseded versions of a user key begin with.
 pub fn history_prefix(key: &[u8]) -> Key {
-    let mut out = Vec::with_capacity(key.len() + 16);
+    // With room for the timestamp, and for the escaped zeros of table, index and some integers.
+    let mut out = Vec::with_capacity(key.len() + 32);
     out.push(Space::History.byte());
     ordered::put_bytes(&mut out, key);
     out

@@ -209,8 +209,9 @@ impl MvccScan {
         self.newest_seen
     }
 
-    fn row(&mut self, physical: Bytes, bytes: Bytes) -> Result<Option<Row>> {
-        let key = physical.slice(1..);
+    fn row(&mut self, mut key: Bytes, bytes: Bytes) -> Result<Option<Row>> {
+        // In place: a slice would share the key, which costs an allocation.
+        bytes::Buf::advance(&mut key, 1);
         let (newest, held) = decode(&bytes)?;
         self.newest_seen = self.newest_seen.max(newest);
         let (ts, held) = if newest <= self.ts {

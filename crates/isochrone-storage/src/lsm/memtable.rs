@@ -1,0 +1,419 @@
+//! The rows that were written since the last flush, in key order.
+//!
+//!     leaves   [first key | address, address ..] [first key | address ..] ..      one address a key: its newest row
+//!     chunks   number | address of the older row | lengths | key | value          rows as they came
+//!
+//! Batches come sorted, so most rows go next to the one before them, without a search or an allocation. A key that is written
+//! again keeps one place in its leaf: scans do not pass its older rows. A Bloom filter answers most lookups of absent keys.
+//! The reasons are in ADR 24.
+//!
+//! Invariants
+//!   MT1  Rows are never changed or dropped. A read at a number sees the last row of each key below that number.
+//!   MT2  A leaf holds the keys from its first key up to the next leaf's. The first leaf begins with the empty key.
+//!
+//! One thread writes. Nobody holds the lock for more than [`STEP_ROWS`] rows.
+
+use std::sync::{Arc, RwLock, RwLockReadGuard};
+
+use isochrone_base::{Bytes, KeyRange};
+use lsm_tree::{InternalValue, ValueType};
+
+use crate::{ENGINE_KEY_BYTES_MAX, WriteBatch};
+
+/// A leaf with more keys is split.
+const LEAF_KEYS_MAX: usize = if cfg!(test) { 4 } else { 256 };
+/// Rows that are written, or looked at by a scan, under the lock at a time.
+const STEP_ROWS: usize = if cfg!(test) { 8 } else { 256 };
+/// Rows of a scan's first step: many scans want one.
+const FIRST_STEP_ROWS: usize = 2;
+/// Rows that an estimate looks at.
+const ESTIMATE_ROWS_MAX: usize = 1_024;
+/// Longer values are kept as they come, not copied.
+const INLINE_BYTES_MAX: usize = 4 << 10;
+/// Bytes of rows for each word of the filter: about five small rows. Then 1 % of absent keys pass.
+const FILTER_BYTES_A_WORD: u64 = 512;
+const FILTER_WORDS_MAX: u64 = 1 << 20;
+const CHUNK_BYTES: usize = 128 << 10;
+const HEADER_BYTES: usize = 24;
+const _: () = assert!(HEADER_BYTES + ENGINE_KEY_BYTES_MAX + INLINE_BYTES_MAX <= CHUNK_BYTES);
+
+/// In place of an address: there is no older row.
+const NONE: u64 = u64::MAX;
+/// In place of a value's length: a deletion. Otherwise, above [`INLINE_BYTES_MAX`]: the place of a large value, plus that.
+const DELETED: u32 = u32::MAX;
+
+/// Where a row begins: its chunk times [`CHUNK_BYTES`], plus its offset.
+type Address = u64;
+
+/// A place among the keys: a leaf, and a place in it or behind its last key.
+type Position = (usize, usize);
+
+/// What the filters of memtables and tables know a key by.
+pub(super) fn hash(key: &[u8]) -> u64 {
+    lsm_tree::table::filter::standard_bloom::Builder::get_hash(key)
+}
+
+/// See the module.
+pub(super) struct Memtable(RwLock<Rows>);
+
+struct Rows {
+    leaves: Vec<Leaf>,
+    chunks: Vec<Vec<u8>>,
+    large: Vec<Bytes>,
+    filter: Vec<u64>,
+    bytes: u64,
+}
+
+struct Leaf {
+    first: Box<[u8]>,
+    rows: Vec<Address>,
+}
+
+/// A row, and what follows it in its chunk.
+#[derive(Clone, Copy)]
+struct Row<'a>(&'a [u8]);
+
+enum Value<'a> {
+    Deleted,
+    Inline(&'a [u8]),
+    Large(&'a Bytes),
+}
+
+impl<'a> Row<'a> {
+    fn field<const N: usize>(self, at: usize) -> [u8; N] {
+        *self.0[at..].first_chunk().expect("a row begins with its header")
+    }
+
+    fn seqno(self) -> u64 {
+        u64::from_ne_bytes(self.field(0))
+    }
+
+    fn older(self) -> Address {
+        u64::from_ne_bytes(self.field(8))
+    }
+
+    fn key(self) -> &'a [u8] {
+        &self.0[HEADER_BYTES..][..u32::from_ne_bytes(self.field(16)) as usize]
+    }
+
+    fn value(self, rows: &'a Rows) -> Value<'a> {
+        match u32::from_ne_bytes(self.field(20)) {
+            DELETED => Value::Deleted,
+            n if n as usize > INLINE_BYTES_MAX => {
+                Value::Large(&rows.large[n as usize - INLINE_BYTES_MAX - 1])
+            }
+            n => Value::Inline(&self.0[HEADER_BYTES + self.key().len()..][..n as usize]),
+        }
+    }
+}
+
+impl Value<'_> {
+    fn inline(&self) -> &[u8] {
+        match self {
+            Value::Inline(bytes) => bytes,
+            Value::Deleted | Value::Large(_) => &[],
+        }
+    }
+}
+
+impl Rows {
+    fn row(&self, at: Address) -> Row<'_> {
+        Row(&self.chunks[(at / CHUNK_BYTES as u64) as usize][(at % CHUNK_BYTES as u64) as usize..])
+    }
+
+    /// The word of the filter and its bits for a key's [`hash`].
+    fn filter_bits(&self, hash: u64) -> (usize, u64) {
+        let bits = (0..4).fold(0, |bits, n| bits | 1 << (hash >> (6 * n) & 63));
+        ((((hash >> 32) * self.filter.len() as u64) >> 32) as usize, bits)
+    }
+
+    /// MT1.
+    fn row_below(&self, newest: Address, seqno: u64) -> Option<Row<'_>> {
+        let mut row = self.row(newest);
+        while row.seqno() >= seqno {
+            row = Some(row.older()).filter(|at| *at != NONE).map(|at| self.row(at))?;
+        }
+        Some(row)
+    }
+
+    /// Where the key is or belongs. All keys before the given position are below it.
+    fn seek(&self, key: &[u8], (mut leaf, mut at): Position) -> Position {
+        if self.leaves.get(leaf + 1).is_some_and(|next| *next.first <= *key) {
+            leaf += self.leaves[leaf + 1..].partition_point(|next| *next.first <= *key);
+            at = 0;
+        }
+        let rest = &self.leaves[leaf].rows[at..];
+        let is_below = |row: &Address| self.row(*row).key() < key;
+        // Behind a hint, the very next place is the likely one.
+        if at == 0 || rest.first().is_some_and(is_below) {
+            at += rest.partition_point(is_below);
+        }
+        (leaf, at)
+    }
+
+    /// The newest row of the key, if it stands there.
+    fn found(&self, (leaf, at): Position, key: &[u8]) -> Option<Address> {
+        self.leaves[leaf].rows.get(at).copied().filter(|row| self.row(*row).key() == key)
+    }
+
+    /// The newest rows of a range's keys.
+    fn between(&self, range: &KeyRange) -> impl DoubleEndedIterator<Item = &[Address]> + Clone {
+        let start = self.seek(&range.start, (0, 0));
+        let last = self.leaves.len() - 1;
+        let end = match range.end.is_empty() {
+            true => (last, self.leaves[last].rows.len()),
+            false => self.seek(&range.end, start),
+        };
+        (start.0..end.0 + 1).map(move |leaf| {
+            let rows = &self.leaves[leaf].rows[..];
+            let rows = if leaf == end.0 { &rows[..end.1] } else { rows };
+            if leaf == start.0 { &rows[start.1..] } else { rows }
+        })
+    }
+
+    fn append(&mut self, key: &[u8], value: Option<&Bytes>, seqno: u64, older: Address) -> Address {
+        let (length, inline) = match value {
+            None => (DELETED, &[][..]),
+            Some(value) if value.len() <= INLINE_BYTES_MAX => (value.len() as u32, &value[..]),
+            Some(value) => {
+                self.large.push(value.clone());
+                self.bytes += value.len() as u64;
+                ((INLINE_BYTES_MAX + self.large.len()) as u32, &[][..])
+            }
+        };
+        let bytes = HEADER_BYTES + key.len() + inline.len();
+        if self.chunks.last().is_none_or(|chunk| chunk.len() + bytes > CHUNK_BYTES) {
+            self.bytes += self.chunks.last().map_or(0, |chunk| CHUNK_BYTES - chunk.len()) as u64;
+            self.chunks.push(Vec::with_capacity(CHUNK_BYTES));
+        }
+        // Leaves are half full at least.
+        self.bytes += (bytes + 2 * size_of::<Address>()) as u64;
+        let number = self.chunks.len() - 1;
+        let chunk = &mut self.chunks[number];
+        let at = number as u64 * CHUNK_BYTES as u64 + chunk.len() as u64;
+        chunk.extend_from_slice(&seqno.to_ne_bytes());
+        chunk.extend_from_slice(&older.to_ne_bytes());
+        chunk.extend_from_slice(&(key.len() as u32).to_ne_bytes());
+        chunk.extend_from_slice(&length.to_ne_bytes());
+        chunk.extend_from_slice(key);
+        chunk.extend_from_slice(inline);
+        at
+    }
+
+    /// Returns where to look for the next greater key.
+    fn insert(&mut self, key: &[u8], value: Option<&Bytes>, seqno: u64, hint: Position) -> Position {
+        let (mut leaf, mut at) = self.seek(key, hint);
+        let older = self.found((leaf, at), key);
+        let row = self.append(key, value, seqno, older.unwrap_or(NONE));
+        if older.is_some() {
+            self.leaves[leaf].rows[at] = row;
+            return (leaf, at + 1);
+        }
+        let (word, bits) = self.filter_bits(hash(key));
+        self.filter[word] |= bits;
+        if self.leaves[leaf].rows.len() == LEAF_KEYS_MAX {
+            let half = LEAF_KEYS_MAX / 2;
+            let rows = self.leaves[leaf].rows.split_off(half);
+            let first: Box<[u8]> = self.row(rows[0]).key().into();
+            self.bytes += first.len() as u64;
+            self.leaves.insert(leaf + 1, Leaf { first, rows });
+            if at > half {
+                (leaf, at) = (leaf + 1, at - half);
+            }
+        }
+        self.leaves[leaf].rows.insert(at, row);
+        (leaf, at + 1)
+    }
+}
+
+impl Memtable {
+    /// For about so many bytes. With more, lookups of absent keys get slower.
+    pub(super) fn new(bytes: u64) -> Arc<Memtable> {
+        let filter = vec![0; (bytes / FILTER_BYTES_A_WORD).clamp(1, FILTER_WORDS_MAX) as usize];
+        let leaves = vec![Leaf { first: Box::default(), rows: Vec::new() }];
+        Arc::new(Memtable(RwLock::new(Rows {
+            leaves,
+            chunks: Vec::new(),
+            large: Vec::new(),
+            filter,
+            bytes: 0,
+        })))
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Rows> {
+        self.0.read().expect("no panic while rows are written")
+    }
+
+    /// Adds a batch with a number above all earlier ones. Returns the bytes of memory that the memtable takes.
+    pub(super) fn insert(&self, batch: &WriteBatch, seqno: u64) -> u64 {
+        let (mut writes, mut hint) = (batch.iter().peekable(), (0, 0));
+        loop {
+            let mut rows = self.0.write().expect("no panic while rows are written");
+            for (key, value) in writes.by_ref().take(STEP_ROWS) {
+                hint = rows.insert(key, value, seqno, hint);
+            }
+            if writes.peek().is_none() {
+                return rows.bytes;
+            }
+        }
+    }
+
+    /// The last write below the number of a key with this [`hash`]; `Some(None)` is a deletion.
+    pub(super) fn get(&self, key: &[u8], hash: u64, seqno: u64) -> Option<Option<Bytes>> {
+        let rows = self.read();
+        let (word, bits) = rows.filter_bits(hash);
+        if rows.filter[word] & bits != bits {
+            return None;
+        }
+        let newest = rows.found(rows.seek(key, (0, 0)), key)?;
+        Some(match rows.row_below(newest, seqno)?.value(&rows) {
+            Value::Deleted => None,
+            Value::Inline(bytes) => Some(Bytes::copy_from_slice(bytes)),
+            Value::Large(bytes) => Some(bytes.clone()),
+        })
+    }
+
+    /// The last write below the number of each key in a range that is not empty, deletions included.
+    pub(super) fn scan(self: &Arc<Memtable>, range: &KeyRange, reverse: bool, seqno: u64) -> Scan {
+        let (rest, ready) = (Some(range.clone()), Vec::new().into_iter());
+        Scan { memtable: self.clone(), rest, reverse, seqno, step: FIRST_STEP_ROWS, ready }
+    }
+
+    /// Bytes of the newest keys and values in a range that is not empty. Beyond [`ESTIMATE_ROWS_MAX`] rows, by a sample.
+    pub(super) fn approximate_bytes(&self, range: &KeyRange) -> u64 {
+        let rows = self.read();
+        let leaves = rows.between(range);
+        let step = leaves.clone().map(<[Address]>::len).sum::<usize>().div_ceil(ESTIMATE_ROWS_MAX).max(1);
+        let bytes = |at: &Address| {
+            let row = rows.row(*at);
+            row.key().len()
+                + match row.value(&rows) {
+                    Value::Large(bytes) => bytes.len(),
+                    value => value.inline().len(),
+                }
+        };
+        leaves.flatten().step_by(step).map(|at| (bytes(at) * step) as u64).sum()
+    }
+}
+
+/// See [`Memtable::scan`]. It copies some rows at a time, and holds no lock in between.
+pub(super) struct Scan {
+    memtable: Arc<Memtable>,
+    rest: Option<KeyRange>,
+    reverse: bool,
+    seqno: u64,
+    step: usize,
+    ready: std::vec::IntoIter<InternalValue>,
+}
+
+impl Scan {
+    fn read_step(&mut self, mut range: KeyRange) {
+        let rows = self.memtable.read();
+        let keys = rows.between(&range).flatten().copied();
+        let newest: Vec<Address> =
+            if self.reverse { keys.rev().take(self.step).collect() } else { keys.take(self.step).collect() };
+        let visible: Vec<Row> = newest.iter().filter_map(|at| rows.row_below(*at, self.seqno)).collect();
+        let bytes = visible.iter().map(|row| row.key().len() + row.value(&rows).inline().len()).sum();
+        let mut copy = Vec::with_capacity(bytes);
+        for row in &visible {
+            copy.extend_from_slice(row.key());
+            copy.extend_from_slice(row.value(&rows).inline());
+        }
+        let mut copy = Bytes::from(copy);
+        let item = |row: &Row| {
+            let key = copy.split_to(row.key().len());
+            let (value, kind) = match row.value(&rows) {
+                Value::Deleted => (Bytes::new(), ValueType::Tombstone),
+                Value::Inline(bytes) => (copy.split_to(bytes.len()), ValueType::Value),
+                Value::Large(bytes) => (bytes.clone(), ValueType::Value),
+            };
+            InternalValue::from_components(key, value, row.seqno(), kind)
+        };
+        self.ready = visible.iter().map(item).collect::<Vec<_>>().into_iter();
+        if let Some(last) = newest.get(self.step - 1).map(|at| rows.row(*at).key()) {
+            match self.reverse {
+                true => range.end = last.to_vec(),
+                false => range.start = KeyRange::point(last).end,
+            }
+            self.rest = Some(range).filter(|rest| !rest.is_empty());
+        }
+        self.step = (4 * self.step).min(STEP_ROWS);
+    }
+}
+
+impl Iterator for Scan {
+    type Item = InternalValue;
+
+    fn next(&mut self) -> Option<InternalValue> {
+        while self.ready.len() == 0 {
+            let rest = self.rest.take()?;
+            self.read_step(rest);
+        }
+        self.ready.next()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn key() -> impl Strategy<Value = Vec<u8>> {
+        vec(0..4u8, 1..4)
+    }
+
+    fn length() -> impl Strategy<Value = Option<usize>> {
+        prop_oneof![
+            Just(None),
+            (0..9usize).prop_map(Some),
+            (0..2usize).prop_map(|n| Some(INLINE_BYTES_MAX + n))
+        ]
+    }
+
+    proptest! {
+        #[test]
+        fn every_number_shows_its_state(batches in vec(vec((key(), length()), 0..40), 1..12), start in key(), end in key()) {
+            let (memtable, mut states) = (Memtable::new(16 << 10), vec![BTreeMap::new()]);
+            for (seqno, writes) in (0..).zip(batches) {
+                let mut batch = WriteBatch::new();
+                for (key, length) in writes {
+                    match length {
+                        Some(length) => batch.put(key, vec![seqno as u8; length]),
+                        None => batch.delete(key),
+                    }
+                }
+                memtable.insert(&batch, seqno);
+                let mut state = states[seqno as usize].clone();
+                state.extend(batch.into_ops());
+                states.push(state);
+            }
+            let ranges = [KeyRange::all(), KeyRange { start: start.clone(), end }];
+            for (seqno, state) in (0..).zip(&states) {
+                for key in states.last().unwrap().keys().chain([&start]) {
+                    prop_assert_eq!(memtable.get(key, hash(key), seqno), state.get(key).cloned());
+                }
+                for range in ranges.iter().filter(|range| !range.is_empty()) {
+                    let want = state.clone().into_iter().filter(|(key, _)| range.contains(key));
+                    let scan = |reverse| memtable.scan(range, reverse, seqno).map(|row| {
+                        (row.key.user_key.to_vec(), (!row.is_tombstone()).then(|| Bytes::from(row.value)))
+                    });
+                    prop_assert!(scan(false).eq(want.clone()) && scan(true).eq(want.rev()));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn an_estimate_is_near_the_bytes_of_its_range() {
+        let (memtable, mut batch) = (Memtable::new(0), WriteBatch::new());
+        (0..10_000u32).for_each(|n| batch.put(n.to_be_bytes(), vec![0; 96]));
+        assert!(memtable.insert(&batch, 1) > 1_000_000);
+        let below = |n: u32| memtable.approximate_bytes(&KeyRange::new([], n.to_be_bytes()));
+        assert_eq!((below(0), below(10)), (0, 1_000));
+        assert!(below(9_000).abs_diff(900_000) < 1_000);
+    }
+}
