@@ -31,6 +31,10 @@ pub trait DiskFile: Send + Sync {
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()>;
     /// Writes all of `buf` at `offset`. Durable only after [`DiskFile::sync_data`].
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()>;
+    /// Writes zeros from `from` up to `to`, where small writes and syncs are to follow.
+    fn write_zeros(&self, from: u64, to: u64) -> io::Result<()> {
+        write_zeros_by(self, 64 << 10, from, to)
+    }
     /// Makes every write that returned before durable (fdatasync). After an error nothing may be assumed of what
     /// was written since the last success, and a later success does not repair it.
     fn sync_data(&self) -> io::Result<()>;
@@ -42,6 +46,14 @@ pub trait DiskFile: Send + Sync {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
+}
+
+/// [`DiskFile::write_zeros`] in writes of so many bytes.
+fn write_zeros_by(file: &(impl DiskFile + ?Sized), piece: usize, from: u64, to: u64) -> io::Result<()> {
+    let zeros = vec![0; piece];
+    (from..to)
+        .step_by(piece)
+        .try_for_each(|at| file.write_all_at(&zeros[..(to - at).min(piece as u64) as usize], at))
 }
 
 /// How [`Disk::open`] treats a file that is, or is not, there.

@@ -56,6 +56,10 @@ impl DiskFile for OsFile {
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         self.0.write_all_at(buf, offset)
     }
+    /// Page by page: Linux caches a larger write as one unit, and from then on counts and walks all of it for each small one.
+    fn write_zeros(&self, from: u64, to: u64) -> io::Result<()> {
+        crate::write_zeros_by(self, kernel::page_bytes(), from, to)
+    }
     fn sync_data(&self) -> io::Result<()> {
         self.0.sync_data()
     }

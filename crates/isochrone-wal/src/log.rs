@@ -21,9 +21,6 @@ use crate::reader::{LogReader, Shared};
 use crate::recover::{self, Tail};
 use crate::{Config, Error};
 
-/// Zeros are written in pieces of this size.
-static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
-
 /// What opening found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveryReport {
@@ -448,7 +445,7 @@ impl Log {
             return Ok(());
         }
         let target = (end + self.config.preallocate_bytes).min(a.bytes);
-        zero(&*a.file, end, target).map_err(|e| Error::io("preallocate", &a.path, e))?;
+        a.file.write_zeros(end, target).map_err(|e| Error::io("preallocate", &a.path, e))?;
         a.zeroed = target;
         Ok(())
     }
@@ -519,7 +516,7 @@ impl Log {
                 file.set_len(bytes).map_err(|e| Error::io("extend", &path, e))?;
                 let zeroed =
                     (DATA_START + BATCH_HEADER_BYTES as u64 + self.config.preallocate_bytes).min(bytes);
-                zero(&*file, 0, zeroed).map_err(|e| Error::io("preallocate", &path, e))?;
+                file.write_zeros(0, zeroed).map_err(|e| Error::io("preallocate", &path, e))?;
                 (path, file, zeroed)
             }
         };
@@ -579,15 +576,6 @@ impl Log {
 
 /// The term that stands for "not known": a mark beyond the end of a log without a given term.
 pub const TERM_UNKNOWN: Term = 0;
-
-fn zero(file: &dyn DiskFile, mut from: u64, to: u64) -> std::io::Result<()> {
-    while from < to {
-        let n = (to - from).min(ZEROS.len() as u64);
-        file.write_all_at(&ZEROS[..n as usize], from)?;
-        from += n;
-    }
-    Ok(())
-}
 
 /// Stands where no segment is yet.
 struct NoFile;
