@@ -90,29 +90,6 @@ pub(crate) fn page_bytes() -> usize {
     usize::try_from(bytes).unwrap_or(4_096)
 }
 
-/// Gives the system back what the allocator keeps of freed memory.
-pub(crate) fn trim_heap() {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    // SAFETY: glibc's allocator locks itself; only memory that is free is given back.
-    unsafe {
-        libc::malloc_trim(0);
-    }
-}
-
-/// From now on blocks of so many bytes are mapped apart and go back to the system as soon as they are freed. (By itself glibc
-/// raises that bound to 32 MiB as such blocks come and go.) And small blocks are merged as they are freed, rather than by
-/// the million under an arena's lock.
-pub(crate) fn tune_allocator(bytes_min: i32) {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    // SAFETY: it sets numbers of glibc's allocator, under its lock.
-    unsafe {
-        libc::mallopt(libc::M_MMAP_THRESHOLD, bytes_min);
-        libc::mallopt(libc::M_MXFAST, 0);
-    }
-    #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-    let _ = bytes_min;
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

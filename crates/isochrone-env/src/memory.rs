@@ -12,6 +12,9 @@ use isochrone_base::memory::Process;
 
 use crate::kernel;
 
+/// The global allocator that [`ThisProcess`] can ask to give memory back.
+pub use mimalloc::MiMalloc as Allocator;
+
 /// Bytes that this process may use at most, as machine and control groups say; `None` where nobody says.
 pub fn available() -> Option<u64> {
     let read = |path: &Path| std::fs::read_to_string(path).ok();
@@ -99,14 +102,9 @@ pub struct ThisProcess {
     trimmed_ns: AtomicU64,
 }
 
-/// Blocks that are mapped apart.
-const APART_BYTES: i32 = 1 << 20;
-
 impl ThisProcess {
-    /// For a program that is a node and nothing else: also tells the allocator to keep no large blocks. Fails where there is
-    /// no /proc.
+    /// For a program that is a node and nothing else, and has the [`Allocator`]. Fails where there is no /proc.
     pub fn open() -> std::io::Result<ThisProcess> {
-        kernel::tune_allocator(APART_BYTES);
         Ok(ThisProcess {
             statm: File::open("/proc/self/statm")?,
             page: kernel::page_bytes(),
@@ -131,7 +129,7 @@ impl Process for ThisProcess {
         let last = self.trimmed_ns.load(Ordering::Relaxed);
         let due = last == 0 || now.saturating_sub(last) >= TRIM_EVERY_NS;
         if due && self.trimmed_ns.compare_exchange(last, now, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
-            kernel::trim_heap();
+            mimalloc::collect(true);
         }
         self.bytes()
     }
@@ -142,6 +140,9 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+
+    #[global_allocator]
+    static ALLOCATOR: Allocator = Allocator;
 
     fn limit(files: &[(&str, &str)]) -> Option<u64> {
         let files: BTreeMap<&str, &str> = files.iter().copied().collect();

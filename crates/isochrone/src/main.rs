@@ -10,8 +10,12 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use isochrone_cli::{demo, init, node, placement, sql, upgrade, wal};
+use isochrone_env::memory::Allocator;
 use isochrone_server::{ServerConfig, Storage};
 use isochrone_sim::command::SimArgs;
+
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
 
 /// Isochrone, a distributed SQL database that speaks PostgreSQL's wire protocol.
 ///
