@@ -1,4 +1,7 @@
 //! The threads around the core: one that steps the store, one (the log writer's own) that writes and syncs.
+//!
+//! Where no peer waits for the store and it has nothing else to do, it syncs a small batch itself. That saves two thread switches a
+//! commit; proposals that come meanwhile wait in the inbox, and share the next sync.
 
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex};
@@ -15,8 +18,18 @@ use crate::{Event, Handle, Inbox, OutgoingSnapshot, Output, RaftMessage, Store};
 /// Takes log batches in order, makes them durable, and then calls back, in order, on whatever thread. After a failure
 /// every further batch must fail too.
 pub trait LogSink: Send {
-    /// May block while too much is waiting.
-    fn submit(&mut self, batch: LogBatch, done: Box<dyn FnOnce(Result<(), String>) + Send>);
+    /// May block while too much is waiting. `idle`: all earlier batches are done, and the caller has nothing to do before this one
+    /// is; so it may be written on the caller's thread.
+    fn submit(&mut self, batch: LogBatch, idle: bool, done: Box<dyn FnOnce(Result<(), String>) + Send>);
+}
+
+/// The store syncs at most so many entries itself, and so many bytes of them. With more, applying one batch while the next is
+/// synced saves more than the thread switches cost.
+const OWN_SYNC_MAX: (usize, usize) = (32, 32 << 10);
+
+fn is_small(batch: &LogBatch) -> bool {
+    let bytes = || batch.entries.iter().map(|(_, entry)| entry.payload.len()).sum::<usize>();
+    batch.entries.len() <= OWN_SYNC_MAX.0 && bytes() <= OWN_SYNC_MAX.1
 }
 
 /// Takes what is for peers; drops messages when a peer's outbox is full (Raft repeats itself).
@@ -162,8 +175,10 @@ pub fn run(
             }
             if let Some((number, batch)) = out.log {
                 let inbox = inbox.clone();
+                let idle = store.waits_only_for(number) && !out.stop && is_small(&batch);
                 sink.submit(
                     batch,
+                    idle,
                     Box::new(move |result| {
                         if let Err(reason) = &result {
                             inbox.close(reason);

@@ -403,6 +403,11 @@ impl Store {
         (!self.active.is_empty() && !self.is_held_back()) || !self.births.is_empty()
     }
 
+    /// Is this batch all that the store has to do, with no group that needs ticks?
+    pub(crate) fn waits_only_for(&self, batch: u64) -> bool {
+        self.durable_batch + 1 == batch && !self.needs_ticks() && !self.has_work()
+    }
+
     fn is_held_back(&self) -> bool {
         self.next_batch - self.durable_batch > self.config().batches_in_flight_max as u64
     }

@@ -65,11 +65,15 @@ pub fn to_wal_batch(batch: LogBatch) -> Batch {
     out
 }
 
-/// Writes through the node log's own thread: group commit over everything that waits.
+/// Writes through the node log's writer: group commit over everything that waits.
 pub struct WalSink(pub Arc<LogWriter>);
 
 impl LogSink for WalSink {
-    fn submit(&mut self, batch: LogBatch, done: Box<dyn FnOnce(Result<(), String>) + Send>) {
-        self.0.submit(to_wal_batch(batch), Box::new(move |result| done(result.map_err(|e| e.to_string()))));
+    fn submit(&mut self, batch: LogBatch, idle: bool, done: Box<dyn FnOnce(Result<(), String>) + Send>) {
+        let batch = to_wal_batch(batch);
+        match idle {
+            true => done(self.0.append_durable(batch).map_err(|e| e.to_string())),
+            false => self.0.submit(batch, Box::new(move |result| done(result.map_err(|e| e.to_string())))),
+        }
     }
 }

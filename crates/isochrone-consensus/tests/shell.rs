@@ -40,7 +40,7 @@ impl GroupLog for NoLog {
 struct Durable;
 
 impl LogSink for Durable {
-    fn submit(&mut self, _: LogBatch, done: Box<dyn FnOnce(Result<(), String>) + Send>) {
+    fn submit(&mut self, _: LogBatch, _idle: bool, done: Box<dyn FnOnce(Result<(), String>) + Send>) {
         done(Ok(()));
     }
 }
