@@ -269,6 +269,10 @@ impl Shard {
             };
             let rest = mvcc::clear_range_but(batch, engine, &range, CLEAR_KEYS_MAX, staged)
                 .map_err(|e| fail(e.to_string()))?;
+            if rest.is_none() {
+                // Only now: measuring reads the whole shard.
+                self.lock().meter.usage.measured = None;
+            }
             effect.outcome = Outcome::Cleared { rest };
         }
         let created = effect.created.as_ref().map(|s| s.id);
@@ -528,7 +532,6 @@ impl Shard {
                 Outcome::Done
             }
             Command::ClearRange { range } => {
-                g.meter.usage.measured = None;
                 *clear = Some(g.repl.range.intersect(&range));
                 Outcome::Cleared { rest: None }
             }
@@ -661,7 +664,6 @@ impl Inner {
 /// Every committed version is written here. `value`: where the value of the piece's only key lies already.
 fn write_versions(
     shard: &Shard,
-
     batch: &mut WriteBatch,
     piece: &LoggedPiece,
     value: Option<mvcc::Overflow>,
