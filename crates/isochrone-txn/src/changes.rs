@@ -137,7 +137,10 @@ impl Coordinator {
             }
             match merge.finish(&request, backlog.take(), &self.backlogs, self.timer.clone()).await {
                 // The second round uses no file.
-                Err(Error::TempFile { .. }) => self.backlogs.forget(),
+                Err(error @ Error::TempFile { .. }) => {
+                    tracing::warn!(%error, "a backlog of changes is read without its temporary file, which is slower");
+                    self.backlogs.forget();
+                }
                 window => return window,
             }
         }

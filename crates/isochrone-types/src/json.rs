@@ -11,6 +11,7 @@ use std::hash::{Hash, Hasher};
 
 use crate::{Interrupt, Numeric, Result};
 
+pub mod object;
 pub(crate) mod path;
 pub mod populate;
 pub(crate) mod read;

@@ -3,7 +3,8 @@
 use std::fmt::Write;
 
 use isochrone_base::Timestamp;
-use isochrone_types::{Datum, Error, Type, record};
+use isochrone_types::json::object::ObjectShape;
+use isochrone_types::{Datum, Error, Type};
 
 use super::{Change, Event, Reader, Table};
 use crate::pg_catalog::quote_ident;
@@ -13,22 +14,34 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// Between two resolved marks that follow no change.
 const HEARTBEAT_US: u64 = 1_000_000;
 
+/// What the changes of a table have in common.
+pub(super) struct Forms {
+    name: Datum,
+    key: ObjectShape,
+    row: ObjectShape,
+}
+
 impl Table {
     /// With its schema, quoted where SQL needs it.
     pub fn name(&self) -> String {
         format!("{}.{}", quote_ident(&self.descriptor.schema), quote_ident(&self.descriptor.name))
     }
 
-    fn object(&self, row: Option<&Vec<Datum>>, positions: &[usize]) -> Result<Datum, Error> {
-        let Some(row) = row else { return Ok(Datum::Null) };
-        let fields = positions
-            .iter()
-            .map(|at| &self.descriptor.columns[*at])
-            .map(|c| (c.name.as_str().into(), c.ty))
-            .collect();
-        let row =
-            record::construct(fields, positions.iter().map(|at| row[*at].clone()).collect(), &self.settings)?;
-        to_jsonb(row, &self.settings)
+    fn forms(&self) -> Result<&Forms, Error> {
+        let (table, settings) = (&self.descriptor, &self.settings);
+        let shape = |positions: &[usize]| {
+            let fields =
+                positions.iter().map(|at| (table.columns[*at].name.as_str(), *at, table.columns[*at].ty));
+            ObjectShape::new(fields, settings)
+        };
+        let forms = self.json.get_or_init(|| {
+            Ok(Forms {
+                name: to_jsonb(self.name().into(), settings)?,
+                key: shape(&table.key_positions(&table.primary))?,
+                row: shape(&Vec::from_iter(table.visible_positions()))?,
+            })
+        });
+        forms.as_ref().map_err(Error::clone)
     }
 }
 
@@ -47,14 +60,11 @@ fn text(json: &Datum) -> &str {
 impl Change {
     /// The primary key or row id, the old row and the new row: jsonb, or NULL.
     pub(super) fn objects(&self) -> Result<[Datum; 3], Error> {
-        let (table, descriptor) = (&self.table, &self.table.descriptor);
-        let (old, new, all) =
-            (self.old.as_ref(), self.new.as_ref(), Vec::from_iter(descriptor.visible_positions()));
-        Ok([
-            table.object(new.or(old), &descriptor.key_positions(&descriptor.primary))?,
-            table.object(old, &all)?,
-            table.object(new, &all)?,
-        ])
+        let (forms, old, new) = (self.table.forms()?, self.old.as_ref(), self.new.as_ref());
+        let object = |shape: &ObjectShape, row: Option<&Vec<Datum>>| {
+            row.map_or(Ok(Datum::Null), |row| shape.object(row, &self.table.settings))
+        };
+        Ok([object(&forms.key, new.or(old))?, object(&forms.row, old)?, object(&forms.row, new)?])
     }
 }
 
@@ -86,10 +96,9 @@ impl JsonLines {
         {
             match reader.follow().await? {
                 Event::Change(c) => {
-                    let (table, objects) =
-                        (to_jsonb(c.table.name().into(), &c.table.settings)?, c.objects()?);
+                    let (table, objects) = (&c.table.forms()?.name, c.objects()?);
                     let ([key, old, new], table, op) =
-                        (objects.each_ref().map(text), text(&table), c.op.name());
+                        (objects.each_ref().map(text), text(table), c.op.name());
                     let place =
                         format_args!(r#""commit_ts": "{}", "txn": "{:016x}", "seq": {}"#, c.ts, c.txn, c.seq);
                     self.line(out, "change", format_args!(r#"{place}, "table": {table}, "op": "{op}", "key": {key}, "old": {old}, "new": {new}"#));

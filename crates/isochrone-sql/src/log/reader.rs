@@ -9,7 +9,7 @@
 //! After an error of the store, or a dropped future, the next call goes on at the same place. 72000: history is gone.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use isochrone_base::{Bytes, KeyRange, ShardId, Timestamp, keyspace};
@@ -50,6 +50,8 @@ pub struct Table {
     pub settings: Settings,
     pub(super) catalog: Arc<SessionView>,
     codec: RowCodec,
+    /// Made when a change is first wanted as JSON.
+    pub(super) json: OnceLock<Result<super::json::Forms, Error>>,
     /// When it got its id, if the reader saw that.
     since: Timestamp,
 }
@@ -264,6 +266,7 @@ impl Reader {
                 settings: settings.clone(),
                 catalog: view.clone(),
                 codec: RowCodec::new(descriptor)?,
+                json: OnceLock::new(),
                 since: if same_id { Timestamp::MIN } else { ts },
             };
             tables.insert(descriptor.table_id, Arc::new(table));
