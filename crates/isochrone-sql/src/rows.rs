@@ -22,6 +22,9 @@ use crate::bind::formula::{Formula, Yields};
 use crate::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
 use crate::relation::CatalogView;
 
+/// A row of up to so many bytes is encoded without growing its buffer, and then copied to one of its size.
+const SMALL_ROW_BYTES: usize = 512;
+
 /// Does the key encoding of a type forget something that equality does not see? Such key columns are stored in the
 /// value, too.
 pub fn key_loses(ty: Type) -> bool {
@@ -152,9 +155,9 @@ impl RowCodec {
             }
         }
         let columns: Vec<(u32, &Datum)> = self.stored.iter().map(|(id, at)| (*id, &row[*at])).collect();
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(SMALL_ROW_BYTES);
         encode_row(&columns, &mut out);
-        Ok(out.into())
+        Ok(if out.len() <= SMALL_ROW_BYTES { Value::copy_from_slice(&out) } else { out.into() })
     }
 
     /// 23505 for a row whose primary key another row has. `creating`: the key is being made.

@@ -24,7 +24,7 @@
 mod permits;
 
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::thread::Thread;
@@ -192,9 +192,9 @@ impl Seat {
         seat
     }
 
-    /// Runs a piece of the session's work, with turns for others (TU1).
-    pub(crate) async fn run<F: Future>(&self, work: F) -> F::Output {
-        let mut work = pin!(work);
+    /// Runs a piece of the session's work, with turns for others (TU1). It comes pinned: by value, its kilobytes would be copied
+    /// for each statement.
+    pub(crate) async fn run<F: Future>(&self, mut work: Pin<&mut F>) -> F::Output {
         let mut waiting = None;
         self.turns.store(0, Ordering::Relaxed);
         if self.spent() > 0 {
@@ -322,7 +322,7 @@ mod tests {
                         steps[i].fetch_add(1, Ordering::Relaxed);
                     }
                 };
-                seat.run(compute).await;
+                seat.run(std::pin::pin!(compute)).await;
             })
         });
         let work: Vec<_> = work.collect();

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::memory::Account;
+use isochrone_txn::kv::BoxFuture;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 
 use super::activity::CopyProgress;
@@ -226,34 +227,38 @@ impl Session {
     }
 
     /// COPY FROM STDIN: some bytes, cut anywhere.
-    pub async fn copy_data(&mut self, data: &[u8]) -> Result<(), Error> {
-        let Some(mut copy) = self.copy.take() else {
-            return Err(Error::new(SqlState::PROTOCOL_VIOLATION, "no COPY is in progress"));
-        };
-        let (activity, seat, cancel) = (self.activity.clone(), self.seat.clone(), self.cancel.clone());
-        let fed = copy.feed(data);
-        let work = seat.run(cancel.guard(async {
-            fed?;
-            self.take_rows(&mut copy, false).await
-        }));
-        let result = activity.watch(pin!(work)).await;
-        match result {
-            Ok(()) => self.copy = Some(copy),
-            Err(ref e) => {
-                self.end_statement();
-                self.failed(e);
-                self.stands();
+    pub fn copy_data<'a>(&'a mut self, data: &'a [u8]) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let Some(mut copy) = self.copy.take() else {
+                return Err(Error::new(SqlState::PROTOCOL_VIOLATION, "no COPY is in progress"));
+            };
+            let (activity, seat, cancel) = (self.activity.clone(), self.seat.clone(), self.cancel.clone());
+            let fed = copy.feed(data);
+            let work = async {
+                fed?;
+                self.take_rows(&mut copy, false).await
+            };
+            let result = activity.watch(pin!(seat.run(pin!(cancel.guard(work))))).await;
+            match result {
+                Ok(()) => self.copy = Some(copy),
+                Err(ref e) => {
+                    self.end_statement();
+                    self.failed(e);
+                    self.stands();
+                }
             }
-        }
-        result
+            result
+        })
     }
 
     /// COPY FROM STDIN: the end.
-    pub async fn copy_done(&mut self) -> Result<Outcome, Error> {
-        let activity = self.activity.clone();
-        let result = activity.watch(pin!(self.end_copy())).await;
-        self.stands();
-        result
+    pub fn copy_done(&mut self) -> BoxFuture<'_, Result<Outcome, Error>> {
+        Box::pin(async move {
+            let activity = self.activity.clone();
+            let result = activity.watch(pin!(self.end_copy())).await;
+            self.stands();
+            result
+        })
     }
 
     async fn end_copy(&mut self) -> Result<Outcome, Error> {
@@ -262,9 +267,9 @@ impl Session {
         };
         let last = copy.last;
         let (seat, cancel) = (self.seat.clone(), self.cancel.clone());
-        let mut result = seat.run(cancel.guard(self.finish_copy(&mut copy))).await;
+        let mut result = seat.run(pin!(cancel.guard(self.finish_copy(&mut copy)))).await;
         if result.is_ok() && last && self.status == TxnStatus::Idle {
-            result = seat.run(self.commit()).await.map(|_| copy.rows);
+            result = seat.run(pin!(self.commit())).await.map(|_| copy.rows);
         }
         self.end_statement();
         match result {

@@ -1,10 +1,14 @@
 //! What clients do with a session: parse, bind, execute, sync; or a script, step by step.
+//!
+//! What runs a statement returns a boxed future. An `async fn` is compiled in every crate that awaits it, with all that it awaits:
+//! here, most of this crate.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::memory::Account;
+use isochrone_txn::kv::BoxFuture;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::activity::Wait;
@@ -97,7 +101,7 @@ impl Session {
         };
         self.begin_statement();
         let seat = self.seat.clone();
-        let result = seat.run(self.prepare_text(text, param_types)).await;
+        let result = seat.run(pin!(self.prepare_text(text, param_types))).await;
         self.end_statement();
         result.map_err(|e| self.fail_with(shifted(e, before.chars().count() as u32)))
     }
@@ -252,45 +256,49 @@ impl Session {
 
     /// Runs a portal until it is complete or gave `rows_max` rows (0: all). `last`: nothing but Sync follows, so that
     /// an implicit transaction is committed here, and the statement can be run again after a conflict.
-    pub async fn execute(
-        &mut self,
-        portal: &mut Portal,
+    pub fn execute<'a>(
+        &'a mut self,
+        portal: &'a mut Portal,
         rows_max: usize,
         last: bool,
-        sink: &mut dyn RowSink,
-    ) -> Result<Outcome, Error> {
-        self.begin_statement();
-        let begun = self.begins(&portal.prepared.text);
-        let (activity, seat) = (self.activity.clone(), self.seat.clone());
-        let work = async {
-            let result = match begun {
-                Ok(()) => self.run_portal(portal, rows_max, last, sink).await,
-                Err(e) => Err(e),
-            };
-            self.ended(result, last).await
-        };
-        activity.watch(pin!(seat.run(work))).await
+        sink: &'a mut dyn RowSink,
+    ) -> BoxFuture<'a, Result<Outcome, Error>> {
+        Box::pin(async move {
+            self.begin_statement();
+            let begun = self.begins(&portal.prepared.text);
+            let (activity, seat) = (self.activity.clone(), self.seat.clone());
+            let work = pin!(async {
+                let result = match begun {
+                    Ok(()) => self.run_portal(portal, rows_max, last, sink).await,
+                    Err(e) => Err(e),
+                };
+                self.ended(result, last).await
+            });
+            activity.watch(pin!(seat.run(work))).await
+        })
     }
 
     /// As [`Session::execute`], for a portal or cursor with a name.
-    pub async fn execute_named(
-        &mut self,
-        name: &str,
+    pub fn execute_named<'a>(
+        &'a mut self,
+        name: &'a str,
         rows_max: usize,
         last: bool,
-        sink: &mut dyn RowSink,
-    ) -> Result<Outcome, Error> {
-        self.begin_statement();
-        let begun = self.portal(name).and_then(|(prepared, _)| self.begins(&prepared.text));
-        let (activity, seat) = (self.activity.clone(), self.seat.clone());
-        let work = async {
-            let result = match begun {
-                Ok(()) => Box::pin(self.run_cursor(name, rows_max, last, sink)).await,
-                Err(e) => Err(e),
-            };
-            self.ended(result, last).await
-        };
-        activity.watch(pin!(seat.run(work))).await
+        sink: &'a mut dyn RowSink,
+    ) -> BoxFuture<'a, Result<Outcome, Error>> {
+        Box::pin(async move {
+            self.begin_statement();
+            let begun = self.portal(name).and_then(|(prepared, _)| self.begins(&prepared.text));
+            let (activity, seat) = (self.activity.clone(), self.seat.clone());
+            let work = pin!(async {
+                let result = match begun {
+                    Ok(()) => Box::pin(self.run_cursor(name, rows_max, last, sink)).await,
+                    Err(e) => Err(e),
+                };
+                self.ended(result, last).await
+            });
+            activity.watch(pin!(seat.run(work))).await
+        })
     }
 
     /// A statement begins, unless it was broken off already.
@@ -344,17 +352,22 @@ impl Session {
     /// Sync: the implicit transaction of a pipeline ends.
     pub async fn sync(&mut self) -> Result<(), Error> {
         if self.status == TxnStatus::Idle && self.txn.is_some() {
-            self.begin_statement();
-            let activity = self.activity.clone();
-            let seat = self.seat.clone();
-            let result = activity.watch(pin!(seat.run(self.commit()))).await;
-            let result = result.map_err(|e| self.fail_with(e));
-            self.end_statement();
-            self.stands();
-            return result.map(|_| ());
+            return self.commit_implicit().await;
         }
         self.end_implicit();
         Ok(())
+    }
+
+    fn commit_implicit(&mut self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            self.begin_statement();
+            let (activity, seat) = (self.activity.clone(), self.seat.clone());
+            let result = activity.watch(pin!(seat.run(pin!(self.commit())))).await;
+            let result = result.map_err(|e| self.fail_with(e));
+            self.end_statement();
+            self.stands();
+            result.map(|_| ())
+        })
     }
 
     /// Waits for a schema lease and for the catalog.
@@ -416,27 +429,29 @@ impl Session {
     }
 
     /// Runs the next statement of a script; `last`: an implicit transaction is committed before this returns.
-    pub async fn step(
-        &mut self,
+    pub fn step<'a>(
+        &'a mut self,
         step: Step,
         last: bool,
-        sink: &mut dyn ScriptSink,
-    ) -> Result<Outcome, Error> {
-        // A cancel request that came between two statements of a script is for the script.
-        if !step.first && !self.cancel.is_requested() {
-            self.begin_statement();
-        }
-        self.in_script = !(step.first && last);
-        let (begun, offset) = (self.begins(&step.text), step.offset);
-        let (activity, seat) = (self.activity.clone(), self.seat.clone());
-        let work = async {
-            let result = match begun {
-                Ok(()) => self.run_step(step, last, sink).await.map_err(|e| shifted(e, offset)),
-                Err(e) => Err(e),
-            };
-            self.ended(result, last).await
-        };
-        activity.watch(pin!(seat.run(work))).await
+        sink: &'a mut dyn ScriptSink,
+    ) -> BoxFuture<'a, Result<Outcome, Error>> {
+        Box::pin(async move {
+            // A cancel request that came between two statements of a script is for the script.
+            if !step.first && !self.cancel.is_requested() {
+                self.begin_statement();
+            }
+            self.in_script = !(step.first && last);
+            let (begun, offset) = (self.begins(&step.text), step.offset);
+            let (activity, seat) = (self.activity.clone(), self.seat.clone());
+            let work = pin!(async {
+                let result = match begun {
+                    Ok(()) => self.run_step(step, last, sink).await.map_err(|e| shifted(e, offset)),
+                    Err(e) => Err(e),
+                };
+                self.ended(result, last).await
+            });
+            activity.watch(pin!(seat.run(work))).await
+        })
     }
 
     async fn run_step(

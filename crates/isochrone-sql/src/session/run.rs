@@ -1,5 +1,6 @@
 //! Running a statement: queries through the engine, with retries around them, and everything else by hand.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use isochrone_base::{NodeId, ShardId};
@@ -103,8 +104,9 @@ impl Session {
         self.window_end = None;
         self.nesting.reset(last && !self.in_block() && self.txn.is_none());
         let cancel = self.cancel.clone();
-        let work = self.run_attempts(portal, &prepared, statement, rows_max, last, sink);
-        let result = cancel.guard(work).await;
+        // Pinned here: it has kilobytes, and would be copied.
+        let result =
+            cancel.guard(pin!(self.run_attempts(portal, &prepared, statement, rows_max, last, sink))).await;
         if result.is_err()
             && matches!(statement, Statement::Ddl(_) | Statement::View(_))
             && self.status == TxnStatus::Idle
