@@ -1,5 +1,5 @@
 # Shared by the benchmarks here: PostgreSQL and Isochrone side by side, both with fsync on, in a temporary directory.
-# Sourced, not run. Sets: work, pg and iso (process ids); port 5541 is PostgreSQL's, 5542 Isochrone's.
+# Sourced, not run. MEMORY is Isochrone's --memory. Sets: work, pg and iso (process ids); port 5541 is PostgreSQL's, 5542 Isochrone's.
 BIN=${BIN:-${CARGO_TARGET_DIR:-target}/release/isochrone}
 PG=$(dirname "$(readlink -f "$(command -v initdb || ls -d /usr/lib/postgresql/*/bin/initdb 2>/dev/null | sort -V | tail -1)")")
 [ -x "$PG/initdb" ] || { echo "PostgreSQL's server is not installed" >&2; exit 2; }
@@ -28,7 +28,7 @@ as "$PG/pg_ctl" -D "$work/pg" -l "$work/pg.log" -w start >/dev/null
 pg=$(head -1 "$work/pg/postmaster.pid")
 mkdir "$work/iso"
 ISOCHRONE_LOG=warn "$BIN" start --data "$work/iso/data" --sql 127.0.0.1:5542 --http 127.0.0.1:8542 \
-  --cluster 127.0.0.1:7542 >"$work/iso.log" 2>&1 &
+  --cluster 127.0.0.1:7542 ${MEMORY:+--memory "$MEMORY"} >"$work/iso.log" 2>&1 &
 iso=$!
 for _ in $(seq 500); do grep -q ^ready "$work/iso.log" && break; sleep 0.02; done
 
