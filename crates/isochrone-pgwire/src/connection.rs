@@ -7,12 +7,17 @@
 //! ```
 //! Everything that has arrived is handled before anything is written, so that a pipeline costs one read and one write
 //! (P3 says when it is written earlier).
+//!
+//! A server that drains sends 57P01 as the answer to the client's next request, which it does not run. libpq takes an error
+//! that it reads together with ReadyForQuery for a notice, and then reports a closed connection without a SQLSTATE.
 
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
+use isochrone_env::Timer;
 use isochrone_sql::face::TxnStatus;
 use isochrone_types::{Error, SqlState};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -30,6 +35,9 @@ use crate::metrics::{self, Metrics};
 use crate::output::Output;
 use crate::startup::{self, Packet, Startup};
 
+/// How long a connection that is to end waits for a request to answer. After that it sends 57P01 unasked.
+pub(crate) const REQUEST_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// What the server is doing, as its connections need to know it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Phase {
@@ -39,6 +47,15 @@ pub(crate) enum Phase {
     Draining,
     /// Connections end with their statement.
     Stopping,
+    /// Connections end now.
+    Aborting,
+}
+
+impl Phase {
+    /// The phase that ends a connection between two requests. `idle`: it has no transaction.
+    fn ending(idle: bool) -> Phase {
+        if idle { Phase::Draining } else { Phase::Stopping }
+    }
 }
 
 /// What keeps a message from being answered as wished.
@@ -79,6 +96,9 @@ fn shutdown() -> Failure {
 pub(crate) struct Link<R> {
     pub input: Input<R>,
     phase: watch::Receiver<Phase>,
+    timer: Arc<dyn Timer>,
+    /// [`REQUEST_WAIT_MAX`], once it has begun.
+    request_wait: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     metrics: Metrics,
     /// Messages and written bytes not yet added to the metrics: it is done once per read.
     messages: u64,
@@ -88,8 +108,22 @@ pub(crate) struct Link<R> {
 }
 
 impl<R: AsyncRead + Unpin + Send> Link<R> {
-    pub(crate) fn new(reader: R, phase: watch::Receiver<Phase>, metrics: Metrics) -> Link<R> {
-        Link { input: Input::new(reader), phase, metrics, messages: 0, written: 0, ended: false }
+    pub(crate) fn new(
+        reader: R,
+        phase: watch::Receiver<Phase>,
+        timer: Arc<dyn Timer>,
+        metrics: Metrics,
+    ) -> Link<R> {
+        Link {
+            input: Input::new(reader),
+            phase,
+            timer,
+            request_wait: None,
+            metrics,
+            messages: 0,
+            written: 0,
+            ended: false,
+        }
     }
 
     /// The next frame, if it is here already.
@@ -175,13 +209,16 @@ impl<R: AsyncRead + Unpin + Send> Link<R> {
         let written = out.written().max(self.written);
         self.metrics.bytes_out.increment(written - self.written);
         self.written = written;
-        let idle = idle && self.input.rest().is_empty();
-        let end = if idle { Phase::Draining } else { Phase::Stopping };
-        let n = tokio::select! {
+        let end = Phase::ending(idle && self.input.rest().is_empty());
+        let read = tokio::select! {
             biased;
-            n = self.input.fill() => n?,
+            n = self.input.fill() => Some(n?),
             // An error means that the server is gone, which is the end as well.
-            _ = self.phase.wait_for(|p| *p >= end) => return Err(shutdown()),
+            _ = self.phase.wait_for(|p| *p >= end) => None,
+        };
+        let n = match read {
+            Some(n) => n,
+            None => Box::pin(self.last_read()).await?,
         };
         if n == 0 {
             return Err(Failure::Closed);
@@ -190,9 +227,28 @@ impl<R: AsyncRead + Unpin + Send> Link<R> {
         Ok(())
     }
 
-    /// Has the server begun to end connections?
-    fn draining(&self) -> bool {
-        *self.phase.borrow() >= Phase::Draining
+    /// Reads once for a connection that is to end; 57P01 if the client stays silent.
+    async fn last_read(&mut self) -> Result<usize, Failure> {
+        let wait = self.request_wait.get_or_insert_with(|| self.timer.sleep(REQUEST_WAIT_MAX));
+        tokio::select! {
+            biased;
+            n = self.input.fill() => Ok(n?),
+            () = wait => Err(shutdown()),
+            _ = self.phase.wait_for(|p| *p >= Phase::Aborting) => Err(shutdown()),
+        }
+    }
+
+    fn has_reached(&self, phase: Phase) -> bool {
+        *self.phase.borrow() >= phase
+    }
+
+    /// A statement's error, unless it ends the connection. A server that stops has cancelled the statement itself.
+    pub(crate) fn unless_fatal(&self, e: Error) -> Result<Error, Failure> {
+        match e.sqlstate {
+            SqlState::QUERY_CANCELED if self.has_reached(Phase::Stopping) => Err(shutdown()),
+            _ if is_over(&e) => Err(Failure::Fatal(e)),
+            _ => Ok(e),
+        }
     }
 }
 
@@ -282,7 +338,7 @@ where
     let permit = Arc::clone(&shared.connections).try_acquire_owned().map_err(|_| {
         Failure::Fatal(Error::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already"))
     })?;
-    if link.draining() {
+    if link.has_reached(Phase::Draining) {
         let text = "the database system is shutting down";
         return Err(Failure::Fatal(Error::new(SqlState::CANNOT_CONNECT_NOW, text)));
     }
@@ -327,7 +383,10 @@ where
     W: AsyncWrite + Unpin + Send,
     S: Session,
 {
+    // ReadyForQuery was the last answer.
+    let mut ready = true;
     loop {
+        link.request_wait = None;
         let idle = !connection.skipping && connection.session.status() == TxnStatus::Idle;
         // Until Sync, or with half a message sent, the client is in the middle of something.
         let waits = !connection.skipping && link.input.rest().is_empty();
@@ -349,6 +408,13 @@ where
                 .map_err(Failure::Fatal)?
             }
         };
+        // These have no answer.
+        if !matches!(frame.tag, b'X' | b'H' | b'd' | b'c' | b'f') {
+            if ready && link.has_reached(Phase::ending(idle)) {
+                return Err(shutdown());
+            }
+            ready = frame.tag == b'S' || matches!(frame.tag, b'Q' | b'F') && !connection.skipping;
+        }
         connection.message(link, frame).await?;
         connection.out.relieve().await?;
     }
@@ -360,7 +426,7 @@ pub(crate) fn stays(_: &mut Context<'_>) -> Poll<()> {
 }
 
 /// Did the session say that it is over? 57P01 is never an error of a statement alone.
-pub(crate) fn is_over(e: &Error) -> bool {
+fn is_over(e: &Error) -> bool {
     e.sqlstate == SqlState::ADMIN_SHUTDOWN
 }
 
@@ -392,7 +458,10 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
         let body = link.input.body(frame);
         let result = match frame.tag {
             b'X' => return Err(Failure::Closed),
-            b'S' => return self.sync(link).await,
+            b'S' => {
+                self.skipping = false;
+                return self.end_cycle().await;
+            }
             _ if self.skipping => return Ok(()),
             b'B' => self.bind(body).await,
             b'D' => self.describe(body),
@@ -434,23 +503,13 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
         };
         match result {
             Ok(()) => Ok(()),
-            Err(Trouble::Sql(e)) if is_over(&e) => Err(Failure::Fatal(e)),
             Err(Trouble::Sql(e)) => {
-                self.error(&e);
+                self.error(&link.unless_fatal(e)?);
                 self.skipping = true;
                 Ok(())
             }
             Err(Trouble::Failure(f)) => Err(f),
         }
-    }
-
-    async fn sync<R: AsyncRead + Unpin + Send>(&mut self, link: &mut Link<R>) -> Result<(), Failure> {
-        self.skipping = false;
-        self.end_cycle().await?;
-        if self.session.status() == TxnStatus::Idle && link.draining() {
-            return Err(shutdown());
-        }
-        Ok(())
     }
 
     /// Sync, and the end of a Query: the implicit transaction ends, the client may go on.

@@ -1,8 +1,8 @@
 //! Accepting connections, bounding their number, ending them.
 //!
-//! A drain: no new connections; idle ones end with 57P01 at once, busy ones when their transaction ends. After
-//! [`Config::drain`] statements are cancelled and connections end with their statement; what is left after
-//! [`STOP_GRACE`] is aborted.
+//! A drain: no new connections; idle ones end with 57P01 at their next request or within a second, busy ones when their
+//! transaction has ended. After [`Config::drain`] statements are cancelled and connections end with their statement. One that
+//! still runs after [`STOP_GRACE`] is dropped, and its client hears that the outcome is unknown (40003).
 
 use std::any::Any;
 use std::future::{Future, poll_fn};
@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use crate::auth::{Peer, negotiate};
 use crate::backend::{Backend, Session as _};
 use crate::cancel::CancelKeys;
-use crate::connection::{Connection, Link, Login, Phase, Shared, login, serve};
+use crate::connection::{Connection, Link, Login, Phase, REQUEST_WAIT_MAX, Shared, login, serve};
 use crate::encode::{self, Severity};
 use crate::error::{Error, Failure};
 use crate::metrics::{self, Metrics};
@@ -143,6 +143,8 @@ impl<B: Backend> Server<B> {
             self.shared.keys.cancel_all();
             if !self.join_within(&mut tasks, STOP_GRACE).await {
                 tracing::warn!(connections = tasks.len(), "aborting connections");
+                phase.send_replace(Phase::Aborting);
+                self.join_within(&mut tasks, LINGER).await;
                 tasks.shutdown().await;
             }
         }
@@ -240,10 +242,15 @@ async fn accepted<B: Backend>(
     mut deadline: LoginDeadline,
 ) {
     let negotiation = Box::pin(async {
+        // A client that gets as far as its login hears why it is refused.
+        let drained = async {
+            let _or_gone = phase.wait_for(|p| *p >= Phase::Draining).await.is_err();
+            timer.sleep(REQUEST_WAIT_MAX).await;
+        };
         tokio::select! {
             biased;
             negotiated = negotiate(stream, &shared.security) => Ok(negotiated?),
-            _ = phase.wait_for(|p| *p >= Phase::Draining) => Err(Failure::Closed),
+            () = drained => Err(Failure::Closed),
         }
     });
     match deadline.bound(negotiation).await {
@@ -304,6 +311,14 @@ fn panicked(panic: &(dyn Any + Send), metrics: &Metrics) -> Failure {
     Failure::Fatal(SqlError::internal("internal error: the session is closed"))
 }
 
+/// Resolves when the server stops waiting for statements.
+async fn aborted(mut phase: watch::Receiver<Phase>) -> Failure {
+    // An error means that the server is gone.
+    let _or_gone = phase.wait_for(|p| *p >= Phase::Aborting).await;
+    let text = "terminating connection due to administrator command; the outcome of the statement is unknown";
+    Failure::Fatal(SqlError::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, text))
+}
+
 /// One connection, from its startup packet on.
 pub(crate) async fn run<R, W, B>(
     reader: R,
@@ -318,7 +333,8 @@ pub(crate) async fn run<R, W, B>(
     W: AsyncWrite + Unpin + Send,
     B: Backend,
 {
-    let mut link = Link::new(reader, phase, shared.metrics.clone());
+    let abort = Box::pin(aborted(phase.clone()));
+    let mut link = Link::new(reader, phase, timer.clone(), shared.metrics.clone());
     let mut out = Output::new(writer);
     // Boxed: the login's state is large and short-lived, the task's memory is for its whole life.
     let login = Box::pin(guarded(deadline.bound(login(&mut link, &mut out, &shared, &peer)))).await;
@@ -344,7 +360,15 @@ pub(crate) async fn run<R, W, B>(
     let Login { session, key, permit } = login;
     link.input.memory = Some(session.account());
     let mut connection = Connection::new(out, session);
-    let failure = match guarded(serve(&mut link, &mut connection)).await {
+    let served = {
+        let serving = pin!(guarded(serve(&mut link, &mut connection)));
+        tokio::select! {
+            biased;
+            served = serving => served,
+            failure = abort => Ok(Err(failure)),
+        }
+    };
+    let failure = match served {
         Ok(Ok(never)) => match never {},
         Ok(Err(failure)) => failure,
         Err(panic) => {

@@ -5,7 +5,7 @@ use isochrone_types::{Error, SqlState};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::backend::Session;
-use crate::connection::{Connection, Link, Trouble, is_over, stays};
+use crate::connection::{Connection, Link, Trouble, stays};
 use crate::encode;
 use crate::error::{Failure, protocol};
 use crate::extended::check_text;
@@ -26,8 +26,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
         };
         match result {
             Ok(()) => {}
-            Err(Trouble::Sql(e)) if is_over(&e) => return Err(Failure::Fatal(e)),
-            Err(Trouble::Sql(e)) => self.error(&e),
+            Err(Trouble::Sql(e)) => self.error(&link.unless_fatal(e)?),
             Err(Trouble::Failure(f)) => return Err(f),
         }
         self.end_cycle().await

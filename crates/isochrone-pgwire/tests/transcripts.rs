@@ -379,9 +379,36 @@ async fn a_drain_has_an_end() {
     server.world.waiting.notified().await;
     server.stop();
     assert_eq!(block.line().await, "E FATAL 57P01 terminating connection due to administrator command");
-    assert_eq!(waiting.line().await, "E ERROR 57014 canceling statement due to user request");
+    assert_eq!(waiting.line().await, "E FATAL 57P01 terminating connection due to administrator command");
     server.join().await;
+    assert!(deaf.line().await.starts_with("E FATAL 40003 "));
     assert_eq!(deaf.until_ready().await, ["closed"]);
+}
+
+/// libpq loses an error that arrives together with ReadyForQuery.
+#[tokio::test]
+async fn a_drain_answers_the_next_request_and_sends_nothing_before_it() {
+    let extended =
+        |text| [parse("", text, &[]), bind("", "", &[], &[], &[]), execute("", 0), sync()].concat();
+    for (busy, next) in [(query("gate"), query("select 1")), (extended("gate"), extended("select 1"))] {
+        let mut server = start(Config::default()).await;
+        let mut c = server.client().await;
+        c.send(&busy).await;
+        server.world.waiting.notified().await;
+        server.stop();
+        // The listener is closed when the drain begins.
+        while tokio::net::TcpStream::connect(server.addr).await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        server.world.gate.notify_one();
+        assert!(c.until_ready().await.ends_with(&["C GATE".to_owned(), "Z I".to_owned()]));
+        let unasked = tokio::time::timeout(Duration::from_millis(20), c.line()).await;
+        assert!(unasked.is_err(), "{unasked:?}");
+        let end = "E FATAL 57P01 terminating connection due to administrator command";
+        assert_eq!(c.ask(&next).await, [end, "closed"]);
+        drop(c);
+        server.join().await;
+    }
 }
 
 #[tokio::test]
