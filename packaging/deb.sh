@@ -29,6 +29,7 @@ Version: $("$bin" --version | cut -d' ' -f2)
 Architecture: $(dpkg --print-architecture)
 Maintainer: ${DEBFULLNAME:-Isochrone} <${DEBEMAIL:-root@localhost}>
 Depends: libc6 (>= $(getconf GNU_LIBC_VERSION | cut -d' ' -f2)), libgcc-s1, passwd
+Recommends: ca-certificates
 Section: database
 Priority: optional
 Description: distributed SQL database that speaks PostgreSQL's wire protocol
