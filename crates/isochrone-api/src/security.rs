@@ -1,6 +1,7 @@
 //! Calls about certificates, of tools and of nodes: 0x60, a kind, a text. The answer is a text.
 //!
-//! They are taken only from the node's machine or with a node's certificate, even under `--insecure`.
+//! They are taken only from the node's machine or with a node's certificate, even under `--insecure`; all but
+//! [`SecurityRequest::HasCertificate`].
 
 use isochrone_base::Bytes;
 
@@ -20,6 +21,8 @@ pub enum SecurityRequest {
     Revoke(String),
     /// These keys are revoked. The answer has all that you know.
     Revoked(String),
+    /// Can you speak TLS? The answer is `true` or `false`.
+    HasCertificate,
 }
 
 impl SecurityRequest {
@@ -30,6 +33,7 @@ impl SecurityRequest {
             SecurityRequest::Token { create } => (1 + u8::from(*create), ""),
             SecurityRequest::Revoke(keys) => (3, keys.as_str()),
             SecurityRequest::Revoked(keys) => (4, keys.as_str()),
+            SecurityRequest::HasCertificate => (5, ""),
         };
         [&[PREFIX, kind], text.as_bytes()].concat().into()
     }
@@ -41,6 +45,7 @@ impl SecurityRequest {
             [kind @ (1 | 2)] => SecurityRequest::Token { create: *kind == 2 },
             [3, keys @ ..] => SecurityRequest::Revoke(str::from_utf8(keys).ok()?.to_owned()),
             [4, keys @ ..] => SecurityRequest::Revoked(str::from_utf8(keys).ok()?.to_owned()),
+            [5] => SecurityRequest::HasCertificate,
             _ => return None,
         })
     }

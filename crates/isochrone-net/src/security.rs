@@ -4,6 +4,7 @@
 //!   N6  A stream of the cluster port is TLS with a node's certificate at both ends, or its other end is [`Trust`]ed. This is
 //!       settled before the greeting is read.
 //!   N7  A stream ends when the key at its other end is revoked.
+//!   N12 While the file `require-tls` is there, no plain stream with another machine is opened or kept, whatever the [`Trust`].
 //!
 //! Failure: files that cannot be loaded leave the certificates in use as they are.
 
@@ -32,6 +33,8 @@ const REVOKED_MAX: usize = 10_000;
 /// Refusals that are reported in a second. Further ones are counted, and their number goes with the next report.
 const REPORTS_MAX: u32 = 20;
 const REVOKED: &str = "revoked";
+/// A file in the certificate directory (N12).
+const REQUIRE_TLS: &str = "require-tls";
 /// What a dialler without TLS hears. It tries again with TLS when it hears these very words.
 pub(crate) const NEEDS_CERTIFICATE: &str = "this port needs a node's certificate: start a new node with --token (see \
     \"isochrone node token\"); run a tool on the node's machine, or with ISOCHRONE_CERTS set to a node's certificate directory";
@@ -57,6 +60,23 @@ pub struct Origin {
     pub trusted: bool,
 }
 
+/// What the other end of a stream of the cluster port has shown.
+pub(crate) enum Proof {
+    /// A node's certificate.
+    Certificate(Subject),
+    /// It is on this machine.
+    Local,
+    /// Nothing: `--insecure`.
+    Nothing,
+}
+
+impl Proof {
+    /// The [`certs::key_id`] of its certificate.
+    pub(crate) fn key(&self) -> Option<&str> {
+        if let Proof::Certificate(subject) = self { Some(&subject.key) } else { None }
+    }
+}
+
 /// Takes an event and its fields for the audit log.
 pub type Audit = Arc<dyn Fn(&str, &[(&str, &str)]) + Send + Sync>;
 
@@ -69,6 +89,8 @@ pub struct Security {
     audit: Option<Audit>,
     credentials: Mutex<Option<Arc<Credentials>>>,
     pub(crate) revoked: watch::Sender<BTreeSet<String>>,
+    /// N12.
+    tls_required: watch::Sender<bool>,
     /// Held while files change.
     pub(crate) writing: Mutex<()>,
     /// When each token that is out expires, by the hash of its secret.
@@ -122,6 +144,8 @@ impl Security {
             let keys = std::fs::read_to_string(&path).map_err(|e| certs::about(&path, e))?;
             self.revoked.send_modify(|known| known.extend(keys.lines().map(str::to_owned)));
         }
+        let path = self.dir.join(REQUIRE_TLS);
+        self.tls_required.send_replace(path.try_exists().map_err(|e| certs::about(&path, e))?);
         let loaded = Arc::new(Credentials::load(&self.dir)?);
         *lock(&self.credentials) = Some(loaded);
         Ok(())
@@ -180,18 +204,40 @@ impl Security {
         self.revoked.borrow().contains(&subject.key)
     }
 
-    /// N7: resolves as `until` does, or when the key is revoked.
-    pub(crate) async fn or_revoked(
-        &self,
-        subject: Option<Subject>,
-        until: impl Future<Output = Fault>,
-    ) -> Fault {
-        let Some(subject) = subject else { return until.await };
-        let mut revoked = self.revoked.subscribe();
+    /// Does the cluster port take plain connections from other machines?
+    pub fn accepts_plain(&self) -> bool {
+        self.trust == Trust::Everybody && !*self.tls_required.borrow()
+    }
+
+    /// Puts N12 in force, durably. Blocks.
+    pub fn require_tls(&self) -> io::Result<()> {
+        let _writing = lock(&self.writing);
+        certs::write(&self.dir.join(REQUIRE_TLS), "")?;
+        self.tls_required.send_replace(true);
+        Ok(())
+    }
+
+    /// N6, N12: on what ground a stream without TLS may be opened. `None`: it may not.
+    pub(crate) fn plain_peer(&self, origin: Origin) -> Option<Proof> {
+        match origin {
+            Origin { trusted: true, local: true } => Some(Proof::Local),
+            _ => self.accepts_plain().then_some(Proof::Nothing),
+        }
+    }
+
+    /// N7, N12: resolves as `until` does, or when the proof no longer counts.
+    pub(crate) async fn or_distrusted(&self, proof: Proof, until: impl Future<Output = Fault>) -> Fault {
+        let (mut revoked, mut required) = (self.revoked.subscribe(), self.tls_required.subscribe());
+        let key = proof.key();
         tokio::select! {
             biased;
             fault = until => fault,
-            _ = revoked.wait_for(|keys| keys.contains(&subject.key)) => Fault::Refusing("the certificate is revoked".into()),
+            _ = revoked.wait_for(|keys| key.is_some_and(|key| keys.contains(key))), if key.is_some() => {
+                Fault::Refusing("the certificate is revoked".into())
+            }
+            _ = required.wait_for(|required| *required), if matches!(proof, Proof::Nothing) => {
+                Fault::Refusing("TLS is required from now on".into())
+            }
         }
     }
 
@@ -222,20 +268,37 @@ impl Security {
         purpose: Purpose,
         expects: NodeId,
         accept: impl Fn(&Hello) -> Result<(), String>,
-    ) -> Result<(Socket, Hello, Option<Subject>), Fault> {
+    ) -> Result<(Socket, Hello, Proof), Fault> {
         let mut stream = connect(address).await?;
-        if self.origin(&stream)?.trusted {
+        if let Some(proof) = self.plain_peer(self.origin(&stream)?) {
             let mut socket = tls::plain(stream);
             match handshake::dial(&mut socket, ours.clone(), purpose, expects, &accept).await {
                 Err(Fault::Refused(why)) if why == NEEDS_CERTIFICATE && self.has_certificate() => {}
-                greeted => return Ok((socket, greeted?, None)),
+                greeted => return Ok((socket, greeted?, proof)),
             }
             stream = connect(address).await?;
         }
-        let (mut socket, channel) =
-            self.unless_revoked(self.credentials()?.to_nodes.connect(NODE_NAME, stream).await?)?;
+        let (mut socket, subject) = self.encrypt(stream).await?;
         let theirs = handshake::dial(&mut socket, ours, purpose, expects, accept).await?;
-        Ok((socket, theirs, channel.subject))
+        Ok((socket, theirs, Proof::Certificate(subject)))
+    }
+
+    /// The dialler's side of a handshake on the cluster port.
+    async fn encrypt(&self, stream: TcpStream) -> io::Result<(Socket, Subject)> {
+        let (socket, channel) =
+            self.unless_revoked(self.credentials()?.to_nodes.connect(NODE_NAME, stream).await?)?;
+        Ok((socket, channel.subject.ok_or_else(|| io::Error::other("the node has shown no certificate"))?))
+    }
+
+    /// Greets a node over TLS, which shows that each takes the other's certificate. The caller bounds the time.
+    pub async fn probe(&self, address: &str, ours: Hello, node: NodeId) -> io::Result<Origin> {
+        let stream = connect(address).await?;
+        let origin = self.origin(&stream)?;
+        let (mut socket, _) = self.encrypt(stream).await?;
+        let greeted = handshake::dial(&mut socket, ours, Purpose::Once, node, |_| Ok(())).await;
+        greeted.map_err(|fault| io::Error::other(fault.to_string()))?;
+        handshake::linger(&mut socket).await;
+        Ok(origin)
     }
 
     /// Adds an event to the audit log, if there is one.
@@ -280,4 +343,32 @@ impl Security {
 pub(crate) async fn connect(address: &str) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true).map(|()| stream)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn n12_plain_streams_with_other_machines_end_for_good() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Security::new(Trust::Everybody, dir.path().join("certs"), Vec::new(), None);
+        let [local, remote] = [true, false].map(|local| Origin { local, trusted: true });
+        let security = open();
+        security.create_authority().unwrap();
+        let stream = |origin| {
+            let proof = security.plain_peer(origin).unwrap();
+            security.or_distrusted(proof, std::future::pending())
+        };
+        let (local_stream, remote_stream) = (stream(local), stream(remote));
+
+        security.require_tls().unwrap();
+        assert!(matches!(remote_stream.await, Fault::Refusing(_)));
+        assert!(tokio::time::timeout(Duration::from_millis(10), local_stream).await.is_err());
+        let restarted = open();
+        restarted.refresh().unwrap();
+        for security in [&security, &restarted] {
+            assert!(security.plain_peer(remote).is_none() && security.plain_peer(local).is_some());
+        }
+    }
 }

@@ -24,9 +24,9 @@ use crate::limits::{
 };
 use crate::link::{Counts, Link, NotTaken, Peer, Slot};
 use crate::metrics::Metrics;
-use crate::security::NEEDS_CERTIFICATE;
+use crate::security::{NEEDS_CERTIFICATE, Proof};
 use crate::stream::{Ended, Role, Serving, report, run};
-use crate::tls::{self, Port, Socket, Subject};
+use crate::tls::{self, Port, Socket};
 
 /// See the crate. Dropping it stops everything as [`Transport::shutdown`] does, without waiting.
 pub struct Transport {
@@ -233,9 +233,9 @@ impl Dialler {
                 tried = dial(&self.shared, &self.peer, self.purpose, &address) => tried,
             };
             let fault = match tried {
-                Ok((socket, hello, subject)) => {
+                Ok((socket, hello, proof)) => {
                     self.logged = None;
-                    let ended = self.open(socket, &address, &hello, subject).await;
+                    let ended = self.open(socket, &address, &hello, proof).await;
                     if ended.lived >= max {
                         pause = min;
                     }
@@ -284,13 +284,7 @@ impl Dialler {
     }
 
     /// Has a stream, until it ends.
-    async fn open(
-        &mut self,
-        socket: Socket,
-        address: &str,
-        hello: &Hello,
-        subject: Option<Subject>,
-    ) -> Ended {
+    async fn open(&mut self, socket: Socket, address: &str, hello: &Hello, proof: Proof) -> Ended {
         let (shared, peer, purpose) = (self.shared.clone(), self.peer.clone(), self.purpose);
         let link = Arc::new(Link::new(&shared.config));
         self.set(Ok(link.clone()));
@@ -301,7 +295,7 @@ impl Dialler {
             shared.service.connected(peer.node);
         }
         let until =
-            shared.config.security.or_revoked(subject, interrupted(&mut self.stop, &mut self.address));
+            shared.config.security.or_distrusted(proof, interrupted(&mut self.stop, &mut self.address));
         let counts = peer.counts.clone();
         let ended = run(socket, link, Role::Dialler, &shared.config, &shared.metrics, counts, until).await;
         shared.metrics.streams_out.decrement(1.0);
@@ -337,7 +331,7 @@ async fn dial(
     peer: &Peer,
     purpose: Purpose,
     address: &str,
-) -> Result<(Socket, Hello, Option<Subject>), Fault> {
+) -> Result<(Socket, Hello, Proof), Fault> {
     let limit = shared.config.handshake_max;
     let accept = |theirs: &Hello| shared.service.accept(theirs);
     let work = shared.config.security.dial(address, shared.service.hello(), purpose, peer.node, accept);
@@ -400,8 +394,7 @@ struct Incoming {
 /// Who was let in.
 struct Greeted {
     peer: Hello,
-    subject: Option<Subject>,
-    trusted: bool,
+    proof: Proof,
     _permit: Option<tokio::sync::OwnedSemaphorePermit>,
 }
 
@@ -411,7 +404,7 @@ impl Incoming {
         let (service, security) = (&self.shared.service, &self.shared.config.security);
         stream.set_nodelay(true)?;
         let origin = security.origin(&stream)?;
-        let (socket, subject) = if tls::begins(&stream).await? {
+        let (socket, proof) = if tls::begins(&stream).await? {
             let (encrypted, channel) = security.accept(Port::Cluster, stream).await?;
             let socket = socket.insert(encrypted);
             if channel.has_protocol {
@@ -420,15 +413,13 @@ impl Incoming {
                 return Ok(None);
             }
             match channel.subject {
-                Some(subject) if subject.is_node => (socket, Some(subject)),
+                Some(subject) if subject.is_node => (socket, Some(Proof::Certificate(subject))),
                 _ => return Err(handshake::refuse(socket, "the certificate is not a node's").await),
             }
         } else {
-            (socket.insert(tls::plain(stream)), None)
+            (socket.insert(tls::plain(stream)), security.plain_peer(origin))
         };
-        if subject.is_none() && !origin.trusted {
-            return Err(handshake::refuse(socket, NEEDS_CERTIFICATE).await);
-        }
+        let Some(proof) = proof else { return Err(handshake::refuse(socket, NEEDS_CERTIFICATE).await) };
         let mut permit = None;
         let accept = |peer: &Hello| {
             let free = self.streams.clone().try_acquire_owned();
@@ -437,7 +428,7 @@ impl Incoming {
         };
         let (peer, purpose) = handshake::accept(socket, || service.hello(), accept).await?;
         tracing::debug!(peer = %self.remote, node = %peer.node, lane = purpose.name(), "stream accepted");
-        Ok(Some(Greeted { peer, trusted: subject.is_some() || origin.local, subject, _permit: permit }))
+        Ok(Some(Greeted { peer, proof, _permit: permit }))
     }
 
     async fn serve(mut self, stream: TcpStream, mut ticket: Ticket) {
@@ -486,8 +477,8 @@ impl Incoming {
             peer: greeted.peer,
             caller: Arc::new(crate::Caller {
                 address: self.remote.ip(),
-                trusted: greeted.trusted,
-                key: greeted.subject.as_ref().map(|s| s.key.clone()).unwrap_or_default(),
+                trusted: !matches!(greeted.proof, Proof::Nothing),
+                key: greeted.proof.key().unwrap_or_default().to_owned(),
             }),
             service: shared.service.clone(),
             calls_of_stream: Arc::new(Semaphore::new(shared.config.calls_in_max)),
@@ -495,7 +486,7 @@ impl Incoming {
         };
         let link = Arc::new(Link::new(&shared.config));
         shared.metrics.streams_in.increment(1.0);
-        let until = shared.config.security.or_revoked(greeted.subject, stopped(&mut self.stop));
+        let until = shared.config.security.or_distrusted(greeted.proof, stopped(&mut self.stop));
         let (config, metrics) = (&shared.config, &shared.metrics);
         let role = Role::Acceptor(serving);
         let ended = run(socket, link, role, config, metrics, Arc::default(), until).await;

@@ -3,6 +3,9 @@
 //! Node 1 makes the authority, or the first node that is asked for a token. Others get it with a token; on the same machine
 //! they fetch the token themselves. Revoked keys are a set that only grows, and spreads from node to node.
 //!
+//! A cluster that runs with `--insecure` requires TLS between machines once its upgrade is finished and every member has a
+//! certificate. A node on another machine gets one from an operator only, so a cluster that is merely upgraded stays as it is.
+//!
 //! Failure: a node without a certificate talks to those whom it trusts, and to nobody else.
 
 use std::collections::BTreeSet;
@@ -13,10 +16,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use isochrone_api::security::SecurityRequest;
-use isochrone_base::{Bytes, NodeId};
+use isochrone_base::{Bytes, NodeId, version};
 use isochrone_net::{Audit, BoxFuture, Caller, Hello, Security, Service, Token, Trust, certs, tls};
 
 use crate::ServerConfig;
+use crate::cluster::Cluster;
 use crate::cluster::bootstrap::Bootstrap;
 
 /// Longest wait for one node's answer.
@@ -202,8 +206,44 @@ impl Certificates {
         }
     }
 
+    /// Does TLS work with every other member, and is one of them on another machine?
+    async fn members_speak_tls(&self, cluster: &Cluster) -> Option<bool> {
+        let (hello, peers) = (self.hello(), cluster.network.peers());
+        let members = tokio::time::timeout(ANSWER_WAIT_MAX, cluster.members()).await.ok()?.ok()?;
+        let mut remote = false;
+        for node in members.into_iter().filter(|node| *node != hello.node) {
+            let address = &peers.iter().find(|peer| peer.node == node)?.address;
+            // Asked first, because a node without a certificate logs every handshake as a refusal.
+            self.ask(address, &SecurityRequest::HasCertificate).await.filter(|answer| answer == "true")?;
+            let probe = self.security.probe(address, Hello { node: NodeId(0), ..hello.clone() }, node);
+            remote |= !tokio::time::timeout(ANSWER_WAIT_MAX, probe).await.ok()?.ok()?.local;
+        }
+        Some(remote)
+    }
+
+    /// Ends plain connections with other machines when no member needs them. Runs until then, or until it is dropped.
+    pub async fn require_tls_when_possible(self, cluster: Arc<Cluster>) {
+        while self.security.accepts_plain() {
+            tokio::time::sleep(REFRESH_EVERY).await;
+            if self.security.has_certificate()
+                && cluster.version().has(version::NODE_TLS)
+                && self.members_speak_tls(&cluster).await == Some(true)
+            {
+                match self.files(Security::require_tls).await {
+                    Ok(()) => tracing::info!(
+                        "every member has a certificate: other machines need TLS on the cluster port"
+                    ),
+                    Err(error) => {
+                        tracing::warn!(%error, "the cluster port still takes plain connections; tried again")
+                    }
+                }
+            }
+        }
+    }
+
     async fn answer(self, request: SecurityRequest) -> io::Result<String> {
         match request {
+            SecurityRequest::HasCertificate => Ok(self.security.has_certificate().to_string()),
             SecurityRequest::Authority => {
                 self.try_to_obtain().await;
                 let path = self.security.has_certificate().then(|| self.security.dir().join(certs::CA));
@@ -242,7 +282,7 @@ impl Service for Certificates {
             self.audit_admin(caller, format!("{request:?}"));
         }
         let Some(request) = SecurityRequest::decode(&payload) else { return self.call(from, payload) };
-        if !caller.trusted {
+        if !caller.trusted && request != SecurityRequest::HasCertificate {
             let why = "ask this on the node's machine, or with ISOCHRONE_CERTS set";
             self.security.refused(tls::Port::Cluster, caller.address, why);
             return Box::pin(std::future::ready(Err(why.into())));

@@ -202,7 +202,7 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
         }
     });
     certificates.try_to_obtain().await;
-    let _renewing = tokio::task::JoinSet::from_iter([certificates.keep()]);
+    let _renewing = tokio::task::JoinSet::from_iter([certificates.clone().keep()]);
     if bootstrap.identity().is_none() {
         println!("waiting for \"isochrone init\": cluster={cluster_address}");
     }
@@ -239,6 +239,7 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
         _ = interrupt.recv() => return Ok(1),
     };
     let node = running.node().clone();
+    let requiring_tls = tokio::spawn(certificates.require_tls_when_possible(node.cluster.clone()));
     let database = Database::new(node.store.clone(), node.env.clone(), DATABASE);
     database.set_encrypted_at_rest(config.security.encrypted);
     access.open(&database);
@@ -301,6 +302,7 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
         };
         adopting.abort();
         finding.abort();
+        requiring_tls.abort();
         node.cluster.give_all_away(LEADERS_DRAIN).await;
         running.close().await?;
         transport.shutdown().await;

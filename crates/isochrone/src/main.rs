@@ -113,6 +113,7 @@ struct StartArgs {
     #[arg(long, value_name = "KEY=VALUE,...")]
     locality: Option<String>,
     /// Trust every machine as this one: whoever reaches a port needs no TLS, and can read and change everything.
+    /// The cluster port requires TLS all the same, once every member has joined with a token or has a certificate.
     #[arg(long)]
     insecure: bool,
     /// Do not trust this machine either: clients need a password or a certificate, nodes a token, tools ISOCHRONE_CERTS.

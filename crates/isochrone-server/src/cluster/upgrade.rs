@@ -69,7 +69,7 @@ impl Cluster {
     }
 
     /// V2: the nodes that have to speak a version before it is used.
-    async fn members(&self) -> Result<BTreeSet<NodeId>, Error> {
+    pub(crate) async fn members(&self) -> Result<BTreeSet<NodeId>, Error> {
         let (now, records) = self.liveness.records().await?;
         let mut members: BTreeSet<NodeId> =
             records.iter().filter(|r| r.expires > now).map(|r| r.node).collect();
