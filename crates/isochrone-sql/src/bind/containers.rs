@@ -105,6 +105,17 @@ impl Binder<'_> {
         Error::new(SqlState::DATATYPE_MISMATCH, message)
     }
 
+    /// `ARRAY[..]` in a cast to `int2vector` or `oidvector`. 42804 unless it has one dimension and no NULL.
+    pub(super) fn vector(&mut self, items: &[ast::Expr], ty: Type) -> Result<Expr, Error> {
+        let array = self.array(items, ty.element())?;
+        Ok(super::rows::computed("vector", vec![array], ty, move |args, _| match &args[0] {
+            Datum::Array(a) if a.dimensions().len() == 1 && !a.items.iter().any(Datum::is_null) => {
+                a.to_vector()
+            }
+            _ => Err(Error::new(SqlState::DATATYPE_MISMATCH, format!("array is not a valid {ty}"))),
+        }))
+    }
+
     /// Whether they are a slice, and one integer for each, or two of a slice.
     pub(super) fn array_subscripts(&mut self, run: &[AccessExpr]) -> Result<(bool, Vec<Expr>), Error> {
         let sliced = run.iter().any(|a| matches!(a, AccessExpr::Subscript(Subscript::Slice { .. })));

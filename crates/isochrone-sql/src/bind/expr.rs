@@ -115,6 +115,9 @@ impl Binder<'_> {
                 }
                 let ty = self.declared_type(ty)?;
                 let e = match strip(expr) {
+                    ast::Expr::Array(a) if matches!(ty, Type::Int2Vector | Type::OidVector) => {
+                        self.vector(&a.elem, ty)?
+                    }
                     ast::Expr::Array(a) => self.array(&a.elem, self.plain(ty)?.element())?,
                     _ => self.expr(expr)?,
                 };

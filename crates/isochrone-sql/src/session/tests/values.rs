@@ -141,3 +141,14 @@ async fn an_index_that_differs_from_its_table_is_found() {
     c.ok("REINDEX TABLE t").await;
     assert_eq!(c.rows(faults).await, [""; 0]);
 }
+
+#[tokio::test]
+async fn array_constructors_are_cast_to_vectors() {
+    let db = database();
+    let mut c = Client::new(&db).await;
+    assert_eq!(c.rows("select array[0, 1, 2]::int2vector, array[3]::oidvector").await, ["0 1 2|3"]);
+    for items in ["", "1, null", "[1], [2]"] {
+        let out = c.run(&format!("select array[{items}]::int2vector")).await;
+        assert!(out.contains("ERROR 42804"), "{items}: {out}");
+    }
+}
