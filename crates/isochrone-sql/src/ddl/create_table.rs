@@ -464,6 +464,12 @@ pub(super) async fn add_owned_sequence(
     if !ctx.store().has_version(isochrone_base::version::CATALOG) {
         table.columns[at].generated = Generated::Never;
     }
+    let verb = if ctx.table(table.oid).is_ok() { "ALTER" } else { "CREATE" };
+    let message = format!(
+        "{verb} TABLE will create implicit sequence \"{name}\" for serial column \"{}.{column}\"",
+        table.name
+    );
+    ctx.notices.push(crate::face::Notice::new("DEBUG", "00000", message));
     sequence.owned_by = Some((table.oid, table.columns[at].id));
     table.columns[at].default = Some(sequence::nextval_of(&name));
     table.columns[at].not_null = true;

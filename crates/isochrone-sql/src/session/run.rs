@@ -740,6 +740,7 @@ impl Session {
             ddl::access::policies::drop_dependent(&mut ctx, cascades).await.map(|()| made)
         });
         let result = work.await.and_then(|made| ddl::access::settle(&mut ctx).map(|()| made));
+        notices.retain(|notice| self.settings.sends(notice.severity));
         self.notices.extend(notices.into_iter().take(super::NOTICES_MAX.saturating_sub(self.notices.len())));
         self.view = None;
         result

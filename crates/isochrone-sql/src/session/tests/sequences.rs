@@ -120,3 +120,16 @@ async fn a_changed_sequence_goes_on_from_where_it_stood() {
     c.ok("begin; alter sequence s restart; select setval('s', 70); commit").await;
     assert_eq!(c.rows("select last_value, is_called from s").await, ["70|t"]);
 }
+
+#[tokio::test]
+async fn an_implicit_sequence_is_a_debug_message() {
+    let db = database();
+    let mut c = Client::new(&db).await;
+    assert!(!c.run("create table quiet (id serial)").await.contains("implicit sequence"));
+    c.ok("set client_min_messages = debug1").await;
+    let out = c.run("create table t (id serial)").await;
+    assert!(
+        out.contains(r#"CREATE TABLE will create implicit sequence "t_id_seq" for serial column "t.id""#),
+        "{out}"
+    );
+}
