@@ -533,7 +533,7 @@ impl<'a> Binder<'a> {
         let scopes = std::mem::take(&mut self.scopes);
         let places = std::mem::replace(&mut self.places, Places::new(""));
         self.scopes.push(Scope { entries, no_aggregates: Some(stored.plural()), ..Scope::default() });
-        let outer = self.stored.replace(stored);
+        let outer = self.stored.replace(Stored { oids: crate::ddl::stored::split(text).0, ..stored });
         let bound = self.expr(&ast);
         self.scopes = scopes;
         self.places = places;
@@ -584,11 +584,17 @@ pub(crate) struct Stored {
     /// The schema of the table: where names are looked up.
     schema: String,
     pub is_default: bool,
+    /// The routines and types that its text names (NS2), while that is bound.
+    oids: std::collections::BTreeSet<u32>,
 }
 
 impl Stored {
     pub fn of(table: &TableDescriptor, is_default: bool) -> Stored {
-        Stored { schema: table.schema.clone(), is_default }
+        Stored::in_schema(&table.schema, is_default)
+    }
+
+    fn in_schema(schema: &str, is_default: bool) -> Stored {
+        Stored { schema: schema.to_owned(), is_default, oids: Default::default() }
     }
 
     /// May the owner of this object create in the table's schema? Other roles must not decide what a bare name means.

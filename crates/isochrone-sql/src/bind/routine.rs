@@ -1,7 +1,7 @@
 //! Calls of users' routines: in expressions, in FROM, and by CALL.
 //!
 //! A built-in function of the same name goes first, unless more arguments have exactly the types of the user's. In a stored
-//! expression it always does: a later overload must not change a constraint or an index.
+//! expression it always does.
 
 use std::sync::Arc;
 
@@ -94,7 +94,8 @@ impl Binder<'_> {
             .map(|f| f.arg_types)
             .or_else(|_| resolve_set_function(name, &types).map(|f| f.arg_types))
             .ok()
-            .or_else(|| aggregate::aggregate(name, &types).ok().flatten().map(|a| a.arg_types));
+            .or_else(|| aggregate::aggregate(name, &types).ok().flatten().map(|a| a.arg_types))
+            .or_else(|| self.catalog.function(name, &types).map(|f| f.args.clone()));
         builtin.is_some_and(|types| {
             self.stored.is_some() || exact(arguments, types.into_iter()) >= exact(arguments, fit.wanted())
         })
@@ -114,11 +115,8 @@ impl Binder<'_> {
             self.needs(Depth::Deep)?;
         }
         self.calls.defaults += 1;
-        let value = self.stored_expr(
-            text,
-            Stored { schema: names.routine_schema(routine).to_owned(), is_default: true },
-            Vec::new(),
-        );
+        let value =
+            self.stored_expr(text, Stored::in_schema(names.routine_schema(routine), true), Vec::new());
         self.calls.defaults -= 1;
         if ty == Type::Unknown { value } else { self.assign(value?, ty, "DEFAULT") }
     }

@@ -298,16 +298,18 @@ impl Binder<'_> {
         Ok((Rel::Project { input: Box::new(rel), exprs }, spread))
     }
 
-    /// The constructor of a user-defined range or multirange.
+    /// The constructor of a user-defined range or multirange. It does not hide a built-in function.
     fn type_call(&mut self, f: &ast::Function) -> Result<Option<Expr>, Error> {
         if self.catalog.names().is_none_or(|names| names.snapshot.types.is_empty()) {
             return Ok(None);
         }
-        let name = crate::catalog::Name::of(&f.name)?.name;
+        let crate::catalog::Name { schema, name, .. } = crate::catalog::Name::of(&f.name)?;
         let is_named = |names: &crate::catalog::Names| {
             names.snapshot.types.values().any(|t| t.name == name && t.ty.subtype().is_some())
         };
-        if !self.catalog.names().is_some_and(is_named) {
+        if !self.catalog.names().is_some_and(is_named)
+            || schema.is_none() && crate::pg_catalog::builtin::is_function_name(&name)
+        {
             return Ok(None);
         }
         let ty =

@@ -119,7 +119,8 @@ pub fn resolve_declared(t: &DataType, names: &Names) -> Result<Type, Error> {
                 DataType::Custom(name, modifiers) => (Name::of(name), !modifiers.is_empty()),
                 t => (Name::parse(&t.to_string()), false),
             };
-            let ty = name.ok().and_then(|n| names.find_type(&n)).ok_or(error)?;
+            let (ty, name) = name.ok().and_then(|n| Some((names.find_type(&n)?, n))).ok_or(error)?;
+            names.require_usage(&name)?;
             if modified {
                 Err(Error::syntax(format!(
                     "type modifier is not allowed for type \"{}\"",
@@ -149,7 +150,8 @@ pub fn type_from_text(text: &str, names: &Names) -> Result<Type, Error> {
 }
 
 impl super::Binder<'_> {
-    /// A stored expression looks in the schema of its table first, and in all schemas last: any session runs it.
+    /// A stored expression means the type whose oid it has (NS2). Else it looks in the schema of its table first, and in all
+    /// schemas last: any session runs it.
     pub(crate) fn declared_type(&self, t: &DataType) -> Result<Type, Error> {
         match (self.catalog.names(), &self.stored) {
             (None, _) => data_type(t),
@@ -176,7 +178,10 @@ impl super::Binder<'_> {
                 let others = path.iter().filter_map(|schema| {
                     on([schema.clone(), crate::catalog::temporary::ALIAS.to_owned()].into()).ok()
                 });
-                Ok([first].into_iter().chain(others).find(is_trusted).unwrap_or(first))
+                let mut all = [first].into_iter().chain(others);
+                let is_meant = |ty: &Type| stored.oids.contains(&ty.element().unwrap_or(*ty).oid());
+                let meant = if stored.oids.is_empty() { None } else { all.clone().find(is_meant) };
+                Ok(meant.or_else(|| all.find(is_trusted)).unwrap_or(first))
             }
         }
     }

@@ -341,15 +341,10 @@ impl Binder<'_> {
     pub(super) fn present_routines(&self, name: &Name, names: &Names) -> Vec<Arc<crate::routine::Routine>> {
         if self.views.system {
             return Vec::new();
-        } else if let (Some(stored), None) = (&self.stored, &name.schema)
-            && names.snapshot.routines.named(&name.name).next().is_some()
-        {
-            let path = [&stored.schema].into_iter().chain(&*names.path).cloned().collect();
-            let mut found = Names { path, ..names.clone() }.routines(name);
-            found.retain(|r| names.routine_schema(r) == stored.schema || stored.trusts_owner(r.oid, names));
-            return found;
+        } else if let Some(stored) = &self.stored {
+            return crate::ddl::stored::routines(&stored.oids, name, names);
         }
-        let Some(view) = self.views.open.last().filter(|_| self.stored.is_none()) else {
+        let Some(view) = self.views.open.last() else {
             return names.routines(name);
         };
         let meant = view

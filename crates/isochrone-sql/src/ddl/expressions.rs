@@ -52,7 +52,10 @@ impl DdlContext<'_> {
         if formula.settings_dependent {
             // Its literals are kept as this session reads them.
             let bare = self.formula(table, &text, Yields::Any(formula.expr.ty.base()))?;
-            text = deparse(&self.query.view(self.names()), &bare, table, &text, false).unwrap_or(text);
+            if let Some(printed) = deparse(&self.query.view(self.names()), &bare, table, &text, false) {
+                let printed = stored::join(&stored::split(&text).0, &printed);
+                text = stored::to_stored(&printed, &table.schema, &self.names())?;
+            }
             let fixed = Formula::fixed(&self.query.view(self.names()), table, &text, yields)?;
             let shape = |f: &Formula| {
                 f.expr.depth().run(|| format!("{:?}", crate::plan::implies::normal((*f.expr).clone())))

@@ -48,7 +48,10 @@ impl Like {
         ctx.names().require(table.oid, crate::catalog::grants::Kind::Table, "r")?;
         let mut source = TableDescriptor::clone(&table);
         expressions::follow_names(ctx, &table, &mut source)?;
-        source.texts_mut().for_each(|text| *text = stored::to_shown(text, &table.schema, &ctx.names()));
+        for text in source.texts_mut() {
+            *text =
+                stored::join(&stored::split(text).0, &stored::to_shown(text, &table.schema, &ctx.names()));
+        }
         Ok(Like { source, options })
     }
 

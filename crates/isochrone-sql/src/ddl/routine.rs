@@ -2,12 +2,13 @@
 //!
 //! A routine depends on its schema and on the types of its parameters and result; its body is text, and depends on nothing.
 //! Triggers, views and stored expressions depend on the routines that they call (2BP01). Stored expressions name a routine
-//! with its schema, so that they mean the same under any search path, and follow when it is renamed.
+//! with its schema, so that they mean the same under any search path, and follow when it is renamed. They keep its oid too (NS2).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_txn::kv::BoxFuture;
+use isochrone_types::function::function_exists;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::drop::{depended_on, described, drop_relations};
@@ -140,6 +141,7 @@ pub(crate) fn declared_type(
     t.end()?;
     let column = parts.pop_if(|_| attribute == "% type");
     let table = Name::from_parts(parts)?;
+    names.require_usage(&table)?;
     let row = names.find_type(&table).ok_or_else(|| names.missing(&table))?;
     let Some(column) = column else { return Ok(Declared::Type(row)) };
     let missing = || {
@@ -444,18 +446,23 @@ pub(crate) fn map_calls(
     if names.snapshot.routines.all().next().is_none() {
         return text.to_owned();
     }
+    let oids = stored::split(text).0;
     Lexer::replace(text, |t| {
         t.ident_at(t.at).filter(|_| t.at == 0 || !matches!(t.token(t.at - 1), "." | ":"))?;
-        let name = t.name().ok().filter(|name| {
-            t.is("(") && (name.schema.is_some() || !isochrone_types::function::function_exists(&name.name))
-        })?;
-        Some(names.routines(&name)).filter(|found| !found.is_empty()).and_then(|found| f(&found))
+        let name = t
+            .name()
+            .ok()
+            .filter(|name| t.is("(") && (name.schema.is_some() || !function_exists(&name.name)))?;
+        Some(stored::routines(&oids, &name, names))
+            .filter(|found| !found.is_empty())
+            .and_then(|found| f(&found))
     })
 }
 
-/// Oids of the routines that a stored expression may call, by their names.
+/// Oids of the routines that a stored expression may call (NS2).
 pub(crate) fn named_in(text: &str, names: &Names) -> BTreeSet<u32> {
-    let mut oids = BTreeSet::new();
+    let mut oids = stored::split(text).0;
+    oids.retain(|oid| names.snapshot.routines.get(*oid).is_some());
     map_calls(text, names, |found| {
         oids.extend(found.iter().map(|r| r.oid));
         None

@@ -1,18 +1,102 @@
 //! Names in the stored expressions of a table (DEFAULT, CHECK): literals that stand for relations, as in
 //! `nextval('orders_id_seq'::regclass)`.
 //!
-//! Invariant
+//! Invariants
 //!   NS1  Such a name is looked up in the schema of its table, whatever the search path is, and one of another schema is
 //!        stored with it. So an expression means the same for everybody, and for ever.
+//!   NS2  A text that calls users' routines begins with their oids, as in `/*oids 16390 16391*/ public.f(a)`: all that its
+//!        names could mean when it was written. It calls no others, so a later overload does not change it. The types of
+//!        other schemas that it names are in that list too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use isochrone_types::Error;
+use isochrone_types::function::is_of_extension;
 use sqlparser::tokenizer::Token;
 
 use crate::catalog::{Name, Names};
 use crate::parse::Places;
 use crate::pg_catalog::quote_ident;
+use crate::routine::Routine;
+use crate::routine::lexer::Lexer;
+
+/// What begins the list of NS2.
+const OIDS: &str = "/*oids ";
+
+/// NS2: the oids that a stored text begins with, and the expression.
+pub(crate) fn split(text: &str) -> (BTreeSet<u32>, &str) {
+    match text.strip_prefix(OIDS).and_then(|rest| rest.split_once("*/ ")) {
+        Some((oids, rest)) => (oids.split(' ').filter_map(|oid| oid.parse().ok()).collect(), rest),
+        None => (BTreeSet::new(), text),
+    }
+}
+
+/// The inverse of [`split`].
+pub(crate) fn join(oids: &BTreeSet<u32>, expression: &str) -> String {
+    if oids.is_empty() {
+        return expression.to_owned();
+    }
+    format!("{OIDS}{}*/ {expression}", Vec::from_iter(oids.iter().map(u32::to_string)).join(" "))
+}
+
+/// NS2: those of a text's routines that a name in it may stand for.
+pub(crate) fn routines(oids: &BTreeSet<u32>, name: &Name, names: &Names) -> Vec<Arc<Routine>> {
+    // A text that was stored without oids has qualified names. A function of an extension is built in, after any schema.
+    if oids.is_empty() && name.schema.is_some() && !is_of_extension(&name.name) {
+        return names.routines(name);
+    }
+    let schema = name.schema.as_deref().map(|schema| names.snapshot.schema_oid(schema));
+    let named = names.snapshot.routines.named(&name.name);
+    named.filter(|r| oids.contains(&r.oid) && schema.is_none_or(|s| s == Some(r.schema))).cloned().collect()
+}
+
+/// The names in a text that may be those of functions or types; true: that of a call.
+fn objects_named(text: &str) -> Vec<(Name, bool)> {
+    let (mut found, mut t) = (Vec::new(), Lexer::new(text));
+    while !t.is_done() {
+        let from = t.at;
+        let Some(name) = t.ident_at(from).and_then(|_| t.name().ok()) else {
+            t.at = t.at.max(from + 1);
+            continue;
+        };
+        let is_cast = from > 0 && (t.is_at(from - 1, ":") || t.is_at(from - 1, "as"));
+        if t.is("(") || is_cast || t.token(t.at).ends_with(['\'', '$']) {
+            found.push((name, t.is("(")));
+        }
+    }
+    found
+}
+
+/// NS2: a text for a table of the schema, with the oids of what its names mean now. One that has oids keeps them.
+pub(crate) fn with_oids(text: &str, schema: &str, names: &Names) -> String {
+    if !split(text).0.is_empty() {
+        return text.to_owned();
+    }
+    let mut oids = BTreeSet::new();
+    for (name, is_call) in objects_named(text) {
+        if is_call {
+            oids.extend(names.routines(&name).iter().map(|r| r.oid));
+        }
+        if name.schema.is_none()
+            && let Some(ty) = names.find_type(&name)
+            // A call may be that of a range's constructor.
+            && (!is_call || ty.range_family().is_some())
+            && names.type_place(ty).is_some_and(|place| place.0 != schema)
+        {
+            oids.insert(ty.element().unwrap_or(ty).oid());
+        }
+    }
+    join(&oids, text)
+}
+
+/// The writer of a text has USAGE of the schemas of its functions and types. Who evaluates it is not asked again.
+fn require_usage(text: &str, names: &Names) -> Result<(), Error> {
+    objects_named(text).iter().try_for_each(|(name, _)| names.require_usage(name))?;
+    // The oids may be the writer's own work.
+    let mut routines = split(text).0.into_iter().filter_map(|oid| names.snapshot.routines.get(oid));
+    routines.try_for_each(|r| names.require_on_schema(names.routine_schema(r), "U"))
+}
 
 /// Functions whose first argument names a relation.
 const TAKE_RELATION: [&str; 3] = ["nextval", "currval", "setval"];
@@ -69,17 +153,20 @@ fn is_number(literal: &str) -> bool {
     literal == "-" || literal.parse::<u32>().is_ok()
 }
 
-/// An expression as it is stored (NS1) for a table of the schema, from one that was written under the session's path.
+/// An expression as it is stored (NS1, NS2) for a table of the schema, from one that was written under the session's path.
 pub fn to_stored(text: &str, schema: &str, names: &Names) -> Result<String, Error> {
-    let qualified = |found: &[std::sync::Arc<crate::routine::Routine>]| {
+    require_usage(text, names)?;
+    let qualified = |found: &[Arc<Routine>]| {
         found.iter().all(|r| r.schema == found[0].schema).then(|| names.qualified_routine(&found[0]))
     };
-    let text = &super::routine::map_calls(text, names, qualified);
+    let text = &super::routine::map_calls(&with_oids(text, schema, names), names, qualified);
     map_relations(text, |literal| {
         if is_number(literal) {
             return Ok(None);
         }
-        let oid = names.get(&Name::parse(literal)?)?.oid();
+        let name = Name::parse(literal)?;
+        names.require_usage(&name)?;
+        let oid = names.get(&name)?.oid();
         Ok(names.name_of(oid).map(|place| written(&place, schema)))
     })
 }
@@ -142,7 +229,8 @@ fn at_home(literal: &str, schema: &str) -> Result<Name, Error> {
 
 /// A stored expression of a table of the schema as one reads it under the session's path.
 pub fn to_shown(text: &str, schema: &str, names: &Names) -> String {
-    let text = &super::routine::map_calls(text, names, |found| Some(names.routine_name(&found[0])));
+    let text = super::routine::map_calls(text, names, |found| Some(names.routine_name(&found[0])));
+    let text = split(&text).1;
     let shown = map_relations(text, |literal| {
         if is_number(literal) {
             return Ok(None);

@@ -179,6 +179,33 @@ pub(crate) fn functions_named(name: &str) -> &'static [u32] {
     BY_NAME.get(name).map_or(&[], Vec::as_slice)
 }
 
+/// Calls that PostgreSQL's grammar knows, whatever their arguments.
+const SPECIAL_FORMS: [&str; 11] = [
+    "array",
+    "coalesce",
+    "current_time",
+    "current_timestamp",
+    "greatest",
+    "grouping",
+    "least",
+    "localtime",
+    "localtimestamp",
+    "nullif",
+    "row",
+];
+
+/// Is this the name of a built-in function or of a special form?
+pub(crate) fn is_function_name(name: &str) -> bool {
+    SPECIAL_FORMS.contains(&name) || function::function_exists(name) || !functions_named(name).is_empty()
+}
+
+/// Is there a built-in function of this name with these input types (oids), or a special form?
+pub(crate) fn has_function(name: &str, inputs: impl Iterator<Item = u32>) -> bool {
+    let inputs = Vec::from_iter(inputs);
+    let mut named = functions_named(name).iter().filter_map(|oid| entry("pg_proc", *oid));
+    SPECIAL_FORMS.contains(&name) || named.any(|f| f.oids("proargtypes").eq(inputs.iter().copied()))
+}
+
 /// The oid of `=` between two types.
 pub(super) fn equality(types: [u32; 2]) -> Option<u32> {
     static BY_TYPES: LazyLock<BTreeMap<[u32; 2], u32>> = LazyLock::new(|| {

@@ -12,7 +12,7 @@ use super::quote_ident;
 use crate::bind::formula::{Formula, fixed_settings};
 use crate::bind::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
 use crate::catalog::types::SessionNames;
-use crate::ddl::stored::to_shown;
+use crate::ddl::stored::{join, split, to_shown};
 use crate::descriptor::TableDescriptor;
 use crate::plan::expr::{Expr, Kind, QuantOp};
 use crate::relation::CatalogView;
@@ -32,8 +32,9 @@ pub(super) fn shown(
         ["'now", "'today", "'tomorrow", "'yesterday"].iter().any(|word| text.to_lowercase().contains(word));
     let formula = bind(text).filter(|f| !(timed && f.settings_dependent));
     let printed = formula.and_then(|f| {
-        deparse(view, &f, table, text, pretty)
-            .filter(|printed| bind(printed).is_some_and(|again| again.expr.ty.same_base(f.expr.ty)))
+        deparse(view, &f, table, text, pretty).filter(|printed| {
+            bind(&join(&split(text).0, printed)).is_some_and(|again| again.expr.ty.same_base(f.expr.ty))
+        })
     });
     printed.or_else(|| view.names().map(|names| to_shown(text, &table.schema, names))).unwrap_or_default()
 }

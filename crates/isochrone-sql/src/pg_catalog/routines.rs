@@ -13,7 +13,7 @@ use super::source::array;
 use super::{PG_CLASS, PG_LANGUAGE, PG_NAMESPACE, PG_TYPE, Rows, Source, quote_ident};
 use crate::catalog::Names;
 use crate::ddl::routine::named_in;
-use crate::ddl::stored::to_shown;
+use crate::ddl::stored::{split, to_shown};
 use crate::descriptor::TableDescriptor;
 use crate::routine::{Event, Mode, Parameter, Routine, Trigger};
 
@@ -91,7 +91,7 @@ pub(super) fn pg_trigger(s: &Source) -> Rows {
             tgdeferrable: t.deferrable, tginitdeferred: t.deferred, tgnargs: t.arguments.len() as i16,
             tgattr: array(Type::Int2, t.columns.iter().map(|id| *id as i16)),
             tgargs: Datum::bytes(t.arguments.iter().flat_map(|a| [a, "\0"]).collect::<String>()),
-            tgqual: t.when.as_ref(), tgoldtable: t.transitions[0].as_ref(), tgnewtable: t.transitions[1].as_ref())
+            tgqual: t.when.as_ref().map(|when| split(when).1), tgoldtable: t.transitions[0].as_ref(), tgnewtable: t.transitions[1].as_ref())
     };
     Ok(triggers(s).map(row).collect())
 }

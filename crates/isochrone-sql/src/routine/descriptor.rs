@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use isochrone_types::{Type, Volatility};
 
+use crate::catalog::names::SYSTEM;
+use crate::catalog::temporary::is_temporary;
 use crate::catalog::{Name, Names};
-use crate::pg_catalog::quote_ident;
+use crate::pg_catalog::{builtin, quote_ident};
 
 /// The type of a parameter or a result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -250,17 +252,27 @@ impl Routines {
 }
 
 impl Names {
-    /// The routines that a name may stand for. One hides those with its input types in later schemas of the path.
+    /// The routines that a name may stand for. One hides those with its input types in later schemas of the path, and so
+    /// does a built-in function.
     pub fn routines(&self, name: &Name) -> Vec<Arc<Routine>> {
         let mut found: Vec<Arc<Routine>> = Vec::new();
         if self.snapshot.routines.named(&name.name).next().is_none() {
             return found;
         }
-        let schemas = name.schema.as_deref().map_or_else(|| self.schemas(false), |s| vec![s]);
-        for schema in schemas.into_iter().filter_map(|s| self.snapshot.schema_oid(s)) {
-            let earlier = found.len();
-            for routine in self.snapshot.routines.named(&name.name).filter(|r| r.schema == schema) {
-                if !found[..earlier].iter().any(|r| r.inputs().eq(routine.inputs())) {
+        let schemas = name.schema.as_deref().map_or_else(|| self.schemas(true), |s| vec![s]);
+        let mut after_builtins = false;
+        for schema in schemas {
+            after_builtins |= schema == SYSTEM;
+            // A bare name never means a temporary routine.
+            if name.schema.is_none() && is_temporary(schema) {
+                continue;
+            }
+            let (earlier, schema) = (found.len(), self.snapshot.schema_oid(schema));
+            for routine in self.snapshot.routines.named(&name.name).filter(|r| Some(r.schema) == schema) {
+                let is_hidden = after_builtins
+                    && builtin::has_function(&routine.name, routine.inputs().map(|ty| ty.oid()))
+                    || found[..earlier].iter().any(|r| r.inputs().eq(routine.inputs()));
+                if !is_hidden {
                     found.push(routine.clone());
                 }
             }

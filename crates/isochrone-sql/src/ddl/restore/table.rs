@@ -98,7 +98,9 @@ impl TableCopy {
             })?;
         }
         for text in table.texts_mut() {
-            *text = stored::relocated(text, (&old.schema, &schema), then, &moved)?;
+            // The functions and types are those that have these names now.
+            let named = stored::with_oids(stored::split(text).1, &schema, &ctx.names());
+            *text = stored::relocated(&named, (&old.schema, &schema), then, &moved)?;
         }
         // This binds each expression, so it fails if a function or a sequence is gone.
         expressions::follow_names(ctx, &Arc::new(table.clone()), &mut table)?;

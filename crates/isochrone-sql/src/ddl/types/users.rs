@@ -166,7 +166,8 @@ fn texts(table: &TableDescriptor) -> impl Iterator<Item = &String> {
 
 fn would_break(names: &Names, holder: Type, text: &str) -> Error {
     Error::unsupported(format!(
-        "changing what the expression {text} of \"{}\" names",
+        "changing what the expression {} of \"{}\" names",
+        crate::ddl::stored::split(text).1,
         names.type_name(holder).1
     ))
     .with_hint("Drop the default, check, index or view first, and make it anew afterwards.")
@@ -176,9 +177,10 @@ fn would_break(names: &Names, holder: Type, text: &str) -> Error {
 pub(in crate::ddl) fn check_unmentioned(ctx: &DdlContext<'_>, ty: Type, label: &str) -> Result<(), Error> {
     let (names, around) = (ctx.names(), containing(ctx, ty)?);
     for (holder, parts) in holders(&names.snapshot) {
-        if let Some(text) = texts(parts)
-            .find(|t| t.contains(label) && (around.contains(&holder) || names_type(&names, parts, t, ty)))
-        {
+        if let Some(text) = texts(parts).find(|t| {
+            crate::ddl::stored::split(t).1.contains(label)
+                && (around.contains(&holder) || names_type(&names, parts, t, ty))
+        }) {
             return Err(would_break(&names, holder, text));
         }
     }

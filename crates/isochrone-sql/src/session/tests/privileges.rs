@@ -89,3 +89,8 @@ async fn a_login_has_its_role_and_its_defaults() {
     c.ok("drop database d").await;
     c.ok("drop role app").await;
 }
+
+#[tokio::test]
+async fn stored_expressions_and_types_need_usage_of_their_schema() {
+    definitions::replay(include_str!("definitions/usage.txt"), "serializable").await;
+}

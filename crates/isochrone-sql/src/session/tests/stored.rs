@@ -50,3 +50,8 @@ async fn wrong_defaults_and_checks_are_refused_when_they_are_made() {
     assert!(c.run("insert into u (a) values (1)").await.starts_with("ERROR 22001"));
     assert_eq!(c.rows("select * from t").await, ["1|2"]);
 }
+
+#[tokio::test]
+async fn later_overloads_change_no_stored_expression() {
+    definitions::replay(include_str!("definitions/overloads.txt"), "serializable").await;
+}
