@@ -42,9 +42,10 @@ pub(crate) fn join(oids: &BTreeSet<u32>, expression: &str) -> String {
 
 /// NS2: those of a text's routines that a name in it may stand for.
 pub(crate) fn routines(oids: &BTreeSet<u32>, name: &Name, names: &Names) -> Vec<Arc<Routine>> {
-    // A text that was stored without oids has qualified names. A function of an extension is built in, after any schema.
+    // Without oids only a qualified name counts, and its schema was not checked when it was written. A function of an
+    // extension is built in, after any schema.
     if oids.is_empty() && name.schema.is_some() && !is_of_extension(&name.name) {
-        return names.routines(name);
+        return names.require_usage(name).map(|()| names.routines(name)).unwrap_or_default();
     }
     let schema = name.schema.as_deref().map(|schema| names.snapshot.schema_oid(schema));
     let named = names.snapshot.routines.named(&name.name);
