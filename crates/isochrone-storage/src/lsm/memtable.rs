@@ -397,7 +397,7 @@ mod tests {
                     prop_assert_eq!(memtable.get(key, hash(key), seqno), state.get(key).cloned());
                 }
                 for range in ranges.iter().filter(|range| !range.is_empty()) {
-                    let want = state.clone().into_iter().filter(|(key, _)| range.contains(key));
+                    let want = state.iter().filter(|(key, _)| range.contains(key)).map(|(k, v)| (k.clone(), v.clone()));
                     let scan = |reverse| memtable.scan(range, reverse, seqno).map(|row| {
                         (row.key.user_key.to_vec(), (!row.is_tombstone()).then(|| Bytes::from(row.value)))
                     });
