@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use isochrone_types::{Datum, Error, EvalContext, SqlState, cast, compare};
+use isochrone_types::{Datum, Error, EvalContext, SqlState, Type, cast, compare};
 use rustc_hash::FxHashSet;
 
 use super::batch::{BATCH_BYTES, Batch};
@@ -167,18 +167,59 @@ pub fn sub_value(
 }
 
 /// The value of an expression.
+#[inline]
 pub fn eval(e: &Expr, row: RowRef<'_>, cx: &EvalCx<'_>) -> Result<Datum, Error> {
-    eval_ref(e, row, cx).map(Cow::into_owned)
+    match at_hand(e, row, cx) {
+        Some(value) => Ok(value.clone()),
+        None => eval_ref(e, row, cx).map(Cow::into_owned),
+    }
 }
 
 /// Is the condition true? NULL is not.
 #[inline]
 pub fn eval_true(e: &Expr, row: RowRef<'_>, cx: &EvalCx<'_>) -> Result<bool, Error> {
-    Ok(eval_ref(e, row, cx)?.is_true())
+    Ok(truth(e, row, cx)? == Some(true))
 }
 
+/// The value of a column or a constant.
+#[inline]
+pub(super) fn at_hand<'a>(e: &'a Expr, row: RowRef<'a>, cx: &'a EvalCx<'_>) -> Option<&'a Datum> {
+    match &e.kind {
+        Kind::Slot(s) => Some(row.get(*s)),
+        Kind::Const(d) => Some(d),
+        Kind::Param(n) => cx.params.get(*n),
+        Kind::Outer(k) => cx.outers.get(*k),
+        _ => None,
+    }
+}
+
+/// The value of a condition; `None` is NULL.
 fn truth(e: &Expr, row: RowRef<'_>, cx: &EvalCx<'_>) -> Result<Option<bool>, Error> {
-    Ok(eval_ref(e, row, cx)?.as_bool())
+    match &e.kind {
+        Kind::Compare(op, two)
+            if let (Some(l), Some(r)) = (at_hand(&two[0], row, cx), at_hand(&two[1], row, cx)) =>
+        {
+            cx.eval.settings.interrupt.check()?;
+            Ok((!l.is_null() && !r.is_null()).then(|| op.holds(compare(l, r))))
+        }
+        Kind::And(items) => until(false, items, row, cx),
+        Kind::Or(items) => until(true, items, row, cx),
+        _ => Ok(eval_ref(e, row, cx)?.as_bool()),
+    }
+}
+
+/// AND, which the first false operand decides, or OR, which the first true one does.
+#[inline]
+fn until(decisive: bool, items: &[Expr], row: RowRef<'_>, cx: &EvalCx<'_>) -> Result<Option<bool>, Error> {
+    let mut result = Some(!decisive);
+    for item in items {
+        match truth(item, row, cx)? {
+            Some(value) if value == decisive => return Ok(Some(decisive)),
+            Some(_) => {}
+            None => result = None,
+        }
+    }
+    Ok(result)
 }
 
 /// The value of an expression, without a copy where it lies somewhere.
@@ -203,6 +244,12 @@ pub fn eval_ref<'a>(e: &'a Expr, row: RowRef<'a>, cx: &'a EvalCx<'_>) -> Result<
             cx.eval.settings.interrupt.check()?;
             if r.is_null() { Datum::Null } else { Datum::Bool(op.holds(compare(&l, &r))) }
         }
+        Kind::Call(..)
+            if matches!(e.ty, Type::Numeric(_))
+                && let Some(value) = super::decimal::compute(e, row, cx) =>
+        {
+            value
+        }
         Kind::Call(f, args) => match args.as_slice() {
             [] => call(f, &[], cx)?,
             [a] => call(f, &[eval(a, row, cx)?], cx)?,
@@ -217,28 +264,8 @@ pub fn eval_ref<'a>(e: &'a Expr, row: RowRef<'a>, cx: &'a EvalCx<'_>) -> Result<
             let d = eval(inner, row, cx)?;
             if d.is_null() { d } else { cast(d, &inner.ty, &e.ty, *context, cx.eval.settings)? }
         }
-        Kind::And(items) => {
-            let mut unknown = false;
-            for i in items {
-                match truth(i, row, cx)? {
-                    Some(false) => return Ok(Cow::Owned(Datum::Bool(false))),
-                    None => unknown = true,
-                    Some(true) => {}
-                }
-            }
-            bool3(if unknown { None } else { Some(true) })
-        }
-        Kind::Or(items) => {
-            let mut unknown = false;
-            for i in items {
-                match truth(i, row, cx)? {
-                    Some(true) => return Ok(Cow::Owned(Datum::Bool(true))),
-                    None => unknown = true,
-                    Some(false) => {}
-                }
-            }
-            bool3(if unknown { None } else { Some(false) })
-        }
+        Kind::And(items) => bool3(until(false, items, row, cx)?),
+        Kind::Or(items) => bool3(until(true, items, row, cx)?),
         Kind::Not(inner) => bool3(truth(inner, row, cx)?.map(|b| !b)),
         Kind::IsNull(inner) => Datum::Bool(eval_ref(inner, row, cx)?.is_null()),
         Kind::Is(inner, test) => Datum::Bool(truth(inner, row, cx)? == *test),

@@ -22,6 +22,7 @@ mod branches;
 mod cascade;
 mod changes;
 mod computed;
+mod decimal;
 mod dml;
 mod entries;
 pub mod eval;

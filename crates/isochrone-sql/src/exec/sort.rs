@@ -2,12 +2,13 @@
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
+use std::hash::Hasher;
 
-use isochrone_types::{AggState, Datum, Error, Interrupt, compare};
-use rustc_hash::{FxHashMap, FxHashSet};
+use isochrone_types::{AggState, Datum, Error, Interrupt, compare, hash};
+use rustc_hash::{FxHashMap, FxHashSet, FxHasher};
 
 use super::batch::{BATCH_ROWS, Batch};
-use super::eval::{RowRef, eval, eval_batch, eval_true};
+use super::eval::{RowRef, at_hand, eval, eval_batch, eval_true};
 use super::ops::{Op, limit_values};
 use super::{Exec, ROW_BYTES};
 use crate::plan::expr::{Expr, Kind};
@@ -193,6 +194,8 @@ const UNPAID_BYTES: usize = 256 << 10;
 /// One group's aggregates.
 struct Group {
     key: Vec<Datum>,
+    /// The group before it whose key has the same hash.
+    same_hash: Option<usize>,
     states: Vec<AggState>,
     /// Empty where no aggregate is DISTINCT.
     distinct: Vec<FxHashSet<Vec<Datum>>>,
@@ -207,18 +210,25 @@ impl Group {
         let ordered = for_all(aggregates.iter().any(|a| !a.order.is_empty()));
         Group {
             key,
+            same_hash: None,
             states: aggregates.iter().map(|a| a.spec.init()).collect(),
             distinct: (0..distinct).map(|_| FxHashSet::default()).collect(),
             ordered: (0..ordered).map(|_| Vec::new()).collect(),
         }
     }
 
-    /// What a group costs before it has seen a row: itself, its key in the map of keys, its lists.
+    /// What a group costs before it has seen a row: itself, its key, its place in the map, its lists.
     fn bytes(key: &[Datum], aggregates: &[AggregateNode]) -> usize {
         2 * (key.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES)
             + size_of::<Group>()
             + aggregates.len() * (size_of::<AggState>() + ROW_BYTES)
     }
+}
+
+fn hash_key<'d>(key: impl Iterator<Item = &'d Datum>) -> u64 {
+    let mut hasher = FxHasher::default();
+    key.for_each(|value| hash(value, &mut hasher));
+    hasher.finish()
 }
 
 /// What an aggregate keeps of a row, if that grows with the rows or is large.
@@ -269,19 +279,26 @@ async fn group(
 ) -> Result<VecDeque<Batch>, Error> {
     let mut op = Op::new(input);
     let mut groups: Vec<Group> = Vec::new();
-    let mut by_key: FxHashMap<Vec<Datum>, usize> = FxHashMap::default();
+    // The last group with each hash of a key.
+    let mut by_hash: FxHashMap<u64, usize> = FxHashMap::default();
     if keys.is_empty() {
         groups.push(Group::new(Vec::new(), aggregates));
     }
     // An empty grouping set has its row even if no row comes.
     for key in sets.iter().filter_map(|set| set.iter().cloned().collect::<Option<Vec<Datum>>>()) {
         x.state.charge(Group::bytes(&key, aggregates))?;
-        by_key.insert(key.clone(), groups.len());
-        groups.push(Group::new(key, aggregates));
+        let same_hash = by_hash.insert(hash_key(key.iter()), groups.len());
+        groups.push(Group { same_hash, ..Group::new(key, aggregates) });
     }
     let all_keys = [GroupingSet::new()];
     let sets = if sets.is_empty() { &all_keys } else { sets };
-    let mut key: Vec<Datum> = Vec::new();
+    // Values of the keys that are no columns.
+    let mut computed = vec![Datum::Null; keys.len()];
+    // Most aggregates need their one argument only for a moment.
+    let is_plain = |a: &AggregateNode| {
+        matches!(a.spec.name, "sum" | "avg" | "count") && !a.distinct && a.order.is_empty()
+    };
+    let plain: Vec<bool> = aggregates.iter().map(is_plain).collect();
     let mut args: Vec<Datum> = Vec::new();
     while let Some(b) = op.next(input, x).await? {
         let mut bytes = 0;
@@ -297,19 +314,22 @@ async fn group(
             let at = if keys.is_empty() {
                 0
             } else {
-                key.clear();
-                for (i, k) in keys.iter().enumerate() {
-                    key.push(match set.get(i) {
-                        Some(Some(constant)) => constant.clone(),
-                        _ => eval(k, row, &cx)?,
-                    });
+                let given =
+                    |i: usize| set.get(i).and_then(Option::as_ref).or_else(|| at_hand(&keys[i], row, &cx));
+                for i in (0..keys.len()).filter(|i| given(*i).is_none()) {
+                    computed[i] = eval(&keys[i], row, &cx)?;
                 }
-                match by_key.get(&key) {
-                    Some(at) => *at,
+                let key = || computed.iter().enumerate().map(|(i, value)| given(i).unwrap_or(value));
+                let hash = hash_key(key());
+                let mut chain =
+                    std::iter::successors(by_hash.get(&hash).copied(), |at| groups[*at].same_hash);
+                match chain.find(|at| groups[*at].key.iter().eq(key())) {
+                    Some(at) => at,
                     None => {
-                        bytes += Group::bytes(&key, aggregates);
-                        groups.push(Group::new(key.clone(), aggregates));
-                        by_key.insert(key.clone(), groups.len() - 1);
+                        let same_hash = by_hash.insert(hash, groups.len());
+                        let group = Group { same_hash, ..Group::new(key().cloned().collect(), aggregates) };
+                        bytes += Group::bytes(&group.key, aggregates);
+                        groups.push(group);
                         groups.len() - 1
                     }
                 }
@@ -319,6 +339,14 @@ async fn group(
                 if let Some(f) = &a.filter
                     && !eval_true(f, row, &cx)?
                 {
+                    continue;
+                }
+                if let (true, [arg]) = (plain[i], a.args.as_slice()) {
+                    cx.eval.settings.interrupt.check()?;
+                    match at_hand(arg, row, &cx) {
+                        Some(value) => g.states[i].update(std::slice::from_ref(value))?,
+                        None => g.states[i].update(&[eval(arg, row, &cx)?])?,
+                    }
                     continue;
                 }
                 args.clear();
@@ -348,7 +376,7 @@ async fn group(
             x.state.charge(bytes)?;
         }
     }
-    drop(by_key);
+    drop(by_hash);
     let mut out = VecDeque::new();
     let mut batch = Batch::empty(keys.len() + aggregates.len());
     let interrupt = &x.eval.settings.interrupt;
