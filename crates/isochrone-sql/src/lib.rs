@@ -28,4 +28,5 @@ pub mod rows;
 pub mod session;
 pub mod settings;
 pub mod stack;
+mod statistics;
 pub mod turns;

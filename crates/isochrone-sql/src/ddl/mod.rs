@@ -75,7 +75,7 @@ pub use database::{DatabaseStatement, run as run_database};
 pub use index::{OnlineIndex, abandon_index, build_index_online, finish_index, start_index};
 pub use parameters::Parameters;
 pub use relation::{AlterRelation, RelationChange, alter as alter_relation};
-pub use rewrite::{BATCH_ROWS, Loader, Target, estimate_rows, index_range};
+pub use rewrite::{BATCH_ROWS, Loader, Target, index_range};
 pub use sequence::SequenceChange;
 
 /// Longest identifier, in bytes, as in PostgreSQL.

@@ -431,38 +431,3 @@ pub(super) fn contains_null(table: &TableDescriptor, at: usize) -> Error {
     .with_table(table.schema.clone(), table.name.clone())
     .with_column(column.clone())
 }
-
-/// Rows that ANALYZE counts one by one; what lies beyond is estimated from the size of the shards.
-const COUNTED_ROWS_MAX: u64 = 200_000;
-
-/// About how many rows a table has.
-pub async fn estimate_rows(
-    db: &Arc<crate::session::Database>,
-    table: &Arc<TableDescriptor>,
-) -> Result<u64, Error> {
-    let options =
-        TxnOptions { isolation: Isolation::RepeatableRead, read_only: true, ..TxnOptions::default() };
-    let mut reader = db.store().begin(options);
-    let mut rest = Some(index_range(table.table_id, 0));
-    let (mut rows, mut bytes) = (0u64, 0u64);
-    while let Some(range) = rest {
-        let page = reader
-            .scan(&range, ScanOptions { reverse: false, rows_max: BATCH_ROWS })
-            .await
-            .map_err(kv_error)?;
-        rows += page.rows.len() as u64;
-        bytes += page.rows.iter().map(|(k, v)| (k.len() + v.len()) as u64).sum::<u64>();
-        rest = page.rest;
-        if rows >= COUNTED_ROWS_MAX {
-            break;
-        }
-        tokio::task::yield_now().await;
-    }
-    if rest.is_none() || rows == 0 {
-        return Ok(rows);
-    }
-    let shards = db.store().shards(index_range(table.table_id, 0)).await.map_err(kv_error)?;
-    // Shards are shared with other tables: what they say is an upper bound, good enough for a planner.
-    let total: u64 = shards.iter().map(|s| s.bytes).sum();
-    Ok(rows.max(rows.saturating_mul(total) / bytes.max(1)))
-}

@@ -75,6 +75,24 @@ impl Batch {
         self.len += 1;
     }
 
+    /// Adds a row of one batch followed by a row of another; without one, by NULLs.
+    pub fn push_pair(&mut self, left: &Batch, row: usize, right: Option<(&Batch, usize)>) {
+        let (first, second) = self.columns.split_at_mut(left.width());
+        first.iter_mut().zip(&left.columns).for_each(|(to, from)| to.push(from[row].clone()));
+        match right {
+            Some((right, row)) => {
+                second.iter_mut().zip(&right.columns).for_each(|(to, from)| to.push(from[row].clone()))
+            }
+            None => second.iter_mut().for_each(|to| to.push(Datum::Null)),
+        }
+        self.len += 1;
+    }
+
+    /// Makes room for so many more rows.
+    pub fn reserve(&mut self, rows: usize) {
+        self.columns.iter_mut().for_each(|c| c.reserve(rows));
+    }
+
     /// Copies a row out.
     pub fn row(&self, row: usize) -> Vec<Datum> {
         self.columns.iter().map(|c| c[row].clone()).collect()

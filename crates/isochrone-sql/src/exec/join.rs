@@ -6,6 +6,7 @@ use std::hash::Hasher;
 
 use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use super::eval::{RowRef, eval_batch, eval_true};
+use super::key_filter::KeyFilter;
 use super::ops::Op;
 use super::scan::ScanRun;
 use super::{BATCH_WORK, Exec};
@@ -19,6 +20,9 @@ const NONE: u32 = u32::MAX;
 const CHAIN_BYTES: usize = 40;
 /// Pairs of rows looked at between two pauses.
 const CANDIDATES_MAX: usize = 1 << 16;
+
+/// A [`KeyFilter`] of more keys would not stay in a processor's cache.
+const FILTERED_KEYS_MAX: usize = 1 << 18;
 
 /// The right side's rows by the hash of their keys.
 struct HashIndex {
@@ -130,6 +134,19 @@ impl JoinRun {
         Ok(())
     }
 
+    /// Tells a long scan on the left side which values its first key has on the right side.
+    fn restrict_left(&mut self, left: &Node, keys: &[Expr], x: &mut Exec<'_>) -> Result<(), Error> {
+        if let (NodeOp::Scan(_), Some(index), Some(Kind::Slot(slot))) =
+            (&left.op, &self.index, keys.first().map(|k| &k.kind))
+            && left.rows > BATCH_ROWS as f64
+            && index.next.len() <= FILTERED_KEYS_MAX
+        {
+            x.state.charge(KeyFilter::bytes(index.next.len()))?;
+            self.left.restrict(left, KeyFilter::new(*slot, &index.keys[0]));
+        }
+        Ok(())
+    }
+
     pub async fn next(&mut self, node: &Node, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
         let (kind, left, right, left_keys, right_keys, residual): (_, _, _, &[Expr], &[Expr], _) =
             match &node.op {
@@ -148,6 +165,9 @@ impl JoinRun {
                     .for_each(|(key, values)| op.narrow(right, key, values.clone()));
             }
             self.build(op, right, right_keys, kind, x).await?;
+            if kind == JoinKind::Inner && node.rows * 2.0 < left.rows {
+                self.restrict_left(left, left_keys, x)?;
+            }
             if kind == JoinKind::Inner && self.right.as_ref().is_some_and(Batch::is_empty) {
                 self.tail = Some(0);
             }
@@ -184,7 +204,7 @@ impl JoinRun {
                 }
             }
             x.pause(BATCH_WORK).await?;
-            self.probe(kind, residual.as_ref(), right.cols.len(), &mut out, x)?;
+            self.probe(kind, residual.as_ref(), &mut out, x)?;
         }
         Ok(if out.is_empty() { None } else { Some(out) })
     }
@@ -194,7 +214,6 @@ impl JoinRun {
         &mut self,
         kind: JoinKind,
         residual: Option<&Expr>,
-        right_width: usize,
         out: &mut Batch,
         x: &Exec<'_>,
     ) -> Result<(), Error> {
@@ -240,7 +259,7 @@ impl JoinRun {
                     if kind == JoinKind::Full {
                         self.right_matched[r] = true;
                     }
-                    out.push_row(batch.row(row).into_iter().chain(all.row(r)));
+                    out.push_pair(batch, row, Some((all, r)));
                 }
                 at = match &self.index {
                     Some(index) => index.next[r],
@@ -249,7 +268,7 @@ impl JoinRun {
                 };
             }
             if !self.matched && kind != JoinKind::Inner {
-                out.push_row(batch.row(row).into_iter().chain(std::iter::repeat_n(Datum::Null, right_width)));
+                out.push_pair(batch, row, None);
             }
             self.row += 1;
             self.at = None;
@@ -316,19 +335,13 @@ impl LookupRun {
                             continue;
                         }
                         self.matched = true;
-                        let right = found.row(r);
-                        bytes += right.iter().map(Datum::extent).sum::<usize>();
-                        out.push_row(batch.row(row).into_iter().chain(right));
+                        bytes += (0..found.width()).map(|c| found.get(c, r).extent()).sum::<usize>();
+                        out.push_pair(batch, row, Some((&found, r)));
                     }
                 }
                 None => {
                     if !self.matched && *kind == JoinKind::Left {
-                        out.push_row(
-                            batch
-                                .row(row)
-                                .into_iter()
-                                .chain(std::iter::repeat_n(Datum::Null, scan.columns.len())),
-                        );
+                        out.push_pair(batch, row, None);
                     }
                     self.scan = None;
                     self.row += 1;

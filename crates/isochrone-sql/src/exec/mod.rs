@@ -6,6 +6,7 @@
 //!
 //! * [`eval`] expressions; `ops` operators; `scan` reading tables; `join`; `sort` (sorting, grouping, set operations)
 //! * `function` set-returning functions; `window`; `repeat` lateral joins and recursion; `spool` rows that are read again
+//! * `memo` answers of correlated subqueries; `key_filter` a join's keys, for a scan; `decimal` quick arithmetic
 //! * `dml` INSERT, UPDATE, DELETE; `fast` the short way for statements on one row
 //!
 //! Invariants
@@ -30,6 +31,8 @@ mod fast;
 mod function;
 mod host;
 mod join;
+mod key_filter;
+mod memo;
 mod ops;
 mod postings;
 mod repeat;
@@ -95,6 +98,7 @@ pub(crate) struct State {
     subs: Vec<Option<SubAnswer>>,
     /// By the number of the node that fills them.
     spools: FxHashMap<usize, Box<spool::Spool>>,
+    memo: memo::Memo,
     /// Of the recursive unions in progress.
     work_tables: FxHashMap<usize, Vec<Batch>>,
     /// The part of `memory` that stays until the execution ends, in bytes.
@@ -122,6 +126,7 @@ impl State {
             outers: vec![Datum::Null; plan.outers],
             subs: (0..plan.subs.len()).map(|_| None).collect(),
             spools: FxHashMap::default(),
+            memo: memo::Memo::default(),
             work_tables: FxHashMap::default(),
             lasting: 0,
             changes: None,

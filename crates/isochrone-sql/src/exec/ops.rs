@@ -13,7 +13,7 @@ use super::scan::ScanRun;
 use super::sort::{AggregateRun, SetOpRun, SortRun};
 use super::spool::{self, HashLookupRun};
 use super::window::WindowRun;
-use super::{BATCH_WORK, Exec, ROW_BYTES, kv_error};
+use super::{BATCH_WORK, Exec, ROW_BYTES, kv_error, memo};
 use crate::parse_locks::RowWait;
 use crate::plan::expr::Expr;
 use crate::plan::node::{ApplyItem, LockTarget, Node, NodeOp};
@@ -97,6 +97,13 @@ impl Op {
                 op.narrow(input, &exprs[slot], values)
             }
             _ => {}
+        }
+    }
+
+    /// Of a scan: rows that the filter does not admit may be left out.
+    pub(super) fn restrict(&mut self, node: &Node, keys: super::key_filter::KeyFilter) {
+        if let (Run::Scan(run), NodeOp::Scan(scan)) = (&mut self.run, &node.op) {
+            run.restrict(scan, keys);
         }
     }
 
@@ -465,11 +472,19 @@ pub(crate) async fn apply_item(item: &ApplyItem, row: RowRef<'_>, x: &mut Exec<'
             for ((k, _), v) in binds.iter().zip(values) {
                 x.state.outers[*k] = v;
             }
+            let key = memo::key(*sub, x);
+            if let Some(answer) = key.as_ref().and_then(|key| x.state.memo.answers.get(key)) {
+                return sub_value(kind, &left_values, answer, &x.cx());
+            }
             let before = x.state.transient();
             let answer = x.run_sub(*sub, kind).await?;
             let value = sub_value(kind, &left_values, &answer, &x.cx())?;
             // What the subquery held is gone with it.
+            let held = x.state.transient().saturating_sub(before);
             x.state.release_since(before);
+            if let Some(key) = key {
+                memo::remember(key, answer, held, x);
+            }
             Ok(value)
         }
         ApplyItem::Branches(branching, branches) => super::branches::run(*branching, branches, row, x).await,

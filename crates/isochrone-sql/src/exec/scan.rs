@@ -9,7 +9,9 @@ use isochrone_types::key::encode_key;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use super::eval::{RowRef, eval, eval_true};
+use super::eval::{EvalCx, RowRef, eval, eval_true};
+use super::key_filter::KeyFilter;
+use super::table::TableReader;
 use super::{BATCH_WORK, Exec, kv_error};
 use crate::plan::expr::Expr;
 use crate::plan::node::{KeyPart, Scan};
@@ -18,6 +20,10 @@ use crate::plan::node::{KeyPart, Scan};
 const FIRST_PAGE_ROWS: usize = 32;
 /// Keys that one scan may look up; more are 54000.
 const KEYS_MAX: usize = 1 << 20;
+
+/// A scan that has read so many times the rows that its table was believed to have, and so many more, asks for new statistics.
+const OUTGROWN_FACTOR: f64 = 1.5;
+const OUTGROWN_ROWS: f64 = 500.0;
 
 /// A scan in progress.
 #[derive(Default)]
@@ -32,6 +38,13 @@ pub(crate) struct ScanRun {
     postings: Option<Box<super::postings::Postings>>,
     /// Rows that were decoded.
     taken: u64,
+    /// Since it was opened: rows that were read, and those of them that passed the filter.
+    read: u64,
+    passed: u64,
+    /// The row that is being decoded.
+    row: Vec<Datum>,
+    /// Of the join that it feeds, with readers that take the key in the first of two steps.
+    keys: Option<Box<(KeyFilter, [TableReader; 2])>>,
 }
 
 /// A value as the key column's type; `None` when no value of that type equals it.
@@ -81,10 +94,17 @@ impl ScanRun {
         *rows += std::mem::take(&mut self.taken);
     }
 
+    /// From now on, rows that this does not admit may be left out.
+    pub(super) fn restrict(&mut self, scan: &Scan, keys: KeyFilter) {
+        let stages = scan.reader.in_stages(scan.filter.as_ref(), Some(keys.slot));
+        self.keys = Some(Box::new((keys, stages)));
+    }
+
     /// Computes keys and ranges. `row` is what key parts see.
     fn open(&mut self, scan: &Scan, row: RowRef<'_>, x: &Exec<'_>) -> Result<(), Error> {
         self.opened = true;
         self.page = FIRST_PAGE_ROWS;
+        self.row.resize(scan.columns.len(), Datum::Null);
         if !scan.searches.is_empty() {
             self.postings = super::postings::Postings::open(scan, row, x)?.map(Box::new);
             self.ranges
@@ -193,6 +213,9 @@ impl ScanRun {
         }
         let mut out = Batch::empty(scan.columns.len());
         let mut bytes = 0;
+        // Or entries of an index lead to the rows.
+        let is_direct =
+            scan.index == 0 || scan.covering || !scan.searches.is_empty() && self.postings.is_none();
         while out.is_empty() {
             x.pause(BATCH_WORK).await?;
             if !self.points.is_empty() {
@@ -203,27 +226,49 @@ impl ScanRun {
                         false => Ok(x.get_locked(&key, scan.lock).await?),
                     };
                     let Some(value) = found.map_err(kv_error)? else { continue };
-                    bytes += self.take(scan, &key, value, &mut out, x).await?;
+                    bytes += match is_direct {
+                        true => self.take(scan, &key, &value, &mut out, &x.cx())?,
+                        false => self.fetch(scan, &value, &mut out, x).await?,
+                    };
                 }
                 continue;
             }
-            while out.len() < BATCH_ROWS
+            if self.passed * 2 > self.read {
+                out.reserve(self.rows.len());
+            }
+            // Each row behind an index is a read of its own: few at first, if few may be wanted.
+            let rows_max = if scan.first_rows && !is_direct {
+                BATCH_ROWS.min(self.passed as usize + 1)
+            } else {
+                BATCH_ROWS
+            };
+            while out.len() < rows_max
                 && bytes < BATCH_BYTES
                 && let Some((key, value)) = self.rows.next()
             {
-                bytes += self.take(scan, &key, value, &mut out, x).await?;
+                bytes += match is_direct {
+                    true => self.take(scan, &key, &value, &mut out, &x.cx())?,
+                    false => self.fetch(scan, &value, &mut out, x).await?,
+                };
             }
             while out.len() < FIRST_PAGE_ROWS
                 && bytes < BATCH_BYTES
                 && let Some(postings) = &mut self.postings
                 && let Some(primary) = Box::pin(postings.next(scan, x)).await?
             {
-                bytes += self.take(scan, &[], primary, &mut out, x).await?;
+                bytes += self.fetch(scan, &primary, &mut out, x).await?;
             }
             if !out.is_empty() {
                 break;
             }
-            let Some(range) = self.ranges.pop_front() else { return Ok(None) };
+            let Some(range) = self.ranges.pop_front() else {
+                if self.read as f64 > scan.table_rows * OUTGROWN_FACTOR + OUTGROWN_ROWS
+                    && let Some(names) = x.catalog.names()
+                {
+                    names.db.statistics.outgrown(&scan.table, self.read as f64);
+                }
+                return Ok(None);
+            };
             let page = read_page(scan, &range, self.page, x).await?;
             self.page = (self.page * 4).min(BATCH_ROWS);
             if let Some(rest) = page.rest {
@@ -234,45 +279,60 @@ impl ScanRun {
         Ok(Some(out))
     }
 
-    /// Decodes a row of the key space and keeps it if it satisfies the filter. Gives its bytes, if so.
-    async fn take(
+    /// [`ScanRun::take`] for the row that an entry of an index leads to.
+    async fn fetch(
         &mut self,
         scan: &Scan,
-        key: &[u8],
-        value: Value,
+        entry: &[u8],
         out: &mut Batch,
         x: &mut Exec<'_>,
     ) -> Result<usize, Error> {
-        self.taken += 1;
-        let row = if scan.index == 0 || scan.covering || !scan.searches.is_empty() && self.postings.is_none()
-        {
-            scan.reader.decode(key, &value)?
-        } else {
-            let mut primary = scan.reader.primary_prefix.clone();
-            primary.extend_from_slice(&value);
-            let found: Result<Option<Bytes>, _> = match scan.peek {
-                true => x.txn.peek(&primary).await,
-                false => x.txn.get(&primary, Lock::None).await,
-            };
-            match found.map_err(kv_error)? {
-                // The entry was read at another moment than the row.
-                None if scan.peek => return Ok(0),
-                Some(v) => scan.reader.decode(&primary, &v)?,
-                None => {
-                    return Err(Error::new(
-                        SqlState::INDEX_CORRUPTED,
-                        format!("an entry of an index of \"{}\" has no row", scan.table.name),
-                    ));
-                }
-            }
+        let primary = [&scan.reader.primary_prefix, entry].concat();
+        let found = match scan.peek {
+            true => x.txn.peek(&primary).await,
+            false => x.txn.get(&primary, Lock::None).await,
         };
+        match found.map_err(kv_error)? {
+            Some(value) => self.take(scan, &primary, &value, out, &x.cx()),
+            // The entry was read at another moment than the row.
+            None if scan.peek => Ok(0),
+            None => Err(Error::new(
+                SqlState::INDEX_CORRUPTED,
+                format!("an entry of an index of \"{}\" has no row", scan.table.name),
+            )),
+        }
+    }
+
+    /// Decodes a row of the key space and keeps it if it satisfies the filter. Gives its bytes, if so.
+    fn take(
+        &mut self,
+        scan: &Scan,
+        key: &[u8],
+        value: &[u8],
+        out: &mut Batch,
+        cx: &EvalCx<'_>,
+    ) -> Result<usize, Error> {
+        self.taken += 1;
+        self.read += 1;
+        // Two passes over a row pay while most rows fail.
+        let keys = self.keys.as_deref();
+        let stages =
+            keys.map(|(_, stages)| stages).or(scan.stages.as_ref()).filter(|_| self.passed * 2 < self.read);
+        stages.map_or(&scan.reader, |[first, _]| first).decode_into(key, value, &mut self.row)?;
+        if keys.is_some_and(|(keys, _)| !keys.admits(&self.row)) {
+            return Ok(0);
+        }
         if let Some(f) = &scan.filter
-            && !eval_true(f, RowRef::Slice(&row), &x.cx())?
+            && !eval_true(f, RowRef::Slice(&self.row), cx)?
         {
             return Ok(0);
         }
-        let bytes = row.iter().map(Datum::extent).sum();
-        out.push_row(row);
+        if let Some([_, rest]) = stages {
+            rest.decode_into(key, value, &mut self.row)?;
+        }
+        self.passed += 1;
+        let bytes = self.row.iter().map(Datum::extent).sum();
+        out.push_row(self.row.iter_mut().map(std::mem::take));
         Ok(bytes)
     }
 }

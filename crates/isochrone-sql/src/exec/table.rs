@@ -11,6 +11,7 @@ use isochrone_types::{Datum, Error, Type};
 use crate::bind::formula::{Formula, Yields};
 use crate::descriptor::{Generated, IndexDescriptor, TableDescriptor};
 use crate::plan::Cascade;
+use crate::plan::expr::{Expr, Kind};
 use crate::references::Link;
 use crate::relation::CatalogView;
 use crate::rows::{IndexCodec, RowCodec, key_loses};
@@ -19,7 +20,7 @@ use crate::rows::{IndexCodec, RowCodec, key_loses};
 type KeyColumn = (Type, bool, Option<usize>);
 
 /// Decodes some columns of a table's rows, or of the entries of an index that has them all.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct TableReader {
     prefix_len: usize,
     /// Prefix of the primary key.
@@ -97,6 +98,43 @@ impl TableReader {
     /// A row of the wanted columns, from a key and value of the primary key or of the covering index.
     pub fn decode(&self, key: &[u8], value: &[u8]) -> Result<Vec<Datum>, Error> {
         let mut row = self.absent.clone();
+        self.fill(key, value, &mut row)?;
+        Ok(row)
+    }
+
+    /// The same into a row that is used again. Only the reader's own columns change.
+    pub fn decode_into(&self, key: &[u8], value: &[u8], row: &mut [Datum]) -> Result<(), Error> {
+        for (_, to) in &self.wanted {
+            row[*to] = self.absent[*to].clone();
+        }
+        self.fill(key, value, row)
+    }
+
+    /// Two readers that fill one row: the first has the columns of a filter, and one `more`; the second has the others.
+    pub fn in_stages(&self, filter: Option<&Expr>, more: Option<usize>) -> [TableReader; 2] {
+        let mut early = BTreeSet::from_iter(more);
+        if let Some(filter) = filter {
+            filter
+                .visit(&mut |e| early.extend(if let Kind::Slot(slot) = e.kind { Some(slot) } else { None }));
+        }
+        [true, false].map(|first| self.only(|slot| early.contains(&slot) == first))
+    }
+
+    fn only(&self, wanted: impl Fn(usize) -> bool) -> TableReader {
+        let keys = |columns: &[KeyColumn]| {
+            until_last(
+                columns.iter().map(|(ty, desc, to)| (*ty, *desc, to.filter(|to| wanted(*to)))).collect(),
+            )
+        };
+        TableReader {
+            key: keys(&self.key),
+            entry: keys(&self.entry),
+            wanted: self.wanted.iter().copied().filter(|(_, to)| wanted(*to)).collect(),
+            ..self.clone()
+        }
+    }
+
+    fn fill(&self, key: &[u8], value: &[u8], row: &mut [Datum]) -> Result<(), Error> {
         if !self.key.is_empty() {
             let mut rest = key
                 .get(self.prefix_len..)
@@ -117,9 +155,9 @@ impl TableReader {
                 }
             }
         } else if !self.wanted.is_empty() {
-            decode_row(value, &self.wanted, &mut row)?;
+            decode_row(value, &self.wanted, row)?;
         }
-        Ok(row)
+        Ok(())
     }
 }
 

@@ -49,7 +49,7 @@ pub(super) fn pg_stat_ssl(s: &Source) -> Rows {
 
 pub(super) fn table_statistics(s: &Source) -> Rows {
     let tables = s.tables().filter(|t| t.plain_view().is_none());
-    Ok(tables.map(|t| row!(s; relid: t.oid, schemaname: &t.schema, relname: &t.name, n_live_tup: t.row_estimate as i64)).collect())
+    Ok(tables.map(|t| row!(s; relid: t.oid, schemaname: &t.schema, relname: &t.name, n_live_tup: s.names.db.statistics.rows(t).unwrap_or(0.0) as i64)).collect())
 }
 
 pub(super) fn index_statistics(s: &Source) -> Rows {

@@ -35,6 +35,7 @@ pub(crate) mod routines;
 pub mod sequence;
 mod session;
 mod standard;
+mod statistics;
 pub(crate) mod tables;
 pub(crate) mod types;
 mod views;

@@ -41,7 +41,7 @@ fn table_class(s: &Source, table: &TableDescriptor) -> Row {
     set!(s, row; reltype: row_type_oid(table.oid), relchecks: table.checks.len() as i16,
         relhasindex: table.named_indexes().next().is_some(),
         relreplident: if kind == "v" { "n" } else { table.replication.identity.letter() },
-        reltuples: if table.row_estimate == 0 { -1.0 } else { table.row_estimate as f32 },
+        reltuples: s.names.db.statistics.rows(table).unwrap_or(-1.0) as f32,
         // Tools look for foreign keys only where there are triggers, as PostgreSQL makes them of those.
         relrowsecurity: table.row_security.enabled, relforcerowsecurity: table.row_security.forced,
         relhastriggers: !table.triggers.list.is_empty()
@@ -69,7 +69,7 @@ pub(super) fn pg_class(s: &Source) -> Rows {
         for i in table.named_indexes() {
             let mut row =
                 class(s, index_oid(table.oid, i.id), &table.schema, &i.name, "i", i.column_ids().count());
-            set!(s, row; relam: access_method(i), reloptions: options(&i.parameters), reltuples: table.row_estimate as f32);
+            set!(s, row; relam: access_method(i), reloptions: options(&i.parameters), reltuples: s.names.db.statistics.rows(table).unwrap_or(0.0) as f32);
             out.push(row);
         }
     }

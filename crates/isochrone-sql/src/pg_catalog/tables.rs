@@ -67,6 +67,7 @@ const PARTS: &[(&str, MakeRows)] = &[
     ("pg_stat_subscription", later!(super::replication::subscriptions)),
     ("pg_subscription_rel", later!(super::replication::pg_subscription_rel)),
     ("pg_policy", now!(super::policies::pg_policy)),
+    ("pg_stats", now!(super::statistics::pg_stats)),
     ("pg_stat_ssl", now!(activity::pg_stat_ssl)),
     ("pg_rewrite", now!(views::pg_rewrite)),
     ("pg_sequence", now!(sequence::pg_sequence)),

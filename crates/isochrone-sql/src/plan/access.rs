@@ -11,7 +11,7 @@ use isochrone_types::function::like_range;
 use isochrone_types::inverted::Strategy;
 use isochrone_types::{Datum, Error, Type};
 
-use super::build::{Hint, Planner, ROWS_UNKNOWN, selectivity};
+use super::build::{Hint, Planner};
 use super::expr::{ColId, Comparison, Expr, Kind, QuantOp};
 use super::implies::{implies, normal};
 use super::node::{KeyPart, Scan, Search, Span};
@@ -50,6 +50,22 @@ pub(crate) struct Access {
     pub uses_outer: bool,
 }
 
+impl Access {
+    /// Does it read less than all of its index?
+    fn is_keyed(&self) -> bool {
+        !self.parts.is_empty() || !self.spans.is_empty() || !self.searches.is_empty()
+    }
+}
+
+/// What reading a whole table costs at least where a key could serve: it may grow, and every write to it is a conflict.
+pub(super) const WHOLE_COST_MIN: f64 = 100.0;
+/// Of an entry of an index, which is shorter than a row.
+const ENTRY_COST: f64 = 0.9;
+/// Of a row that is read through an entry of an index.
+const FETCH_COST: f64 = 5.0;
+/// Rows that a LIMIT is expected to want.
+const FIRST_ROWS: f64 = 20.0;
+
 /// Stands for the n-th key of an index where that is an expression.
 fn computed_key(n: usize) -> ColId {
     ColId::MAX - n as ColId
@@ -67,6 +83,7 @@ fn as_column(e: &Expr) -> Option<ColId> {
 /// A conjunct that speaks of one column of the table.
 struct Term<'e> {
     number: usize,
+    predicate: &'e Expr,
     col: ColId,
     form: Form<'e>,
 }
@@ -208,12 +225,12 @@ fn terms<'e>(
         match &p.kind {
             Kind::Compare(..) => {
                 if let Some((col, op, b)) = compared(p) {
-                    out.push(Term { number, col, form: Form::Compare(op, b) });
+                    out.push(Term { number, predicate: p, col, form: Form::Compare(op, b) });
                 }
             }
             Kind::InList(..) => {
                 if let Some((col, list)) = listed(p) {
-                    out.push(Term { number, col, form: Form::List(list) });
+                    out.push(Term { number, predicate: p, col, form: Form::List(list) });
                 }
             }
             Kind::Call(function, args) => {
@@ -224,9 +241,10 @@ fn terms<'e>(
                         && let Some(strategy) = strategy(function.name(), flipped, type_of(col), operand.ty)
                         && constant(operand)
                     {
-                        out.push(Term { number, col, form: Form::Search(strategy, operand) });
+                        out.push(Term { number, predicate: p, col, form: Form::Search(strategy, operand) });
                         out.extend((function.name() == "~~").then_some(Term {
                             number,
+                            predicate: p,
                             col,
                             form: Form::Pattern(operand),
                         }));
@@ -235,7 +253,7 @@ fn terms<'e>(
             }
             Kind::Or(arms) => {
                 if let Some((col, spans)) = spans_of(arms, &compared, &listed) {
-                    out.push(Term { number, col, form: Form::Spans(spans) });
+                    out.push(Term { number, predicate: p, col, form: Form::Spans(spans) });
                 }
             }
             Kind::InSet(e, set) => {
@@ -246,7 +264,7 @@ fn terms<'e>(
                     let mut values: Vec<&Datum> = set.values.iter().collect();
                     values.sort();
                     let items = values.into_iter().map(|d| Expr::constant(d.clone(), e.ty)).collect();
-                    out.push(Term { number, col, form: Form::Set(items) });
+                    out.push(Term { number, predicate: p, col, form: Form::Set(items) });
                 }
             }
             Kind::Quantified(QuantOp::Compare(Comparison::Eq), false, two) => {
@@ -256,7 +274,7 @@ fn terms<'e>(
                     && constant(array)
                     && array.ty.element().is_some_and(|e| alike(type_of(col), e))
                 {
-                    out.push(Term { number, col, form: Form::Array(array) });
+                    out.push(Term { number, predicate: p, col, form: Form::Array(array) });
                 }
             }
             _ => {}
@@ -275,15 +293,16 @@ impl Planner<'_, '_> {
         hint: &Hint,
     ) -> Access {
         let table = &t.table;
-        let total = if table.row_estimate == 0 { ROWS_UNKNOWN } else { table.row_estimate as f64 };
+        let total = self.estimates.rows(table);
         let table_cols: BTreeSet<ColId> = t.cols.iter().copied().collect();
         let binder = &self.binder;
         let type_of = |c: ColId| binder.cols[c as usize].ty;
         let plain_terms = terms(predicates, &table_cols, available, &type_of);
-        let all: f64 = predicates.iter().map(selectivity).product();
+        let all: f64 = self.estimates.all(predicates, &t.cols);
         let needed: BTreeSet<usize> = (0..t.cols.len()).filter(|p| self.used.contains(&t.cols[*p])).collect();
 
         let mut best: Option<Access> = None;
+        let mut secondary_fits = false;
         let indexes = std::iter::once(&table.primary).chain(&table.indexes).enumerate();
         for (number, index) in indexes {
             if index.state != IndexState::Public {
@@ -324,21 +343,35 @@ impl Planner<'_, '_> {
                     continue;
                 }
             }
+            secondary_fits |= number != 0 && (candidate.is_keyed() || satisfies(&candidate.order, hint));
             let charge = |a: &Access| {
+                let cost = match (self.estimates.informed, a.is_keyed()) {
+                    (true, false) => a.cost.max(WHOLE_COST_MIN),
+                    (true, true) if a.covering => a.cost * ENTRY_COST,
+                    _ => a.cost,
+                };
                 if hint.order.is_empty() {
-                    return a.cost;
+                    return cost;
                 }
-                if satisfies(&a.order, hint) {
-                    if hint.first_rows { a.cost.min(10.0 + a.cost * 0.05) } else { a.cost }
-                } else {
-                    a.cost + a.rows * (a.rows.max(2.0)).log2() * 0.2
+                if !satisfies(&a.order, hint) {
+                    return cost + a.rows * (a.rows.max(2.0)).log2() * 0.2;
+                }
+                match (hint.first_rows, self.estimates.informed) {
+                    (false, _) => cost,
+                    (true, false) => cost.min(10.0 + cost * 0.05),
+                    // The rarer the rows that pass, the further it reads for the first ones.
+                    (true, true) => cost * (FIRST_ROWS / a.rows).min(1.0),
                 }
             };
             if best.as_ref().is_none_or(|b| charge(&candidate) < charge(b)) {
                 best = Some(candidate);
             }
         }
-        best.expect("the primary key is always a way")
+        let best = best.expect("the primary key is always a way");
+        if secondary_fits && !best.point {
+            self.estimates.has_choice.set(true);
+        }
+        best
     }
 
     /// The predicates, with [`computed_key`] in place of the index's expressions; `None`: the index may lack rows for them.
@@ -400,6 +433,10 @@ impl Planner<'_, '_> {
             let several = of_column.clone().find(|x| {
                 !matches!(x.form, Form::Compare(..) | Form::Spans(_) | Form::Search(..) | Form::Pattern(_))
             });
+            let part = |conditions: &[&Expr], guess: f64| match self.estimates.knows(col) {
+                true => self.estimates.all(conditions.iter().copied(), &t.cols),
+                false => guess,
+            };
             let unique_here = index.unique && i + 1 == width;
             if let Some(x) = equal {
                 if let Form::Compare(_, e) = &x.form {
@@ -407,25 +444,33 @@ impl Planner<'_, '_> {
                 }
                 consumed.insert(x.number);
                 fixed.insert(col);
-                found = if unique_here { lookups.min(total) } else { (found * 0.01).max(1.0) };
+                found = if unique_here {
+                    lookups.min(total)
+                } else {
+                    (found * part(&[x.predicate], 0.01)).max(1.0)
+                };
                 continue;
             }
             if let Some(x) = several {
-                let (part, n) = match &x.form {
+                let (key, n) = match &x.form {
                     Form::List(items) => (KeyPart::Many(items.to_vec()), items.len() as f64),
                     Form::Set(items) => (KeyPart::Many(items.clone()), items.len() as f64),
                     Form::Array(e) => (KeyPart::Array((*e).clone()), 10.0),
                     Form::Compare(..) | Form::Spans(_) | Form::Search(..) | Form::Pattern(_) => break,
                 };
-                parts.push(part);
+                parts.push(key);
                 consumed.insert(x.number);
                 single = false;
                 lookups *= n;
-                found = if unique_here { lookups.min(total) } else { (found * 0.01 * n).clamp(1.0, found) };
+                let listed = match x.form {
+                    Form::Array(_) => n / self.estimates.distinct(&self.col(col)).unwrap_or(100.0),
+                    _ => part(&[x.predicate], 0.01 * n),
+                };
+                found = if unique_here { lookups.min(total) } else { (found * listed).min(found).max(1.0) };
                 continue;
             }
             let ranges = of_column.clone().find_map(|x| match &x.form {
-                Form::Spans(spans) => Some((x.number, spans)),
+                Form::Spans(spans) => Some((x, spans)),
                 _ => None,
             });
             let pattern = of_column.clone().find_map(|x| {
@@ -435,9 +480,9 @@ impl Planner<'_, '_> {
                     // It may begin with a wildcard, and all of a secondary index costs more than its table.
                     _ => number == 0 || index.class(i).is_some_and(|class| class.ends_with("_pattern_ops")),
                 };
-                narrows.then_some(e)
+                narrows.then_some((x, e))
             });
-            let (mut low, mut high) = (None, None);
+            let (mut low, mut high, mut bounds) = (None, None, Vec::new());
             for x in of_column {
                 if let Form::Compare(op, e) = &x.form {
                     let bound = match op {
@@ -446,23 +491,28 @@ impl Planner<'_, '_> {
                         _ => continue,
                     };
                     *bound = Some(((*e).clone(), matches!(op, Comparison::Ge | Comparison::Le)));
+                    bounds.push(x.predicate);
                     consumed.insert(x.number);
                 }
             }
             if low.is_some() || high.is_some() {
-                found *= if low.is_some() && high.is_some() { 0.05 } else { 0.33 };
+                found *= part(&bounds, if low.is_some() && high.is_some() { 0.05 } else { 0.33 });
                 spans.push(Span { pattern: false, low, high });
-            } else if let Some((number, list)) = ranges {
-                let part: f64 = list
+            } else if let Some((x, list)) = ranges {
+                let guess: f64 = list
                     .iter()
                     .map(|s| if s.low.is_some() && s.high.is_some() { OR_SPAN_SELECTIVITY } else { 0.33 })
                     .sum();
-                found *= part.min(1.0);
+                found *= part(&[x.predicate], guess.min(1.0));
                 lookups *= list.len() as f64;
                 spans = list.clone();
-                consumed.insert(number);
-            } else if let Some(pattern) = pattern {
-                found *= OR_SPAN_SELECTIVITY;
+                consumed.insert(x.number);
+            } else if let Some((x, pattern)) = pattern {
+                found *= if constant_pattern(pattern) {
+                    part(&[x.predicate], OR_SPAN_SELECTIVITY)
+                } else {
+                    OR_SPAN_SELECTIVITY
+                };
                 spans.push(Span { pattern: true, low: Some((pattern.clone(), true)), high: None });
             }
             break;
@@ -476,7 +526,7 @@ impl Planner<'_, '_> {
             .filter(|p| !key_loses(table.columns[*p].ty))
             .collect();
         let covering = number != 0 && needed.is_subset(&key_positions);
-        let per_row = if number == 0 || covering { 1.0 } else { 5.0 };
+        let per_row = if number == 0 || covering { 1.0 } else { FETCH_COST };
         let found = found.max(1.0);
         let cost = 2.0 * lookups + found * per_row;
 
@@ -587,6 +637,9 @@ impl Planner<'_, '_> {
         let filter = if filters.is_empty() { None } else { Some(self.physical(Expr::and(filters), &out)?) };
         let reader = TableReader::new(&t.table, access.index, access.covering, &columns)?;
         let scan = Scan {
+            stages: (!access.point && filter.is_some()).then(|| reader.in_stages(filter.as_ref(), None)),
+            first_rows: false,
+            table_rows: self.estimates.rows(&t.table),
             table: t.table.clone(),
             alias: t.alias.clone(),
             index: access.index,
@@ -607,8 +660,13 @@ impl Planner<'_, '_> {
     }
 }
 
+/// Can statistics tell how many values match it?
+fn constant_pattern(pattern: &Expr) -> bool {
+    matches!(&pattern.kind, Kind::Const(d) if d.as_str().is_some_and(|p| !p.contains(['_', '\\'])))
+}
+
 /// Does this order give the hint's?
-fn satisfies(order: &[(ColId, bool, bool)], hint: &Hint) -> bool {
+pub(super) fn satisfies(order: &[(ColId, bool, bool)], hint: &Hint) -> bool {
     !hint.order.is_empty()
         && hint.order.len() <= order.len()
         && hint

@@ -5,17 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use isochrone_txn::kv::Lock;
 use isochrone_types::{Datum, Error, Type};
 
+use super::estimate::{Estimates, ROWS_UNKNOWN, selectivity};
 use super::expr::{ColId, Expr, Kind, SubKind};
 use super::node::{
     AggregateNode, ApplyItem, Exprs, LockTarget, Node, NodeOp, Reserve, SortNodeKey, SubPlan, VirtualRef,
 };
-use super::rel::{GroupingSet, JoinKind, Rel, SetOpKind, SortKey};
+use super::rel::{GroupingSet, Rel, SetOpKind, SortKey};
 use super::simplify::simplify;
 use crate::bind::{Binder, Bound};
 use crate::parse_locks::RowWait;
-
-/// Rows of a table whose size is unknown.
-pub(crate) const ROWS_UNKNOWN: f64 = 1000.0;
 
 /// Nodes by which a predicate may grow when it moves below a projection; it could double at each one.
 const COPIED_MAX: usize = 256;
@@ -55,6 +53,9 @@ pub(crate) struct Planner<'p, 'a> {
     pub subqueries: usize,
     /// See [`super::hoist`].
     pub hoisted: Vec<Exprs>,
+    pub estimates: Estimates,
+    /// The statement changes no rows.
+    pub is_query: bool,
     nodes: usize,
     pub used: BTreeSet<ColId>,
     /// First columns of the tables that are read for SKIP LOCKED.
@@ -90,6 +91,8 @@ impl<'p, 'a> Planner<'p, 'a> {
             used.extend(c.out.iter().map(|o| o.col));
         }
         Planner {
+            estimates: Estimates::new(binder),
+            is_query: false,
             binder,
             ctes: Vec::new(),
             subs: Vec::new(),
@@ -319,6 +322,7 @@ impl<'p, 'a> Planner<'p, 'a> {
                     ..hint.clone()
                 };
                 let input = self.plan(*input, below, &inner_hint)?;
+                exprs.iter().for_each(|(c, e)| self.estimates.note_copy(*c, e));
                 let (cols, exprs): (Vec<ColId>, Vec<Expr>) =
                     exprs.into_iter().filter(|(c, e)| self.used.contains(c) || e.is_volatile()).unzip();
                 let node = self.project(input, cols, exprs)?;
@@ -359,9 +363,10 @@ impl<'p, 'a> Planner<'p, 'a> {
                 }
                 let input = self.plan(*input, below, hint)?;
                 let slots = on.iter().map(|c| slot(&input.cols, *c)).collect::<Result<Vec<_>, _>>()?;
+                let keys: Vec<Expr> = on.iter().map(|c| self.col(*c)).collect();
                 let (cols, rows, cost, order) = (
                     input.cols.clone(),
-                    (input.rows / 2.0).max(1.0),
+                    self.estimates.groups(keys.iter(), input.rows).unwrap_or(input.rows / 2.0),
                     input.cost + input.rows,
                     input.order.clone(),
                 );
@@ -621,7 +626,8 @@ impl<'p, 'a> Planner<'p, 'a> {
                 .collect();
             nodes.push(AggregateNode { spec: a.spec, args, distinct: a.distinct, filter, order });
         }
-        let rows = if keys.is_empty() { 1.0 } else { (input.rows / 10.0).max(1.0) };
+        let rows =
+            self.estimates.groups(keys.iter().map(|(_, e)| e), input.rows).unwrap_or(input.rows / 10.0);
         let cost = input.cost + input.rows;
         let op = NodeOp::Aggregate { input: Box::new(input), keys: key_exprs, aggregates: nodes, sets };
         Ok(self.node(op, cols, rows, cost))
@@ -799,6 +805,7 @@ impl<'p, 'a> Planner<'p, 'a> {
                 outers.replace_in(&mut sub.rel);
                 let value = |(k, s): (usize, usize)| (k, Expr::new(Kind::Slot(s), self.col(cols[s]).ty));
                 let binds = outers.binds(cols)?.into_iter().map(value).collect();
+                let memo = if correlated { super::correlated::memo_key(&sub) } else { None };
                 let rel = match sub.kind {
                     // One row decides EXISTS; two decide that a scalar has too many.
                     SubKind::Exists => limited(sub.rel, 1),
@@ -812,7 +819,7 @@ impl<'p, 'a> Planner<'p, 'a> {
                     SubKind::Exists => Vec::new(),
                     _ => sub.cols.iter().map(|c| slot(&node.cols, *c)).collect::<Result<_, _>>()?,
                 };
-                self.subs.push(SubPlan { node, slots, lazy: false });
+                self.subs.push(SubPlan { node, slots, lazy: false, memo });
                 let number = self.subs.len() - 1;
                 e.kind = if correlated {
                     let item = ApplyItem::Sub { sub: number, kind: sub.kind, left: sub.left, binds };
@@ -896,66 +903,4 @@ fn is_one_table(rel: &Rel) -> bool {
 /// Parts predicates that need subqueries from those that do not.
 pub(crate) fn split_subqueries(predicates: Vec<Expr>) -> (Vec<Expr>, Vec<Expr>) {
     predicates.into_iter().partition(|p| !p.has_subquery())
-}
-
-/// What part of the rows a condition keeps, as far as one can guess.
-pub(crate) fn selectivity(e: &Expr) -> f64 {
-    use super::expr::Comparison;
-    match &e.kind {
-        Kind::Compare(Comparison::Eq, _) => 0.01,
-        Kind::Compare(Comparison::Ne, _) => 0.99,
-        Kind::Compare(..) => 0.33,
-        Kind::InList(_, list) => (0.01 * list.len() as f64).min(0.5),
-        Kind::InSet(_, list) => (0.01 * list.values.len() as f64).min(0.5),
-        Kind::And(items) => items.iter().map(selectivity).product(),
-        Kind::Or(items) => items.iter().map(selectivity).sum::<f64>().min(0.9),
-        Kind::Not(inner) => (1.0 - selectivity(inner)).max(0.05),
-        Kind::IsNull(_) => 0.05,
-        Kind::Const(Datum::Bool(true)) => 1.0,
-        Kind::Const(_) => 0.0,
-        _ => 0.5,
-    }
-}
-
-/// A LEFT join whose empty side a predicate rejects is an inner one: is the predicate never true when these columns
-/// are all NULL?
-pub(crate) fn rejects_nulls(e: &Expr, cols: &BTreeSet<ColId>) -> bool {
-    match &e.kind {
-        Kind::Compare(_, two) => two.iter().any(|x| null_if_null(x, cols)),
-        Kind::And(items) => items.iter().any(|x| rejects_nulls(x, cols)),
-        Kind::Or(items) => items.iter().all(|x| rejects_nulls(x, cols)),
-        Kind::Not(inner) => match &inner.kind {
-            Kind::IsNull(x) => null_if_null(x, cols),
-            _ => null_if_null(inner, cols),
-        },
-        Kind::InList(x, _) | Kind::InSet(x, _) => null_if_null(x, cols),
-        Kind::Call(f, args) => f.strict() && args.iter().any(|x| null_if_null(x, cols)),
-        Kind::Col(c) => cols.contains(c),
-        _ => false,
-    }
-}
-
-fn null_if_null(e: &Expr, cols: &BTreeSet<ColId>) -> bool {
-    match &e.kind {
-        Kind::Col(c) => cols.contains(c),
-        Kind::Cast(x, _) => null_if_null(x, cols),
-        Kind::Call(f, args) => f.strict() && args.iter().any(|x| null_if_null(x, cols)),
-        Kind::Compare(_, two) => two.iter().any(|x| null_if_null(x, cols)),
-        _ => false,
-    }
-}
-
-/// The kind of join that remains under these predicates.
-pub(crate) fn reduce_join(kind: JoinKind, left: &Rel, right: &Rel, predicates: &[Expr]) -> JoinKind {
-    let side = |r: &Rel| r.output().into_iter().collect::<BTreeSet<_>>();
-    let rejects = |r: &Rel| {
-        let cols = side(r);
-        predicates.iter().any(|p| rejects_nulls(p, &cols))
-    };
-    match kind {
-        JoinKind::Left if rejects(right) => JoinKind::Inner,
-        JoinKind::Full if rejects(left) && rejects(right) => JoinKind::Inner,
-        JoinKind::Full if rejects(left) => JoinKind::Left,
-        other => other,
-    }
 }

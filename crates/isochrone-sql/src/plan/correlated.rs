@@ -9,7 +9,7 @@ use isochrone_txn::kv::Lock;
 use isochrone_types::Error;
 
 use super::build::{Hint, Planner, slot};
-use super::expr::{ColId, Comparison, Expr, Kind};
+use super::expr::{ColId, Comparison, Expr, Kind, Sub};
 use super::node::{Node, NodeOp};
 use super::rel::{JoinKind, Rel};
 use super::simplify::simplify;
@@ -46,6 +46,19 @@ pub(super) fn is_invariant(node: &Node) -> bool {
     node.items().iter().for_each(|item| item.leaves(&mut |_| same = false));
     node.exprs(&mut |e| same = same && !e.has_outer() && !e.is_volatile());
     same
+}
+
+/// See [`super::node::SubPlan::memo`]. The subquery refers to enclosing queries by outer columns already.
+pub(super) fn memo_key(sub: &Sub) -> Option<Vec<usize>> {
+    let (mut outers, mut pure) = (BTreeSet::new(), true);
+    sub.rel.visit(&mut |e| {
+        pure &= !e.is_volatile_itself();
+        if let Kind::Outer(k) = e.kind {
+            outers.insert(k);
+        }
+    });
+    sub.rel.visit_rels(&mut |rel| pure &= !matches!(rel, Rel::WorkTable { .. } | Rel::Lock { .. }));
+    pure.then(|| outers.into_iter().collect())
 }
 
 /// Of `key = value`, where the key is the row's and the value is computed from outer columns: the two.
@@ -119,11 +132,13 @@ impl Planner<'_, '_> {
         }
         let input = self.filter(node, below)?;
         let (mut keys, mut values, mut rest) = (Vec::new(), Vec::new(), Vec::new());
+        let mut distinct = None;
         for (i, p) in above.into_iter().enumerate() {
             match correlation(&p) {
                 Some((key, value)) if i == 0 || !may_fail(key) => {
                     keys.push(self.physical(key.clone(), &input.cols)?);
                     values.push(value.clone());
+                    distinct = distinct.into_iter().chain(self.estimates.distinct(key)).reduce(f64::max);
                 }
                 _ => rest.push(p),
             }
@@ -132,7 +147,7 @@ impl Planner<'_, '_> {
             return Ok((input, rest));
         }
         let mut node = self.over(input, |input| NodeOp::HashLookup { input, keys, values });
-        node.rows = (node.rows * 0.01).max(1.0);
+        node.rows = (node.rows / distinct.unwrap_or(100.0)).max(1.0);
         node.cost = node.rows;
         Ok((node, rest))
     }

@@ -454,13 +454,18 @@ impl Expr {
 
     /// Can its value change between two evaluations with the same input?
     pub fn is_volatile(&self) -> bool {
-        self.any(&|e| match &e.kind {
+        self.any(&Expr::is_volatile_itself)
+    }
+
+    /// The same of this node, whatever its operands are.
+    pub fn is_volatile_itself(&self) -> bool {
+        match &self.kind {
             Kind::Call(f, _) => f.volatility() == Volatility::Volatile,
             Kind::NextVal(_) | Kind::CurrVal(_) | Kind::LastVal | Kind::SetVal(..) | Kind::Waiting(..) => {
                 true
             }
             _ => false,
-        })
+        }
     }
 
     /// Is its value the same for all rows of an operator (constants, parameters, outer columns, stable functions)?

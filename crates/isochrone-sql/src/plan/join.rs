@@ -1,33 +1,36 @@
-//! Joins: inner joins are taken apart into relations and conditions, ordered greedily, and put together by lookup,
-//! hash or loop.
+//! Joins: inner joins are taken apart into relations and conditions, put in order ([`super::order`]), and put together
+//! by lookup, hash or loop, whichever costs least.
 
 use std::collections::BTreeSet;
 
 use isochrone_txn::kv::Lock;
 use isochrone_types::Error;
 
-use super::access::TableRef;
-use super::build::{Hint, Planner, reduce_join, selectivity, split_subqueries};
+use super::access::{Access, TableRef, WHOLE_COST_MIN, satisfies};
+use super::build::{Hint, Planner, split_subqueries};
+use super::estimate::selectivity;
 use super::expr::{ColId, Comparison, Expr, Kind};
-use super::node::{Node, NodeOp};
+use super::node::{Node, NodeOp, Scan};
+use super::nulls::reduce_join;
+use super::order::{Condition, Leaf};
 use super::rel::{JoinKind, Rel};
-use super::simplify::simplify;
+use super::simplify::{close_over_constants, implied, simplify};
+use crate::exec::batch::BATCH_ROWS;
 
 /// Relations that are put in order together: of a larger join, parts are planned by themselves.
 const LEAVES_MAX: usize = 128;
 
-struct Leaf {
-    cols: BTreeSet<ColId>,
-    table: Option<TableRef>,
-    /// Predicates over this leaf alone.
-    predicates: Vec<Expr>,
-    node: Option<Node>,
-}
+/// What a lookup costs beside its scan.
+const LOOKUP_COST: f64 = 2.0;
+/// What the store takes to find a key, and to open a range, in rows of a scan.
+const POINT_SEEK_COST: f64 = 5.0;
+const RANGE_SEEK_COST: f64 = 25.0;
+/// So many lookups are not charged their seeks: they keep a short transaction's read set small.
+const FREE_SEEKS: f64 = 10.0;
 
-struct Pred {
-    expr: Expr,
-    mask: u128,
-    done: bool,
+/// Of a hash join, without its inputs. The smaller side is built.
+pub(super) fn hash_cost(left_rows: f64, right_rows: f64) -> f64 {
+    left_rows.min(right_rows) + 0.5 * left_rows.max(right_rows)
 }
 
 impl Planner<'_, '_> {
@@ -48,6 +51,10 @@ impl Planner<'_, '_> {
         debug_assert!(leaves.len() <= LEAVES_MAX);
         let mut conjuncts = Vec::new();
         conditions.into_iter().for_each(|c| c.into_conjuncts(&mut conjuncts));
+        if leaves.len() > 1 {
+            self.estimates.has_choice.set(true);
+        }
+        self.join_subqueries(&mut leaves, &mut conjuncts, hint);
         let (mut plain, mut late) = split_subqueries(conjuncts);
         let (volatile, stable): (Vec<Expr>, Vec<Expr>) = plain.into_iter().partition(Expr::is_volatile);
         plain = stable;
@@ -74,10 +81,18 @@ impl Planner<'_, '_> {
             match mask.count_ones() {
                 0 => constant.push(p),
                 1 => own[mask.trailing_zeros() as usize].push(p),
-                _ => preds.push(Pred { expr: p, mask, done: false }),
+                _ => {
+                    let mut condition = Condition::new(p, mask);
+                    for i in (0..own.len()).filter(|i| mask & (1 << i) != 0) {
+                        if let Some(restriction) = implied(&condition.expr, &|e| mask_of(e) == 1 << i) {
+                            condition.implied.push(restriction.clone());
+                            own[i].push(restriction);
+                        }
+                    }
+                    preds.push(condition);
+                }
             }
         }
-        // Late predicates of one leaf only still move to it when they hold a subquery, so that a join sees less.
         let mut top = constant;
         let single = leaves.len() == 1;
         let mut leaf_list = Vec::new();
@@ -126,6 +141,7 @@ impl Planner<'_, '_> {
         predicates: &[Expr],
         hint: &Hint,
     ) -> Result<Node, Error> {
+        self.estimates.note_read(&t.table);
         let access = self.access(t, predicates, &BTreeSet::new(), hint);
         if self.repeated && !access.point && !access.consumed.iter().any(|i| predicates[*i].has_outer()) {
             // No index serves the correlation: a hash table may.
@@ -143,87 +159,10 @@ impl Planner<'_, '_> {
             .collect();
         let (rows, cost, order) = (access.rows, access.cost, access.order.clone());
         let (scan, cols) = self.scan(t, access, predicates, rest, &[], hint.lock)?;
+        let scan =
+            Scan { first_rows: hint.first_rows && (hint.order.is_empty() || !order.is_empty()), ..scan };
         let mut node = self.node(NodeOp::Scan(Box::new(scan)), cols, rows, cost);
         node.order = order;
-        Ok(node)
-    }
-
-    fn order_joins(&mut self, mut leaves: Vec<Leaf>, mut preds: Vec<Pred>) -> Result<Node, Error> {
-        let rows: Vec<f64> = leaves.iter().map(|l| l.node.as_ref().map_or(1.0, |n| n.rows)).collect();
-        let totals: Vec<f64> = leaves
-            .iter()
-            .zip(&rows)
-            .map(|(l, r)| match &l.table {
-                Some(t) if t.table.row_estimate > 0 => t.table.row_estimate as f64,
-                Some(_) => super::build::ROWS_UNKNOWN.max(*r),
-                None => *r,
-            })
-            .collect();
-        let mut left: BTreeSet<usize> = (0..leaves.len()).collect();
-        let mut components: Vec<(Node, u128, BTreeSet<ColId>)> = Vec::new();
-        while !left.is_empty() {
-            let start = *left
-                .iter()
-                .min_by(|a, b| rows[**a].total_cmp(&rows[**b]).then(a.cmp(b)))
-                .expect("some are left");
-            left.remove(&start);
-            let mut node = leaves[start].node.take().expect("each leaf is taken once");
-            let mut mask = 1u128 << start;
-            let mut cols = leaves[start].cols.clone();
-            loop {
-                let mut best: Option<(usize, f64)> = None;
-                for &i in &left {
-                    let bit = 1u128 << i;
-                    let mut estimate = node.rows * rows[i];
-                    let mut connected = false;
-                    for p in preds.iter().filter(|p| !p.done && p.mask & bit != 0 && p.mask & mask != 0) {
-                        // A condition with a third relation connects as well, but does not select yet.
-                        connected = true;
-                        if p.mask & !(mask | bit) == 0 {
-                            estimate *= match &p.expr.kind {
-                                Kind::Compare(Comparison::Eq, _) => 1.0 / totals[i].max(1.0),
-                                _ => selectivity(&p.expr),
-                            };
-                        }
-                    }
-                    if connected && best.is_none_or(|(_, e)| estimate < e) {
-                        best = Some((i, estimate));
-                    }
-                }
-                let Some((i, estimate)) = best else { break };
-                left.remove(&i);
-                let bit = 1u128 << i;
-                let mut on = Vec::new();
-                for p in preds.iter_mut().filter(|p| !p.done && p.mask & !(mask | bit) == 0) {
-                    p.done = true;
-                    on.push(p.expr.clone());
-                }
-                let leaf = &mut leaves[i];
-                let right = leaf.node.take().expect("each leaf is taken once");
-                let own = std::mem::take(&mut leaf.predicates);
-                let table = leaf.table.clone();
-                let leaf_cols = leaf.cols.clone();
-                node =
-                    self.join(JoinKind::Inner, node, &cols, right, &leaf_cols, on, table.as_ref(), &own)?;
-                node.rows = estimate.max(1.0);
-                mask |= bit;
-                cols.extend(leaf_cols);
-            }
-            components.push((node, mask, cols));
-        }
-        let mut parts = components.into_iter();
-        let (mut node, mut mask, mut cols) = parts.next().expect("a join has a relation");
-        for (right, right_mask, right_cols) in parts {
-            mask |= right_mask;
-            let mut on = Vec::new();
-            for p in preds.iter_mut().filter(|p| !p.done && p.mask & !mask == 0) {
-                p.done = true;
-                on.push(p.expr.clone());
-            }
-            node = self.join(JoinKind::Inner, node, &cols, right, &right_cols, on, None, &[])?;
-            cols.extend(right_cols);
-        }
-        debug_assert!(preds.iter().all(|p| p.done), "every condition is applied somewhere");
         Ok(node)
     }
 
@@ -236,6 +175,7 @@ impl Planner<'_, '_> {
         predicates: Vec<Expr>,
         hint: &Hint,
     ) -> Result<Node, Error> {
+        self.estimates.has_choice.set(true);
         let left_cols: BTreeSet<ColId> = left.output().into_iter().collect();
         let right_cols: BTreeSet<ColId> = right.output().into_iter().collect();
         let mut left_preds = Vec::new();
@@ -264,7 +204,7 @@ impl Planner<'_, '_> {
         }
         let left_hint =
             if kind == JoinKind::Left { Hint { lock: Lock::None, ..hint.clone() } } else { Hint::default() };
-        let left = self.plan(left, left_preds, &left_hint)?;
+        let mut left = self.plan(left, left_preds, &left_hint)?;
         let table = match &right {
             Rel::Table { table, cols, alias } => {
                 Some(TableRef { table: table.clone(), cols: cols.clone(), alias: alias.clone() })
@@ -276,15 +216,33 @@ impl Planner<'_, '_> {
             None => self.plan(right, right_preds.clone(), &Hint::default())?,
         };
         let rows = left.rows.max(if kind == JoinKind::Full { right.rows } else { 1.0 });
+        // Under a LIMIT one batch may be all that is looked up.
+        let streams = hint.order.is_empty() || satisfies(&left.order, hint);
+        if self.estimates.informed && left_hint.first_rows && streams && above.is_empty() {
+            left.rows = left.rows.min(BATCH_ROWS as f64);
+        }
         let mut node =
             self.join(kind, left, &left_cols, right, &right_cols, join_on, table.as_ref(), &right_preds)?;
         node.rows = node.rows.max(rows);
         self.filter(node, above)
     }
 
+    /// Of looking up so many rows. Seeks count only where the numbers of rows are more than guesses.
+    pub(super) fn lookup_cost(&self, rows: f64, access: &Access) -> f64 {
+        let seeks = if self.estimates.informed { (rows - FREE_SEEKS).max(0.0) } else { 0.0 };
+        rows * (LOOKUP_COST + access.cost)
+            + seeks * if access.point { POINT_SEEK_COST } else { RANGE_SEEK_COST }
+    }
+
+    /// What it counts to read a side of a join at once, where it could be looked up.
+    pub(super) fn reading_cost(&self, node: &Node) -> f64 {
+        let whole = matches!(&node.op, NodeOp::Scan(s) if s.parts.is_empty() && s.spans.is_empty());
+        if whole && self.estimates.informed { node.cost.max(WHOLE_COST_MIN) } else { node.cost }
+    }
+
     /// Joins two nodes. With `table`, the right side is that table under `own` predicates, and may be looked up.
     #[expect(clippy::too_many_arguments, reason = "both sides, the conditions, and the alternative")]
-    fn join(
+    pub(super) fn join(
         &mut self,
         kind: JoinKind,
         left: Node,
@@ -300,9 +258,10 @@ impl Planner<'_, '_> {
             let mut all: Vec<Expr> = own.to_vec();
             all.extend(on.iter().cloned());
             let access = self.access(t, &all, left_cols, &Hint::default());
-            let lookup_cost = left.rows * (2.0 + access.cost);
-            let hash_cost = right.cost + right.rows + left.rows * 0.5;
-            if access.uses_outer && lookup_cost < hash_cost {
+            let lookup_cost = self.lookup_cost(left.rows, &access);
+            let hashable = on.iter().any(|p| equates(p, &left.cols, &right.cols));
+            let pairing = if hashable { hash_cost(left.rows, right.rows) } else { left.rows * right.rows };
+            if access.uses_outer && lookup_cost < self.reading_cost(&right) + pairing {
                 let mut filters = Vec::new();
                 let mut residual = Vec::new();
                 for (i, p) in all.iter().enumerate() {
@@ -414,7 +373,7 @@ impl Planner<'_, '_> {
                 physical_left.push(self.physical(l, &left.cols)?);
                 physical_right.push(self.physical(r, &right.cols)?);
             }
-            let cost = left.cost + right.cost + rr + lr * 0.5;
+            let cost = left.cost + right.cost + hash_cost(lr, rr);
             let op = NodeOp::HashJoin {
                 kind,
                 left: Box::new(left),
@@ -466,46 +425,5 @@ fn flatten(rel: Rel, leaves: &mut Vec<Rel>, conditions: &mut Vec<Expr>) {
             kind => leaves.push(Rel::Join { kind, left, right, on }),
         },
         other => leaves.push(other),
-    }
-}
-
-/// `a = b AND a = 5` gives `b = 5`: a second table gets a key, too.
-fn close_over_constants(conjuncts: &mut Vec<Expr>) {
-    let mut known: Vec<(ColId, Expr)> = Vec::new();
-    let mut pairs: Vec<(Expr, Expr)> = Vec::new();
-    for p in conjuncts.iter() {
-        if let Kind::Compare(Comparison::Eq, two) = &p.kind {
-            let [a, b] = two.as_ref();
-            match (&a.kind, &b.kind) {
-                (Kind::Col(_), Kind::Col(_)) if a.ty == b.ty => pairs.push((a.clone(), b.clone())),
-                (Kind::Col(c), _) if b.is_row_constant() => known.push((*c, b.clone())),
-                (_, Kind::Col(c)) if a.is_row_constant() => known.push((*c, a.clone())),
-                _ => {}
-            }
-        }
-    }
-    if known.is_empty() || pairs.is_empty() {
-        return;
-    }
-    loop {
-        let before = known.len();
-        for (a, b) in &pairs {
-            let (Kind::Col(x), Kind::Col(y)) = (&a.kind, &b.kind) else { continue };
-            for (from, to, to_expr) in [(*x, *y, b), (*y, *x, a)] {
-                if known.iter().any(|(c, _)| *c == to) {
-                    continue;
-                }
-                if let Some((_, value)) = known.iter().find(|(c, _)| *c == from) {
-                    let value = value.clone();
-                    let two = Box::new([to_expr.clone(), value.clone()]);
-                    conjuncts
-                        .push(Expr::new(Kind::Compare(Comparison::Eq, two), isochrone_types::Type::Bool));
-                    known.push((to, value));
-                }
-            }
-        }
-        if known.len() == before {
-            return;
-        }
     }
 }

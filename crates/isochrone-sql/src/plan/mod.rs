@@ -1,14 +1,14 @@
 //! Planning: from a bound statement to an immutable [`Plan`] that is shared by every execution.
 //!
 //! * [`expr`], [`rel`] what the binder makes
-//! * `build` relational trees to [`node`]s, predicates pushed down; `join` order and method of joins; `access` keys
-//!   and ranges of indexes from predicates
+//! * `build` relational trees to [`node`]s, predicates pushed down; `access` keys and ranges of indexes from predicates
+//! * `join` methods of joins; `order` their order; `semi` IN as a join; `nulls` outer joins that are inner ones
+//! * `estimate` rows and selectivities, from statistics
 //! * `simplify` conditions; `correlated` what runs once for each row of something else; [`window`] window functions
 //! * `dml` INSERT, UPDATE, DELETE
 //! * `explain` plans as text
 //!
-//! Statistics are one number per table, its row estimate; selectivities are PostgreSQL's defaults in spirit.
-//! Missing: column statistics, semi joins, merge joins, parallel plans, evaluation at the shards.
+//! Missing: statistics of expressions and of several columns, merge joins, parallel plans, evaluation at the shards.
 
 mod access;
 pub(crate) mod barrier;
@@ -17,13 +17,17 @@ mod build;
 mod cascade;
 mod correlated;
 mod dml;
+mod estimate;
 mod explain;
 pub mod expr;
 mod hoist;
 pub(crate) mod implies;
 mod join;
 pub mod node;
+mod nulls;
+mod order;
 pub mod rel;
+mod semi;
 mod simplify;
 pub mod triggers;
 pub mod window;
@@ -34,6 +38,7 @@ use isochrone_types::{Error, Settings, Type};
 use sqlparser::ast;
 
 use crate::bind::{Binder, Bound};
+use crate::descriptor::TableDescriptor;
 use crate::face::OutputColumn;
 use crate::relation::CatalogView;
 use crate::stack::{Depth, Tree};
@@ -82,6 +87,9 @@ impl PlanKind {
 /// See [`Plan::is_short`]; reading a row costs 1.
 const SHORT_COST: f64 = 100.0;
 
+/// From this cost on, what statistics say of a statement's constants is worth a plan of its own.
+const OWN_PLAN_COST: f64 = 2000.0;
+
 /// The trees of a plan.
 #[derive(Debug)]
 pub struct PlanTree {
@@ -117,6 +125,12 @@ pub struct Plan {
     pub calls: bool,
     /// It is expected to read few rows, and calls no routine.
     pub is_short: bool,
+    /// The tables whose statistics could give another plan, each with the version that it was made with.
+    pub statistics: Vec<(Arc<TableDescriptor>, u64)>,
+    /// It is expected to read so many rows that constants in place of its parameters would repay their planning.
+    pub wants_constants: bool,
+    /// See [`CatalogView::is_for_cursor`].
+    pub is_for_cursor: bool,
     /// Of a MERGE: how many of the changes are those of its WITH.
     pub first_clause: usize,
     /// As what strings would be read that stood in place of its parameters. `None`: with constants it could be a better
@@ -222,6 +236,7 @@ fn prepare_here(
 ) -> Result<Arc<Plan>, Error> {
     let mut bound = binder.statement(statement)?;
     let positioned = if let Bound::Query(query) = &mut bound {
+        query.rel.rewrite(&mut simplify::drop_selected_columns);
         binder.catalog.is_for_cursor() && binder.add_position(query)
     } else {
         false
@@ -229,6 +244,7 @@ fn prepare_here(
     let mut planner = build::Planner::new(binder);
     planner.collect_used(&bound);
     let changes = std::mem::take(&mut planner.binder.changes);
+    planner.is_query = matches!(bound, Bound::Query(_)) && changes.is_empty() && !positioned;
     changes.iter().for_each(|(_, change)| planner.collect_used(change));
     for id in 0..planner.cte_count() {
         planner.plan_cte(id)?;
@@ -247,6 +263,9 @@ fn prepare_here(
     let columns = procedure.as_ref().map_or(columns.filter(|_| !is_merge), |p| p.columns.clone());
     let read_only = kind.target().is_none() && changes.is_empty() && !planner.locks && !calls;
     let is_short = planner.cost_max < SHORT_COST && !calls && procedure.is_none();
+    let statistics = planner.estimates.versions();
+    let wants_constants =
+        planner.estimates.informed && !statistics.is_empty() && planner.cost_max >= OWN_PLAN_COST;
     let hoisted = std::mem::take(&mut planner.hoisted);
     let build::Parts { ctes, subs, outers, nodes } = planner.finish();
     let mut tables: Vec<u32> = binder.instances.iter().map(|(t, _)| t.oid).collect();
@@ -257,6 +276,9 @@ fn prepare_here(
         tree: Tree::new(depth, || PlanTree { kind, ctes, subs, changes, is_merge, triggers, hoisted }),
         calls,
         is_short,
+        statistics,
+        wants_constants,
+        is_for_cursor: binder.catalog.is_for_cursor(),
         procedure,
         literal_types: binder
             .instances

@@ -108,6 +108,12 @@ pub struct Scan {
     pub peek: bool,
     /// Decodes rows.
     pub reader: TableReader,
+    /// The same in two steps: the columns of the filter, then the others.
+    pub stages: Option<[TableReader; 2]>,
+    /// Only its first rows may be wanted.
+    pub first_rows: bool,
+    /// How many rows the table was believed to have.
+    pub table_rows: f64,
     /// For EXPLAIN: the conditions that the key parts came from.
     pub condition: Vec<Expr>,
 }
@@ -444,6 +450,8 @@ pub struct SubPlan {
     pub slots: Vec<usize>,
     /// It runs only when the branch that it stands in is taken.
     pub lazy: bool,
+    /// The outer columns that decide its answer, if that may be remembered.
+    pub memo: Option<Vec<usize>>,
 }
 
 impl Exprs {

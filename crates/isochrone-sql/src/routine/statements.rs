@@ -271,6 +271,7 @@ impl Frame<'_> {
     ) -> BoxFuture<'s, Result<Answer, Error>> {
         Box::pin(async move {
             let mut answer = Answer::new(wanted, self.runner.account());
+            let mut refreshed = false;
             // Again if DDL came in while it waited for its tables, which stay locked.
             while let Some(compiled) = self.compile_as(sql, using, wanted == CURSOR_ROWS)? {
                 if compiled.planned.writes.is_some() {
@@ -285,6 +286,14 @@ impl Frame<'_> {
                         if session.lock_nested(&compiled.planned).await?
                             && session.plan_version() != compiled.version
                         {
+                            continue;
+                        }
+                        if !std::mem::replace(&mut refreshed, true)
+                            && !compiled.planned.statistics.is_empty()
+                            && (Box::pin(session.has_newer_statistics(&compiled.planned)).await
+                                || session.plan_version() != compiled.version)
+                        {
+                            *sql.compiled.lock().unwrap_or_else(PoisonError::into_inner) = None;
                             continue;
                         }
                         session.run_nested(&compiled.planned, parameters, &mut answer).await?;

@@ -31,6 +31,8 @@ pub struct Planned {
     pub writes: Option<u32>,
     /// The time that it asks for.
     pub as_of: Option<AsOf>,
+    /// The plan that has taken its place, under newer statistics.
+    pub(super) successor: std::sync::Mutex<Option<Arc<Planned>>>,
 }
 
 impl std::ops::Deref for Planned {
@@ -66,7 +68,7 @@ pub fn make_plan(
     let writes = plan.kind.target().or_else(|| plan.changes.first()?.1.target());
     // The parser's tree comes from the text without the clause.
     let as_of = as_of::find(text)?.map(|(as_of, _)| as_of);
-    Ok(Arc::new(Planned { plan, writes, as_of }))
+    Ok(Arc::new(Planned { plan, writes, as_of, successor: Default::default() }))
 }
 
 /// What DDL needs of its session to bind and evaluate expressions.
@@ -167,7 +169,7 @@ impl Session {
         for _ in 0..REPLANS_MAX {
             let losses = self.db.catalog().losses();
             self.db.settle().await?;
-            let reference = self.current_plan(prepared)?;
+            let mut reference = self.current_plan(prepared)?;
             reference.plan.permitted()?;
             let wait = self.table_lock_wait();
             let db = self.db.clone();
@@ -181,6 +183,10 @@ impl Session {
                     drop(waiting);
                     self.keep_locks(id);
                 }
+            }
+            if !reference.plan.statistics.is_empty() {
+                reference.plan =
+                    Box::pin(self.follow_statistics(prepared, reference.plan, reference.stamp)).await?;
             }
             // Doubtful: what froze the table was let go without a word of what became of it.
             if reference.stamp == self.stamp() && !self.db.catalog().is_doubtful() {

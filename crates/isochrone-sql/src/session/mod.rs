@@ -45,6 +45,7 @@ pub mod script;
 mod select_into;
 mod shapes;
 mod statement;
+mod statistics;
 mod tables;
 mod transaction;
 mod type_definitions;

@@ -917,32 +917,14 @@ impl Session {
         self.db.store().split_at(keys).await.map_err(super::kv_error)
     }
 
-    /// ANALYZE: counts rows, in the transaction-free way of a background job, and keeps the estimate.
+    /// ANALYZE of the tables that are named, or of all.
     async fn analyze(&mut self, names: &[Name]) -> Result<(), Error> {
         let tables: Vec<Arc<TableDescriptor>> = if names.is_empty() {
             self.snapshot().tables().cloned().collect()
         } else {
             self.tables_named(names)?
         };
-        for table in tables {
-            if ![table.oid, self.database.oid]
-                .iter()
-                .any(|oid| self.snapshot().owns(self.settings.role(), *oid))
-            {
-                self.warn(
-                    SqlState::WARNING,
-                    &format!("skipping \"{}\": only its owner can analyze it", table.name),
-                );
-                continue;
-            }
-            let db = self.db.clone();
-            let rows = ddl::estimate_rows(&db, &table).await?;
-            if rows.abs_diff(table.row_estimate) * 10 <= table.row_estimate {
-                continue;
-            }
-            self.ddl_step(Job::RowEstimate(table.oid, rows)).await?;
-        }
-        Ok(())
+        self.analyze_tables(tables).await
     }
 }
 

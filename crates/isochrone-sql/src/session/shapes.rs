@@ -160,6 +160,7 @@ impl Session {
             }
             Err(e) if !e.is_retryable() => Err(e),
             Err(_) => Ok(None),
+            Ok(planned) if planned.wants_constants => Ok(None),
             Ok(_) => Ok(Some(Portal { prepared, params: params.into(), state: PortalState::Start })),
         }
     }

@@ -188,6 +188,11 @@ impl Session {
         }
     }
 
+    /// Is this a block with AS OF SYSTEM TIME?
+    pub(super) fn reads_the_past(&self) -> bool {
+        self.block.as_of.is_some()
+    }
+
     /// Before a statement's transaction begins, or goes on: what AS OF SYSTEM TIME and `read_freshness` mean for it.
     pub(super) fn choose_snapshot(&mut self, planned: &Planned) -> Result<(), Error> {
         let in_block = self.status != TxnStatus::Idle;

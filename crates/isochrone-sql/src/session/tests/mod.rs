@@ -31,6 +31,7 @@ mod sequences;
 mod sessions;
 mod startup;
 mod statements;
+mod statistics;
 mod stored;
 mod temporary;
 mod transactions;
