@@ -1,0 +1,49 @@
+#!/usr/bin/env bash
+# The 22 queries of TPC-H on PostgreSQL and on Isochrone in one run, in turns. A cell is the least of RUNS times; results that differ
+# end the run. Data and queries come from DuckDB's tpch extension, which is installed from PyPI. This is not an audited TPC-H result.
+# Both servers have the primary keys, indexes on lineitem (l_partkey, l_suppkey) and orders (o_custkey), and statistics.
+#
+#   cargo build --release && bench/tpch.sh
+#   SCALE=1 RUNS=1 QUERIES="1 6" bench/tpch.sh
+#   PG_SETTINGS="max_parallel_workers_per_gather = 0" bench/tpch.sh       one core for each server
+set -euo pipefail
+SCALE=${SCALE:-0.05} RUNS=${RUNS:-3} QUERIES=${QUERIES:-$(seq 22)}
+. "$(dirname "$0")/lib.sh"
+python3 -m venv venv
+venv/bin/pip install -q duckdb==1.5.5 duckdb-extension-tpch==1.5.5
+venv/bin/python - "$SCALE" <<'PY'
+import duckdb, duckdb_extension_tpch, pathlib, sys
+extension = next(pathlib.Path(duckdb_extension_tpch.__file__).parent.rglob("tpch.duckdb_extension"))
+db = duckdb.connect()
+db.execute(f"LOAD '{extension}'; CALL dbgen(sf = {float(sys.argv[1])}); EXPORT DATABASE 'tpch' (HEADER false)")
+for number, text in db.execute("FROM tpch_queries()").fetchall():
+    pathlib.Path(f"tpch/q{number}.sql").write_text(text)
+PY
+{
+  cat tpch/schema.sql
+  for key in region:r_regionkey nation:n_nationkey supplier:s_suppkey customer:c_custkey part:p_partkey \
+    partsupp:ps_partkey,ps_suppkey orders:o_orderkey lineitem:l_orderkey,l_linenumber; do
+    echo "ALTER TABLE ${key%:*} ADD PRIMARY KEY (${key#*:});"
+    echo "\copy ${key%:*} FROM 'tpch/${key%:*}.csv' CSV"
+  done
+  echo "CREATE INDEX ON lineitem (l_partkey, l_suppkey); CREATE INDEX ON orders (o_custkey); VACUUM ANALYZE;"
+} >load.sql
+for server in pg iso; do use "$server"; psql -qX -v ON_ERROR_STOP=1 -f load.sql; done
+for q in $QUERIES; do
+  for _ in $(seq "$RUNS"); do
+    for server in pg iso; do
+      use "$server"
+      psql -qXAt -v ON_ERROR_STOP=1 -c "SET statement_timeout = '10min'" -c '\timing on' -f "tpch/q$q.sql" -o "$server.rows" |
+        awk -v q="$q" -v server="$server" '/^Time:/ { print q, server, $2 / 1000 }' >>times
+    done
+    diff pg.rows iso.rows >&2 || { echo "Q$q: the results differ" >&2; exit 1; }
+  done
+done
+echo "| TPC-H, scale $SCALE | PostgreSQL s | Isochrone s | times as long |"; echo "|---|---|---|---|"
+awk 'function row(name, pg, iso) { printf "| %s | %.3f | %.3f | %.2f |\n", name, pg, iso, iso / pg }
+  !seen[$1]++ { order[++n] = $1 }
+  !(($1, $2) in least) || $3 < least[$1, $2] { least[$1, $2] = $3 }
+  END {
+    for (i = 1; i <= n; i++) { q = order[i]; row("Q" q, least[q, "pg"], least[q, "iso"]); pg += least[q, "pg"]; iso += least[q, "iso"] }
+    row("all", pg, iso)
+  }' times
