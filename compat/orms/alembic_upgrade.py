@@ -37,8 +37,11 @@ def model(later):
     return metadata
 
 
+# Alembic drops tables in any order, whatever refers to them. So they go one at a time.
+only_people = model(False)
+only_people.remove(only_people.tables["orders"])
 engine = sa.create_engine("postgresql+psycopg://")
-for n, metadata in enumerate([model(False), model(True), model(False), sa.MetaData()]):
+for n, metadata in enumerate([model(False), model(True), model(False), only_people, sa.MetaData()]):
     with engine.begin() as connection:
         context = MigrationContext.configure(connection, opts={"compare_server_default": True, "include_schemas": True})
         steps = produce_migrations(context, metadata).upgrade_ops
