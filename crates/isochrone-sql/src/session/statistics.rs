@@ -74,7 +74,10 @@ impl Session {
                 outcome = work => Some(outcome),
             };
             let late = outcome.is_none();
-            db.statistics.put(table, outcome.and_then(Result::ok), began, db.env().clock.monotonic_ns());
+            let failed =
+                |error: &Error| tracing::info!(table = %table.name, %error, "no statistics were gathered");
+            let statistics = outcome.and_then(|outcome| outcome.inspect_err(failed).ok());
+            db.statistics.put(table, statistics, began, db.env().clock.monotonic_ns());
             if late {
                 break;
             }

@@ -27,7 +27,7 @@ const STEP_ROWS: usize = if cfg!(test) { 8 } else { 256 };
 /// Rows of a scan's first step: many scans want one.
 const FIRST_STEP_ROWS: usize = 2;
 /// Rows that an estimate looks at.
-const ESTIMATE_ROWS_MAX: usize = 1_024;
+pub(super) const ESTIMATE_ROWS_MAX: usize = 1_024;
 /// Longer values are kept as they come, not copied.
 const INLINE_BYTES_MAX: usize = 4 << 10;
 /// Bytes of rows for each word of the filter: about five small rows. Then 1 % of absent keys pass.

@@ -18,12 +18,11 @@ use isochrone_base::{Bytes, KeyRange};
 use lsm_tree::{AbstractTree, SeqNo, Slice, Table, Tree};
 
 use super::map_error;
-use super::memtable::{self, Memtable};
+use super::memtable::{self, ESTIMATE_ROWS_MAX, Memtable};
 use super::scan::{Merge, Source};
 use crate::{ENGINE_KEY_BYTES_MAX, Result};
 
-/// Rows of one table that an estimate looks at, and their bytes.
-const ESTIMATE_ROWS_MAX: usize = 1_024;
+/// Bytes of one table that an estimate looks at.
 const ESTIMATE_BYTES_MAX: u64 = 1 << 20;
 
 /// Memtables and tables of one moment.
@@ -119,7 +118,7 @@ impl View {
     }
 
     /// Whole tables inside the range count in full; of those that reach over its ends up to [`ESTIMATE_ROWS_MAX`] rows or
-    /// [`ESTIMATE_BYTES_MAX`] are looked at, and when that is not all, half of the table counts.
+    /// [`ESTIMATE_BYTES_MAX`] are looked at, and when that is not all, or cannot be read, half of the table counts.
     pub(super) fn approximate_bytes(&self, range: &KeyRange) -> u64 {
         if range.is_empty() {
             return 0;
@@ -130,7 +129,9 @@ impl View {
                 return size;
             }
             let mut part = 0;
-            for (rows, row) in (1..).zip(table.range(bounds(range)).map_while(|row| row.ok())) {
+            for (rows, row) in (1..).zip(table.range(bounds(range))) {
+                // Damage is reported by reads and by scrubbing.
+                let Ok(row) = row else { return part.max(size / 2) };
                 part += (row.key.user_key.len() + row.value.len()) as u64;
                 if rows == ESTIMATE_ROWS_MAX || part >= ESTIMATE_BYTES_MAX {
                     return part.max(size / 2);
