@@ -260,6 +260,11 @@ pub const BUGS: &[Bug] = &[
         "leases are measured by a clock that stands still while the machine sleeps",
         &["SIM11", "CH5", "CH6"],
     ),
+    bug(
+        "leap-is-taken-for-wrong",
+        "a node whose monotonic clock lost time in its sleep reads with the usual window",
+        &["CH5", "CH6"],
+    ),
     bug("log-overlooks-prepares", "changes are read without waiting for what is prepared", &["SIM41"]),
     bug("log-loses-changes-at-a-split", "a new index of changed keys is taken for complete", &["SIM41"]),
     bug("log-in-order-of-arrival", "changes are handed out shard by shard", &["SIM40", "SIM41"]),

@@ -16,6 +16,8 @@
 //!       one cluster agree about that, and none of them jumps.
 //!   H7  Nothing may be served by a guarded clock before [`Hlc::begin`], which says how far time is ahead of the wall clock in
 //!       the cluster. Until then no timestamp is made of the wall clock, which may be wrong.
+//!   H8  A wall clock that has leapt ahead may be the right one: the monotonic clock may have stood still or run slow. Until other
+//!       clocks have settled that, physical time may be behind by the leap ([`Hlc::behind_max_us`]), and readers allow for it.
 //!
 //! Over restarts: the caller starts the clock with the highest timestamp that the node's logs hold (leases' read
 //! limits, commit and prepare timestamps, closed timestamps). That is the persisted upper bound: a timestamp above
@@ -30,7 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use isochrone_base::Timestamp;
+use isochrone_base::{Timestamp, bank};
 use isochrone_env::Clock;
 
 /// A node's clock. Shared by reference counting; all calls are wait-free but for a compare-and-swap.
@@ -150,6 +152,18 @@ impl Hlc {
         let leapt = self.wall_shown_us().saturating_sub(self.followed_us.load(Ordering::Acquire));
         let leap_max = self.leap_max_us.load(Ordering::Relaxed);
         if leap_max > 0 && leapt.unsigned_abs() > leap_max { leapt } else { 0 }
+    }
+
+    /// H8: by how much physical time may be behind, beyond the clock's error bound. 0 almost always. To be asked before the
+    /// timestamp is taken that it is about.
+    pub fn behind_max_us(&self) -> u64 {
+        if self.is_exact()
+            || self.leap_max_us.load(Ordering::Relaxed) == 0
+            || bank::has("leap-is-taken-for-wrong")
+        {
+            return 0;
+        }
+        self.leapt_us().max(0).cast_unsigned()
     }
 
     /// How far physical time is ahead of the wall clock, because the latter was set; negative: behind.

@@ -58,12 +58,14 @@ pub enum Arena {
     Resizes,
     /// Nodes start from old copies of their disks.
     Copies,
+    /// Machines sleep for seconds, and their clocks run slow.
+    Sleeps,
     /// One node that loses power ([`Options::one_node`]).
     OneNode,
 }
 
 impl Arena {
-    const ALL: [Arena; 22] = [
+    const ALL: [Arena; 23] = [
         Arena::Cluster,
         Arena::Hot,
         Arena::Registers,
@@ -86,6 +88,7 @@ impl Arena {
         Arena::Merges,
         Arena::Resizes,
         Arena::Copies,
+        Arena::Sleeps,
     ];
 
     /// The run of a seed.
@@ -135,6 +138,15 @@ impl Arena {
                 seconds: 60,
                 pause_us_max: 500_000,
                 faults: with(&[(Fault::OldCopy, 2_000)]),
+                ..cluster
+            },
+            Arena::Sleeps => Options {
+                seconds: 60,
+                accounts: 2,
+                clients: 3,
+                pause_us_max: 100_000,
+                workloads: BTreeSet::from([Workload::Register]),
+                faults: with(&[(Fault::Sleep, 2_000), (Fault::Drift, 1), (Fault::Partial, 2_000)]),
                 ..cluster
             },
             Arena::Hot => Options {
@@ -443,6 +455,7 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("merge-loses-records", Arena::Merges, 1),
     ("merge-not-flushed", Arena::Merges, 1),
     ("former-member-merges", Arena::Merges, 3),
+    ("leap-is-taken-for-wrong", Arena::Sleeps, 1),
     ("old-copy-trusted", Arena::Copies, 1),
     ("cut-log-not-doubted", Arena::Hurt, 27),
 ];

@@ -540,6 +540,11 @@ pub trait KvStore: Send + Sync {
     fn out_of_service(&self) -> Option<String> {
         None
     }
+    /// May this node's time be behind the others' (H8)? It ends with the next comparison of clocks: within a second, or
+    /// in [`KvStore::out_of_service`].
+    fn time_may_be_behind(&self) -> bool {
+        false
+    }
     /// Where shards are, and where they shall be. `None`: this store has no nodes.
     fn placement(&self) -> Option<&dyn crate::placement::Placement> {
         None

@@ -260,6 +260,10 @@ impl KvStore for Store {
         self.services.out_of_service()
     }
 
+    fn time_may_be_behind(&self) -> bool {
+        self.coordinator.clock.behind_max_us() > 0
+    }
+
     fn placement(&self) -> Option<&dyn crate::placement::Placement> {
         self.services.placement()
     }

@@ -26,6 +26,7 @@
 //!       node has no more, that operation is refused.
 //!   X8  A snapshot of the present answers nothing once the clock has leapt ahead of it by more than [`LEAP_MAX_US`], beyond the
 //!       time that has passed: other nodes' time was that far ahead, so its window may not cover what they had acknowledged.
+//!       While this node's own time may be behind (H8), the window is wider by as much, also for an external transaction.
 //!
 //! SKIP LOCKED looks for rows without recording what it read (`peek`, `peek_scan`): gaps and rows that were skipped are not
 //! in V, at no level; a row that is returned is, by its lock. With a wait of zero a row that is gone when its lock is
@@ -100,10 +101,21 @@ pub(crate) struct Txn {
     memory: Account,
 }
 
-/// R24: a snapshot above everything that was acknowledged to external transactions; it needs no window.
-fn external_now(coordinator: &Coordinator, now: Timestamp) -> (Timestamp, Timestamp) {
-    let ts = now.max(coordinator.clock.latest());
-    (ts, ts)
+/// A snapshot of the present, and the end of its uncertainty window.
+fn present(coordinator: &Coordinator, options: &TxnOptions) -> (Timestamp, Timestamp) {
+    let clock = &coordinator.clock;
+    let behind_us = clock.behind_max_us();
+    // R25: the clock was told of every commit this node acknowledged, so now is above them.
+    let now = clock.now();
+    let (ts, uncertain_to) = match options.external {
+        // R24: above everything that was acknowledged to external transactions.
+        Some(_) => {
+            let latest = now.max(clock.latest());
+            (latest, latest)
+        }
+        None => (now, coordinator.uncertain_to(now)),
+    };
+    (ts, uncertain_to.plus_micros(behind_us))
 }
 
 fn empty_read_set(coordinator: &Coordinator) -> ReadSet {
@@ -114,13 +126,11 @@ impl Txn {
     pub(crate) fn new(coordinator: Arc<Coordinator>, options: TxnOptions) -> Txn {
         let clock_is_set = coordinator.clock.is_set();
         let taken_ns = coordinator.clock.monotonic_ns();
-        // R25: the clock was told of every commit this node acknowledged, so now is above them.
-        let now = coordinator.clock.now();
         let (mut not_before, mut failed) = (None, None);
         let (read_ts, uncertain_to) = match options.snapshot {
-            Snapshot::Now if options.external.is_some() => external_now(&coordinator, now),
-            Snapshot::Now => (now, coordinator.uncertain_to(now)),
+            Snapshot::Now => present(&coordinator, &options),
             Snapshot::At(ts) => {
+                let now = coordinator.clock.now();
                 // Of another node's clock, maybe: then it is past soon.
                 not_before = (ts > now).then_some(ts);
                 if ts > coordinator.uncertain_to(now) {
@@ -129,6 +139,7 @@ impl Txn {
                 (ts, ts)
             }
             Snapshot::Settled => {
+                let now = coordinator.clock.now();
                 let settled = coordinator.uncertain_to(now);
                 not_before = (settled > now).then_some(settled);
                 (settled, settled)
@@ -172,11 +183,7 @@ impl Txn {
 
     /// A new snapshot for a statement, and the end of its uncertainty window.
     fn now(&self) -> (Timestamp, Timestamp) {
-        let now = self.coordinator.clock.now();
-        match self.options.external {
-            Some(_) => external_now(&self.coordinator, now),
-            None => (now, self.coordinator.uncertain_to(now)),
-        }
+        present(&self.coordinator, &self.options)
     }
 
     fn take_snapshot(&mut self) {

@@ -19,7 +19,7 @@
 //!       time goes on from there.
 //!
 //! Why that is enough: no rule of the commit protocol but R5, R23 and R24 trusts a clock, so a bad one costs freshness or
-//! availability. In the time until it is noticed a clock that leaps is not followed (H6), and a clock that was wrong from the
+//! availability. In the time until it is noticed a clock that leaps is not followed (H6) but allowed for (H8), and a clock that was wrong from the
 //! start serves nothing (N7).
 //!
 //! The maximum of the bound is at most [`super::CLOCK_ERROR_MAX`], whatever a source says: the window of uncertainty of a reader
@@ -368,17 +368,20 @@ impl Clocks {
     /// N9: this clock is right. `theirs`: the lead of the others.
     fn take_lead(&self, leapt_us: i64, theirs: Option<i64>) {
         let clock = &self.clock;
-        if !clock.is_set() {
+        let was_set = clock.is_set();
+        if !was_set {
             clock.begin(theirs.unwrap_or(0));
-        } else if leapt_us != 0 {
-            clock.go_on();
-            let note = self.note();
-            tracing::warn!(node = %self.node, leapt_us, note, "this node's clock was set, and agrees with the others'");
         }
         if let Some(theirs) = theirs
             && theirs > clock.ahead_us().saturating_add(LEAD_MIN_US)
         {
             clock.raise_ahead(theirs);
+        }
+        // H8: readers allow for the leap until here, where time has caught up.
+        if was_set && leapt_us != 0 {
+            clock.go_on();
+            let note = self.note();
+            tracing::warn!(node = %self.node, leapt_us, note, "this node's clock was set, and agrees with the others'");
         }
         let seen_ahead_us = clock.last().micros().saturating_sub(clock.physical().micros());
         if seen_ahead_us > SEEN_AHEAD_MAX_US {
@@ -510,10 +513,11 @@ mod tests {
         // A virtual machine stood still, and its clock was put right then.
         two.true_us += 60_000_000;
         two.wall.set_wall_us(two.true_us);
+        assert_eq!(two.clocks.clock.behind_max_us(), 60_000_000, "H8: before anybody has looked");
         two.clocks.judge();
         assert!(two.clocks.trouble().is_some(), "until it has heard the others");
         two.round(0);
-        assert_eq!(two.clocks.trouble(), None);
+        assert_eq!((two.clocks.trouble(), two.clocks.clock.behind_max_us()), (None, 0));
         assert!(two.clocks.clock.now().micros() >= two.true_us);
     }
 

@@ -176,26 +176,27 @@ impl Database {
 
     fn lease_holds(&self) -> bool {
         let lease = self.store.schema_lease();
-        lease == Timestamp::MAX || lease > self.store.now()
+        lease == Timestamp::MAX || (!self.store.time_may_be_behind() && lease > self.store.now())
     }
 
-    /// Before the catalog is used: this gateway has a schema lease, and the catalog is beyond doubt. Costs two atomic
+    fn in_service(&self) -> Result<(), Error> {
+        let Some(why) = self.store.out_of_service() else { return Ok(()) };
+        Err(Error::new(SqlState::CANNOT_CONNECT_NOW, format!("this node is out of service: {why}"))
+            .with_hint("Use another node, or put this node's clock right: it comes back by itself."))
+    }
+
+    /// Before the catalog is used: this gateway has a schema lease, its time is not in doubt (H8), and the catalog is beyond doubt. Costs two atomic
     /// loads and a look at the clock when all is well, without the clock in a cluster of one.
     ///
     /// 57P03 while this node is out of service.
     pub async fn settle(&self) -> Result<(), Error> {
-        if let Some(why) = self.store.out_of_service() {
-            return Err(Error::new(
-                SqlState::CANNOT_CONNECT_NOW,
-                format!("this node is out of service: {why}"),
-            )
-            .with_hint("Use another node, or put this node's clock right: it comes back by itself."));
-        }
+        self.in_service()?;
         if !self.catalog.is_doubtful() && self.lease_holds() {
             return Ok(());
         }
         let mut timeout = self.env.timer.sleep(LEASE_WAIT_MAX);
         loop {
+            self.in_service()?;
             if self.lease_holds() && self.catalog.refresh(&self.store).await? {
                 return Ok(());
             }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{Bytes, KeyRange, Timestamp, bank};
-use isochrone_env::fake::TokioClock;
+use isochrone_env::fake::{ManualClock, TokioClock};
 use isochrone_env::{Clock, ClockReading};
 use isochrone_txn::Config;
 use isochrone_txn::kv::{ClockWaits, Error, Isolation, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
@@ -236,4 +236,28 @@ async fn a_snapshot_from_before_a_leap_of_time_answers_nothing() {
     assert_eq!(txn.get(b"a", Lock::None).await, Ok(None));
     n.clock.update(n.clock.now().plus_micros(2_000_000));
     assert!(matches!(txn.get(b"a", Lock::None).await, Err(Error::Serialization(_))));
+}
+
+/// H8: the machine stood still for 600 ms, of which its monotonic clock knows nothing. Its wall clock is right.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_lost_time_reads_what_was_acknowledged_meanwhile() {
+    for external in [None, Some(Arc::new(ClockWaits::default()))] {
+        let config = || Config { uncertainty: Duration::from_millis(375), ..Config::default() };
+        let world = World::new(&[]);
+        let wall = Arc::new(ManualClock::new(WALL_US));
+        let (writer, reader) =
+            (node(&world, 1, config()), node_with_clock(&world, 2, config(), wall.clone()));
+        reader.clock.guard_in_use(Duration::from_millis(250));
+        tokio::time::sleep(Duration::from_millis(599)).await;
+        let mut txn = writer.coordinator.begin(TxnOptions::default());
+        txn.put(b"a".to_vec(), Some(Bytes::from_static(b"1"))).unwrap();
+        let committed = txn.commit().await.unwrap();
+        wall.set_wall_us(WALL_US + 600_000);
+        let is_causal = external.is_none();
+        let mut txn = reader.coordinator.begin(TxnOptions { external, ..TxnOptions::default() });
+        assert!(txn.read_ts() < committed && committed <= txn.uncertain_to());
+        if is_causal {
+            assert_eq!(txn.get(b"a", Lock::None).await, Ok(Some(Bytes::from_static(b"1"))));
+        }
+    }
 }
