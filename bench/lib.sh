@@ -33,9 +33,14 @@ iso=$!
 for _ in $(seq 500); do grep -q ^ready "$work/iso.log" && break; sleep 0.02; done
 
 export PGHOST=127.0.0.1 PGUSER=root PGSSLMODE=disable
-use() { case $1 in pg) export PGPORT=5541 PGDATABASE=postgres ;; iso) export PGPORT=5542 PGDATABASE=isochrone ;; esac; }
+use() {
+  case $1 in
+    pg) export PGPORT=5541 PGDATABASE=postgres; servers=("$pg") ;;
+    iso) export PGPORT=5542 PGDATABASE=isochrone; servers=("$iso") ;;
+  esac
+}
 cpu_us() { # of a process, its children, and its reaped children
-  local pids; pids="$1 $(pgrep -P "$1" | tr '\n' ' ')"
+  local pids; pids="$1 $(pgrep -P "$1" | tr '\n' ' ' || true)"
   for p in $pids; do cat "/proc/$p/stat" 2>/dev/null || true; done |
-    awk -v top="$1" '{ s += $14 + $15; if ($1 == top) s += $16 + $17 } END { print s * 10000 }'
+    awk -v top="$1" '{ s += $14 + $15; if ($1 == top) s += $16 + $17 } END { printf "%.0f\n", s * 10000 }'
 }

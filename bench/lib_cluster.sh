@@ -42,7 +42,7 @@ for d in p s1 s2; do pgs+=("$(as head -1 "$work/$d/postmaster.pid")"); done
 join=127.0.0.1:7641,127.0.0.1:7642,127.0.0.1:7643
 for i in 1 2 3; do
   ISOCHRONE_LOG=warn "$BIN" start --data "$work/n$i" --sql 127.0.0.1:564$i --http 127.0.0.1:864$i --cluster 127.0.0.1:764$i \
-    --join "$join" >"$work/n$i.log" 2>&1 &
+    --join "$join" --locality zone=n$i >"$work/n$i.log" 2>&1 &
   nodes+=($!)
 done
 "$BIN" init --cluster 127.0.0.1:7641 >/dev/null
@@ -50,9 +50,9 @@ for i in 1 2 3; do for _ in $(seq 500); do grep -q ^ready "$work/n$i.log" && bre
 
 cpu_us() { # of processes, their children, and their reaped children
   local p pids="$* "
-  for p in "$@"; do pids+="$(pgrep -P "$p" | tr '\n' ' ') "; done
+  for p in "$@"; do pids+="$(pgrep -P "$p" | tr '\n' ' ' || true) "; done
   for p in $pids; do cat "/proc/$p/stat" 2>/dev/null || true; done |
-    awk -v tops=" $* " '{ s += $14 + $15; if (index(tops, " " $1 " ")) s += $16 + $17 } END { print s * 10000 }'
+    awk -v tops=" $* " '{ s += $14 + $15; if (index(tops, " " $1 " ")) s += $16 + $17 } END { printf "%.0f\n", s * 10000 }'
 }
 use() {
   case $1 in
@@ -60,4 +60,13 @@ use() {
     iso) export PGPORT=5641 PGDATABASE=isochrone; servers=("${nodes[@]}") ;;
     via) export PGPORT=5642 PGDATABASE=isochrone; servers=("${nodes[@]}") ;;
   esac
+}
+lead_at_node_1() { # every shard, now and later, as PostgreSQL's clients talk to the primary
+  use iso
+  psql -qX -c "SET CLUSTER SETTING lease_preferences = '[[+zone=n1]]'"
+  for _ in $(seq 120); do
+    [ "$(psql -XAtc 'SELECT count(*) FROM isochrone.shards WHERE shard > 1 AND leader IS DISTINCT FROM 1')" = 0 ] && return
+    sleep 0.5
+  done
+  echo "node 1 does not lead every shard" >&2; exit 1
 }

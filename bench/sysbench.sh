@@ -2,39 +2,35 @@
 # sysbench's oltp_* scripts, unmodified, against Isochrone and PostgreSQL, cell by cell in one run on this machine, both
 # with fsync on.
 #
-#   cargo build --release && bench/sysbench.sh           (about 4 minutes)
-#   SECS=2 THREADS=8 bench/sysbench.sh                   a quick look
+#   cargo build --release && bench/sysbench.sh           (about 8 minutes)
+#   SECS=2 RUNS=1 THREADS=8 bench/sysbench.sh            a quick look
+#   NODES=3 bench/sysbench.sh                            three nodes, against two synchronous standbys
 #
-# Prints, per cell: transactions per second, errors per second that sysbench retried, and server CPU per transaction.
+# Turns and columns are those of pgbench.sh. Each run has a new table, which must agree with sysbench's count afterwards.
 # Load generator and servers share the cores. Needs sysbench and PostgreSQL's server. Removes everything it started.
 set -euo pipefail
-SECS=${SECS:-5} THREADS=${THREADS:-4} ROWS=${ROWS:-100000}
+SECS=${SECS:-5} THREADS=${THREADS:-4} ROWS=${ROWS:-100000} NODES=${NODES:-1}
 SCRIPTS=${SCRIPTS:-point_select read_only update_index update_non_index insert delete write_only read_write}
-. "$(dirname "$0")/lib.sh"
+. "$(dirname "$0")/lib_turns.sh"
+if [ "$NODES" = 1 ]; then . "$(dirname "$0")/lib.sh"; else . "$(dirname "$0")/lib_cluster.sh"; lead_at_node_1; fi
 
-sb() { # script, then the rest
-  local script=$1; shift
-  sysbench "oltp_$script" --db-driver=pgsql --pgsql-host=127.0.0.1 --pgsql-port="$PGPORT" --pgsql-user=root \
-    --pgsql-db="$PGDATABASE" --tables=1 --table-size="$ROWS" --threads="$THREADS" --time="$SECS" "$@"
+cell() { # threads, script
+  local sum rate count errors agrees
+  local sysbench=(sysbench "oltp_$2" --db-driver=pgsql --pgsql-host=127.0.0.1 --pgsql-port="$PGPORT" --pgsql-user=root
+    --pgsql-db="$PGDATABASE" --tables=1 --table-size="$ROWS" --threads="$1" --time="$SECS")
+  metered "${sysbench[@]}" prepare
+  sum=$(sql "SELECT sum(k) FROM sbtest1")
+  metered "${sysbench[@]}" run
+  read -r rate count errors < <(tr -d '(' <load.out | awk '/transactions:/ { n = $2; t = $3 } /ignored errors:/ { print t, n, $3 }')
+  case $2 in
+    update_index) agrees="sum(k) = $sum + $count" ;;
+    insert) agrees="count(*) = $ROWS + $count" ;;
+    delete) agrees="count(*) BETWEEN $ROWS - $count AND $ROWS - 1" ;;
+    *) agrees="count(*) = $ROWS" ;;
+  esac
+  [ "$(sql "SELECT $agrees FROM sbtest1")" = t ] || fail "$2: $agrees does not hold on $server"
+  "${sysbench[@]}" cleanup >/dev/null
+  echo "$rate $count $errors"
 }
-cell() { # server, script
-  local pid before after out
-  use "$1"; pid=$([ "$1" = pg ] && echo "$pg" || echo "$iso")
-  sb "$2" prepare >/dev/null
-  before=$(cpu_us "$pid"); out=$(sb "$2" run 2>&1) || { echo "$out" >&2; exit 1; }
-  sleep 0.3 # the last of PostgreSQL's backends is counted when it was reaped
-  after=$(cpu_us "$pid")
-  sb "$2" cleanup >/dev/null
-  awk -v c=$((after - before)) '
-    /transactions:/ { n = $2; gsub(/[^0-9.]/, "", $3); t = $3 }
-    /ignored errors:/ { gsub(/[^0-9.]/, "", $4); e = $4 }
-    END { printf "%.0f %s %.0f\n", t, e, n ? c / n : 0 }' <<<"$out"
-}
-echo "| oltp_ | threads | PostgreSQL tx/s | Isochrone tx/s | ratio | PostgreSQL us/tx | Isochrone us/tx | retried/s |"
-echo "|---|---|---|---|---|---|---|---|"
-for s in $SCRIPTS; do
-  read -r pt pe pc < <(cell pg "$s")
-  read -r it ie ic < <(cell iso "$s")
-  awk -v n="$s" -v c="$THREADS" -v pt="$pt" -v it="$it" -v pc="$pc" -v ic="$ic" -v e="$pe/$ie" \
-    'BEGIN { printf "| %s | %s | %s | %s | %.2f | %s | %s | %s |\n", n, c, pt, it, pt ? it / pt : 0, pc, ic, e }'
-done
+header oltp_
+for script in $SCRIPTS; do row "$script" "$THREADS" "$script"; done

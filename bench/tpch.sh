@@ -7,7 +7,8 @@
 #   SCALE=1 RUNS=1 QUERIES="1 6" bench/tpch.sh
 #   PG_SETTINGS="max_parallel_workers_per_gather = 0" bench/tpch.sh       one core for each server
 set -euo pipefail
-SCALE=${SCALE:-0.05} RUNS=${RUNS:-3} QUERIES=${QUERIES:-$(seq 22)}
+SCALE=${SCALE:-0.05} QUERIES=${QUERIES:-$(seq 22)}
+. "$(dirname "$0")/lib_turns.sh"
 . "$(dirname "$0")/lib.sh"
 python3 -m venv venv
 venv/bin/pip install -q duckdb==1.5.5 duckdb-extension-tpch==1.5.5
@@ -30,15 +31,17 @@ PY
 } >load.sql
 for server in pg iso; do use "$server"; psql -qX -v ON_ERROR_STOP=1 -f load.sql; done
 for q in $QUERIES; do
-  for _ in $(seq "$RUNS"); do
+  for run in $(seq "$RUNS"); do
     for server in pg iso; do
       use "$server"
       psql -qXAt -v ON_ERROR_STOP=1 -c "SET statement_timeout = '10min'" -c '\timing on' -f "tpch/q$q.sql" -o "$server.rows" |
-        awk -v q="$q" -v server="$server" '/^Time:/ { print q, server, $2 / 1000 }' >>times
+        awk -v q="$q" -v server="$server" -v run="$run" '/^Time:/ { print q, server, $2 / 1000, run }' >>times
     done
     diff pg.rows iso.rows >&2 || { echo "Q$q: the results differ" >&2; exit 1; }
   done
 done
+awk '{ total[$2 " " $4] += $3 } END { for (run in total) print run, total[run] }' times |
+  while read -r server _ seconds; do record "$(wc -w <<<"$QUERIES") queries, scale $SCALE" 1 "$server" "$seconds" s 0; done
 echo "| TPC-H, scale $SCALE | PostgreSQL s | Isochrone s | times as long |"; echo "|---|---|---|---|"
 awk 'function row(name, pg, iso) { printf "| %s | %.3f | %.3f | %.2f |\n", name, pg, iso, iso / pg }
   !seen[$1]++ { order[++n] = $1 }
