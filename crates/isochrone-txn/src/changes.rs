@@ -46,8 +46,15 @@ pub struct Window {
     pub changes: Vec<(ShardId, Change)>,
     /// Where the next window begins.
     pub end: Position,
-    _memory: Account,
+    memory: Account,
     _backlog: Option<Arc<Backlog>>,
+}
+
+impl Window {
+    /// What it holds of the node's memory.
+    pub fn bytes(&self) -> usize {
+        self.memory.held()
+    }
 }
 
 struct Merge {
@@ -123,7 +130,7 @@ impl Merge {
         if bank::has("log-in-order-of-arrival") {
             changes.sort_by_key(|(shard, _)| *shard);
         }
-        Ok(Window { changes, end, _memory: memory, _backlog: backlog })
+        Ok(Window { changes, end, memory, _backlog: backlog })
     }
 }
 

@@ -25,7 +25,7 @@ pub struct Change {
     pub table: String,
     /// What was done.
     pub op: Op,
-    /// The row before.
+    /// The row before, as its table's REPLICA IDENTITY asks: other columns are NULL.
     pub old: Option<Row>,
     /// The row after.
     pub new: Option<Row>,
@@ -65,7 +65,7 @@ impl Database {
                 log::Event::Resolved(ts) => LogEvent::Resolved(ts),
                 log::Event::Change(c) => {
                     let [old, new] =
-                        [c.old, c.new].map(|values| values.map(|values| row(&c.table, values)).transpose());
+                        [c.old_identity(), c.new].map(|values| values.map(|values| row(&c.table, values)).transpose());
                     LogEvent::Change(Change {
                         commit_ts: c.ts,
                         txn: c.txn,

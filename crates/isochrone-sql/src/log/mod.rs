@@ -3,6 +3,7 @@
 //!     shard::changes ──pages──▶ txn::changes ──windows──▶ reader ──events──▶ json       isochrone.changes, HTTP
 //!       GL1, GL2                  GL3                     GL4, GL5      └──▶ plugin     slot functions, sender
 //!
+//! The readers of a gateway read a window once (`shared`).
 //! `slots` and `retention` keep history for consumers that are away (GL6, GL7). `claims` gives a slot one user at a time. Their
 //! rows are in `state`, with those of `backup` (GL8) and `subscription` (GL9).
 //! Why it is so: `docs/adr/0019-the-log-is-read-from-versions.md`.
@@ -21,6 +22,7 @@ mod reader;
 mod remote;
 pub(crate) mod retention;
 mod sender;
+mod shared;
 pub(crate) mod slots;
 mod state;
 pub(crate) mod subscription;
@@ -50,7 +52,7 @@ pub use subscription::{Dial, Wire};
 /// What the consumers of a gateway share.
 #[derive(Default)]
 pub(crate) struct NodeLog {
-    windows: reader::SharedWindows,
+    windows: Mutex<Weak<shared::SharedWindows>>,
     /// Tokens of the claims that are held here.
     claims: Mutex<BTreeSet<u64>>,
     /// There is something to sweep.

@@ -9,15 +9,16 @@
 //! After an error of the store, or a dropped future, the next call goes on at the same place. 72000: history is gone.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use isochrone_base::{Bytes, KeyRange, ShardId, Timestamp, keyspace};
-use isochrone_txn::changes::{self as raw, ChangeKind, Position, Window, WindowRequest};
+use isochrone_txn::changes::{self as raw, ChangeKind, Position, WindowRequest};
 use isochrone_types::{Datum, Error, Settings, SqlState};
-use tokio::sync::OnceCell;
 
-use super::{Consumer, lock, retention, state};
+use super::publication::Identity;
+use super::shared::{SharedWindow, SharedWindows};
+use super::{Consumer, retention, state};
 use crate::catalog::codec::{self, Descriptor};
 use crate::catalog::types::SessionNames;
 use crate::catalog::{CatalogSnapshot, Names, SessionView, store};
@@ -38,9 +39,6 @@ const PATIENCE_US: u64 = 30_000_000;
 
 /// Is a table followed?
 pub(super) type Wanted = Box<dyn Fn(&CatalogSnapshot, &TableDescriptor) -> bool + Send + Sync>;
-type SharedWindow = Arc<OnceCell<Window>>;
-/// The windows that some reader of the gateway has or waits for.
-pub(super) type SharedWindows = Mutex<Vec<(WindowRequest, Weak<OnceCell<Window>>)>>;
 
 /// A table as it was at some time.
 pub struct Table {
@@ -50,6 +48,8 @@ pub struct Table {
     pub settings: Settings,
     pub(super) catalog: Arc<SessionView>,
     codec: RowCodec,
+    /// The positions of the columns that are shown of an old row; `None`: it is not shown.
+    pub(super) identity: Option<Vec<usize>>,
     /// Made when a change is first wanted as JSON.
     pub(super) json: OnceLock<Result<super::json::Forms, Error>>,
     /// When it got its id, if the reader saw that.
@@ -92,7 +92,7 @@ pub struct Change {
     pub table: Arc<Table>,
     /// What was done.
     pub op: Op,
-    /// The row before, hidden columns included.
+    /// The whole row before, hidden columns included. Consumers are shown [`Change::old_identity`].
     pub old: Option<Vec<Datum>>,
     /// The row after.
     pub new: Option<Vec<Datum>>,
@@ -104,6 +104,14 @@ pub enum Event {
     Change(Change),
     /// Everything at or below was handed out. A reader that begins above it misses and repeats nothing.
     Resolved(Timestamp),
+}
+
+/// What a reader does next.
+pub(super) enum Step {
+    Event(Event),
+    /// The changes of this plain window come next: whole transactions, without schema changes or lost tables. So they are the same
+    /// for every reader that has the window.
+    Window(Arc<SharedWindow>),
 }
 
 /// What is still to be handed out.
@@ -137,9 +145,9 @@ pub struct Reader {
     schema: Schema,
     /// The last timestamp that the last window was asked for. Until it is reached, no later table joins: the backlog lacks it.
     aim: Timestamp,
-    window: SharedWindow,
-    /// Kept for other readers to find.
-    _catalog_window: SharedWindow,
+    shared: Arc<SharedWindows>,
+    /// What the queue was filled from.
+    window: Option<Arc<SharedWindow>>,
     queue: Queue,
     /// Table ids that were reported as lost.
     lost: BTreeSet<u32>,
@@ -176,12 +184,27 @@ fn changed_catalog(
     Ok(catalog)
 }
 
-fn changes_of(window: &SharedWindow) -> &[(ShardId, raw::Change)] {
-    window.get().map_or(&[], |window| &window.changes)
-}
-
 fn all_rows(table: &Table) -> Item {
     Item::Rows(Default::default(), Some(index_range(table.descriptor.table_id, 0)))
+}
+
+impl Change {
+    /// The old row as REPLICA IDENTITY asks for it: the other columns are NULL, and with NOTHING there is no row.
+    pub fn old_identity(&self) -> Option<Vec<Datum>> {
+        let (old, shown) = (self.old.as_ref()?, self.table.identity.as_ref()?);
+        let mut row = vec![Datum::Null; old.len()];
+        shown.iter().for_each(|at| row[*at] = old[*at].clone());
+        Some(row)
+    }
+}
+
+/// See [`Table::identity`]. A table without such an index is named by all its columns.
+fn identity_of(table: &TableDescriptor) -> Option<Vec<usize>> {
+    match table.identity_index() {
+        Some(index) => Some(table.key_positions(index)),
+        None if table.replication.identity == Identity::Nothing => None,
+        None => Some(table.visible_positions().collect()),
+    }
 }
 
 impl Table {
@@ -225,8 +248,8 @@ impl Reader {
             position: Position::at(after.next()),
             aim: after,
             schema: Schema { catalog: catalog.clone(), tables: BTreeMap::new() },
-            window: Arc::default(),
-            _catalog_window: Arc::default(),
+            shared: SharedWindows::of(&db.log.windows),
+            window: None,
             queue: VecDeque::new(),
             lost: BTreeSet::new(),
             last: Default::default(),
@@ -266,6 +289,7 @@ impl Reader {
                 settings: settings.clone(),
                 catalog: view.clone(),
                 codec: RowCodec::new(descriptor)?,
+                identity: identity_of(descriptor),
                 json: OnceLock::new(),
                 since: if same_id { Timestamp::MIN } else { ts },
             };
@@ -274,27 +298,17 @@ impl Reader {
         Ok(Schema { catalog, tables })
     }
 
-    /// A window and its end. Readers that ask for the same one share it.
-    async fn fetch(&self, request: WindowRequest) -> Result<(SharedWindow, Position), Error> {
-        let db = &self.consumer.names.db;
-        let shared = {
-            let mut windows = lock(&db.log.windows);
-            windows.retain(|(_, window)| window.strong_count() > 0);
-            let found =
-                windows.iter().find(|(other, _)| *other == request).and_then(|(_, window)| window.upgrade());
-            found.unwrap_or_else(|| {
-                let new = SharedWindow::default();
-                windows.push((request.clone(), Arc::downgrade(&new)));
-                new
-            })
-        };
-        let end = shared.get_or_try_init(|| db.store().changes(request)).await.map_err(kv_error)?.end.clone();
-        Ok((shared, end))
+    async fn fetch(&self, request: WindowRequest) -> Result<(Arc<SharedWindow>, Position), Error> {
+        self.shared.fetch(&**self.consumer.names.db.store(), request, self.window_bytes / 4).await
+    }
+
+    fn descriptors(&self) -> KeyRange {
+        store::descriptors_of(self.consumer.names.snapshot.database)
     }
 
     /// The schemas that follow the present one up to `upto`, each with where it begins; and how far that is known.
-    async fn schemas(&mut self, upto: Timestamp) -> Result<(VecDeque<(Position, Schema)>, Position), Error> {
-        let spans = vec![store::descriptors_of(self.consumer.names.snapshot.database)];
+    async fn schemas(&self, upto: Timestamp) -> Result<(VecDeque<(Position, Schema)>, Position), Error> {
+        let spans = vec![self.descriptors()];
         let interval = Position::at(self.position.ts)..Position::at(upto.next());
         let (window, end) =
             self.fetch(WindowRequest { spans, interval, bytes_max: WINDOW_BYTES_MAX }).await?;
@@ -304,9 +318,8 @@ impl Reader {
                 format!("the schema change at {} is too large for the log", end.ts),
             ));
         }
-        self._catalog_window = window.clone();
         let mut schemas = VecDeque::<(Position, Schema)>::new();
-        for ddl in changes_of(&window).chunk_by(|a, b| a.1.at.ts == b.1.at.ts) {
+        for ddl in window.changes().chunk_by(|a, b| a.1.at.ts == b.1.at.ts) {
             let Position { ts, writer, .. } = ddl[0].1.at;
             let at = Position { writer, ..Position::at(ts) };
             if schemas.len() == CATALOGS_MAX {
@@ -322,9 +335,9 @@ impl Reader {
         Ok((schemas, end))
     }
 
-    /// Fills the empty queue from the next window.
-    async fn fill(&mut self, upto: Timestamp) -> Result<(), Error> {
-        self.window = Arc::default();
+    /// Fills the empty queue from the next window. True: the window is plain, see [`Step::Window`].
+    async fn fill(&mut self, upto: Timestamp) -> Result<bool, Error> {
+        self.window = None;
         let upto = if self.position.ts <= self.aim { self.aim.min(upto) } else { upto };
         let (mut schemas, end) = self.schemas(upto).await?;
         self.aim = end.ts.prev();
@@ -342,7 +355,9 @@ impl Reader {
                 bytes_max: self.window_bytes,
             })
             .await?;
-        let lost = &retention::gone_since(&**self.consumer.names.db.store(), self.position.ts).await? & &ids;
+        let lost = window.gone(&**self.consumer.names.db.store()).await? & &ids;
+        let is_whole = [&self.position, &end].iter().all(|at| **at == Position::at(at.ts));
+        let is_plain = is_whole && schemas.is_empty() && lost.is_empty();
 
         let (mut queue, mut schema, mut reported) = (Queue::new(), self.schema.clone(), &self.lost & &ids);
         let mut report = |queue: &mut Queue, schema: &Schema, at: &Position| {
@@ -353,7 +368,7 @@ impl Reader {
             }
         };
         report(&mut queue, &schema, &self.position);
-        let (changes, mut first) = (changes_of(&window), 0);
+        let (changes, mut first) = (window.changes(), 0);
         loop {
             let at = changes.get(first).map_or(&end, |(_, change)| &change.at);
             while let Some((ddl, next)) = schemas.pop_front_if(|(ddl, _)| *ddl < *at) {
@@ -392,12 +407,12 @@ impl Reader {
             queue.extend(overtaken.iter().map(|n| item(*n, Op::Insert)));
         }
         (self.queue, self.schema, self.lost, self.window, self.position) =
-            (queue, schema, reported, window, end);
-        Ok(())
+            (queue, schema, reported, Some(window), end);
+        Ok(is_plain && !self.queue.is_empty())
     }
 
     /// Takes a step at the front of the queue.
-    async fn step(&mut self) -> Result<Option<Change>, Error> {
+    async fn take(&mut self) -> Result<Option<Change>, Error> {
         let Some((ts, txn, table, item)) = self.queue.front_mut() else { return Ok(None) };
         let mut change = Change {
             ts: *ts,
@@ -412,7 +427,7 @@ impl Reader {
         match item {
             Item::Whole(op) => change.op = *op,
             Item::Changed(n, op) => {
-                let (shard, raw) = &changes_of(&self.window)[*n];
+                let (shard, raw) = &self.window.as_ref().expect("the queue was filled from it").changes()[*n];
                 let row = |value: &Option<Bytes>, not_for| {
                     value
                         .as_ref()
@@ -447,40 +462,82 @@ impl Reader {
         !self.queue.is_empty() || self.resolved < self.position.ts.prev()
     }
 
+    /// Has the present window more changes, or the mark behind its last one?
+    pub(super) fn has_changes(&self) -> bool {
+        !self.queue.is_empty() || self.resolved < self.last.0
+    }
+
+    /// Leaves out the rest of a plain window's changes, and the mark behind the last. Answers that mark.
+    pub(super) fn skip_changes(&mut self) -> Timestamp {
+        if let Some((ts, ..)) = self.queue.back() {
+            self.resolved = *ts;
+        }
+        self.queue.clear();
+        self.resolved
+    }
+
+    pub(super) fn settings(&self) -> &Settings {
+        &self.consumer.settings
+    }
+
     /// The next event; `None` once `upto`, which is not in the future, is resolved.
     pub async fn next(&mut self, upto: Timestamp) -> Result<Option<Event>, Error> {
+        loop {
+            match self.step(upto, false).await? {
+                Some(Step::Event(event)) => return Ok(Some(event)),
+                Some(Step::Window(_)) => {}
+                None => return Ok(None),
+            }
+        }
+    }
+
+    /// `in_step`: with other followers.
+    async fn step(&mut self, upto: Timestamp, in_step: bool) -> Result<Option<Step>, Error> {
         loop {
             tokio::task::coop::consume_budget().await;
             self.consumer.settings.interrupt.check()?;
             let complete = self.queue.front().map_or(self.position.ts, |item| item.0).prev();
             if self.resolved < self.last.0 && self.last.0 <= complete {
                 self.resolved = self.last.0;
-                return Ok(Some(Event::Resolved(self.resolved)));
+                return Ok(Some(Step::Event(Event::Resolved(self.resolved))));
             } else if !self.queue.is_empty() {
-                let Some(mut change) = self.step().await.map_err(gone)? else { continue };
+                let Some(mut change) = self.take().await.map_err(gone)? else { continue };
                 if (change.ts, change.txn) == (self.last.0, self.last.1) {
                     change.seq += self.last.2;
                 }
                 self.last = (change.ts, change.txn, change.seq);
-                return Ok(Some(Event::Change(change)));
+                return Ok(Some(Step::Event(Event::Change(change))));
             } else if self.resolved < complete && self.last.0 <= complete {
                 self.resolved = complete;
-                return Ok(Some(Event::Resolved(complete)));
+                return Ok(Some(Step::Event(Event::Resolved(complete))));
             } else if complete >= upto {
                 return Ok(None);
             }
-            self.fill(upto).await.map_err(gone)?;
+            let theirs = in_step.then(|| self.shared.last_of(&self.descriptors(), &self.position, upto));
+            if self.fill(theirs.flatten().unwrap_or(upto)).await.map_err(gone)? {
+                return Ok(self.window.clone().map(Step::Window));
+            }
         }
     }
 
     /// The next event, whenever it comes: a resolved mark ten times a second if nothing else.
     pub async fn follow(&mut self) -> Result<Event, Error> {
+        loop {
+            if let Step::Event(event) = self.follow_in_steps().await? {
+                return Ok(event);
+            }
+        }
+    }
+
+    /// As [`Reader::follow`], and says where plain windows begin.
+    pub(super) async fn follow_in_steps(&mut self) -> Result<Step, Error> {
         let db = self.consumer.names.db.clone();
         let began = db.store().now().micros();
         let mut now = began;
         loop {
-            match self.next(Timestamp::from_micros((now - now % TICK_US).saturating_sub(TICK_US))).await {
-                Ok(Some(event)) => return Ok(event),
+            let upto = Timestamp::from_micros((now - now % TICK_US).saturating_sub(TICK_US));
+            match self.step(upto, true).await {
+                Ok(Some(step)) => return Ok(step),
                 Err(e) if !state::is_transient(&e) || now > began + PATIENCE_US => return Err(e),
                 _ => db.timer().sleep(Duration::from_micros(TICK_US - now % TICK_US)).await,
             }

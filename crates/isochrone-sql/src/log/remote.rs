@@ -55,7 +55,7 @@ pub(super) fn encode(event: &Event, described: &mut Option<Arc<Table>>) -> Resul
                 .for_each(|n| put_u64(&mut out, n.into()));
         }
     }
-    for row in [&change.old, &change.new] {
+    for row in [&change.old_identity(), &change.new] {
         out.push(row.is_some().into());
         for (value, column) in row.iter().flatten().zip(&table.descriptor.columns).filter(|(_, c)| !c.hidden)
         {

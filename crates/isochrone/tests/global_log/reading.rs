@@ -24,6 +24,7 @@ async fn a_transfer_over_two_shards_is_one_transaction_also_after_a_kill() {
     run(
         &client,
         "CREATE TABLE a (id int PRIMARY KEY, n int); INSERT INTO a VALUES (1, 5), (9, 5)
+        ALTER TABLE a REPLICA IDENTITY FULL
         ALTER TABLE a SPLIT AT VALUES (5)",
     )
     .await;
@@ -123,9 +124,87 @@ async fn http_begins_with_a_snapshot_and_resumes() {
 }
 
 #[tokio::test]
+async fn the_old_row_is_what_the_replica_identity_asks_for() {
+    let (_dir, server, client) = start().await;
+    run(
+        &client,
+        "CREATE TABLE t (id int PRIMARY KEY, u int NOT NULL UNIQUE, n int); INSERT INTO t VALUES (1, 2, 0)",
+    )
+    .await;
+    let cases = [
+        ("DEFAULT", r#"{"id": 1}"#, Some([Some(1), None, None])),
+        ("USING INDEX t_u_key", r#"{"u": 2}"#, Some([None, Some(2), None])),
+        ("FULL", r#"{"n": 2, "u": 2, "id": 1}"#, Some([Some(1), Some(2), Some(2)])),
+        ("NOTHING", "", None),
+    ];
+    for (identity, json, row) in cases {
+        let from = answer(&client, "SELECT cluster_timestamp()").await;
+        run(&client, &format!("ALTER TABLE t REPLICA IDENTITY {identity}\nUPDATE t SET n = n + 1")).await;
+        let shown = answer(&client, &format!("SELECT key, old FROM isochrone.changes('{from}')")).await;
+        assert_eq!(shown, format!(r#"{{"id": 1}}|{json}"#));
+        let mut log = ChangeStream::connect(&url(server.sql), &from).await.unwrap();
+        let old = loop {
+            if let LogEvent::Change(change) = log.next().await.unwrap().unwrap() {
+                break change.old;
+            }
+        };
+        assert_eq!(old.map(|old| ["id", "u", "n"].map(|name| old.get::<Option<i32>>(name).unwrap())), row);
+    }
+}
+
+/// Followers share windows and their text, but for what differs: the form, the tables, the time zone.
+#[tokio::test]
+async fn followers_that_share_get_what_each_would_get_alone() {
+    use std::io::{BufRead, BufReader, Write};
+    let (_dir, server, client) = start().await;
+    let wide =
+        Vec::from_iter((0..100).map(|n| format!("a_column_with_quite_a_long_name_{n} int"))).join(", ");
+    run(&client, &format!("CREATE TABLE t (n int, at timestamptz); CREATE TABLE wide (n int, {wide})")).await;
+    let from = answer(&client, "SELECT cluster_timestamp()").await;
+    // The changes up to the last one, each commit with the mark behind it.
+    let follow = |query: &str, headers: &str| {
+        let mut socket = std::net::TcpStream::connect(server.http).unwrap();
+        write!(socket, "GET /changes?from={from}{query} HTTP/1.0\r\n{headers}\r\n").unwrap();
+        let mut lines = BufReader::new(socket).lines().map(Result::unwrap);
+        assert!(lines.next().unwrap().contains("200"));
+        std::thread::spawn(move || {
+            let mut after_change = false;
+            let lines = lines.filter(|line| line.contains('{')).take_while(|line| !line.contains("-1,"));
+            Vec::from_iter(lines.filter(|line| {
+                std::mem::replace(&mut after_change, line.contains("commit_ts")) | after_change
+            }))
+        })
+    };
+    let forms = [("", ""), ("", "Accept: text/event-stream\r\n"), ("&tables=t", "")];
+    let mut followers =
+        Vec::from_iter(forms.repeat(3).into_iter().map(|(query, headers)| follow(query, headers)));
+    run(&client, "ALTER DATABASE isochrone SET timezone = 'Asia/Tokyo'").await;
+    followers.push(follow("", ""));
+    for n in 0..40 {
+        let table = if n % 20 == 10 {
+            "wide SELECT generate_series(1, 50)"
+        } else {
+            "t VALUES (1, '2026-01-01 0:0+0'), (2, NULL)"
+        };
+        run(&client, &format!("INSERT INTO {table}\nSELECT pg_sleep(0.02)")).await;
+    }
+    run(&client, "INSERT INTO t VALUES (-1)").await;
+    let mut got = Vec::from_iter(followers.into_iter().map(|follower| follower.join().unwrap()));
+    let in_tokyo = got.pop().unwrap();
+    assert_eq!(in_tokyo, follow("", "").join().unwrap());
+    assert!(in_tokyo[0].contains("09:00:00+09:00") && in_tokyo.len() == 38 * 3 + 2 * 51, "{in_tokyo:?}");
+    run(&client, "ALTER DATABASE isochrone RESET timezone").await;
+    let alone = forms.map(|(query, headers)| follow(query, headers).join().unwrap());
+    for (got, alone) in got.iter().zip(alone.iter().cycle()) {
+        assert_eq!(got, alone);
+    }
+}
+
+#[tokio::test]
 async fn a_page_may_end_between_two_versions_of_a_key() {
     let (_dir, _server, client) = start().await;
-    run(&client, "CREATE TABLE t (id int PRIMARY KEY, n int, v text)").await;
+    run(&client, "CREATE TABLE t (id int PRIMARY KEY, n int, v text); ALTER TABLE t REPLICA IDENTITY FULL")
+        .await;
     // The first reading scans, the second has the index.
     for _ in 0..2 {
         let from = answer(&client, "SELECT cluster_timestamp()").await;
