@@ -371,10 +371,19 @@ impl Binder<'_> {
                 return Ok(self.condition(expr, "NOT")?.negated(true));
             }
             UnaryOperator::Minus => {
-                if let ast::Expr::Value(v) = expr
-                    && let Value::Number(n, _) = &v.value
-                {
-                    return self.number(&format!("-{n}"));
+                // Signs belong to a number before it gets its type, also across brackets.
+                let (mut operand, mut negative) = (expr, true);
+                loop {
+                    match operand {
+                        ast::Expr::Nested(inner) => operand = inner,
+                        ast::Expr::UnaryOp { op: UnaryOperator::Minus, expr } => {
+                            (operand, negative) = (expr, !negative);
+                        }
+                        ast::Expr::Value(ast::ValueWithSpan { value: Value::Number(n, _), .. }) => {
+                            return self.number(&format!("{}{n}", if negative { "-" } else { "" }));
+                        }
+                        _ => break,
+                    }
                 }
                 "-"
             }
