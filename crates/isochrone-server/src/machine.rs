@@ -196,23 +196,31 @@ impl consensus::SnapshotSource for Source {
 /// Hands shards' proposals to the store loop.
 pub struct ToConsensus(pub consensus::Handle);
 
+type Fate = BoxFuture<'static, Result<Applied, ProposeError>>;
+
+fn fate(answer: tokio::sync::oneshot::Receiver<Result<LogIndex, consensus::ProposeError>>) -> Fate {
+    Box::pin(async move {
+        match answer.await {
+            Ok(Ok(index)) => Ok(Applied { index }),
+            Ok(Err(consensus::ProposeError::NotLeader(_))) => Err(ProposeError::NotLeader),
+            Ok(Err(consensus::ProposeError::Overloaded)) => Err(ProposeError::Overloaded),
+            Ok(Err(consensus::ProposeError::Ambiguous(why))) => Err(ProposeError::Ambiguous(why)),
+            Ok(Err(consensus::ProposeError::Stopped(why))) => Err(ProposeError::Stopped(why)),
+            Err(_) => Err(ProposeError::Ambiguous("the store loop has ended".into())),
+        }
+    })
+}
+
 impl Proposer for ToConsensus {
-    fn propose(
-        &self,
-        shard: ShardId,
-        term: Term,
-        payload: Bytes,
-    ) -> BoxFuture<'static, Result<Applied, ProposeError>> {
-        let answer = self.0.propose(shard, term, payload);
-        Box::pin(async move {
-            match answer.await {
-                Ok(Ok(index)) => Ok(Applied { index }),
-                Ok(Err(consensus::ProposeError::NotLeader(_))) => Err(ProposeError::NotLeader),
-                Ok(Err(consensus::ProposeError::Overloaded)) => Err(ProposeError::Overloaded),
-                Ok(Err(consensus::ProposeError::Ambiguous(why))) => Err(ProposeError::Ambiguous(why)),
-                Ok(Err(consensus::ProposeError::Stopped(why))) => Err(ProposeError::Stopped(why)),
-                Err(_) => Err(ProposeError::Ambiguous("the store loop has ended".into())),
-            }
-        })
+    fn propose(&self, shard: ShardId, term: Term, payload: Bytes) -> Fate {
+        fate(self.0.propose(shard, term, payload))
+    }
+
+    fn defer(&self, shard: ShardId, term: Term, payload: Bytes) -> Fate {
+        fate(self.0.defer(shard, term, payload))
+    }
+
+    fn hurry(&self) {
+        self.0.hurry();
     }
 }

@@ -21,6 +21,7 @@ mod body;
 pub mod changes;
 pub mod command;
 mod config;
+mod deferral;
 mod duties;
 mod evaluate;
 pub mod follower;

@@ -12,6 +12,7 @@ use crate::locks::{Owner, TryLock};
 use crate::read::storage;
 use crate::service::{LocalShards, ready};
 use crate::shard::Shard;
+use crate::standing::Standing;
 
 impl LocalShards {
     /// [`crate::api::ShardClient::lock`] for a transaction that another node may coordinate.
@@ -38,7 +39,7 @@ impl LocalShards {
             Err(e) => return ready(Err(e)), // what stands in the lock table belongs to an earlier leadership
         };
         match self.locks().try_lock(owner, key, mode) {
-            TryLock::Granted if wait_max.is_zero() && shard.written_by_other(txn, key) => {
+            TryLock::Granted if wait_max.is_zero() && shard.written_by_other(txn, key, read_ts) => {
                 self.locks().unlock(txn, &[key.to_vec()]);
                 ready(Err(Error::LockTimeout(Duration::ZERO)))
             }
@@ -80,9 +81,11 @@ impl LocalShards {
 }
 
 impl Shard {
-    /// Has somebody else prepared a write of this key, or is about to?
-    fn written_by_other(&self, txn: TxnId, key: &[u8]) -> bool {
-        self.lock().standing_on(key, txn, |_| true).is_some()
+    /// Has somebody else prepared a write of this key, or is about to? A prepare that the reader waits for anyway (R4) does not count:
+    /// it may be of a commit that was answered before the reader began.
+    fn written_by_other(&self, txn: TxnId, key: &[u8], read_ts: Timestamp) -> bool {
+        let is_past = |by: &Standing| matches!(by, Standing::Prepared(_)) && by.p() <= read_ts;
+        self.lock().standing_on(key, txn, |by| !is_past(by)).is_some()
     }
 
     /// Has a lock's reader to look again: is something newer there, or about to be? (R5, last sentence.)

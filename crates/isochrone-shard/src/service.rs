@@ -27,6 +27,7 @@ use crate::api::{
 use crate::changes::{ChangePage, ChangeRequest};
 use crate::command::{Command, LoggedPiece, find_key};
 use crate::config::us;
+use crate::deferral::Deferral;
 use crate::evaluate::Evaluated;
 use crate::heartbeat::Heartbeats;
 use crate::locks::{LockManager, Owner};
@@ -67,6 +68,7 @@ pub enum Routing {
 pub struct LocalShards {
     pub(crate) shards: Arc<Shards>,
     pub(crate) proposer: Arc<dyn Proposer>,
+    deferral: Deferral,
     /// [`Routing::Alone`].
     alone: AtomicBool,
     timer: Arc<dyn Timer>,
@@ -78,6 +80,7 @@ pub struct LocalShards {
 /// A proposal whose fate a request waits for. If the request is dropped, the shard's duties look after it.
 struct Awaited<'a> {
     shard: &'a Shard,
+    proposer: &'a dyn Proposer,
     left: Option<LeftAlone>,
 }
 
@@ -95,6 +98,8 @@ impl Drop for Awaited<'_> {
     fn drop(&mut self) {
         if let Some(left) = self.left.take() {
             self.shard.left_alone(left);
+            // S8: nobody keeps its time any more.
+            self.proposer.hurry();
         }
     }
 }
@@ -110,7 +115,8 @@ impl LocalShards {
         let locks = LockManager::new(timer.clone());
         let heartbeats = Heartbeats::default();
         let alone = AtomicBool::new(routing == Routing::Alone);
-        LocalShards { shards, proposer, alone, timer, locks, heartbeats, recover: OnceLock::new() }
+        let deferral = Deferral::new(proposer.clone(), timer.clone());
+        LocalShards { shards, proposer, deferral, alone, timer, locks, heartbeats, recover: OnceLock::new() }
     }
 
     /// Who recovers suspected transactions (R18). Until it is set, nobody does. The second call is ignored. (It keeps
@@ -184,6 +190,7 @@ impl LocalShards {
             self.recover(s);
         }
         let slice = patience.left.min(recover_after);
+        let _waiting = self.deferral.waiting();
         tokio::select! {
             biased;
             _ = gone => {}
@@ -221,8 +228,12 @@ impl LocalShards {
     ) -> impl Future<Output = Result<Outcome, Error>> + Send + 'a {
         let Proposal { entry, mut outcome } = proposal;
         let (term, seq) = (entry.term, entry.seq);
-        let fate = self.proposer.propose(shard.id(), term, entry.encode());
-        let mut logged = Awaited { shard, left: Some(LeftAlone { term, seq, fate }) };
+        let fate = match shard.may_defer(&entry.command, self.is_alone()) {
+            true => self.deferral.defer(shard.id(), &entry),
+            false => self.proposer.propose(shard.id(), term, entry.encode()),
+        };
+        let mut logged =
+            Awaited { shard, proposer: &*self.proposer, left: Some(LeftAlone { term, seq, fate }) };
         async move {
             let result = tokio::select! {
                 biased;

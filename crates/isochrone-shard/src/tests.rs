@@ -2,6 +2,7 @@
 
 mod between;
 mod cluster;
+mod deferral;
 mod follower;
 mod harness;
 mod merge;

@@ -664,9 +664,13 @@ impl Finish {
 
     /// The transaction is committed at c: by R14 (`decided` is false, the anchor is told behind the answer) or by the
     /// anchor's word.
-    pub(crate) async fn committed(self, c: Timestamp, decided: bool) -> Result<Timestamp, Error> {
+    pub(crate) async fn committed(mut self, c: Timestamp, decided: bool) -> Result<Timestamp, Error> {
         let coordinator = self.coordinator.clone();
         coordinator.clock.update(c); // C5
+        if !decided {
+            // The next holder waits for the prepare instead (R4), which hurries its resolution.
+            self.locks.release_all();
+        }
         coordinator.metrics.commits_many.increment(1);
         coordinator.commits.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let _goes_on = coordinator.runtime.spawn(self.apply_commit(c, decided));

@@ -64,8 +64,8 @@ impl Database {
             let event = match reader.follow().await? {
                 log::Event::Resolved(ts) => LogEvent::Resolved(ts),
                 log::Event::Change(c) => {
-                    let [old, new] =
-                        [c.old_identity(), c.new].map(|values| values.map(|values| row(&c.table, values)).transpose());
+                    let [old, new] = [c.old_identity(), c.new]
+                        .map(|values| values.map(|values| row(&c.table, values)).transpose());
                     LogEvent::Change(Change {
                         commit_ts: c.ts,
                         txn: c.txn,

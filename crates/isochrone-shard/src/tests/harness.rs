@@ -59,6 +59,8 @@ pub(super) struct LogState {
     /// Proposals are held instead of applied at once.
     pub(super) hold: bool,
     pub(super) held: Vec<Held>,
+    /// Something was deferred, and not hurried since.
+    pub(super) deferred: bool,
 }
 
 /// The log under test: see [`LogState`].
@@ -103,6 +105,20 @@ impl Proposer for Log {
         drop(s);
         let index = self.append(shard, term, payload);
         Box::pin(std::future::ready(Ok(Applied { index })))
+    }
+
+    fn defer(
+        &self,
+        shard: ShardId,
+        term: Term,
+        payload: Bytes,
+    ) -> BoxFuture<'static, Result<Applied, ProposeError>> {
+        self.state().deferred = true;
+        self.propose(shard, term, payload)
+    }
+
+    fn hurry(&self) {
+        self.state().deferred = false;
     }
 }
 
