@@ -1,43 +1,82 @@
 #!/usr/bin/env bash
-# The global log: what followers cost pgbench, how late they are, and how fast a slot catches up beside PostgreSQL's.
-#   bench/changes.sh [SECONDS [PART..]]      parts: catch_up, followers
+# The global log: what followers cost pgbench, how late they are, how fast a slot catches up beside PostgreSQL's, and what the disk
+# holds while a consumer is away.
+#   bench/changes.sh [SECONDS [PART..]]      parts: cost, followers, catch_up, retention
+# ROUNDS: how often `cost` runs pgbench without and with a follower, in turns.
 set -euo pipefail
 seconds=${1:-10} parts=${*:2}
 PG_SETTINGS='wal_level = logical'
 . "$(dirname "$0")/lib.sh"
 q() { psql -qXAt -v ON_ERROR_STOP=1 -c "$1"; }
 load() { pgbench -n -N -M prepared --max-tries 10 "$@" | awk '/actually processed/ { print $NF + 0 }'; }
-follow() { # so many times at once
+follow() { # so many times at once, for so many seconds
   seq "$1" | sed 's|.*|url = http://127.0.0.1:8542/changes|' |
-    curl -sNZ --parallel-immediate --parallel-max 100 -m $((seconds + 2)) -K - 2>/dev/null || true
+    curl -sNZ --parallel-immediate --parallel-max 100 -m "$2" -K - 2>/dev/null || true
 }
 delays='import sys, time
 ms = sorted(time.time() * 1e3 - float(line[15:31]) / 1e3 for line in sys.stdin if "\"seq\": 1," in line) or [0]
 print(f"; {len(ms)} seen, delay p50 {ms[len(ms) // 2]:.0f} ms, p99 {ms[len(ms) * 99 // 100]:.0f} ms", end="")'
 
+tables() { # pgbench's, with the accounts in so many shards, no fewer than before; the last one has the history too
+  use iso
+  [ -n "${shards:-}" ] || pgbench -i -q -s 1 -I dtpg 2>/dev/null
+  shards=$1
+  [ "$1" = 1 ] || q "ALTER TABLE pgbench_accounts SPLIT AT VALUES $(seq -s, -f '(%.0f)' $((100000 / $1)) $((100000 / $1)) 99999)" >/dev/null
+}
+
 cell() { # followers, arguments of pgbench
-  local pids=() before count n
-  if [ "$1" -gt 1 ]; then follow $(($1 - 1)) >/dev/null & pids+=($!); fi
-  if [ "$1" -gt 0 ]; then follow 1 | python3 -c "$delays" & pids+=($!); fi
-  [ "$1" = 0 ] || sleep 0.7
+  local before count
+  if [ "$1" -gt 1 ]; then follow $(($1 - 1)) $((seconds + 2)) | wc -c >others & fi
+  follow 1 $((seconds + 2)) | tee >(wc -c >one) | python3 -c "$delays" >delays &
+  sleep 0.7
   before=$(cpu_us "$iso")
   count=$(load -T "$seconds" "${@:2}")
   echo -n "$shards shards, $1 followers, ${*:2}: $count transactions, $((count / seconds)) a second, $((($(cpu_us "$iso") - before) / count)) us of CPU each"
-  for n in "${pids[@]}"; do wait "$n"; done
+  wait $(jobs -p | grep -vx "$iso")
+  cat delays
+  [ "$1" = 1 ] || awk -v n=$(($1 - 1)) -v one="$(<one)" '{ printf "; the others got %.1f %% as many bytes", 100 * $1 / n / one }' others
   echo
 }
 
 followers() {
-  use iso
-  pgbench -i -q -s 1 2>/dev/null
-  shards=1
+  tables 1
   cell 1 -R 20
-  for n in 0 1 0 1; do cell "$n" -c 32; done
-  for n in 0 1 0 1 10 100; do cell "$n" -c 8; done
-  for shards in 10 100; do
-    q "ALTER TABLE pgbench_accounts SPLIT AT VALUES $(seq -s, -f '(%.0f)' $((100000 / shards)) $((100000 / shards)) 99999)" >/dev/null
-    for n in 0 1 0 1; do cell "$n" -c 8; done
+  cell 1 -c 32
+  for n in 1 10 100; do cell "$n" -c 8; done
+  for n in 10 100; do tables "$n" && cell 1 -c 8; done
+}
+
+# The machine's speed varies by more than a follower costs. So there are many short turns, and the median of their ratios.
+cost() {
+  local clients without with follower
+  tables 1
+  for clients in 8 32; do
+    for _ in $(seq "${ROUNDS:-15}"); do
+      without=$(load -T 1 -c "$clients")
+      curl -sN http://127.0.0.1:8542/changes >/dev/null & follower=$!
+      with=$(load -T 1 -c "$clients")
+      kill "$follower"
+      echo "$with $without"
+    done | awk '{ print $1 / $2, $0 }' | sort -n | awk -v clients="$clients" '{ r[NR] = $1; with += $2; without += $3 } END {
+      printf "%d clients with a follower: %.2f as many transactions (quartiles %.2f and %.2f); %d and %d a second\n",
+        clients, r[int((NR + 1) / 2)], r[int((NR + 3) / 4)], r[int((3 * NR + 1) / 4)], with / NR, without / NR }'
   done
+}
+
+# 5 MB of rows are rewritten every second, and nobody reads the slot.
+retention() {
+  local second
+  use iso
+  q "CREATE TABLE away AS SELECT g id, 0 n, (SELECT string_agg(md5(g || '.' || i), '') FROM generate_series(1, 32) i) v FROM generate_series(1, 5000) g"
+  q "ALTER DATABASE isochrone CONFIGURE ZONE USING gc.ttlseconds = 5"
+  psql -qXAt -c "SET max_slot_retention_size = '100MB'" -c "SELECT pg_create_logical_replication_slot('away', 'test_decoding')" >/dev/null
+  for second in $(seq 300); do
+    sleep 1 & q "UPDATE away SET n = n + 1"
+    wait $!
+    [ $((second % 20)) != 0 ] ||
+      echo "$((second * 5)) MB written, MB on disk: $(cd "$work/iso/data" && du -sm -- */ | xargs), slot $(q 'SELECT wal_status FROM pg_replication_slots')"
+  done
+  ! q "SELECT count(*) FROM pg_logical_slot_peek_changes('away', NULL, NULL)"
 }
 
 drain() { # what is in the slot
@@ -62,4 +101,4 @@ catch_up() {
   done
 }
 
-for part in ${parts:-followers catch_up}; do "$part"; done
+for part in ${parts:-cost followers catch_up retention}; do "$part"; done

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs a driver's own tests on PostgreSQL 15 and on Isochrone, and prints how many of PostgreSQL's passes Isochrone passes.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/drivers/run.py asyncpg | psycopg2 | node-postgres | tokio-postgres
+    ISOCHRONE_BIN=target/release/isochrone compat/drivers/run.py asyncpg | psycopg | psycopg2 | node-postgres | tokio-postgres
 
 The suite is fetched first. Servers and tests then run in a network namespace that has loopback only, which needs root.
 """
@@ -40,10 +40,19 @@ class Python:
 
     def run(self):
         command = [sys.executable, "-m", "pytest", "tests", f"--timeout={TEST_SECONDS_MAX}", "--tb=short", "--junitxml=out.xml"]
-        env = dict(os.environ, PYTHONPATH=os.path.abspath("lib"), PSYCOPG2_TESTDB="postgres", PSYCOPG2_TEST_FAST="1")
+        env = dict(os.environ, PYTHONPATH=os.path.abspath("lib"), PSYCOPG2_TESTDB="postgres", PSYCOPG2_TEST_FAST="1",
+                   PSYCOPG_TEST_DSN="dbname=postgres")
         subprocess.run([*command, *self.options], env=env, capture_output=True)
         for case in ElementTree.parse("out.xml").iter("testcase"):
             yield f"{case.get('classname')}.{case.get('name')}", "".join(f"{c.get('message')}\n{c.text}" for c in case) or None
+
+
+class Psycopg(Python):
+    """Its packages have no tests, so they come from its repository."""
+
+    def fetch(self):
+        sh(f"""pip -q install --target lib pytest pytest-timeout anyio '{self.wheel}=={self.version}'
+            [ -d tests ] || {{ git clone -q --depth 1 --branch {self.version} {self.source} source && mv source/tests .; }}""")
 
 
 class Node:
@@ -102,6 +111,7 @@ class Tokio:
 
 SUITES = {
     "asyncpg": Python("asyncpg", "asyncpg", "0.30.0", "--ignore=tests/test__sourcecode.py"),
+    "psycopg": Psycopg("https://github.com/psycopg/psycopg", "psycopg[binary]", "3.2.3", "-m", "not slow", "--ignore=tests/pool", "--ignore=tests/crdb"),
     "psycopg2": Python("psycopg2", "psycopg2-binary", "2.9.13", "-k", "not test_suite"),
     "node-postgres": Node(),
     "tokio-postgres": Tokio(),
