@@ -167,13 +167,14 @@ async fn followers_that_share_get_what_each_would_get_alone() {
         write!(socket, "GET /changes?from={from}{query} HTTP/1.0\r\n{headers}\r\n").unwrap();
         let mut lines = BufReader::new(socket).lines().map(Result::unwrap);
         assert!(lines.next().unwrap().contains("200"));
-        std::thread::spawn(move || {
+        let collect = move || {
             let mut after_change = false;
             let lines = lines.filter(|line| line.contains('{')).take_while(|line| !line.contains("-1,"));
             Vec::from_iter(lines.filter(|line| {
                 std::mem::replace(&mut after_change, line.contains("commit_ts")) | after_change
             }))
-        })
+        };
+        std::thread::Builder::new().name("follower".into()).spawn(collect).unwrap()
     };
     let forms = [("", ""), ("", "Accept: text/event-stream\r\n"), ("&tables=t", "")];
     let mut followers =
