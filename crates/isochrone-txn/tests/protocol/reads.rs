@@ -241,7 +241,7 @@ async fn a_snapshot_from_before_a_leap_of_time_answers_nothing() {
 /// H8: the machine stood still for 600 ms, of which its monotonic clock knows nothing. Its wall clock is right.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_lost_time_reads_what_was_acknowledged_meanwhile() {
-    for external in [None, Some(Arc::new(ClockWaits::default()))] {
+    for external in [None, Some(ClockWaits::default())] {
         let config = || Config { uncertainty: Duration::from_millis(375), ..Config::default() };
         let world = World::new(&[]);
         let wall = Arc::new(ManualClock::new(WALL_US));
