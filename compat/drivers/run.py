@@ -51,7 +51,7 @@ class Psycopg(Python):
     """Its packages have no tests, so they come from its repository."""
 
     def fetch(self):
-        sh(f"""pip -q install --target lib pytest pytest-timeout anyio '{self.wheel}=={self.version}'
+        sh(f"""pip -q install --target lib 'pytest<9' pytest-timeout anyio '{self.wheel}=={self.version}'
             [ -d tests ] || {{ git clone -q --depth 1 --branch {self.version} {self.source} source && mv source/tests .; }}""")
 
 
