@@ -25,14 +25,13 @@ async fn r14_implicit_commit_at_the_maximum() {
         [],
         "Mistake: commit sent to participants before the anchor decided"
     );
-    assert!(!world.state().locks.is_empty(), "locks go when the outcome is applied");
+    assert!(world.state().locks.is_empty(), "locks go with the answer");
     gate.notify_one();
     settle().await;
     for key in [b"a", b"z"] {
         assert_eq!(world.state().rows[key.as_slice()][0].0, c);
     }
     assert_eq!(world.sent(Kind::Acked).len(), 1);
-    assert!(world.state().locks.is_empty());
     world.assert_clean();
 }
 
