@@ -9,9 +9,9 @@ PG_SETTINGS='wal_level = logical'
 . "$(dirname "$0")/lib.sh"
 q() { psql -qXAt -v ON_ERROR_STOP=1 -c "$1"; }
 load() { pgbench -n -N -M prepared --max-tries 10 "$@" | awk '/actually processed/ { print $NF + 0 }'; }
-follow() { # so many times at once, for so many seconds
+follow() { # so many times at once
   seq "$1" | sed 's|.*|url = http://127.0.0.1:8542/changes|' |
-    curl -sNZ --parallel-immediate --parallel-max 100 -m "$2" -K - 2>/dev/null || true
+    curl -sNZ --parallel-immediate --parallel-max 100 -m $((seconds + 2)) -K - 2>/dev/null || true
 }
 delays='import sys, time
 ms = sorted(time.time() * 1e3 - float(line[15:31]) / 1e3 for line in sys.stdin if "\"seq\": 1," in line) or [0]
@@ -26,8 +26,8 @@ tables() { # pgbench's, with the accounts in so many shards, no fewer than befor
 
 cell() { # followers, arguments of pgbench
   local before count
-  if [ "$1" -gt 1 ]; then follow $(($1 - 1)) $((seconds + 2)) | wc -c >others & fi
-  follow 1 $((seconds + 2)) | tee >(wc -c >one) | python3 -c "$delays" >delays &
+  if [ "$1" -gt 1 ]; then follow $(($1 - 1)) | wc -c >others & fi
+  follow 1 | tee >(wc -c >one) | python3 -c "$delays" >delays &
   sleep 0.7
   before=$(cpu_us "$iso")
   count=$(load -T "$seconds" "${@:2}")
