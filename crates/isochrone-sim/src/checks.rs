@@ -94,8 +94,14 @@ struct Seen {
     compared: BTreeMap<ShardId, LogIndex>,
     /// How far shards had applied when their records were looked at last.
     recorded: BTreeMap<ShardId, LogIndex>,
-    /// Pieces that had ended here.
-    ended: BTreeMap<(TxnId, PieceNo), LogIndex>,
+    /// Pieces that had ended here: how, and the state of each shard in which that was first seen.
+    ended: BTreeMap<(TxnId, PieceNo, ShardId), (Record, Arc<ShardMeta>)>,
+}
+
+/// Does a state of a shard come from another one? Splits and merges copy tombstones to shards that never had the piece, and a
+/// replica of the piece's own shard may be behind those. Indexes of different shards say nothing; epochs order the states of a key.
+fn descends(state: &ShardMeta, from: &ShardMeta) -> bool {
+    state.range.overlaps(&from.range) && (state.epoch, state.applied) >= (from.epoch, from.applied)
 }
 
 /// What has been seen of all nodes so far.
@@ -281,12 +287,14 @@ impl Checks {
         let mut fresh = Vec::new();
         for node in nodes {
             let shards = node.local.shards();
-            let applied: BTreeMap<ShardId, LogIndex> =
-                shards.list().into_iter().map(|m| (m.shard, m.applied)).collect();
+            let metas: BTreeMap<_, _> = shards.list().into_iter().map(|m| (m.shard, Arc::new(m))).collect();
             let seen = self.nodes.entry(node.id).or_default();
             for info in shards.records(usize::MAX) {
                 let at = (info.txn, info.piece);
-                let index = applied.get(&info.shard).copied().unwrap_or_default();
+                let (here, meta) = (|shard| (info.txn, info.piece, shard), &metas[&info.shard]);
+                if seen.ended.get(&here(info.shard)).is_some_and(|(end, _)| *end == info.record) {
+                    continue;
+                }
                 let known = self.pieces.entry(at).or_default();
                 let fail = |id, what: String| {
                     Err(Found::new(
@@ -297,8 +305,11 @@ impl Checks {
                 match info.record {
                     Record::None | Record::Staged => {}
                     Record::Prepared(p) => {
-                        if seen.ended.get(&at).is_some_and(|ended| *ended <= index) {
-                            return fail("T10", format!("prepared at {p:?} after it had ended"));
+                        let mut ends = seen.ended.range(here(ShardId(0))..=here(ShardId(u64::MAX)));
+                        if let Some((_, (_, from))) = ends.find(|(_, (_, from))| descends(meta, from)) {
+                            let (now, then) = ((meta.shard.0, meta.applied), (from.shard.0, from.applied));
+                            let places = format!("(shard, index) {now:?} after it had ended in {then:?}");
+                            return fail("T10", format!("prepared at {p:?} in {places}"));
                         }
                         match known.p {
                             None => {
@@ -315,7 +326,7 @@ impl Checks {
                         }
                     }
                     end @ (Record::Committed(_) | Record::Aborted) => {
-                        seen.ended.entry(at).or_insert(index);
+                        seen.ended.entry(here(info.shard)).or_insert_with(|| (end, meta.clone()));
                         match known.end {
                             None => known.end = Some(end),
                             Some(other) if other != end => {
