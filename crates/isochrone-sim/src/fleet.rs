@@ -117,7 +117,6 @@ impl Fleet {
         self.world.net.deliver(self.now);
         self.end_failed();
         self.look_after_restored()?;
-        self.look_after_hurt();
         let nodes: Vec<NodeId> = self.places.keys().copied().collect();
         for node in nodes {
             let place = self.places.get_mut(&node).expect("every node has a place");
@@ -474,6 +473,7 @@ impl Fleet {
                 self.replicas.see(&life.node);
             }
         }
+        self.look_after_hurt();
         self.look_after_vacancy();
     }
 

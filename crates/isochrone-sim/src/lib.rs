@@ -1,8 +1,8 @@
 //! Whole clusters under one seed: virtual time, simulated disks, networks and clocks, trouble, workloads, checkers.
 //!
 //! The nodes are those that ship ([`isochrone_server::Node`]): shards, coordinator, routing, consensus core, log and SQL
-//! sessions are the same code, run as tasks of one thread. Each life of a node has a paused tokio runtime of its own, whose
-//! clock jumps to the next timer whenever everything waits; dropping it is the kill. The world runs the nodes one after the
+//! sessions are the same code, run as tasks of one thread. Each life of a node has a tokio runtime and a virtual time of
+//! its own (`time`); dropping it is the kill. The world runs the nodes one after the
 //! other, a step of [`STEP`] each, and delivers in between what they sent (`net`). The disk under a log is
 //! [`isochrone_env::fake::MemDisk`], which loses unsynced writes in a power cut; rows live in
 //! [`isochrone_storage::MemEngine`], which falls back to its last flush.
@@ -66,6 +66,7 @@ mod rot;
 pub mod script;
 pub mod shrink;
 mod skew;
+mod time;
 mod workload;
 mod world;
 
@@ -284,8 +285,8 @@ impl Run {
         while self.fleet.now < looked {
             self.step()?;
         }
-        // A split may have committed without one of them, which then got the left half in a snapshot: it has no vote in
-        // the right half before somebody has filled it.
+        // A split may have committed without one of them, which then got the left half in a snapshot: if its node once
+        // lost data, its vote in the right half counts only with all others until somebody has filled it (C9).
         let all: Vec<NodeId> = core.iter().copied().collect();
         let ready = |fleet: &Fleet| fleet.all(&all, life::Life::is_whole) && fleet.are_a_majority(core);
         if ready(&self.fleet) {

@@ -10,8 +10,6 @@ use isochrone_base::memory::Budget;
 use isochrone_consensus::shell::Transport;
 use isochrone_consensus::wal_log::to_wal_batch;
 use isochrone_consensus::{Event, Handle, Inbox, LogBatch, Output, Store};
-use isochrone_env::fake::TokioClock;
-use isochrone_env::os::TokioTimer;
 use isochrone_env::{Clock, Env, SplitMix64};
 use isochrone_server::cluster::liveness::RENEW_EVERY;
 use isochrone_server::cluster::snapshots::ToPeers;
@@ -19,13 +17,13 @@ use isochrone_server::cluster::{CLOCK_ERROR_MAX, Cluster, NEWS_EVERY};
 use isochrone_server::datadir::{self, Flag, Identity};
 use isochrone_server::{Assembled, Node, NodeParts};
 use isochrone_wal::{Log, Tail};
-use tokio::runtime::Runtime;
 use tokio::sync::{Notify, mpsc};
 
 use crate::net::{Mailbox, Port, receive, region};
 use crate::operator::operator;
 use crate::options::{Fault, Tuning};
 use crate::skew::{SkewedClock, Slept};
+use crate::time::{Tasks, sleep};
 use crate::workload::Gateway;
 use crate::world::{Found, Phase, World};
 use crate::{CLUSTER, STEP, workload};
@@ -54,12 +52,12 @@ pub(crate) fn log_config(tuning: &Tuning) -> isochrone_wal::Config {
 pub(crate) struct Life {
     pub(crate) node: Arc<Node>,
     state: Arc<State>,
-    /// The runtime's clock when the life began, and the run's.
-    began: (tokio::time::Instant, Duration),
+    /// When it began, in the run's time.
+    began: Duration,
     /// Up to when it has run; and whether its machine sleeps since.
     ran: (Duration, bool),
     slept: Slept,
-    runtime: Runtime,
+    tasks: Tasks,
 }
 
 /// How far a life has come.
@@ -80,14 +78,8 @@ struct State {
 impl Life {
     /// Opens the node's log and starts its tasks.
     pub(crate) fn begin(world: &Arc<World>, id: NodeId, life: u64, now: Duration) -> Result<Life, Found> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_time()
-            .start_paused(true)
-            .build()
-            .map_err(|e| e.to_string())?;
-        let entered = runtime.enter();
-        #[expect(clippy::disallowed_methods, reason = "virtual time of a paused runtime")]
-        let began = (tokio::time::Instant::now(), now);
+        let tasks = Tasks::new().map_err(|e| e.to_string())?;
+        let entered = tasks.runtime.enter();
         let machine = &world.machines[&id];
         let several = world.options.nodes > 1;
         let wall_us = EPOCH_US + now.as_micros() as u64;
@@ -95,13 +87,13 @@ impl Life {
         let seed = world.options.seed;
         let slept = Slept::default();
         let clock =
-            SkewedClock::new(TokioClock::new(wall_us), slept.clone(), world.skew(id).clone(), error_us);
+            SkewedClock::new(tasks.time.clone(), wall_us, slept.clone(), world.skew(id).clone(), error_us);
         let clock: Arc<dyn Clock> = Arc::new(clock);
         let env = Env {
             disk: Arc::new(machine.disk.clone()),
             clock: clock.clone(),
             random: Arc::new(SplitMix64::split(seed, &format!("node {id}.{life}"))),
-            timer: Arc::new(TokioTimer),
+            timer: Arc::new(tasks.time.clone()),
             memory: Budget::new(1 << 30, 256 << 20),
         };
         let draw = SplitMix64::split(seed, &format!("life {id}.{life}"));
@@ -181,7 +173,7 @@ impl Life {
         });
         drop(entered);
         world.net.join(id, mailbox);
-        Ok(Life { node, state, began, ran: (now, false), slept, runtime })
+        Ok(Life { node, state, began: now, ran: (now, false), slept, tasks })
     }
 
     /// Lets the node run up to a moment of the run. `Err`: a check failed.
@@ -192,17 +184,11 @@ impl Life {
             self.slept.fetch_add(slept.as_nanos() as u64, Ordering::Relaxed);
         }
         let slept = Duration::from_nanos(self.slept.load(Ordering::Relaxed));
-        // To a fixed moment: sleeps are rounded up, and the nodes' clocks would drift apart.
-        let until = self.began.0 + (now - self.began.1) - slept;
-        self.runtime.block_on(async move {
-            #[expect(clippy::disallowed_methods, reason = "virtual time of a paused runtime")]
-            let behind = until.saturating_duration_since(tokio::time::Instant::now());
-            if behind > STEP {
-                // It stood still: time has passed before it does anything.
-                tokio::time::advance(behind - STEP).await;
-            }
-            tokio::time::sleep_until(until).await;
-        });
+        let until = now - self.began - slept;
+        // If it stood still, time has passed before it does anything.
+        self.tasks.time.set(until.saturating_sub(STEP));
+        self.tasks.run();
+        self.tasks.time.set(until);
         match self.state.found.lock().expect("one thread").take() {
             Some(found) => Err(found),
             None => Ok(()),
@@ -216,17 +202,16 @@ impl Life {
 
     /// Runs a part of a script as one of the node's tasks; it ends with the node.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let _ends_by_itself = self.runtime.spawn(task);
+        let _ends_by_itself = self.tasks.runtime.spawn(task);
     }
 
     /// When it began.
     pub(crate) fn began(&self) -> Duration {
-        self.began.1
+        self.began
     }
 
     /// Its monotonic clock.
     pub(crate) fn monotonic_ns(&self) -> u64 {
-        let _virtual = self.runtime.enter();
         self.node.env.clock.monotonic_ns()
     }
 
@@ -284,7 +269,7 @@ fn ticks(world: Arc<World>, node: Arc<Node>, draw: SplitMix64) -> Duty {
     let ttl = Duration::from_millis(world.options.tuning.ttl_ms);
     Box::pin(async move {
         loop {
-            tokio::time::sleep(TICK).await;
+            sleep(TICK).await;
             // A tick may fail on a shard that is splitting, moving or going down; the next one goes on.
             let _ = node.tick(if often && draw.below(4) == 0 { 0 } else { u64::MAX }, true).await;
             if draw.below(if often { 20 } else { 600 }) == 0 {
@@ -310,7 +295,7 @@ fn news(node: Arc<Node>, several: bool) -> Duty {
                 lease = Duration::ZERO;
                 let _ = node.keep_lease().await;
             }
-            tokio::time::sleep(NEWS_EVERY).await;
+            sleep(NEWS_EVERY).await;
             lease += NEWS_EVERY;
         }
     })
@@ -330,7 +315,7 @@ fn deadlocks(node: Arc<Node>, several: bool) -> Duty {
 fn doubts(node: Arc<Node>, state: Arc<State>, mut doubtful: bool) -> Duty {
     Box::pin(async move {
         loop {
-            tokio::time::sleep(DOUBT_EVERY).await;
+            sleep(DOUBT_EVERY).await;
             let Some(whole) = node.is_whole().await else { return };
             state.whole.store(whole, Ordering::Relaxed);
             if whole && doubtful {
@@ -376,14 +361,16 @@ async fn store_task(
 ) {
     let mut to_peers = ToPeers::new(&cluster);
     let mut events = Vec::new();
-    let mut tick = tokio::time::interval(groups.tick());
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut tick = sleep(Duration::ZERO);
     loop {
         if !groups.has_work() {
             tokio::select! {
                 biased;
                 () = notify.notified() => {}
-                _ = tick.tick(), if groups.needs_ticks() => events.push(Event::Tick),
+                () = &mut tick, if groups.needs_ticks() => {
+                    tick = sleep(groups.tick());
+                    events.push(Event::Tick);
+                }
             }
         }
         inbox.drain(&mut events);
@@ -435,7 +422,7 @@ async fn disk_task(
             number = next;
             all.push(to_wal_batch(batch));
         }
-        tokio::time::sleep(Duration::from_micros(100 + latency.below(slowest_us - 100))).await;
+        sleep(Duration::from_micros(100 + latency.below(slowest_us - 100))).await;
         let result = log.append(&all).and_then(|()| log.sync());
         match result {
             Ok(()) => inbox.push(Event::Durable(Ok(number))),

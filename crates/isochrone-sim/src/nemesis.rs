@@ -33,6 +33,8 @@ pub(crate) struct Nemesis {
     /// When each kind comes next.
     next: BTreeMap<Fault, (Duration, Arc<SplitMix64>)>,
     undo: Vec<(Duration, Undo)>,
+    /// Nothing is due before this.
+    quiet_until: Duration,
     pub(crate) partitions: u64,
 }
 
@@ -92,24 +94,16 @@ impl Nemesis {
             let random = Arc::new(SplitMix64::split(options.seed, &format!("nemesis {}", f.name())));
             (*f, (wait(&random, mean(options, *f)), random))
         });
-        Nemesis { next: next.collect(), undo: Vec::new(), partitions: 0 }
+        Nemesis { next: next.collect(), undo: Vec::new(), quiet_until: Duration::ZERO, partitions: 0 }
     }
 
     /// Does what is due.
     pub(crate) fn act(&mut self, fleet: &mut Fleet) {
         let now = fleet.now;
-        let mut over = Vec::new();
-        self.undo.retain_mut(|(until, undo)| {
-            let is_over = *until <= now;
-            if is_over {
-                over.push(match undo {
-                    Undo::Isolate(n) => Undo::Isolate(*n),
-                    Undo::Block(a, b) => Undo::Block(*a, *b),
-                });
-            }
-            !is_over
-        });
-        for undo in over {
+        if now < self.quiet_until {
+            return;
+        }
+        for (_, undo) in self.undo.extract_if(.., |(until, _)| *until <= now) {
             match undo {
                 Undo::Isolate(node) => fleet.world.net.cut_off(node, false),
                 Undo::Block(from, to) => fleet.world.net.block(from, to, false),
@@ -125,6 +119,8 @@ impl Nemesis {
             let random = random.clone();
             self.strike(fault, &random, fleet);
         }
+        let times = self.next.values().map(|(at, _)| *at).chain(self.undo.iter().map(|(until, _)| *until));
+        self.quiet_until = times.min().unwrap_or(Duration::MAX);
     }
 
     fn strike(&mut self, fault: Fault, random: &SplitMix64, fleet: &mut Fleet) {

@@ -24,6 +24,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::options::{Fault, Options};
 use crate::script::Watch;
+use crate::time::sleep;
 use crate::world::World;
 
 /// After this long a node notices that another one has gone, or cannot be reached.
@@ -380,7 +381,7 @@ impl Network for Port {
             let result = tokio::select! {
                 biased;
                 result = answer => result.unwrap_or_else(|_| Err(CallError::Lost("going down".into()))),
-                () = tokio::time::sleep(wait_max) => Err(CallError::Lost(format!("no answer within {wait_max:?}"))),
+                () = sleep(wait_max) => Err(CallError::Lost(format!("no answer within {wait_max:?}"))),
             };
             mailbox.waiting.lock().expect("one thread").remove(&id);
             result

@@ -16,6 +16,7 @@ use isochrone_txn::kv::KvStore;
 use isochrone_txn::placement::Placement;
 
 use crate::options::Fault;
+use crate::time::sleep;
 use crate::world::{Phase, World};
 
 /// The pause between two looks is between this and twice as much.
@@ -29,7 +30,7 @@ pub(crate) async fn operator(world: Arc<World>, node: Arc<Node>, life: u64) {
     }
     let random = SplitMix64::split(world.options.seed, &format!("operator {}.{life}", node.id));
     loop {
-        tokio::time::sleep(Duration::from_millis(LOOK_MS + random.below(LOOK_MS))).await;
+        sleep(Duration::from_millis(LOOK_MS + random.below(LOOK_MS))).await;
         if !node.cluster.version().has(NEWEST) {
             let _waits_or_is_done = node.cluster.upgrade_step(true).await;
             world.note("asked to finish the upgrade", &[u64::from(node.cluster.version().now())]);

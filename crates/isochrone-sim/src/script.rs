@@ -36,6 +36,7 @@ use crate::checks::{self, Checks};
 use crate::fleet::Fleet;
 use crate::life::Life;
 use crate::net::Body;
+use crate::time::sleep;
 use crate::world::{Found, Phase, World};
 use crate::{LOOK_CLOSELY_EVERY_MS, LOOK_EVERY_MS, Options, STEP, panics};
 
@@ -325,7 +326,7 @@ async fn set_up(node: &Node) -> Result<(), String> {
     let splits = vec![account_key(2), account_key(4), ledger_key(0)];
     while let Err(e) = node.store.split_at(splits.clone()).await {
         may_retry(&e)?;
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        sleep(Duration::from_millis(100)).await;
     }
     loop {
         let mut txn = node.store.begin(TxnOptions::default());
@@ -336,7 +337,7 @@ async fn set_up(node: &Node) -> Result<(), String> {
             Ok(_) => return Ok(()),
             Err(e) => may_retry(&e)?,
         }
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        sleep(Duration::from_millis(100)).await;
     }
 }
 
@@ -548,7 +549,7 @@ impl Stage {
             loop {
                 match node.store.shards(range.clone()).await {
                     Ok(shards) => break shards,
-                    Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
+                    Err(_) => sleep(Duration::from_millis(50)).await,
                 }
             }
         })?;
@@ -568,7 +569,7 @@ impl Stage {
                 let (shard, to) = (self.shard_of(key)?, *to);
                 self.play(to, "a leadership moves", |node| async move {
                     while node.store.transfer_leader(shard, to).await.is_err() {
-                        tokio::time::sleep(Duration::from_millis(50)).await;
+                        sleep(Duration::from_millis(50)).await;
                     }
                 })?;
             }

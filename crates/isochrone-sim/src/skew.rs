@@ -9,9 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use isochrone_base::bank;
-use isochrone_env::fake::TokioClock;
 use isochrone_env::{Clock, ClockReading, SplitMix64};
 use isochrone_server::cluster::CLOCK_ERROR_MAX;
+
+use crate::time::Time;
 
 /// Offsets stay this far inside the bound, which leaves room for what a reading takes.
 const MARGIN_US: i64 = 5_000;
@@ -151,7 +152,9 @@ pub(crate) type Slept = Arc<AtomicU64>;
 
 /// A node's clock: virtual time, shown as its skew says.
 pub(crate) struct SkewedClock {
-    clock: TokioClock,
+    time: Time,
+    /// True wall time when it began, in microseconds.
+    began_us: u64,
     slept: Slept,
     skew: Skew,
     error_us: u64,
@@ -161,25 +164,26 @@ pub(crate) struct SkewedClock {
 
 impl SkewedClock {
     /// The clock of a process that begins now.
-    pub(crate) fn new(clock: TokioClock, slept: Slept, skew: Skew, error_us: u64) -> SkewedClock {
-        let now = clock.monotonic_ns();
-        SkewedClock { clock, slept, skew, error_us, monotonic: Mutex::new((now, now)) }
+    pub(crate) fn new(time: Time, began_us: u64, slept: Slept, skew: Skew, error_us: u64) -> SkewedClock {
+        SkewedClock { time, began_us, slept, skew, error_us, monotonic: Mutex::default() }
     }
 }
 
 impl Clock for SkewedClock {
     fn wall(&self) -> ClockReading {
-        let true_us = self.clock.wall().now_us + self.slept.load(Ordering::Relaxed) / 1_000;
+        let true_us =
+            self.began_us + self.time.now().as_micros() as u64 + self.slept.load(Ordering::Relaxed) / 1_000;
         ClockReading { now_us: self.skew.shows(true_us), error_us: self.error_us }
     }
 
     fn monotonic_ns(&self) -> u64 {
         let slept = if bank::has("clock-sleeps") { 0 } else { self.slept.load(Ordering::Relaxed) };
-        let now = self.clock.monotonic_ns() + slept;
+        let now = self.time.now().as_nanos() as u64 + slept;
         let (read, shown) = &mut *self.monotonic.lock().expect("one thread");
-        let passed =
-            i128::from(now.saturating_sub(*read)) * i128::from(1_000_000 + self.skew.slow_ppm()) / 1_000_000;
-        (*read, *shown) = (now, *shown + passed as u64);
+        if now > *read {
+            let passed = i128::from(now - *read) * i128::from(1_000_000 + self.skew.slow_ppm()) / 1_000_000;
+            (*read, *shown) = (now, *shown + passed as u64);
+        }
         *shown
     }
 }

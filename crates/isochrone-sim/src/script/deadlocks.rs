@@ -15,6 +15,7 @@ use isochrone_server::Node;
 use isochrone_txn::kv::{Error, KvStore, Lock, TxnOptions};
 
 use super::{Part, Stage, account_key, bytes, number};
+use crate::time::sleep;
 
 /// The promise.
 pub const BROKEN_WITHIN: Duration = Duration::from_secs(1);
@@ -58,7 +59,7 @@ async fn both(
     let one = sum(txn.get(&first, Lock::Exclusive).await?);
     ready.fetch_add(1, Ordering::Relaxed);
     while ready.load(Ordering::Relaxed) < n {
-        tokio::time::sleep(Duration::from_millis(1)).await;
+        sleep(Duration::from_millis(1)).await;
     }
     let two = sum(txn.get(&second, Lock::Exclusive).await?);
     txn.put(first, Some(bytes(one)))?;
@@ -105,7 +106,7 @@ pub fn queue(seed: u64, n: usize, held: Duration) -> Result<Report, String> {
         let mut txn = g.store.begin(options());
         // READ COMMITTED waits and goes on; above it whoever waited begins again.
         let value = txn.get(&row, Lock::Exclusive).await?.unwrap_or_default();
-        tokio::time::sleep(think).await;
+        sleep(think).await;
         txn.put(row, Some(bytes(number(&value).unwrap_or_default() + 1)))?;
         txn.commit().await.map(drop)
     };
@@ -149,7 +150,7 @@ pub fn moved(seed: u64) -> Result<(Ended, Ended), String> {
             let value = txn.get(&row, Lock::Exclusive).await?.unwrap_or_default();
             *has.lock().expect("one thread") += 1;
             while !*go.lock().expect("one thread") {
-                tokio::time::sleep(Duration::from_millis(5)).await;
+                sleep(Duration::from_millis(5)).await;
             }
             txn.put(row, Some(bytes(number(&value).unwrap_or_default() + 100)))?;
             txn.commit().await.map(drop)

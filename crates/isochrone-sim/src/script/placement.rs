@@ -12,6 +12,7 @@ use isochrone_txn::placement::Placement;
 use super::{Stage, account_key, bytes, ledger_key, may_retry, number};
 use crate::Options;
 use crate::net::region;
+use crate::time::sleep;
 
 const FIRST: NodeId = NodeId(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -36,7 +37,7 @@ impl Stage {
                     Ok(done) => return Ok(done),
                     Err(e) => may_retry(&e)?,
                 }
-                tokio::time::sleep(SECOND / 100).await;
+                sleep(SECOND / 100).await;
             }
         })?
     }

@@ -26,6 +26,7 @@ use isochrone_txn::kv::{Error, KvStore, Lock, TxnOptions};
 use tokio::sync::oneshot;
 
 use super::{START_BALANCE, Stage, account_key, bytes, ledger_key, may_retry, number};
+use crate::time::sleep;
 
 /// Clients on each node.
 const CLIENTS: u64 = 3;
@@ -264,7 +265,7 @@ async fn client(
             Err(None) => std::future::pending().await,
             Err(found) => return found,
         }
-        tokio::time::sleep(Duration::from_micros(random.below(20_000))).await;
+        sleep(Duration::from_micros(random.below(20_000))).await;
     }
     None
 }
@@ -445,7 +446,7 @@ impl Registers {
                                 h.op(op, |o| (o.read, o.returned) = (Some(found), h.now()));
                                 return;
                             }
-                            Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
+                            Err(_) => sleep(Duration::from_millis(20)).await,
                         }
                     }
                 }));
@@ -535,7 +536,7 @@ pub fn snapshot_over_change(change: Change, wait: Duration) -> Result<bool, Stri
                 // Entries that close timestamps come at any time: who is to take over may be behind by one.
                 while let Err(e) = n.store.transfer_leader(shard, new).await {
                     super::may_retry(&e)?;
-                    tokio::time::sleep(Duration::from_millis(20)).await;
+                    sleep(Duration::from_millis(20)).await;
                 }
                 Ok::<(), String>(())
             })?;
@@ -555,7 +556,7 @@ pub fn snapshot_over_change(change: Change, wait: Duration) -> Result<bool, Stri
                     Ok(ts) => break Ok::<_, String>((below, ts)),
                     Err(e) => may_retry(&e)?,
                 }
-                tokio::time::sleep(Duration::from_millis(5)).await;
+                sleep(Duration::from_millis(5)).await;
             }
         }
     })??;

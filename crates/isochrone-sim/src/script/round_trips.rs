@@ -13,6 +13,7 @@ use isochrone_server::Node;
 use isochrone_txn::kv::{ClockWaits, Error, KvStore, KvTxn, Lock, Snapshot, TxnOptions};
 
 use super::{LEDGER_TABLE, Stage, account_key, bytes};
+use crate::time::sleep;
 
 /// From node to node and back. Disks take up to 2 ms beside it.
 pub const ROUND_TRIP: Duration = Duration::from_millis(50);
@@ -63,7 +64,7 @@ fn stage(seed: u64, remote: bool) -> Result<Stage, String> {
     let splits: Vec<Key> = (0..SHARDS).map(key).collect();
     stage.play(GATEWAY, "shards are split", |node| async move {
         while node.store.split_at(splits.clone()).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            sleep(Duration::from_millis(50)).await;
         }
     })?;
     let leader = if remote { ELSEWHERE } else { GATEWAY };

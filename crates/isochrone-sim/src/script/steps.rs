@@ -21,6 +21,7 @@ use super::{
     may_retry, number,
 };
 use crate::STEP;
+use crate::time::sleep;
 
 /// T11, in virtual time after the (last) death.
 pub const RECOVERED_MAX: Duration = Duration::from_secs(30);
@@ -212,7 +213,7 @@ impl Rows {
                 Ok(()) => return Ok(()),
                 Err(e) => may_retry(&e)?,
             }
-            tokio::time::sleep(Duration::from_millis(10)).await;
+            sleep(Duration::from_millis(10)).await;
         }
     }
 }

@@ -14,6 +14,7 @@ use isochrone_types::{Datum, Error};
 use super::sql::{Client, heard, insist, int};
 use super::{Counts, Gateway, Heard, RETRY, goes_on, gone, pause};
 use crate::options::{Level, Options};
+use crate::time::sleep;
 use crate::world::{Found, World};
 
 /// Appends to a list before it is retired.
@@ -315,7 +316,7 @@ pub(crate) async fn last_checks(world: &World, node: &Arc<Gateway>) -> Result<()
             Ok(rows) => break rows,
             Err(e) => match heard(&e)? {
                 Heard::Down => return gone().await,
-                _ => tokio::time::sleep(RETRY).await,
+                _ => sleep(RETRY).await,
             },
         }
     };

@@ -9,6 +9,7 @@ use isochrone_types::Error;
 
 use super::sql::{Client, heard, insist, int};
 use super::{Counts, Gateway, Heard, RETRY, goes_on, gone, pause};
+use crate::time::sleep;
 use crate::world::{Found, World};
 
 const START_BALANCE: i64 = 1_000;
@@ -143,7 +144,7 @@ async fn move_money(
 pub(crate) async fn auditor(world: Arc<World>, node: Arc<Gateway>) -> Result<(), Found> {
     let expected = world.books.bank.accounts as i64 * START_BALANCE;
     while goes_on(&world) {
-        tokio::time::sleep(AUDIT_EVERY).await;
+        sleep(AUDIT_EVERY).await;
         let sum = async {
             let mut client = Client::connect(&node.database).await?;
             client.run("SELECT id, balance FROM accounts", &[]).await
@@ -186,7 +187,7 @@ pub(crate) async fn last_checks(world: &World, node: &Arc<Gateway>) -> Result<()
             Ok(all) => break all,
             Err(e) => match heard(&e)? {
                 Heard::Down => return gone().await,
-                _ => tokio::time::sleep(RETRY).await,
+                _ => sleep(RETRY).await,
             },
         }
     };

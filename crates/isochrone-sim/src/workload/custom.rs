@@ -22,6 +22,7 @@ use isochrone_types::Error;
 
 use super::sql::{Client, heard, insist};
 use super::{Counts, Gateway, Heard, RETRY, goes_on, gone, pause};
+use crate::time::sleep;
 use crate::world::{Found, World};
 
 const AUDIT_EVERY: Duration = Duration::from_millis(200);
@@ -201,7 +202,7 @@ pub(crate) async fn client(
 /// Invariants, over and over.
 pub(crate) async fn auditor(world: Arc<World>, script: Arc<Script>, node: Arc<Gateway>) -> Result<(), Found> {
     while goes_on(&world) {
-        tokio::time::sleep(AUDIT_EVERY).await;
+        sleep(AUDIT_EVERY).await;
         for invariant in &script.invariants {
             if look(&node, invariant).await?.is_some() {
                 world.op();
@@ -233,7 +234,7 @@ async fn look(node: &Arc<Gateway>, invariant: &str) -> Result<Option<()>, Found>
 pub(crate) async fn last_checks(script: &Script, node: &Arc<Gateway>) -> Result<(), Found> {
     for invariant in &script.invariants {
         while look(node, invariant).await?.is_none() {
-            tokio::time::sleep(RETRY).await;
+            sleep(RETRY).await;
         }
     }
     Ok(())

@@ -14,6 +14,7 @@ use isochrone_types::{Datum, Error};
 use super::sql::{Client, heard, insist, int};
 use super::{Gateway, Heard, goes_on, gone, rest};
 use crate::options::Fault;
+use crate::time::sleep;
 use crate::world::{Found, World};
 
 /// Few: with one row a piece on a slow disk, every node must still write them all in the time that SIM8 allows.
@@ -51,16 +52,19 @@ pub(crate) async fn come(world: Arc<World>, node: Arc<Gateway>, life: u64) -> Re
                 _ => move_points(&mut client, &random).await,
             }
         };
-        match tokio::time::timeout(stays, visit).await {
-            Err(_has_left) => {}
-            Ok(Ok(found)) => found?,
+        let visited = tokio::select! {
+            biased;
+            visited = visit => Some(visited),
+            () = sleep(stays) => None,
+        };
+        match visited {
+            // It has left.
+            None => {}
+            Some(Ok(found)) => found?,
             // It had a time limit of its own.
-            Ok(Err(e)) if e.sqlstate.code() == "57014" => {}
-            Ok(Err(e)) => {
-                if heard(&e)? == Heard::Down {
-                    return gone().await;
-                }
-            }
+            Some(Err(e)) if e.sqlstate.code() == "57014" => {}
+            Some(Err(e)) if heard(&e)? == Heard::Down => return gone().await,
+            Some(Err(_)) => {}
         }
     }
     Ok(())
@@ -155,7 +159,7 @@ impl RowSink for Slow<'_> {
         self.read = self.rows;
         let long = Duration::from_millis(self.random.below(PAUSE_MS_MAX));
         Box::pin(async move {
-            tokio::time::sleep(long).await;
+            sleep(long).await;
             Ok(())
         })
     }

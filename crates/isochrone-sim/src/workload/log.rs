@@ -15,6 +15,7 @@ use isochrone_types::{Datum, Error};
 use super::sql::{Client, heard, insist};
 use super::{Counts, Gateway, Heard, RETRY, goes_on, gone, over, pause, rest};
 use crate::Fault;
+use crate::time::sleep;
 use crate::world::{Found, World};
 
 /// Rows of `cells` are changed; `stamps` has one for each transaction. Every row has the number of who wrote it.
@@ -238,7 +239,7 @@ pub(crate) async fn consumer(world: Arc<World>, node: Arc<Gateway>, life: u64) -
 pub(crate) async fn last_checks(world: &World, node: &Arc<Gateway>) -> Result<(), Found> {
     let random = SplitMix64::split(world.options.seed, "last consumer");
     while node.database.store().has_log() && !judge(consume(world, node, &random, None).await).await? {
-        tokio::time::sleep(RETRY).await;
+        sleep(RETRY).await;
     }
     Ok(())
 }

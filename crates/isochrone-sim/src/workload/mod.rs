@@ -26,6 +26,7 @@ use isochrone_sql::session::Database;
 use isochrone_txn::kv::KvStore;
 
 use crate::options::{Fault, Options, Workload};
+use crate::time::sleep;
 use crate::world::{Found, Phase, World};
 
 /// The pause before something is tried again that was refused.
@@ -137,7 +138,7 @@ fn goes_on(world: &World) -> bool {
 }
 
 async fn pause(world: &World, random: &SplitMix64) {
-    tokio::time::sleep(Duration::from_micros(random.below(world.options.pause_us_max))).await;
+    sleep(Duration::from_micros(random.below(world.options.pause_us_max))).await;
 }
 
 /// A pause of somebody who comes rarely: no longer than there is load.
@@ -145,7 +146,7 @@ async fn rest(world: &World, long: Duration) {
     tokio::select! {
         biased;
         () = over(world) => {}
-        () = tokio::time::sleep(long) => {}
+        () = sleep(long) => {}
     }
 }
 
@@ -218,7 +219,7 @@ async fn set_up(world: &Arc<World>, node: &Arc<Gateway>) -> Result<(), Found> {
 
 async fn over(world: &World) {
     while goes_on(world) {
-        tokio::time::sleep(LOOK).await;
+        sleep(LOOK).await;
     }
 }
 
@@ -229,7 +230,7 @@ async fn set_up_all(world: &Arc<World>, node: &Arc<Gateway>) -> Result<(), Found
             return Ok(());
         }
         if node.id != world.first() {
-            tokio::time::sleep(LOOK).await;
+            sleep(LOOK).await;
             continue;
         }
         let next = Workload::ALL.get(done).map(|(workload, _)| workload);
@@ -294,7 +295,7 @@ pub(crate) async fn settle(
 
 async fn no_prepares(node: &Gateway) {
     while node.local.shards().states_light().iter().any(|s| s.prepared > 0) {
-        tokio::time::sleep(LOOK).await;
+        sleep(LOOK).await;
     }
 }
 

@@ -15,6 +15,7 @@ use isochrone_txn::kv::{Error, KvStore, KvTxn, Lock, TxnOptions};
 use super::append::first;
 use super::{Counts, Gateway, LOCK_WAIT_MAX, RETRY, goes_on, gone, pause};
 use crate::options::Options;
+use crate::time::sleep;
 use crate::world::{Found, World};
 
 /// A table that no SQL statement will ever make.
@@ -163,7 +164,7 @@ pub(crate) async fn set_up(world: &World, node: &Arc<Gateway>) -> Result<(), Fou
         match node.store.split_at(splits.clone()).await {
             Ok(()) => return Ok(()),
             Err(Error::Unavailable(_) | Error::Unknown(_) | Error::Serialization(_)) => {
-                tokio::time::sleep(RETRY).await;
+                sleep(RETRY).await;
             }
             Err(Error::Stopped(_)) => return gone().await,
             Err(e) => return Err(format!("split: {e}").into()),
@@ -290,7 +291,7 @@ pub(crate) async fn touch_all(world: &Arc<World>, node: &Arc<Gateway>) -> Result
                 Ok(()) => break,
                 Err(Error::Stopped(_)) => return gone().await,
                 Err(Error::Internal(e)) => return Err(e.into()),
-                Err(_) => tokio::time::sleep(RETRY).await,
+                Err(_) => sleep(RETRY).await,
             }
         }
         world.books.register.found()?;
@@ -304,7 +305,7 @@ async fn look_once_more(world: &Arc<World>, node: &Arc<Gateway>, key: u64) -> Re
             Ok(()) => break,
             Err(Error::Stopped(_)) => return gone().await,
             Err(Error::Internal(e)) => return Err(e.into()),
-            Err(_) => tokio::time::sleep(RETRY).await,
+            Err(_) => sleep(RETRY).await,
         }
     }
     world.books.register.found()

@@ -8,6 +8,7 @@ use isochrone_txn::kv::BoxFuture;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::{Gateway, Heard, LOCK_WAIT_MAX, RETRY, gone};
+use crate::time::sleep;
 use crate::world::Found;
 
 /// One connection.
@@ -92,7 +93,7 @@ pub(crate) async fn insist(node: &Arc<Gateway>, statement: &str, params: &[i64])
                 tracing::debug!(statement, error = %e, "said again");
                 match heard(&e)? {
                     Heard::Down => return gone().await,
-                    Heard::Aborted | Heard::Unknown => tokio::time::sleep(RETRY).await,
+                    Heard::Aborted | Heard::Unknown => sleep(RETRY).await,
                 }
             }
         }

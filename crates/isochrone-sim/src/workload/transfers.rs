@@ -9,6 +9,7 @@ use isochrone_env::SplitMix64;
 use isochrone_txn::kv::{Error, KvStore, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
 
 use super::{Counts, Gateway, LOCK_WAIT_MAX, RETRY, goes_on, gone, pause};
+use crate::time::sleep;
 use crate::world::{Found, World};
 
 const START_BALANCE: i64 = 1_000;
@@ -77,7 +78,7 @@ pub(crate) async fn set_up(world: &World, node: &Arc<Gateway>) -> Result<(), Fou
         match node.store.split_at(splits.clone()).await {
             Ok(()) => break,
             Err(Error::Unavailable(_) | Error::Unknown(_) | Error::Serialization(_)) => {
-                tokio::time::sleep(RETRY).await;
+                sleep(RETRY).await;
             }
             Err(Error::Stopped(_)) => return gone().await,
             Err(e) => return Err(format!("split: {e}").into()),
@@ -93,7 +94,7 @@ pub(crate) async fn set_up(world: &World, node: &Arc<Gateway>) -> Result<(), Fou
             // Nobody else writes yet, and the same rows again do no harm. Not at once: time must pass, which may be what is
             // missing.
             Err(Error::Serialization(_) | Error::Unknown(_) | Error::Unavailable(_)) => {
-                tokio::time::sleep(RETRY).await;
+                sleep(RETRY).await;
             }
             Err(Error::Stopped(_)) => return gone().await,
             Err(e) => return Err(format!("accounts: {e}").into()),
@@ -202,7 +203,7 @@ async fn scan_all(txn: &mut dyn KvTxn, table: u32) -> Result<Vec<(Bytes, Bytes)>
 pub(crate) async fn auditor(world: Arc<World>, node: Arc<Gateway>) -> Result<(), Found> {
     let random = SplitMix64::split(world.options.seed, &format!("auditor {}", node.id));
     while goes_on(&world) {
-        tokio::time::sleep(AUDIT_EVERY).await;
+        sleep(AUDIT_EVERY).await;
         // Of now, or of then: replicas answer for the past (R6).
         let past = random.below(2) == 0;
         let ago_us = 1_000 * (500 + random.below(3_000));
@@ -245,7 +246,7 @@ pub(crate) async fn touch_all(world: &World, node: &Arc<Gateway>) -> Result<(), 
             Ok(_) => return Ok(()),
             Err(Error::Stopped(_)) => return gone().await,
             Err(Error::Internal(e)) => return Err(e.into()),
-            Err(_) => tokio::time::sleep(RETRY).await,
+            Err(_) => sleep(RETRY).await,
         }
     }
 }
@@ -259,7 +260,7 @@ pub(crate) async fn last_checks(world: &World, node: &Arc<Gateway>) -> Result<()
             Err(Error::Serialization(_) | Error::Unavailable(_) | Error::SnapshotTooOld(_)) => {}
             Err(e) => return Err(e.to_string().into()),
         }
-        tokio::time::sleep(RETRY).await;
+        sleep(RETRY).await;
     };
     check_ledger(world, &accounts, &ledger)
 }
