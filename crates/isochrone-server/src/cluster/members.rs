@@ -31,6 +31,8 @@ const STEP_WAIT_MAX: Duration = Duration::from_secs(6);
 /// Steps that a leader tries when it is asked once, and the pause between them.
 const STEPS_MAX: u32 = 12;
 const STEP_PAUSE: Duration = Duration::from_millis(25);
+/// How long a leader that was woken is given to renew its lease: a round trip between continents.
+const RENEWAL_WAIT: Duration = Duration::from_millis(300);
 /// Shards asked for in one question.
 const ASKED_MAX: usize = 1_000;
 /// Attempts to read or write the wish.
@@ -190,15 +192,17 @@ impl Cluster {
 
     /// What this node knows of those of these groups whose lease it holds.
     pub(crate) async fn standing(&self, shards: &[ShardId]) -> Result<Vec<Standing>, Error> {
+        let mut hibernating = self.groups.status_of(shards.to_vec()).await.map_err(ended)?;
+        hibernating.retain(|_, s| s.leading && s.hibernates);
+        if !hibernating.is_empty() {
+            // Not left to the next question: by then they may hibernate again.
+            hibernating.keys().for_each(|shard| self.groups.wake(*shard));
+            self.env.timer.sleep(RENEWAL_WAIT).await;
+        }
         let here = shards.iter().filter_map(|shard| self.local.shards().get(*shard));
         let known: Vec<_> = here.map(|shard| shard.state_light()).collect();
         // The leases are looked at last: so it was so at some moment since the question came.
         let status = self.groups.status_of(shards.to_vec()).await.map_err(ended)?;
-        // They have their lease when they are asked again.
-        status
-            .iter()
-            .filter(|(_, s)| s.leading && s.hibernates)
-            .for_each(|(shard, _)| self.groups.wake(*shard));
         let now = self.env.clock.monotonic_ns();
         let leases = |shard| status.get(&shard).is_some_and(|s| s.leading && s.lease_until_ns > now);
         let known = known.into_iter().filter(|s| leases(s.shard));
