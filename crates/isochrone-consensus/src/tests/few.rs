@@ -582,6 +582,29 @@ fn a_blank_replica_is_made_after_a_while_and_filled_by_a_snapshot() {
     );
 }
 
+/// The third has the left half of a split from a snapshot, and nothing of this group.
+#[test]
+fn who_was_never_filled_votes_when_the_leader_dies() {
+    let mut t = Trio::new(2);
+    t.off.insert(2);
+    let first = t.leader();
+    t.propose(first, 5);
+    t.off = BTreeSet::from([first]);
+    let ms = t.until("another leader", |t| t.leads().is_some());
+    assert!(ms < 8_000, "{ms} ms");
+    t.until("an install", |t| !t.nodes[2].machine.installs.lock().unwrap().is_empty());
+    let (shard, meta, done) = t.nodes[2].machine.installs.lock().unwrap().pop().unwrap();
+    assert!(meta.index > INIT_INDEX + 5, "{meta:?}");
+    done(Ok(NewGroup {
+        shard,
+        members: meta.members,
+        applied: meta.index,
+        applied_term: 0,
+        campaign: false,
+    }));
+    t.propose(1 - first, 1);
+}
+
 #[test]
 fn an_installation_that_fails_leaves_a_blank_replica_that_gets_another_snapshot() {
     let mut t = Trio::new(2);
