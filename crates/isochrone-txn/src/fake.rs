@@ -66,6 +66,7 @@ struct Member {
     gateway: Option<Arc<dyn Gateway>>,
     lease: Timestamp,
     cut_off: bool,
+    time_in_doubt: bool,
     /// Its lease was waited out by another node.
     revoked: bool,
     epoch: u64,
@@ -275,6 +276,11 @@ impl FakeStore {
         if reachable && let Some(member) = self.shared.nodes().get_mut(&self.node) {
             member.revoked = false;
         }
+    }
+
+    /// What [`KvStore::time_may_be_behind`] says at this node of a cluster.
+    pub fn set_time_in_doubt(&self, in_doubt: bool) {
+        self.shared.nodes().entry(self.node).and_modify(|member| member.time_in_doubt = in_doubt);
     }
 
     /// From now on nodes have by themselves what was committed up to this timestamp ([`KvStore::readable_here`]).
@@ -817,6 +823,10 @@ impl KvStore for FakeStore {
             member.lease = self.shared.lease_from_now();
         }
         member.lease
+    }
+
+    fn time_may_be_behind(&self) -> bool {
+        self.shared.nodes().get(&self.node).is_some_and(|member| member.time_in_doubt)
     }
 
     fn lease_epoch(&self) -> u64 {

@@ -126,12 +126,12 @@ fn text(arg: &Datum) -> Result<&str, Error> {
 }
 
 /// The LSN in an argument, or the end of the log if that comes first.
-async fn lsn_or_end(names: &Names, arg: &Datum) -> Timestamp {
+async fn lsn_or_end(names: &Names, arg: &Datum) -> Result<Timestamp, Error> {
     let given = match arg {
         Datum::Packed(_, bytes) => Timestamp(bytes.iter().fold(0, |n, byte| n << 8 | u64::from(*byte))),
         _ => Timestamp::MAX,
     };
-    if given <= names.db.store().now() { given } else { given.min(settled_now(&names.db).await.next()) }
+    Ok(if given <= names.db.store().now() { given } else { given.min(settled_now(&names.db).await?.next()) })
 }
 
 /// Runs a call. Rows come as an array of records.
@@ -163,7 +163,7 @@ pub(crate) async fn call(
         }
         "pg_replication_slot_advance" => {
             let ((mut slot, _claim), to) =
-                (consumer?.acquire_slot(text(&args[0])?).await?, lsn_or_end(names, &args[1]).await);
+                (consumer?.acquire_slot(text(&args[0])?).await?, lsn_or_end(names, &args[1]).await?);
             if to < slot.position {
                 let [to, least] = [to, slot.position].map(super::lsn_text);
                 let message = format!("cannot advance replication slot to {to}, minimum is {least}");
@@ -182,7 +182,7 @@ pub(crate) async fn call(
                 }
             }
         }
-        _ => return Ok(lsn_datum(lsn_or_end(names, &Datum::Null).await)),
+        _ => return Ok(lsn_datum(lsn_or_end(names, &Datum::Null).await?)),
     }
     Ok(Datum::array(Type::Record, rows.rows))
 }
@@ -238,7 +238,7 @@ async fn decode(consumer: &Consumer, name: &str, args: &[Datum], rows: &mut Rows
         );
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
-    let (upto, mut messages) = (lsn_or_end(&consumer.names, &args[1]).await.prev(), Vec::new());
+    let (upto, mut messages) = (lsn_or_end(&consumer.names, &args[1]).await?.prev(), Vec::new());
     while let Some(event) = decoding.reader.next(upto).await.transpose() {
         let between = matches!(event, Ok(Event::Resolved(_)));
         decoding.decode(event, &mut messages)?;

@@ -110,12 +110,12 @@ impl Consumer {
     /// A moment as AS OF SYSTEM TIME takes it, or `now`; 22023 for others.
     pub async fn moment(&self, text: &str) -> Result<Timestamp, Error> {
         if text == "now" {
-            return Ok(settled_now(&self.names.db).await);
+            return settled_now(&self.names.db).await;
         }
         let moment = crate::session::parse_moment(text)?;
         match moment.resolve(self.names.db.store().now()) {
             // It may come from a node whose clock is ahead.
-            Err(_) => moment.resolve(settled_now(&self.names.db).await),
+            Err(_) => moment.resolve(settled_now(&self.names.db).await?),
             past => past,
         }
     }
@@ -207,12 +207,17 @@ async fn repeat<F: Future<Output = Result<bool, Error>>>(
 }
 
 /// A timestamp at or above all that any node has acknowledged. Waits out the uncertainty window (R5).
-pub(crate) async fn settled_now(db: &Database) -> Timestamp {
+/// Fails as [`Database::settle`] does.
+pub(crate) async fn settled_now(db: &Database) -> Result<Timestamp, Error> {
+    // H8: until other clocks have judged a leap, the window is as wide as the leap.
+    if db.store().time_may_be_behind() {
+        Box::pin(db.settle()).await?;
+    }
     let end = db.store().begin(TxnOptions::default()).uncertain_to();
     if let Some(ahead) = end.0.checked_sub(db.store().now().0) {
         db.timer().sleep(Duration::from_micros(Timestamp(ahead).micros() + 1)).await;
     }
-    end
+    Ok(end)
 }
 
 pub(crate) fn lsn_datum(lsn: Timestamp) -> Datum {

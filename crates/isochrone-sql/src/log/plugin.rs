@@ -71,7 +71,7 @@ impl Decoding {
         let (slot, claim) = consumer.acquire_slot(slot).await?;
         let position = slot.position.max(from);
         if from > consumer.names.db.store().now()
-            && from.prev() > super::settled_now(&consumer.names.db).await
+            && from.prev() > super::settled_now(&consumer.names.db).await?
         {
             return Err(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,

@@ -231,7 +231,7 @@ impl Consumer {
         state::update(store, &Space::Slot.key(name), |_| Ok(Some(slot.encode()))).await?;
         db.log.work.notify_one();
         // A collection that did not see the row has a threshold below this.
-        slot.confirm(store, settled_now(db).await.next()).await?;
+        slot.confirm(store, settled_now(db).await?.next()).await?;
         if temporary {
             lock(&self.shared.log.temporary_slots).insert(slot.name, claim);
         }

@@ -129,7 +129,6 @@ pub struct Database {
     advisory: Arc<NodeAdvisory>,
     plans: PlanCache,
     pub(crate) statistics: crate::statistics::Statistics,
-    virtual_tables: VirtualTables,
     processors: Arc<Processors>,
     builds: Builds,
     pub(super) audit: std::sync::OnceLock<super::Audit>,
@@ -159,7 +158,6 @@ impl Database {
             locks: TableLocks::default(),
             freezes: Freezes::default(),
             plans: PlanCache::default(),
-            virtual_tables: VirtualTables::default(),
             processors: Arc::default(),
             builds: Builds::default(),
             log: Default::default(),
@@ -185,8 +183,8 @@ impl Database {
             .with_hint("Use another node, or put this node's clock right: it comes back by itself."))
     }
 
-    /// Before the catalog is used: this gateway has a schema lease, its time is not in doubt (H8), and the catalog is beyond doubt. Costs two atomic
-    /// loads and a look at the clock when all is well, without the clock in a cluster of one.
+    /// Before the catalog is used: this gateway has a schema lease, its time is not in doubt (H8), and the catalog is beyond doubt. When all is
+    /// well it costs some atomic loads, and among other nodes a few looks at the clocks.
     ///
     /// 57P03 while this node is out of service.
     pub async fn settle(&self) -> Result<(), Error> {
@@ -348,7 +346,8 @@ impl Database {
 
     /// Tables made of what the node knows.
     pub fn virtual_tables(&self) -> &VirtualTables {
-        &self.virtual_tables
+        static ALL: std::sync::LazyLock<VirtualTables> = std::sync::LazyLock::new(VirtualTables::default);
+        &ALL
     }
 
     /// What sessions compute on.

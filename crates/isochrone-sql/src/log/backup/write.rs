@@ -222,7 +222,7 @@ impl Attempt {
                 let last = manifest.layers.last().map(|layer| layer.upto);
                 let (after, upto) = (
                     last.filter(|_| job.incremental),
-                    settled_now(&self.db).await.max(last.unwrap_or_default()),
+                    settled_now(&self.db).await?.max(last.unwrap_or_default()),
                 );
                 if after.is_none() && !slot.is_reserved(upto) {
                     slot.confirm(kv, upto.next()).await?;

@@ -319,6 +319,34 @@ async fn a_lost_lease_ends_its_transactions() {
     assert_eq!(a.rows("select id from t where n = 2").await, ["2"]);
 }
 
+/// H8.
+#[tokio::test(start_paused = true)]
+async fn statements_and_readers_of_the_log_wait_while_time_is_in_doubt() {
+    const DOUBT: Duration = Duration::from_millis(500);
+    let cluster = Cluster::new();
+    let (mut a, store, db) = (cluster.client(0).await, &cluster.stores[0], &cluster.gateways[0]);
+    a.ok("create table t (id int primary key)").await;
+    store.set_time_in_doubt(true);
+    let began = now();
+    let (statement, reader, ()) = tokio::join!(
+        async {
+            a.ok("select * from t").await;
+            now() - began
+        },
+        async { crate::log::settled_now(db).await.map(|_| now() - began).unwrap() },
+        async {
+            pause(DOUBT).await;
+            store.set_time_in_doubt(false);
+        }
+    );
+    assert!(
+        [statement, reader].iter().all(|took| (DOUBT..2 * DOUBT).contains(took)),
+        "{statement:?} {reader:?}"
+    );
+    store.set_time_in_doubt(true);
+    assert!(crate::log::settled_now(db).await.is_err(), "the wait has a bound");
+}
+
 /// COMMIT was sent in good time and arrives late: what was promised of its timestamp holds without looking again.
 #[tokio::test(start_paused = true)]
 async fn a_late_commit_stays_below_its_lease_and_its_freezes() {
