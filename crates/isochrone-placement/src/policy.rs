@@ -1,6 +1,6 @@
 //! What operators have said, as they said it ([`Settings`]), and what follows from it ([`Policy`]).
 //!
-//! A zone setting of an index wins over that of its table, then its database, then the cluster. A value is checked when it is set.
+//! A zone setting of a partition wins over that of its index, then its table, its database, then the cluster. A value is checked when it is set.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeInclusive};
@@ -46,11 +46,13 @@ pub enum Target {
     Table(u32),
     /// An index: its table's oid, and its id.
     Index(u32, u32),
+    /// A partition: its table's oid, and its own.
+    Partition(u32, u32),
     /// A node.
     Node(NodeId),
 }
 
-/// The keys of databases, tables and indexes.
+/// The keys of databases, tables, indexes and partitions.
 pub type Spans = BTreeMap<Target, Vec<KeyRange>>;
 
 /// What an operator wants of a node that is to hold no replicas.
@@ -138,6 +140,7 @@ impl Settings {
                 Target::Table(oid) => [2, oid, 0],
                 Target::Index(oid, id) => [3, oid, id],
                 Target::Node(node) => [4, node.0, 0],
+                Target::Partition(oid, partition) => [5, oid, partition],
             };
             numbers.into_iter().for_each(|n| put_u64(out, u64::from(n)));
             put_bytes(out, name.as_bytes());
@@ -158,6 +161,7 @@ impl Settings {
                 [2, oid, _] => Target::Table(oid),
                 [3, oid, id] => Target::Index(oid, id),
                 [4, node, _] => Target::Node(NodeId(node)),
+                [5, oid, partition] => Target::Partition(oid, partition),
                 _ => return Err(DecodeError::Invalid("target of a setting")),
             };
             let mut text = || String::from_utf8(r.key()?).map_err(|_| DecodeError::Invalid("text"));

@@ -212,6 +212,7 @@ fn the_narrowest_zone_wins_setting_by_setting() {
     settings.set(Target::Database(1), "num_replicas", Some("5")).unwrap();
     settings.set(Target::Table(7), "range_max_bytes", Some("1MB")).unwrap();
     settings.set(Target::Index(7, 1), "num_replicas", Some("1")).unwrap();
+    settings.set(Target::Partition(7, 9), "num_replicas", Some("7")).unwrap();
     settings.set_intent(NodeId(2), Some(Intent::Removed));
     settings.set_intent(NodeId(2), None);
     assert_eq!(settings.intent(NodeId(2)), Some(Intent::Removed));
@@ -222,14 +223,15 @@ fn the_narrowest_zone_wins_setting_by_setting() {
         (Target::Database(1), [101, 102, 103].map(table_range).to_vec()),
         (Target::Table(7), vec![table_range(103)]),
         (Target::Index(7, 1), vec![KeyRange::prefix(&index_prefix(103, 1))]),
+        (Target::Partition(7, 9), vec![KeyRange::prefix(&[&index_prefix(103, 1)[..], b"eu"].concat())]),
     ]);
     let policy = Policy::new(settings, &spans);
     let zones = policy
         .boundaries(&KeyRange::all())
         .map(|key| (policy.zone(key).replicas, policy.zone(key).bytes_max >> 20))
         .collect::<Vec<_>>();
-    assert_eq!(zones, [(3, 128), (5, 128), (5, 1), (1, 1), (5, 1), (3, 128)]);
-    assert_eq!(policy.zone(&[]).replicas, 5);
+    assert_eq!(zones, [(3, 128), (5, 128), (5, 1), (1, 1), (7, 1), (1, 1), (5, 1), (3, 128)]);
+    assert_eq!(policy.zone(&[]).replicas, 7);
 }
 
 #[test]

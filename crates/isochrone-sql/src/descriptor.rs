@@ -6,6 +6,7 @@
 //! Keys of an index entry: `index_prefix(table id, index id)`, the index columns, then, unless the index is unique
 //! and no column is NULL, the primary key columns. Value: the primary key columns in key encoding.
 
+mod partition;
 mod policy;
 mod view;
 
@@ -14,6 +15,7 @@ use std::sync::Arc;
 
 use isochrone_types::{Datum, Type};
 
+pub use partition::{Partition, Partitions};
 pub use policy::{Policy, RowSecurity};
 pub use view::{SourceColumn, ViewDescriptor, ViewSource};
 
@@ -152,6 +154,8 @@ pub struct IndexDescriptor {
     pub primary: bool,
     /// Storage parameters, which are only kept and shown.
     pub parameters: Vec<(String, String)>,
+    /// PARTITION BY.
+    pub partitions: Partitions,
     /// COMMENT ON INDEX.
     pub comment: Option<String>,
     /// COMMENT ON CONSTRAINT.

@@ -109,7 +109,11 @@ impl Like {
     pub async fn finish(&self, ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
         for old in self.indexes().filter(|i| !i.constraint) {
             let table = ctx.table(oid)?;
-            let mut new = IndexDescriptor { comment: self.comment(&old.comment), ..old.clone() };
+            let mut new = IndexDescriptor {
+                comment: self.comment(&old.comment),
+                partitions: Default::default(),
+                ..old.clone()
+            };
             for id in new.columns.iter_mut().map(|c| &mut c.0).chain(&mut new.include) {
                 if let Some(column) = self.source.column(*id) {
                     *id = index_keys::column(&table, &column.name)?.0;

@@ -16,7 +16,7 @@
 //!       ([`crate::catalog::gateways`]), or in a table made by the same transaction. Row estimates and comments are exceptions.
 //!   D2  The overlay and the rows written say the same.
 //!
-//! Not supported, and refused by name (0A000): inheritance, partitions, exclusion constraints.
+//! Not supported, and refused by name (0A000): inheritance, PostgreSQL's partitioned tables, exclusion constraints.
 
 pub mod access;
 mod alter;
@@ -33,6 +33,7 @@ mod index;
 mod index_keys;
 mod like;
 mod parameters;
+mod partition;
 pub mod publication;
 mod relation;
 pub(crate) mod restore;
@@ -74,6 +75,7 @@ pub use create_table::create_as;
 pub use database::{DatabaseStatement, run as run_database};
 pub use index::{OnlineIndex, abandon_index, build_index_online, finish_index, start_index};
 pub use parameters::Parameters;
+pub use partition::PartitionBy;
 pub use relation::{AlterRelation, RelationChange, alter as alter_relation};
 pub use rewrite::{BATCH_ROWS, Loader, Target, index_range};
 pub use sequence::SequenceChange;
@@ -269,6 +271,7 @@ impl DdlContext<'_> {
         trigger::follow_change(self, &mut table)?;
         view::check_change(self, &table)?;
         publication::check_change(self, &table)?;
+        partition::check_change(self, &table)?;
         access::policies::check_change(self, &table)?;
         self.write_table(table)
     }

@@ -34,6 +34,8 @@ pub enum RelationChange {
     Nothing,
     /// Storage parameters of an index.
     Parameters(super::Parameters),
+    /// PARTITION BY, of a table or an index.
+    Partition(super::PartitionBy),
     /// REINDEX.
     Reindex,
     /// Actions on a table.
@@ -77,6 +79,9 @@ pub async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterRelation) -> Result<St
                     }
                     ctx.put_table(next).map(|()| tag)
                 }
+                RelationChange::Partition(by) => {
+                    super::partition::set(ctx, table, id, by).await.map(|()| tag)
+                }
                 RelationChange::Reindex => reindex(ctx, table).await,
                 _ => Err(Error::syntax("an index is in the schema of its table")),
             };
@@ -101,6 +106,7 @@ pub async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterRelation) -> Result<St
             ));
         }
         RelationChange::Reindex => return reindex(ctx, ctx.named(name)?.oid).await,
+        RelationChange::Partition(by) => super::partition::set(ctx, ctx.named(name)?.oid, 0, by).await?,
         RelationChange::Table(changes) => super::alter::change(ctx, name, changes).await?,
         RelationChange::Schema(schema) => set_schema(ctx, oid, schema).await?,
         RelationChange::Name(new) => rename(ctx, oid, new).await?,

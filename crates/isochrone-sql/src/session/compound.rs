@@ -1,4 +1,5 @@
-//! Statements that hold others: CREATE SCHEMA with its objects, and CREATE TABLE AS EXECUTE. The parts run in one transaction.
+//! Statements that hold others: CREATE SCHEMA with its objects, CREATE TABLE AS EXECUTE, and CREATE TABLE with partitions.
+//! The parts run in one transaction.
 //!
 //! Failure: 42601 for a part that cannot stand there, 42P15 for an object of another schema, 42809 for a prepared statement
 //! that is no query.
@@ -27,9 +28,11 @@ pub enum Compound {
     Schema(String, String, Vec<String>),
     /// What stands before and behind the EXECUTE, its name and its arguments.
     TableAs([String; 2], String, Vec<String>),
+    /// CREATE TABLE without PARTITION BY, and the ALTER TABLE that says it.
+    Partitioned(String, String),
 }
 
-/// `None`: the CREATE statement is neither.
+/// `None`: the CREATE statement is none of these.
 pub(super) fn parse(text: &str) -> Result<Option<Compound>, Error> {
     let t = &mut Tokens::new(text)?;
     if t.eat(&["create", "schema"]) {
@@ -38,6 +41,10 @@ pub(super) fn parse(text: &str) -> Result<Option<Compound>, Error> {
     if !(1..4).any(|n| t.word_at(n).as_deref() == Some("table")) {
         return Ok(None);
     }
+    if let Some(partitioned) = partitioned(t)? {
+        return Ok(Some(partitioned));
+    }
+    t.rewind(0);
     while !t.eat(&["as"]) && t.next().is_some() {}
     let query = t.position_now();
     if !t.eat(&["execute"]) {
@@ -49,6 +56,26 @@ pub(super) fn parse(text: &str) -> Result<Option<Compound>, Error> {
         if !t.eat(&["with", "data"]) && t.eat(&["with", "no", "data"]) { "WITH NO DATA" } else { "" };
     t.end()?;
     Ok(Some(Compound::TableAs([t.source(0..query), behind].map(str::to_owned), name, args)))
+}
+
+/// `CREATE TABLE name (..) PARTITION BY LIST (..) (PARTITION ..)`. PostgreSQL's form ends before the last bracket.
+fn partitioned(t: &mut Tokens) -> Result<Option<Compound>, Error> {
+    while !t.eat(&["table"]) && t.next().is_some() {}
+    let (if_not_exists, name) = (t.eat(&["if", "not", "exists"]), t.position_now());
+    let is_named = t.name().is_ok();
+    let columns = t.position_now();
+    if !is_named || t.bracketed().is_err() {
+        return Ok(None);
+    }
+    let by = t.position_now();
+    if !(t.eat(&["partition", "by", "list"]) && t.bracketed().is_ok() && t.eat_token(&Token::LParen)) {
+        return Ok(None);
+    }
+    if if_not_exists {
+        return Err(Error::unsupported("CREATE TABLE IF NOT EXISTS with partitions"));
+    }
+    let alter = format!("ALTER TABLE {} {}", t.source(name..columns), t.source(by..usize::MAX));
+    Ok(Some(Compound::Partitioned(t.source(0..by).to_owned(), alter)))
 }
 
 /// Goes to the next CREATE or GRANT that begins a statement, or to the end.
@@ -135,6 +162,10 @@ impl Session {
                         }
                     }
                     self.set_to("search_path", Some(&path), true).and(outcome)
+                }
+                Compound::Partitioned(create, alter) => {
+                    let created = self.run_part(create, &[], Vec::new(), sink).await?;
+                    self.run_part(alter, &[], Vec::new(), sink).await.map(|_| created)
                 }
                 Compound::TableAs([before, behind], name, args) => {
                     let query = self.statement(name, true)?;

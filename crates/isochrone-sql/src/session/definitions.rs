@@ -8,8 +8,8 @@ use super::utility::{Tokens, type_named};
 use crate::catalog::Name;
 use crate::ddl::access::Role;
 use crate::ddl::{
-    AlterRelation, ColumnChange, Comment, CommentOn, DatabaseStatement, Parameters, RelationChange,
-    SequenceChange, TableChange,
+    AlterRelation, ColumnChange, Comment, CommentOn, DatabaseStatement, Parameters, PartitionBy,
+    RelationChange, SequenceChange, TableChange,
 };
 use crate::descriptor::Generated;
 
@@ -79,6 +79,8 @@ pub(super) fn alter_relation(t: &mut Tokens) -> Result<Option<AlterRelation>, Er
     let name = t.name()?;
     let change = if t.eat(&["set", "schema"]) {
         RelationChange::Schema(t.ident()?)
+    } else if matches!(kind, "TABLE" | "INDEX") && t.eat(&["partition", "by"]) {
+        RelationChange::Partition(partition_by(t)?)
     } else if kind == "TABLE" {
         let Some(changes) = table_changes(t)? else { return Ok(None) };
         RelationChange::Table(changes)
@@ -104,6 +106,34 @@ pub(super) fn alter_relation(t: &mut Tokens) -> Result<Option<AlterRelation>, Er
         RelationChange::Sequence(sequence_options(t)?)
     };
     Ok(Some(AlterRelation { kind, if_exists, name, change }))
+}
+
+/// Behind PARTITION BY: `NOTHING`, or `LIST (column, ..) (PARTITION name VALUES IN (value, ..), ..)`.
+fn partition_by(t: &mut Tokens) -> Result<PartitionBy, Error> {
+    if t.eat(&["nothing"]) {
+        return Ok(PartitionBy::default());
+    }
+    if t.eat(&["range"]) {
+        return Err(Error::unsupported("PARTITION BY RANGE"));
+    }
+    t.expect(&["list"])?;
+    let columns = t.list(Tokens::ident)?;
+    let value = |t: &mut Tokens| {
+        if t.eat(&["default"]) {
+            Ok(Vec::new())
+        } else if columns.len() > 1 && t.peek() == Some(&Token::LParen) {
+            t.bracketed()
+        } else {
+            t.item().map(|text| vec![text])
+        }
+    };
+    let partitions = t.list(|t| {
+        t.expect(&["partition"])?;
+        let name = t.ident()?;
+        t.expect(&["values", "in"])?;
+        Ok((name, t.list(value)?))
+    })?;
+    Ok(PartitionBy { columns, partitions })
 }
 
 pub(super) fn integer(t: &mut Tokens) -> Result<i64, Error> {

@@ -1,10 +1,10 @@
-//! Statements about where shards are, in CockroachDB's words: zones, survival goals, cluster settings, UNSPLIT.
+//! Statements about where shards are, in CockroachDB's words: zones, survival goals, cluster settings, partitions, UNSPLIT.
 //!
 //! Like SPLIT AT they are not part of the transaction. They return when what is wanted is stored; the shards follow.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use isochrone_base::{KeyRange, keyspace, version};
+use isochrone_base::{Key, KeyRange, keyspace, version};
 use isochrone_placement::{CLUSTER_SETTINGS, Constraints, Settings, Spans, Target, ZONE_SETTINGS};
 use isochrone_txn::kv::KvStore;
 use isochrone_txn::placement::Placement;
@@ -14,6 +14,7 @@ use sqlparser::tokenizer::Token;
 use super::utility::{Tokens, has_word};
 use super::{Session, kv_error};
 use crate::catalog::{CatalogSnapshot, Found, Name, Object};
+use crate::descriptor::TableDescriptor;
 
 /// What has a zone.
 #[derive(Clone, PartialEq, Debug)]
@@ -24,6 +25,8 @@ pub enum Of {
     Database(String),
     /// A table or an index.
     Relation(Name),
+    /// A partition of one.
+    Partition(String, Name),
 }
 
 /// See the module.
@@ -35,8 +38,10 @@ pub enum Statement {
     Survive(String, &'static str),
     /// All settings of a zone, or with a name one.
     Show(Of, Option<String>),
-    /// The shards of a table may be merged.
-    Unsplit(Name),
+    /// The partitions of a table and its indexes.
+    ShowPartitions(Name),
+    /// The shards of a table that begin at these values may be merged; `None`: all.
+    Unsplit(Name, Option<Vec<Vec<String>>>),
 }
 
 impl Statement {
@@ -45,6 +50,7 @@ impl Statement {
         match self {
             Statement::Show(_, Some(name)) => Some(vec![name]),
             Statement::Show(_, None) => Some(vec!["name", "setting", "source"]),
+            Statement::ShowPartitions(_) => Some(vec!["index", "partition", "columns", "values"]),
             _ => None,
         }
     }
@@ -54,7 +60,7 @@ impl Statement {
 pub(super) fn parse(text: &str, word: &str) -> Result<Option<Statement>, Error> {
     let marks: &[&str] = match word {
         "alter" => &["configure", "survive", "unsplit"],
-        "set" | "reset" | "show" => &["cluster", "configuration"],
+        "set" | "reset" | "show" => &["cluster", "configuration", "partitions"],
         _ => &[],
     };
     if !marks.iter().any(|mark| has_word(text, mark)) {
@@ -69,6 +75,8 @@ pub(super) fn parse(text: &str, word: &str) -> Result<Option<Statement>, Error> 
         Statement::Show(Of::Cluster, Some(setting(t)?))
     } else if t.eat(&["show", "cluster", "settings"]) || t.eat(&["show", "all", "cluster", "settings"]) {
         Statement::Show(Of::Cluster, None)
+    } else if t.eat(&["show", "partitions", "from", "table"]) {
+        Statement::ShowPartitions(t.name()?)
     } else if ["from", "for"].iter().any(|word| t.eat(&["show", "zone", "configuration", word])) {
         Statement::Show(of(t)?, None)
     } else {
@@ -89,8 +97,10 @@ pub(super) fn parse(text: &str, word: &str) -> Result<Option<Statement>, Error> 
                 let domain = ["zone", "region"].into_iter().find(|domain| t.eat(&[domain, "failure"]));
                 Statement::Survive(name, domain.ok_or_else(|| t.unexpected())?)
             }
-            Of::Relation(name) if t.eat(&["unsplit", "all"]) => Statement::Unsplit(name),
-            Of::Relation(_) if t.eat(&["unsplit", "at"]) => return Err(Error::unsupported("UNSPLIT AT")),
+            Of::Relation(name) if t.eat(&["unsplit", "all"]) => Statement::Unsplit(name, None),
+            Of::Relation(name) if t.eat(&["unsplit", "at", "values"]) => {
+                Statement::Unsplit(name, Some(t.rows()?))
+            }
             _ => return Ok(None),
         }
     };
@@ -104,6 +114,13 @@ fn of(t: &mut Tokens) -> Result<Of, Error> {
     }
     if t.eat(&["table"]) || t.eat(&["index"]) {
         return t.name().map(Of::Relation);
+    }
+    if t.eat(&["partition"]) {
+        let partition = t.ident()?;
+        if !t.eat(&["of", "index"]) {
+            t.expect(&["of", "table"])?;
+        }
+        return Ok(Of::Partition(partition, t.name()?));
     }
     t.expect(&["range", "default"]).map(|()| Of::Cluster)
 }
@@ -143,7 +160,8 @@ pub(crate) fn check_room(store: &dyn KvStore) -> Result<(), Error> {
 
 /// The keys that these have in a catalog. They change when a table is truncated or rewritten.
 pub(crate) fn spans(root: &CatalogSnapshot, of: Vec<Target>) -> Spans {
-    let id = |oid| root.everywhere().find_map(|c| c.table_by_oid(oid)).map(|e| e.table.table_id);
+    let stored = |oid| root.everywhere().find_map(|c| c.table_by_oid(oid)).map(|e| &e.table);
+    let id = |oid| stored(oid).map(|table| table.table_id);
     let table =
         |id: u32| KeyRange::new(keyspace::table_prefix(id), keyspace::table_prefix(id.saturating_add(1)));
     let spans = |target| match target {
@@ -159,6 +177,13 @@ pub(crate) fn spans(root: &CatalogSnapshot, of: Vec<Target>) -> Spans {
         Target::Index(oid, index) => {
             Vec::from_iter(id(oid).map(|id| KeyRange::prefix(&keyspace::index_prefix(id, index))))
         }
+        Target::Partition(oid, partition) => stored(oid).map_or_else(Vec::new, |table| {
+            let prefix = |index| keyspace::index_prefix(table.table_id, index);
+            table
+                .named_indexes()
+                .flat_map(|index| index.partitions.spans(&prefix(index.id), partition))
+                .collect()
+        }),
         Target::Cluster | Target::Node(_) => Vec::new(),
     };
     of.into_iter().map(|target| (target, spans(target))).collect()
@@ -183,9 +208,62 @@ impl Session {
                 }
                 _ => vec![(Target::Table(self.table_named(name)?.oid), "table"), database],
             },
+            Of::Partition(partition, name) => {
+                let (table, id) = match names.get(name)? {
+                    Found::Stored(Object::Index(table, id)) => (table, id),
+                    _ => (self.table_named(name)?.oid, 0),
+                };
+                let indexes =
+                    names.snapshot.table_by_oid(table).into_iter().flat_map(|e| e.table.named_indexes());
+                let mut all = indexes.filter(|index| index.id == id).flat_map(|index| &index.partitions.list);
+                let found = all.find(|p| p.name == *partition).ok_or_else(|| {
+                    let message = format!("partition \"{partition}\" of \"{}\" does not exist", name.name);
+                    Error::new(SqlState::UNDEFINED_OBJECT, message)
+                })?;
+                let own = (Target::Partition(table, found.oid), "partition");
+                vec![own, (Target::Index(table, id), "index"), (Target::Table(table), "table"), database]
+            }
         };
         targets.push((Target::Cluster, "cluster"));
         Ok(targets)
+    }
+
+    /// The keys that SPLIT AT and UNSPLIT AT name.
+    pub(super) async fn split_keys(&mut self, name: &Name, rows: &[Vec<String>]) -> Result<Vec<Key>, Error> {
+        let table = self.table_named(name)?;
+        let mut keys = Vec::with_capacity(rows.len());
+        for row in rows {
+            let columns: Vec<_> = table
+                .primary
+                .columns
+                .iter()
+                .filter_map(|(id, desc)| table.position(*id).map(|at| (&table.columns[at], *desc)))
+                .collect();
+            if row.len() > columns.len() {
+                return Err(Error::syntax(format!(
+                    "SPLIT AT has {} values, but the primary key of \"{}\" has {} columns",
+                    row.len(),
+                    table.name,
+                    columns.len()
+                )));
+            }
+            let list: Vec<String> = row
+                .iter()
+                .zip(&columns)
+                .map(|(v, (c, _))| format!("CAST(({v}) AS {})", self.settings.eval().catalog.type_name(c.ty)))
+                .collect();
+            let values = self.query_rows(&format!("SELECT {}", list.join(", "))).await?;
+            let values = values.into_iter().next().ok_or_else(|| Error::internal("no row"))?;
+            let mut key = keyspace::index_prefix(table.table_id, 0);
+            for (value, (column, descending)) in values.iter().zip(&columns) {
+                if value.is_null() {
+                    return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SPLIT AT takes no NULL"));
+                }
+                isochrone_types::key::encode_key(value, &column.ty, *descending, &mut key)?;
+            }
+            keys.push(key);
+        }
+        Ok(keys)
     }
 
     /// Answers the command tag, and the rows if it has columns.
@@ -194,27 +272,32 @@ impl Session {
         statement: &Statement,
     ) -> Result<(&'static str, Vec<Vec<Datum>>), Error> {
         let store = self.db.store().clone();
-        let placement = placement(&*store)?;
         if statement.columns().is_none() && !store.has_version(version::PLACEMENT) {
             let error =
                 Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "placement needs cluster version 2");
             return Err(error.with_hint("Run \"isochrone upgrade finish\"."));
         }
         let tag = match statement {
+            Statement::ShowPartitions(name) => return Ok(("SHOW", partitions(&*self.table_named(name)?))),
             Statement::Show(of, name) => {
                 let targets = self.targets(of)?;
                 return Ok((
                     "SHOW",
-                    show(&placement.settings().await.map_err(kv_error)?, &targets, name.as_deref())?,
+                    show(
+                        &placement(&*store)?.settings().await.map_err(kv_error)?,
+                        &targets,
+                        name.as_deref(),
+                    )?,
                 ));
             }
             Statement::Configure(of, values) => {
                 let target = self.targets(of)?[0].0;
-                configure(placement, target, values).await?;
+                configure(placement(&*store)?, target, values).await?;
                 if target == Target::Cluster { "SET CLUSTER SETTING" } else { "CONFIGURE ZONE" }
             }
             Statement::Survive(database, domain) => {
                 let target = self.targets(&Of::Database(database.clone()))?[0].0;
+                let placement = placement(&*store)?;
                 let nodes = placement.survey().await.map_err(kv_error)?.nodes;
                 let found = BTreeSet::from_iter(
                     nodes.values().filter(|n| n.intent.is_none()).filter_map(|n| n.locality.domain(domain)),
@@ -232,9 +315,16 @@ impl Session {
                 configure(placement, target, &values).await?;
                 "ALTER DATABASE"
             }
-            Statement::Unsplit(name) => {
-                let range = keyspace::table_range(self.table_named(name)?.table_id);
-                placement.unsplit(range).await.map_err(kv_error)?;
+            Statement::Unsplit(name, at) => {
+                let ranges = match at {
+                    Some(rows) => {
+                        self.split_keys(name, rows).await?.iter().map(|key| KeyRange::point(key)).collect()
+                    }
+                    None => vec![keyspace::table_range(self.table_named(name)?.table_id)],
+                };
+                for range in ranges {
+                    placement(&*store)?.unsplit(range).await.map_err(kv_error)?;
+                }
                 "ALTER TABLE"
             }
         };
@@ -259,6 +349,20 @@ async fn configure(
         }
     }
     placement.configure(target, values).await.map_err(kv_error)
+}
+
+fn partitions(table: &TableDescriptor) -> Vec<Vec<Datum>> {
+    let mut rows = Vec::new();
+    for index in table.named_indexes() {
+        let columns =
+            index.columns.iter().take(index.partitions.columns).filter_map(|(id, _)| table.column(*id));
+        let columns = Vec::from_iter(columns.map(|column| column.name.as_str())).join(", ");
+        for partition in &index.partitions.list {
+            let values = Vec::from_iter(partition.values.iter().map(|(text, _)| text.as_str())).join(", ");
+            rows.push([&index.name, &partition.name, &columns, &values].map(Datum::text).to_vec());
+        }
+    }
+    rows
 }
 
 fn show(

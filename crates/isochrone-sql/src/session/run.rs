@@ -383,7 +383,8 @@ impl Session {
                 (name, _) => tag(name),
             },
             Statement::SplitAt(name, rows) => {
-                self.split_at(name, rows).await?;
+                let keys = self.split_keys(name, rows).await?;
+                self.db.store().split_at(keys).await.map_err(super::kv_error)?;
                 tag("ALTER TABLE")
             }
             Statement::TransferLeader { shard, to } => {
@@ -878,43 +879,6 @@ impl Session {
             return Ok(());
         }
         store.transfer_leader(shard, to).await.map_err(super::kv_error)
-    }
-
-    async fn split_at(&mut self, name: &Name, rows: &[Vec<String>]) -> Result<(), Error> {
-        let table = self.table_named(name)?;
-        let mut keys = Vec::with_capacity(rows.len());
-        for row in rows {
-            let columns: Vec<_> = table
-                .primary
-                .columns
-                .iter()
-                .filter_map(|(id, desc)| table.position(*id).map(|at| (&table.columns[at], *desc)))
-                .collect();
-            if row.len() > columns.len() {
-                return Err(Error::syntax(format!(
-                    "SPLIT AT has {} values, but the primary key of \"{}\" has {} columns",
-                    row.len(),
-                    table.name,
-                    columns.len()
-                )));
-            }
-            let list: Vec<String> = row
-                .iter()
-                .zip(&columns)
-                .map(|(v, (c, _))| format!("CAST(({v}) AS {})", self.settings.eval().catalog.type_name(c.ty)))
-                .collect();
-            let values = self.query_rows(&format!("SELECT {}", list.join(", "))).await?;
-            let values = values.into_iter().next().ok_or_else(|| Error::internal("no row"))?;
-            let mut key = isochrone_base::keyspace::index_prefix(table.table_id, 0);
-            for (value, (column, descending)) in values.iter().zip(&columns) {
-                if value.is_null() {
-                    return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SPLIT AT takes no NULL"));
-                }
-                isochrone_types::key::encode_key(value, &column.ty, *descending, &mut key)?;
-            }
-            keys.push(key);
-        }
-        self.db.store().split_at(keys).await.map_err(super::kv_error)
     }
 
     /// ANALYZE of the tables that are named, or of all.

@@ -311,7 +311,7 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
         return Ok(statement);
     }
     if word == "create"
-        && (has_word(text, "schema") || has_word(text, "execute"))
+        && ["schema", "execute", "partition"].iter().any(|word| has_word(text, word))
         && let Some(compound) = super::compound::parse(text)?
     {
         return Ok(Statement::Compound(Box::new(compound)));

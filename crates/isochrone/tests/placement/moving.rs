@@ -59,7 +59,7 @@ async fn shards_split_by_size_and_merge_again() {
     nodes
         .sql(
             1,
-            "ALTER TABLE u SPLIT AT VALUES (5); ALTER TABLE t CONFIGURE ZONE USING range_max_bytes = 100000",
+            "ALTER TABLE u SPLIT AT VALUES (5), (7); ALTER TABLE t CONFIGURE ZONE USING range_max_bytes = 100000",
         )
         .await;
     nodes
@@ -70,6 +70,8 @@ async fn shards_split_by_size_and_merge_again() {
         )
         .await;
     nodes.sql(1, "ALTER TABLE t CONFIGURE ZONE DISCARD; SET CLUSTER SETTING merge_after = '0s'").await;
+    nodes.until(1, SHARDS, "4").await;
+    nodes.sql(1, "ALTER TABLE u UNSPLIT AT VALUES (6), (7)").await;
     nodes.until(1, SHARDS, "3").await;
     nodes.kill(1);
     nodes.up(1).await;
@@ -89,6 +91,32 @@ async fn shards_split_by_size_and_merge_again() {
         let said = nodes.try_sql(1, sql).await.unwrap_err();
         assert!(said.contains(error), "{said}");
     }
+}
+
+#[tokio::test]
+async fn the_rows_of_a_partition_are_where_its_zone_says() {
+    const OF_T: &str = "SELECT voters FROM isochrone.placement WHERE \"table\" = 't'";
+    let nodes = Nodes::start(3).await;
+    let by = "PARTITION BY LIST (place) (PARTITION here VALUES IN ('b', 'd'), PARTITION there VALUES IN (DEFAULT))";
+    nodes.sql(1, &format!("CREATE TABLE t (place text, k int, PRIMARY KEY (place, k)) {by}")).await;
+    nodes.sql(1, "INSERT INTO t SELECT chr(97 + i % 5), i FROM generate_series(1, 100) i").await;
+    nodes.sql(2, "ALTER TABLE t CONFIGURE ZONE USING num_replicas = 1, constraints = '[+zone=z1]'").await;
+    nodes.sql(2, "ALTER PARTITION here OF TABLE t CONFIGURE ZONE USING constraints = '[+zone=z2]'").await;
+    nodes
+        .sql(3, "ALTER PARTITION there OF INDEX t_pkey CONFIGURE ZONE USING constraints = '[+zone=z3]'")
+        .await;
+    let shown = nodes.sql(1, "SHOW ZONE CONFIGURATION FROM PARTITION there OF TABLE t").await;
+    assert!(shown.starts_with("num_replicas|1|table; constraints|[+zone=z3]|partition"), "{shown}");
+    // The first and the last shard are where other indexes of the table would be.
+    nodes.until(1, OF_T, "{1}; {3}; {2}; {3}; {2}; {3}; {1}").await;
+
+    // A partition keeps its zone with its name.
+    nodes.sql(2, "SET CLUSTER SETTING merge_after = '0s'").await;
+    nodes.sql(2, "ALTER TABLE t PARTITION BY LIST (place) (PARTITION here VALUES IN ('c'))").await;
+    nodes.until(1, OF_T, "{1}; {2}; {1}").await;
+    assert_eq!(nodes.sql(3, "SELECT count(*), sum(k) FROM t").await, "100|5050");
+    let refused = nodes.try_sql(1, "ALTER PARTITION there OF TABLE t CONFIGURE ZONE DISCARD").await;
+    assert!(refused.unwrap_err().contains("does not exist"));
 }
 
 #[tokio::test]

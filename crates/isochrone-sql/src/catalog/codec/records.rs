@@ -3,12 +3,12 @@
 //! A record is written only where it says something, so a table without such features keeps the bytes of version 1. An
 //! unknown tag, or a record of a part that the table lacks, is refused. The layout: `docs/formats/catalog.md`.
 
-use isochrone_base::codec::{DecodeError, Reader, put_u64};
+use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 
 use super::{get_opt_str, get_str, get_type, put_opt_str, put_str, put_type};
 use crate::descriptor::{
-    ForeignKeyDescriptor, Generated, IndexDescriptor, KeyOptions, ReferentialAction, SourceColumn,
-    TableDescriptor, ViewDescriptor, ViewSource,
+    ForeignKeyDescriptor, Generated, IndexDescriptor, KeyOptions, Partition, Partitions, ReferentialAction,
+    SourceColumn, TableDescriptor, ViewDescriptor, ViewSource,
 };
 
 const COLUMN: u8 = 1;
@@ -19,6 +19,7 @@ const COLLATION: u8 = 5;
 const KEY_COLLATION: u8 = 6;
 const PARAMETERS: u8 = 7;
 const INDEX_PARAMETERS: u8 = 8;
+const PARTITIONS: u8 = 9;
 const REPLICATION: u8 = super::replication::PUBLICATION;
 const VIEW: u8 = 16;
 const TRIGGERS: u8 = 20;
@@ -85,6 +86,7 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
     for (n, index) in std::iter::once(&table.primary).chain(&table.indexes).enumerate() {
         record(INDEX, n, &|out| put_index(out, index));
         record(INDEX_PARAMETERS, n, &|out| put_pairs(out, &index.parameters));
+        record(PARTITIONS, n, &|out| put_partitions(out, &index.partitions));
         record(KEY_COLLATION, n, &|out| {
             index.keys.values().for_each(|key| put_opt_str(out, key.collation.as_deref()))
         });
@@ -120,7 +122,7 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
             }
             (COLLATION, n) => table.columns.get_mut(n).ok_or_else(misplaced)?.collation = get_opt_str(r)?,
             (PARAMETERS, 0) => table.parameters = get_pairs(r)?,
-            (tag @ (INDEX | INDEX_PARAMETERS | KEY_COLLATION), n) => {
+            (tag @ (INDEX | INDEX_PARAMETERS | PARTITIONS | KEY_COLLATION), n) => {
                 let index = std::iter::once(&mut table.primary)
                     .chain(&mut table.indexes)
                     .nth(n)
@@ -128,6 +130,7 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
                 match tag {
                     INDEX => get_index(r, index)?,
                     INDEX_PARAMETERS => index.parameters = get_pairs(r)?,
+                    PARTITIONS => index.partitions = get_partitions(r)?,
                     _ => {
                         for key in index.keys.values_mut() {
                             key.collation = get_opt_str(r)?;
@@ -257,6 +260,29 @@ fn get_index(r: &mut Reader, index: &mut IndexDescriptor) -> Result<(), DecodeEr
         index.keys.insert(n as usize, KeyOptions { expression, class, nulls_flipped, collation: None });
     }
     Ok(())
+}
+
+fn put_partitions(out: &mut Vec<u8>, partitions: &Partitions) {
+    put_u64(out, partitions.columns as u64);
+    put_list(out, &partitions.list, |out, partition| {
+        put_u64(out, partition.oid.into());
+        put_str(out, &partition.name);
+        put_list(out, &partition.values, |out, (text, key)| {
+            put_str(out, text);
+            put_bytes(out, key);
+        });
+    });
+}
+
+fn get_partitions(r: &mut Reader) -> Result<Partitions, DecodeError> {
+    let partition = |r: &mut Reader| {
+        Ok(Partition {
+            oid: r.u32()?,
+            name: get_str(r)?,
+            values: get_list(r, |r| Ok((get_str(r)?, r.key()?)))?,
+        })
+    };
+    Ok(Partitions { columns: r.u32()? as usize, list: get_list(r, partition)? })
 }
 
 fn put_foreign_key(out: &mut Vec<u8>, key: &ForeignKeyDescriptor) {

@@ -51,6 +51,12 @@ async fn indexes() {
     replay(include_str!("definitions/indexes.txt"), "serializable").await;
 }
 
+/// PostgreSQL has no such partitions: the answers are our own.
+#[tokio::test]
+async fn partitions() {
+    replay(include_str!("definitions/partitions.txt"), "serializable").await;
+}
+
 #[tokio::test]
 async fn columns() {
     replay(include_str!("definitions/columns.txt"), "serializable").await;

@@ -110,11 +110,5 @@ pub(super) fn split_at(t: &mut Tokens) -> Result<Option<Statement>, Error> {
     if !t.eat(&["split", "at", "values"]) {
         return Ok(None);
     }
-    let mut rows = Vec::new();
-    loop {
-        rows.push(t.bracketed()?);
-        if !t.eat_token(&Token::Comma) {
-            return Ok(Some(Statement::SplitAt(name, rows)));
-        }
-    }
+    Ok(Some(Statement::SplitAt(name, t.rows()?)))
 }

@@ -164,36 +164,58 @@ impl<'a> Tokens<'a> {
         Ok(self.text[from..].to_string())
     }
 
-    /// The text between brackets, the opening one being next, cut at the commas of the first level.
-    pub(crate) fn bracketed(&mut self) -> Result<Vec<String>, Error> {
+    /// One or more things in brackets, with commas between them.
+    pub(crate) fn list<T>(
+        &mut self,
+        mut one: impl FnMut(&mut Self) -> Result<T, Error>,
+    ) -> Result<Vec<T>, Error> {
         self.expect_token(&Token::LParen)?;
-        let mut parts = Vec::new();
-        let mut from = self.at;
-        let mut depth = 0;
-        let mut offsets = parse::OffsetCursor::new(self.text);
+        let mut all = vec![one(self)?];
+        while self.eat_token(&Token::Comma) {
+            all.push(one(self)?);
+        }
+        self.expect_token(&Token::RParen).map(|()| all)
+    }
+
+    /// Goes to the next comma or closing bracket of this level. There must be a token before it.
+    fn skip_item(&mut self) -> Result<std::ops::Range<usize>, Error> {
+        let (from, mut depth) = (self.at, 0);
         loop {
             match self.peek() {
-                None => return Err(self.unexpected()),
-                Some(Token::LParen | Token::LBracket) => depth += 1,
-                Some(Token::RBracket) => depth -= 1,
-                Some(t @ (Token::RParen | Token::Comma)) if depth == 0 => {
-                    if self.at == from {
-                        return Err(self.unexpected());
-                    }
-                    let [start, end] = [from, self.at].map(|at| offsets.byte(self.tokens[at].span.start));
-                    parts.push(self.text[start..end].trim().to_string());
-                    let done = *t == Token::RParen;
-                    self.at += 1;
-                    if done {
-                        return Ok(parts);
-                    }
-                    from = self.at;
-                    continue;
+                Some(Token::RParen | Token::Comma) if depth == 0 && self.at > from => {
+                    return Ok(from..self.at);
                 }
-                Some(Token::RParen) => depth -= 1,
+                Some(Token::RParen | Token::Comma) if depth == 0 => return Err(self.unexpected()),
+                Some(Token::LParen | Token::LBracket) => depth += 1,
+                Some(Token::RParen | Token::RBracket) => depth -= 1,
                 Some(_) => {}
+                None => return Err(self.unexpected()),
             }
             self.at += 1;
         }
+    }
+
+    /// The text up to the next comma or closing bracket of this level.
+    pub(crate) fn item(&mut self) -> Result<String, Error> {
+        self.skip_item().map(|tokens| self.source(tokens).trim().to_string())
+    }
+
+    /// Behind VALUES: rows of expressions, as texts.
+    pub(crate) fn rows(&mut self) -> Result<Vec<Vec<String>>, Error> {
+        let mut rows = vec![self.bracketed()?];
+        while self.eat_token(&Token::Comma) {
+            rows.push(self.bracketed()?);
+        }
+        Ok(rows)
+    }
+
+    /// The text between brackets, the opening one being next, cut at the commas of the first level.
+    pub(crate) fn bracketed(&mut self) -> Result<Vec<String>, Error> {
+        let mut offsets = parse::OffsetCursor::new(self.text);
+        self.list(|t| {
+            let tokens = t.skip_item()?;
+            let [start, end] = [tokens.start, tokens.end].map(|at| offsets.byte(t.tokens[at].span.start));
+            Ok(t.text[start..end].trim().to_string())
+        })
     }
 }
