@@ -238,7 +238,8 @@ pub struct Output {
 /// All groups of a node.
 pub struct Store {
     env: Env,
-    groups: BTreeMap<ShardId, Replica>,
+    /// Boxed: the nodes of the map are half empty, and a replica is large.
+    groups: BTreeMap<ShardId, Box<Replica>>,
     held: Held,
     next_batch: u64,
     durable_batch: u64,
@@ -362,7 +363,7 @@ impl Store {
         for message in self.held.take(shard) {
             replica.message(message, &self.env);
         }
-        self.groups.insert(shard, replica);
+        self.groups.insert(shard, Box::new(replica));
         self.active.insert(shard);
     }
 
@@ -384,7 +385,7 @@ impl Store {
 
     /// Does some group doubt its log? See [`GroupStatus::doubtful`].
     pub fn is_doubtful(&self) -> bool {
-        self.groups.values().any(Replica::is_in_doubt)
+        self.groups.values().any(|group| group.is_in_doubt())
     }
 
     /// The length of a tick.

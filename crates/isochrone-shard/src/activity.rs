@@ -68,7 +68,7 @@ impl Shard {
 
     /// Ticks pass it over from now on, if it has no duties.
     pub(crate) fn rest_if_idle(&self) {
-        let g = self.lock();
+        let mut g = self.lock();
         let r = &g.repl;
         let has_duties = !r.prepared.is_empty()
             || !r.tombstones.is_empty()
@@ -87,6 +87,7 @@ impl Shard {
         {
             self.active.store(false, Ordering::Relaxed);
             self.config.activity.forget(self.id);
+            g.shrink();
         }
     }
 }

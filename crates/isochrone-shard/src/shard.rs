@@ -257,6 +257,21 @@ impl Inner {
         entries <= self.recent.len() && self.recent.iter().take(entries).all(|from| *from > ts)
     }
 
+    /// Gives back the memory that empty tables keep.
+    pub(crate) fn shrink(&mut self) {
+        fn free_if_empty<K, V>(map: &mut BTreeMap<K, V>) {
+            if map.is_empty() {
+                *map = BTreeMap::new();
+            }
+        }
+        free_if_empty(&mut self.inflight);
+        free_if_empty(&mut self.repl.prepared);
+        free_if_empty(&mut self.repl.tombstones);
+        self.pending.shrink_to_fit();
+        self.by_piece.shrink_to_fit();
+        self.waiters.shrink_to_fit();
+    }
+
     /// The first thing of another transaction on a key for which `stops` holds.
     pub(crate) fn standing_on(
         &self,

@@ -67,6 +67,10 @@ impl Replica {
         self.hibernation.is_on = true;
         self.raft.mut_store().drop_cache();
         self.raft.raft.maybe_free_inflight_buffers();
+        self.raft.raft.raft_log.unstable.entries.shrink_to_fit();
+        self.unpersisted.shrink_to_fit();
+        // An empty map keeps its last node.
+        self.waiting = std::mem::take(&mut self.waiting).into_iter().collect();
     }
 
     /// Is its whole log applied, with nothing under way?
