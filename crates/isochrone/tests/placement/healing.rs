@@ -72,19 +72,35 @@ async fn heals(nodes: &mut Nodes) {
     assert!(!nodes.data(3).join("quarantine").exists());
 }
 
+/// Healing replaces files, so they are taken by their places in the order of names. Certificates do not heal: nobody knows the node without them.
+async fn every_file_heals(nodes: &mut Nodes) {
+    let data = nodes.data(3);
+    for (at, kind) in (0..).flat_map(|at| KINDS.map(|kind| (at, kind))) {
+        nodes.sql(1, "UPDATE t SET v = v + 1").await;
+        nodes.stop(3).await;
+        let mut all = files(&data);
+        all.retain(|path| !path.starts_with(data.join("certs")));
+        all.sort();
+        if at >= all.len() {
+            return heals(nodes).await;
+        }
+        damage(&all, at, kind);
+        heals(nodes).await;
+    }
+}
+
 #[tokio::test]
 async fn damaged_files_heal() {
     let mut nodes = three().await;
     let data = nodes.data(3);
-    let cases = match std::env::var_os("ISOCHRONE_EVERY_FILE") {
-        Some(_) => (0..files(&data).len()).flat_map(|at| KINDS.map(|kind| ("", at, kind))).collect(),
-        None => vec![("wal", 0, "zeroed"), ("store", 0, "bit")],
-    };
-    for (dir, at, kind) in cases {
+    for (dir, kind) in [("wal", "zeroed"), ("store", "bit")] {
         nodes.sql(1, "UPDATE t SET v = v + 1").await;
         nodes.stop(3).await;
-        damage(&files(&data.join(dir)), at, kind);
+        damage(&files(&data.join(dir)), 0, kind);
         heals(&mut nodes).await;
+    }
+    if std::env::var_os("ISOCHRONE_EVERY_FILE").is_some() {
+        every_file_heals(&mut nodes).await;
     }
     assert!(data.join("isochrone.amnesic").exists());
 
