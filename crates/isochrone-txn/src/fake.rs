@@ -56,6 +56,7 @@ struct Shared {
     /// Empty in a cluster of one.
     nodes: Mutex<BTreeMap<NodeId, Member>>,
     timer: Option<Arc<dyn Timer>>,
+    temp: Option<Arc<crate::TempSpace>>,
     /// The cluster version is still the oldest.
     upgrading: std::sync::atomic::AtomicBool,
 }
@@ -247,6 +248,11 @@ impl FakeStore {
     /// An empty store.
     pub fn new() -> FakeStore {
         FakeStore::default()
+    }
+
+    /// An empty store whose queries may spill.
+    pub fn with_temp_space(temp: Arc<crate::TempSpace>) -> FakeStore {
+        FakeStore { shared: Arc::new(Shared { temp: Some(temp), ..Shared::default() }), node: NodeId(1) }
     }
 
     /// The faces of nodes 1 to `n` on one store, with this time.
@@ -823,6 +829,10 @@ impl KvStore for FakeStore {
             member.lease = self.shared.lease_from_now();
         }
         member.lease
+    }
+
+    fn temp_space(&self) -> Option<&Arc<crate::TempSpace>> {
+        self.shared.temp.as_ref()
     }
 
     fn time_may_be_behind(&self) -> bool {

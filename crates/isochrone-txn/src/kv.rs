@@ -152,8 +152,8 @@ pub enum Error {
     /// 58030: the node's storage has stopped (disk full, I/O error); nothing more is acknowledged.
     #[error("storage stopped: {0}")]
     Stopped(String),
-    /// 53100 if there is no room, else 58030: the transaction has lost writes. The node goes on.
-    #[error("temporary file of a large transaction: {why}")]
+    /// 53100 if there is no room, else 58030: a transaction has lost writes, or a query rows. The node goes on.
+    #[error("temporary file of a large transaction or query: {why}")]
     TempFile {
         /// The disk is full, or the limit of such files is reached.
         full: bool,
@@ -544,6 +544,10 @@ pub trait KvStore: Send + Sync {
     /// in [`KvStore::out_of_service`].
     fn time_may_be_behind(&self) -> bool {
         false
+    }
+    /// Where queries keep rows that do not fit in memory. `None`: nowhere.
+    fn temp_space(&self) -> Option<&Arc<crate::TempSpace>> {
+        None
     }
     /// Where shards are, and where they shall be. `None`: this store has no nodes.
     fn placement(&self) -> Option<&dyn crate::placement::Placement> {

@@ -42,6 +42,6 @@ pub use config::{Config, Staging};
 pub use coordinator::Coordinator;
 pub use readset::READ_SET_BYTES_MAX;
 pub use recovery::{RecoverInBackground, Recoverer};
-pub use spill::TempSpace;
+pub use spill::file::{Extent, TempFile, TempSpace};
 pub use store::{NodeServices, Store};
 pub use txn::LOCKS_MAX;

@@ -264,6 +264,10 @@ impl KvStore for Store {
         self.coordinator.clock.behind_max_us() > 0
     }
 
+    fn temp_space(&self) -> Option<&Arc<crate::TempSpace>> {
+        self.coordinator.config.temp.as_ref()
+    }
+
     fn placement(&self) -> Option<&dyn crate::placement::Placement> {
         self.services.placement()
     }

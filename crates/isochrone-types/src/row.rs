@@ -177,6 +177,30 @@ fn put_value(d: &Datum, out: &mut Vec<u8>) {
     }
 }
 
+/// Does [`decode_value`] give it back as it is? Every value of a column's type is stored, but a row value loses the names of its fields.
+#[inline]
+pub fn is_storable(d: &Datum) -> bool {
+    let is_known = |ty: Type| Type::from_oid(ty.oid()).is_some();
+    match d {
+        Datum::Record(_) => false,
+        Datum::Array(a) => is_known(a.element) && a.items.iter().all(is_storable),
+        Datum::Packed(..) | Datum::Ranges(_) | Datum::Enum(..) => is_known(d.natural_type()),
+        _ => true,
+    }
+}
+
+/// Appends one value, as tag and payload.
+#[inline]
+pub fn encode_value(d: &Datum, out: &mut Vec<u8>) {
+    put_value(d, out);
+}
+
+/// Takes one value from the front; XX001 for bytes that are none.
+#[inline]
+pub fn decode_value(input: &mut &[u8]) -> Result<Datum> {
+    take_value(input)
+}
+
 /// Appends a row: columns by strictly ascending id. NULLs may be stored (so that a column that was added later with a
 /// default, and is absent, can be told from NULL).
 pub fn encode_row(columns: &[(u32, &Datum)], out: &mut Vec<u8>) {

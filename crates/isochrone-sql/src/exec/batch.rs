@@ -66,6 +66,33 @@ impl Batch {
         self.columns.push(column);
     }
 
+    /// Adds a column that numbers the rows from `next` on, and counts them in it.
+    pub fn push_numbers(&mut self, next: &mut i64) {
+        self.columns.push((*next..).take(self.len).map(Datum::Int8).collect());
+        *next += self.len as i64;
+    }
+
+    /// The last column of a row, which is a number or a hash.
+    pub fn number(&self, row: usize) -> i64 {
+        self.columns.last().and_then(|column| column[row].as_i64()).expect("the last column has numbers")
+    }
+
+    /// Of rows that are sorted by [`Batch::number`]: how many have at most this one.
+    pub fn numbers_up_to(&self, last: i64) -> usize {
+        self.columns.last().map_or(0, |column| column.partition_point(|n| n.as_i64() <= Some(last)))
+    }
+
+    /// Its first so many columns.
+    pub fn narrowed(mut self, width: usize) -> Batch {
+        self.columns.truncate(width);
+        self
+    }
+
+    /// Moves the values of a row out, and leaves NULLs.
+    pub fn take_row(&mut self, row: usize) -> impl Iterator<Item = Datum> {
+        self.columns.iter_mut().map(move |column| std::mem::take(&mut column[row]))
+    }
+
     /// Adds a row.
     pub fn push_row(&mut self, row: impl IntoIterator<Item = Datum>) {
         let mut values = row.into_iter();

@@ -1,14 +1,18 @@
 //! Joins by hash, loop and lookup. Output is made a batch at a time, so that no join holds more than its right side.
 
+mod parts;
+
 use isochrone_types::{Datum, Error, hash};
 use rustc_hash::{FxHashMap, FxHasher};
 use std::hash::Hasher;
 
+use self::parts::{Parts, Side};
 use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use super::eval::{RowRef, eval_batch, eval_true};
 use super::key_filter::KeyFilter;
 use super::ops::Op;
 use super::scan::ScanRun;
+use super::sorter::{Sorted, Sorter};
 use super::{BATCH_WORK, Exec};
 use crate::plan::expr::{Expr, Kind};
 use crate::plan::node::{Node, NodeOp};
@@ -42,6 +46,42 @@ fn hash_of<'d>(values: impl Iterator<Item = &'d Datum>) -> Option<u64> {
     Some(h.finish())
 }
 
+/// What rows of the right side cost with their index of so many keys, but for what lies behind computed keys.
+fn right_bytes(rows: &Batch, keys: usize) -> usize {
+    let indexed = if keys == 0 { 0 } else { keys * size_of::<Datum>() + CHAIN_BYTES };
+    rows.memory_bytes() + rows.len() * (1 + indexed)
+}
+
+/// What a join's node says.
+#[derive(Clone, Copy)]
+struct Join<'p> {
+    kind: JoinKind,
+    left: &'p Node,
+    right: &'p Node,
+    left_keys: &'p [Expr],
+    right_keys: &'p [Expr],
+    residual: Option<&'p Expr>,
+}
+
+impl<'p> Join<'p> {
+    fn of(node: &'p Node) -> Result<Join<'p>, Error> {
+        match &node.op {
+            NodeOp::HashJoin { kind, left, right, left_keys, right_keys, residual } => {
+                Ok(Join { kind: *kind, left, right, left_keys, right_keys, residual: residual.as_ref() })
+            }
+            NodeOp::LoopJoin { kind, left, right, residual } => Ok(Join {
+                kind: *kind,
+                left,
+                right,
+                left_keys: &[],
+                right_keys: &[],
+                residual: residual.as_ref(),
+            }),
+            _ => Err(Error::internal("a join's state does not fit its node")),
+        }
+    }
+}
+
 /// A hash or loop join in progress.
 pub(crate) struct JoinRun {
     left: Op,
@@ -56,6 +96,15 @@ pub(crate) struct JoinRun {
     matched: bool,
     /// Rows of the right side without a partner come out from here on.
     tail: Option<usize>,
+    /// For the right side, in bytes.
+    charged: usize,
+    /// If the right side does not fit: the fields above are of one part.
+    parts: Option<Parts>,
+    /// With parts: the numbers of the rows of `batch`, and of the left halves of the last output.
+    numbers: Vec<Datum>,
+    out_numbers: Vec<Datum>,
+    /// With parts: all output, in the order of the left side.
+    ordered: Option<Sorted>,
 }
 
 impl JoinRun {
@@ -71,6 +120,11 @@ impl JoinRun {
             at: None,
             matched: false,
             tail: None,
+            charged: 0,
+            parts: None,
+            numbers: Vec::new(),
+            out_numbers: Vec::new(),
+            ordered: None,
         }
     }
 
@@ -85,34 +139,77 @@ impl JoinRun {
         Ok(all)
     }
 
-    async fn build(
-        &mut self,
-        mut op: Op,
-        right: &Node,
-        keys: &[Expr],
-        kind: JoinKind,
-        x: &mut Exec<'_>,
-    ) -> Result<(), Error> {
-        let mut all = Batch::empty(right.cols.len());
-        while let Some(b) = op.next(right, x).await? {
-            x.state.charge(b.memory_bytes())?;
+    /// Reads the right side. If that does not fit, the left side too.
+    async fn build(&mut self, mut op: Op, join: Join<'_>, x: &mut Exec<'_>) -> Result<(), Error> {
+        let (mut all, keys) = (Batch::empty(join.right.cols.len()), join.right_keys);
+        while let Some(b) = op.next(join.right, x).await? {
+            let bytes = right_bytes(&b, keys.len());
             all.append(b);
+            // A loop join has nothing to make parts by.
+            if !x.keep(if keys.is_empty() { 0 } else { self.charged }, bytes)? {
+                return Box::pin(self.make_parts(all, op, join, x)).await;
+            }
+            self.charged += bytes;
         }
         drop(op);
+        self.index(all, join, x)
+    }
+
+    /// `first`: the rows of the right side that `op` has given.
+    async fn make_parts(
+        &mut self,
+        first: Batch,
+        mut op: Op,
+        join: Join<'_>,
+        x: &mut Exec<'_>,
+    ) -> Result<(), Error> {
+        x.state.release(std::mem::take(&mut self.charged));
+        let (mut right, mut left) = (Side::new(first.width()), Side::new(join.left.cols.len()));
+        right.push(first, join.right_keys, x)?;
+        while let Some(b) = op.next(join.right, x).await? {
+            right.push(b, join.right_keys, x)?;
+        }
+        let right = right.finish(x).await?;
+        if let Some(ahead) = self.batch.take() {
+            left.push(ahead, join.left_keys, x)?;
+        }
+        while let Some(b) = self.left.next(join.left, x).await? {
+            left.push(b, join.left_keys, x)?;
+        }
+        self.parts = Some(Parts::new(left.finish(x).await?, right));
+        self.next_part(join, x).await.map(drop)
+    }
+
+    /// False: there is none.
+    async fn next_part(&mut self, join: Join<'_>, x: &mut Exec<'_>) -> Result<bool, Error> {
+        let Some(parts) = &mut self.parts else { return Ok(false) };
+        (self.right, self.index) = (Some(Batch::default()), None);
+        x.state.release(std::mem::take(&mut self.charged));
+        let Some((all, charged)) = parts.next_right(join.right.cols.len(), join.right_keys.len(), x).await?
+        else {
+            return Ok(false);
+        };
+        (self.charged, self.tail) = (charged, None);
+        self.index(all, join, x).map(|()| true)
+    }
+
+    /// Makes these rows the right side.
+    fn index(&mut self, all: Batch, join: Join<'_>, x: &mut Exec<'_>) -> Result<(), Error> {
+        let (kind, keys) = (join.kind, join.right_keys);
         if u32::try_from(all.len()).is_err() || all.len() as u32 == NONE {
             return Err(Error::new(
                 isochrone_types::SqlState::PROGRAM_LIMIT_EXCEEDED,
                 "a join's side has too many rows",
             ));
         }
-        x.state.charge(all.len())?;
         if !keys.is_empty() {
-            x.state.charge(all.len() * (keys.len() * size_of::<Datum>() + CHAIN_BYTES))?;
             let mut columns = Vec::new();
             for k in keys {
                 let column = eval_batch(k, &all, &x.cx())?;
                 if !matches!(k.kind, Kind::Slot(_)) {
-                    x.state.charge(column.iter().map(Datum::extent).sum())?;
+                    let bytes = column.iter().map(Datum::extent).sum();
+                    x.state.charge(bytes)?;
+                    self.charged += bytes;
                 }
                 columns.push(column);
             }
@@ -148,14 +245,8 @@ impl JoinRun {
     }
 
     pub async fn next(&mut self, node: &Node, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
-        let (kind, left, right, left_keys, right_keys, residual): (_, _, _, &[Expr], &[Expr], _) =
-            match &node.op {
-                NodeOp::HashJoin { kind, left, right, left_keys, right_keys, residual } => {
-                    (*kind, left, right, left_keys, right_keys, residual)
-                }
-                NodeOp::LoopJoin { kind, left, right, residual } => (*kind, left, right, &[], &[], residual),
-                _ => return Err(Error::internal("a join's state does not fit its node")),
-            };
+        let join = Join::of(node)?;
+        let Join { kind, left, right, left_keys, right_keys, .. } = join;
         if self.right.is_none() {
             let mut op = Op::new(right);
             if kind != JoinKind::Full && right.is_virtual() && self.read_ahead(left, left_keys, x).await? {
@@ -164,16 +255,50 @@ impl JoinRun {
                     .zip(&self.left_keys)
                     .for_each(|(key, values)| op.narrow(right, key, values.clone()));
             }
-            self.build(op, right, right_keys, kind, x).await?;
-            if kind == JoinKind::Inner && node.rows * 2.0 < left.rows {
+            self.build(op, join, x).await?;
+            if kind == JoinKind::Inner && self.parts.is_none() && node.rows * 2.0 < left.rows {
                 self.restrict_left(left, left_keys, x)?;
             }
             if kind == JoinKind::Inner && self.right.as_ref().is_some_and(Batch::is_empty) {
                 self.tail = Some(0);
             }
         }
+        if self.parts.is_none() || node.order.is_empty() || kind == JoinKind::Full {
+            return self.next_of_any_part(join, x).await;
+        }
         let width = left.cols.len() + right.cols.len();
-        let mut out = Batch::empty(width);
+        if self.ordered.is_none() {
+            let mut sorter = Sorter::by_last(width + 1);
+            while let Some(mut out) = self.next_of_any_part(join, x).await? {
+                out.push_column(std::mem::take(&mut self.out_numbers));
+                sorter.push(out, x)?;
+            }
+            self.ordered = Some(Box::pin(sorter.finish(x)).await?);
+        }
+        let ordered = self.ordered.as_mut().expect("the output is sorted");
+        Ok(ordered.next(x).await?.map(|out| out.narrowed(width)))
+    }
+
+    async fn next_of_any_part(&mut self, join: Join<'_>, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
+        loop {
+            let out = self.next_of_this_part(join, x).await?;
+            if out.is_some() || !self.next_part(join, x).await? {
+                return Ok(out);
+            }
+        }
+    }
+
+    async fn next_left(&mut self, left: &Node, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
+        let Some(parts) = &mut self.parts else { return self.left.next(left, x).await };
+        let Some((batch, numbers)) = parts.next_left(left.cols.len(), x).await? else { return Ok(None) };
+        self.numbers = numbers;
+        Ok(Some(batch))
+    }
+
+    async fn next_of_this_part(&mut self, join: Join<'_>, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
+        let Join { kind, left, right, left_keys, residual, .. } = join;
+        let mut out = Batch::empty(left.cols.len() + right.cols.len());
+        self.out_numbers.clear();
         while out.len() < BATCH_ROWS {
             if let Some(from) = self.tail {
                 let all = self.right.as_ref().expect("the right side is built");
@@ -186,7 +311,7 @@ impl JoinRun {
                 continue;
             }
             if self.batch.is_none() {
-                match self.left.next(left, x).await? {
+                match self.next_left(left, x).await? {
                     None => {
                         self.tail = Some(0);
                         continue;
@@ -204,7 +329,7 @@ impl JoinRun {
                 }
             }
             x.pause(BATCH_WORK).await?;
-            self.probe(kind, residual.as_ref(), &mut out, x)?;
+            self.probe(kind, residual, &mut out, x)?;
         }
         Ok(if out.is_empty() { None } else { Some(out) })
     }
@@ -260,6 +385,7 @@ impl JoinRun {
                         self.right_matched[r] = true;
                     }
                     out.push_pair(batch, row, Some((all, r)));
+                    self.out_numbers.extend(self.numbers.get(row).cloned());
                 }
                 at = match &self.index {
                     Some(index) => index.next[r],
@@ -269,6 +395,7 @@ impl JoinRun {
             }
             if !self.matched && kind != JoinKind::Inner {
                 out.push_pair(batch, row, None);
+                self.out_numbers.extend(self.numbers.get(row).cloned());
             }
             self.row += 1;
             self.at = None;

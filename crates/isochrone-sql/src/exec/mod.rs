@@ -4,7 +4,7 @@
 //! subqueries, memory accounts) and is handed the rest ([`ExecContext`]) at each call, so that a portal can be
 //! suspended and resumed.
 //!
-//! * [`eval`] expressions; `ops` operators; `scan` reading tables; `join`; `sort` (sorting, grouping, set operations)
+//! * [`eval`] expressions; `ops` operators; `scan` reading tables; `join`; `group`; `distinct` (and set operations); `sorter`, with its `runs` on disk
 //! * `function` set-returning functions; `window`; `repeat` lateral joins and recursion; `spool` rows that are read again
 //! * `memo` answers of correlated subqueries; `key_filter` a join's keys, for a scan; `decimal` quick arithmetic
 //! * `dml` INSERT, UPDATE, DELETE; `fast` the short way for statements on one row
@@ -17,6 +17,8 @@
 //!       next cannot contain what it wrote, or that is hidden.
 //!   X4  A statement that never waits lets others have the thread every few milliseconds: cancel requests, other
 //!       clients and the node's own duties must not wait for its end ([`Exec::pause`], [`crate::turns`]).
+//!   X5  Once the statement holds half of its share, a sort, grouping, DISTINCT or hash join that holds a sixteenth goes on in temporary
+//!       files ([`Exec::keep`]). It gives the same rows, and keeps every order that its plan counts on.
 
 pub mod batch;
 mod branches;
@@ -24,11 +26,13 @@ mod cascade;
 mod changes;
 mod computed;
 mod decimal;
+mod distinct;
 mod dml;
 mod entries;
 pub mod eval;
 mod fast;
 mod function;
+mod group;
 mod host;
 mod join;
 mod key_filter;
@@ -37,9 +41,10 @@ mod ops;
 mod postings;
 mod repeat;
 mod row_by_row;
+mod runs;
 mod scan;
 mod size;
-mod sort;
+mod sorter;
 mod spool;
 pub mod table;
 #[cfg(test)]
@@ -115,6 +120,8 @@ pub(crate) struct State {
     written_by_routines: std::collections::BTreeSet<u32>,
     /// Work since the last pause (X4).
     work: u32,
+    /// Bytes that the running operator has written to temporary files.
+    spilled: u64,
     /// Rows that the client still asks for; the select list is computed for no more.
     demand: usize,
 }
@@ -137,6 +144,7 @@ impl State {
             copying: false,
             written_by_routines: Default::default(),
             work: 0,
+            spilled: 0,
             demand: usize::MAX,
         }
     }
@@ -204,6 +212,20 @@ impl Exec<'_> {
             eval: self.eval,
             sequences: self.sequences,
         }
+    }
+
+    /// X5: the bytes that an operator may count on.
+    pub fn work_bytes(&self) -> usize {
+        self.state.memory.budget().share() / 16
+    }
+
+    /// X5: charges `bytes` more for an operator that holds `own`. False: nothing was charged, it is to go on in temporary files.
+    pub fn keep(&mut self, own: usize, bytes: usize) -> Result<bool, Error> {
+        if own < self.work_bytes() || self.store.temp_space().is_none() {
+            return self.state.charge(bytes).map(|()| true);
+        }
+        let memory = &mut self.state.memory;
+        Ok(memory.held() + bytes <= memory.budget().share() / 2 && memory.grow(bytes).is_ok())
     }
 
     /// The newest value of a key, locked; waits for who holds it.

@@ -2,18 +2,19 @@
 
 use isochrone_txn::kv::{self, BoxFuture};
 use isochrone_types::{Datum, Error, SqlState};
-use rustc_hash::FxHashSet;
 
 use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
+use super::distinct::{Seen, SetOpRun};
 use super::eval::{RowRef, eval, eval_filter, eval_some, sub_value};
 use super::function::FunctionRun;
+use super::group::AggregateRun;
 use super::join::{JoinRun, LookupRun};
 use super::repeat::{LateralRun, RecursiveRun};
 use super::scan::ScanRun;
-use super::sort::{AggregateRun, SetOpRun, SortRun};
+use super::sorter::SortRun;
 use super::spool::{self, HashLookupRun};
 use super::window::WindowRun;
-use super::{BATCH_WORK, Exec, ROW_BYTES, kv_error, memo};
+use super::{BATCH_WORK, Exec, kv_error, memo};
 use crate::parse_locks::RowWait;
 use crate::plan::expr::Expr;
 use crate::plan::node::{ApplyItem, LockTarget, Node, NodeOp};
@@ -37,7 +38,7 @@ enum Run {
     Join(Box<JoinRun>),
     Lookup(Box<LookupRun>),
     Aggregate(Box<AggregateRun>),
-    Distinct(Box<Op>, FxHashSet<Vec<Datum>>),
+    Distinct(Box<Op>, Box<Seen>),
     Sort(Box<SortRun>),
     /// Rows still to give and to skip; for WITH TIES the keys of the last row within the limit.
     Limit(Box<Op>, Option<(Option<u64>, u64)>, Option<Vec<Datum>>),
@@ -70,7 +71,7 @@ impl Op {
             }
             NodeOp::LookupJoin { left, .. } => Run::Lookup(Box::new(LookupRun::new(Op::new(left)))),
             NodeOp::Aggregate { .. } => Run::Aggregate(Box::default()),
-            NodeOp::Distinct { input, .. } => Run::Distinct(Box::new(Op::new(input)), FxHashSet::default()),
+            NodeOp::Distinct { input, .. } => Run::Distinct(Box::new(Op::new(input)), Box::default()),
             NodeOp::Sort { .. } => Run::Sort(Box::default()),
             NodeOp::Limit { input, .. } => Run::Limit(Box::new(Op::new(input)), None, None),
             NodeOp::OneTimeFilter { input, .. } => Run::OneTimeFilter(Box::new(Op::new(input)), None),
@@ -124,10 +125,12 @@ impl Op {
             if x.state.stats.is_none() {
                 return self.step(node, x).await;
             }
-            let started = (x.eval.clock)();
+            let (started, outer) = ((x.eval.clock)(), std::mem::take(&mut x.state.spilled));
             let result = self.step(node, x).await;
             let elapsed = (x.eval.clock)() - started;
+            let spilled = std::mem::replace(&mut x.state.spilled, outer);
             if let Some(s) = x.state.stats.as_mut().and_then(|s| s.get_mut(node.id)) {
+                s.spilled += spilled;
                 s.micros += elapsed.max(0) as u64;
                 if let Run::Scan(scan) = &mut self.run {
                     scan.count_postings(&mut s.postings);
@@ -328,13 +331,12 @@ impl Op {
                 run.next(input, keys, aggregates, sets, x).await
             }
             (Run::Distinct(input, seen), NodeOp::Distinct { input: source, on }) => {
-                while let Some(mut b) = input.next(source, x).await? {
-                    retain_new(&mut b, on, seen, x)?;
-                    if !b.is_empty() {
-                        return Ok(Some(b));
+                while let Some(b) = input.next(source, x).await? {
+                    if let Some(new) = seen.sift(b, on, x)? {
+                        return Ok(Some(new));
                     }
                 }
-                Ok(None)
+                seen.rest(source.cols.len(), on, x).await
             }
             (Run::Sort(run), NodeOp::Sort { input, keys, top }) => {
                 run.next(input, keys, top.as_ref(), x).await
@@ -403,27 +405,6 @@ fn end_of_ties(
 pub(super) fn eval_all(exprs: &[Expr], row: RowRef<'_>, x: &Exec<'_>) -> Result<Vec<Datum>, Error> {
     let cx = x.cx();
     exprs.iter().map(|e| eval(e, row, &cx)).collect()
-}
-
-/// Drops the rows whose values in these slots were seen before.
-pub(super) fn retain_new(
-    b: &mut Batch,
-    slots: &[usize],
-    seen: &mut FxHashSet<Vec<Datum>>,
-    x: &mut Exec<'_>,
-) -> Result<(), Error> {
-    let mut keep = Vec::with_capacity(b.len());
-    for r in 0..b.len() {
-        let key: Vec<Datum> = slots.iter().map(|s| b.get(*s, r).clone()).collect();
-        let bytes = key.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES;
-        let new = seen.insert(key);
-        if new {
-            x.state.charge(bytes)?;
-        }
-        keep.push(new);
-    }
-    b.retain(&keep);
-    Ok(())
 }
 
 /// LIMIT and OFFSET as numbers.

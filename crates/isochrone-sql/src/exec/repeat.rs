@@ -2,11 +2,11 @@
 //! back when it ends.
 
 use isochrone_types::{Datum, Error};
-use rustc_hash::FxHashSet;
 
 use super::Exec;
 use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use super::ops::{Op, retain_new};
+use super::distinct::Seen;
+use super::ops::Op;
 use crate::plan::node::Node;
 use crate::plan::rel::JoinKind;
 
@@ -95,7 +95,7 @@ pub(super) struct RecursiveRun {
     added: Vec<Batch>,
     /// Bytes of the present one.
     work_bytes: usize,
-    seen: FxHashSet<Vec<Datum>>,
+    seen: Seen,
 }
 
 impl RecursiveRun {
@@ -105,7 +105,7 @@ impl RecursiveRun {
             recursing: false,
             added: Vec::new(),
             work_bytes: 0,
-            seen: FxHashSet::default(),
+            seen: Seen::default(),
         }
     }
 
@@ -120,7 +120,7 @@ impl RecursiveRun {
         loop {
             while let Some(mut b) = self.term.next(if self.recursing { right } else { left }, x).await? {
                 if !all {
-                    retain_new(&mut b, &Vec::from_iter(0..left.cols.len()), &mut self.seen, x)?;
+                    self.seen.retain_new(&mut b, &Vec::from_iter(0..left.cols.len()), x)?;
                 }
                 if !b.is_empty() {
                     x.state.charge(b.memory_bytes())?;

@@ -23,6 +23,8 @@ pub struct NodeStats {
     pub loops: u64,
     /// Entries of an inverted index that it read, and the rows that they led to.
     pub postings: (u64, u64),
+    /// Bytes that it wrote to temporary files.
+    pub spilled: u64,
     /// Microseconds spent, by the clock of the evaluation context.
     pub micros: u64,
 }
@@ -224,6 +226,9 @@ impl Printer<'_> {
             NodeOp::Lock { .. } => "LockRows".to_owned(),
         };
         self.counted(depth, title, n.id, n.rows);
+        if let Some(stats) = self.stats.and_then(|all| all.get(n.id)).filter(|stats| stats.spilled > 0) {
+            self.detail(depth, format!("Disk Usage: {}kB", stats.spilled.div_ceil(1 << 10)));
+        }
         match &n.op {
             NodeOp::Scan(s) => {
                 self.scan_details(s, depth);

@@ -59,7 +59,11 @@ impl TempSpace {
         self.bytes() >= self.bytes_max / 2
     }
 
-    pub(crate) fn create(self: &Arc<TempSpace>) -> Result<Arc<TempFile>, Error> {
+    /// An empty file.
+    ///
+    /// # Errors
+    /// As the module says.
+    pub fn create(self: &Arc<TempSpace>) -> Result<Arc<TempFile>, Error> {
         let path = self.dir.join(self.files.fetch_add(1, Relaxed).to_string());
         self.disk.create_dir_all(&self.dir).map_err(io_error)?;
         // A crash may have left the name.
@@ -75,19 +79,24 @@ impl TempSpace {
 
 /// Bytes that were appended at once.
 #[derive(Clone, Copy)]
-pub(crate) struct Extent {
-    pub offset: u64,
-    pub bytes: u32,
-    pub checksum: u32,
+pub struct Extent {
+    pub(crate) offset: u64,
+    pub(crate) bytes: u32,
+    pub(crate) checksum: u32,
 }
 
-pub(crate) struct TempFile {
+/// See the module.
+pub struct TempFile {
     file: Arc<dyn DiskFile>,
     space: Arc<TempSpace>,
     bytes: AtomicU64,
 }
 
 impl TempFile {
+    /// Appends less than 4 GiB.
+    ///
+    /// # Errors
+    /// As the module says.
     pub fn append(&self, bytes: &[u8]) -> Result<Extent, Error> {
         let (length, limit) = (bytes.len() as u64, self.space.bytes_max);
         let offset = self.bytes.fetch_add(length, Relaxed);
@@ -100,6 +109,10 @@ impl TempFile {
         Ok(Extent { offset, bytes: length as u32, checksum: crc32c::crc32c(bytes) })
     }
 
+    /// Reads what was appended at once.
+    ///
+    /// # Errors
+    /// As the module says.
     pub fn read(&self, extent: Extent) -> Result<Bytes, Error> {
         let mut bytes = vec![0; extent.bytes as usize];
         self.file.read_exact_at(&mut bytes, extent.offset).map_err(io_error)?;

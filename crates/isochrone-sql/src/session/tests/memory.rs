@@ -1,4 +1,4 @@
-//! What statements hold is counted, bounded, and given back.
+//! What statements hold is counted, bounded, and given back. These have no temporary files; `spill` has.
 
 use super::*;
 

@@ -29,6 +29,7 @@ mod routines;
 mod schemas;
 mod sequences;
 mod sessions;
+mod spill;
 mod startup;
 mod statements;
 mod statistics;

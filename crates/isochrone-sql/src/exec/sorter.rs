@@ -1,0 +1,305 @@
+//! Sorts any number of rows: in memory while they fit, otherwise by runs in a temporary file (X5). Equal rows keep their order.
+//!
+//! Groupings, DISTINCT and hash joins that do not fit sort their rows by a hash with this. Rows that belong together then come one after
+//! the other, however unevenly the keys are spread.
+
+use std::cmp::Ordering;
+use std::hash::Hasher;
+use std::sync::Arc;
+
+use isochrone_txn::TempFile;
+use isochrone_types::{Datum, Error, Interrupt, compare, hash};
+use rustc_hash::FxHasher;
+
+use super::batch::{BATCH_ROWS, Batch};
+use super::eval::eval_batch;
+use super::ops::{Op, limit_values};
+use super::runs::{Merge, Run};
+use super::{BATCH_WORK, Exec, kv_error};
+use crate::plan::expr::{Expr, Kind};
+use crate::plan::node::{Node, SortNodeKey};
+
+/// Runs that are merged at once; more take several passes.
+const MERGED_MAX: usize = 256;
+/// Twice four bytes for a row's place in the order.
+const ORDER_BYTES: usize = 8;
+
+/// A column to sort by.
+#[derive(Clone, Copy)]
+pub(super) struct SortKey {
+    pub slot: usize,
+    pub desc: bool,
+    pub nulls_first: bool,
+}
+
+#[inline]
+pub(super) fn compare_values(a: &Datum, b: &Datum, desc: bool, nulls_first: bool) -> Ordering {
+    match (a.is_null(), b.is_null()) {
+        (false, false) if desc => compare(b, a),
+        (false, false) => compare(a, b),
+        (a, b) if nulls_first => b.cmp(&a),
+        (a, b) => a.cmp(&b),
+    }
+}
+
+#[inline]
+pub(super) fn compare_rows(keys: &[SortKey], a: (&Batch, usize), b: (&Batch, usize)) -> Ordering {
+    let of = |k: &SortKey| compare_values(a.0.get(k.slot, a.1), b.0.get(k.slot, b.1), k.desc, k.nulls_first);
+    keys.iter().map(of).find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
+}
+
+pub(super) fn hash_key<'d>(key: impl Iterator<Item = &'d Datum>) -> u64 {
+    let mut hasher = FxHasher::default();
+    key.for_each(|value| hash(value, &mut hasher));
+    hasher.finish()
+}
+
+/// Items that are sorted, or merged, between two looks at whether the statement is to go on.
+const SORTED_AT_ONCE: usize = 1 << 13;
+
+/// The order of `n` items; equal ones keep theirs. In steps, because a sort of millions takes seconds (X2, X4).
+pub(super) fn sorted(
+    n: usize,
+    interrupt: &Interrupt,
+    mut compare: impl FnMut(u32, u32) -> Ordering,
+) -> Result<Vec<u32>, Error> {
+    let mut index: Vec<u32> = (0..n as u32).collect();
+    for run in index.chunks_mut(SORTED_AT_ONCE) {
+        interrupt.check()?;
+        run.sort_by(|a, b| compare(*a, *b));
+    }
+    let (mut width, mut merged) =
+        (SORTED_AT_ONCE, Vec::with_capacity(if n > SORTED_AT_ONCE { n } else { 0 }));
+    while width < n {
+        for two in index.chunks(2 * width) {
+            let (mut left, mut right) = two.split_at(width.min(two.len()));
+            while let ([l, later @ ..], [r, rest @ ..]) = (left, right) {
+                if merged.len().is_multiple_of(SORTED_AT_ONCE) {
+                    interrupt.check()?;
+                }
+                if compare(*l, *r).is_le() {
+                    merged.push(*l);
+                    left = later;
+                } else {
+                    merged.push(*r);
+                    right = rest;
+                }
+            }
+            merged.extend_from_slice(left);
+            merged.extend_from_slice(right);
+        }
+        std::mem::swap(&mut index, &mut merged);
+        merged.clear();
+        width *= 2;
+    }
+    Ok(index)
+}
+
+/// Takes rows. See the module.
+pub(super) struct Sorter {
+    keys: Vec<SortKey>,
+    /// Only so many of the first rows will be read.
+    wanted: usize,
+    rows: Batch,
+    /// For `rows`, in bytes.
+    charged: usize,
+    file: Option<Arc<TempFile>>,
+    runs: Vec<Run>,
+}
+
+fn temp_file(x: &Exec<'_>) -> Result<Arc<TempFile>, Error> {
+    let space = x.store.temp_space().ok_or_else(|| Error::internal("rows spill without a place for them"))?;
+    space.create().map_err(kv_error)
+}
+
+impl Sorter {
+    pub fn new(width: usize, keys: Vec<SortKey>, wanted: usize) -> Sorter {
+        Sorter { keys, wanted, rows: Batch::empty(width), charged: 0, file: None, runs: Vec::new() }
+    }
+
+    /// For rows whose last column is a hash or a number.
+    pub fn by_last(width: usize) -> Sorter {
+        Sorter::new(width, vec![SortKey { slot: width - 1, desc: false, nulls_first: false }], usize::MAX)
+    }
+
+    pub fn push(&mut self, batch: Batch, x: &mut Exec<'_>) -> Result<(), Error> {
+        let bytes = batch.memory_bytes() + ORDER_BYTES * batch.len();
+        if !x.keep(self.charged, bytes)? {
+            self.write_run(x)?;
+            x.state.charge(bytes)?;
+        }
+        self.charged += bytes;
+        self.rows.append(batch);
+        // The rows that are not wanted go as soon as there are many.
+        if self.rows.len() / 2 > self.wanted.max(BATCH_ROWS) {
+            self.rows = self.rows.gather(&self.order(x)?);
+            x.state.release(self.charged);
+            self.charged = self.rows.memory_bytes() + ORDER_BYTES * self.rows.len();
+            x.state.charge(self.charged)?;
+        }
+        Ok(())
+    }
+
+    /// Of the rows in memory, those that are wanted.
+    fn order(&self, x: &Exec<'_>) -> Result<Vec<u32>, Error> {
+        let row = |at: u32| (&self.rows, at as usize);
+        let mut order = sorted(self.rows.len(), &x.eval.settings.interrupt, |a, b| {
+            compare_rows(&self.keys, row(a), row(b))
+        })?;
+        order.truncate(self.wanted);
+        Ok(order)
+    }
+
+    fn write_run(&mut self, x: &mut Exec<'_>) -> Result<(), Error> {
+        let file = self.file.clone().map_or_else(|| temp_file(x), Ok)?;
+        let (order, width) = (self.order(x)?, self.rows.width());
+        let mut run = Run::new(self.file.insert(file).clone(), width);
+        run.write(&self.rows, order.into_iter().map(|at| at as usize), x)?;
+        self.runs.push(run);
+        self.rows = Batch::empty(width);
+        x.state.release(std::mem::take(&mut self.charged));
+        Ok(())
+    }
+
+    /// So many of the first runs can be merged at once.
+    fn mergeable(runs: &[Run], x: &Exec<'_>) -> usize {
+        let mut bytes = 0;
+        let fits = |run: &&Run| {
+            bytes += run.block_bytes;
+            bytes <= x.work_bytes()
+        };
+        runs.iter().take_while(fits).count().clamp(2, MERGED_MAX).min(runs.len())
+    }
+
+    /// No more rows come.
+    pub async fn finish(mut self, x: &mut Exec<'_>) -> Result<Sorted, Error> {
+        if self.runs.is_empty() {
+            let source = Source::Memory { order: self.order(x)?.into_iter(), rows: self.rows };
+            return Ok(Sorted { keys: self.keys, source, charged: self.charged, put_back: None });
+        }
+        self.write_run(x)?;
+        // A file goes with its last run.
+        self.file = None;
+        while Sorter::mergeable(&self.runs, x) < self.runs.len() {
+            let (file, mut rest) = (temp_file(x)?, std::mem::take(&mut self.runs));
+            while !rest.is_empty() {
+                let some = rest.drain(..Sorter::mergeable(&rest, x)).collect();
+                let (mut merge, mut run) =
+                    (Merge::open(some, &self.keys, x)?, Run::new(file.clone(), self.rows.width()));
+                while let Some(batch) = merge.next(&self.keys)? {
+                    x.pause(BATCH_WORK).await?;
+                    run.write(&batch, 0..batch.len(), x)?;
+                }
+                x.state.release(merge.charged);
+                self.runs.push(run);
+            }
+        }
+        let merge = Merge::open(self.runs, &self.keys, x)?;
+        Ok(Sorted { keys: self.keys, charged: merge.charged, source: Source::Runs(merge), put_back: None })
+    }
+}
+
+enum Source {
+    Memory { rows: Batch, order: std::vec::IntoIter<u32> },
+    Runs(Merge),
+    Ended,
+}
+
+/// Gives the rows of a [`Sorter`], and after the last one its memory back.
+pub(super) struct Sorted {
+    keys: Vec<SortKey>,
+    source: Source,
+    charged: usize,
+    put_back: Option<Batch>,
+}
+
+impl Sorted {
+    /// Never an empty batch.
+    pub async fn next(&mut self, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
+        let batch = match &mut self.source {
+            _ if self.put_back.is_some() => self.put_back.take(),
+            Source::Memory { rows, order } => {
+                Some(rows.gather(&Vec::from_iter(order.take(BATCH_ROWS)))).filter(|batch| !batch.is_empty())
+            }
+            Source::Runs(merge) => merge.next(&self.keys)?,
+            Source::Ended => None,
+        };
+        if batch.is_none() {
+            self.source = Source::Ended;
+            x.state.release(std::mem::take(&mut self.charged));
+        }
+        x.pause(BATCH_WORK).await.map(|()| batch)
+    }
+
+    /// The rows of the last batch from `at` on are cut off, and come next.
+    pub fn put_back(&mut self, batch: &mut Batch, at: usize) {
+        self.put_back = (at < batch.len()).then(|| batch.split_off(at));
+    }
+}
+
+/// ORDER BY in progress.
+#[derive(Default)]
+pub(super) struct SortRun(Option<Sorted>);
+
+impl SortRun {
+    pub async fn next(
+        &mut self,
+        input: &Node,
+        keys: &[SortNodeKey],
+        top: Option<&(Expr, Option<Expr>)>,
+        x: &mut Exec<'_>,
+    ) -> Result<Option<Batch>, Error> {
+        let sorted = match &mut self.0 {
+            Some(sorted) => sorted,
+            None => {
+                let (limit, offset) = limit_values(top.map(|t| &t.0), top.and_then(|t| t.1.as_ref()), x)?;
+                let wanted = limit.and_then(|limit| usize::try_from(limit.saturating_add(offset)).ok());
+                self.0.insert(sort(input, keys, wanted.unwrap_or(usize::MAX), x).await?)
+            }
+        };
+        Ok(sorted.next(x).await?.map(|batch| batch.narrowed(input.cols.len())))
+    }
+}
+
+async fn sort(input: &Node, keys: &[SortNodeKey], wanted: usize, x: &mut Exec<'_>) -> Result<Sorted, Error> {
+    // Keys that are no columns become further columns.
+    let (mut by, mut computed) = (Vec::new(), Vec::new());
+    for key in keys {
+        let slot = match key.expr.kind {
+            Kind::Slot(slot) => slot,
+            _ => {
+                computed.push(&key.expr);
+                input.cols.len() + computed.len() - 1
+            }
+        };
+        by.push(SortKey { slot, desc: key.desc, nulls_first: key.nulls_first });
+    }
+    let (mut op, mut sorter) = (Op::new(input), Sorter::new(input.cols.len() + computed.len(), by, wanted));
+    while wanted > 0
+        && let Some(mut batch) = op.next(input, x).await?
+    {
+        for expr in &computed {
+            batch.push_column(eval_batch(expr, &batch, &x.cx())?);
+        }
+        sorter.push(batch, x)?;
+    }
+    sorter.finish(x).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sorts_in_steps_as_at_once() {
+        let interrupt = Interrupt::default();
+        for n in [0, 1, 7, SORTED_AT_ONCE - 1, SORTED_AT_ONCE, SORTED_AT_ONCE + 1, 5 * SORTED_AT_ONCE + 3] {
+            let key = |i: u32| i.wrapping_mul(0x9e37_79b9) >> 22;
+            let mut want: Vec<u32> = (0..n as u32).collect();
+            want.sort_by_key(|i| key(*i));
+            assert_eq!(sorted(n, &interrupt, |a, b| key(a).cmp(&key(b))).unwrap(), want, "{n} items");
+        }
+        interrupt.ask();
+        assert_eq!(sorted(9, &interrupt, |a, b| a.cmp(&b)).unwrap_err().sqlstate.code(), "57014");
+    }
+}

@@ -1,0 +1,92 @@
+//! X5: what goes through temporary files gives what it gives in memory.
+
+use isochrone_txn::TempSpace;
+
+use super::*;
+
+const SHARE: usize = 4 << 20;
+/// 30,000 rows. `k` repeats and has NULLs; `hot` has one value in the later two thirds.
+const TABLES: &str = "create type mood as enum ('sad', 'glad');
+    create table t (id int primary key, k int, hot int, s text);
+    insert into t select g, nullif(g * 7919 % 20011, 0) * nullif(sign(g % 5), 0), least(g, 10000), md5(g::text) || repeat('x', 80)
+    from generate_series(1, 30000) g";
+
+/// Queries whose rows come in a certain order. Each needs the disk in a share.
+const ORDERED: &[&str] = &[
+    "select id, s from t order by k desc nulls last",
+    "select id, s from t order by hot % 3, -k nulls first limit 20000 offset 7",
+    "select id, repeat(s, 1000) from t where id < 70 order by k",
+    "select s, id::numeric / 7, id::float4, array[[k, id]], array[s], to_jsonb(id), 'glad'::mood, array['sad'::mood], int4range(0, id),
+         id::bit(9), point(id, 1), '10.0.0.0/8'::cidr, 'a'::char(3), make_interval(id), 't'::regclass, null, id::money
+     from t where id < 9000 order by k",
+    "select s, to_jsonb(r), rs from (select s, case when id % 99 = 0 then q end r, case when id % 98 = 0 then array[row(id, k)] end rs
+         from (select id, k, s from t) q order by k) o",
+    "select distinct on (k, hot) id, s from t order by k, hot, s",
+    "select distinct s from (select s from t union all select s || (id % 2) from t union all select s || '1' from t) u",
+    "select s, k from t union select s, hot from t union select s, k from t",
+    "select s from t except select s from t where id < 50",
+    "select a.id, b.s from t a left join t b on a.k = b.k + 0 and b.id % 3 > 0 order by a.id",
+    "select id, sum(k) over (partition by s order by id) from t",
+];
+
+/// Those whose rows may come in any.
+const UNORDERED: &[&str] = &[
+    "select k, count(*), min(s), array_agg(id), string_agg(left(s, 2), '' order by s), count(distinct hot) from t group by k",
+    "select hot + 0, sum(id) filter (where id % 2 = 0), max(s) from t group by 1",
+    "select k, hot, grouping(k, hot), count(*) from t group by cube (k, hot)",
+    "select a.s, b.s from t a join t b on a.k + 0 = b.k + 0",
+    "select a.id, b.s from t a full join t b on a.k = b.k + 15000",
+    "select a.id, b.s from (select * from t where id < 0) a full join t b on a.k = b.k",
+    "select g, (select count(*) from (select distinct s || g from t) d) from generate_series(1, 3) g",
+];
+
+async fn spilling(disk_bytes: u64) -> (Client, Arc<Budget>, Arc<TempSpace>) {
+    let (memory, temp) =
+        (Budget::new(4 * SHARE, SHARE), TempSpace::new(Arc::new(MemDisk::new()), "/tmp".into(), disk_bytes));
+    let mut c =
+        Client::new(&database_with(Arc::new(FakeStore::with_temp_space(temp.clone())), memory.clone())).await;
+    c.ok(TABLES).await;
+    (c, memory, temp)
+}
+
+#[tokio::test]
+async fn rows_are_the_same_as_in_memory() {
+    let (mut large, (mut small, memory, temp)) = (Client::new(&database()).await, spilling(u64::MAX).await);
+    large.ok(TABLES).await;
+    let at_rest = memory.used() + (1 << 20);
+    for sql in ORDERED.iter().chain(UNORDERED) {
+        let (mut expected, mut got) = (large.rows(sql).await, small.rows(sql).await);
+        if UNORDERED.contains(sql) {
+            expected.sort();
+            got.sort();
+        }
+        assert!(
+            !got.is_empty() && got == expected,
+            "{sql}: {:?}",
+            got.iter().zip(&expected).find(|(a, b)| a != b)
+        );
+        let plan = small.run(&format!("explain analyze {sql}")).await;
+        assert!(plan.contains("Disk Usage"), "{plan}");
+        assert!(temp.bytes() == 0 && memory.used() < at_rest, "{sql}: {temp:?} {memory:?}");
+    }
+}
+
+#[tokio::test]
+async fn many_runs_are_merged_in_passes() {
+    let (mut c, ..) = spilling(u64::MAX).await;
+    let sql = "select count(*), count(*) filter (where g <> (n - 1) % 400 * 1000 + (n - 1) / 400)
+        from (select g, nextval('n') n from (select g from generate_series(0, 399999) g order by g % 1000 offset 0) s) q";
+    c.ok("create sequence n cache 100000").await;
+    assert_eq!(c.rows(sql).await, ["400000|0"]);
+}
+
+#[tokio::test]
+async fn the_disk_has_a_bound_and_a_cursor_that_is_closed_gives_it_back() {
+    let (mut c, _, temp) = spilling(8 << 20).await;
+    c.ok("begin; declare c cursor for select s from t order by k; fetch 1 from c").await;
+    assert!(temp.bytes() > 1 << 20, "{temp:?}");
+    c.ok("close c; commit").await;
+    assert_eq!(temp.bytes(), 0);
+    assert!(c.run("select s || g from t, generate_series(1, 9) g order by 1").await.contains("ERROR 53100"));
+    assert_eq!(temp.bytes(), 0);
+}
