@@ -46,20 +46,21 @@ followers() {
   for n in 10 100; do tables "$n" && cell 1 -c 8; done
 }
 
-# The machine's speed varies by more than a follower costs. So there are many short turns, and the median of their ratios.
+# The machine's speed varies by more than a follower costs. So there are many turns, and the median of their ratios. The follower
+# is 200 ms behind: that much of its work falls outside of a turn.
 cost() {
   local clients without with follower
   tables 1
   for clients in 8 32; do
     for _ in $(seq "${ROUNDS:-15}"); do
-      without=$(load -T 1 -c "$clients")
+      without=$(load -T "$seconds" -c "$clients")
       curl -sN http://127.0.0.1:8542/changes >/dev/null & follower=$!
-      with=$(load -T 1 -c "$clients")
+      with=$(load -T "$seconds" -c "$clients")
       kill "$follower"
       echo "$with $without"
-    done | awk '{ print $1 / $2, $0 }' | sort -n | awk -v clients="$clients" '{ r[NR] = $1; with += $2; without += $3 } END {
+    done | awk '{ print $1 / $2, $0 }' | sort -n | awk -v clients="$clients" -v s="$seconds" '{ r[NR] = $1; with += $2; without += $3 } END {
       printf "%d clients with a follower: %.2f as many transactions (quartiles %.2f and %.2f); %d and %d a second\n",
-        clients, r[int((NR + 1) / 2)], r[int((NR + 3) / 4)], r[int((3 * NR + 1) / 4)], with / NR, without / NR }'
+        clients, r[int((NR + 1) / 2)], r[int((NR + 3) / 4)], r[int((3 * NR + 1) / 4)], with / NR / s, without / NR / s }'
   done
 }
 
