@@ -5,6 +5,7 @@ mod parts;
 use isochrone_types::{Datum, Error, hash};
 use rustc_hash::{FxHashMap, FxHasher};
 use std::hash::Hasher;
+use std::sync::atomic::Ordering::Relaxed;
 
 use self::parts::{Parts, Side};
 use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
@@ -66,7 +67,7 @@ struct Join<'p> {
 impl<'p> Join<'p> {
     fn of(node: &'p Node) -> Result<Join<'p>, Error> {
         match &node.op {
-            NodeOp::HashJoin { kind, left, right, left_keys, right_keys, residual } => {
+            NodeOp::HashJoin { kind, left, right, left_keys, right_keys, residual, .. } => {
                 Ok(Join { kind: *kind, left, right, left_keys, right_keys, residual: residual.as_ref() })
             }
             NodeOp::LoopJoin { kind, left, right, residual } => Ok(Join {
@@ -263,7 +264,9 @@ impl JoinRun {
                 self.tail = Some(0);
             }
         }
-        if self.parts.is_none() || node.order.is_empty() || kind == JoinKind::Full {
+        let keeps_order =
+            matches!(&node.op, NodeOp::HashJoin { keeps_order, .. } if keeps_order.load(Relaxed));
+        if self.parts.is_none() || !keeps_order {
             return self.next_of_any_part(join, x).await;
         }
         let width = left.cols.len() + right.cols.len();

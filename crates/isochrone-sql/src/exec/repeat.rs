@@ -13,7 +13,7 @@ use crate::plan::rel::JoinKind;
 /// An operator that ends before the execution does, and the bytes that it and its inputs hold.
 pub(super) struct Scoped {
     op: Op,
-    held: usize,
+    pub held: usize,
 }
 
 impl Scoped {

@@ -2,15 +2,15 @@
 //!
 //! A spool reads its input only as far as some reader has asked, and lasts until the execution ends.
 //!
-//! Failure: a WITH query that does not fit is 53200. A hash table that does not fit is given up, and each lookup
-//! reads the input again.
+//! Failure: a WITH query that does not fit is 53200. A hash table that does not fit is given up, and each later lookup
+//! reads the input again. No lookup begins anew midway: rows that spill may come in another order the next time.
 
 use isochrone_types::{Datum, Error};
 use rustc_hash::FxHashMap;
 
 use super::batch::{BATCH_ROWS, Batch};
 use super::eval::RowRef;
-use super::ops::{Op, eval_all};
+use super::ops::eval_all;
 use super::repeat::Scoped;
 use super::{Exec, ROW_BYTES};
 use crate::plan::expr::Expr;
@@ -18,6 +18,7 @@ use crate::plan::node::Node;
 use crate::stack::Tree;
 
 /// The rows that a node has given so far.
+#[derive(Default)]
 pub(super) struct Spool {
     /// `None` at its end.
     input: Option<Tree<Scoped>>,
@@ -29,17 +30,18 @@ pub(super) struct Spool {
     given_up: bool,
 }
 
+fn open(node: &Node, x: &Exec<'_>) -> Tree<Scoped> {
+    Tree::new(x.plan.depth(), || Scoped::new(node))
+}
+
 impl Spool {
     /// Takes the node's spool out of the execution's state, to which it goes back after use.
     fn take(node: &Node, x: &mut Exec<'_>) -> Box<Spool> {
         x.state.spools.remove(&node.id).unwrap_or_else(|| {
-            let input = Some(Tree::new(x.plan.depth(), || Scoped::new(node)));
             Box::new(Spool {
-                input,
+                input: Some(open(node, x)),
                 rows: Batch::empty(node.cols.len()),
-                index: FxHashMap::default(),
-                held: 0,
-                given_up: false,
+                ..Spool::default()
             })
         })
     }
@@ -117,16 +119,18 @@ pub(super) struct HashLookupRun {
     /// Rows that came from the hash table.
     given: usize,
     /// The input, where it is read without the table.
-    direct: Option<Op>,
+    direct: Option<Tree<Scoped>>,
+    /// Its rows that did not fit into the table.
+    pending: Option<Batch>,
 }
 
 impl HashLookupRun {
     pub fn open(input: &Node, values: &[Expr], x: &mut Exec<'_>) -> Result<HashLookupRun, Error> {
         // The first lookup may be the only one, and builds nothing.
-        let direct = x.state.spools.get(&input.id).is_none_or(|s| s.given_up).then(|| Op::new(input));
+        let direct = x.state.spools.get(&input.id).is_none_or(|s| s.given_up).then(|| open(input, x));
         let spool = Spool::take(input, x);
         x.state.spools.insert(input.id, spool);
-        Ok(HashLookupRun { key: eval_all(values, RowRef::NONE, x)?, given: 0, direct })
+        Ok(HashLookupRun { key: eval_all(values, RowRef::NONE, x)?, given: 0, direct, pending: None })
     }
 
     pub async fn next(
@@ -141,29 +145,30 @@ impl HashLookupRun {
         if self.direct.is_none() {
             let (mut spool, before) = (Spool::take(input, x), enter(x));
             let found = self.look_up(&mut spool, input, keys, x).await?;
-            self.direct = spool.given_up.then(|| Op::new(input));
-            x.state.keep_since(before);
+            // An input that was taken over goes with this lookup.
+            x.state.keep_since(before + self.direct.as_ref().map_or(0, |direct| direct.held));
             x.state.spools.insert(input.id, spool);
             if found.is_some() {
                 return Ok(found);
             }
         }
         let Some(direct) = &mut self.direct else { return Ok(None) };
-        while let Some(b) = direct.next(input, x).await? {
+        loop {
+            let next = match self.pending.take() {
+                None => direct.next(input, x).await?,
+                pending => pending,
+            };
+            let Some(b) = next else { return Ok(None) };
             let mut found = Vec::new();
             for r in 0..b.len() {
                 if eval_all(keys, RowRef::Batch(&b, r), x)? == self.key {
                     found.push(r as u32);
                 }
             }
-            // The input is invariant: the rows that the table gave come first.
-            let again = self.given.min(found.len());
-            self.given -= again;
-            if again < found.len() {
-                return Ok(Some(b.gather(&found[again..])));
+            if !found.is_empty() {
+                return Ok(Some(b.gather(&found)));
             }
         }
-        Ok(None)
     }
 
     async fn look_up(
@@ -183,15 +188,10 @@ impl HashLookupRun {
             }
             let Some(batch) = spool.pull(input, x).await? else { return Ok(None) };
             if !spool.insert(&batch, keys, x)? {
-                spool.input.iter_mut().for_each(|input| input.close(x));
+                (self.direct, self.pending) = (spool.input.take(), Some(batch));
                 x.state.release(spool.held);
-                *spool = Spool {
-                    input: None,
-                    rows: Batch::default(),
-                    index: FxHashMap::default(),
-                    held: 0,
-                    given_up: true,
-                };
+                *spool = Spool { given_up: true, ..Spool::default() };
+                return Ok(None);
             }
         }
     }

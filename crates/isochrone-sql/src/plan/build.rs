@@ -502,10 +502,13 @@ impl<'p, 'a> Planner<'p, 'a> {
         top: Option<(Expr, Option<Expr>)>,
     ) -> Result<Node, Error> {
         // Only a scan knows that a column has no NULLs: outer joins and grouping sets add them.
-        let mut source = &node;
+        let (mut source, mut joins) = (&node, Vec::new());
         while let Some(input) = source.inputs().first()
             && !matches!(source.op, NodeOp::Sort { .. })
         {
+            if let NodeOp::HashJoin { keeps_order, .. } = &source.op {
+                joins.push(keeps_order);
+            }
             source = input;
         }
         let scanned = matches!(source.op, NodeOp::Scan(_));
@@ -516,6 +519,9 @@ impl<'p, 'a> Planner<'p, 'a> {
                     && (k.nulls_first == *nulls_first || scanned && self.never_null(*c))
             });
         if ordered || keys.is_empty() {
+            joins
+                .iter()
+                .for_each(|keeps| _ = keeps.fetch_or(!keys.is_empty(), std::sync::atomic::Ordering::Relaxed));
             return Ok(node);
         }
         let mut exprs: Vec<Expr> = keys.iter().map(|k| k.expr.clone()).collect();

@@ -380,6 +380,7 @@ impl Planner<'_, '_> {
                 right: Box::new(right),
                 left_keys: physical_left,
                 right_keys: physical_right,
+                keeps_order: false.into(),
                 residual,
             };
             self.node(op, cols, (lr * rr / lr.max(rr)) * keep, cost)

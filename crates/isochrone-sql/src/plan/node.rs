@@ -300,6 +300,8 @@ pub enum NodeOp {
         right_keys: Vec<Expr>,
         /// Further conditions over both.
         residual: Option<Expr>,
+        /// A sort above it was left out, so its rows keep the order of `left` also when it spills. Set while planning.
+        keeps_order: std::sync::atomic::AtomicBool,
     },
     /// Nested loop over a materialised right side.
     LoopJoin {

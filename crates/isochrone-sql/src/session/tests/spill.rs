@@ -38,6 +38,9 @@ const UNORDERED: &[&str] = &[
     "select a.id, b.s from t a full join t b on a.k = b.k + 15000",
     "select a.id, b.s from (select * from t where id < 0) a full join t b on a.k = b.k",
     "select g, (select count(*) from (select distinct s || g from t) d) from generate_series(1, 3) g",
+    // The hash table of the lookups is given up midway, over groups whose order depends on the memory that was free.
+    "select g, (select sum(id) || ' ' || count(s) from (select id % 16 p, id, s, count(*) from t group by id + 0, id, s offset 0) q where q.p = g)
+     from generate_series(0, 3) g",
 ];
 
 async fn spilling(disk_bytes: u64) -> (Client, Arc<Budget>, Arc<TempSpace>) {
@@ -69,6 +72,13 @@ async fn rows_are_the_same_as_in_memory() {
         assert!(plan.contains("Disk Usage"), "{plan}");
         assert!(temp.bytes() == 0 && memory.used() < at_rest, "{sql}: {temp:?} {memory:?}");
     }
+}
+
+#[tokio::test]
+async fn a_join_whose_order_nobody_needs_does_not_keep_its_output() {
+    let (mut c, ..) = spilling(32 << 20).await;
+    let sql = "select count(*), max(a.s) = max(b.s) from t a join t b on a.id % 2000 = b.id % 2000";
+    assert_eq!(c.rows(sql).await, ["450000|t"]);
 }
 
 #[tokio::test]
