@@ -470,6 +470,9 @@ async fn adopt_index(
         (index.name, index.constraint) = (name, true);
         return ctx.put_table(next);
     }
+    if index.partitions.columns > 0 {
+        return Err(super::partition::in_the_way(format!("making partitioned index \"{old}\" anew")));
+    }
     let children: BTreeSet<u32> = ctx.catalog().referring(table.oid).map(|(child, _)| child.oid).collect();
     for child in children {
         let mut child = TableDescriptor::clone(&*ctx.lock_table(child).await?);

@@ -31,6 +31,11 @@ fn invalid(message: String) -> Error {
     Error::new(SqlState("42P17"), message)
 }
 
+/// 0A000 for a change that would lose partitions.
+pub(super) fn in_the_way(change: String) -> Error {
+    Error::unsupported(change).with_hint("Remove the partitions first, with PARTITION BY NOTHING.")
+}
+
 /// The first so many keys of an index with their directions, as far as they are columns.
 fn leading<'a>(
     table: &'a TableDescriptor,
@@ -123,11 +128,7 @@ pub(super) fn check_change(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Res
         let Ok(old) = ctx.table(table.oid) else { break };
         for (column, _) in leading(table, index, index.partitions.columns) {
             if old.column(column.id).is_some_and(|was| !was.ty.same_base(column.ty)) {
-                return Err(Error::unsupported(format!(
-                    "changing the type of partition column \"{}\"",
-                    column.name
-                ))
-                .with_hint("Remove the partitions first, with PARTITION BY NOTHING."));
+                return Err(in_the_way(format!("changing the type of partition column \"{}\"", column.name)));
             }
         }
     }

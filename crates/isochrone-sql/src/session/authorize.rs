@@ -123,6 +123,9 @@ impl Session {
             Statement::SplitAt(name, _) | Statement::ShowShards(name) => {
                 self.names().require_owner(self.table_named(name)?.oid, Kind::Table)
             }
+            Statement::Placement(placement) if let Some(name) = placement.owners_table() => {
+                self.names().require_owner(self.table_named(name)?.oid, Kind::Table)
+            }
             Statement::Log(log) if log.is_command() => {
                 self.names().require_attribute("replication", "read the log")
             }

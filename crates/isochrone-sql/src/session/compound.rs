@@ -13,6 +13,7 @@ use sqlparser::tokenizer::Token;
 use super::Session;
 use super::portal::{Portal, PortalState};
 use super::utility::{Statement, Tokens};
+use crate::catalog::Name;
 use crate::descriptor::quoted;
 use crate::face::{Outcome, RowSink};
 
@@ -28,8 +29,8 @@ pub enum Compound {
     Schema(String, String, Vec<String>),
     /// What stands before and behind the EXECUTE, its name and its arguments.
     TableAs([String; 2], String, Vec<String>),
-    /// CREATE TABLE without PARTITION BY, and the ALTER TABLE that says it.
-    Partitioned(String, String),
+    /// The table's name, CREATE TABLE without PARTITION BY, and that clause.
+    Partitioned(Name, String, String),
 }
 
 /// `None`: the CREATE statement is none of these.
@@ -60,22 +61,24 @@ pub(super) fn parse(text: &str) -> Result<Option<Compound>, Error> {
 
 /// `CREATE TABLE name (..) PARTITION BY LIST (..) (PARTITION ..)`. PostgreSQL's form ends before the last bracket.
 fn partitioned(t: &mut Tokens) -> Result<Option<Compound>, Error> {
-    while !t.eat(&["table"]) && t.next().is_some() {}
-    let (if_not_exists, name) = (t.eat(&["if", "not", "exists"]), t.position_now());
-    let is_named = t.name().is_ok();
-    let columns = t.position_now();
-    if !is_named || t.bracketed().is_err() {
-        return Ok(None);
+    let mut temporary = false;
+    while !t.eat(&["table"]) && t.peek().is_some() {
+        temporary |= matches!(t.peek_word().as_deref(), Some("temp" | "temporary"));
+        t.next();
     }
+    let if_not_exists = t.eat(&["if", "not", "exists"]);
+    let (Ok(name), Ok(_columns)) = (t.name(), t.bracketed()) else { return Ok(None) };
     let by = t.position_now();
-    if !(t.eat(&["partition", "by", "list"]) && t.bracketed().is_ok() && t.eat_token(&Token::LParen)) {
+    if !(t.eat(&["partition", "by", "list"]) && t.bracketed().is_ok() && t.peek() == Some(&Token::LParen)) {
         return Ok(None);
     }
-    if if_not_exists {
-        return Err(Error::unsupported("CREATE TABLE IF NOT EXISTS with partitions"));
+    if if_not_exists || temporary {
+        return Err(Error::unsupported("TEMPORARY or IF NOT EXISTS with partitions"));
     }
-    let alter = format!("ALTER TABLE {} {}", t.source(name..columns), t.source(by..usize::MAX));
-    Ok(Some(Compound::Partitioned(t.source(0..by).to_owned(), alter)))
+    t.bracketed()?;
+    let end = t.position_now();
+    let create = format!("{} {}", t.source(0..by), t.source(end..usize::MAX));
+    Ok(Some(Compound::Partitioned(name, create, t.source(by..end).to_owned())))
 }
 
 /// Goes to the next CREATE or GRANT that begins a statement, or to the end.
@@ -163,9 +166,12 @@ impl Session {
                     }
                     self.set_to("search_path", Some(&path), true).and(outcome)
                 }
-                Compound::Partitioned(create, alter) => {
+                Compound::Partitioned(name, create, by) => {
+                    // The search path may find another table by that name.
+                    let schema = self.names().schema_for(name)?;
+                    let alter = format!("ALTER TABLE {}.{} {by}", quoted(&schema), quoted(&name.name));
                     let created = self.run_part(create, &[], Vec::new(), sink).await?;
-                    self.run_part(alter, &[], Vec::new(), sink).await.map(|_| created)
+                    self.run_part(&alter, &[], Vec::new(), sink).await.map(|_| created)
                 }
                 Compound::TableAs([before, behind], name, args) => {
                     let query = self.statement(name, true)?;

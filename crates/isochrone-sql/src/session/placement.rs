@@ -45,6 +45,14 @@ pub enum Statement {
 }
 
 impl Statement {
+    /// The table whose owner may run it. The others need a superuser.
+    pub(super) fn owners_table(&self) -> Option<&Name> {
+        match self {
+            Statement::ShowPartitions(name) | Statement::Unsplit(name, _) => Some(name),
+            _ => None,
+        }
+    }
+
     /// The names of the columns that it returns, all of text.
     pub(super) fn columns(&self) -> Option<Vec<&str>> {
         match self {
