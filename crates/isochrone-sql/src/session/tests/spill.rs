@@ -15,12 +15,12 @@ const TABLES: &str = "create type mood as enum ('sad', 'glad');
 const ORDERED: &[&str] = &[
     "select id, s from t order by k desc nulls last",
     "select id, s from t order by hot % 3, -k nulls first limit 20000 offset 7",
-    "select id, repeat(s, 1000) from t where id < 70 order by k",
-    "select s, id::numeric / 7, id::float4, array[[k, id]], array[s], to_jsonb(id), 'glad'::mood, array['sad'::mood], int4range(0, id),
+    "select * from (select id, k, repeat(s, 1000) from t where id < 70 offset 0) q order by k",
+    "select * from (select k, s, id::numeric / 7, id::float4, array[[k, id]], array[s], to_jsonb(id), 'glad'::mood, array['sad'::mood], int4range(0, id),
          id::bit(9), point(id, 1), '10.0.0.0/8'::cidr, 'a'::char(3), make_interval(id), 't'::regclass, null, id::money
-     from t where id < 9000 order by k",
-    "select s, to_jsonb(r), rs from (select s, case when id % 99 = 0 then q end r, case when id % 98 = 0 then array[row(id, k)] end rs
-         from (select id, k, s from t) q order by k) o",
+     from t where id < 9000 offset 0) q order by k",
+    "select s, to_jsonb(r), rs from (select * from (select k, s, case when id % 99 = 0 then q end r, case when id % 98 = 0 then array[row(id, k)] end rs
+         from (select id, k, s from t) q offset 0) i order by k) o",
     "select distinct on (k, hot) id, s from t order by k, hot, s",
     "select distinct s from (select s from t union all select s || (id % 2) from t union all select s || '1' from t) u",
     "select s, k from t union select s, hot from t union select s, k from t",
@@ -31,7 +31,7 @@ const ORDERED: &[&str] = &[
 
 /// Those whose rows may come in any.
 const UNORDERED: &[&str] = &[
-    "select k, count(*), min(s), array_agg(id), string_agg(left(s, 2), '' order by s), count(distinct hot) from t group by k",
+    "select k, count(*), min(s), array_agg(id), string_agg(left(s, 2), '' order by s), count(distinct hot) from t where k > 0 group by k",
     "select hot + 0, sum(id) filter (where id % 2 = 0), max(s) from t group by 1",
     "select k, hot, grouping(k, hot), count(*) from t group by cube (k, hot)",
     "select a.s, b.s from t a join t b on a.k + 0 = b.k + 0",
