@@ -119,6 +119,7 @@ impl Fleet {
         self.look_after_restored()?;
         let nodes: Vec<NodeId> = self.places.keys().copied().collect();
         for node in nodes {
+            let _in_its_log_lines = tracing::error_span!("node", id = node.0, at = ?self.now).entered();
             let place = self.places.get_mut(&node).expect("every node has a place");
             match place {
                 Place::Up(_, Some(until)) if *until > self.now => {}
