@@ -69,7 +69,8 @@ impl Doubt {
     pub(crate) fn heard(&mut self, m: &Message) -> bool {
         if m.msg_type == MessageType::MsgHeartbeat && m.reject_hint == self.number {
             self.proven = self.proven.max(Some(m.term));
-            self.target = self.target.max(Some(m.index));
+            // Each proof is enough by itself. Under load the newest may always be ahead.
+            self.target = Some(self.target.map_or(m.index, |upto| upto.min(m.index)));
         }
         let taken = self.proven.is_some_and(|term| m.term >= term);
         if taken {
@@ -112,10 +113,18 @@ struct Doubter {
 impl Doubters {
     /// A follower is in doubt. `proven`: the leader is a quorum by itself.
     pub(crate) fn doubts(&mut self, follower: u64, number: u64, now: u64, proven: bool) {
-        if self.0.get(&follower).is_none_or(|d| d.number != number) {
-            let doubter = Doubter { number, since: now, answered: BTreeSet::new(), proven };
-            self.0.insert(follower, doubter);
+        match self.0.get_mut(&follower).filter(|d| d.number == number) {
+            // The other voters may have left since.
+            Some(known) => known.proven |= proven,
+            None => {
+                _ = self.0.insert(follower, Doubter { number, since: now, answered: BTreeSet::new(), proven })
+            }
         }
+    }
+
+    /// Did its last answer say that it is in doubt?
+    pub(crate) fn contains(&self, follower: u64) -> bool {
+        self.0.contains_key(&follower)
     }
 
     /// A follower is not in doubt.
@@ -262,5 +271,17 @@ mod tests {
         assert!(Doubt::new(21).heard(&heartbeat(&doubters)) && tally.marked(4).is_empty());
         doubters.trusts(3);
         assert_eq!(heartbeat(&doubters).reject_hint, 0);
+    }
+
+    #[test]
+    fn a_leader_that_has_become_the_only_voter_needs_no_quorum_and_its_first_proof_counts() {
+        let (mut doubters, mut doubt) = (Doubters::default(), Doubt::new(9));
+        doubters.doubts(3, 9, 100, false);
+        doubters.doubts(3, 9, 200, true);
+        for last in [40, 50] {
+            let mut m = Message { msg_type: MessageType::MsgHeartbeat, to: 3, term: 5, ..Message::default() };
+            doubters.prove(&mut m, last);
+            assert!(doubt.heard(&m) && doubt.target == Some(40));
+        }
     }
 }

@@ -15,6 +15,7 @@
 //!   C1  An entry is applied only when it is durable here and committed (raft-rs: committed and persisted).
 //!   C2  A proposer hears `Ok` only after the entry it proposed, with the term it was proposed under, was applied.
 //!   C3  A proposer hears `NotLeader` or `Overloaded` only if its entry is in no log and never will be.
+//!       Five election timeouts after the leadership was lost, one that still waits hears `Ambiguous`.
 //!   C4  A vote or an append acknowledgement leaves only after what it promises is durable.
 //!   C5  Entries reach the state machine in index order without gaps, each exactly once per life of the process; a
 //!       snapshot stands for all entries up to its index.

@@ -52,7 +52,8 @@ pub enum Step {
 pub(crate) struct Learner {
     pub(crate) behind: u64,
     pub(crate) is_there: bool,
-    pub(crate) gets_snapshot: bool,
+    /// It gets a snapshot, or is in doubt (C9): as a voter it would count for nothing yet.
+    pub(crate) is_being_filled: bool,
 }
 
 /// What to do next.
@@ -116,7 +117,7 @@ pub(crate) fn next(
         if !learner.is_there {
             return Next::Wait(format!("node {new} was not heard of lately"));
         }
-        if learner.gets_snapshot || learner.behind > BEHIND_MAX {
+        if learner.is_being_filled || learner.behind > BEHIND_MAX {
             return Next::Wait(format!("node {new} is being filled"));
         }
     }
@@ -281,7 +282,7 @@ mod tests {
         nodes(list).into_iter().collect()
     }
 
-    const READY: Learner = Learner { behind: 3, is_there: true, gets_snapshot: false };
+    const READY: Learner = Learner { behind: 3, is_there: true, is_being_filled: false };
 
     /// Goes on until there is nothing to do. Returns the groups on the way.
     fn walk(from: &Members, wanted: &BTreeSet<NodeId>, me: u32) -> (Vec<Members>, Next) {
@@ -339,7 +340,7 @@ mod tests {
         for learner in [
             Learner { behind: BEHIND_MAX + 1, ..READY },
             Learner { is_there: false, ..READY },
-            Learner { gets_snapshot: true, ..READY },
+            Learner { is_being_filled: true, ..READY },
         ] {
             assert!(matches!(next_with(learner), Next::Wait(_)), "{learner:?}");
         }

@@ -34,6 +34,8 @@ const HURRY_TICKS_MIN: usize = 2;
 const HURRY_TICKS_SPREAD: u64 = 5;
 /// By how many ticks the replicas of a lost leader are apart in their first try, so that they do not split the vote.
 const RANK_TICKS: usize = 2;
+/// Election timeouts for which a former leader's proposals wait for their outcome. It may have left the group, and never hear it.
+const OUTCOME_WAIT_TIMEOUTS: usize = 5;
 /// Bytes of entries in one message.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// Messages with entries on their way to a follower; at the bound it gets no more until it answers.
@@ -119,6 +121,8 @@ pub(crate) struct Replica {
     role: Role,
     /// Proposals in the log and not yet applied, by index.
     waiting: BTreeMap<LogIndex, Waiting>,
+    /// Ticks for which they have waited since this replica led.
+    deposed_ticks: usize,
     /// Of a leader.
     pace: Pace,
     unpersisted: VecDeque<Unpersisted>,
@@ -191,6 +195,7 @@ impl Replica {
             raft,
             role: Role::Follower(term, None),
             waiting: BTreeMap::new(),
+            deposed_ticks: 0,
             pace: Pace::default(),
             unpersisted: VecDeque::new(),
             applied,
@@ -331,6 +336,11 @@ impl Replica {
         if self.hibernates() {
             return false;
         }
+        let is_deposed = !self.waiting.is_empty() && !self.is_leader();
+        self.deposed_ticks = if is_deposed { self.deposed_ticks + 1 } else { 0 };
+        if self.deposed_ticks >= OUTCOME_WAIT_TIMEOUTS * env.config.election_ticks {
+            self.abandon("the leadership was lost, and no other leader has said what became of the entry");
+        }
         if let Some(doubt) = &mut self.doubt
             && doubt.tick()
         {
@@ -398,7 +408,9 @@ impl Replica {
             }
             return;
         }
-        let doubts = m.msg_type == MsgHeartbeatResponse && m.reject;
+        // It is in doubt, and says its number; or it is blank.
+        let lacks = m.msg_type == MsgHeartbeatResponse && m.reject;
+        let doubts = lacks && m.reject_hint != 0;
         if m.msg_type == MsgHeartbeatResponse && self.is_leader() && m.term == self.raft.raft.term {
             match doubts {
                 true => {
@@ -446,8 +458,8 @@ impl Replica {
                 self.promised_until = self.promised_until.max(env.now.saturating_add(env.terms.promise_ns));
             }
             (MsgHeartbeatResponse, Some(stamp)) if self.raft.raft.term == term => {
-                if doubts {
-                    self.follower_in_doubt(from);
+                if lacks {
+                    self.follower_lacks(from);
                 }
                 self.acked(from, stamp, env)
             }
@@ -457,7 +469,7 @@ impl Replica {
 
     /// A follower says that it may lack what it had acknowledged. While something is under way to it, it will hear by that
     /// where its log and this one part; in an idle group it is sent an append by itself.
-    fn follower_in_doubt(&mut self, from: u64) {
+    fn follower_lacks(&mut self, from: u64) {
         let raft = &mut self.raft.raft;
         let level = raft.prs().get(from).is_some_and(|p| p.matched == raft.raft_log.last_index());
         if raft.state == StateRole::Leader && level {
@@ -867,6 +879,7 @@ impl Replica {
                 }
                 MessageType::MsgHeartbeatResponse => {
                     self.mark_idle(&mut m);
+                    m.reject = self.is_blank();
                     if let Some(doubt) = &self.doubt {
                         doubt.sign(&mut m);
                     }

@@ -367,13 +367,18 @@ impl Store {
         self.active.insert(shard);
     }
 
+    /// A blank replica where there is none: if the node has lost something, there may have been one (C9).
+    fn create_missing(&mut self, shard: ShardId) {
+        self.create_blank(shard, self.config().recovering || self.config().amnesic);
+    }
+
     fn create_blank(&mut self, shard: ShardId, doubtful: bool) {
         if self.removing.contains(&shard) && !self.groups.contains_key(&shard) {
             return;
         }
         let shared = self.env.shared.clone();
         let acknowledged = Extent::of(&*shared.log, shard).end(&*shared.log, shard);
-        let past = Past { doubtful: doubtful || self.config().amnesic, acknowledged };
+        let past = Past { doubtful, acknowledged };
         match Replica::new(shard, GroupStorage::blank(shard, shared), 0, past, &self.env) {
             Ok(replica) => {
                 tracing::info!(%shard, "a blank replica waits for a snapshot");
@@ -509,7 +514,7 @@ impl Store {
             }),
             Event::WakeWith(nodes) => self.wake_with(&nodes),
             Event::Expect(shard) if self.groups.contains_key(&shard) => {}
-            Event::Expect(shard) => self.create_blank(shard, self.config().recovering),
+            Event::Expect(shard) => self.create_missing(shard),
             Event::StatusOf(shards, reply) => {
                 let shards = shards.unwrap_or_else(|| self.awake.iter().copied().collect());
                 let _ = reply.send(
@@ -573,7 +578,7 @@ impl Store {
         }
         let is_logged = !Extent::of(&*self.env.shared.log, shard).is_untouched();
         if !is_logged || speaking >= BLANK_OVER_LOG_AFTER_TIMEOUTS * election {
-            self.create_blank(shard, self.config().recovering);
+            self.create_missing(shard);
         }
     }
 
@@ -592,7 +597,7 @@ impl Store {
         let end = extent.end(&**log, shard);
         let is_logged = log.hard_state(shard).is_some() || !extent.is_untouched();
         if is_logged && !self.groups.contains_key(&shard) {
-            self.create_blank(shard, self.config().recovering);
+            self.create_missing(shard);
         }
         let refused = match self.groups.get(&shard) {
             None => "it is not on this node",
@@ -734,8 +739,8 @@ impl Store {
                 self.active.insert(shard);
             }
             if group.needs_snapshot && !group.waits_for_disk() {
-                // In doubt, so that it tells a leader that has nothing more to send.
-                self.create_blank(shard, true);
+                let doubtful = group.is_in_doubt();
+                self.create_blank(shard, doubtful);
             }
             for (new, doubtful) in created {
                 let shard = new.shard;

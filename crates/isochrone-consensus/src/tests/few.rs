@@ -90,6 +90,20 @@ impl Trio {
         status.try_recv().unwrap().remove(&SHARD).unwrap()
     }
 
+    /// One step towards these voters.
+    fn change(&mut self, leader: usize, voters: &[NodeId]) -> Step {
+        let mut step = self.nodes[leader].handle.change_members(SHARD, voters.to_vec());
+        self.for_ms(100);
+        step.try_recv().unwrap().unwrap()
+    }
+
+    /// Cuts a follower off, and lets the group go on without it.
+    fn leave_out(&mut self, leader: usize, away: usize) {
+        self.off.insert(away);
+        let others = Vec::from_iter(VOTERS.into_iter().filter(|n| *n != VOTERS[away]));
+        self.until("it has left", |t| t.change(leader, &others) == Step::Done);
+    }
+
     fn propose(&mut self, leader: usize, count: usize) {
         for _ in 0..count {
             let mut answer = self.nodes[leader].propose(b"x");
@@ -422,22 +436,50 @@ fn c12_a_replica_that_returns_gets_a_snapshot_for_what_only_members_apply() {
     let mut t = Trio::new(3);
     let leader = t.leader();
     let away = (leader + 1) % 3;
-    let change = |t: &mut Trio, voters: &[NodeId]| {
-        let mut step = t.nodes[leader].handle.change_members(SHARD, voters.to_vec());
-        t.for_ms(100);
-        step.try_recv().unwrap()
-    };
-    t.off.insert(away);
-    let others = Vec::from_iter(VOTERS.into_iter().filter(|n| *n != VOTERS[away]));
-    t.until("it has left", |t| change(t, &others) == Ok(Step::Done));
+    t.leave_out(leader, away);
     t.propose(leader, 1);
     let mut merged = t.nodes[leader].propose(b"merge");
     t.until("the merge", |_| merged.try_recv().is_ok());
     t.off.clear();
-    change(&mut t, &VOTERS).unwrap();
-    t.until("a snapshot", |t| !t.nodes[away].machine.installs.lock().unwrap().is_empty());
+    t.change(leader, &VOTERS);
+    t.until("a snapshot", |t| {
+        assert!(!t.status(away).doubtful, "it knows what it has acknowledged");
+        !t.nodes[away].machine.installs.lock().unwrap().is_empty()
+    });
     let applied = t.nodes[away].machine.applied.lock().unwrap();
     assert_eq!(applied[&SHARD].last().unwrap().payload, "x");
+}
+
+#[test]
+fn a_learner_in_doubt_votes_only_when_that_is_over() {
+    let mut t = Trio::new(3);
+    let leader = t.leader();
+    let away = (leader + 1) % 3;
+    t.leave_out(leader, away);
+    t.off.clear();
+    assert_eq!(t.change(leader, &VOTERS), Step::UnderWay("adding a learner".into()));
+    t.propose(leader, 3);
+    t.for_ms(500);
+    cut(&mut t, away, 1);
+    t.sent.clear();
+    t.until("it says so", |t| t.sent.iter().any(|(i, _, m)| *i == away && m.reject));
+    t.round();
+    assert_eq!(t.change(leader, &VOTERS), Step::UnderWay(format!("node {} is being filled", VOTERS[away])));
+    t.until("it votes", |t| t.change(leader, &VOTERS) == Step::Done);
+    assert!(!t.status(away).doubtful);
+}
+
+/// It may have been removed from the group meanwhile: then no leader ever speaks to it again.
+#[test]
+fn a_former_leader_that_hears_nothing_gives_its_proposals_up() {
+    let mut t = Trio::new(3);
+    let leader = t.leader();
+    t.off.insert(leader);
+    let mut answer = t.nodes[leader].propose(b"x");
+    let waited_ms = t.until("an answer", |_| {
+        answer.try_recv().is_ok_and(|answer| matches!(answer, Err(ProposeError::Ambiguous(_))))
+    });
+    assert!((5_000..8_000).contains(&waited_ms), "{waited_ms}");
 }
 
 /// Nobody tells a learner that it was removed: it asks, once it hears nothing any more.
