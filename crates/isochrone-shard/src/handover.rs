@@ -13,6 +13,7 @@
 //!       is applied the limit that stands is the old, higher one.)
 //!   G2  Serving is resumed only behind an entry of the same term that was proposed when nothing was in flight: so a
 //!       Release whose answer was lost cannot land after it.
+//!   G3  No Release follows a Freeze. A frozen shard would ignore it and the entry that resumes, and could not be thawed.
 //!
 //! How it fails: proposals that stay in flight for [`IDLE_WAIT_MAX`], and a Release that is refused, leave the shard
 //! served here as before. A Release whose fate is not known leaves it refusing until its leadership changes, or
@@ -150,6 +151,10 @@ impl Shard {
         }
         if !g.inflight.is_empty() {
             return Ok(Evaluated::Blocked(g.blocked(IDLE, Obstacle::Proposals)));
+        }
+        // G3.
+        if g.repl.is_frozen() {
+            return Err(Error::NotServed(format!("shard {} is being merged", self.id)));
         }
         let mut proposal = self.propose_plain(g, Command::Release, Timestamp::MIN);
         // F2: what was told to be closed binds who comes next, as what was read does.

@@ -75,6 +75,20 @@ fn m1_a_freeze_waits_for_prepares_and_cannot_follow_its_thaw() {
 }
 
 #[test]
+fn g3_a_hand_over_gives_way_to_a_freeze_in_flight() {
+    let w = begun();
+    w.hold();
+    let mut freeze: BoxFuture<'_, _> = Box::pin(w.client.administer(b"m", Admin::Merge(Freeze, ID)));
+    let mut over: BoxFuture<'_, _> = Box::pin(w.client.hand_over(RIGHT));
+    assert!(poll(&mut freeze).is_pending() && poll(&mut over).is_pending());
+    w.land_all();
+    w.unhold();
+    assert!(now(freeze).is_ok() && matches!(now(over), Err(Error::NotServed(_))));
+    assert!(step(&w, Abort) && step(&w, Thaw));
+    assert_eq!(w.get(1, "z", w.now()), Ok(None));
+}
+
+#[test]
 fn m2_a_membership_change_aborts_the_merge() {
     let w = begun();
     let left = w.shards.get(LEFT).unwrap();
