@@ -228,10 +228,12 @@ impl AggregateRun {
         x: &mut Exec<'_>,
     ) -> Result<Option<Batch>, Error> {
         loop {
+            if let Some(batch) = self.ready.as_mut().and_then(|(batches, _)| batches.pop_front()) {
+                return Ok(Some(batch));
+            }
             let mut groups = Groups::new(aggregates);
             match &mut self.ready {
                 None => self.later = read_input(&mut groups, input, keys, sets, x).await?,
-                Some((batches, _)) if !batches.is_empty() => return Ok(batches.pop_front()),
                 Some((_, charged)) => {
                     x.state.release(std::mem::take(charged));
                     let Some(later) = &mut self.later else { return Ok(None) };
