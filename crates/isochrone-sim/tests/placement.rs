@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use isochrone_sim::script::placement::{balance, continents, idle_leader_dies};
+use isochrone_sim::script::placement::{balance, compared_under_repeats, continents, idle_leader_dies};
 
 #[test]
 fn a_cluster_balances_and_goes_quiet() {
@@ -19,6 +19,13 @@ fn a_cluster_balances_and_goes_quiet() {
 fn a_hibernating_shard_gets_another_leader() {
     let took = idle_leader_dies(1).unwrap();
     assert!(took < Duration::from_secs(5), "{took:?}");
+}
+
+#[test]
+fn a_repeated_request_for_a_checkpoint_makes_no_replica_look_damaged() {
+    let all = compared_under_repeats(1, 15).unwrap();
+    let count = |agrees| all.iter().filter(|replica| replica.agrees == agrees).count();
+    assert!(count(Some(false)) == 0 && count(Some(true)) > all.len() / 3, "{all:?}");
 }
 
 #[test]

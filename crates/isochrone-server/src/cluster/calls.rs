@@ -26,6 +26,8 @@ pub(super) enum Call {
     Administer(Key, Admin),
     /// M2: answer when you hold this shard durably, frozen at this epoch.
     Frozen(ShardId, u64),
+    /// Log a checkpoint in the shard of a key, which you lead. Answer: its number, a `u64`.
+    Checkpoint(Key),
     /// The hash of your replica at a checkpoint. Answer: `u64`.
     Checksum(ShardId, u64),
     /// Your replica of this shard differs from the majority.
@@ -63,6 +65,10 @@ impl Message for Call {
             Call::MayRefill => out.push(9),
             Call::LogEnds => out.push(10),
             Call::Undrain => out.push(12),
+            Call::Checkpoint(key) => {
+                out.push(13);
+                put_bytes(out, key);
+            }
             Call::Force(shard) => (11, *shard).put(out),
         }
     }
@@ -81,6 +87,7 @@ impl Message for Call {
             10 => Call::LogEnds,
             11 => Call::Force(Message::take(r)?),
             12 => Call::Undrain,
+            13 => Call::Checkpoint(r.key()?),
             _ => return Err(DecodeError::Invalid("call")),
         })
     }
@@ -240,6 +247,7 @@ impl Cluster {
             }
             Call::Administer(key, admin) => encode(self.local.administer(&key, admin).await.map_err(error)),
             Call::Frozen(shard, epoch) => encode(self.hold_frozen((shard, epoch)).await),
+            Call::Checkpoint(key) => encode(self.checkpoint(&key).await),
             Call::Checksum(shard, number) => encode(self.checksum(shard, number).await),
             Call::Differs(shard) => {
                 self.found_damage(format!("the replica of shard {shard} differs from the others"));

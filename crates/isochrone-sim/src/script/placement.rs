@@ -7,12 +7,12 @@ use isochrone_base::{Key, NodeId};
 use isochrone_placement::{Memory, Plan, Survey, Target, plan};
 use isochrone_server::Node;
 use isochrone_txn::kv::{ClockWaits, Error, KvStore, Lock, Snapshot, TxnOptions};
-use isochrone_txn::placement::Placement;
+use isochrone_txn::placement::{Compared, Placement};
 
 use super::{Stage, account_key, bytes, ledger_key, may_retry, number};
-use crate::Options;
 use crate::net::region;
 use crate::time::sleep;
+use crate::{Fault, Options};
 
 const FIRST: NodeId = NodeId(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -163,6 +163,27 @@ pub fn idle_leader_dies(seed: u64) -> Result<Duration, String> {
     stage.until(30 * SECOND, "another leader", |s| s.up().iter().any(|n| s.leads(*n, &account_key(0))))?;
     stage.write(FIRST, 1)?;
     Ok(stage.now() - began)
+}
+
+/// A follower compares the replicas of all shards so often, while one is written and every call arrives twice.
+pub fn compared_under_repeats(seed: u64, rounds: u32) -> Result<Vec<Compared>, String> {
+    let options = Options { nodes: 3, faults: [(Fault::CallAgain, 1_000)].into(), ..Options::quiet(seed) };
+    let mut stage = Stage::open_with(options, false, &[0; 3])?;
+    stage.place(&[(account_key(0), NodeId(2))])?;
+    stage.world.net.set_troubled(true);
+    let _writer = stage.spawn(NodeId(2), |node| async move {
+        for n in 0..i64::MAX {
+            let mut txn = node.store.begin(TxnOptions::default());
+            if txn.put(account_key(0), Some(bytes(n))).is_err() || txn.commit().await.is_err() {
+                sleep(SECOND / 100).await;
+            }
+        }
+    });
+    let mut all = Vec::new();
+    for _ in 0..rounds {
+        all.extend(stage.insist(FIRST, |node| async move { node.cluster.compare_replicas().await })?);
+    }
+    Ok(all)
 }
 
 /// Six nodes in three regions, with all leaders in the first.

@@ -15,7 +15,10 @@ use crate::cluster::Cluster;
 use crate::cluster::calls::Call;
 use crate::cluster::duties::{SECOND, on_disk, tried};
 use crate::cluster::routes::descriptor;
+use crate::services::error;
 
+/// Longest wait for a checkpoint to be logged.
+const CHECKPOINT_WAIT_MAX: Duration = Duration::from_millis(1_500);
 /// Longest wait for a replica's hash.
 const HASH_WAIT_MAX: Duration = Duration::from_secs(60);
 /// A replica looks for the checkpoint so often, with this pause.
@@ -47,17 +50,19 @@ impl Cluster {
 
     /// One row for each voter.
     pub(in crate::cluster) async fn compare(&self, shard: &Descriptor) -> Vec<Compared> {
-        let (number, voters) = (self.env.random.next_u64(), &shard.members.voters);
+        let (key, voters) = (&shard.range.start, &shard.members.voters);
         let mut found: Vec<_> = voters
             .iter()
             .map(|node| Compared { shard: shard.shard, node: *node, checksum: None, agrees: None })
             .collect();
-        if !self.places()
-            || tried("a checkpoint", self.administer(&shard.range.start, Admin::Checkpoint(number)).await)
-                .is_none()
-        {
+        if !self.places() {
             return found;
         }
+        let leader = self.router.leader(key).unwrap_or(self.identity.node);
+        let logged = self.order(leader, &Call::Checkpoint(key.clone()), CHECKPOINT_WAIT_MAX).await;
+        let Some(number) = tried("a checkpoint", logged.inspect_err(|_| self.router.doubt(key))) else {
+            return found;
+        };
         let answers =
             self.order_all::<u64>(voters.clone(), &Call::Checksum(shard.shard, number), HASH_WAIT_MAX).await;
         let sums: Vec<Option<u64>> = answers.into_iter().map(|(_, sum)| sum.ok()).collect();
@@ -80,6 +85,13 @@ impl Cluster {
         }
         metrics::counter!("isochrone_scrubbed_shards_total").increment(1);
         found
+    }
+
+    /// The leader draws the number: a request that arrives twice must not give two entries the same one.
+    pub(in crate::cluster) async fn checkpoint(&self, key: &[u8]) -> Result<u64, Error> {
+        let number = self.env.random.next_u64();
+        self.local.administer(key, Admin::Checkpoint(number)).await.map_err(error)?;
+        Ok(number)
     }
 
     pub(in crate::cluster) async fn checksum(&self, shard: ShardId, number: u64) -> Result<u64, Error> {
