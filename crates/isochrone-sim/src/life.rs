@@ -153,7 +153,6 @@ impl Life {
             ticks(world.clone(), node.clone(), draw),
             news(node.clone(), several),
             Box::pin(operator(world.clone(), node.clone(), life)),
-            deadlocks(node.clone(), several),
             doubts(node.clone(), state.clone(), log_was_cut),
         ]
         .into_iter()
@@ -262,11 +261,9 @@ impl Life {
 
 type Duty = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// What a server does every 100 ms; where the seed says so, with more flushes and collections than it would.
+/// What a server does every 100 ms; where the seed says so, with more flushes than it would.
 fn ticks(world: Arc<World>, node: Arc<Node>, draw: SplitMix64) -> Duty {
     let often = world.options.rate(Fault::Flush) > 0;
-    let collect = world.options.rate(Fault::Collect) > 0;
-    let ttl = Duration::from_millis(world.options.tuning.ttl_ms);
     Box::pin(async move {
         loop {
             sleep(TICK).await;
@@ -275,39 +272,47 @@ fn ticks(world: Arc<World>, node: Arc<Node>, draw: SplitMix64) -> Duty {
             if draw.below(if often { 20 } else { 600 }) == 0 {
                 let _ = node.flush_and_truncate();
             }
-            if collect && draw.below(100) == 0 {
-                let _ = node.collect_garbage(ttl).await;
-            }
         }
     })
 }
 
-/// What a server says to others, and its lease.
+/// What a server says to others.
 fn news(node: Arc<Node>, several: bool) -> Duty {
     Box::pin(async move {
         if !several {
             return;
         }
-        let mut lease = Duration::ZERO;
         loop {
             node.cluster.exchange_news().await;
-            if lease >= RENEW_EVERY {
-                lease = Duration::ZERO;
-                let _ = node.keep_lease().await;
-            }
             sleep(NEWS_EVERY).await;
-            lease += NEWS_EVERY;
         }
     })
 }
 
-/// What a server does about deadlocks over several nodes.
-fn deadlocks(node: Arc<Node>, several: bool) -> Duty {
-    Box::pin(async move {
-        if several {
-            node.cluster.watch_deadlocks().await;
-        }
-    })
+/// Starts what a server does once it serves. As there, each duty is a task: one that waits for a quorum holds no other up.
+fn start_serving_duties(world: &World, node: &Arc<Node>, life: u64) {
+    if world.options.nodes > 1 {
+        let (node, cluster) = (node.clone(), node.cluster.clone());
+        tokio::spawn(async move { cluster.watch_deadlocks().await });
+        tokio::spawn(async move {
+            loop {
+                sleep(RENEW_EVERY).await;
+                let _tried_again = node.keep_lease().await;
+            }
+        });
+    }
+    if world.options.rate(Fault::Collect) > 0 {
+        let (node, ttl) = (node.clone(), Duration::from_millis(world.options.tuning.ttl_ms));
+        let draw = SplitMix64::split(world.options.seed, &format!("collect {}.{life}", node.id));
+        tokio::spawn(async move {
+            loop {
+                sleep(TICK).await;
+                if draw.below(100) == 0 {
+                    let _tried_again = node.collect_garbage(ttl).await;
+                }
+            }
+        });
+    }
 }
 
 /// Forgets that the log was cut when every group has got back what it may have lost. Looks on afterwards: a group may
@@ -328,23 +333,24 @@ fn doubts(node: Arc<Node>, state: Arc<State>, mut doubtful: bool) -> Duty {
 }
 
 async fn work(world: &Arc<World>, node: &Arc<Node>, life: u64, state: &State) -> Result<(), Found> {
-    let node = &Gateway::new(node);
+    let gateway = &Gateway::new(node);
     let at = |stage| *state.stage.lock().expect("one thread") = stage;
     at("begins to serve");
     node.serve().await.map_err(|e| Found::new("SIM4", format!("node {} does not serve: {e:#}", node.id)))?;
+    start_serving_duties(world, node, life);
     at("has clients");
     if world.phase() <= Phase::Chaos {
-        workload::load(world, node, life).await?;
+        workload::load(world, gateway, life).await?;
     }
     if world.phase() == Phase::Core {
-        workload::settle(world, node, &at).await?;
+        workload::settle(world, gateway, &at).await?;
         at("has settled");
         state.settled.store(true, Ordering::Relaxed);
         // The next thing that happens to this life is its end.
         return std::future::pending().await;
     }
     at("looks at everything");
-    workload::last_checks(world, node).await?;
+    workload::last_checks(world, gateway).await?;
     state.checked.store(true, Ordering::Relaxed);
     Ok(())
 }
