@@ -73,7 +73,8 @@ pub struct SimArgs {
     #[arg(long, value_name = "VIRTUAL", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub seconds: u64,
     /// What goes wrong: names, exactly these; all: each seed picks; all,-NAME,..: of all but these; all,NAME: also
-    /// clock-beyond, which all leaves out; none.
+    /// clock-beyond, which all leaves out; none. NAME=N: in every run, every N milliseconds on average, or for faults of
+    /// messages N in a thousand.
     #[arg(long, value_name = "LIST", default_value = "all")]
     pub faults: String,
     /// Writes every event of the run to a file; one seed only.
@@ -164,14 +165,14 @@ fn read(args: &SimArgs) -> Result<Asked> {
         list if list.starts_with("all,") => {
             for name in list.split(',').skip(1) {
                 match name.strip_prefix('-') {
-                    Some(name) => wanted.faults.remove(&fault(name)?),
-                    None => wanted.faults.insert(fault(name)?),
-                };
+                    Some(name) => _ = wanted.faults.remove(&fault(name)?),
+                    None => add_fault(&mut wanted, name)?,
+                }
             }
         }
         list => {
-            wanted.exactly = true;
-            wanted.faults = list.split(',').map(fault).collect::<Result<_>>()?;
+            (wanted.faults, wanted.exactly) = (BTreeSet::new(), true);
+            list.split(',').try_for_each(|word| add_fault(&mut wanted, word))?;
         }
     }
     let bug = match &args.bug {
@@ -186,6 +187,21 @@ fn read(args: &SimArgs) -> Result<Asked> {
         }
     };
     Ok(Asked { wanted, bug })
+}
+
+/// `word` is NAME or NAME=N.
+fn add_fault(wanted: &mut Wanted, word: &str) -> Result<()> {
+    let (name, number) = word.split_once('=').map_or((word, None), |(name, number)| (name, Some(number)));
+    let fault = fault(name)?;
+    wanted.faults.insert(fault);
+    let Some(number) = number else { return Ok(()) };
+    let (range, unit) =
+        fault.numbers().with_context(|| format!("--faults {word}: {name} takes no number"))?;
+    let Some(rate) = number.parse().ok().filter(|rate| range.contains(rate)) else {
+        bail!("--faults {word}: {name} takes {} to {} {unit}", range.start(), range.end());
+    };
+    wanted.rates.insert(fault, rate);
+    Ok(())
 }
 
 fn fault(name: &str) -> Result<Fault> {
@@ -354,7 +370,13 @@ fn again(args: &SimArgs, options: &Options) -> String {
     let joined = |names: Vec<&str>, or: &str| if names.is_empty() { or.to_string() } else { names.join(",") };
     if args.shrink {
         // As small as it was made: what it has, name by name.
-        args.faults = joined(options.faults.keys().map(|f| f.name()).collect(), "none");
+        let with_rate = |f: &Fault| {
+            args.faults
+                .rsplit(',')
+                .find(|word| word.split_once('=').is_some_and(|(name, _)| name == f.name()))
+        };
+        args.faults =
+            joined(options.faults.keys().map(|f| with_rate(f).unwrap_or(f.name())).collect(), "none");
         if options.custom.is_none() {
             args.workload = joined(options.workloads.iter().map(|w| w.name()).collect(), "all");
         }
@@ -482,6 +504,29 @@ mod tests {
         Line::try_parse_from(["sim"].into_iter().chain(line.split(' '))).unwrap().args
     }
 
+    #[test]
+    fn a_fault_with_a_number_is_in_every_run() {
+        for (name, fault) in [("replace", Fault::Replace), ("resize", Fault::Resize), ("drop", Fault::Drop)] {
+            let wanted = read(&parse(&format!("--faults all,{name}=200"))).unwrap().wanted;
+            for seed in 1..100 {
+                assert_eq!(Options::draw(seed, 3, 60, &wanted).rate(fault), 200, "{name}, seed {seed}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_wrong_number_of_a_fault_is_refused() {
+        for (word, says) in [
+            ("kill=0", "kill takes 1 to 3600000 milliseconds between two"),
+            ("kill=1s", "kill takes 1 to 3600000 milliseconds between two"),
+            ("drop=1001", "drop takes 1 to 1000 messages in a thousand"),
+            ("flush=1", "flush takes no number"),
+        ] {
+            let error = read(&parse(&format!("--faults {word}"))).err().unwrap();
+            assert_eq!(error.to_string(), format!("--faults {word}: {says}"));
+        }
+    }
+
     /// Whatever a run was made into, the line that is printed is that run.
     #[test]
     fn what_is_printed_shows_the_run_again() {
@@ -489,6 +534,7 @@ mod tests {
             "--shrink",
             "--shrink --workload append,bank --level external",
             "--shrink --faults drop,kill --nodes 5",
+            "--shrink --faults all,split=200,replace=200",
         ] {
             for seed in 1..20 {
                 let args = SimArgs { seed, ..parse(line) };

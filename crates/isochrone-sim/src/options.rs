@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -189,6 +190,15 @@ impl Fault {
             | Fault::Tuning
             | Fault::Hibernate => Rate::On,
             _ => Rate::Every,
+        }
+    }
+
+    /// The numbers that it may have, and what they count. `None`: it is only on or off.
+    pub fn numbers(self) -> Option<(RangeInclusive<u64>, &'static str)> {
+        match self.rate() {
+            Rate::PerMille => Some((1..=1_000, "messages in a thousand")),
+            Rate::Every => Some((1..=3_600_000, "milliseconds between two")),
+            Rate::On => None,
         }
     }
 
@@ -513,7 +523,9 @@ impl Options {
                 ((on, _), (true, merges)) if *fault == Fault::Split => (on, merges),
                 (drawn, _) => drawn,
             };
-            if on || wanted.exactly {
+            if let Some(rate) = wanted.rates.get(fault) {
+                options.faults.insert(*fault, *rate);
+            } else if on || wanted.exactly {
                 options.faults.insert(*fault, number);
             }
         }
@@ -523,7 +535,8 @@ impl Options {
             matches!(f, Wipe | Refill | OldCopy | Replace | Upgrade | ClockSet | ClocksSet | ClockBeyond)
         };
         if options.rate(Fault::Resize) > 0 && options.faults.keys().any(needs_three) {
-            let resizes = !wanted.exactly && seed.is_multiple_of(4);
+            let may_resize = !wanted.exactly && !wanted.rates.keys().any(needs_three);
+            let resizes = may_resize && (seed.is_multiple_of(4) || wanted.rates.contains_key(&Fault::Resize));
             options.faults.retain(|f, _| if resizes { !needs_three(f) } else { *f != Fault::Resize });
         }
         let tuning = Tuning::draw(&random);
@@ -583,6 +596,8 @@ pub struct Wanted {
     pub workloads: BTreeSet<Workload>,
     /// What may go wrong.
     pub faults: BTreeSet<Fault>,
+    /// Those of `faults` that are in every run, each with its number as in [`Options::faults`].
+    pub rates: BTreeMap<Fault, u64>,
     /// All of it, instead of what the seed picks.
     pub exactly: bool,
     /// All workloads, whatever the seed picks.
@@ -604,6 +619,7 @@ impl Wanted {
         Wanted {
             workloads: Workload::ALL.iter().map(|(w, _)| *w).collect(),
             faults: Fault::ALL.iter().map(|(f, _)| *f).filter(|f| *f != Fault::ClockBeyond).collect(),
+            rates: BTreeMap::new(),
             exactly: false,
             every_workload: false,
             clients: None,
