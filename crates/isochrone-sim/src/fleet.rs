@@ -1,6 +1,7 @@
 //! The nodes of a run: which are up, and a step of virtual time for each.
 
 mod restore;
+mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -76,6 +77,8 @@ pub(crate) struct Fleet {
     restored: Option<(NodeId, Duration)>,
     /// Nodes that have lost something of their logs.
     were_hurt: BTreeSet<NodeId>,
+    /// The cluster began with the release before, and its version has not been raised yet.
+    is_upgrading: bool,
     pub(crate) crashes: u64,
 }
 
@@ -105,6 +108,7 @@ impl Fleet {
             copy: None,
             restored: None,
             were_hurt: BTreeSet::new(),
+            is_upgrading: world.options.rate(Fault::Upgrade) > 0,
             crashes: 0,
         }
     }
@@ -114,6 +118,7 @@ impl Fleet {
         let mut begun = Vec::new();
         self.now += STEP;
         self.world.set_now(self.now);
+        self.look_after_upgrade()?;
         self.world.net.deliver(self.now);
         self.end_failed();
         self.look_after_restored()?;

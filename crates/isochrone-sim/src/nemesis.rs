@@ -8,9 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::NodeId;
-use isochrone_base::version::NEWEST;
 use isochrone_env::SplitMix64;
-use isochrone_storage::Engine;
 
 use crate::fleet::Fleet;
 use crate::life::EPOCH_US;
@@ -182,14 +180,7 @@ impl Nemesis {
             Fault::OldCopy => fleet.copy_or_restore(node),
             Fault::Wipe => fleet.wipe(node),
             Fault::Swap => fleet.swap(node, other),
-            Fault::Upgrade => {
-                let Some(old) = nodes.iter().copied().find(|n| !world.speaks(*n).includes(NEWEST)) else {
-                    return;
-                };
-                world.fault("upgrade", &[u64::from(old.0)]);
-                fleet.end(old, false);
-                world.machines[&old].engine.version().upgrade();
-            }
+            Fault::Upgrade => fleet.upgrade_one(),
             Fault::Sleep => {
                 world.fault("sleep", &[a, long.as_millis() as u64]);
                 fleet.sleep(node, long);

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use isochrone_sim::script::placement::{balance, compared_under_repeats, continents, idle_leader_dies};
+use isochrone_base::version::Speaks;
+use isochrone_sim::script::placement::{
+    balance, compared_under_repeats, continents, idle_leader_dies, news_from,
+};
 
 #[test]
 fn a_cluster_balances_and_goes_quiet() {
@@ -26,6 +29,14 @@ fn a_repeated_request_for_a_checkpoint_makes_no_replica_look_damaged() {
     let all = compared_under_repeats(1, 15).unwrap();
     let count = |agrees| all.iter().filter(|replica| replica.agrees == agrees).count();
     assert!(count(Some(false)) == 0 && count(Some(true)) > all.len() / 3, "{all:?}");
+}
+
+/// V2. The upgrade was finished while it had neither a replica nor a lease, and its stream stayed open.
+#[test]
+fn a_connected_node_of_an_old_release_is_refused() {
+    assert_eq!(news_from(1, Speaks::OURS).unwrap(), Ok(()));
+    let why = news_from(1, Speaks::default()).unwrap().unwrap_err();
+    assert!(why.contains("that release speaks versions up to 1"), "{why}");
 }
 
 #[test]

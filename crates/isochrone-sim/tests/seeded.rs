@@ -116,6 +116,13 @@ fn seed_1034_leaderships_do_not_go_to_who_leaves() {
     run(Options::draw(1034, 3, 40, &Wanted::all())).unwrap();
 }
 
+/// An upgrade finished without a node that was cut off and had lost its replicas.
+#[test]
+fn seed_43000645_an_upgrade_finishes_without_a_gateway() {
+    let wanted = Wanted { workloads: BTreeSet::from([Workload::Log]), ..Wanted::all() };
+    run(Options::draw(43_000_645, 3, 60, &wanted)).unwrap();
+}
+
 /// The same, of lists with clocks that may be beyond their bound (`--workload append --faults all,clock-beyond`).
 #[test]
 fn seeds_of_clocks_beyond_their_bound() {

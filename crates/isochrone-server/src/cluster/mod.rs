@@ -419,6 +419,10 @@ impl Cluster {
                 return Err("only members of the cluster may ask this".into());
             }
             this.admit(from.node)?;
+            if from.node.0 != 0 {
+                // V2: its stream may have been opened before the version was raised.
+                this.fits(from.speaks)?;
+            }
             match kind {
                 Kind::Call => Ok(this.obey(from.node, Call::decode(body).map_err(|e| e.to_string())?).await),
                 Kind::Shard => this.shard_request(from.node, body).await,

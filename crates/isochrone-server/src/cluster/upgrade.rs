@@ -5,7 +5,8 @@
 //!                                     └──▶ every other node stores it when it hears of it, and says so in turn
 //!
 //! Who belongs to the cluster (V2): nodes whose lease runs, nodes that shall vote, and members of shards. One that is away
-//! counts as well: what its release was when it was heard last. Others find the door closed until they have a newer release.
+//! counts as well: what its release was when it was heard last. Any other node of an old release is refused, when it connects
+//! and on each call over a stream that it still has. So it gets no lease, and serves nothing.
 //!
 //! How it fails: nothing is raised while somebody does not speak the version, or is not known; asking again is harmless.
 

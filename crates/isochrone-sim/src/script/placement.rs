@@ -3,9 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use isochrone_base::version::Speaks;
 use isochrone_base::{Key, NodeId};
+use isochrone_net::Hello;
 use isochrone_placement::{Memory, Plan, Survey, Target, plan};
 use isochrone_server::Node;
+use isochrone_server::cluster::message::{Kind, Message, News};
 use isochrone_txn::kv::{ClockWaits, Error, KvStore, Lock, Snapshot, TxnOptions};
 use isochrone_txn::placement::{Compared, Placement};
 
@@ -184,6 +187,15 @@ pub fn compared_under_repeats(seed: u64, rounds: u32) -> Result<Vec<Compared>, S
         all.extend(stage.insist(FIRST, |node| async move { node.cluster.compare_replicas().await })?);
     }
     Ok(all)
+}
+
+/// What a node of a cluster at the newest version answers to the news of a connected peer that speaks these versions.
+pub fn news_from(seed: u64, speaks: Speaks) -> Result<Result<(), String>, String> {
+    let mut stage = Stage::open(seed, false, [0; 3])?;
+    let hello = Hello { speaks, ..stage.world.hello(NodeId(2)) };
+    let news = News { node: hello.node, version: speaks.oldest, ..News::default() };
+    let payload = Kind::News.wrap(&news.encode());
+    stage.play(FIRST, "it answers", |node| async move { node.cluster.call(hello, payload).await.map(drop) })
 }
 
 /// Six nodes in three regions, with all leaders in the first.
