@@ -24,6 +24,11 @@ impl Replicas {
         self.0.remove(&node);
     }
 
+    /// Has this node been up?
+    pub(crate) fn has_seen(&self, node: NodeId) -> bool {
+        self.0.contains_key(&node)
+    }
+
     /// Has this node any?
     pub(crate) fn has_some(&self, node: NodeId) -> bool {
         self.0.get(&node).is_some_and(|all| !all.is_empty())

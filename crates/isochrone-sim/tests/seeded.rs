@@ -116,11 +116,14 @@ fn seed_1034_leaderships_do_not_go_to_who_leaves() {
     run(Options::draw(1034, 3, 40, &Wanted::all())).unwrap();
 }
 
-/// An upgrade finished without a node that was cut off and had lost its replicas.
+/// An upgrade finished without a node that was cut off and had lost its replicas; and the first node was upgraded before it had
+/// made the cluster.
 #[test]
-fn seed_43000645_an_upgrade_finishes_without_a_gateway() {
+fn seeds_of_upgrades() {
     let wanted = Wanted { workloads: BTreeSet::from([Workload::Log]), ..Wanted::all() };
-    run(Options::draw(43_000_645, 3, 60, &wanted)).unwrap();
+    for seed in [43_000_645, 44_000_915] {
+        run(Options::draw(seed, 3, 60, &wanted)).unwrap();
+    }
 }
 
 /// The same, of lists with clocks that may be beyond their bound (`--workload append --faults all,clock-beyond`).

@@ -15,6 +15,10 @@ impl Fleet {
     /// Restarts one node with the new release, if one has the old.
     pub(crate) fn upgrade_one(&mut self) {
         let Some(old) = self.old_nodes().first().copied() else { return };
+        // Until the first node has started there is no cluster, and `init` would refuse two releases.
+        if old == NodeId(1) && !self.replicas.has_seen(old) {
+            return;
+        }
         self.world.fault("upgrade", &[u64::from(old.0)]);
         self.end(old, false);
         self.world.machines[&old].engine.version().upgrade();
