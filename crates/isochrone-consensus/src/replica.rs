@@ -1,8 +1,10 @@
 //! One replica of a group: raft-rs's node with what it does not know about: leases, doubts about its own log,
 //! snapshots that are being installed, transfers.
 
+mod election;
 mod hibernation;
 mod members;
+mod ready;
 mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -10,30 +12,24 @@ use std::sync::Arc;
 
 use isochrone_base::{Bytes, INIT_TERM, LogIndex, NodeId, ShardId, Term, bank};
 use isochrone_env::Random;
-use raft::eraftpb::{Entry, EntryType, Message, MessageType};
+use raft::eraftpb::{Message, MessageType};
 use raft::{CAMPAIGN_TRANSFER, INVALID_ID, RawNode, StateRole};
 use tokio::sync::oneshot;
 
+use self::election::HURRY_MAX;
 use self::hibernation::Hibernation;
+use self::ready::{Installing, Unpersisted};
 use self::transfer::Transfer;
 use crate::doubt::{self, Doubt, Doubters, Tally};
-use crate::group::{GroupStatus, GroupStorage, Progress, Shared, to_log_entry};
+use crate::group::{GroupStatus, GroupStorage, Progress, Shared};
 use crate::inbox::ProposeError;
 use crate::lease::{self, Lease, Terms};
-use crate::log::{HardState, LogBatch};
 use crate::membership;
 use crate::pace::Pace;
 use crate::store::{Output, StoreConfig};
 use crate::wire::node;
-use crate::{ApplyError, CommittedEntry, Install, NewGroup, OutgoingSnapshot, Role, SnapshotMeta, metrics};
+use crate::{OutgoingSnapshot, Role, SnapshotMeta, metrics};
 
-/// Elections that are tried again after a few ticks instead of a whole timeout, once a leader is known to be gone.
-const HURRY_MAX: u32 = 6;
-/// Ticks between such elections: from this, and below this plus [`HURRY_TICKS_SPREAD`].
-const HURRY_TICKS_MIN: usize = 2;
-const HURRY_TICKS_SPREAD: u64 = 5;
-/// By how many ticks the replicas of a lost leader are apart in their first try, so that they do not split the vote.
-const RANK_TICKS: usize = 2;
 /// Election timeouts for which a former leader's proposals wait for their outcome. It may have left the group, and never hear it.
 const OUTCOME_WAIT_TIMEOUTS: usize = 5;
 /// Bytes of entries in one message.
@@ -75,32 +71,6 @@ pub(crate) struct Waiting {
     pub(crate) bytes: usize,
     pub(crate) reply: oneshot::Sender<Result<LogIndex, ProposeError>>,
 }
-
-/// A ready that is in a log batch.
-struct Unpersisted {
-    batch: u64,
-    ready: u64,
-    /// Its first entry; `u64::MAX`: none.
-    first: LogIndex,
-    /// The log's last entry behind it.
-    last: LogIndex,
-    /// The hard state's term behind it.
-    term: Term,
-    /// What may leave when it is durable.
-    messages: Vec<Message>,
-}
-
-/// A snapshot that Raft has accepted (C8).
-struct Installing {
-    meta: SnapshotMeta,
-    ready: u64,
-    started: bool,
-    /// The acknowledgement: leaves when the snapshot is installed.
-    messages: Vec<Message>,
-}
-
-/// What changes whenever raft-rs draws an election timeout.
-type Shape = (Term, StateRole, u64);
 
 /// The end of a log: term and index of its last entry. Of two logs the one with the greater end is more up to date.
 pub type LogEnd = (Term, LogIndex);
@@ -207,9 +177,9 @@ impl Replica {
             lease: Lease::default(),
             given_up_term: 0,
             installing: None,
-            // A vote may have been lost with the log's end, at most in the next term.
             doubted_upto: 0,
             kept_upto: 0,
+            // A vote may have been lost with the log's end, at most in the next term.
             voted_term_max: if doubt.is_some() { term + 1 } else { 0 },
             doubt,
             tally: Tally::default(),
@@ -263,69 +233,8 @@ impl Replica {
         self.is_in_doubt() || self.applied < self.doubted_upto
     }
 
-    pub(crate) fn has_ready(&self) -> bool {
-        self.installing.is_none() && !self.needs_snapshot && self.raft.has_ready()
-    }
-
     fn is_leader(&self) -> bool {
         self.raft.raft.state == StateRole::Leader
-    }
-
-    fn shape(&self) -> Shape {
-        let raft = &self.raft.raft;
-        (raft.term, raft.state, raft.leader_id)
-    }
-
-    /// Campaigns at once; a group of one leads by that.
-    pub(crate) fn campaign(&mut self, env: &Env) -> Result<(), String> {
-        if !self.is_alone() && (!self.fresh || self.lacks_acknowledged() || self.is_blank()) {
-            return Ok(()); // it may have promised: it takes its turn
-        }
-        if !self.raft.store().members().voters.contains(&env.config.node) {
-            return Ok(()); // a split behind the entry by which this node left
-        }
-        let shape = self.shape();
-        self.raft.campaign().map_err(|e| format!("shard {}: {e}", self.shard))?;
-        self.hurry = HURRY_MAX;
-        self.drawn_again(shape, env);
-        if !self.is_alone() {
-            self.try_again_soon(env);
-        }
-        Ok(())
-    }
-
-    /// raft-rs draws its election timeout from the thread's generator whenever it resets; a run must be a function of
-    /// its seed (D3, D14). Every reset changes the shape.
-    fn drawn_again(&mut self, before: Shape, env: &Env) {
-        if self.shape() != before {
-            self.draw_timeout(env);
-        }
-    }
-
-    fn draw_timeout(&mut self, env: &Env) {
-        let ticks = env.config.election_ticks + env.below(env.config.election_ticks as u64) as usize;
-        self.raft.raft.set_randomized_election_timeout(ticks);
-    }
-
-    fn try_again_soon(&mut self, env: &Env) {
-        if self.hurry > 0 && matches!(self.raft.raft.state, StateRole::PreCandidate | StateRole::Candidate) {
-            self.hurry -= 1;
-            let ticks = HURRY_TICKS_MIN + env.below(HURRY_TICKS_SPREAD) as usize;
-            let timeout = self.raft.raft.randomized_election_timeout();
-            self.raft.raft.election_elapsed = timeout.saturating_sub(ticks);
-        }
-    }
-
-    /// When this replica may vote, as far as promises go.
-    fn may_vote_at(&self, env: &Env) -> u64 {
-        let restart = if self.fresh { 0 } else { env.started.saturating_add(env.terms.restart_ns) };
-        self.promised_until.max(restart)
-    }
-
-    /// No leader was heard of for an election timeout.
-    fn is_overdue(&self) -> bool {
-        let raft = &self.raft.raft;
-        raft.election_elapsed + 1 >= raft.randomized_election_timeout()
     }
 
     pub(crate) fn tick(&mut self, env: &Env) -> bool {
@@ -560,266 +469,8 @@ impl Replica {
         self.raft.mut_store().truncate(upto)
     }
 
-    /// Log batches up to this one are durable.
-    pub(crate) fn durable(&mut self, upto: u64, env: &Env, out: &mut Output) {
-        let mut last_ready = None;
-        while self.unpersisted.front().is_some_and(|u| u.batch <= upto) {
-            let done = self.unpersisted.pop_front().expect("front was there");
-            last_ready = Some((done.ready, done.last));
-            self.durable_term = self.durable_term.max(done.term);
-            self.send(done.messages, env, out);
-        }
-        let Some((ready, last)) = last_ready else { return };
-        self.raft.on_persist_ready(ready);
-        // What a later batch writes anew is not in the log yet.
-        let behind = self.unpersisted.iter().map(|u| u.first - 1).min().unwrap_or(LogIndex::MAX);
-        self.raft.mut_store().trim_cache(last.min(behind));
-        if let Some(installing) = &mut self.installing
-            && !installing.started
-            && installing.ready <= ready
-        {
-            installing.started = true;
-            let meta = installing.meta.clone();
-            out.installs.push(Install { shard: self.shard, meta, machine: env.shared.machine.clone() });
-        }
-    }
-
-    /// The snapshot is installed, if it is the one that is waited for.
-    pub(crate) fn installed(&mut self, new: &NewGroup, env: &Env, out: &mut Output) -> Result<(), String> {
-        let Some(installing) = self.installing.take_if(|i| i.started) else {
-            return Err("no snapshot was being installed".into());
-        };
-        let index = installing.meta.index;
-        if new.applied != index || new.shard != self.shard {
-            return Err(format!("shard {} was installed up to {}, not {index}", new.shard, new.applied));
-        }
-        self.applied = index;
-        self.raft.mut_store().set_applied(index);
-        self.raft.advance_apply_to(index);
-        self.send(installing.messages, env, out);
-        self.role = Role::Follower(0, None);
-        self.tell_role(env);
-        Ok(())
-    }
-
-    pub(crate) fn is_installing(&self) -> bool {
-        self.installing.is_some()
-    }
-
     pub(crate) fn leads(&self) -> bool {
         self.is_leader()
-    }
-
-    /// Are batches under way that hold something of this replica?
-    pub(crate) fn waits_for_disk(&self) -> bool {
-        !self.unpersisted.is_empty()
-    }
-
-    /// Takes what Raft has ready: entries to the batch, messages out, committed entries to the state machine, at most about
-    /// [`COMMITTED_BYTES_MAX`] of them. Returns the groups that these created, and whether something waits for the batch.
-    pub(crate) fn ready(
-        &mut self,
-        env: &Env,
-        number: u64,
-        batch: &mut LogBatch,
-        out: &mut Output,
-    ) -> Result<(Vec<NewGroup>, bool), ApplyError> {
-        self.tell_role(env);
-        let mut ready = self.raft.ready();
-        self.send(ready.take_messages(), env, out);
-        let (must_sync, ready_number) = (ready.must_sync(), ready.number());
-        let mut messages = ready.take_persisted_messages();
-        if !ready.snapshot().is_empty() {
-            let meta = SnapshotMeta::of_raft(ready.snapshot());
-            // What the log is told in this batch of the time before is outdated.
-            batch.entries.retain(|(s, _)| *s != self.shard);
-            batch.truncate.retain(|(s, _)| *s != self.shard);
-            batch.resets.retain(|(s, ..)| *s != self.shard);
-            // A blank replica over a log that goes on behind the snapshot keeps that end: it acknowledged it.
-            let log = &env.shared.log;
-            let goes_on =
-                self.acknowledged.1 > meta.index && log.term(self.shard, meta.index) == Some(meta.term);
-            if goes_on {
-                batch.truncate.push((self.shard, meta.index));
-                self.kept_upto = self.acknowledged.1;
-            } else {
-                self.kept_upto = 0;
-                batch.resets.push((self.shard, meta.index + 1, meta.term));
-            }
-            self.raft.mut_store().reset(&meta);
-            self.abandon("its entry was replaced by a snapshot");
-            ::metrics::counter!(metrics::SNAPSHOTS_IN).increment(1);
-            let messages = std::mem::take(&mut messages);
-            self.installing = Some(Installing { meta, ready: ready_number, started: false, messages });
-        }
-        let hs = self.raft.raft.hard_state();
-        let hs = HardState { term: hs.term, vote: hs.vote, commit: hs.commit };
-        // C10: with a change of members goes what is known to be committed. And so does that it is committed itself: a replica that
-        // starts again must not need voters any more that are gone for good by then.
-        let is_change = |e: &Entry| e.get_entry_type() != EntryType::EntryNormal;
-        let changes = ready.entries().iter().any(is_change);
-        let settles = ready.committed_entries().iter().any(is_change);
-        if ready.hs().is_some() || self.installing.is_some() || changes || settles {
-            self.raft.mut_store().set_hard_state(hs);
-            if (must_sync || settles) && !bank::has("vote-not-durable") {
-                batch.hard_states.push((self.shard, hs));
-            }
-        }
-        let entries = ready.take_entries();
-        self.raft.mut_store().append(&entries);
-        let new = self.not_kept(&entries, env);
-        if new < entries.len() {
-            batch.entries.extend(entries[new..].iter().map(|e| (self.shard, to_log_entry(e))));
-        } else if !entries.is_empty() {
-            batch.hard_states.push((self.shard, hs)); // what waits for the disk waits for a batch
-        }
-        let first = entries.first().map_or(LogIndex::MAX, |e| e.index);
-        let committed = ready.take_committed_entries();
-        self.raft.advance_append_async(ready);
-        // An answer to a heartbeat says nothing about the log: it does not wait for the disk once the term is durable,
-        // so that a slow disk does not cost the leader its lease.
-        let durable_term = self.durable_term;
-        let at_once = |m: &Message| {
-            (m.msg_type == MessageType::MsgHeartbeatResponse && m.term == durable_term)
-                || (m.msg_type == MessageType::MsgAppendResponse && bank::has("append-acked-before-fsync"))
-        };
-        if must_sync || !self.unpersisted.is_empty() {
-            let (now, later): (Vec<_>, Vec<_>) = messages.into_iter().partition(at_once);
-            self.send(now, env, out);
-            messages = later;
-        }
-        let last = self.raft.store().last();
-        let unpersisted = |batch, messages| Unpersisted {
-            batch,
-            ready: ready_number,
-            first,
-            last,
-            term: hs.term,
-            messages,
-        };
-        if must_sync && bank::has("leader-counts-unsynced") && self.is_leader() {
-            self.unpersisted.push_back(unpersisted(number, messages));
-            self.raft.on_persist_ready(ready_number);
-        } else if must_sync {
-            self.unpersisted.push_back(unpersisted(number, messages));
-        } else if let Some(before) = self.unpersisted.back().map(|u| u.batch) {
-            // In order behind the ready that is still on its way to the disk.
-            self.unpersisted.push_back(unpersisted(before, messages));
-        } else {
-            self.raft.on_persist_ready(ready_number);
-            self.send(messages, env, out);
-        }
-        let created = if committed.is_empty() { Vec::new() } else { self.apply(committed, env)? };
-        if let Some(Doubt { target: Some(upto), .. }) = self.doubt
-            && self.applied >= upto
-        {
-            let term = self.raft.raft.term;
-            tracing::info!(shard = %self.shard, term, upto, "the log holds again what it may have lost");
-            // A vote may have been lost with it, at most in the next term: the one before was durable before it began.
-            self.voted_term_max = self.voted_term_max.max(term + 1);
-            self.doubt = None;
-        }
-        Ok((created, must_sync))
-    }
-
-    /// Bytes of entries applied since the last call.
-    pub(crate) fn take_applied_bytes(&mut self) -> usize {
-        std::mem::take(&mut self.applied_bytes)
-    }
-
-    /// How many of these the log holds already: a replica that was filled keeps the end of its log, and is sent it once more.
-    /// Written again, the first of them would take the rest away.
-    fn not_kept(&mut self, entries: &[Entry], env: &Env) -> usize {
-        let log = &env.shared.log;
-        let is_kept = |e: &&Entry| e.index <= self.kept_upto && log.term(self.shard, e.index) == Some(e.term);
-        let kept = entries.iter().take_while(is_kept).count();
-        if kept < entries.len() {
-            self.kept_upto = 0;
-        }
-        kept
-    }
-
-    fn apply(&mut self, committed: Vec<Entry>, env: &Env) -> Result<Vec<NewGroup>, ApplyError> {
-        let shard = self.shard;
-        let mut members = None;
-        let mut changes = Vec::new();
-        let mut entries = Vec::with_capacity(committed.len());
-        for e in committed {
-            let now = members.as_ref().unwrap_or(self.raft.store().members());
-            let payload = to_log_entry(&e).payload;
-            if !now.contains(env.config.node) && env.shared.machine.is_for_members_only(&payload) {
-                self.needs_snapshot = true;
-                break;
-            }
-            let change = self.change_in(&e, now)?;
-            let changed = change.map(|(change, new)| {
-                changes.extend(change);
-                members = Some(new.clone());
-                new
-            });
-            entries.push(CommittedEntry { index: e.index, term: e.term, payload, members: changed });
-        }
-        if entries.is_empty() {
-            return Ok(Vec::new());
-        }
-        let (first, last) = (entries[0].index, entries[entries.len() - 1].index);
-        assert_eq!(
-            first,
-            self.applied + 1,
-            "C5: entries of shard {shard} reach the state machine without gaps"
-        );
-        ::metrics::counter!(metrics::APPLIED).increment(entries.len() as u64);
-        self.applied_bytes += entries.iter().map(|e| e.payload.len()).sum::<usize>();
-        let created = env.shared.machine.apply(shard, &entries)?;
-        self.applied = last;
-        self.raft.mut_store().set_applied(last);
-        // Behind the state machine: what Raft says because of it may need a snapshot, which shall know it.
-        if let Some(members) = members {
-            self.raft.mut_store().set_members(members);
-        }
-        let mut in_raft = None;
-        for change in &changes {
-            let conf = self.raft.apply_conf_change(change);
-            let conf = conf.map_err(|e| ApplyError { shard, index: last, reason: e.to_string() })?;
-            in_raft = membership::members_of(&conf);
-        }
-        assert!(
-            changes.is_empty() || in_raft.as_ref() == Some(self.raft.store().members()),
-            "raft-rs makes {in_raft:?} of a change of members to {:?}",
-            self.raft.store().members()
-        );
-        self.raft.advance_apply_to(last);
-        let outside = !changes.is_empty() && !self.raft.store().members().voting().contains(&env.config.node);
-        if outside && self.raft.raft.state != StateRole::Follower {
-            // It leads, or asks for votes, with the entry in its log by which it leaves: its part is done.
-            let shape = self.shape();
-            let term = self.raft.raft.term;
-            self.raft.raft.become_follower(term, INVALID_ID);
-            self.drawn_again(shape, env);
-            self.tell_role(env);
-        }
-        if let Role::Leader(term) = self.role
-            && !changes.is_empty()
-            && self.is_leader()
-        {
-            self.fit_lease(term, env);
-        }
-        for entry in &entries {
-            if let Some(waiting) = self.waiting.remove(&entry.index) {
-                self.pace.ended(waiting.bytes);
-                // C2: what was applied at that index is the proposer's own entry only if the term is the same.
-                let answer = if waiting.term == entry.term {
-                    Ok(entry.index)
-                } else {
-                    Err(ProposeError::NotLeader(shard))
-                };
-                let _ = waiting.reply.send(answer);
-            }
-        }
-        while let Some((payload, waiting)) = self.pace.next() {
-            self.propose_now(payload, waiting);
-        }
-        Ok(created)
     }
 
     /// Tells the state machine who leads, if that is new. Before any message or entry of the new role.
@@ -916,32 +567,6 @@ impl Replica {
             self.raft.report_unreachable(u64::from(node.0));
         }
         leads
-    }
-
-    /// The stream to the leader's node broke. The next election begins as soon as the promise to it is over.
-    pub(crate) fn peer_lost(&mut self, node: NodeId, env: &Env) {
-        let lost = u64::from(node.0);
-        if self.raft.raft.leader_id != lost
-            || self.raft.raft.state != StateRole::Follower
-            || self.installing.is_some()
-            || self.is_blank()
-        {
-            return;
-        }
-        let wait_ns = self.may_vote_at(env).saturating_sub(env.now);
-        let wait = wait_ns.div_ceil(env.terms.tick_ns.max(1)) as usize;
-        // The voters that are left take turns, another one first for every shard.
-        let voters = &self.raft.store().members().voters;
-        let left: Vec<NodeId> = voters.iter().copied().filter(|v| *v != node).collect();
-        let count = left.len().max(1);
-        let mine = left.iter().position(|v| *v == env.config.node).unwrap_or(0);
-        let rank = (mine + (self.shard.0 % count as u64) as usize) % count;
-        let election = env.config.election_ticks;
-        let ticks = (wait + 1 + rank * RANK_TICKS).min(3 * election - 1);
-        // raft-rs honours a leader for one election timeout; our promise is what counts (L1, L3).
-        self.raft.raft.set_randomized_election_timeout(election + ticks);
-        self.raft.raft.election_elapsed = election;
-        self.hurry = HURRY_MAX;
     }
 
     pub(crate) fn report_snapshot(&mut self, to: NodeId, ok: bool) -> bool {

@@ -1,0 +1,300 @@
+//! What raft-rs has ready goes to the log, to peers and to the state machine. A message that speaks of the log leaves only when that is durable.
+
+use isochrone_base::{LogIndex, Term, bank};
+use raft::eraftpb::{Entry, EntryType, Message, MessageType};
+use raft::{INVALID_ID, StateRole};
+
+use super::{Env, Replica};
+use crate::doubt::Doubt;
+use crate::group::to_log_entry;
+use crate::inbox::ProposeError;
+use crate::log::{HardState, LogBatch};
+use crate::store::Output;
+use crate::{ApplyError, CommittedEntry, Install, NewGroup, Role, SnapshotMeta, membership, metrics};
+
+/// A ready that is in a log batch.
+pub(super) struct Unpersisted {
+    batch: u64,
+    ready: u64,
+    /// Its first entry; `u64::MAX`: none.
+    first: LogIndex,
+    /// The log's last entry behind it.
+    last: LogIndex,
+    /// The hard state's term behind it.
+    term: Term,
+    /// What may leave when it is durable.
+    messages: Vec<Message>,
+}
+
+/// A snapshot that Raft has accepted (C8).
+pub(super) struct Installing {
+    meta: SnapshotMeta,
+    ready: u64,
+    started: bool,
+    /// The acknowledgement: leaves when the snapshot is installed.
+    messages: Vec<Message>,
+}
+
+impl Replica {
+    pub(crate) fn has_ready(&self) -> bool {
+        self.installing.is_none() && !self.needs_snapshot && self.raft.has_ready()
+    }
+
+    /// Log batches up to this one are durable.
+    pub(crate) fn durable(&mut self, upto: u64, env: &Env, out: &mut Output) {
+        let mut last_ready = None;
+        while self.unpersisted.front().is_some_and(|u| u.batch <= upto) {
+            let done = self.unpersisted.pop_front().expect("front was there");
+            last_ready = Some((done.ready, done.last));
+            self.durable_term = self.durable_term.max(done.term);
+            self.send(done.messages, env, out);
+        }
+        let Some((ready, last)) = last_ready else { return };
+        self.raft.on_persist_ready(ready);
+        // What a later batch writes anew is not in the log yet.
+        let behind = self.unpersisted.iter().map(|u| u.first - 1).min().unwrap_or(LogIndex::MAX);
+        self.raft.mut_store().trim_cache(last.min(behind));
+        if let Some(installing) = &mut self.installing
+            && !installing.started
+            && installing.ready <= ready
+        {
+            installing.started = true;
+            let meta = installing.meta.clone();
+            out.installs.push(Install { shard: self.shard, meta, machine: env.shared.machine.clone() });
+        }
+    }
+
+    /// The snapshot is installed, if it is the one that is waited for.
+    pub(crate) fn installed(&mut self, new: &NewGroup, env: &Env, out: &mut Output) -> Result<(), String> {
+        let Some(installing) = self.installing.take_if(|i| i.started) else {
+            return Err("no snapshot was being installed".into());
+        };
+        let index = installing.meta.index;
+        if new.applied != index || new.shard != self.shard {
+            return Err(format!("shard {} was installed up to {}, not {index}", new.shard, new.applied));
+        }
+        self.applied = index;
+        self.raft.mut_store().set_applied(index);
+        self.raft.advance_apply_to(index);
+        self.send(installing.messages, env, out);
+        self.role = Role::Follower(0, None);
+        self.tell_role(env);
+        Ok(())
+    }
+
+    pub(crate) fn is_installing(&self) -> bool {
+        self.installing.is_some()
+    }
+
+    /// Are batches under way that hold something of this replica?
+    pub(crate) fn waits_for_disk(&self) -> bool {
+        !self.unpersisted.is_empty()
+    }
+
+    /// Takes what Raft has ready: entries to the batch, messages out, committed entries to the state machine, at most about
+    /// [`COMMITTED_BYTES_MAX`] of them. Returns the groups that these created, and whether something waits for the batch.
+    pub(crate) fn ready(
+        &mut self,
+        env: &Env,
+        number: u64,
+        batch: &mut LogBatch,
+        out: &mut Output,
+    ) -> Result<(Vec<NewGroup>, bool), ApplyError> {
+        self.tell_role(env);
+        let mut ready = self.raft.ready();
+        self.send(ready.take_messages(), env, out);
+        let (must_sync, ready_number) = (ready.must_sync(), ready.number());
+        let mut messages = ready.take_persisted_messages();
+        if !ready.snapshot().is_empty() {
+            let meta = SnapshotMeta::of_raft(ready.snapshot());
+            // What the log is told in this batch of the time before is outdated.
+            batch.entries.retain(|(s, _)| *s != self.shard);
+            batch.truncate.retain(|(s, _)| *s != self.shard);
+            batch.resets.retain(|(s, ..)| *s != self.shard);
+            // A blank replica over a log that goes on behind the snapshot keeps that end: it acknowledged it.
+            let log = &env.shared.log;
+            let goes_on =
+                self.acknowledged.1 > meta.index && log.term(self.shard, meta.index) == Some(meta.term);
+            if goes_on {
+                batch.truncate.push((self.shard, meta.index));
+                self.kept_upto = self.acknowledged.1;
+            } else {
+                self.kept_upto = 0;
+                batch.resets.push((self.shard, meta.index + 1, meta.term));
+            }
+            self.raft.mut_store().reset(&meta);
+            self.abandon("its entry was replaced by a snapshot");
+            ::metrics::counter!(metrics::SNAPSHOTS_IN).increment(1);
+            let messages = std::mem::take(&mut messages);
+            self.installing = Some(Installing { meta, ready: ready_number, started: false, messages });
+        }
+        let hs = self.raft.raft.hard_state();
+        let hs = HardState { term: hs.term, vote: hs.vote, commit: hs.commit };
+        // C10: with a change of members goes what is known to be committed. And so does that it is committed itself: a replica that
+        // starts again must not need voters any more that are gone for good by then.
+        let is_change = |e: &Entry| e.get_entry_type() != EntryType::EntryNormal;
+        let changes = ready.entries().iter().any(is_change);
+        let settles = ready.committed_entries().iter().any(is_change);
+        if ready.hs().is_some() || self.installing.is_some() || changes || settles {
+            self.raft.mut_store().set_hard_state(hs);
+            if (must_sync || settles) && !bank::has("vote-not-durable") {
+                batch.hard_states.push((self.shard, hs));
+            }
+        }
+        let entries = ready.take_entries();
+        self.raft.mut_store().append(&entries);
+        let new = self.not_kept(&entries, env);
+        if new < entries.len() {
+            batch.entries.extend(entries[new..].iter().map(|e| (self.shard, to_log_entry(e))));
+        } else if !entries.is_empty() {
+            batch.hard_states.push((self.shard, hs)); // what waits for the disk waits for a batch
+        }
+        let first = entries.first().map_or(LogIndex::MAX, |e| e.index);
+        let committed = ready.take_committed_entries();
+        self.raft.advance_append_async(ready);
+        // An answer to a heartbeat says nothing about the log: it does not wait for the disk once the term is durable,
+        // so that a slow disk does not cost the leader its lease.
+        let durable_term = self.durable_term;
+        let at_once = |m: &Message| {
+            (m.msg_type == MessageType::MsgHeartbeatResponse && m.term == durable_term)
+                || (m.msg_type == MessageType::MsgAppendResponse && bank::has("append-acked-before-fsync"))
+        };
+        if must_sync || !self.unpersisted.is_empty() {
+            let (now, later): (Vec<_>, Vec<_>) = messages.into_iter().partition(at_once);
+            self.send(now, env, out);
+            messages = later;
+        }
+        let last = self.raft.store().last();
+        let unpersisted = |batch, messages| Unpersisted {
+            batch,
+            ready: ready_number,
+            first,
+            last,
+            term: hs.term,
+            messages,
+        };
+        if must_sync && bank::has("leader-counts-unsynced") && self.is_leader() {
+            self.unpersisted.push_back(unpersisted(number, messages));
+            self.raft.on_persist_ready(ready_number);
+        } else if must_sync {
+            self.unpersisted.push_back(unpersisted(number, messages));
+        } else if let Some(before) = self.unpersisted.back().map(|u| u.batch) {
+            // In order behind the ready that is still on its way to the disk.
+            self.unpersisted.push_back(unpersisted(before, messages));
+        } else {
+            self.raft.on_persist_ready(ready_number);
+            self.send(messages, env, out);
+        }
+        let created = if committed.is_empty() { Vec::new() } else { self.apply(committed, env)? };
+        if let Some(Doubt { target: Some(upto), .. }) = self.doubt
+            && self.applied >= upto
+        {
+            let term = self.raft.raft.term;
+            tracing::info!(shard = %self.shard, term, upto, "the log holds again what it may have lost");
+            // A vote may have been lost with it, at most in the next term: the one before was durable before it began.
+            self.voted_term_max = self.voted_term_max.max(term + 1);
+            self.doubt = None;
+        }
+        Ok((created, must_sync))
+    }
+
+    /// Bytes of entries applied since the last call.
+    pub(crate) fn take_applied_bytes(&mut self) -> usize {
+        std::mem::take(&mut self.applied_bytes)
+    }
+
+    /// How many of these the log holds already: a replica that was filled keeps the end of its log, and is sent it once more.
+    /// Written again, the first of them would take the rest away.
+    fn not_kept(&mut self, entries: &[Entry], env: &Env) -> usize {
+        let log = &env.shared.log;
+        let is_kept = |e: &&Entry| e.index <= self.kept_upto && log.term(self.shard, e.index) == Some(e.term);
+        let kept = entries.iter().take_while(is_kept).count();
+        if kept < entries.len() {
+            self.kept_upto = 0;
+        }
+        kept
+    }
+
+    fn apply(&mut self, committed: Vec<Entry>, env: &Env) -> Result<Vec<NewGroup>, ApplyError> {
+        let shard = self.shard;
+        let mut members = None;
+        let mut changes = Vec::new();
+        let mut entries = Vec::with_capacity(committed.len());
+        for e in committed {
+            let now = members.as_ref().unwrap_or(self.raft.store().members());
+            let payload = to_log_entry(&e).payload;
+            if !now.contains(env.config.node) && env.shared.machine.is_for_members_only(&payload) {
+                self.needs_snapshot = true;
+                break;
+            }
+            let change = self.change_in(&e, now)?;
+            let changed = change.map(|(change, new)| {
+                changes.extend(change);
+                members = Some(new.clone());
+                new
+            });
+            entries.push(CommittedEntry { index: e.index, term: e.term, payload, members: changed });
+        }
+        if entries.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (first, last) = (entries[0].index, entries[entries.len() - 1].index);
+        assert_eq!(
+            first,
+            self.applied + 1,
+            "C5: entries of shard {shard} reach the state machine without gaps"
+        );
+        ::metrics::counter!(metrics::APPLIED).increment(entries.len() as u64);
+        self.applied_bytes += entries.iter().map(|e| e.payload.len()).sum::<usize>();
+        let created = env.shared.machine.apply(shard, &entries)?;
+        self.applied = last;
+        self.raft.mut_store().set_applied(last);
+        // Behind the state machine: what Raft says because of it may need a snapshot, which shall know it.
+        if let Some(members) = members {
+            self.raft.mut_store().set_members(members);
+        }
+        let mut in_raft = None;
+        for change in &changes {
+            let conf = self.raft.apply_conf_change(change);
+            let conf = conf.map_err(|e| ApplyError { shard, index: last, reason: e.to_string() })?;
+            in_raft = membership::members_of(&conf);
+        }
+        assert!(
+            changes.is_empty() || in_raft.as_ref() == Some(self.raft.store().members()),
+            "raft-rs makes {in_raft:?} of a change of members to {:?}",
+            self.raft.store().members()
+        );
+        self.raft.advance_apply_to(last);
+        let outside = !changes.is_empty() && !self.raft.store().members().voting().contains(&env.config.node);
+        if outside && self.raft.raft.state != StateRole::Follower {
+            // It leads, or asks for votes, with the entry in its log by which it leaves: its part is done.
+            let shape = self.shape();
+            let term = self.raft.raft.term;
+            self.raft.raft.become_follower(term, INVALID_ID);
+            self.drawn_again(shape, env);
+            self.tell_role(env);
+        }
+        if let Role::Leader(term) = self.role
+            && !changes.is_empty()
+            && self.is_leader()
+        {
+            self.fit_lease(term, env);
+        }
+        for entry in &entries {
+            if let Some(waiting) = self.waiting.remove(&entry.index) {
+                self.pace.ended(waiting.bytes);
+                // C2: what was applied at that index is the proposer's own entry only if the term is the same.
+                let answer = if waiting.term == entry.term {
+                    Ok(entry.index)
+                } else {
+                    Err(ProposeError::NotLeader(shard))
+                };
+                let _ = waiting.reply.send(answer);
+            }
+        }
+        while let Some((payload, waiting)) = self.pace.next() {
+            self.propose_now(payload, waiting);
+        }
+        Ok(created)
+    }
+}
