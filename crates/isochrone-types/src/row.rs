@@ -81,7 +81,8 @@ fn put_typed(tag: u8, d: &Datum, out: &mut Vec<u8>, payload: impl FnOnce(&mut Ve
     put_bytes(out, tag, &inner);
 }
 
-fn put_value(d: &Datum, out: &mut Vec<u8>) {
+/// Appends one value, as tag and payload.
+pub fn encode_value(d: &Datum, out: &mut Vec<u8>) {
     match d {
         Datum::Null => out.push(tag::NULL),
         Datum::Bool(v) => out.push(if *v { tag::TRUE } else { tag::FALSE }),
@@ -126,9 +127,11 @@ fn put_value(d: &Datum, out: &mut Vec<u8>) {
         Datum::Bits(s) => put_typed(tag::BINARY, d, out, |out| crate::bits::send(s, out)),
         Datum::Packed(_, bytes) => put_typed(tag::BINARY, d, out, |out| out.extend_from_slice(bytes)),
         Datum::Record(r) => {
-            put_typed(tag::PARTS, d, out, |out| r.values().iter().for_each(|v| put_value(v, out)))
+            put_typed(tag::PARTS, d, out, |out| r.values().iter().for_each(|v| encode_value(v, out)))
         }
-        Datum::Ranges(r) => put_typed(tag::PARTS, d, out, |out| r.parts().for_each(|v| put_value(&v, out))),
+        Datum::Ranges(r) => {
+            put_typed(tag::PARTS, d, out, |out| r.parts().for_each(|v| encode_value(&v, out)))
+        }
         Datum::Timetz(..) | Datum::Inet(_) | Datum::Enum(..) => put_typed(tag::AS_KEY, d, out, |out| {
             crate::key::encode_key(d, &d.natural_type(), false, out).expect("these types have short keys")
         }),
@@ -171,7 +174,7 @@ fn put_value(d: &Datum, out: &mut Vec<u8>) {
                     a.dimensions().iter().flat_map(|d| [d.lower, d.length]).flat_map(i32::to_le_bytes),
                 );
             }
-            a.items.iter().for_each(|i| put_value(i, &mut inner));
+            a.items.iter().for_each(|i| encode_value(i, &mut inner));
             put_bytes(out, if a.is_plain() { tag::ARRAY } else { tag::SHAPED_ARRAY }, &inner);
         }
     }
@@ -189,18 +192,6 @@ pub fn is_storable(d: &Datum) -> bool {
     }
 }
 
-/// Appends one value, as tag and payload.
-#[inline]
-pub fn encode_value(d: &Datum, out: &mut Vec<u8>) {
-    put_value(d, out);
-}
-
-/// Takes one value from the front; XX001 for bytes that are none.
-#[inline]
-pub fn decode_value(input: &mut &[u8]) -> Result<Datum> {
-    take_value(input)
-}
-
 /// Appends a row: columns by strictly ascending id. NULLs may be stored (so that a column that was added later with a
 /// default, and is absent, can be told from NULL).
 pub fn encode_row(columns: &[(u32, &Datum)], out: &mut Vec<u8>) {
@@ -208,7 +199,7 @@ pub fn encode_row(columns: &[(u32, &Datum)], out: &mut Vec<u8>) {
     out.push(VERSION);
     for (id, datum) in columns {
         put_varint(out, *id as u64);
-        put_value(datum, out);
+        encode_value(datum, out);
     }
 }
 
@@ -279,8 +270,9 @@ fn invalid(what: &'static str) -> Error {
     DecodeError::Invalid(what).into()
 }
 
+/// Takes one value from the front; XX001 for bytes that are none.
 #[inline]
-fn take_value(input: &mut &[u8]) -> Result<Datum> {
+pub fn decode_value(input: &mut &[u8]) -> Result<Datum> {
     let [t] = take_array::<1>(input)?;
     Ok(match t {
         tag::NULL => Datum::Null,
@@ -338,7 +330,7 @@ fn take_typed(input: &mut &[u8], tag: u8) -> Result<Datum> {
     }
     let mut parts = Vec::new();
     while !inner.is_empty() {
-        parts.push(crate::record::nested(|| take_value(&mut inner))?);
+        parts.push(crate::record::nested(|| decode_value(&mut inner))?);
     }
     match ty {
         Type::Composite(_) => crate::record::stored(ty, parts),
@@ -364,7 +356,7 @@ fn take_array_value(input: &mut &[u8], shaped: bool) -> Result<Datum> {
         if matches!(*t, tag::ARRAY | tag::SHAPED_ARRAY) {
             return Err(invalid("array in an array"));
         }
-        items.push(take_value(&mut inner)?);
+        items.push(decode_value(&mut inner)?);
     }
     if !shaped {
         return Ok(Datum::array(element, items));
@@ -419,7 +411,7 @@ pub fn decode_row(bytes: &[u8], wanted: &[(u32, usize)], into: &mut [Datum]) -> 
             }
         }
         if next.0 as u64 == id {
-            into[next.1] = take_value(&mut input)?;
+            into[next.1] = decode_value(&mut input)?;
             match wanted.next() {
                 Some(w) => next = w,
                 None => return Ok(()),
@@ -438,7 +430,7 @@ pub fn decode_row_all(bytes: &[u8]) -> Result<Vec<(u32, Datum)>> {
     let mut out = Vec::new();
     while !input.is_empty() {
         let id = u32::try_from(take_varint(&mut input)?).map_err(|_| invalid("column id"))?;
-        out.push((id, take_value(&mut input)?));
+        out.push((id, decode_value(&mut input)?));
     }
     Ok(out)
 }
