@@ -34,6 +34,17 @@ const SETTINGS_MAX: usize = 10_000;
 const VALUE_BYTES_MAX: usize = 1_024;
 /// The one setting of a node.
 const INTENT: &str = "intent";
+/// In encoded settings, the database of a table for which none is given: the cluster's first.
+const DEFAULT_DATABASE: u32 = 5;
+
+/// Names a table in the whole cluster. Its oid alone does not: a copy of a database has the oids of the original.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct TableRef {
+    /// The oid of its database.
+    pub database: u32,
+    /// Its own.
+    pub oid: u32,
+}
 
 /// What a setting is of; from the widest to the narrowest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -42,12 +53,12 @@ pub enum Target {
     Cluster,
     /// A database, by oid.
     Database(u32),
-    /// A table with its indexes, by oid.
-    Table(u32),
-    /// An index: its table's oid, and its id.
-    Index(u32, u32),
-    /// A partition: its table's oid, and its own.
-    Partition(u32, u32),
+    /// A table with its indexes.
+    Table(TableRef),
+    /// An index of a table, by id.
+    Index(TableRef, u32),
+    /// A partition of a table, by oid.
+    Partition(TableRef, u32),
     /// A node.
     Node(NodeId),
 }
@@ -134,13 +145,18 @@ impl Settings {
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_u64(out, self.0.len() as u64);
         for (target, name, value) in self.iter() {
+            if let Target::Table(table) | Target::Index(table, _) | Target::Partition(table, _) = target
+                && table.database != DEFAULT_DATABASE
+            {
+                [6, table.database, 0].into_iter().for_each(|n| put_u64(out, u64::from(n)));
+            }
             let numbers = match target {
                 Target::Cluster => [0, 0, 0],
                 Target::Database(oid) => [1, oid, 0],
-                Target::Table(oid) => [2, oid, 0],
-                Target::Index(oid, id) => [3, oid, id],
+                Target::Table(table) => [2, table.oid, 0],
+                Target::Index(table, id) => [3, table.oid, id],
                 Target::Node(node) => [4, node.0, 0],
-                Target::Partition(oid, partition) => [5, oid, partition],
+                Target::Partition(table, partition) => [5, table.oid, partition],
             };
             numbers.into_iter().for_each(|n| put_u64(out, u64::from(n)));
             put_bytes(out, name.as_bytes());
@@ -155,13 +171,18 @@ impl Settings {
     pub fn decode(r: &mut Reader) -> Result<Settings, DecodeError> {
         let mut all = BTreeMap::new();
         for _ in 0..r.count(5)? {
-            let target = match [r.u32()?, r.u32()?, r.u32()?] {
+            let (database, numbers) = match [r.u32()?, r.u32()?, r.u32()?] {
+                [6, database, _] => (database, [r.u32()?, r.u32()?, r.u32()?]),
+                numbers => (DEFAULT_DATABASE, numbers),
+            };
+            let table = |oid| TableRef { database, oid };
+            let target = match numbers {
                 [0, ..] => Target::Cluster,
                 [1, oid, _] => Target::Database(oid),
-                [2, oid, _] => Target::Table(oid),
-                [3, oid, id] => Target::Index(oid, id),
+                [2, oid, _] => Target::Table(table(oid)),
+                [3, oid, id] => Target::Index(table(oid), id),
                 [4, node, _] => Target::Node(NodeId(node)),
-                [5, oid, partition] => Target::Partition(oid, partition),
+                [5, oid, partition] => Target::Partition(table(oid), partition),
                 _ => return Err(DecodeError::Invalid("target of a setting")),
             };
             let mut text = || String::from_utf8(r.key()?).map_err(|_| DecodeError::Invalid("text"));

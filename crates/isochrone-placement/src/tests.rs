@@ -206,13 +206,28 @@ fn only_small_cold_neighbours_are_merged() {
     assert_eq!(Vec::from_iter(cluster.is.shards.iter().map(|s| s.at.shard.0)), [1, 2, 4, 5, 7, 8, 9]);
 }
 
+const TABLE: TableRef = TableRef { database: 1, oid: 7 };
+
+#[test]
+fn a_table_of_the_first_database_is_encoded_without_it() {
+    let encoded = |database| {
+        let (mut settings, mut bytes) = (Settings::default(), Vec::new());
+        settings.set(Target::Table(TableRef { database, oid: 7 }), "num_replicas", Some("1")).unwrap();
+        settings.encode(&mut bytes);
+        assert_eq!(Settings::decode(&mut Reader::new(bytes.clone().into())), Ok(settings));
+        bytes
+    };
+    assert_eq!(encoded(5), b"\x01\x02\x07\x00\x0cnum_replicas\x011");
+    assert_eq!(encoded(9), b"\x01\x06\x09\x00\x02\x07\x00\x0cnum_replicas\x011");
+}
+
 #[test]
 fn the_narrowest_zone_wins_setting_by_setting() {
     let mut settings = Settings::default();
     settings.set(Target::Database(1), "num_replicas", Some("5")).unwrap();
-    settings.set(Target::Table(7), "range_max_bytes", Some("1MB")).unwrap();
-    settings.set(Target::Index(7, 1), "num_replicas", Some("1")).unwrap();
-    settings.set(Target::Partition(7, 9), "num_replicas", Some("7")).unwrap();
+    settings.set(Target::Table(TABLE), "range_max_bytes", Some("1MB")).unwrap();
+    settings.set(Target::Index(TABLE, 1), "num_replicas", Some("1")).unwrap();
+    settings.set(Target::Partition(TABLE, 9), "num_replicas", Some("7")).unwrap();
     settings.set_intent(NodeId(2), Some(Intent::Removed));
     settings.set_intent(NodeId(2), None);
     assert_eq!(settings.intent(NodeId(2)), Some(Intent::Removed));
@@ -221,9 +236,9 @@ fn the_narrowest_zone_wins_setting_by_setting() {
     assert_eq!(Settings::decode(&mut Reader::new(bytes.into())).as_ref(), Ok(&settings));
     let spans = BTreeMap::from([
         (Target::Database(1), [101, 102, 103].map(table_range).to_vec()),
-        (Target::Table(7), vec![table_range(103)]),
-        (Target::Index(7, 1), vec![KeyRange::prefix(&index_prefix(103, 1))]),
-        (Target::Partition(7, 9), vec![KeyRange::prefix(&[&index_prefix(103, 1)[..], b"eu"].concat())]),
+        (Target::Table(TABLE), vec![table_range(103)]),
+        (Target::Index(TABLE, 1), vec![KeyRange::prefix(&index_prefix(103, 1))]),
+        (Target::Partition(TABLE, 9), vec![KeyRange::prefix(&[&index_prefix(103, 1)[..], b"eu"].concat())]),
     ]);
     let policy = Policy::new(settings, &spans);
     let zones = policy
@@ -248,5 +263,5 @@ fn bad_values_are_refused() {
     ] {
         assert!(Settings::default().set(Target::Cluster, name, Some(value)).is_err(), "{name} = {value}");
     }
-    assert!(Settings::default().set(Target::Table(1), "dead_after", Some("5s")).is_err());
+    assert!(Settings::default().set(Target::Table(TABLE), "dead_after", Some("5s")).is_err());
 }

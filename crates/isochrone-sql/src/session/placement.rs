@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use isochrone_base::{Key, KeyRange, keyspace, version};
-use isochrone_placement::{CLUSTER_SETTINGS, Constraints, Settings, Spans, Target, ZONE_SETTINGS};
+use isochrone_placement::{CLUSTER_SETTINGS, Constraints, Settings, Spans, TableRef, Target, ZONE_SETTINGS};
 use isochrone_txn::kv::KvStore;
 use isochrone_txn::placement::Placement;
 use isochrone_types::{Datum, Error, SqlState};
@@ -168,8 +168,10 @@ pub(crate) fn check_room(store: &dyn KvStore) -> Result<(), Error> {
 
 /// The keys that these have in a catalog. They change when a table is truncated or rewritten.
 pub(crate) fn spans(root: &CatalogSnapshot, of: Vec<Target>) -> Spans {
-    let stored = |oid| root.everywhere().find_map(|c| c.table_by_oid(oid)).map(|e| &e.table);
-    let id = |oid| stored(oid).map(|table| table.table_id);
+    let stored = |of: TableRef| {
+        Some(&root.everywhere().find(|c| c.database == of.database)?.table_by_oid(of.oid)?.table)
+    };
+    let id = |of| stored(of).map(|table| table.table_id);
     let table =
         |id: u32| KeyRange::new(keyspace::table_prefix(id), keyspace::table_prefix(id.saturating_add(1)));
     let spans = |target| match target {
@@ -181,11 +183,11 @@ pub(crate) fn spans(root: &CatalogSnapshot, of: Vec<Target>) -> Spans {
             let own = all.iter().zip(ends).filter(|((_, database), _)| **database == oid);
             own.map(|((id, _), end)| KeyRange::new(table(*id).start, table(end).start)).collect()
         }
-        Target::Table(oid) => Vec::from_iter(id(oid).map(table)),
-        Target::Index(oid, index) => {
-            Vec::from_iter(id(oid).map(|id| KeyRange::prefix(&keyspace::index_prefix(id, index))))
+        Target::Table(of) => Vec::from_iter(id(of).map(table)),
+        Target::Index(of, index) => {
+            Vec::from_iter(id(of).map(|id| KeyRange::prefix(&keyspace::index_prefix(id, index))))
         }
-        Target::Partition(oid, partition) => stored(oid).map_or_else(Vec::new, |table| {
+        Target::Partition(of, partition) => stored(of).map_or_else(Vec::new, |table| {
             let prefix = |index| keyspace::index_prefix(table.table_id, index);
             table
                 .named_indexes()
@@ -202,6 +204,7 @@ impl Session {
     fn targets(&self, of: &Of) -> Result<Vec<(Target, &'static str)>, Error> {
         let names = self.names();
         let database = (Target::Database(names.snapshot.database), "database");
+        let here = |oid| TableRef { database: names.snapshot.database, oid };
         let mut targets = match of {
             Of::Cluster => Vec::new(),
             Of::Database(name) => {
@@ -212,9 +215,10 @@ impl Session {
             }
             Of::Relation(name) => match names.get(name)? {
                 Found::Stored(Object::Index(table, id)) => {
+                    let table = here(table);
                     vec![(Target::Index(table, id), "index"), (Target::Table(table), "table"), database]
                 }
-                _ => vec![(Target::Table(self.table_named(name)?.oid), "table"), database],
+                _ => vec![(Target::Table(here(self.table_named(name)?.oid)), "table"), database],
             },
             Of::Partition(partition, name) => {
                 let (table, id) = match names.get(name)? {
@@ -228,6 +232,7 @@ impl Session {
                     let message = format!("partition \"{partition}\" of \"{}\" does not exist", name.name);
                     Error::new(SqlState::UNDEFINED_OBJECT, message)
                 })?;
+                let table = here(table);
                 let own = (Target::Partition(table, found.oid), "partition");
                 vec![own, (Target::Index(table, id), "index"), (Target::Table(table), "table"), database]
             }

@@ -98,6 +98,7 @@ async fn tables_come_back_beside_the_live_ones() {
     run(&client, &format!("CREATE TYPE mood AS ENUM ('ok'); CREATE SCHEMA s; CREATE SEQUENCE q; CREATE TABLE d (n int DEFAULT nextval('q'))
         CREATE TABLE t (id serial PRIMARY KEY, v text UNIQUE CHECK (t.v <> ''), m mood DEFAULT 'ok'); CREATE INDEX i ON t (upper(v))
         CREATE TABLE u (t int REFERENCES t, n int GENERATED ALWAYS AS IDENTITY); CREATE PUBLICATION p FOR TABLE t
+        ALTER TABLE t PARTITION BY LIST (id) (PARTITION one VALUES IN (1))
         INSERT INTO t (v) VALUES ('a'), ('b'); INSERT INTO u VALUES (1); ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC
         BACKUP INTO {from}
         UPDATE t SET v = 'c' WHERE id = 2")).await;
@@ -116,6 +117,7 @@ async fn tables_come_back_beside_the_live_ones() {
     for (sql, expected) in [
         ("TABLE t", ""),
         ("SELECT tablename FROM pg_publication_tables", "t"),
+        ("SHOW PARTITIONS FROM TABLE copy", "copy_pkey|one|id|(1)"),
         ("SELECT relacl FROM pg_class WHERE relname = 'copy'", ""),
         (&format!("SELECT count(*) FROM isochrone.changes('{moment}') WHERE op = 'insert'"), "5"),
         (&format!("RESTORE TABLE t {then}"), "42P07"),

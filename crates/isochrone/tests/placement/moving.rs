@@ -119,6 +119,32 @@ async fn the_rows_of_a_partition_are_where_its_zone_says() {
     assert!(refused.unwrap_err().contains("does not exist"));
 }
 
+/// A restored database has the oids of the original.
+#[tokio::test]
+async fn the_zones_of_a_copy_are_its_own() {
+    const OF_T: &str = "SELECT DISTINCT voters FROM isochrone.placement WHERE \"table\" = 't' ORDER BY 1";
+    let nodes = Nodes::start(3).await;
+    let place = nodes.dir.path().join("backups").display().to_string();
+    nodes
+        .sql(1, "CREATE TABLE t (k int PRIMARY KEY) PARTITION BY LIST (k) (PARTITION p VALUES IN (1))")
+        .await;
+    nodes.sql(1, "ALTER TABLE t CONFIGURE ZONE USING num_replicas = 1, constraints = '[+zone=z1]'").await;
+    nodes.sql(1, &format!("BACKUP INTO '{place}'")).await;
+    nodes.sql(1, &format!("RESTORE DATABASE copy FROM '{place}'")).await;
+    let in_copy = async |sql| {
+        let config = format!("host=127.0.0.1 port={} user=root dbname=copy", nodes.addresses(1)[0].port());
+        let client = crate::common::connect(&config.parse().unwrap()).await.unwrap();
+        inspect::rows(&client, sql).await.unwrap()
+    };
+    let shown = in_copy("SHOW ZONE CONFIGURATION FROM TABLE t").await;
+    assert_eq!((shown[0].get(1), shown[0].get(2)), (Some("3"), Some("default")));
+    in_copy("ALTER TABLE t CONFIGURE ZONE USING num_replicas = 1, constraints = '[+zone=z2]'").await;
+    in_copy("ALTER PARTITION p OF TABLE t CONFIGURE ZONE USING constraints = '[+zone=z3]'").await;
+    let singles = "SELECT DISTINCT voters FROM isochrone.placement WHERE num_replicas = 1 ORDER BY 1";
+    nodes.until(1, singles, "{1}; {2}; {3}").await;
+    nodes.until(1, OF_T, "{1}").await;
+}
+
 #[tokio::test]
 async fn zones_place_tables_and_the_page_shows_it() {
     const OF_T: &str = "SELECT voters, leader FROM isochrone.placement WHERE \"table\" = 't'";
