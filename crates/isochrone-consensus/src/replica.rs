@@ -338,6 +338,12 @@ impl Replica {
             let log = &self.raft.raft.raft_log;
             m.commit = m.commit.min(if self.doubt.is_some() { log.committed } else { log.last_index() });
         }
+        if m.msg_type == MsgRequestPreVoteResponse && m.reject && m.commit > self.raft.raft.raft_log.committed
+        {
+            // C10: a refusal says what is committed, which holds in any term. It may be the only word that the voter has left
+            // the group: that one never campaigns, so its term stays behind, and raft-rs would drop the message.
+            m.term = m.term.max(self.raft.raft.term);
+        }
         let (kind, from, term, stamp) = (m.msg_type, m.from, m.term, lease::stamp_of(&m));
         let shape = self.shape();
         // raft-rs refuses what does not fit its state (an unknown peer, a local message type): such a message is

@@ -37,6 +37,31 @@ fn c10_whoever_holds_a_change_knows_that_the_one_before_is_committed() {
     assert_eq!(log.hard_state(SHARD).unwrap().commit, INIT_INDEX + 2);
 }
 
+/// The old voter has the longer log and an older term, and has left the group: it neither grants nor campaigns.
+#[test]
+fn c10_a_candidate_learns_from_a_refusal_that_the_joint_group_was_left() {
+    let mut node = Node::empty(StoreConfig::new(NodeId(1)), Arc::default(), 11);
+    let members = Members { outgoing: vec![NodeId(2)], ..Members::from(vec![NodeId(1)]) };
+    let new = NewGroup { shard: SHARD, members, applied: INIT_INDEX, applied_term: 0, campaign: false };
+    node.store.create_group(new).unwrap();
+    let mut leave = Entry { index: INIT_INDEX + 1, term: 6, ..Entry::default() };
+    leave.set_entry_type(raft::eraftpb::EntryType::EntryConfChangeV2);
+    let mut append = from(2, 1, MessageType::MsgAppend, 6);
+    (append.index, append.log_term, append.commit) = (INIT_INDEX, INIT_TERM, INIT_INDEX);
+    append.entries = vec![leave].into();
+    node.hear(append);
+    node.hear(from(2, 1, MessageType::MsgHeartbeat, 8));
+    let mut refusal = from(2, 1, MessageType::MsgRequestPreVoteResponse, 6);
+    (refusal.reject, refusal.commit, refusal.commit_term) = (true, INIT_INDEX + 1, 6);
+    for _ in 0..100 {
+        node.now += 100 * MS;
+        node.inbox.push(Event::Tick);
+        node.step();
+        node.hear(refusal.clone());
+    }
+    assert_eq!(node.leads(), Some(9));
+}
+
 /// A follower that catches up gets both changes at once, and hears with them that the first one is committed.
 #[test]
 fn c10_however_much_of_a_write_is_on_disk() {
