@@ -33,6 +33,9 @@
 //!   C11  Hibernation only withholds ticks (see `replica::hibernation`).
 //!   C12  A replica that left its group and is added again applies no entry for members only from the time between. It
 //!        becomes blank there, and gets a snapshot ([`StateMachine::is_for_members_only`]).
+//!   C13  A group that a split created here is created again after a restart: its parent's commit index is on disk before its
+//!        own entries, and the parent is neither removed nor replaced by a snapshot until it has applied that far. A blank
+//!        replica in its place would refuse its vote to shorter logs, and could not lead.
 //!
 //! How it fails: C9's doubt is not in the log; a node that is started again before it is over has to be told again
 //! ([`GroupStatus::doubtful`]). A group without a leader gets none while one voter is missing and another in doubt.

@@ -97,6 +97,8 @@ pub(crate) struct Replica {
     pace: Pace,
     unpersisted: VecDeque<Unpersisted>,
     applied: LogIndex,
+    /// The commit index that it was opened with.
+    replays_upto: LogIndex,
     /// Bytes of entries applied since the last [`Replica::take_applied_bytes`].
     applied_bytes: usize,
     hibernation: Hibernation,
@@ -169,6 +171,7 @@ impl Replica {
             pace: Pace::default(),
             unpersisted: VecDeque::new(),
             applied,
+            replays_upto: hs.commit,
             applied_bytes: 0,
             hibernation: Hibernation::default(),
             durable_term,
@@ -419,6 +422,7 @@ impl Replica {
             || sent != *meta
             || self.installing.is_some()
             || self.needs_snapshot
+            || self.is_replaying()
             || self.raft.snap().is_some()
             || !meta.members.contains(env.config.node)
         {

@@ -591,6 +591,11 @@ impl Store {
         reply: oneshot::Sender<Result<(), String>>,
         out: &mut Output,
     ) {
+        if self.active.iter().any(|active| self.groups[active].is_replaying()) {
+            let _ = reply
+                .send(Err(format!("the replica of shard {shard} is not removed now: logs are replayed")));
+            return; // C13
+        }
         // A log that waits for whatever would make its group again: a split, a snapshot, its leader.
         let log = &self.env.shared.log;
         let extent = Extent::of(&**log, shard);

@@ -82,6 +82,11 @@ impl Replica {
         Ok(())
     }
 
+    /// Has it yet to apply what its log said was committed when it was opened? That may create groups (C13).
+    pub(crate) fn is_replaying(&self) -> bool {
+        self.applied < self.replays_upto
+    }
+
     pub(crate) fn is_installing(&self) -> bool {
         self.installing.is_some()
     }
@@ -186,6 +191,9 @@ impl Replica {
             self.send(messages, env, out);
         }
         let created = if committed.is_empty() { Vec::new() } else { self.apply(committed, env)? };
+        if !created.is_empty() {
+            batch.hard_states.push((self.shard, hs)); // C13
+        }
         if let Some(Doubt { target: Some(upto), .. }) = self.doubt
             && self.applied >= upto
         {

@@ -27,6 +27,29 @@ fn messages_wait_for_a_group_that_a_split_creates_a_moment_later() {
 }
 
 #[test]
+fn c13_a_split_is_applied_again_after_a_restart_before_its_replica_is_removed() {
+    let log: Arc<MemLog> = Arc::default();
+    let mut node = Node::open(NodeId(1), &VOTERS, log.clone(), INIT_INDEX, 3);
+    let split =
+        Entry { index: INIT_INDEX + 1, term: 6, data: Bytes::from_static(b"split 8"), ..Entry::default() };
+    let mut append = from(2, 1, MessageType::MsgAppend, 6);
+    (append.index, append.log_term, append.commit) = (INIT_INDEX, INIT_TERM, INIT_INDEX);
+    append.entries = vec![split].into();
+    node.hear(append);
+    node.hear(RaftMessage { commit: INIT_INDEX + 1, ..from(2, 1, MessageType::MsgHeartbeat, 6) });
+    assert_eq!(node.applied().len(), 1);
+
+    // The state machine has lost the split, and no leader says again that it is committed.
+    let mut node = Node::open(NodeId(1), &VOTERS, log, INIT_INDEX, 4);
+    let mut removed = node.handle.remove(SHARD, (7, INIT_INDEX + 9));
+    node.step();
+    assert!(removed.try_recv().unwrap().unwrap_err().ends_with("logs are replayed"));
+    let mut status = node.handle.status();
+    node.step();
+    assert!(status.try_recv().unwrap().contains_key(&ShardId(8)));
+}
+
+#[test]
 fn a_blank_replica_is_made_after_a_while_and_filled_by_a_snapshot() {
     let mut t = Trio::new(2);
     let leader = t.leader();
