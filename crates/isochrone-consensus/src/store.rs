@@ -591,10 +591,10 @@ impl Store {
         reply: oneshot::Sender<Result<(), String>>,
         out: &mut Output,
     ) {
+        let refusal = |why: &str| Err(format!("the replica of shard {shard} is not removed now: {why}"));
         if self.active.iter().any(|active| self.groups[active].is_replaying()) {
-            let _ = reply
-                .send(Err(format!("the replica of shard {shard} is not removed now: logs are replayed")));
-            return; // C13
+            let _ = reply.send(refusal("logs are replayed")); // C13
+            return;
         }
         // A log that waits for whatever would make its group again: a split, a snapshot, its leader.
         let log = &self.env.shared.log;
@@ -623,7 +623,7 @@ impl Store {
                 return;
             }
         };
-        let _ = reply.send(Err(format!("the replica of shard {shard} is not removed now: {refused}")));
+        let _ = reply.send(refusal(refused));
     }
 
     /// The entries of a replica that is gone are not needed; what it acknowledged, at least, stays known (C9).
