@@ -16,7 +16,7 @@ impl Fleet {
     pub(crate) fn upgrade_one(&mut self) {
         let Some(old) = self.old_nodes().first().copied() else { return };
         // Until the first node has started there is no cluster, and `init` would refuse two releases.
-        if old == NodeId(1) && !self.replicas.has_seen(old) {
+        if old == self.world.founders()[0] && !self.replicas.has_seen(old) {
             return;
         }
         self.world.fault("upgrade", &[u64::from(old.0)]);
