@@ -285,14 +285,15 @@ impl<'a> Allocator<'a> {
                 continue;
             }
             let voters = &left.at.members.voters;
-            if self.is_free(at + 1) && *voters == right.at.members.voters {
+            let is_ready = self.is_free(at + 1) && !left.has_old_size && !right.has_old_size;
+            if is_ready && *voters == right.at.members.voters {
                 self.plan.merges.extend(
                     (self.plan.merges.len() < MERGES_MAX).then(|| (left.at.clone(), right.at.clone())),
                 );
-            } else if self.is_free(at + 1) && voters.len() == right.at.members.voters.len() {
+            } else if is_ready && voters.len() == right.at.members.voters.len() {
                 self.wish(at + 1, voters.clone(), Reason::Merge);
             }
-            // Balancing would part them again.
+            // Balancing would part them again, also while one that has just moved is measured.
             self.is_busy[at..=at + 1].fill(true);
         }
     }

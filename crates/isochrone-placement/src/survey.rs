@@ -127,6 +127,8 @@ pub struct Shard {
     pub pinned: bool,
     /// From [`Memory`]: it has had little load for [`Policy::merge_after`].
     pub is_cold: bool,
+    /// From [`Memory`]: its leader has not measured it yet, and `bytes` is what an earlier one said.
+    pub has_old_size: bool,
     /// From [`Memory`]: the widest domain that most of its requests come from.
     pub clients: Option<String>,
 }
@@ -143,6 +145,7 @@ impl From<Descriptor> for Shard {
             merging: false,
             pinned: false,
             is_cold: false,
+            has_old_size: false,
             clients: None,
         }
     }
@@ -275,7 +278,8 @@ impl Memory {
             if is_warm {
                 kept.warm = now;
             }
-            shard.is_cold = !is_warm && shard.bytes.is_some() && age(kept.warm) >= survey.policy.merge_after;
+            shard.is_cold = !is_warm && age(kept.warm) >= survey.policy.merge_after;
+            shard.has_old_size = shard.bytes.is_none();
             (shard.bytes, shard.load, shard.clients) = (Some(kept.bytes), kept.load, kept.clients.clone());
         }
     }

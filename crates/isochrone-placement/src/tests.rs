@@ -13,6 +13,8 @@ use crate::*;
 struct Cluster {
     is: Survey,
     memory: Memory,
+    /// Shards whose leader is new: the next survey has no size for them.
+    unmeasured: BTreeSet<ShardId>,
 }
 
 impl Cluster {
@@ -49,7 +51,7 @@ impl Cluster {
             wishes: BTreeMap::new(),
             policy: Arc::new(Policy::new(all, &BTreeMap::new())),
         };
-        Cluster { is, memory: Memory::default() }
+        Cluster { is, memory: Memory::default(), unmeasured: BTreeSet::new() }
     }
 
     fn node(&mut self, node: u32) -> &mut Node {
@@ -61,10 +63,13 @@ impl Cluster {
         self.is.now = self.is.now.plus_micros(300_000_000);
         let mut seen = self.is.clone();
         seen.shards.iter_mut().for_each(|s| s.load = s.load * percent() / 100);
+        let unmeasured = std::mem::take(&mut self.unmeasured);
+        seen.shards.iter_mut().filter(|s| unmeasured.contains(&s.at.shard)).for_each(|s| s.bytes = None);
         self.memory.steady(&mut seen);
         let plan = plan(&seen);
         let mut arriving = BTreeMap::<NodeId, usize>::new();
         for Shard { at, .. } in &mut self.is.shards {
+            let leader = at.leader;
             if let Some(Wish { voters, .. }) = plan.moves.get(&at.shard) {
                 assert!(
                     voters.len() >= at.members.voters.len().min(seen.policy.zone(&at.range.start).replicas),
@@ -78,6 +83,7 @@ impl Cluster {
                 at.members = voters.clone().into();
             }
             at.leader = plan.transfers.iter().find(|t| t.0 == at.shard).map(|t| t.2).or(at.leader);
+            self.unmeasured.extend((at.leader != leader).then_some(at.shard));
         }
         assert!(arriving.values().all(|n| *n <= seen.policy.moves_per_node));
         for (left, right) in &plan.merges {
@@ -204,6 +210,21 @@ fn only_small_cold_neighbours_are_merged() {
     (cluster.is.shards[3].load, cluster.is.shards[6].bytes) = (1_000, Some(64 << 20));
     cluster.settle();
     assert_eq!(Vec::from_iter(cluster.is.shards.iter().map(|s| s.at.shard.0)), [1, 2, 4, 5, 7, 8, 9]);
+}
+
+#[test]
+fn neighbours_that_wait_for_their_size_are_neither_parted_nor_merged() {
+    let mut cluster = Cluster::new(&[""; 2], 4, 1, &[("num_replicas", "1")]);
+    let holders = |c: &Cluster| Vec::from_iter(c.is.shards.iter().map(|s| s.at.members.voters[0].0));
+    cluster.settle();
+    assert_eq!(holders(&cluster), [1, 1, 2, 2]);
+    // The first cannot move, so balancing has only the pair to choose from.
+    (cluster.is.shards[0].merging, cluster.is.shards[2].sticky) = (true, false);
+    // The third joins the second, is measured, and merges.
+    for expected in [&[1, 1, 1, 2][..], &[1, 1, 1, 2], &[1, 1, 2]] {
+        cluster.round(|| 100);
+        assert_eq!(holders(&cluster), expected);
+    }
 }
 
 const TABLE: TableRef = TableRef { database: 1, oid: 7 };

@@ -116,6 +116,13 @@ fn seed_1034_leaderships_do_not_go_to_who_leaves() {
     run(Options::draw(1034, 3, 40, &Wanted::all())).unwrap();
 }
 
+/// Balancing moved a shard away from the neighbour that had just come to merge with it, again and again.
+#[test]
+fn seed_54000364_neighbours_come_to_rest() {
+    let wanted = Wanted { workloads: BTreeSet::from([Workload::Log]), ..Wanted::all() };
+    run(Options::draw(54_000_364, 3, 60, &wanted)).unwrap();
+}
+
 /// An upgrade finished without a node that was cut off and had lost its replicas; and the first node was upgraded before it had
 /// made the cluster.
 #[test]
