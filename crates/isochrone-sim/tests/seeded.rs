@@ -123,6 +123,13 @@ fn seed_54000364_neighbours_come_to_rest() {
     run(Options::draw(54_000_364, 3, 60, &wanted)).unwrap();
 }
 
+/// A node counted replicas that it was removing, concluded that it held every shard, and never served again after a restart.
+#[test]
+fn seed_60009192_a_node_with_some_shards_is_not_alone() {
+    let wanted = Wanted { workloads: BTreeSet::from([Workload::Log]), ..Wanted::all() };
+    run(Options::draw(60_009_192, 3, 60, &wanted)).unwrap();
+}
+
 /// An upgrade finished without a node that was cut off and had lost its replicas; and the first node was upgraded before it had
 /// made the cluster.
 #[test]

@@ -29,16 +29,20 @@ impl Cluster {
     /// Finds out whether the others have left.
     pub(in crate::cluster) async fn become_alone(&self) -> Result<(), Error> {
         let (shards, me) = (self.local.shards().clone(), self.identity.node);
-        let has_all = || leave_no_gap(shards.ranges(&isochrone_base::KeyRange::all()).iter());
         if self.local.is_alone()
             || !shards.get(META_SHARD).is_some_and(|s| s.meta().members.is_only(me))
-            || !has_all()
+            || !leave_no_gap(shards.ranges(&isochrone_base::KeyRange::all()).iter())
         {
             return Ok(());
         }
         let _no_change_meanwhile = self.placing.growing.lock().await;
         let groups = self.groups.status().await.map_err(ended)?;
-        if !groups.values().all(|g| g.leading && !g.changing && g.members.is_only(me)) || !has_all() {
+        // A replica that is being removed has no group any more, but still has its range.
+        let mut held = shards.states_light();
+        held.retain(|s| groups.contains_key(&s.shard));
+        if !groups.values().all(|g| g.leading && !g.changing && g.members.is_only(me))
+            || !leave_no_gap(held.iter().map(|s| &s.range))
+        {
             return Ok(());
         }
         on_disk(move || shards.flush()).await?;
