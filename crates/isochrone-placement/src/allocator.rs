@@ -2,6 +2,7 @@
 //!
 //! Moves under way count as done. While some shard has no leader, the counts are not known, and only repairs are planned.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use isochrone_base::{KeyRange, NodeId, ShardId};
@@ -255,7 +256,8 @@ impl<'a> Allocator<'a> {
         let free = self.survey.shards.iter().enumerate().filter(|(at, _)| !self.is_busy[*at]);
         let mut needed: Vec<_> =
             free.filter_map(|(at, shard)| Some((self.repair_of(shard)?.1, at))).collect();
-        needed.sort_unstable();
+        // The meta range first, then from the last key: new tables and ascending keys split there, and a split copies a defect.
+        needed.sort_unstable_by_key(|(reason, at)| (*reason, *at != 0, Reverse(*at)));
         let mut all = true;
         for (_, at) in needed {
             // Again: the repairs before it have changed the counts.

@@ -175,6 +175,26 @@ fn a_silent_node_is_waited_for_and_a_dead_one_replaced() {
 }
 
 #[test]
+fn repair_ends_while_the_last_shard_splits_faster_than_shards_move() {
+    let mut cluster = Cluster::new(&[""; 4], 10, 3, &[("moves_per_node", "1")]);
+    cluster.node(2).health = Health::Dead;
+    cluster.is.shards.iter_mut().for_each(|s| s.sticky = true);
+    cluster.round(|| 100);
+    assert!(!cluster.is.shards[0].at.members.contains(NodeId(2)), "the meta range is first");
+    for n in 200..260 {
+        let left = cluster.is.shards.last_mut().unwrap();
+        let mut right = left.clone();
+        (left.at.range.end, right.at.range.start) = (table_prefix(n), table_prefix(n));
+        right.at.shard = ShardId(u64::from(n));
+        cluster.is.shards.push(right);
+        if n % 3 == 0 {
+            cluster.round(|| 100);
+        }
+    }
+    assert_eq!(cluster.replicas(), [70, 0, 70, 70]);
+}
+
+#[test]
 fn replicas_spread_over_regions_and_leaders_go_where_they_are_wanted() {
     let places = ["region=a", "region=a", "region=a", "region=b", "region=c"];
     let mut cluster = Cluster::new(&places, 6, 3, &[("lease_preferences", "[[+region=x], [+region=c]]")]);
