@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use isochrone_base::hash::Fnv64;
 use isochrone_base::held::Held;
-use isochrone_base::{Bytes, LogIndex, NodeId, PieceNo, ShardId, Term, Timestamp, TxnId};
+use isochrone_base::{Bytes, KeyRange, LogIndex, Members, NodeId, PieceNo, ShardId, Term, Timestamp, TxnId};
 use isochrone_placement::leave_no_gap;
 use isochrone_server::Node;
 use isochrone_shard::api::Record;
@@ -157,6 +157,9 @@ impl Checks {
             seen.clock = last;
             let states = node.local.shards().states_light();
             key_space(node.id, &states)?;
+            if node.local.is_alone() {
+                is_alone(node.id, states.iter().map(|s| (&s.range, &s.members)).collect())?;
+            }
             for state in states {
                 let shard = state.shard;
                 if let Some(term) = state.leads {
@@ -462,6 +465,14 @@ fn key_space(node: NodeId, states: &[ShardState]) -> Result<(), Found> {
     Ok(())
 }
 
+/// N10, of a node that says it is alone.
+fn is_alone(node: NodeId, replicas: Vec<(&KeyRange, &Members)>) -> Result<(), Found> {
+    if replicas.iter().all(|r| r.1.is_only(node)) && leave_no_gap(replicas.iter().map(|r| r.0)) {
+        return Ok(());
+    }
+    Err(Found::new("N10", format!("node {node} says that it is alone, and holds {replicas:?}")))
+}
+
 /// When nothing goes on any more: all replicas are the same, and every key belongs to a shard.
 pub(crate) fn at_the_end(nodes: &[Arc<Node>]) -> Result<(), Found> {
     let mut ranges = BTreeMap::new();
@@ -509,6 +520,16 @@ pub(crate) fn level(nodes: &[Arc<Node>]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_is_not_alone_is_found() {
+        let (low, high) = (KeyRange::new(Vec::new(), vec![7]), KeyRange::new(vec![7], Vec::new()));
+        let (me, two) = (Members::from(vec![NodeId(1)]), Members::from(vec![NodeId(1), NodeId(2)]));
+        let id = |replicas| is_alone(NodeId(1), replicas).err().map(|f| f.id);
+        assert_eq!(id(vec![(&low, &me), (&high, &me)]), None);
+        assert_eq!(id(vec![(&low, &me), (&high, &two)]), Some("N10"));
+        assert_eq!(id(vec![(&low, &me)]), Some("N10"));
+    }
 
     #[test]
     fn too_much_in_memory_is_found() {

@@ -41,6 +41,7 @@
 //!          the run.
 //!   SIM30  A merged shard writes nothing below the read limit of its right half (M3).
 //!   SIM31  A node notices an old copy of its disk (N11); one that has lost nothing never finds damage (M2).
+//!   N10    A node that says it is alone holds every key, and is the only member of every shard.
 //!   SIM40  The global log is in order, and has nothing at or below a resolved mark after it (GL4).
 //!   SIM41  Replayed, it finds every old row as it says, and gives the tables as of each resolved mark.
 //!   SIM42  All rows of a transaction have one place in it, the same for every consumer.
