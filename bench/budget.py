@@ -1,0 +1,167 @@
+#!/usr/bin/env python3
+"""What one point read, one update and one TPC-B transaction cost a single node, stage by stage, counted by callgrind.
+
+    cargo build --profile profiling && bench/budget.py target/profiling/isochrone
+    bench/budget.py --check target/debug/isochrone       as CI does: fails if the tests' build takes more instructions than its bounds
+
+One client sends the same seeded transactions each time. The counts are of all threads; instructions are those in user space, and copies are
+calls of memcpy and memmove. Valgrind runs one thread at a time, so wake-ups (voluntary context switches) are counted in a run without it.
+Needs valgrind, psql and pgbench, and a binary with symbols.
+"""
+import argparse, collections, contextlib, os, pathlib, re, socket, subprocess, sys, tempfile
+
+ROWS = 10_000
+TABLES = f"""
+CREATE TABLE accounts (aid int PRIMARY KEY, bid int, abalance int, filler char(84));
+CREATE TABLE tellers (tid int PRIMARY KEY, bid int, tbalance int, filler char(84));
+CREATE TABLE branches (bid int PRIMARY KEY, bbalance int, filler char(88));
+CREATE TABLE history (tid int, bid int, aid int, delta int, mtime timestamp, filler char(22));
+INSERT INTO accounts SELECT i, 1, 0, '' FROM generate_series(1, {ROWS}) i;
+INSERT INTO tellers SELECT i, 1, 0 FROM generate_series(1, 10) i;
+INSERT INTO branches VALUES (1, 0);
+ANALYZE;
+"""
+VARIABLES = f"\\set aid random(1, {ROWS})\n\\set tid random(1, 10)\n\\set delta random(-5000, 5000)\n"
+READ = "SELECT abalance FROM accounts WHERE aid = :aid;\n"
+UPDATE = "UPDATE accounts SET abalance = abalance + :delta WHERE aid = :aid;\n"
+TPCB = f"""BEGIN;
+{UPDATE}{READ}UPDATE tellers SET tbalance = tbalance + :delta WHERE tid = :tid;
+UPDATE branches SET bbalance = bbalance + :delta WHERE bid = 1;
+INSERT INTO history (tid, bid, aid, delta, mtime) VALUES (:tid, 1, :aid, :delta, CURRENT_TIMESTAMP);
+END;
+"""
+# Bounds only go down. They are for the tests' build on x86-64, a transaction, without the runtime, whose timers depend on the machine's speed.
+Load = collections.namedtuple("Load", "name script protocol transactions instructions_max")
+LOADS = [
+    Load("read", READ, "prepared", 2000, 54_000),
+    Load("read, simple", READ, "simple", 2000, 69_000),
+    Load("update", UPDATE, "prepared", 500, 172_000),
+    Load("TPC-B", TPCB, "prepared", 200, 462_000),
+]
+# A cost goes to the first stage that is anywhere on its stack. So callees stand before their callers.
+STAGES = {
+    "apply": r"isochrone_shard::apply",
+    "log and sync": r"isochrone_wal::",
+    "propose": r"isochrone_consensus::|raft::",
+    "evaluate": r"isochrone_shard::",
+    "coordinate and route": r"isochrone_txn::",
+    "parse": r"isochrone_sql::parse|sqlparser::",
+    "plan": r"isochrone_sql::(bind|plan|compile)",
+    "execute": r"isochrone_sql::exec",
+    "session": r"isochrone_sql::",
+    "protocol": r"isochrone_pgwire::",
+    "runtime": r"",
+}
+CALLS = {"allocations": r"_?mi_(malloc|zalloc|realloc)", "copies": r"_*mem(cpy|move)", "clock reads": r"_*clock_gettime"}
+# Certificates are read again by time, not by load.
+LEFT_OUT = r"isochrone_net::(certs|security|tls::(Credentials|Connector|Verifier))"
+
+
+def run(*command, text=None):
+    done = subprocess.run([str(word) for word in command], input=text, text=True, capture_output=True, timeout=600)
+    if done.returncode:
+        sys.exit(f"{command[0]} has failed:\n{done.stdout}{done.stderr}")
+
+
+@contextlib.contextmanager
+def node(binary, *wrapper):
+    """A new node with the tables, in the directory that is yielded with its process id."""
+    with tempfile.TemporaryDirectory() as work:
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            port = free.getsockname()[1]
+        os.environ.update(PGHOST="127.0.0.1", PGPORT=str(port), PGUSER="root", PGDATABASE="isochrone", PGSSLMODE="disable", ISOCHRONE_LOG="warn")
+        flags = ["--data", "data", "--sql", f"127.0.0.1:{port}", "--http", "127.0.0.1:0", "--cluster", "127.0.0.1:0"]
+        with subprocess.Popen([*wrapper, binary, "start", *flags], cwd=work, stdout=subprocess.PIPE, text=True) as process:
+            try:
+                if not any(line.startswith("ready") for line in process.stdout):
+                    sys.exit("the node has not started")
+                run("psql", "-qX", "-v", "ON_ERROR_STOP=1", text=TABLES)
+                yield pathlib.Path(work), process.pid
+            finally:
+                process.kill()
+
+
+def send(load, transactions, seed):
+    run("pgbench", "-n", "-M", load.protocol, "-t", transactions, f"--random-seed={seed}", "-f", "-", text=VARIABLES + load.script)
+
+
+def read_profile(path):
+    """Sums a callgrind file: instructions by stage, and the other counts by name."""
+    names, sums = {}, collections.Counter()
+    lines = iter(path.read_text().splitlines())
+    for line in lines:
+        if named := re.match(r"(c?fn)=\((\d+)\) ?(.*)", line):
+            name = names.setdefault(named[2], named[3])
+            if named[1] == "cfn":
+                callee = name
+            else:
+                function, stage = name, next(stage for stage, frame in STAGES.items() if re.search(frame, name))
+                is_left_out = re.search(LEFT_OUT, name)
+        elif line.startswith("calls="):
+            next(lines)  # what the calls have cost, which is counted at the callee
+            for what, called in CALLS.items():
+                if re.match(called, callee) and not re.match(called, function) and not is_left_out:
+                    sums[what] += int(line[6:].split()[0])
+        elif re.match(r"[\d+*-]", line) and not is_left_out:
+            _, instructions, system_calls, *_ = *line.split(), 0, 0
+            sums.update({stage: int(instructions), "instructions": int(instructions)})
+            if not re.match(CALLS["clock reads"], function):  # those enter the kernel only under valgrind
+                sums["system calls"] += int(system_calls)
+    return sums
+
+
+def count(binary):
+    callgrind = ["valgrind", "-q", "--tool=callgrind", "--instr-atstart=no", "--separate-callers=100", "--collect-systime=yes", "--callgrind-out-file=profile"]
+    with node(binary, *callgrind) as (work, pid):
+        run("vgdb", f"--pid={pid}", "instrumentation", "on")
+        for part, load in enumerate(LOADS, 1):
+            send(load, 20, seed=1)
+            run("vgdb", f"--pid={pid}", "zero")
+            send(load, load.transactions, seed=2)
+            run("vgdb", f"--pid={pid}", "dump")
+            yield read_profile(work / f"profile.{part}")
+
+
+def wake_ups(binary):
+    with node(binary) as (_, pid):
+        def switches():
+            threads = pathlib.Path(f"/proc/{pid}/task").glob("*/status")
+            return {t: int(re.search(r"^voluntary_ctxt_switches:\s*(\d+)", t.read_text(), re.M)[1]) for t in threads}
+
+        for load in LOADS:
+            before = switches()
+            send(load, load.transactions, seed=2)
+            yield sum(n - before.get(thread, 0) for thread, n in switches().items())
+
+
+def check(columns):
+    failed = False
+    for load, sums in zip(LOADS, columns, strict=True):
+        instructions = (sums["instructions"] - sums["runtime"]) // load.transactions
+        print(f"{load.name}: {instructions:,} instructions, at most {load.instructions_max:,}")
+        if not sums["execute"]:
+            sys.exit("nothing was counted for execution: does the binary have symbols?")
+        failed |= instructions > load.instructions_max
+    if failed:
+        sys.exit("over the bound; without --check the stages are shown")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=lambda path: pathlib.Path(path).resolve(strict=True))
+    parser.add_argument("--check", action="store_true")
+    args = parser.parse_args()
+    columns = list(count(args.binary))
+    if args.check:
+        return check(columns)
+    for sums, n in zip(columns, list(wake_ups(args.binary))):
+        sums["wake-ups"] = n
+    print("| One transaction |", " | ".join(load.name for load in LOADS), "|")
+    print("|---" * (1 + len(LOADS)) + "|")
+    for row in ["instructions", *reversed(STAGES), *CALLS, "system calls", "wake-ups"]:
+        each = (sums[row] / load.transactions for sums, load in zip(columns, LOADS))
+        print("|", f"- {row}" if row in STAGES else row, "|", " | ".join(f"{n:,.{int(0 < n < 100)}f}" for n in each), "|")
+
+
+if __name__ == "__main__":
+    main()
