@@ -5,7 +5,7 @@
     bench/budget.py --check target/debug/isochrone       as CI does: fails if the tests' build takes more instructions than its bounds
 
 One client sends the same seeded transactions each time. The counts are of all threads; instructions are those in user space, and copies are
-calls of memcpy and memmove. Valgrind runs one thread at a time, so wake-ups (voluntary context switches) are counted in a run without it.
+calls of memcpy and memmove. Valgrind runs one thread at a time, so context switches are counted in a run without it.
 Needs valgrind, psql and pgbench, and a binary with symbols.
 """
 import argparse, collections, contextlib, os, pathlib, re, socket, subprocess, sys, tempfile
@@ -122,11 +122,11 @@ def count(binary):
             yield read_profile(work / f"profile.{part}")
 
 
-def wake_ups(binary):
+def context_switches(binary):
     with node(binary) as (_, pid):
         def switches():
             threads = pathlib.Path(f"/proc/{pid}/task").glob("*/status")
-            return {t: int(re.search(r"^voluntary_ctxt_switches:\s*(\d+)", t.read_text(), re.M)[1]) for t in threads}
+            return {t: sum(map(int, re.findall(r"ctxt_switches:\s*(\d+)", t.read_text()))) for t in threads}
 
         for load in LOADS:
             before = switches()
@@ -154,11 +154,11 @@ def main():
     columns = list(count(args.binary))
     if args.check:
         return check(columns)
-    for sums, n in zip(columns, list(wake_ups(args.binary))):
-        sums["wake-ups"] = n
+    for sums, n in zip(columns, list(context_switches(args.binary))):
+        sums["context switches"] = n
     print("| One transaction |", " | ".join(load.name for load in LOADS), "|")
     print("|---" * (1 + len(LOADS)) + "|")
-    for row in ["instructions", *reversed(STAGES), *CALLS, "system calls", "wake-ups"]:
+    for row in ["instructions", *reversed(STAGES), *CALLS, "system calls", "context switches"]:
         each = (sums[row] / load.transactions for sums, load in zip(columns, LOADS))
         print("|", f"- {row}" if row in STAGES else row, "|", " | ".join(f"{n:,.{int(0 < n < 100)}f}" for n in each), "|")
 
