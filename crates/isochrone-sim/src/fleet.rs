@@ -491,6 +491,11 @@ impl Fleet {
             && self.replicas.have_a_majority(nodes)
     }
 
+    /// Will this node's vote count in every shard, also where its replica is still to be made (C9)?
+    pub(crate) fn has_its_votes(&self, life: &Life) -> bool {
+        life.is_whole() && (!life.began_in_doubt || self.replicas.is_filled(life.node.id))
+    }
+
     /// Where all nodes stand, for a report.
     pub(crate) fn stages(&self) -> String {
         let stage = |(node, place): (&NodeId, &Place)| match place {

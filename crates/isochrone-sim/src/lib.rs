@@ -287,9 +287,11 @@ impl Run {
             self.step()?;
         }
         // A split may have committed without one of them, which then got the left half in a snapshot: if its node once
-        // lost data, its vote in the right half counts only with all others until somebody has filled it (C9).
+        // lost data, its vote in the right half counts only with all others until somebody has filled it (C9). That the
+        // others are a majority without it is not enough: a membership change may be logged, and not applied yet.
         let all: Vec<NodeId> = core.iter().copied().collect();
-        let ready = |fleet: &Fleet| fleet.all(&all, life::Life::is_whole) && fleet.are_a_majority(core);
+        let ready =
+            |fleet: &Fleet| fleet.all(&all, |life| fleet.has_its_votes(life)) && fleet.are_a_majority(core);
         if ready(&self.fleet) {
             return Ok(());
         }

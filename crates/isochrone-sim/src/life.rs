@@ -54,6 +54,8 @@ pub(crate) struct Life {
     state: Arc<State>,
     /// When it began, in the run's time.
     began: Duration,
+    /// Its log was in doubt then. So is every blank replica that it makes (C9).
+    pub(crate) began_in_doubt: bool,
     /// Up to when it has run; and whether its machine sleeps since.
     ran: (Duration, bool),
     slept: Slept,
@@ -172,7 +174,7 @@ impl Life {
         });
         drop(entered);
         world.net.join(id, mailbox);
-        Ok(Life { node, state, began: now, ran: (now, false), slept, tasks })
+        Ok(Life { node, state, began: now, began_in_doubt: log_was_cut, ran: (now, false), slept, tasks })
     }
 
     /// Lets the node run up to a moment of the run. `Err`: a check failed.

@@ -55,6 +55,12 @@ impl Replicas {
         groups.all(|(shard, members)| !members.contains(gone) && self.is_settled(shard, members, None))
     }
 
+    /// Has this node a replica of every shard in which it votes?
+    pub(crate) fn is_filled(&self, node: NodeId) -> bool {
+        let has = |shard| self.0.get(&node).is_some_and(|all| all.contains_key(&shard));
+        self.groups().into_iter().all(|(shard, members)| !members.voting().contains(&node) || has(shard))
+    }
+
     /// Are these, with the replicas that they have, a majority of every shard that anybody has? In a joint group of both sides.
     pub(crate) fn have_a_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
         self.groups().into_iter().all(|(shard, members)| {
@@ -69,4 +75,33 @@ impl Replicas {
 /// Are these most of those?
 fn is_majority(these: &BTreeSet<NodeId>, of: &[NodeId]) -> bool {
     of.iter().filter(|n| these.contains(n)).count() > of.len() / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use isochrone_base::KeyRange;
+
+    use super::*;
+
+    /// The learner is about to take the place of node 3. Then nodes 1 and 3 are no majority any more.
+    #[test]
+    fn a_majority_may_have_a_voter_that_is_not_filled() {
+        let nodes = [1, 2, 3].map(NodeId);
+        let replica = ShardMeta {
+            shard: ShardId(5),
+            range: KeyRange::all(),
+            epoch: 1,
+            applied: 76,
+            applied_term: 6,
+            members: Members { learners: vec![NodeId(4)], ..nodes.to_vec().into() },
+            truncate_to: 0,
+            campaign: false,
+            leader: None,
+            sticky: true,
+            merge: None,
+        };
+        let seen = Replicas([1, 3].map(|n| (NodeId(n), [(replica.shard, replica.clone())].into())).into());
+        assert!(seen.have_a_majority(&nodes.into()));
+        assert_eq!([1, 2, 3, 4].map(|n| seen.is_filled(NodeId(n))), [true, false, true, true]);
+    }
 }
