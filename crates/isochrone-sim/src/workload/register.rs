@@ -1,4 +1,4 @@
-//! Single rows, read, written and compared-and-set by key-value transactions at every node; judged for linearizability
+//! Single rows, read, written and compared-and-set by key-value transactions at every node in service; judged for linearizability
 //! ([`isochrone_check::register`]): clocks stay inside their bound, so R1 and R5 promise it for a single key.
 //!
 //! A register holds one value after the other, none twice. It is used for [`WRITES_MAX`] writes, then the next one takes its
@@ -177,6 +177,11 @@ pub(crate) async fn client(world: Arc<World>, node: Arc<Gateway>, life: u64, id:
     let random = SplitMix64::split(world.options.seed, &format!("register {}.{life}.{id}", node.id));
     while goes_on(&world) {
         pause(&world, &random).await;
+        // Sessions hear 57P03 there (N6): its time may be out of bounds.
+        if node.store.out_of_service().is_some() {
+            sleep(RETRY).await;
+            continue;
+        }
         let place = random.below(world.options.accounts);
         let kind = random.below(4);
         let with_another = kind >= 2 && random.below(2) == 0;
