@@ -9,7 +9,8 @@
 //!   state machine's own types;
 //! * `shard` R1 to R4, R6, R10 to R13, R16, R17, R20, R21; `coordinator` R9, R14, R15, R19, R22; `recovery` R18;
 //! * [`invariants`] T1 to T12; [`mistake`] section 13; [`config`] the bounds; [`suite`] those that CI and the command search;
-//! * [`model`] the steps; [`state`] what a state holds; [`mod@search`] the search.
+//! * [`model`] the steps; [`state`] what a state holds; [`mod@search`] the search;
+//! * [`quiet`] R32, as a small model of its own.
 //!
 //! Messages are lost, duplicated and late; coordinator and recoverers crash at any step; leases move; floors pass. What is
 //! not modelled is listed in `docs/model.md`.
@@ -20,6 +21,7 @@ mod coordinator;
 pub mod invariants;
 pub mod mistake;
 pub mod model;
+pub mod quiet;
 mod recovery;
 pub mod rules;
 pub mod search;
