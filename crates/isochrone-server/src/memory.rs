@@ -14,6 +14,7 @@ use isochrone_base::memory::Budget;
 use isochrone_env::memory::{ThisProcess, available};
 
 use crate::config::NodeConfig;
+use crate::node::Node;
 
 /// Least memory of a node, in bytes.
 pub const MEMORY_BYTES_MIN: u64 = 64 << 20;
@@ -23,6 +24,10 @@ const UNKNOWN_BYTES: u64 = 2 << 30;
 const MEMTABLE_BYTES: (u64, u64) = (1 << 20, 32 << 20);
 /// Memtables that the engine may hold at once, as its module says.
 const MEMTABLES: u64 = 6;
+/// How often a node looks for memory to give back.
+const IDLE_LOOK_EVERY: Duration = Duration::from_secs(15);
+/// A smaller memtable is not worth a table of its own, in bytes.
+const IDLE_FLUSH_BYTES_MIN: u64 = 2 << 20;
 
 /// What the parts of a node may hold, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -100,6 +105,25 @@ pub(crate) async fn trim_after_large_work(budget: Arc<Budget>) {
     }
 }
 
+/// Gives back what work that is over has left behind: a memtable that hardly grows, and what the allocator keeps. Never ends.
+pub(crate) async fn shrink_when_idle(node: Arc<Node>) {
+    let mut before = 0;
+    loop {
+        tokio::time::sleep(IDLE_LOOK_EVERY).await;
+        let now = node.engine.memtable_bytes();
+        if is_idle(std::mem::replace(&mut before, now), now) {
+            node.flush_soon();
+        }
+        let budget = node.env.memory.clone();
+        drop(tokio::task::spawn_blocking(move || budget.trim()));
+    }
+}
+
+/// Is a memtable that had these sizes at two looks to be flushed early? Leases are renewed on an idle node, too.
+fn is_idle(before: u64, now: u64) -> bool {
+    before >= IDLE_FLUSH_BYTES_MIN && (before..=before + before / 32).contains(&now)
+}
+
 fn bytes(n: u64) -> usize {
     usize::try_from(n).unwrap_or(usize::MAX)
 }
@@ -116,6 +140,13 @@ mod tests {
             assert!(p.cache + MEMTABLES * p.memtable + p.clients <= p.total, "{p:?}");
             assert!(p.clients >= p.total / 2 && p.total < p.process && p.process < machine, "{p:?}");
         }
+    }
+
+    #[test]
+    fn only_a_large_memtable_that_hardly_grows_is_flushed_early() {
+        let mb = 1 << 20;
+        assert!(is_idle(8 * mb, 8 * mb) && is_idle(8 * mb, 8 * mb + 100_000));
+        assert!(!is_idle(mb, mb) && !is_idle(8 * mb, 9 * mb) && !is_idle(8 * mb, 3 * mb));
     }
 
     #[test]

@@ -86,6 +86,8 @@ pub struct Node {
 struct Flushes {
     /// A flush that was asked for: its number, and what it will hold.
     asked: Option<(u64, Vec<(ShardId, LogIndex)>)>,
+    /// See [`Node::flush_soon`].
+    wanted: bool,
     /// What finished flushes hold.
     held: BTreeMap<ShardId, LogIndex>,
     /// Up to where each log was truncated here.
@@ -461,6 +463,11 @@ impl Node {
         Ok(())
     }
 
+    /// The next tick starts a flush, although the memtable is not full.
+    pub(crate) fn flush_soon(&self) {
+        self.flushes.lock().expect("nothing panics while it is held").wanted = true;
+    }
+
     /// Starts a flush when it is time, and takes note of one that has finished: then true. Never waits.
     fn flush_step(&self, force: bool) -> anyhow::Result<bool> {
         let mut flushes = self.flushes.lock().expect("nothing panics while it is held");
@@ -471,7 +478,9 @@ impl Node {
             *held = applied.into_iter().collect();
             truncated.retain(|shard, _| held.contains_key(shard));
         }
-        if flushes.asked.is_none() && (force || self.engine.needs_flush()) {
+        if flushes.asked.is_none()
+            && (std::mem::take(&mut flushes.wanted) || force || self.engine.needs_flush())
+        {
             let applied = self.machine.written(); // before the request: the flush holds at least this
             if bank::has("log-truncated-unflushed") {
                 flushes.held.extend(applied);

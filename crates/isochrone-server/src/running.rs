@@ -191,6 +191,7 @@ impl Running {
                 tokio::spawn(duties(node.clone(), config.clone(), durable_engine, stopping.clone())),
                 tokio::spawn(exchange_news(node.clone(), stopping.clone())),
                 tokio::spawn(until(stopping.clone(), watch_disk(node.clone(), watch))),
+                tokio::spawn(until(stopping.clone(), crate::memory::shrink_when_idle(node.clone()))),
                 tokio::spawn(settle_doubt(
                     running_node,
                     config.data_dir.clone(),
