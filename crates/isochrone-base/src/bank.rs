@@ -318,6 +318,12 @@ pub const BUGS: &[Bug] = &[
         &["SIM31"],
     ),
     bug("old-copy-trusted", "a node votes with an old copy of its data directory", &["SIM31"]),
+    bug("quiet-shard-not-fenced", "the new leader of a quiet shard serves without a fence", &["SIM20"]),
+    bug(
+        "quiet-ends-without-limit",
+        "the entry that wakes a quiet shard does not raise the read limit to what was closed",
+        &["SIM20"],
+    ),
 ];
 
 thread_local! {

@@ -1,6 +1,6 @@
 //! Where things live in the one ordered key space.
 //!
-//!     00 ..          system: placement (the meta range), id counters, node records, advisory locks, defaults of settings, index builds,
+//!     00 ..          system: placement (the meta range), id counters, node records and epochs (`e`), advisory locks, defaults of settings, index builds,
 //!                    notifications (`q`), the global log (`P`)
 //!     01 ii ii ii ii xx xx xx xx ..   table `i`, index `x` (0 is the primary key), then the columns
 //!
@@ -105,6 +105,11 @@ pub fn default_key(setting: &str) -> Key {
     let mut key = DEFAULT.to_vec();
     key.extend_from_slice(setting.as_bytes());
     key
+}
+
+/// The key of the epoch by which a node closes its quiet shards.
+pub fn epoch_key(node: NodeId) -> Key {
+    [&[SYSTEM, b'e'][..], &node.0.to_be_bytes()].concat()
 }
 
 /// The key of a node's record.

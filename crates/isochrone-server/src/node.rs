@@ -541,8 +541,8 @@ impl Node {
             }
             let Some(group) = status.get(&meta.shard).filter(|s| s.leader == Some(self.id)) else { continue };
             let upto = truncate_to(group, &live, flushed, force, self.tuning.keep_for_absent);
-            // The entry that says so is not worth another one.
-            if upto > meta.truncate_to + 1 && (force || upto >= meta.truncate_to + TRUNCATE_STEP) {
+            // The entry that says so is not worth another one, nor is the mark of a quiet shard behind it.
+            if upto > meta.truncate_to + 2 && (force || upto >= meta.truncate_to + TRUNCATE_STEP) {
                 proposals.push((meta.shard, upto));
             }
         }

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use isochrone_base::{ShardId, Timestamp};
 
+use crate::quiet::Rounds;
 use crate::record::Replicated;
 use crate::shard::Shard;
 use crate::shards::Shards;
@@ -21,6 +22,7 @@ pub struct Activity {
     pub(crate) leading: AtomicUsize,
     bound: AtomicU64,
     pub(crate) stopped: AtomicBool,
+    pub(crate) rounds: Mutex<Rounds>,
     wake: OnceLock<Box<dyn Fn(ShardId) + Send + Sync>>,
 }
 
@@ -82,7 +84,7 @@ impl Shard {
         if !((g.term != 0 && has_duties)
             || is_indexed
             || g.left
-            || g.following.served
+            || (g.term == 0 && g.following.served)
             || g.checkpoint.is_some())
         {
             self.active.store(false, Ordering::Relaxed);

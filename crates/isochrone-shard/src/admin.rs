@@ -1,4 +1,5 @@
-//! Log entries about a shard as a whole: the steps of a merge, whether it may be merged, and checkpoints to compare replicas at.
+//! Log entries about a shard as a whole: the steps of a merge, whether it may be merged, that it is quiet, and checkpoints to compare
+//! replicas at.
 //!
 //! They write no versions. Each is applied in a batch of its own, and does nothing where its conditions do not hold any more, so each
 //! may be repeated or arrive late. All need cluster version 2.
@@ -13,6 +14,7 @@ use crate::api::Error;
 use crate::command::{Command, Entry};
 use crate::merge::{MergeId, MergeStep};
 use crate::outcome::Outcome;
+use crate::quiet::Epoch;
 use crate::service::LocalShards;
 use crate::shard::{Effect, Shard};
 use crate::shards::Shards;
@@ -29,6 +31,8 @@ pub enum Admin {
     Sticky(bool),
     /// Every replica keeps its state at this entry under this number, for [`Shard::checksum`].
     Checkpoint(u64),
+    /// Until the next command, timestamps are closed by this epoch (see [`crate::quiet`]).
+    Quiet(Epoch),
 }
 
 impl Admin {
@@ -44,6 +48,10 @@ impl Admin {
                 out.push(3);
                 id.encode(*step, out);
             }
+            Admin::Quiet(epoch) => {
+                out.push(4);
+                epoch.encode(out);
+            }
         }
     }
 
@@ -56,6 +64,7 @@ impl Admin {
             flag @ (0 | 1) => Ok(Admin::Sticky(flag == 1)),
             2 => Ok(Admin::Checkpoint(r.u64()?)),
             3 => MergeId::decode(r).map(|(step, id)| Admin::Merge(step, id)),
+            4 => Epoch::decode(r).map(Admin::Quiet),
             _ => Err(DecodeError::Invalid("kind of an administrative entry")),
         }
     }
@@ -65,6 +74,7 @@ impl Admin {
             Admin::Merge(..) => "merge",
             Admin::Sticky(_) => "sticky",
             Admin::Checkpoint(_) => "checkpoint",
+            Admin::Quiet(_) => "quiet",
         }
     }
 }
@@ -134,6 +144,7 @@ impl Shards {
         if entry.term == term && !g.repl.is_frozen() {
             g.repl.read_limit = g.repl.read_limit.max(entry.read_limit);
             g.repl.closed = g.repl.closed.max(entry.closed);
+            g.repl.quiet = None; // QS3
         }
         let (mut batch, mut absorbed) = (WriteBatch::new(), None);
         let outcome = match admin {
@@ -150,6 +161,10 @@ impl Shards {
             _ if g.repl.is_frozen() => Outcome::Rejected("the shard is being merged"),
             Admin::Sticky(sticky) => {
                 g.repl.sticky = sticky;
+                Outcome::Done
+            }
+            Admin::Quiet(epoch) => {
+                g.repl.quiet = Some(epoch);
                 Outcome::Done
             }
             Admin::Checkpoint(number) => {

@@ -219,6 +219,9 @@ impl Shard {
                     Command::Release => entry.read_limit,
                     _ => g.repl.read_limit.max(entry.read_limit),
                 };
+                if g.repl.quiet.take().is_some() {
+                    g.repl.put_shard(batch); // QS3
+                }
                 let done =
                     self.command(g, entry.command, batch, &mut effect, &mut versions, &mut clear, right_here);
                 effect.outcome = match done {

@@ -4,6 +4,7 @@
 
 use isochrone_base::Timestamp;
 
+use crate::admin::Admin;
 use crate::api::Error;
 use crate::command::Command;
 use crate::config::us;
@@ -21,7 +22,7 @@ impl LocalShards {
     /// * recovers transactions with prepares older than `recover_after`, and anchors below the floor that wait for
     ///   acknowledgements (R18, R21);
     /// * renews leases that are being read and have less than half left (R1);
-    /// * closes timestamps of shards that were written to, or are read at replicas (see `follower`);
+    /// * closes timestamps of shards that were written to, or are read at replicas (see `follower`), and marks others as quiet;
     /// * raises floors where that drops something (R20);
     /// * forgets the locks of shards whose leadership was lost;
     /// * takes back hand-overs that came to nothing, and proposals that were refused when nobody waited any more.
@@ -101,9 +102,12 @@ impl Shard {
             self.want_closed(g);
         }
         // F2: what can be told to replicas ends at the read limit.
-        let wanted = self.has_followers(g) && self.clock.monotonic_ns() < g.following.wanted_until_ns;
-        if wanted && now.minus_micros(us(self.config.closed_lag)) > g.repl.read_limit.max(g.limit_proposed) {
-            proposals.push(self.propose_plain(g, Command::Close, now.plus_micros(ahead)));
+        if now.minus_micros(us(self.config.closed_lag)) > g.repl.read_limit.max(g.limit_proposed) {
+            if self.has_followers(g) && self.clock.monotonic_ns() < g.following.wanted_until_ns {
+                proposals.push(self.propose_plain(g, Command::Close, now.plus_micros(ahead)));
+            } else if let Some(epoch) = self.missing_mark(g) {
+                proposals.push(self.propose_plain(g, Command::Admin(Admin::Quiet(epoch)), Timestamp::MIN));
+            }
         }
         // Only while something was written that is not closed yet.
         let open = g.repl.newest > g.repl.closed.max(g.closed_logged);

@@ -9,8 +9,8 @@
 //! the limit of a predecessor, and that limit is in the log), so only what lies at or below it is told. The limit stands at
 //! most 300 ms ahead of the clock and closed timestamps behind it: an entry that raises the limit gives room for about a
 //! second. A shard that is read anyway has such entries; one that was written to, or read at a replica, in the last
-//! [`crate::Config::closed_keep`] gets them for that (`duties`). Any other goes quiet: who wants to read it at a replica asks the
-//! leaseholder once, which wakes it.
+//! [`crate::Config::closed_keep`] gets them for that (`duties`). Any other goes quiet, and is closed by its node's epoch
+//! ([`crate::quiet`]), up to a second later. Who reads it more freshly asks the leaseholder once, which wakes it.
 //!
 //! Invariants
 //!   F1  What is told was promised in the same step: `c` is below every write in flight, and `closed_proposed`, above which
@@ -74,7 +74,7 @@ pub(crate) struct Following {
     pending: Vec<(LogIndex, Timestamp)>,
     /// The closed timestamp of the entries that the engine shows.
     visible: Timestamp,
-    /// A read was answered here since the last message.
+    /// A read was answered here since the last message, and the shard was not quiet.
     pub(crate) served: bool,
     /// The leaseholder closes timestamps although nothing is written, until this moment of the monotonic clock.
     pub(crate) wanted_until_ns: u64,
@@ -110,7 +110,8 @@ impl Following {
         self.pending.len()
     }
 
-    fn hear(&mut self, written: LogIndex, index: LogIndex, closed: Timestamp) {
+    /// F3. `written`: the last entry that the engine shows.
+    pub(crate) fn hear(&mut self, written: LogIndex, Closed { index, closed, .. }: Closed) {
         if index <= written || bank::has("follower-believes-early") {
             self.told = self.told.max(closed);
         } else if closed > self.told {
@@ -143,14 +144,12 @@ impl Shard {
         g.repl.members.all().len() > 1
     }
 
-    /// F1, F2: what can be told now, if it is worth a message. From then on it is promised.
-    fn promise(&self, g: &mut Inner) -> Option<(LogIndex, Timestamp)> {
-        if !g.serving || !self.has_followers(g) {
-            return None;
-        }
+    /// F1: what a shard that is served can tell now, if it is worth a message. From then on it is promised. `limit` binds every later
+    /// leaseholder (F2, QS1).
+    pub(crate) fn promise(&self, g: &mut Inner, limit: Timestamp) -> Option<Closed> {
         let mut to = self.clock.latest().minus_micros(us(self.config.closed_lag));
         if !bank::has("closed-above-the-read-limit") {
-            to = to.min(g.repl.read_limit);
+            to = to.min(limit);
         }
         if let Some(p) = g.lowest_in_flight() {
             to = to.min(p.prev());
@@ -160,7 +159,7 @@ impl Shard {
         }
         g.closed_proposed = g.closed_proposed.max(to);
         g.following.tells = to;
-        Some((g.repl.applied, to))
+        Some(Closed { shard: self.id, index: g.repl.applied, closed: to })
     }
 
     /// What this replica can answer up to without waiting; `None`: nothing, it is being replaced or has stopped.
@@ -204,7 +203,7 @@ impl Shard {
             // R6. The leaseholder waits for it, and has it recovered.
             return Err(not_here);
         }
-        g.following.served = true;
+        g.following.served |= g.repl.quiet.is_none();
         self.touch();
         Ok(())
     }
@@ -285,9 +284,12 @@ impl LocalShards {
             if g.repl.members.all().into_iter().any(|n| full(&news, n)) {
                 continue;
             }
-            if let Some((index, closed)) = shard.promise(g) {
+            if g.serving
+                && shard.has_followers(g)
+                && let Some(told) = shard.promise(g, g.repl.read_limit)
+            {
                 for node in g.repl.members.all().into_iter().filter(|n| *n != shard.node) {
-                    news.entry(node).or_default().closed.push(Closed { shard: shard.id, index, closed });
+                    news.entry(node).or_default().closed.push(told);
                 }
             }
         }
@@ -300,7 +302,7 @@ impl LocalShards {
             if let Some(shard) = self.shards.get(told.shard) {
                 let mut g = shard.lock();
                 let written = g.written;
-                g.following.hear(written, told.index, told.closed);
+                g.following.hear(written, *told);
             }
         }
         for shard in &news.wanted {

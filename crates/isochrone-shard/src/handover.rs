@@ -62,6 +62,9 @@ impl LocalShards {
     pub async fn hand_over(&self, shard: ShardId) -> Result<(), Error> {
         let s = self.shards.get(shard);
         let s = s.ok_or_else(|| Error::NotServed(format!("shard {shard} is not on this node")))?;
+        if s.lock().awaited_fence().is_some() {
+            return Ok(()); // nothing was served, and the next leader may be able to fence where this one is not
+        }
         let term = self.heard(s.refuse_all())?;
         let mut refusing = Refusing { shard: &s, term, armed: true };
         let mut patience = self.patience(IDLE_WAIT_MAX);

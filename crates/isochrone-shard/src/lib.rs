@@ -10,7 +10,7 @@
 //! [`snapshot`].
 //!
 //! Between nodes: [`wire`] carries requests and answers of [`api::ShardClient`], [`snapshot`] a replica's whole state.
-//! Merges have their own invariants, M.. in [`merge`].
+//! Merges have their own invariants, M.. in [`merge`], and so have quiet shards, QS.. in [`quiet`].
 #![forbid(unsafe_code)]
 
 mod activity;
@@ -34,6 +34,7 @@ pub mod locks;
 pub mod merge;
 mod outcome;
 pub mod proposer;
+pub mod quiet;
 mod read;
 mod record;
 mod rows;

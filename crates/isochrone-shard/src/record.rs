@@ -1,6 +1,6 @@
 //! What a shard replicates besides versions, and how it lies in the engine.
 //!
-//!     a shard "shard"                      descriptor (range, members), floor, GC threshold, lease holder, truncation
+//!     a shard "shard"                      descriptor (range, members), floor, GC threshold, lease holder, truncation, quiet mark
 //!     a shard "applied"                    applied index and term, closed, read limit, highest timestamp
 //!     a shard "installing"                 a snapshot is being installed: what it clears (see `snapshot`)
 //!     r shard deadline txn piece           record: prepared or staged (with its writes), committed, aborted
@@ -35,6 +35,7 @@ use crate::api::{Mode, PieceId, PieceRef, Record, Suspect};
 use crate::body::Body;
 use crate::command::{BodySize, LoggedPiece, mode_byte, mode_of, put_pieces, take_pieces};
 use crate::merge::{MergeId, MergeStep};
+use crate::quiet::Epoch;
 
 const VERSION: u8 = 1;
 /// Of the records of staged transactions, which older builds cannot read.
@@ -47,6 +48,8 @@ const WITH_BODY: u8 = 0x40;
 const DESCRIPTOR_VERSION: u8 = 3;
 /// That of a shard that may be merged, or takes part in a merge.
 const DESCRIPTOR_VERSION_MERGES: u8 = 4;
+/// That of a quiet shard.
+const DESCRIPTOR_VERSION_QUIET: u8 = 5;
 /// Name of the descriptor among a shard's state.
 pub(crate) const SHARD: &[u8] = b"shard";
 /// Name of the progress among a shard's state.
@@ -274,6 +277,8 @@ pub(crate) struct Replicated {
     pub(crate) sticky: bool,
     /// The last step of a merge that has not ended.
     pub(crate) merge: Option<(MergeStep, MergeId)>,
+    /// The mark of a quiet shard: timestamps above the read limit may have been closed under this epoch.
+    pub(crate) quiet: Option<Epoch>,
     /// No replica needs entries up to here, once a flush of its own holds them.
     pub(crate) truncate_to: LogIndex,
     pub(crate) floor: Timestamp,
@@ -298,6 +303,7 @@ impl Replicated {
             epoch: 1,
             sticky: true,
             merge: None,
+            quiet: None,
             truncate_to: 0,
             floor: Timestamp::MIN,
             gc_threshold: Timestamp::MIN,
@@ -336,9 +342,13 @@ impl Replicated {
         put_u64(&mut out, u64::from(self.holder.0));
         self.members.encode(&mut out);
         put_u64(&mut out, self.truncate_to);
-        if !self.sticky || self.merge.is_some() {
+        if !self.sticky || self.merge.is_some() || self.quiet.is_some() {
             out[0] = DESCRIPTOR_VERSION_MERGES;
             out.push(u8::from(self.sticky));
+            if let Some(epoch) = self.quiet {
+                out[0] = DESCRIPTOR_VERSION_QUIET;
+                epoch.encode(&mut out);
+            }
             if let Some((step, id)) = self.merge {
                 id.encode(step, &mut out);
             }
@@ -363,7 +373,7 @@ impl Replicated {
     ) -> Result<Replicated, DecodeError> {
         let mut r = Reader::new(descriptor);
         let version = r.u8()?;
-        if version == 0 || version > DESCRIPTOR_VERSION_MERGES {
+        if version == 0 || version > DESCRIPTOR_VERSION_QUIET {
             return Err(DecodeError::Invalid("version of a shard's descriptor"));
         }
         let mut out = Replicated::new(shard, KeyRange { start: r.key()?, end: r.key()? });
@@ -380,6 +390,7 @@ impl Replicated {
         }
         if version >= DESCRIPTOR_VERSION_MERGES {
             out.sticky = r.u8()? != 0;
+            out.quiet = (version >= DESCRIPTOR_VERSION_QUIET).then(|| Epoch::decode(&mut r)).transpose()?;
             out.merge = (r.remaining() > 0).then(|| MergeId::decode(&mut r)).transpose()?;
         }
         r.finish()?;

@@ -14,7 +14,7 @@
 //!   S3  A proposal of this term stands in `inflight` (R3) until it was applied, or is certainly not logged, or the term
 //!       is over. A lost answer removes nothing.
 //!   S4  Nothing is read, validated or cached unless `serving`: an entry of the own term was applied and is visible,
-//!       and the cache's low is at least the read limit of every predecessor (R1). Reads and validations also need
+//!       and the cache's low is at least the read limit of every predecessor (R1), whose epoch is fenced (QS2). Reads and validations also need
 //!       the lease: the monotonic clock below `lease_until`, once more after the engine answered (D9).
 //!   S5  Recorded reads never pass `repl.read_limit` (R1); a validation inside a prepare may, up to the limit that
 //!       its own entry carries: it counts only if that entry is applied.
@@ -186,7 +186,9 @@ pub(crate) struct Inner {
     pub(crate) leader: Option<NodeId>,
     pub(crate) serving: bool,
     /// An entry of the own term is visible (R1).
-    is_ready: bool,
+    pub(crate) is_ready: bool,
+    /// No mark of a predecessor is left to be fenced in this term (QS2).
+    pub(crate) is_fenced: bool,
     /// When a hand-over began, by the monotonic clock (S7).
     pub(crate) handing_over: Option<u64>,
     /// A snapshot is taking this replica's place.
@@ -268,6 +270,7 @@ impl Inner {
         free_if_empty(&mut self.repl.prepared);
         free_if_empty(&mut self.repl.tombstones);
         self.pending.shrink_to_fit();
+        self.recent = VecDeque::new();
         self.by_piece.shrink_to_fit();
         self.waiters.shrink_to_fit();
     }
@@ -394,6 +397,7 @@ impl Inner {
     fn forget_leadership(&mut self) {
         self.serving = false;
         self.is_ready = false;
+        self.is_fenced = false;
         self.handing_over = None;
         let seqs: Vec<u64> = self.inflight.keys().copied().collect();
         for seq in seqs {
@@ -424,6 +428,7 @@ impl Shard {
             leader: None,
             serving: false,
             is_ready: false,
+            is_fenced: false,
             handing_over: None,
             retired: false,
             left: false,
@@ -560,7 +565,7 @@ impl Shard {
     pub(crate) fn serve_if_ready(&self, g: &mut Inner) {
         let free = !g.serving && g.handing_over.is_none() && g.stopped.is_none();
         // With a clock that may be wrong, limits and versions would lie where nobody's clock gets to for long.
-        if g.is_ready && free && self.clock.is_set() {
+        if g.is_ready && free && self.clock.is_set() && g.awaited_fence().is_none() {
             let low = if bank::has("no-low-water-mark") { Timestamp::MIN } else { g.repl.read_limit };
             g.cache = TsCache::new(low);
             self.start_serving(g);
@@ -570,6 +575,7 @@ impl Shard {
     /// R1 holds: the shard serves.
     pub(crate) fn start_serving(&self, g: &mut Inner) {
         g.serving = true;
+        g.is_fenced = true;
         g.serving_since_ns = self.clock.monotonic_ns();
         self.serving_term.store(g.term, Ordering::Release);
         g.wake(SERVE);
@@ -692,7 +698,9 @@ impl Shard {
         limit_needed: Timestamp,
     ) -> Proposal {
         let closed = self.closed_to_carry(g, 100_000);
-        let read_limit = self.limit_to_carry(g, limit_needed);
+        let ends_mark = g.repl.quiet.is_some() && !bank::has("quiet-ends-without-limit");
+        let told = if ends_mark { g.closed_proposed } else { Timestamp::MIN }; // QS3
+        let read_limit = self.limit_to_carry(g, limit_needed.max(told));
         g.closed_proposed = g.closed_proposed.max(closed);
         g.closed_logged = g.closed_logged.max(closed);
         g.limit_proposed = g.limit_proposed.max(read_limit);

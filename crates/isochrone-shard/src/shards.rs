@@ -544,8 +544,13 @@ impl Shards {
 
     /// Records, at most `max`: prepared ones first.
     pub fn records(&self, max: usize) -> Vec<RecordInfo> {
+        Shards::records_of(&self.all(), max)
+    }
+
+    /// The same of some shards.
+    pub fn records_of(shards: &[Arc<Shard>], max: usize) -> Vec<RecordInfo> {
         let mut out = Vec::new();
-        for s in self.all() {
+        for s in shards {
             let g = s.lock();
             for p in g.repl.prepared.values().take(max - out.len()) {
                 out.push(RecordInfo {
@@ -562,7 +567,7 @@ impl Shards {
                 });
             }
         }
-        for s in self.all() {
+        for s in shards {
             let g = s.lock();
             for (key, t) in g.repl.tombstones.iter().rev().take(max - out.len()) {
                 out.push(RecordInfo {

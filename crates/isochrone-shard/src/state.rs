@@ -52,6 +52,10 @@ pub struct ShardState {
     pub holder: NodeId,
     /// Nothing above was served.
     pub read_limit: Timestamp,
+    /// The leaseholder writes nothing at or below.
+    pub writes_above: Timestamp,
+    /// It is marked as quiet.
+    pub quiet: bool,
     /// Unresolved prepares.
     pub prepared: usize,
     /// Candidate timestamp of the oldest unresolved prepare.
@@ -105,6 +109,8 @@ impl Shard {
             truncate_to: r.truncate_to,
             holder: r.holder,
             read_limit: r.read_limit,
+            writes_above: g.cache.low().max(g.closed_proposed).max(r.closed),
+            quiet: r.quiet.is_some(),
             prepared: r.prepared.len(),
             oldest_prepare: r.prepared.values().map(|p| p.piece.candidate).min(),
             tombstones: r.tombstones.len(),

@@ -7,6 +7,7 @@ mod follower;
 mod harness;
 mod merge;
 mod mistakes;
+mod quiet;
 mod random;
 mod rules;
 mod snapshot;

@@ -60,12 +60,14 @@ pub enum Arena {
     Copies,
     /// Machines sleep for seconds, and their clocks run slow.
     Sleeps,
+    /// Most shards are quiet, while their leaders die and are cut off.
+    Quiet,
     /// One node that loses power ([`Options::one_node`]).
     OneNode,
 }
 
 impl Arena {
-    const ALL: [Arena; 23] = [
+    const ALL: [Arena; 24] = [
         Arena::Cluster,
         Arena::Hot,
         Arena::Registers,
@@ -89,6 +91,7 @@ impl Arena {
         Arena::Resizes,
         Arena::Copies,
         Arena::Sleeps,
+        Arena::Quiet,
     ];
 
     /// The run of a seed.
@@ -131,6 +134,18 @@ impl Arena {
                     (Fault::Hibernate, 1),
                     (Fault::Isolate, 2_000),
                     (Fault::Kill, 8_000),
+                ]),
+                ..cluster
+            },
+            Arena::Quiet => Options {
+                pause_us_max: 2_000_000,
+                workloads: BTreeSet::from([Workload::Bank, Workload::Register]),
+                faults: with(&[
+                    (Fault::Hibernate, 1),
+                    (Fault::Split, 1_000),
+                    (Fault::Isolate, 4_000),
+                    (Fault::Kill, 4_000),
+                    (Fault::Transfer, 2_000),
                 ]),
                 ..cluster
             },
@@ -458,6 +473,8 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("merge-not-flushed", Arena::Merges, 2),
     ("former-member-merges", Arena::Merges, 3),
     ("old-copy-trusted", Arena::Copies, 1),
+    ("quiet-shard-not-fenced", Arena::Quiet, 1),
+    ("quiet-ends-without-limit", Arena::Quiet, 1),
 ];
 
 /// Was it ever found?

@@ -12,8 +12,9 @@ use isochrone_server::Node;
 use isochrone_shard::api::Record;
 use isochrone_shard::command::{Command, Entry};
 use isochrone_shard::merge::MergeStep;
-use isochrone_shard::{ShardMeta, ShardState};
+use isochrone_shard::{ShardMeta, ShardState, Shards};
 use isochrone_storage::mvcc;
+use rustc_hash::FxHashMap;
 
 use crate::world::Found;
 
@@ -46,11 +47,14 @@ struct Told {
     promises: VecDeque<(Timestamp, NodeId, LogIndex)>,
     /// Entries that write, and where. The newest that were compared.
     writes: BTreeMap<LogIndex, Timestamp>,
+    /// The highest promise of all, and who had it.
+    highest: (Timestamp, NodeId),
 }
 
 impl Told {
     fn promise(&mut self, shard: ShardId, promise: (Timestamp, NodeId, LogIndex)) -> Result<(), Found> {
-        if self.promises.iter().any(|(closed, _, at)| *closed >= promise.0 && *at <= promise.2) {
+        self.highest = self.highest.max((promise.0, promise.1));
+        if self.promises.iter().rev().any(|(closed, _, at)| *closed >= promise.0 && *at <= promise.2) {
             return Ok(());
         }
         let mut behind = self.writes.range(promise.2 + 1..);
@@ -62,6 +66,19 @@ impl Told {
         }
         self.promises.push_back(promise);
         Ok(())
+    }
+
+    /// Few writes come with timestamps so old that they would show it.
+    fn binds(&self, leaseholder: NodeId, state: &ShardState) -> Result<(), Found> {
+        let ((closed, by), low) = (self.highest, state.writes_above);
+        if closed <= low {
+            return Ok(());
+        }
+        let told = format!("node {by} was told that {closed} is closed");
+        Err(Found::new(
+            "SIM20",
+            format!("node {leaseholder} would write above {low} in shard {}; {told}", state.shard),
+        ))
     }
 
     fn write(&mut self, shard: ShardId, index: LogIndex, p: Timestamp) -> Result<(), Found> {
@@ -95,8 +112,11 @@ struct Seen {
     /// How far shards had applied when their records were looked at last.
     recorded: BTreeMap<ShardId, LogIndex>,
     /// Pieces that had ended here: how, and the state of each shard in which that was first seen.
-    ended: BTreeMap<(TxnId, PieceNo, ShardId), (Record, Arc<ShardMeta>)>,
+    ended: FxHashMap<(TxnId, PieceNo), Ends>,
 }
+
+/// By the shard in which it was seen.
+type Ends = Vec<(Record, Arc<ShardMeta>)>;
 
 /// Does a state of a shard come from another one? Splits and merges copy tombstones to shards that never had the piece, and a
 /// replica of the piece's own shard may be behind those. Indexes of different shards say nothing; epochs order the states of a key.
@@ -179,6 +199,7 @@ impl Checks {
                         ));
                     }
                     self.serves(&state, node.id)?;
+                    self.told.entry(shard).or_default().binds(node.id, &state)?;
                 }
                 match state.merge {
                     Some((MergeStep::Freeze, id)) => _ = self.frozen.insert(id.right, state.read_limit),
@@ -289,13 +310,16 @@ impl Checks {
     fn records(&mut self, nodes: &[Arc<Node>]) -> Result<(), Found> {
         let mut fresh = Vec::new();
         for node in nodes {
-            let shards = node.local.shards();
-            let metas: BTreeMap<_, _> = shards.list().into_iter().map(|m| (m.shard, Arc::new(m))).collect();
+            let mut shards = node.local.shards().all();
+            let metas: BTreeMap<_, _> = shards.iter().map(|s| (s.id(), Arc::new(s.meta()))).collect();
             let seen = self.nodes.entry(node.id).or_default();
-            for info in shards.records(usize::MAX) {
-                let at = (info.txn, info.piece);
-                let (here, meta) = (|shard| (info.txn, info.piece, shard), &metas[&info.shard]);
-                if seen.ended.get(&here(info.shard)).is_some_and(|(end, _)| *end == info.record) {
+            // Only entries change records.
+            shards.retain(|s| seen.recorded.get(&s.id()) != Some(&metas[&s.id()].applied));
+            for info in Shards::records_of(&shards, usize::MAX) {
+                let (at, meta) = ((info.txn, info.piece), &metas[&info.shard]);
+                let ends = seen.ended.entry(at).or_default();
+                let here = ends.iter().rfind(|(_, from)| from.shard == info.shard).map(|(end, _)| *end);
+                if here == Some(info.record) {
                     continue;
                 }
                 let known = self.pieces.entry(at).or_default();
@@ -308,8 +332,7 @@ impl Checks {
                 match info.record {
                     Record::None | Record::Staged => {}
                     Record::Prepared(p) => {
-                        let mut ends = seen.ended.range(here(ShardId(0))..=here(ShardId(u64::MAX)));
-                        if let Some((_, (_, from))) = ends.find(|(_, (_, from))| descends(meta, from)) {
+                        if let Some((_, from)) = ends.iter().find(|(_, from)| descends(meta, from)) {
                             let (now, then) = ((meta.shard.0, meta.applied), (from.shard.0, from.applied));
                             let places = format!("(shard, index) {now:?} after it had ended in {then:?}");
                             return fail("T10", format!("prepared at {p:?} in {places}"));
@@ -329,7 +352,7 @@ impl Checks {
                         }
                     }
                     end @ (Record::Committed(_) | Record::Aborted) => {
-                        seen.ended.entry(here(info.shard)).or_insert_with(|| (end, meta.clone()));
+                        ends.extend(here.is_none().then(|| (end, meta.clone())));
                         match known.end {
                             None => known.end = Some(end),
                             Some(other) if other != end => {

@@ -32,7 +32,7 @@
 //!   SIM15  Every key belongs to exactly one shard.
 //!   SIM16  The timestamps of a process go up.
 //!   SIM17  A damaged log is found damaged, or cut and said to be, when it is opened.
-//!   SIM20  No entry writes at or below what a replica before it was told to be closed (T7).
+//!   SIM20  No entry writes at or below what a replica before it was told to be closed (T7), and no leaseholder would.
 //!   SIM18  What a user's workload calls an invariant holds at every snapshot.
 //!   SIM19  A node whose clock is beyond its bound, while most clocks are not and it can measure them, is out of service
 //!          within 5 virtual seconds, and nobody is at the end.

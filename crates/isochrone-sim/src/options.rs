@@ -100,7 +100,7 @@ pub enum Fault {
     Move,
     /// Shards split when they have a few kilobytes, and all are merged again as soon as they may be.
     Merge,
-    /// Shards hibernate after 200 ms.
+    /// Shards hibernate after 200 ms, and are marked as quiet a second after their last entry.
     Hibernate,
     /// A node's log and rows are set aside as damaged, and it starts empty. Only when everybody else is whole.
     Refill,
@@ -564,6 +564,7 @@ impl Options {
         }
         if self.rate(Fault::Hibernate) > 0 {
             tuning.hibernate_ticks = 2;
+            tuning.shard.closed_keep = std::time::Duration::from_millis(200);
         }
         tuning
     }

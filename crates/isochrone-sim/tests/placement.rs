@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use isochrone_base::version::Speaks;
 use isochrone_sim::script::placement::{
-    balance, compared_under_repeats, continents, idle_leader_dies, news_from,
+    balance, compared_under_repeats, continents, idle_leader_dies, idle_shard_is_read, news_from,
 };
 
 #[test]
@@ -16,6 +16,12 @@ fn a_cluster_balances_and_goes_quiet() {
     let is_even = |(min, max): (usize, usize)| max - min <= (max / 10).max(2);
     assert!(is_even(found.replicas) && is_even(found.leaders), "{found:?}");
     assert_eq!((found.changed, found.awake), (0, 3), "only the meta range is busy");
+    assert!(found.closed_lag < Duration::from_secs(2), "{found:?}");
+}
+
+#[test]
+fn any_replica_of_a_hibernating_shard_answers_and_sleeps_on() {
+    assert_eq!(idle_shard_is_read(1, 20).unwrap(), 0);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use isochrone_net::BoxFuture;
 use isochrone_txn::kv::Error;
 
 use super::Cluster;
+use super::quiet::CLOSE_EVERY;
 
 /// The pause of duties that requests may wait for.
 const OFTEN: Duration = Duration::from_millis(100);
@@ -37,6 +38,10 @@ impl Cluster {
             }),
             self.every(OFTEN, |this| async move { this.locate(this.router.take_doubts()).await }),
             self.every(OFTEN, |this| async move { this.drive_merges().await }),
+            self.every(OFTEN, |this| async move { this.fence_predecessors().await }),
+            self.every(CLOSE_EVERY, |this| async move {
+                _ = tried("closing quiet shards", this.close_quiet().await)
+            }),
             self.every(SECOND / 2, |this| async move { this.wake_with_unfit() }),
             self.every(SECOND, |this| async move { this.release_orphans().await }),
             self.every(SECOND, |this| async move { this.give_away_if_unfit().await }),

@@ -7,6 +7,7 @@
 //!     router     requests for keys, to the leaders of their shards
 //!     routes     where keys live
 //!     liveness   records of nodes in the system keys; schema leases
+//!     quiet      the epochs that close the timestamps of quiet shards
 //!     snapshots  snapshots of shards, sent and received
 //!     leaders    leaderships: moved, given away before a stop
 //!     members    membership changes; replicas that have left
@@ -37,6 +38,7 @@ pub mod liveness;
 pub mod members;
 pub mod message;
 pub(crate) mod placement;
+mod quiet;
 pub mod router;
 mod routes;
 pub mod snapshots;

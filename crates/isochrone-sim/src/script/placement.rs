@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::version::Speaks;
-use isochrone_base::{Key, NodeId};
+use isochrone_base::{Key, KeyRange, NodeId};
 use isochrone_net::Hello;
 use isochrone_placement::{Memory, Plan, Survey, Target, plan};
 use isochrone_server::Node;
@@ -91,6 +91,19 @@ impl Stage {
         Ok((self.now() - began, read.as_ref().map(number).transpose()?))
     }
 
+    fn two_seconds_ago(&self, node: NodeId) -> Snapshot {
+        Snapshot::At(self.node(node).expect("it is up").clock.physical().minus_micros(2_000_000))
+    }
+
+    /// How old a read has to be so that all replicas of a node answer it by themselves.
+    fn closed_lag(&self, node: NodeId) -> Duration {
+        let node = self.node(node).expect("it is up");
+        let closed = node.local.readable_here(&node.local.shards().ranges(&KeyRange::all()));
+        Duration::from_micros(
+            node.clock.physical().micros().saturating_sub(closed.unwrap_or_default().micros()),
+        )
+    }
+
     fn write(&mut self, gateway: NodeId, n: i64) -> Result<Duration, String> {
         Ok(self.timed(gateway, TxnOptions::default(), account_key(0), Some(n))?.0)
     }
@@ -111,6 +124,8 @@ pub struct Balance {
     pub awake: usize,
     /// Requests a second to the meta range then.
     pub meta_load: u64,
+    /// How far the replica that lags most is from being closed up to the present then.
+    pub closed_lag: Duration,
 }
 
 /// So many nodes get so many more shards.
@@ -129,8 +144,9 @@ pub fn balance(seed: u64, nodes: u32, shards: u64) -> Result<Balance, String> {
     let before = stage.survey()?;
     stage.wait(30 * SECOND)?;
     let after = stage.survey()?;
-    let mut awake = 0;
+    let (mut awake, mut closed_lag) = (0, Duration::ZERO);
     for node in stage.up() {
+        closed_lag = closed_lag.max(stage.closed_lag(node));
         awake += stage
             .play(node, "a status", |node| async move { node.groups.status_of_awake().await })?
             .map_err(|e| e.to_string())?
@@ -153,6 +169,7 @@ pub fn balance(seed: u64, nodes: u32, shards: u64) -> Result<Balance, String> {
             .count(),
         awake,
         meta_load: after.shards[0].load,
+        closed_lag,
     })
 }
 
@@ -166,6 +183,27 @@ pub fn idle_leader_dies(seed: u64) -> Result<Duration, String> {
     stage.until(30 * SECOND, "another leader", |s| s.up().iter().any(|n| s.leads(*n, &account_key(0))))?;
     stage.write(FIRST, 1)?;
     Ok(stage.now() - began)
+}
+
+/// Every node reads a hibernating shard as of two seconds ago, so often. Answers how many entries that has cost.
+pub fn idle_shard_is_read(seed: u64, rounds: u32) -> Result<u64, String> {
+    let mut stage = Stage::open(seed, false, [0; 3])?;
+    stage.write(FIRST, 7)?;
+    stage.wait(IDLE_AFTER)?;
+    let applied = |stage: &Stage| {
+        let shard = stage.node(FIRST).and_then(|node| node.local.shards().of_key(&account_key(0)));
+        shard.map(|shard| shard.meta().applied).ok_or("a key without a shard")
+    };
+    let before = applied(&stage)?;
+    for node in (0..rounds).flat_map(|_| [1, 2, 3].map(NodeId)) {
+        stage.wait(SECOND / 7)?;
+        let options = TxnOptions { snapshot: stage.two_seconds_ago(node), ..TxnOptions::default() };
+        match stage.timed(node, options, account_key(0), None)?.1 {
+            Some(7) => {}
+            other => return Err(format!("T2: 7 was acknowledged, and {other:?} is read")),
+        }
+    }
+    Ok(applied(&stage)? - before)
 }
 
 /// A follower compares the replicas of all shards so often, while one is written and every call arrives twice.
@@ -232,10 +270,7 @@ pub fn continents(seed: u64) -> Result<Continents, String> {
             let mut took = Vec::new();
             for _ in 0..SAMPLES {
                 stage.wait(SECOND / 20)?;
-                let then = stage.play(gateway, "the time", |node| async move {
-                    node.clock.physical().minus_micros(2_000_000)
-                })?;
-                let snapshot = if is_old { Snapshot::At(then) } else { Snapshot::Now };
+                let snapshot = if is_old { stage.two_seconds_ago(gateway) } else { Snapshot::Now };
                 let options = TxnOptions {
                     external: external.then(ClockWaits::default),
                     snapshot,
