@@ -163,13 +163,27 @@ impl Session {
         }
     }
 
-    /// Plans (queries) or describes (everything else) a statement.
+    /// Plans (queries) or describes (everything else) a statement. The node keeps the plan for others, if it may.
     pub(super) fn prepare_statement(
         &mut self,
         text: Arc<str>,
         statement: Option<Arc<Statement>>,
         declared: Vec<Option<Type>>,
     ) -> Result<Arc<Prepared>, Error> {
+        let (prepared, shareable) = self.prepare_uncached(text, statement, declared)?;
+        if shareable {
+            self.db.plans().put(&prepared);
+        }
+        Ok(prepared)
+    }
+
+    /// The same without the node's cache. True: others could use the plan.
+    pub(super) fn prepare_uncached(
+        &mut self,
+        text: Arc<str>,
+        statement: Option<Arc<Statement>>,
+        declared: Vec<Option<Type>>,
+    ) -> Result<(Arc<Prepared>, bool), Error> {
         let memory = plans::account(&text, None, &self.db.env().memory)?;
         let mut prepared =
             Prepared { text, statement, declared, params: Vec::new(), columns: None, plan: None, memory };
@@ -208,11 +222,7 @@ impl Session {
             }
             None => {}
         }
-        let prepared = Arc::new(prepared);
-        if shareable {
-            self.db.plans().put(&prepared);
-        }
-        Ok(prepared)
+        Ok((Arc::new(prepared), shareable))
     }
 
     /// Plans the query inside a DECLARE or EXPLAIN, whose parameters are those of the whole statement.

@@ -622,10 +622,10 @@ impl Session {
         rows.into_iter().next().ok_or_else(|| Error::internal("SELECT without FROM gave no row"))
     }
 
-    /// Runs a query of our own in the session's transaction and keeps its rows.
+    /// Runs a query of our own in the session's transaction and keeps its rows. Nobody would look for its plan again.
     pub(super) async fn query_rows(&mut self, sql: &str) -> Result<Vec<Vec<Datum>>, Error> {
         let statement = self.parse_text(sql)?;
-        let prepared = self.prepare_statement(sql.into(), Some(Arc::new(statement)), Vec::new())?;
+        let (prepared, _) = self.prepare_uncached(sql.into(), Some(Arc::new(statement)), Vec::new())?;
         let mut portal = Portal { prepared, params: Arc::from([]), state: PortalState::Start };
         let mut rows = super::cursor::Rows { max: SMALL_ROWS_MAX, ..Default::default() };
         Box::pin(self.run_query(&mut portal, 0, &mut rows)).await?;

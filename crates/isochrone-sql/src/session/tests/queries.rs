@@ -78,6 +78,8 @@ async fn texts_that_differ_in_constants_share_a_plan() {
         assert_eq!(c.rows(&format!("SELECT b FROM t WHERE a = {n}")).await, [format!("v{n}")]);
     }
     assert_eq!(db.plans().len(), 2);
+    c.ok("ALTER TABLE t SPLIT AT VALUES (3), (5)").await;
+    assert_eq!(db.plans().len(), 2, "its keys take no room there");
 }
 
 #[tokio::test]
