@@ -7,7 +7,8 @@
 //! be done again from the file ([`reinstall`]), and a snapshot of which a part is missing is none.
 //!
 //! Bounds: [`SENDING_MAX`] and [`RECEIVING_MAX`] at once; more are refused, and Raft tries again. Together they keep to
-//! `snapshot_rate`. When the stream breaks the transfer resumes with the same part, [`PART_ATTEMPTS_MAX`] times.
+//! `snapshot_rate`. When the stream breaks the transfer resumes with the same part, [`PART_ATTEMPTS_MAX`] times. A sender
+//! that gives up or dies does not say so: its place goes to another transfer once its next part is overdue.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -36,8 +37,10 @@ const PART_PAUSE: Duration = Duration::from_millis(250);
 const RECEIVING_MAX: usize = 4;
 /// Longest wait for a part to be taken.
 const PART_WAIT_MAX: Duration = Duration::from_secs(20);
-/// A transfer whose next part does not come for this long makes room for others.
+/// A transfer whose next part does not come for this long is over.
 const IDLE_MAX: Duration = Duration::from_secs(30);
+/// Where another one needs its place, it is over so long after the longest pause that `snapshot_rate` asks for.
+const OVERDUE_AFTER: Duration = Duration::from_secs(5);
 
 struct Receiving {
     from: NodeId,
@@ -68,16 +71,18 @@ impl Incoming {
         Held::counted("snapshots.arriving", self.receiving().len(), RECEIVING_MAX, size_of::<Receiving>())
     }
 
-    /// Takes one part; the last one gives the snapshot and Raft's message.
+    /// Takes one part; the last one gives the snapshot and Raft's message. `pause`: the longest that senders make between parts.
     fn take(
         &self,
         env: &Env,
+        pause: Duration,
         from: NodeId,
         part: SnapshotPart,
     ) -> Result<Option<(SnapshotMeta, Bytes)>, String> {
         let now_ns = env.clock.monotonic_ns();
         let mut all = self.receiving();
-        let idle_ns = IDLE_MAX.as_nanos() as u64;
+        let needs_a_place = part.seq == 0 && all.len() >= RECEIVING_MAX && !all.contains_key(&part.shard);
+        let idle_ns = if needs_a_place { pause + OVERDUE_AFTER } else { IDLE_MAX }.as_nanos() as u64;
         // With part 0 the sender begins anew; what it sent before is worth nothing.
         let is_over = |shard: &ShardId, r: &mut Receiving| {
             now_ns.saturating_sub(r.heard_ns) >= idle_ns || (*shard == part.shard && part.seq == 0)
@@ -116,13 +121,20 @@ impl Incoming {
     }
 }
 
+/// The pause that keeps to `snapshot_rate` after so many bytes.
+fn pause_after(cluster: &Cluster, bytes: usize) -> Duration {
+    let seconds = cluster.placing.known().map_or(0.0, |policy| bytes as f64 / policy.snapshot_rate as f64);
+    Duration::from_secs_f64(seconds).min(IDLE_MAX / 2)
+}
+
 /// A part arrives.
 pub(crate) async fn receive(cluster: &Arc<Cluster>, from: NodeId, body: Bytes) -> Result<Bytes, String> {
     let part = SnapshotPart::decode(body).map_err(|e| e.to_string())?;
     let shard = part.shard;
     let this = cluster.clone();
+    let pause = pause_after(cluster, PART_BYTES * SENDING_MAX);
     // Writes and syncs a file.
-    let taken = crate::blocking(move || this.incoming.take(&this.env, from, part)).await??;
+    let taken = crate::blocking(move || this.incoming.take(&this.env, pause, from, part)).await??;
     if let Some((meta, message)) = taken {
         let message = wire::decode_snapshot_message(message).map_err(|e| e.to_string())?;
         tracing::info!(%shard, %from, index = meta.index, "a snapshot has arrived");
@@ -210,17 +222,48 @@ async fn send(cluster: &Cluster, sending: &Semaphore, out: OutgoingSnapshot) -> 
                 Err(error) => return Err(error.to_string()),
             }
         }
-        if let Some(policy) = cluster.placing.known().filter(|_| !last) {
-            let all = payload.len() * (SENDING_MAX - sending.available_permits());
-            cluster
-                .env
-                .timer
-                .sleep(Duration::from_secs_f64(all as f64 / policy.snapshot_rate as f64).min(IDLE_MAX / 2))
-                .await;
-        }
         if last {
             break;
         }
+        let all = payload.len() * (SENDING_MAX - sending.available_permits());
+        cluster.env.timer.sleep(pause_after(cluster, all)).await;
     }
     Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use isochrone_base::memory::Budget;
+    use isochrone_env::SplitMix64;
+    use isochrone_env::fake::{ManualClock, MemDisk, NoWait};
+
+    use super::*;
+
+    #[test]
+    fn transfers_that_were_given_up_make_room() {
+        let clock = Arc::new(ManualClock::new(1));
+        let env = Env {
+            disk: Arc::new(MemDisk::new()),
+            clock: clock.clone(),
+            random: Arc::new(SplitMix64::new(1)),
+            timer: Arc::new(NoWait),
+            memory: Budget::unlimited(),
+        };
+        let (incoming, pause) = (Incoming::new("/snapshots".into()), Duration::from_secs(2));
+        // What a part holds is looked at after it has got its place.
+        let has_a_place = |shard, seq| {
+            let (shard, members) = (ShardId(shard), vec![NodeId(1)].into());
+            let part =
+                SnapshotPart { shard, index: 9, term: 6, members, seq, body: Bytes::new(), last: false };
+            let _is_no_chunk = incoming.take(&env, pause, NodeId(2), part);
+            incoming.receiving().get(&shard).is_some_and(|r| r.next_seq == seq + 1)
+        };
+        assert!((1..=4).all(|shard| has_a_place(shard, 0)));
+        clock.advance(OVERDUE_AFTER);
+        assert!(!has_a_place(5, 0));
+        clock.advance(pause);
+        assert!(has_a_place(1, 1), "slow, and in nobody's way");
+        assert!(has_a_place(5, 0));
+        assert_eq!(Vec::from_iter(incoming.receiving().keys().map(|shard| shard.0)), [1, 5]);
+    }
 }
