@@ -4,7 +4,7 @@
     BIN=target/release/isochrone bench/placement.py SCENARIO [SIZE]
 
     grow ROWS        one node to five, to three, to one under sysbench, with a kill -9 in each phase
-    capacity ROWS    data and CPU a transaction at 3, 6 and 9 nodes
+    capacity ROWS    data and CPU a transaction at 3, 6 and 9 nodes, with the same load on each node
     heal ROWS        a node is killed for good
     failover KILLS   the leaseholder is killed; then it is drained
     hot ROWS         a hot range, before and after it has split
@@ -161,7 +161,7 @@ def capacity(rows=200_000):
         settled()
         (most,), = sql("SELECT max(b) / (SELECT sum(bytes) FROM isochrone.placement) FROM "
                        "(SELECT sum(bytes) b FROM isochrone.placement, unnest(voters::int[]) n GROUP BY n) x")
-        cost = pgbench("UPDATE sbtest1 SET k = k + 1 WHERE id = :id", rows, 10, f"-R{540 // nodes}")
+        cost = pgbench("UPDATE sbtest1 SET k = k + 1 WHERE id = :id", rows, 10, "-R60")
         print(f"{nodes} nodes: the fullest holds {most:.0%} of the data; {cost}")
 
 
