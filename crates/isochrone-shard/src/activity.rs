@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use isochrone_base::{ShardId, Timestamp};
 
-use crate::quiet::Rounds;
+use crate::quiet::Quiet;
 use crate::record::Replicated;
 use crate::shard::Shard;
 use crate::shards::Shards;
@@ -22,7 +22,7 @@ pub struct Activity {
     pub(crate) leading: AtomicUsize,
     bound: AtomicU64,
     pub(crate) stopped: AtomicBool,
-    pub(crate) rounds: Mutex<Rounds>,
+    pub(crate) quiet: Arc<Quiet>,
     wake: OnceLock<Box<dyn Fn(ShardId) + Send + Sync>>,
 }
 
@@ -79,7 +79,8 @@ impl Shard {
             || g.read_lately
             || r.merge.is_some()
             || r.newest > r.closed
-            || self.clock.monotonic_ns() < g.following.wanted_until_ns;
+            || self.clock.monotonic_ns() < g.following.wanted_until_ns
+            || (g.listed.is_none() && self.missing_mark(&g).is_some());
         let is_indexed = g.changes.as_ref().is_some_and(|index| !index.is_empty());
         if !((g.term != 0 && has_duties)
             || is_indexed

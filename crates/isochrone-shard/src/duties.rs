@@ -105,7 +105,7 @@ impl Shard {
         if now.minus_micros(us(self.config.closed_lag)) > g.repl.read_limit.max(g.limit_proposed) {
             if self.has_followers(g) && self.clock.monotonic_ns() < g.following.wanted_until_ns {
                 proposals.push(self.propose_plain(g, Command::Close, now.plus_micros(ahead)));
-            } else if let Some(epoch) = self.missing_mark(g) {
+            } else if let Some(epoch) = self.missing_mark(g).filter(|_| g.inflight.is_empty()) {
                 proposals.push(self.propose_plain(g, Command::Admin(Admin::Quiet(epoch)), Timestamp::MIN));
             }
         }
@@ -114,6 +114,7 @@ impl Shard {
         if open && self.closed_to_carry(g, us(self.config.close_step)) > Timestamp::MIN {
             proposals.push(self.propose_plain(g, Command::Close, Timestamp::MIN));
         }
+        self.join_list(g);
         (suspects, proposals)
     }
 

@@ -238,7 +238,7 @@ impl Shard {
             // R11.6. Closed timestamps in flight count as if they were applied.
             let closed = match bank::has("closed-ignored") {
                 true => Timestamp::MIN,
-                false => g.repl.closed.max(g.closed_proposed),
+                false => g.promised(),
             };
             p = piece
                 .writes
@@ -330,7 +330,8 @@ impl Shard {
         if g.by_piece.contains_key(&(id.txn, id.piece)) {
             return Ok(Evaluated::Blocked(g.blocked_by(piece_hash(id.txn, id.piece), None)));
         }
-        let closed = g.repl.closed.max(g.closed_proposed);
+        g.leave_list();
+        let closed = g.promised();
         let reads = staged.piece.writes.iter().map(|w| g.cache.highest(&w.key, id.txn).next());
         // Above every read of the shard is above those of the keys in its body.
         let reads = reads.chain(staged.has_keys_in_body().then(|| g.cache.max().next()));

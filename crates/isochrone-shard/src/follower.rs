@@ -144,12 +144,14 @@ impl Shard {
         g.repl.members.all().len() > 1
     }
 
-    /// F1: what a shard that is served can tell now, if it is worth a message. From then on it is promised. `limit` binds every later
-    /// leaseholder (F2, QS1).
-    pub(crate) fn promise(&self, g: &mut Inner, limit: Timestamp) -> Option<Closed> {
+    /// F1, F2: what can be told now, if it is worth a message. From then on it is promised.
+    fn promise(&self, g: &mut Inner) -> Option<Closed> {
+        if !g.serving || !self.has_followers(g) {
+            return None;
+        }
         let mut to = self.clock.latest().minus_micros(us(self.config.closed_lag));
         if !bank::has("closed-above-the-read-limit") {
-            to = to.min(limit);
+            to = to.min(g.repl.read_limit);
         }
         if let Some(p) = g.lowest_in_flight() {
             to = to.min(p.prev());
@@ -164,10 +166,11 @@ impl Shard {
 
     /// What this replica can answer up to without waiting; `None`: nothing, it is being replaced or has stopped.
     pub(crate) fn readable(&self) -> Option<Timestamp> {
-        let g = self.lock();
+        let mut g = self.lock();
         if g.retired || g.stopped.is_some() {
             return None;
         }
+        self.hear_quiet(&mut g);
         let mut to = g.following.closed();
         if g.serving && self.leased() {
             // The leaseholder itself: whatever is past.
@@ -188,6 +191,7 @@ impl Shard {
         if g.retired || who.uncertain_to > who.ts {
             return Err(not_here);
         }
+        self.hear_quiet(g);
         if who.ts > g.following.closed() && !bank::has("follower-ignores-closed") {
             return Err(not_here);
         }
@@ -284,10 +288,7 @@ impl LocalShards {
             if g.repl.members.all().into_iter().any(|n| full(&news, n)) {
                 continue;
             }
-            if g.serving
-                && shard.has_followers(g)
-                && let Some(told) = shard.promise(g, g.repl.read_limit)
-            {
+            if let Some(told) = shard.promise(g) {
                 for node in g.repl.members.all().into_iter().filter(|n| *n != shard.node) {
                     news.entry(node).or_default().closed.push(told);
                 }

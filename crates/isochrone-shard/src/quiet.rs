@@ -6,6 +6,9 @@
 //! Each node's epoch is a row of the meta range, which the caller reads and writes. By T5 a fence lies above every read that saw the
 //! epoch, whatever clocks do. So the fence takes the place of the read limit (F2 in `follower`).
 //!
+//! A round touches no shard. The leader's node keeps a list of its quiet shards, which a shard leaves before it evaluates anything. Other
+//! nodes keep the last message of each node, and a replica looks itself up there when it is read.
+//!
 //! Invariants
 //!   QS1  A timestamp above the read limit is told only while nothing is in flight, and the mark names this node and an epoch
 //!       that was read at or above that timestamp.
@@ -17,18 +20,17 @@
 //! A quiet shard that gets another leader is not served until the meta range is back.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::MutexGuard;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
-use isochrone_base::{NodeId, ShardId, Timestamp, bank, keyspace};
+use isochrone_base::{LogIndex, NodeId, ShardId, Timestamp, bank, keyspace};
 
-use crate::activity::Activity;
 use crate::follower::Closed;
 use crate::shard::{Inner, Shard};
 use crate::shards::Shards;
 
-/// Resting shards that one round has marked; the others follow. A fence outdates all marks of a node, and each new one wakes a group.
-const MARKED_MAX: usize = 100;
+/// Outdated marks that one round has logged again, the oldest first. A fence outdates all marks of a node, and each entry wakes a group.
+const RENEWED_MAX: usize = 100;
 
 /// One of a node's epochs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -50,18 +52,41 @@ impl Epoch {
     }
 }
 
-/// What a node keeps between rounds.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Rounds {
-    /// Its epoch, as it was read last.
-    own: Option<Epoch>,
-    /// Marking goes on behind this shard.
-    marked_upto: ShardId,
+/// What one node tells another in a round. It is true forever.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct QuietNews {
+    /// No version will appear at or below it.
+    pub closed: Timestamp,
+    /// In these shards, by id, behind these entries.
+    pub shards: Vec<(ShardId, LogIndex)>,
 }
 
-impl Activity {
-    fn rounds(&self) -> MutexGuard<'_, Rounds> {
-        self.rounds.lock().expect("nothing panics while it is held")
+/// The quiet shards of a node. Its mutex is taken after a shard's.
+#[derive(Default)]
+pub(crate) struct Quiet(Mutex<Lists>);
+
+#[derive(Default)]
+struct Lists {
+    /// The number of this node's epoch, as it was read last.
+    own: Option<u64>,
+    /// The highest timestamp that any round has told.
+    told: Timestamp,
+    /// Led here, marked, and with nothing in flight (QS1).
+    led: BTreeMap<ShardId, Listed>,
+    /// The last news of each node, also of this one: the lease of a quiet shard runs out, and it answers as any replica does.
+    heard: BTreeMap<NodeId, QuietNews>,
+}
+
+struct Listed {
+    /// That of its mark.
+    number: u64,
+    applied: LogIndex,
+    members: Vec<NodeId>,
+}
+
+impl Quiet {
+    fn lock(&self) -> MutexGuard<'_, Lists> {
+        self.0.lock().expect("nothing panics while it is held")
     }
 }
 
@@ -70,53 +95,93 @@ impl Inner {
     pub(crate) fn awaited_fence(&self) -> Option<Epoch> {
         self.repl.quiet.filter(|_| self.is_ready && !self.is_fenced && !bank::has("quiet-shard-not-fenced"))
     }
+
+    /// QS1: rounds tell nothing more of this shard, and what they have told counts as promised in this term (F1).
+    pub(crate) fn leave_list(&mut self) {
+        if let Some(quiet) = self.listed.take() {
+            let mut lists = quiet.lock();
+            lists.led.remove(&self.repl.shard);
+            self.closed_proposed = self.closed_proposed.max(lists.told);
+        }
+    }
+
+    /// Every p that is chosen lies above this (R11.6). Before one is, the shard leaves the list.
+    pub(crate) fn promised(&self) -> Timestamp {
+        let told = self.listed.as_ref().map_or(Timestamp::MIN, |quiet| quiet.lock().told);
+        self.repl.closed.max(self.closed_proposed).max(told)
+    }
 }
 
 impl Shard {
-    /// The mark that this leaseholder would log if the shard were quiet, unless it is there.
-    pub(crate) fn missing_mark(&self, g: &Inner) -> Option<Epoch> {
+    /// This node's epoch, if its leaseholder may mark this shard.
+    fn own_epoch(&self, g: &Inner) -> Option<Epoch> {
         let holds_system_keys = g.repl.range.start.first() <= Some(&keyspace::SYSTEM); // QS4
-        if holds_system_keys || !g.inflight.is_empty() || !self.has_followers(g) {
+        if holds_system_keys || !self.has_followers(g) {
             return None;
         }
-        self.config.activity.rounds().own.filter(|own| g.repl.quiet != Some(*own))
+        self.config.activity.quiet.lock().own.map(|number| Epoch { node: self.node, number })
+    }
+
+    /// The mark that this leaseholder would log if the shard were quiet, unless it is there.
+    pub(crate) fn missing_mark(&self, g: &Inner) -> Option<Epoch> {
+        self.own_epoch(g).filter(|own| g.repl.quiet != Some(*own))
+    }
+
+    /// QS1: a shard that is served joins the list if it may, with its members as they are now.
+    pub(crate) fn join_list(&self, g: &mut Inner) {
+        let Some(mark) = g.repl.quiet.filter(|mark| mark.node == self.node && g.inflight.is_empty()) else {
+            return;
+        };
+        let listed = Listed { number: mark.number, applied: g.repl.applied, members: g.repl.members.all() };
+        let quiet = &self.config.activity.quiet;
+        quiet.lock().led.insert(self.id, listed);
+        g.listed = Some(Arc::clone(quiet));
+    }
+
+    /// A marked replica takes in what its leader's node has told last (F3).
+    pub(crate) fn hear_quiet(&self, g: &mut Inner) {
+        let Some(mark) = g.repl.quiet else { return };
+        if let Some(QuietNews { closed, shards }) = self.config.activity.quiet.lock().heard.get(&mark.node)
+            && let Ok(at) = shards.binary_search_by_key(&self.id, |(shard, _)| *shard)
+        {
+            g.following.hear(g.written, Closed { shard: self.id, index: shards[at].1, closed: *closed });
+        }
     }
 }
 
 impl Shards {
-    /// This node's epoch was `number` in a read at `read_at`. Answers what each other node is to be told of the quiet shards (QS1).
-    /// From the first call on, shards are marked when they go quiet. To be called about once a second.
-    pub fn close_quiet(&self, number: u64, read_at: Timestamp) -> BTreeMap<NodeId, Vec<Closed>> {
-        let own = Some(Epoch { node: self.node, number });
-        let marked_upto =
-            std::mem::replace(&mut *self.config.activity.rounds(), Rounds { own, ..Rounds::default() })
-                .marked_upto;
-        let (mut news, mut marked) = (BTreeMap::<NodeId, Vec<Closed>>::new(), 0);
-        for shard in self.all() {
-            let g = &mut *shard.lock();
-            if !g.serving {
+    /// A round: this node's epoch was `number` in a read at `closed`, which lags as closed timestamps do. Answers what each other node
+    /// is to be told (QS1). From the first call on, shards are marked when they go quiet. To be called about once a second.
+    pub fn close_quiet(&self, number: u64, closed: Timestamp) -> BTreeMap<NodeId, QuietNews> {
+        let (mut news, mut outdated) = (BTreeMap::<NodeId, QuietNews>::new(), Vec::new());
+        let mut lists = self.config.activity.quiet.lock();
+        let is_first = lists.own.replace(number).is_none();
+        lists.told = lists.told.max(closed);
+        for (shard, listed) in &lists.led {
+            if listed.number != number {
+                outdated.push((listed.number, *shard));
                 continue;
             }
-            if g.repl.quiet != own {
-                let has_its_turn = marked < MARKED_MAX && shard.id > marked_upto;
-                if has_its_turn && !shard.is_active() && shard.missing_mark(g).is_some() {
-                    shard.touch(); // the next tick marks it
-                    marked += 1;
-                    if marked == MARKED_MAX {
-                        self.config.activity.rounds().marked_upto = shard.id;
-                    }
-                }
-            } else if g.inflight.is_empty()
-                && let Some(told) = shard.promise(g, read_at)
-            {
-                // Its lease runs out, so this node answers as any replica does.
-                g.following.hear(g.written, told);
-                for node in g.repl.members.all().into_iter().filter(|n| *n != self.node) {
-                    news.entry(node).or_default().push(told);
-                }
+            for node in &listed.members {
+                let to = news.entry(*node).or_insert(QuietNews { closed, shards: Vec::new() });
+                to.shards.push((*shard, listed.applied));
             }
         }
+        drop(lists);
+        self.hear_quiet(self.node, news.remove(&self.node).unwrap_or_default());
+        outdated.sort_unstable();
+        let renewed = outdated.into_iter().take(RENEWED_MAX).filter_map(|(_, shard)| self.get(shard));
+        // The next tick marks them.
+        for shard in if is_first { self.all() } else { renewed.collect() } {
+            let _locked = shard.lock();
+            shard.touch();
+        }
         news
+    }
+
+    /// What a node has told ([`Shards::close_quiet`]). News that come late take the place of newer ones until the next round.
+    pub fn hear_quiet(&self, from: NodeId, news: QuietNews) {
+        self.config.activity.quiet.lock().heard.insert(from, news);
     }
 
     /// The epochs that have to be fenced before all that this node leads is served (QS2).

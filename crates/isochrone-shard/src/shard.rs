@@ -47,6 +47,7 @@ use crate::config::{Config, us};
 use crate::follower::Following;
 use crate::outcome::Outcome;
 use crate::proposer::{Applied, ProposeError};
+use crate::quiet::Quiet;
 use crate::record::{PreparedPiece, RecordKey, Replicated};
 use crate::standing::{Latch, Standing, StandingIndex};
 pub use crate::state::ShardState;
@@ -206,6 +207,8 @@ pub(crate) struct Inner {
     /// The highest of them that went into an entry.
     pub(crate) closed_logged: Timestamp,
     pub(crate) following: Following,
+    /// Its node's list of quiet shards, while it is on it.
+    pub(crate) listed: Option<Arc<Quiet>>,
     pub(crate) meter: Meter,
     pub(crate) checkpoint: Option<Box<Checkpoint>>,
     /// While somebody follows the global log here.
@@ -347,6 +350,7 @@ impl Inner {
 
     /// Registers a command under evaluation. Its keys are latched; p is not known.
     pub(crate) fn register(&mut self, txn: TxnId, piece: Option<(TxnId, PieceNo)>, keys: Vec<Key>) -> u64 {
+        self.leave_list();
         self.next_seq += 1;
         let seq = self.next_seq;
         let latch = Arc::new(Latch::new(txn, keys));
@@ -395,6 +399,7 @@ impl Inner {
     }
 
     fn forget_leadership(&mut self) {
+        self.leave_list();
         self.serving = false;
         self.is_ready = false;
         self.is_fenced = false;
@@ -440,6 +445,7 @@ impl Shard {
             closed_proposed: Timestamp::MIN,
             closed_logged: Timestamp::MIN,
             following: Following::new(repl.closed),
+            listed: None,
             meter: Meter::default(),
             checkpoint: None,
             changes: None,

@@ -84,7 +84,8 @@ impl Shard {
 
     /// The same without asking the engine: `bytes` is 0.
     pub fn state_light(&self) -> ShardState {
-        let g = self.lock();
+        let mut g = self.lock();
+        self.hear_quiet(&mut g);
         let r = &g.repl;
         let resolved = r.lowest_prepared().map_or(r.closed, |p| r.closed.min(p.prev()));
         ShardState {
@@ -109,7 +110,7 @@ impl Shard {
             truncate_to: r.truncate_to,
             holder: r.holder,
             read_limit: r.read_limit,
-            writes_above: g.cache.low().max(g.closed_proposed).max(r.closed),
+            writes_above: g.cache.low().max(g.promised()),
             quiet: r.quiet.is_some(),
             prepared: r.prepared.len(),
             oldest_prepare: r.prepared.values().map(|p| p.piece.candidate).min(),

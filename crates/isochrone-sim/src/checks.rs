@@ -211,6 +211,13 @@ impl Checks {
                     }
                     _ => {}
                 }
+                if state.told_closed > state.read_limit && !state.quiet {
+                    let told = format!("node {} was told that {} is closed", node.id, state.told_closed);
+                    return Err(Found::new(
+                        "SIM20",
+                        format!("{told}, above the read limit of shard {shard}"),
+                    ));
+                }
                 let promise = (state.told_closed, node.id, state.applied);
                 self.told.entry(shard).or_default().promise(shard, promise)?;
                 let highest = self.applied.entry(shard).or_default();

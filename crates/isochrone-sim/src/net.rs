@@ -411,7 +411,7 @@ impl Network for Port {
 fn version_of(payload: &Bytes) -> u32 {
     let version = match Kind::split(payload) {
         Ok((Kind::News, news)) => news.first().copied(),
-        Ok((Kind::Call | Kind::Routes, _)) => Some(2),
+        Ok((Kind::Call | Kind::Routes | Kind::Quiet, _)) => Some(2),
         // Behind the sender's clock.
         Ok((Kind::Shard, request)) => request.get(8).copied(),
         _ => None,

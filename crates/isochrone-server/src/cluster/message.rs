@@ -50,6 +50,8 @@ pub enum Kind {
     Routes = 12,
     /// Wait for my `init`: to a node without an identity.
     Reserve = 13,
+    /// How far the quiet shards that the sender leads are closed, one way. Cluster version 2.
+    Quiet = 14,
 }
 
 impl Kind {
@@ -70,6 +72,7 @@ impl Kind {
             Kind::Call,
             Kind::Routes,
             Kind::Reserve,
+            Kind::Quiet,
         ];
         let first = *payload.first().ok_or(DecodeError::Truncated(0))?;
         let kind =

@@ -403,6 +403,12 @@ impl Cluster {
                     tracing::warn!(%from, %error, "closed timestamps that cannot be read were dropped")
                 }
             },
+            Ok((Kind::Quiet, body)) => match Message::decode(body) {
+                Ok(news) => self.local.shards().hear_quiet(from, news),
+                Err(error) => {
+                    tracing::warn!(%from, %error, "news of quiet shards that cannot be read were dropped")
+                }
+            },
             Ok((kind, _)) => tracing::warn!(%from, ?kind, "a message that should be a call was dropped"),
             Err(error) => tracing::warn!(%from, %error, "a message that cannot be read was dropped"),
         }
@@ -457,6 +463,7 @@ impl Cluster {
                 | Kind::Unlock
                 | Kind::Closed
                 | Kind::Routes
+                | Kind::Quiet
                 | Kind::Reserve => Err(format!("{kind:?} is not answered here")),
             }
         })

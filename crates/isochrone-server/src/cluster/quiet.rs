@@ -9,10 +9,9 @@
 
 use std::time::Duration;
 
+use isochrone_base::codec::{DecodeError, Reader, put_ts};
 use isochrone_base::{NodeId, Timestamp, keyspace, version};
-use isochrone_shard::ClosedNews;
-use isochrone_shard::follower::CLOSED_NEWS_MAX;
-use isochrone_shard::quiet::Epoch;
+use isochrone_shard::quiet::{Epoch, QuietNews};
 use isochrone_txn::kv::{Error, KvStore, KvTxn, Lock, Snapshot, TxnOptions};
 
 use super::Cluster;
@@ -24,6 +23,17 @@ use super::message::{Kind, Message};
 pub(super) const CLOSE_EVERY: Duration = Duration::from_millis(750);
 /// Longest wait for the meta range.
 const WAIT_MAX: Duration = Duration::from_secs(2);
+
+impl Message for QuietNews {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_ts(out, self.closed);
+        self.shards.put(out);
+    }
+
+    fn take(r: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(QuietNews { closed: r.ts()?, shards: Vec::take(r)? })
+    }
+}
 
 async fn epoch_of(txn: &mut dyn KvTxn, node: NodeId) -> Result<u64, Error> {
     let row = txn.get(&keyspace::epoch_key(node), Lock::None).await?;
@@ -44,12 +54,9 @@ impl Cluster {
         let mut txn =
             store.begin(TxnOptions { snapshot: Snapshot::At(at), read_only: true, ..TxnOptions::default() });
         let number = self.within(WAIT_MAX, epoch_of(&mut *txn, self.identity.node)).await?;
-        for (node, closed) in shards.close_quiet(number, txn.read_ts()) {
-            for part in closed.chunks(CLOSED_NEWS_MAX) {
-                let news = ClosedNews { closed: part.to_vec(), wanted: Vec::new() };
-                // Lost: a later one says more.
-                let _sent = self.network.send(node, Kind::Closed.wrap(&news.encode()));
-            }
+        for (node, news) in shards.close_quiet(number, txn.read_ts()) {
+            // Lost: a later one says more.
+            let _sent = self.network.send(node, Kind::Quiet.wrap(&news.encode()));
         }
         Ok(())
     }

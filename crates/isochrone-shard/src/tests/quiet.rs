@@ -19,10 +19,12 @@ fn state(w: &World) -> ShardState {
 fn round(w: &World, number: u64) -> Option<Timestamp> {
     w.pass(1_000);
     let news = w.shards.close_quiet(number, w.now().minus_micros(800_000));
-    now(w.client.tick()).unwrap();
+    for _marks_and_lists in 0..2 {
+        now(w.client.tick()).unwrap();
+    }
     let told = news.get(&OTHER)?;
-    assert!(told.iter().all(|c| c.shard != LEFT), "QS4");
-    told.iter().find(|c| c.shard == RIGHT).map(|c| c.closed)
+    assert!(told.shards.iter().all(|(shard, _)| *shard != LEFT), "QS4");
+    told.shards.iter().any(|(shard, _)| *shard == RIGHT).then_some(told.closed)
 }
 
 /// The right shard was written, went quiet, and was closed far above its read limit: up to the answer.
@@ -68,6 +70,29 @@ fn nothing_is_told_under_another_epoch_or_with_an_entry_in_flight() {
     assert!(w.shards.close_quiet(EPOCH.number + 1, w.now()).is_empty());
 }
 
+/// QS1: a fix chooses its p before it is in flight.
+#[test]
+fn a_staged_piece_is_fixed_above_what_was_told() {
+    let (w, _) = quiet();
+    let piece = pieces(2, &[&[("z", "new")]], None, w.now(), Mode::Staged).remove(0);
+    w.prepare(&piece);
+    let closed = (0..5).fold(None, |_, _| round(&w, EPOCH.number)).unwrap();
+    assert!(matches!(w.fix(&piece, piece.candidate, &piece.pieces), Prepared::At(p) if p > closed));
+}
+
+/// F3.
+#[test]
+fn another_replica_believes_the_news_once_it_has_the_entry() {
+    let (w, _) = quiet();
+    let (other, log) = (follower(&w), w.log.state().logs[&RIGHT].clone());
+    let news = w.shards.close_quiet(EPOCH.number, w.now()).remove(&OTHER).unwrap();
+    other.shards.hear_quiet(EPOCH.node, news.clone());
+    for (n, entry) in log.iter().enumerate() {
+        other.shards.apply_entries(RIGHT, std::slice::from_ref(entry)).unwrap();
+        assert_eq!(other.shards.get(RIGHT).unwrap().state().told_closed == news.closed, n + 1 == log.len());
+    }
+}
+
 /// QS2.
 #[test]
 fn a_successor_waits_for_the_fence_and_writes_above_it() {
@@ -107,7 +132,7 @@ fn every_shard_has_its_turn_while_epochs_keep_changing() {
         assert_eq!(now(w.client.split(&[b'n', n], ShardId(3 + u64::from(n)))), Ok(true));
         w.lead_new();
     }
-    for _ in 0..5 {
+    for _ in 0..20 {
         round(&w, EPOCH.number);
     }
     assert!(w.shards.active().is_empty());

@@ -28,6 +28,10 @@ fn messages_come_back() {
         ahead_us: 0,
     });
     there_and_back(News { version: 70_000, ahead_us: -3_600_000_000, ..News::default() });
+    there_and_back(isochrone_shard::quiet::QuietNews {
+        closed: Timestamp(1 << 60),
+        shards: vec![(ShardId(3), 99)],
+    });
     there_and_back(ClosedNews {
         closed: vec![Closed { shard: ShardId(3), index: 99, closed: Timestamp(1 << 60) }],
         wanted: vec![ShardId(1), ShardId(u64::MAX)],
