@@ -22,8 +22,9 @@ use crate::command::{BodySize, Command, LoggedPiece, find_key};
 use crate::config::us;
 use crate::read::storage;
 use crate::record::RecordKey;
-use crate::shard::{Blocked, INFLIGHT_MAX, Inner, Proposal, Shard, piece_hash};
+use crate::shard::{INFLIGHT_MAX, Inner, Proposal, Shard};
 use crate::tscache::key_hash;
+use crate::waiting::{Blocked, piece_hash};
 
 /// What evaluation of a request came to.
 #[derive(Debug)]

@@ -29,7 +29,8 @@ use crate::config::us;
 use crate::evaluate::Evaluated;
 use crate::outcome::Outcome;
 use crate::service::LocalShards;
-use crate::shard::{IDLE, INFLIGHT_MAX, Obstacle, Shard};
+use crate::shard::{INFLIGHT_MAX, Shard};
+use crate::waiting::{Blocked, IDLE, Obstacle};
 
 /// Longest wait for proposals in flight; then the hand-over is given up.
 pub const IDLE_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -115,7 +116,7 @@ impl LocalShards {
     }
 
     /// One attempt; `Some`: what is still in flight.
-    pub(crate) async fn resume_now(&self, s: &Shard) -> Result<Option<crate::shard::Blocked>, Error> {
+    pub(crate) async fn resume_now(&self, s: &Shard) -> Result<Option<Blocked>, Error> {
         let (term, proposal) = match self.heard(s.evaluate_resume())? {
             Evaluated::Answer(_) => return Ok(None),
             Evaluated::Blocked(b) => return Ok(Some(b)),

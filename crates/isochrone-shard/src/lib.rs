@@ -49,6 +49,7 @@ mod state;
 mod tests;
 pub mod tscache;
 mod usage;
+mod waiting;
 pub mod wire;
 
 pub use activity::Activity;

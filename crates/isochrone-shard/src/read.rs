@@ -20,9 +20,10 @@ use isochrone_base::{KeyRange, Timestamp, TxnId, bank};
 use isochrone_storage::{Counted, Reader, Snapshot, mvcc};
 
 use crate::api::{Error, Page, ReadAs, ReadSpan, Seen};
-use crate::shard::{Blocked, Inner, Shard};
+use crate::shard::{Inner, Shard};
 use crate::standing::Standing;
 use crate::tscache::key_hash;
+use crate::waiting::Blocked;
 
 /// What an attempt came to.
 #[derive(Debug)]

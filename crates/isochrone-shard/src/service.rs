@@ -34,8 +34,9 @@ use crate::locks::{LockManager, Owner};
 use crate::outcome::Outcome;
 use crate::proposer::{Applied, ProposeError, Proposer};
 use crate::read::Step;
-use crate::shard::{Blocked, LIMIT, LeftAlone, Obstacle, Proposal, Shard};
+use crate::shard::{LeftAlone, Proposal, Shard};
 use crate::shards::Shards;
+use crate::waiting::{Blocked, LIMIT, Obstacle};
 
 /// Pause before a request that was not served is routed again.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);

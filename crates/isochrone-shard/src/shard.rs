@@ -53,6 +53,7 @@ use crate::standing::{Latch, Standing, StandingIndex};
 pub use crate::state::ShardState;
 use crate::tscache::{TsCache, key_hash};
 use crate::usage::Meter;
+use crate::waiting::{Blocked, IDLE, LEASE, LIMIT, Obstacle, SERVE, piece_hash};
 
 /// Proposals of one shard that may be in flight; one more is answered "not served" (the caller backs off).
 pub const INFLIGHT_MAX: usize = 65_536;
@@ -63,12 +64,6 @@ const SUSPECT_PIECES_MAX: usize = 1_024;
 /// Entries that may be applied during a scan; after more it is read again, whatever they wrote.
 const RECENT_MAX: usize = 128;
 
-/// What waits for the shard to serve, for its read limit to rise, for the lease, and for nothing to be in flight.
-const SERVE: u64 = u64::MAX;
-pub(crate) const LIMIT: u64 = u64::MAX - 1;
-const LEASE: u64 = u64::MAX - 2;
-pub(crate) const IDLE: u64 = u64::MAX - 3;
-
 /// A proposal under evaluation or in flight.
 pub(crate) struct InFlight {
     pub(crate) latch: Arc<Latch>,
@@ -76,55 +71,6 @@ pub(crate) struct InFlight {
     /// The staged piece that it gives a timestamp to (R28).
     pub(crate) fixes: Option<Arc<PreparedPiece>>,
     done: Option<oneshot::Sender<Outcome>>,
-}
-
-/// What stands in the way of a request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Obstacle {
-    /// A prepared write of another transaction on a key.
-    Prepared,
-    /// A write of another transaction in flight on a key.
-    InFlight,
-    /// A copy of the same request.
-    Copy,
-    /// The first entry of the leader's own term (R1).
-    FirstEntry,
-    /// The lease has run out and may be renewed (D9).
-    Lease,
-    /// Somebody else's renewal of the read limit.
-    Renewal,
-    /// Proposals in flight, of a shard that is handed over.
-    Proposals,
-}
-
-impl Obstacle {
-    /// For messages.
-    pub(crate) fn words(self) -> &'static str {
-        match self {
-            Obstacle::Prepared => "a prepared write",
-            Obstacle::InFlight => "a write in flight",
-            Obstacle::Copy => "a copy of the same request",
-            Obstacle::FirstEntry => "the first entry of the leader's term",
-            Obstacle::Lease => "the renewal of the leader's lease",
-            Obstacle::Renewal => "the renewal of the read limit",
-            Obstacle::Proposals => "proposals in flight",
-        }
-    }
-
-    /// A write of another transaction on a key; otherwise the shard itself, or a copy of the same request.
-    pub(crate) fn on_key(self) -> bool {
-        matches!(self, Obstacle::Prepared | Obstacle::InFlight)
-    }
-}
-
-/// Something stands in the way; `gone` resolves (with or without a value) when it is worth looking again.
-#[derive(Debug)]
-pub(crate) struct Blocked {
-    pub(crate) gone: oneshot::Receiver<()>,
-    /// Whom to recover if it takes too long; `None` for proposals in flight, which need no help.
-    pub(crate) suspect: Option<Suspect>,
-    /// What it is.
-    pub(crate) what: Obstacle,
 }
 
 /// An evaluated command, ready to be proposed.
@@ -218,7 +164,7 @@ pub(crate) struct Inner {
     /// Where the next look for suspects goes on.
     pub(crate) suspects_after: Option<RecordKey>,
     pub(crate) limit_proposed: Timestamp,
-    waiters: FxHashMap<u64, Vec<oneshot::Sender<()>>>,
+    pub(crate) waiters: FxHashMap<u64, Vec<oneshot::Sender<()>>>,
     /// Somebody read since the last look: the lease is worth renewing.
     pub(crate) read_lately: bool,
     pub(crate) stopped: Option<String>,
@@ -247,12 +193,6 @@ pub struct Shard {
     pub(crate) applying: Mutex<()>,
     /// See the module `activity`.
     pub(crate) active: AtomicBool,
-}
-
-pub(crate) fn piece_hash(txn: TxnId, piece: PieceNo) -> u64 {
-    (txn.0 as u64)
-        ^ ((txn.0 >> 64) as u64).rotate_left(32)
-        ^ u64::from(piece).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
 impl Inner {
@@ -307,45 +247,6 @@ impl Inner {
                 self.wake(piece_hash(p.piece.txn, p.piece.piece));
             }
         }
-    }
-
-    pub(crate) fn wait(&mut self, hash: u64) -> oneshot::Receiver<()> {
-        let (tx, rx) = oneshot::channel();
-        let list = self.waiters.entry(hash).or_default();
-        list.retain(|w| !w.is_closed());
-        list.push(tx);
-        rx
-    }
-
-    pub(crate) fn blocked_by(&mut self, hash: u64, by: Option<&Standing>) -> Blocked {
-        let (suspect, what) = match by {
-            Some(Standing::Prepared(p)) => (Some(p.suspect()), Obstacle::Prepared),
-            Some(Standing::InFlight(_)) => (None, Obstacle::InFlight),
-            None => (None, Obstacle::Copy),
-        };
-        let hash =
-            by.and_then(Standing::with_keys_in_body).map_or(hash, |p| piece_hash(p.piece.txn, p.piece.piece));
-        Blocked { gone: self.wait(hash), suspect, what }
-    }
-
-    /// What a request waits for that nobody can be asked to hurry.
-    pub(crate) fn blocked(&mut self, hash: u64, what: Obstacle) -> Blocked {
-        Blocked { gone: self.wait(hash), suspect: None, what }
-    }
-
-    pub(crate) fn wake(&mut self, hash: u64) {
-        if !self.waiters.is_empty()
-            && let Some(list) = self.waiters.remove(&hash)
-        {
-            for w in list {
-                let _ = w.send(());
-            }
-        }
-    }
-
-    /// Everybody looks again.
-    pub(crate) fn wake_all(&mut self) {
-        self.waiters.clear();
     }
 
     /// Registers a command under evaluation. Its keys are latched; p is not known.
