@@ -45,6 +45,7 @@ impl LocalShards {
             most(&mut told, waiting, waiting * size_of::<(u64, Timestamp)>());
         }
         let mut all = vec![in_flight, prepared, tombstones, points, segments, told];
+        all.push(self.shards().config().activity.quiet.held());
         all.extend(self.locks().held());
         all
     }

@@ -23,7 +23,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
+use isochrone_base::held::Held;
 use isochrone_base::{LogIndex, NodeId, ShardId, Timestamp, bank, keyspace};
+use tokio::sync::Notify;
 
 use crate::follower::Closed;
 use crate::shard::{Inner, Shard};
@@ -63,7 +65,11 @@ pub struct QuietNews {
 
 /// The quiet shards of a node. Its mutex is taken after a shard's.
 #[derive(Default)]
-pub(crate) struct Quiet(Mutex<Lists>);
+pub(crate) struct Quiet {
+    lists: Mutex<Lists>,
+    /// A leader here has begun to wait for a fence.
+    pub(crate) fence_wanted: Notify,
+}
 
 #[derive(Default)]
 struct Lists {
@@ -86,7 +92,16 @@ struct Listed {
 
 impl Quiet {
     fn lock(&self) -> MutexGuard<'_, Lists> {
-        self.0.lock().expect("nothing panics while it is held")
+        self.lists.lock().expect("nothing panics while it is held")
+    }
+
+    /// The shards that are listed, here and in what the nodes have told.
+    pub(crate) fn held(&self) -> Held {
+        let lists = self.lock();
+        let (led, heard) =
+            (lists.led.len(), lists.heard.values().map(|news| news.shards.len()).sum::<usize>());
+        let bytes = led * size_of::<(ShardId, Listed)>() + heard * size_of::<(ShardId, LogIndex)>();
+        Held { bytes, ..Held::counted("shard.quiet", led + heard, usize::MAX, 0) }
     }
 }
 
@@ -113,18 +128,14 @@ impl Inner {
 }
 
 impl Shard {
-    /// This node's epoch, if its leaseholder may mark this shard.
-    fn own_epoch(&self, g: &Inner) -> Option<Epoch> {
+    /// The mark that this leaseholder would log if the shard were quiet, unless it is there.
+    pub(crate) fn missing_mark(&self, g: &Inner) -> Option<Epoch> {
         let holds_system_keys = g.repl.range.start.first() <= Some(&keyspace::SYSTEM); // QS4
         if holds_system_keys || !self.has_followers(g) {
             return None;
         }
-        self.config.activity.quiet.lock().own.map(|number| Epoch { node: self.node, number })
-    }
-
-    /// The mark that this leaseholder would log if the shard were quiet, unless it is there.
-    pub(crate) fn missing_mark(&self, g: &Inner) -> Option<Epoch> {
-        self.own_epoch(g).filter(|own| g.repl.quiet != Some(*own))
+        let own = Epoch { node: self.node, number: self.config.activity.quiet.lock().own? };
+        (g.repl.quiet != Some(own)).then_some(own)
     }
 
     /// QS1: a shard that is served joins the list if it may, with its members as they are now.
@@ -187,6 +198,11 @@ impl Shards {
     /// The epochs that have to be fenced before all that this node leads is served (QS2).
     pub fn awaited_fences(&self) -> BTreeSet<Epoch> {
         self.active().iter().filter_map(|shard| shard.lock().awaited_fence()).collect()
+    }
+
+    /// Resolves when [`Shards::awaited_fences`] may have grown since this last resolved. For one caller.
+    pub async fn fence_wanted(&self) {
+        self.config.activity.quiet.fence_wanted.notified().await;
     }
 
     /// The node of this epoch has a higher one from `at` on: the shards that wait for that are served. It is not remembered for

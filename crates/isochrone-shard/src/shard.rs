@@ -470,9 +470,12 @@ impl Shard {
 
     /// Serves from now on, if nothing stands in the way.
     pub(crate) fn serve_if_ready(&self, g: &mut Inner) {
+        if g.awaited_fence().is_some() {
+            return self.config.activity.quiet.fence_wanted.notify_one();
+        }
         let free = !g.serving && g.handing_over.is_none() && g.stopped.is_none();
         // With a clock that may be wrong, limits and versions would lie where nobody's clock gets to for long.
-        if g.is_ready && free && self.clock.is_set() && g.awaited_fence().is_none() {
+        if g.is_ready && free && self.clock.is_set() {
             let low = if bank::has("no-low-water-mark") { Timestamp::MIN } else { g.repl.read_limit };
             g.cache = TsCache::new(low);
             self.start_serving(g);
@@ -535,7 +538,7 @@ impl Shard {
     }
 
     pub(crate) fn wait_serving(&self, g: &mut Inner) -> Blocked {
-        g.blocked(SERVE, Obstacle::FirstEntry)
+        g.blocked(SERVE, if g.awaited_fence().is_some() { Obstacle::Fence } else { Obstacle::FirstEntry })
     }
 
     /// After the engine answered: is it still this term's leaseholder who answers (D9), above the GC threshold?

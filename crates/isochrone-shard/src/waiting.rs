@@ -27,6 +27,8 @@ pub(crate) enum Obstacle {
     Copy,
     /// The first entry of the leader's own term (R1).
     FirstEntry,
+    /// The fence of a predecessor's epoch (QS2).
+    Fence,
     /// The lease has run out and may be renewed (D9).
     Lease,
     /// Somebody else's renewal of the read limit.
@@ -43,6 +45,7 @@ impl Obstacle {
             Obstacle::InFlight => "a write in flight",
             Obstacle::Copy => "a copy of the same request",
             Obstacle::FirstEntry => "the first entry of the leader's term",
+            Obstacle::Fence => "the meta range, which the new leader of an idle shard needs",
             Obstacle::Lease => "the renewal of the leader's lease",
             Obstacle::Renewal => "the renewal of the read limit",
             Obstacle::Proposals => "proposals in flight",

@@ -11,7 +11,7 @@ use super::Cluster;
 use super::quiet::CLOSE_EVERY;
 
 /// The pause of duties that requests may wait for.
-const OFTEN: Duration = Duration::from_millis(100);
+pub(super) const OFTEN: Duration = Duration::from_millis(100);
 /// That of the others.
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
@@ -38,7 +38,7 @@ impl Cluster {
             }),
             self.every(OFTEN, |this| async move { this.locate(this.router.take_doubts()).await }),
             self.every(OFTEN, |this| async move { this.drive_merges().await }),
-            self.every(OFTEN, |this| async move { this.fence_predecessors().await }),
+            Box::pin(self.clone().fence_predecessors()),
             self.every(CLOSE_EVERY, |this| async move {
                 _ = tried("closing quiet shards", this.close_quiet().await)
             }),

@@ -7,6 +7,7 @@
 //!
 //! How it fails: each attempt is given up after [`WAIT_MAX`], and may be repeated.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_ts};
@@ -15,7 +16,7 @@ use isochrone_shard::quiet::{Epoch, QuietNews};
 use isochrone_txn::kv::{Error, KvStore, KvTxn, Lock, Snapshot, TxnOptions};
 
 use super::Cluster;
-use super::duties::tried;
+use super::duties::OFTEN;
 use super::message::{Kind, Message};
 
 /// The pause between rounds. With the closing lag and two round trips between continents it stays below the 2 s of
@@ -23,6 +24,8 @@ use super::message::{Kind, Message};
 pub(super) const CLOSE_EVERY: Duration = Duration::from_millis(750);
 /// Longest wait for the meta range.
 const WAIT_MAX: Duration = Duration::from_secs(2);
+/// Failed fences before the log says so, once. One or two fail in any failover of the meta range.
+const WARN_AFTER: u64 = 3;
 
 impl Message for QuietNews {
     fn put(&self, out: &mut Vec<u8>) {
@@ -61,12 +64,26 @@ impl Cluster {
         Ok(())
     }
 
-    /// Fences the epochs that new leaders on this node wait for.
-    pub(super) async fn fence_predecessors(&self) {
-        let shards = self.local.shards();
-        for epoch in shards.awaited_fences() {
-            if let Some(at) = tried("fencing an epoch", self.within(WAIT_MAX, self.fence(epoch)).await) {
-                shards.fenced(epoch, at);
+    /// Fences the epochs that new leaders on this node wait for. Never ends.
+    pub(super) async fn fence_predecessors(self: Arc<Cluster>) {
+        let (shards, mut failures) = (self.local.shards(), 0_u64);
+        loop {
+            let awaited = shards.awaited_fences();
+            if awaited.is_empty() {
+                failures = 0;
+                shards.fence_wanted().await;
+            }
+            for epoch in awaited {
+                match self.within(WAIT_MAX, self.fence(epoch)).await {
+                    Ok(at) => shards.fenced(epoch, at),
+                    Err(error) => {
+                        failures += 1;
+                        if failures == WARN_AFTER {
+                            tracing::warn!(%error, "idle shards that have a new leader here wait for the meta range");
+                        }
+                        self.env.timer.sleep(OFTEN).await;
+                    }
+                }
             }
         }
     }

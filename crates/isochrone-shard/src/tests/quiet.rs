@@ -8,6 +8,7 @@ use super::harness::*;
 use crate::ShardState;
 use crate::api::*;
 use crate::quiet::Epoch;
+use crate::waiting::Obstacle;
 
 const EPOCH: Epoch = Epoch { node: NodeId(1), number: 7 };
 
@@ -112,6 +113,24 @@ fn a_successor_waits_for_the_fence_and_writes_above_it() {
         w.shards.fenced(EPOCH, closed.next());
         assert!(w.shards.awaited_fences().is_empty() && is_pushed(&w, closed));
     }
+}
+
+#[test]
+fn a_leader_that_waits_for_a_fence_says_so_to_its_node_and_to_requests() {
+    let (mut w, _) = quiet();
+    let is_wanted = |w: &World| poll(&mut (Box::pin(w.shards.fence_wanted()) as BoxFuture<()>)).is_ready();
+    assert!(!is_wanted(&w));
+    w.new_term(RIGHT, &[]);
+    assert!(is_wanted(&w) && !is_wanted(&w));
+    let shard = w.shards.get(RIGHT).unwrap();
+    assert_eq!(shard.wait_serving(&mut shard.lock()).what, Obstacle::Fence);
+}
+
+#[test]
+fn the_lists_count_as_held() {
+    let (w, _) = quiet();
+    let listed = w.client.held().into_iter().find(|held| held.what == "shard.quiet").unwrap();
+    assert_eq!(listed.entries, 2, "as led, and as told to this node");
 }
 
 /// Recovery from a lost majority may have taken the fence back.
