@@ -451,7 +451,7 @@ async fn duties(
     durable_engine: bool,
     mut stopping: watch::Receiver<bool>,
 ) {
-    let (mut warned, mut ticks) = (false, 0u64);
+    let (mut warned, mut ticks_to_look) = (false, 0);
     loop {
         tokio::select! {
             biased;
@@ -474,11 +474,12 @@ async fn duties(
             Err(_) => {}
         }
         export(&*node.engine);
-        // Goes through every lock that is held: not at each tick.
-        if ticks.is_multiple_of(TICKS_PER_LOOK) {
+        // Goes through every shard and every lock that is held: not at each tick.
+        if ticks_to_look == 0 {
             export_held(&node.held());
+            ticks_to_look = TICKS_PER_LOOK.max(node.local.shards().counts().1 / SHARDS_PER_TICK);
         }
-        ticks += 1;
+        ticks_to_look -= 1;
     }
 }
 
@@ -497,8 +498,10 @@ const HELD: &str = "isochrone_held_entries";
 const HELD_MAX: &str = "isochrone_held_entries_max";
 const HELD_BYTES: &str = "isochrone_held_bytes";
 
-/// Ticks from one look at queues and tables to the next.
-const TICKS_PER_LOOK: u64 = 10;
+/// Ticks from one look at queues and tables to the next, at least.
+const TICKS_PER_LOOK: usize = 10;
+/// With many shards there is a tick for so many of them, so that the looks cost no more.
+const SHARDS_PER_TICK: usize = 100;
 
 /// What queues and tables in memory hold, as metrics.
 fn export_held(all: &[Held]) {
