@@ -161,8 +161,9 @@ def capacity(rows=200_000):
         settled()
         (most,), = sql("SELECT max(b) / (SELECT sum(bytes) FROM isochrone.placement) FROM "
                        "(SELECT sum(bytes) b FROM isochrone.placement, unnest(voters::int[]) n GROUP BY n) x")
-        cost = pgbench("UPDATE sbtest1 SET k = k + 1 WHERE id = :id", rows, 10, "-R60")
-        print(f"{nodes} nodes: the fullest holds {most:.0%} of the data; {cost}")
+        update = lambda: pgbench("UPDATE sbtest1 SET k = k + 1 WHERE id = :id", rows, 20, "-R60")
+        update()  # rows that came by snapshot are flushed and compacted meanwhile
+        print(f"{nodes} nodes: the fullest holds {most:.0%} of the data; {update()}")
 
 
 def heal(rows=200_000):
