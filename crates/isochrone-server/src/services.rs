@@ -8,9 +8,10 @@ use std::time::Duration;
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId};
 use isochrone_consensus::Handle;
 use isochrone_placement::leave_no_gap;
-use isochrone_shard::api::{BoxFuture, Error as ShardError, Record, ShardClient};
+use isochrone_shard::api::{BoxFuture, Record, ShardClient};
 use isochrone_shard::locks::LockInfo;
 use isochrone_shard::{LocalShards, command};
+pub(crate) use isochrone_txn::coordinator::not_committed as error;
 use isochrone_txn::kv::{
     ClockInfo, Error, Gateway, LockRow, NodeInfo, ReplicaInfo, ShardInfo, TxnInfo, WalRow,
 };
@@ -41,17 +42,6 @@ pub struct Services {
     groups: Handle,
     cluster: Arc<Cluster>,
     store: OnceLock<Weak<Store>>,
-}
-
-/// A shard's answer in the words of the transaction layer.
-pub(crate) fn error(e: ShardError) -> Error {
-    match e {
-        ShardError::Stopped(why) => Error::Stopped(why),
-        ShardError::NotServed(why) | ShardError::Ambiguous(why) => Error::Unavailable(why),
-        e @ ShardError::NotLeader { .. } => Error::Unavailable(e.to_string()),
-        ShardError::Conflict(why) => Error::Serialization(why),
-        other => Error::Internal(other.to_string()),
-    }
 }
 
 impl Services {

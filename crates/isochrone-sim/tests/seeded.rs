@@ -130,6 +130,15 @@ fn seed_60009192_a_node_with_some_shards_is_not_alone() {
     run(Options::draw(60_009_192, 3, 60, &wanted)).unwrap();
 }
 
+/// A leader was held up for longer than history is kept while it drew a shard id, and the split ended in an internal error.
+#[test]
+fn seed_80003914_a_split_outlasts_the_history() {
+    let rates = [Fault::Split, Fault::Merge, Fault::Move, Fault::Replace].map(|fault| (fault, 200)).into();
+    let workloads = BTreeSet::from([Workload::Register]);
+    let wanted = Wanted { workloads, every_workload: true, rates, clients: Some(1), ..Wanted::all() };
+    run(Options::draw(80_003_914, 3, 60, &wanted)).unwrap();
+}
+
 /// An upgrade finished without a node that was cut off and had lost its replicas; and the first node was upgraded before it had
 /// made the cluster.
 #[test]

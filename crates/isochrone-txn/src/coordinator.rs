@@ -370,7 +370,7 @@ impl Coordinator {
 }
 
 /// What a shard's refusal of a read or validation means for the transaction: nothing of it has been committed.
-pub(crate) fn not_committed(error: api::Error) -> Error {
+pub fn not_committed(error: api::Error) -> Error {
     match error {
         api::Error::Conflict(why) => Error::Serialization(why),
         api::Error::Uncertain(ts) => Error::Serialization(format!("a row changed at {ts} while it was read")),

@@ -49,7 +49,8 @@ pub trait Retriable {
 
 impl Retriable for Error {
     fn retriable(&self) -> bool {
-        matches!(self, Error::Serialization(_) | Error::Deadlock)
+        // An attempt that was held up for longer than history is kept: the next one has a new snapshot.
+        matches!(self, Error::Serialization(_) | Error::Deadlock | Error::SnapshotTooOld(_))
     }
 }
 
@@ -106,6 +107,7 @@ mod tests {
         for (error, times) in [
             (Error::Serialization(String::new()), 5),
             (Error::Deadlock, 5),
+            (Error::SnapshotTooOld(String::new()), 5),
             (Error::Unknown(String::new()), 1),
             (Error::Unavailable(String::new()), 1),
         ] {

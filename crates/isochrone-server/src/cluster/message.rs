@@ -687,7 +687,11 @@ impl<T: Message> Message for Answer<T> {
             Err(Error::TooLarge(why)) => (5, why.clone()),
             Err(Error::NoSuch(why)) => (7, why.clone()),
             Err(Error::Internal(why)) => (6, why.clone()),
-            Err(e) => (6, e.to_string()),
+            Err(e @ (Error::Deadlock | Error::SnapshotTooOld(_))) => (1, e.to_string()),
+            Err(e @ (Error::LockTimeout(_) | Error::OutOfMemory(_) | Error::TempFile { .. })) => {
+                (2, e.to_string())
+            }
+            Err(e @ Error::ReadOnly) => (6, e.to_string()),
         };
         out.push(kind);
         put_text(out, &text);

@@ -30,14 +30,8 @@ pub(super) async fn splitter(world: Arc<World>, node: Arc<Gateway>, life: u64) -
         let Some(key) = some_key(&node, &random)? else { continue };
         match node.store.split_at(vec![key]).await {
             Ok(()) => world.fault("split", &[u64::from(node.id.0), 1]),
-            // Leaders move, shards split under it, a leader is gone: it is or is not split. Where versions are collected
-            // after a second, it may take longer than that.
-            Err(
-                Error::Unavailable(_)
-                | Error::Unknown(_)
-                | Error::Serialization(_)
-                | Error::SnapshotTooOld(_),
-            ) => {
+            // Leaders move, shards split under it, a leader is gone: it is or is not split.
+            Err(Error::Unavailable(_) | Error::Unknown(_) | Error::Serialization(_)) => {
                 world.fault("split", &[u64::from(node.id.0), 0]);
             }
             Err(Error::Stopped(_)) => return gone().await,

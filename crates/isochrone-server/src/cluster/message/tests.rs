@@ -150,8 +150,16 @@ fn answers_keep_their_kind() {
         let back = Answer::<()>::decode(Answer::<()>(Err(e.clone())).encode().into()).unwrap();
         assert_eq!(back.0, Err(e));
     }
-    let deadlock = Answer::<()>::decode(Answer::<()>(Err(Error::Deadlock)).encode().into()).unwrap();
-    assert_eq!(deadlock.0, Err(Error::Internal("deadlock detected".into())));
+}
+
+#[test]
+fn what_may_pass_does_not_arrive_as_an_internal_error() {
+    let arrives = |e| Answer::<()>::decode(Answer::<()>(Err(e)).encode().into()).unwrap().0.unwrap_err();
+    assert_eq!(arrives(Error::Deadlock), Error::Serialization("deadlock detected".into()));
+    assert_eq!(arrives(Error::SnapshotTooOld("old".into())), Error::Serialization("old".into()));
+    for e in [Error::LockTimeout(Default::default()), Error::TempFile { full: true, why: "full".into() }] {
+        assert_eq!(arrives(e.clone()), Error::Unavailable(e.to_string()));
+    }
 }
 
 proptest! {
