@@ -161,7 +161,7 @@ impl Arena {
                 clients: 3,
                 pause_us_max: 100_000,
                 workloads: BTreeSet::from([Workload::Register]),
-                faults: with(&[(Fault::Sleep, 2_000), (Fault::Drift, 1), (Fault::Partial, 2_000)]),
+                faults: with(&[(Fault::Suspend, 2_000)]),
                 ..cluster
             },
             Arena::Hot => Options {
@@ -410,7 +410,7 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("cut-log-not-doubted", Arena::Hurt, 31),
     ("external-readers-do-not-wait", Arena::External, 3),
     ("follower-ignores-closed", Arena::Cluster, 2),
-    ("leap-is-taken-for-wrong", Arena::Sleeps, 1_104),
+    ("leap-is-taken-for-wrong", Arena::Sleeps, 1),
     ("log-in-order-of-arrival", Arena::Log, 1),
     ("log-loses-changes-at-a-split", Arena::Log, 1),
     ("log-overlooks-prepares", Arena::Log, 1),

@@ -73,7 +73,7 @@ pub struct SimArgs {
     #[arg(long, value_name = "VIRTUAL", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub seconds: u64,
     /// What goes wrong: names, exactly these; all: each seed picks; all,-NAME,..: of all but these; all,NAME: also
-    /// clock-beyond, which all leaves out; none. NAME=N: in every run, every N milliseconds on average, or for faults of
+    /// clock-beyond and suspend, which all leaves out; none. NAME=N: in every run, every N milliseconds on average, or for faults of
     /// messages N in a thousand.
     #[arg(long, value_name = "LIST", default_value = "all")]
     pub faults: String,

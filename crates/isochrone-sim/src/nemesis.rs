@@ -20,6 +20,10 @@ const CUT_MS_MIN: u64 = 100;
 const CUT_DOUBLINGS: u64 = 7;
 /// Longest pause: over leases and elections, up to the liveness lease.
 const PAUSE_MS_MAX: u64 = 8_000;
+/// The slowest clock loses 900 ms in it: more than the uncertainty window, less than the leap that ends a transaction (X8).
+const SUSPENSION: Duration = Duration::from_secs(18);
+/// From the end of a suspension until the network is back. Any message would tell the time.
+const RECONNECTION: Duration = Duration::from_millis(150);
 
 enum Undo {
     Isolate(NodeId),
@@ -60,6 +64,7 @@ const KINDS: &[Fault] = &[
     Fault::Resize,
     Fault::Upgrade,
     Fault::Sleep,
+    Fault::Suspend,
     Fault::ClockSet,
     Fault::ClocksSet,
 ];
@@ -79,6 +84,7 @@ const SPARES_DISKS: &[Fault] = &[
     Fault::ClockBeyond,
     Fault::Upgrade,
     Fault::Sleep,
+    Fault::Suspend,
     Fault::ClockSet,
     Fault::ClocksSet,
 ];
@@ -121,6 +127,10 @@ impl Nemesis {
         self.quiet_until = times.min().unwrap_or(Duration::MAX);
     }
 
+    fn has_isolated(&self) -> bool {
+        self.undo.iter().any(|(_, undo)| matches!(undo, Undo::Isolate(_)))
+    }
+
     fn strike(&mut self, fault: Fault, random: &SplitMix64, fleet: &mut Fleet) {
         let world = fleet.world.clone();
         let nodes = world.nodes();
@@ -160,7 +170,7 @@ impl Nemesis {
                 }
             }
             // One at a time: two would be no majority, which is another kind of trouble.
-            Fault::Isolate if !self.undo.iter().any(|(_, u)| matches!(u, Undo::Isolate(_))) => {
+            Fault::Isolate if !self.has_isolated() => {
                 world.fault("isolate", &[a, long.as_millis() as u64]);
                 self.partitions += 1;
                 world.net.cut_off(node, true);
@@ -184,6 +194,13 @@ impl Nemesis {
             Fault::Sleep => {
                 world.fault("sleep", &[a, long.as_millis() as u64]);
                 fleet.sleep(node, long);
+            }
+            Fault::Suspend if !self.has_isolated() => {
+                world.fault("suspend", &[a]);
+                skew.slow_down(true_us);
+                fleet.sleep(node, SUSPENSION);
+                world.net.cut_off(node, true);
+                self.undo.push((fleet.now + SUSPENSION + RECONNECTION, Undo::Isolate(node)));
             }
             Fault::ClockSet => {
                 let off_us = set_by_us(random);

@@ -108,6 +108,9 @@ pub enum Fault {
     OldCopy,
     /// The cluster begins as one node, and goes to and fro between one replica and three. No disk is lost then, and no clock set.
     Resize,
+    /// One machine at a time sleeps for so long, with the slowest clock, that it loses more time than clocks may differ by. Its
+    /// network comes back a moment after it.
+    Suspend,
 }
 
 /// What the number of a fault counts.
@@ -166,6 +169,7 @@ impl Fault {
         (Fault::Refill, "refill"),
         (Fault::OldCopy, "old-copy"),
         (Fault::Resize, "resize"),
+        (Fault::Suspend, "suspend"),
     ];
 
     /// Its name on the command line.
@@ -615,11 +619,16 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    /// Everything there is, as each seed picks; but for clocks beyond their bound, under which less is promised.
+    /// Everything there is, as each seed picks; but for clocks beyond their bound, under which less is promised, and for
+    /// suspensions, which take most of a run.
     pub fn all() -> Wanted {
         Wanted {
             workloads: Workload::ALL.iter().map(|(w, _)| *w).collect(),
-            faults: Fault::ALL.iter().map(|(f, _)| *f).filter(|f| *f != Fault::ClockBeyond).collect(),
+            faults: Fault::ALL
+                .iter()
+                .map(|(f, _)| *f)
+                .filter(|f| !matches!(f, Fault::ClockBeyond | Fault::Suspend))
+                .collect(),
             rates: BTreeMap::new(),
             exactly: false,
             every_workload: false,

@@ -18,6 +18,8 @@ use crate::time::Time;
 const MARGIN_US: i64 = 5_000;
 /// Clocks beyond the bound are off by at most this much more.
 const BEYOND_US_MAX: u64 = 3_000_000;
+/// Either way, in millionths.
+const DRIFT_PPM_MAX: i64 = 50_000;
 const OFF_US_MAX: i64 = CLOCK_ERROR_MAX.as_micros() as i64 - MARGIN_US;
 
 #[derive(Debug, Default)]
@@ -111,11 +113,19 @@ impl Skew {
 
     /// Lets it run fast or slow from now on.
     pub(crate) fn drift(&self, true_us: u64, random: &SplitMix64) -> i64 {
+        let drift_ppm = random.below(2 * DRIFT_PPM_MAX as u64) as i64 - DRIFT_PPM_MAX;
+        self.set_drift(true_us, drift_ppm);
+        drift_ppm
+    }
+
+    /// Lets it run as slow as it may from now on.
+    pub(crate) fn slow_down(&self, true_us: u64) {
+        self.set_drift(true_us, -DRIFT_PPM_MAX);
+    }
+
+    fn set_drift(&self, true_us: u64, drift_ppm: i64) {
         let mut s = self.state();
-        s.off_us = s.off_us(true_us);
-        s.since_us = true_us;
-        s.drift_ppm = random.below(100_000) as i64 - 50_000;
-        s.drift_ppm
+        (s.off_us, s.since_us, s.drift_ppm) = (s.off_us(true_us), true_us, drift_ppm);
     }
 
     /// How much slower than true time a monotonic clock runs, in millionths: the same crystal. Where the wall clock is fast, it is

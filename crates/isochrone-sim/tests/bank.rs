@@ -2,7 +2,8 @@
 
 use isochrone_base::bank;
 use isochrone_env::{SplitMix64, os};
-use isochrone_sim::bugs::{CPU_MAX, SEEDS, prove};
+use isochrone_sim::bugs::{Arena, CPU_MAX, SEEDS, prove};
+use isochrone_sim::run;
 
 /// Bugs that one run of the tests looks for; `ISOCHRONE_BUGS=n` more of them, up to all.
 const SAMPLE: usize = 8;
@@ -52,5 +53,17 @@ fn a_wrong_clock_that_serves_is_found() {
         let found = verdict.found.as_ref().map(|f| f.to_string());
         println!("{:?}, {} runs: {found:?}", verdict.place, verdict.tries);
         assert!(verdict.holds(), "{found:?}, and without it {:?}", verdict.not_clean);
+    }
+}
+
+/// A bug that few seeds of its arena show is lost with every change of the product. This one needs a rare sleep.
+#[test]
+fn lost_time_shows_in_many_seeds() {
+    if bank::IN_THIS_BUILD {
+        bank::put_back(bank::find("leap-is-taken-for-wrong"));
+        let shows = |seed: &u64| run(Arena::Sleeps.options(*seed)).is_err_and(|f| f.found.id == "CH6");
+        let found = (1..=20).filter(shows).take(5).count();
+        bank::put_back(None);
+        assert_eq!(found, 5);
     }
 }
