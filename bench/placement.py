@@ -6,6 +6,7 @@
     grow ROWS        one node to five, to three, to one under sysbench, with a kill -9 in each phase
     capacity ROWS    data and CPU a transaction at 3, 6 and 9 nodes, with the same load on each node
     heal ROWS        a node is killed for good
+    refill ROWS      the latency of updates while a new node is filled
     failover KILLS   the leaseholder is killed; then it is drained
     hot ROWS         a hot range, before and after it has split
     idle SHARDS      CPU and memory of idle shards
@@ -171,19 +172,43 @@ def heal(rows=200_000):
     fill(rows, 32)
     sql("SET CLUSTER SETTING dead_after = '10s'")
     (replicas, size), = sql("SELECT count(*), sum(bytes) FROM isochrone.placement WHERE voters ~ '2'")
-    cursor, latencies = connect(4), {True: [], False: []}
     kill(2)
-    began = time.monotonic()
+    took = timed(lambda: until(lambda: not sql("SELECT * FROM isochrone.shards WHERE replicas ~ '2'"), 0.1))
+    print(f"{replicas} replicas, {size / 2**20:.0f} MB: whole {took - 10:.1f} s after dead_after")
 
-    def whole():
-        moving = bool(sql("SELECT * FROM isochrone.jobs"))
-        for i in range(1, rows, rows // 50):
-            latencies[moving].append(timed(lambda: cursor.execute(f"UPDATE sbtest1 SET k = 0 WHERE id = {i}")))
-        return not sql("SELECT * FROM isochrone.shards WHERE replicas ~ '2'")
 
-    until(whole, 0.1)
-    ratio = statistics.median(latencies[True]) / statistics.median(latencies[False])
-    print(f"{replicas} replicas, {size / 2**20:.0f} MB: whole {time.monotonic() - began - 10:.1f} s after dead_after; median latency {ratio:.2f} times")
+def refill(rows=600_000, turns=7):
+    """Each turn is compared with the seconds before and after it, since a machine's speed drifts."""
+    start(1, 2, 3)
+    fill(rows, 32)
+    cursor, ratios = connect(1), []
+
+    def updates(goes_on):
+        times = []
+        while not times or goes_on():
+            times += [timed(lambda: cursor.execute("UPDATE sbtest1 SET k = k + 1 WHERE id = %s", [i])) for i in range(1, rows, rows // 50)]
+        return times
+
+    def for_seconds(seconds):
+        end = time.monotonic() + seconds
+        return updates(lambda: time.monotonic() < end)
+
+    for node in range(4, 4 + turns):
+        replicas = lambda: cursor.execute(f"SELECT replicas FROM isochrone.nodes WHERE node = {node}").fetchone()[0]
+        share = 0.9 * 3 / 4 * len(sql("SELECT * FROM isochrone.shards"))
+        usual = for_seconds(3)
+        start(node)
+        until(replicas, 0.05)
+        during = updates(lambda: replicas() < share)
+        settled()
+        usual += for_seconds(3)
+        slow, fast = (statistics.quantiles(times, n=100) for times in (during, usual))
+        ratios.append((slow[49] / fast[49], slow[98] / fast[98]))
+        print(f"node {node} is filled during {len(during)} updates: p50 {ratios[-1][0]:.2f} times, p99 {ratios[-1][1]:.2f} times")
+        node_command("decommission", node)
+        kill(node)
+        settled()
+    print("medians: p50 {:.2f} times, p99 {:.2f} times".format(*map(statistics.median, zip(*ratios))))
 
 
 def resumed(cursor):
@@ -287,7 +312,7 @@ def regions(samples=11):
 
 
 if __name__ == "__main__":
-    scenarios = {f.__name__: f for f in (grow, capacity, heal, failover, hot, idle, regions)}
+    scenarios = {f.__name__: f for f in (grow, capacity, heal, refill, failover, hot, idle, regions)}
     if sys.argv[1:2] == [] or sys.argv[1] not in scenarios:
         sys.exit(__doc__)
     print("data and logs are in", DIR, "until it has succeeded", file=sys.stderr)
