@@ -33,6 +33,8 @@ pub const GLOBAL_LOG: u32 = 2;
 pub const PLACEMENT: u32 = 2;
 /// Quiet shards are marked in their logs, and closed by their node's epoch.
 pub const QUIET: u32 = 2;
+/// Tables of the storage directory may be compressed.
+pub const COMPRESSION: u32 = 2;
 /// Nodes may require TLS of each other: none goes back to a release without it.
 pub const NODE_TLS: u32 = 2;
 

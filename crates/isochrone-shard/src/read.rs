@@ -228,7 +228,7 @@ impl Shard {
         let snapshot: Arc<dyn Snapshot> =
             Arc::new(Counted(self.engine.snapshot(), self.config.memory.clone()));
         let mut rows = mvcc::scan_at(&snapshot, here, who.ts, reverse).skipping_at_most(SKIPS_MAX);
-        let mut page = Page::default();
+        let mut page = Page { rows: Vec::with_capacity(rows_max.min(1_024)), ..Page::default() };
         let mut bytes = 0;
         while page.rows.len() < rows_max.max(1) && bytes < bytes_max.max(1) {
             let Some(row) = rows.next() else {

@@ -16,8 +16,8 @@
 use std::sync::{Arc, RwLock, RwLockReadGuard};
 
 use isochrone_base::{Bytes, KeyRange};
-use lsm_tree::{InternalValue, ValueType};
 
+use super::scan::{Chunk, Merge, Source};
 use crate::{ENGINE_KEY_BYTES_MAX, WriteBatch};
 
 /// A leaf with more keys is split.
@@ -27,7 +27,7 @@ const STEP_ROWS: usize = if cfg!(test) { 8 } else { 256 };
 /// Rows of a scan's first step: many scans want one.
 const FIRST_STEP_ROWS: usize = 2;
 /// Rows that an estimate looks at.
-pub(super) const ESTIMATE_ROWS_MAX: usize = 1_024;
+const ESTIMATE_ROWS_MAX: usize = 1_024;
 /// Longer values are kept as they come, not copied.
 const INLINE_BYTES_MAX: usize = 4 << 10;
 /// Bytes of rows for each word of the filter: about five small rows. Then 1 % of absent keys pass.
@@ -156,14 +156,18 @@ impl Rows {
         self.leaves[leaf].rows.get(at).copied().filter(|row| self.row(*row).key() == key)
     }
 
-    /// The newest rows of a range's keys.
-    fn between(&self, range: &KeyRange) -> impl DoubleEndedIterator<Item = &[Address]> + Clone {
-        let start = self.seek(&range.start, (0, 0));
+    fn end(&self) -> Position {
         let last = self.leaves.len() - 1;
-        let end = match range.end.is_empty() {
-            true => (last, self.leaves[last].rows.len()),
-            false => self.seek(&range.end, start),
-        };
+        (last, self.leaves[last].rows.len())
+    }
+
+    /// As [`Rows::seek`], for the end of a range.
+    fn end_of(&self, range: &KeyRange, hint: Position) -> Position {
+        if range.end.is_empty() { self.end() } else { self.seek(&range.end, hint) }
+    }
+
+    /// The newest rows of the keys from one position up to another.
+    fn between(&self, start: Position, end: Position) -> impl DoubleEndedIterator<Item = &[Address]> + Clone {
         (start.0..end.0 + 1).map(move |leaf| {
             let rows = &self.leaves[leaf].rows[..];
             let rows = if leaf == end.0 { &rows[..end.1] } else { rows };
@@ -274,15 +278,20 @@ impl Memtable {
     }
 
     /// The last write below the number of each key in a range that is not empty, deletions included.
-    pub(super) fn scan(self: &Arc<Memtable>, range: &KeyRange, reverse: bool, seqno: u64) -> Scan {
-        let (rest, ready) = (Some(range.clone()), Vec::new().into_iter());
-        Scan { memtable: self.clone(), rest, reverse, seqno, step: FIRST_STEP_ROWS, ready }
+    pub(super) fn scan(self: &Arc<Memtable>, range: &KeyRange, reverse: bool, seqno: u64) -> Merge {
+        Merge::new(vec![self.source(seqno)], range, reverse)
+    }
+
+    /// The same, to be merged with others.
+    pub(super) fn source(self: &Arc<Memtable>, seqno: u64) -> Box<dyn Source> {
+        Box::new(Scan { memtable: self.clone(), seqno, step: FIRST_STEP_ROWS, next: None, ended: false })
     }
 
     /// Bytes of the newest keys and values in a range that is not empty. Beyond [`ESTIMATE_ROWS_MAX`] rows, by a sample.
     pub(super) fn approximate_bytes(&self, range: &KeyRange) -> u64 {
         let rows = self.read();
-        let leaves = rows.between(range);
+        let start = rows.seek(&range.start, (0, 0));
+        let leaves = rows.between(start, rows.end_of(range, start));
         let step = leaves.clone().map(<[Address]>::len).sum::<usize>().div_ceil(ESTIMATE_ROWS_MAX).max(1);
         let bytes = |at: &Address| {
             let row = rows.row(*at);
@@ -297,59 +306,65 @@ impl Memtable {
 }
 
 /// See [`Memtable::scan`]. It copies some rows at a time, and holds no lock in between.
-pub(super) struct Scan {
+struct Scan {
     memtable: Arc<Memtable>,
-    rest: Option<KeyRange>,
-    reverse: bool,
     seqno: u64,
     step: usize,
-    ready: std::vec::IntoIter<InternalValue>,
+    /// A row of the key that comes next.
+    next: Option<Address>,
+    ended: bool,
 }
 
 impl Scan {
-    fn read_step(&mut self, mut range: KeyRange) {
-        let rows = self.memtable.read();
-        let keys = rows.between(&range).flatten().copied();
-        let newest: Vec<Address> =
-            if self.reverse { keys.rev().take(self.step).collect() } else { keys.take(self.step).collect() };
-        let visible: Vec<Row> = newest.iter().filter_map(|at| rows.row_below(*at, self.seqno)).collect();
-        let bytes = visible.iter().map(|row| row.key().len() + row.value(&rows).inline().len()).sum();
-        let mut copy = Vec::with_capacity(bytes);
-        for row in &visible {
-            copy.extend_from_slice(row.key());
-            copy.extend_from_slice(row.value(&rows).inline());
-        }
-        let mut copy = Bytes::from(copy);
-        let item = |row: &Row| {
-            let key = copy.split_to(row.key().len());
-            let (value, kind) = match row.value(&rows) {
-                Value::Deleted => (Bytes::new(), ValueType::Tombstone),
-                Value::Inline(bytes) => (copy.split_to(bytes.len()), ValueType::Value),
-                Value::Large(bytes) => (bytes.clone(), ValueType::Value),
-            };
-            InternalValue::from_components(key, value, row.seqno(), kind)
-        };
-        self.ready = visible.iter().map(item).collect::<Vec<_>>().into_iter();
-        if let Some(last) = newest.get(self.step - 1).map(|at| rows.row(*at).key()) {
-            match self.reverse {
-                true => range.end = last.to_vec(),
-                false => range.start = KeyRange::point(last).end,
+    /// Copies some of these keys' rows. Answers the first that is left.
+    fn copy(&self, rows: &Rows, keys: impl Iterator<Item = Address>, chunk: &mut Chunk) -> Option<Address> {
+        let (mut copy, mut large, mut keys) = (Vec::new(), None, keys.peekable());
+        for _ in 0..self.step {
+            let Some(&newest) = keys.peek().filter(|_| large.is_none()) else { break };
+            if let Some(row) = rows.row_below(newest, self.seqno) {
+                let (value, key) = (row.value(rows), copy.len()..copy.len() + row.key().len());
+                let place = match value {
+                    Value::Deleted => None,
+                    Value::Inline(bytes) => Some(key.end..key.end + bytes.len()),
+                    // It is a chunk by itself.
+                    Value::Large(_) if !copy.is_empty() => break,
+                    Value::Large(bytes) => Some(0..large.insert(bytes.clone()).len()),
+                };
+                if copy.is_empty() && large.is_none() {
+                    copy.reserve(self.step * (key.len() + value.inline().len()).min(256));
+                    chunk.reserve(self.step);
+                }
+                copy.extend_from_slice(row.key());
+                copy.extend_from_slice(value.inline());
+                chunk.push(key, place, row.seqno());
             }
-            self.rest = Some(range).filter(|rest| !rest.is_empty());
+            keys.next();
         }
-        self.step = (4 * self.step).min(STEP_ROWS);
+        let copy = Bytes::from(copy);
+        chunk.set_bytes(copy.clone(), large.unwrap_or(copy));
+        keys.next()
     }
 }
 
-impl Iterator for Scan {
-    type Item = InternalValue;
-
-    fn next(&mut self) -> Option<InternalValue> {
-        while self.ready.len() == 0 {
-            let rest = self.rest.take()?;
-            self.read_step(rest);
+impl Source for Scan {
+    fn fill(&mut self, range: &KeyRange, reverse: bool, chunk: &mut Chunk) -> lsm_tree::Result<bool> {
+        if self.ended {
+            return Ok(false);
         }
-        self.ready.next()
+        let rows = self.memtable.read();
+        let key = |at: &Address| rows.row(*at).key();
+        let next = self.next.as_ref().map(|next| rows.seek(key(next), (0, 0)));
+        let next = if reverse {
+            let end = next.map_or_else(|| rows.end_of(range, (0, 0)), |(leaf, at)| (leaf, at + 1));
+            let keys = rows.between((0, 0), end).flatten().rev().copied();
+            self.copy(&rows, keys.take_while(|at| *key(at) >= *range.start), chunk)
+        } else {
+            let start = next.unwrap_or_else(|| rows.seek(&range.start, (0, 0)));
+            let keys = rows.between(start, rows.end()).flatten().copied();
+            self.copy(&rows, keys.take_while(|at| range.end.is_empty() || *key(at) < *range.end), chunk)
+        };
+        (self.next, self.ended, self.step) = (next, next.is_none(), (8 * self.step).min(STEP_ROWS));
+        Ok(true)
     }
 }
 
@@ -398,9 +413,7 @@ mod tests {
                 }
                 for range in ranges.iter().filter(|range| !range.is_empty()) {
                     let want = state.iter().filter(|(key, _)| range.contains(key)).map(|(k, v)| (k.clone(), v.clone()));
-                    let scan = |reverse| memtable.scan(range, reverse, seqno).map(|row| {
-                        (row.key.user_key.to_vec(), (!row.is_tombstone()).then(|| Bytes::from(row.value)))
-                    });
+                    let scan = |reverse| memtable.scan(range, reverse, seqno).map(Result::unwrap).map(|row| (row.key.to_vec(), row.value));
                     prop_assert!(scan(false).eq(want.clone()) && scan(true).eq(want.rev()));
                 }
             }

@@ -25,6 +25,7 @@
 mod dir;
 mod memtable;
 mod scan;
+mod table;
 mod view;
 mod worker;
 
@@ -33,8 +34,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, RwLock};
 
 use isochrone_base::{Bytes, ClusterVersion, KeyRange, version};
-use lsm_tree::config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PinningPolicy};
-use lsm_tree::{AbstractTree, AnyTree, Cache, SequenceNumberCounter, Tree};
+use lsm_tree::config::{
+    BlockSizePolicy, BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry,
+    PinningPolicy,
+};
+use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, SequenceNumberCounter, Tree};
 
 use self::view::View;
 use crate::{Engine, EngineStats, Error, FlushCallback, Reader, Result, ScanIter, Snapshot, WriteBatch};
@@ -207,7 +211,10 @@ impl Reader for LsmSnapshot {
     fn scan(&self, range: &KeyRange, reverse: bool) -> ScanIter {
         let pin = self.0.clone();
         let rows = pin.view.scan(range, reverse, pin.seqno);
-        Box::new(rows.map(move |row| row.map_err(|e| pin.shared.noted(map_error("scan", e)))))
+        Box::new(rows.filter_map(move |write| match write {
+            Ok(write) => Some(Ok((write.key, write.value?))),
+            Err(e) => Some(Err(pin.shared.noted(map_error("scan", e)))),
+        }))
     }
 }
 
@@ -225,12 +232,19 @@ impl LsmEngine {
         let seq = SequenceNumberCounter::default();
         let bloom = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(config.bloom_bits_per_key));
         let stopping = Arc::new(AtomicBool::new(false));
+        // V1. An open tree keeps its settings, so a version that is raised counts from the next opening.
+        let compression =
+            if format >= version::COMPRESSION { CompressionType::Lz4 } else { CompressionType::None };
         // The tree's "visible" counter is its own: see invariant 1.
         let tree = lsm_tree::Config::new(dir::tree_path(path), seq.clone(), SequenceNumberCounter::default())
             .use_cache(Arc::new(Cache::with_capacity_bytes(config.cache_bytes)))
             .filter_policy(FilterPolicy::all(bloom))
             .filter_block_pinning_policy(PinningPolicy::all(true))
-            .index_block_pinning_policy(PinningPolicy::all(true))
+            // `table` keeps the indexes.
+            .index_block_pinning_policy(PinningPolicy::all(false))
+            .data_block_size_policy(BlockSizePolicy::all(table::BLOCK_BYTES))
+            // Level 0 is soon written again.
+            .data_block_compression_policy(CompressionPolicy::new([CompressionType::None, compression]))
             .filter_block_partitioning_policy(PinningPolicy::all(false))
             .index_block_partitioning_policy(PinningPolicy::all(false))
             .with_compaction_filter_factory(Some(Arc::new(worker::StopFilter(stopping.clone()))))
@@ -244,7 +258,7 @@ impl LsmEngine {
         seq.fetch_max(first);
         let shared = Arc::new(Shared {
             l0_runs: AtomicU64::new(tree.l0_run_count() as u64),
-            view: RwLock::new(Arc::new(View::of(&tree, config.memtable_bytes))),
+            view: RwLock::new(Arc::new(View::of(&tree, config.memtable_bytes)?)),
             tables: Mutex::new(()),
             tree,
             config,

@@ -1,74 +1,148 @@
-//! A scan of a view: the rows of its memtables and tables merged, the newest of each key, without deletions.
+//! A scan of a view: the rows of its memtables and tables merged, the newest of each key.
 //!
-//! After an error it ends.
+//! Sources hand their rows over in chunks, as places in shared bytes. Only a row that is returned gets references of its own.
+//! After an error the scan ends.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
-use isochrone_base::Bytes;
-use lsm_tree::InternalValue;
+use isochrone_base::{Bytes, KeyRange};
+use lsm_tree::Result;
 
 /// Rows in the order of the scan. A table may have several of one key.
-pub(super) type Source = Box<dyn Iterator<Item = lsm_tree::Result<InternalValue>> + Send>;
+pub(super) trait Source: Send {
+    /// Puts the next rows, perhaps none, into an empty chunk. False: it has ended. Every call names the same scan.
+    fn fill(&mut self, range: &KeyRange, reverse: bool, chunk: &mut Chunk) -> Result<bool>;
+}
+
+struct Place {
+    key: Range<usize>,
+    value: Option<Range<usize>>,
+    seqno: u64,
+}
+
+/// Some rows of a source.
+#[derive(Default)]
+pub(super) struct Chunk {
+    keys: Bytes,
+    values: Bytes,
+    rows: Vec<Place>,
+}
+
+impl Chunk {
+    pub(super) fn reserve(&mut self, rows: usize) {
+        self.rows.reserve(rows);
+    }
+
+    /// Adds a row by its places in what [`Chunk::set_bytes`] is given. Without a value it is a deletion.
+    #[inline]
+    pub(super) fn push(&mut self, key: Range<usize>, value: Option<Range<usize>>, seqno: u64) {
+        self.rows.push(Place { key, value, seqno });
+    }
+
+    pub(super) fn set_bytes(&mut self, keys: Bytes, values: Bytes) {
+        (self.keys, self.values) = (keys, values);
+    }
+
+    pub(super) fn reverse(&mut self) {
+        self.rows.reverse();
+    }
+
+    /// Of its keys and values.
+    pub(super) fn bytes(&self) -> usize {
+        self.rows.iter().map(|row| row.key.len() + row.value.as_ref().map_or(0, Range::len)).sum()
+    }
+}
+
+/// The newest write of a key; without a value, a deletion.
+pub(super) struct Write {
+    pub(super) key: Bytes,
+    pub(super) value: Option<Bytes>,
+    pub(super) seqno: u64,
+}
+
+/// A source, at its next row.
+struct Head {
+    source: Box<dyn Source>,
+    chunk: Chunk,
+    at: usize,
+}
+
+impl Head {
+    #[inline]
+    fn key(&self) -> &[u8] {
+        &self.chunk.keys[self.chunk.rows[self.at].key.clone()]
+    }
+
+    #[inline]
+    fn write(&self) -> Write {
+        let Place { key, value, seqno } = &self.chunk.rows[self.at];
+        let value = value.clone().map(|at| self.chunk.values.slice(at));
+        Write { key: self.chunk.keys.slice(key.clone()), value, seqno: *seqno }
+    }
+}
 
 /// See the module.
 pub(super) struct Merge {
-    /// Sources that were not read yet.
-    unread: Vec<Source>,
-    /// The others with their next rows; the last one comes first. There are few, and one mostly stays last for long.
-    heads: Vec<(InternalValue, Source)>,
+    range: KeyRange,
     reverse: bool,
+    /// Sources that were not read yet.
+    unread: Vec<Box<dyn Source>>,
+    /// The others; the last one comes first. There are few, and one mostly stays last for long.
+    heads: Vec<Head>,
 }
 
 impl Merge {
-    pub(super) fn new(sources: Vec<Source>, reverse: bool) -> Merge {
-        Merge { heads: Vec::with_capacity(sources.len()), unread: sources, reverse }
+    pub(super) fn new(sources: Vec<Box<dyn Source>>, range: &KeyRange, reverse: bool) -> Merge {
+        Merge { heads: Vec::with_capacity(sources.len()), unread: sources, range: range.clone(), reverse }
     }
 
-    /// Moves the last source to its place.
-    fn sink_last(&mut self) {
+    /// Moves the last source to its next row, and then to its place.
+    #[inline]
+    fn advance(&mut self) -> Result<()> {
+        let Some(head) = self.heads.last_mut() else { return Ok(()) };
+        head.at += 1;
+        while head.at >= head.chunk.rows.len() {
+            head.chunk.rows.clear();
+            head.at = 0;
+            if !head.source.fill(&self.range, self.reverse, &mut head.chunk)? {
+                self.heads.pop();
+                return Ok(());
+            }
+        }
         let later = if self.reverse { Ordering::Less } else { Ordering::Greater };
         for at in (1..self.heads.len()).rev() {
-            if self.heads[at].0.key.user_key[..].cmp(&self.heads[at - 1].0.key.user_key[..]) != later {
+            if self.heads[at].key().cmp(self.heads[at - 1].key()) != later {
                 break;
             }
             self.heads.swap(at, at - 1);
         }
+        Ok(())
     }
 
-    fn take(&mut self) -> lsm_tree::Result<Option<InternalValue>> {
-        let Some((head, source)) = self.heads.last_mut() else { return Ok(None) };
-        let Some(next) = source.next().transpose()? else { return Ok(self.heads.pop().map(|last| last.0)) };
-        let row = std::mem::replace(head, next);
-        self.sink_last();
-        Ok(Some(row))
-    }
-
-    fn row(&mut self) -> lsm_tree::Result<Option<(Bytes, Bytes)>> {
-        while let Some(mut source) = self.unread.pop() {
-            if let Some(head) = source.next().transpose()? {
-                self.heads.push((head, source));
-                self.sink_last();
+    #[inline]
+    fn write(&mut self) -> Result<Option<Write>> {
+        while let Some(source) = self.unread.pop() {
+            self.heads.push(Head { source, chunk: Chunk::default(), at: 0 });
+            self.advance()?;
+        }
+        let Some(mut newest) = self.heads.last().map(Head::write) else { return Ok(None) };
+        loop {
+            self.advance()?;
+            match self.heads.last().filter(|next| *next.key() == *newest.key) {
+                Some(other) if other.chunk.rows[other.at].seqno > newest.seqno => newest = other.write(),
+                Some(_) => {}
+                None => return Ok(Some(newest)),
             }
         }
-        while let Some(mut newest) = self.take()? {
-            while self.heads.last().is_some_and(|(next, _)| next.key.user_key[..] == newest.key.user_key[..])
-            {
-                if let Some(other) = self.take()?.filter(|other| other.key.seqno > newest.key.seqno) {
-                    newest = other;
-                }
-            }
-            if !newest.is_tombstone() {
-                return Ok(Some((newest.key.user_key.into(), newest.value.into())));
-            }
-        }
-        Ok(None)
     }
 }
 
 impl Iterator for Merge {
-    type Item = lsm_tree::Result<(Bytes, Bytes)>;
+    type Item = Result<Write>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        self.row().inspect_err(|_| (self.unread, self.heads) = Default::default()).transpose()
+        self.write().inspect_err(|_| (self.unread, self.heads) = Default::default()).transpose()
     }
 }

@@ -10,9 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use isochrone_base::KeyRange;
 use lsm_tree::compaction::filter::Context;
 use lsm_tree::compaction::{CompactionFilter, Factory, ItemAccessor, Leveled, Verdict};
-use lsm_tree::{AbstractTree, SeqNo};
+use lsm_tree::{AbstractTree, InternalValue, SeqNo, ValueType};
 
 use super::memtable::Memtable;
+use super::scan::Write;
 use super::view::{View, runs_of};
 use super::{Shared, map_error};
 use crate::{Error, Result};
@@ -53,7 +54,11 @@ pub(super) fn flush_loop(shared: &Shared) -> Result<()> {
             shared.progress.notify_all();
             (gate.sealed, memtable)
         };
-        let rows = memtable.scan(&KeyRange::all(), false, SeqNo::MAX).map(Ok);
+        let rows = memtable.scan(&KeyRange::all(), false, SeqNo::MAX).map(|write| {
+            let Write { key, value, seqno } = write?;
+            let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
+            Ok(InternalValue::from_components(key, value.unwrap_or_default(), seqno, kind))
+        });
         let flushed = shared.tree.flush_to_tables(rows).and_then(|made| match made {
             Some((tables, _)) => shared.tree.register_tables(&tables, None, None, &[], shared.watermark()),
             None => Ok(()),
@@ -119,7 +124,7 @@ pub(super) fn compact_loop(shared: &Shared) -> Result<()> {
 pub(super) fn publish_and_tidy(shared: &Shared, flushed: bool) -> Result<()> {
     {
         let _tables = shared.tables.lock().expect("no panic while tables are exchanged");
-        let runs = runs_of(&shared.tree);
+        let runs = runs_of(&shared.tree, &shared.view().runs)?;
         shared.change_view(|view| View { runs, sealed: view.sealed.filter(|_| !flushed), ..view });
     }
     shared.l0_runs.store(shared.tree.l0_run_count() as u64, Ordering::Release);

@@ -91,7 +91,7 @@ impl<'a> ChangeScan<'a> {
         while self.resume.is_none()
             && let Some((physical, bytes)) = rows.next().transpose()?
         {
-            self.versions(user_key(&physical), decode(&bytes)?)?;
+            self.versions(user_key(&physical), decode(bytes)?)?;
         }
         Ok(())
     }
@@ -128,7 +128,7 @@ impl<'a> ChangeScan<'a> {
         }
         let between = between.into_iter().flatten().map(|row| -> Result<_> {
             let (physical, bytes) = row?;
-            Ok((history_ts(&physical)?, decode(&bytes)?.1))
+            Ok((history_ts(&physical)?, decode(bytes)?.1))
         });
         // A copy, so that the block that it lies in is not kept.
         let value = |held| -> Result<_> {

@@ -72,7 +72,7 @@ pub fn gc<R: Reader + ?Sized>(
             break;
         }
         done.entries += 1;
-        let (superseded, held) = decode(&bytes)?;
+        let (superseded, held) = decode(bytes.clone())?;
         if superseded > threshold {
             continue;
         }
@@ -107,14 +107,14 @@ pub fn logical_hash<R: Reader + ?Sized>(reader: &R, range: &KeyRange, threshold:
     for row in reader.scan(&Space::Data.range(range), false) {
         let (physical, bytes) = row?;
         let key = user_key(&physical);
-        let (newest, held) = decode(&bytes)?;
+        let (newest, held) = decode(bytes)?;
         hash_version(&mut hash, threshold, key, newest, &value_of(reader, key, held)?);
         if newest <= threshold {
             continue;
         }
         for row in reader.scan(&KeyRange::prefix(&history_prefix(key)), false) {
             let (physical, bytes) = row?;
-            let (superseded, held) = decode(&bytes)?;
+            let (superseded, held) = decode(bytes)?;
             if superseded <= threshold {
                 // Everything older was superseded earlier. (A deletion's marker says the same of itself only.)
                 break;

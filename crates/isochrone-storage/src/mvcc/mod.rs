@@ -96,8 +96,9 @@ impl Held {
     }
 }
 
-fn decode(bytes: &Bytes) -> Result<(Timestamp, Held)> {
-    let Some((ts, rest)) = bytes.split_first_chunk::<8>() else {
+#[inline]
+fn decode(mut bytes: Bytes) -> Result<(Timestamp, Held)> {
+    let Some((&ts, rest)) = bytes.split_first_chunk::<8>() else {
         return Err(Error::Corruption(format!("a version of {} bytes", bytes.len())));
     };
     let (flags, writer, rest) = match rest {
@@ -108,12 +109,16 @@ fn decode(bytes: &Bytes) -> Result<(Timestamp, Held)> {
         [] => return Err(Error::Corruption("a version without flags".into())),
     };
     let held = match (flags, rest) {
-        (FLAG_VALUE, value) => Held::Value(bytes.slice_ref(value), writer),
+        (FLAG_VALUE, value) => {
+            let header = bytes.len() - value.len();
+            bytes::Buf::advance(&mut bytes, header);
+            Held::Value(bytes, writer)
+        }
         (FLAG_TOMBSTONE, []) => Held::Deletion(writer),
         (FLAG_OVERFLOW, at) => Held::Overflow(Overflow::decode(at)?, writer),
         _ => return Err(Error::Corruption(format!("a version with flags {flags}"))),
     };
-    Ok((Timestamp(u64::from_be_bytes(*ts)), held))
+    Ok((Timestamp(u64::from_be_bytes(ts)), held))
 }
 
 /// Adds a version to a key; `None` as value deletes it. The newest one (looked up in the batch first, then in `reader`)
@@ -173,7 +178,7 @@ fn supersede(
 ) -> Result<Option<Timestamp>> {
     let physical = data_key(key);
     let newest = match batch.get(&physical) {
-        Some(bytes) => bytes.map(decode).transpose()?,
+        Some(bytes) => bytes.cloned().map(decode).transpose()?,
         None => stored()?,
     };
     if let Some((newest, held)) = &newest {

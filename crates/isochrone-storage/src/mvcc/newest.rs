@@ -48,7 +48,7 @@ impl<'a, R: Reader + ?Sized> Newest<'a, R> {
             };
             let (at, bytes) = row?;
             if user_key(&at) == key {
-                return decode(&bytes).map(Some);
+                return decode(bytes).map(Some);
             }
             self.skips_left -= 1;
             if self.skips_left == 0 {

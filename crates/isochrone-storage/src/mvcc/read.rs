@@ -24,7 +24,7 @@ fn get_data<R: Reader + ?Sized>(reader: &R, key: &[u8]) -> Result<Option<Bytes>>
 
 /// The newest version of a key, without a large value.
 pub(super) fn newest_row<R: Reader + ?Sized>(reader: &R, key: &[u8]) -> Result<Option<(Timestamp, Held)>> {
-    get_data(reader, key)?.as_ref().map(decode).transpose()
+    get_data(reader, key)?.map(decode).transpose()
 }
 
 fn lost(key: &[u8]) -> Error {
@@ -96,7 +96,7 @@ pub(super) fn history_at<R: Reader + ?Sized>(
 ) -> Result<Option<(Timestamp, Held)>> {
     let Some(row) = reader.scan(&history_upto(key, ts), false).next() else { return Ok(None) };
     let (physical, bytes) = row?;
-    let (superseded, held) = decode(&bytes)?;
+    let (superseded, held) = decode(bytes)?;
     // Invariant 3: what lies between its supersession and `ts` was a deletion that has been collected.
     if superseded <= ts {
         return Ok(None);
@@ -157,7 +157,7 @@ pub fn changed_between<R: Reader + ?Sized>(
     }
     for row in reader.scan(&Space::Data.range(range), false) {
         let (physical, bytes) = row?;
-        let (newest, _) = decode(&bytes)?;
+        let (newest, _) = decode(bytes)?;
         if changed_below(reader, super::user_key(&physical), newest, after, upto)? {
             return Ok(true);
         }
@@ -209,10 +209,11 @@ impl MvccScan {
         self.newest_seen
     }
 
+    #[inline]
     fn row(&mut self, mut key: Bytes, bytes: Bytes) -> Result<Option<Row>> {
         // In place: a slice would share the key, which costs an allocation.
         bytes::Buf::advance(&mut key, 1);
-        let (newest, held) = decode(&bytes)?;
+        let (newest, held) = decode(bytes)?;
         self.newest_seen = self.newest_seen.max(newest);
         let (ts, held) = if newest <= self.ts {
             (newest, held)
@@ -241,6 +242,7 @@ impl MvccScan {
 impl Iterator for MvccScan {
     type Item = Result<Row>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             let row = self.rows.as_mut()?.next()?;

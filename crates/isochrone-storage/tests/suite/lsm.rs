@@ -256,3 +256,29 @@ fn a_flush_holds_whole_batches() {
         });
     }
 }
+
+#[test]
+fn tables_are_compressed_only_where_no_old_release_reads_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk_bytes = [OLDEST, NEWEST].map(|version| {
+        open(dir.path()).unwrap().raise_version(version).unwrap();
+        let engine = open(dir.path()).unwrap();
+        write(&engine, 10_000, 100).unwrap();
+        engine.flush().unwrap();
+        engine.compact().unwrap();
+        // Bounds at every place in a block.
+        for (start, end) in (0..90).map(|n| (n, 3 * n + 1)).chain([(0, 10_000)]) {
+            let key = |n: u32| format!("key{n:06}").into_bytes();
+            let rows = (start..end).map(|n| (key(n).into(), vec![n as u8; 100].into()));
+            let scan =
+                |reverse| engine.scan(&KeyRange::new(key(start), key(end)), reverse).map(Result::unwrap);
+            assert!(scan(false).eq(rows.clone()) && scan(true).eq(rows.rev()));
+            assert_eq!(engine.get(&key(start)).unwrap().unwrap(), vec![start as u8; 100]);
+        }
+        assert!(
+            engine.approximate_bytes(&KeyRange::new("key002000", "key003000")).abs_diff(109_000) < 10_000
+        );
+        engine.stats().disk_bytes
+    });
+    assert!(disk_bytes[0] > 1_000_000 && disk_bytes[1] < 250_000, "{disk_bytes:?}");
+}

@@ -1,0 +1,198 @@
+//! Reads of the tree's tables, block by block. Their format, checksums, filters and the block cache are the library's.
+//!
+//! Its own iterator searches both bounds again in every block, and allocates each key. Here a table's index is decoded once, only
+//! the blocks at the ends of a range are searched, and the keys of a block share one allocation (ADR 24).
+//!
+//! A block that cannot be read is an error of the read that needs it; an index, of the opening.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use isochrone_base::{Bytes, KeyRange};
+use lsm_tree::file_accessor::FileAccessor;
+use lsm_tree::table::block::BlockType;
+use lsm_tree::table::util::{SliceIndexes, load_block};
+use lsm_tree::table::{Block, BlockHandle, DataBlock, GlobalTableId, IndexBlock};
+use lsm_tree::{CompressionType, Result, SeqNo, Tree};
+
+use super::scan::{Chunk, Source};
+
+/// A block ends with the row that passes this, before compression.
+pub(super) const BLOCK_BYTES: u32 = 4 << 10;
+
+/// A table, and its index in memory.
+pub(super) struct Table {
+    file: lsm_tree::Table,
+    id: GlobalTableId,
+    files: FileAccessor,
+    /// Each block, with the place of its last key in `last_keys`.
+    blocks: Box<[(Range<u32>, BlockHandle)]>,
+    last_keys: Box<[u8]>,
+}
+
+/// Appends a key that a block stores as a shared prefix and a rest.
+fn put_key(out: &mut Vec<u8>, block: &[u8], prefix: Option<SliceIndexes>, rest: SliceIndexes) {
+    if let Some(prefix) = prefix {
+        out.extend_from_slice(&block[prefix.0..prefix.1]);
+    }
+    out.extend_from_slice(&block[rest.0..rest.1]);
+}
+
+impl Table {
+    pub(super) fn open(tree: &Tree, file: &lsm_tree::Table) -> Result<Table> {
+        let (place, compression) = (file.regions.tli, file.metadata.index_block_compression);
+        let index = Block::from_file(&std::fs::File::open(&*file.path)?, place, compression)?;
+        // No release has written an index of two levels.
+        if index.header.block_type != BlockType::Index || file.regions.index.is_some() {
+            return Err(lsm_tree::Error::InvalidHeader("index"));
+        }
+        let (index, mut last_keys) = (IndexBlock::new(index), Vec::new());
+        let blocks = index.iter().map(|block| {
+            let start = last_keys.len() as u32;
+            put_key(&mut last_keys, index.as_slice(), block.prefix, block.end_key);
+            (start..last_keys.len() as u32, BlockHandle::new(block.offset, block.size))
+        });
+        let files = tree.config.descriptor_table.clone().expect("the tree is opened with one");
+        Ok(Table {
+            file: file.clone(),
+            id: (tree.id, file.id()).into(),
+            files: FileAccessor::DescriptorTable(files),
+            blocks: blocks.collect(),
+            last_keys: last_keys.into(),
+        })
+    }
+
+    pub(super) fn id(&self) -> u64 {
+        self.file.id()
+    }
+
+    pub(super) fn first_key(&self) -> &[u8] {
+        self.file.metadata.key_range.min()
+    }
+
+    pub(super) fn last_key(&self) -> &[u8] {
+        self.file.metadata.key_range.max()
+    }
+
+    fn key_at(&self, at: &Range<u32>) -> &[u8] {
+        &self.last_keys[at.start as usize..at.end as usize]
+    }
+
+    /// The first block with a key that is not below this one.
+    fn block_of(&self, key: &[u8]) -> usize {
+        self.blocks.partition_point(|(last, _)| self.key_at(last) < key)
+    }
+
+    /// The blocks that may have keys of a range that is not empty.
+    fn blocks_of(&self, range: &KeyRange) -> Range<usize> {
+        let first = self.block_of(&range.start);
+        let end = match self.blocks.get(first) {
+            _ if range.end.is_empty() => usize::MAX,
+            Some((last, _)) if *self.key_at(last) >= *range.end => first + 1,
+            _ => self.block_of(&range.end) + 1,
+        };
+        first..end.min(self.blocks.len())
+    }
+
+    fn load(&self, block: &BlockHandle) -> Result<DataBlock> {
+        let (file, compression) = (&self.file, self.file.metadata.data_block_compression);
+        load_block(self.id, &file.path, &self.files, &file.cache, block, BlockType::Data, compression)
+            .map(DataBlock::new)
+    }
+
+    /// The newest row of a key with this hash; `Some(None)` is a deletion.
+    pub(super) fn get(&self, key: &[u8], hash: u64) -> Result<Option<Option<Bytes>>> {
+        if let Some(filter) = &self.file.pinned_filter_block
+            && !filter.maybe_contains_hash(hash)?
+        {
+            return Ok(None);
+        }
+        let Some((_, block)) = self.blocks.get(self.block_of(key)) else { return Ok(None) };
+        let row = self.load(block)?.point_read(key, SeqNo::MAX);
+        Ok(row.map(|row| (!row.is_tombstone()).then(|| row.value.into())))
+    }
+
+    /// The rows that one of [`Table::blocks_of`] has in that range.
+    fn read(&self, number: usize, range: &KeyRange, chunk: &mut Chunk) -> Result<()> {
+        let (last, place) = &self.blocks[number];
+        let block = self.load(place)?;
+        let mut rows = block.iter();
+        if number == 0 || *self.key_at(&self.blocks[number - 1].0) < *range.start {
+            rows.seek(&range.start);
+        }
+        let ends_here = !range.end.is_empty() && *self.key_at(last) >= *range.end;
+        let mut keys = Vec::with_capacity(block.len() * last.len().min(64));
+        chunk.reserve(block.len());
+        for row in rows {
+            let start = keys.len();
+            put_key(&mut keys, block.as_slice(), row.prefix, row.key);
+            if ends_here && keys[start..] >= *range.end {
+                break;
+            }
+            chunk.push(start..keys.len(), row.value.map(|at| at.0..at.1), row.seqno);
+        }
+        chunk.set_bytes(keys.into(), block.inner.data.into());
+        Ok(())
+    }
+
+    /// Bytes of a range that is not empty, about as before compression: large values count as compressed. Only its first and last
+    /// block are read.
+    pub(super) fn approximate_bytes(&self, range: &KeyRange) -> u64 {
+        let is_compressed = self.file.metadata.data_block_compression != CompressionType::None;
+        let blocks = self.blocks_of(range);
+        let of_block = |number: usize| {
+            if number == blocks.start || number + 1 == blocks.end {
+                let mut chunk = Chunk::default();
+                // Damage is reported by reads and by scrubbing.
+                if self.read(number, range, &mut chunk).is_ok() {
+                    return chunk.bytes() as u64;
+                }
+            }
+            self.blocks[number].1.size().max(if is_compressed { BLOCK_BYTES } else { 0 }).into()
+        };
+        blocks.clone().map(of_block).sum()
+    }
+}
+
+/// Tables in key order, which share no key.
+pub(super) type Run = Arc<[Arc<Table>]>;
+
+/// The tables of a run that may have keys of the range.
+pub(super) fn overlapping(run: &Run, range: &KeyRange) -> Range<usize> {
+    run.partition_point(|table| *table.last_key() < *range.start)
+        ..run.partition_point(|table| range.end.is_empty() || *table.first_key() < *range.end)
+}
+
+/// A scan of a run.
+pub(super) struct Scan {
+    run: Run,
+    /// Tables that are left; the present one, and its blocks that are left.
+    tables: Range<usize>,
+    table: usize,
+    blocks: Range<usize>,
+}
+
+impl Scan {
+    /// `None`: the run has nothing in the range.
+    pub(super) fn new(run: &Run, range: &KeyRange) -> Option<Scan> {
+        let tables = overlapping(run, range);
+        (!tables.is_empty()).then(|| Scan { run: run.clone(), tables, table: 0, blocks: 0..0 })
+    }
+}
+
+impl Source for Scan {
+    fn fill(&mut self, range: &KeyRange, reverse: bool, chunk: &mut Chunk) -> Result<bool> {
+        let step = |left: &mut Range<usize>| if reverse { left.next_back() } else { left.next() };
+        loop {
+            if let Some(block) = step(&mut self.blocks) {
+                self.run[self.table].read(block, range, chunk)?;
+                if reverse {
+                    chunk.reverse();
+                }
+                return Ok(true);
+            }
+            let Some(table) = step(&mut self.tables) else { return Ok(false) };
+            (self.table, self.blocks) = (table, self.run[table].blocks_of(range));
+        }
+    }
+}
