@@ -313,7 +313,7 @@ fn trim_blanks(s: &str) -> &str {
 #[inline]
 pub fn compare(a: &Datum, b: &Datum) -> Ordering {
     match (a, b) {
-        (Datum::Int4(x), Datum::Int4(y)) => x.cmp(y),
+        (Datum::Int4(x), Datum::Int4(y)) | (Datum::Date(x), Datum::Date(y)) => x.cmp(y),
         (Datum::Int8(x), Datum::Int8(y)) => x.cmp(y),
         (Datum::Text(x), Datum::Text(y)) => x.as_bytes().cmp(y.as_bytes()),
         _ => compare_other(a, b),
@@ -334,7 +334,6 @@ fn compare_other(a: &Datum, b: &Datum) -> Ordering {
         (Datum::Numeric(x), Datum::Numeric(y)) => x.cmp(y),
         (Datum::Bpchar(x), Datum::Bpchar(y)) => trim_blanks(x).as_bytes().cmp(trim_blanks(y).as_bytes()),
         (Datum::Bytes(x), Datum::Bytes(y)) => x.cmp(y),
-        (Datum::Date(x), Datum::Date(y)) => x.cmp(y),
         (Datum::Time(x), Datum::Time(y))
         | (Datum::Timestamp(x), Datum::Timestamp(y))
         | (Datum::Timestamptz(x), Datum::Timestamptz(y)) => x.cmp(y),

@@ -225,15 +225,15 @@ fn take_array<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], DecodeError>
     }
 }
 
-#[inline]
+#[inline(always)]
 fn take_varint(input: &mut &[u8]) -> Result<u64, DecodeError> {
-    match input.split_first() {
-        Some((b, rest)) if *b < 0x80 => {
-            *input = rest;
-            Ok(*b as u64)
-        }
-        _ => take_long_varint(input),
-    }
+    let (value, rest) = match **input {
+        [a @ ..0x80, ref rest @ ..] => (u64::from(a), rest),
+        [a, b @ ..0x80, ref rest @ ..] => (u64::from(a & 0x7f) | u64::from(b) << 7, rest),
+        _ => return take_long_varint(input),
+    };
+    *input = rest;
+    Ok(value)
 }
 
 fn take_long_varint(input: &mut &[u8]) -> Result<u64, DecodeError> {
@@ -364,6 +364,7 @@ fn take_array_value(input: &mut &[u8], shaped: bool) -> Result<Datum> {
     Array::new(element, items).shaped(dimensions).map_err(|_| invalid("dimensions"))
 }
 
+#[inline]
 fn skip_value(input: &mut &[u8]) -> Result<(), DecodeError> {
     let n = match take_array::<1>(input)?[0] {
         tag::NULL | tag::FALSE | tag::TRUE => 0,
@@ -398,26 +399,37 @@ fn take_version(input: &mut &[u8]) -> Result<(), DecodeError> {
 /// column is absent are left as they are (the caller fills in the defaults beforehand). XX001 for bytes that are no
 /// row. Stops behind the last wanted column.
 pub fn decode_row(bytes: &[u8], wanted: &[(u32, usize)], into: &mut [Datum]) -> Result<()> {
+    decode_row_or(bytes, wanted, into, &[])
+}
+
+/// The same, but an absent column gets what `defaults` has at its position, if it has anything.
+pub fn decode_row_or(
+    bytes: &[u8],
+    wanted: &[(u32, usize)],
+    into: &mut [Datum],
+    defaults: &[Datum],
+) -> Result<()> {
     let mut input = bytes;
     take_version(&mut input)?;
-    let mut wanted = wanted.iter();
-    let Some(mut next) = wanted.next() else { return Ok(()) };
-    while !input.is_empty() {
-        let id = take_varint(&mut input)?;
-        while (next.0 as u64) < id {
-            match wanted.next() {
-                Some(w) => next = w,
-                None => return Ok(()),
+    'wanted: for &(id, at) in wanted {
+        while !input.is_empty() {
+            let mut rest = input;
+            let found = take_varint(&mut rest)?;
+            if found > u64::from(id) {
+                break;
             }
+            if found == u64::from(id) {
+                // Only a copy is lent to a call, so that `input` stays in registers.
+                let mut value = rest;
+                into[at] = decode_value(&mut value)?;
+                input = value;
+                continue 'wanted;
+            }
+            skip_value(&mut rest)?;
+            input = rest;
         }
-        if next.0 as u64 == id {
-            into[next.1] = decode_value(&mut input)?;
-            match wanted.next() {
-                Some(w) => next = w,
-                None => return Ok(()),
-            }
-        } else {
-            skip_value(&mut input)?;
+        if let Some(default) = defaults.get(at) {
+            into[at] = default.clone();
         }
     }
     Ok(())
@@ -462,6 +474,9 @@ mod tests {
             let wanted: Vec<(u32, usize)> = (1u32..400).step_by(3).enumerate().map(|(p, i)| (i, p)).collect();
             let mut into = vec![Datum::Int8(-1); wanted.len()];
             decode_row(&bytes, &wanted, &mut into).unwrap();
+            let mut used = vec![Datum::Null; wanted.len()];
+            decode_row_or(&bytes, &wanted, &mut used, &vec![Datum::Int8(-1); wanted.len()]).unwrap();
+            prop_assert_eq!(&used, &into);
             for (id, p) in wanted {
                 prop_assert_eq!(&into[p], values.get(&id).unwrap_or(&Datum::Int8(-1)));
             }

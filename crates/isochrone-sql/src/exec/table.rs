@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isochrone_base::keyspace::index_prefix;
 use isochrone_types::key::decode_key;
-use isochrone_types::row::decode_row;
+use isochrone_types::row::decode_row_or;
 use isochrone_types::{Datum, Error, Type};
 
 use crate::bind::formula::{Formula, Yields};
@@ -98,16 +98,8 @@ impl TableReader {
     /// A row of the wanted columns, from a key and value of the primary key or of the covering index.
     pub fn decode(&self, key: &[u8], value: &[u8]) -> Result<Vec<Datum>, Error> {
         let mut row = self.absent.clone();
-        self.fill(key, value, &mut row)?;
+        self.decode_into(key, value, &mut row)?;
         Ok(row)
-    }
-
-    /// The same into a row that is used again. Only the reader's own columns change.
-    pub fn decode_into(&self, key: &[u8], value: &[u8], row: &mut [Datum]) -> Result<(), Error> {
-        for (_, to) in &self.wanted {
-            row[*to] = self.absent[*to].clone();
-        }
-        self.fill(key, value, row)
     }
 
     /// Two readers that fill one row: the first has the columns of a filter, and one `more`; the second has the others.
@@ -134,7 +126,8 @@ impl TableReader {
         }
     }
 
-    fn fill(&self, key: &[u8], value: &[u8], row: &mut [Datum]) -> Result<(), Error> {
+    /// As [`TableReader::decode`], into a row that is used again. Only the reader's own columns change.
+    pub fn decode_into(&self, key: &[u8], value: &[u8], row: &mut [Datum]) -> Result<(), Error> {
         if !self.key.is_empty() {
             let mut rest = key
                 .get(self.prefix_len..)
@@ -155,7 +148,7 @@ impl TableReader {
                 }
             }
         } else if !self.wanted.is_empty() {
-            decode_row(value, &self.wanted, row)?;
+            decode_row_or(value, &self.wanted, row, &self.absent)?;
         }
         Ok(())
     }
