@@ -432,6 +432,8 @@ pub struct Settings {
     initial: Values,
     /// What the client was told last.
     reported: Values,
+    /// The generation that `reported` is of.
+    reported_at: Option<u64>,
     eval: isochrone_types::Settings,
     path: Arc<[String]>,
     fingerprint: u128,
@@ -448,6 +450,7 @@ impl Default for Settings {
             current: Arc::default(),
             initial: Values::new(),
             reported: Values::new(),
+            reported_at: None,
             eval: isochrone_types::Settings::default(),
             path: Arc::from([]),
             fingerprint: 0,
@@ -612,12 +615,16 @@ impl Settings {
     /// Everything the client is told at the start: name, value.
     pub fn report_all(&mut self) -> Vec<(String, String)> {
         self.reported.clear();
+        self.reported_at = None;
         self.report_changes()
     }
 
     /// What changed since the client was told last.
     pub fn report_changes(&mut self) -> Vec<(String, String)> {
         let mut out = Vec::new();
+        if self.reported_at.replace(self.generation) == Some(self.generation) {
+            return out;
+        }
         for s in SETTINGS.iter().filter(|s| s.report) {
             let value = self.current.get(s.name).map_or(s.default, String::as_str);
             if self.reported.get(s.name).map(String::as_str) != Some(value) {
