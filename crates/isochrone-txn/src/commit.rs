@@ -24,7 +24,7 @@
 
 use std::collections::BTreeSet;
 use std::future::{Future, ready};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -323,7 +323,10 @@ async fn run(coordinator: Arc<Coordinator>, request: Request) -> Result<Timestam
             // R9.2: nothing has left yet, so a failure is an ABORT at once.
             coordinator.validate(txn, elsewhere.clone(), candidate).await.map_err(not_committed)?;
             if pieces.len() > 1 {
-                return commit_many(coordinator.clone(), pieces, all, locks).await;
+                let ids = piece_ids(&pieces[0]);
+                let anchor = ids[0].clone();
+                let commit = pin!(commit_many(coordinator.clone(), pieces, ids, all, locks));
+                return Heartbeat::during(&coordinator, anchor, commit).await;
             }
             let Some(piece) = pieces.pop() else { break };
             let pushed = match commit_one(coordinator.clone(), piece, locks).await {
@@ -538,6 +541,7 @@ async fn commit_one(
 async fn commit_many(
     coordinator: Arc<Coordinator>,
     pieces: Vec<Piece>,
+    ids: Vec<PieceId>,
     validate: Vec<ReadSpan>,
     locks: Locks,
 ) -> Result<Timestamp, Error> {
@@ -545,8 +549,6 @@ async fn commit_many(
     let permit = permit.map_err(|_| Error::Unavailable("the node is shutting down".to_string()))?;
     coordinator.metrics.pieces.record(pieces.len() as f64);
     let (txn, candidate, mode) = (pieces[0].txn, pieces[0].candidate, pieces[0].mode);
-    let ids = piece_ids(&pieces[0]);
-    let _heartbeat = Heartbeat::begin(&coordinator, ids[0].clone());
     let sends = pieces.iter().map(|piece| prepare(&coordinator, piece));
     let answers = try_join_all(sends).await;
     let written = pieces.iter().map(|p| (first_key(p).clone(), last_key(p).clone())).collect();
