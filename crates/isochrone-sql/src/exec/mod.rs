@@ -259,6 +259,7 @@ impl Exec<'_> {
             if let Host::Detached(..) = self.txn {
                 return self.eval.settings.interrupt.check();
             }
+            let _wait = self.activity.waits_for(Wait::Processor);
             tokio::task::yield_now().await;
             self.check_cancel()?;
         }

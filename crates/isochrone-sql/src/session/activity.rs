@@ -202,6 +202,8 @@ pub struct Activity {
     budget: Arc<Budget>,
     /// Nanoseconds of the polls that have ended.
     ran_ns: AtomicU64,
+    /// Nanoseconds of the waits of its statements that have ended, by [`Wait`].
+    waited_ns: [AtomicU64; Wait::ALL.len()],
     /// The monotonic clock when the running poll began; 0: none runs.
     poll_ns: AtomicU64,
     /// The monotonic clock when the wait began.
@@ -250,6 +252,7 @@ impl Activity {
             memory: Arc::default(),
             budget,
             ran_ns: AtomicU64::new(0),
+            waited_ns: Default::default(),
             poll_ns: AtomicU64::new(0),
             wait: AtomicU64::new(Wait::ClientRead as u64),
         })
@@ -325,7 +328,7 @@ impl Activity {
     /// Polls a piece of the session's work to its end, or until it is dropped. One at a time.
     pub async fn watch<F: Future>(&self, work: F) -> F::Output {
         let mut work = pin!(work);
-        let mut named = None;
+        let (mut named, mut paused_ns) = (None, 0);
         self.name(Wait::Shard);
         let _idle = OnDrop(|| {
             self.name(Wait::ClientRead);
@@ -334,10 +337,14 @@ impl Activity {
         });
         poll_fn(|cx| {
             let began = self.clock.monotonic_ns();
+            if let Some(wait) = named {
+                self.waited_ns[wait_of(wait) as usize].fetch_add(began.saturating_sub(paused_ns), Relaxed);
+            }
             self.poll_ns.store(began.max(1), Relaxed);
             let poll = work.as_mut().poll(cx);
             let now = self.clock.monotonic_ns();
             self.ran_ns.fetch_add(now.saturating_sub(self.poll_ns.load(Relaxed)), Relaxed);
+            paused_ns = now;
             let wait = self.wait.load(Relaxed);
             // A named wait goes on although a timer or a cancel woke the session; shards answer many times.
             if named != Some(wait) || wait & 0xff == Wait::Shard as u64 {
@@ -359,7 +366,14 @@ impl Activity {
         }
         self.ran_ns.fetch_add(now.saturating_sub(began), Relaxed);
         wait();
-        self.poll_ns.store(self.clock.monotonic_ns().max(1), Relaxed);
+        let ended = self.clock.monotonic_ns();
+        self.waited_ns[Wait::Processor as usize].fetch_add(ended.saturating_sub(now), Relaxed);
+        self.poll_ns.store(ended.max(1), Relaxed);
+    }
+
+    /// For how long its statements have waited for each thing, in nanoseconds.
+    pub(crate) fn waited_ns(&self) -> [(Wait, u64); Wait::ALL.len()] {
+        Wait::ALL.map(|wait| (wait, self.waited_ns[wait as usize].load(Relaxed)))
     }
 
     /// Waits until the guard is dropped are for this.

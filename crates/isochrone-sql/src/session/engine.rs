@@ -446,19 +446,20 @@ impl Session {
         Ok(())
     }
 
-    /// EXPLAIN's lines.
+    /// EXPLAIN's lines. `planning_ns`: when planning began, by the monotonic clock.
     pub(super) async fn explain_plan(
         &mut self,
         prepared: &Arc<Prepared>,
         explain: &Explain,
         params: Vec<Datum>,
+        planning_ns: u64,
     ) -> Result<plan::Explained, Error> {
         let planned = self.lock_plan(prepared).await?;
         if !explain.analyze {
             return Ok(plan::explained(&planned.plan, None));
         }
         self.admit(&planned, false).await?;
-        let began = self.db.env().clock.monotonic_ns();
+        let (began, waited) = (self.db.env().clock.monotonic_ns(), self.activity.waited_ns());
         let cursor = Cursor::new(planned.plan.clone(), params, self.activity.account());
         let mut running = Running { cursor, planned: planned.clone(), owner: self.owner() };
         running.cursor.analyze();
@@ -471,6 +472,12 @@ impl Session {
             text.time("Read Wait", waits.reads_us() as f64 / 1e3);
         }
         if explain.timing {
+            for ((wait, before), (_, after)) in waited.into_iter().zip(self.activity.waited_ns()) {
+                if after > before {
+                    text.time(&format!("Wait {}", wait.names().1), (after - before) as f64 / 1e6);
+                }
+            }
+            text.time("Planning Time", began.saturating_sub(planning_ns) as f64 / 1e6);
             text.time("Execution Time", elapsed as f64 / 1e6);
         }
         Ok(text)

@@ -810,6 +810,7 @@ impl Session {
         outer: &Portal,
         last: bool,
     ) -> Result<Vec<Vec<Datum>>, Error> {
+        let began_ns = self.db.env().clock.monotonic_ns();
         let (prepared, params) = if super::script::first_word(&explain.body) == "execute"
             && let Statement::Execute { name, args } = self.parse_text(&explain.body)?
         {
@@ -821,7 +822,7 @@ impl Session {
         } else {
             (self.prepare_inner(&explain.body, "EXPLAIN", outer.parameter_types())?, outer.params.to_vec())
         };
-        let mut told = Box::pin(self.explain_plan(&prepared, explain, params)).await?;
+        let mut told = Box::pin(self.explain_plan(&prepared, explain, params, began_ns)).await?;
         // Where COMMIT waits for the clock (R24), it belongs to what the statement costs: it comes before the answer.
         let waits = self.txn.as_ref().and_then(|t| t.waits.clone());
         if let Some(waits) = waits.filter(|_| explain.analyze && last && self.status == TxnStatus::Idle) {

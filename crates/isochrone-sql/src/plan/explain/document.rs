@@ -30,14 +30,14 @@ pub struct Explained {
     /// As text.
     pub lines: Vec<String>,
     pub(super) steps: Vec<Step>,
-    times: Vec<(&'static str, f64)>,
+    times: Vec<(String, f64)>,
 }
 
 impl Explained {
     /// Adds a time of the whole statement, in milliseconds.
-    pub fn time(&mut self, name: &'static str, ms: f64) {
+    pub fn time(&mut self, name: &str, ms: f64) {
         self.lines.push(format!("{name}: {ms:.3} ms"));
-        self.times.push((name, ms));
+        self.times.push((name.to_string(), ms));
     }
 
     /// COSTS OFF.

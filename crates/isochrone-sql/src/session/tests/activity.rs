@@ -55,3 +55,22 @@ async fn only_the_branch_that_is_taken_sleeps() {
     assert_eq!(c.rows(&format!("select length({case}::text) from generate_series(1, 4) g")).await, ["0"; 4]);
     assert_eq!((db.now() - began) / 1_000_000, 211);
 }
+
+#[tokio::test(start_paused = true)]
+async fn explain_says_what_a_statement_has_waited_for() {
+    let db = database();
+    let (mut a, mut b) = (Client::new(&db).await, Client::new(&db).await);
+    a.ok("create table t (a int primary key, b text); insert into t values (1); select pg_sleep(5)").await;
+    b.ok("begin; update t set b = 'b' where a = 1").await;
+    let (plan, _) = tokio::join!(
+        a.rows("explain analyze update t set b = pg_sleep(1)::text where a = 1"),
+        b.ok("select pg_sleep(2); rollback")
+    );
+    let times = [
+        "Wait tuple: 2000.000 ms",
+        "Wait PgSleep: 1000.000 ms",
+        "Planning Time: 0.000 ms",
+        "Execution Time: 3000.000 ms",
+    ];
+    assert_eq!(plan[plan.len() - times.len()..], times);
+}
