@@ -17,6 +17,7 @@ PARTS = {
     "cluster": ("pgbench, three nodes", "cluster.sh", {"CLIENTS": "8 32"}),
     "sysbench": ("sysbench, three nodes", "sysbench.sh",
                  {"NODES": "3", "ROWS": "20000", "SCRIPTS": "point_select update_index insert write_only read_write"}),
+    "hot": ("read, then write", "hot_rows.sh", {}),
     "tpcc": ("TPC-C", "tpcc.sh", {}),
     "tpch": ("TPC-H", "tpch.sh", {}),
     "etcd": ("etcd, three nodes", "etcd.sh", {}),

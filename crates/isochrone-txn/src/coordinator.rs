@@ -17,6 +17,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::config::Config;
+use crate::contention::{HotIndexes, HotRows};
 use crate::kv::{Error, KvTxn, TxnOptions};
 use crate::metrics::Metrics;
 use crate::retry::Backoff;
@@ -62,6 +63,8 @@ pub struct Coordinator {
     broken: OnceLock<(&'static str, String)>,
     pub(crate) commits: std::sync::atomic::AtomicU64,
     pub(crate) backlogs: crate::changes::Backlogs,
+    pub(crate) hot_rows: HotRows,
+    pub(crate) hot_indexes: HotIndexes,
 }
 
 impl Coordinator {
@@ -88,6 +91,8 @@ impl Coordinator {
             broken: OnceLock::new(),
             commits: 0.into(),
             backlogs: Default::default(),
+            hot_rows: HotRows::default(),
+            hot_indexes: HotIndexes::default(),
             config,
         }))
     }

@@ -95,6 +95,8 @@ pub struct TxnOptions {
     pub committed: Committed,
     /// Where others see how much memory the transaction holds.
     pub memory: Option<Arc<AtomicUsize>>,
+    /// A client hears of its conflicts. At SERIALIZABLE it then waits for others with which it would probably conflict.
+    pub interactive: bool,
 }
 
 impl TxnOptions {
@@ -115,6 +117,7 @@ impl Default for TxnOptions {
             external: None,
             committed: Committed::default(),
             memory: None,
+            interactive: false,
         }
     }
 }
@@ -279,6 +282,8 @@ pub trait KvTxn: Send {
     /// its window ends at `to`, where the first attempt's did. Attempts that read a hot range come to an end by that: the
     /// snapshot of a later one is above the window. To be called before anything is read.
     fn cap_uncertainty(&mut self, _to: Timestamp) {}
+    /// A cursor or another session counts on the snapshot. From now on it is not [`TxnOptions::interactive`], so no queue moves it.
+    fn hold_snapshot(&mut self) {}
     /// Locks asked for from now on are waited for so long at most.
     fn set_lock_wait_max(&mut self, wait_max: Duration);
     /// Buffers a write; `None` deletes. Sent only at commit. A key that this transaction read before (point or scan)

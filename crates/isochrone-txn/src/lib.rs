@@ -3,6 +3,7 @@
 //!     kv          the face to the query layer: KvStore, KvTxn
 //!     store       that face on a node: transactions, bulk writes, counters
 //!     txn         a transaction: reads at a snapshot, read set, write buffer
+//!     contention  blocks that keep aborting each other wait in a queue instead
 //!     spill       the writes of a large transaction, in temporary files
 //!     commit      COMMIT: pieces, prepares, decision, what the client hears
 //!     stage       COMMIT of large transactions, whose writes go ahead of it
@@ -21,6 +22,7 @@ pub mod buffer;
 pub mod changes;
 mod commit;
 pub mod config;
+mod contention;
 pub mod coordinator;
 pub mod fake;
 mod heartbeat;

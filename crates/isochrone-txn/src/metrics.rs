@@ -13,6 +13,7 @@ pub(crate) struct Metrics {
     pub unknown: Counter,
     pub moved_up: Counter,
     pub moved_up_failed: Counter,
+    pub queued: Counter,
     pub resent: Counter,
     pub recoveries: Counter,
     pub recoveries_committed: Counter,
@@ -47,6 +48,7 @@ impl Metrics {
             "isochrone_txn_moved_up_failed_total",
             "of these, how many had read something that changed"
         );
+        describe_counter!("isochrone_txn_queued_total", "reads that took their turn at a hot row or index");
         describe_counter!("isochrone_txn_resent_total", "requests to shards sent again");
         describe_counter!("isochrone_txn_recoveries_total", "recoveries begun by this node (R18)");
         describe_counter!("isochrone_txn_recoveries_committed_total", "recoveries that ended in a commit");
@@ -81,6 +83,7 @@ impl Metrics {
             unknown: counter!("isochrone_txn_unknown_total"),
             moved_up: counter!("isochrone_txn_moved_up_total"),
             moved_up_failed: counter!("isochrone_txn_moved_up_failed_total"),
+            queued: counter!("isochrone_txn_queued_total"),
             resent: counter!("isochrone_txn_resent_total"),
             recoveries: counter!("isochrone_txn_recoveries_total"),
             recoveries_committed: counter!("isochrone_txn_recoveries_committed_total"),

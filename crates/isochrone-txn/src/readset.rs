@@ -178,6 +178,11 @@ impl ReadSet {
         }
     }
 
+    /// Was this row read by its key?
+    pub fn has_point(&self, key: &[u8]) -> bool {
+        self.points.contains_key(key)
+    }
+
     /// A row was read.
     pub fn point(&mut self, key: impl AsRef<[u8]>, seen: Timestamp, locked: bool) {
         self.pending = None;

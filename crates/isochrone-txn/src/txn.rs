@@ -48,6 +48,7 @@ use isochrone_shard::key_map::KeyMap;
 
 use crate::buffer::{WriteBuffer, covered};
 use crate::commit::{stage_if_large, unlock};
+use crate::contention::Turns;
 use crate::coordinator::{Coordinator, not_committed};
 use crate::kv::{Error, Isolation, KvTxn, Lock, Page, Savepoint, ScanOptions, Snapshot, TxnOptions};
 use crate::lock_ahead::LockAhead;
@@ -97,6 +98,8 @@ pub(crate) struct Txn {
     pub(crate) staged: Option<Staged>,
     /// Bytes of keys and values in them.
     pub(crate) staged_bytes: usize,
+    /// Of a block that may have to queue.
+    pub(crate) turns: Option<Turns>,
     /// X7.
     memory: Account,
 }
@@ -154,8 +157,12 @@ impl Txn {
         if matches!(options.snapshot, Snapshot::At(_)) {
             options.external = None;
         }
+        let id = coordinator.new_txn_id();
+        let queues =
+            options.interactive && options.isolation == Isolation::Serializable && !options.read_only;
         Txn {
-            id: coordinator.new_txn_id(),
+            id,
+            turns: queues.then(|| Turns::new(coordinator.clone(), id)),
             memory: match &options.memory {
                 Some(gauge) => coordinator.config.memory.account_in(gauge),
                 None => coordinator.config.memory.account(),
@@ -182,7 +189,7 @@ impl Txn {
     }
 
     /// A new snapshot for a statement, and the end of its uncertainty window.
-    fn now(&self) -> (Timestamp, Timestamp) {
+    pub(crate) fn now(&self) -> (Timestamp, Timestamp) {
         present(&self.coordinator, &self.options)
     }
 
@@ -312,6 +319,9 @@ impl Txn {
         if !harmless && self.failed.is_none() {
             self.read_conflicted = matches!(error, Error::Serialization(_) | Error::Deadlock);
             self.failed = Some(error.clone());
+            if let Some(turns) = &mut self.turns {
+                turns.ended(Some(&error));
+            }
         }
         error
     }
@@ -330,7 +340,7 @@ impl Txn {
 
     /// R5: T moves up to `to`; what was read before is validated up to it. The read under way is not part of that:
     /// nobody has seen its answer.
-    async fn move_up(&mut self, to: Timestamp) -> Result<(), Error> {
+    pub(crate) async fn move_up(&mut self, to: Timestamp) -> Result<(), Error> {
         if to <= self.read_ts {
             return Ok(());
         }
@@ -491,7 +501,11 @@ impl Txn {
         let stays = mode == LockMode::KeyShare && !self.spilled.is_empty();
         if locked.waited && self.above_read_committed() && !stays {
             let (now, _) = self.now();
-            self.move_up(now).await?;
+            self.move_up(now).await.inspect_err(|_| {
+                if let Some(turns) = self.turns.as_mut().filter(|_| self.reads.has_point(key)) {
+                    turns.lost(key);
+                }
+            })?;
         }
         // Only now: after a rollback to a savepoint, the same request must meet the same conflict.
         self.locks.insert(key, Some(mode));
@@ -645,6 +659,10 @@ impl KvTxn for Txn {
         self.uncertain_to = self.uncertain_to.min(to).max(self.read_ts);
     }
 
+    fn hold_snapshot(&mut self) {
+        self.turns = None;
+    }
+
     fn set_max_ts(&mut self, max_ts: Timestamp) {
         self.options.max_ts = max_ts;
     }
@@ -653,6 +671,7 @@ impl KvTxn for Txn {
         Box::pin(async move {
             self.start().await?;
             self.count()?;
+            self.wait_for_turn(key, lock == Lock::None).await;
             let wait_max = self.options.lock_wait_max;
             self.get_at(key, lock.mode(), wait_max).await.map_err(|e| self.fail(e))
         })
@@ -680,6 +699,7 @@ impl KvTxn for Txn {
     ) -> BoxFuture<'a, Result<Page, Error>> {
         Box::pin(async move {
             self.start().await?;
+            self.wait_for_turn(&range.start, false).await;
             self.scan_at(range, options, true).await.map_err(|e| self.fail(e))
         })
     }
@@ -784,6 +804,9 @@ impl KvTxn for Txn {
     }
 
     fn commit(mut self: Box<Self>) -> BoxFuture<'static, Result<Timestamp, Error>> {
+        if let Some(turns) = self.turns.take() {
+            return turns.commit(self);
+        }
         self.fold_abandoned();
         if let Some(error) = self.failure() {
             return Box::pin(std::future::ready(Err(error)));

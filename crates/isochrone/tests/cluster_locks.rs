@@ -284,3 +284,36 @@ async fn workers_drain_a_queue_exactly_once() {
     );
     assert!(kills >= 5, "only {kills} kills");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blocks_of_all_gateways_take_turns_at_a_hot_row() {
+    const READ: &str = "BEGIN; SELECT n FROM t WHERE id = 1";
+    const WRITE: &str = "UPDATE t SET n = n + 1 WHERE id = 1; COMMIT";
+    let cluster = Cluster::start(&[]).await;
+    let [a, b, c] = [cluster.connect(1).await, cluster.connect(2).await, cluster.connect(3).await];
+    c.batch_execute("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)").await.unwrap();
+    for loser in [&a, &b].repeat(5) {
+        loser.batch_execute(READ).await.unwrap();
+        c.batch_execute(WRITE).await.unwrap();
+        assert_eq!(code(&loser.batch_execute(WRITE).await.unwrap_err()), "40001");
+        loser.batch_execute("ROLLBACK").await.unwrap();
+    }
+    for (holds_snapshot, turns) in
+        [("DECLARE c CURSOR FOR SELECT 1", 0), ("SELECT pg_export_snapshot()", 0), ("", 1)]
+    {
+        let held = async || {
+            c.query("SELECT FROM isochrone.locks WHERE key LIKE '%/queue'", &[]).await.unwrap().len()
+        };
+        a.batch_execute("ROLLBACK").await.unwrap();
+        tokio::time::timeout(PATIENCE, async { while held().await > 0 {} }).await.unwrap();
+        a.batch_execute(&format!("BEGIN; {holds_snapshot}; {READ}")).await.unwrap();
+        assert_eq!(held().await, turns, "{holds_snapshot}");
+    }
+    let first = async {
+        tokio::time::timeout(PATIENCE, async { while waiting(&c).await.is_empty() {} }).await.unwrap();
+        a.batch_execute(WRITE).await
+    };
+    tokio::try_join!(b.batch_execute(READ), first).unwrap();
+    b.batch_execute(WRITE).await.unwrap();
+    assert_eq!(c.query_one("SELECT n FROM t", &[]).await.unwrap().get::<_, i32>(0), 12);
+}

@@ -94,6 +94,8 @@ pub struct SessionShared {
     transaction: Mutex<Characteristics>,
     /// The timestamp at which the running statement reads.
     snapshot: AtomicU64,
+    /// The last one that a function has told.
+    told: AtomicU64,
 }
 
 impl SessionShared {
@@ -108,6 +110,7 @@ impl SessionShared {
             changes: Mutex::default(),
             transaction: Mutex::default(),
             snapshot: AtomicU64::new(0),
+            told: AtomicU64::new(0),
         }
     }
 
@@ -153,7 +156,14 @@ impl SessionShared {
 
     /// The timestamp at which the running statement reads.
     pub fn snapshot(&self) -> Timestamp {
-        Timestamp(self.snapshot.load(Ordering::Relaxed))
+        let snapshot = self.snapshot.load(Ordering::Relaxed);
+        self.told.store(snapshot, Ordering::Relaxed);
+        Timestamp(snapshot)
+    }
+
+    /// Was this the last answer of [`SessionShared::snapshot`]? Then the client may count on it.
+    pub(crate) fn has_told(&self, snapshot: Timestamp) -> bool {
+        self.told.load(Ordering::Relaxed) == snapshot.0
     }
 
     fn get(&self, name: &str) -> Result<Option<String>, Error> {

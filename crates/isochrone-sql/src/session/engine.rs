@@ -265,6 +265,9 @@ impl Session {
             txn.ddl.dirty.insert(oid);
         }
         txn.ddl.dirty.extend(&planned.cascades);
+        if self.shared.has_told(read_ts) {
+            self.transaction().kv.hold_snapshot();
+        }
         self.shared.set_snapshot(read_ts);
         self.shared.set_transaction(self.characteristics());
         Ok(())
@@ -276,6 +279,7 @@ impl Session {
         self.admit(&planned, false).await?;
         let mut cursor = Cursor::new(planned.plan.clone(), portal.params.to_vec(), self.activity.account());
         cursor.keep_view(&mut *self.transaction().kv);
+        self.transaction().kv.hold_snapshot();
         portal.state = PortalState::Running(Box::new(Running { cursor, planned, owner: self.owner() }));
         Ok(())
     }

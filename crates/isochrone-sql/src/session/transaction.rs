@@ -140,6 +140,7 @@ impl Session {
                 snapshot,
                 external: waits.clone(),
                 memory: Some(self.activity.memory().clone()),
+                interactive: self.status != TxnStatus::Idle,
                 ..TxnOptions::default()
             };
             let committed = options.committed.clone();

@@ -7,6 +7,7 @@
 //! Time is virtual: a paused tokio runtime.
 
 mod bank;
+mod contention;
 mod model;
 mod net;
 mod reads;

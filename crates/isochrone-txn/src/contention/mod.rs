@@ -1,0 +1,151 @@
+//! Transaction blocks that keep aborting each other wait in a queue instead.
+//!
+//! The server cannot repeat a block whose reads its client has seen. So a gateway learns from the conflicts of its SERIALIZABLE
+//! blocks, and lets later ones wait before they read:
+//!
+//! * [`rows`]: for a row that is read and then written. The queue is a lock beside the row, so all gateways share it.
+//! * [`indexes`]: for the index that they read first, where they conflict over what they only read. The queue is the gateway's.
+//!
+//! Invariants
+//!   CQ1  A queue only delays. After it the snapshot moves up if all earlier reads still hold (R5), and stays if not. COMMIT
+//!        validates as always (T13).
+//!   CQ2  No wait in a queue ends in an error. After [`WAIT_MAX`], or its own bound on lock waits, a block goes on without its turn.
+//!   CQ3  A turn stands in the way of blocks that queue only: its lock has a key and an owner of its own. A block that holds a row
+//!        lock does not queue, so no cycle has both turns and row locks.
+
+mod indexes;
+mod rows;
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+
+use isochrone_base::{Key, Timestamp, TxnId};
+use isochrone_shard::api::{self, BoxFuture, LockMode};
+
+pub(crate) use self::indexes::HotIndexes;
+use self::indexes::{Index, Turn};
+use self::rows::Event;
+pub(crate) use self::rows::HotRows;
+use crate::coordinator::Coordinator;
+use crate::kv::Error;
+use crate::txn::Txn;
+
+/// Longest wait for one turn (CQ2).
+const WAIT_MAX: Duration = Duration::from_secs(1);
+/// Rows that one block queues for; it reads further ones at once. Each turn costs a validation of its reads.
+const TURNS_MAX: usize = 8;
+
+/// CQ3: the key of a row's queue.
+fn queue_key(row: &[u8]) -> Key {
+    [row, b"queue"].concat()
+}
+
+/// The turns of one block. They end when it is dropped.
+pub(crate) struct Turns {
+    coordinator: Arc<Coordinator>,
+    /// What it read first, while its outcome is yet to be counted for that.
+    index: Option<Index>,
+    has_read: bool,
+    of_index: Option<Turn>,
+    /// CQ3.
+    owner: TxnId,
+    /// Asked for, and whether another block was ahead.
+    rows: Vec<(Key, bool)>,
+}
+
+impl Turns {
+    pub(crate) fn new(coordinator: Arc<Coordinator>, txn: TxnId) -> Turns {
+        // Ids are random, so this one is as unique.
+        let owner = TxnId(!txn.0);
+        Turns { coordinator, index: None, has_read: false, of_index: None, owner, rows: Vec::new() }
+    }
+
+    /// The block has committed, or met an error.
+    pub(crate) fn ended(&mut self, error: Option<&Error>) {
+        if matches!(error, None | Some(Error::Serialization(_)))
+            && let Some(index) = self.index.take()
+        {
+            let clock = &self.coordinator.clock;
+            self.coordinator.hot_indexes.count(index, error.is_none(), || clock.monotonic_ns());
+        }
+    }
+
+    /// The block has read this row, and another one has written it first.
+    pub(crate) fn lost(&mut self, row: &[u8]) {
+        self.coordinator.hot_rows.note(row, Event::Lost);
+        // The row's queue will mend that, and holds up fewer.
+        self.index = None;
+    }
+
+    /// Keeps the turns for as long as the commit needs them.
+    pub(crate) fn commit(mut self, txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, Error>> {
+        for (row, waited) in &self.rows {
+            let event = match (txn.locks.contains_key(row), waited) {
+                (true, true) => Event::Spared,
+                (true, false) => Event::Uncontended,
+                (false, _) => Event::OnlyRead,
+            };
+            self.coordinator.hot_rows.note(row, event);
+        }
+        let mut commit = crate::kv::KvTxn::commit(txn);
+        Box::pin(poll_fn(move |cx| {
+            let outcome = commit.as_mut().poll(cx);
+            // Its writes are on their way. The next block waits only if it meets one (R3).
+            self.of_index = None;
+            outcome.map(|outcome| {
+                self.ended(outcome.as_ref().err());
+                outcome
+            })
+        }))
+    }
+
+    /// Waits for the row's turn. True: it has it.
+    async fn queue_for_row(&mut self, row: &[u8], wait_max: Duration) -> bool {
+        let (key, place) = (queue_key(row), self.rows.len());
+        self.rows.push((row.to_vec(), false));
+        let Coordinator { client, hot_rows, .. } = &*self.coordinator;
+        let granted = client.lock(self.owner, &key, LockMode::Update, Timestamp::MAX, wait_max).await;
+        match &granted {
+            Ok(locked) => self.rows[place].1 = locked.waited,
+            Err(api::Error::LockTimeout(_)) if wait_max == WAIT_MAX => hot_rows.note(row, Event::TimedOut),
+            Err(_) => {} // CQ2
+        }
+        granted.is_ok()
+    }
+}
+
+impl Drop for Turns {
+    fn drop(&mut self) {
+        if !self.rows.is_empty() {
+            let keys: Vec<Key> = self.rows.iter().map(|(row, _)| queue_key(row)).collect();
+            self.coordinator.client.unlock(self.owner, &keys);
+        }
+    }
+}
+
+impl Txn {
+    /// Before a read that begins at this key. `plain_row`: it is of one row, without a lock.
+    pub(crate) async fn wait_for_turn(&mut self, key: &[u8], plain_row: bool) {
+        let Some(turns) = self.turns.as_mut().filter(|_| self.locks.is_empty()) else { return };
+        let Coordinator { hot_indexes, hot_rows, timer, metrics, .. } = &*self.coordinator;
+        let (mut queued, wait_max) = (false, WAIT_MAX.min(self.options.lock_wait_max));
+        if !std::mem::replace(&mut turns.has_read, true) {
+            turns.index = key.first_chunk().copied();
+            if let Some(queue) = turns.index.and_then(|index| hot_indexes.queue(index)) {
+                turns.of_index = Box::pin(queue.turn(&**timer, wait_max)).await;
+                queued = true;
+            }
+        }
+        if plain_row && hot_rows.is_hot(key) && turns.rows.len() < TURNS_MAX && self.reads.seen(key).is_none()
+        {
+            queued |= Box::pin(turns.queue_for_row(key, wait_max)).await;
+        }
+        if queued {
+            metrics.queued.increment(1);
+            let (now, _) = self.now();
+            // CQ1: a block that writes nothing can still commit at its old snapshot.
+            let _or_stays = Box::pin(self.move_up(now)).await;
+        }
+    }
+}

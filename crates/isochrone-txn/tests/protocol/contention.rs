@@ -1,0 +1,157 @@
+//! Blocks that keep aborting each other wait in a queue instead (CQ1 to CQ3).
+#![allow(clippy::disallowed_methods, reason = "the time of a paused runtime")]
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use isochrone_base::{Key, KeyRange};
+use isochrone_env::SplitMix64;
+use isochrone_txn::Config;
+use isochrone_txn::kv::{Error, KvTxn, Lock, ScanOptions, TxnOptions};
+use tokio::time::{Instant, sleep};
+
+use crate::net::{Node, World, node};
+
+const CLIENT_TIME: Duration = Duration::from_millis(2);
+
+fn row(n: u64) -> Key {
+    format!("the-index{n:05}").into()
+}
+
+fn begin(node: &Node, interactive: bool) -> Box<dyn KvTxn> {
+    node.coordinator.begin(TxnOptions { interactive, ..TxnOptions::default() })
+}
+
+async fn read(txn: &mut dyn KvTxn, n: u64, lock: Lock) -> Result<u64, Error> {
+    let value = txn.get(&row(n), lock).await?;
+    Ok(value.map_or(0, |v| str::from_utf8(&v).unwrap().parse().unwrap()))
+}
+
+async fn increment(mut txn: Box<dyn KvTxn>, n: u64) -> Result<(), Error> {
+    let old = read(&mut *txn, n, Lock::Exclusive).await?;
+    txn.put(row(n), Some((old + 1).to_string().into()))?;
+    txn.commit().await.map(drop)
+}
+
+/// Each block reads `width` of the rows, and writes one. With a width of 1, that one.
+#[derive(Clone, Copy)]
+struct Load {
+    clients: usize,
+    rows: u64,
+    width: u64,
+    blocks: usize,
+}
+
+const ONE_ROW: Load = Load { clients: 9, rows: 1, width: 1, blocks: 100 };
+const RANGES: Load = Load { rows: 20, width: 20, blocks: 300, ..ONE_ROW };
+
+struct Ran {
+    world: Arc<World>,
+    node: Node,
+    aborted: f64,
+    goodput: f64,
+}
+
+impl Load {
+    async fn block(self, mut txn: Box<dyn KvTxn>, random: &SplitMix64) -> Result<(), Error> {
+        let mut n = random.below(self.rows - self.width + 1);
+        if self.width == 1 {
+            read(&mut *txn, n, Lock::None).await?;
+        } else {
+            let options = ScanOptions { reverse: false, rows_max: 1_000 };
+            txn.scan(&KeyRange::new(row(n), row(n + self.width)), options).await?;
+            n = random.below(self.rows);
+        }
+        sleep(CLIENT_TIME).await;
+        increment(txn, n).await
+    }
+
+    async fn run(self, interactive: bool) -> Ran {
+        let (world, random, began) = (World::new(&[]), SplitMix64::new(1), Instant::now());
+        let node = node(&world, 1, Config::default());
+        let client = async || {
+            let mut commits = 0;
+            for _ in 0..self.blocks {
+                match self.block(begin(&node, interactive), &random).await {
+                    Ok(()) => commits += 1,
+                    Err(e) => assert!(matches!(e, Error::Serialization(_)), "{e}"),
+                }
+            }
+            commits
+        };
+        let commits: u32 = join_all((0..self.clients).map(|_| client())).await.iter().sum();
+        let sum: u32 = (0..self.rows).filter_map(|n| world.value(&row(n))?.parse::<u32>().ok()).sum();
+        assert_eq!(sum, commits);
+        assert!(world.state().locks.is_empty());
+        world.assert_clean();
+        let aborted = 1.0 - f64::from(commits) / (self.clients * self.blocks) as f64;
+        Ran { world, node, aborted, goodput: f64::from(commits) / began.elapsed().as_secs_f64() }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn queues_make_aborts_rare() {
+    for load in [ONE_ROW, Load { rows: 4, ..ONE_ROW }, RANGES] {
+        let (without, with) = (load.run(false).await, load.run(true).await);
+        assert!(without.aborted > 0.5 && with.aborted < 0.05, "{} and {}", without.aborted, with.aborted);
+        assert!(with.goodput > 0.75 * without.goodput, "{} and {}", without.goodput, with.goodput);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_that_costs_goodput_is_given_up() {
+    let load = Load { clients: 20, rows: 100, width: 6, blocks: 1_000 };
+    let (without, with) = (load.run(false).await, load.run(true).await);
+    assert!(without.aborted > 0.25, "{}", without.aborted);
+    assert!(with.goodput > 0.75 * without.goodput, "{} and {}", without.goodput, with.goodput);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_block_delays_one_reader_for_a_moment_and_no_writer() {
+    for (load, wait_ms) in [(ONE_ROW, 1_000), (RANGES, 100)] {
+        let Ran { node, .. } = load.run(true).await;
+        let mut idle = begin(&node, true);
+        read(&mut *idle, 0, Lock::None).await.unwrap();
+        let began = Instant::now();
+        increment(begin(&node, false), 0).await.unwrap();
+        assert_eq!(began.elapsed(), Duration::ZERO);
+        for _ in 0..3 {
+            read(&mut *begin(&node, true), 0, Lock::None).await.unwrap();
+            assert_eq!(began.elapsed().as_millis(), wait_ms);
+        }
+        assert!(matches!(increment(idle, 0).await, Err(Error::Serialization(_))));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_turn_does_not_move_a_snapshot_past_a_change_of_what_was_read() {
+    let Ran { world, node, .. } = ONE_ROW.run(true).await;
+    let (mut reader, before) = (begin(&node, true), world.value(&row(0)));
+    assert_eq!(read(&mut *reader, 1, Lock::None).await, Ok(0));
+    for n in [1, 0] {
+        increment(begin(&node, false), n).await.unwrap();
+    }
+    assert_eq!(Some(read(&mut *reader, 0, Lock::None).await.unwrap().to_string()), before);
+    assert_eq!(world.state().locks.len(), 1, "it has its turn");
+    reader.commit().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn locks_held_snapshots_and_short_timeouts_keep_a_block_out_of_queues() {
+    for load in [ONE_ROW, RANGES] {
+        let Ran { node, .. } = load.run(true).await;
+        let [mut idle, mut locker, mut cursor, mut hurried, mut plain] = [(); 5].map(|()| begin(&node, true));
+        read(&mut *idle, 0, Lock::None).await.unwrap();
+        locker.try_get(&row(0), Lock::Exclusive).await.unwrap();
+        cursor.hold_snapshot();
+        hurried.set_lock_wait_max(CLIENT_TIME);
+        let began = Instant::now();
+        for txn in [&mut locker, &mut cursor, &mut hurried] {
+            read(&mut **txn, 0, Lock::None).await.unwrap();
+        }
+        assert_eq!(began.elapsed(), CLIENT_TIME);
+        read(&mut *plain, 0, Lock::None).await.unwrap();
+        assert!(began.elapsed() > 10 * CLIENT_TIME, "the queue is still there");
+    }
+}
