@@ -30,6 +30,7 @@ pub mod kv;
 mod lock_ahead;
 mod metrics;
 pub mod placement;
+mod prefetch;
 mod read_ahead;
 mod readset;
 pub mod recovery;

@@ -1,6 +1,7 @@
-//! Read-ahead for transactions that read many rows by key: one scan answers the point reads that follow it.
+//! Read-ahead for transactions that read many rows by key: one scan answers the point reads and short scans that follow it.
 //!
-//! A bulk statement reads each key before it writes it, mostly in key order. Without this every row costs a request.
+//! A bulk statement reads each key before it writes it, mostly in key order; so does a join that looks rows up in an index.
+//! Without this every row costs a request.
 //!
 //! Invariants
 //!   RA1  A window holds all rows of its range at one timestamp, and answers reads at that timestamp only. The shard has
@@ -21,6 +22,10 @@ use crate::buffer::covered;
 pub(crate) const PAGE_BYTES_MAX: usize = 64 << 10;
 /// Rows of a page, at first and at most.
 const PAGE_ROWS: (usize, usize) = (8, 1_024);
+/// Scans that ask for more rows are no lookups.
+pub(crate) const LOOKUP_ROWS_MAX: usize = 128;
+/// A scan that a window answers counts as so many point reads: opening it would cost about as much as reading twice as many rows.
+const SCAN_HITS: usize = 32;
 const INDEXES_MAX: usize = 16;
 /// The first bytes of a key name its table and index.
 const PREFIX_BYTES: usize = 9;
@@ -51,6 +56,19 @@ impl ReadAhead {
         window.hits += 1;
         let found = page.rows.binary_search_by(|(k, _)| k[..].cmp(key)).ok();
         Some(found.map(|i| Seen { value: page.rows[i].1.clone(), ts: page.newest }))
+    }
+
+    /// The same for all rows of a range, if there are at most so many. `spared`: the window was not read for this very scan.
+    pub fn scan(&mut self, range: &KeyRange, ts: Timestamp, rows_max: usize, spared: bool) -> Option<Page> {
+        let window = self.windows.get_mut(range.start.get(..PREFIX_BYTES)?)?;
+        let (_, _, page) =
+            window.held.as_ref().filter(|(held, at, _)| *at == ts && held.contains_range(range))?;
+        let rows = &page.rows[page.rows.partition_point(|(key, _)| **key < *range.start)..];
+        let count = rows.iter().take(rows_max + 1).take_while(|(key, _)| range.contains(key)).count();
+        (count <= rows_max).then(|| {
+            window.hits += usize::from(spared) * SCAN_HITS;
+            Page { rows: rows[..count].to_vec(), rest: None, newest: page.newest }
+        })
     }
 
     /// The key was not known: the range to scan and how many rows of it, if that is worth it. Never for the first `after` keys.

@@ -38,6 +38,8 @@
 //! At READ COMMITTED a row read under its lock is read at a timestamp of its own, while the statement's snapshot stays:
 //! as in PostgreSQL, an UPDATE sees the newest version of the rows it waited for, and no new rows.
 
+mod scan;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,19 +48,20 @@ use isochrone_base::{Key, KeyRange, Timestamp, TxnId, Value, bank, version};
 use isochrone_shard::api::{self, BoxFuture, LockMode, ReadAs, Seen};
 use isochrone_shard::key_map::KeyMap;
 
-use crate::buffer::{WriteBuffer, covered};
+use crate::buffer::WriteBuffer;
 use crate::commit::{stage_if_large, unlock};
 use crate::contention::Turns;
 use crate::coordinator::{Coordinator, not_committed};
 use crate::kv::{Error, Isolation, KvTxn, Lock, Page, Savepoint, ScanOptions, Snapshot, TxnOptions};
 use crate::lock_ahead::LockAhead;
+use crate::prefetch::Prefetch;
 use crate::read_ahead::{self, ReadAhead};
 use crate::readset::{READ_SET_BYTES_MAX, ReadSet};
 use crate::spill::{STEP_ENTRIES, Spilled};
 use crate::stage::Staged;
 
 /// About how many bytes of rows one page of a scan carries.
-const SCAN_BYTES_MAX: usize = 1 << 20;
+pub(crate) const SCAN_BYTES_MAX: usize = 1 << 20;
 /// Rows one transaction may lock one by one; the next lock answers [`Error::TooLarge`].
 pub const LOCKS_MAX: usize = 4 << 20;
 /// What a lock takes in memory beside its key, about: at the gateway, and in the leaseholder's table.
@@ -84,6 +87,7 @@ pub(crate) struct Txn {
     pub(crate) spilled: Spilled,
     pub(crate) reads: ReadSet,
     ahead: ReadAhead,
+    prefetch: Option<Box<Prefetch>>,
     /// Asked for (X3), and the strongest mode granted.
     pub(crate) locks: KeyMap<Option<LockMode>>,
     pub(crate) announced: LockAhead,
@@ -180,6 +184,7 @@ impl Txn {
             spilled: Spilled::default(),
             escalated: None,
             ahead: ReadAhead::default(),
+            prefetch: None,
             locks: KeyMap::default(),
             announced: LockAhead::default(),
             failed,
@@ -424,13 +429,19 @@ impl Txn {
         if let known @ Some(_) = self.ahead.get(key, self.read_ts) {
             return known;
         }
+        self.fill_window(key, 1).await?;
+        self.ahead.get(key, self.read_ts)
+    }
+
+    /// Reads at least so many rows ahead from a key, if that is worth it.
+    async fn fill_window(&mut self, key: &[u8], rows_min: usize) -> Option<()> {
         let (range, rows) = self.ahead.plan(key, self.coordinator.config.staging.read_ahead_after())?;
-        let who = self.who(self.read_ts, self.uncertain_to);
-        // An error may be about another row. If it is about this one, the point read meets it too.
+        let (who, rows) = (self.who(self.read_ts, self.uncertain_to), rows.max(rows_min));
+        // An error may be about another row. If it is about a wanted one, its own read meets it too.
         let page =
             self.coordinator.client.scan(who, &range, false, rows, read_ahead::PAGE_BYTES_MAX).await.ok()?;
         self.ahead.fill(&range, self.read_ts, page);
-        self.ahead.get(key, self.read_ts)
+        Some(())
     }
 
     async fn read_at_snapshot(&mut self, key: &[u8]) -> Result<(Option<Seen>, Timestamp), Error> {
@@ -517,71 +528,6 @@ impl Txn {
             return Ok(own);
         }
         Ok(self.read_at_snapshot(key).await?.0.map(|s| s.value))
-    }
-
-    async fn scan_at(
-        &mut self,
-        range: &KeyRange,
-        options: ScanOptions,
-        validated: bool,
-    ) -> Result<Page, Error> {
-        let rows_max = options.rows_max.max(1);
-        let mut range = range.clone();
-        if range.is_empty() {
-            return Ok(Page::default());
-        }
-        loop {
-            let tracked = validated && self.tracks_reads();
-            if tracked {
-                self.reads.begin(range.clone()); // X1
-            }
-            let page = self.scan_page(&range, options.reverse, rows_max).await?;
-            self.seen(page.newest).await?;
-            if let Some((last, _)) = page.rows.last().filter(|_| tracked) {
-                self.reads.scanned(page.rows.len(), last);
-            }
-            let page = Page { rows: page.rows, rest: page.rest };
-            let page = self.spilled.overlay(&range, page, options, self.buffer.visible())?;
-            let page = self.buffer.overlay(&range, page, options);
-            if tracked {
-                // Rows that were looked at but are left for the next page are not read yet.
-                let covered = covered(&range, page.rest.as_ref(), options.reverse);
-                if !self.above_read_committed() {
-                    for (key, _) in self.buffer.range(&covered) {
-                        self.reads.keep_as_known(key);
-                    }
-                }
-                self.reads.span(covered, self.read_ts);
-            }
-            match page.rest {
-                Some(rest) if page.rows.is_empty() => range = rest,
-                _ => return Ok(page),
-            }
-            // Millions of deleted rows may follow.
-            tokio::task::yield_now().await;
-        }
-    }
-
-    async fn scan_page(
-        &mut self,
-        range: &KeyRange,
-        reverse: bool,
-        rows_max: usize,
-    ) -> Result<api::Page, Error> {
-        for _ in 0..MOVES_MAX {
-            let who = self.who(self.read_ts, self.uncertain_to);
-            let client = &self.coordinator.client;
-            let page = self
-                .coordinator
-                .attempts(|| client.scan(who, range, reverse, rows_max, SCAN_BYTES_MAX), || false)
-                .await;
-            match page {
-                Ok(page) => return Ok(page),
-                Err(api::Error::Uncertain(ts)) => self.move_up(ts.max(self.read_ts.next())).await?,
-                Err(e) => return Err(not_committed(e)),
-            }
-        }
-        Err(Error::Serialization("rows changed again and again while they were read".to_string()))
     }
 
     /// The error that ended this transaction before COMMIT, if one did.

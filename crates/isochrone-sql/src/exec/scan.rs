@@ -16,7 +16,7 @@ use super::{BATCH_WORK, Exec, kv_error};
 use crate::plan::expr::Expr;
 use crate::plan::node::{KeyPart, Scan};
 
-/// Rows of the first page of a scan; each further one has four times as many, up to a batch.
+/// Rows of the first page of a scan that may end early; each further one has four times as many, up to a batch.
 const FIRST_PAGE_ROWS: usize = 32;
 /// Keys that one scan may look up; more are 54000.
 const KEYS_MAX: usize = 1 << 20;
@@ -103,7 +103,7 @@ impl ScanRun {
     /// Computes keys and ranges. `row` is what key parts see.
     fn open(&mut self, scan: &Scan, row: RowRef<'_>, x: &Exec<'_>) -> Result<(), Error> {
         self.opened = true;
-        self.page = FIRST_PAGE_ROWS;
+        self.page = if scan.first_rows { FIRST_PAGE_ROWS } else { 4 * FIRST_PAGE_ROWS };
         self.row.resize(scan.columns.len(), Datum::Null);
         if !scan.searches.is_empty() {
             self.postings = super::postings::Postings::open(scan, row, x)?.map(Box::new);

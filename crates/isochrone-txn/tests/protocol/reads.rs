@@ -261,3 +261,50 @@ async fn a_node_that_lost_time_reads_what_was_acknowledged_meanwhile() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_prefetched_page_is_used_at_its_own_snapshot_only() {
+    for (isolation, last, scans) in
+        [(Isolation::Serializable, "old", 2), (Isolation::ReadCommitted, "new", 3)]
+    {
+        let world = World::new(&[]);
+        let node = node(&world, 1, Config::default());
+        for n in 0..1_030u16 {
+            write(&node, &n.to_be_bytes(), "old").await;
+        }
+        let mut txn = node.coordinator.begin(TxnOptions { isolation, ..TxnOptions::default() });
+        let options = ScanOptions { reverse: false, rows_max: 1_024 };
+        let rest = txn.scan(&KeyRange::all(), options).await.unwrap().rest.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(world.sent(Kind::Scan).len(), 2);
+        write(&node, &1_029u16.to_be_bytes(), "new").await;
+        txn.put(1_024u16.to_be_bytes().into(), None).unwrap();
+        txn.begin_statement();
+        let rows = txn.scan(&rest, options).await.unwrap().rows;
+        assert_eq!((rows.len(), &rows[4].1[..], world.sent(Kind::Scan).len()), (5, last.as_bytes(), scans));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_scans_in_key_order_share_requests_and_validate_only_their_ranges() {
+    for (changed, commits) in [(2_905, true), (2_901, false)] {
+        let world = World::new(&[]);
+        let node = node(&world, 1, Config::default());
+        let key = |n: u32| format!("the-index{n:05}").into_bytes();
+        let mut load = node.coordinator.begin(TxnOptions::default());
+        (0..8_000).step_by(2).for_each(|n| load.put(key(n), Some(Bytes::new())).unwrap());
+        load.commit().await.unwrap();
+        let mut txn = node.coordinator.begin(TxnOptions::default());
+        for n in (0..8_000).step_by(10) {
+            txn.put(key(n + 3), Some(Bytes::new())).unwrap();
+            let options = ScanOptions { reverse: false, rows_max: 32 };
+            let page = txn.scan(&KeyRange::new(key(n), key(n + 4)), options).await.unwrap();
+            assert!(
+                page.rows.into_iter().map(|row| row.0).eq([n, n + 2, n + 3].map(key)) && page.rest.is_none()
+            );
+        }
+        assert!(world.sent(Kind::Scan).len() < 300, "{}", world.sent(Kind::Scan).len());
+        write(&node, &key(changed), "new").await;
+        assert_eq!(txn.commit().await.is_ok(), commits);
+    }
+}

@@ -1,0 +1,97 @@
+//! A transaction's scans: pages of the shards at its snapshot, under its own writes (R7), and into its read set (X1).
+
+use isochrone_base::KeyRange;
+use isochrone_shard::api;
+
+use super::{MOVES_MAX, SCAN_BYTES_MAX, Txn};
+use crate::buffer::covered;
+use crate::coordinator::not_committed;
+use crate::kv::{Error, Page, ScanOptions};
+use crate::prefetch::Prefetch;
+use crate::read_ahead::LOOKUP_ROWS_MAX;
+
+impl Txn {
+    pub(super) async fn scan_at(
+        &mut self,
+        range: &KeyRange,
+        options: ScanOptions,
+        validated: bool,
+    ) -> Result<Page, Error> {
+        let rows_max = options.rows_max.max(1);
+        let mut range = range.clone();
+        if range.is_empty() {
+            return Ok(Page::default());
+        }
+        loop {
+            let tracked = validated && self.tracks_reads();
+            if tracked {
+                self.reads.begin(range.clone()); // X1
+            }
+            let page = self.scan_page(&range, options.reverse, rows_max).await?;
+            self.seen(page.newest).await?;
+            if let Some((last, _)) = page.rows.last().filter(|_| tracked) {
+                self.reads.scanned(page.rows.len(), last);
+            }
+            let page = Page { rows: page.rows, rest: page.rest };
+            let page = self.spilled.overlay(&range, page, options, self.buffer.visible())?;
+            let page = self.buffer.overlay(&range, page, options);
+            if tracked {
+                // Rows that were looked at but are left for the next page are not read yet.
+                let covered = covered(&range, page.rest.as_ref(), options.reverse);
+                if !self.above_read_committed() {
+                    for (key, _) in self.buffer.range(&covered) {
+                        self.reads.keep_as_known(key);
+                    }
+                }
+                self.reads.span(covered, self.read_ts);
+            }
+            let who = self.who(self.read_ts, self.uncertain_to);
+            self.prefetch = Prefetch::after(&page, who, options, &self.coordinator).or(self.prefetch.take());
+            match page.rest {
+                Some(rest) if page.rows.is_empty() => range = rest,
+                _ => return Ok(page),
+            }
+            // Millions of deleted rows may follow.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// As [`Txn::read_ahead`], for a short range.
+    async fn scan_ahead(&mut self, range: &KeyRange, rows_max: usize) -> Option<api::Page> {
+        if let known @ Some(_) = self.ahead.scan(range, self.read_ts, rows_max, true) {
+            return known;
+        }
+        self.fill_window(&range.start, LOOKUP_ROWS_MAX).await?;
+        self.ahead.scan(range, self.read_ts, rows_max, false)
+    }
+
+    async fn scan_page(
+        &mut self,
+        range: &KeyRange,
+        reverse: bool,
+        rows_max: usize,
+    ) -> Result<api::Page, Error> {
+        if !reverse
+            && rows_max <= LOOKUP_ROWS_MAX
+            && let Some(page) = self.scan_ahead(range, rows_max).await
+        {
+            return Ok(page);
+        }
+        for _ in 0..MOVES_MAX {
+            let who = self.who(self.read_ts, self.uncertain_to);
+            let client = &self.coordinator.client;
+            let options = ScanOptions { reverse, rows_max };
+            let scan = || client.scan(who, range, reverse, rows_max, SCAN_BYTES_MAX);
+            let page = match Prefetch::take(&mut self.prefetch, who, range, options).await {
+                Some(page) => Ok(page),
+                None => self.coordinator.attempts(scan, || false).await,
+            };
+            match page {
+                Ok(page) => return Ok(page),
+                Err(api::Error::Uncertain(ts)) => self.move_up(ts.max(self.read_ts.next())).await?,
+                Err(e) => return Err(not_committed(e)),
+            }
+        }
+        Err(Error::Serialization("rows changed again and again while they were read".to_string()))
+    }
+}
