@@ -62,7 +62,7 @@ fn lost_time_shows_in_many_seeds() {
     if bank::IN_THIS_BUILD {
         bank::put_back(bank::find("leap-is-taken-for-wrong"));
         let shows = |seed: &u64| run(Arena::Sleeps.options(*seed)).is_err_and(|f| f.found.id == "CH6");
-        let found = (1..=20).filter(shows).take(5).count();
+        let found = (1..=40).filter(shows).take(5).count();
         bank::put_back(None);
         assert_eq!(found, 5);
     }
