@@ -16,3 +16,6 @@ pub const LOG_ENTRY_BYTES_MAX: usize = 68 << 20;
 pub const STARTUP_PACKET_BYTES_MAX: usize = 10_000;
 
 const _: () = assert!(LOG_ENTRY_BYTES_MAX > VALUE_BYTES_MAX + KEY_BYTES_MAX);
+
+/// The first so many bytes of a key name its table and index.
+pub const INDEX_PREFIX_BYTES: usize = 9;

@@ -35,6 +35,9 @@ pub const PLACEMENT: u32 = 2;
 pub const QUIET: u32 = 2;
 /// Tables of the storage directory may be compressed.
 pub const COMPRESSION: u32 = 2;
+/// Shards run programs over their rows.
+pub const PUSHDOWN: u32 = 2;
+
 /// Nodes may require TLS of each other: none goes back to a release without it.
 pub const NODE_TLS: u32 = 2;
 

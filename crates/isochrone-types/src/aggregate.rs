@@ -9,7 +9,7 @@ use crate::{
     CastContext, Datum, Error, Interval, Numeric, Packed, Result, Settings, SqlState, Type, array, cast,
     compare, range,
 };
-use crate::{bits, packed::money};
+use crate::{bits, packed::money, pushdown::Fold};
 use std::cmp::Ordering;
 
 mod regression;
@@ -292,6 +292,17 @@ pub fn aggregate(name: &str, args: &[Type]) -> Result<Option<AggregateSpec>> {
 }
 
 impl AggregateSpec {
+    /// What a shard can keep of its rows, for [`AggState::add_folded`]. Not of floats, whose sums depend on the order.
+    pub fn fold(&self) -> Option<Fold> {
+        Some(match self.kind {
+            Kind::Count | Kind::CountAll => Fold::Count,
+            Kind::SumInt | Kind::SumBig | Kind::SumNumeric | Kind::AvgInt | Kind::AvgNumeric => Fold::Sum,
+            Kind::Min | Kind::And => Fold::Min,
+            Kind::Max | Kind::Or => Fold::Max,
+            _ => return None,
+        })
+    }
+
     /// The state before the first row.
     pub fn init(&self) -> AggState {
         AggState { kind: self.kind, count: 0, acc: Acc::None }
@@ -374,6 +385,14 @@ impl AggState {
             }
             _ => self.update_other(d, args),
         }
+    }
+
+    /// Takes in so many values at once, by their [`AggregateSpec::fold`].
+    pub fn add_folded(&mut self, count: i64, value: &Datum) -> Result<()> {
+        let count = self.count.saturating_add(count);
+        self.update(std::slice::from_ref(value))?;
+        self.count = count;
+        Ok(())
     }
 
     fn update_other(&mut self, d: &Datum, args: &[Datum]) -> Result<()> {

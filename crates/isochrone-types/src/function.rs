@@ -38,7 +38,7 @@ mod unicode;
 
 pub use arrays::array_subscript;
 pub use like::like_range;
-pub(crate) use like::literals;
+pub(crate) use like::{like, literals};
 pub use regexp::regexp_matches;
 use registry::{P, Sig};
 pub use strings::RESERVED;

@@ -7,6 +7,7 @@
 //! * [`fit`] says whether a value is one of its type, and converts what programs hand over.
 //! * [`function`] resolves operators and functions to a fn pointer; [`aggregate`] resolves aggregates to a state.
 //! * [`key`] encodes a value so that bytes compare as values do; [`row`] encodes the columns of a row.
+//! * [`pushdown`] filters and aggregates stored rows where they lie.
 //! * [`Error`] is the one SQL error up to the wire, [`SqlState`] the table of its codes.
 //!
 //! Nothing here parses SQL, holds a catalog, reads a clock or does I/O: what a function needs of the session comes in
@@ -53,6 +54,7 @@ pub mod numeric;
 pub mod packed;
 #[cfg(test)]
 mod proptests;
+pub mod pushdown;
 pub mod range;
 pub mod record;
 mod regex;

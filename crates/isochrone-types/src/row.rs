@@ -14,9 +14,9 @@ use crate::error::{Error, Result};
 use crate::{Array, Datum, Interval, Numeric, Type};
 use isochrone_base::codec::DecodeError;
 
-const VERSION: u8 = 1;
+pub(crate) const VERSION: u8 = 1;
 
-mod tag {
+pub(crate) mod tag {
     pub const NULL: u8 = 0;
     pub const FALSE: u8 = 1;
     pub const TRUE: u8 = 2;
@@ -55,7 +55,7 @@ mod tag {
 }
 
 #[inline]
-fn put_varint(out: &mut Vec<u8>, mut v: u64) {
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut v: u64) {
     while v >= 0x80 {
         out.push(v as u8 | 0x80);
         v >>= 7;
@@ -64,11 +64,11 @@ fn put_varint(out: &mut Vec<u8>, mut v: u64) {
 }
 
 #[inline]
-fn put_zigzag(out: &mut Vec<u8>, v: i64) {
+pub(crate) fn put_zigzag(out: &mut Vec<u8>, v: i64) {
     put_varint(out, ((v << 1) ^ (v >> 63)) as u64);
 }
 
-fn put_bytes(out: &mut Vec<u8>, tag: u8, b: &[u8]) {
+pub(crate) fn put_bytes(out: &mut Vec<u8>, tag: u8, b: &[u8]) {
     out.push(tag);
     put_varint(out, b.len() as u64);
     out.extend_from_slice(b);
@@ -226,36 +226,36 @@ fn take_array<const N: usize>(input: &mut &[u8]) -> Result<[u8; N], DecodeError>
 }
 
 #[inline(always)]
-fn take_varint(input: &mut &[u8]) -> Result<u64, DecodeError> {
+pub(crate) fn take_varint(input: &mut &[u8]) -> Result<u64, DecodeError> {
     let (value, rest) = match **input {
         [a @ ..0x80, ref rest @ ..] => (u64::from(a), rest),
         [a, b @ ..0x80, ref rest @ ..] => (u64::from(a & 0x7f) | u64::from(b) << 7, rest),
-        _ => return take_long_varint(input),
+        _ => long_varint(input).ok_or(DecodeError::Invalid("varint"))?,
     };
     *input = rest;
     Ok(value)
 }
 
-fn take_long_varint(input: &mut &[u8]) -> Result<u64, DecodeError> {
+#[inline]
+fn long_varint(input: &[u8]) -> Option<(u64, &[u8])> {
     let mut v = 0u64;
     for (i, &b) in input.iter().enumerate().take(10) {
         v |= ((b & 0x7f) as u64).checked_shl(7 * i as u32).unwrap_or(0);
         if b < 0x80 {
-            *input = &input[i + 1..];
-            return Ok(v);
+            return Some((v, &input[i + 1..]));
         }
     }
-    Err(DecodeError::Invalid("varint"))
+    None
 }
 
-#[inline]
-fn take_zigzag(input: &mut &[u8]) -> Result<i64, DecodeError> {
+#[inline(always)]
+pub(crate) fn take_zigzag(input: &mut &[u8]) -> Result<i64, DecodeError> {
     let v = take_varint(input)?;
     Ok((v >> 1) as i64 ^ -((v & 1) as i64))
 }
 
-#[inline]
-fn take_bytes<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
+#[inline(always)]
+pub(crate) fn take_bytes<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], DecodeError> {
     let n = take_varint(input)?;
     take(input, usize::try_from(n).map_err(|_| DecodeError::Invalid("length"))?)
 }
@@ -364,8 +364,8 @@ fn take_array_value(input: &mut &[u8], shaped: bool) -> Result<Datum> {
     Array::new(element, items).shaped(dimensions).map_err(|_| invalid("dimensions"))
 }
 
-#[inline]
-fn skip_value(input: &mut &[u8]) -> Result<(), DecodeError> {
+#[inline(always)]
+pub(crate) fn skip_value(input: &mut &[u8]) -> Result<(), DecodeError> {
     let n = match take_array::<1>(input)?[0] {
         tag::NULL | tag::FALSE | tag::TRUE => 0,
         tag::INT2 | tag::INT4 | tag::INT8 | tag::DATE => {
@@ -411,28 +411,32 @@ pub fn decode_row_or(
 ) -> Result<()> {
     let mut input = bytes;
     take_version(&mut input)?;
-    'wanted: for &(id, at) in wanted {
-        while !input.is_empty() {
-            let mut rest = input;
-            let found = take_varint(&mut rest)?;
-            if found > u64::from(id) {
-                break;
-            }
-            if found == u64::from(id) {
-                // Only a copy is lent to a call, so that `input` stays in registers.
-                let mut value = rest;
+    for &(id, at) in wanted {
+        match seek_column(&mut input, id)? {
+            Some(mut value) => {
                 into[at] = decode_value(&mut value)?;
                 input = value;
-                continue 'wanted;
             }
-            skip_value(&mut rest)?;
-            input = rest;
-        }
-        if let Some(default) = defaults.get(at) {
-            into[at] = default.clone();
+            None if let Some(default) = defaults.get(at) => into[at] = default.clone(),
+            None => {}
         }
     }
     Ok(())
+}
+
+/// Skips the columns below an id. Gives the bytes from that column's value on, unless it is absent.
+#[inline(always)]
+pub(crate) fn seek_column<'a>(input: &mut &'a [u8], id: u32) -> Result<Option<&'a [u8]>, DecodeError> {
+    while !input.is_empty() {
+        let mut rest = *input;
+        let found = take_varint(&mut rest)?;
+        if found >= u64::from(id) {
+            return Ok((found == u64::from(id)).then_some(rest));
+        }
+        skip_value(&mut rest)?;
+        *input = rest;
+    }
+    Ok(None)
 }
 
 /// Decodes every column of a row, for readers without a schema. XX001 for bytes that are no row.

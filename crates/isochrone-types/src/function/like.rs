@@ -19,7 +19,7 @@ fn char_len(first: u8) -> usize {
 
 /// Does the whole of `s` match the LIKE pattern, with backslash as the escape character? 22025 for a pattern that
 /// ends in its escape.
-pub(super) fn like(s: &[u8], p: &[u8], interrupt: &Interrupt) -> Result<bool> {
+pub(crate) fn like(s: &[u8], p: &[u8], interrupt: &Interrupt) -> Result<bool> {
     matches(s, p, char_len, interrupt)
 }
 
@@ -80,6 +80,10 @@ pub(super) fn matches(
                 Some((at, after)) if at < s.len() => {
                     i = at + char_len(s[at]).min(s.len() - at);
                     j = after;
+                    // An ASCII byte is a character wherever it stands.
+                    if p[j].is_ascii_alphanumeric() {
+                        i += s[i..].iter().take_while(|byte| **byte != p[j]).count();
+                    }
                     back = Some((i, j));
                 }
                 _ => return Ok(false),
