@@ -27,6 +27,9 @@ const _: () = assert!(2 * isochrone_base::limits::KEY_BYTES_MAX + 64 < ENGINE_KE
 /// handles. After an error it ends.
 pub type ScanIter = Box<dyn Iterator<Item = Result<(Bytes, Bytes)>> + Send>;
 
+/// See [`Reader::visit`].
+pub(crate) type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
+
 /// Called on the engine's flush thread with the new [`Engine::flushed_seq`]. Must be quick and must not call the
 /// engine's `flush`.
 pub type FlushCallback = Box<dyn Fn(u64) + Send + Sync>;
@@ -39,6 +42,17 @@ pub trait Reader: Send + Sync {
     /// All keys of the range with their values, ascending, or descending if `reverse`. An engine scans the state
     /// that is the latest at the time of the call. Opening a scan costs microseconds: for one key use [`Reader::get`].
     fn scan(&self, range: &KeyRange, reverse: bool) -> ScanIter;
+
+    /// An ascending [`Reader::scan`] that only lends its rows, which costs less. It ends when `visit` answers false.
+    fn visit(&self, range: &KeyRange, visit: &mut Visitor<'_>) -> Result<()> {
+        for row in self.scan(range, false) {
+            let (key, value) = row?;
+            if !visit(&key, &value) {
+                break;
+            }
+        }
+        Ok(())
+    }
 
     /// What pays for large values that are put together from this reader's rows; see [`Counted`].
     fn budget(&self) -> Option<&Arc<Budget>> {
@@ -61,6 +75,10 @@ where
 
     fn scan(&self, range: &KeyRange, reverse: bool) -> ScanIter {
         self.0.scan(range, reverse)
+    }
+
+    fn visit(&self, range: &KeyRange, visit: &mut Visitor<'_>) -> Result<()> {
+        self.0.visit(range, visit)
     }
 
     fn budget(&self) -> Option<&Arc<Budget>> {
@@ -114,6 +132,12 @@ pub trait Engine: Reader {
 
     /// Bytes that the keys of the range take, approximately: good for "is it time to split", not for accounting.
     fn approximate_bytes(&self, range: &KeyRange) -> u64;
+
+    /// At most `count` ascending keys inside a range that cut its beginning into parts of some thousand rows or about 512 KiB.
+    /// Reads no row. An engine need not know any.
+    fn cuts(&self, _range: &KeyRange, _count: usize) -> Vec<isochrone_base::Key> {
+        Vec::new()
+    }
 
     /// The cluster version that the engine knows of, and its forms are of.
     fn version(&self) -> &Arc<ClusterVersion>;

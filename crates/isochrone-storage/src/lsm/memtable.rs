@@ -287,6 +287,14 @@ impl Memtable {
         Box::new(Scan { memtable: self.clone(), seqno, step: FIRST_STEP_ROWS, next: None, ended: false })
     }
 
+    /// See [`crate::Engine::cuts`], from a key on.
+    pub(super) fn cuts(&self, start: &[u8], count: usize) -> Vec<isochrone_base::Key> {
+        const LEAVES: usize = 24;
+        let rows = self.read();
+        let leaves = rows.leaves[rows.seek(start, (0, 0)).0..].iter();
+        leaves.step_by(LEAVES).skip(1).take(count).map(|leaf| leaf.first.to_vec()).collect()
+    }
+
     /// Bytes of the newest keys and values in a range that is not empty. Beyond [`ESTIMATE_ROWS_MAX`] rows, by a sample.
     pub(super) fn approximate_bytes(&self, range: &KeyRange) -> u64 {
         let rows = self.read();

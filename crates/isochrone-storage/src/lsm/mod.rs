@@ -33,7 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, RwLock};
 
-use isochrone_base::{Bytes, ClusterVersion, KeyRange, version};
+use isochrone_base::{Bytes, ClusterVersion, Key, KeyRange, version};
 use lsm_tree::config::{
     BlockSizePolicy, BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry,
     PinningPolicy,
@@ -41,6 +41,7 @@ use lsm_tree::config::{
 use lsm_tree::{AbstractTree, AnyTree, Cache, CompressionType, SequenceNumberCounter, Tree};
 
 use self::view::View;
+use crate::engine::Visitor;
 use crate::{Engine, EngineStats, Error, FlushCallback, Reader, Result, ScanIter, Snapshot, WriteBatch};
 
 /// Runs in level 0 at which writes wait for the compaction. Compaction begins at 4.
@@ -206,6 +207,11 @@ struct LsmSnapshot(Arc<Pin>);
 impl Reader for LsmSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         self.0.view.get(key, self.0.seqno).map_err(|e| self.0.shared.noted(e))
+    }
+
+    fn visit(&self, range: &KeyRange, visit: &mut Visitor<'_>) -> Result<()> {
+        let Pin { shared, seqno, view } = &*self.0;
+        view.scan(range, false, *seqno).visit(visit).map_err(|e| shared.noted(map_error("scan", e)))
     }
 
     fn scan(&self, range: &KeyRange, reverse: bool) -> ScanIter {
@@ -429,6 +435,10 @@ impl Engine for LsmEngine {
 
     fn approximate_bytes(&self, range: &KeyRange) -> u64 {
         self.shared.view().approximate_bytes(range)
+    }
+
+    fn cuts(&self, range: &KeyRange, count: usize) -> Vec<Key> {
+        self.shared.view().cuts(range, count)
     }
 
     fn version(&self) -> &Arc<ClusterVersion> {

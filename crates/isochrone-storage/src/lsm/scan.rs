@@ -9,6 +9,8 @@ use std::ops::Range;
 use isochrone_base::{Bytes, KeyRange};
 use lsm_tree::Result;
 
+use crate::engine::Visitor;
+
 /// Rows in the order of the scan. A table may have several of one key.
 pub(super) trait Source: Send {
     /// Puts the next rows, perhaps none, into an empty chunk. False: it has ended. Every call names the same scan.
@@ -121,11 +123,38 @@ impl Merge {
     }
 
     #[inline]
-    fn write(&mut self) -> Result<Option<Write>> {
+    fn begin(&mut self) -> Result<()> {
         while let Some(source) = self.unread.pop() {
             self.heads.push(Head { source, chunk: Chunk::default(), at: 0 });
             self.advance()?;
         }
+        Ok(())
+    }
+
+    /// See [`crate::Reader::visit`]. Ascending, a source has the newest row of a key first.
+    pub(super) fn visit(mut self, visit: &mut Visitor<'_>) -> Result<()> {
+        self.begin()?;
+        let mut key = Vec::new();
+        while let Some((mut newest, others)) = self.heads.split_last() {
+            if key != newest.key() {
+                newest.key().clone_into(&mut key);
+                for other in others.iter().rev().take_while(|other| other.key() == key) {
+                    newest = std::cmp::max_by_key(newest, other, |head| head.chunk.rows[head.at].seqno);
+                }
+                if let Some(value) = newest.chunk.rows[newest.at].value.clone()
+                    && !visit(&key, &newest.chunk.values[value])
+                {
+                    break;
+                }
+            }
+            self.advance()?;
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn write(&mut self) -> Result<Option<Write>> {
+        self.begin()?;
         let Some(mut newest) = self.heads.last().map(Head::write) else { return Ok(None) };
         loop {
             self.advance()?;

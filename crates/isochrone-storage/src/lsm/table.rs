@@ -163,6 +163,16 @@ pub(super) fn overlapping(run: &Run, range: &KeyRange) -> Range<usize> {
         ..run.partition_point(|table| range.end.is_empty() || *table.first_key() < *range.end)
 }
 
+/// See [`crate::Engine::cuts`]; the last one may lie behind the range, which is not empty.
+pub(super) fn cuts<'a>(run: &'a Run, range: &'a KeyRange) -> impl Iterator<Item = &'a [u8]> {
+    const BLOCKS: usize = 128;
+    run[overlapping(run, range)].iter().flat_map(|table| {
+        table.blocks[table.blocks_of(range)]
+            .chunks(BLOCKS)
+            .map(|blocks| table.key_at(&blocks[blocks.len() - 1].0))
+    })
+}
+
 /// A scan of a run.
 pub(super) struct Scan {
     run: Run,

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isochrone_base::{Bytes, KeyRange};
+use isochrone_base::{Bytes, Key, KeyRange};
 use lsm_tree::{AbstractTree, Tree};
 
 use super::map_error;
@@ -87,6 +87,21 @@ impl View {
             );
         }
         Merge::new(sources, range, reverse)
+    }
+
+    /// The first ones of all memtables and runs together: no part is too large in any of them.
+    pub(super) fn cuts(&self, range: &KeyRange, count: usize) -> Vec<Key> {
+        if range.is_empty() {
+            return Vec::new();
+        }
+        let mut cuts =
+            Vec::from_iter(self.memtables().flat_map(|memtable| memtable.cuts(&range.start, count)));
+        cuts.extend(self.runs.iter().flat_map(|run| table::cuts(run, range).take(count).map(Key::from)));
+        cuts.retain(|key| *key > range.start && range.contains(key));
+        cuts.sort_unstable();
+        cuts.dedup();
+        cuts.truncate(count);
+        cuts
     }
 
     pub(super) fn approximate_bytes(&self, range: &KeyRange) -> u64 {

@@ -23,6 +23,7 @@
 //! Missing: a read far in the past over keys that changed since costs one seek per such key.
 
 mod changes;
+mod copy;
 mod gc;
 mod keys;
 mod newest;
@@ -30,6 +31,7 @@ mod overflow;
 mod read;
 
 pub use changes::{Change, ChangeKind, ChangeScan, Position};
+pub use copy::CopiedRows;
 pub use gc::{GcBudget, GcProgress, gc, logical_hash};
 pub use keys::{
     Space, data_key, history_between, history_key, history_prefix, history_range, history_upto, lock_key,
@@ -96,8 +98,9 @@ impl Held {
     }
 }
 
+/// The inverse of [`row`].
 #[inline]
-fn decode(mut bytes: Bytes) -> Result<(Timestamp, Held)> {
+fn parts(bytes: &[u8]) -> Result<(Timestamp, u8, u64, &[u8])> {
     let Some((&ts, rest)) = bytes.split_first_chunk::<8>() else {
         return Err(Error::Corruption(format!("a version of {} bytes", bytes.len())));
     };
@@ -108,6 +111,12 @@ fn decode(mut bytes: Bytes) -> Result<(Timestamp, Held)> {
         [flags, rest @ ..] => (*flags, 0, rest),
         [] => return Err(Error::Corruption("a version without flags".into())),
     };
+    Ok((Timestamp(u64::from_be_bytes(ts)), flags, writer, rest))
+}
+
+#[inline]
+fn decode(mut bytes: Bytes) -> Result<(Timestamp, Held)> {
+    let (ts, flags, writer, rest) = parts(&bytes)?;
     let held = match (flags, rest) {
         (FLAG_VALUE, value) => {
             let header = bytes.len() - value.len();
@@ -118,7 +127,7 @@ fn decode(mut bytes: Bytes) -> Result<(Timestamp, Held)> {
         (FLAG_OVERFLOW, at) => Held::Overflow(Overflow::decode(at)?, writer),
         _ => return Err(Error::Corruption(format!("a version with flags {flags}"))),
     };
-    Ok((Timestamp(u64::from_be_bytes(ts)), held))
+    Ok((ts, held))
 }
 
 /// Adds a version to a key; `None` as value deletes it. The newest one (looked up in the batch first, then in `reader`)
