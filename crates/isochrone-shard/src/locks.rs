@@ -33,27 +33,28 @@
 //! a transaction holds any number of locks, its buffer bounds them. Locks of a gateway that died are given back by whoever
 //! notices; those of a shard whose leadership was lost by the next tick.
 
+mod stripes;
+
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::{Key, KeyRange, NodeId, Timestamp, TxnId, held};
 use isochrone_env::Timer;
 use metrics::Counter;
 use rustc_hash::{FxHashMap, FxHashSet};
 use tokio::sync::{Notify, oneshot};
 
+use self::stripes::{AllStripes, Stripe, Stripes};
 use crate::api::{Error, LockMode};
-use crate::key_map::KeyMap;
 
 /// Longest queue of one key, and most holders of one key; one more is refused at once.
 pub const QUEUE_MAX: usize = 4_096;
 /// Obstacles of one waiter that are told ([`LockManager::obstacles`]), of either kind. A cycle through one that is not
 /// told is found when there are fewer, or ends with the wait.
 pub const OBSTACLES_MAX: usize = 1_024;
-
-/// The first bytes of a key name its table and index.
-const INDEX_BYTES: usize = 9;
 
 /// Whose lock it is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -170,10 +171,9 @@ struct Span {
     rows: Vec<Key>,
 }
 
+/// What concerns more than one key.
 #[derive(Default)]
-struct Table {
-    /// A tree: a hash table of a million locks stops everybody while it grows, and never shrinks.
-    held: KeyMap<Box<Held>>,
+struct Waits {
     /// What each waiting transaction waits for.
     waits: FxHashMap<TxnId, Vec<Key>>,
     next_ticket: u64,
@@ -181,15 +181,21 @@ struct Table {
     spans: Vec<Span>,
 }
 
-impl Table {
+/// Everything, locked.
+struct Table<'a> {
+    held: AllStripes<'a>,
+    rest: MutexGuard<'a, Waits>,
+}
+
+impl Table<'_> {
     /// L5: `txn` is about to ask for this lock.
     fn expand_spans(&mut self, txn: TxnId, key: &[u8], mode: LockMode) {
-        for span in &mut self.spans {
+        for span in &mut self.rest.spans {
             let Span { owner, first, last, .. } = &*span;
             if owner.txn == txn || !span.mode.conflicts_with(mode) || *key < **first || *key > **last {
                 continue;
             }
-            let held = self.held.entry(key).or_default();
+            let held = self.held.of(key).entry(key).or_default();
             // With a queue it could close a cycle unseen (L2); and then it has not locked this row in this mode.
             let nobody_waits = !held.queue.iter().any(|w| w.mode.conflicts_with(span.mode));
             if held.mode_of(owner.txn) < Some(span.mode) && held.allows(owner.txn, span.mode) && nobody_waits
@@ -207,7 +213,7 @@ impl Table {
         // How far a queue was looked through, and for which mode: less than that is not looked at again.
         let mut looked: FxHashMap<&[u8], (usize, LockMode)> = FxHashMap::default();
         while let Some(t) = todo.pop() {
-            for key in self.waits.get(&t).into_iter().flatten() {
+            for key in self.rest.waits.get(&t).into_iter().flatten() {
                 let Some(h) = self.held.get(key) else { continue };
                 let Some(at) = h.position_of(t) else { continue };
                 let mode = h.queue[at].mode;
@@ -229,7 +235,7 @@ impl Table {
                     strongest = strongest.max(w.mode);
                     others = others.max(Some(w.mode));
                     // What it waits for here is being looked at.
-                    if self.waits.get(&w.owner.txn).is_some_and(|keys| keys.len() > 1)
+                    if self.rest.waits.get(&w.owner.txn).is_some_and(|keys| keys.len() > 1)
                         && seen.insert(w.owner.txn)
                     {
                         todo.push(w.owner.txn);
@@ -250,19 +256,19 @@ impl Table {
     }
 
     fn stop_waiting(&mut self, txn: TxnId, key: &[u8]) {
-        if let Some(keys) = self.waits.get_mut(&txn) {
+        if let Some(keys) = self.rest.waits.get_mut(&txn) {
             if let Some(at) = keys.iter().position(|k| k == key) {
                 keys.swap_remove(at);
             }
             if keys.is_empty() {
-                self.waits.remove(&txn);
+                self.rest.waits.remove(&txn);
             }
         }
     }
 
     /// Somebody left: grants what can be granted now (L1), and drops the key when nobody has it.
     fn settle(&mut self, key: &[u8]) {
-        let Some(mut held) = self.held.remove(key) else { return };
+        let Some(mut held) = self.held.of(key).remove(key) else { return };
         let mut ahead: Option<LockMode> = None;
         let mut at = 0;
         while at < held.queue.len() && ahead != Some(LockMode::Update) {
@@ -279,7 +285,7 @@ impl Table {
             }
         }
         if held.first.is_some() {
-            self.held.insert(key, held);
+            self.held.of(key).insert(key, held);
         }
     }
 
@@ -288,7 +294,7 @@ impl Table {
         let had = held.remove(txn);
         let waited = held.position_of(txn).and_then(|at| held.queue.remove(at)).is_some();
         if held.queue.is_empty() && held.first.is_none() {
-            self.held.remove(key);
+            self.held.of(key).remove(key);
         } else if (had || waited) && !held.queue.is_empty() {
             self.settle(key);
         }
@@ -324,7 +330,10 @@ pub struct Obstacles {
 
 /// The locks of all shards that this node leads. See the module.
 pub struct LockManager {
-    table: Mutex<Table>,
+    rest: Mutex<Waits>,
+    stripes: Stripes,
+    /// Are there spans? Changed while all stripes are locked.
+    has_spans: AtomicBool,
     timer: Arc<dyn Timer>,
     /// Somebody begins to wait.
     contended: Notify,
@@ -367,7 +376,9 @@ impl LockManager {
             "waits for row locks that ended because of a deadlock"
         );
         LockManager {
-            table: Mutex::new(Table { next_ticket: 1, ..Table::default() }),
+            rest: Mutex::new(Waits { next_ticket: 1, ..Waits::default() }),
+            stripes: Stripes::default(),
+            has_spans: false.into(),
             timer,
             contended: Notify::new(),
             waits: metrics::counter!("isochrone_lock_waits_total"),
@@ -375,17 +386,30 @@ impl LockManager {
         }
     }
 
-    fn lock_table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().expect("nothing panics while the lock table is held")
+    fn lock_table(&self) -> Table<'_> {
+        let rest = self.rest.lock().expect("nothing panics while the lock table is held");
+        Table { held: self.stripes.all(), rest }
+    }
+
+    /// The stripe of a key, if no span has to be looked at.
+    fn stripe(&self, key: &[u8]) -> Option<MutexGuard<'_, Stripe>> {
+        Some(self.stripes.of(key)).filter(|_| !self.has_spans.load(Relaxed))
     }
 
     /// Takes the lock if nobody stands in the way. Never waits.
     pub fn try_lock(&self, owner: Owner, key: &[u8], mode: LockMode) -> TryLock {
+        if let Some(mut stripe) = self.stripe(key) {
+            return LockManager::try_in(&mut stripe, owner, key, mode);
+        }
         let mut t = self.lock_table();
         t.expand_spans(owner.txn, key, mode);
-        let Some(held) = t.held.get_mut(key) else {
+        LockManager::try_in(t.held.of(key), owner, key, mode)
+    }
+
+    fn try_in(stripe: &mut Stripe, owner: Owner, key: &[u8], mode: LockMode) -> TryLock {
+        let Some(held) = stripe.get_mut(key) else {
             let first = Some(Holder { owner, mode, ticket: 0, before: None });
-            t.held.insert(key, Box::new(Held { first, ..Held::default() }));
+            stripe.insert(key, Box::new(Held { first, ..Held::default() }));
             return TryLock::Granted;
         };
         let has = held.mode_of(owner.txn);
@@ -406,25 +430,26 @@ impl LockManager {
         let Some(origin) = keys.first().filter(|key| self.try_lock(owner, key, mode) != TryLock::Busy) else {
             return 0;
         };
-        let same_index = |key: &Key| key.get(..INDEX_BYTES) == origin.get(..INDEX_BYTES);
+        let same_index = |key: &Key| key.get(..INDEX_PREFIX_BYTES) == origin.get(..INDEX_PREFIX_BYTES);
         let mut t = self.lock_table();
         let is_free = |key: &&Key| {
             t.expand_spans(owner.txn, key, mode);
             let admits = |h: &Held| {
                 h.mode_of(owner.txn) >= Some(mode) || h.queue.is_empty() && h.allows(owner.txn, mode)
             };
-            same_index(key) && t.held.get(key).is_none_or(|h| admits(h))
+            same_index(key) && t.held.get(key).is_none_or(admits)
         };
         let keys = &keys[..1 + keys[1..].iter().take_while(is_free).count()];
         let (first, last) =
             keys.iter().fold((origin, origin), |(first, last), key| (first.min(key), last.max(key)));
-        match t.spans.iter_mut().find(|s| s.owner == owner && s.mode == mode && same_index(&s.origin)) {
+        match t.rest.spans.iter_mut().find(|s| s.owner == owner && s.mode == mode && same_index(&s.origin)) {
             Some(span) => {
                 (span.first, span.last) = (first.min(&span.first).clone(), last.max(&span.last).clone())
             }
             None => {
                 let [origin, first, last] = [origin, first, last].map(Key::clone);
-                t.spans.push(Span { owner, mode, origin, first, last, rows: Vec::new() });
+                t.rest.spans.push(Span { owner, mode, origin, first, last, rows: Vec::new() });
+                self.has_spans.store(true, Relaxed);
             }
         }
         keys.len()
@@ -456,8 +481,8 @@ impl LockManager {
             () = self.timer.sleep(wait_max) => Err(Error::LockTimeout(wait_max)),
         };
         if outcome.is_ok() {
-            let mut t = self.lock_table();
-            let held = t.held.get_mut(key).and_then(|h| h.holder_mut(owner.txn));
+            let mut stripe = self.stripes.of(key);
+            let held = stripe.get_mut(key).and_then(|h| h.holder_mut(owner.txn));
             if let Some(h) = held.filter(|h| h.ticket == ticket) {
                 (h.ticket, h.before) = (0, None);
             }
@@ -479,14 +504,14 @@ impl LockManager {
             return Err(Error::LockTimeout(Duration::ZERO));
         }
         let mut t = self.lock_table();
-        let t = &mut *t;
+
         t.expand_spans(owner.txn, key, mode);
         let Some(held) = t.held.get_mut(key) else {
             let first = Some(Holder { owner, mode, ticket: 0, before: None });
-            t.held.insert(key, Box::new(Held { first, ..Held::default() }));
+            t.held.of(key).insert(key, Box::new(Held { first, ..Held::default() }));
             return Ok(None);
         };
-        let ticket = t.next_ticket;
+        let ticket = t.rest.next_ticket;
         let (granted, rx) = oneshot::channel();
         let mut waiter = Waiter { ticket, owner, mode, since: now, granted };
         match held.position_of(owner.txn) {
@@ -506,10 +531,10 @@ impl LockManager {
                     None => held.queue.len(),
                 };
                 held.queue.insert(at, waiter);
-                t.waits.entry(owner.txn).or_default().push(key.to_vec());
+                t.rest.waits.entry(owner.txn).or_default().push(key.to_vec());
             }
         }
-        t.next_ticket += 1;
+        t.rest.next_ticket += 1;
         if t.closes_cycle(owner.txn) {
             if let Some(held) = t.held.get_mut(key)
                 && let Some(at) = held.position(ticket)
@@ -531,21 +556,36 @@ impl LockManager {
     /// Gives locks back. Keys that the transaction does not hold are passed over; where it still waits (a request that
     /// was given up), it leaves the queue.
     pub fn unlock(&self, txn: TxnId, keys: &[Key]) {
+        let Some(first) = keys.iter().position(|key| !self.unlock_in_stripe(txn, key)) else { return };
+        let keys = &keys[first..];
         let mut t = self.lock_table();
         let ended: Vec<Span> =
-            t.spans.extract_if(.., |s| s.owner.txn == txn && keys.contains(&s.origin)).collect();
+            t.rest.spans.extract_if(.., |s| s.owner.txn == txn && keys.contains(&s.origin)).collect();
         for key in keys.iter().chain(ended.iter().flat_map(|span| &span.rows)) {
             t.release(txn, key);
         }
+        self.has_spans.store(!t.rest.spans.is_empty(), Relaxed);
+    }
+
+    /// False: that concerns others, and nothing was done.
+    fn unlock_in_stripe(&self, txn: TxnId, key: &[u8]) -> bool {
+        let Some(mut stripe) = self.stripe(key) else { return false };
+        let Some(held) = stripe.get_mut(key) else { return true };
+        if !held.queue.is_empty() {
+            return false;
+        }
+        held.remove(txn);
+        if held.first.is_none() {
+            stripe.remove(key);
+        }
+        true
     }
 
     /// Nobody waits any more for the transactions of a gateway that has gone. (What they hold is given back by key.)
     pub fn leave(&self, gateway: NodeId) {
         let mut t = self.lock_table();
         let gone = |w: &Waiter| w.owner.gateway == gateway;
-        let keys: Vec<Key> =
-            t.held.iter().filter(|(_, h)| h.queue.iter().any(gone)).map(|(key, _)| key.to_vec()).collect();
-        for key in keys {
+        for key in t.held.keys(&KeyRange::all(), |h| h.queue.iter().any(gone)) {
             let Some(held) = t.held.get_mut(&key) else { continue };
             let left: Vec<TxnId> = held.queue.iter().filter(|w| gone(w)).map(|w| w.owner.txn).collect();
             held.queue.retain(|w| !gone(w));
@@ -559,9 +599,8 @@ impl LockManager {
     /// Forgets every lock of a range, because its leaseholder changed; waiters hear `NotServed`.
     pub fn forget(&self, range: &KeyRange) {
         let mut t = self.lock_table();
-        let gone: Vec<Key> = t.held.range(range).map(|(key, _)| key.to_vec()).collect();
-        for key in gone {
-            if let Some(held) = t.held.remove(&key) {
+        for key in t.held.keys(range, |_| true) {
+            if let Some(held) = t.held.of(&key).remove(&key) {
                 for w in &held.queue {
                     t.stop_waiting(w.owner.txn, &key);
                 }
@@ -573,7 +612,7 @@ impl LockManager {
     pub async fn contended(&self) {
         loop {
             let notified = self.contended.notified();
-            if !self.lock_table().waits.is_empty() {
+            if !self.lock_table().rest.waits.is_empty() {
                 return;
             }
             notified.await;
@@ -584,7 +623,7 @@ impl LockManager {
     pub fn waiting(&self, before: Timestamp) -> Vec<(Owner, Key, Timestamp)> {
         let t = self.lock_table();
         let mut out = Vec::new();
-        for (txn, keys) in &t.waits {
+        for (txn, keys) in &t.rest.waits {
             for key in keys {
                 let waiter = t.held.get(key).and_then(|h| h.queue.iter().find(|w| w.owner.txn == *txn));
                 if let Some(w) = waiter.filter(|w| w.since <= before) {
@@ -598,7 +637,7 @@ impl LockManager {
 
     /// What a transaction waits for here.
     pub fn waits_of(&self, txn: TxnId) -> Vec<Key> {
-        self.lock_table().waits.get(&txn).cloned().unwrap_or_default()
+        self.lock_table().rest.waits.get(&txn).cloned().unwrap_or_default()
     }
 
     /// Who stands in a waiter's way; `None`: it does not wait (any more).
@@ -635,7 +674,7 @@ impl LockManager {
         let sample = || t.held.iter().take(SAMPLE_MAX);
         let bytes: usize = sample().map(|(key, _)| key.len() + size_of::<(Key, Held)>()).sum();
         let bytes = bytes * t.held.len().max(SAMPLE_MAX) / SAMPLE_MAX;
-        let waited_for = t.waits.values().flatten().filter_map(|key| t.held.get(key));
+        let waited_for = t.rest.waits.values().flatten().filter_map(|key| t.held.get(key));
         let longest = sample()
             .map(|(_, h)| h)
             .chain(waited_for)
@@ -644,7 +683,10 @@ impl LockManager {
             .unwrap_or(0);
         let locks = held::Held::counted("shard.locks", t.held.len(), usize::MAX, 0);
         let queue = held::Held::counted("shard.lock_queue", longest, QUEUE_MAX, 0);
-        [held::Held { bytes, ..locks }, held::Held { bytes: t.waits.len() * size_of::<Waiter>(), ..queue }]
+        [
+            held::Held { bytes, ..locks },
+            held::Held { bytes: t.rest.waits.len() * size_of::<Waiter>(), ..queue },
+        ]
     }
 
     /// All locks by key: holders, then waiters in order.

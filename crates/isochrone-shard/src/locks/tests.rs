@@ -43,7 +43,7 @@ fn poll(f: &mut Fut<'_>) -> Poll<Result<bool, Error>> {
 }
 
 fn empty(m: &LockManager) -> bool {
-    m.list().is_empty() && m.lock_table().waits.is_empty()
+    m.list().is_empty() && m.lock_table().rest.waits.is_empty()
 }
 
 fn holders(m: &LockManager, key: &[u8]) -> Vec<(TxnId, LockMode)> {
@@ -276,7 +276,7 @@ fn timeout_and_leaseholder_change() {
     let m = LockManager::new(Arc::new(NoWait));
     assert!(take(&m, T[0], b"k"));
     assert_eq!(poll(&mut ask(&m, T[1], b"k")), Poll::Ready(Err(Error::LockTimeout(WAIT))));
-    assert!(m.list().len() == 1 && m.lock_table().waits.is_empty());
+    assert!(m.list().len() == 1 && m.lock_table().rest.waits.is_empty());
     let m = LockManager::new(Arc::new(Never));
     assert!(take(&m, T[0], b"k"));
     let mut one = ask(&m, T[1], b"k");
@@ -426,5 +426,5 @@ fn a_span_holds_its_rows_until_its_first_lock_goes() {
     assert_eq!(poll(&mut waits), Poll::Ready(Ok(true)));
     m.unlock(T[1], &keys(b"cdm"));
     m.unlock(T[2], &keys(b"blz"));
-    assert!(empty(&m) && m.lock_table().spans.is_empty());
+    assert!(empty(&m) && m.lock_table().rest.spans.is_empty());
 }
