@@ -2,6 +2,8 @@
 //!
 //! Idle shards cost nothing: an entry is only written when there is something to renew, close or drop.
 
+use std::time::Duration;
+
 use isochrone_base::Timestamp;
 
 use crate::admin::Admin;
@@ -70,6 +72,29 @@ impl LocalShards {
         }
         first
     }
+
+    /// Before one of perhaps many splits. Each copies the shard's tombstones, so those go that a crowded shard would drop (R20), and
+    /// the copying of the others is paced: for a second at most.
+    ///
+    /// # Errors
+    /// As for every request.
+    pub async fn pace_split(&self, at: &[u8]) -> Result<(), Error> {
+        const FEW: usize = 2_000;
+        const COPIES_A_SECOND: usize = 50_000;
+        let shard = self.shard_of(at)?;
+        let tombstones = || shard.lock().repl.tombstones.len();
+        if tombstones() > FEW {
+            let now = self.shards.clock.latest();
+            let next_floor = || shard.floor_to(&shard.lock(), now, FEW);
+            for to in std::iter::from_fn(next_floor).take(tombstones().div_ceil(DROPPED_MAX)) {
+                self.logged(at, |s| s.evaluate_plain(Command::RaiseFloor { to }), |_| Ok(())).await?;
+            }
+            self.timer
+                .sleep(Duration::from_secs_f64((tombstones() as f64 / COPIES_A_SECOND as f64).min(1.0)))
+                .await;
+        }
+        Ok(())
+    }
 }
 
 impl Shard {
@@ -87,7 +112,7 @@ impl Shard {
             return (suspects, Vec::new());
         }
         let mut proposals = Vec::new();
-        if let Some(to) = self.floor_to(g, now) {
+        if let Some(to) = self.floor_to(g, now, self.config.tombstones_crowded) {
             proposals.push(self.propose_plain(g, Command::RaiseFloor { to }, Timestamp::MIN));
         }
         let ahead = us(self.config.lease_ahead);
@@ -118,9 +143,9 @@ impl Shard {
         (suspects, proposals)
     }
 
-    /// R20: the next floor, if raising it drops something.
-    fn floor_to(&self, g: &Inner, now: Timestamp) -> Option<Timestamp> {
-        let crowded = g.repl.tombstones.len() > self.config.tombstones_crowded;
+    /// R20: the next floor, if raising it drops something. Above `crowd` tombstones the shard is crowded.
+    fn floor_to(&self, g: &Inner, now: Timestamp, crowd: usize) -> Option<Timestamp> {
+        let crowded = g.repl.tombstones.len() > crowd;
         let lag = if crowded { self.config.floor_lag_crowded } else { self.config.floor_lag };
         let to = now.minus_micros(us(lag));
         let mut droppable = g

@@ -72,7 +72,7 @@ pub struct LocalShards {
     deferral: Deferral,
     /// [`Routing::Alone`].
     alone: AtomicBool,
-    timer: Arc<dyn Timer>,
+    pub(crate) timer: Arc<dyn Timer>,
     locks: LockManager,
     pub(crate) heartbeats: Heartbeats,
     recover: OnceLock<Arc<dyn Recover>>,

@@ -69,6 +69,9 @@ impl Cluster {
                 Ok(())
             };
         }
+        if sticky {
+            self.local.pace_split(at).await.map_err(error)?;
+        }
         let (right, mut attempt) = (self.new_shard_id().await?, 0);
         loop {
             match self.local.split_as(at, right, sticky).await {
