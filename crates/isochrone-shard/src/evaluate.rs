@@ -241,9 +241,12 @@ impl Shard {
                 true => Timestamp::MIN,
                 false => g.promised(),
             };
+            // No key is looked up where nothing was read at or above the candidate.
+            let may_be_read = g.cache.max() >= piece.candidate;
             p = piece
                 .writes
                 .iter()
+                .take_while(|_| may_be_read)
                 .map(|w| g.cache.highest(&w.key, piece.txn).next())
                 .chain([piece.candidate, closed.next(), newest.next()])
                 .max()

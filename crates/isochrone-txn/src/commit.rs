@@ -37,7 +37,7 @@ use isochrone_shard::api::{
     Write,
 };
 use isochrone_shard::key_map::KeyMap;
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::{debug, warn};
 
@@ -675,7 +675,12 @@ impl Finish {
         }
         coordinator.metrics.commits_many.increment(1);
         coordinator.commits.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let _goes_on = coordinator.runtime.spawn(self.apply_commit(c, decided));
+        // Behind an implicit commit (R14) this thread goes on when it has sent the answer, and no other is woken. If its runtime
+        // ends first, recovery does the rest (R18). One without threads of its own may not be run again.
+        let here = Handle::try_current()
+            .ok()
+            .filter(|here| !decided && here.runtime_flavor() == RuntimeFlavor::MultiThread);
+        let _goes_on = here.as_ref().unwrap_or(&coordinator.runtime).spawn(self.apply_commit(c, decided));
         Ok(c)
     }
 
