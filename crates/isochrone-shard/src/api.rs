@@ -48,6 +48,25 @@ pub struct Page {
     pub newest: Timestamp,
 }
 
+/// What a program has made of the first rows of a range.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Computed {
+    /// Its answer.
+    pub output: Bytes,
+    /// How many rows it saw.
+    pub rows: u32,
+    /// Where the rest of the range begins, and then ascending keys that cut the rest into parts for one request each. Empty: the range
+    /// is finished.
+    pub cuts: Vec<Key>,
+    /// See [`Page::newest`].
+    pub newest: Timestamp,
+}
+
+impl Computed {
+    /// Cuts in one answer. The answer for the last part has further ones.
+    pub const CUTS_MAX: usize = 128;
+}
+
 /// A span that was read, and up to when its reader knows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReadSpan {
@@ -307,6 +326,17 @@ pub trait ShardClient: Send + Sync {
         rows_max: usize,
         bytes_max: usize,
     ) -> BoxFuture<'a, Result<Page, Error>>;
+
+    /// Runs a program of the query layer over the first rows of a range, where they are (PD2). After any error a scan reads them.
+    fn compute<'a>(
+        &'a self,
+        who: ReadAs,
+        range: &'a KeyRange,
+        program: Bytes,
+    ) -> BoxFuture<'a, Result<Computed, Error>> {
+        let _ = (who, range, program);
+        Box::pin(std::future::ready(Err(Error::Invalid("programs are not run here".into()))))
+    }
 
     /// GL1: a page of the global log. Waits for prepares as a read does.
     fn changes<'a>(&'a self, request: &'a ChangeRequest) -> BoxFuture<'a, Result<ChangePage, Error>> {

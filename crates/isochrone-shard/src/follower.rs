@@ -34,7 +34,7 @@ use isochrone_storage::mvcc;
 
 use crate::api::{Error, Page, ReadAs, Seen};
 use crate::config::us;
-use crate::read::{last_key_side, storage};
+use crate::read::{ReadPage, join, last_key_side, outside, storage};
 use crate::service::LocalShards;
 use crate::shard::{Inner, Shard};
 use crate::standing::Standing;
@@ -247,6 +247,19 @@ impl Shard {
         rows_max: usize,
         bytes_max: usize,
     ) -> Result<Page, Error> {
+        self.scan_as_replica_by(who, range, reverse, &mut |who, part| {
+            self.page(who, part, reverse, rows_max, bytes_max)
+        })
+    }
+
+    /// The same, however the rows are read.
+    pub(crate) fn scan_as_replica_by(
+        &self,
+        who: ReadAs,
+        range: &KeyRange,
+        reverse: bool,
+        read: &mut ReadPage<'_>,
+    ) -> Result<Page, Error> {
         let here = {
             let mut g = self.lock();
             let first = match reverse {
@@ -260,7 +273,8 @@ impl Shard {
             self.may_follow(&mut g, who, &here)?;
             here
         };
-        let page = self.page_of(who, range, &here, reverse, rows_max, bytes_max)?;
+        let mut page = read(who, &here)?;
+        page.rest = join(page.rest, outside(range, &here, reverse), reverse);
         self.followed(who)?;
         Ok(page)
     }

@@ -20,6 +20,7 @@ mod apply;
 mod body;
 pub mod changes;
 pub mod command;
+mod compute;
 mod config;
 mod deferral;
 mod duties;

@@ -36,6 +36,9 @@ pub(crate) enum Step<T> {
     Limit(Timestamp),
 }
 
+/// Reads the first rows of a range within one shard.
+pub(crate) type ReadPage<'a> = dyn FnMut(ReadAs, &KeyRange) -> Result<Page, Error> + 'a;
+
 pub(crate) fn storage(e: isochrone_storage::Error) -> Error {
     match e {
         isochrone_storage::Error::OutOfMemory(e) => Error::OutOfMemory(e),
@@ -146,6 +149,17 @@ impl Shard {
         rows_max: usize,
         bytes_max: usize,
     ) -> Result<Step<Page>, Error> {
+        self.scan_by(who, range, reverse, &mut |who, part| self.page(who, part, reverse, rows_max, bytes_max))
+    }
+
+    /// The same, however the rows are read. What the last call of `read` saw is what counts.
+    pub(crate) fn scan_by(
+        &self,
+        who: ReadAs,
+        range: &KeyRange,
+        reverse: bool,
+        read: &mut ReadPage<'_>,
+    ) -> Result<Step<Page>, Error> {
         let (here, visible, window) = {
             let mut g = self.lock();
             let g = &mut *g;
@@ -164,7 +178,7 @@ impl Shard {
             g.meter.count(&range.start, None);
             (g.repl.range.intersect(range), g.visible, self.window(who))
         };
-        let mut page = self.page(window, &here, reverse, rows_max, bytes_max)?;
+        let mut page = read(window, &here)?;
         let looked_at = without(&here, page.rest.as_ref(), reverse);
         let (who, term, unchanged) = {
             let mut g = self.lock();
@@ -190,7 +204,7 @@ impl Shard {
             // Something became visible since: the span is recorded now, so that what is read now stays. (What is
             // in the engine and not yet counted in `visible` still stands on its keys, S2.)
             let rest = std::mem::take(&mut page).rest;
-            page = self.page(who, &looked_at, reverse, rows_max, bytes_max)?;
+            page = read(who, &looked_at)?;
             page.rest = join(page.rest, rest, reverse);
         }
         if let Some(blocked) = self.still_serving(term, who.ts)? {
@@ -200,22 +214,7 @@ impl Shard {
         Ok(Step::Done(page))
     }
 
-    /// The rows of the part `here` of a range that ends elsewhere, without a window.
-    pub(crate) fn page_of(
-        &self,
-        who: ReadAs,
-        range: &KeyRange,
-        here: &KeyRange,
-        reverse: bool,
-        rows_max: usize,
-        bytes_max: usize,
-    ) -> Result<Page, Error> {
-        let mut page = self.page(who, here, reverse, rows_max, bytes_max)?;
-        page.rest = join(page.rest, outside(range, here, reverse), reverse);
-        Ok(page)
-    }
-
-    fn page(
+    pub(crate) fn page(
         &self,
         who: ReadAs,
         here: &KeyRange,
@@ -259,7 +258,7 @@ impl Shard {
 
     /// R5 for the versions that a scan passed. A newest version beyond the window may hide one inside it: then the
     /// reader moves too, which is safe.
-    fn certain(&self, who: ReadAs, newest_seen: Timestamp) -> Result<(), Error> {
+    pub(crate) fn certain(&self, who: ReadAs, newest_seen: Timestamp) -> Result<(), Error> {
         if who.uncertain_to > who.ts && newest_seen > who.ts {
             return Err(Error::Uncertain(newest_seen.min(who.uncertain_to)));
         }
@@ -340,7 +339,7 @@ fn without(range: &KeyRange, rest: Option<&KeyRange>, reverse: bool) -> KeyRange
 }
 
 /// What of the range lies behind this shard, in the direction of the scan.
-fn outside(range: &KeyRange, here: &KeyRange, reverse: bool) -> Option<KeyRange> {
+pub(crate) fn outside(range: &KeyRange, here: &KeyRange, reverse: bool) -> Option<KeyRange> {
     let rest = if reverse {
         if here.start.is_empty() {
             return None;
@@ -356,7 +355,7 @@ fn outside(range: &KeyRange, here: &KeyRange, reverse: bool) -> Option<KeyRange>
 }
 
 /// Two neighbouring rests of one scan.
-fn join(near: Option<KeyRange>, far: Option<KeyRange>, reverse: bool) -> Option<KeyRange> {
+pub(crate) fn join(near: Option<KeyRange>, far: Option<KeyRange>, reverse: bool) -> Option<KeyRange> {
     match (near, far) {
         (Some(near), Some(far)) if reverse => Some(KeyRange { start: far.start, end: near.end }),
         (Some(near), Some(far)) => Some(KeyRange { start: near.start, end: far.end }),

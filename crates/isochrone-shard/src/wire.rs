@@ -17,8 +17,8 @@ use isochrone_base::memory::{Bound, OutOfMemory};
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, PieceNo, ShardId, Timestamp, TxnId, Value};
 
 use crate::api::{
-    AnchorReply, BoxFuture, Decision, Error, Fix, LockMode, Locked, Mode, Page, Piece, PieceId, Prepared,
-    ReadAs, ReadSpan, Record, Seen, ShardClient, Write,
+    AnchorReply, BoxFuture, Computed, Decision, Error, Fix, LockMode, Locked, Mode, Page, Piece, PieceId,
+    Prepared, ReadAs, ReadSpan, Record, Seen, ShardClient, Write,
 };
 use crate::changes::{Change, ChangeKind, ChangePage, ChangeRequest, Position};
 use crate::command::{mode_byte, mode_of, put_pieces, take_pieces};
@@ -51,6 +51,8 @@ pub enum Request {
         /// Bytes, about.
         bytes_max: u64,
     },
+    /// [`ShardClient::compute`].
+    Compute(ReadAs, KeyRange, Bytes),
     /// [`ShardClient::lock`].
     Lock {
         /// The transaction attempt.
@@ -132,6 +134,8 @@ pub enum Response {
     Seen(Option<Seen>),
     /// To `Scan`.
     Page(Page),
+    /// To `Compute`.
+    Computed(Computed),
     /// To `Changes`.
     Changes(ChangePage),
     /// To `Lock`.
@@ -360,7 +364,7 @@ impl Request {
     fn version(&self) -> u8 {
         match self {
             Request::Fix(_) | Request::Alive(_) | Request::LockMany { .. } => VERSION_STAGED,
-            Request::Changes(_) => VERSION_STAGED,
+            Request::Compute(..) | Request::Changes(_) => VERSION_STAGED,
             Request::Prepare(piece) | Request::Commit1(piece) if piece.mode == Mode::Staged => VERSION_STAGED,
             _ => VERSION,
         }
@@ -401,6 +405,12 @@ impl Request {
                 put_txn(&mut out, *txn);
                 put_list(&mut out, spans, put_span);
                 put_ts(&mut out, *ts);
+            }
+            Request::Compute(who, range, program) => {
+                out.push(0x51);
+                put_who(&mut out, *who);
+                put_range(&mut out, range);
+                put_bytes(&mut out, program);
             }
             Request::Changes(request) => {
                 out.push(0x50);
@@ -488,6 +498,7 @@ impl Request {
                 interval: take_position(r)?..take_position(r)?,
                 resume: r.ts()?,
             }),
+            0x51 => Request::Compute(take_who(r)?, take_range(r)?, r.bytes()?),
             6 => Request::Prepare(take_piece(r)?),
             7 => Request::Commit1(take_piece(r)?),
             8 => Request::Decide { anchor: take_id(r)?, decision: take_decision(r)? },
@@ -522,7 +533,7 @@ impl Request {
         let first = |p: &'_ Piece| p.pieces.iter().position(|x| x.piece == p.piece);
         match self {
             Request::Get { key, .. } | Request::Lock { key, .. } => key,
-            Request::Scan { range, .. } => &range.start,
+            Request::Compute(_, range, _) | Request::Scan { range, .. } => &range.start,
             Request::Changes(request) => request.key(),
             Request::Unlock { keys, .. } | Request::LockMany { keys, .. } => {
                 keys.first().map_or(&[], Vec::as_slice)
@@ -563,6 +574,9 @@ impl Request {
                     Response::Done
                 }
                 Request::Validate { txn, spans, ts } => answer(client.validate(txn, spans, ts).await, done),
+                Request::Compute(who, range, program) => {
+                    answer(client.compute(who, &range, program).await, Response::Computed)
+                }
                 Request::Changes(request) => answer(client.changes(&request).await, Response::Changes),
                 Request::Prepare(piece) => answer(client.prepare(piece).await, Response::Prepared),
                 Request::Commit1(piece) => answer(client.commit1(piece).await, Response::Prepared),
@@ -674,6 +688,7 @@ impl Response {
             Response::Prepared(Prepared::Staged)
             | Response::EachLocked(_)
             | Response::Changes(_)
+            | Response::Computed(_)
             | Response::Anchor(AnchorReply::Alive)
             | Response::Error(Error::OutOfMemory(_))
             | Response::Record(Record::Staged) => VERSION_STAGED,
@@ -706,6 +721,13 @@ impl Response {
                 });
                 put_option(&mut out, page.rest.as_ref(), put_range);
                 put_ts(&mut out, page.newest);
+            }
+            Response::Computed(computed) => {
+                out.push(0x51);
+                put_bytes(&mut out, &computed.output);
+                put_u64(&mut out, computed.rows.into());
+                put_list(&mut out, &computed.cuts, |out, key| put_bytes(out, key));
+                put_ts(&mut out, computed.newest);
             }
             Response::Changes(page) => {
                 out.push(0x50);
@@ -808,6 +830,12 @@ impl Response {
                 changes: take_list(r, 13, take_change)?,
                 resume: take_option(r, |r| Ok((r.key()?, r.ts()?)))?,
             }),
+            0x51 => Response::Computed(Computed {
+                output: r.bytes()?,
+                rows: r.u32()?,
+                cuts: take_list(r, 1, Reader::key)?,
+                newest: r.ts()?,
+            }),
             5 => Response::Prepared(match r.u8()? {
                 1 => Prepared::At(r.ts()?),
                 2 => Prepared::Committed(r.ts()?),
@@ -844,234 +872,4 @@ impl Response {
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::collection::vec;
-    use proptest::option;
-    use proptest::prelude::*;
-
-    use super::*;
-    use crate::api::PieceRef;
-
-    fn key() -> impl Strategy<Value = Key> {
-        vec(any::<u8>(), 0..8)
-    }
-
-    fn value() -> impl Strategy<Value = Value> {
-        vec(any::<u8>(), 0..8).prop_map(Bytes::from)
-    }
-
-    fn ts() -> impl Strategy<Value = Timestamp> {
-        any::<u64>().prop_map(Timestamp)
-    }
-
-    fn txn() -> impl Strategy<Value = TxnId> {
-        any::<u128>().prop_map(TxnId)
-    }
-
-    fn range() -> impl Strategy<Value = KeyRange> {
-        (key(), key()).prop_map(|(a, b)| KeyRange::new(a, b))
-    }
-
-    fn who() -> impl Strategy<Value = ReadAs> {
-        (txn(), ts(), ts()).prop_map(|(txn, ts, uncertain_to)| ReadAs { txn, ts, uncertain_to })
-    }
-
-    fn id() -> impl Strategy<Value = PieceId> {
-        (txn(), any::<u32>(), key(), ts()).prop_map(|(txn, piece, key, deadline)| PieceId {
-            txn,
-            piece,
-            key,
-            deadline,
-        })
-    }
-
-    fn decision() -> impl Strategy<Value = Decision> {
-        option::of(ts()).prop_map(|c| c.map_or(Decision::Abort, Decision::Commit))
-    }
-
-    fn spans() -> impl Strategy<Value = Vec<ReadSpan>> {
-        vec((range(), ts()).prop_map(|(range, seen)| ReadSpan { range, seen }), 0..4)
-    }
-
-    fn refs() -> impl Strategy<Value = Vec<PieceRef>> {
-        vec((any::<u32>(), key()).prop_map(|(piece, key)| PieceRef { piece, key }), 0..4)
-    }
-
-    fn piece() -> impl Strategy<Value = Piece> {
-        let mode = prop_oneof![Just(Mode::AtMax), Just(Mode::AtCandidate), Just(Mode::Staged)];
-        let write = (key(), option::of(value()), option::of(ts())).prop_map(|(key, value, seen)| Write {
-            key,
-            value,
-            seen,
-        });
-        (id(), refs(), (any::<(u32, bool)>(), mode), ts(), ts(), vec(write, 0..4), spans()).prop_map(
-            |(id, pieces, ((anchor, validated_elsewhere), mode), candidate, max_ts, writes, validate)| {
-                Piece {
-                    txn: id.txn,
-                    piece: id.piece,
-                    pieces,
-                    anchor,
-                    candidate,
-                    mode,
-                    deadline: id.deadline,
-                    max_ts,
-                    writes,
-                    validate,
-                    validated_elsewhere,
-                }
-            },
-        )
-    }
-
-    fn request() -> impl Strategy<Value = Request> {
-        let scan = (who(), range(), any::<(bool, u64, u64)>()).prop_map(
-            |(who, range, (reverse, rows_max, bytes_max))| Request::Scan {
-                who,
-                range,
-                reverse,
-                rows_max,
-                bytes_max,
-            },
-        );
-        let lock = (txn(), key(), 0..4usize, ts(), any::<u64>()).prop_map(|(txn, key, mode, read_ts, ns)| {
-            let (mode, wait_max) = (LockMode::ALL[mode], Duration::from_nanos(ns));
-            Request::Lock { txn, key, mode, read_ts, wait_max }
-        });
-        prop_oneof![
-            (who(), key()).prop_map(|(who, key)| Request::Get { who, key }),
-            scan,
-            lock,
-            (txn(), vec(key(), 0..4), ts()).prop_map(|(txn, keys, read_ts)| Request::LockMany {
-                escalate: keys.len() > 1,
-                txn,
-                keys,
-                mode: LockMode::Update,
-                read_ts
-            }),
-            (txn(), vec(key(), 0..4)).prop_map(|(txn, keys)| Request::Unlock { txn, keys }),
-            (txn(), spans(), ts()).prop_map(|(txn, spans, ts)| Request::Validate { txn, spans, ts }),
-            piece().prop_map(Request::Prepare),
-            piece().prop_map(Request::Commit1),
-            (id(), decision()).prop_map(|(anchor, decision)| Request::Decide { anchor, decision }),
-            id().prop_map(Request::Ask),
-            (id(), decision()).prop_map(|(piece, decision)| Request::Resolve { piece, decision }),
-            id().prop_map(Request::Probe),
-            id().prop_map(Request::Acked),
-            (id(), ts(), ts(), refs()).prop_map(|(id, candidate, max_ts, pieces)| Request::Fix(Fix {
-                id,
-                candidate,
-                max_ts,
-                pieces
-            })),
-            id().prop_map(Request::Alive),
-        ]
-    }
-
-    fn error() -> impl Strategy<Value = Error> {
-        prop_oneof![
-            ts().prop_map(Error::Uncertain),
-            ".*".prop_map(Error::Conflict),
-            Just(Error::Deadlock),
-            any::<(usize, usize)>().prop_map(|(asked, limit)| Error::OutOfMemory(OutOfMemory {
-                asked,
-                limit,
-                of: Bound::Node
-            })),
-            any::<u64>().prop_map(|ns| Error::LockTimeout(Duration::from_nanos(ns))),
-            (ts(), ts()).prop_map(|(ts, threshold)| Error::BelowThreshold { ts, threshold }),
-            ".*".prop_map(Error::NotServed),
-            (any::<u64>(), option::of(any::<u32>()))
-                .prop_map(|(s, n)| Error::NotLeader { shard: ShardId(s), leader: n.map(NodeId) }),
-            ".*".prop_map(Error::Ambiguous),
-            ".*".prop_map(Error::Invalid),
-            ".*".prop_map(Error::Stopped),
-        ]
-    }
-
-    fn response() -> impl Strategy<Value = Response> {
-        let rows = vec((value(), value()), 0..4);
-        prop_oneof![
-            option::of((ts(), value()).prop_map(|(ts, value)| Seen { value, ts })).prop_map(Response::Seen),
-            (rows, option::of(range()), ts()).prop_map(|(rows, rest, newest)| Response::Page(Page {
-                rows,
-                rest,
-                newest
-            })),
-            vec(any::<bool>().prop_map(|waited| Locked { waited }), 0..4).prop_map(Response::EachLocked),
-            any::<bool>().prop_map(|waited| Response::Locked(Locked { waited })),
-            Just(Response::Done),
-            ts().prop_map(|p| Response::Prepared(Prepared::At(p))),
-            ts().prop_map(|c| Response::Prepared(Prepared::Committed(c))),
-            ".*".prop_map(|why| Response::Prepared(Prepared::Refused(why))),
-            Just(Response::Prepared(Prepared::OutOfRange)),
-            Just(Response::Prepared(Prepared::PastDeadline)),
-            Just(Response::Prepared(Prepared::Staged)),
-            Just(Response::Anchor(AnchorReply::Alive)),
-            Just(Response::Record(Record::Staged)),
-            decision().prop_map(|d| Response::Anchor(AnchorReply::Decided(d))),
-            Just(Response::Anchor(AnchorReply::Undecided)),
-            Just(Response::Anchor(AnchorReply::Unknown)),
-            Just(Response::Anchor(AnchorReply::Gone)),
-            Just(Response::Record(Record::None)),
-            ts().prop_map(|p| Response::Record(Record::Prepared(p))),
-            ts().prop_map(|c| Response::Record(Record::Committed(c))),
-            Just(Response::Record(Record::Aborted)),
-            error().prop_map(Response::Error),
-        ]
-    }
-
-    /// No prefix and no continuation of a message is one.
-    fn only_itself<T>(
-        bytes: &Bytes,
-        cut: prop::sample::Index,
-        decode: impl Fn(Bytes) -> Result<T, DecodeError>,
-    ) {
-        assert!(decode(bytes.slice(..cut.index(bytes.len()))).is_err());
-        let mut longer = bytes.to_vec();
-        longer.push(0);
-        assert!(decode(longer.into()).is_err());
-    }
-
-    proptest! {
-        #[test]
-        fn requests_roundtrip(request in request(), cut: prop::sample::Index) {
-            let bytes = request.encode();
-            only_itself(&bytes, cut, Request::decode);
-            prop_assert_eq!(Request::decode(bytes), Ok(request));
-        }
-
-        #[test]
-        fn responses_roundtrip(response in response(), cut: prop::sample::Index) {
-            let bytes = response.encode();
-            only_itself(&bytes, cut, Response::decode);
-            prop_assert_eq!(Response::decode(bytes), Ok(response));
-        }
-
-        #[test]
-        fn garbage_never_panics(mut b: Vec<u8>, kind in 0u8..16) {
-            let _ = (Request::decode(b.clone().into()), Response::decode(b.clone().into()));
-            b.splice(0..0, [VERSION, kind]);
-            let _ = (Request::decode(b.clone().into()), Response::decode(b.into()));
-        }
-
-        #[test]
-        fn damage_never_panics(request in request(), response in response(), at: prop::sample::Index, flip in 1u8..) {
-            let mut b = request.encode().to_vec();
-            let i = at.index(b.len());
-            b[i] ^= flip;
-            let _ = Request::decode(b.into());
-            let mut b = response.encode().to_vec();
-            let i = at.index(b.len());
-            b[i] ^= flip;
-            let _ = Response::decode(b.into());
-        }
-    }
-
-    #[test]
-    fn a_claimed_length_allocates_nothing() {
-        let mut b = vec![VERSION, 4];
-        put_txn(&mut b, TxnId(1));
-        put_u64(&mut b, u64::MAX);
-        assert_eq!(Request::decode(b.into()), Err(DecodeError::Invalid("count")));
-    }
-}
+mod tests;

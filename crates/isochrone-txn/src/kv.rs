@@ -9,7 +9,7 @@ use std::time::Duration;
 use isochrone_base::memory::OutOfMemory;
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId, Value};
 use isochrone_placement::{Spans, Target};
-pub use isochrone_shard::api::{BoxFuture, LockMode};
+pub use isochrone_shard::api::{BoxFuture, Computed, LockMode, ReadAs};
 
 use crate::changes::{Window, WindowRequest};
 
@@ -221,6 +221,17 @@ pub struct ScanOptions {
     pub rows_max: usize,
 }
 
+/// The answer to [`KvTxn::compute`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Offer {
+    /// The snapshot that was read.
+    pub who: ReadAs,
+    /// The keys that it is about.
+    pub covered: KeyRange,
+    /// What the shard said. Its cuts ascend, inside the range.
+    pub computed: Computed,
+}
+
 /// A position in a transaction's write buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Savepoint(pub usize);
@@ -265,6 +276,17 @@ pub trait KvTxn: Send {
         range: &'a KeyRange,
         options: ScanOptions,
     ) -> BoxFuture<'a, Result<Page, Error>>;
+    /// Has a shard run a program over the first rows of a range. Many may be under way, on any thread. An answer counts only after
+    /// [`KvTxn::accept`]; without one, whatever the reason, a scan reads those rows.
+    fn compute(&self, _range: KeyRange, _program: Bytes) -> BoxFuture<'static, Option<Offer>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Takes an answer as if its rows had been scanned now. False: the snapshot has moved, or the transaction has written there.
+    fn accept<'a>(&'a mut self, _offer: &'a Offer) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
+
     /// Says that [`KvTxn::get`] or [`KvTxn::queue_for`] is about to lock these rows, in this order, so that they can be locked
     /// together. A hint; it replaces the one before.
     fn announce_locks(&mut self, _keys: Vec<Key>, _lock: Lock) {}

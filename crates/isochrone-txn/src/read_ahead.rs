@@ -13,6 +13,7 @@
 
 use std::collections::BTreeMap;
 
+use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::{Key, KeyRange, Timestamp};
 use isochrone_shard::api::{Page, Seen};
 
@@ -27,8 +28,7 @@ pub(crate) const LOOKUP_ROWS_MAX: usize = 128;
 /// A scan that a window answers counts as so many point reads: opening it would cost about as much as reading twice as many rows.
 const SCAN_HITS: usize = 32;
 const INDEXES_MAX: usize = 16;
-/// The first bytes of a key name its table and index.
-const PREFIX_BYTES: usize = 9;
+
 /// Most reads between two windows that nobody uses.
 const BACKOFF_MAX: usize = 1_024;
 
@@ -51,7 +51,7 @@ pub(crate) struct ReadAhead {
 impl ReadAhead {
     /// What a read of the key at `ts` answers, if that is known. The version is at most as new as it says.
     pub fn get(&mut self, key: &[u8], ts: Timestamp) -> Option<Option<Seen>> {
-        let window = self.windows.get_mut(key.get(..PREFIX_BYTES)?)?;
+        let window = self.windows.get_mut(key.get(..INDEX_PREFIX_BYTES)?)?;
         let (_, _, page) = window.held.as_ref().filter(|(range, at, _)| *at == ts && range.contains(key))?;
         window.hits += 1;
         let found = page.rows.binary_search_by(|(k, _)| k[..].cmp(key)).ok();
@@ -60,7 +60,7 @@ impl ReadAhead {
 
     /// The same for all rows of a range, if there are at most so many. `spared`: the window was not read for this very scan.
     pub fn scan(&mut self, range: &KeyRange, ts: Timestamp, rows_max: usize, spared: bool) -> Option<Page> {
-        let window = self.windows.get_mut(range.start.get(..PREFIX_BYTES)?)?;
+        let window = self.windows.get_mut(range.start.get(..INDEX_PREFIX_BYTES)?)?;
         let (_, _, page) =
             window.held.as_ref().filter(|(held, at, _)| *at == ts && held.contains_range(range))?;
         let rows = &page.rows[page.rows.partition_point(|(key, _)| **key < *range.start)..];
@@ -74,7 +74,7 @@ impl ReadAhead {
     /// The key was not known: the range to scan and how many rows of it, if that is worth it. Never for the first `after` keys.
     pub fn plan(&mut self, key: &[u8], after: usize) -> Option<(KeyRange, usize)> {
         self.misses += 1;
-        let prefix = key.get(..PREFIX_BYTES).filter(|_| self.misses > after)?;
+        let prefix = key.get(..INDEX_PREFIX_BYTES).filter(|_| self.misses > after)?;
         if self.windows.len() < INDEXES_MAX && !self.windows.contains_key(prefix) {
             self.windows.insert(prefix.to_vec(), Window::default());
         }
@@ -94,7 +94,7 @@ impl ReadAhead {
     /// Keeps the answer to what [`ReadAhead::plan`] asked for, unless it ends with a large value.
     pub fn fill(&mut self, range: &KeyRange, ts: Timestamp, page: Page) {
         let small = page.rows.last().is_none_or(|(_, value)| value.len() <= PAGE_BYTES_MAX);
-        if let Some(window) = self.windows.get_mut(&range.start[..PREFIX_BYTES]) {
+        if let Some(window) = self.windows.get_mut(&range.start[..INDEX_PREFIX_BYTES]) {
             window.held = small.then(|| (covered(range, page.rest.as_ref(), false), ts, page));
         }
     }

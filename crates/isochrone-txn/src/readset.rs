@@ -34,7 +34,7 @@ const ITEM_BYTES: usize = 64;
 /// How many neighbours become one span.
 const JOIN: usize = 64;
 /// Items join only with items that share this many first bytes: the table and index.
-pub(crate) const INDEX_BYTES: usize = 9;
+pub(crate) const INDEX_BYTES: usize = isochrone_base::limits::INDEX_PREFIX_BYTES;
 
 /// How a row was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

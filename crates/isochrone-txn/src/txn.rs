@@ -38,13 +38,14 @@
 //! At READ COMMITTED a row read under its lock is read at a timestamp of its own, while the statement's snapshot stays:
 //! as in PostgreSQL, an UPDATE sees the newest version of the rows it waited for, and no new rows.
 
+mod pushdown;
 mod scan;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::memory::Account;
-use isochrone_base::{Key, KeyRange, Timestamp, TxnId, Value, bank, version};
+use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, Value, bank, version};
 use isochrone_shard::api::{self, BoxFuture, LockMode, ReadAs, Seen};
 use isochrone_shard::key_map::KeyMap;
 
@@ -52,7 +53,7 @@ use crate::buffer::WriteBuffer;
 use crate::commit::{stage_if_large, unlock};
 use crate::contention::Turns;
 use crate::coordinator::{Coordinator, not_committed};
-use crate::kv::{Error, Isolation, KvTxn, Lock, Page, Savepoint, ScanOptions, Snapshot, TxnOptions};
+use crate::kv::{Error, Isolation, KvTxn, Lock, Offer, Page, Savepoint, ScanOptions, Snapshot, TxnOptions};
 use crate::lock_ahead::LockAhead;
 use crate::prefetch::Prefetch;
 use crate::read_ahead::{self, ReadAhead};
@@ -659,6 +660,14 @@ impl KvTxn for Txn {
             self.start().await?;
             self.scan_at(range, options, false).await.map_err(|e| self.fail(e))
         })
+    }
+
+    fn compute(&self, range: KeyRange, program: Bytes) -> BoxFuture<'static, Option<Offer>> {
+        Box::pin(self.offer(range, program))
+    }
+
+    fn accept<'a>(&'a mut self, offer: &'a Offer) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(self.take_offer(offer))
     }
 
     fn announce_locks(&mut self, mut keys: Vec<Key>, lock: Lock) {

@@ -6,6 +6,7 @@
 //!     door       the cluster port: who is let in, and to whom what arrives belongs
 //!     router     requests for keys, to the leaders of their shards
 //!     routes     where keys live
+//!     pushdown   programs of queries, run over the rows here
 //!     liveness   records of nodes in the system keys; schema leases
 //!     quiet      the epochs that close the timestamps of quiet shards
 //!     snapshots  snapshots of shards, sent and received
@@ -38,6 +39,7 @@ pub mod liveness;
 pub mod members;
 pub mod message;
 pub(crate) mod placement;
+mod pushdown;
 mod quiet;
 pub mod router;
 mod routes;
@@ -162,6 +164,8 @@ pub struct Cluster {
     store: OnceLock<Weak<Store>>,
     runtime: tokio::runtime::Handle,
     started_ns: u64,
+    /// Permits for the programs of other nodes.
+    programs: Arc<tokio::sync::Semaphore>,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
     /// Locks that other nodes' transactions hold here, and since when.
     remote_locks: Mutex<BTreeMap<NodeId, BTreeMap<HeldLock, u64>>>,
@@ -208,6 +212,7 @@ impl Cluster {
             services: OnceLock::new(),
             store: OnceLock::new(),
             runtime: tokio::runtime::Handle::current(),
+            programs: Arc::new(tokio::sync::Semaphore::new(pushdown::RUNNING_MAX)),
             started_ns,
             peers: Mutex::new(BTreeMap::new()),
             remote_locks: Mutex::new(BTreeMap::new()),
@@ -476,7 +481,11 @@ impl Cluster {
         let key = request.key().to_vec();
         let is_counted = matches!(
             request,
-            Request::Get { .. } | Request::Scan { .. } | Request::Prepare(_) | Request::Commit1(_)
+            Request::Get { .. }
+                | Request::Scan { .. }
+                | Request::Compute(..)
+                | Request::Prepare(_)
+                | Request::Commit1(_)
         );
         if is_counted
             && self.placing.has_locality()
@@ -530,6 +539,10 @@ impl Cluster {
                 self.unlock(from, *txn, keys);
                 Response::Done
             }
+            Request::Compute(who, range, program) => self
+                .compute_for_peer(*who, range.clone(), program.clone())
+                .await
+                .map_or_else(Response::Error, Response::Computed),
             _ => request.run(&*self.local).await,
         }
     }

@@ -28,8 +28,8 @@ use isochrone_net::{CallError, Lane, Network};
 use isochrone_placement::Descriptor;
 use isochrone_shard::LocalShards;
 use isochrone_shard::api::{
-    AnchorReply, BoxFuture, Decision, Error, Fix, LockMode, Locked, Page, Piece, PieceId, Prepared, ReadAs,
-    ReadSpan, Record, Seen, ShardClient,
+    AnchorReply, BoxFuture, Computed, Decision, Error, Fix, LockMode, Locked, Page, Piece, PieceId, Prepared,
+    ReadAs, ReadSpan, Record, Seen, ShardClient,
 };
 use isochrone_shard::changes::{ChangePage, ChangeRequest};
 use isochrone_shard::wire::{Request, Response};
@@ -87,6 +87,7 @@ fn only_looks(request: &Request) -> bool {
         request,
         Request::Get { .. }
             | Request::Scan { .. }
+            | Request::Compute(..)
             | Request::Changes(_)
             | Request::Lock { .. }
             | Request::LockMany { .. }
@@ -429,6 +430,32 @@ impl ShardClient for Router {
         let (rows_max, bytes_max) = (rows_max as u64, bytes_max as u64);
         let request = Request::Scan { who, range: range.clone(), reverse, rows_max, bytes_max };
         Box::pin(async move { self.ask(&at, request, ANSWER_WAIT_MAX, expect!(Response::Page)).await })
+    }
+
+    fn compute<'a>(
+        &'a self,
+        who: ReadAs,
+        range: &'a KeyRange,
+        program: Bytes,
+    ) -> BoxFuture<'a, Result<Computed, Error>> {
+        Box::pin(async move {
+            let mut computed = match super::pushdown::compute(&self.local, who, range, program.clone()) {
+                Err(Error::NotLeader { .. } | Error::NotServed(_)) if !self.leads(&range.start) => {
+                    let request = Request::Compute(who, range.clone(), program);
+                    self.ask(&range.start, request, ANSWER_WAIT_MAX, expect!(Response::Computed)).await
+                }
+                here => here,
+            }?;
+            // The shards that follow are parts of their own.
+            while let Some(last) = computed.cuts.last().filter(|_| computed.cuts.len() < Computed::CUTS_MAX)
+                && let end = self.route_key(last).end
+                && end > *last
+                && range.contains(&end)
+            {
+                computed.cuts.push(end);
+            }
+            Ok(computed)
+        })
     }
 
     fn changes<'a>(&'a self, request: &'a ChangeRequest) -> BoxFuture<'a, Result<ChangePage, Error>> {

@@ -1,0 +1,61 @@
+//! A scan whose rows stay on this node: only what a program makes of them is answered. The shard does not know programs.
+//!
+//! Invariant
+//!   PD2  The rows are those that a scan would give, and the part that they come from is recorded as read (R4 to R6), whatever the
+//!        program keeps of them.
+//!
+//! It never waits. Whatever a scan would wait for is `Conflict`, and the caller makes that scan.
+
+use isochrone_base::{Bytes, KeyRange};
+use isochrone_storage::mvcc::{self, CopiedRows, Space};
+
+use crate::api::{Computed, Error, Page, ReadAs};
+use crate::read::{Step, storage};
+use crate::service::LocalShards;
+
+impl LocalShards {
+    /// [`crate::api::ShardClient::compute`] on the caller's thread, for some milliseconds.
+    ///
+    /// # Errors
+    /// Those of a scan; `Conflict` as the module says, at a large value, and when `program` gives nothing.
+    pub fn compute_with(
+        &self,
+        who: ReadAs,
+        range: &KeyRange,
+        program: impl FnOnce(&CopiedRows) -> Option<Bytes>,
+    ) -> Result<Computed, Error> {
+        let declined = || Error::Conflict("these rows are left to a scan".into());
+        if range.is_empty() {
+            return Err(declined());
+        }
+        let (shard, mut rows) = (self.shard_of(&range.start)?, CopiedRows::default());
+        let mut read = |who: ReadAs, part: &KeyRange| {
+            rows = CopiedRows::read(&*shard.engine.snapshot(), part, who.ts).map_err(storage)?;
+            shard.certain(who, rows.newest_seen)?;
+            if rows.next.as_ref() == Some(&part.start) {
+                return Err(declined());
+            }
+            let rest = rows.next.take().map(|start| KeyRange { start, end: part.end.clone() });
+            Ok(Page { rows: Vec::new(), rest, newest: rows.newest_seen.min(who.ts) })
+        };
+        let page = match shard.scan_by(who, range, false, &mut read) {
+            Ok(Step::Done(page)) => page,
+            Ok(Step::Blocked(_) | Step::Limit(_)) => return Err(declined()),
+            Err(e @ Error::NotLeader { .. }) => {
+                shard.scan_as_replica_by(who, range, false, &mut read).map_err(|_| e)?
+            }
+            Err(e) => return Err(e),
+        };
+        let output = program(&rows).ok_or_else(declined)?;
+        let mut cuts = Vec::new();
+        if let Some(rest) = page.rest {
+            let here = shard.range().intersect(&rest);
+            cuts.push(rest.start);
+            if !here.is_empty() {
+                let physical = shard.engine.cuts(&Space::Data.range(&here), Computed::CUTS_MAX - 1);
+                cuts.extend(physical.iter().map(|key| mvcc::user_key(key).to_vec()));
+            }
+        }
+        Ok(Computed { output, rows: rows.iter().len() as u32, cuts, newest: page.newest })
+    }
+}

@@ -1,0 +1,48 @@
+//! A transaction's reads that shards compute over. Requests run apart from the transaction, and ahead of it.
+//!
+//! Invariant
+//!   PD3  An answer is used only at the snapshot that it was read at, and only where the transaction has no write of its own (R7).
+//!        All keys that it covers enter the read set then, also those that the program dropped.
+
+use isochrone_base::{Bytes, KeyRange, version};
+
+use super::Txn;
+use crate::kv::{Error, Offer};
+
+impl Txn {
+    pub(super) fn offer(
+        &self,
+        range: KeyRange,
+        program: Bytes,
+    ) -> impl Future<Output = Option<Offer>> + use<> {
+        let who = self.who(self.read_ts, self.uncertain_to);
+        let may = self.coordinator.config.version.has(version::PUSHDOWN)
+            && self.not_before.is_none()
+            && self.spilled.is_empty();
+        let client = may.then(|| self.coordinator.client.clone());
+        async move {
+            let computed = client?.compute(who, &range, program).await.ok()?;
+            let inside = computed.cuts.iter().all(|key| *key > range.start && range.contains(key));
+            let covered =
+                KeyRange { start: range.start, end: computed.cuts.first().cloned().unwrap_or(range.end) };
+            (inside && computed.cuts.is_sorted_by(|a, b| a < b)).then_some(Offer { who, covered, computed })
+        }
+    }
+
+    pub(super) async fn take_offer(
+        &mut self,
+        Offer { who, covered, computed }: &Offer,
+    ) -> Result<bool, Error> {
+        self.start().await?;
+        let has_written = !self.spilled.is_empty() || self.buffer.range(covered).next().is_some();
+        if has_written || *who != self.who(self.read_ts, self.uncertain_to) {
+            return Ok(false);
+        }
+        if self.tracks_reads() {
+            self.reads.scanned(computed.rows as usize, &covered.start);
+            self.reads.span(covered.clone(), self.read_ts);
+        }
+        self.seen(computed.newest).await.map_err(|e| self.fail(e))?;
+        Ok(true)
+    }
+}
