@@ -64,8 +64,8 @@ fn key_columns(table: &TableDescriptor, index: &IndexDescriptor) -> Result<Vec<K
 
 /// What is wrong with a value in a column; `None`: nothing.
 pub fn damage(column: &ColumnDescriptor, value: &Datum) -> Option<String> {
-    let ty = column.ty.sql_name();
-    Some(match misfit(value, &column.ty)? {
+    let (misfit, ty) = (misfit(value, &column.ty)?, column.ty.sql_name());
+    Some(match misfit {
         Misfit::Type => {
             format!("a value of type {} in a column of type {ty}", value.natural_type().base_sql_name())
         }

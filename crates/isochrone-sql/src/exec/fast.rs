@@ -176,6 +176,23 @@ pub(crate) async fn run(
             cascade::finish(&i.writer, &mut x).await?;
             done(1)
         }
-        PlanKind::Delete(_) => Ok(None),
+        PlanKind::Delete(d) => {
+            let Some(scan) = scan_of(&d.input).filter(|_| d.locked && d.returning.is_none()) else {
+                return Ok(None);
+            };
+            x.check_cancel()?;
+            let Some(key) = key_of(scan, &x)? else { return Ok(None) };
+            let Some(value) = x.get_locked(&key, scan.lock).await? else { return done(0) };
+            let input = scan.reader.decode(&key, &value)?;
+            if let Some(f) = &scan.filter
+                && !eval_true(f, RowRef::Slice(&input), &x.cx())?
+            {
+                return done(0);
+            }
+            let old = Vec::from_iter(d.slots.iter().map(|s| input[*s].clone()));
+            dml::remove_row(&d.writer, key, &old, &mut x).await?;
+            cascade::finish(&d.writer, &mut x).await?;
+            done(1)
+        }
     }
 }

@@ -7,13 +7,13 @@
 //! What statements take in memory is estimated from their texts ([`statement_bytes`]), counted against the node's budget for
 //! as long as they live, and the cache has a small part of that.
 
+use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use isochrone_base::hash::Fnv64;
 use isochrone_base::memory::{Account, Budget, OutOfMemory};
 use isochrone_types::Type;
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHasher};
 
 use super::utility::Statement;
 use crate::face::OutputColumn;
@@ -126,13 +126,9 @@ impl Entries {
 }
 
 fn key(text: &str, declared: &[Option<Type>], stamp: u64, fingerprint: u128) -> u64 {
-    let mut h = Fnv64::default();
-    h.update(text.as_bytes());
-    h.update(&stamp.to_le_bytes());
-    h.update(&fingerprint.to_le_bytes());
-    for t in declared {
-        h.update(&t.map_or(0, Type::oid).to_le_bytes());
-    }
+    let mut h = FxHasher::default();
+    (text, stamp, fingerprint).hash(&mut h);
+    declared.iter().for_each(|t| h.write_u32(t.map_or(0, Type::oid)));
     h.finish()
 }
 

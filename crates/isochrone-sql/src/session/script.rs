@@ -22,6 +22,10 @@ pub fn statements(sql: &str) -> impl Iterator<Item = Range<usize>> {
             at < b.len() && b[at..end_of_token(b, at)].eq_ignore_ascii_case(word.as_bytes())
         };
         let (creates, mut open) = (is(start, "create"), 0usize);
+        // Most texts are one statement.
+        if i == 0 && !b.contains(&b';') {
+            end = b.len();
+        }
         while b.get(end).is_some_and(|c| *c != b';' || open > 0) {
             let next = end_of_token(b, end);
             if creates {
