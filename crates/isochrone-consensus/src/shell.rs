@@ -143,7 +143,8 @@ pub fn run(
     let thread = std::thread::Builder::new().name("store".into()).spawn(move || {
         let last_words = LastWords { inbox: inbox.clone(), fatal };
         let mut events = Vec::new();
-        let tick = store.tick();
+        let (tick, step_time) = (store.tick(), metrics::counter!(crate::metrics::STEP_TIME));
+        let mut stepped_ns = 0;
         let mut next_tick = Duration::from_nanos(clock.monotonic_ns()) + tick;
         loop {
             let ticking = store.needs_ticks();
@@ -164,11 +165,14 @@ pub fn run(
             inbox.drain(&mut events);
             let mut out = Output::default();
             // The clock is read behind the inbox: what was taken from it happened before.
-            if let Err(error) = store.step(clock.monotonic_ns(), &mut events, &mut out) {
+            let began_ns = clock.monotonic_ns();
+            if let Err(error) = store.step(began_ns, &mut events, &mut out) {
                 inbox.close(&error.to_string());
                 (last_words.fatal)(error.to_string());
                 break;
             }
+            stepped_ns += clock.monotonic_ns().saturating_sub(began_ns);
+            step_time.absolute(stepped_ns / 1_000);
             // Messages first: followers write while this node does (what waits for its disk is not among them).
             for (to, messages) in out.messages {
                 transport.send(to, messages);

@@ -116,6 +116,16 @@ async fn restart_to_heal(cluster: Arc<crate::cluster::Cluster>) {
     std::process::exit(1);
 }
 
+/// For as long as the database is there.
+async fn export_statement_times(database: std::sync::Weak<Database>) {
+    const NAME: &str = "isochrone_sql_statement_microseconds_total";
+    metrics::describe_counter!(NAME, "time of statements on a processor and in each wait event, by stage");
+    while let Some(times) = database.upgrade().map(|database| database.statement_times()) {
+        times.into_iter().for_each(|(stage, us)| metrics::counter!(NAME, "stage" => stage).absolute(us));
+        tokio::time::sleep(METRICS_FOLD_EVERY).await;
+    }
+}
+
 /// Runs a server until it is told to stop. Returns the process's exit code.
 pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     config.validate().map_err(anyhow::Error::msg)?;
@@ -256,6 +266,7 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     scheduled.context("cannot start the scheduler's thread")?;
     sessions.handle().spawn(crate::memory::trim_after_large_work(node.env.memory.clone()));
     sessions.handle().spawn(Database::keep_clean(std::sync::Arc::downgrade(&database)));
+    tokio::spawn(export_statement_times(Arc::downgrade(&database)));
     let server = pgwire::Server::new(wire, database, std::sync::Arc::new(TokioTimer), pgwire::os_secrets())?;
     drop(serves);
     let sql = turning_away.await.context("answering SQL clients panicked")??;

@@ -77,6 +77,7 @@ const MESSAGES: &[&str] = &[
 
 /// Sorted by lower-case name.
 const SETTINGS: &[Setting] = &[
+    s("admission_timeout", "10s", Kind::Duration),
     r("application_name", "", Kind::Text),
     s("array_nulls", "on", Kind::Bool),
     s("backslash_quote", "safe_encoding", Kind::Enum(&["safe_encoding", "on", "off"])),
@@ -149,6 +150,7 @@ const SETTINGS: &[Setting] = &[
     s("parallel_tuple_cost", "0.1", Kind::Float),
     s("password_encryption", "scram-sha-256", Kind::Enum(&["scram-sha-256", "md5"])),
     s("plan_cache_mode", "auto", Kind::Enum(&["auto", "force_generic_plan", "force_custom_plan"])),
+    s("pushdown_after_rows", "128", I32),
     s("quote_all_identifiers", "off", Kind::Bool),
     s("random_page_cost", "4", Kind::Float),
     s("read_freshness", "strong", Kind::Freshness),
@@ -653,6 +655,7 @@ impl Settings {
                 Some("YMD") => DateOrder::Ymd,
                 _ => DateOrder::Mdy,
             },
+            pushdown_after_rows: get("pushdown_after_rows").parse().unwrap_or(0),
             extra_float_digits: get("extra_float_digits").parse().unwrap_or(1),
             bytea_output: if get("bytea_output") == "escape" {
                 ByteaOutput::Escape
@@ -767,6 +770,12 @@ impl Settings {
     /// `idle_session_timeout`, if set.
     pub fn idle_session_timeout(&self) -> Option<Duration> {
         self.duration("idle_session_timeout")
+    }
+
+    /// `admission_timeout`, unless it is 0.
+    pub fn admission_timeout(&self) -> Option<Duration> {
+        let ms = parse_ms(&self.get_opt("admission_timeout")?)?;
+        (ms > 0).then(|| Duration::from_millis(ms as u64))
     }
 
     /// `lock_timeout`, if set.

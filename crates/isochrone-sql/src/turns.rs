@@ -21,21 +21,24 @@
 //! Failure: what neither returns nor checks keeps its thread and its permit until it is done. Before [`Processors::share`]
 //! there is no monitor (embedded databases, the simulator), and statements return after so many rows.
 
+mod admission;
 mod permits;
 
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::thread::Thread;
 use std::time::Duration;
 
 use isochrone_base::memory::{Budget, SMALL_BYTES};
-use isochrone_types::{Interrupt, Turns};
+use isochrone_env::{Clock, Env};
+use isochrone_types::{Error, Interrupt, SqlState, Turns};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use crate::session::activity::{Activity, Wait};
+use admission::{Admission, Ticket};
 use permits::{Permit, Permits};
 
 /// The monitor's period while long statements run; about the length of a turn.
@@ -67,6 +70,8 @@ pub struct Processors {
 }
 
 struct Shared {
+    count: usize,
+    admission: Admission,
     permits: Arc<Permits>,
     memory: Arc<Budget>,
     monitor: Thread,
@@ -88,18 +93,48 @@ impl Processors {
         let thread = std::thread::Builder::new()
             .name("scheduler".into())
             .spawn(move || monitor(&this, count, &runtime))?;
-        let shared = Shared { permits: Permits::new(count), memory, monitor: thread.thread().clone() };
+        let shared = Shared {
+            count,
+            admission: Admission::new(count),
+            permits: Permits::new(count),
+            memory,
+            monitor: thread.thread().clone(),
+        };
         assert!(self.shared.set(shared).is_ok(), "processors are shared once");
         Ok(())
+    }
+
+    /// How many there are; 1 before [`Processors::share`].
+    pub(crate) fn count(&self) -> usize {
+        self.shared.get().map_or(1, |shared| shared.count)
+    }
+
+    /// Runs work beside its statement, in a turn of a long one (TU1, TU4). Its first poll computes, for some milliseconds at most;
+    /// later ones only take an answer. Gives also the nanoseconds of that poll.
+    pub(crate) async fn help<F: Future>(&self, clock: &dyn Clock, work: F) -> (F::Output, u64) {
+        let permit = match self.shared.get() {
+            Some(shared) => shared.permits.request(SPENT_TICKS_MAX).await.ok(),
+            None => None,
+        };
+        let (mut work, mut turn, mut ran_ns) = (pin!(work), Some((permit, clock.monotonic_ns())), 0);
+        let output = poll_fn(|cx| {
+            let poll = work.as_mut().poll(cx);
+            if let Some((_permit, began_ns)) = turn.take() {
+                ran_ns = clock.monotonic_ns().saturating_sub(began_ns);
+            }
+            poll
+        })
+        .await;
+        (output, ran_ns)
     }
 
     fn seats(&self) -> MutexGuard<'_, Vec<(Weak<Seat>, u64)>> {
         self.seats.lock().expect("no panic while the lock is held")
     }
 
-    /// The sessions that compute for long right now, and how often the others were polled since the last sample.
-    fn sample(&self) -> (Vec<Arc<Seat>>, u64) {
-        let (mut long, mut short_polls) = (Vec::new(), 0);
+    /// The sessions that compute for long right now, how many others do, and how often those were polled since the last sample.
+    fn sample(&self) -> (Vec<Arc<Seat>>, usize, u64) {
+        let (mut long, mut short, mut short_polls) = (Vec::new(), 0, 0);
         self.seats().retain_mut(|(seat, seen)| {
             let Some(seat) = seat.upgrade() else { return false };
             let polls = seat.polls.load(Ordering::Relaxed);
@@ -112,13 +147,14 @@ impl Processors {
                 }
             }
             if seat.spent() < LIGHT_TICKS {
+                short += usize::from(running);
                 short_polls += since.div_ceil(2);
             } else if running {
                 long.push(seat);
             }
             true
         });
-        (long, short_polls)
+        (long, short, short_polls)
     }
 }
 
@@ -128,13 +164,19 @@ fn monitor(processors: &Weak<Processors>, count: usize, runtime: &Handle) {
         std::thread::park_timeout(period);
         let Some(processors) = processors.upgrade() else { return };
         let Some(shared) = processors.shared.get() else { continue };
-        let (long, short_polls) = processors.sample();
+        let (long, short, short_polls) = processors.sample();
         load = load + short_polls * LOAD_TICKS - load / LOAD_TICKS;
         let queued = shared.permits.tick(load >= count as u64 * LOAD_TICKS * LOAD_TICKS);
-        if !long.is_empty() {
+        // Long statements give way to short ones (TU4).
+        shared.admission.cheap.tick(period, count.saturating_sub(short));
+        shared.admission.costly.tick(period, count.saturating_sub(short + shared.permits.demand()));
+        let computing = queued || !long.is_empty();
+        if computing {
             // TU2: the thread that computes may have been the one that watched sockets and timers. Any other one that is
             // woken takes that over.
             drop(runtime.spawn(async {}));
+        }
+        if !long.is_empty() {
             // MEM5.
             match shared.memory.overrun().filter(|o| o.asked > o.limit / OVERRUN_PART) {
                 Some(overrun) if overrun.asked > overrun_min + SMALL_BYTES => {
@@ -145,7 +187,6 @@ fn monitor(processors: &Weak<Processors>, count: usize, runtime: &Handle) {
                 other => overrun_min = overrun_min.min(other.map_or(0, |o| o.asked)),
             }
         }
-        let computing = queued || !long.is_empty();
         idle_ticks = if computing || short_polls > 0 { 0 } else { idle_ticks.saturating_add(1) };
         period = match idle_ticks {
             _ if computing => TICK,
@@ -285,6 +326,66 @@ impl Turns for Seat {
     }
 }
 
+/// A session's standing with [`admission`].
+#[derive(Default)]
+pub(crate) struct Admitted {
+    ticket: Option<Ticket>,
+    cost_us: u64,
+    /// The session's time on a processor when its last transaction began.
+    ran_ns: u64,
+}
+
+impl Admitted {
+    /// A transaction is about to begin. False: [`Admitted::wait`] has to follow.
+    pub(crate) fn at_once(&mut self, seat: &Seat) -> bool {
+        let Some(shared) = seat.processors.shared.get().filter(|_| self.ticket.is_none()) else {
+            return true;
+        };
+        let ran_ns = seat.activity.ran_ns();
+        self.cost_us = admission::next_cost(
+            self.cost_us,
+            (ran_ns - std::mem::replace(&mut self.ran_ns, ran_ns)) / 1_000,
+        );
+        self.ticket = shared.admission.lane(self.cost_us).try_admit(self.cost_us);
+        self.ticket.is_some()
+    }
+
+    /// 53000 when it is refused (AD3).
+    pub(crate) async fn wait(
+        &mut self,
+        seat: &Seat,
+        env: &Env,
+        timeout: Option<Duration>,
+    ) -> Result<(), Error> {
+        let Some(shared) = seat.processors.shared.get() else { return Ok(()) };
+        let _wait = seat.activity.waits_for(Wait::Admission);
+        if let Some(admitted) =
+            shared.admission.lane(self.cost_us).queue(self.cost_us, env.clock.monotonic_ns(), timeout)
+        {
+            self.ticket = tokio::select! {
+                biased;
+                ticket = admitted => ticket.ok(),
+                () = env.timer.sleep(timeout.unwrap_or_default()), if timeout.is_some() => None,
+            };
+        }
+        if self.ticket.is_some() {
+            return Ok(());
+        }
+        // A refusal does not make the session cheaper.
+        self.ran_ns = self.ran_ns.saturating_sub(self.cost_us * 1_000);
+        Err(Error::new(
+            SqlState::INSUFFICIENT_RESOURCES,
+            "this node is overloaded: the transaction was not admitted",
+        )
+        .with_hint("Try again later or at another node, or raise admission_timeout."))
+    }
+
+    /// The transaction is over.
+    pub(crate) fn end(&mut self) {
+        self.ticket = None;
+    }
+}
+
 /// Ends [`Seat::compute`], after a panic as well.
 struct Running<'a>(&'a Seat, &'a Shared);
 
@@ -301,6 +402,18 @@ impl Drop for Running<'_> {
 mod tests {
     use super::*;
     use crate::session::CancelHandle;
+
+    impl Processors {
+        /// One processor, and nobody who ticks.
+        pub(crate) fn share_without_monitor(&self) {
+            let (admission, permits, memory) = (Admission::new(1), Permits::new(1), Budget::unlimited());
+            assert!(
+                self.shared
+                    .set(Shared { count: 1, admission, permits, memory, monitor: std::thread::current() })
+                    .is_ok()
+            );
+        }
+    }
 
     /// Far more sessions than threads compute without ever returning to the runtime.
     #[test]

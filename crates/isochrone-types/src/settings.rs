@@ -162,6 +162,8 @@ pub struct Settings {
     /// Start of the current transaction, in microseconds since 2000-01-01 UTC: what `now` and the input strings
     /// 'now', 'today', 'tomorrow', 'yesterday' mean. The session sets it when a transaction begins.
     pub transaction_time: i64,
+    /// `pushdown_after_rows`: a scan reads so many rows of a range itself, before the shards compute. 0: all.
+    pub pushdown_after_rows: u32,
     /// Set when the running statement is to stop.
     pub interrupt: Interrupt,
     /// What the node may hold: functions ask it before they make a large value.
@@ -183,6 +185,7 @@ impl Default for Settings {
             bytea_output: ByteaOutput::Hex,
             interval_style: IntervalStyle::Postgres,
             transaction_time: 0,
+            pushdown_after_rows: 128,
             interrupt: Interrupt::default(),
             memory: Budget::unlimited(),
             catalog: Default::default(),

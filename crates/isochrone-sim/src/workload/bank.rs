@@ -143,11 +143,16 @@ async fn move_money(
 /// SIM1, over and over.
 pub(crate) async fn auditor(world: Arc<World>, node: Arc<Gateway>) -> Result<(), Found> {
     let expected = world.books.bank.accounts as i64 * START_BALANCE;
-    while goes_on(&world) {
+    for audits in (0u64..).take_while(|_| goes_on(&world)) {
         sleep(AUDIT_EVERY).await;
         let sum = async {
             let mut client = Client::connect(&node.database).await?;
-            client.run("SELECT id, balance FROM accounts", &[]).await
+            // Every other audit is summed at the shards (PD2, PD3).
+            if audits % 2 == 0 {
+                return client.run("SELECT id, balance FROM accounts", &[]).await;
+            }
+            client.run("SET pushdown_after_rows = 1", &[]).await?;
+            client.run("SELECT count(*), sum(balance)::int8 FROM accounts", &[]).await
         };
         let rows = match sum.await {
             Ok(rows) => rows,

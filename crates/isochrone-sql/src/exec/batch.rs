@@ -115,6 +115,19 @@ impl Batch {
         self.len += 1;
     }
 
+    /// As [`Batch::push_pair`] for many rows, column by column. A row that `right` does not have is NULLs.
+    pub fn push_pairs(&mut self, left: &Batch, right: &Batch, pairs: &[(u32, u32)]) {
+        let (first, second) = self.columns.split_at_mut(left.width());
+        for (to, from) in first.iter_mut().zip(&left.columns) {
+            to.extend(pairs.iter().map(|(row, _)| from[*row as usize].clone()));
+        }
+        for (at, to) in second.iter_mut().enumerate() {
+            let from = right.columns.get(at).map_or(&[][..], Vec::as_slice);
+            to.extend(pairs.iter().map(|(_, row)| from.get(*row as usize).cloned().unwrap_or_default()));
+        }
+        self.len += pairs.len();
+    }
+
     /// Makes room for so many more rows.
     pub fn reserve(&mut self, rows: usize) {
         self.columns.iter_mut().for_each(|c| c.reserve(rows));

@@ -5,12 +5,14 @@
 use std::cmp::Ordering;
 use std::collections::VecDeque;
 
+use isochrone_types::pushdown::Output;
 use isochrone_types::{AggState, Datum, Error};
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use super::eval::{EvalCx, RowRef, at_hand, eval, eval_true};
 use super::ops::Op;
+use super::pushdown::translate;
 use super::sorter::{Sorted, Sorter, compare_values, hash_key, sorted};
 use super::{Exec, ROW_BYTES};
 use crate::plan::expr::Expr;
@@ -173,6 +175,25 @@ impl<'p> Groups<'p> {
         Ok(())
     }
 
+    /// Adds what a shard has made of some rows ([`Output::Groups`]), of so many keys.
+    fn merge(&mut self, partial: &Batch, keys: usize) -> Result<(), Error> {
+        for r in 0..partial.len() {
+            let key = (0..keys).map(|column| partial.get(column, r));
+            let hash = hash_key(key.clone());
+            let found = if keys == 0 { Some(0) } else { self.find(hash, key.clone()) };
+            let at = found.unwrap_or_else(|| self.insert(hash, key.cloned().collect()));
+            for (i, state) in self.all[at].states.iter_mut().enumerate() {
+                let [count, value] = [0, 1].map(|n| partial.get(keys + 2 * i + n, r));
+                self.unpaid += kept(&self.aggregates[i], state, std::slice::from_ref(value));
+                state.add_folded(
+                    count.as_i64().ok_or_else(|| Error::internal("a partial group has no count"))?,
+                    value,
+                )?;
+            }
+        }
+        Ok(())
+    }
+
     /// Their rows, of so many keys.
     fn finish(self, keys: usize, x: &Exec<'_>) -> Result<VecDeque<Batch>, Error> {
         drop(self.by_hash);
@@ -264,6 +285,7 @@ async fn read_input(
     for key in sets.iter().filter_map(|set| set.iter().cloned().collect::<Option<Vec<Datum>>>()) {
         groups.insert(hash_key(key.iter()), key);
     }
+    let mut may_push = sets.is_empty();
     let all_keys = [GroupingSet::new()];
     let sets = if sets.is_empty() { &all_keys } else { sets };
     // Values of the keys that are no columns.
@@ -271,7 +293,13 @@ async fn read_input(
     let (mut op, width) = (Op::new(input), input.cols.len() + keys.len() + 1);
     // Once there is no room: rows of other groups, and those that it has yet to get.
     let mut later: Option<(Sorter, Batch)> = None;
-    while let Some(b) = op.next(input, x).await? {
+    while let Some(mut b) = op.next(input, x).await? {
+        if op.pushdown().is_some_and(|scan| scan.gave_groups()) {
+            groups.merge(&std::mem::take(&mut b), keys.len())?;
+            if !groups.pay(x)? {
+                later.get_or_insert_with(|| (Sorter::by_last(width), Batch::empty(width)));
+            }
+        }
         for (r, set) in (0..b.len()).flat_map(|r| sets.iter().map(move |set| (r, set))) {
             if !set.is_empty() {
                 x.eval.settings.interrupt.check()?;
@@ -306,6 +334,14 @@ async fn read_input(
         }
         if let Some((sorter, rows)) = &mut later {
             sorter.push(std::mem::replace(rows, Batch::empty(width)), x)?;
+        }
+        match op.pushdown() {
+            // Only rows can be put off.
+            Some(scan) if later.is_some() => scan.set_output(Output::Rows),
+            Some(scan) if std::mem::take(&mut may_push) => {
+                scan.set_output(translate::groups(keys, groups.aggregates, &x.cx()).unwrap_or_default())
+            }
+            _ => {}
         }
     }
     match later {

@@ -2,6 +2,7 @@
 
 mod parts;
 
+use isochrone_types::pushdown::Bloom;
 use isochrone_types::{Datum, Error, hash};
 use rustc_hash::{FxHashMap, FxHasher};
 use std::hash::Hasher;
@@ -10,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use self::parts::{Parts, Side};
 use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use super::eval::{RowRef, eval_batch, eval_true};
-use super::key_filter::KeyFilter;
+
 use super::ops::Op;
 use super::scan::ScanRun;
 use super::sorter::{Sorted, Sorter};
@@ -26,7 +27,7 @@ const CHAIN_BYTES: usize = 40;
 /// Pairs of rows looked at between two pauses.
 const CANDIDATES_MAX: usize = 1 << 16;
 
-/// A [`KeyFilter`] of more keys would not stay in a processor's cache.
+/// A [`Bloom`] filter of more keys would not stay in a processor's cache.
 const FILTERED_KEYS_MAX: usize = 1 << 18;
 
 /// The right side's rows by the hash of their keys.
@@ -85,7 +86,7 @@ impl<'p> Join<'p> {
 
 /// A hash or loop join in progress.
 pub(crate) struct JoinRun {
-    left: Op,
+    pub(super) left: Op,
     right: Option<Batch>,
     index: Option<HashIndex>,
     right_matched: Vec<bool>,
@@ -214,7 +215,7 @@ impl JoinRun {
                 }
                 columns.push(column);
             }
-            let mut heads: FxHashMap<u64, u32> = FxHashMap::default();
+            let mut heads = FxHashMap::with_capacity_and_hasher(all.len(), Default::default());
             let mut next = vec![NONE; all.len()];
             // Backwards, so that chains run in the order of the rows.
             for r in (0..all.len()).rev() {
@@ -232,15 +233,19 @@ impl JoinRun {
         Ok(())
     }
 
-    /// Tells a long scan on the left side which values its first key has on the right side.
+    /// Tells a long scan on the left side which values its keys have on the right side.
     fn restrict_left(&mut self, left: &Node, keys: &[Expr], x: &mut Exec<'_>) -> Result<(), Error> {
-        if let (NodeOp::Scan(_), Some(index), Some(Kind::Slot(slot))) =
-            (&left.op, &self.index, keys.first().map(|k| &k.kind))
-            && left.rows > BATCH_ROWS as f64
-            && index.next.len() <= FILTERED_KEYS_MAX
-        {
-            x.state.charge(KeyFilter::bytes(index.next.len()))?;
-            self.left.restrict(left, KeyFilter::new(*slot, &index.keys[0]));
+        let Some(index) = self.index.as_ref().filter(|index| index.next.len() <= FILTERED_KEYS_MAX) else {
+            return Ok(());
+        };
+        for (key, values) in keys.iter().zip(&index.keys) {
+            if let Kind::Slot(slot) = key.kind
+                && let Some((run, scan)) = self.left.source_of(left, slot)
+                && let Some(set) = Bloom::of(values)
+            {
+                x.state.charge(set.bytes())?;
+                run.restrict(scan, slot, set);
+            }
         }
         Ok(())
     }
@@ -332,23 +337,31 @@ impl JoinRun {
                 }
             }
             x.pause(BATCH_WORK).await?;
-            self.probe(kind, residual, &mut out, x)?;
+            let pairs = self.probe(kind, residual, BATCH_ROWS - out.len(), x)?;
+            let (batch, all) =
+                self.batch.as_ref().zip(self.right.as_ref()).expect("both sides have rows at hand");
+            out.push_pairs(batch, all, &pairs);
+            self.out_numbers
+                .extend(pairs.iter().filter_map(|(row, _)| self.numbers.get(*row as usize).cloned()));
+            if self.row >= batch.len() {
+                self.batch = None;
+            }
         }
         Ok(if out.is_empty() { None } else { Some(out) })
     }
 
-    /// Goes on with the left batch until it ends or the output is full.
+    /// Goes on with the left batch until it ends or `room` pairs of rows are found. Without a partner, the second is [`NONE`].
     fn probe(
         &mut self,
         kind: JoinKind,
         residual: Option<&Expr>,
-        out: &mut Batch,
+        room: usize,
         x: &Exec<'_>,
-    ) -> Result<(), Error> {
+    ) -> Result<Vec<(u32, u32)>, Error> {
         let cx = x.cx();
         let all = self.right.as_ref().expect("the right side is built");
         let batch = self.batch.as_ref().expect("there is a batch");
-        let mut tried = 0usize;
+        let (mut pairs, mut tried) = (Vec::with_capacity(room.min(batch.len())), 0usize);
         while self.row < batch.len() {
             let keys = &self.left_keys;
             let row = self.row;
@@ -368,9 +381,9 @@ impl JoinRun {
             while at != NONE {
                 tried += 1;
                 let due = tried > 1 && x.eval.settings.interrupt.is_due();
-                if out.len() >= BATCH_ROWS || tried > CANDIDATES_MAX || due {
+                if pairs.len() >= room || tried > CANDIDATES_MAX || due {
                     self.at = Some(at);
-                    return Ok(());
+                    return Ok(pairs);
                 }
                 let r = at as usize;
                 let candidate = match &self.index {
@@ -387,8 +400,7 @@ impl JoinRun {
                     if kind == JoinKind::Full {
                         self.right_matched[r] = true;
                     }
-                    out.push_pair(batch, row, Some((all, r)));
-                    self.out_numbers.extend(self.numbers.get(row).cloned());
+                    pairs.push((row as u32, at));
                 }
                 at = match &self.index {
                     Some(index) => index.next[r],
@@ -397,25 +409,21 @@ impl JoinRun {
                 };
             }
             if !self.matched && kind != JoinKind::Inner {
-                out.push_pair(batch, row, None);
-                self.out_numbers.extend(self.numbers.get(row).cloned());
+                pairs.push((row as u32, NONE));
             }
             self.row += 1;
             self.at = None;
-            if out.len() >= BATCH_ROWS {
+            if pairs.len() >= room {
                 break;
             }
         }
-        if self.row >= batch.len() {
-            self.batch = None;
-        }
-        Ok(())
+        Ok(pairs)
     }
 }
 
 /// A lookup join in progress.
 pub(crate) struct LookupRun {
-    left: Op,
+    pub(super) left: Op,
     batch: Option<Batch>,
     row: usize,
     scan: Option<ScanRun>,

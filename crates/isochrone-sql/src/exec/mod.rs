@@ -6,7 +6,7 @@
 //!
 //! * [`eval`] expressions; `ops` operators; `scan` reading tables; `join`; `group`; `distinct` (and set operations); `sorter`, with its `runs` on disk
 //! * `function` set-returning functions; `window`; `repeat` lateral joins and recursion; `spool` rows that are read again
-//! * `memo` answers of correlated subqueries; `key_filter` a join's keys, for a scan; `decimal` quick arithmetic
+//! * `memo` answers of correlated subqueries; `pushdown` long scans, at the shards; `decimal` quick arithmetic
 //! * `dml` INSERT, UPDATE, DELETE; `fast` the short way for statements on one row
 //!
 //! Invariants
@@ -35,10 +35,11 @@ mod function;
 mod group;
 mod host;
 mod join;
-mod key_filter;
+
 mod memo;
 mod ops;
 mod postings;
+mod pushdown;
 mod repeat;
 mod row_by_row;
 mod runs;
@@ -185,6 +186,8 @@ type Visit<'v> = dyn Fn(&mut dyn FnMut(&Expr)) + Sync + 'v;
 
 /// What a batch counts in [`Exec::pause`].
 pub(crate) const BATCH_WORK: u32 = 32;
+/// So many rows of a batch count as one.
+const WORK_ROWS: usize = batch::BATCH_ROWS / BATCH_WORK as usize;
 /// Work between two turns for others, where nobody looks at the time.
 const PAUSE_WORK: u32 = 256;
 
@@ -264,6 +267,11 @@ impl Exec<'_> {
             self.check_cancel()?;
         }
         Ok(())
+    }
+
+    /// Counts rows of a batch towards the next [`Exec::pause`].
+    fn count_rows(&mut self, rows: usize) {
+        self.state.work += (rows / WORK_ROWS) as u32;
     }
 
     /// Makes sure that sequences have values for so many rows.

@@ -14,10 +14,11 @@ use super::scan::ScanRun;
 use super::sorter::SortRun;
 use super::spool::{self, HashLookupRun};
 use super::window::WindowRun;
-use super::{BATCH_WORK, Exec, kv_error, memo};
+use super::{Exec, kv_error, memo};
 use crate::parse_locks::RowWait;
 use crate::plan::expr::Expr;
-use crate::plan::node::{ApplyItem, LockTarget, Node, NodeOp};
+use crate::plan::node::{ApplyItem, LockTarget, Node, NodeOp, Scan};
+use crate::plan::rel::JoinKind;
 
 /// An operator in progress.
 pub(crate) struct Op {
@@ -101,11 +102,25 @@ impl Op {
         }
     }
 
-    /// Of a scan: rows that the filter does not admit may be left out.
-    pub(super) fn restrict(&mut self, node: &Node, keys: super::key_filter::KeyFilter) {
-        if let (Run::Scan(run), NodeOp::Scan(scan)) = (&mut self.run, &node.op) {
-            run.restrict(scan, keys);
+    /// The long scan that a slot comes from, through the probe sides of joins.
+    pub(super) fn source_of<'n>(&mut self, node: &'n Node, slot: usize) -> Option<(&mut ScanRun, &'n Scan)> {
+        match (&mut self.run, &node.op) {
+            (Run::Scan(run), NodeOp::Scan(scan)) if node.rows > BATCH_ROWS as f64 => Some((run, scan)),
+            (Run::Join(run), NodeOp::HashJoin { kind: JoinKind::Inner, left, .. })
+                if slot < left.cols.len() =>
+            {
+                run.left.source_of(left, slot)
+            }
+            (Run::Lookup(run), NodeOp::LookupJoin { left, .. }) if slot < left.cols.len() => {
+                run.left.source_of(left, slot)
+            }
+            _ => None,
         }
+    }
+
+    /// Of a scan that has turned out to be long.
+    pub(super) fn pushdown(&mut self) -> Option<&mut super::pushdown::Pushdown> {
+        if let Run::Scan(run) = &mut self.run { run.pushdown.as_deref_mut() } else { None }
     }
 
     /// The next batch, never an empty one; `None` at the end, and ever after.
@@ -120,20 +135,22 @@ impl Op {
                 x.end_reading();
                 return batch;
             }
-            x.pause(BATCH_WORK).await?;
+            x.pause(1).await?;
             x.ensure_subs(&|f| node.exprs(f)).await?;
-            if x.state.stats.is_none() {
-                return self.step(node, x).await;
-            }
-            let (started, outer) = ((x.eval.clock)(), std::mem::take(&mut x.state.spilled));
+            let began =
+                x.state.stats.is_some().then(|| ((x.eval.clock)(), std::mem::take(&mut x.state.spilled)));
             let result = self.step(node, x).await;
+            if let Ok(Some(batch)) = &result {
+                x.count_rows(batch.len());
+            }
+            let Some((started, outer)) = began else { return result };
             let elapsed = (x.eval.clock)() - started;
             let spilled = std::mem::replace(&mut x.state.spilled, outer);
             if let Some(s) = x.state.stats.as_mut().and_then(|s| s.get_mut(node.id)) {
                 s.spilled += spilled;
                 s.micros += elapsed.max(0) as u64;
                 if let Run::Scan(scan) = &mut self.run {
-                    scan.count_postings(&mut s.postings);
+                    scan.count(s);
                 }
                 if !self.loops {
                     s.loops += 1;

@@ -6,13 +6,15 @@ use isochrone_base::range::prefix_end;
 use isochrone_base::{Bytes, Key, KeyRange, Value};
 use isochrone_txn::kv::{Lock, Page, ScanOptions};
 use isochrone_types::key::encode_key;
+use isochrone_types::pushdown::Bloom;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use super::eval::{EvalCx, RowRef, eval, eval_true};
-use super::key_filter::KeyFilter;
+use super::pushdown::{Next, Pushdown};
 use super::table::TableReader;
-use super::{BATCH_WORK, Exec, kv_error};
+use super::{Exec, Host, kv_error};
+use crate::plan::NodeStats;
 use crate::plan::expr::Expr;
 use crate::plan::node::{KeyPart, Scan};
 
@@ -43,8 +45,13 @@ pub(crate) struct ScanRun {
     passed: u64,
     /// The row that is being decoded.
     row: Vec<Datum>,
-    /// Of the join that it feeds, with readers that take the key in the first of two steps.
-    keys: Option<Box<(KeyFilter, [TableReader; 2])>>,
+    /// Of the joins that it feeds, by slot; and readers that take those slots in the first of two steps.
+    keys: Vec<(usize, Bloom)>,
+    key_stages: Option<Box<[TableReader; 2]>>,
+    /// Once a range has turned out to be long.
+    pub(super) pushdown: Option<Box<Pushdown>>,
+    /// Of [`Pushdown::read`], what [`ScanRun::count`] has told.
+    told: u64,
 }
 
 /// A value as the key column's type; `None` when no value of that type equals it.
@@ -87,23 +94,37 @@ pub(super) async fn read_page(
         .map_err(kv_error)
 }
 
+/// Should the shards go on with a scan that has read so many rows? One that may end early is slower to read ahead.
+fn is_for_shards(scan: &Scan, read: u64, x: &Exec<'_>) -> bool {
+    let after = u64::from(x.eval.settings.pushdown_after_rows) * if scan.first_rows { 16 } else { 1 };
+    (1..=read).contains(&after) && !scan.reverse && !scan.peek && !matches!(x.txn, Host::Detached(..))
+}
+
 impl ScanRun {
-    /// Adds the entries of an inverted index and the rows that were read since the last call.
-    pub fn count_postings(&mut self, (entries, rows): &mut (u64, u64)) {
-        *entries += self.postings.as_mut().map_or(0, |p| std::mem::take(&mut p.entries));
-        *rows += std::mem::take(&mut self.taken);
+    /// Adds what it has done since the last call, beside giving batches.
+    pub fn count(&mut self, stats: &mut NodeStats) {
+        stats.postings.0 += self.postings.as_mut().map_or(0, |p| std::mem::take(&mut p.entries));
+        stats.postings.1 += std::mem::take(&mut self.taken);
+        if let Some(pushdown) = &mut self.pushdown {
+            stats.at_shards += pushdown.read - std::mem::replace(&mut self.told, pushdown.read);
+            stats.rows += std::mem::take(&mut pushdown.reduced);
+        }
     }
 
-    /// From now on, rows that this does not admit may be left out.
-    pub(super) fn restrict(&mut self, scan: &Scan, keys: KeyFilter) {
-        let stages = scan.reader.in_stages(scan.filter.as_ref(), Some(keys.slot));
-        self.keys = Some(Box::new((keys, stages)));
+    /// From now on, rows whose value in this slot is not admitted may be left out.
+    pub(super) fn restrict(&mut self, scan: &Scan, slot: usize, keys: Bloom) {
+        self.keys.push((slot, keys));
+        let slots = self.keys.iter().map(|(slot, _)| *slot);
+        self.key_stages = Some(Box::new(scan.reader.in_stages(scan.filter.as_ref(), slots)));
     }
 
     /// Computes keys and ranges. `row` is what key parts see.
     fn open(&mut self, scan: &Scan, row: RowRef<'_>, x: &Exec<'_>) -> Result<(), Error> {
         self.opened = true;
         self.page = if scan.first_rows { FIRST_PAGE_ROWS } else { 4 * FIRST_PAGE_ROWS };
+        if let rows @ 1.. = x.eval.settings.pushdown_after_rows {
+            self.page = self.page.min(rows as usize);
+        }
         self.row.resize(scan.columns.len(), Datum::Null);
         if !scan.searches.is_empty() {
             self.postings = super::postings::Postings::open(scan, row, x)?.map(Box::new);
@@ -217,10 +238,11 @@ impl ScanRun {
         let is_direct =
             scan.index == 0 || scan.covering || !scan.searches.is_empty() && self.postings.is_none();
         while out.is_empty() {
-            x.pause(BATCH_WORK).await?;
+            x.pause(1).await?;
             if !self.points.is_empty() {
                 while out.len() < BATCH_ROWS && bytes < BATCH_BYTES {
                     let Some(key) = self.points.pop_front() else { break };
+                    x.state.work += 1;
                     let found = match scan.peek {
                         true => x.txn.peek(&key).await,
                         false => Ok(x.get_locked(&key, scan.lock).await?),
@@ -261,20 +283,33 @@ impl ScanRun {
             if !out.is_empty() {
                 break;
             }
+            if let Some(pushdown) = &mut self.pushdown {
+                match Box::pin(pushdown.next(scan, &self.keys, x)).await? {
+                    Next::Batch(batch) => return Ok(Some(batch)),
+                    Next::Scan(rest) => rest.into_iter().for_each(|rest| self.ranges.push_front(rest)),
+                }
+            }
             let Some(range) = self.ranges.pop_front() else {
-                if self.read as f64 > scan.table_rows * OUTGROWN_FACTOR + OUTGROWN_ROWS
+                let read = (self.read + self.pushdown.as_ref().map_or(0, |pushdown| pushdown.read)) as f64;
+                if read > scan.table_rows * OUTGROWN_FACTOR + OUTGROWN_ROWS
                     && let Some(names) = x.catalog.names()
                 {
-                    names.db.statistics.outgrown(&scan.table, self.read as f64);
+                    names.db.statistics.outgrown(&scan.table, read);
                 }
                 return Ok(None);
             };
-            let page = read_page(scan, &range, self.page, x).await?;
+            let Page { rows, mut rest } = read_page(scan, &range, self.page, x).await?;
             self.page = (self.page * 4).min(BATCH_ROWS);
-            if let Some(rest) = page.rest {
+            x.count_rows(rows.len());
+            if is_direct
+                && let Some(long) = rest.take_if(|_| is_for_shards(scan, self.read + rows.len() as u64, x))
+            {
+                rest = self.pushdown.get_or_insert_default().take(long);
+            }
+            if let Some(rest) = rest {
                 self.ranges.push_front(rest);
             }
-            self.rows = page.rows.into_iter();
+            self.rows = rows.into_iter();
         }
         Ok(Some(out))
     }
@@ -287,6 +322,7 @@ impl ScanRun {
         out: &mut Batch,
         x: &mut Exec<'_>,
     ) -> Result<usize, Error> {
+        x.state.work += 1;
         let primary = [&scan.reader.primary_prefix, entry].concat();
         let found = match scan.peek {
             true => x.txn.peek(&primary).await,
@@ -315,11 +351,11 @@ impl ScanRun {
         self.taken += 1;
         self.read += 1;
         // Two passes over a row pay while most rows fail.
-        let keys = self.keys.as_deref();
+
         let stages =
-            keys.map(|(_, stages)| stages).or(scan.stages.as_ref()).filter(|_| self.passed * 2 < self.read);
+            self.key_stages.as_deref().or(scan.stages.as_ref()).filter(|_| self.passed * 2 < self.read);
         stages.map_or(&scan.reader, |[first, _]| first).decode_into(key, value, &mut self.row)?;
-        if keys.is_some_and(|(keys, _)| !keys.admits(&self.row)) {
+        if !self.keys.iter().all(|(slot, keys)| keys.admits(&self.row[*slot])) {
             return Ok(0);
         }
         if let Some(f) = &scan.filter

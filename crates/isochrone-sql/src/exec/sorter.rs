@@ -275,9 +275,15 @@ async fn sort(input: &Node, keys: &[SortNodeKey], wanted: usize, x: &mut Exec<'_
         by.push(SortKey { slot, desc: key.desc, nulls_first: key.nulls_first });
     }
     let (mut op, mut sorter) = (Op::new(input), Sorter::new(input.cols.len() + computed.len(), by, wanted));
+    let mut may_push = wanted <= BATCH_ROWS;
     while wanted > 0
         && let Some(mut batch) = op.next(input, x).await?
     {
+        if let Some(scan) = op.pushdown()
+            && std::mem::take(&mut may_push)
+        {
+            scan.set_output(super::pushdown::translate::first(keys, wanted, &x.cx()).unwrap_or_default());
+        }
         for expr in &computed {
             batch.push_column(eval_batch(expr, &batch, &x.cx())?);
         }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use isochrone_base::keyspace::index_prefix;
 use isochrone_types::key::decode_key;
-use isochrone_types::row::decode_row_or;
+use isochrone_types::pushdown::Column;
+use isochrone_types::row::{decode_row_or, is_storable};
 use isochrone_types::{Datum, Error, Type};
 
 use crate::bind::formula::{Formula, Yields};
@@ -102,14 +103,33 @@ impl TableReader {
         Ok(row)
     }
 
-    /// Two readers that fill one row: the first has the columns of a filter, and one `more`; the second has the others.
-    pub fn in_stages(&self, filter: Option<&Expr>, more: Option<usize>) -> [TableReader; 2] {
+    /// Two readers that fill one row: the first has the columns of a filter, and some `more`; the second has the others.
+    pub fn in_stages(
+        &self,
+        filter: Option<&Expr>,
+        more: impl IntoIterator<Item = usize>,
+    ) -> [TableReader; 2] {
         let mut early = BTreeSet::from_iter(more);
         if let Some(filter) = filter {
             filter
                 .visit(&mut |e| early.extend(if let Kind::Slot(slot) = e.kind { Some(slot) } else { None }));
         }
         [true, false].map(|first| self.only(|slot| early.contains(&slot) == first))
+    }
+
+    /// Where its columns lie, for a program. `None`: it cannot be told.
+    pub(super) fn places(&self) -> Option<Vec<Column>> {
+        let place = |(slot, absent): (usize, &Datum)| {
+            let parts = |key: &[KeyColumn]| {
+                let last = key.iter().position(|(.., to)| *to == Some(slot))?;
+                Some(key[..=last].iter().map(|(ty, desc, _)| (*ty, *desc)).collect())
+            };
+            match self.wanted.iter().find(|(_, to)| *to == slot && !self.covering) {
+                Some((id, _)) => is_storable(absent).then(|| Column::Stored(*id, absent.clone())),
+                None => parts(&self.key).map(Column::Key).or_else(|| parts(&self.entry).map(Column::Entry)),
+            }
+        };
+        self.absent.iter().enumerate().map(place).collect()
     }
 
     fn only(&self, wanted: impl Fn(usize) -> bool) -> TableReader {

@@ -23,6 +23,8 @@ pub struct NodeStats {
     pub loops: u64,
     /// Entries of an inverted index that it read, and the rows that they led to.
     pub postings: (u64, u64),
+    /// Rows that shards computed over in its place.
+    pub at_shards: u64,
     /// Bytes that it wrote to temporary files.
     pub spilled: u64,
     /// Microseconds spent, by the clock of the evaluation context.
@@ -232,6 +234,11 @@ impl Printer<'_> {
         match &n.op {
             NodeOp::Scan(s) => {
                 self.scan_details(s, depth);
+                if let Some(stats) =
+                    self.stats.and_then(|all| all.get(n.id)).filter(|stats| stats.at_shards > 0)
+                {
+                    self.detail(depth, format!("Rows Read at Shards: {}", stats.at_shards));
+                }
                 if let Some(stats) =
                     self.stats.and_then(|all| all.get(n.id)).filter(|_| !s.searches.is_empty())
                 {

@@ -23,8 +23,8 @@ const LEAVES_MAX: usize = 128;
 /// What a lookup costs beside its scan.
 const LOOKUP_COST: f64 = 2.0;
 /// What the store takes to find a key, and to open a range, in rows of a scan.
-const POINT_SEEK_COST: f64 = 5.0;
-const RANGE_SEEK_COST: f64 = 25.0;
+const POINT_SEEK_COST: f64 = 15.0;
+const RANGE_SEEK_COST: f64 = 75.0;
 /// So many lookups are not charged their seeks: they keep a short transaction's read set small.
 const FREE_SEEKS: f64 = 10.0;
 

@@ -8,7 +8,7 @@
 //! * `dml` INSERT, UPDATE, DELETE
 //! * `explain` plans as text
 //!
-//! Missing: statistics of expressions and of several columns, merge joins, parallel plans, evaluation at the shards.
+//! Missing: statistics of expressions and of several columns, merge joins, joins in parallel or at the shards.
 
 mod access;
 pub(crate) mod barrier;

@@ -51,10 +51,12 @@ pub enum Wait {
     Shard,
     /// Its turn on a processor.
     Processor,
+    /// Room for another transaction on an overloaded node.
+    Admission,
 }
 
 impl Wait {
-    const ALL: [Wait; 10] = [
+    const ALL: [Wait; 11] = [
         Wait::ClientRead,
         Wait::ClientWrite,
         Wait::Table,
@@ -65,6 +67,7 @@ impl Wait {
         Wait::Commit,
         Wait::Shard,
         Wait::Processor,
+        Wait::Admission,
     ];
 
     /// `wait_event_type` and `wait_event`: PostgreSQL's where it has the same wait.
@@ -80,6 +83,7 @@ impl Wait {
             Wait::Commit => ("IPC", "ShardCommit"),
             Wait::Shard => ("IPC", "ShardReply"),
             Wait::Processor => ("IPC", "ProcessorTurn"),
+            Wait::Admission => ("IPC", "Admission"),
         }
     }
 }
@@ -369,6 +373,28 @@ impl Activity {
         let ended = self.clock.monotonic_ns();
         self.waited_ns[Wait::Processor as usize].fetch_add(ended.saturating_sub(now), Relaxed);
         self.poll_ns.store(ended.max(1), Relaxed);
+    }
+
+    /// Nanoseconds that its statements kept a thread, without the poll that runs.
+    pub(crate) fn ran_ns(&self) -> u64 {
+        self.ran_ns.load(Relaxed)
+    }
+
+    /// Another thread has worked for its statement for so many nanoseconds.
+    pub(crate) fn add_processor_time(&self, ns: u64) {
+        self.ran_ns.fetch_add(ns, Relaxed);
+    }
+
+    /// Adds the microseconds of its statements: `CPU`, and each wait by its event.
+    pub(super) fn add_times(&self, to: &mut std::collections::BTreeMap<&'static str, u64>) {
+        for (stage, ns) in self
+            .waited_ns()
+            .map(|(wait, ns)| (wait.names().1, ns))
+            .into_iter()
+            .chain([("CPU", self.ran_ns())])
+        {
+            *to.entry(stage).or_default() += ns / 1_000;
+        }
     }
 
     /// For how long its statements have waited for each thing, in nanoseconds.

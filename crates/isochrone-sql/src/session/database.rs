@@ -136,6 +136,8 @@ pub struct Database {
     pub(crate) log: crate::log::NodeLog,
     pub(crate) notifier: Arc<crate::notify::Notifier>,
     sessions: Mutex<BTreeMap<i32, Arc<Activity>>>,
+    /// [`Database::statement_times`] of sessions that have ended. Locked after `sessions`.
+    past_times: Mutex<BTreeMap<&'static str, u64>>,
     next_owner: AtomicU64,
     next_pid: Mutex<i32>,
     started: i64,
@@ -164,6 +166,7 @@ impl Database {
             audit: Default::default(),
             temporary_schemas: LiveSchemas::default(),
             sessions: Mutex::default(),
+            past_times: Mutex::default(),
             next_owner: AtomicU64::new(1),
             next_pid: Mutex::new(1),
             started,
@@ -403,7 +406,18 @@ impl Database {
     }
 
     pub(super) fn forget_session(&self, pid: i32) {
-        self.sessions.lock().expect("no panic while the lock is held").remove(&pid);
+        let mut sessions = self.sessions.lock().expect("no panic while the lock is held");
+        if let Some(activity) = sessions.remove(&pid) {
+            activity.add_times(&mut self.past_times.lock().expect("no panic while the lock is held"));
+        }
+    }
+
+    /// Where the statements of all sessions have spent their time since the start, in microseconds: `CPU`, and each wait event.
+    pub fn statement_times(&self) -> BTreeMap<&'static str, u64> {
+        let sessions = self.sessions.lock().expect("no panic while the lock is held");
+        let mut times = self.past_times.lock().expect("no panic while the lock is held").clone();
+        sessions.values().for_each(|activity| activity.add_times(&mut times));
+        times
     }
 }
 

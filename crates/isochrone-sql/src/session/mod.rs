@@ -83,7 +83,7 @@ use crate::catalog::{CatalogSnapshot, Names, SessionView};
 use crate::face::{Notice, TxnStatus};
 use crate::pg_catalog::SessionShared;
 use crate::settings::Settings;
-use crate::turns::Seat;
+use crate::turns::{Admitted, Seat};
 use transaction::Txn;
 
 /// Statements a session may PREPARE, and cursors it may DECLARE; one more is refused with 53000.
@@ -112,7 +112,8 @@ pub struct Session {
     /// When the running statement arrived, in microseconds since 2000.
     statement_time: i64,
     seat: Arc<Seat>,
-    /// How long the next refusal for memory is held back.
+    admitted: Admitted,
+    /// How long the next refusal for memory or overload is held back.
     refusal_delay: std::time::Duration,
     settings: Settings,
     info: SessionInfo,
@@ -187,6 +188,7 @@ impl Session {
             sequences: Arc::new(SessionSequences::new(db.sequences().clone(), advisory.clone())),
             claims,
             advisory,
+            admitted: Admitted::default(),
             seat: Seat::new(db.processors(), &activity),
             db,
             database,

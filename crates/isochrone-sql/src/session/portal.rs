@@ -332,7 +332,10 @@ impl Session {
         } else if last {
             self.end_implicit();
         }
-        if result.as_ref().is_err_and(|e| e.sqlstate == SqlState::OUT_OF_MEMORY) {
+        if result
+            .as_ref()
+            .is_err_and(|e| [SqlState::OUT_OF_MEMORY, SqlState::INSUFFICIENT_RESOURCES].contains(&e.sqlstate))
+        {
             self.back_off().await;
         } else {
             self.refusal_delay /= 2;
@@ -344,7 +347,7 @@ impl Session {
         result
     }
 
-    /// Delays the answer to a session that is refused for memory again and again: clients that retry at once would take the
+    /// Delays the answer to a session that is refused for memory or overload again and again: clients that retry at once would take the
     /// processors from the work that fits. The first refusal is answered at once.
     async fn back_off(&mut self) {
         let next = (self.refusal_delay * 8).clamp(REFUSAL_DELAY.0, REFUSAL_DELAY.1);

@@ -92,6 +92,17 @@ impl Session {
                 "portal has been run to its end",
             ));
         }
+        let uses_tables = match &prepared.plan {
+            Some(p) => p.plan.calls || !p.plan.tables().is_empty(),
+            None => matches!(statement, Statement::Execute { .. } | Statement::Copy(_)),
+        };
+        if uses_tables
+            && self.txn.as_ref().is_none_or(|txn| txn.kv.buffered_bytes() == 0)
+            && !self.admitted.at_once(&self.seat)
+        {
+            let admitted = self.admitted.wait(&self.seat, self.db.env(), self.settings.admission_timeout());
+            Box::pin(self.cancel.guard(admitted)).await?;
+        }
         if prepared
             .plan
             .as_ref()
@@ -122,8 +133,11 @@ impl Session {
         result
     }
 
-    /// Lets others see where the session stands now.
-    pub(super) fn stands(&self) {
+    /// Lets others see where the session stands now, and have its admission if its transaction is over.
+    pub(super) fn stands(&mut self) {
+        if self.txn.is_none() {
+            self.admitted.end();
+        }
         self.activity.stands(match self.status {
             // The implicit transaction ends with the pipeline or script.
             TxnStatus::Idle if self.txn.is_some() => State::Active,
@@ -823,11 +837,25 @@ impl Session {
             (self.prepare_inner(&explain.body, "EXPLAIN", outer.parameter_types())?, outer.params.to_vec())
         };
         let mut told = Box::pin(self.explain_plan(&prepared, explain, params, began_ns)).await?;
-        // Where COMMIT waits for the clock (R24), it belongs to what the statement costs: it comes before the answer.
-        let waits = self.txn.as_ref().and_then(|t| t.waits.clone());
-        if let Some(waits) = waits.filter(|_| explain.analyze && last && self.status == TxnStatus::Idle) {
+        // The commit belongs to what the statement costs, and so does its wait for the clock (R24): they come before the answer.
+        let (waits, writes) =
+            self.txn.as_ref().map_or((None, false), |t| (t.waits.clone(), t.kv.buffered_bytes() > 0));
+        if (writes && explain.timing || waits.is_some())
+            && explain.analyze
+            && last
+            && self.status == TxnStatus::Idle
+        {
+            let began_ns = self.db.env().clock.monotonic_ns();
             self.commit().await?;
-            told.time("Commit Wait", waits.commit_us() as f64 / 1e3);
+            if writes && explain.timing {
+                told.time(
+                    "Commit Time",
+                    self.db.env().clock.monotonic_ns().saturating_sub(began_ns) as f64 / 1e6,
+                );
+            }
+            if let Some(waits) = waits {
+                told.time("Commit Wait", waits.commit_us() as f64 / 1e3);
+            }
         }
         if !explain.costs {
             told.drop_estimates();

@@ -88,6 +88,12 @@ impl Permits {
         in_use
     }
 
+    /// How many hold or await a permit.
+    pub fn demand(&self) -> usize {
+        let state = self.state();
+        state.held + state.waiting.len()
+    }
+
     /// Did the last tick find several sessions waiting that have just begun to compute?
     pub fn is_crowded(&self) -> bool {
         self.crowded.load(Ordering::Relaxed)

@@ -71,6 +71,7 @@ async fn explain_says_what_a_statement_has_waited_for() {
         "Wait PgSleep: 1000.000 ms",
         "Planning Time: 0.000 ms",
         "Execution Time: 3000.000 ms",
+        "Commit Time: 0.000 ms",
     ];
     assert_eq!(plan[plan.len() - times.len()..], times);
 }

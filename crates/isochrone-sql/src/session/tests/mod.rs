@@ -4,6 +4,7 @@
 //! `ERROR code message`, then the transaction's status when it is not idle.
 
 mod activity;
+mod admission;
 mod advisory;
 mod as_of;
 mod bulk;
