@@ -186,8 +186,6 @@ type Visit<'v> = dyn Fn(&mut dyn FnMut(&Expr)) + Sync + 'v;
 
 /// What a batch counts in [`Exec::pause`].
 pub(crate) const BATCH_WORK: u32 = 32;
-/// So many rows of a batch count as one.
-const WORK_ROWS: usize = batch::BATCH_ROWS / BATCH_WORK as usize;
 /// Work between two turns for others, where nobody looks at the time.
 const PAUSE_WORK: u32 = 256;
 
@@ -267,11 +265,6 @@ impl Exec<'_> {
             self.check_cancel()?;
         }
         Ok(())
-    }
-
-    /// Counts rows of a batch towards the next [`Exec::pause`].
-    fn count_rows(&mut self, rows: usize) {
-        self.state.work += (rows / WORK_ROWS) as u32;
     }
 
     /// Makes sure that sequences have values for so many rows.

@@ -14,7 +14,7 @@ use super::scan::ScanRun;
 use super::sorter::SortRun;
 use super::spool::{self, HashLookupRun};
 use super::window::WindowRun;
-use super::{Exec, kv_error, memo};
+use super::{BATCH_WORK, Exec, kv_error, memo};
 use crate::parse_locks::RowWait;
 use crate::plan::expr::Expr;
 use crate::plan::node::{ApplyItem, LockTarget, Node, NodeOp, Scan};
@@ -135,14 +135,11 @@ impl Op {
                 x.end_reading();
                 return batch;
             }
-            x.pause(1).await?;
+            x.pause(BATCH_WORK).await?;
             x.ensure_subs(&|f| node.exprs(f)).await?;
             let began =
                 x.state.stats.is_some().then(|| ((x.eval.clock)(), std::mem::take(&mut x.state.spilled)));
             let result = self.step(node, x).await;
-            if let Ok(Some(batch)) = &result {
-                x.count_rows(batch.len());
-            }
             let Some((started, outer)) = began else { return result };
             let elapsed = (x.eval.clock)() - started;
             let spilled = std::mem::replace(&mut x.state.spilled, outer);

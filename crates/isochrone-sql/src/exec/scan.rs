@@ -13,7 +13,7 @@ use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use super::eval::{EvalCx, RowRef, eval, eval_true};
 use super::pushdown::{Next, Pushdown};
 use super::table::TableReader;
-use super::{Exec, Host, kv_error};
+use super::{BATCH_WORK, Exec, Host, kv_error};
 use crate::plan::NodeStats;
 use crate::plan::expr::Expr;
 use crate::plan::node::{KeyPart, Scan};
@@ -238,11 +238,10 @@ impl ScanRun {
         let is_direct =
             scan.index == 0 || scan.covering || !scan.searches.is_empty() && self.postings.is_none();
         while out.is_empty() {
-            x.pause(1).await?;
+            x.pause(BATCH_WORK).await?;
             if !self.points.is_empty() {
                 while out.len() < BATCH_ROWS && bytes < BATCH_BYTES {
                     let Some(key) = self.points.pop_front() else { break };
-                    x.state.work += 1;
                     let found = match scan.peek {
                         true => x.txn.peek(&key).await,
                         false => Ok(x.get_locked(&key, scan.lock).await?),
@@ -300,7 +299,6 @@ impl ScanRun {
             };
             let Page { rows, mut rest } = read_page(scan, &range, self.page, x).await?;
             self.page = (self.page * 4).min(BATCH_ROWS);
-            x.count_rows(rows.len());
             if is_direct
                 && let Some(long) = rest.take_if(|_| is_for_shards(scan, self.read + rows.len() as u64, x))
             {
@@ -322,7 +320,6 @@ impl ScanRun {
         out: &mut Batch,
         x: &mut Exec<'_>,
     ) -> Result<usize, Error> {
-        x.state.work += 1;
         let primary = [&scan.reader.primary_prefix, entry].concat();
         let found = match scan.peek {
             true => x.txn.peek(&primary).await,
