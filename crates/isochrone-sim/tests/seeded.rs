@@ -42,6 +42,15 @@ fn a_seed_is_a_run_of_three_nodes() {
     assert_eq!(first, second, "SIM5");
 }
 
+/// The audits of a large bank are computed at the shards, through the same faults (PD2, PD3).
+#[test]
+fn sums_at_the_shards_see_one_snapshot() {
+    let large = |seed| run(Options { accounts: 300, seconds: 10, ..Options::cluster(seed) }).unwrap();
+    let reports = [1, 2, 3].map(large);
+    assert!(reports.iter().all(|report| report.audits > 0), "{reports:?}");
+    assert_eq!(reports[0], large(1), "SIM5");
+}
+
 /// The storage of a leader failed, and a node that asked it took that for its own storage's end.
 #[test]
 fn seed_23_a_stopped_leader_stops_nobody_else() {

@@ -14,6 +14,8 @@ use crate::world::{Found, World};
 
 const START_BALANCE: i64 = 1_000;
 const AUDIT_EVERY: Duration = Duration::from_millis(200);
+/// So many accounts are summed at the shards, several parts at once (PD2, PD3).
+const SUMMED_AT_SHARDS_MIN: u64 = 300;
 
 /// What the clients were told. Transfers are numbered over the whole run.
 pub(crate) struct Book {
@@ -143,12 +145,11 @@ async fn move_money(
 /// SIM1, over and over.
 pub(crate) async fn auditor(world: Arc<World>, node: Arc<Gateway>) -> Result<(), Found> {
     let expected = world.books.bank.accounts as i64 * START_BALANCE;
-    for audits in (0u64..).take_while(|_| goes_on(&world)) {
+    while goes_on(&world) {
         sleep(AUDIT_EVERY).await;
         let sum = async {
             let mut client = Client::connect(&node.database).await?;
-            // Every other audit is summed at the shards (PD2, PD3).
-            if audits % 2 == 0 {
+            if world.books.bank.accounts < SUMMED_AT_SHARDS_MIN {
                 return client.run("SELECT id, balance FROM accounts", &[]).await;
             }
             client.run("SET pushdown_after_rows = 1", &[]).await?;
