@@ -48,12 +48,12 @@ median() { # the rate and the CPU time a transaction of the median run, and the 
     END { m = int((NR + 1) / 2); print rate[m], cpu[m], 100 * errors / (count + errors) }'
 }
 
-settle() { # until Isochrone takes less than 5 % of a core, for five minutes at most
+settle() { # until Isochrone takes less than 5 % of a core a node, for five minutes at most
   local before
   use iso
   for _ in $(seq 150); do
     before=$(cpu_us "${servers[@]}"); sleep 2
-    [ $(($(cpu_us "${servers[@]}") - before)) -gt 100000 ] || return 0
+    [ $(($(cpu_us "${servers[@]}") - before)) -gt $((100000 * ${#servers[@]})) ] || return 0
   done
   echo "Isochrone is still busy; measuring anyway" >&2
 }
