@@ -241,14 +241,14 @@ async fn batch(
         for (entry, primary, unique) in codec.entries(&rows, &row, settings)? {
             settings.interrupt.check()?;
             // The row was read and is validated, so an entry that nobody can share needs no read.
-            if !unique {
+            if codec.index().inverted {
                 txn.put(entry, Some(primary)).map_err(kv_error)?;
                 continue;
             }
             match txn.get(&entry, Lock::None).await.map_err(kv_error)? {
                 Some(there) if there == primary => continue,
-                Some(_) => return Err(codec.violation(&row, settings, true)),
-                None => txn.put(entry, Some(primary)).map_err(kv_error)?,
+                Some(_) if unique => return Err(codec.violation(&row, settings, true)),
+                _ => txn.put(entry, Some(primary)).map_err(kv_error)?,
             }
         }
     }
