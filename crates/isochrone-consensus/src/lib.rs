@@ -36,6 +36,7 @@
 //!   C13  A group that a split created here is created again after a restart: its parent's commit index is on disk before its
 //!        own entries, and the parent is neither removed nor replaced by a snapshot until it has applied that far. A blank
 //!        replica in its place would refuse its vote to shorter logs, and could not lead.
+//!   C14  Merging and delaying appends changes no log (see the module `outbox`).
 //!
 //! How it fails: C9's doubt is not in the log; a node that is started again before it is over has to be told again
 //! ([`GroupStatus::doubtful`]). A group without a leader gets none while one voter is missing and another in doubt.
@@ -52,6 +53,7 @@ mod lease;
 pub mod log;
 mod membership;
 pub mod metrics;
+mod outbox;
 mod pace;
 mod replica;
 pub mod shell;

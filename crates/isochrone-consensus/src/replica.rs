@@ -567,7 +567,7 @@ impl Replica {
                 }
                 _ => {}
             }
-            out.messages.entry(to).or_default().push((self.shard, m));
+            crate::outbox::push(out.messages.entry(to).or_default(), self.shard, m);
         }
     }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use isochrone_env::Clock;
 
 use crate::log::LogBatch;
+use crate::outbox::Outbox;
 use isochrone_base::{NodeId, ShardId};
 
 use crate::{Event, Handle, Inbox, OutgoingSnapshot, Output, RaftMessage, Store};
@@ -142,21 +143,20 @@ pub fn run(
     let handle = Handle::new(inbox.clone());
     let thread = std::thread::Builder::new().name("store".into()).spawn(move || {
         let last_words = LastWords { inbox: inbox.clone(), fatal };
-        let mut events = Vec::new();
+        let (mut events, mut outbox) = (Vec::new(), Outbox::default());
         let (tick, step_time) = (store.tick(), metrics::counter!(crate::metrics::STEP_TIME));
         let mut stepped_ns = 0;
         let mut next_tick = Duration::from_nanos(clock.monotonic_ns()) + tick;
         loop {
             let ticking = store.needs_ticks();
-            let until_tick = next_tick.saturating_sub(Duration::from_nanos(clock.monotonic_ns()));
-            if ticking && until_tick.is_zero() {
+            let now = Duration::from_nanos(clock.monotonic_ns());
+            if ticking && next_tick <= now {
                 events.push(Event::Tick);
-                next_tick = Duration::from_nanos(clock.monotonic_ns()) + tick;
+                next_tick = now + tick;
             } else if !store.has_work() {
-                let woken = if ticking {
-                    wake.recv_timeout(until_tick)
-                } else {
-                    wake.recv().map_err(|_| RecvTimeoutError::Disconnected)
+                let woken = match outbox.next_due().into_iter().chain(ticking.then_some(next_tick)).min() {
+                    Some(due) => wake.recv_timeout(due.saturating_sub(now)),
+                    None => wake.recv().map_err(|_| RecvTimeoutError::Disconnected),
                 };
                 if woken == Err(RecvTimeoutError::Disconnected) {
                     break;
@@ -171,10 +171,15 @@ pub fn run(
                 (last_words.fatal)(error.to_string());
                 break;
             }
-            stepped_ns += clock.monotonic_ns().saturating_sub(began_ns);
+            let ended_ns = clock.monotonic_ns();
+            stepped_ns += ended_ns.saturating_sub(began_ns);
             step_time.absolute(stepped_ns / 1_000);
             // Messages first: followers write while this node does (what waits for its disk is not among them).
+            let now = Duration::from_nanos(ended_ns);
             for (to, messages) in out.messages {
+                outbox.add(now, to, messages);
+            }
+            for (to, messages) in outbox.take_due(if out.stop { Duration::MAX } else { now }) {
                 transport.send(to, messages);
             }
             if let Some((number, batch)) = out.log {
