@@ -45,6 +45,8 @@ struct GroupState {
     refused: Vec<(usize, Arc<Error>)>,
     /// One thread has woken the others.
     all_woken: bool,
+    /// Threads that wait. Waking costs a system call even if there is none.
+    waiting: usize,
 }
 
 impl Group {
@@ -54,18 +56,23 @@ impl Group {
             state.outcome = Some(outcome);
             state.refused = refused;
         }
+        let is_awaited = state.waiting > 0;
         drop(state);
-        self.finished.notify_one();
+        if is_awaited {
+            self.finished.notify_one();
+        }
     }
 
     fn wait(&self, place: usize) -> Outcome {
-        let state = self.state.lock().expect(UNPOISONED);
+        let mut state = self.state.lock().expect(UNPOISONED);
+        state.waiting += 1;
         let mut state = self.finished.wait_while(state, |s| s.outcome.is_none()).expect(UNPOISONED);
-        let first = !std::mem::replace(&mut state.all_woken, true);
+        state.waiting -= 1;
+        let wakes = !std::mem::replace(&mut state.all_woken, true) && state.waiting > 0;
         let refused = state.refused.iter().find(|r| r.0 == place).map(|r| Err(r.1.clone()));
         let outcome = refused.or_else(|| state.outcome.clone());
         drop(state);
-        if first {
+        if wakes {
             self.finished.notify_all();
         }
         outcome.expect("waited for it")
