@@ -31,6 +31,30 @@ pub(crate) fn since_boot_ns() -> u64 {
     u64::try_from(now).expect("it has not run for 500 years")
 }
 
+/// The processor time of one thread, which any thread of the process can read.
+#[derive(Clone, Copy, Debug)]
+pub struct ThreadClock(libc::clockid_t);
+
+impl ThreadClock {
+    /// The calling thread's, without a system call; `None` where the system has no such clock.
+    pub fn current() -> Option<ThreadClock> {
+        #[cfg(target_os = "linux")]
+        {
+            let mut id = 0;
+            // SAFETY: the thread is this one, so it lives; the pointer is to an id of ours, which outlives the call.
+            if unsafe { libc::pthread_getcpuclockid(libc::pthread_self(), &raw mut id) } == 0 {
+                return Some(ThreadClock(id));
+            }
+        }
+        None
+    }
+
+    /// Nanoseconds that the thread has been on a processor; `None` once it has ended.
+    pub fn used_ns(self) -> Option<u64> {
+        read(self.0).ok()?.try_into().ok()
+    }
+}
+
 /// Free and total bytes of a file system.
 #[allow(clippy::useless_conversion, reason = "the fields are narrower on some systems")]
 pub(crate) fn space(dir: &std::path::Path) -> Option<(u64, u64)> {

@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use isochrone_base::memory::Budget;
 
+pub use crate::kernel::ThreadClock;
 use crate::{Clock, ClockReading, Disk, DiskFile, Env, OpenMode, Random, Timer, kernel};
 
 /// The operating system's world. `clock_error_us` is the clock's error bound; 0 for a cluster of one node, whose

@@ -15,6 +15,8 @@
 //!        thread watches sockets and timers.
 //!   TU5  Finding a session out takes two ticks, which add up when many begin at once. So while several that have just begun
 //!        wait for permits, work that may be long queues before it runs ([`Seat::before_long_work`]).
+//!   TU6  A short statement is not taken for a long one because the kernel keeps its thread waiting, or because ticks meet it by
+//!        chance. On a full machine such mistakes would feed each other: they quicken the ticks and start threads.
 //!   MEM5 When the process is well above its memory limit and still grows, the long statements that run are ended (53200).
 //!        This bounds what no account counts.
 //!
@@ -32,6 +34,7 @@ use std::thread::Thread;
 use std::time::Duration;
 
 use isochrone_base::memory::{Budget, SMALL_BYTES};
+use isochrone_env::os::ThreadClock;
 use isochrone_env::{Clock, Env};
 use isochrone_types::{Error, Interrupt, SqlState, Turns};
 use tokio::runtime::Handle;
@@ -51,11 +54,15 @@ const IDLE_TICK: Duration = Duration::from_millis(500);
 const IDLE_TICKS: u32 = 250;
 /// A session that was found computing so often needs a permit. Halved with every statement.
 const LIGHT_TICKS: u32 = 2;
+/// Chance may find a short statement in so many of its polls: it is parsed, runs, gets a lock, and has committed.
+const CHANCE_POLLS: u32 = 4;
+/// A poll that is found again counts if its thread has had so many nanoseconds of a processor meanwhile.
+const COMPUTED_NS: u64 = TICK.as_nanos() as u64 / 2;
 /// More than this is not held against a session when its next statement begins.
 const SPENT_TICKS_MAX: u32 = 32;
 /// The node is busy while short statements are polled once a tick for each processor, on average over so many ticks.
 const LOAD_TICKS: u64 = 64;
-/// MEM5 spares work that has used up fewer turns: the kernel may only have kept its thread waiting.
+/// MEM5 spares work that has used up fewer turns.
 const LONG_TURNS: u32 = 4;
 /// MEM5 acts one part in so many above the limit, so that accounts are refused first.
 const OVERRUN_PART: usize = 16;
@@ -64,9 +71,28 @@ const OVERRUN_PART: usize = 16;
 #[derive(Default)]
 pub struct Processors {
     shared: OnceLock<Shared>,
-    /// With the count of polls that the last tick saw.
-    seats: Mutex<Vec<(Weak<Seat>, u64)>>,
+    seats: Mutex<Vec<(Weak<Seat>, Seen)>>,
     idle: AtomicBool,
+}
+
+/// What the monitor remembers of a session.
+#[derive(Default)]
+struct Seen {
+    polls: u64,
+    /// The processor time of its thread when it was last found computing.
+    used_ns: Option<u64>,
+}
+
+/// What one tick finds.
+#[derive(Default)]
+struct Sample {
+    /// The sessions that compute for long right now.
+    long: Vec<Arc<Seat>>,
+    /// How many others run, and how often the others were polled since the last tick.
+    short: usize,
+    short_polls: u64,
+    /// A poll has kept its thread since then, whether it computes or not.
+    thread_held: bool,
 }
 
 struct Shared {
@@ -128,33 +154,29 @@ impl Processors {
         (output, ran_ns)
     }
 
-    fn seats(&self) -> MutexGuard<'_, Vec<(Weak<Seat>, u64)>> {
+    fn seats(&self) -> MutexGuard<'_, Vec<(Weak<Seat>, Seen)>> {
         self.seats.lock().expect("no panic while the lock is held")
     }
 
-    /// The sessions that compute for long right now, how many others do, and how often those were polled since the last sample.
-    fn sample(&self) -> (Vec<Arc<Seat>>, usize, u64) {
-        let (mut long, mut short, mut short_polls) = (Vec::new(), 0, 0);
+    fn sample(&self) -> Sample {
+        let mut sample = Sample::default();
         self.seats().retain_mut(|(seat, seen)| {
             let Some(seat) = seat.upgrade() else { return false };
-            let polls = seat.polls.load(Ordering::Relaxed);
-            let (running, since) = (polls % 2 == 1, polls - std::mem::replace(seen, polls));
+            let polls = seat.polls.load(Ordering::Acquire);
+            let (running, since) = (polls % 2 == 1, polls - std::mem::replace(&mut seen.polls, polls));
             if running {
-                seat.spent.store(seat.spent().saturating_add(1), Ordering::Relaxed);
-                if since == 0 && !seat.interrupt.is_due() {
-                    seat.turns.fetch_add(1, Ordering::Relaxed);
-                    seat.interrupt.set_due(true);
-                }
+                sample.thread_held |= since == 0;
+                seat.found_running(since == 0, seen);
             }
             if seat.spent() < LIGHT_TICKS {
-                short += usize::from(running);
-                short_polls += since.div_ceil(2);
+                sample.short += usize::from(running);
+                sample.short_polls += since.div_ceil(2);
             } else if running {
-                long.push(seat);
+                sample.long.push(seat);
             }
             true
         });
-        (long, short, short_polls)
+        sample
     }
 }
 
@@ -164,14 +186,14 @@ fn monitor(processors: &Weak<Processors>, count: usize, runtime: &Handle) {
         std::thread::park_timeout(period);
         let Some(processors) = processors.upgrade() else { return };
         let Some(shared) = processors.shared.get() else { continue };
-        let (long, short, short_polls) = processors.sample();
+        let Sample { long, short, short_polls, thread_held } = processors.sample();
         load = load + short_polls * LOAD_TICKS - load / LOAD_TICKS;
         let queued = shared.permits.tick(load >= count as u64 * LOAD_TICKS * LOAD_TICKS);
         // Long statements give way to short ones (TU4).
         shared.admission.cheap.tick(period, count.saturating_sub(short));
         shared.admission.costly.tick(period, count.saturating_sub(short + shared.permits.demand()));
         let computing = queued || !long.is_empty();
-        if computing {
+        if computing || thread_held {
             // TU2: the thread that computes may have been the one that watched sockets and timers. Any other one that is
             // woken takes that over.
             drop(runtime.spawn(async {}));
@@ -187,7 +209,8 @@ fn monitor(processors: &Weak<Processors>, count: usize, runtime: &Handle) {
                 other => overrun_min = overrun_min.min(other.map_or(0, |o| o.asked)),
             }
         }
-        idle_ticks = if computing || short_polls > 0 { 0 } else { idle_ticks.saturating_add(1) };
+        idle_ticks =
+            if computing || thread_held || short_polls > 0 { 0 } else { idle_ticks.saturating_add(1) };
         period = match idle_ticks {
             _ if computing => TICK,
             0..IDLE_TICKS => SLOW_TICK,
@@ -207,6 +230,10 @@ pub struct Seat {
     polls: AtomicU64,
     /// Ticks at which it was found computing, lately.
     spent: AtomicU32,
+    /// Polls of its present work in which it was found (TU6).
+    found: AtomicU32,
+    /// Of the thread that polled it last.
+    thread: Mutex<Option<ThreadClock>>,
     /// Turns that its present work has used up.
     turns: AtomicU32,
     permit: Mutex<Option<Permit>>,
@@ -221,6 +248,8 @@ impl Seat {
             activity: activity.clone(),
             polls: AtomicU64::new(0),
             spent: AtomicU32::new(0),
+            found: AtomicU32::new(0),
+            thread: Mutex::default(),
             turns: AtomicU32::new(0),
             permit: Mutex::default(),
         });
@@ -228,7 +257,7 @@ impl Seat {
         seat.interrupt.set_turns(turns);
         // The monitor also removes the seats of sessions that are gone.
         if processors.shared.get().is_some() {
-            processors.seats().push((Arc::downgrade(&seat), 0));
+            processors.seats().push((Arc::downgrade(&seat), Seen::default()));
         }
         seat
     }
@@ -238,6 +267,7 @@ impl Seat {
     pub(crate) async fn run<F: Future>(&self, mut work: Pin<&mut F>) -> F::Output {
         let mut waiting = None;
         self.turns.store(0, Ordering::Relaxed);
+        self.found.store(0, Ordering::Relaxed);
         if self.spent() > 0 {
             self.spent.store(self.spent().min(SPENT_TICKS_MAX) / 2, Ordering::Relaxed);
             // A script or pipeline of short statements never waits by itself.
@@ -259,7 +289,8 @@ impl Seat {
     /// Runs work that cannot wait. If it takes long, it gets its turns in [`Interrupt::check`]. Calls do not nest.
     pub(crate) fn compute<R>(&self, work: impl FnOnce() -> R) -> R {
         let Some(shared) = self.processors.shared.get() else { return work() };
-        self.polls.fetch_add(1, Ordering::Relaxed);
+        *self.thread.lock().expect("no panic while the lock is held") = ThreadClock::current();
+        self.polls.fetch_add(1, Ordering::Release);
         let idle = &self.processors.idle;
         if idle.load(Ordering::Relaxed) && idle.swap(false, Ordering::Relaxed) {
             shared.monitor.unpark();
@@ -270,10 +301,30 @@ impl Seat {
 
     /// TU5; to be called inside [`Seat::run`].
     pub(crate) async fn before_long_work(&self) {
+        self.found.store(CHANCE_POLLS, Ordering::Relaxed);
         if self.spent() < LIGHT_TICKS && self.processors.shared.get().is_some_and(|s| s.permits.is_crowded())
         {
             self.spent.store(LIGHT_TICKS, Ordering::Relaxed);
             tokio::task::yield_now().await;
+        }
+    }
+
+    /// A tick finds it in a poll; `again`: in the same one as the last tick. Counts that, unless TU6 speaks against it.
+    fn found_running(&self, again: bool, seen: &mut Seen) {
+        let thread = *self.thread.lock().expect("no panic while the lock is held");
+        let used_ns = thread.and_then(ThreadClock::used_ns);
+        if again && used_ns.zip(seen.used_ns).is_some_and(|(now, before)| now < before + COMPUTED_NS) {
+            return;
+        }
+        seen.used_ns = used_ns;
+        let by_chance = !again && self.found.fetch_add(1, Ordering::Relaxed) < CHANCE_POLLS;
+        let spent = self.spent().saturating_add(1);
+        if !(by_chance && spent == LIGHT_TICKS) {
+            self.spent.store(spent, Ordering::Relaxed);
+        }
+        if again && !self.interrupt.is_due() {
+            self.turns.fetch_add(1, Ordering::Relaxed);
+            self.interrupt.set_due(true);
         }
     }
 
@@ -412,6 +463,52 @@ mod tests {
                     .set(Shared { count: 1, admission, permits, memory, monitor: std::thread::current() })
                     .is_ok()
             );
+        }
+    }
+
+    fn lone_seat() -> (Arc<Processors>, Arc<Seat>) {
+        let (processors, clock) =
+            (Arc::<Processors>::default(), Arc::new(isochrone_env::os::OsClock::new(0)));
+        processors.share_without_monitor();
+        let seat = Seat::new(
+            &processors,
+            &Activity::new(1, "root", "isochrone", clock, Arc::default(), Budget::unlimited()),
+        );
+        (processors, seat)
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn tu6_a_poll_is_long_by_its_processor_time() {
+        let (processors, seat) = lone_seat();
+        let thread = ThreadClock::current().unwrap();
+        let used_ns = || thread.used_ns().unwrap();
+        // The ticks come from the poll's own thread, which an interrupt may cost some time.
+        let is_tested = |_| {
+            seat.compute(|| {
+                seat.spent.store(0, Ordering::Relaxed);
+                let began_ns = used_ns();
+                let [.., last] = [(); 4].map(|()| processors.sample());
+                if used_ns() >= began_ns + COMPUTED_NS {
+                    return false;
+                }
+                assert!(last.thread_held && last.long.is_empty() && !seat.interrupt.is_due());
+                while used_ns() < began_ns + 2 * COMPUTED_NS {}
+                assert!(processors.sample().long.len() == 1 && seat.interrupt.is_due());
+                true
+            })
+        };
+        assert!((0..100).any(is_tested));
+    }
+
+    #[tokio::test]
+    async fn tu6_a_few_polls_may_be_found_by_chance() {
+        for (may_be_long, polls) in [(false, CHANCE_POLLS + 1), (true, LIGHT_TICKS)] {
+            let (processors, seat) = lone_seat();
+            if may_be_long {
+                seat.before_long_work().await;
+            }
+            assert_eq!((1..100).find(|_| seat.compute(|| !processors.sample().long.is_empty())), Some(polls));
         }
     }
 
