@@ -272,7 +272,10 @@ impl Pushdown {
         let Some(task) = &mut part.task else { return compiled.ask(&part.range, bytes / most, x).await };
         let done = task.await;
         part.task = None;
-        let (answer, ran_ns) = done.ok()?;
+        let (answer, ran_ns) = match done {
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            done => done.ok()?,
+        };
         x.activity.add_processor_time(ran_ns);
         answer
     }
