@@ -283,7 +283,8 @@ async fn statement(
                     Err(e) => return Ok(Err(e)),
                 }
             }
-            let upsert = "INSERT INTO lists VALUES ($1, $1, ',' || $2::text) \
+            // With SELECT it looks before it locks, which meets more conflicts. The log's workload has the other kind.
+            let upsert = "INSERT INTO lists SELECT $1::int8, $1::int8, ',' || $2::text \
                           ON CONFLICT (id) DO UPDATE SET v = lists.v || ',' || $2::text";
             if let Err(e) = client.run(upsert, &params).await {
                 return Ok(Err(e));

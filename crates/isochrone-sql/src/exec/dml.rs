@@ -24,10 +24,10 @@ use super::ops::Op;
 use super::row_by_row;
 use super::table::TableWriter;
 use super::triggers::Change;
-use super::{Exec, ROW_BYTES, cascade, kv_error};
+use super::{Exec, ROW_BYTES, cascade, conflict, kv_error};
 use crate::descriptor::TableDescriptor;
 use crate::plan::node::Exprs;
-use crate::plan::{ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, PlanKind, UpdatePlan};
+use crate::plan::{ConflictAction, DeletePlan, InsertColumn, InsertPlan, PlanKind, UpdatePlan};
 use crate::routine::Event;
 
 /// Bytes of rows that wait to be written at which a round ends.
@@ -207,45 +207,6 @@ pub(crate) async fn insert_row(writer: &TableWriter, row: &[Datum], x: &mut Exec
     put_row(writer, key, row, x).await
 }
 
-/// The key of the row that a new row conflicts with, in the index that ON CONFLICT speaks of (or any).
-async fn conflicting(
-    writer: &TableWriter,
-    conflict: &ConflictPlan,
-    row: &[Datum],
-    x: &mut Exec<'_>,
-) -> Result<Option<Key>, Error> {
-    if conflict.index.is_none_or(|i| i == 0) && !writer.table.has_row_id() {
-        let key = writer.rows.key(row)?;
-        if x.txn.get(&key, Lock::None).await.map_err(kv_error)?.is_some() {
-            return Ok(Some(key));
-        }
-    }
-    for (n, codec) in writer.indexes.iter().enumerate() {
-        if conflict.index.is_some_and(|i| i != n + 1) || !codec.index().unique {
-            continue;
-        }
-        if codec.index().deferrable {
-            return Err(Error::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "ON CONFLICT cannot use a deferrable constraint",
-            ));
-        }
-        let Some((entry, _, true)) = codec.entries(&writer.rows, row, x.eval.settings)?.next() else {
-            continue;
-        };
-        if let Some(suffix) = x.txn.get(&entry, Lock::None).await.map_err(kv_error)? {
-            return Ok(Some(primary_key(&writer.table, &suffix)));
-        }
-    }
-    Ok(None)
-}
-
-fn primary_key(table: &TableDescriptor, suffix: &Value) -> Key {
-    let mut key = isochrone_base::keyspace::index_prefix(table.table_id, 0);
-    key.extend_from_slice(suffix);
-    key
-}
-
 async fn insert(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
     let mut returned = Returned::new(p.returning.as_ref());
     let mut changed = 0;
@@ -291,13 +252,14 @@ async fn insert(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                 continue;
             }
             if let Some(c) = &p.conflict
-                && let Some(key) = conflicting(&p.writer, c, &row, x).await?
+                && let Some(existing) = conflict::find(p, c, &row, x).await?
             {
                 match &c.action {
                     ConflictAction::Nothing => {}
                     ConflictAction::Update { set, exprs, filtered } => {
                         let action = (&set[..], exprs, *filtered);
-                        let new = update_conflicting(p, key, &row, action, (&mut touched, before), x).await?;
+                        let new =
+                            conflict::update(p, existing, &row, action, (&mut touched, before), x).await?;
                         if let Some(mut new) = new {
                             // `xmax`: the transaction that locked the row.
                             new.push(Datum::Int8(i64::from((x.txn.id().0 as i32 & i32::MAX).max(1))));
@@ -318,7 +280,10 @@ async fn insert(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
                 touched.insert(key);
             }
             if !change.is_of_view() {
-                insert_row(&p.writer, &row, x).await?;
+                match conflict::first_lock(p) != Lock::None {
+                    true => put_row(&p.writer, p.writer.rows.key(&row)?, &row, x).await?,
+                    false => insert_row(&p.writer, &row, x).await?,
+                }
             }
             if x.plan.calls {
                 Box::pin(change.after([None, Some(&row)], x)).await?;
@@ -349,62 +314,6 @@ fn put_off(later: &mut Vec<Vec<Datum>>, row: Vec<Datum>, x: &mut Exec<'_>) -> Re
     x.state.charge(row.iter().map(Datum::memory_bytes).sum())?;
     later.push(row);
     Ok(())
-}
-
-/// ON CONFLICT DO UPDATE of one row; `None`: its WHERE says no.
-async fn update_conflicting(
-    p: &InsertPlan,
-    key: Key,
-    proposed: &[Datum],
-    (set, exprs, filtered): (&[usize], &Exprs, bool),
-    (touched, before): (&mut FxHashSet<Key>, Option<Savepoint>),
-    x: &mut Exec<'_>,
-) -> Result<Option<Vec<Datum>>, Error> {
-    if !touched.insert(key.clone()) {
-        return Err(Error::new(
-            SqlState::CARDINALITY_VIOLATION,
-            "ON CONFLICT DO UPDATE command cannot affect row a second time",
-        )
-        .with_hint(
-            "Ensure that no rows proposed for insertion within the same command have duplicate constrained values.",
-        ));
-    }
-    let lock = p.conflict.as_ref().map_or(Lock::Exclusive, |c| c.lock);
-    let Some(value) = x.get_locked(&key, lock).await? else {
-        return Err(Error::new(
-            SqlState::SERIALIZATION_FAILURE,
-            "could not serialize access due to concurrent delete",
-        ));
-    };
-    let old = p.writer.rows.decode(&key, &value)?;
-    let checks = match p.conflict.as_ref().and_then(|c| c.checks.split_first()) {
-        None => &p.checks[..],
-        Some(((_, visible), checks)) if x.exprs(visible, &old).await?[0].is_true() => checks,
-        Some(((name, _), _)) => return Err(check_violation(name, &old, &p.writer.table, x)),
-    };
-    let mut both = old.clone();
-    both.extend_from_slice(proposed);
-    if let Some(before) = before {
-        x.txn.hide(before);
-    }
-    let mut values = x.exprs(exprs, &both).await?;
-    x.txn.show();
-    if filtered && !values.pop().is_some_and(|v| v.is_true()) {
-        return Ok(None);
-    }
-    x.first_change(&key)?;
-    let mut new = old.clone();
-    for (at, v) in set.iter().zip(values) {
-        new[*at] = v;
-    }
-    if x.plan.calls {
-        let change = Change { writer: &p.writer, event: Event::Update, set };
-        return Ok(row_by_row::write(change, checks, &key, &old, Some(&mut new), x).await?.then_some(new));
-    }
-    check_row(&p.writer, checks, &mut new, x)?;
-    let all: Vec<usize> = (1..=p.writer.indexes.len()).collect();
-    replace_row(&p.writer, &all, true, &key, &old, &new, x).await?;
-    Ok(Some(new))
 }
 
 /// Locks the index entries of a row that changed after the statement's snapshot: they may lie in a range that was

@@ -25,6 +25,7 @@ mod branches;
 mod cascade;
 mod changes;
 mod computed;
+mod conflict;
 mod decimal;
 mod distinct;
 mod dml;
