@@ -291,6 +291,24 @@ fn the_narrowest_zone_wins_setting_by_setting() {
 }
 
 #[test]
+fn a_node_that_is_alone_splits_later_unless_a_size_was_set() {
+    let spans = BTreeMap::from([(Target::Table(TABLE), vec![table_range(103)])]);
+    for (target, size, expected) in [
+        (Target::Cluster, None, [128, 512]),
+        (Target::Cluster, Some("128MB"), [128, 128]),
+        (Target::Table(TABLE), Some("1MB"), [1, 1]),
+    ] {
+        let mut settings = Settings::default();
+        settings.set(target, "range_max_bytes", size).unwrap();
+        let policy = Policy::new(settings, &spans);
+        assert_eq!(
+            [false, true].map(|alone| policy.zone(&table_range(103).start).splits_above(alone) >> 20),
+            expected
+        );
+    }
+}
+
+#[test]
 fn bad_values_are_refused() {
     for (name, value) in [
         ("num_replicas", "2"),

@@ -157,7 +157,7 @@ impl Cluster {
                 "it has {} of {} replicas, {bytes} of at most {} bytes, {} requests a second",
                 found.at.members.voters.len(),
                 zone.replicas,
-                zone.bytes_max,
+                zone.splits_above(self.local.is_alone()),
                 found.load
             ),
         ];

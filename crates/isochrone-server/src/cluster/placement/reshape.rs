@@ -92,8 +92,8 @@ impl Cluster {
                 continue;
             };
             let shards = self.local.shards();
-            let sweeps =
-                swept_with.replace(policy.clone()).as_ref() != Some(&policy) || round % SWEEP_ROUNDS == 0;
+            let rules = (policy.clone(), self.local.is_alone());
+            let sweeps = swept_with.replace(rules.clone()) != Some(rules) || round % SWEEP_ROUNDS == 0;
             sizes.stuck.retain(|_| !sweeps);
             sizes.debt = sizes.debt.saturating_sub(MEASURED_BYTES);
             sizes.waiting.extend(if sweeps { shards.all() } else { shards.active() }.iter().map(|s| s.id()));
@@ -133,7 +133,7 @@ impl Cluster {
         if let Some(at) = usage.divides_load.filter(|at| is_hot && state.range.contains(at)) {
             return Ok(Some((at, "load")));
         }
-        let max = policy.zone(&state.range.start).bytes_max;
+        let max = policy.zone(&state.range.start).splits_above(self.local.is_alone());
         let is_due = usage.measured.is_none_or(|bytes| match bytes > max {
             true => usage.written > bytes / 2 || (may_split && !sizes.stuck.contains(&state.shard)),
             false => usage.written > (bytes / 2).min(max - bytes).max(max / 16),
