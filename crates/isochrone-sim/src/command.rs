@@ -17,6 +17,23 @@ use crate::shrink::shrink;
 use crate::workload::custom::Script;
 use crate::{Failure, Fault, Level, Options, Report, Sink, Wanted, Workload, bugs, run, run_with};
 
+/// Prints a line. When nobody reads any more, as behind `head`, the run is unfinished and ends as by SIGPIPE.
+macro_rules! say {
+    ($($line:tt)*) => {
+        if let Err(error) = std::io::Write::write_all(&mut std::io::stdout(), (format!($($line)*) + "\n").as_bytes()) {
+            stop_for(&error)
+        }
+    };
+}
+
+fn stop_for(error: &std::io::Error) -> ! {
+    if error.kind() == std::io::ErrorKind::BrokenPipe {
+        std::process::exit(141);
+    }
+    eprintln!("cannot write to standard output: {error}");
+    std::process::exit(1)
+}
+
 /// Events shown before a finding.
 const SHOWN_MAX: usize = 40;
 /// After this long without the end of any seed, those that run are named: one may never end.
@@ -102,7 +119,7 @@ struct Asked {
 pub fn command(args: &SimArgs) -> Result<i32> {
     if args.bug.as_deref() == Some("list") {
         for bug in bank::BUGS {
-            println!("{:<34} {:<14} {}", bug.name, bug.found_by.join(","), bug.what);
+            say!("{:<34} {:<14} {}", bug.name, bug.found_by.join(","), bug.what);
         }
         return Ok(0);
     }
@@ -112,17 +129,25 @@ pub fn command(args: &SimArgs) -> Result<i32> {
         _ => {}
     }
     let asked = read(args)?;
-    println!(
+    say!(
         "seed {}, {} of them; {} nodes, {} virtual seconds",
-        args.seed, args.seeds, args.nodes, args.seconds
+        args.seed,
+        args.seeds,
+        args.nodes,
+        args.seconds
     );
     if let Some(bug) = asked.bug {
-        println!("with the bug {}: {}", bug.name, bug.what);
+        say!("with the bug {}: {}", bug.name, bug.what);
     }
     let total = if args.seeds == 1 { one(args, &asked)? } else { many(args, &asked)? };
-    println!(
+    say!(
         "seed={} simulated_s={:.1} ops={} faults={} violations={} trace={:016x}",
-        args.seed, total.simulated_s, total.ops, total.faults, total.violations, total.trace
+        args.seed,
+        total.simulated_s,
+        total.ops,
+        total.faults,
+        total.violations,
+        total.trace
     );
     Ok(i32::from(total.violations > 0))
 }
@@ -249,8 +274,8 @@ fn prove_bugs(args: &SimArgs, known: bool) -> Result<i32> {
             "--bug: this is a release build, which has no bugs to put back; use `cargo run -- sim --bug all`"
         );
     }
-    println!("| bug | found by | CPU s | runs | where | without it |");
-    println!("|---|---|---|---|---|---|");
+    say!("| bug | found by | CPU s | runs | where | without it |");
+    say!("|---|---|---|---|---|---|");
     let next = AtomicU64::new(0);
     let asked: Vec<_> = bank::BUGS.iter().filter(|b| bugs::is_known(b) == known).collect();
     let cpu_max = args.cpu_seconds.map_or(bugs::CPU_MAX, Duration::from_secs);
@@ -277,14 +302,14 @@ fn prove_bugs(args: &SimArgs, known: bool) -> Result<i32> {
             let clean = if v.not_clean.is_some() { "NOT CLEAN" } else { "clean" };
             let named = if v.holds() { "" } else { " (!)" };
             let (name, s, runs) = (v.bug.name, v.cpu.as_secs_f64(), v.tries);
-            println!("| {name} | {by}{named} | {s:.1} | {runs} | {:?} {} | {clean} |", v.place.0, v.place.1);
+            say!("| {name} | {by}{named} | {s:.1} | {runs} | {:?} {} | {clean} |", v.place.0, v.place.1);
             cpu.push((v.holds(), s));
         }
         Ok(())
     })?;
     let mut found: Vec<f64> = cpu.iter().filter(|(holds, _)| *holds).map(|(_, s)| *s).collect();
     found.sort_by(f64::total_cmp);
-    println!(
+    say!(
         "{} of {} bugs found by a checker named for them; CPU seconds: median {:.1}, most {:.1}",
         found.len(),
         cpu.len(),
@@ -318,7 +343,7 @@ fn on_a_thread<T: Send>(bug: Option<&'static Bug>, work: impl FnOnce() -> T + Se
 
 fn one(args: &SimArgs, asked: &Asked) -> Result<Total> {
     let options = Options::draw(args.seed, args.nodes, args.seconds, &asked.wanted);
-    println!("{options}");
+    say!("{options}");
     let sink = match &args.trace {
         None => None,
         Some(path) => {
@@ -335,9 +360,13 @@ fn one(args: &SimArgs, asked: &Asked) -> Result<Total> {
     let mut total = Total::default();
     total.add(&ended);
     match ended {
-        Ok(report) => println!(
+        Ok(report) => say!(
             "{} transactions committed, {} aborted, {} of unknown outcome; {} ends of nodes, {} partitions",
-            report.committed, report.aborted, report.unknown, report.crashes, report.partitions
+            report.committed,
+            report.aborted,
+            report.unknown,
+            report.crashes,
+            report.partitions
         ),
         Err(failure) => show(args, asked, options, failure)?,
     }
@@ -346,21 +375,21 @@ fn one(args: &SimArgs, asked: &Asked) -> Result<Total> {
 
 fn show(args: &SimArgs, asked: &Asked, options: Options, failure: Box<Failure>) -> Result<()> {
     let (options, failure) = if args.shrink {
-        println!("{failure}\nshrinking ...");
-        let shrunk = on_a_thread(asked.bug, || shrink(options, failure, &mut |step| println!("  {step}")))?;
-        println!("smallest after {} runs:\n{}", shrunk.tries, shrunk.options);
+        say!("{failure}\nshrinking ...");
+        let shrunk = on_a_thread(asked.bug, || shrink(options, failure, &mut |step| say!("  {step}")))?;
+        say!("smallest after {} runs:\n{}", shrunk.tries, shrunk.options);
         (shrunk.options, shrunk.failure)
     } else {
         (options, failure)
     };
-    println!("\nwhat led to it (seconds, event, numbers):");
+    say!("\nwhat led to it (seconds, event, numbers):");
     for line in &failure.recent[failure.recent.len().saturating_sub(SHOWN_MAX)..] {
-        println!("{line}");
+        say!("{line}");
     }
-    println!("\nVIOLATION of {}: {failure}\n", failure.found.id);
-    println!("see it again: isochrone sim {}", again(args, &options));
+    say!("\nVIOLATION of {}: {failure}\n", failure.found.id);
+    say!("see it again: isochrone sim {}", again(args, &options));
     let smaller = if args.shrink { "" } else { "; make it smaller: add --shrink" };
-    println!("every event of it: add --trace FILE{smaller}");
+    say!("every event of it: add --trace FILE{smaller}");
     Ok(())
 }
 
@@ -469,8 +498,8 @@ fn many(args: &SimArgs, asked: &Asked) -> Result<Total> {
             quiet = Duration::ZERO;
             if let Err(failure) = &result {
                 let options = Options::draw(failure.seed, args.nodes, args.seconds, &asked.wanted);
-                println!("VIOLATION of {}: {failure}", failure.found.id);
-                println!("{options}\nsee it again: isochrone sim {}", again(args, &options));
+                say!("VIOLATION of {}: {failure}", failure.found.id);
+                say!("{options}\nsee it again: isochrone sim {}", again(args, &options));
             }
             waiting.insert(n, result);
             while let Some(result) = waiting.remove(&added) {
@@ -481,7 +510,7 @@ fn many(args: &SimArgs, asked: &Asked) -> Result<Total> {
                 }
             }
         }
-        println!("{added} seeds, {:.1} CPU seconds", used_ns.load(Ordering::Relaxed) as f64 / 1e9);
+        say!("{added} seeds, {:.1} CPU seconds", used_ns.load(Ordering::Relaxed) as f64 / 1e9);
         Ok(())
     })?;
     Ok(total)
