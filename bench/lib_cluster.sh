@@ -1,5 +1,5 @@
 # Shared by the benchmarks here: three nodes of Isochrone, and PostgreSQL with two synchronous standbys, in a temporary
-# directory. Sourced, not run. `use pg|iso|via` chooses PostgreSQL, node 1 or node 2.
+# directory. Sourced, not run. `use pg|iso|via` chooses PostgreSQL, node 1 or node 2. STOP_SIGNAL ends the nodes.
 BIN=${BIN:-${CARGO_TARGET_DIR:-target}/release/isochrone}
 case $BIN in /*) ;; *) BIN=$PWD/$BIN ;; esac
 PG=$(dirname "$(readlink -f "$(command -v initdb || ls -d /usr/lib/postgresql/*/bin/initdb 2>/dev/null | sort -V | tail -1)")")
@@ -10,7 +10,7 @@ as() { if [ "$(id -u)" = 0 ]; then runuser -u postgres -- "$@"; else "$@"; fi; }
 nodes=() pgs=()
 cleanup() {
   for d in s2 s1 p; do as "$PG/pg_ctl" -D "$work/$d" -m immediate -w stop >/dev/null 2>&1 || true; done
-  [ ${#nodes[@]} -eq 0 ] || kill -9 "${nodes[@]}" 2>/dev/null || true
+  [ ${#nodes[@]} -eq 0 ] || kill -"${STOP_SIGNAL:-KILL}" "${nodes[@]}" 2>/dev/null || true
   wait 2>/dev/null || true
   rm -rf "$work"
 }
