@@ -131,3 +131,31 @@ async fn waits_are_seen_cancelled_and_terminated() {
     );
     assert!(began.elapsed() >= Duration::from_millis(200));
 }
+
+#[tokio::test]
+async fn an_upsert_waits_for_its_key_and_goes_on_from_what_is_there() {
+    let _alone = ALONE.lock().await;
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path());
+    let (a, b, operator) = (server.connect().await, server.connect().await, server.connect().await);
+    a.batch_execute("CREATE TABLE t (id int PRIMARY KEY, n int)").await.unwrap();
+    for (id, level) in [(1, "READ COMMITTED"), (2, "SERIALIZABLE")] {
+        let upsert =
+            format!("INSERT INTO t VALUES ({id}, 1) ON CONFLICT (id) DO UPDATE SET n = t.n + 1 RETURNING n");
+        for (first, expected) in [(&*upsert, 2), (&*upsert, 4), ("DELETE FROM t", 1)] {
+            a.batch_execute(&format!("BEGIN; {first}")).await.unwrap();
+            b.batch_execute(&format!("BEGIN ISOLATION LEVEL {level}; SELECT n FROM t WHERE id = 0"))
+                .await
+                .unwrap();
+            let commit = async {
+                let waits = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'tuple'";
+                while operator.query(waits, &[]).await.unwrap().is_empty() {}
+                a.batch_execute("COMMIT").await.unwrap();
+            };
+            let (row, waited) = tokio::join!(b.query_one(&upsert, &[]), timeout(PATIENCE, commit));
+            waited.expect("the upsert waits");
+            assert_eq!(row.unwrap().get::<_, i32>(0), expected, "{level}: {first}");
+            b.batch_execute("COMMIT").await.unwrap();
+        }
+    }
+}

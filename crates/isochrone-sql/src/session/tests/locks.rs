@@ -297,23 +297,3 @@ async fn locks_can_be_seen() {
     a.ok("rollback").await;
     assert!(b.rows("select * from isochrone.locks").await.is_empty());
 }
-
-#[tokio::test(start_paused = true)]
-async fn an_upsert_waits_for_its_key_and_goes_on_from_what_is_there() {
-    let upsert =
-        "insert into counters values (1, 1) on conflict (id) do update set n = counters.n + 1 returning n";
-    for level in ["read committed", "serializable"] {
-        let (mut a, mut b) = two().await;
-        a.ok("create table counters (id int primary key, n int)").await;
-        for (first, expected) in [(upsert, "2"), (upsert, "4"), ("delete from counters where id = 1", "1")] {
-            a.ok(&format!("begin; {first}")).await;
-            b.ok(&format!("begin isolation level {level}; select n from t where id = 1")).await;
-            let commit = async {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-                a.ok("commit").await;
-            };
-            assert_eq!(tokio::join!(commit, b.rows(upsert)).1, [expected], "{level}: {first}");
-            b.ok("commit").await;
-        }
-    }
-}
