@@ -2,10 +2,10 @@
 //! it, and the same run without the bug must be clean.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::time::Duration;
 
 use isochrone_base::bank::{self, Bug};
+use isochrone_env::os::ThreadClock;
 
 use crate::{Failure, Fault, Level, Options, Tuning, Wanted, Workload, run};
 
@@ -508,8 +508,7 @@ impl Verdict {
 
 /// CPU time of this thread; zero where the system does not tell.
 pub(crate) fn cpu_time() -> Duration {
-    let text = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
-    Duration::from_nanos(text.split(' ').next().and_then(|n| n.parse().ok()).unwrap_or(0))
+    Duration::from_nanos(ThreadClock::current().and_then(ThreadClock::used_ns).unwrap_or(0))
 }
 
 /// Seeds of the kind of run in which a bug was found before that are tried before other kinds: with each change of the
