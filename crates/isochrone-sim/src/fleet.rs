@@ -493,7 +493,8 @@ impl Fleet {
 
     /// Will this node's vote count in every shard, also where its replica is still to be made (C9)?
     pub(crate) fn has_its_votes(&self, life: &Life) -> bool {
-        life.is_whole() && (!life.began_in_doubt || self.replicas.is_filled(life.node.id))
+        let all_were_asked = || self.replicas.is_filled(life.node.id) && !life.has_new_replicas();
+        life.is_whole() && (!life.doubts_new_replicas || all_were_asked())
     }
 
     /// Where all nodes stand, for a report.

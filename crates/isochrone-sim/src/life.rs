@@ -1,12 +1,13 @@
 //! One life of a node: from opening its log to a power cut, or to the end of the run.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use isochrone_base::NodeId;
 use isochrone_base::memory::Budget;
+use isochrone_base::{NodeId, ShardId};
 use isochrone_consensus::shell::Transport;
 use isochrone_consensus::wal_log::to_wal_batch;
 use isochrone_consensus::{Event, Handle, Inbox, LogBatch, Output, Store};
@@ -54,8 +55,8 @@ pub(crate) struct Life {
     state: Arc<State>,
     /// When it began, in the run's time.
     began: Duration,
-    /// Its log was in doubt then. So is every blank replica that it makes (C9).
-    pub(crate) began_in_doubt: bool,
+    /// Its log was in doubt then, or it has once lost its data. So every blank replica that it makes is in doubt (C9).
+    pub(crate) doubts_new_replicas: bool,
     /// Up to when it has run; and whether its machine sleeps since.
     ran: (Duration, bool),
     slept: Slept,
@@ -75,6 +76,8 @@ struct State {
     checked: AtomicBool,
     /// Its log is not in doubt.
     whole: AtomicBool,
+    /// The filled replicas of which that was asked last.
+    asked: Mutex<BTreeSet<ShardId>>,
 }
 
 impl Life {
@@ -112,9 +115,13 @@ impl Life {
             .map_err(|e| Found::new("SIM4", format!("the log of node {id} does not open: {e}")))?;
         let log_was_cut = matches!(report.tail, Tail::Cut { .. });
         world.note("log opened", &[u64::from(id.0), life, u64::from(log_was_cut)]);
-        let doubtful = datadir::has_flag(&env, dir, Flag::Doubt)
-            .map_err(|e| Found::new("SIM4", format!("node {id} does not come up: {e}")))?;
+        let has_flag = |flag| {
+            datadir::has_flag(&env, dir, flag)
+                .map_err(|e| Found::new("SIM4", format!("node {id} does not come up: {e}")))
+        };
+        let doubtful = has_flag(Flag::Doubt)?;
         let log_was_cut = several && (log_was_cut || doubtful);
+        let doubts_new_replicas = log_was_cut || has_flag(Flag::Amnesic)?;
 
         let notify = Arc::new(Notify::new());
         let wake = notify.clone();
@@ -174,7 +181,7 @@ impl Life {
         });
         drop(entered);
         world.net.join(id, mailbox);
-        Ok(Life { node, state, began: now, began_in_doubt: log_was_cut, ran: (now, false), slept, tasks })
+        Ok(Life { node, state, began: now, doubts_new_replicas, ran: (now, false), slept, tasks })
     }
 
     /// Lets the node run up to a moment of the run. `Err`: a check failed.
@@ -255,10 +262,19 @@ impl Life {
         self.state.whole.load(Ordering::Relaxed)
     }
 
+    /// Was a replica filled since [`Life::is_whole`] was found out? It may still be in doubt.
+    pub(crate) fn has_new_replicas(&self) -> bool {
+        !filled(&self.node).is_subset(&self.state.asked.lock().expect("one thread"))
+    }
+
     /// Have its last checks passed?
     pub(crate) fn is_checked(&self) -> bool {
         self.state.checked.load(Ordering::Relaxed)
     }
+}
+
+fn filled(node: &Node) -> BTreeSet<ShardId> {
+    node.local.shards().all().iter().map(|shard| shard.id()).collect()
 }
 
 type Duty = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -323,7 +339,9 @@ fn doubts(node: Arc<Node>, state: Arc<State>, mut doubtful: bool) -> Duty {
     Box::pin(async move {
         loop {
             sleep(DOUBT_EVERY).await;
+            let asked = filled(&node);
             let Some(whole) = node.is_whole().await else { return };
+            *state.asked.lock().expect("one thread") = asked;
             state.whole.store(whole, Ordering::Relaxed);
             if whole && doubtful {
                 // If it cannot be forgotten, the next life doubts again.
