@@ -324,6 +324,16 @@ pub const BUGS: &[Bug] = &[
         "the entry that wakes a quiet shard does not raise the read limit to what was closed",
         &["SIM20"],
     ),
+    bug(
+        "computed-at-another-snapshot",
+        "a program runs over the newest rows instead of those of its snapshot",
+        &["T5", "T6", "SIM1", "SIM2"],
+    ),
+    bug(
+        "appends-merged-across-shards",
+        "an append is merged into that of another shard whose log ends at the same place",
+        &["SIM12", "SIM14", "SIM7"],
+    ),
 ];
 
 thread_local! {

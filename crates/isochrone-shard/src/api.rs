@@ -259,6 +259,15 @@ pub struct Locked {
     pub waited: bool,
 }
 
+/// How a request ends that locks a row and reads it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum LockedRow {
+    /// The row at the reader's timestamp (R4). It had no newer version when it was locked, and nobody was writing one.
+    Newest(Option<Seen>),
+    /// It is locked, and has yet to be read.
+    Unread(Locked),
+}
+
 /// Why a shard did not answer a request. Each kind says what the caller does.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Error {
@@ -355,6 +364,18 @@ pub trait ShardClient: Send + Sync {
         read_ts: Timestamp,
         wait_max: Duration,
     ) -> BoxFuture<'a, Result<Locked, Error>>;
+
+    /// As [`ShardClient::lock`]. It also reads the row at `read_ts`, if nothing has to be waited for and the row has not changed since.
+    fn lock_and_read<'a>(
+        &'a self,
+        txn: TxnId,
+        key: &'a [u8],
+        mode: LockMode,
+        read_ts: Timestamp,
+        wait_max: Duration,
+    ) -> BoxFuture<'a, Result<LockedRow, Error>> {
+        Box::pin(async move { self.lock(txn, key, mode, read_ts, wait_max).await.map(LockedRow::Unread) })
+    }
 
     /// As [`ShardClient::lock`] for one key after the other, without waiting: it stops at the first key that somebody else holds,
     /// or that lies in another shard than the first. Answers for the keys before that one.

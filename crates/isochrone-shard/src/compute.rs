@@ -6,7 +6,7 @@
 //!
 //! It never waits. Whatever a scan would wait for is `Conflict`, and the caller makes that scan.
 
-use isochrone_base::{Bytes, KeyRange};
+use isochrone_base::{Bytes, KeyRange, Timestamp, bank};
 use isochrone_storage::mvcc::{self, CopiedRows, Space};
 
 use crate::api::{Computed, Error, Page, ReadAs};
@@ -30,7 +30,8 @@ impl LocalShards {
         }
         let (shard, mut rows) = (self.shard_of(&range.start)?, CopiedRows::default());
         let mut read = |who: ReadAs, part: &KeyRange| {
-            rows = CopiedRows::read(&*shard.engine.snapshot(), part, who.ts).map_err(storage)?;
+            let ts = if bank::has("computed-at-another-snapshot") { Timestamp::MAX } else { who.ts };
+            rows = CopiedRows::read(&*shard.engine.snapshot(), part, ts).map_err(storage)?;
             shard.certain(who, rows.newest_seen)?;
             if rows.next.as_ref() == Some(&part.start) {
                 return Err(declined());

@@ -1,7 +1,7 @@
 //! Entries that nobody waits for share the next sync of the log, instead of causing one.
 //!
-//! After an implicit commit (R14) the client has its answer, and three rounds are left: decide, resolve, acked. On a node that is alone
-//! all three are deferred. In a cluster only the last is, because who waits for the others may be on another node.
+//! After an implicit commit (R14) the client has its answer, and three rounds are left: decide, resolve, acked. All three are
+//! deferred. A decision is not if another node leads one of the pieces, because a request may wait for it there.
 //!
 //! Invariant
 //!   S8  A deferred entry is handed over like any other, in its order; only the store loop is not woken for it. It is woken when
@@ -12,13 +12,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-use isochrone_base::ShardId;
+use isochrone_base::{ShardId, Timestamp};
 use isochrone_env::Timer;
 
-use crate::api::{BoxFuture, Decision, Mode};
+use crate::api::{BoxFuture, Decision, Mode, PieceId, PieceRef};
 use crate::command::{Command, Entry};
 use crate::proposer::{Applied, ProposeError, Proposer};
 use crate::record::RecordKey;
+use crate::service::LocalShards;
 use crate::shard::Shard;
 
 /// Longer than a busy client takes to its next commit.
@@ -41,22 +42,23 @@ impl Drop for Waiting<'_> {
     }
 }
 
-impl Shard {
-    /// Does no client wait for this entry? `alone`: nor anybody on another node.
-    pub(crate) fn may_defer(&self, command: &Command, alone: bool) -> bool {
+impl LocalShards {
+    /// Does no client wait for this entry, nor a request on another node?
+    pub(crate) fn may_defer(&self, shard: &Shard, command: &Command) -> bool {
+        let answered = |id: &PieceId, c: &Timestamp| {
+            let prepared = shard.lock().repl.prepared.get(&RecordKey::of(id)).cloned();
+            prepared.filter(|prepared| match prepared.piece.mode {
+                Mode::AtMax => true,
+                Mode::AtCandidate => *c == prepared.piece.candidate,
+                Mode::Staged => false,
+            })
+        };
+        let is_led_here = |piece: &PieceRef| self.shards.of_key(&piece.key).is_some_and(|s| s.leads());
         match command {
             Command::Acked { .. } => true,
-            Command::Decide { id, decision: Decision::Commit(c) }
-            | Command::Resolve { id, decision: Decision::Commit(c) }
-                if alone =>
-            {
-                self.lock().repl.prepared.get(&RecordKey::of(id)).is_some_and(|prepared| {
-                    match prepared.piece.mode {
-                        Mode::AtMax => true,
-                        Mode::AtCandidate => *c == prepared.piece.candidate,
-                        Mode::Staged => false,
-                    }
-                })
+            Command::Resolve { id, decision: Decision::Commit(c) } => answered(id, c).is_some(),
+            Command::Decide { id, decision: Decision::Commit(c) } => {
+                answered(id, c).is_some_and(|anchor| anchor.pieces().iter().all(is_led_here))
             }
             _ => false,
         }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use isochrone_base::{Key, Timestamp, TxnId};
 use isochrone_storage::mvcc;
 
-use crate::api::{BoxFuture, Error, LockMode, Locked};
+use crate::api::{BoxFuture, Error, LockMode, Locked, LockedRow, ReadAs, Seen};
 use crate::locks::{Owner, TryLock};
-use crate::read::storage;
+use crate::read::{Step, storage};
 use crate::service::{LocalShards, ready};
 use crate::shard::Shard;
 use crate::standing::Standing;
@@ -24,14 +24,42 @@ impl LocalShards {
         read_ts: Timestamp,
         wait_max: Duration,
     ) -> BoxFuture<'a, Result<Locked, Error>> {
-        let txn = owner.txn;
-        let moved = move || self.heard(self.shard_of(key).and_then(|s| s.moved_since(txn, key, read_ts)));
-        let after = move |waited: bool| match moved() {
-            Ok(moved) => Ok(Locked { waited: waited || moved }),
-            Err(e) => {
-                self.locks().unlock(txn, &[key.to_vec()]);
-                Err(e)
+        self.lock_then(owner, key, mode, read_ts, wait_max, move |shard, waited| {
+            Ok(Locked { waited: shard.moved_since(owner.txn, key, read_ts)? || waited })
+        })
+    }
+
+    /// [`crate::api::ShardClient::lock_and_read`] for a transaction that another node may coordinate.
+    pub fn lock_and_read_for<'a>(
+        &'a self,
+        owner: Owner,
+        key: &'a [u8],
+        mode: LockMode,
+        read_ts: Timestamp,
+        wait_max: Duration,
+    ) -> BoxFuture<'a, Result<LockedRow, Error>> {
+        self.lock_then(owner, key, mode, read_ts, wait_max, move |shard, waited| {
+            if !waited && let Some(row) = shard.get_if_newest(owner.txn, key, read_ts) {
+                return Ok(LockedRow::Newest(row));
             }
+            Ok(LockedRow::Unread(Locked { waited: shard.moved_since(owner.txn, key, read_ts)? || waited }))
+        })
+    }
+
+    /// `answer` is called under the lock, and told whether that was waited for. If it fails, the lock is given back.
+    fn lock_then<'a, T: Send + 'a>(
+        &'a self,
+        owner: Owner,
+        key: &'a [u8],
+        mode: LockMode,
+        read_ts: Timestamp,
+        wait_max: Duration,
+        answer: impl FnOnce(&Shard, bool) -> Result<T, Error> + Send + 'a,
+    ) -> BoxFuture<'a, Result<T, Error>> {
+        let txn = owner.txn;
+        let after = move |waited| {
+            self.heard(self.shard_of(key).and_then(|shard| answer(&shard, waited)))
+                .inspect_err(|_| self.locks().unlock(txn, &[key.to_vec()]))
         };
         let shard = match self.heard(self.shard_of(key).and_then(|s| s.served(&s.lock()).map(|_| s.clone())))
         {
@@ -86,6 +114,18 @@ impl Shard {
     fn written_by_other(&self, txn: TxnId, key: &[u8], read_ts: Timestamp) -> bool {
         let is_past = |by: &Standing| matches!(by, Standing::Prepared(_)) && by.p() <= read_ts;
         self.lock().standing_on(key, txn, |by| !is_past(by)).is_some()
+    }
+
+    /// A read whose window has no end, so that any newer version refuses it (R5, S6). `None`: a lock and a read of their own say why.
+    fn get_if_newest(&self, txn: TxnId, key: &[u8], ts: Timestamp) -> Option<Option<Seen>> {
+        // A reader would pass a staged write.
+        if self.lock().standing_on(key, txn, |_| true).is_some() {
+            return None;
+        }
+        match self.get(ReadAs { txn, ts, uncertain_to: Timestamp::MAX }, key) {
+            Ok(Step::Done(row)) => Some(row),
+            _ => None,
+        }
     }
 
     /// Has a lock's reader to look again: is something newer there, or about to be? (R5, last sentence.)

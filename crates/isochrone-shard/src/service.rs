@@ -21,8 +21,8 @@ use isochrone_base::{Key, KeyRange, LogIndex, ShardId, Timestamp, TxnId};
 use isochrone_env::Timer;
 
 use crate::api::{
-    AnchorReply, BoxFuture, Decision, Error, Fix, LockMode, Locked, Mode, Page, Piece, PieceId, Prepared,
-    ReadAs, ReadSpan, Record, Recover, Seen, ShardClient,
+    AnchorReply, BoxFuture, Decision, Error, Fix, LockMode, Locked, LockedRow, Mode, Page, Piece, PieceId,
+    Prepared, ReadAs, ReadSpan, Record, Recover, Seen, ShardClient,
 };
 use crate::changes::{ChangePage, ChangeRequest};
 use crate::command::{Command, LoggedPiece, find_key};
@@ -229,7 +229,7 @@ impl LocalShards {
     ) -> impl Future<Output = Result<Outcome, Error>> + Send + 'a {
         let Proposal { entry, mut outcome } = proposal;
         let (term, seq) = (entry.term, entry.seq);
-        let fate = match shard.may_defer(&entry.command, self.is_alone()) {
+        let fate = match self.may_defer(shard, &entry.command) {
             true => self.deferral.defer(shard.id(), &entry),
             false => self.proposer.propose(shard.id(), term, entry.encode()),
         };
@@ -636,6 +636,18 @@ impl ShardClient for LocalShards {
     ) -> BoxFuture<'a, Result<Locked, Error>> {
         let owner = Owner { txn, gateway: self.shards.node };
         self.lock_for(owner, key, mode, read_ts, wait_max)
+    }
+
+    fn lock_and_read<'a>(
+        &'a self,
+        txn: TxnId,
+        key: &'a [u8],
+        mode: LockMode,
+        read_ts: Timestamp,
+        wait_max: Duration,
+    ) -> BoxFuture<'a, Result<LockedRow, Error>> {
+        let owner = Owner { txn, gateway: self.shards.node };
+        self.lock_and_read_for(owner, key, mode, read_ts, wait_max)
     }
 
     fn lock_many<'a>(

@@ -5,6 +5,7 @@ mod cluster;
 mod deferral;
 mod follower;
 mod harness;
+mod locking;
 mod merge;
 mod mistakes;
 mod quiet;

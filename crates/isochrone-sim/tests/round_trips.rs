@@ -27,7 +27,7 @@ fn one_quorum_round_for_every_commit() {
                 (PointRead, 1, 0),
                 (Write, 0, 2),
                 (PastRead, 0, 0),
-                (OneShard, 4, 2),
+                (OneShard, 2, 2),
                 (Shards(2), 0, 2),
                 (Shards(10), 0, 2),
                 (Shards(100), 0, 2),

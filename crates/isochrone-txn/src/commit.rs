@@ -22,6 +22,8 @@
 //! Failure: a dropped future goes on in the background (R19). What a background part cannot finish within its bounds is
 //! left to recovery (R18). Locks are given back in any case: they are memory and prove nothing.
 
+mod plan;
+
 use std::collections::BTreeSet;
 use std::future::{Future, ready};
 use std::pin::{Pin, pin};
@@ -31,7 +33,7 @@ use std::task::{Context, Poll};
 use futures_util::future::try_join_all;
 use futures_util::stream::{StreamExt, iter};
 use isochrone_base::limits::LOG_ENTRY_BYTES_MAX;
-use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, Value, bank, version};
+use isochrone_base::{Key, Timestamp, TxnId, Value, bank, version};
 use isochrone_shard::api::{
     self, AnchorReply, BoxFuture, Decision, Mode, Piece, PieceId, PieceRef, Prepared, ReadSpan, ShardClient,
     Write,
@@ -41,6 +43,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::{debug, warn};
 
+use self::plan::{Plan, plan};
 use crate::buffer::Buffered;
 use crate::coordinator::{Coordinator, not_committed};
 use crate::heartbeat::Heartbeat;
@@ -51,8 +54,6 @@ use crate::txn::Txn;
 /// Bytes of keys and values after which a piece is closed and the next one begins. A single larger write still is one
 /// piece: it fits an entry.
 pub const PIECE_BYTES_MAX: usize = LOG_ENTRY_BYTES_MAX / 2;
-/// What a write costs in a log entry beside key and value, at most about.
-const WRITE_BYTES: usize = 32;
 /// Why an attempt ends whose piece lies in two shards.
 const OUT_OF_RANGE: &str = "the piece is not wholly in one shard any more";
 /// Attempts that follow one that was pushed (C6). Each was pushed by a read of what it writes, between its first step and
@@ -163,6 +164,8 @@ pub(crate) struct Request {
     external: Option<ClockWaits>,
     committed: Committed,
     locks: BTreeSet<Key>,
+    /// A row that others may wait for.
+    contended: Option<Key>,
 }
 
 impl Request {
@@ -178,6 +181,7 @@ impl Request {
             external: None,
             committed: Committed::default(),
             locks: BTreeSet::new(),
+            contended: None,
         }
     }
 }
@@ -268,6 +272,7 @@ pub(crate) fn commit(mut txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, 
         external: txn.options.external.clone(),
         committed: txn.options.committed.clone(),
         locks: txn.take_locks().collect(),
+        contended: txn.contended.take(),
     };
     commit_request(coordinator, request)
 }
@@ -304,7 +309,8 @@ fn detached<T: Send + 'static>(
 }
 
 async fn run(coordinator: Arc<Coordinator>, request: Request) -> Result<Timestamp, Error> {
-    let Request { mut txn, mut writes, mut validate, above, max_ts, external, committed, locks } = request;
+    let Request { mut txn, mut writes, mut validate, above, max_ts, external, committed, locks, contended } =
+        request;
     let mut locks = Locks { client: coordinator.client.clone(), txn, keys: locks };
     let wrote = !writes.is_empty();
     let result = async {
@@ -319,7 +325,7 @@ async fn run(coordinator: Arc<Coordinator>, request: Request) -> Result<Timestam
                 return Err(Error::Serialization(format!("commit timestamp {candidate} is above {max_ts}")));
             }
             let Plan { mut pieces, all, elsewhere } =
-                plan(&coordinator, txn, candidate, max_ts, writes, validate);
+                plan(&coordinator, txn, candidate, max_ts, writes, validate, contended.as_ref());
             // R9.2: nothing has left yet, so a failure is an ABORT at once.
             coordinator.validate(txn, elsewhere.clone(), candidate).await.map_err(not_committed)?;
             if pieces.len() > 1 {
@@ -374,75 +380,6 @@ async fn answer(
         Err(_) => coordinator.metrics.aborts.increment(1),
     }
     result
-}
-
-struct Plan {
-    pieces: Vec<Piece>,
-    /// All of V, for R15. Empty when there is one piece.
-    all: Vec<ReadSpan>,
-    /// V on shards that hold no piece.
-    elsewhere: Vec<ReadSpan>,
-}
-
-/// R9.1: cuts the writes by shard and size, and gives each shard's part of V to its first piece.
-fn plan(
-    coordinator: &Coordinator,
-    txn: TxnId,
-    candidate: Timestamp,
-    max_ts: Timestamp,
-    writes: Vec<Write>,
-    validate: Vec<ReadSpan>,
-) -> Plan {
-    let at_max = validate.is_empty() || bank::has("at-max-despite-reads");
-    let mode = if at_max { Mode::AtMax } else { Mode::AtCandidate };
-    let deadline_us = u64::try_from(coordinator.config.deadline.as_micros()).unwrap_or(u64::MAX);
-    let mut pieces: Vec<Piece> = Vec::new();
-    let mut shard: Option<KeyRange> = None;
-    let mut bytes = 0;
-    for write in writes {
-        let more = write.key.len() + write.value.as_ref().map_or(0, Bytes::len) + WRITE_BYTES;
-        let same_shard = shard.as_ref().is_some_and(|s| s.contains(&write.key));
-        if !same_shard {
-            shard = Some(coordinator.client.route_key(&write.key));
-        }
-        match pieces.last_mut() {
-            Some(piece) if same_shard && bytes + more <= PIECE_BYTES_MAX => {
-                bytes += more;
-                piece.writes.push(write);
-            }
-            _ => {
-                bytes = more;
-                pieces.push(Piece {
-                    txn,
-                    piece: pieces.len() as u32,
-                    pieces: Vec::new(),
-                    anchor: 0,
-                    candidate,
-                    mode,
-                    deadline: candidate.plus_micros(deadline_us),
-                    max_ts,
-                    writes: vec![write],
-                    validate: Vec::new(),
-                    validated_elsewhere: false,
-                });
-            }
-        }
-    }
-    let refs: Vec<PieceRef> =
-        pieces.iter().map(|p| PieceRef { piece: p.piece, key: first_key(p).clone() }).collect();
-    let all = if pieces.len() > 1 { validate.clone() } else { Vec::new() };
-    let mut elsewhere = Vec::new();
-    for (shard, spans) in coordinator.by_shard(validate) {
-        match pieces.iter_mut().find(|p| shard.contains(first_key(p))) {
-            Some(piece) => piece.validate.extend(spans),
-            None => elsewhere.extend(spans),
-        }
-    }
-    for piece in &mut pieces {
-        piece.pieces.clone_from(&refs);
-        piece.validated_elsewhere = !elsewhere.is_empty();
-    }
-    Plan { pieces, all, elsewhere }
 }
 
 fn first_key(piece: &Piece) -> &Key {

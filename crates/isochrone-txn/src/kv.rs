@@ -304,7 +304,7 @@ pub trait KvTxn: Send {
     /// its window ends at `to`, where the first attempt's did. Attempts that read a hot range come to an end by that: the
     /// snapshot of a later one is above the window. To be called before anything is read.
     fn cap_uncertainty(&mut self, _to: Timestamp) {}
-    /// A cursor or another session counts on the snapshot. From now on it is not [`TxnOptions::interactive`], so no queue moves it.
+    /// From now on it is not [`TxnOptions::interactive`], so no queue delays it or moves its snapshot.
     fn hold_snapshot(&mut self) {}
     /// Locks asked for from now on are waited for so long at most.
     fn set_lock_wait_max(&mut self, wait_max: Duration);

@@ -38,6 +38,7 @@
 //! At READ COMMITTED a row read under its lock is read at a timestamp of its own, while the statement's snapshot stays:
 //! as in PostgreSQL, an UPDATE sees the newest version of the rows it waited for, and no new rows.
 
+mod locking;
 mod pushdown;
 mod scan;
 
@@ -91,6 +92,8 @@ pub(crate) struct Txn {
     prefetch: Option<Box<Prefetch>>,
     /// Asked for (X3), and the strongest mode granted.
     pub(crate) locks: KeyMap<Option<LockMode>>,
+    /// The last row that another transaction held or had just changed.
+    pub(crate) contended: Option<Key>,
     pub(crate) announced: LockAhead,
     /// The weakest mode in which a span holds rows that may have been changed (LA3).
     pub(crate) escalated: Option<LockMode>,
@@ -187,6 +190,7 @@ impl Txn {
             ahead: ReadAhead::default(),
             prefetch: None,
             locks: KeyMap::default(),
+            contended: None,
             announced: LockAhead::default(),
             failed,
             read_conflicted: false,
@@ -396,16 +400,7 @@ impl Txn {
         let held = mode.and_then(|_| *self.locks.get(key)?);
         let (seen, at) = match mode {
             None => self.read_at_snapshot(key).await?,
-            Some(mode) => {
-                let unchanged = !wait_max.is_zero() && self.lock_ahead(key, mode).await;
-                if !unchanged {
-                    self.lock(key, mode, wait_max).await?;
-                }
-                match unchanged || self.above_read_committed() {
-                    true => self.read_at_snapshot(key).await?,
-                    false => self.read_newest(key).await?,
-                }
-            }
+            Some(mode) => self.read_locked(key, mode, wait_max).await?,
         };
         if seen.is_none() && mode.is_some() && held.is_none() && wait_max.is_zero() {
             self.reads.forget_pending();
@@ -466,62 +461,6 @@ impl Txn {
             }
         }
         Err(Error::Serialization("the row changed again and again while it was read".to_string()))
-    }
-
-    /// READ COMMITTED under a lock: the newest version, at a timestamp of its own.
-    async fn read_newest(&mut self, key: &[u8]) -> Result<(Option<Seen>, Timestamp), Error> {
-        let (mut ts, uncertain_to) = self.now();
-        for _ in 0..MOVES_MAX {
-            let who = self.who(ts, uncertain_to);
-            match self.coordinator.attempts(|| self.coordinator.client.get(who, key), || false).await {
-                Ok(seen) => return Ok((seen, ts)),
-                Err(api::Error::Uncertain(at)) => {
-                    ts = at.max(ts.next());
-                    self.coordinator.clock.update(ts);
-                }
-                Err(e) => return Err(not_committed(e)),
-            }
-        }
-        Err(Error::Serialization("the row changed again and again while it was read".to_string()))
-    }
-
-    async fn lock(&mut self, key: &[u8], mode: LockMode, wait_max: Duration) -> Result<(), Error> {
-        let granted = self.locks.get(key).copied().flatten();
-        if granted.is_some_and(|m| m >= mode) {
-            return Ok(());
-        }
-        if self.locks.len() >= LOCKS_MAX {
-            self.reads.forget_pending();
-            return Err(Error::TooLarge(format!("transaction locks more than {LOCKS_MAX} rows")));
-        }
-        self.locks.insert(key, granted); // X3
-        let (id, ts) = (self.id, self.read_ts);
-        let client = &self.coordinator.client;
-        let ask = || client.lock(id, key, mode, ts, wait_max);
-        let locked = match self.coordinator.attempts(ask, || false).await {
-            Ok(locked) => locked,
-            Err(e) => {
-                if matches!(e, api::Error::LockTimeout(_)) {
-                    // Nothing happened: the row was not read. It stays in `locks`, in case a copy of the request is
-                    // granted later.
-                    self.reads.forget_pending();
-                }
-                return Err(not_committed(e));
-            }
-        };
-        // A load would validate all its rows again for each parent that somebody has changed. COMMIT validates what it reads.
-        let stays = mode == LockMode::KeyShare && !self.spilled.is_empty();
-        if locked.waited && self.above_read_committed() && !stays {
-            let (now, _) = self.now();
-            self.move_up(now).await.inspect_err(|_| {
-                if let Some(turns) = self.turns.as_mut().filter(|_| self.reads.has_point(key)) {
-                    turns.lost(key);
-                }
-            })?;
-        }
-        // Only now: after a rollback to a savepoint, the same request must meet the same conflict.
-        self.locks.insert(key, Some(mode));
-        Ok(())
     }
 
     async fn peek_at(&mut self, key: &[u8]) -> Result<Option<Value>, Error> {

@@ -482,6 +482,7 @@ impl Cluster {
         let is_counted = matches!(
             request,
             Request::Get { .. }
+                | Request::Lock { reads: true, .. }
                 | Request::Scan { .. }
                 | Request::Compute(..)
                 | Request::Prepare(_)
@@ -518,15 +519,20 @@ impl Cluster {
 
     async fn serve(&self, from: NodeId, request: Request) -> Response {
         match &request {
-            Request::Lock { txn, key, mode, read_ts, wait_max } => {
-                let owner = Owner { txn: *txn, gateway: from };
-                match self.local.lock_for(owner, key, *mode, *read_ts, *wait_max).await {
-                    Ok(locked) => {
-                        self.note_granted(owner, std::slice::from_ref(key));
-                        Response::Locked(locked)
+            Request::Lock { txn, key, mode, read_ts, wait_max, reads } => {
+                let (owner, local) = (Owner { txn: *txn, gateway: from }, &self.local);
+                let granted = match reads {
+                    true => local
+                        .lock_and_read_for(owner, key, *mode, *read_ts, *wait_max)
+                        .await
+                        .map(Response::from),
+                    false => {
+                        local.lock_for(owner, key, *mode, *read_ts, *wait_max).await.map(Response::Locked)
                     }
-                    Err(e) => Response::Error(e),
-                }
+                };
+                granted
+                    .inspect(|_| self.note_granted(owner, std::slice::from_ref(key)))
+                    .unwrap_or_else(Response::Error)
             }
             Request::LockMany { txn, keys, mode, read_ts, escalate } => {
                 let owner = Owner { txn: *txn, gateway: from };

@@ -28,8 +28,8 @@ use isochrone_net::{CallError, Lane, Network};
 use isochrone_placement::Descriptor;
 use isochrone_shard::LocalShards;
 use isochrone_shard::api::{
-    AnchorReply, BoxFuture, Computed, Decision, Error, Fix, LockMode, Locked, Page, Piece, PieceId, Prepared,
-    ReadAs, ReadSpan, Record, Seen, ShardClient,
+    AnchorReply, BoxFuture, Computed, Decision, Error, Fix, LockMode, Locked, LockedRow, Page, Piece,
+    PieceId, Prepared, ReadAs, ReadSpan, Record, Seen, ShardClient,
 };
 use isochrone_shard::changes::{ChangePage, ChangeRequest};
 use isochrone_shard::wire::{Request, Response};
@@ -484,9 +484,28 @@ impl ShardClient for Router {
         if self.leads(key) {
             return self.local.lock(txn, key, mode, read_ts, wait_max);
         }
-        let request = Request::Lock { txn, key: key.to_vec(), mode, read_ts, wait_max };
+        let request = Request::Lock { txn, key: key.to_vec(), mode, read_ts, wait_max, reads: false };
         let wait_max = wait_max.saturating_add(ANSWER_WAIT_MAX);
         Box::pin(self.ask(key, request, wait_max, expect!(Response::Locked)))
+    }
+
+    fn lock_and_read<'a>(
+        &'a self,
+        txn: TxnId,
+        key: &'a [u8],
+        mode: LockMode,
+        read_ts: Timestamp,
+        wait_max: Duration,
+    ) -> BoxFuture<'a, Result<LockedRow, Error>> {
+        if self.leads(key) {
+            return self.local.lock_and_read(txn, key, mode, read_ts, wait_max);
+        }
+        let request = Request::Lock { txn, key: key.to_vec(), mode, read_ts, wait_max, reads: true };
+        Box::pin(self.ask(key, request, wait_max.saturating_add(ANSWER_WAIT_MAX), |answer| match answer {
+            Response::Seen(seen) => Some(LockedRow::Newest(seen)),
+            Response::Locked(locked) => Some(LockedRow::Unread(locked)),
+            _ => None,
+        }))
     }
 
     fn lock_many<'a>(

@@ -138,8 +138,9 @@ fn requests_from_afar_do_what_calls_do() {
     assert_eq!(run(scan), Response::Page(Page { rows, rest: None, newest: row.candidate }));
     let (txn, key, wait_max) = (TxnId(3), Key::from("b"), Duration::from_secs(1));
     let mode = LockMode::Update;
-    let lock = Request::Lock { txn, key: key.clone(), mode, read_ts: who.ts, wait_max };
-    assert_eq!(run(lock), Response::Locked(Locked { waited: false }));
+    let lock = |reads| Request::Lock { txn, key: key.clone(), mode, read_ts: who.ts, wait_max, reads };
+    assert_eq!(run(lock(false)), Response::Locked(Locked { waited: false }));
+    assert_eq!(run(lock(true)), run(Request::Get { who, key: key.clone() }));
     assert_eq!(w.client.locks().list().len(), 1);
     assert_eq!(run(Request::Unlock { txn, keys: vec![key] }), Response::Done);
     assert_eq!(w.client.locks().list(), []);

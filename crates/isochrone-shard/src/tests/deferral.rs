@@ -46,7 +46,15 @@ fn only_what_follows_an_answer_is_deferred() {
         "R15: the client waits"
     );
     assert_eq!(rounds(World::new(), Mode::AtMax, |_| Decision::Abort), [false, false, true]);
-    assert_eq!(rounds(World::in_cluster(Config::default()), Mode::AtMax, at_candidate), [false, false, true]);
+    assert_eq!(rounds(World::in_cluster(Config::default()), Mode::AtMax, at_candidate), [true; 3]);
+}
+
+#[test]
+fn a_decision_that_another_node_may_wait_for_is_not_deferred() {
+    let w = World::in_cluster(Config::default());
+    let (a, _) = prepared(&w, Mode::AtMax);
+    w.shards.follow(RIGHT, Some(OTHER));
+    assert!(!lies(&w, w.client.decide(id(&a, 0), Decision::Commit(a.candidate))));
 }
 
 #[test]

@@ -1,11 +1,13 @@
 //! E3 for random messages and random bytes.
 
+use isochrone_base::memory::{Bound, OutOfMemory};
+use isochrone_base::{NodeId, ShardId};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 
 use super::*;
-use crate::api::PieceRef;
+use crate::api::*;
 
 fn key() -> impl Strategy<Value = Key> {
     vec(any::<u8>(), 0..8)
@@ -88,7 +90,7 @@ fn request() -> impl Strategy<Value = Request> {
     );
     let lock = (txn(), key(), 0..4usize, ts(), any::<u64>()).prop_map(|(txn, key, mode, read_ts, ns)| {
         let (mode, wait_max) = (LockMode::ALL[mode], Duration::from_nanos(ns));
-        Request::Lock { txn, key, mode, read_ts, wait_max }
+        Request::Lock { txn, key, mode, read_ts, wait_max, reads: ns % 2 == 0 }
     });
     prop_oneof![
         (who(), range(), value()).prop_map(|(who, range, program)| Request::Compute(who, range, program)),

@@ -35,6 +35,27 @@ async fn r14_implicit_commit_at_the_maximum() {
     world.assert_clean();
 }
 
+#[tokio::test(start_paused = true)]
+async fn r16_a_contended_row_is_resolved_with_the_decision() {
+    let (world, n) = setup(&[b"m"]);
+    let mut txn = serializable(&n);
+    write(&n, &[(b"z", "other")]).await;
+    let gate = Arc::new(Notify::new());
+    world.script(Kind::Resolve, None, 1, Action::Hold(gate.clone()));
+    for key in [b"z", b"a"] {
+        txn.get(key, Lock::Exclusive).await.unwrap();
+        put(&mut txn, key, "mine");
+    }
+    txn.commit().await.unwrap();
+    settle().await;
+    assert_eq!(world.value(b"a"), None);
+    assert_eq!(world.state().rows[b"z".as_slice()].len(), 2);
+    gate.notify_one();
+    settle().await;
+    assert_eq!(world.value(b"a"), world.value(b"z"));
+    world.assert_clean();
+}
+
 /// R15. Mistakes: pushed at-candidate transaction committed without validating again; re-validation only where the
 /// shard is not written.
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,89 @@
+//! The pieces of a commit, and which of them is the anchor (R9.1).
+//!
+//! The anchor's rows are free one round before the others (R16, R17). So it is the piece with a contended row, or else the first.
+
+use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, bank};
+use isochrone_shard::api::{Mode, Piece, PieceRef, ReadSpan, Write};
+
+use super::{PIECE_BYTES_MAX, first_key};
+use crate::coordinator::Coordinator;
+
+/// What a write costs in a log entry beside key and value, at most about.
+const WRITE_BYTES: usize = 32;
+
+pub(super) struct Plan {
+    /// The anchor first.
+    pub pieces: Vec<Piece>,
+    /// All of V, for R15. Empty when there is one piece.
+    pub all: Vec<ReadSpan>,
+    /// V on shards that hold no piece.
+    pub elsewhere: Vec<ReadSpan>,
+}
+
+/// R9.1: cuts the writes by shard and size, and gives each shard's part of V to its first piece.
+pub(super) fn plan(
+    coordinator: &Coordinator,
+    txn: TxnId,
+    candidate: Timestamp,
+    max_ts: Timestamp,
+    writes: Vec<Write>,
+    validate: Vec<ReadSpan>,
+    contended: Option<&Key>,
+) -> Plan {
+    let at_max = validate.is_empty() || bank::has("at-max-despite-reads");
+    let mode = if at_max { Mode::AtMax } else { Mode::AtCandidate };
+    let deadline_us = u64::try_from(coordinator.config.deadline.as_micros()).unwrap_or(u64::MAX);
+    let mut pieces: Vec<Piece> = Vec::new();
+    let mut shard: Option<KeyRange> = None;
+    let mut bytes = 0;
+    for write in writes {
+        let more = write.key.len() + write.value.as_ref().map_or(0, Bytes::len) + WRITE_BYTES;
+        let same_shard = shard.as_ref().is_some_and(|s| s.contains(&write.key));
+        if !same_shard {
+            shard = Some(coordinator.client.route_key(&write.key));
+        }
+        match pieces.last_mut() {
+            Some(piece) if same_shard && bytes + more <= PIECE_BYTES_MAX => {
+                bytes += more;
+                piece.writes.push(write);
+            }
+            _ => {
+                bytes = more;
+                pieces.push(Piece {
+                    txn,
+                    piece: pieces.len() as u32,
+                    pieces: Vec::new(),
+                    anchor: 0,
+                    candidate,
+                    mode,
+                    deadline: candidate.plus_micros(deadline_us),
+                    max_ts,
+                    writes: vec![write],
+                    validate: Vec::new(),
+                    validated_elsewhere: false,
+                });
+            }
+        }
+    }
+    if let Some(key) = contended
+        && let Some(at) = pieces.iter().position(|p| p.writes.binary_search_by(|w| w.key.cmp(key)).is_ok())
+    {
+        pieces.swap(0, at);
+        (pieces[0].piece, pieces[at].piece) = (0, at as u32);
+    }
+    let refs: Vec<PieceRef> =
+        pieces.iter().map(|p| PieceRef { piece: p.piece, key: first_key(p).clone() }).collect();
+    let all = if pieces.len() > 1 { validate.clone() } else { Vec::new() };
+    let mut elsewhere = Vec::new();
+    for (shard, spans) in coordinator.by_shard(validate) {
+        match pieces.iter_mut().find(|p| shard.contains(first_key(p))) {
+            Some(piece) => piece.validate.extend(spans),
+            None => elsewhere.extend(spans),
+        }
+    }
+    for piece in &mut pieces {
+        piece.pieces.clone_from(&refs);
+        piece.validated_elsewhere = !elsewhere.is_empty();
+    }
+    Plan { pieces, all, elsewhere }
+}
