@@ -10,7 +10,7 @@ use std::time::Duration;
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 use isochrone_base::{Key, KeyRange, NodeId, keyspace};
 
-use crate::locality::{Conditions, Constraints};
+use crate::locality::{Conditions, Constraints, Locality};
 
 /// Names and defaults of the settings of a zone.
 pub const ZONE_SETTINGS: [(&str, &str); 5] = [
@@ -238,6 +238,12 @@ impl Zone {
     /// A shard with more bytes is split; `alone`: the cluster is one node.
     pub fn splits_above(&self, alone: bool) -> u64 {
         if alone { self.bytes_max_alone } else { self.bytes_max }
+    }
+
+    /// Can its leaders be on more than one of these nodes? Otherwise a split spreads no load, and makes commits dearer.
+    pub fn spreads_leaders(&self, nodes: &[Locality]) -> bool {
+        let mut admitted = self.lease_preferences.iter().map(|c| nodes.iter().filter(|n| c.admit(n)).count());
+        admitted.find(|count| *count > 0).unwrap_or(nodes.len()) > 1
     }
 
     /// Other names are passed over.

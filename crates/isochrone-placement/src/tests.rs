@@ -291,6 +291,23 @@ fn the_narrowest_zone_wins_setting_by_setting() {
 }
 
 #[test]
+fn leaders_spread_over_the_first_preference_that_a_node_meets() {
+    let nodes = ["zone=a", "zone=b", "zone=b"].map(|text| text.parse().unwrap());
+    for (preferences, spreads) in [
+        ("[]", true),
+        ("[[+zone=a], [+zone=b]]", false),
+        ("[[+zone=b]]", true),
+        ("[[+zone=c]]", true),
+        ("[[+zone=c], [+zone=a]]", false),
+    ] {
+        let mut settings = Settings::default();
+        settings.set(Target::Cluster, "lease_preferences", Some(preferences)).unwrap();
+        let policy = Policy::new(settings, &BTreeMap::new());
+        assert_eq!(policy.zone(&table_range(103).start).spreads_leaders(&nodes), spreads, "{preferences}");
+    }
+}
+
+#[test]
 fn a_node_that_is_alone_splits_later_unless_a_size_was_set() {
     let spans = BTreeMap::from([(Target::Table(TABLE), vec![table_range(103)])]);
     for (target, size, expected) in [

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{Key, ShardId, bank, keyspace};
-use isochrone_placement::Policy;
+use isochrone_placement::{Locality, Policy};
 use isochrone_shard::api::Error as ShardError;
 use isochrone_shard::merge::{MergeId, MergeStep};
 use isochrone_shard::{Admin, Shard, ShardMeta};
@@ -42,6 +42,8 @@ struct Sizes {
     stuck: BTreeSet<ShardId>,
     /// Bytes read beyond [`MEASURED_BYTES`] a round.
     debt: u64,
+    /// Of the nodes that answered when a shard was first hot since the last sweep.
+    localities: Vec<Locality>,
 }
 
 impl Cluster {
@@ -94,7 +96,10 @@ impl Cluster {
             let shards = self.local.shards();
             let rules = (policy.clone(), self.local.is_alone());
             let sweeps = swept_with.replace(rules.clone()) != Some(rules) || round % SWEEP_ROUNDS == 0;
-            sizes.stuck.retain(|_| !sweeps);
+            if sweeps {
+                sizes.stuck.clear();
+                sizes.localities.clear();
+            }
             sizes.debt = sizes.debt.saturating_sub(MEASURED_BYTES);
             sizes.waiting.extend(if sweeps { shards.all() } else { shards.active() }.iter().map(|s| s.id()));
             let waiting = std::mem::take(&mut sizes.waiting).into_iter();
@@ -131,7 +136,12 @@ impl Cluster {
         }
         let is_hot = may_split && (1..usage.load).contains(&policy.split_load) && !self.local.is_alone();
         if let Some(at) = usage.divides_load.filter(|at| is_hot && state.range.contains(at)) {
-            return Ok(Some((at, "load")));
+            if sizes.localities.is_empty() {
+                sizes.localities = self.reports().await.0.into_values().map(|node| node.locality).collect();
+            }
+            if policy.zone(&state.range.start).spreads_leaders(&sizes.localities) {
+                return Ok(Some((at, "load")));
+            }
         }
         let max = policy.zone(&state.range.start).splits_above(self.local.is_alone());
         let is_due = usage.measured.is_none_or(|bytes| match bytes > max {

@@ -74,7 +74,7 @@ impl Cluster {
         Ok(Survey { now: self.clock.physical(), nodes, shards, wishes, policy })
     }
 
-    async fn reports(&self) -> (BTreeMap<NodeId, Node>, Vec<Shard>) {
+    pub(super) async fn reports(&self) -> (BTreeMap<NodeId, Node>, Vec<Shard>) {
         let (mut nodes, mut shards) = (BTreeMap::new(), Vec::new());
         for (id, answer) in self
             .order_all::<(Node, Vec<Shard>)>(Vec::from_iter(self.live()), &Call::Survey, SILENT_AFTER)
