@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use isochrone_base::{NodeId, ShardId};
+use isochrone_base::{NodeId, ShardId, bank};
 use raft::eraftpb::MessageType::MsgAppend;
 
 use crate::RaftMessage;
@@ -37,7 +37,9 @@ fn can_merge(first: &RaftMessage, next: &RaftMessage) -> bool {
 /// Adds a message, as part of the last one if it can.
 pub(crate) fn push(messages: &mut Messages, shard: ShardId, mut next: RaftMessage) {
     match messages.last_mut() {
-        Some((of, last)) if *of == shard && can_merge(last, &next) => {
+        Some((of, last))
+            if (*of == shard || bank::has("appends-merged-across-shards")) && can_merge(last, &next) =>
+        {
             last.commit = next.commit;
             next.take_entries().into_iter().for_each(|entry| last.entries.push(entry));
         }

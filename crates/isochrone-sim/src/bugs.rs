@@ -62,12 +62,14 @@ pub enum Arena {
     Sleeps,
     /// Most shards are quiet, while their leaders die and are cut off.
     Quiet,
+    /// A bank so large that the shards compute its audits.
+    Sums,
     /// One node that loses power ([`Options::one_node`]).
     OneNode,
 }
 
 impl Arena {
-    const ALL: [Arena; 24] = [
+    const ALL: [Arena; 25] = [
         Arena::Cluster,
         Arena::Hot,
         Arena::Registers,
@@ -92,6 +94,7 @@ impl Arena {
         Arena::Copies,
         Arena::Sleeps,
         Arena::Quiet,
+        Arena::Sums,
     ];
 
     /// The run of a seed.
@@ -102,6 +105,7 @@ impl Arena {
             Arena::Cluster => Options::cluster(seed),
             Arena::Swarm => Options::draw(seed, 3, 20, &Wanted::all()),
             Arena::OneNode => Options::one_node(seed),
+            Arena::Sums => Options { accounts: 300, seconds: 10, ..cluster },
             Arena::Log => Options {
                 workloads: BTreeSet::from([Workload::Log]),
                 faults: with(&[
@@ -475,6 +479,8 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("old-copy-trusted", Arena::Copies, 1),
     ("quiet-shard-not-fenced", Arena::Quiet, 1),
     ("quiet-ends-without-limit", Arena::Quiet, 1),
+    ("computed-at-another-snapshot", Arena::Sums, 1),
+    ("appends-merged-across-shards", Arena::Cluster, 1),
 ];
 
 /// Was it ever found?
