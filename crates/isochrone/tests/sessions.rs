@@ -159,3 +159,30 @@ async fn an_upsert_waits_for_its_key_and_goes_on_from_what_is_there() {
         }
     }
 }
+
+#[tokio::test]
+async fn nowait_does_not_queue_for_a_hot_row() {
+    let _alone = ALONE.lock().await;
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path());
+    let (a, b) = (server.connect().await, server.connect().await);
+    a.batch_execute("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)").await.unwrap();
+    let (read, write) = ("SELECT n FROM t WHERE id = 1", "UPDATE t SET n = n + 1 WHERE id = 1");
+    for conflicts in [true, true, true, false] {
+        for sql in ["ROLLBACK", "BEGIN", read] {
+            a.batch_execute(sql).await.unwrap();
+        }
+        if conflicts {
+            b.batch_execute(write).await.unwrap();
+        }
+        assert_eq!(end(&a, write).await, if conflicts { "40001" } else { "done" });
+    }
+    // A turn is waited for a second.
+    b.batch_execute("SET statement_timeout = 900").await.unwrap();
+    for (clause, code) in [("FOR UPDATE NOWAIT", "55P03"), ("FOR UPDATE SKIP LOCKED", "done"), ("", "57014")]
+    {
+        b.batch_execute("BEGIN").await.unwrap();
+        assert_eq!(end(&b, &format!("{read} {clause}")).await, code, "{clause}");
+        b.batch_execute("ROLLBACK").await.unwrap();
+    }
+}

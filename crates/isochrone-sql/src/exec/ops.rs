@@ -319,6 +319,10 @@ impl Op {
                 Ok(Some(b))
             }
             (Run::Lock(input, batch, at), NodeOp::Lock { input: source, target }) => {
+                if target.wait != RowWait::Wait {
+                    // Nor does its scan wait in a queue for hot rows.
+                    x.txn.hold_snapshot();
+                }
                 let mut out = Batch::empty(node.cols.len());
                 loop {
                     if batch.as_ref().is_none_or(|b| *at >= b.len()) {
