@@ -18,8 +18,10 @@ use rustc_hash::{FxHashMap, FxHasher};
 use super::utility::Statement;
 use crate::face::OutputColumn;
 
-/// Plans a node keeps; past it the least recently used eighth goes.
-pub const PLANS_MAX: usize = 4_096;
+/// Plans a node keeps; past it, or past its part of the memory, the least recently used go.
+pub const PLANS_MAX: usize = 32_768;
+/// About so many go at once at most: other statements wait meanwhile.
+const EVICTED_MAX: usize = 512;
 /// Longer statements (bulk inserts) are not worth keeping.
 pub const CACHED_TEXT_BYTES_MAX: usize = 16 << 10;
 
@@ -112,16 +114,17 @@ struct Entries {
 }
 
 impl Entries {
-    /// The least recently used eighth goes, and at least one.
+    /// The least recently used eighth goes, up to [`EVICTED_MAX`], and at least one.
     fn evict(&mut self) {
         let mut ages: Vec<u64> = self.map.values().map(|e| e.used).collect();
         if ages.is_empty() {
             return;
         }
-        let at = ages.len() / 8;
+        let at = EVICTED_MAX.min(ages.len() / 8);
         let limit = *ages.select_nth_unstable(at).1;
-        self.map.retain(|_, e| e.used > limit);
-        self.bytes = self.map.values().map(|e| e.prepared.memory.held()).sum();
+        for (_, evicted) in self.map.extract_if(|_, e| e.used <= limit) {
+            self.bytes -= evicted.prepared.memory.held();
+        }
     }
 }
 

@@ -16,17 +16,25 @@ pub fn statements(sql: &str) -> impl Iterator<Item = Range<usize>> {
     let (b, mut i) = (sql.as_bytes(), 0);
     let pieces = std::iter::from_fn(move || {
         let start = Some(skip_blank(b, i)).filter(|start| *start < b.len())?;
+        crate::compile::step();
         let mut end = start;
         // Between BEGIN ATOMIC and its END, semicolons belong to the definition of a routine.
         let is = |at: usize, word: &str| {
             at < b.len() && b[at..end_of_token(b, at)].eq_ignore_ascii_case(word.as_bytes())
         };
         let (creates, mut open) = (is(start, "create"), 0usize);
-        // Most texts are one statement.
+        // Most texts are one statement, or have nothing that could hide a semicolon.
         if i == 0 && !b.contains(&b';') {
             end = b.len();
+        } else if !creates
+            && let Some(plain) =
+                b[start..].iter().position(|c| matches!(c, b';' | b'\'' | b'"' | b'$' | b'-' | b'/'))
+            && b[start + plain] == b';'
+        {
+            end += plain;
         }
         while b.get(end).is_some_and(|c| *c != b';' || open > 0) {
+            crate::compile::step();
             let next = end_of_token(b, end);
             if creates {
                 open += usize::from(
@@ -44,6 +52,11 @@ pub fn statements(sql: &str) -> impl Iterator<Item = Range<usize>> {
 
 /// Words, strings, comments and single other bytes: about the tokens that the parser will see.
 pub(crate) fn tokens(sql: &str) -> impl Iterator<Item = &[u8]> {
+    short_tokens(sql).inspect(|_| crate::compile::step())
+}
+
+/// The same for a text so short that it need not be interrupted.
+pub(super) fn short_tokens(sql: &str) -> impl Iterator<Item = &[u8]> {
     let (b, mut i) = (sql.as_bytes(), 0);
     std::iter::from_fn(move || {
         let start = Some(i).filter(|i| *i < b.len())?;
@@ -52,8 +65,8 @@ pub(crate) fn tokens(sql: &str) -> impl Iterator<Item = &[u8]> {
     })
 }
 
+#[inline]
 fn end_of_token(b: &[u8], i: usize) -> usize {
-    crate::compile::step();
     match b[i] {
         b'e' | b'E' if b.get(i + 1) == Some(&b'\'') => end_of_quote(b, i + 1, b'\'', true),
         quote @ (b'\'' | b'"') => end_of_quote(b, i, quote, false),

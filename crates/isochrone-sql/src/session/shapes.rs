@@ -43,6 +43,7 @@ pub(super) struct Shape {
     values: Vec<Datum>,
 }
 
+#[inline]
 fn is(token: &[u8], words: &[&str]) -> bool {
     words.iter().any(|word| token.eq_ignore_ascii_case(word.as_bytes()))
 }
@@ -67,13 +68,13 @@ fn constant(token: &[u8], rest: &str) -> Option<(Datum, usize)> {
 impl Shape {
     /// `None` if no constant can be taken.
     pub fn of(sql: &str) -> Option<Shape> {
-        let first = script::tokens(sql).next().filter(|_| sql.len() <= TEXT_BYTES_MAX)?;
+        let first = script::short_tokens(sql).next().filter(|_| sql.len() <= TEXT_BYTES_MAX)?;
         let clauses = [("select", "where"), ("delete", "where"), ("update", "set"), ("insert", "values")];
         let (_, clause) = clauses.into_iter().find(|(verb, _)| is(first, &[verb]))?;
         let (mut shape, mut previous, mut end, mut copied) = (Shape::default(), first, 0, 0);
         // `closed`: brackets around this place that keep their constants.
         let (mut begun, mut ended, mut closed) = (false, false, 0usize);
-        for token in script::tokens(sql) {
+        for token in script::short_tokens(sql) {
             let start = end;
             end += token.len();
             match token[0] {
@@ -95,7 +96,9 @@ impl Shape {
                     {
                         shape.types.push((token[0] != b'\'').then(|| value.natural_type()));
                         shape.values.push(value);
-                        write!(shape.text, "{} ${}", &sql[copied..start], shape.values.len()).ok()?;
+                        shape.text.reserve(sql.len() - copied + 8);
+                        shape.text.push_str(&sql[copied..start]);
+                        write!(shape.text, " ${}", shape.values.len()).ok()?;
                         copied = start + length;
                     }
                 }
