@@ -488,7 +488,10 @@ mod tests {
             seat.compute(|| {
                 seat.spent.store(0, Ordering::Relaxed);
                 let began_ns = used_ns();
-                let [.., last] = [(); 4].map(|()| processors.sample());
+                let [.., last] = [(); 4].map(|()| {
+                    std::thread::park_timeout(TICK); // time passes, and the thread does not run
+                    processors.sample()
+                });
                 if used_ns() >= began_ns + COMPUTED_NS {
                     return false;
                 }
