@@ -35,13 +35,13 @@ END;
 Load = collections.namedtuple("Load", "name script protocol transactions instructions_max")
 LOADS = [
     Load("read", READ, "prepared", 2000, 54_000),
-    Load("read, simple", READ, "simple", 2000, 69_000),
+    Load("read, simple", READ, "simple", 2000, 64_000),
     Load("update", UPDATE, "prepared", 500, 172_000),
     Load("TPC-B", TPCB, "prepared", 200, 462_000),
 ]
 # A cost goes to the first stage that is anywhere on its stack. So callees stand before their callers.
 STAGES = {
-    "apply": r"isochrone_shard::apply",
+    "apply": r"isochrone_shard::(apply|shards::Shards::apply)",
     "log and sync": r"isochrone_wal::",
     "propose": r"isochrone_consensus::|raft::",
     "evaluate": r"isochrone_shard::",
