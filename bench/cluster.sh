@@ -4,6 +4,7 @@
 #
 #   cargo build --release && bench/cluster.sh           (about 8 minutes)
 #   RUNS=1 CLIENTS="8" bench/cluster.sh                 a quick look
+#   SHARD_BYTES=64MB bench/cluster.sh                   several shards, so that commits have two phases
 #
 # All shards are led by the node that pgbench talks to, as PostgreSQL's clients talk to the primary. Row "via another node" does
 # the same through a node that leads nothing. Turns, columns and checks are those of pgbench.sh; CPU is that of all nodes.
@@ -13,6 +14,7 @@ set -euo pipefail
 . "$(dirname "$0")/lib_pgbench.sh"
 . "$(dirname "$0")/lib_cluster.sh"
 lead_at_node_1
+[ -z "${SHARD_BYTES:-}" ] || sql "SET CLUSTER SETTING range_max_bytes = '$SHARD_BYTES'"
 load
 header "pgbench -s $SCALE, three nodes"
 for clients in $CLIENTS; do

@@ -20,8 +20,9 @@ pub const ZONE_SETTINGS: [(&str, &str); 5] = [
     ("gc.ttlseconds", "90000"),
     ("range_max_bytes", "134217728"),
 ];
-/// The default of `range_max_bytes` on a node that is alone. It has nothing to balance, and commits in one shard take one log entry.
-const BYTES_MAX_ALONE: u64 = 512 << 20;
+/// The default of `range_max_bytes` where every node has every shard. There are no bytes to balance, and
+/// commits in one shard take one log entry.
+const BYTES_MAX_FEW_NODES: u64 = 512 << 20;
 /// Names and defaults of the settings of the cluster.
 pub const CLUSTER_SETTINGS: [(&str, &str); 6] = [
     ("dead_after", "5min"),
@@ -230,14 +231,14 @@ pub struct Zone {
     pub ttl: Option<Duration>,
     /// A larger shard is split.
     pub bytes_max: u64,
-    /// The same on a node that is alone.
-    pub(crate) bytes_max_alone: u64,
+    /// The same with no more nodes than replicas.
+    pub(crate) bytes_max_few_nodes: u64,
 }
 
 impl Zone {
-    /// A shard with more bytes is split; `alone`: the cluster is one node.
-    pub fn splits_above(&self, alone: bool) -> u64 {
-        if alone { self.bytes_max_alone } else { self.bytes_max }
+    /// A shard with more bytes is split, in a cluster of so many nodes.
+    pub fn splits_above(&self, nodes: usize) -> u64 {
+        if nodes <= self.replicas { self.bytes_max_few_nodes } else { self.bytes_max }
     }
 
     /// Can its leaders be on more than one of these nodes? Otherwise a split spreads no load, and makes commits dearer.
@@ -256,7 +257,7 @@ impl Zone {
             "constraints" => self.constraints = value.parse()?,
             "lease_preferences" => self.lease_preferences = Conditions::parse_lists(value)?,
             "gc.ttlseconds" => self.ttl = Some(Duration::from_secs(count(value, 1, i32::MAX as u64)?)),
-            "range_max_bytes" => [self.bytes_max, self.bytes_max_alone] = [bytes(value)?; 2],
+            "range_max_bytes" => [self.bytes_max, self.bytes_max_few_nodes] = [bytes(value)?; 2],
             _ => {}
         }
         Ok(())
@@ -296,7 +297,7 @@ impl Policy {
             let _checked_when_set = (policy.set(name, value), default.set(name, value));
         }
         if settings.get(Target::Cluster, "range_max_bytes").is_none() {
-            default.bytes_max_alone = BYTES_MAX_ALONE;
+            default.bytes_max_few_nodes = BYTES_MAX_FEW_NODES;
         }
         policy.zones.insert(keyspace::first_user_key(), Arc::new(default.clone()));
         for (target, name, value) in settings.iter() {

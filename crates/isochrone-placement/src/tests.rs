@@ -308,7 +308,7 @@ fn leaders_spread_over_the_first_preference_that_a_node_meets() {
 }
 
 #[test]
-fn a_node_that_is_alone_splits_later_unless_a_size_was_set() {
+fn with_no_more_nodes_than_replicas_shards_split_later_unless_a_size_was_set() {
     let spans = BTreeMap::from([(Target::Table(TABLE), vec![table_range(103)])]);
     for (target, size, expected) in [
         (Target::Cluster, None, [128, 512]),
@@ -319,7 +319,7 @@ fn a_node_that_is_alone_splits_later_unless_a_size_was_set() {
         settings.set(target, "range_max_bytes", size).unwrap();
         let policy = Policy::new(settings, &spans);
         assert_eq!(
-            [false, true].map(|alone| policy.zone(&table_range(103).start).splits_above(alone) >> 20),
+            [4, 3].map(|nodes| policy.zone(&table_range(103).start).splits_above(nodes) >> 20),
             expected
         );
     }

@@ -157,7 +157,7 @@ impl Cluster {
                 "it has {} of {} replicas, {bytes} of at most {} bytes, {} requests a second",
                 found.at.members.voters.len(),
                 zone.replicas,
-                zone.splits_above(self.local.is_alone()),
+                zone.splits_above(self.live().len()),
                 found.load
             ),
         ];

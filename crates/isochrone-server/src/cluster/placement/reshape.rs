@@ -143,7 +143,7 @@ impl Cluster {
                 return Ok(Some((at, "load")));
             }
         }
-        let max = policy.zone(&state.range.start).splits_above(self.local.is_alone());
+        let max = policy.zone(&state.range.start).splits_above(self.live().len());
         let is_due = usage.measured.is_none_or(|bytes| match bytes > max {
             true => usage.written > bytes / 2 || (may_split && !sizes.stuck.contains(&state.shard)),
             false => usage.written > (bytes / 2).min(max - bytes).max(max / 16),
