@@ -337,7 +337,9 @@ impl Session {
             .is_err_and(|e| [SqlState::OUT_OF_MEMORY, SqlState::INSUFFICIENT_RESOURCES].contains(&e.sqlstate))
         {
             self.back_off().await;
-        } else {
+        } else if !matches!(&result, Ok(Outcome::Complete(tag)) if matches!(&**tag, "ROLLBACK" | "BEGIN" | "START TRANSACTION"))
+        {
+            // Those are part of a block's retry, and say nothing about room.
             self.refusal_delay /= 2;
         }
         if !matches!(result, Ok(Outcome::CopyIn { .. })) {

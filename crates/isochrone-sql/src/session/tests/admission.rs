@@ -25,6 +25,15 @@ async fn ad3_new_transactions_wait_or_are_refused_and_those_that_have_begun_go_o
     late.ok("select 1; set admission_timeout = 0; set statement_timeout = '1min'").await;
     assert!(late.run("insert into t default values").await.contains("ERROR 57014"));
 
+    // A block that is tried again and again is slowed as much as a statement.
+    let (mut eager, before) = (Client::new(&db).await, db.statement_times()["ConflictRetry"]);
+    eager.ok("set admission_timeout = 1").await;
+    for _ in 0..5 {
+        assert!(eager.run("begin; table t").await.contains("ERROR 53000"));
+        eager.ok("rollback").await;
+    }
+    assert!(db.statement_times()["ConflictRetry"] - before >= (4 + 32 + 256 + 500) * 1_000);
+
     let ends = async {
         while !db
             .sessions()
