@@ -303,8 +303,12 @@ pub(crate) fn at_greenwich(micros: i64, east: i32) -> (i64, i32) {
     (micros - i64::from(east) * 1_000_000, -east)
 }
 
-fn trim_blanks(s: &str) -> &str {
-    s.trim_end_matches(' ')
+fn trim_blanks(mut s: &str) -> &str {
+    // Padding is often longer than the text, and a sort trims each value many times.
+    while let Some(shorter) = s.strip_suffix("        ") {
+        s = shorter;
+    }
+    &s[..s.bytes().rposition(|byte| byte != b' ').map_or(0, |last| last + 1)]
 }
 
 /// PostgreSQL's order of two values of one type; NULL is equal to NULL and larger than everything else. Integers of

@@ -16,7 +16,7 @@ use crate::plan::rel::SetOpKind;
 /// The keys of the rows that came.
 #[derive(Default)]
 pub(super) struct Seen {
-    keys: FxHashSet<Vec<Datum>>,
+    keys: FxHashSet<Key>,
     charged: usize,
     /// Rows that were put off, each with its number and its hash; and how many.
     later: Option<(Sorter, i64)>,
@@ -24,8 +24,30 @@ pub(super) struct Seen {
     rest: Option<Sorted>,
 }
 
-fn key_of(b: &Batch, slots: &[usize], row: usize) -> Vec<Datum> {
-    slots.iter().map(|slot| b.get(*slot, row).clone()).collect()
+/// The values that tell rows apart. Most keys have one, which needs no allocation.
+#[derive(PartialEq, Eq, Hash)]
+enum Key {
+    One([Datum; 1]),
+    Other(Vec<Datum>),
+}
+
+impl std::ops::Deref for Key {
+    type Target = [Datum];
+
+    fn deref(&self) -> &[Datum] {
+        match self {
+            Key::One(value) => value,
+            Key::Other(values) => values,
+        }
+    }
+}
+
+fn key_of(b: &Batch, slots: &[usize], row: usize) -> Key {
+    let value = |slot: &usize| b.get(*slot, row).clone();
+    match slots {
+        [slot] => Key::One([value(slot)]),
+        _ => Key::Other(slots.iter().map(value).collect()),
+    }
 }
 
 fn key_bytes(key: &[Datum]) -> usize {

@@ -102,6 +102,15 @@ impl Op {
         }
     }
 
+    /// Before the first batch: probably only so many rows will be read.
+    fn want(&mut self, node: &Node, rows: u64) {
+        match (&mut self.run, &node.op) {
+            (Run::Scan(run), NodeOp::Scan(scan)) if scan.filter.is_none() => run.wanted = Some(rows),
+            (Run::Compute(op, _), NodeOp::Project { input, .. }) => op.want(input, rows),
+            _ => {}
+        }
+    }
+
     /// The long scan that a slot comes from, through the probe sides of joins.
     pub(super) fn source_of<'n>(&mut self, node: &'n Node, slot: usize) -> Option<(&mut ScanRun, &'n Scan)> {
         match (&mut self.run, &node.op) {
@@ -362,7 +371,13 @@ impl Op {
             (Run::Limit(input, left, last), NodeOp::Limit { input: source, limit, offset, ties }) => {
                 let (rest, skip) = match left {
                     Some(l) => l,
-                    None => left.insert(limit_values(limit.as_ref(), offset.as_ref(), x)?),
+                    None => {
+                        let (limit, offset) = limit_values(limit.as_ref(), offset.as_ref(), x)?;
+                        if let Some(limit) = limit {
+                            input.want(source, limit.saturating_add(offset));
+                        }
+                        left.insert((limit, offset))
+                    }
                 };
                 loop {
                     if *rest == Some(0) && last.is_none() {

@@ -36,6 +36,8 @@ pub(crate) struct ScanRun {
     /// Of the last page, what did not fit a batch.
     rows: std::vec::IntoIter<(Bytes, Value)>,
     page: usize,
+    /// The rows that a LIMIT above it takes: its first page has no more.
+    pub(super) wanted: Option<u64>,
     /// Of an inverted index that rules out rows. Without them, its table is read.
     postings: Option<Box<super::postings::Postings>>,
     /// Rows that were decoded.
@@ -121,7 +123,11 @@ impl ScanRun {
     /// Computes keys and ranges. `row` is what key parts see.
     fn open(&mut self, scan: &Scan, row: RowRef<'_>, x: &Exec<'_>) -> Result<(), Error> {
         self.opened = true;
-        self.page = if scan.first_rows { FIRST_PAGE_ROWS } else { 4 * FIRST_PAGE_ROWS };
+        self.page = match self.wanted {
+            Some(rows) => rows.clamp(1, 4 * FIRST_PAGE_ROWS as u64) as usize,
+            None if scan.first_rows => FIRST_PAGE_ROWS,
+            None => 4 * FIRST_PAGE_ROWS,
+        };
         if let rows @ 1.. = x.eval.settings.pushdown_after_rows {
             self.page = self.page.min(rows as usize);
         }

@@ -156,3 +156,19 @@ async fn a_dropped_session_gives_everything_back() {
     b.ok("drop table t; create table u (y int)").await;
     assert_eq!(db.sessions().len(), 1);
 }
+
+#[tokio::test]
+async fn a_limit_does_not_conflict_over_the_rows_behind_it() {
+    let db = database();
+    let (mut a, mut b) = (Client::new(&db).await, Client::new(&db).await);
+    a.ok(
+        "create table t (id int primary key, n int); insert into t select g, 0 from generate_series(1, 50) g",
+    )
+    .await;
+    for (changed, said) in [(4, "COMMIT"), (3, "40001")] {
+        a.ok("begin; select n + 1 from t order by id limit 2 offset 1; update t set n = 1 where id = 50")
+            .await;
+        b.ok(&format!("update t set n = 1 where id = {changed}")).await;
+        assert!(a.run("commit").await.contains(said));
+    }
+}
