@@ -334,6 +334,16 @@ pub const BUGS: &[Bug] = &[
         "an append is merged into that of another shard whose log ends at the same place",
         &["SIM12", "SIM14", "SIM7"],
     ),
+    bug(
+        "backfill-overwrites",
+        "an index build writes entries that were changed after it read their rows",
+        &["SIM18"],
+    ),
+    bug(
+        "unique-build-not-counted",
+        "a unique index becomes public although a writer has removed another row's entry",
+        &["SIM18"],
+    ),
 ];
 
 thread_local! {

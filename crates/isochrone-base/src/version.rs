@@ -39,6 +39,8 @@ pub const COMPRESSION: u32 = 2;
 pub const PUSHDOWN: u32 = 2;
 /// One request locks a row and reads it.
 pub const LOCKING_READS: u32 = 2;
+/// Shards take backfills.
+pub const BACKFILL: u32 = 2;
 
 /// Nodes may require TLS of each other: none goes back to a release without it.
 pub const NODE_TLS: u32 = 2;

@@ -97,6 +97,8 @@ pub enum Mode {
     /// Never: its writes were staged without a timestamp, and only the anchor's record commits it (R27). What a prepare
     /// of this mode does is to stage.
     Staged,
+    /// As [`Mode::AtMax`], but writes whose keys have changed since `seen` are left out (R33). Only for a commit in one step.
+    Backfill,
 }
 
 /// One piece of a transaction in the list that every prepare carries.

@@ -123,6 +123,7 @@ pub(crate) fn mode_byte(mode: Mode) -> u8 {
         Mode::AtMax => 0,
         Mode::AtCandidate => 1,
         Mode::Staged => 4,
+        Mode::Backfill => 5,
     }
 }
 
@@ -132,6 +133,7 @@ pub(crate) fn mode_of(byte: u8) -> Result<Mode, DecodeError> {
         0 => Ok(Mode::AtMax),
         1 => Ok(Mode::AtCandidate),
         4 => Ok(Mode::Staged),
+        5 => Ok(Mode::Backfill),
         _ => Err(DecodeError::Invalid("mode")),
     }
 }

@@ -50,7 +50,7 @@ impl LocalShards {
             prepared.filter(|prepared| match prepared.piece.mode {
                 Mode::AtMax => true,
                 Mode::AtCandidate => *c == prepared.piece.candidate,
-                Mode::Staged => false,
+                Mode::Staged | Mode::Backfill => false,
             })
         };
         let is_led_here = |piece: &PieceRef| self.shards.of_key(&piece.key).is_some_and(|s| s.leads());

@@ -1,4 +1,4 @@
-//! Evaluation at the leaseholder: rules R11 to R13, R16 to R18, R21, R27, R28 up to the point where an entry is proposed.
+//! Evaluation at the leaseholder: rules R11 to R13, R16 to R18, R21, R27, R28, R33 up to the point where an entry is proposed.
 //!
 //! A piece is evaluated in steps, so that no engine call happens under the mutex (S1): under it, its keys are latched;
 //! then the newest versions are read (nobody else can write latched keys); under it again p is chosen, the
@@ -111,6 +111,25 @@ impl Shard {
         Evaluated::Propose(self.proposal(g, seq, Command::Refuse { id }, Timestamp::MIN), Some(answer))
     }
 
+    /// R33: the ordinary piece that is left of a backfill. It needs no latches: a key that has changed stays so, and R11.5 finds one
+    /// that changes after this.
+    fn without_changed(&self, piece: &Piece) -> Result<Piece, Error> {
+        let threshold = self.lock().repl.gc_threshold;
+        let mut versions = mvcc::Newest::of(&*self.engine, piece.writes.iter().map(|w| w.key.as_slice()));
+        let mut writes = Vec::with_capacity(piece.writes.len());
+        for w in &piece.writes {
+            let seen = w.seen.unwrap_or(Timestamp::MAX);
+            if seen < threshold {
+                return Err(Error::BelowThreshold { ts: seen, threshold });
+            }
+            if versions.ts(&w.key).map_err(storage)? <= Some(seen) {
+                writes.push(w.clone());
+            }
+        }
+        let (pieces, validate) = (piece.pieces.clone(), piece.validate.clone());
+        Ok(Piece { mode: Mode::AtMax, writes, pieces, validate, ..*piece })
+    }
+
     /// R11, and R13 if `one_step`. `patient`: wait for a foreign prepare instead of refusing (R11.4).
     pub(crate) fn evaluate(
         &self,
@@ -119,6 +138,12 @@ impl Shard {
         patient: bool,
     ) -> Result<Evaluated<Prepared>, Error> {
         check(piece)?;
+        if piece.mode == Mode::Backfill {
+            return match one_step {
+                true => self.evaluate(&self.without_changed(piece)?, one_step, patient),
+                false => Err(Error::Invalid("a backfill commits in one step".into())),
+            };
+        }
         if one_step && (piece.pieces.len() != 1 || piece.mode == Mode::Staged) {
             return Err(Error::Invalid("a one-step commit has one piece, and is not staged".into()));
         }

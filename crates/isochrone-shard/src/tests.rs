@@ -1,5 +1,6 @@
 //! Tests of the shard against the rules of the commit protocol, by their ids.
 
+mod backfill;
 mod between;
 mod cluster;
 mod deferral;

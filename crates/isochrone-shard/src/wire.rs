@@ -341,7 +341,11 @@ impl Request {
         match self {
             Request::Fix(_) | Request::Alive(_) | Request::LockMany { .. } => VERSION_STAGED,
             Request::Compute(..) | Request::Changes(_) | Request::Lock { reads: true, .. } => VERSION_STAGED,
-            Request::Prepare(piece) | Request::Commit1(piece) if piece.mode == Mode::Staged => VERSION_STAGED,
+            Request::Prepare(piece) | Request::Commit1(piece)
+                if matches!(piece.mode, Mode::Staged | Mode::Backfill) =>
+            {
+                VERSION_STAGED
+            }
             _ => VERSION,
         }
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use isochrone_base::bank::{self, Bug};
 use isochrone_env::os::ThreadClock;
 
+use crate::workload::custom::Script;
 use crate::{Failure, Fault, Level, Options, Tuning, Wanted, Workload, run};
 
 /// CPU time for which a bug is looked for at most, if nobody says otherwise.
@@ -64,12 +65,14 @@ pub enum Arena {
     Quiet,
     /// A bank so large that the shards compute its audits.
     Sums,
+    /// Indexes are built and dropped while their rows change, and leaders move and die.
+    Builds,
     /// One node that loses power ([`Options::one_node`]).
     OneNode,
 }
 
 impl Arena {
-    const ALL: [Arena; 25] = [
+    const ALL: [Arena; 26] = [
         Arena::Cluster,
         Arena::Hot,
         Arena::Registers,
@@ -95,6 +98,7 @@ impl Arena {
         Arena::Sleeps,
         Arena::Quiet,
         Arena::Sums,
+        Arena::Builds,
     ];
 
     /// The run of a seed.
@@ -106,6 +110,22 @@ impl Arena {
             Arena::Swarm => Options::draw(seed, 3, 20, &Wanted::all()),
             Arena::OneNode => Options::one_node(seed),
             Arena::Sums => Options { accounts: 300, seconds: 10, ..cluster },
+            Arena::Builds => Options {
+                clients: 2,
+                workloads: BTreeSet::new(),
+                custom: Some(
+                    Script::parse(include_str!("workload/builds.sql")).expect("it is a workload").into(),
+                ),
+                faults: with(&[
+                    (Fault::Delay, 10),
+                    (Fault::CallAgain, 100),
+                    (Fault::Transfer, 2_000),
+                    (Fault::Split, 2_000),
+                    (Fault::Kill, 20_000),
+                    (Fault::Drift, 1),
+                ]),
+                ..cluster
+            },
             Arena::Log => Options {
                 workloads: BTreeSet::from([Workload::Log]),
                 faults: with(&[
@@ -480,6 +500,8 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("quiet-shard-not-fenced", Arena::Quiet, 1),
     ("quiet-ends-without-limit", Arena::Quiet, 1),
     ("computed-at-another-snapshot", Arena::Sums, 1),
+    ("backfill-overwrites", Arena::Builds, 1),
+    ("unique-build-not-counted", Arena::Builds, 1),
     ("appends-merged-across-shards", Arena::Cluster, 1),
 ];
 

@@ -67,3 +67,11 @@ fn lost_time_shows_in_many_seeds() {
         assert_eq!(found, 5);
     }
 }
+
+/// BF1, BF2: no other run builds an index over rows.
+#[test]
+fn indexes_are_built_beside_writers() {
+    for seed in 1..=3 {
+        run(Arena::Builds.options(seed)).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}

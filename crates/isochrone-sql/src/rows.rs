@@ -147,6 +147,11 @@ impl RowCodec {
         Ok(key)
     }
 
+    /// The key of the row that an index entry with this value leads to.
+    pub fn key_of_entry(&self, value: &[u8]) -> Key {
+        [&self.prefix, value].concat()
+    }
+
     /// The value of a row. 42804 when a column holds what is none of its type (W3).
     pub fn value(&self, row: &[Datum]) -> Result<Value, Error> {
         for (column, datum) in self.table.columns.iter().zip(row) {
@@ -279,6 +284,20 @@ impl IndexCodec {
         Ok(entry.into_iter().chain(terms.into_iter().map(posting)))
     }
 
+    /// Gives [`IndexCodec::entries`] to a sorter; 53200 if it has no room.
+    pub fn push_entries(
+        &self,
+        rows: &RowCodec,
+        row: &[Datum],
+        settings: &Settings,
+        sorter: &mut isochrone_txn::Sorter,
+    ) -> Result<(), Error> {
+        self.entries(rows, row, settings)?.try_for_each(|(key, value, _)| {
+            settings.interrupt.check()?;
+            sorter.push(key, value).map_err(crate::session::kv_error)
+        })
+    }
+
     fn ordered_entry(
         &self,
         rows: &RowCodec,
@@ -286,7 +305,8 @@ impl IndexCodec {
         settings: &Settings,
     ) -> Result<(Key, Value, bool), Error> {
         let index = &self.table.indexes[self.at];
-        let mut key = self.prefix.clone();
+        let mut key = Vec::with_capacity(self.prefix.len() + 16 * (self.keys.len() + 1));
+        key.extend_from_slice(&self.prefix);
         let mut unique = index.is_always_unique();
         for (source, ty, descending) in &self.keys {
             let value = match source {
@@ -300,13 +320,14 @@ impl IndexCodec {
             unique &= index.nulls_equal || !value.is_null();
             encode_key(value, ty, *descending, &mut key)?;
         }
-        let mut primary = Vec::new();
-        rows.key_suffix(row, &mut primary)?;
-        if !unique {
-            key.extend_from_slice(&primary);
+        let columns_end = key.len();
+        rows.key_suffix(row, &mut key)?;
+        let primary = Value::copy_from_slice(&key[columns_end..]);
+        if unique {
+            key.truncate(columns_end);
         }
         check_length(&key, &index.name)?;
-        Ok((key, primary.into(), unique))
+        Ok((key, primary, unique))
     }
 
     /// 23505 for a row whose entry another row has. `creating`: the index is being made.

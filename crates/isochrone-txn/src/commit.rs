@@ -47,7 +47,7 @@ use self::plan::{Plan, plan};
 use crate::buffer::Buffered;
 use crate::coordinator::{Coordinator, not_committed};
 use crate::heartbeat::Heartbeat;
-use crate::kv::{ClockWaits, Committed, Error, Isolation};
+use crate::kv::{Backfill, ClockWaits, Committed, Error, Isolation};
 use crate::stage;
 use crate::txn::Txn;
 
@@ -166,22 +166,30 @@ pub(crate) struct Request {
     locks: BTreeSet<Key>,
     /// A row that others may wait for.
     contended: Option<Key>,
+    /// R33.
+    is_backfill: bool,
 }
 
 impl Request {
-    /// Blind writes, for rows nobody can see yet.
-    pub fn blind(txn: TxnId, rows: impl IntoIterator<Item = (Key, Value)>) -> Request {
-        let write = |(key, value)| Write { key, value: Some(value), seen: None };
+    /// Writes outside of a transaction: blind ones, for rows nobody can see yet, or a backfill.
+    pub fn bulk(
+        txn: TxnId,
+        rows: impl IntoIterator<Item = (Key, Value)>,
+        backfill: Option<Backfill>,
+    ) -> Request {
+        let write =
+            |(key, value)| Write { key, value: Some(value), seen: backfill.map(|backfill| backfill.since) };
         Request {
             txn,
             writes: rows.into_iter().map(write).collect(),
             validate: Vec::new(),
             above: Timestamp::MIN,
-            max_ts: Timestamp::MAX,
+            max_ts: backfill.map_or(Timestamp::MAX, |backfill| backfill.max_ts),
             external: None,
             committed: Committed::default(),
             locks: BTreeSet::new(),
             contended: None,
+            is_backfill: backfill.is_some(),
         }
     }
 }
@@ -273,6 +281,7 @@ pub(crate) fn commit(mut txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, 
         committed: txn.options.committed.clone(),
         locks: txn.take_locks().collect(),
         contended: txn.contended.take(),
+        is_backfill: false,
     };
     commit_request(coordinator, request)
 }
@@ -309,8 +318,18 @@ fn detached<T: Send + 'static>(
 }
 
 async fn run(coordinator: Arc<Coordinator>, request: Request) -> Result<Timestamp, Error> {
-    let Request { mut txn, mut writes, mut validate, above, max_ts, external, committed, locks, contended } =
-        request;
+    let Request {
+        mut txn,
+        mut writes,
+        mut validate,
+        above,
+        max_ts,
+        external,
+        committed,
+        locks,
+        contended,
+        is_backfill,
+    } = request;
     let mut locks = Locks { client: coordinator.client.clone(), txn, keys: locks };
     let wrote = !writes.is_empty();
     let result = async {
@@ -334,7 +353,10 @@ async fn run(coordinator: Arc<Coordinator>, request: Request) -> Result<Timestam
                 let commit = pin!(commit_many(coordinator.clone(), pieces, ids, all, locks));
                 return Heartbeat::during(&coordinator, anchor, commit).await;
             }
-            let Some(piece) = pieces.pop() else { break };
+            let Some(mut piece) = pieces.pop() else { break };
+            if is_backfill {
+                piece.mode = Mode::Backfill;
+            }
             let pushed = match commit_one(coordinator.clone(), piece, locks).await {
                 Ok(result) => return result,
                 Err(pushed) => pushed,

@@ -725,6 +725,23 @@ impl KvStore for FakeStore {
         })
     }
 
+    fn backfill(
+        &self,
+        mut rows: Vec<(Key, Value)>,
+        backfill: crate::kv::Backfill,
+    ) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let mut state = self.shared.lock();
+            rows.retain(|(key, _)| state.newest(key) <= backfill.since);
+            let ts = state.tick();
+            if ts > backfill.max_ts {
+                return Err(Error::Serialization("the backfill has come too late".into()));
+            }
+            state.write(rows.into_iter().map(|(k, v)| (k, Some(v))).collect(), ts, None);
+            Ok(())
+        })
+    }
+
     fn clear_range<'a>(&'a self, range: KeyRange) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             self.shared.lock().rows.retain(|k, _| !range.contains(k));

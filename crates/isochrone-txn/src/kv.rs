@@ -232,6 +232,15 @@ pub struct Offer {
     pub computed: Computed,
 }
 
+/// The timestamps of a [`KvStore::backfill`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Backfill {
+    /// Its rows were made from what was read at or above this.
+    pub since: Timestamp,
+    /// As [`TxnOptions::max_ts`].
+    pub max_ts: Timestamp,
+}
+
 /// A position in a transaction's write buffer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Savepoint(pub usize);
@@ -541,6 +550,9 @@ pub trait KvStore: Send + Sync {
     /// Writes rows outside any transaction: for tables nobody can see yet (bulk loads, index backfill of a new id).
     /// Durable when it returns; atomic per shard only; may be repeated.
     fn bulk_write<'a>(&'a self, rows: Vec<(Key, Value)>) -> BoxFuture<'a, Result<(), Error>>;
+    /// As [`KvStore::bulk_write`], beside other writers: a key that was written or deleted since is left as it is (R33). Needs
+    /// [`isochrone_base::version::BACKFILL`]. [`Error::SnapshotTooOld`] when such a deletion may have been collected.
+    fn backfill(&self, rows: Vec<(Key, Value)>, backfill: Backfill) -> BoxFuture<'_, Result<(), Error>>;
     /// Removes all rows of a range that nobody can see any more (dropped tables), in bounded steps.
     fn clear_range<'a>(&'a self, range: KeyRange) -> BoxFuture<'a, Result<(), Error>>;
     /// Adds `n` to a counter in a transaction of its own and returns its value before: sequences, ids. Never repeats.

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{StreamExt, iter};
-use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, Value};
+use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, Value, bank};
 
 use crate::changes::{Window, WindowRequest};
 use crate::commit::{Request, commit_request};
 use crate::coordinator::Coordinator;
 use crate::kv::{
-    BoxFuture, ClockInfo, Error, Gateway, Isolation, KvStore, KvTxn, Lock, LockRow, NodeInfo, ReplicaInfo,
-    ShardInfo, Told, TxnInfo, TxnOptions, WalRow,
+    Backfill, BoxFuture, ClockInfo, Error, Gateway, Isolation, KvStore, KvTxn, Lock, LockRow, NodeInfo,
+    ReplicaInfo, ShardInfo, Told, TxnInfo, TxnOptions, WalRow,
 };
 use crate::retry::{Retriable, retry};
 
@@ -94,20 +94,36 @@ impl Store {
         &self.coordinator
     }
 
+    async fn write_all(&self, rows: Vec<(Key, Value)>, backfill: Option<Backfill>) -> Result<(), Error> {
+        let batches = batches(&self.coordinator, rows);
+        let writes: Vec<_> = batches.into_iter().map(|batch| self.write_batch(batch, backfill)).collect();
+        let mut answers = iter(writes).buffer_unordered(BULK_PARALLEL);
+        let mut result = Ok(());
+        while let Some(answer) = answers.next().await {
+            result = result.and(answer);
+        }
+        result
+    }
+
     /// One batch, which lies in one shard unless that is split meanwhile. A new attempt starts only when the last one
     /// is known to be aborted: a copy of it that arrives late would otherwise write over what came after.
-    async fn write_batch(&self, rows: Vec<(Key, Value)>) -> Result<(), Error> {
-        let mut attempt = 0;
-        loop {
-            let request = Request::blind(self.coordinator.new_txn_id(), rows.iter().cloned());
-            match commit_request(self.coordinator.clone(), request).await {
-                Err(e) if e.retriable() && attempt + 1 < self.coordinator.config.own_attempts_max => {
-                    self.coordinator.backoff.wait(attempt).await;
+    async fn write_batch(&self, rows: Vec<(Key, Value)>, backfill: Option<Backfill>) -> Result<(), Error> {
+        let (coordinator, mut left, mut attempt) = (&self.coordinator, vec![rows], 0);
+        let is_in_time = || backfill.is_none_or(|backfill| coordinator.clock.last() < backfill.max_ts);
+        while let Some(rows) = left.pop() {
+            let request = Request::bulk(coordinator.new_txn_id(), rows.iter().cloned(), backfill);
+            match commit_request(coordinator.clone(), request).await {
+                Err(e)
+                    if e.retriable() && attempt + 1 < coordinator.config.own_attempts_max && is_in_time() =>
+                {
+                    coordinator.backoff.wait(attempt).await;
                     attempt += 1;
+                    left.extend(batches(coordinator, rows));
                 }
-                other => return other.map(|_| ()),
+                other => other.map(drop)?,
             }
         }
+        Ok(())
     }
 }
 
@@ -170,16 +186,11 @@ impl KvStore for Store {
     }
 
     fn bulk_write<'a>(&'a self, rows: Vec<(Key, Value)>) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            let batches = batches(&self.coordinator, rows);
-            let writes: Vec<_> = batches.into_iter().map(|batch| self.write_batch(batch)).collect();
-            let mut answers = iter(writes).buffer_unordered(BULK_PARALLEL);
-            let mut result = Ok(());
-            while let Some(answer) = answers.next().await {
-                result = result.and(answer);
-            }
-            result
-        })
+        Box::pin(self.write_all(rows, None))
+    }
+
+    fn backfill(&self, rows: Vec<(Key, Value)>, backfill: Backfill) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.write_all(rows, Some(backfill).filter(|_| !bank::has("backfill-overwrites"))))
     }
 
     fn clear_range<'a>(&'a self, range: KeyRange) -> BoxFuture<'a, Result<(), Error>> {

@@ -55,7 +55,8 @@ fn refs() -> impl Strategy<Value = Vec<PieceRef>> {
 }
 
 fn piece() -> impl Strategy<Value = Piece> {
-    let mode = prop_oneof![Just(Mode::AtMax), Just(Mode::AtCandidate), Just(Mode::Staged)];
+    let mode =
+        prop_oneof![Just(Mode::AtMax), Just(Mode::AtCandidate), Just(Mode::Staged), Just(Mode::Backfill)];
     let write = (key(), option::of(value()), option::of(ts())).prop_map(|(key, value, seen)| Write {
         key,
         value,

@@ -137,6 +137,8 @@ impl Book {
 fn told(e: &Error) -> Result<Heard, Found> {
     match &e.sqlstate.code()[..2] {
         "22" | "23" => Ok(Heard::Aborted),
+        // Another client has dropped the index that it was building.
+        _ if e.message.contains("dropped while") => Ok(Heard::Aborted),
         _ => heard(e),
     }
 }

@@ -169,7 +169,12 @@ impl NodeSequences {
     }
 
     /// Takes `n` indexes out of the node's block, and fetches a new block if need be.
-    async fn take_range(&self, sequence: &SequenceDescriptor, n: u64) -> Result<(u64, Range<u64>), Error> {
+    async fn take_range(
+        &self,
+        sequence: &SequenceDescriptor,
+        n: u64,
+        block_min: u64,
+    ) -> Result<(u64, Range<u64>), Error> {
         loop {
             let (_, epoch) = self.state(sequence).await?;
             let got = self.with(|m| {
@@ -183,7 +188,7 @@ impl NodeSequences {
             if let Some(range) = got {
                 return Ok((epoch, range));
             }
-            let block = n.max(u64::from(sequence.cache.max(BLOCK)));
+            let block = n.max(block_min).max(u64::from(sequence.cache.max(BLOCK)));
             let first = self
                 .store
                 .add_counter(counter_key(sequence.counter, epoch), block)
@@ -334,6 +339,29 @@ impl SessionSequences {
             Error::new(SqlState::UNDEFINED_TABLE, format!("sequence with OID {oid} does not exist"))
         })
     }
+
+    /// [`Sequences::reserve`]. If the node needs a new block for that, it takes at least `block_min` values.
+    pub(crate) async fn reserve_from_block(
+        &self,
+        sequence: u32,
+        n: usize,
+        block_min: u64,
+    ) -> Result<(), Error> {
+        let descriptor = self.descriptor(sequence)?;
+        // S2: what was reserved before a setval does not count.
+        let epoch = self.node.with(|m| m.get(&descriptor.counter).map(|s| s.epoch));
+        let have: u64 = self.with(|m| {
+            let ranges = m.reserved.get(&descriptor.counter).into_iter().flatten();
+            ranges.filter(|(e, _)| Some(*e) == epoch).map(|(_, r)| r.end - r.start).sum()
+        });
+        let need = (n as u64).saturating_sub(have);
+        if need == 0 {
+            return Ok(());
+        }
+        let range = self.node.take_range(&descriptor, need, block_min).await?;
+        self.with(|m| m.reserved.entry(descriptor.counter).or_default().push_back(range));
+        Ok(())
+    }
 }
 
 impl Sequences for SessionSequences {
@@ -342,22 +370,7 @@ impl Sequences for SessionSequences {
     }
 
     fn reserve<'a>(&'a self, sequence: u32, n: usize) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            let descriptor = self.descriptor(sequence)?;
-            // S2: what was reserved before a setval does not count.
-            let epoch = self.node.with(|m| m.get(&descriptor.counter).map(|s| s.epoch));
-            let have: u64 = self.with(|m| {
-                let ranges = m.reserved.get(&descriptor.counter).into_iter().flatten();
-                ranges.filter(|(e, _)| Some(*e) == epoch).map(|(_, r)| r.end - r.start).sum()
-            });
-            let need = (n as u64).saturating_sub(have);
-            if need == 0 {
-                return Ok(());
-            }
-            let range = self.node.take_range(&descriptor, need).await?;
-            self.with(|m| m.reserved.entry(descriptor.counter).or_default().push_back(range));
-            Ok(())
-        })
+        Box::pin(self.reserve_from_block(sequence, n, 0))
     }
 
     fn take(&self, sequence: u32) -> Result<i64, Error> {

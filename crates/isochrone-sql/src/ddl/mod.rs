@@ -20,6 +20,7 @@
 
 pub mod access;
 mod alter;
+mod backfill;
 mod builds;
 mod column;
 mod comment;
@@ -32,6 +33,7 @@ mod foreign_key;
 mod index;
 mod index_keys;
 mod like;
+mod loader;
 mod parameters;
 mod partition;
 pub mod publication;
@@ -68,16 +70,18 @@ use crate::references::{Deferred, DeferredMark};
 use crate::session::{Database, InDatabase, Internal, kv_error};
 
 pub use alter::TableChange;
+pub use backfill::build_index_online;
 pub use builds::{Build, Builds};
 pub use column::ColumnChange;
 pub use comment::{Comment, CommentOn, run as comment};
 pub use create_table::create_as;
 pub use database::{DatabaseStatement, run as run_database};
-pub use index::{OnlineIndex, abandon_index, build_index_online, finish_index, start_index};
+pub use index::{OnlineIndex, abandon_index, finish_index, start_index};
+pub use loader::{Loader, Target};
 pub use parameters::Parameters;
 pub use partition::PartitionBy;
 pub use relation::{AlterRelation, RelationChange, alter as alter_relation};
-pub use rewrite::{BATCH_ROWS, Loader, Target, index_range};
+pub use rewrite::{BATCH_ROWS, index_range};
 pub use sequence::SequenceChange;
 
 /// Longest identifier, in bytes, as in PostgreSQL.

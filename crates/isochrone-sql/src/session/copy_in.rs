@@ -158,7 +158,7 @@ impl Session {
                     ddl.dirty.remove(&table.oid);
                 }
                 let target = if fresh && !dirty { Target::Fresh { empty: !loaded } } else { Target::Visible };
-                let mut loader = Box::new(Loader::new(&table, target, &*view, &settings)?);
+                let mut loader = Box::new(Loader::new(self.db.store(), &table, target, &*view, &settings)?);
                 if fresh && loaded && !dirty {
                     loader.go_bulk();
                 }
@@ -319,9 +319,8 @@ impl Session {
     }
 
     async fn flush(&mut self, loader: &mut Loader, last: bool) -> Result<(), Error> {
-        let db = self.db.clone();
         let txn = self.txn.as_mut().ok_or_else(|| Error::internal("COPY has a transaction"))?;
-        loader.flush(db.store(), &mut *txn.kv, last).await
+        loader.flush(&mut *txn.kv, last).await
     }
 
     async fn take_rows(&mut self, copy: &mut CopyIn, finished: bool) -> Result<(), Error> {
@@ -418,7 +417,8 @@ impl Session {
                     row[*at] = match how {
                         Fill::Constant(d) => d.clone(),
                         Fill::Sequence(oid) => {
-                            self.sequences.reserve(*oid, 1).await?;
+                            // Each block is a commit. What is left of the last one may become a gap.
+                            self.sequences.reserve_from_block(*oid, 1, copy.rows / 64).await?;
                             let value = Datum::Int8(self.sequences.take(*oid)?);
                             fit::to_type(value, &copy.table.columns[*at].ty, self.settings.eval())?
                         }
@@ -429,7 +429,7 @@ impl Session {
                     return Err(not_null(&copy.table, column, copy.reader.line()));
                 }
                 crate::rows::check_forms(&row, &**self.db.store())?;
-                if loader.push(row) {
+                if loader.push(&row)? {
                     self.flush(loader, false).await?;
                 }
                 Ok(())

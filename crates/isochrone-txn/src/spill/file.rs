@@ -55,6 +55,10 @@ impl TempSpace {
         self.bytes.load(Relaxed)
     }
 
+    pub(crate) fn is_quarter_full(&self) -> bool {
+        self.bytes() >= self.bytes_max / 4
+    }
+
     pub(crate) fn is_half_full(&self) -> bool {
         self.bytes() >= self.bytes_max / 2
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::{Bytes, Key, Timestamp, keyspace};
+use isochrone_txn::Sorter;
 use isochrone_txn::kv::{KvTxn, Lock, TxnOptions};
 use isochrone_txn::store::counter_value;
 use isochrone_types::{Error, SqlState};
@@ -94,6 +95,14 @@ impl Attempt {
         self.db.store().bulk_write(written).await.map_err(kv_error)
     }
 
+    async fn write_sorted(&self, sorter: &mut Sorter) -> Result<(), Error> {
+        let mut sorted = sorter.drain().map_err(kv_error)?;
+        while let Some(entries) = sorted.next_batch().map_err(kv_error)? {
+            self.db.store().bulk_write(entries).await.map_err(kv_error)?;
+        }
+        Ok(())
+    }
+
     async fn build_indexes(&self, tables: &[Arc<TableDescriptor>], view: &SessionView) -> Result<(), Error> {
         let (kv, settings) = (&**self.db.store(), fixed_settings(view));
         for table in tables {
@@ -101,21 +110,24 @@ impl Attempt {
                 .map(|at| IndexCodec::new(table, at, view))
                 .collect::<Result<_, _>>()?;
             let mut rest = (!indexes.is_empty()).then(|| index_range(table.table_id, 0));
+            let (codec, mut sorter) =
+                (RowCodec::new(table)?, Sorter::new(kv.temp_space(), &self.db.env().memory));
             while let Some(range) = rest {
                 let page =
                     kv.begin(TxnOptions::default()).peek_scan(&range, state::PAGE).await.map_err(kv_error)?;
-                let (codec, mut entries) = (RowCodec::new(table)?, Vec::new());
                 for (key, value) in &page.rows {
                     let row = codec.decode(key, value)?;
-                    for index in &indexes {
-                        entries.extend(
-                            index.entries(&codec, &row, &settings)?.map(|(key, value, _)| (key, value)),
-                        );
+                    indexes
+                        .iter()
+                        .try_for_each(|index| index.push_entries(&codec, &row, &settings, &mut sorter))?;
+                    if sorter.is_full() {
+                        self.write_sorted(&mut sorter).await?;
                     }
                 }
-                kv.bulk_write(entries).await.map_err(kv_error)?;
+                tokio::task::yield_now().await;
                 rest = page.rest;
             }
+            self.write_sorted(&mut sorter).await?;
         }
         Ok(())
     }

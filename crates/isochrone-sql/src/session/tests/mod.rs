@@ -19,6 +19,7 @@ mod depth;
 mod foreign_keys;
 mod gateways;
 mod inverted;
+mod loads;
 mod locks;
 mod memory;
 mod migrations;

@@ -24,6 +24,13 @@ impl KvStore for Slow {
     fn now(&self) -> Timestamp {
         self.0.now()
     }
+    fn backfill(
+        &self,
+        rows: Vec<(Key, Value)>,
+        backfill: isochrone_txn::kv::Backfill,
+    ) -> BoxFuture<'_, Result<(), KvError>> {
+        self.0.backfill(rows, backfill)
+    }
     fn bulk_write<'a>(&'a self, rows: Vec<(Key, Value)>) -> BoxFuture<'a, Result<(), KvError>> {
         self.0.bulk_write(rows)
     }

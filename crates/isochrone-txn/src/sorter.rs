@@ -1,0 +1,231 @@
+//! Sorts the rows and index entries of a load by key, so that each batch goes to one place of one shard (ADR 30).
+//!
+//! What does not fit in memory waits as sorted runs in a temporary file. Rows with equal keys keep their order.
+//!
+//! Bounds: [`RUN_BYTES`] of rows, and [`MERGE_BYTES`] for one block of each run; each at most a sixteenth of a statement's share. At
+//! these, or when a quarter of the node's temporary space is taken, the sorter is full. Its user then drains it and goes on, so a
+//! load of any size gets through.
+//!
+//! Failure: [`Error::OutOfMemory`], and [`Error::TempFile`] if a run cannot be read. Rows are lost then.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
+use std::sync::Arc;
+
+use isochrone_base::codec::{Reader, put_bytes};
+use isochrone_base::memory::{Account, Budget};
+use isochrone_base::{Bytes, Key, Value};
+
+use crate::kv::Error;
+use crate::spill::file::{Extent, TempFile, TempSpace, damaged};
+
+const RUN_BYTES: usize = 8 << 20;
+const MERGE_BYTES: usize = 32 << 20;
+/// A block ends with the row that passes this.
+const BLOCK_BYTES: usize = if cfg!(test) { 100 } else { 16 << 10 };
+/// And so does a batch, in bytes of memory.
+const BATCH_BYTES: usize = if cfg!(test) { 1_000 } else { 2 << 20 };
+
+type Row = (Key, Value);
+
+/// In memory, about.
+fn row_bytes((key, value): &Row) -> usize {
+    2 * size_of::<Row>() + key.len() + value.len()
+}
+
+/// See the module.
+pub struct Sorter {
+    space: Option<Arc<TempSpace>>,
+    rows: Vec<Row>,
+    runs: Vec<Run>,
+    /// Of `memory`, what is set aside for merging the runs.
+    merge_bytes: usize,
+    memory: Account,
+    is_full: bool,
+}
+
+struct Run {
+    file: Arc<TempFile>,
+    blocks: std::vec::IntoIter<Extent>,
+    block: Reader,
+}
+
+impl Run {
+    fn write(file: Arc<TempFile>, rows: &[Row]) -> Result<Run, Error> {
+        let (mut blocks, mut block) = (Vec::new(), Vec::new());
+        for (at, (key, value)) in rows.iter().enumerate() {
+            put_bytes(&mut block, key);
+            put_bytes(&mut block, value);
+            if block.len() >= BLOCK_BYTES || at + 1 == rows.len() {
+                blocks.push(file.append(&block)?);
+                block.clear();
+            }
+        }
+        Ok(Run { file, blocks: blocks.into_iter(), block: Reader::new(Bytes::new()) })
+    }
+
+    fn next(&mut self) -> Result<Option<Row>, Error> {
+        if self.block.remaining() == 0 {
+            let Some(extent) = self.blocks.next() else { return Ok(None) };
+            self.block = Reader::new(self.file.read(extent)?);
+        }
+        Ok(Some((self.block.key().map_err(damaged)?, self.block.bytes().map_err(damaged)?)))
+    }
+}
+
+impl Sorter {
+    /// Without temporary space it is full after one run.
+    pub fn new(space: Option<&Arc<TempSpace>>, memory: &Arc<Budget>) -> Sorter {
+        let (space, memory) = (space.cloned(), memory.account());
+        Sorter { space, rows: Vec::new(), runs: Vec::new(), merge_bytes: 0, memory, is_full: false }
+    }
+
+    fn bound(&self, bytes: usize) -> usize {
+        bytes.min(self.memory.budget().share() / 16)
+    }
+
+    /// Takes a row, also when it is full.
+    ///
+    /// # Errors
+    /// [`Error::OutOfMemory`].
+    pub fn push(&mut self, key: Key, value: Value) -> Result<(), Error> {
+        let row = (key, value);
+        self.memory.grow(row_bytes(&row)).map_err(Error::OutOfMemory)?;
+        self.rows.push(row);
+        if !self.is_full && self.memory.held() - self.merge_bytes >= self.bound(RUN_BYTES) {
+            self.is_full = self.write_run().is_none();
+            if !self.is_full {
+                self.memory.set(self.merge_bytes).map_err(Error::OutOfMemory)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// `None`: the rows stay in memory. There is no room for them, or they came in order and need not wait.
+    fn write_run(&mut self) -> Option<()> {
+        let space = self.space.as_ref().filter(|space| !space.is_quarter_full())?;
+        let merge_bytes = self.merge_bytes + BLOCK_BYTES + self.rows.iter().map(row_bytes).max()?;
+        if merge_bytes > self.bound(MERGE_BYTES)
+            || self.runs.is_empty() && self.rows.is_sorted_by_key(|row| &row.0)
+        {
+            return None;
+        }
+        self.rows.sort_by(|a, b| a.0.cmp(&b.0));
+        let file = self.runs.first().map(|run| run.file.clone()).or_else(|| space.create().ok())?;
+        self.runs.push(Run::write(file, &self.rows).ok()?);
+        self.rows.clear();
+        self.merge_bytes = merge_bytes;
+        Some(())
+    }
+
+    /// Is it time to drain it?
+    pub fn is_full(&self) -> bool {
+        self.is_full
+    }
+
+    /// Gives what it has taken, and is empty again.
+    ///
+    /// # Errors
+    /// [`Error::TempFile`].
+    pub fn drain(&mut self) -> Result<Sorted, Error> {
+        let empty = Sorter::new(self.space.as_ref(), self.memory.budget());
+        let Sorter { mut rows, runs, memory, .. } = std::mem::replace(self, empty);
+        rows.sort_by(|a, b| a.0.cmp(&b.0));
+        let (mut sources, mut heads) = (Sources { runs, rows: rows.into_iter(), memory }, BinaryHeap::new());
+        for source in 0..=sources.runs.len() {
+            heads.extend(sources.next(source)?);
+        }
+        Ok(Sorted { sources, heads })
+    }
+}
+
+/// The next row of a source, with the source's number.
+type Head = Reverse<(Key, usize, Value)>;
+
+/// The runs, and last the rows in memory.
+struct Sources {
+    runs: Vec<Run>,
+    rows: std::vec::IntoIter<Row>,
+    memory: Account,
+}
+
+impl Sources {
+    fn next(&mut self, source: usize) -> Result<Option<Head>, Error> {
+        let row = match self.runs.get_mut(source) {
+            Some(run) => run.next()?,
+            None => self.rows.next().inspect(|row| self.memory.shrink(row_bytes(row))),
+        };
+        Ok(row.map(|(key, value)| Reverse((key, source, value))))
+    }
+}
+
+/// The rows of a [`Sorter`] in key order.
+pub struct Sorted {
+    sources: Sources,
+    heads: BinaryHeap<Head>,
+}
+
+impl Sorted {
+    /// The next rows: at least one, and about 2 MiB at most.
+    ///
+    /// # Errors
+    /// [`Error::TempFile`].
+    pub fn next_batch(&mut self) -> Result<Option<Vec<(Key, Value)>>, Error> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while bytes < BATCH_BYTES
+            && let Some(mut head) = self.heads.peek_mut()
+        {
+            let Reverse((key, _, value)) = match self.sources.next(head.0.1)? {
+                Some(next) => std::mem::replace(&mut *head, next),
+                None => PeekMut::pop(head),
+            };
+            let row = (key, value);
+            bytes += row_bytes(&row);
+            batch.push(row);
+        }
+        Ok((!batch.is_empty()).then_some(batch))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use isochrone_env::fake::MemDisk;
+
+    use super::*;
+
+    /// Checks each drain against a stable sort. Gives their number, and the most bytes in files.
+    fn drains(keys: impl Iterator<Item = u32>, disk_bytes: u64) -> (usize, u64) {
+        let space = TempSpace::new(Arc::new(MemDisk::new()), "/tmp".into(), disk_bytes);
+        let mut sorter = Sorter::new(Some(&space), &Budget::new(1 << 30, 256 << 10));
+        let (mut keys, mut pushed, mut drains, mut most) = (keys.enumerate().peekable(), Vec::new(), 0, 0);
+        while let Some((n, key)) = keys.next() {
+            let row: Row = (key.to_be_bytes().into(), n.to_string().repeat(n % 3).into());
+            sorter.push(row.0.clone(), row.1.clone()).unwrap();
+            pushed.push(row);
+            if sorter.is_full() || keys.peek().is_none() {
+                (drains, most) = (drains + 1, most.max(space.bytes()));
+                let mut sorted = sorter.drain().unwrap();
+                let rows = Vec::from_iter(std::iter::from_fn(|| sorted.next_batch().unwrap()).flatten());
+                pushed.sort_by(|a, b| a.0.cmp(&b.0));
+                assert_eq!(rows, std::mem::take(&mut pushed));
+            }
+        }
+        assert_eq!(space.bytes(), 0);
+        (drains, most)
+    }
+
+    #[test]
+    fn every_row_comes_in_order_whatever_room_there_is() {
+        let scattered = |count: u32| (0..count).map(|n| n * 7_919 % 1_000);
+        assert!(matches!(drains(scattered(5_000), u64::MAX), (1, 1..)));
+        assert!(matches!(drains(scattered(30_000), u64::MAX), (2..=5, _)), "the merge has a bound");
+        assert!(matches!(drains(scattered(5_000), 40_000), (2.., ..15_000)));
+        assert!(matches!(drains(scattered(5_000), 100), (30.., 0)), "no run fits");
+    }
+
+    #[test]
+    fn rows_that_come_in_order_need_no_file() {
+        assert_eq!(drains(0..5_000, u64::MAX).1, 0);
+    }
+}
