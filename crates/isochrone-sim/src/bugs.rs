@@ -500,8 +500,8 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("quiet-shard-not-fenced", Arena::Quiet, 1),
     ("quiet-ends-without-limit", Arena::Quiet, 1),
     ("computed-at-another-snapshot", Arena::Sums, 1),
-    ("backfill-overwrites", Arena::Builds, 1),
-    ("unique-build-not-counted", Arena::Builds, 1),
+    ("backfill-overwrites", Arena::Builds, 9),
+    ("unique-build-not-counted", Arena::Builds, 3),
     ("appends-merged-across-shards", Arena::Cluster, 1),
 ];
 
