@@ -357,6 +357,10 @@ async fn work(world: &Arc<World>, node: &Arc<Node>, life: u64, state: &State) ->
     let at = |stage| *state.stage.lock().expect("one thread") = stage;
     at("begins to serve");
     node.serve().await.map_err(|e| Found::new("SIM4", format!("node {} does not serve: {e:#}", node.id)))?;
+    // Simulated nodes have their ids from the start. A real one asks for its id, and a sole founder takes a schema lease before it answers.
+    while world.options.nodes > 1 && node.cluster.liveness().leave_alone().await.is_err() {
+        sleep(isochrone_server::cluster::liveness::RENEW_EVERY).await;
+    }
     start_serving_duties(world, node, life);
     at("has clients");
     if world.phase() <= Phase::Chaos {

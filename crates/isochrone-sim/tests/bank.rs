@@ -3,7 +3,7 @@
 use isochrone_base::bank;
 use isochrone_env::{SplitMix64, os};
 use isochrone_sim::bugs::{Arena, CPU_MAX, SEEDS, prove};
-use isochrone_sim::run;
+use isochrone_sim::{Fault, run};
 
 /// Bugs that one run of the tests looks for; `ISOCHRONE_BUGS=n` more of them, up to all.
 const SAMPLE: usize = 8;
@@ -72,6 +72,11 @@ fn lost_time_shows_in_many_seeds() {
 #[test]
 fn indexes_are_built_beside_writers() {
     for seed in 1..=3 {
-        run(Arena::Builds.options(seed)).unwrap_or_else(|failure| panic!("{failure}"));
+        let mut options = Arena::Builds.options(seed);
+        // This cluster begins as one node, which must tell the others of its schema changes too.
+        if seed == 3 {
+            options.faults = [(Fault::Resize, 4_000)].into();
+        }
+        run(options).unwrap_or_else(|failure| panic!("{failure}"));
     }
 }
