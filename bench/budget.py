@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What one point read, one update and one TPC-B transaction cost a single node, stage by stage, counted by callgrind.
+"""What short reads, one update and one TPC-B transaction cost a single node, stage by stage, counted by callgrind.
 
     cargo build --profile profiling && bench/budget.py target/profiling/isochrone
     bench/budget.py --check target/debug/isochrone       as CI does: fails if the tests' build takes more instructions than its bounds
@@ -24,6 +24,9 @@ ANALYZE;
 """
 VARIABLES = f"\\set aid random(1, {ROWS})\n\\set tid random(1, 10)\n\\set delta random(-5000, 5000)\n"
 READ = "SELECT abalance FROM accounts WHERE aid = :aid;\n"
+LIMIT = "SELECT aid, abalance FROM accounts WHERE aid >= :aid ORDER BY aid LIMIT 10;\n"
+SUM = "\\set last :aid + 99\nSELECT sum(abalance) FROM accounts WHERE aid BETWEEN :aid AND :last;\n"
+JOIN = "SELECT abalance, bbalance FROM accounts JOIN branches USING (bid) WHERE aid = :aid;\n"
 UPDATE = "UPDATE accounts SET abalance = abalance + :delta WHERE aid = :aid;\n"
 TPCB = f"""BEGIN;
 {UPDATE}{READ}UPDATE tellers SET tbalance = tbalance + :delta WHERE tid = :tid;
@@ -36,6 +39,9 @@ Load = collections.namedtuple("Load", "name script protocol transactions instruc
 LOADS = [
     Load("read", READ, "prepared", 2000, 54_000),
     Load("read, simple", READ, "simple", 2000, 64_000),
+    Load("10 rows", LIMIT, "prepared", 500, 145_000),
+    Load("sum of 100", SUM, "prepared", 200, 490_000),
+    Load("join", JOIN, "prepared", 500, 115_000),
     Load("update", UPDATE, "prepared", 500, 172_000),
     Load("TPC-B", TPCB, "prepared", 200, 462_000),
 ]
@@ -53,7 +59,7 @@ STAGES = {
     "protocol": r"isochrone_pgwire::",
     "runtime": r"",
 }
-CALLS = {"allocations": r"_?mi_(malloc|zalloc|realloc)", "copies": r"_*mem(cpy|move)", "clock reads": r"_*clock_gettime"}
+CALLS = {"allocations": r"mi_w?(malloc|zalloc|realloc)(_small|_aligned)?\b", "copies": r"_*mem(cpy|move)", "clock reads": r"_*clock_gettime"}
 # Certificates are read again by time, not by load.
 LEFT_OUT = r"isochrone_net::(certs|security|tls::(Credentials|Connector|Verifier))"
 
