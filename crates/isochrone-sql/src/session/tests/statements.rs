@@ -122,11 +122,11 @@ async fn an_index_that_is_cancelled_anywhere_leaves_nothing() {
     let db = database_over(Arc::new(startup::Slow(Arc::new(FakeStore::new()), commit_ms)));
     let mut c = Client::new(&db).await;
     c.ok("create table t (id int primary key, n int)").await;
-    c.ok("insert into t select i, i % 7 from generate_series(1, 5000) i").await;
+    c.ok("insert into t select i, i % 7 from generate_series(1, 16000) i").await;
     let (mut cancelled, mut built) = (0, 0);
     for turns in (0..80).chain((100..12_000).step_by(1_500)) {
         let canceller = cancel_after(&c, turns);
-        let out = c.run("create index tn on t (n)").await;
+        let out = c.run("create unique index tn on t (n, id)").await;
         canceller.await.unwrap();
         if out.contains("57014") {
             cancelled += 1;
