@@ -36,6 +36,8 @@ const OUTCOME_WAIT_TIMEOUTS: usize = 5;
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// Messages with entries on their way to a follower; at the bound it gets no more until it answers.
 const MESSAGES_IN_FLIGHT_MAX: usize = 256;
+/// The same for a follower that catches up by large messages. The store reads them all in one step, and they must fit a peer's outbox.
+const CATCH_UP_IN_FLIGHT_MAX: usize = 4;
 /// Bytes of committed entries applied at a time, or one entry.
 const COMMITTED_BYTES_MAX: u64 = 1 << 20;
 /// Bytes of entries that a leader of several voters has proposed and not seen committed; at the bound proposals hear
@@ -356,10 +358,14 @@ impl Replica {
             true => self.tally.count(m, self.doubt.is_some(), &self.others(env)),
             false => vec![m],
         };
+        let sent = self.raft.raft.msgs.len();
         for m in counted {
             if let Err(error) = self.raft.step(m) {
                 tracing::debug!(shard = %self.shard, %error, "raft message dropped");
             }
+        }
+        if led {
+            self.fit_window(from, sent);
         }
         if let Some(doubt) = self.doubt.as_ref().filter(|_| asks_for_vote && !forgets) {
             self.raft.raft.msgs.iter_mut().filter(|m| doubt::is_grant(m)).for_each(|m| doubt.mark(m));
@@ -437,6 +443,21 @@ impl Replica {
         }
         self.drawn_again(shape, env);
         self.raft.snap().is_some_and(|s| s.get_metadata().index == meta.index)
+    }
+
+    /// Sets how many messages may be on their way to a follower. Its last message has caused those from position `sent` on.
+    fn fit_window(&mut self, follower: u64, sent: usize) {
+        let raft = &mut self.raft.raft;
+        let is_backlog = |m: &Message| {
+            let bytes = m.entries.iter().map(|e| e.data.len() as u64);
+            m.to == follower && m.index < m.commit && bytes.sum::<u64>() > MESSAGE_BYTES_MAX / 4
+        };
+        if raft.msgs.iter().skip(sent).any(is_backlog) {
+            raft.adjust_max_inflight_msgs(follower, CATCH_UP_IN_FLIGHT_MAX);
+        } else if raft.prs().get(follower).is_some_and(|progress| progress.next_idx > raft.raft_log.committed)
+        {
+            raft.adjust_max_inflight_msgs(follower, MESSAGES_IN_FLIGHT_MAX);
+        }
     }
 
     /// Returns whether the group has something to do.

@@ -234,3 +234,19 @@ async fn a_deferrable_report_under_load_is_never_aborted() {
     let acknowledged = load.stop().await;
     assert!(!cluster.expect(acknowledged).is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_catches_up_with_more_log_than_fits_a_frame() {
+    let mut cluster = Cluster::start(&[]).await;
+    let client = cluster.connect(1).await;
+    ok(&client, "CREATE TABLE big (id int PRIMARY KEY, v text)").await;
+    cluster.expect(inspect::spread_leaders(&client, "big", &[1], PATIENCE).await);
+    cluster.kill(3);
+    // 100 MB, in so few entries that the leader keeps them for an absent follower.
+    for first in (0..2_000).step_by(10) {
+        let rows = format!("SELECT g, repeat('x', 50000) FROM generate_series({first}, {first} + 9) g");
+        ok(&client, &format!("INSERT INTO big {rows}")).await;
+    }
+    cluster.restart(3).await;
+    cluster.caught_up(3, 20).await;
+}

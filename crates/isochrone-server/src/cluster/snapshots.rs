@@ -26,6 +26,8 @@ use tokio::sync::Semaphore;
 use super::Cluster;
 use super::message::{Kind, Message, SnapshotPart};
 
+/// Bytes of log entries in one frame, unless one message has more. A frame over the network's bound would be dropped at every attempt.
+const RAFT_FRAME_BYTES: usize = 4 << 20;
 /// Bytes of rows in one part, about.
 const PART_BYTES: usize = 512 << 10;
 /// Snapshots being sent at once.
@@ -167,8 +169,20 @@ impl ToPeers {
 
 impl shell::Transport for ToPeers {
     fn send(&mut self, to: NodeId, messages: Vec<(ShardId, RaftMessage)>) {
-        // Dropped when the outbox is full or there is no stream: Raft repeats itself.
-        let _sent = self.network.send(to, Kind::Raft.wrap(&wire::encode_messages(&messages)));
+        let size = |(_, m): &(ShardId, RaftMessage)| m.entries.iter().map(|e| e.data.len()).sum::<usize>();
+        let mut bytes = 0;
+        let fits = |last: &_, next: &_| {
+            bytes += size(last);
+            let fits = bytes + size(next) <= RAFT_FRAME_BYTES;
+            if !fits {
+                bytes = 0;
+            }
+            fits
+        };
+        for frame in messages.chunk_by(fits) {
+            // Dropped when the outbox is full or there is no stream: Raft repeats itself.
+            let _sent = self.network.send(to, Kind::Raft.wrap(&wire::encode_messages(frame)));
+        }
     }
 
     fn send_snapshot(&mut self, out: OutgoingSnapshot) {
