@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// The oldest version that this release speaks. Nodes that say nothing about versions speak this one only.
 pub const OLDEST: u32 = 1;
 /// The newest one.
-pub const NEWEST: u32 = 2;
+pub const NEWEST: u32 = 3;
 
 /// Large values lie apart from their rows, records of transactions in parts, and large transactions are staged.
 pub const STAGING: u32 = 2;
@@ -44,6 +44,9 @@ pub const BACKFILL: u32 = 2;
 
 /// Nodes may require TLS of each other: none goes back to a release without it.
 pub const NODE_TLS: u32 = 2;
+
+/// The stored forms and messages of the safety and access checks that `docs/upgrade.md` lists for version 3.
+pub const GUARDS: u32 = 3;
 
 /// The versions that a release speaks, as a node says in handshakes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
