@@ -82,7 +82,7 @@ impl Binder<'_> {
         };
         self.ctes.push(CteDef { rel, out });
         self.note_read(table.oid, &table.columns, &cols, false);
-        let mut both = Self::table_entries(&table, &cols, &alias);
+        let mut both = self.known_entries(&table, &cols, &alias);
         check_aliases(&both, &source_entries)?;
         both.extend(source_entries.clone());
         self.scope().entries = both.clone();

@@ -7,6 +7,7 @@ use isochrone_types::{Error, SqlState};
 use sqlparser::ast;
 
 use super::{Binder, Stored};
+use crate::ddl::stored;
 use crate::descriptor::TableDescriptor;
 use crate::parse::marks::{KEY, PREDICATE};
 use crate::plan::expr::ColId;
@@ -28,10 +29,16 @@ impl Binder<'_> {
                 .map(normal)
         };
         let written = |binder: &mut Self, text: &str| {
+            // A stored body has no search path. It can only mean what some index uses.
+            if binder.standard_body().is_some() {
+                let texts = table.indexes.iter().flat_map(|index| index.texts());
+                let oids = texts.flat_map(|text| stored::split(text).0).collect();
+                return bind(binder, &stored::join(&oids, text), alias);
+            }
             let stored = binder
                 .catalog
                 .names()
-                .map(|names| crate::ddl::stored::to_stored(text, &table.schema, names))
+                .map(|names| stored::to_stored(text, &table.schema, names))
                 .transpose()?;
             bind(binder, stored.as_deref().unwrap_or(text), alias)
         };

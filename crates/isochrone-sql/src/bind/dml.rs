@@ -104,10 +104,13 @@ impl Binder<'_> {
     fn target(
         &mut self,
         name: &ast::ObjectName,
+        aliased: bool,
         event: Option<Event>,
     ) -> Result<Arc<TableDescriptor>, Error> {
-        let table = Name::of(name)?;
-        self.require_usage(&table)?;
+        let (table, source) = self.present_name(Name::of(name)?)?;
+        self.note_place(&table, name, aliased)?;
+        self.note_target(&table);
+        self.views.targets.extend(source);
         match self.catalog.relation(&table)? {
             Some(Relation::Table(t)) => self.target_for(t, event),
             Some(Relation::Virtual(_)) => Err(Error::new(
@@ -173,7 +176,7 @@ impl Binder<'_> {
         let TableObject::TableName(name) = &i.table else {
             return Err(Error::unsupported("INSERT into this"));
         };
-        let table = self.target(name, Some(Event::Insert))?;
+        let table = self.target(name, i.table_alias.is_some(), Some(Event::Insert))?;
         if table.view.is_some() && i.on.is_some() {
             return Err(Error::unsupported("ON CONFLICT on a view with INSTEAD OF triggers"));
         }
@@ -505,7 +508,7 @@ impl Binder<'_> {
         if !t.joins.is_empty() {
             return Err(Error::syntax("a join is not allowed here"));
         }
-        let table = self.target(name, event)?;
+        let table = self.target(name, alias.is_some(), event)?;
         let cols = self.table_cols(&table);
         let alias: Arc<str> =
             alias.as_ref().map_or_else(|| self.target_name(&table), |a| ident(&a.name).into());

@@ -863,7 +863,7 @@ impl Binder<'_> {
             && name.trim().parse::<u32>().is_err()
             && name.trim() != "-"
         {
-            return Ok(Expr::constant(Datum::Oid(self.relation_oid(name.trim())?), ty));
+            return Ok(Expr::constant(Datum::Oid(self.relation_oid(name)?), ty));
         }
         if e.ty == Type::Unknown {
             match &e.kind {
@@ -877,6 +877,7 @@ impl Binder<'_> {
                             let v = text::parse_text(&ty.base(), s, self.settings)?;
                             cast(v, &ty.base(), &ty, context, self.settings)?
                         }
+                        _ if super::lookup::follows_path(ty) => self.named_value(s, ty)?,
                         _ => text::parse_text(&ty, s, self.settings)?,
                     };
                     self.note_literal(s, &value, ty);

@@ -6,7 +6,7 @@
 //! * `window` window functions; `sets` set-returning functions; `ordered_set` WITHIN GROUP
 //! * `dml` INSERT, UPDATE, DELETE
 //! * [`view`] reading views; [`view_target`] writing through them
-//! * `types` type names
+//! * `types` type names; `lookup` what names mean in stored definitions
 //!
 //! Invariants
 //!   B1  What leaves the binder has no `unknown` type: literals and parameters got one from their context, or text.
@@ -29,6 +29,7 @@ mod grouping;
 mod identity;
 mod json;
 mod locking;
+mod lookup;
 mod moments;
 mod ordered_set;
 mod overloads;
@@ -59,7 +60,6 @@ use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type};
 use sqlparser::ast;
 use sqlparser::tokenizer::Span;
 
-use crate::catalog::Name;
 use crate::catalog::names::{SYSTEM, no_schema};
 use crate::descriptor::TableDescriptor;
 use crate::parse::Places;
@@ -483,20 +483,6 @@ impl<'a> Binder<'a> {
         if others > SHALLOW_ROW_MAX { self.needs(Depth::Deep) } else { Ok(()) }
     }
 
-    /// The relation that a literal names (`regclass`): its oid.
-    pub(crate) fn relation_oid(&self, text: &str) -> Result<u32, Error> {
-        let name = Name::parse(text)?;
-        if self.stored.is_none() {
-            return self.catalog.oid(&self.present_name(name)?.0);
-        }
-        if let (None, Some(Stored { schema: home, .. })) = (&name.schema, &self.stored)
-            && let Ok(oid) = self.catalog.oid(&Name { schema: Some(home.clone()), ..name.clone() })
-        {
-            return Ok(oid);
-        }
-        self.catalog.oid(&name)
-    }
-
     /// The name of a function. All of them are built in; those of extensions may be called by the schema of the extension.
     pub(crate) fn function_name(&self, name: &ast::ObjectName) -> Result<String, Error> {
         let mut parts = name_parts(name)?;
@@ -583,6 +569,8 @@ impl<'a> Binder<'a> {
 pub(crate) struct Stored {
     /// The schema of the table: where names are looked up.
     schema: String,
+    /// The oid of the table or routine that it belongs to.
+    holder: u32,
     pub is_default: bool,
     /// The routines and types that its text names (NS2), while that is bound.
     oids: std::collections::BTreeSet<u32>,
@@ -590,18 +578,11 @@ pub(crate) struct Stored {
 
 impl Stored {
     pub fn of(table: &TableDescriptor, is_default: bool) -> Stored {
-        Stored::in_schema(&table.schema, is_default)
+        Stored::in_schema(&table.schema, table.oid, is_default)
     }
 
-    fn in_schema(schema: &str, is_default: bool) -> Stored {
-        Stored { schema: schema.to_owned(), is_default, oids: Default::default() }
-    }
-
-    /// May the owner of this object create in the table's schema? Other roles must not decide what a bare name means.
-    fn trusts_owner(&self, oid: u32, names: &crate::catalog::Names) -> bool {
-        crate::catalog::Names { role: names.snapshot.owner(oid), ..names.clone() }
-            .require_on_schema(&self.schema, "C")
-            .is_ok()
+    fn in_schema(schema: &str, holder: u32, is_default: bool) -> Stored {
+        Stored { schema: schema.to_owned(), holder, is_default, oids: Default::default() }
     }
 
     pub fn singular(&self) -> &'static str {

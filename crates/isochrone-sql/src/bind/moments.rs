@@ -1,6 +1,7 @@
 //! Literals of dates and times in a definition mean what they meant when it was made, whatever the reader's settings.
 //!
-//! So the definition keeps each one in ISO form, as PostgreSQL shows it. Only binding tells which strings those are.
+//! So the definition keeps each one in ISO form, as PostgreSQL shows it. Likewise, a literal that names a type or a
+//! routine is kept with its schema. Only binding tells which strings those are.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +9,9 @@ use std::sync::Arc;
 use isochrone_types::{Category, Datum, Error, Settings, Type, text};
 use sqlparser::tokenizer::Span;
 
+use super::lookup::{follows_path, settings_with};
 use super::{Binder, Stored};
+use crate::catalog::Names;
 use crate::descriptor::TableDescriptor;
 use crate::parse::OffsetCursor;
 use crate::plan::expr::Expr;
@@ -20,7 +23,7 @@ use crate::stack::Depth;
 pub(super) struct Moments {
     /// By the address of the value, which copies of a literal share.
     strings: BTreeMap<usize, (Arc<str>, Span)>,
-    /// Those that were read as dates or times, in ISO form.
+    /// Those that were read as dates, times or names, as they are to be kept.
     read: BTreeMap<Span, String>,
     /// The text is a stored expression, and no query.
     stored: bool,
@@ -66,8 +69,8 @@ impl Binder<'_> {
     pub(super) fn string_literal(&mut self, value: String, span: Span) -> Expr {
         let value: Arc<str> = value.into();
         // The texts of other definitions have no places.
-        if let Some(moments) = &mut self.moments
-            && (moments.stored || !self.places.text.is_empty())
+        if self.is_new_text()
+            && let Some(moments) = &mut self.moments
             && span != Span::empty()
         {
             moments.strings.insert(value.as_ptr().addr(), (value.clone(), span));
@@ -75,14 +78,26 @@ impl Binder<'_> {
         Expr::constant(Datum::Text(value), Type::Unknown)
     }
 
+    /// Is the text at hand that of a definition which the session is creating?
+    pub(super) fn is_new_text(&self) -> bool {
+        let is_own = |moments: &Moments| moments.stored && self.calls.defaults == 0;
+        self.moments.as_ref().is_some_and(|moments| is_own(moments) || !self.places.text.is_empty())
+    }
+
     /// The string was read as this value.
     pub(super) fn note_literal(&mut self, string: &str, value: &Datum, ty: Type) {
-        if let Some(moments) = &mut self.moments
-            && let element = ty.element().unwrap_or(ty)
-            && element.subtype().unwrap_or(element).category() == Category::DateTime
-            && let Some((_, span)) = moments.strings.get(&string.as_ptr().addr())
-        {
+        let Some(moments) = &mut self.moments else { return };
+        let Some((_, span)) = moments.strings.get(&string.as_ptr().addr()) else { return };
+        let element = ty.element().unwrap_or(ty);
+        if element.subtype().unwrap_or(element).category() == Category::DateTime {
             moments.read.insert(*span, text::to_text(value, &ty, &Settings::default()));
+        } else if let Some(names) = self.catalog.names().filter(|_| follows_path(ty)) {
+            let qualified =
+                text::to_text(value, &ty, &settings_with(&Names { path: [].into(), ..names.clone() }));
+            // What is built in stays as it was written.
+            if qualified.contains('.') {
+                moments.read.insert(*span, qualified.replace('\'', "''"));
+            }
         }
     }
 }

@@ -92,7 +92,8 @@ impl Binder<'_> {
         let names = self
             .catalog
             .names()
-            .filter(|_| self.stored.is_none() && !self.is_in_view() && !self.views.system);
+            .filter(|_| self.stored.is_none() && !self.is_in_view() && !self.views.system)
+            .filter(|_| self.standard_body().is_none_or(|routine| routine.sources().is_empty()));
         names.map_or(Ok(()), |names| names.require_usage(name))
     }
 
@@ -192,6 +193,7 @@ impl Binder<'_> {
 
     fn require_write(&mut self, table: &TableDescriptor, letter: &str, positions: Vec<usize>) -> u32 {
         let mut role = self.reader();
+        self.note_assigned(table, &positions);
         for (view, columns) in self.through(table).map(|t| t.views(&positions)).unwrap_or_default() {
             self.require_columns(role, view.oid, letter, &columns);
             role = self.reader_in(&view);

@@ -61,6 +61,17 @@ impl Binder<'_> {
         self.condition(&tree, "POLICY")
     }
 
+    /// Binds the condition of a policy, only to see that it can be bound.
+    pub(crate) fn check_policy(
+        &mut self,
+        table: &Arc<TableDescriptor>,
+        condition: &Arc<ViewDescriptor>,
+    ) -> Result<(), Error> {
+        self.views.is_trial = true;
+        let cols = &self.table_cols(table);
+        self.policy(Subject { table, cols, role: self.reader() }, condition).map(drop)
+    }
+
     fn policy(
         &mut self,
         Subject { table, cols, role }: Subject,
@@ -68,6 +79,7 @@ impl Binder<'_> {
     ) -> Result<Expr, Error> {
         let holder = TableDescriptor {
             oid: table.oid,
+            schema: table.schema.clone(),
             name: table.name.clone(),
             view: Some(condition.clone()),
             ..Default::default()

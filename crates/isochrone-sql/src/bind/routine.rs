@@ -44,7 +44,8 @@ pub(crate) struct Calls {
     /// Some need the session.
     pub need_session: bool,
     pub procedure: Option<Procedure>,
-    defaults: usize,
+    /// Defaults of parameters that are being bound.
+    pub defaults: usize,
 }
 
 /// The call, and a value for each parameter that has one.
@@ -115,8 +116,11 @@ impl Binder<'_> {
             self.needs(Depth::Deep)?;
         }
         self.calls.defaults += 1;
-        let value =
-            self.stored_expr(text, Stored::in_schema(names.routine_schema(routine), true), Vec::new());
+        let value = self.stored_expr(
+            text,
+            Stored::in_schema(names.routine_schema(routine), routine.oid, true),
+            Vec::new(),
+        );
         self.calls.defaults -= 1;
         if ty == Type::Unknown { value } else { self.assign(value?, ty, "DEFAULT") }
     }

@@ -149,44 +149,6 @@ pub fn type_from_text(text: &str, names: &Names) -> Result<Type, Error> {
     }
 }
 
-impl super::Binder<'_> {
-    /// A stored expression means the type whose oid it has (NS2). Else it looks in the schema of its table first, and in all
-    /// schemas last: any session runs it.
-    pub(crate) fn declared_type(&self, t: &DataType) -> Result<Type, Error> {
-        match (self.catalog.names(), &self.stored) {
-            (None, _) => data_type(t),
-            (Some(names), None) => self.present_type(t, names),
-            (Some(names), Some(stored)) => {
-                let path: std::sync::Arc<[String]> = [&stored.schema]
-                    .into_iter()
-                    .chain(&*names.path)
-                    .cloned()
-                    .chain(names.snapshot.schemas().map(|s| s.0.to_owned()))
-                    .collect();
-                let on = |path| {
-                    resolve_declared(
-                        t,
-                        &Names { path, role: crate::catalog::roles::SUPERUSER, ..names.clone() },
-                    )
-                };
-                let is_trusted = |ty: &Type| {
-                    let ty = ty.element().unwrap_or(*ty);
-                    let table = ty.relation().filter(|oid| names.snapshot.table_by_oid(*oid).is_some());
-                    !ty.is_user_defined() || stored.trusts_owner(table.unwrap_or(ty.oid()), names)
-                };
-                let first = on(path.clone())?;
-                let others = path.iter().filter_map(|schema| {
-                    on([schema.clone(), crate::catalog::temporary::ALIAS.to_owned()].into()).ok()
-                });
-                let mut all = [first].into_iter().chain(others);
-                let is_meant = |ty: &Type| stored.oids.contains(&ty.element().unwrap_or(*ty).oid());
-                let meant = if stored.oids.is_empty() { None } else { all.clone().find(is_meant) };
-                Ok(meant.or_else(|| all.find(is_trusted)).unwrap_or(first))
-            }
-        }
-    }
-}
-
 /// The built-in type a name means; 42704 when there is none, 0A000 for PostgreSQL's types that we lack.
 pub fn data_type(t: &DataType) -> Result<Type, Error> {
     Ok(match t {

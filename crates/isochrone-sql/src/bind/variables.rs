@@ -9,7 +9,7 @@ use crate::plan::expr::{Expr, Kind};
 use crate::routine::variables::{Conflict, Use, Variable, Variables, fields_of, position, unassigned};
 
 impl<'a> Binder<'a> {
-    fn variables(&self) -> Option<&'a Variables> {
+    pub(super) fn variables(&self) -> Option<&'a Variables> {
         self.catalog.variables().filter(|_| self.stored.is_none() && !self.is_in_view())
     }
 

@@ -36,6 +36,10 @@ pub(super) struct Views {
     pub columns: BTreeSet<ColId>,
     /// While the query of a new view is bound.
     recording: Option<RefCell<Recording>>,
+    /// A stored definition is bound only to see that it can be.
+    pub is_trial: bool,
+    /// What a SQL-standard body has recorded of the relations that it changes.
+    pub targets: Vec<ViewSource>,
     /// While the target of a change is bound: the views so far that show rows of one table.
     pub layers: Option<Vec<super::view_target::Layer>>,
 }
@@ -81,23 +85,52 @@ pub fn define_policy(
     table: &Arc<TableDescriptor>,
     text: &str,
 ) -> Result<ViewDescriptor, Error> {
-    let bind = |text: &str| {
+    record(catalog, settings, text, |binder, text| {
+        let name = Name { database: None, schema: Some(table.schema.clone()), name: table.name.clone() };
+        let (source, cols) = (binder.present_name(name)?.1.unwrap_or_default(), binder.table_cols(table));
+        binder.policy_text(text, &source, table, &cols).map(drop)
+    })
+}
+
+/// A statement of a SQL-standard body, as it is stored.
+pub fn define_statement(
+    catalog: &dyn CatalogView,
+    settings: &Settings,
+    text: &str,
+) -> Result<ViewDescriptor, Error> {
+    record(catalog, settings, text, |binder, text| binder.statement_text(text))
+}
+
+/// Binds a statement of a SQL-standard body, only to see that it can be bound.
+pub fn check_statement(catalog: &dyn CatalogView, settings: &Settings, text: &str) -> Result<(), Error> {
+    Binder::run(catalog, settings, text, &[], Depth::Shallow, |binder| {
+        binder.views.is_trial = true;
+        binder.statement_text(text)
+    })
+}
+
+/// Binds a text twice: to fix its literals, and then to record its names with their places in the fixed text.
+fn record(
+    catalog: &dyn CatalogView,
+    settings: &Settings,
+    text: &str,
+    bind: impl Fn(&mut Binder<'_>, &str) -> Result<(), Error>,
+) -> Result<ViewDescriptor, Error> {
+    let pass = |text: &str| {
         Binder::run(catalog, settings, text, &[], Depth::Shallow, |binder| {
             (binder.views.recording, binder.moments) = (Some(RefCell::default()), Some(Default::default()));
-            let name = Name { database: None, schema: Some(table.schema.clone()), name: table.name.clone() };
-            let (source, cols) = (binder.present_name(name)?.1.unwrap_or_default(), binder.table_cols(table));
-            binder.policy_text(text, &source, table, &cols)?;
+            bind(binder, text)?;
             Ok((binder.moments.take().unwrap_or_default().fix(text), binder.recorded()?))
         })
     };
-    let query = bind(text)?.0;
-    Ok(ViewDescriptor { sources: bind(&query)?.1, query, ..ViewDescriptor::default() })
+    let query = pass(text)?.0;
+    Ok(ViewDescriptor { sources: pass(&query)?.1, query, ..ViewDescriptor::default() })
 }
 
 impl Binder<'_> {
     /// Ends a recording.
     fn recorded(&mut self) -> Result<Vec<ViewSource>, Error> {
-        if !self.params.is_empty() {
+        if !self.params.is_empty() && self.catalog.variables().is_none() {
             return Err(Error::new(
                 SqlState::UNDEFINED_PARAMETER,
                 format!("there is no parameter ${}", self.params.len()),
@@ -109,6 +142,13 @@ impl Binder<'_> {
             source.columns.iter_mut().for_each(|c| c.used = used.contains(&(source.oid, c.id)));
         }
         Ok(sources)
+    }
+
+    fn statement_text(&mut self, text: &str) -> Result<(), Error> {
+        parse::parse(text)?.iter().try_for_each(|parsed| {
+            self.needs(parsed.statement.depth())?;
+            self.statement(&parsed.statement).map(drop)
+        })
     }
 
     pub(super) fn query_text(&mut self, text: &str) -> Result<BoundQuery, Error> {
@@ -134,7 +174,7 @@ impl Binder<'_> {
         }
         match table.view.as_deref() {
             Some(view) if !view.materialized => self.expand(table, view),
-            Some(view) if view.unpopulated && self.views.recording.is_none() => {
+            Some(view) if view.unpopulated && !self.is_defining() => {
                 let message = format!("materialized view \"{}\" has not been populated", table.name);
                 Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                     .with_hint("Use the REFRESH MATERIALIZED VIEW command."))
@@ -221,43 +261,12 @@ impl Binder<'_> {
         Ok((rel, cols))
     }
 
-    /// What the relation that the text calls so is called now; inside a view, also what the view knows of it.
-    pub(super) fn present_name(&self, name: Name) -> Result<(Name, Option<ViewSource>), Error> {
-        self.require_usage(&name)?;
-        if self.views.system {
-            return Ok((
-                Name { schema: name.schema.or(Some(crate::catalog::names::SYSTEM.into())), ..name },
-                None,
-            ));
-        }
-        let Some(names) = self.catalog.names() else { return Ok((name, None)) };
+    /// Records a relation that a new definition names.
+    pub(super) fn note_relation(&self, name: &Name, names: &Names) -> Result<Option<ViewSource>, Error> {
         let is_meant = |s: &ViewSource| s.is_written(name.schema.as_deref(), &name.name);
-        if let Some(view) = self.views.open.last() {
-            let lost = || {
-                Error::new(
-                    SqlState::UNDEFINED_TABLE,
-                    format!("view \"{}\" has lost relation \"{name}\"", view.name),
-                )
-            };
-            let source = view.sources().iter().find(|s| is_meant(s)).ok_or_else(lost)?;
-            // Other sessions can drop what a temporary view uses.
-            if let Some(entry) = names.snapshot.table_by_oid(source.oid)
-                && let Some(c) = source.columns.iter().find(|c| c.used && entry.table.column(c.id).is_none())
-            {
-                return Err(Error::new(
-                    SqlState::UNDEFINED_COLUMN,
-                    format!("view \"{}\" has lost column \"{}\"", view.name, c.name),
-                ));
-            }
-            let (schema, name) = match source.oid {
-                0 => (source.schema.clone(), source.name.clone()),
-                oid => names.name_of(oid).ok_or_else(lost)?,
-            };
-            return Ok((Name { database: None, schema: Some(schema), name }, Some(source.clone())));
-        }
         if let Some(mut recording) = self.recording()
             && !recording.sources.iter().any(is_meant)
-            && let Some(found) = names.find(&name)?
+            && let Some(found) = names.find(name)?
         {
             let columns = names
                 .snapshot
@@ -277,37 +286,22 @@ impl Binder<'_> {
             });
         }
         // The first binding sees what later ones will.
-        let source = self.recording().and_then(|r| r.sources.iter().find(|s| is_meant(s)).cloned());
-        Ok((name, source))
+        Ok(self.recording().and_then(|r| r.sources.iter().find(|s| is_meant(s)).cloned()))
     }
 
-    /// The type that the text calls so. A view knows a type as a source without columns.
-    pub(super) fn present_type(&self, t: &ast::DataType, names: &Names) -> Result<Type, Error> {
-        use ast::ArrayElemTypeDef::{Qualified, SquareBracket};
-        if let ast::DataType::Array(SquareBracket(e, _) | Qualified(e, _)) = t {
-            return super::types::array_of(self.present_type(e, names)?);
-        }
-        let ty = super::types::resolve_declared(t, names);
-        let (ast::DataType::Custom(written, _), true) =
-            (t, ty.as_ref().map_or(true, |ty| ty.is_user_defined()))
-        else {
-            return ty;
-        };
-        let name = Name::of(written)?;
-        self.require_usage(&name)?;
+    /// Records a type that a new definition names, as a source without columns.
+    pub(super) fn note_type(
+        &self,
+        name: &Name,
+        written: Option<&ast::ObjectName>,
+        ty: Type,
+        names: &Names,
+    ) -> Result<(), Error> {
         let is_meant = |s: &ViewSource| s.is_written(name.schema.as_deref(), &name.name);
-        if let Some(view) = self.views.open.last() {
-            return view
-                .sources()
-                .iter()
-                .find(|s| is_meant(s))
-                .map_or(ty, |s| Ok(Type::from_oid(s.oid).unwrap_or(Type::row_of(s.oid))));
-        }
-        let ty = ty?;
         // The type of a table's rows is known as that table.
         let of_table = ty.relation().filter(|oid| names.snapshot.table_by_oid(*oid).is_some());
         if of_table.is_some() {
-            self.present_name(name.clone())?;
+            self.note_relation(name, names)?;
         }
         let oid = of_table.unwrap_or(ty.oid());
         if let Some(mut recording) = self.recording() {
@@ -325,37 +319,47 @@ impl Binder<'_> {
                 }),
             }
         }
-        self.note_place(&name, written, true).map(|()| ty)
+        written.map_or(Ok(()), |written| self.note_place(name, written, true))
     }
 
-    /// Is a new view or policy bound, only to learn its names?
+    /// Is a definition bound only to learn or to check its names?
     pub(super) fn is_defining(&self) -> bool {
-        self.views.recording.is_some()
+        self.views.recording.is_some() || self.views.is_trial
     }
 
     pub(super) fn is_in_view(&self) -> bool {
         !self.views.open.is_empty()
     }
 
-    /// The routines that the text may mean. A view knows one as a source whose name ends in `()`.
-    pub(super) fn present_routines(&self, name: &Name, names: &Names) -> Vec<Arc<crate::routine::Routine>> {
-        if self.views.system {
-            return Vec::new();
-        } else if let Some(stored) = &self.stored {
-            return crate::ddl::stored::routines(&stored.oids, name, names);
+    /// The view or policy whose text is being bound.
+    pub(super) fn innermost_view(&self) -> Option<&TableDescriptor> {
+        self.views.open.last().map(|view| &**view)
+    }
+
+    /// Binds the query of a view, materialized or not, only to see that it can be bound.
+    pub(crate) fn check_view(&mut self, table: &Arc<TableDescriptor>) -> Result<(), Error> {
+        self.views.is_trial = true;
+        table.view.as_deref().map_or(Ok(()), |view| self.expand(table, view).map(drop))
+    }
+
+    /// Records that a new body changes the relation of this name.
+    pub(super) fn note_target(&self, name: &Name) {
+        if let Some(mut recording) = self.recording() {
+            for source in &mut recording.sources {
+                source.is_target |= source.is_written(name.schema.as_deref(), &name.name);
+            }
         }
-        let Some(view) = self.views.open.last() else {
-            return names.routines(name);
-        };
-        let meant = view
-            .sources()
-            .iter()
-            .filter(|s| s.is_written(name.schema.as_deref(), &format!("{}()", name.name)));
-        meant.filter_map(|s| names.snapshot.routines.get(s.oid).cloned()).collect()
+    }
+
+    /// Records that a new body assigns the columns at these positions.
+    pub(super) fn note_assigned(&self, table: &TableDescriptor, positions: &[usize]) {
+        if let Some(mut recording) = self.recording() {
+            recording.used.extend(positions.iter().map(|at| (table.oid, table.columns[*at].id)));
+        }
     }
 
     pub(super) fn note_routine(&self, name: &Name, written: &ast::ObjectName, oid: u32) {
-        let Some(mut recording) = self.recording().filter(|_| self.stored.is_none()) else { return };
+        let Some(mut recording) = self.recording() else { return };
         let (sources, schema, name) =
             (&mut recording.sources, name.schema.as_deref(), format!("{}()", name.name));
         let at =
@@ -395,7 +399,11 @@ impl Binder<'_> {
 
     /// Only the new view's own text is recorded.
     fn recording(&self) -> Option<std::cell::RefMut<'_, Recording>> {
-        self.views.recording.as_ref().filter(|_| self.views.open.is_empty()).map(RefCell::borrow_mut)
+        self.views
+            .recording
+            .as_ref()
+            .filter(|_| self.views.open.is_empty() && self.stored.is_none())
+            .map(RefCell::borrow_mut)
     }
 
     pub(super) fn note_place(

@@ -269,7 +269,22 @@ impl Binder<'_> {
 
     /// What the statement calls its target.
     pub(super) fn target_name(&self, table: &TableDescriptor) -> Arc<str> {
-        self.through(table).map_or(table, |t| &t.layers[0].view).name.as_str().into()
+        let target = self.through(table).map_or(table, |t| &t.layers[0].view);
+        let recorded = self.views.targets.iter().find(|source| source.oid == target.oid);
+        recorded.map_or(&target.name, |source| &source.name).as_str().into()
+    }
+
+    /// The columns of a target. A SQL-standard body knows only those that there were at its creation.
+    pub(super) fn known_entries(
+        &mut self,
+        target: &TableDescriptor,
+        cols: &[ColId],
+        alias: &Arc<str>,
+    ) -> Vec<Entry> {
+        match self.views.targets.iter().find(|source| source.oid == target.oid).cloned() {
+            Some(source) => self.source_entries(&source, target, cols, alias),
+            None => Self::table_entries(target, cols, alias),
+        }
     }
 
     /// The names of the target's columns, for a row of the table that has these column ids.
@@ -281,7 +296,7 @@ impl Binder<'_> {
     ) -> Vec<Entry> {
         let Some(mut through) = self.through.take() else {
             self.note_read(table.oid, &table.columns, cols, true);
-            return Self::table_entries(table, cols, alias);
+            return self.known_entries(table, cols, alias);
         };
         let mut shown = Vec::new();
         for (n, column) in through.layers[0].view.columns.iter().enumerate() {
@@ -296,7 +311,7 @@ impl Binder<'_> {
             });
         }
         self.note_read(through.layers[0].view.oid, &through.layers[0].view.columns, &shown, true);
-        let entries = Self::table_entries(&through.layers[0].view, &shown, alias);
+        let entries = self.known_entries(&through.layers[0].view, &shown, alias);
         self.through = Some(through);
         entries
     }

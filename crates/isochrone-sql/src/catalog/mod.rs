@@ -11,6 +11,7 @@ pub mod grants;
 pub mod locks;
 pub mod messages;
 pub mod names;
+pub mod origin;
 pub mod permissions;
 pub mod roles;
 pub mod sequences;

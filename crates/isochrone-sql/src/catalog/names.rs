@@ -11,12 +11,13 @@
 use std::fmt;
 use std::sync::Arc;
 
-use isochrone_types::{Error, SqlState};
+use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{ObjectName, ObjectNamePart};
 
 use super::snapshot::{CatalogSnapshot, Object, VIRTUAL_SCHEMAS, index_oid};
 use super::temporary::ALIAS;
 use crate::ddl::fold;
+use crate::descriptor::ViewSource;
 use crate::pg_catalog::{Computed, quote_ident};
 use crate::session::Database;
 
@@ -136,6 +137,8 @@ pub struct Names {
     pub path: Arc<[String]>,
     /// The current role. Schemas that it may not use are left out of the path.
     pub role: u32,
+    /// The stored definition that names are looked up for; `None` for a session.
+    pub origin: Option<super::origin::Origin>,
 }
 
 impl Names {
@@ -185,7 +188,7 @@ impl Names {
 
     fn find_in(&self, schema: &str, name: &str) -> Option<Found> {
         match self.snapshot.object(schema, name) {
-            Some(object) => Some(Found::Stored(object)),
+            Some(object) => Some(Found::Stored(object)).filter(|found| self.admits(schema, found.oid())),
             None => self.db.virtual_tables().get(schema, name).map(Found::Computed),
         }
     }
@@ -241,6 +244,20 @@ impl Names {
         }
         self.require_on_schema(schema, "C")?;
         Ok(schema.to_string())
+    }
+
+    /// Does the object that a definition has recorded exist, with the columns that the definition uses?
+    pub fn has_source(&self, source: &ViewSource) -> bool {
+        let (catalog, oid) = (&self.snapshot, source.oid);
+        match catalog.table_by_oid(oid) {
+            Some(entry) => source.columns.iter().all(|c| !c.used || entry.table.column(c.id).is_some()),
+            None => {
+                oid == 0
+                    || catalog.name_of(oid).is_some()
+                    || catalog.routines.get(oid).is_some()
+                    || Type::from_oid(oid).is_some_and(|ty| self.type_place(ty).is_some())
+            }
+        }
     }
 
     /// Does the bare name stand for this object?

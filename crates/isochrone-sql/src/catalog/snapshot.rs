@@ -409,6 +409,12 @@ impl CatalogSnapshot {
         part
     }
 
+    /// The oids of the tables and sequences that may be different, or missing, in `other`.
+    pub fn relations_unlike<'a>(&'a self, other: &'a CatalogSnapshot) -> impl Iterator<Item = u32> {
+        let tables = self.tables.unshared(&other.tables).map(|entry| entry.table.oid);
+        tables.chain(self.sequences.unshared(&other.sequences).map(|sequence| sequence.oid))
+    }
+
     /// 42P07 if the name is taken in the schema.
     pub fn check_free(&self, schema: &str, name: &str) -> Result<(), Error> {
         match self.object(schema, name) {

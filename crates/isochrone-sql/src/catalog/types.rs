@@ -70,7 +70,8 @@ impl Names {
     pub fn find_type(&self, name: &Name) -> Option<Type> {
         let schemas = name.schema.as_deref().map_or_else(|| self.schemas(true), |s| vec![s]);
         schemas.into_iter().find_map(|s| {
-            self.type_in(s, &name.name).or_else(|| self.type_in(s, name.name.strip_prefix('_')?)?.array_of())
+            let named = |name| self.type_in(s, name).filter(|ty| self.admits(s, ty.oid()));
+            named(&name.name).or_else(|| named(name.name.strip_prefix('_')?)?.array_of())
         })
     }
 

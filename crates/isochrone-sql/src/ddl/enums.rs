@@ -3,7 +3,8 @@
 //! A value holds its label's place in the order, which never changes: adding or renaming a label rewrites no row. A change
 //! locks the tables that use the type, so that no running statement meets a label that it does not know.
 //!
-//! Failure: 54000 when no place is left between two labels; 0A000 for a new name while a default or check has the old one.
+//! Failure: 54000 when no place is left between two labels; 0A000 for a new name while a stored definition has the old
+//! one ([`super::dependents`]).
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use sqlparser::ast::{
     UserDefinedTypeRepresentation,
 };
 
-use super::types::{check_free, check_unmentioned, lock_users, relocate, schema_for};
+use super::types::{check_free, lock_users, relocate, schema_for};
 use super::{DdlContext, IDENTIFIER_BYTES_MAX, RelationChange, fold, schema::check_version};
 use crate::catalog::types::EnumDescriptor;
 use crate::catalog::{Name, codec, store};
@@ -128,9 +129,7 @@ pub(super) async fn alter(ctx: &mut DdlContext<'_>, alter: &ast::AlterType) -> R
         }
         AlterTypeOperation::RenameValue(rename) => {
             let at = position(&labels, &rename.from)?;
-            super::view::check_label(ctx, e.oid, &rename.from.value)?;
             labels[at].name = new_name(&labels, &rename.to)?;
-            check_unmentioned(ctx, Type::Enum(e.oid), &rename.from.value.replace('\'', "''"))?;
         }
     }
     lock_users(ctx, Type::Enum(e.oid)).await?;

@@ -26,6 +26,7 @@ mod column;
 mod comment;
 mod create_table;
 mod database;
+pub mod dependents;
 mod drop;
 mod enums;
 mod expressions;
@@ -277,6 +278,7 @@ impl DdlContext<'_> {
         publication::check_change(self, &table)?;
         partition::check_change(self, &table)?;
         access::policies::check_change(self, &table)?;
+        dependents::check_change(self, &table)?;
         self.write_table(table)
     }
 
@@ -404,6 +406,7 @@ impl DdlContext<'_> {
             database: self.database.name.clone(),
             path: self.path.clone(),
             role: self.query.roles[1],
+            origin: None,
         }
     }
 

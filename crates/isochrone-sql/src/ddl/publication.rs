@@ -211,9 +211,7 @@ fn listing(
             text,
             Yields::Condition,
         );
-        if !ctx
-            .formula(table, &super::stored::with_oids(text, &table.schema, &ctx.names()), Yields::Condition)?
-            .immutable
+        if !ctx.formula(table, &super::stored::with_oids(text, &ctx.names()), Yields::Condition)?.immutable
             || !built_in.is_ok_and(|f| f.reads().iter().all(|at| !table.columns[*at].ty.is_user_defined()))
         {
             return Err(Error::unsupported(

@@ -1,12 +1,14 @@
 //! CREATE, ALTER and DROP of functions and procedures.
 //!
-//! A routine depends on its schema and on the types of its parameters and result; its body is text, and depends on nothing.
+//! A routine depends on its schema and on the types of its parameters and result; a quoted body depends on nothing,
+//! and a SQL-standard one on all that it names ([`super::dependents`]).
 //! Triggers, views and stored expressions depend on the routines that they call (2BP01). Stored expressions name a routine
 //! with its schema, so that they mean the same under any search path, and follow when it is renamed. They keep its oid too (NS2).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_base::version;
 use isochrone_txn::kv::BoxFuture;
 use isochrone_types::function::function_exists;
 use isochrone_types::{Error, SqlState, Type};
@@ -22,7 +24,7 @@ use crate::descriptor::{CommentDescriptor, Generated, TableDescriptor};
 use crate::pg_catalog::routines::PG_PROC;
 use crate::routine::lexer::Lexer;
 use crate::routine::syntax::{Action, Clause, Reference, RoutineStatement, is_plpgsql};
-use crate::routine::{Declared, Mode, PSEUDO_TYPES, Parameter, Routine};
+use crate::routine::{BodyNames, Declared, Mode, PSEUDO_TYPES, Parameter, Routine, body};
 
 use crate::settings::Settings;
 use crate::stack::Depth;
@@ -66,7 +68,12 @@ pub(crate) async fn run(
                 Some(old) => check_replacement(&*owned(ctx, old.clone())?, &routine).map(|()| old.oid)?,
                 None => store::new_oid(ctx.store()).await?,
             };
-            put(ctx, Routine { oid, ..routine })?;
+            let routine = Routine { oid, ..routine };
+            if options.iter().any(|clause| matches!(clause, Clause::Body(_, true))) {
+                put_standard(ctx, routine, settings)?;
+            } else {
+                put(ctx, routine)?;
+            }
             return Ok(ctx.catalog().routines.get(oid).cloned());
         }
         Action::Alter(reference, clauses) => {
@@ -272,18 +279,7 @@ fn apply(
     for clause in clauses {
         match clause {
             Clause::Language(language) => routine.plpgsql = is_plpgsql(language)?,
-            Clause::Body(body, standard) => {
-                routine.body.clone_from(body);
-                // Its names mean what they do now.
-                if *standard && routine.config.iter().all(|c| c.0 != "search_path") {
-                    let mut path = settings.get("search_path")?;
-                    // The caller's temporary tables must not stand in for the owner's.
-                    if !path.is_empty() && clauses.iter().any(|c| matches!(c, Clause::Definer(true))) {
-                        path += ", pg_temp";
-                    }
-                    routine.config.push(("search_path".to_owned(), path));
-                }
-            }
+            Clause::Body(body, _) => routine.body.clone_from(body),
             Clause::Definer(on) => routine.definer = *on,
             Clause::Set(name, value) => {
                 let value = value.clone().map_or_else(|| settings.get(name), Ok)?;
@@ -418,7 +414,50 @@ fn twin(ctx: &DdlContext<'_>, routine: &Routine) -> Option<Arc<Routine>> {
         .cloned()
 }
 
-fn put(ctx: &mut DdlContext<'_>, routine: Routine) -> Result<(), Error> {
+/// Stores a routine with a SQL-standard body, and binds the names in it.
+fn put_standard(ctx: &mut DdlContext<'_>, given: Routine, settings: &Settings) -> Result<(), Error> {
+    let (mut unbound, is_temporary) = (given.clone(), ctx.is_temporary(given.schema));
+    if given.search_path().is_none() {
+        let mut path = settings.get("search_path")?;
+        if !path.is_empty() && given.definer {
+            path += ", pg_temp";
+        }
+        unbound.config.push(("search_path".to_owned(), path));
+    }
+    if !is_temporary {
+        unbound.names = unbound.implied_names();
+    }
+    // It is in the catalog while its body is bound, because it may call itself.
+    put(ctx, unbound.clone())?;
+    if !given.can_bind_ahead() || !is_temporary && !ctx.store().has_version(version::GUARDS) {
+        return Ok(());
+    }
+    // A definer keeps its creator's path, so that a caller's path does not reach the quoted bodies that it calls.
+    let (routine, names) = (if given.definer { unbound } else { given }, ctx.names());
+    let recorded = body::record(&routine, &names, ctx.settings).or_else(|error| {
+        // PostgreSQL stops here. Earlier releases bound a body by its own path, so such definitions exist.
+        let path = routine.search_path().ok_or(error)?.into();
+        body::record(&routine, &Names { path, ..names.clone() }, ctx.settings)
+    });
+    match recorded {
+        Ok(routine) => put(ctx, routine),
+        // It may name objects that are yet to be created.
+        Err(_) if settings.get("check_function_bodies")? == "off" => ctx.settings.interrupt.check(),
+        Err(mut error) => {
+            error.position = None;
+            Err(error)
+        }
+    }
+}
+
+pub(super) fn put(ctx: &mut DdlContext<'_>, mut routine: Routine) -> Result<(), Error> {
+    // Cluster version 2 cannot store the kind of a body.
+    if !ctx.store().has_version(version::GUARDS) && !ctx.is_temporary(routine.schema) {
+        if routine.names == BodyNames::Restricted && routine.search_path().is_none() {
+            return Err(schema::awaits_upgrade("resetting the search path of this routine"));
+        }
+        routine.names = routine.implied_names();
+    }
     if twin(ctx, &routine).is_some() {
         return Err(Error::new(
             SqlState::DUPLICATE_FUNCTION,

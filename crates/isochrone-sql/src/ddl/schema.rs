@@ -23,12 +23,14 @@ pub(crate) const EXTENSIONS: [(&str, &str); 5] =
 
 /// V1: older releases do not read what these statements write.
 pub(super) fn check_version(ctx: &DdlContext<'_>, what: &str) -> Result<(), Error> {
-    if ctx.store().has_version(version::CATALOG) {
-        return Ok(());
-    }
+    if ctx.store().has_version(version::CATALOG) { Ok(()) } else { Err(awaits_upgrade(what)) }
+}
+
+/// The error for a change that the present cluster version cannot store.
+pub(super) fn awaits_upgrade(what: &str) -> Error {
     let message = format!("{what} has to wait until the upgrade of the cluster is finished");
-    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-        .with_hint("Once all nodes run the new release: isochrone upgrade finish."))
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_hint("Once all nodes run the new release: isochrone upgrade finish.")
 }
 
 fn schema_name(name: &ObjectName) -> Result<String, Error> {
@@ -184,7 +186,25 @@ async fn rename(ctx: &mut DdlContext<'_>, oid: u32, old: &str, new: String) -> R
     let sequences = catalog.sequences().filter(|s| s.schema == old).map(|s| (s.oid, s.name.clone()));
     let moved = tables.chain(sequences).map(|(oid, name)| (oid, (new.clone(), name))).collect();
     relocate(ctx, moved).await?;
-    ctx.put_schema(SchemaDescriptor { oid, name: Some(new) })
+    let names = ctx.names();
+    ctx.put_schema(SchemaDescriptor { oid, name: Some(new.clone()) })?;
+    let follow = |text: &mut String| *text = super::stored::with_schema_renamed(text, old, &new, &names);
+    for table in names.snapshot.tables_and_parts() {
+        let mut next = crate::descriptor::TableDescriptor::clone(table);
+        next.texts_mut().for_each(follow);
+        next.triggers.list.iter_mut().flat_map(|t| &mut t.when).for_each(follow);
+        if next != **table {
+            super::types::put_table_or_parts(ctx, next).await?;
+        }
+    }
+    for routine in names.snapshot.routines.all() {
+        let mut next = crate::routine::Routine::clone(routine);
+        next.parameters.iter_mut().flat_map(|p| &mut p.default).for_each(follow);
+        if next != **routine {
+            super::routine::put(ctx, next)?;
+        }
+    }
+    Ok(())
 }
 
 /// CREATE EXTENSION.

@@ -5,14 +5,14 @@
 //!   NS1  Such a name is looked up in the schema of its table, whatever the search path is, and one of another schema is
 //!        stored with it. So an expression means the same for everybody, and for ever.
 //!   NS2  A text that calls users' routines begins with their oids, as in `/*oids 16390 16391*/ public.f(a)`: all that its
-//!        names could mean when it was written. It calls no others, so a later overload does not change it. The types of
-//!        other schemas that it names are in that list too.
+//!        names could mean when it was written. It calls no others, so a later overload does not change it. The types that it
+//!        names without a schema are in that list too; earlier releases left out those of the table's schema.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use isochrone_types::Error;
 use isochrone_types::function::is_of_extension;
+use isochrone_types::{Error, Type};
 use sqlparser::tokenizer::Token;
 
 use crate::catalog::{Name, Names};
@@ -52,6 +52,24 @@ pub(crate) fn routines(oids: &BTreeSet<u32>, name: &Name, names: &Names) -> Vec<
     named.filter(|r| oids.contains(&r.oid) && schema.is_none_or(|s| s == Some(r.schema))).cloned().collect()
 }
 
+/// The type among a text's oids that a bare name in it stands for (NS2).
+pub(crate) fn listed_type(oids: &BTreeSet<u32>, name: &str, names: &Names) -> Option<Type> {
+    let listed =
+        oids.iter().filter_map(|oid| Type::from_oid(*oid)).filter(|ty| names.type_place(*ty).is_some());
+    listed.flat_map(|ty| [Some(ty), ty.array_of()]).flatten().find(|ty| names.type_name(*ty).1 == name)
+}
+
+/// A stored expression in which the types of the schema `old` are qualified with its new name.
+pub(crate) fn with_schema_renamed(text: &str, old: &str, new: &str, names: &Names) -> String {
+    Lexer::replace(text, |t| {
+        let is_cast = t.at > 0 && (t.is_at(t.at - 1, ":") || t.is_at(t.at - 1, "as"));
+        t.ident_at(t.at).filter(|word| word == old)?;
+        let name = t.name().ok().filter(|name| name.schema.is_some() && names.find_type(name).is_some())?;
+        (is_cast || t.is("(") || t.token(t.at).ends_with(['\'', '$']))
+            .then(|| format!("{}.{}", quote_ident(new), quote_ident(&name.name)))
+    })
+}
+
 /// The names in a text that may be those of functions or types; true: that of a call.
 fn objects_named(text: &str) -> Vec<(Name, bool)> {
     let (mut found, mut t) = (Vec::new(), Lexer::new(text));
@@ -69,8 +87,8 @@ fn objects_named(text: &str) -> Vec<(Name, bool)> {
     found
 }
 
-/// NS2: a text for a table of the schema, with the oids of what its names mean now. One that has oids keeps them.
-pub(crate) fn with_oids(text: &str, schema: &str, names: &Names) -> String {
+/// NS2: a text with the oids of what its names mean now. One that has oids keeps them.
+pub(crate) fn with_oids(text: &str, names: &Names) -> String {
     if !split(text).0.is_empty() {
         return text.to_owned();
     }
@@ -83,7 +101,6 @@ pub(crate) fn with_oids(text: &str, schema: &str, names: &Names) -> String {
             && let Some(ty) = names.find_type(&name)
             // A call may be that of a range's constructor.
             && (!is_call || ty.range_family().is_some())
-            && names.type_place(ty).is_some_and(|place| place.0 != schema)
         {
             oids.insert(ty.element().unwrap_or(ty).oid());
         }
@@ -160,7 +177,7 @@ pub fn to_stored(text: &str, schema: &str, names: &Names) -> Result<String, Erro
     let qualified = |found: &[Arc<Routine>]| {
         found.iter().all(|r| r.schema == found[0].schema).then(|| names.qualified_routine(&found[0]))
     };
-    let text = &super::routine::map_calls(&with_oids(text, schema, names), names, qualified);
+    let text = &super::routine::map_calls(&with_oids(text, names), names, qualified);
     map_relations(text, |literal| {
         if is_number(literal) {
             return Ok(None);
@@ -172,15 +189,20 @@ pub fn to_stored(text: &str, schema: &str, names: &Names) -> Result<String, Erro
     })
 }
 
+/// The part of a name that every text with that name contains, in lower case.
+pub(super) fn search_word(name: &str) -> String {
+    // Quotes are doubled in the text, and older releases kept the case that was written.
+    name.chars()
+        .take_while(|c| c.is_ascii_alphanumeric() || *c == '_')
+        .map(|c| c.to_ascii_lowercase())
+        .collect()
+}
+
 /// A quick test whether a stored expression may name one of these relations.
 pub fn may_name(oids: impl Iterator<Item = u32>, names: &Names) -> impl Fn(&str) -> bool {
     /// Looking for more takes longer than reading the expression.
     const NAMES_MAX: usize = 32;
-    // Quotes are doubled in the text, and older releases kept the case that was written.
-    let start = |name: &str| {
-        name.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().map(str::to_ascii_lowercase)
-    };
-    let words: Vec<String> = oids.filter_map(|oid| start(names.snapshot.name_of(oid)?.1)).collect();
+    let words = Vec::from_iter(oids.filter_map(|oid| Some(search_word(names.snapshot.name_of(oid)?.1))));
     move |text| {
         let text = text.to_ascii_lowercase();
         words.len() > NAMES_MAX || words.iter().any(|word| text.contains(word))

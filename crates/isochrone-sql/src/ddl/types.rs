@@ -19,7 +19,7 @@ use crate::catalog::{Name, codec, names::no_schema, store};
 use crate::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
 
 pub(super) use users::{
-    before_drop_tables, check_table, check_unmentioned, drop_in_schema, lock_users, remove,
+    before_drop_tables, check_table, drop_in_schema, lock_users, put_table_or_parts, remove,
 };
 
 /// A statement on types.

@@ -336,17 +336,6 @@ pub(super) async fn before_drop_type(
     }
 }
 
-/// A label that the text of a view may have cannot be renamed (0A000).
-pub(super) fn check_label(ctx: &DdlContext<'_>, oid: u32, label: &str) -> Result<(), Error> {
-    let written = label.replace('\'', "''");
-    let has_it = |view: &u32| {
-        ctx.table(*view).is_ok_and(|t| t.view.as_ref().is_some_and(|v| v.query.contains(&written)))
-    };
-    users_of_type(ctx, oid).into_iter().find(has_it).map_or(Ok(()), |view| {
-        Err(Error::unsupported(format!("renaming a label that {} names", described(ctx, view))))
-    })
-}
-
 /// VW1 and VW2: may this descriptor take the place of the present one?
 pub(super) fn check_change(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Result<(), Error> {
     if let Some(parent) =

@@ -22,7 +22,7 @@ pub struct ViewDescriptor {
     pub options: Vec<(String, String)>,
 }
 
-/// A name of a relation or an enum in the query of a view.
+/// A name of a relation, a type or a routine in a view, a policy or a SQL-standard body.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ViewSource {
     /// The schema that the relation was in.
@@ -37,6 +37,8 @@ pub struct ViewSource {
     pub columns: Vec<SourceColumn>,
     /// A GROUP BY relies on its primary key.
     pub needs_key: bool,
+    /// The body of a routine inserts into it, updates it or deletes from it.
+    pub is_target: bool,
     /// Where FROM names it: start and end in bytes of the text, and whether an alias follows.
     pub places: Vec<(u32, u32, bool)>,
 }

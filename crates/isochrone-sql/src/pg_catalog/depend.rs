@@ -15,7 +15,7 @@ use super::{
 use crate::bind::formula::{Formula, Yields};
 use crate::catalog::snapshot::{PLPGSQL_OID, index_oid};
 use crate::ddl::stored;
-use crate::descriptor::TableDescriptor;
+use crate::descriptor::{TableDescriptor, ViewSource};
 
 /// The oid of a catalog, of an object in it, and a column's number or 0.
 pub(super) type Address = (u32, u32, u32);
@@ -101,7 +101,14 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
     }
     let rule = (PG_REWRITE, table.oid, 0);
     out.extend(table.view.iter().flat_map(|_| ["i", "n"].map(|kind| (rule, column(0), kind))));
-    for source in table.sources().iter().filter(|source| source.oid != 0) {
+    out.extend(of_sources(s, table.sources()).into_iter().map(|on| (rule, on, "n")));
+    out
+}
+
+/// What a view or a SQL-standard body with these sources depends on.
+pub(super) fn of_sources(s: &Source, sources: &[ViewSource]) -> BTreeSet<Address> {
+    let mut out = BTreeSet::new();
+    for source in sources.iter().filter(|source| source.oid != 0) {
         let class = if s.names.snapshot.routines.get(source.oid).is_some() {
             super::routines::PG_PROC
         } else if Type::from_oid(source.oid).is_some() {
@@ -114,16 +121,10 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
             && let Some(entry) = s.names.snapshot.table_by_oid(source.oid)
         {
             let keys = constraints(&entry.table).filter(|c| matches!(c.kind, Kind::Key(i) if i.is_primary()));
-            out.extend(keys.map(|c| (rule, (PG_CONSTRAINT, c.oid, 0), "n")));
+            out.extend(keys.map(|c| (PG_CONSTRAINT, c.oid, 0)));
         }
         let used: Vec<u32> = source.columns.iter().filter(|c| c.used).map(|c| c.id).collect();
-        out.extend(
-            used.is_empty()
-                .then_some(0)
-                .into_iter()
-                .chain(used)
-                .map(|id| (rule, (class, source.oid, id), "n")),
-        );
+        out.extend(used.is_empty().then_some(0).into_iter().chain(used).map(|id| (class, source.oid, id)));
     }
     out
 }

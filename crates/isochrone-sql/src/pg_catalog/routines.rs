@@ -1,21 +1,22 @@
 //! Users' routines and triggers in the system catalogs, and their definitions as `pg_dump` and psql ask for them.
 //!
-//! Conditions are shown as they were written. A body that was written as SQL is shown as a string.
+//! Conditions and bodies are shown as they were written, a SQL-standard body with the present names of its objects.
 
 use std::sync::Arc;
 
-use isochrone_types::{Datum, EvalContext, Type, Volatility};
+use isochrone_types::{Datum, Error, EvalContext, Type, Volatility};
 
 use super::builtin::{PLPGSQL, SQL};
-use super::depend::dependency;
+use super::depend::{dependency, of_sources};
 use super::functions::{Found, found, oid};
 use super::source::array;
 use super::{PG_CLASS, PG_LANGUAGE, PG_NAMESPACE, PG_TYPE, Rows, Source, quote_ident};
 use crate::catalog::Names;
 use crate::ddl::routine::named_in;
 use crate::ddl::stored::{split, to_shown};
-use crate::descriptor::TableDescriptor;
-use crate::routine::{Event, Mode, Parameter, Routine, Trigger};
+use crate::descriptor::{TableDescriptor, ViewDescriptor};
+use crate::routine::body::{RETURN_PREFIX, STATEMENT_END};
+use crate::routine::{BodyNames, Event, Mode, Parameter, Routine, Trigger};
 
 /// Oids of system catalogs.
 pub(crate) const PG_PROC: u32 = 1255;
@@ -57,6 +58,7 @@ pub(super) fn pg_proc(s: &Source) -> Rows {
         let all = || r.parameters.iter();
         let (has_modes, defaults) =
             (all().any(|p| p.mode != Mode::In), all().flat_map(|p| &p.default).count());
+        let is_standard = matches!(r.names, BodyNames::Recorded(_));
         let volatility = match r.volatility {
             Volatility::Immutable => "i",
             Volatility::Stable => "s",
@@ -74,7 +76,7 @@ pub(super) fn pg_proc(s: &Source) -> Rows {
             proargmodes: has_modes.then(|| array(Type::InternalChar, all().map(|p| letter(p.mode as u8)))),
             proargnames: all().any(|p| !p.name.is_empty()).then(|| array(Type::Text, all().map(|p| &p.name))),
             proargdefaults: (defaults > 0).then(|| list(all().filter_map(|p| default(r, p, s.names)))),
-            prosrc: &r.body,
+            prosrc: if is_standard { "" } else { &r.body }, prosqlbody: is_standard.then_some(&r.body),
             proconfig: r.config.first().map(|_| array(Type::Text, r.config.iter().map(|(n, v)| format!("{n}={v}")))))
     };
     Ok(s.names.snapshot.routines.all().map(row).collect())
@@ -111,6 +113,8 @@ pub(super) fn pg_depend(s: &Source) -> Rows {
             .chain([(PG_NAMESPACE, r.schema)])
             .chain(r.plpgsql.then_some((PG_LANGUAGE, PLPGSQL)));
         out.extend(all.map(|(class, oid)| dependency(s, (PG_PROC, r.oid, 0), (class, oid, 0), "n")));
+        let named = of_sources(s, r.sources()).into_iter().filter(|on| on.1 != r.oid);
+        out.extend(named.map(|on| dependency(s, (PG_PROC, r.oid, 0), on, "n")));
     }
     for (table, t) in triggers(s) {
         out.push(dependency(s, (PG_TRIGGER, t.oid, 0), (PG_CLASS, table.oid, 0), "a"));
@@ -142,7 +146,18 @@ fn result(r: &Routine, names: &Names) -> Option<String> {
     })
 }
 
-fn definition(r: &Routine, names: &Names) -> String {
+/// `RETURN ..` or `BEGIN ATOMIC .. END`; `None` for a body that is kept as a string.
+fn standard_body(r: &Routine, names: &Names) -> Result<Option<String>, Error> {
+    let BodyNames::Recorded(sources) = &r.names else { return Ok(None) };
+    let stored = ViewDescriptor { query: r.body.clone(), sources: sources.to_vec(), ..Default::default() };
+    let text = super::views::present_text(&stored, names)?;
+    Ok(Some(match text.strip_prefix(RETURN_PREFIX).filter(|_| !text.ends_with(STATEMENT_END)) {
+        Some(value) => format!("RETURN {value}"),
+        None => format!("BEGIN ATOMIC\n{text}END"),
+    }))
+}
+
+fn definition(r: &Routine, names: &Names) -> Result<String, Error> {
     let mut lines = vec![format!(
         "CREATE OR REPLACE {} {}({})",
         r.kind().to_uppercase(),
@@ -172,11 +187,14 @@ fn definition(r: &Routine, names: &Names) -> String {
         values.resize(values.len().max(1), String::new());
         lines.push(format!(" SET {} TO {}", quote_ident(name), list(values.iter().map(|v| literal(v)))));
     }
+    if let Some(body) = standard_body(r, names)? {
+        return Ok(format!("{}\n{body}\n", lines.join("\n")));
+    }
     let start = format!("${}", r.kind());
     let taken =
         r.body.split(&start).skip(1).map(|rest| 1 + rest.bytes().take_while(|c| *c == b'x').count()).max();
     let quote = format!("{start}{}$", "x".repeat(taken.unwrap_or(0)));
-    format!("{}\nAS {quote}{}{quote}\n", lines.join("\n"), r.body)
+    Ok(format!("{}\nAS {quote}{}{quote}\n", lines.join("\n"), r.body))
 }
 
 fn trigger_definition(oid: u32, pretty: bool, names: &Names) -> Option<String> {
@@ -236,7 +254,7 @@ pub(crate) fn find(
     names: &Names,
     builtin: impl FnOnce() -> Option<Found>,
 ) -> Option<Found> {
-    type Describe = fn(&Routine, &Names, &[Datum]) -> Datum;
+    type Describe = fn(&Routine, &Names, &[Datum]) -> Result<Datum, Error>;
     let (ty, describe): (Type, Describe) = match (name, arguments) {
         ("pg_get_triggerdef", 1 | 2) => {
             let names = names.clone();
@@ -253,27 +271,27 @@ pub(crate) fn find(
                 Arc::new(call),
             );
         }
-        ("pg_get_functiondef", 1) => (Type::Text, |r, names, _| definition(r, names).into()),
+        ("pg_get_functiondef", 1) => (Type::Text, |r, names, _| Ok(definition(r, names)?.into())),
         ("pg_get_function_arguments", 1) => {
-            (Type::Text, |r, names, _| parameters(r, false, true, names).into())
+            (Type::Text, |r, names, _| Ok(parameters(r, false, true, names).into()))
         }
         ("pg_get_function_identity_arguments", 1) => {
-            (Type::Text, |r, names, _| parameters(r, false, false, names).into())
+            (Type::Text, |r, names, _| Ok(parameters(r, false, false, names).into()))
         }
-        ("pg_get_function_result", 1) => (Type::Text, |r, names, _| result(r, names).into()),
-        ("pg_get_function_sqlbody", 1) => (Type::Text, |_, _, _| Datum::Null),
+        ("pg_get_function_result", 1) => (Type::Text, |r, names, _| Ok(result(r, names).into())),
+        ("pg_get_function_sqlbody", 1) => (Type::Text, |r, names, _| Ok(standard_body(r, names)?.into())),
         ("pg_get_function_arg_default", 2) => (Type::Text, |r, names, a| {
-            (oid(&a[1]) as usize)
+            Ok((oid(&a[1]) as usize)
                 .checked_sub(1)
                 .and_then(|at| default(r, r.parameters.get(at)?, names))
-                .into()
+                .into())
         }),
-        ("pg_function_is_visible", 1) => (Type::Bool, |r, names, _| names.is_routine_visible(r).into()),
+        ("pg_function_is_visible", 1) => (Type::Bool, |r, names, _| Ok(names.is_routine_visible(r).into())),
         _ => return builtin(),
     };
     let (names, builtin) = (names.clone(), builtin());
     let call = move |a: &[Datum], c: &EvalContext| match names.snapshot.routines.get(oid(&a[0])) {
-        Some(routine) => c.settings.interrupt.check().map(|()| describe(routine, &names, a)),
+        Some(routine) => c.settings.interrupt.check().and_then(|()| describe(routine, &names, a)),
         None => builtin.as_ref().map_or(Ok(Datum::Null), |f| (f.function.call)(a, c)),
     };
     found([Type::Oid, Type::Int4][..arguments].to_vec(), ty, true, false, Arc::new(call))

@@ -36,6 +36,10 @@ fn from_item(source: &ViewSource, query: &str, names: &Names) -> (String, bool) 
     let Some(table) = names.snapshot.table_by_oid(source.oid).map(|e| &e.table) else {
         return (name, names.name_of(source.oid).is_some_and(|(_, now)| now != source.name));
     };
+    // No subquery can stand for the target of a change.
+    if source.is_target {
+        return (name, table.name != source.name);
+    }
     let mut now = table.columns.iter().filter(|c| !c.hidden);
     let kept =
         source.columns.iter().all(|then| now.next().is_some_and(|c| c.id == then.id && c.name == then.name));
@@ -64,8 +68,8 @@ pub(super) fn present_text(view: &crate::descriptor::ViewDescriptor, names: &Nam
     let items: Vec<_> = view.sources.iter().map(|s| (s, from_item(s, &lower, names))).collect();
     let mut places: Vec<_> =
         items.iter().flat_map(|item| item.0.places.iter().map(move |place| (*place, item))).collect();
-    places.sort_by_key(|(place, _)| *place);
-    places.dedup_by_key(|(place, _)| *place);
+    places.sort_by_key(|((start, ..), _)| *start);
+    places.dedup_by_key(|((start, ..), _)| *start);
     let (mut text, mut copied) = (String::new(), 0);
     for ((start, end, aliased), (source, (item, needs_alias))) in places {
         let before = view.query.get(copied..start as usize).unwrap_or_default();
@@ -74,7 +78,7 @@ pub(super) fn present_text(view: &crate::descriptor::ViewDescriptor, names: &Nam
             _ => text.extend([before, if before.ends_with(char::is_alphabetic) { " " } else { "" }, item]),
         }
         if *needs_alias && !aliased {
-            text.extend([" ", &quote_ident(&source.name)]);
+            text.extend([if source.is_target { " AS " } else { " " }, &quote_ident(&source.name)]);
         }
         if text.len() > SHOWN_BYTES_MAX {
             return Err(Error::new(

@@ -8,6 +8,7 @@ use isochrone_types::{Type, Volatility};
 use crate::catalog::names::SYSTEM;
 use crate::catalog::temporary::is_temporary;
 use crate::catalog::{Name, Names};
+use crate::descriptor::ViewSource;
 use crate::pg_catalog::{builtin, quote_ident};
 
 /// The type of a parameter or a result.
@@ -124,6 +125,18 @@ pub struct Parameter<T = Declared> {
     pub default: Option<String>,
 }
 
+/// How the names in the body of a routine are resolved.
+#[derive(Clone, PartialEq, Debug)]
+pub enum BodyNames {
+    /// The body is a string. Its names are looked up when it runs, by the search path of that moment.
+    Quoted,
+    /// A SQL-standard body, with what its names stood for at its creation.
+    Recorded(Arc<[ViewSource]>),
+    /// A SQL-standard body without that record. Its names are looked up by its own search path, among the objects
+    /// that [`crate::catalog::origin`] admits.
+    Restricted,
+}
+
 /// A function or a procedure.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Routine {
@@ -145,6 +158,8 @@ pub struct Routine {
     pub plpgsql: bool,
     /// Its text.
     pub body: String,
+    /// What the names in that text stand for.
+    pub names: BodyNames,
     /// As declared.
     pub volatility: Volatility,
     /// NULL in, NULL out.
@@ -176,6 +191,7 @@ impl Routine {
             set: false,
             plpgsql: true,
             body,
+            names: BodyNames::Quoted,
             volatility: Volatility::Volatile,
             strict: false,
             definer: false,
@@ -190,6 +206,11 @@ impl Routine {
     /// `function` or `procedure`.
     pub fn kind(&self) -> &'static str {
         if self.procedure { "procedure" } else { "function" }
+    }
+
+    /// The objects that its body has recorded.
+    pub fn sources(&self) -> &[ViewSource] {
+        if let BodyNames::Recorded(sources) = &self.names { sources } else { &[] }
     }
 
     /// The types that tell it from others of its name.
@@ -267,8 +288,9 @@ impl Names {
             if name.schema.is_none() && is_temporary(schema) {
                 continue;
             }
-            let (earlier, schema) = (found.len(), self.snapshot.schema_oid(schema));
-            for routine in self.snapshot.routines.named(&name.name).filter(|r| Some(r.schema) == schema) {
+            let (earlier, oid) = (found.len(), self.snapshot.schema_oid(schema));
+            let named = self.snapshot.routines.named(&name.name);
+            for routine in named.filter(|r| Some(r.schema) == oid && self.admits(schema, r.oid)) {
                 let is_hidden = after_builtins
                     && builtin::has_function(&routine.name, routine.inputs().map(|ty| ty.oid()))
                     || found[..earlier].iter().any(|r| r.inputs().eq(routine.inputs()));

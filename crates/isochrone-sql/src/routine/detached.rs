@@ -110,6 +110,10 @@ impl Routines {
             {
                 return false;
             }
+            // A routine that it calls may have been renamed.
+            todo.extend(
+                routine.sources().iter().filter_map(|s| self.get(s.oid)).filter(|r| seen.insert(r.oid)),
+            );
             let mut t = Lexer::new(&routine.body);
             while !t.is_done() {
                 crate::compile::step();

@@ -11,6 +11,7 @@
 //!        Programs, plans, variables and kept rows are charged (53200).
 //!   RT4  No handler catches a cancel, or an error after which the transaction cannot go on. So conflicts are still retried.
 
+pub(crate) mod body;
 mod descriptor;
 mod detached;
 mod frame;

@@ -185,6 +185,7 @@ impl Frame<'_> {
         Variables {
             visible,
             conflict: self.program.conflict,
+            routine: Some(self.call.routine.clone()),
             tables: self.tables.clone(),
             detached: matches!(self.runner, Runner::Detached(_)),
             ..Variables::default()

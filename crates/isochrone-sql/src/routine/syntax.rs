@@ -2,6 +2,7 @@
 
 use isochrone_types::{Error, SqlState, Volatility};
 
+use super::body::{RETURN_PREFIX, STATEMENT_END};
 use super::lexer::Lexer;
 use super::{Event, Mode, Parameter, Timing, Trigger};
 use crate::catalog::Name;
@@ -272,12 +273,12 @@ fn option(t: &mut Lexer, creating: bool) -> Result<Clause, Error> {
             (_, true) => return Err(Error::unsupported("a function in a shared library")),
             (body, false) => Clause::Body(body, false),
         },
-        "return" if creating => Clause::Body(format!("SELECT {}", t.until(&[])?), true),
+        "return" if creating => Clause::Body(format!("{RETURN_PREFIX}{}", t.until(&[])?), true),
         "begin" if creating && t.eat("atomic") => {
             let mut body = String::new();
             while !t.eat("end") {
-                body += if t.eat("return") { "SELECT " } else { "" };
-                body = body + t.skip(&[]) + ";\n";
+                body += if t.eat("return") { RETURN_PREFIX } else { "" };
+                body = body + t.skip(&[]) + STATEMENT_END;
                 t.expect(";")?;
             }
             Clause::Body(body, true)

@@ -102,6 +102,8 @@ impl Job<'_> {
             Job::Type(s) => matches!(s.action, crate::ddl::types::TypeAction::Drop { cascade: true, .. }),
             Job::Routine(s, _) => matches!(s.action, crate::routine::syntax::Action::Drop { cascade: true, .. }),
             Job::Access(s) => matches!(s.access, Access::DropOwned(_, true)),
+            // ON COMMIT DROP.
+            Job::BeforeCommit => true,
             _ => false,
         }
     }

@@ -215,6 +215,14 @@ impl Session {
                     fill.push((at, Fill::Sequence(s.oid)));
                 }
                 _ if default.contains('(') || column.ty.is_user_defined() => return Ok(None),
+                // A cast or a literal may name an object, which the session's search path must not choose.
+                _ if default.contains([':', '\'', '$']) => {
+                    let (view, table) = (self.view(), Arc::new(TableDescriptor::clone(table)));
+                    let bound =
+                        Formula::new(&*view, self.settings.eval(), &table, default, Yields::Column(column))?;
+                    let crate::plan::expr::Kind::Const(value) = &bound.expr.kind else { return Ok(None) };
+                    fill.push((at, Fill::Constant(value.clone())));
+                }
                 _ => {
                     let value = self.query_rows(&column.default_query(default)).await?.pop();
                     let value = value.and_then(|mut row| row.pop()).unwrap_or_default();

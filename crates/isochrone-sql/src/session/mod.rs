@@ -356,6 +356,7 @@ impl Session {
             database: self.database.name.clone(),
             path: self.settings.path().clone(),
             role: self.settings.role(),
+            origin: None,
         }
     }
 

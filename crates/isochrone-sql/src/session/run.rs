@@ -752,7 +752,7 @@ impl Session {
         // Boxed, so that the future of every other statement stays small.
         let work: isochrone_txn::kv::BoxFuture<'_, _> = Box::pin(async {
             let made = job.run(&mut ctx).await?;
-            ddl::access::policies::drop_dependent(&mut ctx, cascades).await.map(|()| made)
+            ddl::dependents::settle(&mut ctx, cascades).await.map(|()| made)
         });
         let result = work.await.and_then(|made| ddl::access::settle(&mut ctx).map(|()| made));
         notices.retain(|notice| self.settings.sends(notice.severity));

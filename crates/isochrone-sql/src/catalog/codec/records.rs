@@ -182,8 +182,12 @@ pub(super) fn put_view(out: &mut Vec<u8>, view: &ViewDescriptor) {
     put_str(out, &view.query);
     put_list(out, &view.outputs, |out, name| put_str(out, name));
     put_pairs(out, &view.options);
-    put_list(out, &view.sources, |out, source| {
-        put_flags(out, [source.qualified, source.needs_key]);
+    put_sources(out, &view.sources);
+}
+
+pub(super) fn put_sources(out: &mut Vec<u8>, sources: &[ViewSource]) {
+    put_list(out, sources, |out, source| {
+        put_flags(out, [source.qualified, source.needs_key, source.is_target]);
         put_str(out, &source.schema);
         put_str(out, &source.name);
         put_u64(out, source.oid.into());
@@ -200,12 +204,13 @@ pub(super) fn put_view(out: &mut Vec<u8>, view: &ViewDescriptor) {
     });
 }
 
-pub(super) fn get_view(r: &mut Reader) -> Result<ViewDescriptor, DecodeError> {
-    let source = |r: &mut Reader| {
-        let [qualified, needs_key] = get_flags(r)?;
+pub(super) fn get_sources(r: &mut Reader) -> Result<Vec<ViewSource>, DecodeError> {
+    get_list(r, |r| {
+        let [qualified, needs_key, is_target] = get_flags(r)?;
         Ok(ViewSource {
             qualified,
             needs_key,
+            is_target,
             schema: get_str(r)?,
             name: get_str(r)?,
             oid: r.u32()?,
@@ -214,7 +219,10 @@ pub(super) fn get_view(r: &mut Reader) -> Result<ViewDescriptor, DecodeError> {
             })?,
             places: get_list(r, |r| Ok((r.u32()?, r.u32()?, get_flags(r)? == [true])))?,
         })
-    };
+    })
+}
+
+pub(super) fn get_view(r: &mut Reader) -> Result<ViewDescriptor, DecodeError> {
     let [materialized, unpopulated] = get_flags(r)?;
     Ok(ViewDescriptor {
         materialized,
@@ -222,7 +230,7 @@ pub(super) fn get_view(r: &mut Reader) -> Result<ViewDescriptor, DecodeError> {
         query: get_str(r)?,
         outputs: get_list(r, get_str)?,
         options: get_pairs(r)?,
-        sources: get_list(r, source)?,
+        sources: get_sources(r)?,
     })
 }
 

@@ -3,13 +3,20 @@
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
 use isochrone_types::Volatility;
 
-use super::records::{get_choice, get_flags, get_ids, get_list, put_choice, put_flags, put_ids, put_list};
+use super::records::{
+    get_choice, get_flags, get_ids, get_list, get_sources, put_choice, put_flags, put_ids, put_list,
+    put_sources,
+};
 use super::{ROUTINE, VERSION, get_opt_str, get_str, put_opt_str, put_str};
-use crate::routine::{Declared, Mode, Parameter, Routine, Timing, Trigger, Triggers};
+use crate::routine::{BodyNames, Declared, Mode, Parameter, Routine, Timing, Trigger, Triggers};
 
 /// By their stored numbers.
 const MODES: [Mode; 5] = [Mode::In, Mode::Out, Mode::InOut, Mode::Variadic, Mode::Table];
 const VOLATILITIES: [Volatility; 3] = [Volatility::Immutable, Volatility::Stable, Volatility::Volatile];
+/// The tags of [`BodyNames`].
+const QUOTED: u8 = 0;
+const RECORDED: u8 = 1;
+const RESTRICTED: u8 = 2;
 
 /// The bytes of a function or a procedure.
 pub fn encode_routine(r: &Routine) -> Vec<u8> {
@@ -29,6 +36,16 @@ pub fn encode_routine(r: &Routine) -> Vec<u8> {
         put_opt_str(out, p.default.as_deref());
     });
     put_list(&mut out, &r.config, |out, (name, value)| [name, value].iter().for_each(|s| put_str(out, s)));
+    // Cluster version 2 ends here.
+    match &r.names {
+        BodyNames::Recorded(sources) => {
+            out.push(RECORDED);
+            put_sources(&mut out, sources);
+        }
+        names if *names == r.implied_names() => {}
+        BodyNames::Quoted => out.push(QUOTED),
+        BodyNames::Restricted => out.push(RESTRICTED),
+    }
     out
 }
 
@@ -38,7 +55,7 @@ fn get_declared(r: &mut Reader) -> Result<Declared, DecodeError> {
 
 pub(super) fn get_routine(r: &mut Reader) -> Result<Routine, DecodeError> {
     let [procedure, set, plpgsql, strict, definer, leakproof] = get_flags(r)?;
-    Ok(Routine {
+    let routine = Routine {
         procedure,
         set,
         plpgsql,
@@ -63,7 +80,16 @@ pub(super) fn get_routine(r: &mut Reader) -> Result<Routine, DecodeError> {
             })
         })?,
         config: get_list(r, |r| Ok((get_str(r)?, get_str(r)?)))?,
-    })
+        names: BodyNames::Quoted,
+    };
+    let names = match (r.remaining() > 0).then(|| r.u8()).transpose()? {
+        None => routine.implied_names(),
+        Some(QUOTED) => BodyNames::Quoted,
+        Some(RECORDED) => BodyNames::Recorded(get_sources(r)?.into()),
+        Some(RESTRICTED) => BodyNames::Restricted,
+        Some(_) => return Err(DecodeError::Invalid("kind of body")),
+    };
+    Ok(Routine { names, ..routine })
 }
 
 pub(super) fn put_triggers(out: &mut Vec<u8>, triggers: &Triggers) {

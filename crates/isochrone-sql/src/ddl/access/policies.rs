@@ -7,12 +7,12 @@
 
 use std::sync::Arc;
 
-use isochrone_types::{Error, SqlState, Type};
+use isochrone_types::{Error, SqlState};
 
 use super::Role;
 use crate::bind::view::define_policy;
 use crate::catalog::roles::PUBLIC;
-use crate::catalog::{Name, Names, codec, store};
+use crate::catalog::{Name, codec, store};
 use crate::ddl::{DdlContext, drop, routine};
 use crate::descriptor::{Policy, RowSecurity, TableDescriptor, ViewSource};
 
@@ -115,25 +115,12 @@ fn sources(policy: &Policy) -> impl Iterator<Item = &ViewSource> {
     policy.conditions.iter().flatten().flat_map(|condition| &condition.sources)
 }
 
-fn is_whole(source: &ViewSource, names: &Names) -> bool {
-    let (catalog, oid) = (&names.snapshot, source.oid);
-    match catalog.table_by_oid(oid) {
-        Some(entry) => source.columns.iter().all(|c| !c.used || entry.table.column(c.id).is_some()),
-        None => {
-            oid == 0
-                || catalog.name_of(oid).is_some()
-                || catalog.routines.get(oid).is_some()
-                || Type::from_oid(oid).is_some_and(|ty| names.type_place(ty).is_some())
-        }
-    }
-}
-
 /// AC2, after every DDL statement.
 pub async fn drop_dependent(ctx: &mut DdlContext<'_>, cascade: bool) -> Result<(), Error> {
     let names = ctx.names();
     for table in names.snapshot.tables() {
         for policy in &table.row_security.policies {
-            let Some(lost) = sources(policy).find(|s| !is_whole(s, &names)) else { continue };
+            let Some(lost) = sources(policy).find(|s| !names.has_source(s)) else { continue };
             let what = if ctx.table(lost.oid).is_ok() {
                 format!("a column of {}", lost.name)
             } else {

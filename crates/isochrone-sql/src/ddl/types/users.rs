@@ -173,20 +173,6 @@ fn would_break(names: &Names, holder: Type, text: &str) -> Error {
     .with_hint("Drop the default, check, index or view first, and make it anew afterwards.")
 }
 
-/// Refuses to rename a label that a stored expression may have.
-pub(in crate::ddl) fn check_unmentioned(ctx: &DdlContext<'_>, ty: Type, label: &str) -> Result<(), Error> {
-    let (names, around) = (ctx.names(), containing(ctx, ty)?);
-    for (holder, parts) in holders(&names.snapshot) {
-        if let Some(text) = texts(parts).find(|t| {
-            crate::ddl::stored::split(t).1.contains(label)
-                && (around.contains(&holder) || names_type(&names, parts, t, ty))
-        }) {
-            return Err(would_break(&names, holder, text));
-        }
-    }
-    Ok(())
-}
-
 /// Does a stored expression of `of` name a type: in a cast, or as a constructor?
 fn names_type(names: &Names, of: &TableDescriptor, text: &str, ty: Type) -> bool {
     let Some((schema, name)) =
@@ -377,7 +363,7 @@ async fn remove_expressions(
         depended_on(
             ctx,
             &format!("type {}", names.type_name(ty).1),
-            &format!("expression {text} of {}", names.type_name(holder).1),
+            &format!("expression {} of {}", crate::ddl::stored::split(text).1, names.type_name(holder).1),
             cascade,
         )?;
     }
@@ -386,8 +372,16 @@ async fn remove_expressions(
     ctx.state.on_commit.extend(
         new.indexes.extract_if(.., |i| i.texts().any(goes)).map(|i| Action::ClearIndex(old.table_id, i.id)),
     );
-    match descriptor(ctx, holder) {
+    put_table_or_parts(ctx, new).await
+}
+
+/// Writes a table, or the parts of a domain, whose expressions have changed.
+pub(in crate::ddl) async fn put_table_or_parts(
+    ctx: &mut DdlContext<'_>,
+    new: TableDescriptor,
+) -> Result<(), Error> {
+    match descriptor(ctx, Type::nth_domain(new.oid)) {
         Ok(domain) => put(ctx, super::TypeDescriptor { parts: Arc::new(new), ..domain }),
-        Err(_) => ctx.lock(old.oid).await.and_then(|()| ctx.put_table(new)),
+        Err(_) => ctx.lock(new.oid).await.and_then(|()| ctx.put_table(new)),
     }
 }
