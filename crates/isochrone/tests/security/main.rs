@@ -9,6 +9,7 @@ mod nodes;
 #[path = "../differential/postgres.rs"]
 mod postgres;
 mod privileges;
+mod shadowing;
 
 /// What the binary prints: `Ok` if it succeeds.
 fn run(args: &[&str], certs: Option<&std::path::Path>) -> Result<String, String> {

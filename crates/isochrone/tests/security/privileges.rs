@@ -30,7 +30,7 @@ fn code(error: Error) -> String {
 }
 
 /// Rows and counts, or the SQLSTATE.
-async fn ask(client: &Client, sql: &str) -> String {
+pub async fn ask(client: &Client, sql: &str) -> String {
     let answer = async {
         // The driver loses its connection when this is refused: a COPY that is to fail ends in `;`.
         if sql.ends_with("from stdin") {
