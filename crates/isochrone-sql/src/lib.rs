@@ -17,6 +17,7 @@ pub mod exec;
 pub mod face;
 pub mod log;
 mod notify;
+pub mod opaque;
 pub mod parse;
 mod parse_locks;
 pub mod pg_catalog;

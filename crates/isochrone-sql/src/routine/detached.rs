@@ -51,7 +51,7 @@ impl Call {
         if self.routine.strict && arguments.iter().any(Datum::is_null) {
             return Ok(Datum::Null);
         }
-        let mut detached = Detached { eval, names: self.names.clone() };
+        let mut detached = Detached { eval, names: Names::clone(&self.names) };
         for (name, value) in &self.routine.config {
             if name != "search_path" {
                 return Err(needs_session());
@@ -59,7 +59,7 @@ impl Call {
             detached.names.path = crate::settings::split_path(value).into();
         }
         let (programs, depth) = RUNNING.with_borrow_mut(|running| {
-            running.push(running.first().unwrap_or(&self.programs).clone());
+            running.push(running.first().unwrap_or(&*self.programs).clone());
             (running[0].clone(), running.len())
         });
         let _leave = Leave;

@@ -31,6 +31,7 @@ use isochrone_types::record::Fields;
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::catalog::Names;
+use crate::opaque::Opaque;
 pub use descriptor::*;
 pub(crate) use interpret::{invoke, validate};
 pub(crate) use program::Programs;
@@ -60,9 +61,9 @@ pub struct Call {
     pub fields: Option<Fields>,
     /// It is evaluated inside its expression, without a session (RT2).
     pub detached: bool,
-    names: Names,
+    names: Opaque<Names>,
     /// Of detached runs that begin here.
-    programs: Arc<Programs>,
+    programs: Opaque<Arc<Programs>>,
 }
 
 impl std::fmt::Debug for Call {
@@ -90,7 +91,7 @@ impl Call {
             row @ Type::Composite(_) => Some(settings.catalog.fields(row)?),
             _ => None,
         };
-        let (name, programs) = (names.routine_name(routine), Arc::default());
+        let (name, programs) = (names.routine_name(routine), Opaque::from(Arc::new(Programs::default())));
         Ok(Call {
             routine: routine.clone(),
             name,
@@ -98,7 +99,7 @@ impl Call {
             result,
             fields,
             detached: false,
-            names: names.clone(),
+            names: names.clone().into(),
             programs,
         })
     }

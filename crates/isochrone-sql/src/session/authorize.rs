@@ -68,7 +68,7 @@ fn checks_itself(statement: &Statement) -> bool {
     };
     match statement {
         Ddl(tree) => matches!(
-            **tree,
+            ***tree,
             CreateTable(_)
                 | CreateIndex(_)
                 | AlterTable(_)

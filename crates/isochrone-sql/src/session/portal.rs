@@ -203,7 +203,7 @@ impl Session {
                 let source;
                 let inner = match other {
                     Statement::Ddl(tree)
-                        if let sqlparser::ast::Statement::CreateTable(create) = &**tree
+                        if let sqlparser::ast::Statement::CreateTable(create) = &***tree
                             && let Some(query) = &create.query
                             && prepared.text.contains('$') =>
                     {

@@ -1041,7 +1041,7 @@ fn retryable(statement: &Statement, alone: bool) -> bool {
         return statement.is_transactional();
     }
     if let Statement::Ddl(tree) = statement
-        && let ast::Statement::CreateIndex(_) = **tree
+        && let ast::Statement::CreateIndex(_) = ***tree
         && alone
     {
         return false;

@@ -29,6 +29,7 @@ use crate::catalog::defaults::Change;
 use crate::copy::CopyOptions;
 use crate::ddl::access::{Access, AccessStatement};
 use crate::ddl::{AlterRelation, DatabaseStatement};
+use crate::opaque::Opaque;
 use crate::parse;
 use crate::stack::Tree;
 
@@ -131,9 +132,9 @@ pub enum Discard {
 #[derive(Clone, Debug)]
 pub enum Statement {
     /// For the planner.
-    Query(Tree<ast::Statement>),
+    Query(Opaque<Tree<ast::Statement>>),
     /// For `crate::ddl`.
-    Ddl(Tree<ast::Statement>),
+    Ddl(Opaque<Tree<ast::Statement>>),
     /// BEGIN, START TRANSACTION.
     Begin(Modes, &'static str),
     /// COMMIT, END.
@@ -637,8 +638,8 @@ pub(super) fn parse_full(text: &str) -> Result<Statement, Error> {
         | ast::Statement::Update(_)
         | ast::Statement::Delete(_)
         | ast::Statement::Merge(_)
-        | ast::Statement::Call(_) => Statement::Query(statement),
-        _ => Statement::Ddl(statement),
+        | ast::Statement::Call(_) => Statement::Query(statement.into()),
+        _ => Statement::Ddl(statement.into()),
     })
 }
 
