@@ -2,6 +2,7 @@
 //!
 //! The kernel ends a process that passes what its control group may have, or any group above that one: the least of all
 //! limits on the way to the top counts, of version 1 and 2, and what the machine has.
+//! `memory.high` counts too: above it the kernel throttles the process, which costs a node its leases.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -39,9 +40,9 @@ fn group_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
         let (Some(_), Some(controllers), Some(path)) = (parts.next(), parts.next(), parts.next()) else {
             continue;
         };
-        let file = match controllers {
-            "" => "memory.max",
-            _ if controllers.split(',').any(|c| c == "memory") => "memory.limit_in_bytes",
+        let files: &[&str] = match controllers {
+            "" => &["memory.max", "memory.high"],
+            _ if controllers.split(',').any(|c| c == "memory") => &["memory.limit_in_bytes"],
             _ => continue,
         };
         let mounts = mounts.lines().filter_map(|m| mounted(m, controllers.is_empty()));
@@ -51,8 +52,9 @@ fn group_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
             let own = if below.split('/').any(|p| p == "..") { point.clone() } else { point.join(below) };
             for dir in own.ancestors().take_while(|d| d.starts_with(&point)) {
                 // "max" is no limit, and so are the large numbers of version 1.
-                let limit = read(&dir.join(file)).and_then(|text| text.trim().parse::<u64>().ok());
-                least = least.into_iter().chain(limit).min();
+                let limits =
+                    files.iter().filter_map(|file| read(&dir.join(file))?.trim().parse::<u64>().ok());
+                least = least.into_iter().chain(limits).min();
             }
         }
     }
@@ -161,6 +163,9 @@ mod tests {
         assert_eq!(limit(&[own, mounts, (inner, "max\n")]), None);
         assert_eq!(limit(&[own, mounts, (inner, "1000000\n"), (outer, "max\n")]), Some(1_000_000));
         assert_eq!(limit(&[own, mounts, (inner, "1000000\n"), (outer, "600000\n")]), Some(600_000));
+        let high = "/sys/fs/cgroup/system.slice/memory.high";
+        assert_eq!(limit(&[own, mounts, (inner, "1000000\n"), (high, "500000\n")]), Some(500_000));
+        assert_eq!(limit(&[own, mounts, (inner, "1000000\n"), (high, "max\n")]), Some(1_000_000));
     }
 
     #[test]
