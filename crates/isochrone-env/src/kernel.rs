@@ -1,8 +1,8 @@
-//! The calls of system and C library for clocks, memory and disks that neither `std` nor a safe crate in our tree has. All of this
-//! crate's `unsafe`.
+//! The system calls for clocks, memory, files and sockets that `std` lacks. All of this crate's `unsafe`.
 #![allow(unsafe_code)]
 
 use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd};
 
 fn read(clock: libc::clockid_t) -> io::Result<i128> {
     // SAFETY: `timespec` is a C struct of integers only, for which all zeros is a value.
@@ -91,7 +91,7 @@ pub(crate) fn fscrypt(file: &std::fs::File, call: Fscrypt) -> io::Result<()> {
     };
     // SAFETY: each array is as large as what the kernel copies for its request; the one length among them is set above. They hold
     // no pointers, and outlive the call.
-    if unsafe { libc::ioctl(std::os::fd::AsRawFd::as_raw_fd(file), request, argument) } == 0 {
+    if unsafe { libc::ioctl(file.as_raw_fd(), request, argument) } == 0 {
         return Ok(());
     }
     let error = io::Error::last_os_error();
@@ -112,6 +112,50 @@ pub(crate) fn page_bytes() -> usize {
     // SAFETY: it reads a constant of the system.
     let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
     usize::try_from(bytes).unwrap_or(4_096)
+}
+
+fn checked(result: libc::c_int) -> io::Result<()> {
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+pub(crate) fn open_files_limit() -> io::Result<libc::rlimit> {
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: the pointer is to a whole `rlimit` of ours, which outlives the call.
+    checked(unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) }).map(|()| limit)
+}
+
+pub(crate) fn set_open_files_limit(limit: libc::rlimit) -> io::Result<()> {
+    // SAFETY: the pointer is to a whole `rlimit` of ours, which outlives the call.
+    checked(unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) })
+}
+
+/// Makes standard output or standard error write to this file.
+pub(crate) fn redirect(stream: libc::c_int, file: &std::fs::File) -> io::Result<()> {
+    assert!(matches!(stream, libc::STDOUT_FILENO | libc::STDERR_FILENO));
+    // SAFETY: no value owns a standard stream's descriptor, and `dup2` keeps it open throughout.
+    checked(unsafe { libc::dup2(file.as_raw_fd(), stream) })
+}
+
+#[cfg(target_os = "linux")]
+pub(crate) fn tcp_info(socket: BorrowedFd<'_>) -> io::Result<libc::tcp_info> {
+    // SAFETY: `tcp_info` is a C struct of integers only, for which all zeros is a value.
+    let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
+    let (fd, mut bytes) = (socket.as_raw_fd(), size_of_val(&info) as libc::socklen_t);
+    // SAFETY: the kernel writes at most `bytes`, the size of `info`; both outlive the call.
+    checked(unsafe {
+        libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, (&raw mut info).cast(), &raw mut bytes)
+    })?;
+    Ok(info)
+}
+
+pub(crate) fn set_tcp_rto_max(socket: BorrowedFd<'_>, ms: libc::c_int) -> io::Result<()> {
+    const TCP_RTO_MAX_MS: libc::c_int = 44;
+    if !cfg!(target_os = "linux") {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
+    let (fd, bytes) = (socket.as_raw_fd(), size_of_val(&ms) as libc::socklen_t);
+    // SAFETY: the kernel reads `bytes`, the size of `ms`, which outlives the call.
+    checked(unsafe { libc::setsockopt(fd, libc::IPPROTO_TCP, TCP_RTO_MAX_MS, (&raw const ms).cast(), bytes) })
 }
 
 #[cfg(test)]

@@ -21,7 +21,9 @@ pub mod fscrypt;
 mod kernel;
 pub mod memory;
 pub mod os;
+pub mod process;
 pub mod random;
+pub mod tcp;
 
 pub use random::SplitMix64;
 
