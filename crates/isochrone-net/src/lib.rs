@@ -37,6 +37,7 @@ pub mod certs;
 mod enrol;
 mod frame;
 mod handshake;
+pub mod keepalive;
 pub mod limits;
 mod link;
 pub mod metrics;

@@ -179,6 +179,11 @@ impl Security {
         self.refresh()
     }
 
+    /// The host names and addresses under which clients reach this node.
+    pub fn names(&self) -> &[String] {
+        &self.names
+    }
+
     /// The revoked keys, one [`certs::key_id`] a line.
     pub fn revoked(&self) -> String {
         self.revoked.borrow().iter().map(|key| format!("{key}\n")).collect()
@@ -256,7 +261,7 @@ impl Security {
     }
 
     /// The server's side of a handshake. A client need not show a certificate; one that is not valid is an error.
-    pub async fn accept(&self, port: Port, stream: TcpStream) -> io::Result<(Socket, Channel)> {
+    pub async fn accept(&self, port: Port, stream: impl tls::Stream) -> io::Result<(Socket, Channel)> {
         self.unless_revoked(self.credentials()?.accept(port, stream).await?)
     }
 

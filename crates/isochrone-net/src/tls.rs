@@ -26,6 +26,11 @@ use crate::certs::{self, CA, NODE_NAME, about, read_chain, read_key};
 /// A connection, encrypted or not. What is written must be flushed.
 pub type Socket = Join<Box<dyn AsyncRead + Send + Sync + Unpin>, Box<dyn AsyncWrite + Send + Sync + Unpin>>;
 
+/// What TLS can run over.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static> Stream for S {}
+
 /// A connection as it is.
 pub fn plain(stream: TcpStream) -> Socket {
     let (reader, writer) = stream.into_split();
@@ -80,7 +85,7 @@ pub struct Channel {
     pub end_point: Option<Vec<u8>>,
 }
 
-fn established(stream: TlsStream<TcpStream>, end_point: Option<Vec<u8>>) -> io::Result<(Socket, Channel)> {
+fn established(stream: TlsStream<impl Stream>, end_point: Option<Vec<u8>>) -> io::Result<(Socket, Channel)> {
     let (_, state) = stream.get_ref();
     let subject = state.peer_certificates().and_then(<[_]>::first).map(Subject::of).transpose()?;
     let channel = Channel { subject, has_protocol: state.alpn_protocol().is_some(), end_point };
@@ -288,7 +293,7 @@ impl Credentials {
         })
     }
 
-    pub async fn accept(&self, port: Port, stream: TcpStream) -> io::Result<(Socket, Channel)> {
+    pub async fn accept(&self, port: Port, stream: impl Stream) -> io::Result<(Socket, Channel)> {
         let (acceptor, end_point) = &self.acceptors[port as usize];
         established(acceptor.accept(stream).await?.into(), end_point.clone())
     }

@@ -118,6 +118,13 @@ impl Session for SqlSession {
         let handle = self.cancel_handle();
         Arc::new(move || handle.cancel())
     }
+    fn terminator(&self) -> Canceller {
+        let handle = self.cancel_handle();
+        Arc::new(move || handle.terminate())
+    }
+    fn tcp_timeouts(&self) -> tokio::sync::watch::Receiver<isochrone_env::tcp::Timeouts> {
+        SqlSession::tcp_timeouts(self)
+    }
     async fn parse(&mut self, text: &str, parameter_types: &[u32]) -> Result<Arc<Prepared>, Error> {
         let known = parameter_types.iter().map(|oid| match (*oid, Type::from_oid(*oid)) {
             (0, _) | (_, Some(Type::Unknown)) => Ok(None),

@@ -10,6 +10,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
+use isochrone_net::keepalive::{ClientStream, Monitor};
 use isochrone_net::tls::{self, Channel, Port, Socket};
 use isochrone_net::{Origin, Security, certs};
 use isochrone_sql::session::login::{LoginRole, Verifier};
@@ -31,6 +32,7 @@ pub(crate) struct Peer {
     pub address: SocketAddr,
     pub origin: Origin,
     pub tls: Option<Channel>,
+    pub monitor: Option<Monitor>,
 }
 
 /// Begins TLS if the client wants it, directly or by SSLRequest. Also gives the bytes that were read of another packet.
@@ -38,10 +40,14 @@ pub(crate) async fn negotiate(
     mut stream: TcpStream,
     security: &Security,
 ) -> io::Result<(Socket, Vec<u8>, Peer)> {
-    let peer = Peer { address: stream.peer_addr()?, origin: security.origin(&stream)?, tls: None };
+    let (address, origin) = (stream.peer_addr()?, security.origin(&stream)?);
+    let plain = |stream, head| {
+        let (stream, monitor) = ClientStream::new(stream);
+        (stream.plain(), head, Peer { address, origin, tls: None, monitor: Some(monitor) })
+    };
     let (mut head, mut asked_gss) = (Vec::new(), false);
     if !security.has_certificate() {
-        return Ok((tls::plain(stream), head, peer));
+        return Ok(plain(stream, head));
     }
     let direct = tls::begins(&stream).await?;
     while !direct && head != SSL_REQUEST {
@@ -51,17 +57,18 @@ pub(crate) async fn negotiate(
         }
         let missing = (SSL_REQUEST.len() - head.len()) as u64;
         if !SSL_REQUEST.starts_with(&head) || (&mut stream).take(missing).read_buf(&mut head).await? == 0 {
-            return Ok((tls::plain(stream), head, peer));
+            return Ok(plain(stream, head));
         }
     }
     if !direct {
         stream.write_all(b"S").await?;
     }
+    let (stream, monitor) = ClientStream::new(stream);
     let (socket, channel) = security.accept(Port::Sql, stream).await?;
     if direct && !channel.has_protocol {
         return Err(io::Error::other("direct TLS needs the protocol name \"postgresql\" (ALPN)"));
     }
-    Ok((socket, Vec::new(), Peer { tls: Some(channel), ..peer }))
+    Ok((socket, Vec::new(), Peer { address, origin, tls: Some(channel), monitor: Some(monitor) }))
 }
 
 /// P6. Gives the name of the method.

@@ -9,11 +9,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use isochrone_base::memory::{Account, Budget};
+use isochrone_env::tcp::Timeouts;
 pub use isochrone_sql::face::ScriptSink;
 use isochrone_sql::face::{Formats, Notice, Notification, Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_sql::session::login::LoginRole;
 use isochrone_types::settings::Settings;
 use isochrone_types::{Datum, Encoding, Error, Type};
+use tokio::sync::watch;
 
 /// Who connects, from the startup packet.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -99,6 +101,14 @@ pub trait Session: Send + 'static {
     fn process_id(&self) -> i32;
     /// How to break off its statements.
     fn canceller(&self) -> Canceller;
+    /// How to break off its statements for good, when its client is gone.
+    fn terminator(&self) -> Canceller {
+        self.canceller()
+    }
+    /// When its client counts as gone.
+    fn tcp_timeouts(&self) -> watch::Receiver<Timeouts> {
+        watch::channel(Timeouts::default()).1
+    }
 
     /// Prepares one statement. `parameter_types`: those the client gave, 0 where it left the choice to us.
     fn parse(

@@ -16,6 +16,7 @@ use std::time::Duration;
 use isochrone_env::Timer;
 use isochrone_net::Security;
 use isochrone_net::admission::{Admission, Ticket};
+use isochrone_net::keepalive::Monitor;
 use isochrone_net::tls::Port;
 use isochrone_types::{Error as SqlError, SqlState};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
@@ -24,7 +25,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use crate::auth::{Peer, negotiate};
-use crate::backend::{Backend, Session as _};
+use crate::backend::{Backend, Session};
 use crate::cancel::CancelKeys;
 use crate::connection::{Connection, Link, Login, Phase, REQUEST_WAIT_MAX, Shared, login, serve};
 use crate::encode::{self, Severity};
@@ -172,6 +173,8 @@ impl<B: Backend> Server<B> {
         tasks: &mut JoinSet<()>,
     ) -> Result<(), Error> {
         let logins = Admission::new(self.config.logins_max);
+        // Connections that are closing hold a file descriptor too. The one beyond this evicts a login.
+        let sockets_max = self.config.connections_max + self.config.logins_max;
         let mut failures = 0;
         loop {
             let (stream, peer) = tokio::select! {
@@ -180,7 +183,7 @@ impl<B: Backend> Server<B> {
                     joined_task(joined);
                     continue;
                 }
-                accepted = listener.accept() => match accepted {
+                accepted = listener.accept(), if tasks.len() <= sockets_max => match accepted {
                     Ok(accepted) => accepted,
                     Err(e) => {
                         // Out of file descriptors, mostly: sessions that end give them back.
@@ -359,6 +362,7 @@ pub(crate) async fn run<R, W, B>(
     shared.metrics.connections.increment(1.0);
     let Login { session, key, permit } = login;
     link.input.memory = Some(session.account());
+    let monitoring = peer.monitor.map(|monitor| end_with_client(monitor, &session));
     let mut connection = Connection::new(out, session);
     let served = {
         let serving = pin!(guarded(serve(&mut link, &mut connection)));
@@ -377,7 +381,7 @@ pub(crate) async fn run<R, W, B>(
         }
     };
     let Connection { out, session, unnamed, .. } = connection;
-    drop(key);
+    drop((key, monitoring));
     // The session rolls back before the client hears the end. A drop that panics is caught as well.
     let dropped = catch_unwind(AssertUnwindSafe(|| drop((unnamed, session))));
     if let Err(panic) = dropped {
@@ -386,6 +390,17 @@ pub(crate) async fn run<R, W, B>(
     drop(permit);
     shared.metrics.connections.decrement(1.0);
     finish(link, out, failure, &*timer).await;
+}
+
+/// Ends the session when its client is gone, unless the result is dropped first. It is a task of its own,
+/// because a statement may compute for long without yielding to the connection's task.
+fn end_with_client(monitor: Monitor, session: &impl Session) -> JoinSet<()> {
+    let (timeouts, terminate, pid) = (session.tcp_timeouts(), session.terminator(), session.process_id());
+    JoinSet::from_iter([async move {
+        monitor.client_gone(timeouts).await;
+        terminate();
+        tracing::info!(session = pid, "the connection to a client was lost");
+    }])
 }
 
 fn reason(failure: &Failure) -> &'static str {

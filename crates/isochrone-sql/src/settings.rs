@@ -8,6 +8,7 @@
 //! Not here: what the settings do. [`Settings::eval`] gives the typed part that text forms depend on.
 
 mod listed;
+mod tcp;
 mod users;
 
 pub(crate) use users::Definer;
@@ -39,6 +40,8 @@ enum Kind {
     },
     /// Milliseconds.
     Duration,
+    /// A socket option.
+    Tcp(tcp::Unit),
     Float,
     Text,
     Enum(&'static [&'static str]),
@@ -84,6 +87,7 @@ const SETTINGS: &[Setting] = &[
     s("block_size", "8192", Kind::Fixed),
     s("bytea_output", "hex", Kind::Enum(&["hex", "escape"])),
     s("check_function_bodies", "on", Kind::Bool),
+    s("client_connection_check_interval", "0", Kind::Duration),
     r("client_encoding", "UTF8", Kind::Encoding),
     s("client_min_messages", "notice", Kind::Enum(MESSAGES)),
     s("constraint_exclusion", "partition", Kind::Enum(&["on", "off", "partition"])),
@@ -169,6 +173,10 @@ const SETTINGS: &[Setting] = &[
     s("statement_timeout", "0", Kind::Duration),
     s("synchronize_seqscans", "on", Kind::Bool),
     s("synchronous_commit", "on", Kind::Enum(&["on", "remote_apply", "remote_write", "local", "off"])),
+    s("tcp_keepalives_count", "5", Kind::Tcp(tcp::Unit::Probes)),
+    s("tcp_keepalives_idle", "30", Kind::Tcp(tcp::Unit::Seconds)),
+    s("tcp_keepalives_interval", "5", Kind::Tcp(tcp::Unit::Seconds)),
+    s("tcp_user_timeout", "0", Kind::Tcp(tcp::Unit::Milliseconds)),
     s("temp_buffers", "1024", I32),
     s("temp_tablespaces", "", Kind::Text),
     r("TimeZone", "UTC", Kind::TimeZone),
@@ -326,6 +334,10 @@ fn normalise(setting: &Setting, old: &str, value: &str) -> Result<String, Error>
             format!("{}", v as i64)
         }
         Kind::Duration => show_ms(parse_ms(value).ok_or_else(bad)?),
+        Kind::Tcp(unit) => match unit.parse(value).ok_or_else(bad)? {
+            0 => setting.default.to_string(),
+            number => number.to_string(),
+        },
         Kind::Float => {
             value.trim().parse::<f64>().map_err(|_| bad())?;
             value.trim().to_string()

@@ -106,6 +106,7 @@ pub struct Session {
     database: InDatabase,
     pid: i32,
     cancel: Arc<CancelHandle>,
+    tcp_timeouts: tokio::sync::watch::Sender<isochrone_env::tcp::Timeouts>,
     activity: Arc<Activity>,
     /// Of the running statement.
     deadline: Option<statement::Deadline>,
@@ -194,6 +195,7 @@ impl Session {
             database,
             pid,
             cancel,
+            tcp_timeouts: Default::default(),
             activity,
             deadline: None,
             statement_time: 0,
@@ -239,6 +241,11 @@ impl Session {
     /// Breaks off the running statement, from anywhere.
     pub fn cancel_handle(&self) -> Arc<CancelHandle> {
         self.cancel.clone()
+    }
+
+    /// The session's TCP settings, for whoever has its socket.
+    pub fn tcp_timeouts(&self) -> tokio::sync::watch::Receiver<isochrone_env::tcp::Timeouts> {
+        self.tcp_timeouts.subscribe()
     }
 
     /// What others may see of the session.
@@ -323,6 +330,8 @@ impl Session {
         [self.info.session_user, self.info.current_user] = self.settings.users();
         self.view = None;
         self.advisory.set_wait_max(self.settings.lock_timeout());
+        let timeouts = self.settings.tcp_timeouts();
+        self.tcp_timeouts.send_if_modified(|old| std::mem::replace(old, timeouts) != timeouts);
         self.activity.set_application(self.settings.get("application_name").unwrap_or_default());
     }
 

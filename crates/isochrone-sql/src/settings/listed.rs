@@ -39,6 +39,9 @@ impl Settings {
             Kind::Duration => {
                 Listed { ty: "integer", unit: Some("ms"), range: Some((0, i32::MAX.into())), ..plain }
             }
+            Kind::Tcp(unit) => {
+                Listed { ty: "integer", unit: unit.name(), range: Some((0, i32::MAX.into())), ..plain }
+            }
             Kind::Float => Listed { ty: "real", ..plain },
             Kind::Enum(choices) => Listed { ty: "enum", choices: Some(choices), ..plain },
             _ if matches!(setting.default, "on" | "off") => Listed { ty: "bool", ..plain },
