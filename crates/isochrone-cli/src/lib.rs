@@ -8,6 +8,10 @@
 //! the process's exit code.
 #![forbid(unsafe_code)]
 
+// First, because its macros replace those of `std` in the modules below.
+#[macro_use]
+pub mod terminal;
+
 pub mod admin;
 pub mod bank;
 pub mod cert;

@@ -11,6 +11,7 @@ use tokio_postgres::{Client, Row};
 
 use crate::sql::DEFAULT_URL;
 use crate::sql::connection::Connection;
+use crate::terminal;
 
 /// Changes that are asked for at once; a transaction always comes whole.
 const CHANGES_MAX: usize = 20_000;
@@ -85,7 +86,7 @@ fn show(
             _ => 31,
         };
         // Names and values must not steer the terminal.
-        writeln!(out, "  {} {}", paint(code, op), text.replace(char::is_control, "?"))?;
+        writeln!(out, "  {} {}", paint(code, op), terminal::escape_line(text))?;
     }
     Ok(())
 }
@@ -128,7 +129,7 @@ pub async fn run(args: LogArgs) -> Result<i32> {
             }
             let mut out = io::BufWriter::new(io::stdout().lock());
             let written = if args.json {
-                rows.iter().try_for_each(|row| writeln!(out, "{}", row.get::<_, &str>("text")))
+                rows.iter().try_for_each(|row| writeln!(out, "{}", terminal::escape_json(row.get("text"))))
             } else {
                 let same = |a: &Row, b: &Row| (0..2).all(|at| a.get::<_, &str>(at) == b.get::<_, &str>(at));
                 rows.chunk_by(same).try_for_each(|rows| show(&mut out, rows, &phases, colour))

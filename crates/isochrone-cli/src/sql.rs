@@ -19,7 +19,7 @@ use tokio_postgres::error::{DbError, ErrorPosition};
 
 use self::connection::Connection;
 use self::input::{Ending, Names};
-use crate::table;
+use crate::{table, terminal};
 
 /// Where the shell connects when it is not told.
 pub const DEFAULT_URL: &str = "postgresql://root@127.0.0.1:5433/isochrone";
@@ -145,7 +145,8 @@ impl Shell {
                 Ending::Empty | Ending::Complete => '=',
                 Ending::Open(sign) | Ending::Quoted(sign) => sign,
             };
-            let line = match editor.readline(&format!("{}{state}{transaction}> ", self.connection.database)) {
+            let database = terminal::escape_line(&self.connection.database);
+            let line = match editor.readline(&format!("{database}{state}{transaction}> ")) {
                 Ok(line) => line,
                 Err(ReadlineError::Interrupted) => {
                     self.pending.clear();
@@ -265,11 +266,12 @@ impl Shell {
 
     /// Prints; through the pager what does not fit the screen.
     fn show(&self, text: &str) {
+        let text = &terminal::escape(text);
         let overflows = |(columns, lines)| {
             text.lines().count() >= lines || text.lines().any(|l| l.chars().count() > columns)
         };
         if !(self.screen.is_some_and(overflows) && page(text).is_some()) {
-            let _closed = std::io::stdout().write_all(text.as_bytes());
+            terminal::write_stdout(text);
         }
     }
 }

@@ -1,14 +1,32 @@
 //! Rows as aligned text, the way psql shows them.
 
+use crate::terminal;
+
+/// A name or value as it is shown: control characters are escaped, and tabs stop at every eighth column.
+fn shown(text: &str) -> String {
+    let (mut out, mut column) = (String::new(), 0);
+    for c in terminal::escape(text).chars() {
+        let (c, count) = if c == '\t' { (' ', 8 - column % 8) } else { (c, 1) };
+        out.extend(std::iter::repeat_n(c, count));
+        column = if c == '\n' { 0 } else { column + count };
+    }
+    out
+}
+
+fn one_line(text: &str) -> String {
+    shown(text).replace('\n', "\\n")
+}
+
 /// Header, rule, rows, and a count. A cell that is `None` is NULL and shown empty, as psql does.
 pub fn render(columns: &[String], rows: &[Vec<Option<String>>]) -> String {
+    let columns = Vec::from_iter(columns.iter().map(|name| one_line(name)));
     let width = |s: &str| s.chars().count();
     let mut widths: Vec<usize> = columns.iter().map(|c| width(c)).collect();
     let mut numeric = vec![true; columns.len()];
     for row in rows {
         for (i, cell) in row.iter().enumerate() {
             if let Some(cell) = cell {
-                widths[i] = widths[i].max(cell.lines().map(width).max().unwrap_or(0));
+                widths[i] = widths[i].max(width(&one_line(cell)));
                 numeric[i] &= cell.parse::<f64>().is_ok();
             }
         }
@@ -24,7 +42,7 @@ pub fn render(columns: &[String], rows: &[Vec<Option<String>>]) -> String {
     out.push('\n');
     for row in rows {
         let cells = row.iter().enumerate().map(|(i, cell)| {
-            let cell = cell.as_deref().unwrap_or("").replace('\n', "\\n");
+            let cell = one_line(cell.as_deref().unwrap_or(""));
             let pad = " ".repeat(widths[i].saturating_sub(width(&cell)));
             if numeric[i] { format!(" {pad}{cell} ") } else { format!(" {cell}{pad} ") }
         });
@@ -40,12 +58,13 @@ pub fn render(columns: &[String], rows: &[Vec<Option<String>>]) -> String {
 
 /// One line for each value, as psql's `\x` shows them.
 pub fn render_expanded(columns: &[String], rows: &[Vec<Option<String>>]) -> String {
+    let columns = Vec::from_iter(columns.iter().map(|name| one_line(name)));
     let width = columns.iter().map(|c| c.chars().count()).max().unwrap_or(0);
     let mut out = if rows.is_empty() { "(0 rows)\n" } else { "" }.to_string();
     for (number, row) in (1..).zip(rows) {
         out += &format!("-[ RECORD {number} ]\n");
         for (name, cell) in columns.iter().zip(row) {
-            let cell = cell.as_deref().unwrap_or("").replace('\n', &format!("\n{:width$} | ", ""));
+            let cell = shown(cell.as_deref().unwrap_or("")).replace('\n', &format!("\n{:width$} | ", ""));
             out += &format!("{name:width$} | {cell}\n");
         }
     }

@@ -170,7 +170,7 @@ fn verify(dir: &Path) -> Result<i32> {
 
 async fn follow(dir: &Path, shard: Option<ShardId>) -> Result<i32> {
     let mut next = Position::default();
-    println!("{HEADER}");
+    writeln!(io::stdout(), "{HEADER}")?;
     loop {
         {
             let mut out = BufWriter::new(io::stdout().lock());

@@ -26,11 +26,18 @@ macro_rules! say {
     };
 }
 
+/// Prints a line on standard error, which may be closed.
+macro_rules! note {
+    ($($line:tt)*) => {
+        _ = std::io::Write::write_all(&mut std::io::stderr(), (format!($($line)*) + "\n").as_bytes())
+    };
+}
+
 fn stop_for(error: &std::io::Error) -> ! {
     if error.kind() == std::io::ErrorKind::BrokenPipe {
         std::process::exit(141);
     }
-    eprintln!("cannot write to standard output: {error}");
+    note!("cannot write to standard output: {error}");
     std::process::exit(1)
 }
 
@@ -488,9 +495,9 @@ fn many(args: &SimArgs, asked: &Asked) -> Result<Total> {
                 Err(RecvTimeoutError::Disconnected) => break,
                 Err(RecvTimeoutError::Timeout) => {
                     quiet += QUIET;
-                    eprintln!("no seed has ended for {quiet:?}; these run:");
+                    note!("no seed has ended for {quiet:?}; these run:");
                     for options in running.lock().expect("nothing panics while it is held").values() {
-                        eprintln!("  isochrone sim {}", again(args, options));
+                        note!("  isochrone sim {}", again(args, options));
                     }
                     continue;
                 }
@@ -506,7 +513,7 @@ fn many(args: &SimArgs, asked: &Asked) -> Result<Total> {
                 total.add(&result);
                 added += 1;
                 if added.is_multiple_of((args.seeds / 20).max(1)) && added < args.seeds {
-                    eprintln!("{added} of {} seeds, {} violations", args.seeds, total.violations);
+                    note!("{added} of {} seeds, {} violations", args.seeds, total.violations);
                 }
             }
         }

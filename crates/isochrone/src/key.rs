@@ -4,6 +4,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use isochrone_cli::{eprintln, println};
 use isochrone_server::encryption::{self, KeySource, Unlocked};
 
 #[derive(clap::Args)]

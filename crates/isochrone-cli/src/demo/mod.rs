@@ -87,6 +87,7 @@ pub async fn run(args: DemoArgs) -> Result<i32> {
         biased;
         _ = interrupt.recv() => Err("interrupted".to_string()),
         _ = terminate.recv() => Err("terminated".to_string()),
+        () = crate::terminal::stdout_failed() => return Ok(0),
         done = demo.script(Duration::from_secs(args.seconds)) => done,
     };
     if let Err(reason) = done {

@@ -2,7 +2,7 @@
 //!
 //! A [`Frame`] is plain data; turning it into text is apart from printing it.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use crate::bank::{Counts, TOTAL, Totals};
@@ -91,18 +91,16 @@ impl Screen {
         } else {
             text = format!("{}\n", one_line(frame, self.rate));
         }
-        let mut out = io::stdout().lock();
-        let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush()); // nobody looks: the run goes on
+        crate::terminal::write_stdout(&text);
     }
 
     /// A line that stays, above what is redrawn.
     pub(super) fn say(&mut self, line: &str) {
         if self.terminal && self.drawn > 0 {
-            print!("\x1b[{}A\r\x1b[J", self.drawn);
+            crate::terminal::write_stdout(&format!("\x1b[{}A\r\x1b[J", self.drawn));
             self.drawn = 0;
         }
         println!("{line}");
-        let _ = io::stdout().flush();
     }
 }
 

@@ -96,7 +96,11 @@ pub(super) fn caret(sql: &str, position: usize) -> String {
     let label =
         format!("LINE {}: {}", sql[..at].matches('\n').count() + 1, if skipped > 0 { "..." } else { "" });
     let line: String = sql[start..].chars().take_while(|c| *c != '\n').skip(skipped).take(68).collect();
-    format!("\n{label}{}\n{}^", line.replace('\t', " "), " ".repeat(label.len() + column - skipped))
+    format!(
+        "\n{label}{}\n{}^",
+        line.replace(char::is_control, " "),
+        " ".repeat(label.len() + column - skipped)
+    )
 }
 
 const KEYWORDS: &str = "add alter analyze and begin between bigint boolean cascade case check column commit conflict \
@@ -120,6 +124,8 @@ impl Names {
         let keywords = KEYWORDS.split(' ').filter(|k| !wants_name && k.starts_with(&lower));
         let keywords = keywords.map(|k| if word == lower { k.to_string() } else { k.to_uppercase() });
         let names = self.0.iter().filter(|name| name.to_lowercase().starts_with(&lower)).cloned();
+        // The editor prints candidates as they are.
+        let names = names.filter(|name| !name.contains(char::is_control));
         (start, names.chain(keywords).collect::<BTreeSet<_>>().into_iter().collect())
     }
 }
@@ -164,7 +170,7 @@ mod tests {
 
     #[test]
     fn words_are_completed() {
-        let names = Names(["sellers".to_string()].into());
+        let names = Names(["sellers".to_string(), "sel\x1b".to_string()].into());
         assert_eq!(names.candidates("(SEL"), (1, vec!["SELECT".into(), "sellers".into()]));
         assert_eq!(names.candidates("\\d se"), (3, vec!["sellers".into()]));
     }

@@ -4,6 +4,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use super::connection::Connection;
+use crate::terminal;
 
 const EVERY: Duration = Duration::from_millis(500);
 const BAR_COLUMNS: usize = 30;
@@ -19,7 +20,8 @@ async fn show(url: &str, kind: &str) -> anyhow::Result<()> {
         if let Some(row) = connection.client.query_opt(query, &[&kind, &id]).await? {
             let (id, fraction) = (id.insert(row.try_get(0)?), row.try_get::<_, f64>(1)?.clamp(0.0, 1.0));
             let bar = "#".repeat((fraction * BAR_COLUMNS as f64) as usize);
-            eprint!("{CLEAR_LINE}{kind} [{bar:BAR_COLUMNS$}] {:3.0} %  job {id}", fraction * 100.0);
+            let line = format!("{kind} [{bar:BAR_COLUMNS$}] {:3.0} %  job {id}", fraction * 100.0);
+            terminal::write_stderr(&format!("{CLEAR_LINE}{}", terminal::escape_line(&line)));
         }
     }
 }
@@ -35,6 +37,6 @@ pub(super) async fn during<T>(url: &str, sql: &str, work: impl Future<Output = T
         result = &mut work => result,
         _ = show(url, &kind) => work.await,
     };
-    eprint!("{CLEAR_LINE}");
+    terminal::write_stderr(CLEAR_LINE);
     result
 }
