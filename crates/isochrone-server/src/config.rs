@@ -105,6 +105,8 @@ pub struct ServerConfig {
     pub security: crate::security::SecurityConfig,
     /// How long clients get to finish when the server drains. Default 10 s.
     pub drain: Duration,
+    /// How long a node whose storage has stopped tells clients why, before it drains and exits. Default 10 s.
+    pub storage_failure_grace: Duration,
     /// Where the error bound of the node's clock comes from. Default: clocks differ by at most 250 ms.
     pub clock: Source,
     /// For tests: the wall clock is off by the milliseconds in this file. Only with `insecure`.
@@ -125,6 +127,7 @@ impl ServerConfig {
             insecure: false,
             security: Default::default(),
             drain: Duration::from_secs(10),
+            storage_failure_grace: Duration::from_secs(10),
             clock: Source::Fixed(OFFSET_MAX),
             clock_offset_file: None,
         }

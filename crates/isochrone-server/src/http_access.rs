@@ -2,6 +2,7 @@
 //!
 //! The routes in `MONITORING` need `pg_monitor` or a bearer token; any other, whoever adds it, needs a superuser. Refusals are 401 (who are
 //! you?), 403 (not you, or not without TLS) and 503 (the roles are not known).
+//! A malformed `Host` is 400.
 
 use std::convert::Infallible;
 use std::io;
@@ -18,6 +19,7 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use isochrone_net::admission::{Admission, Ticket};
+use isochrone_net::keepalive::ClientStream;
 use isochrone_net::tls::{self, Channel, Port};
 use isochrone_net::{Origin, Security};
 use isochrone_sql::session::Database;
@@ -26,14 +28,16 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 
+use crate::http_origin::{self, Host};
+
 /// Routes that show no rows and change nothing.
 const MONITORING: [&str; 4] = ["/", "/events", "/health", "/metrics"];
 /// A connection is closed if none of its requests was allowed within this time.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Of a request's head; a larger one is 431.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-/// Open connections; further ones are closed at once.
-const CONNECTIONS_MAX: usize = 2_048;
+/// Connections without an allowed request; at most half of all connections, too.
+const LOGINS_MAX: usize = 512;
 
 /// See the module.
 pub struct HttpAccess {
@@ -41,6 +45,8 @@ pub struct HttpAccess {
     database: OnceLock<Weak<Database>>,
     /// Passwords are hashed one at a time.
     hashing: Semaphore,
+    /// Open connections; further ones are closed at once.
+    connections_max: usize,
 }
 
 struct Client {
@@ -61,20 +67,14 @@ fn basic(request: &Parts) -> Option<(String, String)> {
     text.split_once(':').map(|(u, p)| (u.into(), p.into()))
 }
 
-/// May a page of some web site have made a browser on this machine send it, directly or by pointing its own name here?
-fn is_cross_site(request: &Parts) -> bool {
-    let host = request
-        .headers
-        .get(header::HOST)
-        .and_then(|h| h.to_str().ok()?.parse::<axum::http::uri::Authority>().ok());
-    host.is_some_and(|h| {
-        h.host() != "localhost" && h.host().trim_matches(['[', ']']).parse::<IpAddr>().is_err()
-    }) || request.headers.get("sec-fetch-site").is_some_and(|site| site != "none" && site != "same-origin")
-}
-
 impl HttpAccess {
-    pub(crate) fn new(security: Arc<Security>) -> Arc<HttpAccess> {
-        Arc::new(HttpAccess { security, database: OnceLock::new(), hashing: Semaphore::new(1) })
+    pub(crate) fn new(security: Arc<Security>, connections_max: usize) -> Arc<HttpAccess> {
+        Arc::new(HttpAccess {
+            security,
+            database: OnceLock::new(),
+            hashing: Semaphore::new(1),
+            connections_max,
+        })
     }
 
     /// The roles are known from now on. Once.
@@ -86,10 +86,23 @@ impl HttpAccess {
         self.database.get()?.upgrade()
     }
 
+    /// Does the trust in a client's machine extend to this request? See [`http_origin`].
+    fn extends_trust(&self, request: &Parts, host: Option<&Host<'_>>, local: bool, monitoring: bool) -> bool {
+        let is_our_host = host.map_or(monitoring, |host| {
+            // Other machines are trusted by --insecure only, and know this one by any name.
+            !local || host.is_fixed() || monitoring && self.security.names().iter().any(|name| host.is(name))
+        });
+        is_our_host
+            && !http_origin::has_foreign_origin(request, host)
+            && (monitoring || !http_origin::is_cross_site(request))
+    }
+
     async fn check(&self, client: &Client, request: &Parts) -> Result<(), (StatusCode, String)> {
         let (path, Origin { local, trusted }) = (request.uri.path(), client.origin);
         let monitoring = MONITORING.contains(&path);
-        if monitoring && trusted || path == "/health" && local {
+        let host = Host::of(request).map_err(|why| (StatusCode::BAD_REQUEST, why.to_owned()))?;
+        let trusts_request = trusted && self.extends_trust(request, host.as_ref(), local, monitoring);
+        if monitoring && trusts_request || path == "/health" && (local || trusted) {
             return Ok(());
         }
         if client.tls.is_none() && !local && !trusted {
@@ -114,7 +127,14 @@ impl HttpAccess {
         let (user, password) = match (basic(request), &certified) {
             (Some((user, password)), _) => (user, Some(password)),
             (None, Some(user)) => (user.clone(), None),
-            (None, None) if trusted => ("root".to_owned(), None),
+            (None, None) if request.headers.contains_key(header::AUTHORIZATION) => {
+                return Err((StatusCode::UNAUTHORIZED, "the Authorization header is malformed".into()));
+            }
+            (None, None) if trusts_request => ("root".to_owned(), None),
+            (None, None) if trusted => {
+                let why = "a request with this Host or from another site needs a login or a token";
+                return Err((StatusCode::UNAUTHORIZED, why.into()));
+            }
             (None, None) => {
                 return Err((
                     StatusCode::UNAUTHORIZED,
@@ -131,8 +151,8 @@ impl HttpAccess {
             Err(_) if monitoring => database.last_known_login_role(&user),
             Err(_) => return Err(unavailable()),
         };
-        let mut proved = role.exists && certified.as_ref() == Some(&user)
-            || trusted && !role.has_password && !(local && is_cross_site(request));
+        let mut proved =
+            role.exists && certified.as_ref() == Some(&user) || trusts_request && !role.has_password;
         if !proved && let Some(password) = password {
             let verifier = role.verifier.unwrap_or(Verifier::mock("", &user));
             let check = async {
@@ -159,7 +179,7 @@ impl HttpAccess {
         shutdown: impl Future<Output = ()>,
     ) -> io::Result<()> {
         let (admission, (stop, stopping)) =
-            (Admission::new(crate::security::logins_max() / 2), watch::channel(()));
+            (Admission::new(LOGINS_MAX.min(self.connections_max / 2)), watch::channel(()));
         let (mut tasks, mut shutdown) = (JoinSet::new(), std::pin::pin!(shutdown));
         loop {
             let accepted = tokio::select! {
@@ -169,7 +189,7 @@ impl HttpAccess {
                 accepted = listener.accept() => accepted,
             };
             match accepted {
-                Ok((stream, peer)) if tasks.len() < CONNECTIONS_MAX => {
+                Ok((stream, peer)) if tasks.len() < self.connections_max => {
                     let ticket = admission.enter(peer.ip()).await;
                     tasks.spawn(self.clone().connection(
                         stream,
@@ -223,11 +243,13 @@ impl HttpAccess {
     ) -> io::Result<()> {
         let (address, origin) = (stream.peer_addr()?.ip(), self.security.origin(&stream)?);
         stream.set_nodelay(true)?;
-        let (socket, tls) = match tls::begins(&stream).await? {
+        let begins_tls = tls::begins(&stream).await?;
+        let (stream, monitor) = ClientStream::new(stream);
+        let (socket, tls) = match begins_tls {
             true => {
                 self.security.accept(Port::Http, stream).await.map(|(socket, tls)| (socket, Some(tls)))?
             }
-            false => (tls::plain(stream), None),
+            false => (stream.plain(), None),
         };
         let (client, routes) = (&Client { address, origin, tls }, &TowerToHyperService::new(routes));
         let service = service_fn(|request: Request<hyper::body::Incoming>| async move {
@@ -251,6 +273,7 @@ impl HttpAccess {
         tokio::select! {
             biased;
             _ = &mut served => return Ok(()),
+            () = monitor.client_gone(watch::channel(Default::default()).1) => return Ok(()),
             _ = stopping.changed() => served.as_mut().graceful_shutdown(),
         }
         let _gone = served.await;

@@ -10,7 +10,9 @@
 //!     console   the live page
 //!     datadir, encryption, config, http
 //!     security, http_access, audit   certificates, logins over HTTP, the audit log
-//!     memory    what each part of a node may hold
+//!     http_origin   which requests a web page may have caused
+//!     reload    what SIGHUP does
+//!     memory, file_budget   what each part of a node may hold
 #![forbid(unsafe_code)]
 
 pub mod audit;
@@ -20,16 +22,19 @@ mod console;
 pub mod datadir;
 mod disk_watch;
 pub mod encryption;
+pub mod file_budget;
 mod gc;
 pub mod http;
 pub mod http_access;
 mod http_changes;
+mod http_origin;
 mod machine;
 pub mod memory;
 pub mod node;
 pub mod publisher;
 mod quarantine;
 mod readiness;
+mod reload;
 pub mod running;
 mod s3;
 pub mod security;

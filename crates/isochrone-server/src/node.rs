@@ -107,6 +107,8 @@ pub struct Tuning {
     pub clock_error_max: Duration,
     /// The times that commits live by. How wide the uncertainty window is, the node says itself.
     pub txn: isochrone_txn::Config,
+    /// Temporary files that may be open at once.
+    pub temp_files_max: usize,
     /// Idle ticks of 100 ms after which a shard hibernates.
     pub hibernate_ticks: usize,
     /// Placement settings that count where the cluster has none.
@@ -116,6 +118,7 @@ pub struct Tuning {
 impl Default for Tuning {
     fn default() -> Tuning {
         Tuning {
+            temp_files_max: isochrone_txn::TempSpace::FILES_MAX,
             keep_for_absent: 100_000,
             batches_in_flight_max: 8,
             clock_error_max: cluster::CLOCK_ERROR_MAX,
@@ -291,7 +294,8 @@ impl Node {
         let proposer = Arc::new(ToConsensus(groups.clone()));
         let local = Arc::new(LocalShards::new(shards, proposer, env.timer.clone(), routing));
         let router = Arc::new(Router::new(id, local.clone(), clock.clone(), network.clone()));
-        let temp = isochrone_txn::TempSpace::for_node(&env, snapshots.with_file_name("tmp"));
+        let temp =
+            isochrone_txn::TempSpace::for_node(&env, snapshots.with_file_name("tmp"), tuning.temp_files_max);
         let config = isochrone_txn::Config {
             uncertainty: cluster::UNCERTAINTY,
             memory: env.memory.clone(),

@@ -4,8 +4,9 @@
 //! when every shard serves. Closing flushes, stops the loop, and writes a last durable-end mark, so that the next
 //! start has nothing to replay.
 //!
-//! How it fails: after a failed write or fsync the node goes on refusing ([`Running::failure`] says why); only a restart
-//! helps. A state machine that cannot apply an entry ends the store loop, which looks the same from outside.
+//! How it fails: after a failed write or fsync the node refuses work ([`Running::health`] says why) until it
+//! is restarted. An entry that cannot be applied ends the store loop, which looks the same from outside.
+//! A server then exits ([`Opened::storage_stopped`]); a program that embeds the node is never ended.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -34,6 +35,7 @@ use crate::cluster::snapshots::ToPeers;
 use crate::config::{NodeConfig, Storage};
 use crate::datadir::{self, DirLock, Flag, Identity};
 use crate::disk_watch::{self, DiskWatch, Pace};
+use crate::file_budget::FileBudget;
 use crate::http::Health;
 use crate::memory::Parts;
 use crate::node::{Assembled, Node, NodeParts, Tuning};
@@ -51,6 +53,8 @@ pub struct Place {
     pub sql: String,
     /// Where it stands.
     pub locality: Locality,
+    /// The files that it may open.
+    pub files: FileBudget,
 }
 
 /// Nobody else is there.
@@ -128,6 +132,7 @@ impl Running {
             address: String::new(),
             sql: String::new(),
             locality: Locality::default(),
+            files: FileBudget::for_library()?,
         };
         let opened = Running::prepare(config, env, lock, place).await?;
         opened.serve().await
@@ -223,11 +228,11 @@ impl Running {
 
     /// What `/health` asks.
     pub fn health(&self) -> Arc<dyn Health> {
-        Arc::new(NodeHealth {
-            node: self.node.clone(),
-            writer: self.writer.clone(),
-            failure: self.failure.clone(),
-        })
+        Arc::new(self.node_health())
+    }
+
+    fn node_health(&self) -> NodeHealth {
+        NodeHealth { node: self.node.clone(), writer: self.writer.clone(), failure: self.failure.clone() }
     }
 
     /// Stops the node. What was acknowledged is durable with or without this; it makes the next start quick.
@@ -263,6 +268,30 @@ impl Opened {
     /// The node: where what others send goes.
     pub fn node(&self) -> &Arc<Node> {
         self.running.node()
+    }
+
+    /// Resolves, with the reason, when storage has stopped and only a restart can bring it back.
+    pub fn storage_stopped(&self) -> impl Future<Output = String> + use<> {
+        let health = self.running.node_health();
+        async move {
+            loop {
+                tokio::time::sleep(disk_watch::LOOK_EVERY).await;
+                if let Err(why) = health.log_and_store_loop() {
+                    return why;
+                }
+                let shards = health.node.local.shards();
+                if shards.has_stopped()
+                    && let Some(why) = shards.states_light().into_iter().find_map(|state| state.stopped)
+                {
+                    return why;
+                }
+                // A restart does not mend damaged tables. Until they heal, other rows can be read.
+                let stats = health.node.engine.stats();
+                if let (Some(error), None) = (stats.poisoned, stats.damage) {
+                    return format!("the storage engine has failed: {error}");
+                }
+            }
+        }
     }
 
     /// Waits until the node can be of use to clients.
@@ -382,7 +411,7 @@ async fn assemble(
         Storage::Memory => Arc::new(MemEngine::new()),
         Storage::Lsm => {
             let path = config.data_dir.join("store");
-            let opened = open_engine(env, config, &path).await;
+            let opened = open_engine(env, config, &path, place.files.tables).await;
             Arc::new(opened.with_context(|| format!("cannot open the rows in {}", path.display()))?)
         }
     };
@@ -402,18 +431,32 @@ async fn assemble(
         address: place.address.clone(),
         sql: place.sql.clone(),
         snapshots: config.data_dir.join("snapshots"),
-        tuning: Tuning { clock_error_max: config.clock_error_max, ..Tuning::default() },
+        tuning: Tuning {
+            clock_error_max: config.clock_error_max,
+            temp_files_max: place.files.temporary,
+            ..Tuning::default()
+        },
     })?;
     Ok((log, assembled))
 }
 
 /// The directory's lock is ours: whoever still has the engine open is a node of this process that was dropped, and
 /// whose last tasks are about to end.
-async fn open_engine(env: &Env, config: &NodeConfig, path: &Path) -> isochrone_storage::Result<LsmEngine> {
+async fn open_engine(
+    env: &Env,
+    config: &NodeConfig,
+    path: &Path,
+    open_files_max: usize,
+) -> isochrone_storage::Result<LsmEngine> {
     let mut waited = Duration::ZERO;
     loop {
         let Parts { cache, memtable, .. } = Parts::of(config);
-        let lsm = LsmConfig { cache_bytes: cache, memtable_bytes: memtable, ..LsmConfig::default() };
+        let lsm = LsmConfig {
+            cache_bytes: cache,
+            memtable_bytes: memtable,
+            open_files_max,
+            ..LsmConfig::default()
+        };
         match LsmEngine::open(path, lsm) {
             Err(isochrone_storage::Error::Locked(..)) if waited < ENGINE_WAIT_MAX => {
                 env.timer.sleep(ENGINE_POLL).await;
@@ -547,14 +590,21 @@ struct NodeHealth {
     failure: Arc<Mutex<Option<String>>>,
 }
 
-impl Health for NodeHealth {
-    fn health(&self) -> Result<Option<String>, String> {
+impl NodeHealth {
+    fn log_and_store_loop(&self) -> Result<(), String> {
         if let Some(error) = self.writer.failed() {
             return Err(format!("the log has failed: {error}"));
         }
         if let Some(reason) = &*self.failure.lock().expect("nothing panics while it is held") {
             return Err(reason.clone());
         }
+        Ok(())
+    }
+}
+
+impl Health for NodeHealth {
+    fn health(&self) -> Result<Option<String>, String> {
+        self.log_and_store_loop()?;
         self.node.cluster.admit(self.node.id)?;
         if let Some(what) = self.node.cluster.damage() {
             return Err(format!("this node's data is damaged: {what}"));

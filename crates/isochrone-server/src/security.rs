@@ -73,15 +73,6 @@ pub(crate) fn open(config: &ServerConfig, audit: Option<Audit>) -> io::Result<Ar
     security.refresh().map(|()| Arc::new(security))
 }
 
-/// Connections of one port that have not logged in: at most 1,024, and a quarter of the files that this process may open.
-pub(crate) fn logins_max() -> usize {
-    let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
-    let files = limits
-        .lines()
-        .find_map(|l| l.strip_prefix("Max open files")?.split_whitespace().next()?.parse().ok());
-    (files.unwrap_or(1_024usize) / 4).clamp(8, 1_024)
-}
-
 /// See the module. It stands in front of the cluster port's service.
 #[derive(Clone)]
 pub(crate) struct Certificates {

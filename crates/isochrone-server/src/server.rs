@@ -3,8 +3,9 @@
 //! Order: listeners are bound before the node opens (a port in use is the commonest mistake and costs nothing to find),
 //! all ports answer before the node has an identity, and clients get sessions when it serves ([`Readiness`]). SIGTERM or SIGINT
 //! drains: no new clients, transactions get a bounded time, leaderships go to other nodes, then the node closes
-//! cleanly. A second signal does not wait.
+//! cleanly. A second signal does not wait. A node whose storage has stopped drains too, and then fails.
 
+use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use anyhow::Context;
 use isochrone_env::Clock;
 use isochrone_env::clocks::{OffsetClock, SourcedClock};
 use isochrone_env::os::TokioTimer;
+use isochrone_env::process::{self, LogFiles};
 use isochrone_net::{Network, Transport};
 use isochrone_pgwire as pgwire;
 use isochrone_sql::session::Database;
@@ -25,6 +27,7 @@ use crate::cluster::door::FrontDoor;
 use crate::cluster::{OFFSET_MAX, addresses};
 use crate::config::{ServerConfig, Source};
 use crate::datadir;
+use crate::file_budget::FileBudget;
 use crate::http;
 use crate::memory::Parts;
 use crate::readiness::Readiness;
@@ -40,6 +43,14 @@ pub const DATABASE: &str = "isochrone";
 
 /// How long HTTP requests get to finish when the server drains, once the SQL clients are gone.
 const HTTP_DRAIN: std::time::Duration = std::time::Duration::from_secs(1);
+
+/// How long closing may take after storage has stopped, beyond the time that clients get.
+const FAILED_CLOSE_MAX: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// Prints a line on standard output. A node serves whether or not anybody reads it.
+macro_rules! announce {
+    ($($line:tt)*) => { _ = writeln!(std::io::stdout(), $($line)*) };
+}
 
 async fn listen(what: &str, flag: &str, address: SocketAddr) -> anyhow::Result<TcpListener> {
     TcpListener::bind(address)
@@ -107,13 +118,19 @@ impl Drop for SessionThreads {
 
 /// Replaces the process by a new one with the same arguments, when healing asks for it. Like a kill, it loses nothing.
 async fn restart_to_heal(cluster: Arc<crate::cluster::Cluster>) {
-    use std::os::unix::process::CommandExt;
     let why = cluster.restart().wait().await;
     tracing::warn!(why, "this node starts again, to be refilled");
-    let start = |program| std::process::Command::new(program).args(std::env::args_os().skip(1)).exec();
-    let error = std::env::current_exe().map_or_else(|e| e, start);
+    let error = process::restart();
     tracing::error!(%error, "it cannot start by itself: start it again");
     std::process::exit(1);
+}
+
+/// Resolves when storage has been stopped for `grace`. Meanwhile clients and `/health` are told why.
+async fn storage_failure(stopped: impl Future<Output = String>, grace: std::time::Duration) -> anyhow::Error {
+    let why = stopped.await;
+    tracing::error!(why, ?grace, "storage has stopped: this node will exit, to be started again");
+    tokio::time::sleep(grace).await;
+    anyhow::anyhow!("storage has stopped: {why}")
 }
 
 /// For as long as the database is there.
@@ -129,6 +146,9 @@ async fn export_statement_times(database: std::sync::Weak<Database>) {
 /// Runs a server until it is told to stop. Returns the process's exit code.
 pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     config.validate().map_err(anyhow::Error::msg)?;
+    let (hangup, logs) = (signal(SignalKind::hangup())?, LogFiles::find());
+    process::restore_name();
+    let files = FileBudget::for_server()?;
     let recorder =
         PrometheusBuilder::new().install_recorder().context("cannot install the metrics recorder")?;
     isochrone_consensus::metrics::describe();
@@ -160,6 +180,7 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     let audit = config.security.audit.as_ref().map(|path| crate::audit::open(path, clock.clone()));
     let audit = audit.transpose().context("cannot write the file of --audit")?;
     let security = crate::security::open(&config, audit.clone()).context("cannot use the certificates")?;
+    tokio::spawn(crate::reload::on_hangup(hangup, logs, security.clone()));
     let bootstrap =
         Arc::new(Bootstrap::new(env.clone(), dir.clone(), address.clone(), listed, security.clone())?);
     let door = FrontDoor::new(bootstrap.clone());
@@ -171,7 +192,11 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
         inner: door.clone(),
         last_admin: Arc::default(),
     };
-    let net = isochrone_net::Config { security: security.clone(), ..Default::default() };
+    let net = isochrone_net::Config {
+        security: security.clone(),
+        handshakes_max: files.handshakes,
+        ..Default::default()
+    };
     let transport =
         Transport::start(cluster, Arc::new(certificates.clone()), net).map_err(anyhow::Error::msg)?;
     let readiness = Arc::new(Readiness::new(bootstrap.clone(), address.clone()));
@@ -194,12 +219,13 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     });
     let (health, http_end) = (readiness.clone(), stopped(stopping.clone()));
     let more = crate::console::routes(readiness.clone());
-    let access = crate::http_access::HttpAccess::new(security.clone());
+    let access = crate::http_access::HttpAccess::new(security.clone(), files.http);
     let mut http = tokio::spawn(http::serve(http, access.clone(), health, recorder, more, http_end));
     let wire = pgwire::Config {
         drain: config.drain,
         security: security.clone(),
-        logins_max: crate::security::logins_max(),
+        connections_max: files.sessions,
+        logins_max: files.logins,
         ..pgwire::Config::default()
     };
     let (serves, served) = tokio::sync::oneshot::channel::<()>();
@@ -214,7 +240,7 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     certificates.try_to_obtain().await;
     let _renewing = tokio::task::JoinSet::from_iter([certificates.clone().keep()]);
     if bootstrap.identity().is_none() {
-        println!("waiting for \"isochrone init\": cluster={cluster_address}");
+        announce!("waiting for \"isochrone init\": cluster={cluster_address}");
     }
     let identity = tokio::select! {
         biased;
@@ -232,6 +258,7 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
         address,
         sql: sql_at,
         locality: config.locality.clone(),
+        files,
     };
     let opened = Running::prepare(&config.node, env, lock, place).await?;
     door.open(opened.node().cluster.clone());
@@ -242,9 +269,11 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
         let bootstrap = bootstrap.clone();
         async move { bootstrap.adopt_others().await }
     });
+    let mut failed = Box::pin(storage_failure(opened.storage_stopped(), config.storage_failure_grace));
     let running = tokio::select! {
         biased;
         running = opened.serve() => running?,
+        failure = &mut failed => return Err(failure),
         _ = terminate.recv() => return Ok(1),
         _ = interrupt.recv() => return Ok(1),
     };
@@ -277,28 +306,29 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
     });
 
     let identity = running.identity();
-    println!(
+    announce!(
         "Isochrone {}, node {} of cluster {:032x}, data in {}",
         env!("CARGO_PKG_VERSION"),
         identity.node,
         identity.cluster,
         config.node.data_dir.display()
     );
-    println!("  SQL   psql -h {} -p {} -U root {DATABASE}", sql_address.ip(), sql_address.port());
-    println!("  HTTP  http://{http_address}/  http://{http_address}/health  http://{http_address}/metrics");
+    announce!("  SQL   psql -h {} -p {} -U root {DATABASE}", sql_address.ip(), sql_address.port());
+    announce!("  HTTP  http://{http_address}/  http://{http_address}/health  http://{http_address}/metrics");
     if security.has_certificate() {
-        println!(
+        announce!(
             "  TLS   sslmode=verify-full sslrootcert={}",
             security.dir().join(isochrone_net::certs::CA).display()
         );
     }
-    println!("ready sql={sql_address} http={http_address} cluster={cluster_address}");
+    announce!("ready sql={sql_address} http={http_address} cluster={cluster_address}");
 
-    tokio::select! {
+    let failure = tokio::select! {
         biased;
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
+        _ = terminate.recv() => None,
+        _ = interrupt.recv() => None,
+        failure = failed => Some(failure),
+    };
     tracing::info!("draining; a second signal does not wait");
     let _ = stop.send(true);
     let drained = async {
@@ -320,10 +350,12 @@ pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
         served.context("serving SQL clients")?;
         served_http.context("serving HTTP")
     };
-    tokio::select! {
+    let ended = tokio::select! {
         biased;
         result = drained => result.map(|()| 0),
         _ = terminate.recv() => Ok(1),
         _ = interrupt.recv() => Ok(1),
-    }
+        () = tokio::time::sleep(config.drain + FAILED_CLOSE_MAX), if failure.is_some() => Ok(1),
+    };
+    failure.map_or(ended, Err)
 }

@@ -380,6 +380,7 @@ impl Tuning {
             clock_error_max: usual.clock_error_max,
             hibernate_ticks: usual.hibernate_ticks,
             settings: usual.settings,
+            temp_files_max: usual.temp_files_max,
             shard: isochrone_shard::Config {
                 floor_lag: Duration::from_millis(self.floor_lag_ms),
                 recover_after: Duration::from_millis(self.recover_after_ms),

@@ -9,10 +9,12 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
-use isochrone_cli::{demo, init, node, placement, sql, upgrade, wal};
+use isochrone_cli::terminal::{self, LogWriter};
+use isochrone_cli::{demo, eprintln, init, node, placement, println, sql, upgrade, wal};
 use isochrone_env::memory::Allocator;
 use isochrone_server::{ServerConfig, Storage};
 use isochrone_sim::command::SimArgs;
+use tokio::signal::unix::{SignalKind, signal};
 
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
@@ -87,7 +89,7 @@ enum StorageArg {
 ///
 /// Says "ready sql=.. http=.. cluster=.." on standard output when it serves; a node of a cluster
 /// that is not initialised yet says first that it waits for "isochrone init". SIGTERM or Ctrl-C lets
-/// transactions finish, a second one does not.
+/// transactions finish, a second one does not. SIGHUP reloads certificates and reopens log files.
 #[derive(clap::Args)]
 #[command(verbatim_doc_comment)]
 struct StartArgs {
@@ -154,6 +156,10 @@ struct StartArgs {
     /// acknowledged. Only when another node is lost for good and shards find no leader without it.
     #[arg(long)]
     trust_cut_log: bool,
+    /// After a failed write or fsync, keep telling clients why for this long; then exit with status 1.
+    #[arg(long, value_name = "DURATION", default_value = "10s")]
+    #[arg(value_parser = isochrone_server::config::duration)]
+    storage_failure_grace: std::time::Duration,
     /// The log is flushed out of and truncated above this size.
     #[arg(long, value_name = "BYTES", hide = true)]
     wal_bytes_max: Option<u64>,
@@ -164,7 +170,7 @@ struct StartArgs {
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    match run(cli.command) {
+    match run(cli.command).and_then(|code| terminal::check_stdout().map(|()| code)) {
         Ok(code) => ExitCode::from(u8::try_from(code).unwrap_or(1)),
         Err(error) => {
             eprintln!("isochrone: {error:#}");
@@ -195,7 +201,8 @@ fn run(command: Command) -> anyhow::Result<i32> {
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "isochrone", &mut script);
-            Ok(std::io::Write::write_all(&mut std::io::stdout(), &script).map(|()| 0)?)
+            terminal::write_stdout(&String::from_utf8(script)?);
+            Ok(0)
         }
         Command::Man { dir } => {
             std::fs::create_dir_all(&dir)
@@ -209,7 +216,7 @@ fn run(command: Command) -> anyhow::Result<i32> {
 /// What simulated nodes log is shown only where it is asked for: there are many of them.
 fn simulate(args: &SimArgs) -> anyhow::Result<i32> {
     if let Ok(filter) = tracing_subscriber::EnvFilter::try_from_env("ISOCHRONE_LOG") {
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).without_time().init();
+        tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| LogWriter).without_time().init();
     }
     isochrone_sim::command::command(args).or_else(|error| {
         eprintln!("isochrone: {error:#}");
@@ -224,7 +231,7 @@ fn current_thread() -> std::io::Result<tokio::runtime::Runtime> {
 fn start(args: StartArgs) -> anyhow::Result<i32> {
     let filter = tracing_subscriber::EnvFilter::try_from_env("ISOCHRONE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info"));
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_target(false).init();
+    tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| LogWriter).with_target(false).init();
     if args.stop_with_stdin {
         stop_with_stdin().context("cannot watch standard input")?;
     }
@@ -257,6 +264,7 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
         encrypted: key.is_some(),
     };
     config.node.trust_cut_log = args.trust_cut_log;
+    config.storage_failure_grace = args.storage_failure_grace;
     config.clock = args.clock;
     config.clock_offset_file = args.unsafe_clock_offset_file;
     config.node.clock_error_max = args.clock_error_max;
@@ -273,6 +281,8 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
         .thread_name("gateway")
         .thread_stack_size(isochrone_sql::parse::STACK_BYTES_MIN)
         .build()?;
+    // A key command may take long, and SIGHUP must not end the node meanwhile.
+    let _hangup = runtime.block_on(async { signal(SignalKind::hangup()) })?;
     let unlocked = key.map(|key| isochrone_server::encryption::unlock(&args.data, &key, true)).transpose()?;
     if let Some(unlocked) = &unlocked {
         config.node.data_dir = unlocked.path();

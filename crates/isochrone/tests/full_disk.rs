@@ -133,7 +133,7 @@ async fn check_rows(client: &Client, acknowledged: &BTreeSet<i64>, unknown_max: 
 async fn a_full_disk_stops_writes_and_loses_nothing() {
     let Some(disk) = Tmpfs::mount("40m") else { return };
     let data = disk.path().join("data");
-    let mut server = Server::start(&data);
+    let mut server = Server::start_with(&data, &common::STAYS_AFTER_FAILURE);
     let client = server.connect().await;
     let other = server.connect().await;
     create_tables(&client).await;
@@ -215,7 +215,7 @@ async fn a_first_start_without_room_says_so_and_can_be_repeated() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_failed_fsync_nothing_is_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
-    let mut server = Server::start(dir.path());
+    let mut server = Server::start_with(dir.path(), &common::STAYS_AFTER_FAILURE);
     let client = server.connect().await;
     let other = server.connect().await;
     create_tables(&client).await;
@@ -247,6 +247,22 @@ async fn after_a_failed_fsync_nothing_is_acknowledged() {
     check_rows(&client, &acknowledged, 1).await;
     drop(client);
     assert!(server.terminate_within(PATIENCE).success());
+}
+
+#[tokio::test]
+async fn a_node_whose_storage_has_stopped_exits() {
+    let Some(disk) = Tmpfs::mount("40m") else { return };
+    let data = disk.path().join("data");
+    let server = Server::start(&data);
+    let client = server.connect().await;
+    create_tables(&client).await;
+    let mut acknowledged = BTreeSet::new();
+    let error = insert_until_error(&client, &mut 0, 20_000, &mut acknowledged).await;
+    assert!(said(&error).contains("No space left"), "{}", said(&error));
+    assert_eq!(server.exits_within(PATIENCE).code(), Some(1));
+    disk.resize("400m");
+    let server = Server::start(&data);
+    check_rows(&server.connect().await, &acknowledged, 1).await;
 }
 
 #[tokio::test]

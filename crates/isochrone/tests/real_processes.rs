@@ -424,7 +424,7 @@ async fn is_back(lab: &mut Lab, load: Load, node: u32) {
 #[test]
 fn the_disk_of_one_node_is_full() {
     in_lab("the_disk_of_one_node_is_full", 3, async |mut lab| {
-        lab.open_bank(&SMALL_LOG).await;
+        lab.open_bank(&[SMALL_LOG, common::STAYS_AFTER_FAILURE].concat()).await;
         let node = lab.cluster.nodes()[1];
         let load = Load::start(&lab.cluster.gateways(), CLIENTS, seed(), 0);
         progress(&load, 20, "before the disk is full").await;
@@ -454,7 +454,7 @@ fn the_disk_of_one_node_is_full() {
 #[test]
 fn a_sync_fails_at_one_node() {
     in_lab("a_sync_fails_at_one_node", 3, async |mut lab| {
-        lab.open_bank(&SMALL_LOG).await;
+        lab.open_bank(&[SMALL_LOG, common::STAYS_AFTER_FAILURE].concat()).await;
         let node = lab.cluster.nodes()[1];
         let load = Load::start(&lab.cluster.gateways(), CLIENTS, seed(), 0);
         progress(&load, 20, "before the sync that fails").await;

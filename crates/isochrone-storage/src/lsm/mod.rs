@@ -59,11 +59,18 @@ pub struct LsmConfig {
     pub memtable_bytes: u64,
     /// Bits per key of the bloom filters. Default 10: 1 % of lookups of absent keys read a block in vain.
     pub bloom_bits_per_key: f32,
+    /// Table files that are kept open; others are opened when they are read. Default 256.
+    pub open_files_max: usize,
 }
 
 impl Default for LsmConfig {
     fn default() -> LsmConfig {
-        LsmConfig { cache_bytes: 128 << 20, memtable_bytes: 32 << 20, bloom_bits_per_key: 10.0 }
+        LsmConfig {
+            cache_bytes: 128 << 20,
+            memtable_bytes: 32 << 20,
+            bloom_bits_per_key: 10.0,
+            open_files_max: 256,
+        }
     }
 }
 
@@ -244,6 +251,7 @@ impl LsmEngine {
         // The tree's "visible" counter is its own: see invariant 1.
         let tree = lsm_tree::Config::new(dir::tree_path(path), seq.clone(), SequenceNumberCounter::default())
             .use_cache(Arc::new(Cache::with_capacity_bytes(config.cache_bytes)))
+            .use_descriptor_table(Some(Arc::new(lsm_tree::DescriptorTable::new(config.open_files_max))))
             .filter_policy(FilterPolicy::all(bloom))
             .filter_block_pinning_policy(PinningPolicy::all(true))
             // `table` keeps the indexes.

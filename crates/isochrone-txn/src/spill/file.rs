@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use isochrone_base::Bytes;
 use isochrone_env::{Disk, DiskFile, Env, OpenMode};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::kv::Error;
 
@@ -22,6 +23,8 @@ pub struct TempSpace {
     bytes_max: u64,
     bytes: AtomicU64,
     files: AtomicU64,
+    /// One permit for each file that may be open.
+    descriptors: Arc<Semaphore>,
 }
 
 impl std::fmt::Debug for TempSpace {
@@ -40,14 +43,23 @@ pub(crate) fn damaged(why: impl ToString) -> Error {
 }
 
 impl TempSpace {
+    /// The most files that are open at once, where the process has descriptors enough.
+    pub const FILES_MAX: usize = 1 << 16;
+
     /// The directory is made when it is needed. Nobody else may use it.
     pub fn new(disk: Arc<dyn Disk>, dir: PathBuf, bytes_max: u64) -> Arc<TempSpace> {
-        Arc::new(TempSpace { disk, dir, bytes_max, bytes: 0.into(), files: 0.into() })
+        TempSpace::bounded(disk, dir, bytes_max, TempSpace::FILES_MAX)
     }
 
-    /// With the limit that follows from a node's memory.
-    pub fn for_node(env: &Env, dir: PathBuf) -> Arc<TempSpace> {
-        TempSpace::new(env.disk.clone(), dir, (env.memory.limit() as u64).saturating_mul(TIMES_MEMORY))
+    fn bounded(disk: Arc<dyn Disk>, dir: PathBuf, bytes_max: u64, files_max: usize) -> Arc<TempSpace> {
+        let descriptors = Arc::new(Semaphore::new(files_max.min(TempSpace::FILES_MAX)));
+        Arc::new(TempSpace { disk, dir, bytes_max, bytes: 0.into(), files: 0.into(), descriptors })
+    }
+
+    /// With the limit that follows from a node's memory, and at most so many open files.
+    pub fn for_node(env: &Env, dir: PathBuf, files_max: usize) -> Arc<TempSpace> {
+        let bytes_max = (env.memory.limit() as u64).saturating_mul(TIMES_MEMORY);
+        TempSpace::bounded(env.disk.clone(), dir, bytes_max, files_max)
     }
 
     /// Bytes in its files.
@@ -68,6 +80,10 @@ impl TempSpace {
     /// # Errors
     /// As the module says.
     pub fn create(self: &Arc<TempSpace>) -> Result<Arc<TempFile>, Error> {
+        let _descriptor = self.descriptors.clone().try_acquire_owned().map_err(|_| Error::TempFile {
+            full: true,
+            why: "too many such files are open on this node; their number follows from ulimit -n".into(),
+        })?;
         let path = self.dir.join(self.files.fetch_add(1, Relaxed).to_string());
         self.disk.create_dir_all(&self.dir).map_err(io_error)?;
         // A crash may have left the name.
@@ -77,7 +93,7 @@ impl TempSpace {
             .open(&path, if left { OpenMode::ReadWrite } else { OpenMode::CreateNew })
             .map_err(io_error)?;
         self.disk.remove(&path).map_err(io_error)?;
-        Ok(Arc::new(TempFile { file, space: self.clone(), bytes: 0.into() }))
+        Ok(Arc::new(TempFile { file, space: self.clone(), bytes: 0.into(), _descriptor }))
     }
 }
 
@@ -94,6 +110,7 @@ pub struct TempFile {
     file: Arc<dyn DiskFile>,
     space: Arc<TempSpace>,
     bytes: AtomicU64,
+    _descriptor: OwnedSemaphorePermit,
 }
 
 impl TempFile {

@@ -13,6 +13,9 @@ pub mod cluster;
 pub mod real;
 pub mod strace;
 
+/// For tests that examine a node whose storage has stopped: it does not exit meanwhile.
+pub const STAYS_AFTER_FAILURE: [&str; 2] = ["--storage-failure-grace", "3600s"];
+
 pub struct Server {
     child: Child,
     pub sql: SocketAddr,
@@ -61,7 +64,8 @@ impl Server {
             .unwrap_or_else(|text| panic!("the server ended before it was ready: {text}"))
     }
 
-    fn launch(mut command: Command, dir: &Path, more: &[&str]) -> Result<Server, String> {
+    /// As [`Server::try_start_with`], by a command that takes the arguments of the binary.
+    pub fn launch(mut command: Command, dir: &Path, more: &[&str]) -> Result<Server, String> {
         let mut child = command
             .args(["start", "--data"])
             .arg(dir)
@@ -178,16 +182,21 @@ impl Server {
     }
 
     /// SIGTERM; kills it and panics when it has not ended after this long.
-    pub fn terminate_within(mut self, limit: std::time::Duration) -> ExitStatus {
+    pub fn terminate_within(self, limit: std::time::Duration) -> ExitStatus {
         let pid = self.child.id().to_string();
         assert!(Command::new("kill").args(["-TERM", &pid]).status().expect("kill runs").success());
+        self.exits_within(limit)
+    }
+
+    /// Waits for its end; kills it and panics when it has not ended after this long.
+    pub fn exits_within(mut self, limit: std::time::Duration) -> ExitStatus {
         let step = std::time::Duration::from_millis(10);
         let mut waited = std::time::Duration::ZERO;
         loop {
             if let Some(status) = self.child.try_wait().expect("the process is ours") {
                 return status;
             }
-            assert!(waited < limit, "the server did not end within {limit:?} after SIGTERM");
+            assert!(waited < limit, "the server did not end within {limit:?}");
             std::thread::sleep(step);
             waited += step;
         }
