@@ -3,6 +3,12 @@
 #![allow(clippy::disallowed_methods, reason = "a test of a real process measures real time")]
 
 mod common;
+#[path = "robustness/lost_clients.rs"]
+mod lost_clients;
+#[path = "robustness/open_files.rs"]
+mod open_files;
+#[path = "robustness/signals.rs"]
+mod signals;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -15,6 +21,16 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 async fn within<T>(what: &str, f: impl Future<Output = T>) -> T {
     tokio::time::timeout(PATIENCE, f).await.unwrap_or_else(|_| panic!("{what}: no answer in {PATIENCE:?}"))
+}
+
+/// Waits for something that no event announces.
+async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let polling = async {
+        while !holds().await {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    within(what, polling).await;
 }
 
 /// Resident memory of a process, in KiB.

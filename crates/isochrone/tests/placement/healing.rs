@@ -112,9 +112,17 @@ async fn damaged_files_heal() {
     engine.write(batch).and(engine.flush()).unwrap();
     drop(engine);
     damage(&[data.join("isochrone.id")], 0, "bit");
-    nodes.up(3).await;
+    // The node restarts itself to heal, although a package upgrade has replaced its binary.
+    let installed = tempfile::tempdir_in(crate::common::executable().parent().unwrap()).unwrap();
+    let program = installed.path().join("isochrone");
+    fs::hard_link(crate::common::executable(), &program).unwrap();
+    let process = nodes.spawn_from(&program, 3);
+    process.ready(PATIENCE).await.unwrap();
+    let name = format!("/proc/{}/comm", process.pid());
+    fs::remove_file(&program).and(fs::write(&program, "another release")).unwrap();
     nodes.until(1, "SELECT shard, node FROM isochrone.checksums WHERE NOT agrees", "2|3").await;
     nodes.until(1, "SELECT count(*) FROM isochrone.checksums WHERE agrees", "6").await;
+    assert_eq!(fs::read_to_string(name).unwrap(), "isochrone\n");
 }
 
 /// Nodes 1 and 3 acknowledge a write. Node 3 forgets it, and with node 2 it would be a majority.

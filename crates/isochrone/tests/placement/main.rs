@@ -46,6 +46,10 @@ impl Nodes {
     }
 
     fn spawn(&mut self, node: usize) -> &NodeProcess {
+        self.spawn_from(&common::executable(), node)
+    }
+
+    fn spawn_from(&mut self, program: &std::path::Path, node: usize) -> &NodeProcess {
         let ([sql, http, cluster], data) = (self.addresses(node), self.data(node));
         let join = if node == 1 { String::new() } else { format!("--join {}", self.addresses(1)[2]) };
         let args =
@@ -53,7 +57,7 @@ impl Nodes {
         let args: Vec<String> =
             args.split_whitespace().map(String::from).chain([data.display().to_string()]).collect();
         self.running[node - 1]
-            .insert(NodeProcess::start(&common::executable(), &args, &data.with_extension("log")).unwrap())
+            .insert(NodeProcess::start(program, &args, &data.with_extension("log")).unwrap())
     }
 
     async fn up(&mut self, node: usize) {

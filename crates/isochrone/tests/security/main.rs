@@ -5,6 +5,7 @@ mod common;
 
 mod at_rest;
 mod clients;
+mod http_trust;
 mod nodes;
 #[path = "../differential/postgres.rs"]
 mod postgres;
