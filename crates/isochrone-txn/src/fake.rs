@@ -642,6 +642,16 @@ impl KvTxn for FakeTxn {
         self.buffer.rollback_to(savepoint);
     }
 
+    fn release(&mut self, key: &[u8]) {
+        self.points.remove(key);
+        self.locked.remove(key);
+        self.shared.lock().locks.retain(|locked, holders| {
+            holders.retain(|holder, _| locked != key || *holder != self.id);
+            !holders.is_empty()
+        });
+        self.shared.unlocked.notify_waiters();
+    }
+
     fn hide(&mut self, since: Savepoint) {
         self.buffer.hide(since);
     }

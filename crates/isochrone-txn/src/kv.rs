@@ -327,6 +327,9 @@ pub trait KvTxn: Send {
     /// Drops writes since the mark. Reads stay in the read set. A read or lock that ended with a conflict or a deadlock counts
     /// as abandoned: the transaction goes on at its snapshot, and COMMIT validates as always.
     fn rollback_to(&mut self, savepoint: Savepoint);
+    /// Releases the lock on a key and forgets the read of it. The transaction must have no write of the key,
+    /// and none that depends on its value.
+    fn release(&mut self, key: &[u8]);
     /// Reads do not see what was written since the mark, until [`KvTxn::show`] or the next write: what a subquery of the
     /// statement that writes must read.
     fn hide(&mut self, since: Savepoint);

@@ -677,6 +677,13 @@ impl KvTxn for Txn {
         self.spilled.rollback_to(savepoint.0);
     }
 
+    fn release(&mut self, key: &[u8]) {
+        self.reads.take(key);
+        if self.locks.remove(key).is_some() {
+            self.coordinator.client.unlock(self.id, &[key.to_vec()]);
+        }
+    }
+
     fn hide(&mut self, since: Savepoint) {
         self.buffer.hide(since);
     }

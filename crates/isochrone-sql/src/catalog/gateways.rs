@@ -528,6 +528,11 @@ impl Hold {
         }
     }
 
+    /// The id under which other gateways know it.
+    pub fn id(&self) -> TxnId {
+        self.shared.id
+    }
+
     /// May the transaction still commit, as far as is known?
     pub fn check(&self) -> Result<(), Error> {
         self.shared.lock().broken.clone().map_or(Ok(()), Err)

@@ -151,6 +151,16 @@ impl TableLocks {
         }
     }
 
+    /// Turns an owner's exclusive lock into a shared one.
+    pub fn downgrade(&self, oid: u32, owner: Owner) {
+        self.with(oid, |s| {
+            if s.exclusive.take_if(|holder| *holder == owner).is_some() {
+                s.shared.entry(owner).or_insert(1);
+            }
+        });
+        self.changed.notify_waiters();
+    }
+
     /// Gives back everything an owner holds on these tables.
     pub fn release(&self, owner: Owner, oids: impl IntoIterator<Item = u32>) {
         let mut wake = false;

@@ -22,6 +22,7 @@ pub mod access;
 mod alter;
 mod backfill;
 mod builds;
+mod catalog_lock;
 mod column;
 mod comment;
 mod create_table;
@@ -56,7 +57,7 @@ use std::time::Duration;
 
 use isochrone_base::Timestamp;
 use isochrone_base::version::TIME_PRECISION;
-use isochrone_txn::kv::{Isolation, KvStore, KvTxn, Lock};
+use isochrone_txn::kv::{Isolation, KvStore, KvTxn};
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{self, Ident, ObjectName};
 
@@ -108,6 +109,14 @@ pub enum Action {
 pub struct DdlState {
     /// The transaction's own catalog, once it changed something.
     pub overlay: Option<Arc<CatalogSnapshot>>,
+    /// The overlay as the running statement made it, before any change.
+    pub unchanged: Option<Arc<CatalogSnapshot>>,
+    /// It holds the catalog lock, or has asked for it.
+    pub catalog_locked: bool,
+    /// The table locks that it holds in exclusive mode and that `hold` covers at other gateways.
+    pub frozen: BTreeSet<u32>,
+    /// A rollback to a savepoint has released an earlier `hold`.
+    pub hold_released: bool,
     /// The session's temporary schema, as the transaction has it.
     pub temporary: Option<Arc<TemporarySchema>>,
     /// Temporary schemas that it discarded: their rows are removed after its end.
@@ -223,40 +232,6 @@ impl DdlContext<'_> {
     /// The catalog of its database.
     pub(crate) fn catalog(&self) -> Arc<CatalogSnapshot> {
         TemporarySchema::over(self.state.temporary.as_deref(), self.root().of(self.database.oid))
-    }
-
-    /// C1: locks the version of the catalog and makes the overlay, once per transaction.
-    pub async fn begin(&mut self) -> Result<(), Error> {
-        if self.state.overlay.is_some() {
-            return Ok(());
-        }
-        database::check_place(self)?;
-        let key = store::version_key();
-        if self.state.isolation == Isolation::Serializable {
-            // DDL that others have committed since the snapshot is no conflict. What fails here would fail at COMMIT.
-            self.txn.queue_for(&key, Lock::Exclusive).await.map_err(kv_error)?;
-            self.txn.refresh().await.map_err(kv_error)?;
-        }
-        let row = self.txn.get(&key, Lock::Exclusive).await.map_err(kv_error)?;
-        let version = store::decode_version(row.as_ref())?;
-        let mut base = self.db.catalog().current();
-        if base.version != version || self.db.catalog().is_doubtful() {
-            let mut read = store::load(self.txn).await?;
-            read.keep_valid_from(&base);
-            base = Arc::new(read);
-        }
-        if base.of(self.database.oid).database != self.database.oid {
-            // It was dropped through another gateway.
-            return Err(database::missing(&self.database.name));
-        }
-        let next = version + 1;
-        self.txn.put(key, Some(next.to_be_bytes().to_vec().into())).map_err(kv_error)?;
-        let mut overlay = base.edit();
-        overlay.version = next;
-        access::settle(self)?;
-        self.state.overlay = Some(Arc::new(overlay));
-        self.state.settled = Some(self.catalog());
-        Ok(())
     }
 
     fn edit(&mut self, f: impl FnOnce(&mut CatalogSnapshot)) {
@@ -452,13 +427,24 @@ impl DdlContext<'_> {
         if self.is_temporary(oid) {
             return Ok(());
         }
+        if self.state.is_optimistic() {
+            Box::pin(self.lock_catalog()).await?;
+        }
+        self.keep_overlay();
         let lock = crate::catalog::locks::lock_id(self.database.oid, oid);
         self.locked.insert(lock);
         let _wait = self.activity.waits_for(crate::session::activity::Wait::Table);
         self.db.locks().exclusive(lock, self.owner, self.lock_wait, self.db.timer()).await?;
         if !self.state.made.contains(&oid) {
-            let id = self.txn.id();
-            let hold = self.state.hold.get_or_insert_with(|| Hold::new(self.db, id));
+            self.state.frozen.insert(lock);
+            let hold = self.state.hold.get_or_insert_with(|| {
+                // Other gateways refuse the id of a hold that has ended (G5).
+                let id = match self.state.hold_released {
+                    true => self.db.store().begin(Default::default()).id(),
+                    false => self.txn.id(),
+                };
+                Hold::new(self.db, id)
+            });
             hold.add(lock, self.lock_wait).await?;
         }
         Ok(())

@@ -117,6 +117,9 @@ impl Session {
         if self.login != SUPERUSER && (sets || statement.needs_catalog()) {
             Box::pin(self.db.settle()).await?;
         }
+        if statement.needs_catalog() {
+            self.txn.as_ref().map_or(Ok(()), |txn| txn.ddl.check_current(&self.db))?;
+        }
         if is_ordinary(statement) {
             return Ok(());
         }

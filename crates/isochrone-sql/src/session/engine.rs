@@ -305,7 +305,17 @@ impl Session {
                 let cursor = Cursor::new(planned.plan.clone(), params, self.activity.account());
                 Box::new(Running { cursor, planned, owner: self.owner() })
             }
-            PortalState::Running(r) => r,
+            PortalState::Running(running) => {
+                // A rollback to a savepoint may have released its locks.
+                let is_locked = |oid: &u32| self.holds(catalog::locks::lock_id(self.database.oid, *oid));
+                if !running.planned.tables().iter().all(is_locked) {
+                    return Err(Error::new(
+                        SqlState::INVALID_CURSOR_STATE,
+                        "the portal's transaction has ended",
+                    ));
+                }
+                running
+            }
             PortalState::Done | PortalState::Rows(..) => {
                 return Ok(Outcome::Complete(format!("{} 0", "SELECT")));
             }

@@ -29,7 +29,7 @@ use crate::routine::{Answer, DEEP_PLANS_MAX, DEPTH_MAX, Programs, Routine, invok
 use crate::stack::{Depth, Tree};
 
 /// The savepoint of a block with handlers. No user's has this name.
-const BLOCK: &str = "\0";
+pub(super) const BLOCK: &str = "\0";
 /// Notices that wait for the client, in bytes; later ones are dropped, with a warning.
 const NOTICE_BYTES_MAX: usize = 4 << 20;
 /// Steps of routines between two turns for others, where nobody looks at the time.

@@ -724,7 +724,7 @@ impl Session {
             sequences: self.sequences.clone(),
         };
         let txn = self.txn.as_mut().expect("it was just begun");
-        if txn.read_only && !matches!(job, Job::BeforeCommit) {
+        if txn.read_only && !matches!(job, Job::BeforeCommit | Job::LockCatalog) {
             return Err(Error::new(
                 SqlState::READ_ONLY_SQL_TRANSACTION,
                 format!("cannot execute {} in a read-only transaction", job.word()),
@@ -749,12 +749,22 @@ impl Session {
         };
         ctx.state.settled = Some(ctx.catalog());
         let cascades = job.cascades();
+        let (was_locked, is_step) = (ctx.state.catalog_locked, job.is_step());
         // Boxed, so that the future of every other statement stays small.
         let work: isochrone_txn::kv::BoxFuture<'_, _> = Box::pin(async {
             let made = job.run(&mut ctx).await?;
             ddl::dependents::settle(&mut ctx, cascades).await.map(|()| made)
         });
-        let result = work.await.and_then(|made| ddl::access::settle(&mut ctx).map(|()| made));
+        let result = work.await.and_then(|made| {
+            ddl::access::settle(&mut ctx)?;
+            if is_step {
+                ctx.keep_overlay();
+            }
+            if !was_locked {
+                ctx.keep_or_release_catalog()?;
+            }
+            Ok(made)
+        });
         notices.retain(|notice| self.settings.sends(notice.severity));
         self.notices.extend(notices.into_iter().take(super::NOTICES_MAX.saturating_sub(self.notices.len())));
         self.view = None;
@@ -934,6 +944,7 @@ pub(super) enum Job<'a> {
     Publication(&'a str, &'a [(String, ddl::publication::PublicationStep)]),
     Access(&'a ddl::access::AccessStatement),
     BeforeCommit,
+    LockCatalog,
     Comment(&'a ddl::Comment),
     Lock(&'a Name),
     BeforeTruncate(&'a Name),
@@ -955,6 +966,11 @@ pub(super) enum Made {
 }
 
 impl Job<'_> {
+    /// Whether it is one step of a statement, which relies on the catalog lock even if it changes nothing.
+    fn is_step(&self) -> bool {
+        matches!(self, Job::BeforeTruncate(_) | Job::FinishIndex(_) | Job::AbandonIndex(_))
+    }
+
     /// The statement's first words.
     fn word(&self) -> String {
         match self {
@@ -967,7 +983,7 @@ impl Job<'_> {
             Job::BeforeTruncate(_) => "TRUNCATE TABLE".to_string(),
             Job::Routine(statement, _) => statement.tag.clone(),
             Job::Lock(_) => "LOCK TABLE".to_string(),
-            Job::BeforeCommit => "COMMIT".to_string(),
+            Job::BeforeCommit | Job::LockCatalog => "COMMIT".to_string(),
             Job::Access(access) => access.tag.clone(),
             Job::RowEstimate(..) => "ANALYZE".to_string(),
             Job::Database(statement) => statement.tag().to_string(),
@@ -997,6 +1013,7 @@ impl Job<'_> {
             Job::Publication(_, steps) => ddl::publication::run(ctx, steps).await.map(|()| Made::Nothing)?,
             Job::Restore(restored) => ddl::restore::run(ctx, restored).await.map(|()| Made::Nothing)?,
             Job::Comment(comment) => ddl::comment(ctx, comment).await.map(|()| Made::Nothing)?,
+            Job::LockCatalog => ctx.lock_catalog().await.map(|()| Made::Nothing)?,
             Job::BeforeCommit => ddl::temporary::on_commit(ctx).await.map(|()| Made::Nothing)?,
             Job::Access(access) => ddl::access::run(ctx, access).await.map(|()| Made::Nothing)?,
             Job::BeforeTruncate(name) => {

@@ -17,6 +17,8 @@ use isochrone_types::{Error, SqlState};
 
 use super::activity::Wait;
 use super::engine::Planned;
+use super::nested::BLOCK;
+use super::run::Job;
 use super::statement::COMMIT_PATIENCE;
 use super::{AsOf, CancelHandle, Database, Session, kv_error, survives_savepoint};
 use crate::catalog::gateways::{self, FREEZE_FOR};
@@ -63,6 +65,11 @@ struct Save {
     /// Cursors that had been declared.
     declared: u64,
     channels: super::listen::Mark,
+    /// The table locks that were held.
+    locked: BTreeSet<u32>,
+    catalog_locked: bool,
+    /// Other gateways kept tables frozen for the transaction.
+    had_hold: bool,
 }
 
 /// What a transaction holds.
@@ -90,6 +97,29 @@ pub(super) struct Txn {
     pub statements: u32,
     /// The store has given up on it.
     dead: bool,
+}
+
+impl Txn {
+    /// Undoes the writes and the DDL since a savepoint, and releases the catalog and table locks taken since.
+    fn undo_to(&mut self, at: usize, db: &Database) -> &Save {
+        self.saves.truncate(at + 1);
+        let save = &self.saves[at];
+        self.kv.rollback_to(save.kv);
+        self.ddl.restore(save.ddl.clone());
+        // Other gateways release a hold only as a whole: an older one keeps the tables that were added to it.
+        if !save.had_hold {
+            self.ddl.hold_released |= self.ddl.hold.take().is_some();
+            for lock in std::mem::take(&mut self.ddl.frozen) {
+                db.locks().downgrade(lock, self.owner);
+            }
+        }
+        let is_newer = |lock: &u32| !save.locked.contains(lock) && !self.ddl.frozen.contains(lock);
+        db.locks().release(self.owner, self.locked.extract_if(.., is_newer));
+        if !save.catalog_locked && std::mem::take(&mut self.ddl.catalog_locked) {
+            self.kv.release(&crate::catalog::store::version_key());
+        }
+        save
+    }
 }
 
 impl Session {
@@ -308,7 +338,7 @@ impl Session {
                 SqlState::SERIALIZATION_FAILURE,
                 "could not serialize access: the node lost contact with the cluster during the transaction",
             )),
-            Some(_) => Ok(()),
+            Some(txn) => txn.ddl.check_current(&self.db),
             None => {
                 self.next_losses = Some(losses);
                 Ok(())
@@ -461,6 +491,11 @@ impl Session {
             cancel.guard_always(Box::pin(self.fill_held_cursors())).await?;
         }
         self.before_commit().await?;
+        // After the triggers and cursors, so that no code of the client runs under the lock (CL2).
+        if self.txn.as_ref().is_some_and(|txn| txn.ddl.is_optimistic()) {
+            let work: BoxFuture<'_, _> = Box::pin(self.with_ddl(Job::LockCatalog));
+            cancel.guard_always(work).await?;
+        }
         if self.shared.objects.channels().is_pending() {
             cancel.guard_always(Box::pin(self.prepare_channels())).await?;
         }
@@ -621,10 +656,12 @@ impl Session {
             TxnStatus::InBlock | TxnStatus::Failed => {
                 self.status = TxnStatus::Failed;
                 match &mut self.txn {
-                    Some(txn) if !txn.saves.is_empty() => {
+                    Some(txn) if let Some(at) = txn.saves.iter().rposition(|save| save.name != BLOCK) => {
                         // A conflict of a schema change may mean that other nodes no longer keep its tables.
                         let conflict = e.is_retryable() && txn.ddl.hold.is_none();
                         txn.dead |= !conflict && !survives_savepoint(e);
+                        // Now, because the client may never send its ROLLBACK TO.
+                        self.claims.back_to(txn.undo_to(at, &self.db).claims);
                     }
                     // Nothing to come back to: locks go now.
                     _ => self.abandon(),
@@ -645,7 +682,18 @@ impl Session {
         }
         let kv = txn.kv.savepoint();
         let ddl = txn.ddl.mark();
-        txn.saves.push(Save { name: name.to_string(), kv, ddl, settings: mark, claims, declared, channels });
+        txn.saves.push(Save {
+            name: name.to_string(),
+            kv,
+            ddl,
+            settings: mark,
+            claims,
+            declared,
+            channels,
+            locked: txn.locked.clone(),
+            catalog_locked: txn.ddl.catalog_locked,
+            had_hold: txn.ddl.hold.is_some(),
+        });
         Ok(())
     }
 
@@ -678,13 +726,10 @@ impl Session {
             )
             .with_hint("Roll back and run the transaction again."));
         }
-        txn.saves.truncate(at + 1);
-        let save = &txn.saves[at];
-        txn.kv.rollback_to(save.kv);
+        let save = txn.undo_to(at, &self.db);
         self.claims.back_to(save.claims);
         self.shared.objects.channels().rollback_to(save.channels);
-        let (ddl, settings, declared) = (save.ddl.clone(), save.settings.clone(), save.declared);
-        txn.ddl.restore(ddl);
+        let (settings, declared) = (save.settings.clone(), save.declared);
         self.close_cursors_after(declared);
         self.settings.restore(&settings);
         self.settings_changed();
@@ -878,7 +923,8 @@ fn finish(
                     }
                 }
                 if let Some(overlay) = &overlay
-                    && !gateways::publish(&db, id, overlay.version).await
+                    && !gateways::publish(&db, hold.as_ref().map_or(id, gateways::Hold::id), overlay.version)
+                        .await
                 {
                     heard = Heard::Late;
                 }

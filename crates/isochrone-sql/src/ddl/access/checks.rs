@@ -26,11 +26,12 @@ pub enum Need {
 impl DdlContext<'_> {
     /// [`DdlContext::begin`], unless the relation is temporary. A relation that is not there is the caller's business.
     pub(crate) async fn begin_with(&mut self, name: &Name, need: Need) -> Result<(), Error> {
-        if self.require_on(name, need)?.is_none_or(|oid| !self.is_temporary(oid)) {
-            self.begin().await?;
-            self.require_on(name, need)?;
+        match self.require_on(name, need)? {
+            Some(oid) if self.is_temporary(oid) => return Ok(()),
+            Some(_) => self.lock_catalog().await?,
+            None => self.begin().await?,
         }
-        Ok(())
+        self.require_on(name, need).map(drop)
     }
 
     /// Gives the oid of the relation, or of an index's table.

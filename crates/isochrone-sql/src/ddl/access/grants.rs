@@ -199,6 +199,9 @@ fn apply(ctx: &mut DdlContext<'_>, grant: &Grant, roles: &[u32], mut grants: Gra
             format!("{} privileges were {verb}", if some { "not all" } else { "no" }),
         ));
     }
+    if !some {
+        return Ok(());
+    }
     if grants.revoke_abandoned() && !grant.cascade {
         return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, "dependent privileges exist")
             .with_hint("Use CASCADE to revoke them too."));

@@ -217,6 +217,7 @@ pub(super) async fn set(
         Change::ResetAll => {}
     }
     if (oid, database) == (PUBLIC, FIRST_DATABASE) {
+        ctx.keep_overlay();
         return defaults::change(ctx.txn, change).await;
     }
     let mut role = get(ctx, oid)?;

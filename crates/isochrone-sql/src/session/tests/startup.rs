@@ -157,6 +157,9 @@ impl KvTxn for SlowTxn {
     fn rollback_to(&mut self, savepoint: Savepoint) {
         self.0.rollback_to(savepoint);
     }
+    fn release(&mut self, key: &[u8]) {
+        self.0.release(key);
+    }
     fn hide(&mut self, since: Savepoint) {
         self.0.hide(since);
     }
