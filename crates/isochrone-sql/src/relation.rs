@@ -128,6 +128,13 @@ pub enum WaitingCall {
     Size(&'static str),
     /// A function of the global log, by its name.
     Log(&'static str),
+    /// Gives its argument, which is thus evaluated in order with the other calls that wait.
+    InOrder,
+    /// The name of a role, after the statement's calls of `set_config` so far.
+    UserName {
+        /// `session_user` rather than `current_user`.
+        of_session: bool,
+    },
     /// `pg_trigger_depth`.
     TriggerDepth,
     /// `nextval`, `currval` or `setval`, by its name, of a sequence that is known only when it runs.

@@ -7,10 +7,12 @@
 //!
 //! Not here: what the settings do. [`Settings::eval`] gives the typed part that text forms depend on.
 
+mod history;
 mod listed;
 mod tcp;
 mod users;
 
+pub(crate) use history::HISTORICAL_READS;
 pub(crate) use users::Definer;
 
 use std::collections::BTreeMap;
@@ -81,6 +83,7 @@ const MESSAGES: &[&str] = &[
 /// Sorted by lower-case name.
 const SETTINGS: &[Setting] = &[
     s("admission_timeout", "10s", Kind::Duration),
+    s(HISTORICAL_READS, "on", Kind::Bool),
     r("application_name", "", Kind::Text),
     s("array_nulls", "on", Kind::Bool),
     s("backslash_quote", "safe_encoding", Kind::Enum(&["safe_encoding", "on", "off"])),
@@ -513,6 +516,9 @@ impl Settings {
 
     /// SET and SET LOCAL; `None` is TO DEFAULT.
     pub fn set(&mut self, name: &str, value: Option<&str>, local: bool) -> Result<(), Error> {
+        if let Some(key) = users::oid_key(name) {
+            self.set_oid(key, value.is_none(), local);
+        }
         let (key, value) = match find(name) {
             Some(s) => {
                 let value = match value {
@@ -553,6 +559,9 @@ impl Settings {
     /// A setting of the start-up packet: RESET goes back to it.
     pub fn set_initial(&mut self, name: &str, value: &str) -> Result<(), Error> {
         self.set(name, Some(value), false)?;
+        if let Some(key) = users::oid_key(name) {
+            self.initial.insert(key.to_owned(), self.session[key].clone());
+        }
         if let Some(s) = find(name) {
             match self.session.get(s.name) {
                 Some(v) => self.initial.insert(s.name.to_string(), v.clone()),
@@ -576,7 +585,7 @@ impl Settings {
 
     /// RESET ALL, which leaves the role.
     pub fn reset_all(&mut self) {
-        let stays = |name: &String| name == "role" || name == "session_authorization";
+        let stays = |name: &String| users::is_identity(name);
         for values in [&mut self.session, &mut self.current] {
             let kept = values.iter().filter(|(name, _)| stays(name));
             *values = Arc::new(
@@ -611,18 +620,14 @@ impl Settings {
 
     /// A mark for a savepoint.
     pub fn mark(&self) -> Mark {
-        Mark {
-            definer: self.users.definer.clone(),
-            session: self.session.clone(),
-            current: self.current.clone(),
-        }
+        Mark { definer: self.users.definer, session: self.session.clone(), current: self.current.clone() }
     }
 
     /// ROLLBACK TO a savepoint.
     pub fn restore(&mut self, mark: &Mark) {
         self.session = mark.session.clone();
         self.current = mark.current.clone();
-        self.users.definer.clone_from(&mark.definer);
+        self.users.definer = mark.definer;
         self.derive();
     }
 
@@ -651,6 +656,7 @@ impl Settings {
 
     /// Everything that depends on the values and is asked for often.
     fn derive(&mut self) {
+        self.users.resolve(&self.current);
         let get = |name: &str| self.get(name).expect("the name is in the table");
         let eval = isochrone_types::Settings {
             // Parsed before it was stored.
@@ -708,7 +714,6 @@ impl Settings {
             hash.update(schema.as_bytes());
             hash.update([0]);
         }
-        self.users.resolve(&session_user, &current_user);
         self.eval = eval;
         self.fingerprint =
             hash.finalize()[..12].iter().fold(self.role().into(), |bits, byte| bits << 8 | u128::from(*byte));

@@ -124,9 +124,7 @@ impl Formula {
 pub fn fixed_settings(catalog: &dyn CatalogView) -> Settings {
     let settings = Settings::default();
     if let Some(names) = catalog.names() {
-        settings.catalog.set((catalog.version(), 0), || {
-            crate::catalog::types::SessionNames(names.clone(), String::new())
-        });
+        settings.catalog.set((catalog.version(), 0), || crate::catalog::types::SessionNames(names.clone()));
     }
     settings
 }

@@ -166,6 +166,7 @@ impl Binder<'_> {
     /// A call of a scalar function by name.
     pub(crate) fn call(&mut self, name: &str, args: Vec<Expr>, span: Span) -> Result<Expr, Error> {
         let types: Vec<Type> = args.iter().map(|a| a.ty).collect();
+        self.note_session_call(name)?;
         let builtin = function::function_exists(name);
         if builtin {
             match resolve_function(name, &types) {

@@ -47,6 +47,7 @@ mod sets;
 mod support;
 mod system;
 pub mod types;
+pub(crate) mod users;
 mod variables;
 pub mod view;
 pub mod view_target;
@@ -275,9 +276,7 @@ impl<'a> Binder<'a> {
     ) -> Binder<'a> {
         // Settings that are no session's know no labels of enums yet.
         if let Some(names) = catalog.names().filter(|_| !settings.catalog.is_set()) {
-            settings
-                .catalog
-                .set((0, 0), || crate::catalog::types::SessionNames(names.clone(), String::new()));
+            settings.catalog.set((0, 0), || crate::catalog::types::SessionNames(names.clone()));
         }
         Binder {
             catalog,

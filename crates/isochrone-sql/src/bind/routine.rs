@@ -43,6 +43,8 @@ pub struct Procedure {
 pub(crate) struct Calls {
     /// Some need the session.
     pub need_session: bool,
+    /// The statement calls `set_config`.
+    pub sets_config: bool,
     pub procedure: Option<Procedure>,
     /// Defaults of parameters that are being bound.
     pub defaults: usize,

@@ -243,12 +243,12 @@ impl CatalogSnapshot {
             .fold((0, 0), |sum, item| (sum.0 | item[1], sum.1 | item[2]))
     }
 
-    /// The value of a column such as `relacl`, in a session of `user`.
-    pub fn shown_acl(&self, oid: u32, column: u32, user: &str) -> Option<Datum> {
+    /// The value of a column such as `relacl`, in a session with this alias.
+    pub fn shown_acl(&self, oid: u32, column: u32, alias: Option<&str>) -> Option<Datum> {
         // Where `public` lacks its usual privileges, pg_dump writes a REVOKE.
         let grants =
             if oid == PUBLIC_OID { &self.grants_on(oid, Kind::Schema) } else { &**self.grants.get(&oid)? };
-        let name = |role| acl_name(self.roles.name(role, user).unwrap_or_default());
+        let name = |role| acl_name(self.roles.name(role, alias).unwrap_or_default());
         let item = |&[role, privileges, options, grantor]: &[u32; 4]| {
             let held = PRIVILEGES.iter().enumerate().filter(|(n, _)| (privileges >> n) & 1 == 1);
             let letters: String = held

@@ -139,6 +139,8 @@ pub struct Names {
     pub role: u32,
     /// The stored definition that names are looked up for; `None` for a session.
     pub origin: Option<super::origin::Origin>,
+    /// The session's name for the first superuser, if it logged in under an unknown name.
+    pub alias: Option<Arc<str>>,
 }
 
 impl Names {

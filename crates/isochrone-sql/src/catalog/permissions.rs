@@ -7,10 +7,14 @@ use std::collections::BTreeSet;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::grants::{Kind, bits};
-use super::roles::{DATABASE_OWNER, MONITOR, READ_ALL_STATS, SIGNAL_BACKEND, SUPERUSER};
+use super::roles::{DATABASE_OWNER, MONITOR, READ_ALL_STATS, Roles, SIGNAL_BACKEND, SUPERUSER};
 use super::snapshot::PUBLIC_OID;
 use super::{CatalogSnapshot, Name, Names};
 use crate::descriptor::TableDescriptor;
+
+/// The settings that only a superuser may change.
+const SUPERUSER_SETTINGS: &[&str] =
+    &["session_replication_role", "log_statement", crate::settings::HISTORICAL_READS];
 
 /// 42501.
 pub fn denied(message: impl Into<String>) -> Error {
@@ -65,6 +69,16 @@ impl CatalogSnapshot {
 }
 
 impl Names {
+    /// The role of that name; 42704 if there is none.
+    pub fn role_oid(&self, name: &str) -> Result<u32, Error> {
+        self.snapshot.roles.oid(name, self.alias.as_deref())
+    }
+
+    /// The name of a role, unless it was dropped.
+    pub fn role_name(&self, role: u32) -> Option<&str> {
+        self.snapshot.roles.name(role, self.alias.as_deref())
+    }
+
     /// Is the current role a superuser?
     pub fn is_superuser(&self) -> bool {
         self.snapshot.roles.is_superuser(self.role)
@@ -151,19 +165,17 @@ impl Names {
     }
 
     /// May the current role see what the sessions of this user do?
-    pub fn sees_sessions_of(&self, user: &str) -> bool {
+    pub fn sees_sessions_of(&self, user: u32) -> bool {
         let roles = &self.snapshot.roles;
         self.is_superuser()
-            || [roles.of_user(user), MONITOR, READ_ALL_STATS]
-                .iter()
-                .any(|r| roles.has_privileges_of(self.role, *r))
+            || [user, MONITOR, READ_ALL_STATS].iter().any(|r| roles.has_privileges_of(self.role, *r))
     }
 
     /// The current role may cancel or end this session. False: there is none.
     pub fn require_signal(&self, pid: i32) -> Result<bool, Error> {
         let Some(session) = self.db.session(pid) else { return Ok(false) };
         let roles = &self.snapshot.roles;
-        let target = roles.of_user(&session.entry().user);
+        let target = session.entry().role;
         if roles.is_superuser(target)
             || ![target, SIGNAL_BACKEND].iter().any(|r| roles.has_privileges_of(self.role, *r))
         {
@@ -174,11 +186,18 @@ impl Names {
 
     /// The current role may change this setting.
     pub fn require_setting(&self, name: &str) -> Result<(), Error> {
-        if ["session_replication_role", "log_statement"]
-            .iter()
-            .any(|guarded| name.eq_ignore_ascii_case(guarded))
+        self.snapshot.roles.require_setting(self.role, name)
+    }
+}
+
+impl Roles {
+    /// The role may change this setting.
+    pub fn require_setting(&self, role: u32, name: &str) -> Result<(), Error> {
+        if SUPERUSER_SETTINGS.iter().any(|guarded| name.eq_ignore_ascii_case(guarded))
+            && !self.is_superuser(role)
         {
-            self.require_attribute("superuser", &format!("set parameter \"{name}\""))?;
+            return Err(denied(format!("permission denied to set parameter \"{name}\""))
+                .with_detail("It needs SUPERUSER."));
         }
         Ok(())
     }

@@ -1,15 +1,19 @@
 //! Roles, which all databases share. What they may do: [`super::permissions`].
 //!
-//! A trusted client that logs in under a name that no role has is the superuser, and sees it under that name. To all others it is `root`.
+//! A trusted client that logs in under a name that no role has is the first superuser, and sees it under that
+//! name, its *alias*. To all others it is `root`. Only [`Roles::at_login`] treats an unknown name so.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_types::{Error, SqlState};
 
+use crate::ddl::IDENTIFIER_BYTES_MAX;
+
 /// The oid of the superuser.
 pub const SUPERUSER: u32 = 10;
-const SUPERUSER_NAME: &str = "root";
+/// Its name, which cannot be changed.
+pub const SUPERUSER_NAME: &str = "root";
 /// In place of a role: everybody. It has a descriptor for the defaults of settings that are no role's.
 pub const PUBLIC: u32 = 0;
 /// The oid of no role: it has what [`PUBLIC`] has.
@@ -101,24 +105,42 @@ impl Roles {
         self.0.values().filter(|role| role.oid != PUBLIC)
     }
 
-    /// The role of a name at login. Later a session goes by oids: a role may be renamed or dropped under it.
-    pub fn of_user(&self, user: &str) -> u32 {
-        self.oid(user, user).unwrap_or(SUPERUSER)
+    /// The role of exactly this name.
+    pub fn named(&self, name: &str) -> Option<u32> {
+        self.iter().find(|role| role.name == name).map(|role| role.oid)
     }
 
-    /// The role of that name, in a session of `user`; 42704 if there is none.
-    pub fn oid(&self, name: &str, user: &str) -> Result<u32, Error> {
-        let found = self.iter().find(|role| role.name == name).map(|role| role.oid);
-        found
-            .or((name == user).then_some(SUPERUSER))
+    /// The role that a login name stands for. 28000 for an unknown name that was probably meant as a role's:
+    /// it differs only in case, in surrounding spaces, or beyond the length at which SQL truncates names.
+    pub fn at_login(&self, user: &str) -> Result<u32, Error> {
+        if let Some(oid) = self.named(user) {
+            return Ok(oid);
+        }
+        let truncated =
+            |name: &str| name[..name.floor_char_boundary(IDENTIFIER_BYTES_MAX)].trim().to_lowercase();
+        let meant = [truncated(user.trim()), truncated(&user.trim().to_lowercase())];
+        match self.iter().find(|role| meant.contains(&truncated(&role.name))) {
+            None => Ok(SUPERUSER),
+            Some(similar) => Err(Error::new(
+                SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+                format!("role \"{user}\" does not exist"),
+            )
+            .with_hint(format!("Perhaps you meant the role \"{}\".", similar.name))),
+        }
+    }
+
+    /// The role of that name, in a session with this alias; 42704 if there is none.
+    pub fn oid(&self, name: &str, alias: Option<&str>) -> Result<u32, Error> {
+        self.named(name)
+            .or((alias == Some(name)).then_some(SUPERUSER))
             .ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist")))
     }
 
-    /// The name of a role, in a session of `user`.
-    pub fn name<'a>(&'a self, oid: u32, user: &'a str) -> Option<&'a str> {
+    /// The name of a role, in a session with this alias. An alias counts only while no role has that name.
+    pub fn name<'a>(&'a self, oid: u32, alias: Option<&'a str>) -> Option<&'a str> {
         match oid {
             PUBLIC => None,
-            SUPERUSER if self.of_user(user) == SUPERUSER => Some(user),
+            SUPERUSER if alias.is_some_and(|alias| self.named(alias).is_none()) => alias,
             _ => self.0.get(&oid).map(|role| role.name.as_str()),
         }
     }

@@ -187,7 +187,7 @@ fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
 }
 
 /// A session's names, and the name of its user.
-pub struct SessionNames(pub Names, pub String);
+pub struct SessionNames(pub Names);
 
 impl Catalog for SessionNames {
     fn hides_rows(&self, table: u32) -> bool {
@@ -197,7 +197,7 @@ impl Catalog for SessionNames {
     }
 
     fn name(&self, ty: Type, oid: u32) -> Option<String> {
-        let SessionNames(names, role) = self;
+        let SessionNames(names) = self;
         match ty {
             Type::Regclass => names.shown(oid),
             Type::Regcollation => {
@@ -205,7 +205,7 @@ impl Catalog for SessionNames {
             }
             Type::Regconfig | Type::Regdictionary => None,
             Type::Regnamespace => names.schema_name(oid).map(quote_ident),
-            Type::Regrole => names.snapshot.roles.name(oid, role).map(quote_ident),
+            Type::Regrole => names.role_name(oid).map(quote_ident),
             Type::Regproc if let Some(routine) = names.snapshot.routines.get(oid) => {
                 Some(names.routine_name(routine))
             }
@@ -237,7 +237,7 @@ impl Catalog for SessionNames {
     }
 
     fn oid(&self, ty: Type, text: &str) -> Result<u32, Error> {
-        let SessionNames(names, role) = self;
+        let SessionNames(names) = self;
         if ty == Type::Regtype {
             return crate::bind::types::type_from_text(text, names).map(Type::oid);
         }
@@ -260,7 +260,7 @@ impl Catalog for SessionNames {
             Type::Regconfig | Type::Regdictionary => Err(Error::unsupported("text search")),
             Type::Regclass => names.get(&name).map(|found| found.oid()),
             Type::Regnamespace => names.snapshot.schema_oid(&name.name).ok_or_else(|| no_schema(&name.name)),
-            Type::Regrole => names.snapshot.roles.oid(&name.name, role),
+            Type::Regrole => names.role_oid(&name.name),
             _ => match &names
                 .routines(&name)
                 .iter()

@@ -382,6 +382,7 @@ impl DdlContext<'_> {
             path: self.path.clone(),
             role: self.query.roles[1],
             origin: None,
+            alias: self.query.alias.clone(),
         }
     }
 

@@ -19,6 +19,9 @@ impl WaitingCall {
         match self {
             WaitingCall::Advisory(_) => "pg_advisory",
             WaitingCall::Sleep => "pg_sleep",
+            WaitingCall::InOrder => "",
+            WaitingCall::UserName { of_session: true } => "session_user",
+            WaitingCall::UserName { of_session: false } => "current_user",
             WaitingCall::TriggerDepth => "pg_trigger_depth",
             WaitingCall::Sequence(name) | WaitingCall::Log(name) | WaitingCall::Size(name) => name,
             WaitingCall::Terminate => "pg_terminate_backend",
@@ -28,6 +31,10 @@ impl WaitingCall {
     pub(super) async fn run(self, args: Vec<Datum>, x: &mut Exec<'_>) -> Result<Datum, Error> {
         let no_session = || Error::unsupported(format!("{} in this place", self.name()));
         match self {
+            WaitingCall::InOrder => return Ok(args.into_iter().next().unwrap_or_default()),
+            WaitingCall::UserName { of_session } => {
+                return x.catalog.session().ok_or_else(no_session)?.user_name(of_session).map(Datum::from);
+            }
             WaitingCall::TriggerDepth => {
                 return Ok(Datum::Int4(x.txn.session().map_or(0, |s| s.nesting.triggers)));
             }

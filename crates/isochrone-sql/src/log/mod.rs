@@ -37,7 +37,9 @@ use isochrone_base::Timestamp;
 use isochrone_txn::kv::TxnOptions;
 use isochrone_types::{Datum, Error, Packed, Settings, SqlState};
 
-use crate::catalog::{Found, Name, Names, Object};
+use crate::catalog::permissions::denied;
+use crate::catalog::roles::SUPERUSER;
+use crate::catalog::{CatalogSnapshot, Found, Name, Names, Object};
 use crate::pg_catalog::SessionShared;
 use crate::session::Database;
 
@@ -89,22 +91,35 @@ pub struct Consumer {
     settings: Settings,
 }
 
+fn require_access(catalog: &CatalogSnapshot, role: u32, session: &SessionShared) -> Result<(), Error> {
+    if !catalog.roles.has(role, "replication") {
+        return Err(denied("must be superuser or replication role to read the log"));
+    }
+    session.require_historical_reads(catalog)
+}
+
 impl Consumer {
     pub(crate) fn new(
         names: Names,
         shared: Arc<SessionShared>,
         settings: &Settings,
     ) -> Result<Consumer, Error> {
-        if !names.snapshot.roles.has(names.role, "replication") {
-            return Err(Error::new(
-                SqlState::INSUFFICIENT_PRIVILEGE,
-                "must be superuser or replication role to read the log",
-            ));
-        }
+        require_access(&names.snapshot, names.role, &shared)?;
         if !names.db.store().has_log() {
             return Err(Error::unsupported("the global log before the upgrade is finished"));
         }
         Ok(Consumer { names, shared, settings: settings.clone() })
+    }
+
+    /// Checks the role against the current catalog. A stream does so before it sends what it has read.
+    async fn check_access(&self) -> Result<(), Error> {
+        let Names { db, snapshot, role, .. } = &self.names;
+        // The first superuser always stays one.
+        if *role == SUPERUSER {
+            return Ok(());
+        }
+        db.settle().await?;
+        require_access(&db.catalog().current().of(snapshot.database), *role, &self.shared)
     }
 
     /// A moment as AS OF SYSTEM TIME takes it, or `now`; 22023 for others.

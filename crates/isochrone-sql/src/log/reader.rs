@@ -273,9 +273,9 @@ impl Reader {
         before: &Schema,
         ts: Timestamp,
     ) -> Result<Schema, Error> {
-        let names = Names { snapshot: catalog.clone(), ..self.consumer.names.clone() };
+        let names = Names { snapshot: catalog.clone(), alias: None, ..self.consumer.names.clone() };
         let settings = Settings { catalog: Default::default(), ..self.consumer.settings.clone() };
-        settings.catalog.set((catalog.stamp, 0), || SessionNames(names.clone(), String::new()));
+        settings.catalog.set((catalog.stamp, 0), || SessionNames(names.clone()));
         let view = Arc::new(SessionView::new(names, self.consumer.shared.clone()));
         let mut tables = BTreeMap::new();
         for descriptor in catalog.tables().filter(|table| table.is_logged() && (self.wanted)(&catalog, table))

@@ -115,9 +115,11 @@ impl Sender {
             store_due: Duration::ZERO,
             db,
         };
+        let consumer = consumer.clone();
         sender.task.spawn(async move {
             while let Ok(place) = queue.reserve().await {
-                place.send(batch(&mut source, memory.account()).await);
+                let batch = batch(&mut source, memory.account()).await;
+                place.send(consumer.check_access().await.and(batch));
             }
         });
         sender

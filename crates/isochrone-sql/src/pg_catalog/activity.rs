@@ -22,17 +22,18 @@ pub(super) fn pg_settings(s: &Source) -> Rows {
 
 pub(super) fn pg_stat_activity(s: &Source) -> Rows {
     let row = |e: SessionEntry| {
-        if !s.names.sees_sessions_of(&e.user) {
-            return row!(s; datid: s.names.database_oid(&e.database), datname: &*e.database, pid: e.pid, usename: &*e.user,
-                usesysid: s.names.snapshot.roles.of_user(&e.user), application_name: &*e.application, query: "<insufficient privilege>");
+        let user = s.names.snapshot.roles.name(e.role, Some(&e.user));
+        if !s.names.sees_sessions_of(e.role) {
+            return row!(s; datid: s.names.database_oid(&e.database), datname: &*e.database, pid: e.pid, usename: user,
+                usesysid: e.role, application_name: &*e.application, query: "<insufficient privilege>");
         }
         let (wait, at) = (e.wait.map(|(wait, _)| wait.names()), Datum::Timestamptz);
         let address = e
             .client
             .and_then(|c| text::parse_text(&Type::Inet, &c.ip().to_string(), s.context.eval.settings).ok());
         row!(s; datid: s.names.database_oid(&e.database), datname: &*e.database, pid: e.pid, 
-            usesysid: s.names.snapshot.roles.of_user(&e.user),
-            usename: &*e.user, application_name: &*e.application, client_addr: address,
+            usesysid: e.role,
+            usename: user, application_name: &*e.application, client_addr: address,
             client_port: e.client.map(|c| i32::from(c.port())), backend_start: at(e.started),
             xact_start: e.transaction_started.map(at), query_start: e.query_started.map(at),
             state_change: at(e.state_changed), wait_event_type: wait.map(|w| w.0), wait_event: wait.map(|w| w.1),

@@ -30,7 +30,7 @@ pub(super) fn pg_database(s: &Source) -> Rows {
     let rows = s.names.databases().into_iter().chain([("template0".into(), 4)]).map(|(name, oid)| {
         let catalog = s.names.catalog_of(oid);
         row!(s; oid: oid, datname: &*name, datdba: catalog.owner(oid),
-            datacl: catalog.shown_acl(oid, 0, &s.context.eval.session.session_user),
+            datacl: catalog.shown_acl(oid, 0, s.names.alias.as_deref()),
             encoding: UTF8, datlocprovider: "c", datcollate: "C",
             datctype: "C", datistemplate: matches!(&*name, "template0" | "template1"),
             datallowconn: &*name != "template0", datconnlimit: -1, dattablespace: PG_DEFAULT)

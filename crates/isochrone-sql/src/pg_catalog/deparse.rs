@@ -52,7 +52,7 @@ pub fn deparse(
         source: source.to_lowercase(),
         pretty,
         settings: fixed_settings(view),
-        names: SessionNames(view.names()?.clone(), String::new()),
+        names: SessionNames(view.names()?.clone()),
     };
     (formula.expr.depth() == Depth::Shallow)
         .then(|| Depth::Shallow.run(|| printer.expr(&formula.expr, Place::Alone)))?

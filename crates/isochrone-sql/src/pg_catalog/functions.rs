@@ -49,7 +49,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
     use Type::{Bool, Int4, Int8, Name, Oid, Text};
     let n = args.len();
     let db = &names.db;
-    let roles = names.snapshot.roles.clone();
+    let (roles, alias) = (names.snapshot.roles.clone(), names.alias.clone());
     let constant = |args: Vec<Type>, result: Type, value: Datum| {
         found(args, result, false, false, Arc::new(move |_, _| Ok(value.clone())))
     };
@@ -131,7 +131,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             )
         }
         ("set_config", 3) => {
-            let shared = shared.clone();
+            let (shared, names) = (shared.clone(), names.clone());
             let mut f = found(
                 vec![Text, Text, Bool],
                 Text,
@@ -141,7 +141,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                     let name = a[0].as_str().ok_or_else(|| {
                         Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SET requires parameter name")
                     })?;
-                    shared.set(name, a[1].as_str().unwrap_or_default(), a[2].is_true()).map(Datum::from)
+                    shared.set(&names, name, a[1].as_str(), a[2].is_true()).map(Datum::from)
                 }),
             )?;
             f.function.stable = false;
@@ -182,10 +182,10 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             Name,
             true,
             false,
-            Arc::new(move |a, c| {
+            Arc::new(move |a, _| {
                 let id = oid(&a[0]);
                 Ok(roles
-                    .name(id, &c.session.session_user)
+                    .name(id, alias.as_deref())
                     .map_or_else(|| format!("unknown (OID={id})").into(), Datum::text))
             }),
         ),
@@ -200,10 +200,10 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             found(vec![Oid, Int4], Text, false, false, Arc::new(call))
         }
         ("acldefault", 2) => {
-            let call = move |a: &[Datum], c: &EvalContext| {
+            let call = move |a: &[Datum], _: &EvalContext| {
                 default_acl(
                     a[0].as_str().unwrap_or_default(),
-                    roles.name(oid(&a[1]), &c.session.session_user).unwrap_or(&oid(&a[1]).to_string()),
+                    roles.name(oid(&a[1]), alias.as_deref()).unwrap_or(&oid(&a[1]).to_string()),
                 )
             };
             found(vec![Type::InternalChar, Oid], Text.array_of()?, true, false, Arc::new(call))

@@ -49,6 +49,7 @@ use isochrone_txn::kv::{BoxFuture, Isolation};
 use isochrone_types::{Error, Type};
 
 pub(crate) use self::source::{Row, Rows, Source};
+use crate::catalog::{CatalogSnapshot, Names};
 use crate::descriptor::ColumnDescriptor;
 use crate::relation::{VirtualContext, VirtualTable};
 use crate::settings::{Settings, isolation_name};
@@ -90,7 +91,7 @@ pub struct SessionShared {
     /// Generation of `settings`.
     generation: AtomicU64,
     /// What set_config set: name, value, local.
-    changes: Mutex<Vec<(String, String, bool)>>,
+    changes: Mutex<Vec<(String, Option<String>, bool)>>,
     transaction: Mutex<Characteristics>,
     /// The timestamp at which the running statement reads.
     snapshot: AtomicU64,
@@ -174,20 +175,34 @@ impl SessionShared {
         Ok(self.settings.lock().expect("no panic while the lock is held").get_opt(name))
     }
 
-    fn set(&self, name: &str, value: &str, local: bool) -> Result<String, Error> {
+    /// See [`Settings::require_historical_reads`].
+    pub(crate) fn require_historical_reads(&self, catalog: &CatalogSnapshot) -> Result<(), Error> {
+        crate::log::lock(&self.settings).require_historical_reads(catalog)
+    }
+
+    /// See [`Settings::user_name`].
+    pub(crate) fn user_name(&self, of_session: bool) -> Result<String, Error> {
+        crate::log::lock(&self.settings).user_name(of_session)
+    }
+
+    /// `set_config`. It is checked at once, because the rest of the statement can read the value.
+    fn set(&self, names: &Names, name: &str, value: Option<&str>, local: bool) -> Result<String, Error> {
         let mut settings = self.settings.lock().expect("no panic while the lock is held");
-        settings.set(name, Some(value), local)?;
+        settings.follow_roles(&names.snapshot.roles);
+        settings.set_checked(&names.snapshot.roles, name, value, local)?;
+        // If the statement fails, the session must overwrite this copy.
+        self.generation.store(u64::MAX, Ordering::Relaxed);
         let shown = settings.get(name)?;
         self.changes.lock().expect("no panic while the lock is held").push((
             name.to_string(),
-            value.to_string(),
+            value.map(str::to_owned),
             local,
         ));
         Ok(shown)
     }
 
     /// What set_config did since the last call.
-    pub fn take_changes(&self) -> Vec<(String, String, bool)> {
+    pub fn take_changes(&self) -> Vec<(String, Option<String>, bool)> {
         let mut changes = self.changes.lock().expect("no panic while the lock is held");
         if changes.is_empty() { Vec::new() } else { std::mem::take(&mut *changes) }
     }
@@ -248,6 +263,11 @@ impl VirtualTable for Computed {
     fn rows<'a>(&'a self, context: VirtualContext<'a>) -> BoxFuture<'a, Rows> {
         Box::pin(async move {
             let names = context.catalog.names().ok_or_else(|| Error::internal("there is no session"))?;
+            if (self.schema, self.name) == (tables::OWN, "wal") {
+                let session =
+                    context.catalog.session().ok_or_else(|| Error::internal("there is no session"))?;
+                session.require_historical_reads(&names.snapshot)?;
+            }
             let source = Source::new(self, context, names);
             let mut rows = builtin::rows(&source);
             for part in &self.parts {

@@ -73,10 +73,10 @@ pub(super) fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<Sessio
         })
         .collect();
     let (names, shared) = (names.clone(), shared.clone());
-    let call = move |a: &[Datum], cx: &EvalContext| {
+    let call = move |a: &[Datum], _: &EvalContext| {
         let (user, rest) = if with_user { (Some(&a[0]), &a[1..]) } else { (None, a) };
-        let who = user.map_or(Ok(names.role), |u| role(u, cx, &names, kind != Kind::Role))?;
-        let found = target(kind, rest, cx, &names, &shared)?;
+        let who = user.map_or(Ok(names.role), |u| role(u, &names, kind != Kind::Role))?;
+        let found = target(kind, rest, &names, &shared)?;
         let asked = rest.last().and_then(Datum::as_str).unwrap_or_default();
         let asked = asked.split(',').map(|p| privilege(p, privileges)).collect::<Result<Vec<_>, _>>()?;
         let holds = |found| asked.iter().any(|asked| holds(&names, who, kind, found, *asked));
@@ -87,10 +87,10 @@ pub(super) fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<Sessio
     Some(Found { function, session_bound: true })
 }
 
-fn role(user: &Datum, cx: &EvalContext, names: &Names, public: bool) -> Result<u32, Error> {
+fn role(user: &Datum, names: &Names, public: bool) -> Result<u32, Error> {
     match user.as_str() {
         Some("public") if public => Ok(PUBLIC),
-        Some(name) => names.snapshot.roles.oid(name, &cx.session.session_user),
+        Some(name) => names.role_oid(name),
         None => Ok(super::functions::oid(user)),
     }
 }
@@ -142,7 +142,7 @@ fn holds(
 fn target(
     kind: Kind,
     args: &[Datum],
-    cx: &EvalContext,
+
     names: &Names,
     shared: &Arc<SessionShared>,
 ) -> Result<Option<(u32, u32)>, Error> {
@@ -210,7 +210,7 @@ fn target(
         (Kind::Wrapper, Some(name)) => return Err(undefined("foreign-data wrapper", name)),
         (Kind::Server, Some(name)) => return Err(undefined("server", name)),
         (Kind::Parameter, _) => Some((0, 0)),
-        (Kind::Role, _) => Some((role(&args[0], cx, names, false)?, 0)),
+        (Kind::Role, _) => Some((role(&args[0], names, false)?, 0)),
         (Kind::Function | Kind::Language | Kind::Wrapper | Kind::Server, None) => None,
     })
 }

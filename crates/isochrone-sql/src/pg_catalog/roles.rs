@@ -18,12 +18,12 @@ impl Source<'_> {
 
     /// The name of a role.
     pub fn role_name(&self, role: u32) -> Option<&str> {
-        self.names.snapshot.roles.name(role, &self.context.eval.session.session_user)
+        self.names.role_name(role)
     }
 
     /// The privileges on an object (0) or one of its columns, unless they are the usual ones.
     pub fn acl(&self, oid: u32, column: u32) -> Option<Datum> {
-        self.names.snapshot.shown_acl(oid, column, &self.context.eval.session.session_user)
+        self.names.snapshot.shown_acl(oid, column, self.names.alias.as_deref())
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) fn pg_prepared_statements(s: &Source) -> Rows {
 pub(super) fn pg_stat_progress_copy(s: &Source) -> Rows {
     let count = |counter: &AtomicU64| counter.load(Relaxed) as i64;
     let rows = s.names.db.sessions().into_iter().filter_map(|e| {
-        let copy = e.copy.filter(|_| s.names.sees_sessions_of(&e.user))?;
+        let copy = e.copy.filter(|_| s.names.sees_sessions_of(e.role))?;
         Some(row!(s; pid: e.pid, datid: s.names.database_oid(&e.database), datname: &e.database, relid: copy.table,
             command: if copy.from { "COPY FROM" } else { "COPY TO" }, type: "PIPE", bytes_processed: count(&copy.bytes),
             bytes_total: 0i64, tuples_processed: count(&copy.rows), tuples_excluded: count(&copy.excluded)))

@@ -692,6 +692,7 @@ impl<'p, 'a> Planner<'p, 'a> {
 
     /// Makes expressions physical over a node, and gives the node the Apply that their subqueries need.
     pub fn attach(&mut self, mut node: Node, exprs: &mut [Expr]) -> Result<Node, Error> {
+        self.order_set_config(exprs);
         let mut items = Vec::new();
         let mut cols = node.cols.clone();
         for e in exprs.iter_mut() {
@@ -716,6 +717,7 @@ impl<'p, 'a> Planner<'p, 'a> {
 
     /// Makes expressions physical over a row with these columns, with the subqueries that they need.
     pub fn exprs(&mut self, mut exprs: Vec<Expr>, cols: &[ColId]) -> Result<Exprs, Error> {
+        self.order_set_config(&mut exprs);
         let mut cols = cols.to_vec();
         let mut items = Vec::new();
         for e in &mut exprs {

@@ -28,6 +28,7 @@ mod nulls;
 mod order;
 pub mod rel;
 mod semi;
+mod set_config;
 mod simplify;
 pub mod triggers;
 pub mod window;

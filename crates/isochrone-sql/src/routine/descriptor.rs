@@ -338,11 +338,9 @@ impl Names {
     pub fn declared_name(&self, ty: Declared) -> String {
         use isochrone_types::catalog::Catalog;
         match ty {
-            Declared::Type(ty) if ty.is_user_defined() => {
-                crate::catalog::types::SessionNames(self.clone(), String::new())
-                    .name(Type::Regtype, ty.oid())
-                    .unwrap_or_default()
-            }
+            Declared::Type(ty) if ty.is_user_defined() => crate::catalog::types::SessionNames(self.clone())
+                .name(Type::Regtype, ty.oid())
+                .unwrap_or_default(),
             Declared::Type(ty) => ty.base_sql_name(),
             _ => PSEUDO_TYPES.iter().find(|p| p.0 == ty).map_or("", |p| p.1).to_owned(),
         }

@@ -27,7 +27,7 @@ pub(crate) fn invoke<'a>(
     tables: Vec<Arc<Transition>>,
 ) -> BoxFuture<'a, Result<Datum, Error>> {
     Box::pin(Roomy::new(async move {
-        let entered = session.enter_routine(&call.routine)?;
+        let entered = session.enter_routine(call)?;
         let work = async {
             let program = session.nesting.programs.get(call, &session.routine_names(), session.settings())?;
             Frame { tables, ..Frame::new(Runner::Session(session), call, &program, arguments)? }.run().await

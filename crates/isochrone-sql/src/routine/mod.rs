@@ -104,6 +104,11 @@ impl Call {
         })
     }
 
+    /// The routine's owner in the catalog that its body comes from. It may have been dropped since.
+    pub(crate) fn owner(&self) -> u32 {
+        self.names.snapshot.owner(self.routine.oid)
+    }
+
     /// Is the result, or each member of the set, a row?
     pub fn gives_rows(&self) -> bool {
         self.fields.is_some() || self.result == Type::Record

@@ -118,8 +118,10 @@ impl State {
 pub struct SessionEntry {
     /// Its number, as clients see it.
     pub pid: i32,
-    /// User.
+    /// The name under which it logged in.
     pub user: String,
+    /// The role that logged in.
+    pub role: u32,
     /// Database.
     pub database: String,
     /// `application_name`.
@@ -181,6 +183,7 @@ pub struct IndexProgress {
 }
 
 struct Shown {
+    role: u32,
     copy: Weak<CopyProgress>,
     index: Weak<IndexProgress>,
     application: String,
@@ -233,6 +236,7 @@ impl Activity {
     ) -> Arc<Activity> {
         let now = since_2000(&*clock);
         let shown = Shown {
+            role: crate::catalog::roles::NOBODY,
             copy: Weak::new(),
             index: Weak::new(),
             application: String::new(),
@@ -279,6 +283,11 @@ impl Activity {
     /// How to break off its statement.
     pub fn cancel(&self) -> &Arc<CancelHandle> {
         &self.cancel
+    }
+
+    /// Records the role that logged in.
+    pub(super) fn set_role(&self, role: u32) {
+        self.shown().role = role;
     }
 
     /// `application_name` was set.
@@ -425,6 +434,7 @@ impl Activity {
         SessionEntry {
             pid: self.pid,
             user: self.user.clone(),
+            role: shown.role,
             database: self.database.clone(),
             application: shown.application.clone(),
             client: shown.client,

@@ -13,8 +13,7 @@ use super::Session;
 use super::run::Job;
 use super::utility::Statement;
 use crate::catalog::grants::Kind;
-use crate::catalog::permissions::denied;
-use crate::catalog::roles::SUPERUSER;
+use crate::catalog::roles::{NOBODY, SUPERUSER};
 use crate::ddl::access::Access;
 use crate::ddl::{RelationChange, TableChange};
 use crate::settings::Definer;
@@ -118,6 +117,7 @@ impl Session {
             Box::pin(self.db.settle()).await?;
         }
         if statement.needs_catalog() {
+            self.follow_roles();
             self.txn.as_ref().map_or(Ok(()), |txn| txn.ddl.check_current(&self.db))?;
         }
         if is_ordinary(statement) {
@@ -139,45 +139,12 @@ impl Session {
         }
     }
 
-    /// Before a client changes a setting. Another user has no role set.
-    pub(super) fn before_set(&mut self, name: &str, value: Option<&str>, local: bool) -> Result<(), Error> {
-        self.names().require_setting(name)?;
-        self.admit_role(name, value)?;
-        if name.eq_ignore_ascii_case("session_authorization") {
-            self.settings.set("role", Some("none"), local)
-        } else {
-            Ok(())
+    /// Updates `current_user`, `session_user` and `$user` after a role was renamed or dropped.
+    pub(super) fn follow_roles(&mut self) {
+        if self.settings.follow_roles(&self.snapshot().roles) {
+            self.settings_changed();
+            self.share_names();
         }
-    }
-
-    /// If the setting names a role: 22023 when there is none, 42501 when the session may not take it.
-    pub(super) fn admit_role(&mut self, setting: &str, value: Option<&str>) -> Result<(), Error> {
-        let user = setting.eq_ignore_ascii_case("session_authorization");
-        if !user && !setting.eq_ignore_ascii_case("role") {
-            return Ok(());
-        }
-        if self.settings.definer().is_some() {
-            return Err(denied(format!(
-                "cannot set parameter \"{setting}\" within security-definer function"
-            )));
-        }
-        let Some(name) = value.filter(|name| user || *name != "none") else { return Ok(()) };
-        let roles = self.snapshot().roles.clone();
-        let role = match roles.iter().find(|role| role.name == name) {
-            _ if name == self.activity.entry().user => self.login,
-            Some(role) => role.oid,
-            None => return Err(Error::invalid_parameter(format!("role \"{name}\" does not exist"))),
-        };
-        let allowed = if user {
-            role == self.login || roles.is_superuser(self.login)
-        } else {
-            roles.is_member(self.settings.session_role(), role)
-        };
-        if !allowed {
-            return Err(denied(format!("permission denied to set {} \"{name}\"", setting.replace('_', " "))));
-        }
-        self.settings.admit(name, role);
-        Ok(())
     }
 
     /// Keeps the setting `is_superuser`.
@@ -198,13 +165,12 @@ impl Session {
         }
     }
 
-    /// AU2: the owner of this object is the current role, until [`Session::set_definer`], a rollback to a savepoint, or the
+    /// AU2: the owner of this table is the current role, until [`Session::set_definer`], a rollback to a savepoint, or the
     /// client's next statement. Gives what to set then.
     pub(crate) fn act_as_owner(&mut self, oid: u32) -> Definer {
-        let outer = self.settings.definer().clone();
-        let (catalog, user) = (self.snapshot(), self.activity.entry().user);
-        let owner = catalog.owner(oid);
-        self.set_definer(Some((owner, catalog.roles.name(owner, &user).unwrap_or_default().to_owned())));
+        let (outer, catalog) = (*self.settings.definer(), self.snapshot());
+        // A dropped object has no recorded owner, and would count as the superuser's.
+        self.set_definer(Some(catalog.table_by_oid(oid).map_or(NOBODY, |_| catalog.owner(oid))));
         outer
     }
 

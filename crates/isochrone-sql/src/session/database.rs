@@ -259,7 +259,7 @@ impl Database {
         })?;
         let database = InDatabase { oid, name: database.into() };
         // From the weakest to the strongest. Those of the first database are stored apart.
-        let (role, all) = (root.roles.of_user(user), crate::catalog::roles::PUBLIC);
+        let (role, all) = (root.roles.at_login(user)?, crate::catalog::roles::PUBLIC);
         let stronger =
             [(all, oid), (role, 0), (role, oid)].map(|(role, database)| root.roles.settings(role, database));
         let first = defaults.into_iter().filter(|_| oid == root.database);
@@ -281,6 +281,7 @@ impl Database {
         let cancel = Arc::new(CancelHandle::default());
         let (clock, memory) = (self.env.clock.clone(), self.env.memory.clone());
         let activity = Activity::new(pid, user, &database.name, clock, cancel.clone(), memory);
+        activity.set_role(role);
         self.sessions.lock().expect("no panic while the lock is held").insert(pid, activity.clone());
         let mut session = Session::new(self.clone(), pid, (user, role), database, cancel, activity);
         session.settings_changed();

@@ -78,6 +78,8 @@ pub struct Internal {
     pub(super) info: SessionInfo,
     /// Oids of `session_user` and `current_user`.
     pub(crate) roles: [u32; 2],
+    /// See [`Names::alias`].
+    pub(crate) alias: Option<Arc<str>>,
     pub(super) sequences: Arc<SessionSequences>,
 }
 
@@ -101,6 +103,7 @@ impl Session {
         text: &str,
         declared: &[Option<Type>],
     ) -> Result<(PlanRef, bool), Error> {
+        self.follow_roles();
         self.share_names();
         let view = SessionView::new(self.names(), self.shared.clone())
             .within(self.nesting.variables.clone(), self.settings.is_replica())
@@ -218,6 +221,9 @@ impl Session {
         let view = self.view();
         let snapshot = view.snapshot();
         let lock_wait = self.settings.lock_timeout().unwrap_or(isochrone_txn::kv::LOCK_WAIT_MAX);
+        if self.transaction().fixed {
+            self.settings.require_historical_reads(snapshot)?;
+        }
         let txn = self.transaction();
         if txn.read_only && planned.writes.is_some() {
             return Err(Error::new(
@@ -455,7 +461,7 @@ impl Session {
     /// set_config may have been called.
     pub(super) fn after_query(&mut self) -> Result<(), Error> {
         for (name, value, local) in self.shared.take_changes() {
-            self.set_to(&name, Some(&value), local)?;
+            self.set_to(&name, value.as_deref(), local)?;
         }
         Ok(())
     }

@@ -104,6 +104,7 @@ impl Database {
         });
         let mut session = self.connect("root", &name).await?;
         for (name, value) in [
+            ("session_authorization", "root"),
             ("role", "none"),
             ("search_path", "pg_catalog"),
             ("client_encoding", "UTF8"),

@@ -172,8 +172,7 @@ impl Session {
         activity: Arc<Activity>,
     ) -> Session {
         let mut settings = Settings::default();
-        settings.admit(user, login);
-        settings.set_fixed("session_authorization", user);
+        settings.log_in(user, login);
         settings.set_interrupt(cancel.interrupt());
         settings.set_memory(db.env().memory.clone());
         let info = SessionInfo {
@@ -292,7 +291,7 @@ impl Session {
 
     /// A default of the session: RESET goes back to it.
     pub fn set_initial(&mut self, name: &str, value: &str) -> Result<(), Error> {
-        self.admit_role(name, Some(value))?;
+        self.settings.admit_role(&self.snapshot().roles, name, Some(value))?;
         self.settings.set_initial(name, value)?;
         self.settings_changed();
         Ok(())
@@ -325,6 +324,7 @@ impl Session {
 
     /// After any change of settings: what depends on them.
     fn settings_changed(&mut self) {
+        self.settings.follow_roles(&self.snapshot().roles);
         self.report_superuser();
         self.shared.set_settings(&self.settings);
         [self.info.session_user, self.info.current_user] = self.settings.users();
@@ -366,12 +366,13 @@ impl Session {
             path: self.settings.path().clone(),
             role: self.settings.role(),
             origin: None,
+            alias: self.settings.alias(),
         }
     }
 
     /// Lets text forms (`regclass`, enums) see the catalog as the session has it now.
     fn share_names(&self) {
-        let names = || crate::catalog::types::SessionNames(self.names(), self.info.session_user.clone());
+        let names = || crate::catalog::types::SessionNames(self.names());
         self.settings.eval().catalog.set((self.stamp(), self.settings.fingerprint()), names);
     }
 
@@ -383,6 +384,7 @@ impl Session {
         match &self.view {
             Some(view) if view.version() == stamp => view.clone(),
             _ => {
+                self.follow_roles();
                 let names = self.names();
                 self.sequences.set_catalog(&names.snapshot);
                 self.info.current_schema =

@@ -25,7 +25,7 @@ use crate::plan::Plan;
 use crate::plan::expr::Expr;
 use crate::references::Deferred;
 use crate::routine::variables::Variables;
-use crate::routine::{Answer, DEEP_PLANS_MAX, DEPTH_MAX, Programs, Routine, invoke, too_deep};
+use crate::routine::{Answer, Call, DEEP_PLANS_MAX, DEPTH_MAX, Programs, invoke, too_deep};
 use crate::stack::{Depth, Tree};
 
 /// The savepoint of a block with handlers. No user's has this name.
@@ -120,16 +120,17 @@ impl Session {
         self.nesting.steps == 0 || self.settings.eval().interrupt.is_due()
     }
 
-    pub(crate) fn enter_routine(&mut self, routine: &Routine) -> Result<Entered, Error> {
+    pub(crate) fn enter_routine(&mut self, call: &Call) -> Result<Entered, Error> {
+        let routine = &call.routine;
         if self.nesting.depth == DEPTH_MAX || self.nesting.dry_run {
             return Err(too_deep());
         }
         self.settings.eval().interrupt.check()?;
         self.transaction();
         self.after_query()?;
-        let (mut settings, definer) = (Vec::new(), self.settings.definer().clone());
+        let (mut settings, definer) = (Vec::new(), *self.settings.definer());
         if routine.definer {
-            self.act_as_owner(routine.oid);
+            self.set_definer(Some(call.owner()));
         }
         for (name, value) in &routine.config {
             let old = self.settings.get_opt(name);

@@ -31,7 +31,8 @@ impl Session {
             if let Made::Routine(Some(made)) = self.with_ddl(Job::Routine(statement, &settings)).await?
                 && !self.is_off("check_function_bodies")
             {
-                let (call, entered) = (call(self, &made)?, self.enter_routine(&made)?);
+                let call = call(self, &made)?;
+                let entered = self.enter_routine(&call)?;
                 return routine::validate(self, &call).and(self.leave_routine(entered));
             }
             Ok(())

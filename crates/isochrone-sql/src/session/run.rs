@@ -326,10 +326,7 @@ impl Session {
             Statement::Reset(name) => {
                 match name {
                     None => self.settings.reset_all(),
-                    Some(name) => {
-                        self.before_set(name, None, false)?;
-                        self.settings.set(name, None, false)?;
-                    }
+                    Some(name) => self.settings.set_checked(&self.snapshot().roles, name, None, false)?,
                 }
                 self.settings_changed();
                 tag("RESET")
@@ -560,8 +557,7 @@ impl Session {
     /// SET and set_config().
     pub(super) fn set_to(&mut self, name: &str, value: Option<&str>, local: bool) -> Result<(), Error> {
         let Some(before) = self.characteristics().get(name) else {
-            self.before_set(name, value, local)?;
-            self.settings.set(name, value, local)?;
+            self.settings.set_checked(&self.snapshot().roles, name, value, local)?;
             self.settings_changed();
             return Ok(());
         };
@@ -721,6 +717,7 @@ impl Session {
             shared,
             info: self.info.clone(),
             roles: [self.settings.session_role(), self.settings.role()],
+            alias: self.settings.alias(),
             sequences: self.sequences.clone(),
         };
         let txn = self.txn.as_mut().expect("it was just begun");

@@ -277,6 +277,10 @@ impl Session {
         if freshness == Freshness::Strong || !may || (in_block && self.block.deferrable) {
             return Ok(());
         }
+        if self.settings.require_historical_reads(&self.snapshot()).is_err() {
+            // A read of the present meets every bound on staleness.
+            return Ok(());
+        }
         let since = match freshness {
             Freshness::Bounded(by) => self.db.store().now().minus_micros(by.as_micros() as u64),
             Freshness::Strong | Freshness::Any => Timestamp::MIN,
@@ -435,6 +439,7 @@ impl Session {
                     "AS OF SYSTEM TIME must be set before any query",
                 ));
             }
+            self.settings.require_historical_reads(&self.snapshot())?;
             let (AsOf::Exact(moment) | AsOf::Since(moment)) = as_of;
             self.block.as_of = Some((as_of, moment.resolve(self.db.store().now())?));
             self.set_block_modes(self.modes.0, true);
@@ -646,6 +651,7 @@ impl Session {
 
     /// X3: a statement failed with this error.
     pub(super) fn failed(&mut self, e: &Error) {
+        self.shared.take_changes();
         self.copy = None;
         // A3: there is nothing to come back to.
         if self.claims.check().is_err() {

@@ -21,7 +21,7 @@ use super::{DdlContext, schema};
 use crate::catalog::Name;
 use crate::catalog::defaults::Change;
 use crate::catalog::grants::Kind;
-use crate::catalog::roles::{PUBLIC, SUPERUSER};
+use crate::catalog::roles::PUBLIC;
 
 /// A role as a statement names it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -177,12 +177,7 @@ impl DdlContext<'_> {
         self.settings.interrupt.check()?;
         let (root, [session, current]) = (self.root(), self.query.roles);
         let oid = match role {
-            Role::Named(name) => {
-                return root.roles.oid(
-                    name,
-                    if session == SUPERUSER { &self.query.session().session_user } else { "root" },
-                );
-            }
+            Role::Named(name) => return root.roles.oid(name, self.query.alias.as_deref()),
             Role::Current => current,
             Role::Session => session,
         };

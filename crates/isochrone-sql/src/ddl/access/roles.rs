@@ -12,6 +12,7 @@ use crate::catalog::store::FIRST_USER_OID;
 use crate::catalog::{codec, store};
 use crate::ddl::DdlContext;
 use crate::session::kv_error;
+use crate::settings::HISTORICAL_READS;
 
 /// Every gateway keeps all roles in memory. More of them, or more bytes in one, are 54000.
 const ROLES_MAX: usize = 10_000;
@@ -64,7 +65,7 @@ fn check_unreserved(name: &str) -> Result<(), Error> {
 
 fn check_free(ctx: &DdlContext<'_>, name: &str) -> Result<(), Error> {
     check_unreserved(name)?;
-    if ctx.root().roles.oid(name, &ctx.query.session().session_user).is_ok() {
+    if ctx.names().role_oid(name).is_ok() {
         return Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("role \"{name}\" already exists")));
     }
     Ok(())
@@ -215,6 +216,13 @@ pub(super) async fn set(
             names.require_attribute("superuser", "reset all settings")?
         }
         Change::ResetAll => {}
+    }
+    // Nodes of an older release would ignore the setting, and let the role reset it.
+    if matches!(change, Change::Set(name, _) if name.eq_ignore_ascii_case(HISTORICAL_READS))
+        && !ctx.store().has_version(isochrone_base::version::GUARDS)
+    {
+        let message = format!("{HISTORICAL_READS} has to wait until the upgrade of the cluster is finished");
+        return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
     }
     if (oid, database) == (PUBLIC, FIRST_DATABASE) {
         ctx.keep_overlay();
