@@ -162,8 +162,10 @@ pub(crate) async fn call(
             return consumer?.drop_slot(text(&args[0])?, false).await.map(|()| "".into());
         }
         "pg_replication_slot_advance" => {
-            let ((mut slot, _claim), to) =
-                (consumer?.acquire_slot(text(&args[0])?).await?, lsn_or_end(names, &args[1]).await?);
+            let ((mut slot, _claim), to) = (
+                consumer?.acquire_slot(text(&args[0])?, "advance").await?,
+                lsn_or_end(names, &args[1]).await?,
+            );
             if to < slot.position {
                 let [to, least] = [to, slot.position].map(super::lsn_text);
                 let message = format!("cannot advance replication slot to {to}, minimum is {least}");

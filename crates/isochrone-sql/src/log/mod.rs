@@ -111,6 +111,10 @@ impl Consumer {
         Ok(Consumer { names, shared, settings: settings.clone() })
     }
 
+    fn audit(&self, event: &str, fields: &[(&str, &str)]) {
+        self.names.db.audit(self.shared.pid, self.names.role, event, fields);
+    }
+
     /// Checks the role against the current catalog. A stream does so before it sends what it has read.
     async fn check_access(&self) -> Result<(), Error> {
         let Names { db, snapshot, role, .. } = &self.names;
@@ -146,6 +150,7 @@ impl Consumer {
 
     /// Reads what was committed above `after` in these tables, or in all if none is named.
     pub async fn read(&self, after: Timestamp, tables: &[&str]) -> Result<Reader, Error> {
+        self.audit("changes", &[("after", &after.to_string()), ("tables", &tables.join(","))]);
         let oid = |name: &&str| match self.names.get(&Name::parse(name)?)? {
             Found::Stored(Object::Table(oid))
                 if self.names.snapshot.table_by_oid(oid).is_some_and(|e| e.table.is_logged()) =>

@@ -68,7 +68,7 @@ impl Decoding {
         from: Timestamp,
         options: &Options,
     ) -> Result<Decoding, Error> {
-        let (slot, claim) = consumer.acquire_slot(slot).await?;
+        let (slot, claim) = consumer.acquire_slot(slot, "read").await?;
         let position = slot.position.max(from);
         if from > consumer.names.db.store().now()
             && from.prev() > super::settled_now(&consumer.names.db).await?

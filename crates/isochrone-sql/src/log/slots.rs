@@ -157,7 +157,9 @@ impl Slot {
 }
 
 impl Consumer {
-    async fn claim_slot(&self, name: &str, wait: bool) -> Result<Arc<Claim>, Error> {
+    /// Every use of a slot begins here. `action` names it in the audit log.
+    async fn claim_slot(&self, name: &str, action: &str, wait: bool) -> Result<Arc<Claim>, Error> {
+        self.audit("slot", &[("action", action), ("slot", name)]);
         self.shared.log.acted.store(true, Relaxed);
         let legal = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_';
         if !(1..=crate::ddl::IDENTIFIER_BYTES_MAX).contains(&name.len()) || !name.bytes().all(legal) {
@@ -203,7 +205,7 @@ impl Consumer {
             || Error::new(SqlState::DUPLICATE_OBJECT, format!("replication slot \"{name}\" already exists"));
         plugin::check_name(plugin)?;
         let claim = self
-            .claim_slot(name, false)
+            .claim_slot(name, "create", false)
             .await
             .map_err(|e| if e.sqlstate == SqlState::OBJECT_IN_USE { exists() } else { e })?;
         if self.claimed_slot(name).await?.is_some() {
@@ -239,8 +241,8 @@ impl Consumer {
     }
 
     /// A slot of the session's database, and the claim to it.
-    pub(super) async fn acquire_slot(&self, name: &str) -> Result<(Slot, Arc<Claim>), Error> {
-        let claim = self.claim_slot(name, false).await?;
+    pub(super) async fn acquire_slot(&self, name: &str, action: &str) -> Result<(Slot, Arc<Claim>), Error> {
+        let claim = self.claim_slot(name, action, false).await?;
         let slot = self.claimed_slot(name).await?.ok_or_else(|| missing(name))?;
         if slot.database != self.names.snapshot.database {
             let message = format!("replication slot \"{name}\" was not created in this database");
@@ -251,7 +253,7 @@ impl Consumer {
 
     /// `wait`: for whoever uses it.
     pub(crate) async fn drop_slot(&self, name: &str, wait: bool) -> Result<(), Error> {
-        let _claim = self.claim_slot(name, wait).await?;
+        let _claim = self.claim_slot(name, "drop", wait).await?;
         self.claimed_slot(name).await?.ok_or_else(|| missing(name))?.remove(&**self.names.db.store()).await?;
         lock(&self.shared.log.temporary_slots).remove(name);
         Ok(())

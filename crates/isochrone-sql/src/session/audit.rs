@@ -1,13 +1,14 @@
 //! What sessions tell the audit log: a statement before it runs, and then if it fails.
 //!
-//! Neither the log nor other sessions see the strings of a statement that may hold a password.
+//! Neither the log nor other sessions see a statement's secrets ([`super::redact`]).
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use isochrone_types::{Error, SqlState};
 
-use super::{Database, Session, script};
+use super::redact::redacted;
+use super::{Database, Session};
 
 /// Of a statement in one event. The rest follows in further ones.
 const PART_BYTES_MAX: usize = 8 << 10;
@@ -15,38 +16,27 @@ const PART_BYTES_MAX: usize = 8 << 10;
 /// Takes an event and its fields.
 pub type Audit = Arc<dyn Fn(&str, &[(&str, &str)]) + Send + Sync>;
 
-/// The text, without its strings if it is no query and has one of the words that come with secrets.
-fn redacted(text: &str) -> Cow<'_, str> {
-    let has =
-        |word: &str| text.as_bytes().windows(word.len()).any(|w| w.eq_ignore_ascii_case(word.as_bytes()));
-    if script::is_query(text) || !["password", "passphrase", "s3:", "subscription"].into_iter().any(has) {
-        return text.into();
-    }
-    let shown = script::tokens(text).map(|token| match token {
-        [b'\'' | b'$', _, ..] | [_, b'\'', ..] => "'***'".into(),
-        _ => String::from_utf8_lossy(token),
-    });
-    shown.collect::<String>().into()
-}
-
 impl Database {
     /// Where events go from now on. Once.
     pub fn set_audit(&self, audit: Audit) {
         let _second = self.audit.set(audit);
     }
+
+    /// Logs an event of a session that acts as `role`.
+    pub(crate) fn audit(&self, pid: i32, role: u32, event: &str, fields: &[(&str, &str)]) {
+        let Some(audit) = self.audit.get() else { return };
+        let session = self.session(pid).map(|session| session.entry());
+        let (user, database) = session.map(|entry| (entry.user, entry.database)).unwrap_or_default();
+        let role =
+            self.catalog().current().roles.name(role, None).map_or_else(|| role.to_string(), str::to_owned);
+        let who = [("session", &*pid.to_string()), ("user", &user), ("role", &role), ("database", &database)];
+        audit(event, &[&who, fields].concat());
+    }
 }
 
 impl Session {
-    fn audit(&self, event: &str, fields: &[(&str, &str)]) {
-        let Some(audit) = self.db.audit.get() else { return };
-        let (pid, user) = (self.pid.to_string(), self.activity.entry().user);
-        let who = [
-            ("session", &*pid),
-            ("user", &user),
-            ("role", &self.info.current_user),
-            ("database", &self.database.name),
-        ];
-        audit(event, &[&who, fields].concat());
+    pub(super) fn audit(&self, event: &str, fields: &[(&str, &str)]) {
+        self.db.audit(self.pid, self.settings.role(), event, fields);
     }
 
     pub(super) fn audit_statement(&mut self, event: &str, text: &str) {
@@ -80,7 +70,7 @@ impl Session {
     pub(super) fn audit_failure(&self, error: &Error) {
         if error.sqlstate == SqlState::INSUFFICIENT_PRIVILEGE {
             self.audit("denied", &[("reason", &error.message)]);
-        } else if self.audited {
+        } else if self.audited || self.shared.log.acted.load(std::sync::atomic::Ordering::Relaxed) {
             self.audit("failed", &[("sqlstate", error.sqlstate.code())]);
         }
     }

@@ -104,6 +104,7 @@ impl Session {
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
         }
         if self.settings.alias().is_some() {
+            self.audit("unknown_user", &[]);
             tracing::warn!(
                 ?user,
                 session = self.pid,

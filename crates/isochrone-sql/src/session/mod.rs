@@ -38,6 +38,7 @@ mod plans;
 mod policies;
 mod portal;
 mod prepared;
+mod redact;
 mod roles;
 mod routines;
 mod run;

@@ -113,6 +113,9 @@ impl Session {
     }
 
     fn fail_with(&mut self, e: Error) -> Error {
+        if e.sqlstate == SqlState::INSUFFICIENT_PRIVILEGE {
+            self.audit_failure(&e);
+        }
         self.failed(&e);
         self.cancel.explain(e)
     }

@@ -208,10 +208,10 @@ impl Attempt {
         let (kv, job) = (&**self.db.store(), &self.job);
         let consumer = self.db.own_session(self.manifest().await?.database).await?.consumer()?;
         let name = format!("backup_{:016x}", job.archive);
-        let (mut slot, _claim) = match consumer.acquire_slot(&name).await {
+        let (mut slot, _claim) = match consumer.acquire_slot(&name, "advance").await {
             Err(e) if e.sqlstate == SqlState::UNDEFINED_OBJECT => {
                 consumer.create_slot(&name, "test_decoding", false).await?;
-                consumer.acquire_slot(&name).await?
+                consumer.acquire_slot(&name, "advance").await?
             }
             slot => slot?,
         };

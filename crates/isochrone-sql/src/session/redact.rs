@@ -1,0 +1,166 @@
+//! Hides the secrets in a statement's text, for the audit log and `pg_stat_activity`.
+//!
+//! Only string literals are hidden: those after `PASSWORD`, a passphrase option or `CONNECTION`, connection
+//! strings with a password, and the credentials of URLs. Other literals may be code, such as the body of a
+//! DO block, and are searched in the same way. Where code builds a `PASSWORD` clause from parts, any of its
+//! values may be the secret, so they are all hidden.
+
+use std::borrow::Cow;
+
+use super::script;
+
+const HIDDEN: &str = "***";
+/// Levels of literals within literals that are searched. A deeper one that mentions a secret is hidden.
+const DEPTH_MAX: usize = 8;
+
+/// The statement without its secrets. Queries have no clause for one, and stay as they are.
+pub(super) fn redacted(text: &str) -> Cow<'_, str> {
+    if script::is_query(text) || !may_have_secret(text) { text.into() } else { code(text, 0).into() }
+}
+
+fn contains(text: &str, word: &str) -> bool {
+    text.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
+}
+
+fn may_have_secret(text: &str) -> bool {
+    ["pass", "connection", "s3:", "://"].into_iter().any(|word| contains(text, word))
+}
+
+fn is_one_of(token: &str, words: &[&str]) -> bool {
+    words.iter().any(|word| token.eq_ignore_ascii_case(word))
+}
+
+fn names_secret(word: &str) -> bool {
+    contains(word, "password") || contains(word, "passphrase") || is_one_of(word, &["connection"])
+}
+
+fn tokens(text: &str) -> impl Iterator<Item = &str> {
+    script::tokens(text).map(|token| str::from_utf8(token).unwrap_or(HIDDEN))
+}
+
+/// Whether a token can stand between a keyword and its literal, as in `PASSWORD U&'..'`.
+fn is_filler(token: &str) -> bool {
+    token.trim().is_empty()
+        || token.starts_with("--")
+        || token.starts_with("/*")
+        || is_one_of(token, &["=", ":", ">", "to", "u", "&", "n", "constant", "text", "varchar"])
+}
+
+/// The delimiter and the value of a string literal.
+fn literal(token: &str) -> Option<(&str, Cow<'_, str>)> {
+    if let Some(rest) = token.strip_prefix('$') {
+        let (tag, rest) = token.split_at(rest.find('$')? + 2);
+        return Some((tag, rest.strip_suffix(tag).unwrap_or(rest).into()));
+    }
+    let escaped = token.strip_prefix(['e', 'E']);
+    let (mut chars, mut value) = (escaped.unwrap_or(token).strip_prefix('\'')?.chars(), String::new());
+    while let Some(c) = chars.next() {
+        match c {
+            '\'' => value.extend(chars.next()),
+            '\\' if escaped.is_some() => match chars.next() {
+                Some('n' | 'r') => value.push('\n'),
+                Some('t') => value.push('\t'),
+                Some(c @ ('\'' | '\\')) => value.push(c),
+                other => value.extend(['\\'].into_iter().chain(other)),
+            },
+            c => value.push(c),
+        }
+    }
+    Some(("'", value.into()))
+}
+
+/// Whether a secret is to be put into this text, by `format` or by concatenation.
+fn is_template(text: &str) -> bool {
+    let (mut expects_secret, mut has_gap) = (false, false);
+    for token in tokens(text) {
+        if expects_secret && (token == "%" || token == "'" || token.starts_with("'%")) {
+            return true;
+        }
+        has_gap = is_filler(token);
+        if !has_gap {
+            expects_secret = literal(token).is_none() && names_secret(token);
+        }
+    }
+    expects_secret && (has_gap || is_one_of(&script::first_word(text), &["alter", "create"]))
+}
+
+fn code(text: &str, depth: usize) -> String {
+    let builds_secret = tokens(text).filter_map(literal).any(|(_, value)| is_template(&value));
+    let (mut shown, mut previous) = (String::new(), "");
+    for token in tokens(text) {
+        let Some((delimiter, value)) = literal(token) else {
+            shown.push_str(token);
+            if !is_filler(token) {
+                previous = token;
+            }
+            continue;
+        };
+        let is_code = || {
+            is_one_of(previous, &["do", "as", "execute"])
+                || is_template(&value)
+                || script::is_query(value.trim_start()) && value.split_whitespace().nth(2).is_some()
+        };
+        if names_secret(previous) || builds_secret && !is_code() {
+            shown.extend(["'", HIDDEN, "'"]);
+            continue;
+        }
+        match within_literal(&value, depth) {
+            same if same == value => shown.push_str(token),
+            changed if delimiter == "'" => shown.extend(["'", &changed.replace('\'', "''"), "'"]),
+            changed => shown.extend([delimiter, &changed, delimiter]),
+        }
+    }
+    shown
+}
+
+fn within_literal(value: &str, depth: usize) -> Cow<'_, str> {
+    if !may_have_secret(value) {
+        return value.into();
+    }
+    // No statement begins with `word:` or `word=`, as URLs and connection strings do.
+    let rest = value.trim_start().trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
+    match rest.trim_start().chars().next() {
+        Some(':') if value.contains('@') => HIDDEN.into(),
+        Some(':') => {
+            value.split_once('?').map_or(value.into(), |(place, _)| format!("{place}?{HIDDEN}").into())
+        }
+        Some('=') if contains(value, "password") => HIDDEN.into(),
+        _ if depth == DEPTH_MAX => HIDDEN.into(),
+        _ => code(value, depth + 1).into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_secrets_are_hidden() {
+        for text in [
+            "create user a password /* b */ 'SECRET' valid until '2030-01-01'",
+            "alter role a PASSWORD U&'SECRET'\n'SECRET'",
+            "set app.db_password to 'SECRET'",
+            "create subscription s connection 'SECRET' publication p with (slot_name = 'x')",
+            "backup into 's3://bucket/path?SECRET' with encryption_passphrase = 'SECRET'",
+            "do /* password */ $$ begin delete from subscriptions where plan = 'é'; end $$",
+            "do $a$ begin alter role a password 'SECRET'; delete from t where k = 'x'; end $a$",
+            "do 'begin execute ''alter role a password ''''SECRET''''''; end'",
+            "do $$ begin execute format('alter role a password %L', 'SECRET'); end $$",
+            "do $$ declare p text := 'SECRET'; begin execute 'alter role a password ' || p; end $$",
+            "do $$ begin perform 'password %L'; execute ('delete from t'); end $$",
+        ] {
+            assert_eq!(redacted(text), text.replace("SECRET", HIDDEN));
+        }
+        for text in [
+            "alter role a password $x$SECRET$x$",
+            r"do e'begin alter role a\npassword\t\'SECRET\'; end'",
+            "do $$ declare password constant text := 'SECRET'; begin end $$",
+            "do $$ begin execute 'alter role a password' || quote_literal('SECRET'); end $$",
+            "do $$ begin perform f('host=h password=SECRET', 'postgres://a:SECRET@h/d'); end $$",
+            "alter role a password 'SECRET",
+            &(0..50).fold("password 'SECRET'".to_owned(), |text, n| format!("do $a{n}${text}$a{n}$")),
+        ] {
+            assert!(!redacted(text).contains("SECRET"), "{text}");
+        }
+    }
+}
