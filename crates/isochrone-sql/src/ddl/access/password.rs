@@ -4,6 +4,8 @@ use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
 use hmac::{Hmac, KeyInit, Mac};
 use isochrone_types::{Error, SqlState};
 use sha2::{Digest, Sha256};
+use stringprep::tables;
+use unicode_normalization::UnicodeNormalization;
 
 const ITERATIONS: u32 = 4_096;
 /// Rounds that the server itself computes for a login.
@@ -66,9 +68,16 @@ impl Verifier {
 
     /// Is this the password? Takes milliseconds. False for a verifier of more than 100,000 rounds.
     pub fn check_password(&self, password: &str) -> bool {
-        password.len() <= BYTES_MAX
-            && self.iterations <= ITERATIONS_MAX
-            && self.is_client_key(hmac(&salted(password, &self.salt, self.iterations), b"Client Key"))
+        if password.len() > BYTES_MAX || self.iterations > ITERATIONS_MAX {
+            return false;
+        }
+        // Some drivers, and earlier releases, make verifiers with the RFC's order of the steps.
+        let forms = [saslprep(password), stringprep::saslprep(password).ok().map(String::from)];
+        let mut forms = Vec::from_iter(forms.iter().map(|form| form.as_deref().unwrap_or(password)));
+        forms.dedup();
+        forms
+            .iter()
+            .any(|form| self.is_client_key(hmac(&salted(form, &self.salt, self.iterations), b"Client Key")))
     }
 }
 
@@ -80,8 +89,33 @@ fn is_hashed(text: &str) -> bool {
             .is_some_and(|hex| hex.len() == 32 && hex.bytes().all(|b| b.is_ascii_hexdigit()))
 }
 
+/// SASLprep (RFC 4013) as libpq applies it: the checks come before normalization, not after it.
+/// `None`: the password is hashed as it is.
+fn saslprep(password: &str) -> Option<String> {
+    const PROHIBITED: [fn(char) -> bool; 9] = [
+        tables::ascii_control_character,
+        tables::non_ascii_control_character,
+        tables::private_use,
+        tables::non_character_code_point,
+        tables::inappropriate_for_plain_text,
+        tables::inappropriate_for_canonical_representation,
+        tables::change_display_properties_or_deprecated,
+        tables::tagging_character,
+        tables::unassigned_code_point,
+    ];
+    let mut mapped = password.replace(tables::non_ascii_space_character, " ");
+    mapped.retain(|c| !tables::commonly_mapped_to_nothing(c));
+    let right_to_left = tables::bidi_r_or_al;
+    let has_one_direction = !mapped.contains(right_to_left)
+        || mapped.starts_with(right_to_left)
+            && mapped.ends_with(right_to_left)
+            && !mapped.contains(tables::bidi_l);
+    let is_allowed =
+        !mapped.is_empty() && has_one_direction && !PROHIBITED.iter().any(|class| mapped.contains(class));
+    is_allowed.then(|| mapped.nfkc().collect())
+}
+
 fn salted(password: &str, salt: &[u8], iterations: u32) -> [u8; 32] {
-    let password = stringprep::saslprep(password).unwrap_or(password.into());
     pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(password.as_bytes(), salt, iterations)
 }
 
@@ -95,7 +129,7 @@ pub(super) fn verifier(password: &str, salt: &[u8]) -> Result<String, Error> {
     if is_hashed(password) {
         return Ok(password.to_owned());
     }
-    let salted = salted(password, salt, ITERATIONS);
+    let salted = salted(saslprep(password).as_deref().unwrap_or(password), salt, ITERATIONS);
     let (stored, server) = (Sha256::digest(hmac(&salted, b"Client Key")), hmac(&salted, b"Server Key"));
     Ok(format!(
         "SCRAM-SHA-256${ITERATIONS}:{}${}:{}",
@@ -108,6 +142,17 @@ pub(super) fn verifier(password: &str, salt: &[u8]) -> Result<String, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn saslprep_checks_a_password_before_it_normalizes() {
+        for raw in ["x\u{1f21a}", "x\u{32ff}", "\u{ad}", "a\u{340}", "\u{5d0}\u{a0}a"] {
+            assert_eq!(saslprep(raw), None, "{raw:?}");
+        }
+        for (given, hashed) in [("a\u{308}", "ä"), ("a\u{ad}\u{a0}b", "a b"), ("\u{fb1d}", "\u{5d9}\u{5b4}")]
+        {
+            assert_eq!(saslprep(given).as_deref(), Some(hashed));
+        }
+    }
 
     #[test]
     fn a_verifier_is_the_one_that_postgresql_stores() {
