@@ -28,6 +28,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 
+use crate::http_login::HttpLogin;
 use crate::http_origin::{self, Host};
 
 /// Routes that show no rows and change nothing.
@@ -97,13 +98,17 @@ impl HttpAccess {
             && (monitoring || !http_origin::is_cross_site(request))
     }
 
-    async fn check(&self, client: &Client, request: &Parts) -> Result<(), (StatusCode, String)> {
+    async fn check(
+        &self,
+        client: &Client,
+        request: &Parts,
+    ) -> Result<Option<HttpLogin>, (StatusCode, String)> {
         let (path, Origin { local, trusted }) = (request.uri.path(), client.origin);
         let monitoring = MONITORING.contains(&path);
         let host = Host::of(request).map_err(|why| (StatusCode::BAD_REQUEST, why.to_owned()))?;
         let trusts_request = trusted && self.extends_trust(request, host.as_ref(), local, monitoring);
         if monitoring && trusts_request || path == "/health" && (local || trusted) {
-            return Ok(());
+            return Ok(None);
         }
         if client.tls.is_none() && !local && !trusted {
             return Err((StatusCode::FORBIDDEN, "requests from other machines need https".into()));
@@ -113,7 +118,7 @@ impl HttpAccess {
                 "login",
                 &[("port", "http"), ("client", &client.address.to_string()), who, ("path", path)],
             );
-            Ok(())
+            Ok(None)
         };
         if let Some(token) = credentials(request, "bearer") {
             return match self.security.check_monitor_token(token) {
@@ -168,7 +173,9 @@ impl HttpAccess {
             let needed = if monitoring { "pg_monitor" } else { "SUPERUSER" };
             return Err((StatusCode::FORBIDDEN, format!("role \"{user}\" needs LOGIN and {needed}")));
         }
-        log_in(("user", &user))
+        log_in(("user", &user))?;
+        let (database, unknown_name) = (Arc::downgrade(&database), (!role.exists).then_some(user));
+        Ok(Some(HttpLogin { database, role: role.oid, monitoring, unknown_name }))
     }
 
     /// Serves the routes until `shutdown` resolves and the requests under way are answered.
@@ -254,9 +261,16 @@ impl HttpAccess {
         let (client, routes) = (&Client { address, origin, tls }, &TowerToHyperService::new(routes));
         let service = service_fn(|request: Request<hyper::body::Incoming>| async move {
             let (head, body) = request.into_parts();
-            let Err((status, why)) = self.check(client, &head).await else {
-                allowed.notify_one();
-                return routes.call(Request::from_parts(head, body)).await;
+            let (status, why) = match self.check(client, &head).await {
+                Ok(login) => {
+                    allowed.notify_one();
+                    let response = routes.call(Request::from_parts(head, body)).await?;
+                    return Ok(match login {
+                        Some(login) => login.guard(response),
+                        None => response,
+                    });
+                }
+                Err(refusal) => refusal,
             };
             self.security.refused(Port::Http, address, &why);
             let mut response = (status, [(header::CONNECTION, "close")], why + "\n").into_response();

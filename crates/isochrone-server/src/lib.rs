@@ -27,6 +27,7 @@ mod gc;
 pub mod http;
 pub mod http_access;
 mod http_changes;
+mod http_login;
 mod http_origin;
 mod machine;
 pub mod memory;

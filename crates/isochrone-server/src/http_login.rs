@@ -1,0 +1,47 @@
+//! What follows from an HTTP login once its request is answered: a stream ends when the role loses the right
+//! to it, and a client with an unknown name is told that it counts as `root`.
+
+use std::io;
+use std::sync::Weak;
+
+use axum::body::{Body, HttpBody};
+use axum::http::{HeaderValue, header};
+use axum::response::Response;
+use futures_util::StreamExt;
+use isochrone_sql::session::Database;
+
+/// The role that a request was allowed for.
+pub(crate) struct HttpLogin {
+    pub database: Weak<Database>,
+    pub role: u32,
+    /// The route needs `pg_monitor`, not a superuser.
+    pub monitoring: bool,
+    /// The client's name, if no role has it.
+    pub unknown_name: Option<String>,
+}
+
+impl HttpLogin {
+    pub fn guard(self, mut response: Response) -> Response {
+        let HttpLogin { database, role, monitoring, unknown_name } = self;
+        if let Some(user) = unknown_name {
+            tracing::warn!(?user, "a trusted HTTP client with an unknown name is logged in as root");
+            let warning = "299 - \"no role has this name; you are logged in as root\"";
+            response.headers_mut().insert(header::WARNING, HeaderValue::from_static(warning));
+        }
+        if response.body().size_hint().exact().is_some() {
+            return response;
+        }
+        let check = move |chunk: Result<_, axum::Error>| {
+            let database = database.upgrade();
+            async move {
+                match database {
+                    Some(database) if database.still_permits(role, monitoring).await => {
+                        chunk.map_err(io::Error::other)
+                    }
+                    _ => Err(io::Error::other("the role may no longer read this stream")),
+                }
+            }
+        };
+        response.map(|body| Body::from_stream(body.into_data_stream().then(check)))
+    }
+}
