@@ -45,6 +45,8 @@ const PREDEFINED: [(u32, &str); 12] = [
     (READ_ALL, "pg_read_all_data"),
     (WRITE_ALL, "pg_write_all_data"),
 ];
+/// The roles that `pg_monitor` is a member of.
+const MONITOR_GROUPS: [u32; 3] = [3374, READ_ALL_STATS, 3377];
 /// The words of [`RoleDescriptor::attributes`], in their stored order.
 pub const ATTRIBUTES: [&str; 7] =
     ["superuser", "inherit", "createrole", "createdb", "login", "replication", "bypassrls"];
@@ -78,6 +80,11 @@ impl RoleDescriptor {
             name: name.to_owned(),
             attributes: ATTRIBUTES.map(|a| a == "inherit" || oid == SUPERUSER),
             connections: -1,
+            member_of: MONITOR_GROUPS
+                .iter()
+                .filter(|_| oid == MONITOR)
+                .map(|group| (*group, false))
+                .collect(),
             ..RoleDescriptor::default()
         }
     }

@@ -186,7 +186,7 @@ fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
     }
 }
 
-/// A session's names, and the name of its user.
+/// A session's names.
 pub struct SessionNames(pub Names);
 
 impl Catalog for SessionNames {

@@ -110,9 +110,7 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Res
                 copied?;
             }
         }
-        DatabaseStatement::Keep { name } => {
-            named(ctx, name)?;
-        }
+        DatabaseStatement::Keep { name } => ctx.names().require_owner(named(ctx, name)?, Kind::Database)?,
         DatabaseStatement::Rename { name, to } => {
             let oid = named(ctx, name)?;
             ctx.names().require_attribute("createdb", "rename database")?;
@@ -136,6 +134,9 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Res
                 .any(|s| s.database == oid)
             {
                 return Err(in_use(format!("database \"{name}\" is being used by a subscription")));
+            }
+            for session in ctx.db.sessions().iter().filter(|session| *force && session.database == *name) {
+                ctx.names().require_signal(session.pid)?;
             }
             vacate(ctx, oid, name, *force).await?;
             drop_database(ctx, oid).await?;

@@ -472,7 +472,7 @@ impl DdlContext<'_> {
 
     /// IF EXISTS and IF NOT EXISTS: the error becomes a notice.
     fn skip_if(&mut self, skip: bool, error: Error) -> Result<(), Error> {
-        if !skip {
+        if !skip || error.sqlstate == SqlState::INSUFFICIENT_PRIVILEGE {
             return Err(error);
         }
         let code = if error.sqlstate == SqlState::DUPLICATE_COLUMN { "42701" } else { "00000" };

@@ -89,6 +89,7 @@ pub(crate) async fn run(
         Action::Drop { routines, if_exists, cascade } => {
             for reference in routines {
                 match find(reference, &ctx.names(), ctx.settings) {
+                    Ok(routine) if ctx.owns_schema_of(routine.oid) => remove(ctx, routine, *cascade).await?,
                     Ok(routine) => remove(ctx, owned(ctx, routine)?, *cascade).await?,
                     Err(e) => ctx.skip_if(
                         *if_exists

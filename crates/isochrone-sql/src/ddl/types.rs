@@ -123,8 +123,9 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &TypeStatement) -> Result<
         TypeAction::Drop { if_exists, names, cascade } => {
             let mut going = Vec::new();
             for name in names {
-                match named(ctx, name, statement.is_domain) {
-                    Ok(ty) => going.push(ty),
+                match find(ctx, name, statement.is_domain) {
+                    Ok(ty) if ctx.owns_schema_of(ty.oid()) => going.push(ty),
+                    Ok(ty) => going.push(ctx.require_type_owner(ty)?),
                     Err(e) => ctx.skip_if(
                         *if_exists
                             && ![SqlState::WRONG_OBJECT_TYPE, SqlState::INSUFFICIENT_PRIVILEGE]

@@ -11,6 +11,8 @@ use isochrone_types::{Datum, Error, SqlState};
 
 use super::batch::BATCH_ROWS;
 use super::{BATCH_WORK, Exec, kv_error};
+use crate::catalog::grants::Kind;
+use crate::catalog::roles::READ_ALL_STATS;
 use crate::catalog::{CatalogSnapshot, Names};
 use crate::ddl::index_range;
 use crate::descriptor::TableDescriptor;
@@ -51,7 +53,15 @@ fn ranges(function: &str, args: &[Datum], names: &Names) -> Result<Option<Vec<Ke
         ("pg_database_size", _) if is_meant("template0", 4) => Vec::new(),
         ("pg_database_size", _) => {
             match names.databases().into_iter().find(|(name, oid)| is_meant(name, *oid)) {
-                Some((_, oid)) => all(&names.catalog_of(oid)),
+                Some((_, oid)) => {
+                    let database = names.catalog_of(oid);
+                    if !database.allows(names.role, oid, Kind::Database, "c")
+                        && !catalog.roles.has_privileges_of(names.role, READ_ALL_STATS)
+                    {
+                        return Err(names.no_privilege(oid, Kind::Database));
+                    }
+                    all(&database)
+                }
                 None => return Err(missing(SqlState::INVALID_CATALOG_NAME, "database")),
             }
         }

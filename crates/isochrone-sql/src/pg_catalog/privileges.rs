@@ -8,8 +8,8 @@ use isochrone_types::{Datum, Error, EvalContext, SqlState, Type, aggregate, func
 use super::SessionShared;
 use super::functions::Found;
 use crate::catalog::names::no_schema;
-use crate::catalog::{Name, Names};
-use crate::catalog::{grants, roles::PUBLIC};
+use crate::catalog::roles::{DATABASE_OWNER, PUBLIC};
+use crate::catalog::{Name, Names, grants};
 use crate::relation::SessionFunction;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -124,13 +124,20 @@ fn holds(
     let grants = match kind {
         _ if roles.is_superuser(role) => return true,
         Kind::Role if option => return roles.is_admin(role, oid),
-        Kind::Role => return roles.memberships(role, privilege == "USAGE").contains(&oid),
+        Kind::Role => {
+            let groups = roles.memberships(role, privilege == "USAGE");
+            return groups.contains(&oid)
+                || oid == DATABASE_OWNER && groups.contains(&catalog.owner(catalog.database));
+        }
         Kind::Table | Kind::Column | Kind::AnyColumn => catalog.grants_on(oid, grants::Kind::Table),
         Kind::Sequence => catalog.grants_on(oid, grants::Kind::Sequence),
         Kind::Schema => catalog.grants_on(oid, grants::Kind::Schema),
         Kind::Database => names.catalog_of(oid).grants_on(oid, grants::Kind::Database),
         Kind::Function => catalog.grants_on(oid, grants::Kind::Routine),
-        Kind::Type => catalog.grants_on(oid, grants::Kind::Type),
+        Kind::Type => {
+            let element = Type::from_oid(oid).and_then(|ty| ty.element());
+            catalog.grants_on(element.map_or(oid, |ty| ty.oid()), grants::Kind::Type)
+        }
         _ => return kind == Kind::Language && !option,
     };
     let (held, options) = catalog.privileges(role, &grants, |id| id == column || kind == Kind::AnyColumn);

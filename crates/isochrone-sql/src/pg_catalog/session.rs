@@ -47,7 +47,7 @@ pub(super) fn pg_stat_progress_copy(s: &Source) -> Rows {
 
 pub(super) fn pg_stat_progress_create_index(s: &Source) -> Rows {
     let rows = s.names.db.sessions().into_iter().filter_map(|e| {
-        let build = e.index?;
+        let build = e.index.filter(|_| s.names.sees_sessions_of(e.role))?;
         Some(row!(s; pid: e.pid, datid: s.names.database_oid(&e.database), datname: &e.database, relid: build.table,
             index_relid: crate::catalog::snapshot::index_oid(build.table, build.index),
             command: if build.online { "CREATE INDEX CONCURRENTLY" } else { "CREATE INDEX" }, phase: "building index",

@@ -412,6 +412,10 @@ impl Session {
                 if let Some(Statement::Execute { .. }) = prepared.statement.as_deref() {
                     return Err(Error::unsupported("EXECUTE of an EXECUTE"));
                 }
+                // It can also name a COMMIT or a ROLLBACK TO, which would undo a definer's role.
+                if self.nesting.depth > 0 && prepared.plan.is_none() {
+                    return Err(Error::unsupported("EXECUTE of a utility statement in a routine"));
+                }
                 let params = self.arguments(&prepared, args).await?;
                 let mut inner = self.bind_quietly(prepared, params)?;
                 let outcome = Box::pin(self.run_inner(&mut inner, rows_max, last, sink)).await?;

@@ -8,7 +8,7 @@ use super::{Role, RoleOption};
 use crate::catalog::grants::Kind;
 use crate::catalog::permissions::denied;
 use crate::catalog::roles::{ATTRIBUTES, SUPERUSER};
-use crate::catalog::{Name, Object};
+use crate::catalog::{Name, Names, Object};
 use crate::ddl::DdlContext;
 use crate::descriptor::TableDescriptor;
 
@@ -49,6 +49,13 @@ impl DdlContext<'_> {
             Need::Privilege(letters) => names.require(oid, kind, letters)?,
         }
         Ok(Some(oid))
+    }
+
+    /// Whether the current role owns the schema of an object, and so may drop it.
+    pub(crate) fn owns_schema_of(&self, oid: u32) -> bool {
+        let Names { snapshot, role, .. } = self.names();
+        snapshot.roles.is_superuser(role)
+            || snapshot.owned_objects().get(&oid).is_some_and(|(_, schema)| snapshot.owns(role, *schema))
     }
 
     pub(crate) fn require_type_owner(&self, ty: Type) -> Result<Type, Error> {

@@ -9,6 +9,7 @@ use super::{Grant, Objects, Role, Target, check_version};
 use crate::catalog::grants::{Grants, Kind, OWNER, bits, privilege};
 use crate::catalog::names::no_schema;
 use crate::catalog::roles::{PUBLIC, SUPERUSER};
+use crate::catalog::snapshot::VIRTUAL_SCHEMAS;
 use crate::catalog::{Found, Object, codec, store};
 use crate::ddl::{DdlContext, column, database, drop, schema};
 use crate::face::Notice;
@@ -107,6 +108,17 @@ pub(super) async fn grant(ctx: &mut DdlContext<'_>, grant: &Grant, objects: &Obj
             targets.iter().map(|target| resolve(ctx, target)).collect::<Result<_, _>>()?
         }
         Objects::InSchemas(word, schemas) => {
+            schemas.iter().try_for_each(|schema| ctx.names().require_on_schema(schema, "U"))?;
+            // Everybody may call the built-in functions, so only a REVOKE from PUBLIC would change anything.
+            if ["function", "routine"].contains(word)
+                && grant.revoke
+                && roles.contains(&PUBLIC)
+                && schemas.iter().any(|schema| VIRTUAL_SCHEMAS.contains(&schema.as_str()))
+            {
+                return Err(Error::unsupported("revoking privileges on built-in functions"));
+            }
+            let system =
+                ctx.db.virtual_tables().all().filter(|table| schemas.iter().any(|s| s == table.schema));
             let (schemas, catalog) = (oids(ctx, schemas)?, ctx.catalog());
             let is_meant = |&(oid, kind): &(u32, Kind)| match kind {
                 Kind::Table => *word == "table",
@@ -121,6 +133,7 @@ pub(super) async fn grant(ctx: &mut DdlContext<'_>, grant: &Grant, objects: &Obj
                 .into_iter()
                 .filter(|(_, (_, schema))| schemas.contains(schema))
                 .map(|(oid, (kind, _))| (oid, kind))
+                .chain(system.map(|table| (table.oid, Kind::Table)))
                 .filter(is_meant)
                 .collect()
         }
@@ -342,7 +355,20 @@ pub(super) async fn drop_owned(ctx: &mut DdlContext<'_>, roles: &[u32], cascade:
                 owned.insert(grants.oid, grants.kind);
                 continue;
             }
-            grants.acls.values_mut().for_each(|acl| acl.0.retain(|item| item[0] != role));
+            // As with REVOKE, a member of a role cannot take away what others have granted to it.
+            let names = ctx.names();
+            let owns = grants.defaults_in.is_some() || names.require_owner(grants.oid, grants.kind).is_ok();
+            let may_revoke = |grantor| owns || names.snapshot.roles.has_privileges_of(names.role, grantor);
+            for acl in grants.acls.values_mut() {
+                acl.0.retain(|&[grantee, _, _, grantor]| grantee != role || !may_revoke(grantor));
+            }
+            if !owns && grants.mentions(role) {
+                ctx.notices.push(Notice::new(
+                    "WARNING",
+                    "01006",
+                    "not all privileges were revoked".to_owned(),
+                ));
+            }
             grants.revoke_abandoned();
             put(ctx, grants.oid, Some(grants).filter(|grants| grants.owner != role))?;
         }

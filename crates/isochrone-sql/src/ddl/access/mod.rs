@@ -136,10 +136,13 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &AccessStatement) -> Resul
     match &statement.access {
         Access::CreateRole(name, options) => roles::create(ctx, name, options).await,
         Access::AlterRole(role, options) => roles::alter(ctx, ctx.role(role)?, options),
-        Access::DropRoles(roles, if_exists) => roles.iter().try_for_each(|role| match ctx.role(role) {
-            Ok(oid) => roles::remove(ctx, oid),
-            Err(missing) => ctx.skip_if(*if_exists, missing),
-        }),
+        Access::DropRoles(roles, if_exists) => {
+            ctx.names().require_attribute("createrole", "drop role")?;
+            roles.iter().try_for_each(|role| match ctx.role(role) {
+                Ok(oid) => roles::remove(ctx, oid),
+                Err(missing) => ctx.skip_if(*if_exists, missing),
+            })
+        }
         Access::Setting(role, database, change) => {
             let role = role.as_ref().map_or(Ok(PUBLIC), |role| ctx.role(role))?;
             roles::set(

@@ -158,6 +158,11 @@ fn join(ctx: &mut DdlContext<'_>, group: u32, member: u32, admin: bool) -> Resul
 }
 
 pub(super) fn grant(ctx: &mut DdlContext<'_>, grant: &Grant) -> Result<(), Error> {
+    if let Some(grantor) = grant.by.as_ref().filter(|_| !grant.revoke && !ctx.names().is_superuser())
+        && ctx.role(grantor)? != ctx.role(&Role::Current)?
+    {
+        ctx.names().require_attribute("superuser", "name another grantor")?;
+    }
     for (group, _) in &grant.what {
         let group = ctx.role(&Role::Named(group.clone()))?;
         ctx.require_group_admin(group)?;

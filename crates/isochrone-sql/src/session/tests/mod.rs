@@ -3,6 +3,7 @@
 //! [`Client::run`] prints what a client would see: `columns: a|b`, a line per row, the tag, notices, or
 //! `ERROR code message`, then the transaction's status when it is not idle.
 
+mod access;
 mod activity;
 mod admission;
 mod advisory;

@@ -1,0 +1,60 @@
+//! Logins under unknown names, and statements that outlive what they were checked against.
+
+use super::*;
+
+async fn login(db: &Arc<Database>, user: &str) -> Client {
+    Client { session: db.connect(user, "isochrone").await.unwrap() }
+}
+
+#[tokio::test]
+async fn an_unknown_name_is_root_with_a_warning_unless_it_resembles_a_role() {
+    let (db, long) = (database(), "é".repeat(40));
+    let mut root = Client::new(&db).await;
+    root.ok(&format!("create user App; create user \"Mixed\"; create user {long}")).await;
+    for user in ["App", "app ", "mixed", "ROOT", &long] {
+        let refusal = db.connect(user, "isochrone").await.err().map(|e| e.sqlstate.code());
+        assert_eq!(refusal, Some("28000"), "{user}");
+        assert!(!db.last_known_login_role(user).is_superuser);
+    }
+    let mut ann = login(&db, "ann").await;
+    ann.session.check_login(db.last_known_login_role("ann").oid).unwrap();
+    assert!(ann.session.take_notices()[0].message.contains("logged in as the superuser"));
+    let who = "select current_user, 'ann'::regrole::oid = 10";
+    assert_eq!(ann.rows(who).await, ["ann|t"]);
+
+    root.ok("create user ann").await;
+    assert_eq!(ann.rows(who).await, ["root|f"]);
+    let signal = format!("select pg_cancel_backend({})", ann.session.pid());
+    assert!(login(&db, "ann").await.run(&signal).await.contains("42501"));
+}
+
+#[tokio::test]
+async fn a_definer_function_that_is_dropped_under_a_cursor_keeps_its_owner() {
+    let db = database();
+    Client::new(&db).await.ok("create user ann").await;
+    let mut ann = login(&db, "ann").await;
+    ann.ok("create function pg_temp.f() returns name security definer language sql as 'select user'").await;
+    ann.ok("begin; declare c cursor for select pg_temp.f(); drop function pg_temp.f").await;
+    assert_eq!(ann.rows("fetch c").await, ["ann"]);
+}
+
+#[tokio::test]
+async fn a_routine_cannot_execute_a_prepared_commit() {
+    let mut client = Client::new(&database()).await;
+    let commit = client.session.parse("commit", &[]).await.unwrap();
+    client.session.name_statement("c", commit).unwrap();
+    assert!(client.run("do $$ begin execute 'execute c'; end $$").await.contains("0A000"));
+}
+
+#[tokio::test]
+async fn a_portal_ends_when_a_rollback_releases_its_table() {
+    let mut client = Client::new(&database()).await;
+    client.ok("create table t as select generate_series(1, 9) k").await;
+    client.ok("begin; savepoint s").await;
+    let select = client.session.parse("table t", &[]).await.unwrap();
+    let (mut portal, mut sink) = (client.session.bind(&select, Vec::new()).unwrap(), Printer::default());
+    client.session.execute(&mut portal, 1, false, &mut sink).await.unwrap();
+    client.ok("rollback to s").await;
+    let refusal = client.session.execute(&mut portal, 1, false, &mut sink).await.unwrap_err();
+    assert_eq!(refusal.sqlstate.code(), "24000");
+}
