@@ -5,7 +5,9 @@ mod common;
 
 mod at_rest;
 mod clients;
+mod history;
 mod http_trust;
+mod locks;
 mod nodes;
 #[path = "../differential/postgres.rs"]
 mod postgres;

@@ -1,4 +1,5 @@
--- Four parts: the objects, their policies, queries (@ is a table and two views in turn), other statements.
+-- Five parts: the objects, their policies, policies that call functions, queries (@ is a table and two views
+-- in turn), other statements.
 create role keeper; create role granted; create role regranted; create role revoked; create role outsider;
 create role heir in role granted; create role no_heir noinherit in role granted;
 create schema open; grant all on schema open to public; create schema closed authorization keeper; grant create on schema public to keeper;
@@ -15,6 +16,19 @@ create function fired() returns trigger language plpgsql as 'begin return new; e
 create function open.as_owner() returns bigint language sql security definer as 'select count(*) from t';
 create function open.as_caller() returns bigint language plpgsql as 'begin return (select count(*) from t); end';
 create function open.tell(int) returns bool language plpgsql immutable cost 0.001 as 'begin return 1 / $1 >= 0; end';
+create function open.nested() returns text language sql security definer
+  as 'select current_user || session_user || open.as_caller()';
+create function open.writes() returns int language sql security definer
+  begin atomic update t set v = 7 where k = 1 returning w; end;
+create function open.runs(text) returns name language plpgsql security definer
+  as 'begin execute $1; return current_user; end';
+create procedure open.clears() language sql security definer as 'delete from t';
+create function guarded() returns name language sql security definer return current_user;
+create table listed as select generate_series(1, 7) k;
+create function open.owner_lists(int) returns bool language plpgsql stable security definer
+  as 'begin return exists (select from listed where k = $1 and k <> 3); end';
+create function open.caller_lists(int) returns bool language plpgsql stable
+  as 'begin return exists (select from listed where k = $1); end';
 revoke all on all routines in schema public from public; revoke all on type mood from public;
 reset role;
 
@@ -24,6 +38,11 @@ create policy added on t for insert with check (v < 100);
 create policy changed on t for update using (k in (1, 2, 4)) with check (v in (select k from open.free));
 create policy removed on t for delete using (k > 2);
 create policy narrow on t as restrictive to granted using (k <> 2);
+
+alter policy seen on t using (open.owner_lists(k) and k <> 4);
+alter policy added on t with check (open.caller_lists(v));
+alter policy changed on t with check (guarded() = 'keeper');
+alter policy removed on t using (pg_has_role(current_user, 'granted', 'usage'));
 
 select * from @ order by k
 select k from @ order by k
@@ -60,6 +79,9 @@ copy t (k) to stdout
 copy (select v from @ order by k) to stdout
 select open.as_owner()
 select open.as_caller()
+select open.nested(), current_user
+select open.writes()
+select guarded()
 select f()
 select nextval('s') > 0
 
@@ -74,6 +96,16 @@ select last_value > 0 from pg_sequences where sequencename = 's'
 insert into open.counted (v) values (1)
 insert into open.ident (v) values (1)
 call p()
+call open.clears(); select open.as_owner()
+select open.as_owner(), open.as_caller()
+select open.runs('create table n (k int)'); select tableowner from pg_tables where tablename = 'n'
+select open.runs('grant select on t to session_user'); select count(*) from t
+select open.runs('set role keeper')
+select open.runs('reset session authorization')
+select open.runs('select set_config(''role'', ''none'', true)')
+select open.runs('reset all'), current_user
+select open.runs('prepare q as table t; deallocate q'); select count(*) from t
+select open.runs('declare c cursor for select open.as_caller()'); fetch c
 do 'declare n int; begin n := f(); end'
 table closed.c
 set local search_path = closed; table c

@@ -1,7 +1,9 @@
 //! Privileges and policies against a live PostgreSQL 15: every statement of `matrix.sql` as every kind of role, then `steps.sql`.
 
+use std::collections::BTreeMap;
+
 use futures_util::{SinkExt, TryStreamExt};
-use tokio_postgres::{Client, Error, SimpleQueryMessage};
+use tokio_postgres::{Client, Config, Error, SimpleQueryMessage};
 
 use crate::common::{self, Server};
 use crate::postgres::Postgres;
@@ -59,16 +61,20 @@ pub async fn ask(client: &Client, sql: &str) -> String {
     answer.await.unwrap_or_else(code)
 }
 
+fn read(name: &str) -> String {
+    std::fs::read_to_string(format!("{}/tests/security/{name}.sql", env!("CARGO_MANIFEST_DIR"))).unwrap()
+}
+
+fn lines(text: &str) -> Vec<String> {
+    text.lines().filter(|l| !l.is_empty() && !l.starts_with("--")).map(String::from).collect()
+}
+
 /// Each cell and its answer.
 async fn cells(client: &Client, admin: &Client) -> Vec<(String, String)> {
-    let read = |name| {
-        std::fs::read_to_string(format!("{}/tests/security/{name}.sql", env!("CARGO_MANIFEST_DIR"))).unwrap()
-    };
     let (matrix, steps) = (read("matrix"), read("steps"));
-    let [setup, policies, queries, others] = matrix.split("\n\n").collect::<Vec<_>>().try_into().unwrap();
-    let lines = |text: &str| {
-        Vec::from_iter(text.lines().filter(|l| !l.is_empty() && !l.starts_with("--")).map(String::from))
-    };
+    let [setup, policies, calling, queries, others] =
+        matrix.split("\n\n").collect::<Vec<_>>().try_into().unwrap();
+
     let must = async |sql: &str| admin.batch_execute(sql).await.unwrap_or_else(|e| panic!("{sql}: {e:?}"));
     must(setup).await;
     let mut roles = ["keeper", "granted", "regranted", "revoked", "heir", "no_heir", "outsider"]
@@ -110,6 +116,7 @@ async fn cells(client: &Client, admin: &Client) -> Vec<(String, String)> {
         ("plain", "", &others[..]),
         ("policies", policies, &[]),
         ("forced", "alter table t force row level security", &[]),
+        ("policies that call functions", calling, &[]),
     ] {
         must(before).await;
         for role in &roles {
@@ -131,6 +138,31 @@ async fn cells(client: &Client, admin: &Client) -> Vec<(String, String)> {
 
 #[tokio::test]
 async fn as_in_postgresql() {
+    compare(async |config| {
+        cells(&common::connect(&config).await.unwrap(), &common::connect(&config).await.unwrap()).await
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn open_sessions_as_in_postgresql() {
+    compare(async |config| {
+        let (mut sessions, mut cells) = (BTreeMap::new(), Vec::new());
+        for step in lines(&read("sessions")) {
+            let (name, sql) = step.split_once(": ").unwrap();
+            if !sessions.contains_key(name) {
+                let client = common::connect(config.clone().user(name.trim_end_matches('\''))).await;
+                sessions.insert(name.to_owned(), client.unwrap());
+            }
+            cells.push((step.clone(), ask(&sessions[name], sql).await));
+        }
+        cells
+    })
+    .await;
+}
+
+/// Runs the same cells on a new node and on a new PostgreSQL server, and compares the answers.
+pub async fn compare(run: impl AsyncFn(Config) -> Vec<(String, String)>) {
     // Roles belong to a whole server, so only a temporary one will do.
     let Some(postgres) = std::env::var_os("DIFFERENTIAL_POSTGRES").is_none().then(Postgres::start).flatten()
     else {
@@ -138,9 +170,7 @@ async fn as_in_postgresql() {
     };
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(dir.path());
-    let run = async |config| {
-        cells(&common::connect(&config).await.unwrap(), &common::connect(&config).await.unwrap()).await
-    };
+
     let (ours, theirs) = tokio::join!(run(server.config()), run(postgres.config.clone()));
     let differing = ours.iter().zip(&theirs).filter(|(a, b)| a != b);
     let differing: Vec<_> =
@@ -190,7 +220,8 @@ async fn a_session_gains_nothing_by_accident() {
             "alter shard 1 transfer leader to 1",
             "select pg_terminate_backend(pid) from pg_stat_activity where usename = 'root'",
         ] {
-            assert_eq!(ask(&ann, sql).await, "42501", "{change}: {sql}");
+            let is_unknown = sql.contains("role ann") && change.contains("anna");
+            assert_eq!(ask(&ann, sql).await, if is_unknown { "22023" } else { "42501" }, "{change}: {sql}");
         }
     }
 }
