@@ -1,9 +1,10 @@
 //! The real world: the operating system's files, clocks and entropy, tokio's timer.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions};
 use std::future::Future;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -72,6 +73,7 @@ impl DiskFile for OsFile {
     }
 }
 
+/// New files and directories are private to their owner, whatever the umask: they hold rows or keys.
 impl Disk for OsDisk {
     fn space(&self, dir: &Path) -> Option<(u64, u64)> {
         crate::kernel::space(dir)
@@ -82,7 +84,7 @@ impl Disk for OsDisk {
         match mode {
             OpenMode::Read => options.read(true),
             OpenMode::ReadWrite => options.read(true).write(true),
-            OpenMode::CreateNew => options.read(true).write(true).create_new(true),
+            OpenMode::CreateNew => options.read(true).write(true).create_new(true).mode(0o600),
         };
         Ok(Arc::new(OsFile(options.open(path)?)))
     }
@@ -98,7 +100,7 @@ impl Disk for OsDisk {
         Ok(out)
     }
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        std::fs::create_dir_all(dir)
+        DirBuilder::new().recursive(true).mode(0o700).create(dir)
     }
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         File::open(if dir.as_os_str().is_empty() { Path::new(".") } else { dir })?.sync_all()

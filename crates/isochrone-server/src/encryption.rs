@@ -15,7 +15,7 @@
 
 use std::fs::File;
 use std::io::{ErrorKind, Read};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -116,7 +116,6 @@ fn write_key(dir: &Path, file: &[u8]) -> Result<()> {
     for path in KEY_FILES.map(|name| dir.join(name)) {
         if !std::fs::read(&path).is_ok_and(|found| found == file) {
             isochrone_env::replace_file(&OsDisk, &path, file)
-                .and_then(|()| std::fs::set_permissions(&path, PermissionsExt::from_mode(0o600)))
                 .with_context(|| format!("cannot write {}", path.display()))?;
         }
     }

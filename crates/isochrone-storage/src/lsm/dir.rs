@@ -10,6 +10,7 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use isochrone_base::version::{NEWEST, OLDEST};
@@ -38,7 +39,12 @@ fn marker_text(format: u32) -> String {
 /// Locks the directory and looks whether it is ours; makes an empty or missing one ready for the tree. Answers its format.
 pub(super) fn prepare(path: &Path) -> Result<(DirLock, u32)> {
     let io = |doing| move |e: io::Error| Error::io(doing, e);
-    fs::create_dir_all(path).map_err(io("create the storage directory"))?;
+    // The tree creates its files by the umask, so the directory keeps other users out.
+    fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+        .map_err(io("create the storage directory"))?;
     let has = |name: &str| path.join(name).try_exists().map_err(io("look into the storage directory"));
     let ours = has(MARKER)?;
     if !ours && !has(CREATING)? {
