@@ -25,6 +25,9 @@ use isochrone_base::{Bytes, NodeId, ShardId};
 /// The first byte of a payload on the cluster port that holds a [`Request`].
 pub const ADMIN_REQUEST: u8 = 0;
 
+/// A node refuses a request of a later release with a message that contains this.
+pub const UNKNOWN_REQUEST: &str = "kind of admin request";
+
 /// The version of both encodings.
 const VERSION: u8 = 1;
 
@@ -77,6 +80,45 @@ pub enum Request {
         /// Use the newest from now on, if every node speaks it.
         finish: bool,
     },
+    /// Check each shard, then do what [`Request::Drain`], [`Request::Decommission`] or [`Request::Replace`]
+    /// does. Answered as those are, or by [`Response::Unsafe`]. Older tools send those three; they are
+    /// checked too, and refused by [`Response::Error`].
+    Remove {
+        /// What to do.
+        removal: Removal,
+        /// Go on whatever the check finds.
+        force: bool,
+    },
+}
+
+/// A way to take a node out of use.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Removal {
+    /// See [`Request::Drain`].
+    Drain(NodeId),
+    /// See [`Request::Decommission`].
+    Decommission(NodeId),
+    /// See [`Request::Replace`].
+    Replace {
+        /// The node that leaves.
+        old: NodeId,
+        /// The node that gets its replicas.
+        new: NodeId,
+    },
+}
+
+impl Removal {
+    /// The node that is taken out of use.
+    pub fn node(self) -> NodeId {
+        let (Removal::Drain(node) | Removal::Decommission(node) | Removal::Replace { old: node, .. }) = self;
+        node
+    }
+
+    /// The message for the lines of a [`Response::Unsafe`].
+    pub fn refusal(self, losses: &[String]) -> String {
+        let verb = if matches!(self, Removal::Drain(_)) { "stop" } else { "remove" };
+        format!("it is not safe to {verb} node {}:\n  {}", self.node(), losses.join("\n  "))
+    }
 }
 
 /// What the node answers.
@@ -134,6 +176,13 @@ pub enum Response {
         newest: u32,
         /// Who does not speak it yet, in words.
         behind: Vec<String>,
+    },
+    /// A removal would put shards at risk.
+    Unsafe {
+        /// The shards, what they would lose, and why.
+        losses: Vec<String>,
+        /// It is enough to wait for replicas that are catching up.
+        temporary: bool,
     },
     /// It cannot be done; asking again does not help.
     Error {
@@ -221,6 +270,15 @@ impl Request {
                 lost.iter().for_each(|node| put_u64(&mut out, u64::from(node.0)));
             }
             Request::Upgrade { finish } => out.extend([5, u8::from(*finish)]),
+            Request::Remove { removal, force } => {
+                let (kind, new) = match removal {
+                    Removal::Drain(_) => (11, None),
+                    Removal::Decommission(_) => (12, None),
+                    Removal::Replace { new, .. } => (13, Some(*new)),
+                };
+                out.extend([kind, u8::from(*force)]);
+                [removal.node()].into_iter().chain(new).for_each(|node| put_u64(&mut out, u64::from(node.0)));
+            }
         }
         out.into()
     }
@@ -244,14 +302,14 @@ impl Request {
                 lost: (0..r.count(1)?).map(|_| node(&mut r)).collect::<Result<_, _>>()?,
                 act: kind == 10,
             },
-            5 => Request::Upgrade {
-                finish: match r.u8()? {
-                    0 => false,
-                    1 => true,
-                    _ => return Err(DecodeError::Invalid("flag")),
-                },
+            5 => Request::Upgrade { finish: flag(&mut r)? },
+            11 => Request::Remove { force: flag(&mut r)?, removal: Removal::Drain(node(&mut r)?) },
+            12 => Request::Remove { force: flag(&mut r)?, removal: Removal::Decommission(node(&mut r)?) },
+            13 => Request::Remove {
+                force: flag(&mut r)?,
+                removal: Removal::Replace { old: node(&mut r)?, new: node(&mut r)? },
             },
-            _ => return Err(DecodeError::Invalid("kind of admin request")),
+            _ => return Err(DecodeError::Invalid(UNKNOWN_REQUEST)),
         };
         r.finish()?;
         Ok(request)
@@ -324,6 +382,10 @@ impl Response {
                 put_u64(&mut out, u64::from(*newest));
                 put_texts(&mut out, behind);
             }
+            Response::Unsafe { losses, temporary } => {
+                out.extend([13, u8::from(*temporary)]);
+                put_texts(&mut out, losses);
+            }
             Response::Error { message } => {
                 out.push(7);
                 put_bytes(&mut out, message.as_bytes());
@@ -375,6 +437,7 @@ impl Response {
             11 => Response::Lines(texts(&mut r)?),
             12 => Response::NotYet { why: text(&mut r)? },
             10 => Response::Upgrade { now: r.u32()?, newest: r.u32()?, behind: texts(&mut r)? },
+            13 => Response::Unsafe { temporary: flag(&mut r)?, losses: texts(&mut r)? },
             7 => Response::Error { message: text(&mut r)? },
             _ => return Err(DecodeError::Invalid("kind of admin response")),
         };
@@ -387,6 +450,14 @@ fn check_version(r: &mut Reader) -> Result<(), DecodeError> {
     match r.u8()? {
         VERSION => Ok(()),
         _ => Err(DecodeError::Invalid("version of an admin message")),
+    }
+}
+
+fn flag(r: &mut Reader) -> Result<bool, DecodeError> {
+    match r.u8()? {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err(DecodeError::Invalid("flag")),
     }
 }
 
@@ -423,6 +494,11 @@ mod tests {
         prop_oneof![
             Just(Request::Init),
             Just(Request::NodeList),
+            (any::<(u32, u32, bool)>(), 0..3usize).prop_map(|((old, new, force), kind)| {
+                let (old, new) = (NodeId(old), NodeId(new));
+                let all = [Removal::Drain(old), Removal::Decommission(old), Removal::Replace { old, new }];
+                Request::Remove { removal: all[kind], force }
+            }),
             any::<u32>().prop_map(|n| Request::Drain { node: NodeId(n) }),
             any::<(u32, u32)>().prop_map(|(o, n)| Request::Replace { old: NodeId(o), new: NodeId(n) }),
             any::<bool>().prop_map(|finish| Request::Upgrade { finish }),
@@ -456,6 +532,8 @@ mod tests {
             prop::collection::vec(row(), 0..5).prop_map(Response::Nodes),
             any::<u32>().prop_map(|leaders_left| Response::Draining { leaders_left }),
             Just(Response::Drained),
+            any::<(Vec<String>, bool)>()
+                .prop_map(|(losses, temporary)| Response::Unsafe { losses, temporary }),
             any::<u32>().prop_map(|shards_left| Response::Replacing { shards_left }),
             Just(Response::Replaced),
             any::<(u32, u32, Vec<String>)>().prop_map(|(now, newest, behind)| Response::Upgrade {
@@ -476,7 +554,7 @@ mod tests {
         }
 
         #[test]
-        fn p2_garbage_is_refused(bytes: Vec<u8>, kind in 0u8..12) {
+        fn p2_garbage_is_refused(bytes: Vec<u8>, kind in 0u8..15) {
             let behind = |head: &[u8]| Bytes::from([head, &bytes].concat());
             let _ = Request::decode(bytes.clone().into());
             let _ = Response::decode(bytes.clone().into());

@@ -1,11 +1,15 @@
 //! `isochrone node`: who is there, and taking one out of use.
 
+mod removal;
+
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use isochrone_api::{NodeRow, Request, Response};
+use futures_util::FutureExt;
+use isochrone_api::{NodeRow, Removal, Request, Response};
 use isochrone_base::NodeId;
 
+use self::removal::Steps;
 use crate::init::{ASK_EVERY, address};
 use crate::{admin, table};
 
@@ -41,7 +45,8 @@ pub enum NodeCommand {
     ///
     ///   isochrone node drain 2 --cluster 127.0.0.1:7433 && kill PID-OF-NODE-2
     ///
-    /// Shows how many shards it still leads. Exit code 0 when that is none.
+    /// Refuses if a shard would lose its majority without the node: the other voters must answer, be up to
+    /// date and not be draining. Shows how many shards it still leads. Exit code 0 when that is none.
     #[command(verbatim_doc_comment)]
     Drain {
         /// The node's number, as `isochrone node ls` shows it.
@@ -53,14 +58,25 @@ pub enum NodeCommand {
         /// Give up after this many seconds.
         #[arg(long, value_name = "SECONDS", default_value_t = 60)]
         wait: u64,
+        /// Go on although shards are at risk.
+        #[arg(long)]
+        force: bool,
     },
     /// Moves a node's replicas to the others and removes it from the cluster for good. It may be lost already.
     ///
     ///   isochrone node decommission 4 --cluster 127.0.0.1:7433 && kill PID-OF-NODE-4
     ///
+    /// Refuses if one of its shards has no majority, or no healthy node to move to.
     /// Giving up does not stop it; `recommission` does. Exit code 0 when the node is removed.
     #[command(verbatim_doc_comment)]
-    Decommission(OfNode),
+    Decommission {
+        /// The node, and whom to ask.
+        #[command(flatten)]
+        of: OfNode,
+        /// Go on although shards are at risk.
+        #[arg(long)]
+        force: bool,
+    },
     /// Lets a node that was drained or replaced, or is being decommissioned, take replicas and leaderships again.
     Recommission(OfNode),
     /// Gives the replicas of a node to another one, shard by shard, while both serve; the old one may be lost for good.
@@ -68,6 +84,7 @@ pub enum NodeCommand {
     ///   isochrone start --data n4 --cluster 127.0.0.1:7436 --join 127.0.0.1:7433      a new node
     ///   isochrone node replace 3 4 --cluster 127.0.0.1:7433
     ///
+    /// Refuses if one of its shards has no majority, or no healthy node to move to.
     /// Shows how many shards are left to move. Giving up does not stop it: the cluster goes on by itself. Exit code 0 when all
     /// are moved.
     #[command(verbatim_doc_comment)]
@@ -84,6 +101,9 @@ pub enum NodeCommand {
         /// Give up after this many seconds.
         #[arg(long, value_name = "SECONDS", default_value_t = 600)]
         wait: u64,
+        /// Go on although shards are at risk.
+        #[arg(long)]
+        force: bool,
     },
 }
 
@@ -108,20 +128,26 @@ pub async fn run(args: NodeArgs) -> Result<i32> {
         NodeCommand::Ls { cluster } => {
             print!("{}", show(&list(&cluster).await?));
         }
-        NodeCommand::Drain { node, cluster, wait } => {
-            let request = Request::Drain { node: NodeId(node) };
-            let ask = async || admin::call(&cluster, &request).await;
+        NodeCommand::Drain { node, cluster, wait, force } => {
+            let mut steps = Steps::new(cluster, Removal::Drain(NodeId(node)), force);
+            let ask = async || steps.next().await;
             follow(ask, |now| draining(node, now), Duration::from_secs(wait), &mut |line| println!("{line}"))
                 .await?;
+            if steps.forced {
+                println!("node {node} is drained by force; stopping it may make shards unavailable");
+            } else {
+                println!("node {node} leads no shard; it can be stopped");
+            }
         }
-        NodeCommand::Replace { old, new, cluster, wait } => {
+        NodeCommand::Replace { old, new, cluster, wait, force } => {
             let done = format!("node {new} holds what node {old} held; node {old} can be stopped");
-            follow_moves(&cluster, Request::Replace { old: NodeId(old), new: NodeId(new) }, &done, wait)
-                .await?;
+            let removal = Removal::Replace { old: NodeId(old), new: NodeId(new) };
+            follow_moves(Steps::new(cluster, removal, force), &done, wait).await?;
         }
-        NodeCommand::Decommission(OfNode { node, cluster, wait }) => {
+        NodeCommand::Decommission { of: OfNode { node, cluster, wait }, force } => {
             let done = format!("node {node} is removed; it can be stopped");
-            follow_moves(&cluster, Request::Decommission { node: NodeId(node) }, &done, wait).await?;
+            follow_moves(Steps::new(cluster, Removal::Decommission(NodeId(node)), force), &done, wait)
+                .await?;
         }
         NodeCommand::Recommission(OfNode { node, cluster, wait }) => {
             lines(&cluster, Request::Recommission { node: NodeId(node) }, wait).await?;
@@ -164,7 +190,8 @@ type Progress = (String, bool);
 
 fn draining(node: u32, now: Response) -> Result<Progress> {
     match now {
-        Response::Drained => Ok((format!("node {node} leads no shard; it can be stopped"), true)),
+        Response::Drained => Ok((String::new(), true)),
+        Response::NotYet { why } => Ok((why, false)),
         Response::Draining { leaders_left: 1 } => Ok((format!("node {node} still leads 1 shard"), false)),
         Response::Draining { leaders_left: n } => Ok((format!("node {node} still leads {n} shards"), false)),
         other => Err(admin::unexpected(other)),
@@ -185,11 +212,12 @@ fn bar(left: u32, all: u32, took: Duration) -> String {
     )
 }
 
-async fn follow_moves(cluster: &str, request: Request, done: &str, wait: u64) -> Result<()> {
+async fn follow_moves(mut steps: Steps, done: &str, wait: u64) -> Result<()> {
     let (mut all, mut took, mut last) = (0, Duration::ZERO, (u32::MAX, String::new()));
     let read = |now| {
         took += ASK_EVERY;
         match now {
+            Response::NotYet { why } => Ok((why, false)),
             Response::Replaced => Ok((done.to_string(), true)),
             Response::Replacing { shards_left: u32::MAX } => {
                 Ok(("no quorum answers now; asking again".into(), false))
@@ -204,10 +232,7 @@ async fn follow_moves(cluster: &str, request: Request, done: &str, wait: u64) ->
             other => Err(admin::unexpected(other)),
         }
     };
-    follow(async || admin::call(cluster, &request).await, read, Duration::from_secs(wait), &mut |line| {
-        println!("{line}")
-    })
-    .await
+    follow(async || steps.next().await, read, Duration::from_secs(wait), &mut |line| println!("{line}")).await
 }
 
 /// Asks until there is an answer, for at most `wait` seconds.
@@ -233,13 +258,13 @@ async fn follow(
     wait: Duration,
     say: &mut impl FnMut(&str),
 ) -> Result<()> {
-    let mut waited = Duration::ZERO;
+    let mut deadline = std::pin::pin!(tokio::time::sleep(wait));
     let mut said = String::new();
     loop {
         let now = match ask().await {
             Ok(now) => match read(now)? {
                 (end, true) => {
-                    say(&end);
+                    end.lines().for_each(say);
                     return Ok(());
                 }
                 (now, false) => now,
@@ -251,11 +276,10 @@ async fn follow(
             say(&now);
             said = now;
         }
-        if waited >= wait {
+        if wait.is_zero() || deadline.as_mut().now_or_never().is_some() {
             bail!("gave up after {} s: {said}", wait.as_secs());
         }
         tokio::time::sleep(ASK_EVERY).await;
-        waited += ASK_EVERY;
     }
 }
 
@@ -281,7 +305,6 @@ mod tests {
                 "node 2 still leads 5 shards",
                 "no answer (connection refused); asking again",
                 "node 2 still leads 1 shard",
-                "node 2 leads no shard; it can be stopped",
             ]
         );
     }

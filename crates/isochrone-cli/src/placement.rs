@@ -40,7 +40,7 @@ pub struct RecoverArgs {
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     cluster: String,
     /// Without it nothing is changed.
-    #[arg(long)]
+    #[arg(long, visible_alias = "force")]
     accept_data_loss: bool,
 }
 

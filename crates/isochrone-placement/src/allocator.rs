@@ -203,6 +203,8 @@ impl<'a> Allocator<'a> {
                     let is_silent = nodes[out].health >= Health::Suspect;
                     (
                         !is_silent,
+                        // A drained node may be stopped at any moment.
+                        nodes[out].health != Health::Draining,
                         self.defects(zone, &changed(&voters, Some(*out), None)),
                         usize::MAX - self.count(*out),
                     )

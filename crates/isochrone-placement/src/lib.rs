@@ -17,6 +17,7 @@ mod allocator;
 mod leaders;
 mod locality;
 mod policy;
+pub mod removal;
 mod survey;
 #[cfg(test)]
 mod tests;

@@ -341,3 +341,11 @@ fn bad_values_are_refused() {
     }
     assert!(Settings::default().set(Target::Table(TABLE), "dead_after", Some("5s")).is_err());
 }
+
+#[test]
+fn a_lower_replica_count_keeps_no_drained_node() {
+    let mut cluster = Cluster::new(&["", "", ""], 6, 3, &[("num_replicas", "1")]);
+    cluster.node(3).health = Health::Draining;
+    cluster.settle();
+    assert_eq!(cluster.replicas()[2], 0);
+}

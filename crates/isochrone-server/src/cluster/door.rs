@@ -171,11 +171,10 @@ async fn admin(
     match request {
         api::Request::Init => unreachable!("answered above"),
         api::Request::NodeList => cluster.node_rows().await,
-        api::Request::Drain { node } => cluster.drain_step(node).await,
-        api::Request::Replace { old, new } => {
-            progress(cluster.replace(old, new).await.map(|left| (left > 0).then_some(left)))
-        }
-        api::Request::Decommission { node } => progress(cluster.decommission(node).await),
+        api::Request::Remove { removal, force } => cluster.removal_step(removal, force).await,
+        api::Request::Drain { node } => for_old_tool(cluster, api::Removal::Drain(node)).await,
+        api::Request::Replace { old, new } => for_old_tool(cluster, api::Removal::Replace { old, new }).await,
+        api::Request::Decommission { node } => for_old_tool(cluster, api::Removal::Decommission(node)).await,
         api::Request::Recommission { node } => lines(cluster.recommission(node).await.map(|()| Vec::new())),
         api::Request::Explain { shard } => lines(cluster.explain(shard).await),
         api::Request::Recover { lost, act } => lines(cluster.recover(&lost, act).await),
@@ -183,13 +182,13 @@ async fn admin(
     }
 }
 
-/// Shards left to move; `None`: it is done.
-fn progress(left: Result<Option<u32>, Error>) -> api::Response {
-    match left {
-        Ok(None) => api::Response::Replaced,
-        Ok(Some(shards_left)) => api::Response::Replacing { shards_left },
-        Err(Error::NoSuch(message) | Error::Internal(message)) => api::Response::Error { message },
-        Err(_) => api::Response::Replacing { shards_left: u32::MAX },
+/// A tool of an older release cannot read [`api::Response::Unsafe`], and has no `--force`.
+async fn for_old_tool(cluster: &Cluster, removal: api::Removal) -> api::Response {
+    match cluster.removal_step(removal, false).await {
+        api::Response::Unsafe { losses, .. } => api::Response::Error {
+            message: format!("{}\nthe tool of this node's release has --force", removal.refusal(&losses)),
+        },
+        answer => answer,
     }
 }
 

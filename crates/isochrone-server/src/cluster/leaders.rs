@@ -24,7 +24,7 @@ use super::{Cluster, liveness};
 /// Longest wait for a transfer; past it the old leader serves again.
 const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Longest wait for another node to do a transfer.
-const ASK_WAIT_MAX: Duration = Duration::from_secs(6);
+pub(super) const ASK_WAIT_MAX: Duration = Duration::from_secs(6);
 /// Pause between two rounds of giving leaderships away before a stop.
 const GIVE_AWAY_PAUSE: Duration = Duration::from_millis(50);
 /// Leaderships that are given away at once.
@@ -234,29 +234,6 @@ impl Cluster {
             };
         }
         api::Response::Nodes(rows.into_values().collect())
-    }
-
-    /// `isochrone node drain`: one step, asked for again and again.
-    pub(crate) async fn drain_step(&self, node: NodeId) -> api::Response {
-        let error = |message: String| api::Response::Error { message };
-        if self.local.is_alone() && node == self.identity.node {
-            return error("this is the only node with shards: nobody can take them over".into());
-        }
-        let leaders_left = if node == self.identity.node {
-            self.drain().await;
-            self.led() as u32
-        } else {
-            if !self.live().contains(&node) {
-                return error(format!("node {node} cannot be reached; `isochrone node ls` shows who can"));
-            }
-            match self.ask::<()>(node, &Ask::Drain, ASK_WAIT_MAX).await {
-                Ok(()) => {}
-                Err(e) => return error(e.to_string()),
-            }
-            self.exchange_news().await;
-            self.peers().get(&node).map_or(0, |p| p.news.leaders)
-        };
-        if leaders_left > 0 { api::Response::Draining { leaders_left } } else { api::Response::Drained }
     }
 }
 

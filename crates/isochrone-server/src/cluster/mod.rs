@@ -41,6 +41,7 @@ pub mod message;
 pub(crate) mod placement;
 mod pushdown;
 mod quiet;
+mod removal;
 pub mod router;
 mod routes;
 pub mod snapshots;

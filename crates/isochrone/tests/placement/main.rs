@@ -4,6 +4,7 @@
 mod common;
 mod healing;
 mod moving;
+mod removal;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
