@@ -1,12 +1,12 @@
 //! The last step of RESTORE: the descriptors go into a database that is new or empty, or single tables into any.
 
+mod access;
 mod table;
 
 use isochrone_types::{Error, SqlState};
 
 use super::{DdlContext, database};
 use crate::catalog::codec::{self, Descriptor};
-use crate::catalog::roles::{ATTRIBUTES, RoleDescriptor};
 use crate::catalog::snapshot::FIRST_DATABASE;
 use crate::catalog::{CatalogSnapshot, store};
 use crate::descriptor::DatabaseDescriptor;
@@ -33,7 +33,7 @@ pub(crate) fn check_empty(catalog: &CatalogSnapshot, name: &str) -> Result<(), E
 
 pub(crate) async fn run(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result<(), Error> {
     ctx.begin().await?;
-    restored.end_job(ctx.txn).await?;
+    restored.lock_job(ctx.txn).await?;
     for (key, row) in &restored.counters {
         ctx.txn.put(key.clone(), Some(row.clone())).map_err(kv_error)?;
     }
@@ -42,10 +42,13 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result
     for copy in &restored.job.tables {
         copy.create(ctx, &restored.names).await?;
     }
-    if restored.job.tables.is_empty() { whole_database(ctx, restored).await } else { Ok(()) }
+    let warnings =
+        if restored.job.tables.is_empty() { Some(whole_database(ctx, restored).await?) } else { None };
+    restored.end_job(ctx.txn, warnings)
 }
 
-async fn whole_database(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result<(), Error> {
+/// Returns warnings about what differs from the backup.
+async fn whole_database(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result<Vec<String>, Error> {
     let name = &restored.job.target;
     let target = match database::named(ctx, name) {
         Ok(oid) => check_empty(&ctx.root().of(oid), name).map(|()| oid)?,
@@ -55,53 +58,36 @@ async fn whole_database(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result
             database::put(ctx, DatabaseDescriptor { oid, name: name.clone() }).map(|()| oid)?
         }
     };
-    let descriptors: Vec<_> =
-        restored.descriptors.iter().map(|(_, row)| codec::decode(row.clone())).collect::<Result<_, _>>()?;
-    let (mut root, has_grants) =
-        (ctx.root().edit(), descriptors.iter().any(|d| matches!(d, Descriptor::Grants(_))));
-    for ((suffix, row), mut descriptor) in restored.descriptors.iter().zip(descriptors) {
-        let (mut database, mut row) = (target, row.clone());
-        match &mut descriptor {
-            Descriptor::Role(role) => {
-                let is_there = root
-                    .roles
-                    .0
-                    .get(&role.oid)
-                    .is_some_and(|there| restored.same_cluster || there.name == role.name);
-                if is_there || !has_grants || role.oid < store::FIRST_USER_OID {
-                    continue;
-                }
-                revive(&root, role);
-                (database, row) = (FIRST_DATABASE, codec::encode_role(role).into());
-            }
+    let warnings = access::restore(ctx, restored, target).await?;
+    let mut root = ctx.root().edit();
+    for (suffix, row) in &restored.descriptors {
+        let descriptor = codec::decode(row.clone())?;
+        match &descriptor {
+            Descriptor::Role(_) => continue,
             Descriptor::Table(table) => _ = ctx.state.changed.insert(table.table_id),
             _ => {}
         }
         // Roles and databases have their rows among the objects of the first database.
-        let key = [&store::descriptors_of(database).start[..], suffix].concat();
-        if database == FIRST_DATABASE
-            && key >= store::descriptor_key(database, store::FIRST_USER_OID)
+        let key = [&store::descriptors_of(target).start[..], suffix].concat();
+        if target == FIRST_DATABASE
+            && key >= store::descriptor_key(target, store::FIRST_USER_OID)
             && ctx.txn.peek(&key).await.map_err(kv_error)?.is_some()
         {
-            return Err(Error::new(
-                SqlState::DUPLICATE_OBJECT,
-                "an oid of the backup is taken in this cluster: restore into an empty one",
-            ));
+            return Err(oid_taken());
         }
-        ctx.txn.put(key, Some(row)).map_err(kv_error)?;
-        if let Some(catalog) = root.part(database) {
+        ctx.txn.put(key, Some(row.clone())).map_err(kv_error)?;
+        if let Some(catalog) = root.part(target) {
             store::add(catalog, descriptor);
         }
     }
     root.share_roles();
     ctx.state.overlay = Some(root.into());
-    Ok(())
+    Ok(warnings)
 }
 
-/// A role that the cluster lacks comes back under a free name. It has no password, so it may not log in.
-fn revive(root: &CatalogSnapshot, role: &mut RoleDescriptor) {
-    role.attributes = ATTRIBUTES.map(|attribute| attribute != "login" && role.has(attribute));
-    while root.roles.iter().any(|other| other.name == role.name) {
-        role.name = format!("{}_{}", role.name, role.oid);
-    }
+fn oid_taken() -> Error {
+    Error::new(
+        SqlState::DUPLICATE_OBJECT,
+        "an oid of the backup is taken in this cluster: restore into an empty one",
+    )
 }

@@ -170,6 +170,7 @@ impl Session {
                 self.check_administration(&statement.tag)?;
                 let work: BoxFuture<'_, _> = Box::pin(request.run(&consumer));
                 let job = work.await?;
+                job.warnings.iter().flatten().for_each(|text| self.warn(SqlState::WARNING, text));
                 return Ok(vec![vec![
                     job.id.to_string().into(),
                     job.as_of.to_string().into(),

@@ -7,6 +7,7 @@ mod common;
 mod postgres;
 mod reading;
 mod replication;
+mod restore_access;
 mod retention;
 mod s3;
 

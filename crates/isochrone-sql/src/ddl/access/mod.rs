@@ -15,7 +15,7 @@ use isochrone_types::Error;
 pub use checks::Need;
 pub use grants::settle;
 pub(super) use grants::{first_owner, owner_to};
-pub(super) use roles::forget_database;
+pub(super) use roles::{forget_database, put as put_role};
 
 use super::{DdlContext, schema};
 use crate::catalog::Name;

@@ -27,7 +27,11 @@ fn get(ctx: &DdlContext<'_>, oid: u32) -> Result<RoleDescriptor, Error> {
         .ok_or_else(|| Error::internal("a role is missing"))
 }
 
-fn put(ctx: &mut DdlContext<'_>, oid: u32, role: Option<RoleDescriptor>) -> Result<(), Error> {
+pub(in crate::ddl) fn put(
+    ctx: &mut DdlContext<'_>,
+    oid: u32,
+    role: Option<RoleDescriptor>,
+) -> Result<(), Error> {
     check_version(ctx)?;
     ctx.settings.interrupt.check()?;
     let row = role.as_ref().map(codec::encode_role);

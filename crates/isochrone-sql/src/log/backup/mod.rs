@@ -8,6 +8,7 @@ mod archive;
 mod cipher;
 mod request;
 mod restore;
+mod settings;
 mod storage;
 mod write;
 
@@ -68,6 +69,8 @@ pub(crate) struct Job {
     /// Empty while it runs; then 00000 or the error.
     pub sqlstate: String,
     pub error: String,
+    /// Of a successful RESTORE DATABASE: what differs from the backup. An older release leaves `None`.
+    pub warnings: Option<Vec<String>>,
 }
 
 const SUCCEEDED: &str = "00000";
@@ -96,6 +99,10 @@ impl Job {
                     .into_iter()
                     .for_each(|name| put_bytes(&mut out, name.as_bytes()));
             }
+        } else if let Some(warnings) = &self.warnings {
+            // In the place of the query, with the other three fields empty: older releases can read that.
+            put_bytes(&mut out, warnings.join("\0").as_bytes());
+            out.extend([0; 3]);
         }
         out.into()
     }
@@ -123,6 +130,10 @@ impl Job {
         if r.remaining() > 0 {
             (job.query, job.cipher) = (state::text(r)?, Cipher::decode(&r.bytes()?));
             (job.attempt, job.database) = (r.u64()?, r.u32()?);
+            if !job.runs() {
+                let text = std::mem::take(&mut job.query);
+                job.warnings = Some(text.split_terminator('\0').map(String::from).collect());
+            }
         }
         while r.remaining() > 0 {
             job.tables.push(TableCopy {

@@ -135,6 +135,11 @@ impl Request {
             }
         }
         match job.sqlstate.as_str() {
+            SUCCEEDED if matches!(self.task, Task::Database(_)) && job.warnings.is_none() => {
+                let warning = "a node of an older release finished this restore: check the owner, the \
+                               privileges and the settings of the database";
+                Ok(Job { warnings: Some(vec![warning.into()]), ..job })
+            }
             SUCCEEDED => Ok(job),
             "72000" => Err(Error::new(retention::TOO_OLD, job.error)),
             code => Err(Error::new(SqlState::from_code(code).unwrap_or(SqlState::IO_ERROR), job.error)),

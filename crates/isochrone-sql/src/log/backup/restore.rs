@@ -12,9 +12,11 @@ use isochrone_txn::store::counter_value;
 use isochrone_types::{Error, SqlState};
 
 use super::archive::{File, Layer};
+use super::settings::{self, DatabaseSettings};
 use super::{Attempt, Job, SUCCEEDED, clear, key, taken_away};
 use crate::bind::formula::fixed_settings;
 use crate::catalog::codec::{self, Descriptor};
+use crate::catalog::grants::Grants;
 use crate::catalog::snapshot::FIRST_DATABASE;
 use crate::catalog::{CatalogSnapshot, Names, SessionView, sequences, store};
 use crate::ddl::index_range;
@@ -33,18 +35,27 @@ pub(crate) struct Restored {
     pub descriptors: Vec<(Key, Bytes)>,
     /// The same as a catalog.
     pub names: Names,
+    /// The owner of the database and the privileges on it, unless they are the usual ones.
+    pub grants: Option<Grants>,
+    /// `None` if the backup is too old to have them.
+    pub settings: Option<DatabaseSettings>,
     /// The states of sequences.
     pub counters: Vec<(Key, Bytes)>,
 }
 
 impl Restored {
-    /// GL8: ends the job in this transaction, unless it was canceled or another attempt has begun.
-    pub async fn end_job(&self, txn: &mut dyn KvTxn) -> Result<(), Error> {
+    /// Fails if the job was canceled or another attempt has begun.
+    pub async fn lock_job(&self, txn: &mut dyn KvTxn) -> Result<(), Error> {
         let stored = Job::decode(txn.get(&key(self.job.id), Lock::Exclusive).await.map_err(kv_error)?)?;
         if !stored.runs() || stored.attempt != self.job.attempt {
             return Err(taken_away());
         }
-        txn.put(key(self.job.id), Some(self.job.encode())).map_err(kv_error)
+        Ok(())
+    }
+
+    /// Ends the job in the transaction that has locked it, so that it has its effect once (GL8).
+    pub fn end_job(&self, txn: &mut dyn KvTxn, warnings: Option<Vec<String>>) -> Result<(), Error> {
+        txn.put(key(self.job.id), Some(Job { warnings, ..self.job.clone() }.encode())).map_err(kv_error)
     }
 }
 
@@ -210,10 +221,14 @@ impl Attempt {
 
         let (mut descriptors, mut counters, mut ids, mut catalog) =
             (Vec::new(), Vec::new(), BTreeMap::new(), CatalogSnapshot::default());
+        let mut grants = None;
         for (key, mut row, mut descriptor) in rows {
             match &mut descriptor {
                 Descriptor::Database(_) => continue,
-                Descriptor::Grants(grants) if grants.oid == manifest.database => continue,
+                Descriptor::Grants(own) if own.oid == manifest.database => {
+                    grants = Some(own.clone());
+                    continue;
+                }
                 Descriptor::Table(table) if is_wanted(table.oid) => {
                     let id = first + ids.len() as u32;
                     ids.insert(std::mem::replace(&mut table.table_id, id), id);
@@ -252,6 +267,9 @@ impl Attempt {
         let job =
             Job { sqlstate: SUCCEEDED.into(), as_of, done, attempt, table_ids: 0..0, ..self.job.clone() };
         let same_cluster = consumer.system_id().await? == manifest.cluster;
-        session.show_restored(&Restored { job, same_cluster, descriptors, names, counters }).await
+        let settings = settings::read(&system, &names.snapshot.roles, manifest.database);
+        session
+            .show_restored(&Restored { job, same_cluster, descriptors, names, grants, settings, counters })
+            .await
     }
 }

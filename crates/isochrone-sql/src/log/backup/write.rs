@@ -1,4 +1,5 @@
-//! BACKUP: a database's descriptors, sequences and rows as they are stored; roles without their passwords; no index entries.
+//! BACKUP: a database's descriptors, settings, sequences and rows as they are stored; roles without their
+//! passwords; no index entries.
 //!
 //! A slot named after the directory keeps the history from one backup to the next, and lets one run at a time.
 
@@ -8,14 +9,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use isochrone_base::memory::Account;
-use isochrone_base::{Bytes, KeyRange, Timestamp};
+use isochrone_base::{Bytes, KeyRange, Timestamp, version};
 use isochrone_txn::changes::{Position, WindowRequest};
 use isochrone_types::{Error, SqlState};
 
 use super::archive::{File, Layer, put_record};
-use super::{Attempt, Job, SUCCEEDED, taken_away};
+use super::{Attempt, Job, SUCCEEDED, settings, taken_away};
 use crate::catalog::codec::{self, Descriptor};
-use crate::catalog::roles::RoleDescriptor;
+use crate::catalog::roles::{RoleDescriptor, Roles};
 use crate::catalog::snapshot::FIRST_DATABASE;
 use crate::catalog::store;
 use crate::ddl::index_range;
@@ -32,6 +33,8 @@ struct Writer<'a> {
     attempt: &'a Attempt,
     /// The descriptors of the database, and those among which the roles are.
     descriptors: [KeyRange; 2],
+    /// The database, if the cluster version lets a backup have its settings.
+    settings_of: Option<u32>,
     buffer: Vec<u8>,
     memory: Account,
     files: Vec<File>,
@@ -44,15 +47,9 @@ impl Writer<'_> {
         if let Some(row) = value.clone().filter(|_| self.descriptors.iter().any(|range| range.contains(key)))
         {
             match codec::decode(row)? {
-                Descriptor::Role(role) => {
-                    value = Some(
-                        codec::encode_role(&RoleDescriptor {
-                            verifier: None,
-                            settings: Default::default(),
-                            ..role
-                        })
-                        .into(),
-                    )
+                Descriptor::Role(mut role) => {
+                    role.settings.retain(|(database, _), _| Some(*database) == self.settings_of);
+                    value = Some(codec::encode_role(&RoleDescriptor { verifier: None, ..role }).into());
                 }
                 _ if !self.descriptors[0].contains(key) => return Ok(()),
                 Descriptor::Table(table) => _ = self.table_ids.insert(table.table_id),
@@ -70,6 +67,18 @@ impl Writer<'_> {
             self.files.push(self.attempt.archive.write(std::mem::take(&mut self.buffer)).await?);
         }
         Ok(())
+    }
+
+    /// The settings at the start of an incremental layer: the layers before it may be too old to have them.
+    async fn settings(&mut self, roles: &Roles, ts: Timestamp) -> Result<(), Error> {
+        let Some(database) = self.settings_of else { return Ok(()) };
+        for role in roles.0.values() {
+            if role.settings.keys().any(|(of, _)| *of == database) {
+                let key = store::descriptor_key(FIRST_DATABASE, role.oid);
+                self.put(Timestamp::MIN, &key, Some(codec::encode_role(role).into())).await?;
+            }
+        }
+        self.state(Vec::from_iter(settings::span(database)), ts).await
     }
 
     /// The rows as they were at a timestamp.
@@ -136,6 +145,7 @@ impl Attempt {
         Writer {
             attempt: self,
             descriptors,
+            settings_of: self.db.store().has_version(version::GUARDS).then_some(database),
             buffer: Vec::new(),
             memory,
             files: Vec::new(),
@@ -152,11 +162,20 @@ impl Attempt {
     ) -> Result<Vec<File>, Error> {
         let (kv, mut writer) = (&**self.db.store(), self.writer(database));
         let catalog = Vec::from_iter(BTreeSet::from_iter(
-            writer.descriptors.clone().into_iter().chain(store::counters()),
+            writer
+                .descriptors
+                .clone()
+                .into_iter()
+                .chain(store::counters())
+                .chain(writer.settings_of.and_then(settings::span)),
         ));
+        if writer.settings_of.is_some() {
+            writer.put(Timestamp::MIN, settings::MARKER, Some(Bytes::new())).await?;
+        }
         if let Some(after) = after {
             let before = Arc::new(store::load(&mut *state::at(kv, after)).await?).of(database);
             let known = BTreeSet::from_iter(before.tables().map(|table| table.table_id));
+            writer.settings(&before.roles, after).await?;
             writer.changes(catalog, after, upto).await?;
             // A load in bulk begins before the descriptor that leads to it is committed.
             writer.state(rows_of(&(&writer.table_ids - &known)), after).await?;

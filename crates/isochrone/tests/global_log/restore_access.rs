@@ -1,0 +1,103 @@
+//! Who may read a backup's files, and who may use a restored database.
+
+use std::os::unix::fs::PermissionsExt;
+
+use super::*;
+
+const ACCESS: &str = "SELECT datdba::regrole, datacl FROM pg_database WHERE datname = current_database()";
+
+async fn ask(server: &Server, user: &str, database: &str, sql: &str) -> String {
+    match common::connect(server.config().user(user).dbname(database)).await {
+        Ok(client) => answer(&client, sql).await,
+        Err(e) => e.code().unwrap().code().to_owned(),
+    }
+}
+
+/// Returns the warnings.
+fn restore(server: &Server, database: &str, from: &str) -> String {
+    let sql = format!("RESTORE DATABASE {database} FROM {from}");
+    let out = std::process::Command::new("psql").args(["-X", &url(server.sql), "-c", &sql]).output();
+    let out = out.expect("this test needs psql");
+    assert!(out.status.success(), "{out:?}");
+    String::from_utf8(out.stderr).unwrap()
+}
+
+#[tokio::test]
+async fn files_are_private_to_the_server() {
+    let (dir, _server, client) = start().await;
+    let mode = |path: &std::path::Path| path.metadata().unwrap().permissions().mode() & 0o777;
+    run(&client, &format!("BACKUP INTO '{}/a/b'", dir.path().display())).await;
+    for name in ["a", "a/b", "data", "data/wal", "data/store"] {
+        assert_eq!(mode(&dir.path().join(name)), 0o700, "{name}");
+    }
+    let files = std::fs::read_dir(dir.path().join("a/b")).unwrap();
+    assert_eq!(Vec::from_iter(files.map(|file| mode(&file.unwrap().path()))), [0o600; 2]);
+}
+
+#[tokio::test]
+async fn a_closed_database_stays_closed() {
+    let (dir, server, client) = start().await;
+    let from = &format!("'{}'", dir.path().join("backups").display());
+    let setup = "CREATE ROLE boss; CREATE USER ann; CREATE USER stranger
+        CREATE DATABASE d OWNER boss
+        REVOKE ALL ON DATABASE d FROM PUBLIC; GRANT CONNECT ON DATABASE d TO ann
+        ALTER DATABASE d SET search_path = app; ALTER ROLE ann IN DATABASE d SET lock_timeout = '7s'
+        ALTER ROLE ann IN DATABASE postgres SET lock_timeout = '9s'";
+    run(&client, setup).await;
+    ask(&server, "root", "d", &format!("BACKUP INTO {from}")).await;
+    let (access, settings) = ("boss|{boss=CTc/boss,ann=c/boss}", "SHOW search_path; SHOW lock_timeout");
+
+    assert_eq!(restore(&server, "copy", from), "");
+    server.kill();
+    let server = Server::start(&dir.path().join("data"));
+    assert_eq!(ask(&server, "root", "copy", ACCESS).await, access);
+    assert_eq!(ask(&server, "ann", "copy", settings).await, "app\n7s");
+    assert_eq!(ask(&server, "stranger", "copy", settings).await, "42501");
+
+    let prepare = "CREATE DATABASE prepared OWNER ann\nALTER DATABASE prepared SET search_path = own";
+    run(&server.connect().await, prepare).await;
+    assert!(restore(&server, "prepared", from).contains("keeps the owner"));
+    assert_eq!(ask(&server, "ann", "prepared", ACCESS).await, "ann|{ann=CTc/ann}");
+    assert_eq!(ask(&server, "ann", "prepared", settings).await, "own\n7s");
+
+    // A new role under an old name gets nothing.
+    run(&server.connect().await, "DROP DATABASE prepared\nDROP OWNED BY ann; DROP ROLE ann; CREATE USER ann")
+        .await;
+    assert!(restore(&server, "later", from).contains("NOLOGIN: \"ann_"));
+    assert_eq!(ask(&server, "ann", "later", settings).await, "42501");
+
+    let (_dir, empty, _) = start().await;
+    assert!(restore(&empty, "isochrone", from).contains("NOLOGIN: \"boss\", \"ann\"\n"));
+    assert_eq!(ask(&empty, "root", "isochrone", ACCESS).await, access);
+    assert_eq!(ask(&empty, "root", "isochrone", settings).await, "app\n0");
+
+    // Nor does another role that has an old oid.
+    let (_dir, other, client) = start().await;
+    run(&client, "CREATE USER x; CREATE USER y").await;
+    assert!(restore(&other, "d", from).contains("left out"));
+    assert_eq!(ask(&other, "root", "d", ACCESS).await, "root|{root=CTc/root}");
+    assert_eq!(answer(&client, "SELECT count(*) FROM pg_db_role_setting WHERE setrole <> 0").await, "0");
+}
+
+#[tokio::test]
+async fn settings_are_those_of_the_restored_moment() {
+    let (dir, server, client) = start().await;
+    let from = format!("'{}'", dir.path().join("backups").display());
+    run(&client, &format!("ALTER DATABASE isochrone SET lock_timeout = '1min'\nBACKUP INTO {from}")).await;
+    let mut moments = Vec::new();
+    for (sql, expected) in [
+        ("SELECT", "1min"),
+        ("ALTER DATABASE isochrone SET lock_timeout = '2min'", "2min"),
+        ("ALTER DATABASE isochrone RESET ALL", "0"),
+        ("ALTER ROLE root IN DATABASE isochrone SET lock_timeout = '3min'", "3min"),
+    ] {
+        run(&client, sql).await;
+        moments.push((answer(&client, "SELECT cluster_timestamp()").await, expected));
+    }
+    run(&client, &format!("BACKUP INTO LATEST IN {from}")).await;
+    for (moment, expected) in moments {
+        let name = format!("d{moment}");
+        assert_eq!(restore(&server, &name, &format!("{from} AS OF SYSTEM TIME {moment}")), "");
+        assert_eq!(ask(&server, "root", &name, "SHOW lock_timeout").await, expected);
+    }
+}
