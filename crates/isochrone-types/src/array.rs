@@ -85,7 +85,7 @@ impl Array {
     }
 
     /// The same elements in other dimensions, which must hold as many.
-    pub(crate) fn shaped(mut self, dimensions: Vec<Dimension>) -> Result<Datum> {
+    pub fn shaped(mut self, dimensions: Vec<Dimension>) -> Result<Datum> {
         if count(&dimensions)? != self.items.len() {
             return Err(subscript_error("array dimensions do not match its elements"));
         }

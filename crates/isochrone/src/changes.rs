@@ -7,12 +7,45 @@ use std::time::Duration;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use isochrone_base::Timestamp;
 use isochrone_base::memory::Budget;
-use isochrone_sql::log::{self, Op, RemoteEvent, RemoteReader};
+use isochrone_sql::log::{self, RemoteEvent, RemoteReader};
+use isochrone_types::{Datum, Settings};
 
-use crate::{Database, Datum, Error, Row, SqlState};
+use crate::{Database, Error, Row, RowLayout, SqlState};
 
 /// A server that is silent for so long is given up.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// What a [`Change`] does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Op {
+    /// It has a new row.
+    Insert,
+    /// It has an old and a new row, with the same primary key.
+    Update,
+    /// It has an old row.
+    Delete,
+    /// All rows go.
+    Truncate,
+    /// The table's changes are gone, from here to where it is dropped, truncated or rewritten.
+    Lost,
+}
+
+impl Op {
+    /// In lower case.
+    pub fn name(self) -> &'static str {
+        ["insert", "update", "delete", "truncate", "lost"][self as usize]
+    }
+
+    fn from_engine(op: log::Op) -> Op {
+        match op {
+            log::Op::Insert => Op::Insert,
+            log::Op::Update => Op::Update,
+            log::Op::Delete => Op::Delete,
+            log::Op::Truncate => Op::Truncate,
+            log::Op::Lost => Op::Lost,
+        }
+    }
+}
 
 /// What a transaction did to a row or a table.
 #[derive(Clone, Debug)]
@@ -44,14 +77,8 @@ pub enum LogEvent {
 pub struct ChangeStream(BoxStream<'static, Result<LogEvent, Error>>);
 
 fn row(table: &log::Table, values: Vec<Datum>) -> Result<Row, Error> {
-    let mut shown = Vec::new();
-    for (c, value) in table.descriptor.columns.iter().zip(values).filter(|(c, _)| !c.hidden) {
-        shown.push(match value {
-            Datum::Enum(..) => isochrone_types::text::try_to_text(&value, &c.ty, &table.settings)?.into(),
-            value => value,
-        });
-    }
-    Ok(Row { columns: table.columns().into(), values: shown })
+    let shown = table.descriptor.columns.iter().zip(values).filter(|(c, _)| !c.hidden);
+    RowLayout::new(&table.columns()).row(shown.map(|(_, value)| value), &table.settings)
 }
 
 impl Database {
@@ -70,7 +97,7 @@ impl Database {
                         commit_ts: c.ts,
                         txn: c.txn,
                         table: c.table.name(),
-                        op: c.op,
+                        op: Op::from_engine(c.op),
                         old: old?,
                         new: new?,
                     })
@@ -96,9 +123,11 @@ impl ChangeStream {
                     RemoteEvent::Keepalive => continue,
                     RemoteEvent::Resolved(ts) => LogEvent::Resolved(ts),
                     RemoteEvent::Change(commit_ts, txn, op, rows) => {
+                        let (layout, settings) = (RowLayout::new(&reader.columns), Settings::default());
                         let [old, new] =
-                            rows.map(|row| row.map(|values| Row { columns: reader.columns.clone(), values }));
-                        LogEvent::Change(Change { commit_ts, txn, table: reader.table.clone(), op, old, new })
+                            rows.map(|row| row.map(|values| layout.row(values, &settings)).transpose());
+                        let (table, op) = (reader.table.clone(), Op::from_engine(op));
+                        LogEvent::Change(Change { commit_ts, txn, table, op, old: old?, new: new? })
                     }
                 };
                 return Ok(Some((event, reader)));

@@ -7,6 +7,8 @@
 //! With `default-features = false` the command line and the simulator are not built. The features `jiff`, `uuid`,
 //! `serde_json`, `bytes` and `rust_decimal` make the types of those crates parameters and results.
 //!
+//! The types of this crate keep their shape from release to release; later SQL types appear as text.
+//!
 //! One process has a directory open at a time. What `commit`, `execute` or `query` returned `Ok` for is on fsynced
 //! storage. Dropping a [`Database`] loses nothing; [`Database::close`] makes the next start quick.
 //!
@@ -19,6 +21,7 @@
 
 mod changes;
 mod convert;
+mod frozen;
 
 use std::borrow::BorrowMut;
 use std::path::Path;
@@ -27,22 +30,20 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-pub use changes::{Change, ChangeStream, LogEvent};
+pub use changes::{Change, ChangeStream, LogEvent, Op};
 pub use convert::{Converted, FromDatum, IntoDatum};
+pub use frozen::{Datum, NodeConfig, OutputColumn, Storage, Type};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 pub use isochrone_base::Timestamp;
 use isochrone_base::memory::Account;
-pub use isochrone_server::NodeConfig;
 use isochrone_server::Running;
-pub use isochrone_server::config::Storage;
-pub use isochrone_sql::face::OutputColumn;
-use isochrone_sql::face::{Outcome, RowSink};
-pub use isochrone_sql::log::Op;
+use isochrone_sql::face::{self, Outcome, RowSink};
 pub use isochrone_sql::parse::STACK_BYTES_MIN;
 use isochrone_sql::session::utility::Statement;
 use isochrone_sql::session::{self, Portal, Session};
 use isochrone_txn::kv::BoxFuture;
-pub use isochrone_types::{Datum, Error, Interval, Numeric, SqlState, Type};
+use isochrone_types as engine;
+pub use isochrone_types::{Error, Interval, Numeric, SqlState};
 
 /// Parameters of a statement: `params![1, "ada", None::<i32>]`.
 #[macro_export]
@@ -112,6 +113,33 @@ impl Row {
     }
 }
 
+/// Converts the engine's rows of one result or table.
+struct RowLayout {
+    columns: Arc<[OutputColumn]>,
+    types: Vec<engine::Type>,
+}
+
+impl RowLayout {
+    fn new(columns: &[face::OutputColumn]) -> RowLayout {
+        RowLayout {
+            columns: OutputColumn::from_engine(columns),
+            types: columns.iter().map(|c| c.ty).collect(),
+        }
+    }
+
+    fn row(
+        &self,
+        values: impl IntoIterator<Item = engine::Datum>,
+        settings: &engine::Settings,
+    ) -> Result<Row, Error> {
+        let values = values.into_iter().enumerate().map(|(at, value)| {
+            let ty = self.types.get(at).copied().unwrap_or_else(|| value.natural_type());
+            Datum::from_column(value, ty, settings)
+        });
+        Ok(Row { columns: self.columns.clone(), values: values.collect::<Result<_, _>>()? })
+    }
+}
+
 /// A database in a directory, open in this process.
 pub struct Database {
     running: Running,
@@ -126,7 +154,7 @@ impl Database {
 
     /// Opens a directory with settings other than the defaults.
     pub async fn open_with(config: NodeConfig) -> anyhow::Result<Database> {
-        let running = Running::open(&config).await?;
+        let running = Running::open(&config.to_engine()).await?;
         let node = running.node();
         let sql = session::Database::new(node.store.clone(), node.env.clone(), "isochrone");
         drop(tokio::spawn(session::Database::keep_clean(Arc::downgrade(&sql))));
@@ -232,13 +260,13 @@ impl Transaction {
 
 /// Collects rows in memory, which counts as the statement's.
 struct Collect {
-    rows: Vec<Vec<Datum>>,
+    rows: Vec<Vec<engine::Datum>>,
     memory: Account,
 }
 
 impl RowSink for Collect {
-    fn row(&mut self, row: &[Datum]) -> Result<(), Error> {
-        let bytes = row.iter().map(Datum::memory_bytes).sum::<usize>();
+    fn row(&mut self, row: &[engine::Datum]) -> Result<(), Error> {
+        let bytes = row.iter().map(engine::Datum::memory_bytes).sum::<usize>();
         self.memory.grow(bytes + size_of::<Vec<Datum>>())?;
         self.rows.push(row.to_vec());
         Ok(())
@@ -299,6 +327,7 @@ impl Stream for RowStream<'_> {
 
 /// Prepares a statement of the program. One that cannot do here what it says is refused.
 async fn bind(session: &mut Session, sql: &str, params: &[Datum]) -> Result<Portal, Error> {
+    let params = Vec::from_iter(params.iter().map(Datum::to_engine));
     let types: Vec<_> = params.iter().map(convert::type_of).collect();
     let prepared = session.parse(sql, &types).await?;
     match prepared.statement.as_deref() {
@@ -310,7 +339,7 @@ async fn bind(session: &mut Session, sql: &str, params: &[Datum]) -> Result<Port
         }
         Some(Statement::Listen(_)) => Err(Error::unsupported("LISTEN in the embedded library")),
         Some(Statement::Copy(_)) => Err(Error::unsupported("COPY in the embedded library")),
-        _ => session.bind(&prepared, params.to_vec()),
+        _ => session.bind(&prepared, params),
     }
 }
 
@@ -320,7 +349,7 @@ async fn fetch(
     portal: &mut Portal,
     rows_max: usize,
 ) -> Result<(Option<String>, Vec<Row>), Error> {
-    let columns: Arc<[OutputColumn]> = portal.columns().unwrap_or_default().into();
+    let layout = RowLayout::new(portal.columns().unwrap_or_default());
     let mut sink = Collect { rows: Vec::new(), memory: session.activity().account() };
     // Boxed, so that the futures of the program stay small.
     let work: BoxFuture<'_, _> = Box::pin(session.execute(portal, rows_max, true, &mut sink));
@@ -329,11 +358,8 @@ async fn fetch(
         Outcome::Complete(tag) => Some(tag),
         Outcome::Empty | Outcome::CopyIn { .. } => Some(String::new()),
     };
-    // A label can only be looked up while there is a session.
-    for value in sink.rows.iter_mut().flatten().filter(|value| matches!(value, Datum::Enum(..))) {
-        *value = isochrone_types::text::try_to_text(value, &value.natural_type(), session.settings())?.into();
-    }
-    Ok((tag, sink.rows.into_iter().map(|values| Row { columns: columns.clone(), values }).collect()))
+    let rows = sink.rows.into_iter().map(|values| layout.row(values, session.settings()));
+    Ok((tag, rows.collect::<Result<_, _>>()?))
 }
 
 async fn run(session: &mut Session, sql: &str, params: &[Datum]) -> Result<(u64, Vec<Row>), Error> {

@@ -1,5 +1,10 @@
 //! The library without sockets: the same engine, durable, transactional.
 
+#[path = "embedded/pinned.rs"]
+mod pinned;
+#[path = "embedded/pinned_items.rs"]
+mod pinned_items;
+
 use isochrone::{Database, params};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
