@@ -35,8 +35,12 @@ END
 for n in 1 2 3; do ip netns exec n$n python3 load.py 192.0.2.$n >load$n & loads[n]=$!; done
 
 bin=$new
-for n in 1 2 3; do sleep 2 && rm old$n && restart $n --insecure; done
+for n in 1 2 3; do
+  sleep 2 && check "node $n is drained" "can be stopped" first "$bin" node drain $n --cluster 192.0.2.1:7433
+  rm old$n && restart $n --insecure
+done
 sleep 2 && first "$bin" upgrade finish --cluster 192.0.2.1:7433
+check "the upgrade is finished" "the newest" "$bin" upgrade status --cluster 192.0.2.3:7433
 sleep 12 && check "without tokens --insecure lets other machines in" 192.0.2.3 "$bin" node ls --cluster 192.0.2.1:7433
 for n in 2 3; do sleep 2 && restart $n --insecure --token "$(first "$bin" node token --cluster 192.0.2.1:7433)"; done
 for n in 1 2 3; do

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use isochrone_base::codec::put_bytes;
-use isochrone_base::version::NEWEST;
+use isochrone_base::version::STAGING;
 use isochrone_base::{Bytes, ClusterVersion, Key, KeyRange, NodeId, ShardId, Timestamp};
 use isochrone_clock::Hlc;
 use isochrone_env::fake::{Fault, ManualClock, MemDisk};
@@ -576,7 +576,7 @@ fn chunks_out_of_place() {
     assert!(matches!(staged.append(&Bytes::new()), Err(SnapshotError::Damaged(_))));
     let foreign = SnapshotMeta { shard: RIGHT, ..meta.clone() };
     assert!(matches!(
-        staged.append(&encode_chunk(NEWEST, &foreign, 2, false, 0, b"")),
+        staged.append(&encode_chunk(STAGING, &foreign, 2, false, 0, b"")),
         Err(SnapshotError::Damaged(_))
     ));
     assert!(matches!(staged.finish(&meta), Err(SnapshotError::Damaged(_))), "not complete");
@@ -585,7 +585,7 @@ fn chunks_out_of_place() {
     for chunk in &chunks {
         staged.append(chunk).unwrap();
     }
-    let more = encode_chunk(NEWEST, &meta, chunks.len() as u64, true, 0, b"");
+    let more = encode_chunk(STAGING, &meta, chunks.len() as u64, true, 0, b"");
     assert!(matches!(staged.append(&more), Err(SnapshotError::Damaged(_))), "behind the last");
     assert!(matches!(staged.finish(&foreign), Err(SnapshotError::Damaged(_))));
     let staged = create();
@@ -616,7 +616,7 @@ fn rows_that_do_not_belong_to_the_shard_are_refused() {
             put_bytes(&mut out, v);
         }
         let disk = MemDisk::new();
-        let chunk = encode_chunk(NEWEST, &meta, 0, true, 2 + rows.len() as u64, &out);
+        let chunk = encode_chunk(STAGING, &meta, 0, true, 2 + rows.len() as u64, &out);
         let path = stage(&disk, &meta, &[chunk]).unwrap();
         StagedReader::open(&disk, &path).map(|_| ())
     };
