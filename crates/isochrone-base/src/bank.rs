@@ -344,6 +344,18 @@ pub const BUGS: &[Bug] = &[
         "a unique index becomes public although a writer has removed another row's entry",
         &["SIM18"],
     ),
+    bug("lost-vote-forgotten", "a restart forgets that a truncated log may have held a vote", &["SIM10"]),
+    bug(
+        "log-behind-rows-trusted",
+        "a log that lacks what the rows of one shard hold is trusted for the other shards",
+        &["SIM13"],
+    ),
+    bug(
+        "lost-shard-not-missed",
+        "a node counts as recovered without a shard whose whole log was truncated away",
+        &["SIM13"],
+    ),
+    bug("clock-steps-add-up", "time ignores small backward steps of the clock, and runs ahead", &["CH6"]),
 ];
 
 thread_local! {
