@@ -7,8 +7,9 @@
 //! Invariants
 //!   H1  [`Hlc::now`] is strictly increasing over the life of the process, on all threads.
 //!   H2  After `update(t)`, every `now()` is above `t`.
-//!   H3  The physical part never runs backwards: when the wall clock is set back, time goes on with the
-//!       monotonic clock from where it stood. So nobody ever waits for a wall clock that was ahead and was put right.
+//!   H3  The physical time of an unguarded clock never runs backwards: when the wall clock is set back, time
+//!       goes on with the monotonic clock from where it stood. So nobody waits for a clock that was put
+//!       right.
 //!   H6  A guarded clock ([`Hlc::guard`]) does not follow a wall clock that leaps against the monotonic one, either way: it
 //!       goes on from where it stood. So a clock that is set far ahead on a running node gets into no timestamp, from where it
 //!       would be in every node's clock. When somebody who compared it with other clocks says that the wall clock is right as
@@ -18,6 +19,10 @@
 //!       the cluster. Until then no timestamp is made of the wall clock, which may be wrong.
 //!   H8  A wall clock that has leapt ahead may be the right one: the monotonic clock may have stood still or run slow. Until other
 //!       clocks have settled that, physical time may be behind by the leap ([`Hlc::behind_max_us`]), and readers allow for it.
+//!   H9  Between leaps, the physical time of a guarded clock is the wall clock plus [`Hlc::ahead_us`]: the
+//!       two values that other nodes check. So it follows small steps, backward ones too. Backward steps
+//!       since the last check ([`Hlc::confirm`]) count together, and are a leap when their sum is large
+//!       enough for one.
 //!
 //! Over restarts: the caller starts the clock with the highest timestamp that the node's logs hold (leases' read
 //! limits, commit and prepare timestamps, closed timestamps). That is the persisted upper bound: a timestamp above
@@ -40,7 +45,8 @@ pub struct Hlc {
     clock: Arc<dyn Clock>,
     /// The highest timestamp issued or observed.
     last: AtomicU64,
-    /// Physical time is never below this plus what the monotonic clock has gone on since `base_monotonic_ns`.
+    /// Unguarded, physical time is never below this plus what the monotonic clock has gone on since
+    /// `base_monotonic_ns`.
     base_wall_us: AtomicU64,
     base_monotonic_ns: u64,
     /// H6: how far the wall clock may leap; 0: as far as it likes.
@@ -51,6 +57,8 @@ pub struct Hlc {
     stood_us: AtomicI64,
     /// What physical time is ahead of the wall clock by. Changed before `followed_us`: until then `stood_us` counts.
     ahead_us: AtomicI64,
+    /// H9: what `followed_us` was when other clocks last agreed with the wall clock.
+    confirmed_us: AtomicI64,
     /// H7.
     is_set: AtomicBool,
     is_exact: AtomicBool,
@@ -77,6 +85,7 @@ impl Hlc {
             followed_us: AtomicI64::new(base_wall_us.cast_signed()),
             stood_us: AtomicI64::new(base_wall_us.cast_signed()),
             ahead_us: AtomicI64::new(0),
+            confirmed_us: AtomicI64::new(base_wall_us.cast_signed()),
             is_set: AtomicBool::new(true),
             is_exact: AtomicBool::new(false),
         }
@@ -130,6 +139,7 @@ impl Hlc {
         self.ahead_us.store(ahead_us, Ordering::Release);
         self.stood_us.store(stood, Ordering::Release);
         self.followed_us.store(shown, Ordering::Release);
+        self.confirmed_us.store(shown, Ordering::Release);
         self.base_wall_us.store(stood.max(0).cast_unsigned(), Ordering::Release);
     }
 
@@ -139,6 +149,20 @@ impl Hlc {
         // In this order no reader ever takes one without the other.
         self.ahead_us.store(self.stood_us.load(Ordering::Acquire).saturating_sub(shown), Ordering::Release);
         self.followed_us.store(shown, Ordering::Release);
+        self.confirmed_us.store(shown, Ordering::Release);
+    }
+
+    /// H9: other clocks agree with the wall clock, so the small steps that it has made were right.
+    pub fn confirm(&self) {
+        let (reading, elapsed_us) = self.look();
+        self.physical_at(reading.now_us, elapsed_us); // follows the latest step
+        self.confirmed_us.store(self.followed_us.load(Ordering::Acquire), Ordering::Release);
+    }
+
+    /// Has a wall clock that shows this leapt, in one step (H6) or in several backward ones (H9)?
+    fn is_leap(&self, shown: i64, followed: i64, leap_max: u64) -> bool {
+        shown.abs_diff(followed) > leap_max
+            || shown.saturating_add_unsigned(leap_max) < self.confirmed_us.load(Ordering::Acquire)
     }
 
     /// Time in the cluster is ahead of the wall clock by this; less than it is here changes nothing.
@@ -149,9 +173,13 @@ impl Hlc {
 
     /// H6: by how much the wall clock has leapt and is not followed; 0 for a clock that follows.
     pub fn leapt_us(&self) -> i64 {
-        let leapt = self.wall_shown_us().saturating_sub(self.followed_us.load(Ordering::Acquire));
+        let (shown, followed) = (self.wall_shown_us(), self.followed_us.load(Ordering::Acquire));
         let leap_max = self.leap_max_us.load(Ordering::Relaxed);
-        if leap_max > 0 && leapt.unsigned_abs() > leap_max { leapt } else { 0 }
+        if leap_max > 0 && self.is_leap(shown, followed, leap_max) {
+            shown.saturating_sub(followed)
+        } else {
+            0
+        }
     }
 
     /// H8: by how much physical time may be behind, beyond the clock's error bound. 0 almost always. To be asked before the
@@ -208,11 +236,15 @@ impl Hlc {
     /// physical time goes on from there, so that commits do not wait for a wall clock that was set back (R23).
     pub fn raise(&self, floor: Timestamp) {
         self.update(floor);
+        if self.leap_max_us.load(Ordering::Relaxed) > 0 {
+            let wall_us = self.clock.wall().now_us.cast_signed();
+            return self.raise_ahead(floor.micros().cast_signed().saturating_sub(wall_us));
+        }
         let elapsed_us = self.elapsed_us(self.clock.monotonic_ns());
         self.base_wall_us.fetch_max(floor.micros().saturating_sub(elapsed_us), Ordering::AcqRel);
     }
 
-    /// Physical time in microseconds: the wall clock, or the monotonic clock's continuation where that is ahead (H3).
+    /// Physical time (H3, H9) and its error bound, in microseconds.
     fn physical_us(&self) -> (u64, u64) {
         let reading = self.clock.wall();
         let elapsed_us = self.elapsed_us(self.clock.monotonic_ns());
@@ -230,18 +262,19 @@ impl Hlc {
             return wall_us.max(floor);
         }
         let shown = wall_us.cast_signed().saturating_sub(elapsed_us.cast_signed());
-        let leap = shown.abs_diff(self.followed_us.load(Ordering::Acquire));
-        let stands = if leap > leap_max {
+        let followed = self.followed_us.load(Ordering::Acquire);
+        let stands = if self.is_leap(shown, followed, leap_max) {
             self.stood_us.load(Ordering::Acquire)
         } else {
             let stands = shown.saturating_add(self.ahead_us.load(Ordering::Acquire));
-            if leap > NOTE_US {
+            if shown.abs_diff(followed) > NOTE_US {
                 self.stood_us.store(stands, Ordering::Release);
                 self.followed_us.store(shown, Ordering::Release);
             }
             stands
         };
-        stands.saturating_add_unsigned(elapsed_us).max(0).cast_unsigned().max(floor)
+        let physical = stands.saturating_add_unsigned(elapsed_us).max(0).cast_unsigned();
+        if floor > physical && bank::has("clock-steps-add-up") { floor } else { physical }
     }
 
     /// This clock's own best guess of the time, without issuing a timestamp.
@@ -364,7 +397,7 @@ mod tests {
         assert!(!hlc.is_set() && hlc.now().micros() == 0, "H7");
         hlc.begin(0);
         clock.advance(Duration::from_secs(1));
-        // Small steps are, either way; physical time does not run back for them.
+        // Small steps are, either way.
         clock.set_wall_us(11_250_000);
         assert_eq!((hlc.now().micros(), hlc.leapt_us()), (11_250_000, 0));
         clock.set_wall_us(11_000_000);
@@ -399,6 +432,46 @@ mod tests {
         hlc.raise_ahead(ahead + 1_000_000);
         assert_eq!(hlc.ahead_us(), ahead + 1_000_000);
         assert_eq!(hlc.physical().micros() as i64, 50_100_000 + ahead + 1_000_000);
+    }
+
+    fn guarded(wall_us: u64) -> (Arc<ManualClock>, Hlc) {
+        let clock = Arc::new(ManualClock::new(wall_us));
+        let hlc = Hlc::new(clock.clone(), Timestamp::MIN);
+        hlc.guard(Duration::from_millis(250));
+        hlc.begin(0);
+        (clock, hlc)
+    }
+
+    #[test]
+    fn h9_confirmed_steps_back_are_followed() {
+        let (clock, hlc) = guarded(10_000_000);
+        for step in 1..=20 {
+            let (before, wall_us) = (hlc.now(), 10_000_000 - step * 100_000);
+            clock.set_wall_us(wall_us);
+            hlc.confirm();
+            assert_eq!((hlc.physical().micros(), hlc.ahead_us(), hlc.leapt_us()), (wall_us, 0, 0));
+            assert!(hlc.now() > before);
+        }
+    }
+
+    #[test]
+    fn h9_unconfirmed_steps_back_add_up_to_a_leap() {
+        let (clock, hlc) = guarded(10_000_000);
+        for step in 1..=20 {
+            clock.set_wall_us(10_000_000 - step * 100_000);
+            assert_eq!(hlc.physical().micros(), 10_000_000 - step.min(2) * 100_000);
+            assert_eq!(hlc.leapt_us() < 0, step > 2);
+        }
+        hlc.go_on();
+        assert_eq!((hlc.physical().micros(), hlc.ahead_us(), hlc.leapt_us()), (9_800_000, 1_800_000, 0));
+    }
+
+    #[test]
+    fn h9_a_floor_is_part_of_the_lead_that_others_hear() {
+        let (_clock, hlc) = guarded(10_000_000);
+        hlc.raise(Timestamp::from_micros(10_700_000));
+        hlc.raise(Timestamp::MIN);
+        assert_eq!((hlc.physical().micros(), hlc.ahead_us()), (10_700_000, 700_000));
     }
 
     proptest! {

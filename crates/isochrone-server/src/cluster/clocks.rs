@@ -383,6 +383,7 @@ impl Clocks {
             let note = self.note();
             tracing::warn!(node = %self.node, leapt_us, note, "this node's clock was set, and agrees with the others'");
         }
+        clock.confirm();
         let seen_ahead_us = clock.last().micros().saturating_sub(clock.physical().micros());
         if seen_ahead_us > SEEN_AHEAD_MAX_US {
             tracing::warn!(node = %self.node, seen_ahead_us, "what was committed before lies ahead of this node's clock: time goes on from there");
