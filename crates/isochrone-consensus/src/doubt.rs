@@ -10,9 +10,8 @@
 //! no earlier than any log that is left, so it holds every committed entry that is left anywhere (the argument of Raft's
 //! leader completeness, over all voters instead of a quorum).
 //!
-//! A lost end may have held a vote as well, at most one of the next term: the hard state of the term before was durable
-//! before that term's vote was cast. So a replica in doubt neither votes nor campaigns in the term after the one that its log
-//! knows; it starts at the one after that.
+//! A lost end may have held a vote as well. A replica in doubt neither votes nor campaigns in the term after
+//! the one that its log knows. The module `replica::votes` says where it abstains once the doubt has ended.
 //!
 //! It has lost promises, too: a leader whose time is over may be in the term that the log still knows. So nothing from a leader is
 //! taken before it has proved that it leads *now*:
@@ -51,7 +50,7 @@ pub(crate) struct Doubt {
     /// Up to here the log must be applied.
     pub(crate) target: Option<LogIndex>,
     /// Ticks without a proven leader.
-    silent_ticks: usize,
+    pub(crate) silent_ticks: usize,
 }
 
 impl Doubt {

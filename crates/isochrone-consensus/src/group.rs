@@ -74,6 +74,8 @@ pub struct GroupStatus {
     /// The log may lack what was acknowledged (C9). While some group of a node is in doubt, the node's next start has to
     /// be told so again ([`crate::StoreConfig::recovering`]): the doubt itself is not in the log.
     pub doubtful: bool,
+    /// It doubts its log, and has had no leader for several election timeouts.
+    pub stalled: bool,
     /// May vote. Not while a snapshot is installed, or while it doubts its log.
     pub votes: bool,
 }
@@ -141,9 +143,24 @@ impl Extent {
         held == new.applied_term || held == 0 || new.applied_term == 0
     }
 
+    /// Is the group new, with nothing logged or applied yet?
+    pub(crate) fn is_unborn(&self, new: &NewGroup) -> bool {
+        self.is_untouched() && new.applied == INIT_INDEX
+    }
+
     /// Nothing was ever logged.
     pub(crate) fn is_untouched(&self) -> bool {
         *self == Extent::EMPTY
+    }
+}
+
+impl NewGroup {
+    /// Has the state machine applied an entry that the log has lost? Only durable entries are applied (C1),
+    /// so the log has then lost synced writes, and those of any other group may be among them.
+    pub fn is_ahead_of(&self, log: &dyn GroupLog) -> bool {
+        let extent = Extent::of(log, self.shard);
+        let is_replaced = extent.first <= self.applied + 1 && !extent.is_of(self, log);
+        !extent.is_unborn(self) && (extent.last < self.applied || is_replaced)
     }
 }
 

@@ -37,6 +37,7 @@
 //!        own entries, and the parent is neither removed nor replaced by a snapshot until it has applied that far. A blank
 //!        replica in its place would refuse its vote to shorter logs, and could not lead.
 //!   C14  Merging and delaying appends changes no log (see the module `outbox`).
+//!   C15, C16  A vote that the log lost is never cast again (see `replica::votes`).
 //!
 //! How it fails: C9's doubt is not in the log; a node that is started again before it is over has to be told again
 //! ([`GroupStatus::doubtful`]). A group without a leader gets none while one voter is missing and another in doubt.
@@ -67,7 +68,7 @@ pub use group::{GroupStatus, Progress};
 pub use inbox::{Handle, Inbox, PROPOSALS_MAX, ProposeError};
 pub use log::{GroupLog, HardState, LogBatch, LogEntry, Record};
 pub use membership::Step;
-pub use raft::eraftpb::Message as RaftMessage;
+pub use raft::eraftpb::{Message as RaftMessage, MessageType as RaftMessageType};
 pub use replica::LogEnd;
 pub use store::{Event, Install, Output, Removal, Store, StoreConfig};
 

@@ -10,7 +10,7 @@ use isochrone_base::{Bytes, LogIndex, ShardId, Term};
 pub struct HardState {
     /// Current term.
     pub term: Term,
-    /// Node voted for in it, 0 for none.
+    /// Node voted for in it, 0 for none; `u64::MAX`: the replica abstains in this term and the next.
     pub vote: u64,
     /// Highest index known to be committed.
     pub commit: LogIndex,

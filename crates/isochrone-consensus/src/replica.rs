@@ -6,6 +6,7 @@ mod hibernation;
 mod members;
 mod ready;
 mod transfer;
+mod votes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -32,6 +33,8 @@ use crate::{OutgoingSnapshot, Role, SnapshotMeta, metrics};
 
 /// Election timeouts for which a former leader's proposals wait for their outcome. It may have left the group, and never hear it.
 const OUTCOME_WAIT_TIMEOUTS: usize = 5;
+/// Election timeouts without a leader after which a replica in doubt reports its group as stalled.
+const STALLED_AFTER_TIMEOUTS: usize = 3;
 /// Bytes of entries in one message.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// Messages with entries on their way to a follower; at the bound it gets no more until it answers.
@@ -124,6 +127,8 @@ pub(crate) struct Replica {
     kept_upto: LogIndex,
     /// No vote in this term or an earlier one: a lost end of the log may have held one.
     voted_term_max: Term,
+    /// The log batch that stores `voted_term_max` at the end of a doubt, until it is durable (C15).
+    abstention_batch: Option<u64>,
     transfer: Option<Transfer>,
     hurry: u32,
     /// C12: it has met an entry that it cannot apply, and does nothing more.
@@ -184,8 +189,8 @@ impl Replica {
             installing: None,
             doubted_upto: 0,
             kept_upto: 0,
-            // A vote may have been lost with the log's end, at most in the next term.
-            voted_term_max: if doubt.is_some() { term + 1 } else { 0 },
+            voted_term_max: if doubt.is_some() { term + 1 } else { votes::abstains_until(hs) },
+            abstention_batch: None,
             doubt,
             tally: Tally::default(),
             doubters: Doubters::default(),
@@ -202,6 +207,7 @@ impl Replica {
     pub(crate) fn take_over(&mut self, old: &Replica) {
         self.promised_until = self.promised_until.max(old.promised_until);
         self.voted_term_max = self.voted_term_max.max(old.voted_term_max);
+        self.abstention_batch = old.abstention_batch;
         self.acknowledged = self.acknowledged.max(old.acknowledged);
     }
 
@@ -305,7 +311,7 @@ impl Replica {
         {
             return;
         }
-        if m.msg_type == MsgRequestVote && m.term <= self.voted_term_max {
+        if (m.msg_type == MsgRequestVote && m.term <= self.voted_term_max) || self.is_stale_pre_vote(&m) {
             return;
         }
         if asks_for_vote && m.context != CAMPAIGN_TRANSFER && env.now < self.may_vote_at(env) {
@@ -363,6 +369,9 @@ impl Replica {
             if let Err(error) = self.raft.step(m) {
                 tracing::debug!(shard = %self.shard, %error, "raft message dropped");
             }
+        }
+        if kind == MsgRequestPreVote {
+            self.take_term_of_pre_candidate(term, sent);
         }
         if led {
             self.fit_window(from, sent);
@@ -657,7 +666,11 @@ impl Replica {
             last_term: raft.raft_log.last_term(),
             changing: raft.has_pending_conf(),
             hibernates: self.hibernates(),
-            doubtful: self.applies_in_doubt(),
+            doubtful: self.applies_in_doubt() || self.abstention_batch.is_some(),
+            stalled: self
+                .doubt
+                .as_ref()
+                .is_some_and(|doubt| doubt.silent_ticks >= STALLED_AFTER_TIMEOUTS * raft.election_timeout()),
             votes: self.doubt.is_none() && self.installing.is_none(),
         }
     }

@@ -315,7 +315,7 @@ impl Store {
         let shared = self.env.shared.clone();
         let extent = Extent::of(&*shared.log, shard);
         let whole = Past { doubtful, ..Past::default() };
-        let (storage, applied, past) = if extent.is_untouched() && new.applied == INIT_INDEX {
+        let (storage, applied, past) = if extent.is_unborn(&new) {
             let storage = GroupStorage::born(shard, &new.members, shared);
             self.births.resets.push((shard, INIT_INDEX + 1, storage.base().1));
             self.births.hard_states.push((shard, storage.hard_state()));
@@ -326,7 +326,7 @@ impl Store {
         {
             (GroupStorage::open(shard, &new.members, new.applied, shared), new.applied, whole)
         } else {
-            let lost = extent.last < new.applied || extent.first <= new.applied + 1;
+            let lost = new.is_ahead_of(&*shared.log);
             let misfit = if extent.last < new.applied {
                 format!("the log ends at {}: the log lost acknowledged entries", extent.last)
             } else if lost {
@@ -647,6 +647,8 @@ impl Store {
             batch.hard_states.push((shard, hs));
         } else if let Some((_, last)) = log.bounds(shard) {
             batch.truncate.push((shard, last));
+            batch.hard_states.push((shard, hs));
+        } else if gone.doubtful && log.hard_state(shard).is_some() {
             batch.hard_states.push((shard, hs));
         }
     }

@@ -142,7 +142,9 @@ pub struct NodeParts {
     pub log: LogReader,
     /// The log was cut at its end when it was opened: see [`StoreConfig::recovering`].
     pub log_was_cut: bool,
-    /// Where the log ended then.
+    /// The operator accepts that the log may have lost writes (`--trust-cut-log`).
+    pub trust_cut_log: bool,
+    /// Where the log ended when it was opened.
     pub log_end: Position,
     /// Its data directory.
     pub dir: PathBuf,
@@ -230,6 +232,13 @@ fn reinstall(shards: &Shards, staging: &Staging, log: &LogReader) -> anyhow::Res
     }
 }
 
+/// Do the rows of some shard show that the log has lost synced writes?
+fn is_behind_rows(log: &LogReader, shards: &Shards) -> bool {
+    let log = WalLog(log.clone());
+    shards.list().into_iter().any(|meta| group(meta).is_ahead_of(&log))
+        && !bank::has("log-behind-rows-trusted")
+}
+
 impl Node {
     /// Joins the layers. Must be called inside the tokio runtime that shall carry the node's tasks.
     pub fn assemble(parts: NodeParts) -> anyhow::Result<Assembled> {
@@ -239,6 +248,7 @@ impl Node {
             engine,
             log,
             log_was_cut,
+            trust_cut_log,
             log_end,
             dir,
             locality,
@@ -253,7 +263,6 @@ impl Node {
         let id = identity.node;
         let alone = datadir::is_alone(&env, &dir, &identity)?;
         let amnesic = datadir::has_flag(&env, &dir, Flag::Amnesic)?;
-        let in_doubt = log_was_cut && !alone;
         let clock = Arc::new(Hlc::new(env.clock.clone(), Timestamp::MIN));
         clock.set_exact(alone);
         let config = isochrone_shard::Config { memory: env.memory.clone(), ..tuning.shard.clone() };
@@ -274,6 +283,13 @@ impl Node {
             engine.flush()?;
             shards = open()?;
         }
+        let lost_writes = !alone && !log_was_cut && !trust_cut_log && is_behind_rows(&log, &shards);
+        if lost_writes {
+            tracing::warn!("the log lacks entries that the rows hold: it is treated as truncated");
+            // The first snapshot may remove the evidence.
+            datadir::set_flag(&env, &dir, Flag::Doubt, true)?;
+        }
+        let in_doubt = (log_was_cut || lost_writes) && !alone;
         let machine = Arc::new(Machine::new(shards.clone(), staging));
         let config = StoreConfig {
             amnesic,
@@ -660,6 +676,7 @@ mod tests {
                 lease_until_ns: 0,
                 installing: false,
                 doubtful: false,
+                stalled: false,
                 votes: true,
                 changing: false,
                 hibernates: false,

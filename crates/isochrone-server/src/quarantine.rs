@@ -3,6 +3,7 @@
 //! The flags come first, so a crash at any point ends the same way. What was set aside is removed when the node is refilled. Until
 //! then it may hold the only copy of something.
 
+use std::ffi::OsStr;
 use std::path::Path;
 
 use isochrone_env::Env;
@@ -28,6 +29,27 @@ pub(crate) fn is_damage(error: &anyhow::Error) -> bool {
                 e => matches!(e, OpenError::Damaged(..)),
             })
     })
+}
+
+/// Notices a log that is gone altogether, before opening it would make an empty one. The log is created
+/// before the rows, so rows without a log mean a loss. A node among others is refilled; one that is alone
+/// refuses to start.
+pub(crate) fn check_log_exists(env: &Env, dir: &Path, several: bool) -> anyhow::Result<()> {
+    let files = |dir: &Path| if env.disk.exists(dir)? { env.disk.list(dir) } else { Ok(Vec::new()) };
+    let wal = dir.join("wal");
+    let is_segment = |name: &OsStr| name.as_encoded_bytes().starts_with(b"wal-");
+    let has_log = files(&wal)?.iter().filter_map(|path| path.file_name()).any(is_segment);
+    if has_log || files(&dir.join("store"))?.is_empty() {
+        return Ok(());
+    }
+    anyhow::ensure!(
+        several,
+        "the log in {} is missing, so the node may have lost acknowledged commits: put the log back, or \
+         restore a backup into a new data directory",
+        wal.display()
+    );
+    tracing::error!(path = %wal.display(), "the log is missing; the other nodes refill this one");
+    Ok([Flag::Amnesic, Flag::Doubt].into_iter().try_for_each(|flag| set_flag(env, dir, flag, true))?)
 }
 
 /// See the module. Nothing of the directory may be open.

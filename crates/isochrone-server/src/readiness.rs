@@ -76,7 +76,10 @@ impl Readiness {
                 why: format!("this node is out of service: {why}"),
                 hint: "Put its clock right, for example with chrony: it serves by itself then.".into(),
             },
-            None => starting(),
+            None => node.cluster.stalled_shards().map_or_else(starting, |why| Reason {
+                why,
+                hint: "The node serves by itself when the missing voters are back.".into(),
+            }),
         }
     }
 

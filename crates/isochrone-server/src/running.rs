@@ -422,6 +422,7 @@ async fn assemble(
         engine,
         log: log.reader(),
         log_was_cut,
+        trust_cut_log: config.trust_cut_log,
         log_end: report.end,
         dir: dir.clone(),
         locality: place.locality.clone(),
@@ -469,6 +470,7 @@ async fn open_engine(
 
 /// The log, and how it ended. Among several nodes the doubt that follows is durable before the cut.
 fn open_log(env: &Env, config: &NodeConfig, several: bool) -> anyhow::Result<(Log, RecoveryReport)> {
+    quarantine::check_log_exists(env, &config.data_dir, several)?;
     let dir = config.data_dir.join("wal");
     let mut wal = isochrone_wal::Config::new(&dir);
     wal.segment_bytes = config.wal_segment_bytes;
@@ -615,6 +617,7 @@ impl Health for NodeHealth {
         let liveness = &self.node.cluster.liveness;
         if !liveness.is_alone() && liveness.lease() <= self.node.clock.physical() {
             let why = crate::readiness::no_majority(&self.node.cluster);
+            let why = why.or_else(|| self.node.cluster.stalled_shards());
             return Err(why.unwrap_or_else(|| "this node has lost contact with the cluster".into()));
         }
         // The rows stay readable and the log has them; but no flush will end any more.
@@ -624,7 +627,7 @@ impl Health for NodeHealth {
         let states = self.node.local.shards().states_light();
         match states.into_iter().find_map(|s| s.stopped.map(|why| (s.shard, why))) {
             Some((shard, why)) => Err(format!("shard {shard} has stopped: {why}")),
-            None => Ok(self.node.cluster.clocks().note()),
+            None => Ok(self.node.cluster.stalled_shards().or_else(|| self.node.cluster.clocks().note())),
         }
     }
 }

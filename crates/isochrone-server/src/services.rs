@@ -183,6 +183,16 @@ impl Services {
         Ok(here.into_iter().chain(others.into_iter().flat_map(|(_, r)| r)).collect())
     }
 
+    /// The replicas that lead their shards, of all nodes that are there.
+    pub(crate) async fn leading_replicas(&self) -> Result<Vec<ReplicaStatus>, Error> {
+        let mut all = self.ask_all::<Vec<ReplicaStatus>>(Ask::Replicas { bytes: false }).await;
+        all.push((self.node, self.replicas_here(false).await?));
+        Ok(all
+            .into_iter()
+            .flat_map(|(node, held)| held.into_iter().filter(move |r| r.leader == Some(node)))
+            .collect())
+    }
+
     /// The shards that this node's log holds something of.
     pub(crate) fn logged(&self) -> Vec<ShardId> {
         self.log.shards()
@@ -409,6 +419,10 @@ impl NodeServices for Services {
 
     fn placement(&self) -> Option<&dyn Placement> {
         Some(&*self.cluster)
+    }
+
+    fn stalled_shards(&self) -> Option<String> {
+        self.cluster.stalled_shards()
     }
 
     fn out_of_service(&self) -> Option<String> {

@@ -121,7 +121,6 @@ impl Life {
         };
         let doubtful = has_flag(Flag::Doubt)?;
         let log_was_cut = several && (log_was_cut || doubtful);
-        let doubts_new_replicas = log_was_cut || has_flag(Flag::Amnesic)?;
 
         let notify = Arc::new(Notify::new());
         let wake = notify.clone();
@@ -130,11 +129,12 @@ impl Life {
         let mailbox = Arc::new(Mailbox::default());
         let port = Arc::new(Port { world: world.clone(), node: id, mailbox: mailbox.clone() });
         let Assembled { node, groups, recoverer } = Node::assemble(NodeParts {
-            env,
+            env: env.clone(),
             identity: Identity { cluster: CLUSTER, node: id, voters: world.founders() },
             engine: Arc::new(machine.engine.clone()),
             log: log.reader(),
             log_was_cut,
+            trust_cut_log: false,
             log_end: report.end,
             dir: dir.into(),
             volatile: false,
@@ -151,6 +151,9 @@ impl Life {
             tuning: world.options.of_a_node(),
         })
         .map_err(|e| Found::new("SIM4", format!("node {id} does not come up: {e:#}")))?;
+        // The node may have found that its log is behind its rows.
+        let log_was_cut = several && has_flag(Flag::Doubt)?;
+        let doubts_new_replicas = log_was_cut || has_flag(Flag::Amnesic)?;
         let (to_disk, batches) = mpsc::channel(BATCHES_MAX);
         let latency = SplitMix64::split(seed, &format!("disk {id}.{life}"));
         let slowest_us = if world.options.rate(Fault::SlowDisk) > 0 { 50_000 } else { 1_000 };

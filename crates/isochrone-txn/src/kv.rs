@@ -582,6 +582,10 @@ pub trait KvStore: Send + Sync {
     fn out_of_service(&self) -> Option<String> {
         None
     }
+    /// Why some shards can elect no leader, and what to do, if that is known.
+    fn stalled_shards(&self) -> Option<String> {
+        None
+    }
     /// May this node's time be behind the others' (H8)? It ends with the next comparison of clocks: within a second, or
     /// in [`KvStore::out_of_service`].
     fn time_may_be_behind(&self) -> bool {

@@ -65,6 +65,10 @@ pub trait NodeServices: Send + Sync {
     fn out_of_service(&self) -> Option<String> {
         None
     }
+    /// See [`KvStore::stalled_shards`].
+    fn stalled_shards(&self) -> Option<String> {
+        None
+    }
     /// See [`KvStore::placement`].
     fn placement(&self) -> Option<&dyn crate::placement::Placement> {
         None
@@ -269,6 +273,10 @@ impl KvStore for Store {
 
     fn out_of_service(&self) -> Option<String> {
         self.services.out_of_service()
+    }
+
+    fn stalled_shards(&self) -> Option<String> {
+        self.services.stalled_shards()
     }
 
     fn time_may_be_behind(&self) -> bool {

@@ -91,6 +91,57 @@ async fn clients_hear_why_a_node_does_not_serve() {
     assert!(health(of_first.1).starts_with("HTTP/1.1 200"));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_hear_that_shards_wait_because_a_log_was_truncated() {
+    let mut cluster = Cluster::start(&[]).await;
+    cluster.connect(1).await.batch_execute("CREATE TABLE t AS SELECT 7 AS v").await.unwrap();
+    cluster.kill_at_once(&[2, 3]);
+    // A start that truncates the log leaves this file.
+    std::fs::write(cluster.local.node(2).data.join("isochrone.doubt"), "").unwrap();
+    cluster.local.start(2).unwrap();
+    let parts = ["the log of node 2 was truncated", "start node 3,", "restart node 2 with --trust-cut-log"];
+    let explains = |text: &str| parts.iter().all(|part| text.contains(part));
+    // Node 1 has been serving, and node 2 is starting.
+    for node in [1, 2].map(|node| cluster.local.node(node)) {
+        let unhealthy = async {
+            while !Some(health(node.http))
+                .is_some_and(|text| text.starts_with("HTTP/1.1 503") && explains(&text))
+            {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::time::timeout(PATIENCE, unhealthy).await.unwrap_or_else(|_| panic!("{}", health(node.http)));
+        let [code, message, _] = refusal(node.sql).await.expect("no shard has a leader");
+        assert!(code == "57P03" && explains(&message), "{code} {message}");
+        assert!(explains(&std::fs::read_to_string(&node.log).unwrap()));
+    }
+    cluster.kill(2);
+    cluster.local.add_arguments(&["--trust-cut-log"]);
+    cluster.restart(2).await;
+    let row = cluster.connect(2).await.query_one("SELECT v FROM t", &[]).await.unwrap();
+    assert_eq!(row.get::<_, i32>(0), 7);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_node_does_not_start_without_its_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let (data, aside) = (dir.path().join("data"), dir.path().join("aside"));
+    let server = Server::start(&data);
+    server.connect().await.batch_execute("CREATE TABLE t AS SELECT 7 AS v").await.unwrap();
+    // Nothing was flushed, so the rows are those of a new database.
+    server.kill();
+    std::fs::rename(data.join("wal"), &aside).unwrap();
+    for _without_the_directory_and_with_an_empty_one in 0..2 {
+        let text = Server::try_start(&data).err().expect("it refuses to start");
+        assert!(text.contains("is missing") && text.contains("put the log back"), "{text}");
+        std::fs::create_dir_all(data.join("wal")).unwrap();
+    }
+    std::fs::rename(&aside, data.join("wal")).unwrap();
+    let server = Server::start(&data);
+    let row = server.connect().await.query_one("SELECT v FROM t", &[]).await.unwrap();
+    assert_eq!(row.get::<_, i32>(0), 7);
+}
+
 /// What psql sends without LANG, and options that PostgreSQL knows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn startup_options_keep_nobody_out() {

@@ -42,6 +42,7 @@ impl Replica {
 
     /// Log batches up to this one are durable.
     pub(crate) fn durable(&mut self, upto: u64, env: &Env, out: &mut Output) {
+        self.abstention_batch.take_if(|batch| *batch <= upto);
         let mut last_ready = None;
         while self.unpersisted.front().is_some_and(|u| u.batch <= upto) {
             let done = self.unpersisted.pop_front().expect("front was there");
@@ -93,7 +94,7 @@ impl Replica {
 
     /// Are batches under way that hold something of this replica?
     pub(crate) fn waits_for_disk(&self) -> bool {
-        !self.unpersisted.is_empty()
+        !self.unpersisted.is_empty() || self.abstention_batch.is_some()
     }
 
     /// Takes what Raft has ready: entries to the batch, messages out, committed entries to the state machine, at most about
@@ -133,8 +134,7 @@ impl Replica {
             let messages = std::mem::take(&mut messages);
             self.installing = Some(Installing { meta, ready: ready_number, started: false, messages });
         }
-        let hs = self.raft.raft.hard_state();
-        let hs = HardState { term: hs.term, vote: hs.vote, commit: hs.commit };
+        let hs = self.hard_state_to_store(env);
         // C10: with a change of members goes what is known to be committed. And so does that it is committed itself: a replica that
         // starts again must not need voters any more that are gone for good by then.
         let is_change = |e: &Entry| e.get_entry_type() != EntryType::EntryNormal;
@@ -199,9 +199,14 @@ impl Replica {
         {
             let term = self.raft.raft.term;
             tracing::info!(shard = %self.shard, term, upto, "the log holds again what it may have lost");
-            // A vote may have been lost with it, at most in the next term: the one before was durable before it began.
+            // C15: a vote may have been lost with it, at most in the next term.
             self.voted_term_max = self.voted_term_max.max(term + 1);
             self.doubt = None;
+            batch
+                .hard_states
+                .push((self.shard, HardState { commit: hs.commit, ..self.hard_state_to_store(env) }));
+            self.abstention_batch = Some(number);
+            return Ok((created, true));
         }
         Ok((created, must_sync))
     }

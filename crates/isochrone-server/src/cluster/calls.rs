@@ -9,6 +9,7 @@ use isochrone_shard::Admin;
 use isochrone_txn::kv::Error;
 
 use super::Cluster;
+use super::healing::stalls;
 use super::healing::witness::Mark;
 use super::message::{Answer, Kind, Message, put_range, put_text, take_bool, take_range, take_text};
 use super::routes::descriptor;
@@ -42,6 +43,8 @@ pub(super) enum Call {
     Force(ShardId),
     /// Take leaderships again.
     Undrain,
+    /// These shards wait for missing voters, because my log was truncated. Since cluster version 3.
+    Stalled(stalls::Report),
 }
 
 impl Message for Call {
@@ -64,6 +67,7 @@ impl Message for Call {
             Call::Witness(mark) => (8, *mark).put(out),
             Call::MayRefill => out.push(9),
             Call::LogEnds => out.push(10),
+            Call::Stalled(report) => (14, report.clone()).put(out),
             Call::Undrain => out.push(12),
             Call::Checkpoint(key) => {
                 out.push(13);
@@ -88,6 +92,7 @@ impl Message for Call {
             11 => Call::Force(Message::take(r)?),
             12 => Call::Undrain,
             13 => Call::Checkpoint(r.key()?),
+            14 => Call::Stalled(Message::take(r)?),
             _ => return Err(DecodeError::Invalid("call")),
         })
     }
@@ -238,6 +243,10 @@ impl Cluster {
             Call::Locate(keys) => encode(Ok(Vec::from_iter(
                 keys.iter().filter_map(|k| shards.of_key(k)).map(|s| descriptor(s.meta())),
             ))),
+            Call::Stalled(report) => {
+                self.router.stalls.hear(from, report, self.clock.monotonic_ns());
+                encode(Ok(()))
+            }
             Call::Survey => encode(Ok(self.report())),
             Call::Expect(shard) => {
                 if shards.ranges(&shard.range).is_empty() {

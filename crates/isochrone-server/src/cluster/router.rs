@@ -34,6 +34,7 @@ use isochrone_shard::api::{
 use isochrone_shard::changes::{ChangePage, ChangeRequest};
 use isochrone_shard::wire::{Request, Response};
 
+use super::healing::stalls::Stalls;
 use super::message::{HeldLock, Kind, Message, Wait};
 use super::routes::{ROUTES_MAX, Routes, descriptor};
 
@@ -63,6 +64,8 @@ pub struct Router {
     /// Requests for locks that are under way to others, with their number. A transaction waits for one lock at a time.
     waiting: Mutex<BTreeMap<TxnId, (u64, Wait)>>,
     waits: AtomicU64,
+    /// Shards that are known to wait for a missing voter.
+    pub(super) stalls: Stalls,
 }
 
 /// Takes a request for a lock off the list when it has ended or was dropped.
@@ -127,6 +130,7 @@ impl Router {
             hops: AtomicU64::new(0),
             waiting: Mutex::new(BTreeMap::new()),
             waits: AtomicU64::new(0),
+            stalls: Stalls::default(),
         }
     }
 
@@ -324,7 +328,7 @@ impl Router {
             }
         }
         self.doubt(key);
-        Err(last)
+        Err(self.stalls.explain(Some(shard), self.clock.monotonic_ns()).map_or(last, Error::NotServed))
     }
 
     /// What is known of a key's shard led nowhere: others are asked soon.

@@ -204,7 +204,7 @@ impl Database {
             tokio::select! {
                 biased;
                 () = self.env.timer.sleep(LEASE_POLL) => {}
-                () = &mut timeout => return Err(lost_contact()),
+                () = &mut timeout => return Err(lost_contact(self)),
             }
         }
     }
@@ -230,7 +230,7 @@ impl Database {
             tokio::select! {
                 biased;
                 () = self.env.timer.sleep(LEASE_POLL) => {}
-                () = timeout => return Err(lost_contact()),
+                () = timeout => return Err(lost_contact(self)),
             }
         }
     }
@@ -245,7 +245,7 @@ impl Database {
         let (defaults, stale) = tokio::select! {
             biased;
             ready = ready => ready?,
-            () = self.env.timer.sleep(CONNECT_WAIT_MAX) => return Err(lost_contact()),
+            () = self.env.timer.sleep(CONNECT_WAIT_MAX) => return Err(lost_contact(self)),
         };
         let root = self.catalog.current();
         let oid = match database == self.name {
@@ -423,7 +423,10 @@ impl Database {
 }
 
 /// 57P03.
-pub(super) fn lost_contact() -> Error {
+pub(super) fn lost_contact(db: &Database) -> Error {
+    if let Some(why) = db.store.stalled_shards() {
+        return Error::new(SqlState::CANNOT_CONNECT_NOW, why);
+    }
     Error::new(SqlState::CANNOT_CONNECT_NOW, "this node has lost contact with the cluster").with_hint(
         "Are most of the cluster's nodes running, and can this one reach them? \"isochrone node ls\" shows who is there. It \
          serves again by itself.",

@@ -32,7 +32,9 @@ impl Database {
         tokio::select! {
             biased;
             settled = self.settle() => settled.map(|()| self.last_known_login_role(user)),
-            () = self.timer().sleep(super::database::CONNECT_WAIT_MAX) => Err(super::database::lost_contact()),
+            () = self.timer().sleep(super::database::CONNECT_WAIT_MAX) => {
+                Err(super::database::lost_contact(self))
+            }
         }
     }
 

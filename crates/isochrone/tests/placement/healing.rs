@@ -99,6 +99,9 @@ async fn damaged_files_heal() {
         damage(&files(&data.join(dir)), 0, kind);
         heals(&mut nodes).await;
     }
+    nodes.stop(3).await;
+    fs::remove_dir_all(data.join("wal")).unwrap();
+    heals(&mut nodes).await;
     if std::env::var_os("ISOCHRONE_EVERY_FILE").is_some() {
         every_file_heals(&mut nodes).await;
     }

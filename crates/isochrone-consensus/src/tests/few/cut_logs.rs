@@ -201,3 +201,57 @@ fn c9_one_in_doubt_and_the_two_others_need_nobody() {
     t.leader();
     t.until("whole again", |t| !t.status(f).doubtful);
 }
+
+/// Starts a node again over its log, which it trusts, and lets its promises run out.
+fn restart(t: &mut Trio, i: usize) {
+    let (log, now) = (t.nodes[i].log.clone(), t.nodes[i].now);
+    t.nodes[i] = Node::empty(StoreConfig::new(VOTERS[i]), log, 9);
+    t.nodes[i].now = now;
+    t.nodes[i].create(&VOTERS, INIT_INDEX);
+    t.for_ms(3_000);
+}
+
+/// Gives a node a message of its neighbour, whose log is long. Returns the term and the vote that it stores.
+fn stored_after(t: &mut Trio, i: usize, kind: MessageType, term: u64) -> (u64, u64) {
+    let mut m = from((i as u64 + 1) % 3 + 1, i as u64 + 1, kind, term);
+    (m.index, m.log_term) = (1_000, term - 1);
+    t.nodes[i].hear(m);
+    let stored = t.nodes[i].log.hard_state(SHARD).unwrap();
+    (stored.term, stored.vote)
+}
+
+#[test]
+fn c15_a_replica_abstains_after_any_number_of_restarts() {
+    let mut t = Trio::new(3);
+    let leader = t.leader();
+    t.propose(leader, 10);
+    t.for_ms(300);
+    let (f, candidate) = ((leader + 1) % 3, (leader + 2) % 3);
+    cut(&mut t, f, 2);
+    t.until("whole again", |t| !t.status(f).doubtful);
+    let term = t.status(f).term;
+    t.off.extend([leader, candidate]);
+    let candidate = candidate as u64 + 1;
+    for _ in 0..3 {
+        restart(&mut t, f);
+        assert_ne!(stored_after(&mut t, f, MessageType::MsgRequestVote, term + 1).1, candidate);
+    }
+    assert_eq!(stored_after(&mut t, f, MessageType::MsgRequestVote, term + 2), (term + 2, candidate));
+}
+
+#[test]
+fn c16_a_pre_vote_stores_the_term_of_the_candidate() {
+    let mut t = Trio::new(3);
+    let leader = t.leader();
+    t.for_ms(300);
+    let f = (leader + 1) % 3;
+    let term = t.status(f).term;
+    assert_eq!(stored_after(&mut t, f, MessageType::MsgRequestPreVote, term + 9).0, term, "it has a leader");
+    t.off.extend([leader, (leader + 2) % 3]);
+    t.for_ms(3_000);
+    assert_eq!(stored_after(&mut t, f, MessageType::MsgRequestPreVote, term + 9), (term + 8, 0));
+    t.for_ms(3_000);
+    let granted = MessageType::MsgRequestPreVoteResponse;
+    assert_eq!(stored_after(&mut t, f, granted, term + 8).0, term + 8, "a grant for an earlier campaign");
+    assert_eq!(stored_after(&mut t, f, granted, term + 9).0, term + 9);
+}

@@ -2,6 +2,7 @@
 //!
 //!     witness   peers remember how far a node's log was: an old copy of it does not vote
 //!     scrub     replicas are read and compared
+//!     stalls    why a shard waits for a missing voter
 //!     recover   the last resort, when a majority is lost
 //!
 //! All replicas of a node share one log and one tree, so damage is the whole node's. It gives its leaderships away, asks the others
@@ -13,6 +14,7 @@
 
 mod recover;
 mod scrub;
+pub(super) mod stalls;
 pub(super) mod witness;
 
 use std::collections::BTreeSet;
@@ -20,7 +22,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use isochrone_base::NodeId;
+use isochrone_base::{NodeId, bank};
 use isochrone_env::Env;
 use isochrone_placement::{Health, leave_no_gap};
 use isochrone_storage::Engine;
@@ -30,7 +32,7 @@ use tokio::sync::SetOnce;
 
 use self::witness::Witnesses;
 use super::calls::Call;
-use super::duties::on_disk;
+use super::duties::{on_disk, tried};
 use super::members::freshest;
 use super::{Cluster, SILENT_AFTER};
 use crate::datadir::{self, Flag};
@@ -47,7 +49,9 @@ pub(crate) struct Healing {
     witnesses: Mutex<Witnesses>,
     /// It started with its replicas in doubt.
     in_doubt: bool,
-    /// It has lost more than the end of its log, and does not hold all its replicas again yet.
+    /// It has once lost more than the end of its log.
+    amnesic: bool,
+    /// It may have lost writes, and is not yet known to hold all its replicas again.
     refilling: AtomicBool,
     damage: OnceLock<String>,
     is_slow: AtomicBool,
@@ -73,7 +77,8 @@ impl Healing {
             engine,
             log,
             in_doubt,
-            refilling: AtomicBool::new(in_doubt && amnesic),
+            amnesic,
+            refilling: AtomicBool::new(in_doubt && (amnesic || !bank::has("lost-shard-not-missed"))),
             damage: OnceLock::new(),
             is_slow: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
@@ -157,6 +162,7 @@ impl Cluster {
             + usize::from(healing.is_full.load(Ordering::Relaxed));
         healing.most_are_full.store(2 * full > live.len(), Ordering::Relaxed);
 
+        tried("reporting stalled shards", self.report_stalls().await);
         healing.engine.stats().damage.into_iter().for_each(|what| self.found_damage(what));
         let Some(what) = self.damage().filter(|_| self.places()) else { return Ok(()) };
         let groups: Vec<_> = self.local.shards().list().into_iter().map(|s| s.members).collect();
@@ -179,19 +185,19 @@ impl Cluster {
         on_disk(move || flags.iter().try_for_each(|flag| datadir::set_flag(&env, &dir, *flag, true))).await
     }
 
-    /// A node that has lost whole logs does not know what it lacks: is every shard here that counts it as a member?
+    /// Is every shard here that counts this node as a member? Any lost write may have held all that the node
+    /// knew of a shard, so the leaders of the whole key space are asked.
     pub(crate) async fn is_refilled(&self) -> bool {
         if !self.healing.refilling.load(Ordering::Acquire) {
             return true;
         }
         let Ok(services) = self.services() else { return false };
-        let all = freshest(services.replicas_of_all().await.unwrap_or_default());
+        let all = freshest(services.leading_replicas().await.unwrap_or_default());
         let Ok(groups) = self.groups.status().await else { return false };
-        let is_here = |shard| groups.get(shard).is_some_and(|g| g.votes && !g.members.is_empty());
+        let is_here =
+            |shard| groups.get(shard).is_some_and(|g| g.votes && !g.doubtful && !g.members.is_empty());
         let is_refilled = leave_no_gap(all.values().map(|r| &r.range))
-            && all.iter().all(|(shard, r)| {
-                r.leader.is_some() && (is_here(shard) || !r.members.contains(self.identity.node))
-            });
+            && all.iter().all(|(shard, r)| is_here(shard) || !r.members.contains(self.identity.node));
         self.healing.refilling.store(!is_refilled, Ordering::Release);
         is_refilled
     }
