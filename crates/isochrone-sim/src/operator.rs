@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::version::NEWEST;
+use isochrone_base::version::{NEWEST, PLACEMENT};
 use isochrone_base::{KeyRange, NodeId};
 use isochrone_env::SplitMix64;
 use isochrone_placement::Target;
@@ -46,7 +46,7 @@ pub(crate) async fn operator(world: Arc<World>, node: Arc<Node>, life: u64) {
 
 /// Whose place is to be given to whom.
 async fn change(world: &World, node: &Node) -> Option<(NodeId, NodeId)> {
-    let heals_itself = node.cluster.version().has(NEWEST);
+    let heals_itself = node.cluster.version().has(PLACEMENT);
     let voters = match heals_itself {
         true => node.store.shards(KeyRange::point(&[])).await.ok()?.pop()?.replicas,
         false => node.cluster.wished_voters().await.ok()?,

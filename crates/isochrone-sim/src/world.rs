@@ -116,10 +116,12 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(options: Options, sink: Option<Sink>) -> World {
+        // Seeds take turns among the older versions.
+        let old = NEWEST - 1 - (options.seed % u64::from(NEWEST - OLDEST)) as u32;
         let machine = |n: u32| {
             let skew = Skew::new(&SplitMix64::split(options.seed, &format!("clock {n}")), options.nodes > 1);
             // Who comes later has the new release.
-            let newest = if options.rate(Fault::Upgrade) > 0 && n <= options.nodes { OLDEST } else { NEWEST };
+            let newest = if options.rate(Fault::Upgrade) > 0 && n <= options.nodes { old } else { NEWEST };
             let engine = MemEngine::of_version(ClusterVersion::new(OLDEST, newest));
             (NodeId(n), Machine { disk: MemDisk::new(), engine, skew })
         };

@@ -1,4 +1,4 @@
-//! Nodes of the release before: upgraded one by one, and all that are left once the cluster version is raised.
+//! Nodes of an older release: upgraded one by one, and all that are left once the cluster version is raised.
 
 use isochrone_base::NodeId;
 use isochrone_base::version::NEWEST;
