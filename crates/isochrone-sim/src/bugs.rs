@@ -7,6 +7,7 @@ use std::time::Duration;
 use isochrone_base::bank::{self, Bug};
 use isochrone_env::os::ThreadClock;
 
+use crate::script::{clock_steps, lost_writes};
 use crate::workload::custom::Script;
 use crate::{Failure, Fault, Level, Options, Tuning, Wanted, Workload, run};
 
@@ -423,7 +424,7 @@ impl Arena {
     }
 }
 
-/// Where bugs were found when somebody last looked: the first place to look again. What is not here was never found.
+/// Where bugs were found when somebody last looked: the first place to look again. See also [`SCHEDULES`].
 pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("acked-before-fsync", Arena::Cluster, 1),
     ("anchor-forgets-on-acks", Arena::Cluster, 3),
@@ -431,7 +432,6 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("applied-index-apart", Arena::Hot, 2),
     ("at-max-despite-reads", Arena::Hot, 19),
     ("batch-checksum-ignored", Arena::Cluster, 1),
-    ("cut-log-not-doubted", Arena::Hurt, 78),
     ("external-readers-do-not-wait", Arena::External, 3),
     ("follower-ignores-closed", Arena::Cluster, 2),
     ("leap-is-taken-for-wrong", Arena::Sleeps, 1),
@@ -505,9 +505,38 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("appends-merged-across-shards", Arena::Cluster, 1),
 ];
 
+/// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
+pub type Schedule = fn(u64) -> Result<(), String>;
+
+/// Bugs that random faults seldom reach, each with a schedule that shows it under any seed.
+pub const SCHEDULES: &[(&str, Schedule)] = &[
+    ("cut-log-not-doubted", lost_writes::lost_entry),
+    ("lost-vote-forgotten", lost_writes::lost_vote),
+    ("log-behind-rows-trusted", lost_writes::log_behind_rows),
+    ("lost-shard-not-missed", lost_writes::lost_shard),
+    ("clock-steps-add-up", clock_steps::read_after_small_steps),
+];
+
+/// The schedule that shows a bug, if it has one.
+pub fn schedule_of(bug: &Bug) -> Option<Schedule> {
+    SCHEDULES.iter().find(|(name, _)| *name == bug.name).map(|(_, schedule)| *schedule)
+}
+
+/// Plays a schedule with a bug and without it. Returns the invariant that the bug broke.
+pub fn prove_by(schedule: Schedule, bug: &'static Bug, seed: u64) -> Result<&'static str, String> {
+    bank::put_back(Some(bug));
+    let ended = schedule(seed);
+    bank::put_back(None);
+    let found = ended.err().ok_or("the bug is not found")?;
+    let id = bug.found_by.iter().find(|id| found.starts_with(&format!("{id}:")));
+    let id = id.ok_or_else(|| format!("with the bug, something else fails: {found}"))?;
+    schedule(seed).map_err(|found| format!("without the bug: {found}"))?;
+    Ok(id)
+}
+
 /// Was it ever found?
 pub fn is_known(bug: &Bug) -> bool {
-    SEEDS.iter().any(|(name, ..)| *name == bug.name)
+    SEEDS.iter().any(|(name, ..)| *name == bug.name) || schedule_of(bug).is_some()
 }
 
 /// What became of a bug.

@@ -284,10 +284,20 @@ fn prove_bugs(args: &SimArgs, known: bool) -> Result<i32> {
     say!("| bug | found by | CPU s | runs | where | without it |");
     say!("|---|---|---|---|---|---|");
     let next = AtomicU64::new(0);
-    let asked: Vec<_> = bank::BUGS.iter().filter(|b| bugs::is_known(b) == known).collect();
+    let mut asked: Vec<_> = bank::BUGS.iter().filter(|b| bugs::is_known(b) == known).collect();
     let cpu_max = args.cpu_seconds.map_or(bugs::CPU_MAX, Duration::from_secs);
     let (sender, verdicts) = mpsc::sync_channel(1);
     let mut cpu = Vec::new();
+    for (bug, schedule) in asked.iter().filter_map(|bug| Some((*bug, bugs::schedule_of(bug)?))) {
+        let (proved, s) =
+            on_a_thread(None, || (bugs::prove_by(schedule, bug, 1), bugs::cpu_time().as_secs_f64()))?;
+        match &proved {
+            Ok(by) => say!("| {} | {by} | {s:.1} | 1 | script | clean |", bug.name),
+            Err(why) => say!("| {} | {why} (!) | {s:.1} | 1 | script | |", bug.name),
+        }
+        cpu.push((proved.is_ok(), s));
+    }
+    asked.retain(|bug| bugs::schedule_of(bug).is_none());
     std::thread::scope(|scope| -> Result<()> {
         for _ in 0..threads(args) {
             let (next, sender, asked) = (&next, sender.clone(), &asked);

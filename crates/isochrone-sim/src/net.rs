@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use isochrone_base::hash::fnv64;
-use isochrone_base::version::OLDEST;
+use isochrone_base::version::{GUARDS, OLDEST};
 use isochrone_base::{Bytes, NodeId};
 use isochrone_env::SplitMix64;
 use isochrone_net::{BoxFuture, CallError, Lane, Network, PeerStatus};
@@ -33,6 +33,9 @@ const NOTICED_AFTER: Duration = Duration::from_millis(50);
 const REPLAYED_AFTER_MS_MAX: u64 = 10_000;
 /// A caller notices a lost call after this long.
 const LOST_AFTER: Duration = Duration::from_millis(100);
+
+/// The highest tag of a placement call that cluster version 2 knows.
+const LAST_CALL_OF_VERSION_2: u8 = 13;
 
 /// Between regions 0 and 1, 0 and 2, 1 and 2.
 const ONE_WAY_MS: [u64; 3] = [40, 60, 75];
@@ -198,6 +201,11 @@ impl SimNet {
         if self.watch.as_ref().is_some_and(|w| !w.leaves(from, to, &body)) {
             return;
         }
+        let body = match &self.watch {
+            Some(watch) => watch.filter.apply(from, body),
+            None => Some(body),
+        };
+        let Some(body) = body else { return };
         let s = &mut *self.state();
         let lost = self.chance(self.drop) || !SimNet::reachable(s, from, to);
         if lost {
@@ -411,6 +419,7 @@ impl Network for Port {
 fn version_of(payload: &Bytes) -> u32 {
     let version = match Kind::split(payload) {
         Ok((Kind::News, news)) => news.first().copied(),
+        Ok((Kind::Call, call)) if call.first() > Some(&LAST_CALL_OF_VERSION_2) => return GUARDS,
         Ok((Kind::Call | Kind::Routes | Kind::Quiet, _)) => Some(2),
         // Behind the sender's clock.
         Ok((Kind::Shard, request)) => request.get(8).copied(),

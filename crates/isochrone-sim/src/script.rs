@@ -13,7 +13,10 @@
 //!
 //! A script that did not come to the chosen moment has failed: no case passes by not happening.
 
+pub mod clock_steps;
 pub mod deadlocks;
+mod filter;
+pub mod lost_writes;
 pub mod placement;
 pub mod registers;
 pub mod round_trips;
@@ -145,11 +148,12 @@ pub(crate) struct Watch {
     /// Are deaths noticed only after [`SILENCE`]?
     silent: bool,
     state: Mutex<Watching>,
+    pub(crate) filter: filter::Filter,
 }
 
 impl Watch {
     fn new(silent: bool) -> Watch {
-        Watch { silent, state: Mutex::default() }
+        Watch { silent, state: Mutex::default(), filter: filter::Filter::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, Watching> {

@@ -28,6 +28,8 @@ struct State {
     off_us: i64,
     since_us: u64,
     drift_ppm: i64,
+    /// The monotonic clock follows the drift also where that is fast.
+    is_fast: bool,
     /// It may be off by more than the bound.
     beyond: bool,
     /// What it shows, and up to when of true time.
@@ -128,11 +130,15 @@ impl Skew {
         (s.off_us, s.since_us, s.drift_ppm) = (s.off_us(true_us), true_us, drift_ppm);
     }
 
-    /// How much slower than true time a monotonic clock runs, in millionths: the same crystal. Where the wall clock is fast, it is
-    /// right: wall clocks are held inside their bound here, and physical time goes on with the monotonic one (H3), which would
-    /// take it out of that bound.
-    fn slow_ppm(&self) -> i64 {
-        self.state().drift_ppm.min(0)
+    /// Steps the wall clock to the true time, as a time daemon does. Both clocks run fast from there.
+    pub(crate) fn correct_fast_clock(&self, true_us: u64, drift_ppm: i64) {
+        *self.state() = State { since_us: true_us, drift_ppm, is_fast: true, ..State::default() };
+    }
+
+    /// The drift of the monotonic clock, in millionths. Only scripts let it run fast.
+    fn monotonic_ppm(&self) -> i64 {
+        let s = self.state();
+        if s.is_fast { s.drift_ppm } else { s.drift_ppm.min(0) }
     }
 
     /// Lets it stand still for as long as it stays inside the bound.
@@ -191,7 +197,8 @@ impl Clock for SkewedClock {
         let now = self.time.now().as_nanos() as u64 + slept;
         let (read, shown) = &mut *self.monotonic.lock().expect("one thread");
         if now > *read {
-            let passed = i128::from(now - *read) * i128::from(1_000_000 + self.skew.slow_ppm()) / 1_000_000;
+            let passed =
+                i128::from(now - *read) * i128::from(1_000_000 + self.skew.monotonic_ppm()) / 1_000_000;
             (*read, *shown) = (now, *shown + passed as u64);
         }
         *shown

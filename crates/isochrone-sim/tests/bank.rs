@@ -1,9 +1,10 @@
 //! A sample of the bug bank: each bug that is put back is found by a checker named for it, and not without it.
 
 use isochrone_base::bank;
+use isochrone_base::version::{NEWEST, OLDEST};
 use isochrone_env::{SplitMix64, os};
-use isochrone_sim::bugs::{Arena, CPU_MAX, SEEDS, prove};
-use isochrone_sim::{Fault, run};
+use isochrone_sim::bugs::{Arena, CPU_MAX, SEEDS, prove, prove_by, schedule_of};
+use isochrone_sim::{Fault, Options, run};
 
 /// Bugs that one run of the tests looks for; `ISOCHRONE_BUGS=n` more of them, up to all.
 const SAMPLE: usize = 8;
@@ -77,6 +78,53 @@ fn indexes_are_built_beside_writers() {
         if seed == 3 {
             options.faults = [(Fault::Resize, 4_000)].into();
         }
+        run(options).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
+/// The bug's schedule fails with it and passes without it. `ISOCHRONE_SCHEDULE_SEEDS=n` tries more seeds.
+fn play(name: &str) {
+    let bug = bank::find(name).unwrap();
+    let schedule = schedule_of(bug).unwrap();
+    let seeds = std::env::var("ISOCHRONE_SCHEDULE_SEEDS").map_or(3, |n| n.parse().unwrap());
+    let played =
+        |seed| if bank::IN_THIS_BUILD { prove_by(schedule, bug, seed).map(drop) } else { schedule(seed) };
+    let failed: Vec<_> =
+        (1..=seeds).filter_map(|seed| Some(format!("seed {seed}: {}", played(seed).err()?))).collect();
+    assert!(failed.is_empty(), "{}", failed.join("\n"));
+}
+
+#[test]
+fn schedule_a_shard_waits_for_the_missing_voter_and_says_why() {
+    play("cut-log-not-doubted");
+}
+
+#[test]
+fn schedule_a_lost_vote_is_not_cast_again_after_a_second_restart() {
+    play("lost-vote-forgotten");
+}
+
+#[test]
+fn schedule_a_log_behind_its_rows_is_trusted_for_no_shard() {
+    play("log-behind-rows-trusted");
+}
+
+#[test]
+fn schedule_a_shard_whose_whole_log_is_gone_is_missed() {
+    play("lost-shard-not-missed");
+}
+
+#[test]
+fn schedule_small_backward_clock_steps_hide_no_commit() {
+    play("clock-steps-add-up");
+}
+
+/// Consecutive seeds begin at each of the older cluster versions.
+#[test]
+fn clusters_of_every_older_version_are_upgraded() {
+    for seed in OLDEST..NEWEST {
+        let mut options = Options { seconds: 10, ..Arena::Upgrades.options(seed.into()) };
+        options.faults.insert(Fault::Upgrade, 1_000);
         run(options).unwrap_or_else(|failure| panic!("{failure}"));
     }
 }

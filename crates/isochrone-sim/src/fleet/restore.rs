@@ -40,11 +40,11 @@ impl Fleet {
             .map(|life| life.node.env.clone())
     }
 
-    fn rows(&self, node: NodeId) -> Vec<(Bytes, Bytes)> {
+    pub(crate) fn rows(&self, node: NodeId) -> Vec<(Bytes, Bytes)> {
         self.world.machines[&node].engine.scan(&KeyRange::all(), false).flatten().collect()
     }
 
-    fn put_back(&mut self, node: NodeId, disk: &MemDisk, rows: Vec<(Bytes, Bytes)>) {
+    pub(crate) fn put_back(&mut self, node: NodeId, disk: &MemDisk, rows: Vec<(Bytes, Bytes)>) {
         self.end(node, true);
         let machine = &self.world.machines[&node];
         let (mut gone, mut back) = (WriteBatch::new(), WriteBatch::new());

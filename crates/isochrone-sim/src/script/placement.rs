@@ -22,11 +22,11 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Longest time for the allocator to come to an end.
 const BALANCE_MAX: Duration = Duration::from_secs(900);
 /// By then a shard that was written has dropped its records, closed its timestamps, and hibernates.
-const IDLE_AFTER: Duration = Duration::from_secs(90);
+pub(super) const IDLE_AFTER: Duration = Duration::from_secs(90);
 
 impl Stage {
     /// Repeats an attempt on a node until it succeeds.
-    fn insist<T: Send + 'static, F>(
+    pub(super) fn insist<T: Send + 'static, F>(
         &mut self,
         node: NodeId,
         attempt: impl Fn(Arc<Node>) -> F + Send + 'static,
@@ -45,7 +45,7 @@ impl Stage {
         })?
     }
 
-    fn set(&mut self, name: &'static str, value: &'static str) -> Result<(), String> {
+    pub(super) fn set(&mut self, name: &'static str, value: &'static str) -> Result<(), String> {
         self.insist(FIRST, move |node| async move {
             node.cluster.configure(Target::Cluster, &[(name.into(), Some(value.into()))]).await
         })
@@ -56,7 +56,7 @@ impl Stage {
     }
 
     /// Waits until the allocator has nothing left to do.
-    fn balanced(&mut self) -> Result<Survey, String> {
+    pub(super) fn balanced(&mut self) -> Result<Survey, String> {
         let end = self.now() + BALANCE_MAX;
         while self.now() < end {
             self.wait(SECOND)?;
@@ -70,7 +70,7 @@ impl Stage {
     }
 
     /// One transaction that reads a key, or writes it. Answers how long it took, and what it read.
-    fn timed(
+    pub(super) fn timed(
         &mut self,
         gateway: NodeId,
         options: TxnOptions,
