@@ -7,7 +7,7 @@ use std::time::Duration;
 use isochrone_base::bank::{self, Bug};
 use isochrone_env::os::ThreadClock;
 
-use crate::script::{clock_steps, lost_writes};
+use crate::script::{clock_steps, lost_writes, races};
 use crate::workload::custom::Script;
 use crate::{Failure, Fault, Level, Options, Tuning, Wanted, Workload, run};
 
@@ -430,10 +430,9 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("anchor-forgets-on-acks", Arena::Cluster, 3),
     ("append-acked-before-fsync", Arena::Cluster, 5),
     ("applied-index-apart", Arena::Hot, 2),
-    ("at-max-despite-reads", Arena::Hot, 19),
+    ("at-max-despite-reads", Arena::Hot, 6),
     ("batch-checksum-ignored", Arena::Cluster, 1),
-    ("external-readers-do-not-wait", Arena::External, 3),
-    ("follower-ignores-closed", Arena::Cluster, 2),
+    ("follower-ignores-closed", Arena::Cluster, 1),
     ("leap-is-taken-for-wrong", Arena::Sleeps, 1),
     ("log-in-order-of-arrival", Arena::Log, 1),
     ("log-loses-changes-at-a-split", Arena::Log, 1),
@@ -441,13 +440,12 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("log-resolved-too-early", Arena::Log, 1),
     ("commit-at-own-p", Arena::Cluster, 1),
     ("leader-counts-unsynced", Arena::OneNode, 1),
-    ("lease-does-not-end", Arena::Cluster, 3),
     ("lock-trusted", Arena::Cluster, 1),
     ("log-truncated-unflushed", Arena::Swarm, 1),
     ("moved-up-without-validation", Arena::Cluster, 1),
     ("no-record-is-abort", Arena::Hurry, 1),
-    ("one-step-commit-leaves-no-record", Arena::Registers, 2),
-    ("one-step-pushed-after-validation", Arena::Hot, 3),
+    ("one-step-commit-leaves-no-record", Arena::Registers, 1),
+    ("one-step-pushed-after-validation", Arena::Hot, 5),
     ("prepare-evaluated-again", Arena::Cluster, 4),
     ("prepares-forgotten-at-start", Arena::Swarm, 3),
     ("probe-does-not-block", Arena::Swarm, 1),
@@ -457,7 +455,7 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("read-not-remembered", Arena::Cluster, 1),
     ("reader-ignores-in-flight", Arena::Cluster, 1),
     ("reader-ignores-prepares", Arena::Cluster, 1),
-    ("record-not-checked-again", Arena::Swarm, 6),
+    ("record-not-checked-again", Arena::Swarm, 1),
     ("recovery-commits-at-first-p", Arena::Swarm, 15),
     ("rename-without-directory-sync", Arena::Swarm, 12),
     ("resolved-before-decided", Arena::Hot, 1),
@@ -465,7 +463,7 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("snapshot-without-records", Arena::Cluster, 2),
     ("split-loses-records", Arena::Merges, 5),
     ("tombstone-not-kept", Arena::Cluster, 1),
-    ("uncertainty-ignored", Arena::Registers, 1),
+    ("uncertainty-ignored", Arena::Registers, 3),
     ("unknown-retried-under-a-new-id", Arena::Late, 2),
     ("validation-ignores-prepares", Arena::Swarm, 1),
     ("validation-not-remembered", Arena::Swarm, 11),
@@ -482,13 +480,12 @@ pub const SEEDS: &[(&str, Arena, u64)] = &[
     ("anchor-forgets-at-deadline", Arena::Hurry, 11),
     ("gone-is-abort", Arena::Hurry, 17),
     ("recovery-trusts-its-verdict", Arena::Hurry, 13),
-    ("floor-drops-prepares", Arena::Hurry, 2),
+    ("floor-drops-prepares", Arena::Hurry, 6),
     ("pushed-answered-early", Arena::Hurry, 7),
     ("closed-ignored", Arena::Leases, 98),
     ("no-low-water-mark", Arena::Leases, 2),
-    ("uncertainty-ignores-prepares", Arena::Registers, 3),
+    ("uncertainty-ignores-prepares", Arena::Registers, 1),
     ("past-deadline-is-abort", Arena::Late, 2),
-    ("recovery-commits-pushed", Arena::Pushed, 66),
     ("torn-middle-is-a-tail", Arena::Disks, 3),
     ("sole-voter-keeps-its-lease", Arena::Resizes, 1),
     ("frozen-shard-applies", Arena::Merges, 5),
@@ -515,6 +512,9 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("log-behind-rows-trusted", lost_writes::log_behind_rows),
     ("lost-shard-not-missed", lost_writes::lost_shard),
     ("clock-steps-add-up", clock_steps::read_after_small_steps),
+    ("lease-does-not-end", races::paused_leader),
+    ("external-readers-do-not-wait", races::reads_during_commit_wait),
+    ("recovery-commits-pushed", races::pushed_after_coordinator_died),
 ];
 
 /// The schedule that shows a bug, if it has one.

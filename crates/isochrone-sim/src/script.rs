@@ -18,6 +18,7 @@ pub mod deadlocks;
 mod filter;
 pub mod lost_writes;
 pub mod placement;
+pub mod races;
 pub mod registers;
 pub mod round_trips;
 pub mod steps;

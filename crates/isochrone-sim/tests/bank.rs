@@ -119,6 +119,21 @@ fn schedule_small_backward_clock_steps_hide_no_commit() {
     play("clock-steps-add-up");
 }
 
+#[test]
+fn schedule_a_paused_leader_loses_its_lease() {
+    play("lease-does-not-end");
+}
+
+#[test]
+fn schedule_external_reads_never_go_back() {
+    play("external-readers-do-not-wait");
+}
+
+#[test]
+fn schedule_recovery_aborts_a_pushed_transaction() {
+    play("recovery-commits-pushed");
+}
+
 /// Consecutive seeds begin at each of the older cluster versions.
 #[test]
 fn clusters_of_every_older_version_are_upgraded() {
