@@ -240,6 +240,10 @@ impl Binder<'_> {
 
     /// `None`: it is known only when the statement runs.
     fn known_sequence(&mut self, e: &ast::Expr) -> Result<Option<u32>, Error> {
+        // After `set_config`, so is the role that needs the privilege.
+        if self.calls.sets_config && self.stored.is_none() {
+            return Ok(None);
+        }
         match self.sequence_argument(e) {
             Err(e) if e.sqlstate == SqlState::FEATURE_NOT_SUPPORTED && self.stored.is_none() => Ok(None),
             found => found.map(Some),

@@ -90,7 +90,9 @@ async fn sequence(function: &str, args: &[Datum], x: &mut Exec<'_>) -> Result<Da
         let name = x.eval.settings.catalog.name(isochrone_types::Type::Regclass, oid);
         return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence")));
     }
-    x.catalog.names().map_or(Ok(()), |names| names.require_sequence(oid, function))?;
+    if let (Some(names), Some(session)) = (x.catalog.names(), x.catalog.session()) {
+        crate::catalog::Names { role: session.role(), ..names.clone() }.require_sequence(oid, function)?;
+    }
     let value = match args.get(1).and_then(Datum::as_i64) {
         Some(value) => {
             x.sequences.set(oid, value, args.get(2).is_none_or(Datum::is_true)).await.map(|()| value)

@@ -180,6 +180,11 @@ impl SessionShared {
         crate::log::lock(&self.settings).require_historical_reads(catalog)
     }
 
+    /// The current role, after the statement's calls of `set_config` so far.
+    pub(crate) fn role(&self) -> u32 {
+        crate::log::lock(&self.settings).role()
+    }
+
     /// See [`Settings::user_name`].
     pub(crate) fn user_name(&self, of_session: bool) -> Result<String, Error> {
         crate::log::lock(&self.settings).user_name(of_session)

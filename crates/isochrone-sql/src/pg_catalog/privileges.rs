@@ -72,10 +72,12 @@ pub(super) fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<Sessio
             _ => Type::Oid,
         })
         .collect();
-    let (names, shared) = (names.clone(), shared.clone());
+    let (names, shared, bound_as) = (names.clone(), shared.clone(), shared.role());
     let call = move |a: &[Datum], _: &EvalContext| {
         let (user, rest) = if with_user { (Some(&a[0]), &a[1..]) } else { (None, a) };
-        let who = user.map_or(Ok(names.role), |u| role(u, &names, kind != Kind::Role))?;
+        // `set_config` may have changed the role. Outside of a session only the names have one.
+        let current = Some(shared.role()).filter(|role| *role != bound_as).unwrap_or(names.role);
+        let who = user.map_or(Ok(current), |u| role(u, &names, kind != Kind::Role))?;
         let found = target(kind, rest, &names, &shared)?;
         let asked = rest.last().and_then(Datum::as_str).unwrap_or_default();
         let asked = asked.split(',').map(|p| privilege(p, privileges)).collect::<Result<Vec<_>, _>>()?;

@@ -8,6 +8,11 @@ use super::expr::{Expr, Function, Kind};
 use crate::bind::users::names_session_user;
 use crate::relation::WaitingCall;
 
+/// Does a function of the session change or read the settings, the current role among them?
+fn uses_settings(name: &str) -> bool {
+    matches!(name, "set_config" | "current_setting" | "pg_has_role") || name.ends_with("_privilege")
+}
+
 /// What a call becomes in the Apply, if it has to move there.
 fn ordered(e: &Expr) -> Option<WaitingCall> {
     let Kind::Call(function, _) = &e.kind else { return None };
@@ -15,9 +20,7 @@ fn ordered(e: &Expr) -> Option<WaitingCall> {
         Function::Builtin(builtin) => {
             names_session_user(builtin.name).map(|of_session| WaitingCall::UserName { of_session })
         }
-        Function::Session(name, _) if name == "set_config" || name == "current_setting" => {
-            Some(WaitingCall::InOrder)
-        }
+        Function::Session(name, _) if uses_settings(name) => Some(WaitingCall::InOrder),
         _ => None,
     }
 }

@@ -66,6 +66,12 @@ cy: select current_setting('role'), set_config('role', 'board', true), current_s
 cy: select case when k = 2 then set_config('role', 'board', true) end, who() from generate_series(1, 3) k
 cy: select who(), current_user from set_config('role', 'board', true)
 cy: select set_config('role', 'board', true), (select who())
+root: create sequence ticket; grant usage on ticket to cy
+cy: select has_sequence_privilege('ticket', 'usage'), set_config('role', 'board', true), has_sequence_privilege('ticket', 'usage')
+cy: select set_config('role', 'board', true), nextval('ticket')
+cy: select nextval('ticket'), set_config('role', 'board', true)
+cy: select nextval(name) from (values ('ticket')) v (name)
+root: drop sequence ticket
 cy: select who() where set_config('role', 'board', true) = 'board'
 cy: select length(set_config('role', 'board', false)) / 0
 cy: select current_setting('role'); select current_user
