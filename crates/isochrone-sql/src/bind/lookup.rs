@@ -42,7 +42,7 @@ impl<'a> Binder<'a> {
     }
 
     /// The name and the recorded sources of the view, policy or body that is the text at hand.
-    fn recorded_sources(&self) -> Option<(&str, &[ViewSource])> {
+    pub(super) fn recorded_sources(&self) -> Option<(&str, &[ViewSource])> {
         match (self.innermost_view(), self.standard_body()) {
             (Some(view), _) => Some((&view.name, view.sources())),
             (_, Some(Routine { name, names: BodyNames::Recorded(sources), .. })) => Some((name, sources)),

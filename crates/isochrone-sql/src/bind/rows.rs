@@ -92,6 +92,8 @@ impl Binder<'_> {
     /// The row of a FROM item. Where an outer join found none, which leaves even a table's key NULL, it is NULL.
     pub(super) fn whole_row(&self, name: &str) -> Option<Expr> {
         let entries = self.entries_of(name)?;
+        let present = self.present_columns(&entries, name);
+        let entries = present.as_ref().map_or(entries, |present| present.iter().collect());
         let optional = self.outer_joined.contains(&entries[0].col);
         let fields: Fields =
             entries.iter().filter(|e| e.visible).map(|e| (e.name.clone(), self.col_expr(e.col).ty)).collect();
@@ -119,6 +121,15 @@ impl Binder<'_> {
                 None => record::construct(fields.clone(), values, c.settings),
             }
         }))
+    }
+
+    /// A view or a body knows the columns that a table had at its creation, but a whole row has those of today.
+    fn present_columns(&self, known: &[&Entry], alias: &str) -> Option<Vec<Entry>> {
+        self.recorded_sources()?;
+        let instance = |e: &Entry| self.cols[e.col as usize].instance.filter(|_| e.stored);
+        let only = instance(known[0]).filter(|first| known.iter().all(|e| instance(e) == Some(*first)))?;
+        let (table, cols) = &self.instances[only];
+        Some(Self::table_entries(table, cols, &alias.into()))
     }
 
     /// `t.*` as one value.

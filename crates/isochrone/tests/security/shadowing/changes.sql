@@ -34,3 +34,4 @@ create procedure p() begin atomic end; call p()
 select prosrc, prosqlbody is null, proconfig from pg_proc where proname = 'invoker'
 select distinct refobjid::regclass from pg_depend where objid = 'logs'::regproc and refclassid = 'pg_class'::regclass order by 1
 alter table journal rename to was; set search_path = ''; do $$ declare p oid; begin for p in select oid from pg_proc where prosqlbody is not null and pronamespace = 'public'::regnamespace and proname <> 'casts' loop execute pg_get_functiondef(p); end loop; end $$; select public.writes('x'), public.names(), public.definer()
+create function f() returns config return (select c from config c); create view v as select to_jsonb(c) from config c; alter table config add n int default 2; select f(), * from v
