@@ -17,6 +17,7 @@ use sqlparser::tokenizer::Token;
 
 use crate::catalog::{Name, Names};
 use crate::parse::Places;
+use crate::pg_catalog::calls::Casts;
 use crate::pg_catalog::quote_ident;
 use crate::routine::Routine;
 use crate::routine::lexer::Lexer;
@@ -106,6 +107,24 @@ pub(crate) fn with_oids(text: &str, names: &Names) -> String {
         }
     }
     join(&oids, text)
+}
+
+/// A text of a backup, with the oids that the routines and types of the same schemas and signatures have now.
+pub(crate) fn with_present_oids(text: &str, then: &Names, now: &Names) -> String {
+    let present = |oid: u32| match then.snapshot.routines.get(oid) {
+        Some(old) => {
+            let is_same = |new: &&Arc<Routine>| {
+                now.routine_schema(new) == then.routine_schema(old) && new.inputs().eq(old.inputs())
+            };
+            now.snapshot.routines.named(&old.name).find(is_same).map(|new| new.oid)
+        }
+        None => {
+            let (schema, name) = then.type_place(Type::from_oid(oid)?)?;
+            now.type_in(schema, name).map(Type::oid)
+        }
+    };
+    let (oids, expression) = split(text);
+    join(&oids.into_iter().filter_map(present).collect(), expression)
 }
 
 /// The writer of a text has USAGE of the schemas of its functions and types. Who evaluates it is not asked again.
@@ -250,9 +269,26 @@ fn at_home(literal: &str, schema: &str) -> Result<Name, Error> {
     Ok(name)
 }
 
+/// The text with [`Casts`] in the calls that can mean only one of its routines.
+fn with_casts(text: &str, names: &Names) -> String {
+    let (oids, mut t, mut casts) = (split(text).0, Lexer::new(text), Casts::default());
+    while !oids.is_empty() && !t.is_done() {
+        let from = t.at;
+        let name = t.ident_at(from).and_then(|_| t.name().ok()).filter(|name| name.schema.is_some());
+        let next = t.at.max(from + 1);
+        if let Some([only]) = name.map(|name| routines(&oids, &name, names)).as_deref() {
+            casts.add(&mut t, only, names);
+        }
+        t.at = next;
+    }
+    casts.apply(text, 0..text.len())
+}
+
 /// A stored expression of a table of the schema as one reads it under the session's path.
 pub fn to_shown(text: &str, schema: &str, names: &Names) -> String {
-    let text = super::routine::map_calls(text, names, |found| Some(names.routine_name(&found[0])));
+    let text = super::routine::map_calls(&with_casts(text, names), names, |found| {
+        Some(names.routine_name(&found[0]))
+    });
     let text = split(&text).1;
     let shown = map_relations(text, |literal| {
         if is_number(literal) {

@@ -12,6 +12,7 @@ pub(crate) mod source;
 
 mod activity;
 pub(crate) mod builtin;
+pub(crate) mod calls;
 mod cluster;
 mod constraints;
 mod damage;

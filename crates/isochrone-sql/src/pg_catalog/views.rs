@@ -7,12 +7,14 @@ use std::sync::Arc;
 
 use isochrone_types::{Datum, Error, EvalContext, Type};
 
+use super::calls::Casts;
 use super::functions::{Found, found, oid};
 use super::{Rows, Source, quote_ident};
 use crate::bind::view_target::is_updatable;
 use crate::catalog::{Name, Names, SessionView};
 use crate::ddl::stored::map_relations;
 use crate::descriptor::{SourceColumn, TableDescriptor, ViewSource};
+use crate::routine::lexer::Lexer;
 
 /// Longest definition that is shown, in bytes; more is 54000.
 const SHOWN_BYTES_MAX: usize = 16 << 20;
@@ -70,9 +72,16 @@ pub(super) fn present_text(view: &crate::descriptor::ViewDescriptor, names: &Nam
         items.iter().flat_map(|item| item.0.places.iter().map(move |place| (*place, item))).collect();
     places.sort_by_key(|((start, ..), _)| *start);
     places.dedup_by_key(|((start, ..), _)| *start);
+    let (mut casts, mut tokens) = (Casts::default(), Lexer::new(&view.query));
+    for ((_, end, _), (source, _)) in &places {
+        if let Some(routine) = names.snapshot.routines.get(source.oid) {
+            tokens.seek(*end as usize);
+            casts.add(&mut tokens, routine, names);
+        }
+    }
     let (mut text, mut copied) = (String::new(), 0);
     for ((start, end, aliased), (source, (item, needs_alias))) in places {
-        let before = view.query.get(copied..start as usize).unwrap_or_default();
+        let before = &*casts.apply(&view.query, copied..start as usize);
         match before.trim_end().to_ascii_lowercase().strip_suffix("table") {
             Some(rest) if *needs_alias => text.extend([&before[..rest.len()], "SELECT * FROM ", item]),
             _ => text.extend([before, if before.ends_with(char::is_alphabetic) { " " } else { "" }, item]),
@@ -88,7 +97,7 @@ pub(super) fn present_text(view: &crate::descriptor::ViewDescriptor, names: &Nam
         }
         copied = end as usize;
     }
-    text.push_str(view.query.get(copied..).unwrap_or_default());
+    text.push_str(&casts.apply(&view.query, copied..view.query.len()));
     map_relations(&text, |literal| {
         let name = Name::parse(literal)?;
         Ok(view

@@ -51,6 +51,11 @@ impl<'a> Lexer<'a> {
         self.tokens.get(at).map_or(self.text.len(), |t| t.start)
     }
 
+    /// Moves to the first token that begins at this byte or later.
+    pub fn seek(&mut self, byte: usize) {
+        self.at = self.tokens.partition_point(|token| token.start < byte);
+    }
+
     /// The text from the first of these tokens to the last.
     pub fn source(&self, tokens: Range<usize>) -> &'a str {
         let tokens = self.tokens.get(tokens).unwrap_or_default();

@@ -97,11 +97,8 @@ impl TableCopy {
                 ..**sequence
             })?;
         }
-        let path = [&old.schema].into_iter().chain(&**ctx.path).cloned().collect();
-        let at_home = Names { path, ..ctx.names() };
         for text in table.texts_mut() {
-            // The functions and types are those that have these names now.
-            let named = stored::with_oids(stored::split(text).1, &at_home);
+            let named = stored::with_present_oids(text, then, &ctx.names());
             *text = stored::relocated(&named, (&old.schema, &schema), then, &moved)?;
         }
         // This binds each expression, so it fails if a function or a sequence is gone.
