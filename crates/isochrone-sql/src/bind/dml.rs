@@ -108,8 +108,8 @@ impl Binder<'_> {
         event: Option<Event>,
     ) -> Result<Arc<TableDescriptor>, Error> {
         let (table, source) = self.present_name(Name::of(name)?)?;
-        self.note_place(&table, name, aliased)?;
-        self.note_target(&table);
+        self.note_place(name, aliased)?;
+        self.note_target(name);
         self.views.targets.extend(source);
         match self.catalog.relation(&table)? {
             Some(Relation::Table(t)) => self.target_for(t, event),

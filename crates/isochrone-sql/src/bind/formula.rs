@@ -143,7 +143,7 @@ fn is_mutable(e: &Expr) -> bool {
 
 impl Binder<'_> {
     /// In a fresh binder, where column ids are positions.
-    fn formula(
+    pub(crate) fn formula(
         &mut self,
         table: &Arc<TableDescriptor>,
         text: &str,

@@ -288,7 +288,7 @@ impl Binder<'_> {
             return Ok((query.rel, entries));
         }
         let (table, source) = self.present_name(table)?;
-        self.note_place(&table, name, alias.is_some())?;
+        self.note_place(name, alias.is_some())?;
         match self.catalog.relation(&table)? {
             Some(Relation::Table(t)) => {
                 let (rel, cols) = self.read(&t, &shown)?;

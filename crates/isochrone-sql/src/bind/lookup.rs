@@ -10,6 +10,7 @@
 //!   LK1  No name in a stored definition is looked up by the session's search path. What the definition has not
 //!        recorded is found by its origin ([`crate::catalog::origin`]).
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -28,6 +29,14 @@ use crate::routine::{BodyNames, Routine};
 /// Does the search path decide what a literal of this type means?
 pub(super) fn follows_path(ty: Type) -> bool {
     matches!(ty.element().unwrap_or(ty), Type::Regclass | Type::Regtype | Type::Regproc | Type::Regprocedure)
+}
+
+/// Can a call of this name do without a user's routine?
+pub(super) fn is_built_in(Name { schema, name, .. }: &Name) -> bool {
+    isochrone_types::function::is_of_extension(name)
+        || schema.is_none()
+            && (crate::pg_catalog::builtin::is_function_name(name)
+                || ["coalesce", "nullif", "greatest", "least"].contains(&name.as_str()))
 }
 
 /// Settings under which the `reg` types are read and written with these names.
@@ -50,6 +59,34 @@ impl<'a> Binder<'a> {
         }
     }
 
+    /// Binds a stored definition on trial. Adds to `objects` what its names were found to stand for, unless the
+    /// definition has recorded that. An array stands for its element type, and a row type for its table.
+    pub(crate) fn trial(
+        &mut self,
+        objects: &RefCell<BTreeSet<u32>>,
+        bind: impl FnOnce(&mut Self) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        self.views.trial = Some(RefCell::default());
+        let result = bind(self);
+        let is_table =
+            |oid: &u32| self.catalog.names().is_some_and(|n| n.snapshot.table_by_oid(*oid).is_some());
+        for oid in self.views.trial.iter().flat_map(RefCell::take) {
+            let ty = Type::from_oid(oid).map(|ty| ty.element().unwrap_or(ty));
+            objects
+                .borrow_mut()
+                .insert(ty.map_or(oid, |ty| ty.relation().filter(is_table).unwrap_or(ty.oid())));
+        }
+        result
+    }
+
+    /// Notes an object for [`Binder::trial`], and gives its oid back.
+    pub(super) fn note_object(&self, oid: u32) -> u32 {
+        if let Some(objects) = &self.views.trial {
+            objects.borrow_mut().insert(oid);
+        }
+        oid
+    }
+
     /// Looks up a name that the text at hand has not recorded (LK1).
     fn look_up<T>(&self, names: &Names, find: impl Fn(&Names) -> Result<T, Error>) -> Result<T, Error> {
         let catalog = &names.snapshot;
@@ -60,13 +97,10 @@ impl<'a> Binder<'a> {
             // The query of a materialized view is refreshed without an oid, by its owner.
             (Some(view), _) if view.oid == 0 => names.search_for(Origin::of_role(names.role), "", find),
             (Some(view), _) => names.search_for(catalog.origin(view.oid), &view.schema, find),
-            (_, Some(routine)) if routine.names == BodyNames::Restricted => {
-                find(&routine.restricted_names(names)).map_err(|e| {
-                    e.with_hint(
-                        "This routine sees no temporary objects, and none that another role created after it. \
-                         Define it again with CREATE OR REPLACE, after any upgrade of the cluster is finished.",
-                    )
-                })
+            (_, Some(routine))
+                if let (BodyNames::Restricted, Some(path)) = (&routine.names, routine.search_path()) =>
+            {
+                names.search_on(catalog.origin(routine.oid), path, find)
             }
             (_, Some(routine)) => {
                 names.search_for(catalog.origin(routine.oid), names.routine_schema(routine), find)
@@ -85,7 +119,10 @@ impl<'a> Binder<'a> {
         let qualified = |(schema, name)| Name { database: None, schema: Some(schema), name };
         let Some((holder, sources)) = self.recorded_sources() else {
             if self.standard_body().is_some() {
-                let oid = self.look_up(names, |names| names.get(&name))?.oid();
+                let find = |names: &Names| {
+                    names.get(&name).and_then(|found| self.note_relation(&name, names).map(|_| found))
+                };
+                let oid = self.note_object(self.look_up(names, find)?.oid());
                 return Ok((qualified(names.name_of(oid).ok_or_else(|| names.missing(&name))?), None));
             }
             return self.note_relation(&name, names).map(|source| (name, source));
@@ -116,10 +153,12 @@ impl<'a> Binder<'a> {
         if name.schema.is_none()
             && let Ok(oid) = self.catalog.oid(&Name { schema: Some(stored.schema.clone()), ..name.clone() })
         {
-            return Ok(oid);
+            return Ok(self.note_object(oid));
         }
         match self.catalog.names() {
-            Some(names) if !self.is_new_text() => self.look_up(names, |names| Ok(names.get(&name)?.oid())),
+            Some(names) if !self.is_new_text() => {
+                self.look_up(names, |names| Ok(self.note_object(names.get(&name)?.oid())))
+            }
             _ => self.catalog.oid(&name).inspect(|oid| {
                 self.note_literal(literal, &Datum::Oid(*oid), Type::Regclass);
             }),
@@ -128,11 +167,19 @@ impl<'a> Binder<'a> {
 
     /// The value of a literal whose type [`follows_path`].
     pub(super) fn named_value(&self, literal: &str, ty: Type) -> Result<Datum, Error> {
-        let is_stored = self.stored.is_some() || self.is_in_view() || self.standard_body().is_some();
-        match self.catalog.names().filter(|_| is_stored && !self.is_new_text()) {
+        let is_stored = self.standard_body().is_some()
+            || (self.stored.is_some() || self.is_in_view()) && !self.is_new_text();
+        match self.catalog.names().filter(|_| is_stored) {
             Some(names) => self.look_up(names, |names| {
                 let settings = Settings { catalog: settings_with(names).catalog, ..self.settings.clone() };
-                text::parse_text(&ty, literal, &settings)
+                let value = text::parse_text(&ty, literal, &settings)?;
+                let items = if let Datum::Array(array) = &value {
+                    &array.items[..]
+                } else {
+                    std::slice::from_ref(&value)
+                };
+                items.iter().filter_map(Datum::as_i64).for_each(|oid| _ = self.note_object(oid as u32));
+                Ok(value)
             }),
             None => text::parse_text(&ty, literal, self.settings),
         }
@@ -159,6 +206,7 @@ impl<'a> Binder<'a> {
             if let Some(ty) =
                 crate::ddl::stored::listed_type(&stored.oids, &name.name, names).filter(|_| is_bare)
             {
+                self.note_object(ty.oid());
                 return Ok(ty);
             }
         } else if let Some((_, sources)) = self.recorded_sources() {
@@ -169,8 +217,11 @@ impl<'a> Binder<'a> {
                 None => {}
             }
         }
-        let ty = self.look_up(names, |names| resolve_declared(t, names))?;
-        self.note_type(&name, written, ty, names).map(|()| ty)
+        self.look_up(names, |names| {
+            let ty = resolve_declared(t, names)?;
+            self.note_object(ty.oid());
+            self.note_type(&name, written, ty, names).map(|()| ty)
+        })
     }
 
     /// The routines that the text may mean. A routine is recorded as a source whose name ends in `()`.
@@ -184,8 +235,18 @@ impl<'a> Binder<'a> {
             let meant = sources.iter().filter(|s| s.is_written(name.schema.as_deref(), &call));
             let oids = BTreeSet::from_iter(meant.map(|s| s.oid));
             oids.into_iter().filter_map(|oid| names.snapshot.routines.get(oid).cloned()).collect()
-        } else if let Some(routine) = self.standard_body() {
-            routine.restricted_names(names).routines(name)
+        } else if self.standard_body().is_some() {
+            // A name that is built in needs no routine, so there is no reason to take a younger one.
+            let find = |names: &Names| {
+                let found = names.routines(name);
+                let is_constructor = || names.find_type(name).is_some_and(|ty| ty.subtype().is_some());
+                if !found.is_empty() || is_built_in(name) || is_constructor() {
+                    Ok(found)
+                } else {
+                    Err(names.missing(name))
+                }
+            };
+            self.look_up(names, find).unwrap_or_default()
         } else {
             names.routines(name)
         }

@@ -67,7 +67,6 @@ impl Binder<'_> {
         table: &Arc<TableDescriptor>,
         condition: &Arc<ViewDescriptor>,
     ) -> Result<(), Error> {
-        self.views.is_trial = true;
         let cols = &self.table_cols(table);
         self.policy(Subject { table, cols, role: self.reader() }, condition).map(drop)
     }

@@ -165,7 +165,7 @@ impl Binder<'_> {
             )
             .with_hint("A procedure is run by CALL, a function by SELECT."));
         }
-        self.note_routine(&name, written, routine.oid);
+        self.note_routine(&name, written, self.note_object(routine.oid));
         self.require_usage(&name)?;
         self.require(|names| names.require(routine.oid, crate::catalog::grants::Kind::Routine, "X"));
         let mut call = Call::new(routine, names, self.settings, |ty| fit.concrete(ty))?;

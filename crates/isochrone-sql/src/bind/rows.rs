@@ -320,8 +320,7 @@ impl Binder<'_> {
         };
         if !self.catalog.names().is_some_and(is_named)
             || schema.is_none() && crate::pg_catalog::builtin::is_function_name(&name)
-            || schema.is_none() && ["coalesce", "nullif", "greatest", "least"].contains(&&*name)
-            || self.stored.is_some() && isochrone_types::function::is_of_extension(&name)
+            || self.stored.is_some() && super::lookup::is_built_in(&crate::catalog::Name::of(&f.name)?)
         {
             return Ok(None);
         }

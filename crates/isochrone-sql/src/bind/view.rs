@@ -36,8 +36,8 @@ pub(super) struct Views {
     pub columns: BTreeSet<ColId>,
     /// While the query of a new view is bound.
     recording: Option<RefCell<Recording>>,
-    /// A stored definition is bound only to see that it can be.
-    pub is_trial: bool,
+    /// During [`Binder::trial`]: the objects so far.
+    pub trial: Option<RefCell<BTreeSet<u32>>>,
     /// What a SQL-standard body has recorded of the relations that it changes.
     pub targets: Vec<ViewSource>,
     /// While the target of a change is bound: the views so far that show rows of one table.
@@ -101,14 +101,6 @@ pub fn define_statement(
     record(catalog, settings, text, |binder, text| binder.statement_text(text))
 }
 
-/// Binds a statement of a SQL-standard body, only to see that it can be bound.
-pub fn check_statement(catalog: &dyn CatalogView, settings: &Settings, text: &str) -> Result<(), Error> {
-    Binder::run(catalog, settings, text, &[], Depth::Shallow, |binder| {
-        binder.views.is_trial = true;
-        binder.statement_text(text)
-    })
-}
-
 /// Binds a text twice: to fix its literals, and then to record its names with their places in the fixed text.
 fn record(
     catalog: &dyn CatalogView,
@@ -144,7 +136,8 @@ impl Binder<'_> {
         Ok(sources)
     }
 
-    fn statement_text(&mut self, text: &str) -> Result<(), Error> {
+    /// Binds a statement of a SQL-standard body.
+    pub(crate) fn statement_text(&mut self, text: &str) -> Result<(), Error> {
         parse::parse(text)?.iter().try_for_each(|parsed| {
             self.needs(parsed.statement.depth())?;
             self.statement(&parsed.statement).map(drop)
@@ -319,12 +312,12 @@ impl Binder<'_> {
                 }),
             }
         }
-        written.map_or(Ok(()), |written| self.note_place(name, written, true))
+        written.map_or(Ok(()), |written| self.note_place(written, true))
     }
 
     /// Is a definition bound only to learn or to check its names?
     pub(super) fn is_defining(&self) -> bool {
-        self.views.recording.is_some() || self.views.is_trial
+        self.views.recording.is_some() || self.views.trial.is_some()
     }
 
     pub(super) fn is_in_view(&self) -> bool {
@@ -338,13 +331,14 @@ impl Binder<'_> {
 
     /// Binds the query of a view, materialized or not, only to see that it can be bound.
     pub(crate) fn check_view(&mut self, table: &Arc<TableDescriptor>) -> Result<(), Error> {
-        self.views.is_trial = true;
         table.view.as_deref().map_or(Ok(()), |view| self.expand(table, view).map(drop))
     }
 
     /// Records that a new body changes the relation of this name.
-    pub(super) fn note_target(&self, name: &Name) {
-        if let Some(mut recording) = self.recording() {
+    pub(super) fn note_target(&self, written: &ast::ObjectName) {
+        if let Some(mut recording) = self.recording()
+            && let Ok(name) = Name::of(written)
+        {
             for source in &mut recording.sources {
                 source.is_target |= source.is_written(name.schema.as_deref(), &name.name);
             }
@@ -406,13 +400,9 @@ impl Binder<'_> {
             .map(RefCell::borrow_mut)
     }
 
-    pub(super) fn note_place(
-        &self,
-        name: &Name,
-        written: &ast::ObjectName,
-        aliased: bool,
-    ) -> Result<(), Error> {
+    pub(super) fn note_place(&self, written: &ast::ObjectName, aliased: bool) -> Result<(), Error> {
         let Some(mut recording) = self.recording() else { return Ok(()) };
+        let name = Name::of(written)?;
         let source = recording.sources.iter_mut().find(|s| s.is_written(name.schema.as_deref(), &name.name));
         let span = written.span();
         if let (Some(source), Some(start), Some(end)) =

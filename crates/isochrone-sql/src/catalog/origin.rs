@@ -4,15 +4,15 @@
 //! result, or its own code would run with the privileges of the definition's owner.
 //!
 //! Invariant
-//!   OG1  The lookup ignores the session's search path and temporary schema. It finds only objects that are older
+//!   OG1  The lookup ignores the session's search path and temporary schema. It prefers objects that are older
 //!        than the definition, or whose owner has the privileges of the definition's owner.
 //!
-//! [`Names::search_for`] has the one exception. Age is read from oids, which are given out in ascending order.
-
-use std::sync::Arc;
+//! Age is read from oids, which are given out in ascending order. A definition may be younger than its oid, so
+//! where there is no such object, a younger one of another role is meant. `ddl::dependents` keeps other roles from
+//! creating one that would change the result.
 
 use isochrone_types::types::ENUM_OIDS;
-use isochrone_types::{Error, Type};
+use isochrone_types::{Error, SqlState, Type};
 
 use super::roles::SUPERUSER;
 use super::temporary::is_temporary;
@@ -38,7 +38,7 @@ impl CatalogSnapshot {
         Origin { serial, owner: self.owner(owned) }
     }
 
-    /// May a definition of this origin use the object?
+    /// Is the object older than a definition of this origin, or does a role own it that the definition trusts?
     pub fn admits(&self, definition: Origin, object: u32) -> bool {
         let object = self.origin(object);
         object.serial < definition.serial || self.roles.has_privileges_of(object.owner, definition.owner)
@@ -46,6 +46,11 @@ impl CatalogSnapshot {
 }
 
 impl Origin {
+    /// The same owner, without regard to age.
+    pub fn ageless(self) -> Origin {
+        Origin::of_role(self.owner)
+    }
+
     /// The origin of a definition whose age is not known.
     pub fn of_role(owner: u32) -> Origin {
         Origin { serial: 0, owner }
@@ -61,40 +66,49 @@ impl Names {
         })
     }
 
-    /// The names of a permanent definition that has kept its search path. `$user` is its owner.
-    pub(crate) fn for_definition(&self, origin: Origin, path: Vec<String>) -> Names {
-        let owner = self.snapshot.roles.0.get(&origin.owner).map(|role| role.name.clone());
+    /// Looks a name up for a permanent definition that has kept its search path. `$user` is its owner.
+    pub(crate) fn search_on<T>(
+        &self,
+        origin: Origin,
+        path: Vec<String>,
+        find: impl Fn(&Names) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let owner = self.snapshot.roles.name(origin.owner, None).map(str::to_owned);
         let path = path
             .into_iter()
             .filter_map(|schema| if schema == "$user" { owner.clone() } else { Some(schema) });
         let path = path.filter(|schema| !is_temporary(schema)).collect();
-        Names { path, role: origin.owner, origin: Some(origin), ..self.clone() }
+        let names = Names { path, role: origin.owner, origin: Some(origin), ..self.clone() };
+        find(&names)
+            .or_else(|_| find(&Names { origin: Some(Origin { serial: u32::MAX, ..origin }), ..names }))
     }
 
-    /// Looks a name up for a definition in the schema `home` that has not kept its search path.
-    ///
-    /// A check or a policy can be younger than its table, whose age is the only one known. So a qualified name, or
-    /// a name in `home`, may also mean a younger object of another role. Nobody can replace that object while the
-    /// definition names it (`ddl::dependents`).
+    /// Looks a name up for a definition in the schema `home` that has not kept its search path: in `home`,
+    /// in `public`, and then in the one other schema that has the name. 42P17 if there are several.
     pub(crate) fn search_for<T>(
         &self,
         origin: Origin,
         home: &str,
         find: impl Fn(&Names) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let attempt = |path: &Arc<[String]>, serial| {
-            let origin = Some(Origin { serial, ..origin });
-            find(&Names { path: path.clone(), role: SUPERUSER, origin, ..self.clone() })
+        let attempt = |other: &str, serial| {
+            let (path, origin) = ([home, other].map(str::to_owned).into(), Some(Origin { serial, ..origin }));
+            find(&Names { path, role: SUPERUSER, origin, ..self.clone() })
         };
-        let at_home = Arc::from([home.to_owned()]);
-        attempt(&at_home, origin.serial).or_else(|_| {
-            let mut others = Vec::from_iter(self.snapshot.schemas().filter(|s| !is_temporary(s.0)));
-            others.sort_by_key(|(_, oid)| *oid);
-            let others = others.into_iter().map(|s| s.0).filter(|s| *s != super::names::SYSTEM);
-            let everywhere = [home].into_iter().chain(others).map(str::to_owned).collect();
-            attempt(&everywhere, 0)
-                .or_else(|_| attempt(&at_home, u32::MAX))
-                .or_else(|_| attempt(&everywhere, origin.serial))
+        attempt(home, origin.serial).or_else(|_| attempt("public", 0)).or_else(|_| {
+            let others = self.snapshot.schemas().map(|(name, _)| name).filter(|name| !is_temporary(name));
+            match Vec::from_iter(others.filter(|other| attempt(other, origin.serial).is_ok()))[..] {
+                [] => attempt(home, u32::MAX),
+                [only] => attempt(only, 0)
+                    .or_else(|_| attempt(home, u32::MAX))
+                    .or_else(|_| attempt(only, origin.serial)),
+                [first, second, ..] => attempt(home, u32::MAX).map_err(|_| {
+                    let message =
+                        format!("a name in a stored definition exists in both \"{first}\" and \"{second}\"");
+                    Error::new(SqlState::INVALID_OBJECT_DEFINITION, message)
+                        .with_hint("Write the definition with the schema before that name.")
+                }),
+            }
         })
     }
 }

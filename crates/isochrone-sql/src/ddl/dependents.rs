@@ -5,151 +5,38 @@
 //!
 //! Invariants
 //!   DP1  What a SQL-standard body has recorded exists, and the columns that it uses keep their types.
-//!   DP2  A definition that could be bound before a statement can be bound after it. A drop that would break it is
-//!        2BP01, or with CASCADE drops it too. A rename that would break it is 0A000.
-//!   DP3  No role gives an old object a name that another role's restricted body ([`BodyNames::Restricted`]) has.
+//!   DP2  No definition stops binding, or falls to an object of another role, because a relation, a type, a routine
+//!        or an enum label loses its name. Such a drop is 2BP01, or with CASCADE drops the definition too. Such a
+//!        rename is 0A000.
+//!   DP3  No role creates, renames or replaces an object so that another role's definition begins to use it (42501).
+//!
+//! A restricted body ([`BodyNames::Restricted`]) may be a quoted one, so it may lose what it names, labels aside.
 
-use std::collections::BTreeMap;
+mod definitions;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use isochrone_types::{Error, Settings, Type};
+use isochrone_types::Error;
 
-use super::access::policies;
-use super::drop::{depended_on, described, drop_relations};
+use self::definitions::{Definition, definitions};
+use super::access::{self, policies};
+use super::drop::depended_on;
 use super::{DdlContext, routine, stored};
-use crate::bind::formula::{Formula, Yields, fixed_settings};
-use crate::bind::routine::check_default;
-use crate::bind::{Binder, view};
 use crate::catalog::permissions::denied;
-use crate::catalog::{CatalogSnapshot, Names, SessionView};
-use crate::descriptor::{ColumnDescriptor, Generated, Policy, TableDescriptor, ViewDescriptor};
-use crate::plan::triggers::bind_when;
+use crate::catalog::{CatalogSnapshot, Names};
+use crate::descriptor::TableDescriptor;
+use crate::routine::BodyNames;
 use crate::routine::lexer::Lexer;
-use crate::routine::{BodyNames, Routine, Trigger, body};
-use crate::stack::Depth;
 
-/// What a stored text is part of.
-#[derive(Clone, Copy)]
-enum Definition<'a> {
-    /// The default of this column, or else a check or an index, of a table or a domain.
-    Expression(&'a Arc<TableDescriptor>, Option<&'a ColumnDescriptor>),
-    Trigger(&'a Arc<TableDescriptor>, &'a Trigger),
-    Policy(&'a Arc<TableDescriptor>, &'a Policy, &'a Arc<ViewDescriptor>),
-    View(&'a Arc<TableDescriptor>),
-    Parameter(&'a Arc<Routine>, Type),
-    Body(&'a Arc<Routine>),
-}
-
-/// Every text that PostgreSQL would have bound at its creation.
-fn definitions(catalog: &CatalogSnapshot) -> Vec<(Definition<'_>, &String)> {
-    let mut all = Vec::new();
-    for table in catalog.tables_and_parts() {
-        for column in &table.columns {
-            all.extend(column.default.iter().map(|text| (Definition::Expression(table, Some(column)), text)));
-        }
-        let others = table.checks.iter().map(|c| &c.expr).chain(table.indexes.iter().flat_map(|i| i.texts()));
-        all.extend(others.map(|text| (Definition::Expression(table, None), text)));
-        for trigger in &table.triggers.list {
-            all.extend(trigger.when.iter().map(|text| (Definition::Trigger(table, trigger), text)));
-        }
-        for policy in &table.row_security.policies {
-            let conditions = policy.conditions.iter().flatten();
-            all.extend(conditions.map(|c| (Definition::Policy(table, policy, c), &c.query)));
-        }
-        all.extend(table.view.iter().map(|view| (Definition::View(table), &view.query)));
-    }
-    for routine in catalog.routines.all() {
-        for p in &routine.parameters {
-            let definition = Definition::Parameter(routine, p.ty.or(Type::Unknown));
-            all.extend(p.default.iter().map(|text| (definition, text)));
-        }
-        if let BodyNames::Recorded(_) = routine.names {
-            all.push((Definition::Body(routine), &routine.body));
-        }
-    }
-    all
-}
-
-impl Definition<'_> {
-    /// The oid of its table or routine.
-    fn holder(self) -> u32 {
-        match self {
-            Self::Expression(t, _) | Self::Trigger(t, _) | Self::Policy(t, ..) | Self::View(t) => t.oid,
-            Self::Parameter(r, _) | Self::Body(r) => r.oid,
-        }
-    }
-
-    fn describe(self, ctx: &DdlContext<'_>, text: &str) -> String {
-        match self {
-            Self::Expression(table, _) => {
-                let holder = match ctx.table(table.oid) {
-                    Ok(_) => described(ctx, table.oid),
-                    Err(_) => format!("type {}", ctx.names().type_name(Type::nth_domain(table.oid)).1),
-                };
-                format!("expression {} of {holder}", stored::split(text).1)
-            }
-            Self::Trigger(table, t) => format!("trigger {} on {}", t.name, described(ctx, table.oid)),
-            Self::Policy(table, p, _) => format!("policy {} on {}", p.name, described(ctx, table.oid)),
-            Self::View(view) => described(ctx, view.oid),
-            Self::Parameter(r, _) | Self::Body(r) => format!("{} {}", r.kind(), ctx.names().signature(r)),
-        }
-    }
-
-    fn bind(self, text: &str, names: &Names, settings: &Settings) -> Result<(), Error> {
-        let catalog = &SessionView::detached(names);
-        let settings = &Settings { catalog: fixed_settings(catalog).catalog, ..settings.clone() };
-        let run = |bind: &dyn Fn(&mut Binder<'_>) -> Result<(), Error>| {
-            Binder::run(catalog, settings, "", &[], Depth::Shallow, bind)
-        };
-        match self {
-            Self::Expression(table, column) => {
-                let yields = column.map_or(Yields::Any(Type::Text), Yields::Column);
-                Formula::new(catalog, settings, table, text, yields).map(drop)
-            }
-            Self::Trigger(table, _) => run(&|b| bind_when(b, table, text).map(drop)),
-            Self::Policy(table, _, condition) => run(&|b| b.check_policy(table, condition)),
-            Self::View(table) => run(&|b| b.check_view(table)),
-            Self::Parameter(routine, ty) => run(&|b| check_default(b, routine, names, text, ty)),
-            Self::Body(routine) => {
-                let scope = body::scope(routine, names, settings)?;
-                crate::session::script::statements(text)
-                    .try_for_each(|range| view::check_statement(&scope, settings, &text[range]))
-            }
-        }
-    }
-
-    /// Drops it, for CASCADE.
-    async fn remove(self, ctx: &mut DdlContext<'_>, text: &str) -> Result<(), Error> {
-        let mut table = match self {
-            Self::Parameter(r, _) | Self::Body(r) => return routine::remove(ctx, r.clone(), true).await,
-            Self::View(view) => return drop_relations(ctx, &[view.oid], true).await,
-            Self::Expression(t, _) | Self::Trigger(t, _) | Self::Policy(t, ..) => TableDescriptor::clone(t),
-        };
-        match self {
-            Self::Trigger(_, trigger) => table.triggers.list.retain(|t| t.oid != trigger.oid),
-            Self::Policy(_, policy, _) => table.row_security.policies.retain(|p| p.oid != policy.oid),
-            _ => {
-                table.checks.retain(|check| check.expr != text);
-                for column in table.columns.iter_mut().filter(|c| c.generated == Generated::Never) {
-                    column.default.take_if(|default| default == text);
-                }
-            }
-        }
-        if ctx.catalog().table_or_parts(table.oid).is_some_and(|old| **old == table) {
-            return Err(Error::unsupported(format!("dropping {} by CASCADE", self.describe(ctx, text))));
-        }
-        super::types::put_table_or_parts(ctx, table).await
-    }
-}
-
-/// A name that a statement has taken away from an object.
+/// A name that an object has in one catalog and not in another.
 struct LostName {
     oid: u32,
     /// The kind of the object, for messages.
     kind: &'static str,
     name: String,
-    /// The schema and name that it has now; `None` if it was dropped.
-    now: Option<(String, String)>,
+    /// The object is in both, and was renamed or moved.
+    is_renamed: bool,
 }
 
 const LABEL: &str = "enum label";
@@ -158,8 +45,7 @@ fn lost_names(before: &CatalogSnapshot, after: &CatalogSnapshot) -> Vec<LostName
     let mut lost = Vec::new();
     let mut compare = |oid, kind, was: (&str, &str), is: Option<(&str, &str)>| {
         if Some(was) != is {
-            let now = is.map(|(schema, name)| (schema.to_owned(), name.to_owned()));
-            lost.push(LostName { oid, kind, name: was.1.to_owned(), now });
+            lost.push(LostName { oid, kind, name: was.1.to_owned(), is_renamed: is.is_some() });
         }
     };
     for (oid, was) in before.relations_unlike(after).filter_map(|oid| Some((oid, before.name_of(oid)?))) {
@@ -176,7 +62,11 @@ fn lost_names(before: &CatalogSnapshot, after: &CatalogSnapshot) -> Vec<LostName
         );
     }
     for r in before.routines.all() {
-        let now = after.routines.get(r.oid).map(|r| (new(r.schema), &*r.name));
+        // With other defaults or names of parameters, it takes other calls.
+        let now = after
+            .routines
+            .get(r.oid)
+            .map(|is| (new(is.schema), if is.parameters == r.parameters { &*is.name } else { "" }));
         compare(r.oid, r.kind(), (old(r.schema), &r.name), now);
     }
     for (&oid, e) in &before.enums {
@@ -220,7 +110,8 @@ pub async fn settle(ctx: &mut DdlContext<'_>, cascade: bool) -> Result<(), Error
         policies::drop_dependent(ctx, cascade).await?;
         let lost = lost_names(&before.snapshot, &ctx.catalog());
         if lost.is_empty() || !drop_unbound(ctx, &before, &lost, cascade).await? {
-            return check_captures(ctx, &lost);
+            // New objects need their owners first.
+            return access::settle(ctx).and_then(|()| check_captures(ctx, &before));
         }
     }
 }
@@ -255,20 +146,28 @@ async fn drop_unbound(
         ctx.settings.interrupt.check()?;
         let lower = text.to_ascii_lowercase();
         // Escapes can spell a label in many ways, so only binding tells whether a text has it.
-        let found = lost.iter().zip(&words).filter(|(l, word)| l.kind == LABEL || lower.contains(*word));
-        let Some((cause, _)) = found.max_by_key(|(_, word)| word.len()) else { continue };
-        if !is_in_reach(ctx, definition.holder()) {
+        let suspects: Vec<_> =
+            lost.iter().zip(&words).filter(|(l, word)| l.kind == LABEL || lower.contains(*word)).collect();
+        if suspects.is_empty() || !is_in_reach(ctx, definition.holder()) {
             continue;
         }
-        let Err(error) = definition.bind(text, &names, ctx.settings) else { continue };
-        if definition.bind(text, before, ctx.settings).is_err() {
+        let (used, Ok(())) = definition.bind(text, before, ctx.settings) else { continue };
+        let Some((cause, _)) = suspects.iter().find(|(l, _)| l.kind == LABEL || used.contains(&l.oid)) else {
+            continue;
+        };
+        let (uses, result) = definition.bind(text, &names, ctx.settings);
+        let owner = names.snapshot.origin(definition.owned(&names.snapshot)).ageless();
+        let may_fail = matches!(definition, Definition::Body(r) if r.names == BodyNames::Restricted)
+            && cause.kind != LABEL;
+        if (result.is_ok() || may_fail)
+            && uses.difference(&used).all(|oid| names.snapshot.admits(owner, *oid))
+        {
             continue;
         }
         let (what, dependent) =
             (format!("{} \"{}\"", cause.kind, cause.name), definition.describe(ctx, text));
-        if cause.now.is_some() {
-            return Err(Error::unsupported(format!("renaming or moving {what}, which {dependent} names,"))
-                .with_detail(error.message.clone())
+        if cause.is_renamed {
+            return Err(Error::unsupported(format!("this change of {what}, which {dependent} names,"))
                 .with_hint("Drop that definition first, and create it again afterwards."));
         }
         depended_on(ctx, &what, &dependent, cascade)?;
@@ -277,28 +176,35 @@ async fn drop_unbound(
     ctx.settings.interrupt.check().map(|()| false)
 }
 
-/// Refuses a rename after which an old object would take over a name in another role's routine (DP3).
-fn check_captures(ctx: &DdlContext<'_>, lost: &[LostName]) -> Result<(), Error> {
+/// Refuses a statement after which another role's definition would use an object that it did not use (DP3).
+fn check_captures(ctx: &DdlContext<'_>, before: &Names) -> Result<(), Error> {
     let names = ctx.names();
-    let catalog = &names.snapshot;
-    for renamed in lost.iter().filter(|l| l.kind != LABEL && ctx.state.overlay.is_some()) {
-        let Some((schema, name)) = &renamed.now else { continue };
-        let is_captured = |r: &&Arc<Routine>| {
-            r.names == BodyNames::Restricted
-                && !catalog.owns(names.role, r.oid)
-                && catalog.admits(catalog.origin(r.oid), renamed.oid)
-                && has_identifier(&r.body, name)
-                && (r.restricted_names(&names).path.contains(schema) || has_identifier(&r.body, schema))
-        };
-        if let Some(routine) = catalog.routines.all().find(is_captured) {
-            let routine = Definition::Body(routine).describe(ctx, "");
-            return Err(denied(format!(
-                "the name \"{schema}.{name}\" could change the meaning of {routine}"
-            ))
-            .with_hint("Its owner can define it again with CREATE OR REPLACE."));
+    if names.is_superuser() || ctx.state.overlay.is_none() {
+        return Ok(());
+    }
+    for taken in lost_names(&names.snapshot, &before.snapshot).iter().filter(|name| name.kind != LABEL) {
+        let word = stored::search_word(&taken.name);
+        for (definition, text) in definitions(&names.snapshot) {
+            ctx.settings.interrupt.check()?;
+            if !text.to_ascii_lowercase().contains(&word)
+                || names.snapshot.owns(names.role, definition.owned(&names.snapshot))
+                || !definition.bind(text, &names, ctx.settings).0.contains(&taken.oid)
+            {
+                continue;
+            }
+            // The text may have followed a rename, so the earlier texts of its table or routine are bound.
+            let earlier =
+                definitions(&before.snapshot).into_iter().filter(|(d, _)| d.holder() == definition.holder());
+            let used =
+                BTreeSet::from_iter(earlier.flat_map(|(d, text)| d.bind(text, before, ctx.settings).0));
+            if !used.contains(&taken.oid) {
+                let (LostName { kind, name, .. }, dependent) = (taken, definition.describe(ctx, text));
+                return Err(denied(format!("{kind} \"{name}\" would change the meaning of {dependent}"))
+                    .with_hint("Choose another name, or ask the owner to create that definition again."));
+            }
         }
     }
-    Ok(())
+    ctx.settings.interrupt.check()
 }
 
 /// May this descriptor take the place of the present one, given the bodies that use the table (DP1)?

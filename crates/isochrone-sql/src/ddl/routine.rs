@@ -434,7 +434,8 @@ fn put_standard(ctx: &mut DdlContext<'_>, given: Routine, settings: &Settings) -
         return Ok(());
     }
     // A definer keeps its creator's path, so that a caller's path does not reach the quoted bodies that it calls.
-    let (routine, names) = (if given.definer { unbound } else { given }, ctx.names());
+    let routine = if given.definer { Routine { config: unbound.config, ..given } } else { given };
+    let names = ctx.names();
     let recorded = body::record(&routine, &names, ctx.settings).or_else(|error| {
         // PostgreSQL stops here. Earlier releases bound a body by its own path, so such definitions exist.
         let path = routine.search_path().ok_or(error)?.into();
@@ -454,8 +455,8 @@ fn put_standard(ctx: &mut DdlContext<'_>, given: Routine, settings: &Settings) -
 pub(super) fn put(ctx: &mut DdlContext<'_>, mut routine: Routine) -> Result<(), Error> {
     // Cluster version 2 cannot store the kind of a body.
     if !ctx.store().has_version(version::GUARDS) && !ctx.is_temporary(routine.schema) {
-        if routine.names == BodyNames::Restricted && routine.search_path().is_none() {
-            return Err(schema::awaits_upgrade("resetting the search path of this routine"));
+        if routine.names == BodyNames::Restricted && routine.implied_names() == BodyNames::Quoted {
+            return Err(schema::awaits_upgrade("this change of a routine"));
         }
         routine.names = routine.implied_names();
     }

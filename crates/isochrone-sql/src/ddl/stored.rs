@@ -11,7 +11,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use isochrone_types::function::is_of_extension;
 use isochrone_types::{Error, Type};
 use sqlparser::tokenizer::Token;
 
@@ -43,11 +42,6 @@ pub(crate) fn join(oids: &BTreeSet<u32>, expression: &str) -> String {
 
 /// NS2: those of a text's routines that a name in it may stand for.
 pub(crate) fn routines(oids: &BTreeSet<u32>, name: &Name, names: &Names) -> Vec<Arc<Routine>> {
-    // Without oids only a qualified name counts, and its schema was not checked when it was written. A function of an
-    // extension is built in, after any schema.
-    if oids.is_empty() && name.schema.is_some() && !is_of_extension(&name.name) {
-        return names.require_usage(name).map(|()| names.routines(name)).unwrap_or_default();
-    }
     let schema = name.schema.as_deref().map(|schema| names.snapshot.schema_oid(schema));
     let named = names.snapshot.routines.named(&name.name);
     named.filter(|r| oids.contains(&r.oid) && schema.is_none_or(|s| s == Some(r.schema))).cloned().collect()
@@ -158,7 +152,11 @@ pub(crate) fn map_relations(
     let places = Places::new(text);
     let (mut out, mut copied) = (String::new(), 0);
     for (at, token) in tokens.iter().enumerate() {
-        let Token::SingleQuotedString(literal) = &token.token else { continue };
+        let literal = match &token.token {
+            Token::SingleQuotedString(literal) | Token::EscapedStringLiteral(literal) => literal,
+            Token::DollarQuotedString(literal) => &literal.value,
+            _ => continue,
+        };
         // 'x'::regclass, CAST('x' AS regclass), with or without pg_catalog
         let cast = is(Some(at + 1), Token::DoubleColon) || word(Some(at + 1)) == "as";
         let ty = if word(Some(at + 2)) == "pg_catalog" { at + 4 } else { at + 2 };

@@ -15,7 +15,7 @@ use crate::catalog::Names;
 use crate::ddl::routine::named_in;
 use crate::ddl::stored::{split, to_shown};
 use crate::descriptor::{TableDescriptor, ViewDescriptor};
-use crate::routine::body::{RETURN_PREFIX, STATEMENT_END};
+use crate::routine::body::{RETURN_PREFIX, STATEMENT_END, as_recorded};
 use crate::routine::{BodyNames, Event, Mode, Parameter, Routine, Trigger};
 
 /// Oids of system catalogs.
@@ -113,7 +113,10 @@ pub(super) fn pg_depend(s: &Source) -> Rows {
             .chain([(PG_NAMESPACE, r.schema)])
             .chain(r.plpgsql.then_some((PG_LANGUAGE, PLPGSQL)));
         out.extend(all.map(|(class, oid)| dependency(s, (PG_PROC, r.oid, 0), (class, oid, 0), "n")));
-        let named = of_sources(s, r.sources()).into_iter().filter(|on| on.1 != r.oid);
+        let named = as_recorded(r, s.names)
+            .into_iter()
+            .flat_map(|r| of_sources(s, r.sources()))
+            .filter(|on| on.1 != r.oid);
         out.extend(named.map(|on| dependency(s, (PG_PROC, r.oid, 0), on, "n")));
     }
     for (table, t) in triggers(s) {
@@ -148,8 +151,9 @@ fn result(r: &Routine, names: &Names) -> Option<String> {
 
 /// `RETURN ..` or `BEGIN ATOMIC .. END`; `None` for a body that is kept as a string.
 fn standard_body(r: &Routine, names: &Names) -> Result<Option<String>, Error> {
-    let BodyNames::Recorded(sources) = &r.names else { return Ok(None) };
-    let stored = ViewDescriptor { query: r.body.clone(), sources: sources.to_vec(), ..Default::default() };
+    let Some(r) = as_recorded(r, names) else { return Ok(None) };
+    let stored =
+        ViewDescriptor { query: r.body.clone(), sources: r.sources().to_vec(), ..Default::default() };
     let text = super::views::present_text(&stored, names)?;
     Ok(Some(match text.strip_prefix(RETURN_PREFIX).filter(|_| !text.ends_with(STATEMENT_END)) {
         Some(value) => format!("RETURN {value}"),

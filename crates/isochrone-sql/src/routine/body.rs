@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use isochrone_types::{Datum, Error, Settings, Type};
 
+use super::lexer::Lexer;
 use super::variables::{Variable, Variables};
 use super::{BodyNames, Call, Declared, Routine, plpgsql};
+use crate::bind::formula::fixed_settings;
 use crate::bind::view::define_statement;
 use crate::catalog::{Names, SessionView};
 use crate::descriptor::ViewDescriptor;
@@ -18,6 +20,19 @@ pub(crate) const RETURN_PREFIX: &str = "SELECT ";
 /// What follows each statement in the stored text of `BEGIN ATOMIC`.
 pub(crate) const STATEMENT_END: &str = ";\n";
 
+/// Is the text after SELECT a single expression, without an alias or a further clause?
+fn is_expression(text: &str) -> bool {
+    const ENDS: [&str; 10] =
+        ["distinct from", ",", "as", "from", "where", "order", "limit", "union", "intersect", "except"];
+    let mut tokens = Lexer::new(text);
+    loop {
+        tokens.skip(&ENDS);
+        if !tokens.eat(ENDS[0]) {
+            return tokens.is_done();
+        }
+    }
+}
+
 impl Routine {
     /// The schemas of its `SET search_path`.
     pub(crate) fn search_path(&self) -> Option<Vec<String>> {
@@ -27,13 +42,15 @@ impl Routine {
     /// How the body is bound if its stored form does not say.
     ///
     /// Cluster version 2 stores a SQL-standard body as a quoted one with a search path and a fixed layout. A quoted
-    /// body that looks the same is restricted too. One that creates objects must be able to find them.
+    /// body that looks the same is restricted too, and so is a definer whose path may have been reset.
+    /// A body that creates objects must be able to find them.
     pub(crate) fn implied_names(&self) -> BodyNames {
-        if self.plpgsql || self.search_path().is_none() {
+        if self.plpgsql || self.search_path().is_none() && !self.definer {
             return BodyNames::Quoted;
         }
         let statements = Vec::from_iter(script::statements(&self.body).map(|range| &self.body[range]));
-        let is_return = statements == [&self.body] && self.body.starts_with(RETURN_PREFIX);
+        let is_return =
+            statements == [&self.body] && self.body.strip_prefix(RETURN_PREFIX).is_some_and(is_expression);
         // An empty statement has left an end of its own.
         let is_atomic = self.body.ends_with(STATEMENT_END)
             && self.body.replace(STATEMENT_END, "") == statements.concat().replace(STATEMENT_END, "");
@@ -45,12 +62,6 @@ impl Routine {
     pub(crate) fn can_bind_ahead(&self) -> bool {
         !self.types().any(|ty| matches!(ty, Declared::Any(..)))
             && script::statements(&self.body).all(|range| script::is_query(&self.body[range]))
-    }
-
-    /// What the names of a [`BodyNames::Restricted`] body may stand for.
-    pub(crate) fn restricted_names(&self, names: &Names) -> Names {
-        let path = self.search_path().unwrap_or_else(|| vec![names.routine_schema(self).to_owned()]);
-        names.for_definition(names.snapshot.origin(self.oid), path)
     }
 }
 
@@ -75,7 +86,7 @@ pub(crate) fn scope(
 
 /// The routine with a record of what the names in its body stand for now.
 pub(crate) fn record(routine: &Routine, names: &Names, settings: &Settings) -> Result<Routine, Error> {
-    let catalog = scope(&Arc::new(Routine { names: BodyNames::Quoted, ..routine.clone() }), names, settings)?;
+    let catalog = scope(&Arc::new(routine.clone()), names, settings)?;
     let end = if routine.body.ends_with(STATEMENT_END) { STATEMENT_END } else { "" };
     let (mut body, mut all) = (String::new(), Vec::new());
     for range in script::statements(&routine.body) {
@@ -88,4 +99,16 @@ pub(crate) fn record(routine: &Routine, names: &Names, settings: &Settings) -> R
         body.extend([&query, end]);
     }
     Ok(Routine { body, names: BodyNames::Recorded(all.into()), ..routine.clone() })
+}
+
+/// The routine with a recorded body, for dumps; `None` if its body has to be shown as a string.
+pub(crate) fn as_recorded(routine: &Routine, names: &Names) -> Option<Routine> {
+    match routine.names {
+        BodyNames::Recorded(_) => Some(routine.clone()),
+        // As a string it would be restored as a quoted body, without any restriction.
+        BodyNames::Restricted if routine.can_bind_ahead() => {
+            record(routine, names, &fixed_settings(&SessionView::detached(names))).ok()
+        }
+        _ => None,
+    }
 }

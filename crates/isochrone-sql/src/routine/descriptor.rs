@@ -132,8 +132,8 @@ pub enum BodyNames {
     Quoted,
     /// A SQL-standard body, with what its names stood for at its creation.
     Recorded(Arc<[ViewSource]>),
-    /// A SQL-standard body without that record. Its names are looked up by its own search path, among the objects
-    /// that [`crate::catalog::origin`] admits.
+    /// A SQL-standard body without that record. Its names are looked up by its own search path, as
+    /// [`crate::catalog::origin`] describes.
     Restricted,
 }
 

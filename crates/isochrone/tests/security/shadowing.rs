@@ -97,7 +97,29 @@ async fn a_definition_of_format_2_cannot_be_taken_over() {
         ("set role caller; alter function early.old rename to unused", "(0) (0)"),
         // A view has the name in a literal of type regclass[], which cannot follow a rename.
         ("alter table config rename to was", "0A000"),
-        ("drop table journal; set role caller; create table journal (v text); select writes('x')", "42P01"),
+        ("drop table journal; set role caller; create table journal (v text)", "42501"),
+        ("set role caller; create table early.journal (v text); reset role; drop table journal", "2BP01"),
+        ("drop table guarded; alter type mood rename value 'hidden' to 'shut'", "0A000"),
+        (
+            "create function early.old(int8, int8) returns text return 'stored';
+            set role caller; create function early.old(a int, b int, c int) returns text return 'caller';
+            reset role; create table t (v text default early.old(1, 2)); set role caller;
+            create or replace function early.old(a int, b int, c int = 0) returns text return 'caller'",
+            "42501",
+        ),
+        // The table was moved away from the type that its check names.
+        ("create domain early.near as int; insert into later.moved values (1)", "42P17"),
+        // As after the restore of a dump, the table is younger than the routine and has another owner.
+        (
+            "drop table journal; create table journal (v text); alter table journal owner to caller;
+            select writes('x')",
+            "(0) (0) (0) stored,x! (1)",
+        ),
+        (
+            "do $$ begin execute pg_get_functiondef('with_path'::regproc); end $$;
+            create temp table config (v text); select with_path()",
+            "(0) (0) stored (1)",
+        ),
         ("drop table journal; create table journal (v text); select writes('x')", "(0) (0) stored,x! (1)"),
         (
             "alter function altered reset all; create temp table config (v text); select altered()",
