@@ -152,7 +152,12 @@ impl Binder<'_> {
         let cols = self.table_cols(table);
         let mut entries = Self::table_entries(table, &cols, &table.name.as_str().into());
         entries.retain(|e| e.visible);
-        let expr = self.stored_expr(text, Stored::of(table, false), entries)?;
+        let wanted = match yields {
+            Yields::Any(ty) => ty,
+            Yields::Condition => Type::Bool,
+            Yields::Column(column) => column.ty,
+        };
+        let expr = self.stored_expr(text, Stored::of(table, false).yielding(wanted), entries)?;
         let mut expr = match yields {
             Yields::Any(ty) if expr.ty == Type::Unknown => self.coerce(expr, ty)?,
             Yields::Any(_) => expr,

@@ -518,8 +518,13 @@ impl<'a> Binder<'a> {
         let scopes = std::mem::take(&mut self.scopes);
         let places = std::mem::replace(&mut self.places, Places::new(""));
         self.scopes.push(Scope { entries, no_aggregates: Some(stored.plural()), ..Scope::default() });
+        let wanted = self.plain(stored.yields).ok().filter(|ty| lookup::follows_path(*ty));
         let outer = self.stored.replace(Stored { oids: crate::ddl::stored::split(text).0, ..stored });
-        let bound = self.expr(&ast);
+        // A bare literal that names an object is read here, where the session's search path does not count.
+        let bound = self.expr(&ast).and_then(|e| match wanted {
+            Some(ty) if e.ty == Type::Unknown => self.coerce(e, ty),
+            _ => Ok(e),
+        });
         self.scopes = scopes;
         self.places = places;
         self.stored = outer;
@@ -555,7 +560,7 @@ impl<'a> Binder<'a> {
             None => Ok(Expr::constant(Datum::Null, column.ty)),
             Some(text) => {
                 let allowed = self.permissions.denied.is_none();
-                let e = self.stored_expr(text, Stored::of(table, true), Vec::new())?;
+                let e = self.stored_expr(text, Stored::of(table, true).yielding(column.ty), Vec::new())?;
                 // These sequences are part of the table.
                 self.permissions.denied.take_if(|_| allowed && (column.hidden || column.is_identity()));
                 self.assign(e, column.declared(), &column.name)
@@ -571,6 +576,8 @@ pub(crate) struct Stored {
     /// The oid of the table or routine that it belongs to.
     holder: u32,
     pub is_default: bool,
+    /// The type that its value is assigned to, if that is known.
+    yields: Type,
     /// The routines and types that its text names (NS2), while that is bound.
     oids: std::collections::BTreeSet<u32>,
 }
@@ -581,7 +588,17 @@ impl Stored {
     }
 
     fn in_schema(schema: &str, holder: u32, is_default: bool) -> Stored {
-        Stored { schema: schema.to_owned(), holder, is_default, oids: Default::default() }
+        Stored {
+            schema: schema.to_owned(),
+            holder,
+            is_default,
+            yields: Type::Unknown,
+            oids: Default::default(),
+        }
+    }
+
+    fn yielding(self, yields: Type) -> Stored {
+        Stored { yields, ..self }
     }
 
     pub fn singular(&self) -> &'static str {

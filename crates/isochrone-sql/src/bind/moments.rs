@@ -56,7 +56,7 @@ pub fn fix_literals(
         binder.moments = Some(Moments { stored: true, ..Moments::default() });
         let cols = binder.table_cols(table);
         let entries = Binder::table_entries(table, &cols, &table.name.as_str().into());
-        let e = binder.stored_expr(text, Stored::of(table, false), entries)?;
+        let e = binder.stored_expr(text, Stored::of(table, false).yielding(ty), entries)?;
         if e.ty == Type::Unknown {
             binder.coerce(e, ty.base())?;
         }

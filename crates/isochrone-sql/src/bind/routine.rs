@@ -120,7 +120,7 @@ impl Binder<'_> {
         self.calls.defaults += 1;
         let value = self.stored_expr(
             text,
-            Stored::in_schema(names.routine_schema(routine), routine.oid, true),
+            Stored::in_schema(names.routine_schema(routine), routine.oid, true).yielding(ty),
             Vec::new(),
         );
         self.calls.defaults -= 1;
