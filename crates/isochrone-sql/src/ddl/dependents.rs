@@ -4,11 +4,11 @@
 //! definition means.
 //!
 //! Invariants
-//!   DP1  What a SQL-standard body has recorded exists, and the columns that it uses keep their types.
-//!   DP2  No definition stops binding, or falls to an object of another role, because a relation, a type, a routine
+//!   DN1  What a SQL-standard body has recorded exists, and the columns that it uses keep their types.
+//!   DN2  No definition stops binding, or falls to an object of another role, because a relation, a type, a routine
 //!        or an enum label loses its name. Such a drop is 2BP01, or with CASCADE drops the definition too. Such a
 //!        rename is 0A000.
-//!   DP3  No role creates, renames or replaces an object so that another role's definition begins to use it (42501).
+//!   DN3  No role creates, renames or replaces an object so that another role's definition begins to use it (42501).
 //!
 //! A restricted body ([`BodyNames::Restricted`]) may be a quoted one, so it may lose what it names, labels aside.
 
@@ -116,7 +116,7 @@ pub async fn settle(ctx: &mut DdlContext<'_>, cascade: bool) -> Result<(), Error
     }
 }
 
-/// Drops the routines whose bodies have lost a source (DP1). True if there was one.
+/// Drops the routines whose bodies have lost a source (DN1). True if there was one.
 async fn drop_bodies(ctx: &mut DdlContext<'_>, before: &Names, cascade: bool) -> Result<bool, Error> {
     let (names, mut dropped) = (ctx.names(), false);
     for routine in names.snapshot.routines.all() {
@@ -134,7 +134,7 @@ async fn drop_bodies(ctx: &mut DdlContext<'_>, before: &Names, cascade: bool) ->
     Ok(dropped)
 }
 
-/// Finds a definition that the loss of these names has broken, and drops it or refuses (DP2). True if there was one.
+/// Finds a definition that the loss of these names has broken, and drops it or refuses (DN2). True if there was one.
 async fn drop_unbound(
     ctx: &mut DdlContext<'_>,
     before: &Names,
@@ -176,7 +176,7 @@ async fn drop_unbound(
     ctx.settings.interrupt.check().map(|()| false)
 }
 
-/// Refuses a statement after which another role's definition would use an object that it did not use (DP3).
+/// Refuses a statement after which another role's definition would use an object that it did not use (DN3).
 fn check_captures(ctx: &DdlContext<'_>, before: &Names) -> Result<(), Error> {
     let names = ctx.names();
     if names.is_superuser() || ctx.state.overlay.is_none() {
@@ -207,7 +207,7 @@ fn check_captures(ctx: &DdlContext<'_>, before: &Names) -> Result<(), Error> {
     ctx.settings.interrupt.check()
 }
 
-/// May this descriptor take the place of the present one, given the bodies that use the table (DP1)?
+/// May this descriptor take the place of the present one, given the bodies that use the table (DN1)?
 pub(super) fn check_change(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Result<(), Error> {
     let (Ok(old), catalog) = (ctx.table(new.oid), ctx.catalog()) else { return Ok(()) };
     for routine in catalog.routines.all() {
