@@ -89,7 +89,9 @@ impl HttpAccess {
 
     /// Does the trust in a client's machine extend to this request? See [`http_origin`].
     fn extends_trust(&self, request: &Parts, host: Option<&Host<'_>>, local: bool, monitoring: bool) -> bool {
-        let is_our_host = host.map_or(monitoring, |host| {
+        // HTTP/1.0 needs no Host, and a browser always sends one.
+        let may_lack_host = monitoring || request.version == axum::http::Version::HTTP_10;
+        let is_our_host = host.map_or(may_lack_host, |host| {
             // Other machines are trusted by --insecure only, and know this one by any name.
             !local || host.is_fixed() || monitoring && self.security.names().iter().any(|name| host.is(name))
         });
