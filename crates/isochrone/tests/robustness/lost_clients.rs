@@ -69,8 +69,10 @@ fn vanished_clients_lose_their_locks() {
         assert!(Command::new("nft").arg(rules).status().unwrap().success());
         let vanished = lab.now_ns();
         client.batch_execute("SELECT pg_advisory_unlock(101)").await.unwrap();
+        // `client` holds what one of them waits for, so it would be in a deadlock.
+        let waiter = server.connect().await;
         for (n, statement) in statements.into_iter().enumerate() {
-            lock(&client, n, statement).await;
+            lock(&waiter, n, statement).await;
             println!("{statement}: free after {:?}", lab.since(vanished));
         }
         assert!(lab.since(vanished) < Timeouts::default().idle, "the session's settings count");
