@@ -255,6 +255,15 @@ impl Binder<'_> {
         let mut at = e;
         loop {
             match at {
+                // PostgreSQL looks a text up when it runs, so a definition does not depend on that sequence.
+                ast::Expr::Cast { expr, data_type: ast::DataType::Text, .. }
+                    if self.views.trial.is_some() =>
+                {
+                    let objects = self.views.trial.replace(Default::default());
+                    let found = self.sequence_argument(expr);
+                    self.views.trial = objects;
+                    return found;
+                }
                 ast::Expr::Nested(e) | ast::Expr::Cast { expr: e, .. } => at = e,
                 ast::Expr::Value(v) => {
                     let Some(name) = v.value.clone().into_string() else { break };

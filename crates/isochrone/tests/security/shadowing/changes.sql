@@ -40,3 +40,4 @@ create function g(a int8, variadic b int8[]) returns int return 1; create functi
 create table t (v text default public.span(1, 2)::text); create function span(int, int, int default 0) returns text return 'later'; insert into t default values returning v
 set search_path = early, public; create table t (a bool default nextval($$counter$$) > 4, b bool default nextval(E'counter') > 4); create sequence counter; insert into t default values returning *
 create table home.t (r regclass default 'config', y regtype default 'config'); create procedure p() begin atomic insert into home.t default values; end; create temp table config (); create table home.config (); call p(); insert into home.t default values; table home.t
+create sequence s; create table t (a int default nextval('s'::text)); drop sequence s; create sequence s start 7; insert into t default values returning a
