@@ -101,14 +101,17 @@ pub(crate) fn record(routine: &Routine, names: &Names, settings: &Settings) -> R
     Ok(Routine { body, names: BodyNames::Recorded(all.into()), ..routine.clone() })
 }
 
-/// The routine with a recorded body, for dumps; `None` if its body has to be shown as a string.
+/// The routine with what can be recorded of its body, for dumps; `None` if the body is shown as a string.
 pub(crate) fn as_recorded(routine: &Routine, names: &Names) -> Option<Routine> {
     match routine.names {
         BodyNames::Recorded(_) => Some(routine.clone()),
         // As a string it would be restored as a quoted body, without any restriction.
-        BodyNames::Restricted if routine.can_bind_ahead() => {
-            record(routine, names, &fixed_settings(&SessionView::detached(names))).ok()
+        BodyNames::Restricted => {
+            let settings = fixed_settings(&SessionView::detached(names));
+            let recorded = routine.can_bind_ahead().then(|| record(routine, names, &settings).ok()).flatten();
+            // PostgreSQL cannot load a body that does not bind ahead, but a definer must not lose its restriction.
+            recorded.or_else(|| routine.definer.then(|| routine.clone()))
         }
-        _ => None,
+        BodyNames::Quoted => None,
     }
 }

@@ -160,3 +160,24 @@ async fn a_label_that_a_definition_names_keeps_its_name() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_restored_definition_keeps_its_objects() {
+    let dir = tempfile::tempdir().unwrap();
+    let (server, backup) = (Server::start(&dir.path().join("data")), dir.path().join("backup"));
+    let client = server.connect().await;
+    for sql in [
+        "create function g(int8) returns text return 'stored'",
+        "create table t (k int, v text default g(1)); insert into t (k) values (1)",
+        "create function p(anyelement) returns text security definer set search_path = public
+            return (select v from t)",
+        &format!("backup into '{}'", backup.display()),
+        "create function g(int) returns text return 'later'",
+        &format!("restore table t as u from '{}'", backup.display()),
+        "do $$ begin execute pg_get_functiondef('p'::regproc); end $$",
+        "create temp table t as select 'later' as v",
+    ] {
+        client.batch_execute(sql).await.unwrap_or_else(|e| panic!("{sql}: {e:?}"));
+    }
+    assert_eq!(ask(&client, "insert into u (k) values (2) returning v, p(1)").await, "stored|stored (1)");
+}
