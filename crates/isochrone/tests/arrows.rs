@@ -8,6 +8,7 @@ use std::path::Path;
 const ARROWS: &[(&str, &[&str])] = &[
     ("isochrone-base", &[]),
     ("isochrone-check", &[]),
+    ("isochrone-features", &[]),
     ("isochrone-api", &["isochrone-base"]),
     ("isochrone-placement", &["isochrone-base"]),
     ("isochrone-env", &["isochrone-base"]),
