@@ -8,9 +8,9 @@
 //! Numbers are varints, texts are length-prefixed UTF-8 (`isochrone_base::codec`).
 //!
 //! Invariants
-//!   P1  `decode(encode(x)) == x`.
-//!   P2  Any bytes either decode or are refused; they never panic and never allocate by a length they claim.
-//!   P3  Bytes of another version are refused by that name, not misread: tool and node may be of different releases.
+//!   API1  `decode(encode(x)) == x`.
+//!   API2  Any bytes either decode or are refused; they never panic and never allocate by a length they claim.
+//!   API3  Bytes of another version are refused by that name, not misread: tool and node may be of different releases.
 //!
 //! Every request may be repeated: a tool whose call was lost simply asks again.
 //! Not here: how a node finds the answers, and how a tool shows them.

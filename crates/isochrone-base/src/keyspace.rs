@@ -5,7 +5,7 @@
 //!     01 ii ii ii ii xx xx xx xx ..   table `i`, index `x` (0 is the primary key), then the columns
 //!
 //! Table ids below [`FIRST_USER_TABLE`] are the catalog's own. The system keys and the catalog start in shard 1,
-//! all user tables in shard 2 (design D17: tables share a shard until size, load or SPLIT AT parts them).
+//! all user tables in shard 2 (tables share a shard until size, load or SPLIT AT parts them).
 
 use crate::{Key, KeyRange, NodeId};
 

@@ -1,4 +1,4 @@
-//! Hybrid logical timestamps in 64 bits (design D8): 52 bits of microseconds since 1970, 12 logical bits.
+//! Hybrid logical timestamps in 64 bits: 52 bits of microseconds since 1970, 12 logical bits.
 
 use std::fmt;
 

@@ -4,12 +4,12 @@
 //!     client i ── UPDATE accounts (lower id), UPDATE accounts (higher id), INSERT INTO ledger, COMMIT ──▶ some gateway
 //!
 //! Invariants (what [`verify`] checks, and [`Watcher`] all the while)
-//!   B1  The balances of any one snapshot add up to what there was at the beginning.
-//!   B2  A transfer that was acknowledged is in the ledger.
-//!   B3  Every balance is what the ledger says: no transfer is there by half.
+//!   BK1  The balances of any one snapshot add up to what there was at the beginning.
+//!   BK2  A transfer that was acknowledged is in the ledger.
+//!   BK3  Every balance is what the ledger says: no transfer is there by half.
 //!
 //! A client whose gateway goes away tries the next one, with the same transfer under a new ledger number; what the first
-//! attempt did does not matter to B1 and B3. How long a transfer took from its first attempt to its acknowledgement is
+//! attempt did does not matter to BK1 and BK3. How long a transfer took from its first attempt to its acknowledgement is
 //! its wait; the longest is the stall that a kill has caused.
 //!
 //! Failure: an error that a correct client cannot expect (see [`reaction`]) ends the client and is reported.
@@ -331,7 +331,7 @@ pub struct Totals {
     pub checks: u64,
     /// The latest sum.
     pub last: Option<i64>,
-    /// The first sum that was wrong (B1).
+    /// The first sum that was wrong (BK1).
     pub wrong: Option<i64>,
 }
 
@@ -392,7 +392,7 @@ pub struct Verified {
     pub ledger_rows: usize,
 }
 
-/// Checks B1, B2 and B3. `beside`: transfers that were made without a row in the ledger.
+/// Checks BK1, BK2 and BK3. `beside`: transfers that were made without a row in the ledger.
 pub async fn verify(
     gateways: &[SocketAddr],
     acknowledged: &BTreeSet<i64>,

@@ -1,9 +1,9 @@
 //! Nodes on this machine as real processes: what the demo shows, and what tests kill.
 //!
 //! Invariants
-//!   L1  A process that was started here ends when its [`NodeProcess`] is dropped, and, since it watches its standard
-//!       input, also when this process ends in a way that drops nothing.
-//!   L2  Only processes started here are ever signalled, by their own id.
+//!   LP1  A process that was started here ends when its [`NodeProcess`] is dropped, and, since it watches its standard
+//!        input, also when this process ends in a way that drops nothing.
+//!   LP2  Only processes started here are ever signalled, by their own id.
 //!
 //! A node says on standard output where it stands: `waiting for "isochrone init": cluster=..` and
 //! `ready sql=.. http=.. cluster=..`. Its log goes to a file beside its data; the last lines of it are in the errors here.
@@ -113,7 +113,7 @@ fn stage(line: &str) -> Option<Stage> {
 #[derive(Debug)]
 pub struct NodeProcess {
     child: Child,
-    // Closed with us (L1).
+    // Closed with us (LP1).
     _stdin: Option<ChildStdin>,
     stage: watch::Receiver<Stage>,
     log: PathBuf,
@@ -243,7 +243,7 @@ fn log_tail(log: &Path) -> String {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Host {
     /// The command that is put before the node's; empty: none. It must turn into the node, as `nsenter` does, and not
-    /// start it as a child: signals go to the process that was started (L2).
+    /// start it as a child: signals go to the process that was started (LP2).
     pub wrapper: Vec<String>,
     /// The address that the node listens on. Nobody else may listen there: the ports are fixed.
     pub ip: IpAddr,

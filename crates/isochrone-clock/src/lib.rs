@@ -1,4 +1,4 @@
-//! The hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014; design D8).
+//! The hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014).
 //!
 //! A timestamp is wall-clock microseconds with a logical counter below. The clock never issues a timestamp twice and
 //! never one below what it was told of by [`Hlc::update`], so causes have lower timestamps than their effects
@@ -318,7 +318,7 @@ impl Hlc {
         Timestamp::from_micros(now.saturating_sub(error))
     }
 
-    /// The monotonic clock: nanoseconds since some fixed moment of this process. What leases are measured by (D9).
+    /// The monotonic clock: nanoseconds since some fixed moment of this process. What leases are measured by (C7).
     pub fn monotonic_ns(&self) -> u64 {
         self.clock.monotonic_ns()
     }

@@ -223,7 +223,7 @@ impl GroupStorage {
         GroupStorage::new(shard, members, applied, extent, shared)
     }
 
-    /// The log of a group that is being born (CS2): the caller writes a reset.
+    /// The log of a group that is being born: the caller writes a reset.
     pub(crate) fn born(shard: ShardId, members: &Members, shared: Shared) -> GroupStorage {
         let extent = Extent { first: INIT_INDEX + 1, last: INIT_INDEX, base_term: INIT_TERM };
         GroupStorage::new(shard, members, INIT_INDEX, extent, shared)

@@ -1,4 +1,4 @@
-//! Messages for groups that are not here (CS3).
+//! Messages for groups that are not here.
 //!
 //! A split is applied here a moment after it was applied elsewhere, so its right half's leader may speak before the
 //! group is here: the last few messages wait for it. When a leader or candidate goes on speaking, the group is not

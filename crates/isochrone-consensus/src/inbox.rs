@@ -325,7 +325,7 @@ impl Handle {
         self.ask(|reply| Event::Force(shard, reply))
     }
 
-    /// This node is about to join the group, and no split will create it here: a blank replica is made at once (CS3).
+    /// This node is about to join the group, and no split will create it here: a blank replica is made at once.
     pub fn expect(&self, shard: ShardId) {
         self.inbox.push(Event::Expect(shard));
     }

@@ -1,4 +1,4 @@
-//! Leases: until when a leader may serve reads, as arithmetic (CS1, design D9).
+//! Leases: until when a leader may serve reads, as arithmetic.
 //!
 //!     leader     |--send h--|............ lease ............|
 //!     follower        |--answer h--|............. promise ..............|

@@ -1,4 +1,4 @@
-//! Shards as Raft groups. raft-rs lives here and nowhere else; so does the drive loop around it (design D3).
+//! Shards as Raft groups. raft-rs lives here and nowhere else; so does the drive loop around it.
 //!
 //!     gateways ── propose ──▶ inbox ──▶ Store::step ──▶ one log batch for all groups ──▶ log writer (fsync)
 //!     peers ──── messages ──▶   │            │  ▲                                             │
@@ -29,15 +29,17 @@
 //!       nothing from a leader that has not proved to be one, until it holds again everything up to where the
 //!       leader's log ended then (see the module `doubt`).
 //!
-//!   C10, L4, L5  Members change one step at a time (see the module `membership`).
-//!   C11  Hibernation only withholds ticks (see `replica::hibernation`).
 //!   C12  A replica that left its group and is added again applies no entry for members only from the time between. It
 //!        becomes blank there, and gets a snapshot ([`StateMachine::is_for_members_only`]).
 //!   C13  A group that a split created here is created again after a restart: its parent's commit index is on disk before its
 //!        own entries, and the parent is neither removed nor replaced by a snapshot until it has applied that far. A blank
 //!        replica in its place would refuse its vote to shorter logs, and could not lead.
-//!   C14  Merging and delaying appends changes no log (see the module `outbox`).
-//!   C15, C16  A vote that the log lost is never cast again (see `replica::votes`).
+//!
+//! Other modules define further invariants:
+//! - `membership`: members change one step at a time (C10, L4, L5).
+//! - `replica::hibernation`: hibernation only withholds ticks (C11).
+//! - `outbox`: merging and delaying appends changes no log (C14).
+//! - `replica::votes`: a vote that the log lost is never cast again (C15, C16).
 //!
 //! How it fails: C9's doubt is not in the log; a node that is started again before it is over has to be told again
 //! ([`GroupStatus::doubtful`]). A group without a leader gets none while one voter is missing and another in doubt.

@@ -23,7 +23,7 @@ use crate::replica::{Env, LogEnd, Past, Replica, Waiting};
 use crate::{ApplyError, NewGroup, OutgoingSnapshot, SnapshotMeta, StateMachine};
 
 /// For so many election timeouts a leader or candidate speaks to a group that is not here before a blank replica is
-/// made for it (CS3).
+/// made for it.
 const BLANK_AFTER_TIMEOUTS: u64 = 2;
 /// The same where the node log knows the shard: its group is most likely coming by itself (a split that is being applied
 /// again), and a snapshot would replace a log that others may count on.
@@ -46,7 +46,7 @@ pub struct StoreConfig {
     pub election_ticks: usize,
     /// Ticks between heartbeats. Default 2.
     pub heartbeat_ticks: usize,
-    /// Ticks for which a follower that answered a heartbeat votes for nobody; the lease lasts 20 % less (CS1). Shorter:
+    /// Ticks for which a follower that answered a heartbeat votes for nobody; the lease lasts 20 % less (L1). Shorter:
     /// a dead leader is replaced sooner; leases end sooner when answers are slow. Default 9, and at most one less
     /// than `election_ticks`.
     pub promise_ticks: usize,

@@ -1,4 +1,4 @@
-//! Where a node's clock gets its error bound from (design D8), and a clock that is wrong on purpose.
+//! Where a node's clock gets its error bound from, and a clock that is wrong on purpose.
 //!
 //!     fixed:250ms        somebody promises that any two nodes' clocks differ by no more than that
 //!     ntp                what chronyd reports, by the formula of its manual

@@ -1,4 +1,4 @@
-//! The outside world as a handful of traits, handed in from above (design D14).
+//! The outside world as a handful of traits, handed in from above.
 //!
 //! Everything that decides is written against [`Disk`], [`Clock`], [`Random`] and [`Timer`]; the real ones are in
 //! [`os`], the simulated ones (a disk that loses unsynced writes in a crash, a clock that is set by hand, a seeded

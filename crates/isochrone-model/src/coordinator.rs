@@ -188,7 +188,7 @@ impl Model {
         (Phase::Preparing..Phase::Committed).contains(&s.txns[t].phase)
     }
 
-    /// ST1 of `isochrone_txn`: no `commit` was asked for, and nobody else asks for one of a staged transaction.
+    /// SG1 of `isochrone_txn`: no `commit` was asked for, and nobody else asks for one of a staged transaction.
     fn is_certain(&self, s: &State, t: usize) -> bool {
         self.is_staged(t) && !s.txns[t].is(txn::COMMIT_SENT)
     }

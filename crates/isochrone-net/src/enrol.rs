@@ -1,8 +1,8 @@
 //! Join tokens: how a node without a certificate gets the cluster's authority. The bytes: `docs/formats/net.md`.
 //!
 //! Invariants
-//!   N8  A joiner sends its secret only to a node of the authority that its token pins.
-//!   N9  A token is good once, for [`TOKEN_LIFE`], at the process that made it.
+//!   NET8  A joiner sends its secret only to a node of the authority that its token pins.
+//!   NET9  A token is good once, for [`TOKEN_LIFE`], at the process that made it.
 //!
 //! Failure: a token whose answer was lost is used up.
 

@@ -12,14 +12,14 @@
 //! large transfers ([`Lane::Bulk`]) do not stand in front of heartbeats. `docs/formats/net.md` specifies the bytes.
 //!
 //! Invariants
-//!   N1  No byte from the network panics this crate, nor makes it allocate more than a small multiple of what has
-//!       arrived, nor touches another stream.
-//!   N2  What is sent on one stream arrives in that order, without gaps, and at most once. A gap is possible only where
-//!       a stream ended; nothing is ever sent again by this crate.
-//!   N3  [`CallError::NotSent`] is answered only if the whole frame was never handed to the kernel: nothing was done there.
-//!   N4  Nothing is read from a peer before both sides know and accept each other's cluster and node id; a stream to node
-//!       n carries frames only while n answers at its other end.
-//!   N5  After [`Transport::shutdown`] the service is not called any more.
+//!   NET1  No byte from the network panics this crate, nor makes it allocate more than a small multiple of what has
+//!         arrived, nor touches another stream.
+//!   NET2  What is sent on one stream arrives in that order, without gaps, and at most once. A gap is possible only where
+//!         a stream ended; nothing is ever sent again by this crate.
+//!   NET3  [`CallError::NotSent`] is answered only if the whole frame was never handed to the kernel: nothing was done there.
+//!   NET4  Nothing is read from a peer before both sides know and accept each other's cluster and node id; a stream to node
+//!         n carries frames only while n answers at its other end.
+//!   NET5  After [`Transport::shutdown`] the service is not called any more.
 //!
 //! Failure: a stream on which something is wrong is closed, with the reason to the other side where it can still be
 //! said, and in the log once; calls that were on their way are [`CallError::Lost`]. The dialler tries again for ever,

@@ -3,7 +3,7 @@
 //!
 //! Whoever sends appends whole frames under a short lock; the stream's writer takes everything that waits and hands it to
 //! the kernel in one write. Positions in the stream tell which calls left: a call whose frame ends behind what was
-//! written when the stream ended was never sent (N3).
+//! written when the stream ended was never sent (NET3).
 
 use std::collections::BTreeMap;
 use std::future::Future;

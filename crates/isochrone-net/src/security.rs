@@ -1,10 +1,10 @@
 //! Whom a node believes: its certificates, revoked keys, and where trust without proof ends. One for all ports.
 //!
 //! Invariants
-//!   N6  A stream of the cluster port is TLS with a node's certificate at both ends, or its other end is [`Trust`]ed. This is
-//!       settled before the greeting is read.
-//!   N7  A stream ends when the key at its other end is revoked.
-//!   N12 While the file `require-tls` is there, no plain stream with another machine is opened or kept, whatever the [`Trust`].
+//!   NET6  A stream of the cluster port is TLS with a node's certificate at both ends, or its other end is [`Trust`]ed. This is
+//!         settled before the greeting is read.
+//!   NET7  A stream ends when the key at its other end is revoked.
+//!   NET10 While the file `require-tls` is there, no plain stream with another machine is opened or kept, whatever the [`Trust`].
 //!
 //! Failure: files that cannot be loaded leave the certificates in use as they are.
 
@@ -33,7 +33,7 @@ const REVOKED_MAX: usize = 10_000;
 /// Refusals that are reported in a second. Further ones are counted, and their number goes with the next report.
 const REPORTS_MAX: u32 = 20;
 const REVOKED: &str = "revoked";
-/// A file in the certificate directory (N12).
+/// A file in the certificate directory (NET10).
 const REQUIRE_TLS: &str = "require-tls";
 /// What a dialler without TLS hears. It tries again with TLS when it hears these very words.
 pub(crate) const NEEDS_CERTIFICATE: &str = "this port needs a node's certificate: start a new node with --token (see \
@@ -89,7 +89,7 @@ pub struct Security {
     audit: Option<Audit>,
     credentials: Mutex<Option<Arc<Credentials>>>,
     pub(crate) revoked: watch::Sender<BTreeSet<String>>,
-    /// N12.
+    /// NET10.
     tls_required: watch::Sender<bool>,
     /// Held while files change.
     pub(crate) writing: Mutex<()>,
@@ -214,7 +214,7 @@ impl Security {
         self.trust == Trust::Everybody && !*self.tls_required.borrow()
     }
 
-    /// Puts N12 in force, durably. Blocks.
+    /// Puts NET10 in force, durably. Blocks.
     pub fn require_tls(&self) -> io::Result<()> {
         let _writing = lock(&self.writing);
         certs::write(&self.dir.join(REQUIRE_TLS), "")?;
@@ -222,7 +222,7 @@ impl Security {
         Ok(())
     }
 
-    /// N6, N12: on what ground a stream without TLS may be opened. `None`: it may not.
+    /// NET6, NET10: on what ground a stream without TLS may be opened. `None`: it may not.
     pub(crate) fn plain_peer(&self, origin: Origin) -> Option<Proof> {
         match origin {
             Origin { trusted: true, local: true } => Some(Proof::Local),
@@ -230,7 +230,7 @@ impl Security {
         }
     }
 
-    /// N7, N12: resolves as `until` does, or when the proof no longer counts.
+    /// NET7, NET10: resolves as `until` does, or when the proof no longer counts.
     pub(crate) async fn or_distrusted(&self, proof: Proof, until: impl Future<Output = Fault>) -> Fault {
         let (mut revoked, mut required) = (self.revoked.subscribe(), self.tls_required.subscribe());
         let key = proof.key();
@@ -265,7 +265,7 @@ impl Security {
         self.unless_revoked(self.credentials()?.accept(port, stream).await?)
     }
 
-    /// N6: connects to a cluster port and greets.
+    /// NET6: connects to a cluster port and greets.
     pub(crate) async fn dial(
         &self,
         address: &str,

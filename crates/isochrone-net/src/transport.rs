@@ -69,7 +69,7 @@ impl Transport {
         Ok(Arc::new(Transport { shared, peers: RwLock::default(), stop }))
     }
 
-    /// Closes every stream and ends every call that runs for others; afterwards the service is not called any more (N5).
+    /// Closes every stream and ends every call that runs for others; afterwards the service is not called any more (NET5).
     /// What waits in outboxes is dropped, and calls on their way hear so.
     pub async fn shutdown(&self) {
         self.stop.send_replace(true);
@@ -399,7 +399,7 @@ struct Greeted {
 }
 
 impl Incoming {
-    /// N6: TLS if it comes, then the greeting. `None`: it was a joiner, who has its answer.
+    /// NET6: TLS if it comes, then the greeting. `None`: it was a joiner, who has its answer.
     async fn greet(&self, stream: TcpStream, socket: &mut Option<Socket>) -> Result<Option<Greeted>, Fault> {
         let (service, security) = (&self.shared.service, &self.shared.config.security);
         stream.set_nodelay(true)?;

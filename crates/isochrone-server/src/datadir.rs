@@ -258,7 +258,7 @@ fn parse_identity(bytes: &[u8]) -> Result<Identity, String> {
 /// What a data directory says by having a file. What the file holds does not matter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Flag {
-    /// The log may lack what was acknowledged (C9 of crate consensus).
+    /// The log may lack what was acknowledged (C9).
     Doubt,
     /// The node has once lost more than the end of its log. It stays.
     Amnesic,

@@ -9,7 +9,7 @@
 //!   3. [`Node::serve`] waits until this node can be of use: alone, when every shard serves; among others, when its lease has
 //!      begun, for which the system keys must be reached.
 //!
-//! Invariant N1: a shard's log is truncated only up to an index whose effects a finished flush holds; with several
+//! Invariant LT1: a shard's log is truncated only up to an index whose effects a finished flush holds; with several
 //! replicas also only as far as the log itself says (command `truncate`), which its leader decides by how far the followers are.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -439,7 +439,7 @@ impl Node {
             if !self.cluster.router.knows_everything() {
                 self.cluster.learn_routes().await;
             }
-            // N7: not even a lease is written with a clock that may be wrong.
+            // CK2: not even a lease is written with a clock that may be wrong.
             let trouble = match self.cluster.clocks.trouble() {
                 None => match self.cluster.liveness.keep().await {
                     Ok(()) if !self.cluster.clocks.is_out() => return Ok(()),
@@ -512,7 +512,7 @@ impl Node {
         Ok(flushed)
     }
 
-    /// Do all replicas hold what they may have acknowledged before the log was cut (C9 of the crate consensus)? A shard that
+    /// Do all replicas hold what they may have acknowledged before the log was cut (C9)? A shard that
     /// has a log and no replica yet does not: what created it was lost, and its leader will speak up. `None`: the
     /// store loop has ended.
     pub async fn is_whole(&self) -> Option<bool> {
@@ -524,7 +524,7 @@ impl Node {
         Some(known && !status.values().any(|s| s.doubtful) && self.cluster.is_refilled().await)
     }
 
-    /// N1: truncates logs as far as may be, and lets the leaders of shards with followers decide how far that is.
+    /// LT1: truncates logs as far as may be, and lets the leaders of shards with followers decide how far that is.
     async fn truncate_step(&self, shards: &[Arc<Shard>], force: bool) -> anyhow::Result<()> {
         let behind: Vec<(ShardMeta, LogIndex, LogIndex)> = {
             let flushes = self.flushes.lock().expect("nothing panics while it is held");

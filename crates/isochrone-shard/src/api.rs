@@ -382,7 +382,7 @@ pub trait ShardClient: Send + Sync {
     /// As [`ShardClient::lock`] for one key after the other, without waiting: it stops at the first key that somebody else holds,
     /// or that lies in another shard than the first. Answers for the keys before that one.
     ///
-    /// `escalate`: only the first key has to be unlocked. The others are held by a span, with the keys between them (L5).
+    /// `escalate`: only the first key has to be unlocked. The others are held by a span, with the keys between them (RW5).
     fn lock_many<'a>(
         &'a self,
         txn: TxnId,

@@ -5,9 +5,9 @@
 //! An empty payload is the first entry of a leader's term and has no command ([`Entry::decode`] answers `None`).
 //!
 //! Invariants
-//!   E1  The header carries the term under which the command was evaluated; application under another term does
-//!       nothing (R2).
-//!   E2  `decode(encode(x)) == x`; any other bytes are an error, never a panic, and never allocate more than they hold.
+//!   EN1  The header carries the term under which the command was evaluated; application under another term does
+//!        nothing (R2).
+//!   EN2  `decode(encode(x)) == x`; any other bytes are an error, never a panic, and never allocate more than they hold.
 //!
 //! `closed` and `read limit` ride on every command, so that a busy shard needs no entries of their own for them.
 //! What only evaluation needs (the validated spans, `seen`) is not logged.

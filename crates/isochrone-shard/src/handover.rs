@@ -8,12 +8,12 @@
 //! of a limit ahead of the clock: so what the next one writes is not pushed into the future.
 //!
 //! Invariants
-//!   G1  From the moment the highest read is looked up until the Release is applied or certainly not logged, nothing
-//!       is read, validated or evaluated here. (What lies above it would be missing in the limit; and until the Release
-//!       is applied the limit that stands is the old, higher one.)
-//!   G2  Serving is resumed only behind an entry of the same term that was proposed when nothing was in flight: so a
-//!       Release whose answer was lost cannot land after it.
-//!   G3  No Release follows a Freeze. A frozen shard would ignore it and the entry that resumes, and could not be thawed.
+//!   HO1  From the moment the highest read is looked up until the Release is applied or certainly not logged, nothing
+//!        is read, validated or evaluated here. (What lies above it would be missing in the limit; and until the Release
+//!        is applied the limit that stands is the old, higher one.)
+//!   HO2  Serving is resumed only behind an entry of the same term that was proposed when nothing was in flight: so a
+//!        Release whose answer was lost cannot land after it.
+//!   HO3  No Release follows a Freeze. A frozen shard would ignore it and the entry that resumes, and could not be thawed.
 //!
 //! How it fails: proposals that stay in flight for [`IDLE_WAIT_MAX`], and a Release that is refused, leave the shard
 //! served here as before. A Release whose fate is not known leaves it refusing until its leadership changes, or
@@ -131,7 +131,7 @@ impl LocalShards {
 }
 
 impl Shard {
-    /// Begins a hand-over (G1). Answers the term.
+    /// Begins a hand-over (HO1). Answers the term.
     fn refuse_all(&self) -> Result<Term, Error> {
         let mut g = self.lock();
         let Some(term) = self.served(&g)? else {
@@ -156,7 +156,7 @@ impl Shard {
         if !g.inflight.is_empty() {
             return Ok(Evaluated::Blocked(g.blocked(IDLE, Obstacle::Proposals)));
         }
-        // G3.
+        // HO3.
         if g.repl.is_frozen() {
             return Err(Error::NotServed(format!("shard {} is being merged", self.id)));
         }
@@ -168,7 +168,7 @@ impl Shard {
         Ok(Evaluated::Propose(proposal, None))
     }
 
-    /// The entry behind which the shard may be served again (G2).
+    /// The entry behind which the shard may be served again (HO2).
     fn evaluate_resume(&self) -> Result<Evaluated<()>, Error> {
         let mut g = self.lock();
         let g = &mut *g;

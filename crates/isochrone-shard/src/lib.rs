@@ -6,7 +6,7 @@
 //!
 //! The specification is the commit protocol; its rule ids R.. and invariant ids T.. are cited where they are kept. This
 //! crate keeps the shard's side: R1 to R6, R10 to R13, R16 to R18, R20, R21. The invariants of the code itself are S..
-//! in [`mod@shard`], D.. in `read`, F.. in [`follower`], C.. in [`tscache`], L.. in [`locks`], E.. in [`command`], G.. in `handover`, SN.. in
+//! in [`mod@shard`], RD.. in `read`, F.. in [`follower`], TC.. in [`tscache`], RW.. in [`locks`], EN.. in [`command`], HO.. in `handover`, SN.. in
 //! [`snapshot`].
 //!
 //! Between nodes: [`wire`] carries requests and answers of [`api::ShardClient`], [`snapshot`] a replica's whole state.

@@ -1,6 +1,6 @@
 //! Requests for row locks at the leaseholder: the lock table grants them, and the answer says whether the row has changed.
 //!
-//! A request that fails holds nothing new, or what it holds is given back by its transaction (X3 of `isochrone_txn`).
+//! A request that fails holds nothing new, or what it holds is given back by its transaction (X3).
 
 use std::time::Duration;
 

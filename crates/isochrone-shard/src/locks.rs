@@ -1,4 +1,4 @@
-//! Row locks, in memory, with fair queues: they save retries and are never trusted for correctness (D6, T13).
+//! Row locks, in memory, with fair queues: they save retries and are never trusted for correctness (T13).
 //!
 //!     key ──▶ holder, holder ... ◀── waiter 1 ◀── waiter 2 ...      a waiter waits for every holder, and every waiter
 //!                                                                   before it, whose mode conflicts with its own
@@ -8,19 +8,19 @@
 //! tables of all ([`LockManager::waiting`], [`LockManager::obstacles`]) and broken with [`LockManager::give_way`].
 //!
 //! Invariants
-//!   L1  A request is granted when its mode conflicts with no other holder's, and with no mode that an earlier waiter
-//!       asks for. Who holds the key already and asks for more (an upgrade) stands before those who hold nothing.
-//!       A transaction holds a key once, in the strongest mode it was granted.
-//!   L2  Within this table the graph of waiting is free of cycles: a request that would close one answers
-//!       [`Error::Deadlock`]. Only a request adds edges (its own, and those of waiters that an upgrade passes, which
-//!       lead to it), so it is enough to look for cycles through it.
-//!   L3  A waiter whose future was dropped leaves the queue; if it was granted meanwhile, the lock goes on to the next
-//!       (an upgrade goes back to the mode that was held before).
-//!   L4  A transaction waits at most once in a queue: a second request takes the place of the first, whose caller (a
-//!       copy of a message, or somebody who has given up) hears `NotServed`.
-//!   L5  A span stands for the locks of very many rows of one index (lock escalation). Before anybody asks for a key in a foreign
-//!       span, its owner is made a holder of that key, unless a holder conflicts; so L1 to L4 know rows only. A span and the
-//!       locks made for it go with the row lock that it began with.
+//!   RW1  A request is granted when its mode conflicts with no other holder's, and with no mode that an earlier waiter
+//!        asks for. Who holds the key already and asks for more (an upgrade) stands before those who hold nothing.
+//!        A transaction holds a key once, in the strongest mode it was granted.
+//!   RW2  Within this table the graph of waiting is free of cycles: a request that would close one answers
+//!        [`Error::Deadlock`]. Only a request adds edges (its own, and those of waiters that an upgrade passes, which
+//!        lead to it), so it is enough to look for cycles through it.
+//!   RW3  A waiter whose future was dropped leaves the queue; if it was granted meanwhile, the lock goes on to the next
+//!        (an upgrade goes back to the mode that was held before).
+//!   RW4  A transaction waits at most once in a queue: a second request takes the place of the first, whose caller (a
+//!        copy of a message, or somebody who has given up) hears `NotServed`.
+//!   RW5  A span stands for the locks of very many rows of one index (lock escalation). Before anybody asks for a key in a foreign
+//!        span, its owner is made a holder of that key, unless a holder conflicts; so RW1 to RW4 know rows only. A span and the
+//!        locks made for it go with the row lock that it began with.
 //!
 //! When the leadership of a shard moves, nothing of this goes with it. The old leaseholder forgets its locks at its next
 //! tick ([`LockManager::forget`]): who waits there hears `NotServed`, asks the new leaseholder, where the queue begins anew, and
@@ -159,7 +159,7 @@ impl Held {
     }
 }
 
-/// L5.
+/// RW5.
 struct Span {
     owner: Owner,
     mode: LockMode,
@@ -188,7 +188,7 @@ struct Table<'a> {
 }
 
 impl Table<'_> {
-    /// L5: `txn` is about to ask for this lock.
+    /// RW5: `txn` is about to ask for this lock.
     fn expand_spans(&mut self, txn: TxnId, key: &[u8], mode: LockMode) {
         for span in &mut self.rest.spans {
             let Span { owner, first, last, .. } = &*span;
@@ -196,7 +196,7 @@ impl Table<'_> {
                 continue;
             }
             let held = self.held.of(key).entry(key).or_default();
-            // With a queue it could close a cycle unseen (L2); and then it has not locked this row in this mode.
+            // With a queue it could close a cycle unseen (RW2); and then it has not locked this row in this mode.
             let nobody_waits = !held.queue.iter().any(|w| w.mode.conflicts_with(span.mode));
             if held.mode_of(owner.txn) < Some(span.mode) && held.allows(owner.txn, span.mode) && nobody_waits
             {
@@ -206,7 +206,7 @@ impl Table<'_> {
         }
     }
 
-    /// L2: does `txn`, which has just begun to wait, wait for itself?
+    /// RW2: does `txn`, which has just begun to wait, wait for itself?
     fn closes_cycle(&self, txn: TxnId) -> bool {
         let mut seen = FxHashSet::default();
         let mut todo = vec![txn];
@@ -266,7 +266,7 @@ impl Table<'_> {
         }
     }
 
-    /// Somebody left: grants what can be granted now (L1), and drops the key when nobody has it.
+    /// Somebody left: grants what can be granted now (RW1), and drops the key when nobody has it.
     fn settle(&mut self, key: &[u8]) {
         let Some(mut held) = self.held.of(key).remove(key) else { return };
         let mut ahead: Option<LockMode> = None;
@@ -341,7 +341,7 @@ pub struct LockManager {
     deadlocks: Counter,
 }
 
-/// Takes its waiter out of the queue when the future that waits is dropped (L3).
+/// Takes its waiter out of the queue when the future that waits is dropped (RW3).
 struct Queued<'a> {
     locks: &'a LockManager,
     txn: TxnId,
@@ -425,7 +425,7 @@ impl LockManager {
         TryLock::Granted
     }
 
-    /// Locks the first key as a row and the others by a span (L5), up to one that is busy or of another index. Says how many.
+    /// Locks the first key as a row and the others by a span (RW5), up to one that is busy or of another index. Says how many.
     pub fn try_lock_span(&self, owner: Owner, keys: &[Key], mode: LockMode) -> usize {
         let Some(origin) = keys.first().filter(|key| self.try_lock(owner, key, mode) != TryLock::Busy) else {
             return 0;
@@ -515,7 +515,7 @@ impl LockManager {
         let (granted, rx) = oneshot::channel();
         let mut waiter = Waiter { ticket, owner, mode, since: now, granted };
         match held.position_of(owner.txn) {
-            // L4. Stronger than the first, it waits for more, and nobody behind it for less than before.
+            // RW4. Stronger than the first, it waits for more, and nobody behind it for less than before.
             Some(at) => {
                 let first = &mut held.queue[at];
                 (waiter.mode, waiter.since) = (mode.max(first.mode), first.since);
@@ -525,7 +525,7 @@ impl LockManager {
                 return Err(Error::LockTimeout(Duration::ZERO));
             }
             None => {
-                // L1: upgrades in front, in the order of asking.
+                // RW1: upgrades in front, in the order of asking.
                 let at = match held.mode_of(owner.txn) {
                     Some(_) => held.queue.iter().take_while(|w| held.mode_of(w.owner.txn).is_some()).count(),
                     None => held.queue.len(),

@@ -11,7 +11,7 @@
 //!       and it is sent only after Abort. A Freeze that comes after its Thaw finds another epoch.
 //!   M2  Commit is proposed only when every member of the left shard holds Begin and Freeze durably. A membership change aborts the
 //!       merge, and a frozen replica stays while the left one beside it may still commit. So every replica finds the same right half.
-//!       A replica that was no member then takes a snapshot instead (C12 of the crate consensus).
+//!       A replica that was no member then takes a snapshot instead (C12).
 //!   M3  Floor, closed timestamp, read limit and GC threshold become the maximum of both, and the records of both are kept (T5, T7, T10).
 //!   M4  The epoch of the shard that holds a key only rises.
 //!

@@ -1,13 +1,13 @@
-//! Reading at the leaseholder, from any thread, without a hop (R4, R5, D15).
+//! Reading at the leaseholder, from any thread, without a hop (R4, R5).
 //!
 //! A point read is recorded first and read afterwards. A scan may end early (rows, bytes), and must not be recorded
 //! for more than it returned: it is read first, then, under the mutex, recorded for exactly the span that was looked at,
 //! and read again if an entry that it could see was applied in between.
 //!
 //! Invariants
-//!   D1  Nothing is returned unless the key was in the cache at T, and nothing foreign with p <= T stood on it, at one
-//!       moment under the mutex, and the engine was read after that moment (or did not change before it, up to the end of the window).
-//!   D2  The term and the lease are looked at again after the engine answered (D9).
+//!   RD1  Nothing is returned unless the key was in the cache at T, and nothing foreign with p <= T stood on it, at one
+//!        moment under the mutex, and the engine was read after that moment (or did not change before it, up to the end of the window).
+//!   RD2  The term and the lease are looked at again after the engine answered (C7).
 //!
 //! The uncertainty window (R5) ends at the leaseholder's own clock at the latest ([`Shard::window`]): a write that was
 //! acknowledged before the read began stands here with a timestamp that the clock has seen (S6), as a version or as a

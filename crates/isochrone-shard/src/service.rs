@@ -4,7 +4,7 @@
 //! Where to go with a request that this node cannot serve is the business of whoever routes between nodes
 //! ([`Routing::Cluster`]): it hears so at once. A node that is the whole cluster waits instead ([`Routing::Alone`]).
 //!
-//! The fast path of a read returns a future that is ready: no task, no hop, no timer (D15).
+//! The fast path of a read returns a future that is ready: no task, no hop, no timer.
 //!
 //! How it fails: `NotServed` and `NotLeader` when nothing was done and asking again may help; `Ambiguous` when an entry may be logged
 //! whose outcome was not heard; `Stopped` when the log or the storage has failed. A request whose future is dropped
@@ -805,7 +805,7 @@ impl Shard {
         }
         if ts > self.clock.latest().plus_micros(FUTURE_MAX_US) {
             let why = format!("timestamp {ts} is too far in the future");
-            // One that this node's clock knows comes from a log, and physical time is about to go on from there (N9).
+            // One that this node's clock knows comes from a log, and physical time is about to go on from there (CK4).
             return Err(if ts <= self.clock.last().plus_micros(FUTURE_MAX_US) {
                 Error::NotServed(why)
             } else {

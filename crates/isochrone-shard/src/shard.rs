@@ -15,7 +15,7 @@
 //!       is over. A lost answer removes nothing.
 //!   S4  Nothing is read, validated or cached unless `serving`: an entry of the own term was applied and is visible,
 //!       and the cache's low is at least the read limit of every predecessor (R1), whose epoch is fenced (QS2). Reads and validations also need
-//!       the lease: the monotonic clock below `lease_until`, once more after the engine answered (D9).
+//!       the lease: the monotonic clock below `lease_until`, once more after the engine answered (C7).
 //!   S5  Recorded reads never pass `repl.read_limit` (R1); a validation inside a prepare may, up to the limit that
 //!       its own entry carries: it counts only if that entry is applied.
 //!   S6  The clock has seen every timestamp of an entry before anybody hears of the entry: so a write acknowledged
@@ -441,7 +441,7 @@ impl Shard {
         g.left = true;
     }
 
-    /// D9: reads may be served until this moment of the monotonic clock. A lease of another term is none.
+    /// C7: reads may be served until this moment of the monotonic clock. A lease of another term is none.
     pub(crate) fn lease(&self, term: Term, until_ns: u64) {
         let mut g = self.lock();
         if g.term == term && term != 0 {
@@ -451,7 +451,7 @@ impl Shard {
         }
     }
 
-    /// D9: does the lease hold now?
+    /// C7: does the lease hold now?
     pub(crate) fn leased(&self) -> bool {
         let until = self.lease_until.load(Ordering::Acquire);
         until == u64::MAX || self.clock.monotonic_ns() < until
@@ -541,7 +541,7 @@ impl Shard {
         g.blocked(SERVE, if g.awaited_fence().is_some() { Obstacle::Fence } else { Obstacle::FirstEntry })
     }
 
-    /// After the engine answered: is it still this term's leaseholder who answers (D9), above the GC threshold?
+    /// After the engine answered: is it still this term's leaseholder who answers (C7), above the GC threshold?
     /// `Ok(Some)`: the lease has run out meanwhile.
     pub(crate) fn still_serving(&self, term: Term, ts: Timestamp) -> Result<Option<Blocked>, Error> {
         // The lease first: that the term still is this one shows afterwards that it was this term's lease.

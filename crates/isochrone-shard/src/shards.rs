@@ -182,7 +182,7 @@ impl Shards {
         &self.config
     }
 
-    /// The shards of a new cluster: system and catalog in the first, user tables in the second (design D17), all with
+    /// The shards of a new cluster: system and catalog in the first, user tables in the second, all with
     /// the same voters.
     pub fn initial(voters: &[NodeId]) -> Vec<NewShard> {
         let user = keyspace::first_user_key();
@@ -357,7 +357,7 @@ impl Shards {
         }
     }
 
-    /// D9: this node, which leads the shard in this term, may serve reads while the monotonic clock is below
+    /// C7: this node, which leads the shard in this term, may serve reads while the monotonic clock is below
     /// `until_ns`; `u64::MAX`: as long as it leads (it is the only voter). The last call counts, also when it is lower.
     pub fn lease(&self, shard: ShardId, term: Term, until_ns: u64) {
         if let Some(s) = self.get(shard) {

@@ -5,10 +5,10 @@
 //! the old one is dropped, **`low` rises to the highest timestamp that was in it**, and the young one becomes old.
 //!
 //! Invariants
-//!   C1  For every read of key k at T that was recorded: `highest(k, other) >= T` for every other transaction.
-//!   C2  An entry of the asking transaction at T counts as T - 1: what lies under it of others is below T, because
-//!       two readers at one timestamp have no owner. So own entries never push an own prepare whose candidate is
-//!       at or above its reads.
+//!   TC1  For every read of key k at T that was recorded: `highest(k, other) >= T` for every other transaction.
+//!   TC2  An entry of the asking transaction at T counts as T - 1: what lies under it of others is below T, because
+//!        two readers at one timestamp have no owner. So own entries never push an own prepare whose candidate is
+//!        at or above its reads.
 //!
 //! Volatile: lost at any lease change, when `low` takes over (R1).
 
@@ -48,7 +48,7 @@ impl ReadAt {
         }
     }
 
-    /// C2.
+    /// TC2.
     fn seen_by(self, txn: TxnId) -> Timestamp {
         if self.owner == Some(txn) { self.ts.prev() } else { self.ts }
     }
@@ -153,7 +153,7 @@ impl TsCache {
         }
     }
 
-    /// Up to when the key was read by anyone but `txn`, as far as that can be told (C1, C2); at least `low`.
+    /// Up to when the key was read by anyone but `txn`, as far as that can be told (TC1, TC2); at least `low`.
     pub fn highest(&self, key: &[u8], txn: TxnId) -> Timestamp {
         let hash = key_hash(key);
         let mut ts = self.low;
@@ -213,7 +213,7 @@ mod tests {
     }
 
     proptest! {
-        /// Against a list of all reads (C1).
+        /// Against a list of all reads (TC1).
         #[test]
         fn nothing_read_is_forgotten(reads in proptest::collection::vec((0u8..20, 0u8..20, 1u64..50, 1u128..4), 0..60)) {
             let mut c = TsCache::default();

@@ -29,7 +29,7 @@ pub(crate) enum Obstacle {
     FirstEntry,
     /// The fence of a predecessor's epoch (QS2).
     Fence,
-    /// The lease has run out and may be renewed (D9).
+    /// The lease has run out and may be renewed (C7).
     Lease,
     /// Somebody else's renewal of the read limit.
     Renewal,

@@ -5,7 +5,7 @@
 //! Integers are varints, byte strings carry their length, timestamps and transaction ids are fixed (see
 //! `isochrone_base::codec`).
 //!
-//! Invariant E3: `decode(encode(x)) == x`; any other bytes are an error, never a panic, and never allocate more than
+//! Invariant EN3: `decode(encode(x)) == x`; any other bytes are an error, never a panic, and never allocate more than
 //! they hold. What decodes is still only what somebody asks for: evaluation checks it like a request of this process.
 //!
 //! `route` and `route_key` do not travel: whoever routes has its own map of the key space.

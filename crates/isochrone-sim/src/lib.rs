@@ -278,7 +278,7 @@ impl Run {
         Ok(())
     }
 
-    /// While a log is in doubt, or may be when its node starts, elections may need every voter (C9 of the crate consensus):
+    /// While a log is in doubt, or may be when its node starts, elections may need every voter (C9):
     /// nobody is left out before that is over.
     fn end_doubts(&mut self, core: &BTreeSet<NodeId>) -> Result<(), Found> {
         core.iter().filter_map(|n| self.fleet.life(*n)).for_each(life::Life::look_again);

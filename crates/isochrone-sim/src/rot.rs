@@ -1,7 +1,7 @@
 //! Disks that change what they hold: bits that flip, sectors that show what they held before, writes that went to another
 //! place of the file. Of the log, while its node is down.
 //!
-//! What the product owes (design D2): opening says that the log is damaged; or it cuts a tail that cannot be told from a torn
+//! What the product owes: opening says that the log is damaged; or it cuts a tail that cannot be told from a torn
 //! write, and says so; or what is damaged is of no use any more. Anything else is a finding (SIM17). That the last write was lost
 //! whole, nothing can see; the disk does not do that here.
 //!

@@ -1,4 +1,4 @@
-//! The query layer: catalog, binding, planning, execution, sessions (design D13).
+//! The query layer: catalog, binding, planning, execution, sessions.
 //!
 //! A statement's way: `session` splits and classifies the text; `bind` turns the parser's tree into typed
 //! expressions, once; `plan` chooses lookups, scans, joins; `exec` pulls column batches through the plan against a

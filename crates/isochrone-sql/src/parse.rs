@@ -4,8 +4,8 @@
 //! stack the statement lives; [`operators`] has PostgreSQL's precedences.
 //!
 //! Invariants
-//!   Q1  No text makes anything that reads, binds, plans, runs or drops it leave its stack (`crate::stack`).
-//!   Q2  Every token belongs to exactly one statement, in the order of the text.
+//!   PS1  No text makes anything that reads, binds, plans, runs or drops it leave its stack (`crate::stack`).
+//!   PS2  Every token belongs to exactly one statement, in the order of the text.
 //!
 //! Failure: 42601 with the position for what is not SQL, 54001 for what is too deep, 54000 for a text that is too long.
 //! Missing: PostgreSQL's own wording for most syntax errors (`syntax error at or near` is given where the parser says

@@ -2,10 +2,10 @@
 //! COPY and DDL alike.
 //!
 //! Invariants
-//!   W1  `decode(key(row), value(row))` gives the row back, exactly.
-//!   W2  Two rows with equal keys (as the types compare) have the same key bytes.
-//!   W3  Every value of a row is one of its column's type, modifier included: [`RowCodec::value`] makes no bytes of others,
-//!       and all that writes rows gets them from there. Rows that older versions damaged are found by [`damage`].
+//!   ROW1  `decode(key(row), value(row))` gives the row back, exactly.
+//!   ROW2  Two rows with equal keys (as the types compare) have the same key bytes.
+//!   ROW3  Every value of a row is one of its column's type, modifier included: [`RowCodec::value`] makes no bytes of others,
+//!         and all that writes rows gets them from there. Rows that older versions damaged are found by [`damage`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -152,7 +152,7 @@ impl RowCodec {
         [&self.prefix, value].concat()
     }
 
-    /// The value of a row. 42804 when a column holds what is none of its type (W3).
+    /// The value of a row. 42804 when a column holds what is none of its type (ROW3).
     pub fn value(&self, row: &[Datum]) -> Result<Value, Error> {
         for (column, datum) in self.table.columns.iter().zip(row) {
             if let Some(what) = damage(column, datum) {

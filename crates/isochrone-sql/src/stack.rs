@@ -5,9 +5,9 @@
 //! others a larger one is mapped as long as it is needed; only pages that are touched cost memory.
 //!
 //! Invariants
-//!   ST1  A tree lies in a [`Tree`], which drops and clones it on a stack that holds it.
-//!   ST2  What walks over a tree runs in [`Depth::run`] of the tree's depth, what does so and waits in a [`Deep`] future.
-//!   ST3  Nothing is deeper than [`DEEP_BYTES`] hold: `crate::parse` refuses the text before a tree is made.
+//!   SK1  A tree lies in a [`Tree`], which drops and clones it on a stack that holds it.
+//!   SK2  What walks over a tree runs in [`Depth::run`] of the tree's depth, what does so and waits in a [`Deep`] future.
+//!   SK3  Nothing is deeper than [`DEEP_BYTES`] hold: `crate::parse` refuses the text before a tree is made.
 //!
 //! Failure: where no stack can be mapped (the machine is out of memory) the statement panics, which ends its session.
 
@@ -45,7 +45,7 @@ impl Depth {
     }
 }
 
-/// A tree of a statement (ST1).
+/// A tree of a statement (SK1).
 pub struct Tree<T> {
     /// `None` only while it is dropped.
     value: Option<Box<T>>,

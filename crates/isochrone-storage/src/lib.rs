@@ -1,9 +1,9 @@
 //! The engine the upper layers see: atomic batches, snapshots, versioned keys.
 //!
 //! * [`Engine`] is an ordered map of bytes with atomic batches and snapshots, and flushes instead of a log: the log
-//!   of the shards is the log (design D1, D4). [`LsmEngine`] keeps it in a directory, [`MemEngine`] in memory with a
+//!   of the shards is the log. [`LsmEngine`] keeps it in a directory, [`MemEngine`] in memory with a
 //!   flushed image to fall back to in a simulated crash. Both pass one conformance suite.
-//! * [`mvcc`] lays versioned keys out in an engine, newest version first (design D5). It is the only place that knows
+//! * [`mvcc`] lays versioned keys out in an engine, newest version first. It is the only place that knows
 //!   the physical prefixes. The bytes are specified in `docs/formats/storage.md`.
 //!
 //! Invariants: see [`engine`] and [`mvcc`]. Failure: an engine never retries a failed flush; it is poisoned and says

@@ -1,11 +1,11 @@
 //! The write buffer of a transaction: what it will send at COMMIT, laid over what it reads until then (R7).
 //!
 //! Invariants
-//!   B1  `bytes` is the sum of key and value lengths of the entries, so the bound holds after rollbacks too.
-//!   B2  Rolling back to a mark restores the entries exactly as they were when the mark was taken.
-//!   B3  [`WriteBuffer::overlay`] returns each key of the part it covers at most once, in the order of the scan;
-//!       a key deleted here never appears, a key written here appears with the written value.
-//!   B4  Writes are numbered from 1, and a mark is the number of the last one before it. Hiding changes no entry.
+//!   WB1  `bytes` is the sum of key and value lengths of the entries, so the bound holds after rollbacks too.
+//!   WB2  Rolling back to a mark restores the entries exactly as they were when the mark was taken.
+//!   WB3  [`WriteBuffer::overlay`] returns each key of the part it covers at most once, in the order of the scan;
+//!        a key deleted here never appears, a key written here appears with the written value.
+//!   WB4  Writes are numbered from 1, and a mark is the number of the last one before it. Hiding changes no entry.
 //!
 //! Failure: a put of an oversized key or value changes nothing and says so. How much a transaction may hold in all is up to
 //! whoever owns the buffer ([`WriteBuffer::held`]).
@@ -27,7 +27,7 @@ const WRITE_BYTES: usize = 96;
 pub struct Buffered {
     /// `None` is a deletion.
     pub value: Option<Value>,
-    /// B4.
+    /// WB4.
     pub number: usize,
 }
 
@@ -152,7 +152,7 @@ impl WriteBuffer {
         Savepoint(self.last)
     }
 
-    /// Back to a mark (B2). A mark from a later state than now changes nothing.
+    /// Back to a mark (WB2). A mark from a later state than now changes nothing.
     pub fn rollback_to(&mut self, savepoint: Savepoint) {
         self.show();
         let undone = self.last.saturating_sub(savepoint.0);
@@ -176,7 +176,7 @@ impl WriteBuffer {
     }
 
     /// Lays the buffer over a page of committed rows: `page` answers the scan of `range`; the result holds at most
-    /// `rows_max` rows and says where to go on (B3).
+    /// `rows_max` rows and says where to go on (WB3).
     pub fn overlay(&self, range: &KeyRange, page: Page, options: ScanOptions) -> Page {
         let covered = covered(range, page.rest.as_ref(), options.reverse);
         let own = self.range(&covered);
@@ -193,7 +193,7 @@ impl WriteBuffer {
     }
 }
 
-/// B3 for the writes in the part that the page covers, in the order of the scan.
+/// WB3 for the writes in the part that the page covers, in the order of the scan.
 pub(crate) fn overlay<'a>(
     range: &KeyRange,
     page: Page,
@@ -303,7 +303,7 @@ mod tests {
     }
 
     proptest! {
-        /// B3 and R7: paging through the overlay in either direction gives what a plain map gives.
+        /// WB3 and R7: paging through the overlay in either direction gives what a plain map gives.
         #[test]
         fn overlay_equals_a_map(
             committed in proptest::collection::btree_map(proptest::collection::vec(0u8..4, 0..3), 0u8..9, 0..12),
@@ -342,7 +342,7 @@ mod tests {
             prop_assert_eq!(got, want);
         }
 
-        /// B1, B2, B4: rollback restores entries and bytes, and so does hiding them for a while.
+        /// WB1, WB2, WB4: rollback restores entries and bytes, and so does hiding them for a while.
         #[test]
         fn rollback_restores(
             before in proptest::collection::vec((0u8..4, proptest::option::of(0usize..5)), 0..8),

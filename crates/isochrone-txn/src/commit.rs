@@ -10,14 +10,14 @@
 //! A large transaction goes another way: see `stage`.
 //!
 //! Invariants (beside T1 to T4)
-//!   C1  No prepare leaves before every answer of R9.2 was heard.
-//!   C2  The pieces of an attempt never change once the first of them left; neither does anything else in them. When
-//!       shards were split meanwhile, the attempt gives up.
-//!   C3  `resolve` is sent only with what the anchor answered.
-//!   C4  ABORT is said after: a final refusal, the anchor's `aborted`, or a failure before C1's prepares. Nothing else.
-//!   C5  The clock has been told of c before anybody hears of c or gets a lock (R25).
-//!   C6  An attempt in one piece that was refused only because it was pushed (R13) is followed by a new one (R22) with the same
-//!       writes, which validates everything anew; at most [`PUSHED_MAX`] times.
+//!   CM1  No prepare leaves before every answer of R9.2 was heard.
+//!   CM2  The pieces of an attempt never change once the first of them left; neither does anything else in them. When
+//!        shards were split meanwhile, the attempt gives up.
+//!   CM3  `resolve` is sent only with what the anchor answered.
+//!   CM4  ABORT is said after: a final refusal, the anchor's `aborted`, or a failure before CM1's prepares. Nothing else.
+//!   CM5  The clock has been told of c before anybody hears of c or gets a lock (R25).
+//!   CM6  An attempt in one piece that was refused only because it was pushed (R13) is followed by a new one (R22) with the same
+//!        writes, which validates everything anew; at most [`PUSHED_MAX`] times.
 //!
 //! Failure: a dropped future goes on in the background (R19). What a background part cannot finish within its bounds is
 //! left to recovery (R18). Locks are given back in any case: they are memory and prove nothing.
@@ -56,7 +56,7 @@ use crate::txn::Txn;
 pub const PIECE_BYTES_MAX: usize = LOG_ENTRY_BYTES_MAX / 2;
 /// Why an attempt ends whose piece lies in two shards.
 const OUT_OF_RANGE: &str = "the piece is not wholly in one shard any more";
-/// Attempts that follow one that was pushed (C6). Each was pushed by a read of what it writes, between its first step and
+/// Attempts that follow one that was pushed (CM6). Each was pushed by a read of what it writes, between its first step and
 /// its second.
 const PUSHED_MAX: u32 = 3;
 /// Locks that one message gives back.
@@ -365,7 +365,7 @@ async fn run(coordinator: Arc<Coordinator>, request: Request) -> Result<Timestam
             if left == 0 {
                 break;
             }
-            // C6.
+            // CM6.
             coordinator.clock.update(pushed.to);
             txn = coordinator.new_txn_id();
             (writes, validate, locks) = (pushed.piece.writes, pushed.piece.validate, pushed.locks);
@@ -418,7 +418,7 @@ fn piece_ids(piece: &Piece) -> Vec<PieceId> {
     piece.pieces.iter().map(id).collect()
 }
 
-/// Is the piece, or what it validates, no longer within one shard (C2)?
+/// Is the piece, or what it validates, no longer within one shard (CM2)?
 pub(crate) fn moved(coordinator: &Coordinator, piece: &Piece) -> bool {
     let shard = coordinator.client.route_key(first_key(piece));
     let inside = piece.writes.last().is_some_and(|w| shard.contains(&w.key))
@@ -456,7 +456,7 @@ impl GiveUp {
     }
 }
 
-/// An attempt that was refused because it was pushed (C6).
+/// An attempt that was refused because it was pushed (CM6).
 struct Pushed {
     to: Timestamp,
     piece: Piece,
@@ -472,7 +472,7 @@ async fn commit_one(
     let answer = coordinator.answer(|| client.commit1(piece.clone()), || moved(&coordinator, &piece)).await;
     let give_up = match answer {
         Ok(Prepared::Committed(c)) => {
-            coordinator.clock.update(c); // C5
+            coordinator.clock.update(c); // CM5
             locks.release_all();
             coordinator.metrics.commits_one.increment(1);
             coordinator.commits.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
@@ -627,7 +627,7 @@ impl Finish {
     /// anchor's word.
     pub(crate) async fn committed(mut self, c: Timestamp, decided: bool) -> Result<Timestamp, Error> {
         let coordinator = self.coordinator.clone();
-        coordinator.clock.update(c); // C5
+        coordinator.clock.update(c); // CM5
         if !decided {
             // The next holder waits for the prepare instead (R4), which hurries its resolution.
             self.locks.release_all();

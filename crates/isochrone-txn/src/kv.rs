@@ -13,7 +13,7 @@ pub use isochrone_shard::api::{BoxFuture, Computed, LockMode, ReadAs};
 
 use crate::changes::{Window, WindowRequest};
 
-/// Isolation levels (design D7). READ UNCOMMITTED is READ COMMITTED.
+/// Isolation levels. READ UNCOMMITTED is READ COMMITTED.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Isolation {
     /// A new snapshot for every statement.
@@ -512,7 +512,7 @@ pub trait Gateway: Send + Sync {
 
 /// The services of the layers below, as one node sees them.
 ///
-/// The schema lease (design D16) is what lets a gateway use the catalog it remembers. Three promises hold it together:
+/// The schema lease is what lets a gateway use the catalog it remembers. Three promises hold it together:
 /// nothing is committed above its end ([`TxnOptions::max_ts`]); who changes the catalog tells every other holder of a
 /// lease, or waits until that lease has ended *and* sees to it that it cannot be prolonged; and a node whose lease was
 /// ended in that way hears [`Gateway::lease_lost`] before it gets another one.
@@ -578,7 +578,7 @@ pub trait KvStore: Send + Sync {
     fn clocks<'a>(&'a self) -> BoxFuture<'a, Result<Vec<ClockInfo>, Error>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
-    /// Why this node must not serve, if so: its clock is out of bounds (design D8). An atomic load while all is well.
+    /// Why this node must not serve, if so: its clock is out of bounds. An atomic load while all is well.
     fn out_of_service(&self) -> Option<String> {
         None
     }

@@ -8,13 +8,13 @@
 //! timestamp (R5), and `base` says so for all items at once. At READ COMMITTED each item keeps the timestamp of its own read.
 //!
 //! Invariants
-//!   S1  Every key that was read is covered by an item whose `seen` is not above the timestamp up to which it is known.
-//!   S2  A locked row keeps the `seen` of the read under its lock, however often it is read later: the lock promises
-//!       that it did not change since.
-//!   S3  At most [`READ_SET_BYTES_MAX`] (about), or what its owner says; as much again in pins. Past it, neighbours are joined
-//!       into wider spans with the lowest `seen` of their parts: more is validated than was read, never less.
-//!   S4  A row that was written is known up to when it was read before the write; a later read is hidden by the write.
-//!   S5  A pinned range is in V at every level, with the `seen` of its first pin. It gives no write a `seen`.
+//!   RS1  Every key that was read is covered by an item whose `seen` is not above the timestamp up to which it is known.
+//!   RS2  A locked row keeps the `seen` of the read under its lock, however often it is read later: the lock promises
+//!        that it did not change since.
+//!   RS3  At most [`READ_SET_BYTES_MAX`] (about), or what its owner says; as much again in pins. Past it, neighbours are joined
+//!        into wider spans with the lowest `seen` of their parts: more is validated than was read, never less.
+//!   RS4  A row that was written is known up to when it was read before the write; a later read is hidden by the write.
+//!   RS5  A pinned range is in V at every level, with the `seen` of its first pin. It gives no write a `seen`.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ use isochrone_base::{Key, KeyRange, Timestamp};
 use isochrone_shard::api::ReadSpan;
 use isochrone_shard::key_map::KeyMap;
 
-/// Bytes of keys (and a constant for each item) a read set may hold; see S3. Wider spans are in the way of others, so the
+/// Bytes of keys (and a constant for each item) a read set may hold; see RS3. Wider spans are in the way of others, so the
 /// bound is high; what a transaction may hold in all is counted beside it.
 pub const READ_SET_BYTES_MAX: usize = 256 << 20;
 /// Scanned rows that one request validates, about.
@@ -69,9 +69,9 @@ struct Span {
 pub(crate) struct ReadSet {
     points: KeyMap<Point>,
     spans: BTreeMap<Key, Span>,
-    /// Locked points that were joined (S3). They do not overlap.
+    /// Locked points that were joined (RS3). They do not overlap.
     locked_spans: BTreeMap<Key, Span>,
-    /// S5: by start and end.
+    /// RS5: by start and end.
     pins: BTreeMap<(Key, Key), Timestamp>,
     pin_bytes: usize,
     base: Timestamp,
@@ -124,7 +124,7 @@ impl ReadSet {
         }
     }
 
-    /// How often S3 joined items.
+    /// How often RS3 joined items.
     pub fn joins(&self) -> u64 {
         self.joins
     }
@@ -134,7 +134,7 @@ impl ReadSet {
         self.bytes + self.pin_bytes + self.cut_bytes
     }
 
-    /// S5.
+    /// RS5.
     pub fn pin(&mut self, KeyRange { start, end }: KeyRange, seen: Timestamp) {
         let bytes = start.len() + end.len() + ITEM_BYTES;
         self.pins.entry((start, end)).or_insert_with(|| {
@@ -187,7 +187,7 @@ impl ReadSet {
     pub fn point(&mut self, key: impl AsRef<[u8]>, seen: Timestamp, locked: bool) {
         self.pending = None;
         match self.points.entry(key.as_ref()) {
-            Entry::Occupied(point) if point.get().locked => {} // S2
+            Entry::Occupied(point) if point.get().locked => {} // RS2
             Entry::Occupied(mut point) => {
                 _ = point.insert(Point { seen: seen.max(point.get().seen), locked })
             }
@@ -199,7 +199,7 @@ impl ReadSet {
         }
     }
 
-    /// A row that was locked so weakly that others could change it was read under a stronger lock: what S2 says holds
+    /// A row that was locked so weakly that others could change it was read under a stronger lock: what RS2 says holds
     /// from there.
     pub fn relocked(&mut self, key: &[u8], seen: Timestamp) {
         if let Some(point) = self.points.get_mut(key) {
@@ -208,7 +208,7 @@ impl ReadSet {
     }
 
     /// A row that this transaction has written is about to be covered by a read, which returns that write and says nothing
-    /// of what lies beneath: the row stays known as it is now (S4).
+    /// of what lies beneath: the row stays known as it is now (RS4).
     pub fn keep_as_known(&mut self, key: &[u8]) {
         if let Some(seen) = self.seen(key) {
             self.point(key, seen, true);
@@ -388,7 +388,7 @@ impl ReadSet {
     }
 
     /// Everything known at or above `from` was validated up to `ts` (the statement of READ COMMITTED). Locked rows
-    /// keep what they have (S2): they are validated from there anyway.
+    /// keep what they have (RS2): they are validated from there anyway.
     pub fn validated_from(&mut self, from: Timestamp, ts: Timestamp) {
         for point in self.points.values_mut() {
             if point.seen >= from && !point.locked {
@@ -402,7 +402,7 @@ impl ReadSet {
         }
     }
 
-    /// S3.
+    /// RS3.
     fn keep_bound(&mut self) {
         if self.bytes <= self.bytes_max {
             return;
@@ -475,7 +475,7 @@ mod tests {
     }
 
     proptest! {
-        /// S1 and S3 against a map of every key: `seen` is what the newest read says while there is room, and never
+        /// RS1 and RS3 against a map of every key: `seen` is what the newest read says while there is room, and never
         /// above it when there is not.
         #[test]
         fn equals_a_map_of_keys(

@@ -9,11 +9,11 @@
 //! time in which readers wait for its outcome does not grow with its values.
 //!
 //! Invariants (beside those of `commit`)
-//!   ST1  Nothing but the anchor's `commit` commits a staged transaction, and only [`conclude`] asks for it. So every failure
+//!   SG1  Nothing but the anchor's `commit` commits a staged transaction, and only [`conclude`] asks for it. So every failure
 //!        before that is a certain ABORT.
-//!   ST2  The pieces that are fixed are exactly those in the anchor's list. One that came to nothing because its shard was split
+//!   SG2  The pieces that are fixed are exactly those in the anchor's list. One that came to nothing because its shard was split
 //!        is blocked first, and its writes go into new ones.
-//!   ST3  What was staged is dropped when its transaction is: by a task, or by whoever misses the heartbeat (R30).
+//!   SG3  What was staged is dropped when its transaction is: by a task, or by whoever misses the heartbeat (R30).
 //!
 //! Failure: `Unavailable` when a piece finds no shard in time or comes after its deadline; `Serialization` when a row has
 //! changed. A transaction that was staged cannot go on: nothing but COMMIT follows.
@@ -49,7 +49,7 @@ struct Sent {
     last: Key,
 }
 
-/// What was staged of a transaction. Dropped, it is aborted in the background (ST3).
+/// What was staged of a transaction. Dropped, it is aborted in the background (SG3).
 pub(crate) struct Staged {
     coordinator: Arc<Coordinator>,
     /// The anchor first.
@@ -157,7 +157,7 @@ async fn send(coordinator: &Coordinator, piece: Piece) -> Result<(usize, End), E
         Err(_) if moved(coordinator, &piece) => {}
         Err(e) => return Err(not_committed(e)),
     }
-    // ST2: a copy of the request may still be under way.
+    // SG2: a copy of the request may still be under way.
     let id = PieceId {
         txn: piece.txn,
         piece: piece.piece,

@@ -4,9 +4,9 @@
 //! Mantissas of 64 bits live in the value itself; larger ones are shared on the heap.
 //!
 //! Invariants
-//!   N1  A mantissa that fits 64 bits is stored small, so a mantissa has one representation.
-//!   N2  The scale is what PostgreSQL displays; it never takes part in order, equality or hash.
-//!   N3  Results have at most 131,072 digits before the point; more is 22003.
+//!   NUM1  A mantissa that fits 64 bits is stored small, so a mantissa has one representation.
+//!   NUM2  The scale is what PostgreSQL displays; it never takes part in order, equality or hash.
+//!   NUM3  Results have at most 131,072 digits before the point; more is 22003.
 //!
 //! Rounding is half away from zero. The scale of a quotient, root, logarithm or power is chosen as PostgreSQL does
 //! (at least 16 significant digits).

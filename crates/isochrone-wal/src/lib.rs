@@ -1,4 +1,4 @@
-//! The node log: many shard logs in one sequence of segments, one fsync for all that wait (design D2).
+//! The node log: many shard logs in one sequence of segments, one fsync for all that wait.
 //!
 //!     segment 7 (sealed)                  segment 8 (active)
 //!     [hdr][batch][batch][batch]| stale   [hdr][batch][batch] ~torn~

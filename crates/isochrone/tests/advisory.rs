@@ -235,7 +235,7 @@ async fn a_dead_holder_loses_its_locks_and_a_paused_one_hears_of_it() {
     assert_eq!(cell(&client, "SELECT pg_try_advisory_lock(8)").await, "f");
     ok(&waiting, "SELECT pg_advisory_unlock(8)").await;
 
-    // A node that is killed and back at once (N6): what its earlier process sent off may still be done until the lease of that
+    // A node that is killed and back at once (LV3): what its earlier process sent off may still be done until the lease of that
     // one has ended. Nobody takes its locks before, nor changes a table.
     for (takes, lock) in [(1, "10"), (3, "11")] {
         let holder = cluster.connect(3).await;

@@ -1,5 +1,5 @@
 //! Lives of one data directory that split shards, and end in order (flushed, logs truncated) or by SIGKILL: a shard that
-//! was made by a split is there after every mixture of the two (N1: no log is cut past what a flush holds, splits
+//! was made by a split is there after every mixture of the two (LT1: no log is cut past what a flush holds, splits
 //! included).
 
 mod common;

@@ -11,10 +11,10 @@
 //!     shell     on a terminal: look around yourself
 //!
 //! Invariants
-//!   M1  Exit code 0 means: in every snapshot the total was conserved, at the end every balance was what the ledger says,
-//!       and every acknowledged transfer was in it. Otherwise 1, with the reason and the nodes' last words.
-//!   M2  When it ends, by itself, by an error, by Ctrl-C or SIGTERM, no process and no file of it is left. (Killed with
-//!       SIGKILL it leaves its temporary directory; the nodes end by themselves.)
+//!   DM1  Exit code 0 means: in every snapshot the total was conserved, at the end every balance was what the ledger says,
+//!        and every acknowledged transfer was in it. Otherwise 1, with the reason and the nodes' last words.
+//!   DM2  When it ends, by itself, by an error, by Ctrl-C or SIGTERM, no process and no file of it is left. (Killed with
+//!        SIGKILL it leaves its temporary directory; the nodes end by themselves.)
 
 pub mod journey;
 mod observer;
@@ -72,7 +72,7 @@ pub struct DemoArgs {
     pub seconds: u64,
 }
 
-/// Runs the demo. Exit code 0, or an error (M1).
+/// Runs the demo. Exit code 0, or an error (DM1).
 pub async fn run(args: DemoArgs) -> Result<i32> {
     if args.nodes != NODES {
         bail!("--nodes {}: a demo has {NODES} nodes, as a shard has {NODES} replicas", args.nodes);

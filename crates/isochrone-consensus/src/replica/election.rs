@@ -41,7 +41,7 @@ impl Replica {
     }
 
     /// raft-rs draws its election timeout from the thread's generator whenever it resets; a run must be a function of
-    /// its seed (D3, D14). Every reset changes the shape.
+    /// its seed. Every reset changes the shape.
     pub(super) fn drawn_again(&mut self, before: Shape, env: &Env) {
         if self.shape() != before {
             self.draw_timeout(env);

@@ -9,9 +9,9 @@
 //!                                       its stream is dialled at A, and A is remembered
 //!
 //! Invariants
-//!   A1  An address is a place to ask. Which node is there, only that node says (cluster and id, in the handshake).
-//!   A2  A name is resolved again each time, and everybody behind it is asked: one name may stand for all nodes.
-//!   A3  A node with a stream is not looked for: who has a copy of its data directory does not get its place (B5).
+//!   PA1  An address is a place to ask. Which node is there, only that node says (cluster and id, in the handshake).
+//!   PA2  A name is resolved again each time, and everybody behind it is asked: one name may stand for all nodes.
+//!   PA3  A node with a stream is not looked for: who has a copy of its data directory does not get its place (B5).
 //!
 //! How it fails: a node that is at none of these addresses is missing until it comes itself; it is asked for as long as that.
 
@@ -67,7 +67,7 @@ async fn look_for_missing(bootstrap: &Bootstrap, network: &dyn Network, told: Ve
                 continue;
             }
         };
-        // A1. Who is of another cluster has refused the handshake.
+        // PA1. Who is of another cluster has refused the handshake.
         if hello.cluster != identity.cluster || hello.node == identity.node || hello.node == NodeId(0) {
             continue;
         }
@@ -80,7 +80,7 @@ async fn look_for_missing(bootstrap: &Bootstrap, network: &dyn Network, told: Ve
     }
 }
 
-/// A2. What cannot be resolved is asked for by its name: the failure says why.
+/// PA2. What cannot be resolved is asked for by its name: the failure says why.
 async fn resolve(address: &str) -> Vec<String> {
     match tokio::net::lookup_host(address).await {
         Ok(found) => found.take(BEHIND_A_NAME_MAX).map(|a| a.to_string()).collect(),

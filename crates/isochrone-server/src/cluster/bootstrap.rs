@@ -185,7 +185,7 @@ impl Bootstrap {
     }
 
     /// Asks those that this node knows before it starts with the identity it has: refuses to be a node that runs
-    /// elsewhere, because somebody has copied its data directory (B5 of the front door), and complains about addresses that
+    /// elsewhere, because somebody has copied its data directory (B5), and complains about addresses that
     /// belong to another cluster. Others may need a moment to notice that this node's last process, at another address, has
     /// ended.
     pub async fn look_around(&self) -> Result<(), String> {

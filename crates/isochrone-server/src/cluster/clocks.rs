@@ -1,4 +1,4 @@
-//! Is this node's clock fit to serve with? (design D8)
+//! Is this node's clock fit to serve with?
 //!
 //!     exchange of news, every 500 ms                what it is judged by
 //!       my monotonic   sent ─────────── received    the source's own error bound       --clock-error-max
@@ -7,20 +7,20 @@
 //!                                                   its offset from the other nodes
 //!
 //! Invariants
-//!   N6  A node whose clock is further than [`OFFSET_MAX`] from most of the clocks it can measure, beyond the error of
-//!       measuring, or whose source's bound is above the maximum, is out of service: its sessions' statements end with
-//!       57P03, it leads no shard as soon as others can, and none is given to it. It does not end, and comes back by itself.
-//!   N7  Among others a node serves nothing before its clock was found to agree with most of those measured, itself
-//!       counted. Later, a tie changes nothing: of two clocks nobody knows which one is right.
-//!   N8  Who is out of service gets nobody else out: its clock counts where it agrees, and not where it differs.
-//!   N9  Clocks that are set together, because their nodes share a machine or a time server, get nobody out, and nobody's time
-//!       leaps: it stays ahead of the clocks, or behind them, by what they were set. All nodes take the lead of the one that is
-//!       furthest ahead, so that their times differ as their clocks do. What the logs hold counts as well: after a full stop
-//!       time goes on from there.
+//!   CK1  A node whose clock is further than [`OFFSET_MAX`] from most of the clocks it can measure, beyond the error of
+//!        measuring, or whose source's bound is above the maximum, is out of service: its sessions' statements end with
+//!        57P03, it leads no shard as soon as others can, and none is given to it. It does not end, and comes back by itself.
+//!   CK2  Among others a node serves nothing before its clock was found to agree with most of those measured, itself
+//!        counted. Later, a tie changes nothing: of two clocks nobody knows which one is right.
+//!   CK3  Who is out of service gets nobody else out: its clock counts where it agrees, and not where it differs.
+//!   CK4  Clocks that are set together, because their nodes share a machine or a time server, get nobody out, and nobody's time
+//!        leaps: it stays ahead of the clocks, or behind them, by what they were set. All nodes take the lead of the one that is
+//!        furthest ahead, so that their times differ as their clocks do. What the logs hold counts as well: after a full stop
+//!        time goes on from there.
 //!
 //! Why that is enough: no rule of the commit protocol but R5, R23 and R24 trusts a clock, so a bad one costs freshness or
 //! availability. In the time until it is noticed a clock that leaps is not followed (H6) but allowed for (H8), and a clock that was wrong from the
-//! start serves nothing (N7).
+//! start serves nothing (CK2).
 //!
 //! The maximum of the bound is at most [`super::CLOCK_ERROR_MAX`], whatever a source says: the window of uncertainty of a reader
 //! (R5) spans the widest interval that any node of the cluster may have (R23), not the one that this node happens to have. A
@@ -51,9 +51,9 @@ const COUNTS_FOR_NS: u64 = 3_000_000_000;
 const STAYS_FOR_NS: u64 = 1_500_000_000;
 const OFFSET_MAX_US: u64 = OFFSET_MAX.as_micros() as u64;
 /// What was committed or read may be so far ahead of a clock: the errors of two clocks and a lease. More is from a time when
-/// clocks showed something else (N9).
+/// clocks showed something else (CK4).
 const SEEN_AHEAD_MAX_US: u64 = 1_000_000;
-/// A node that starts, and hears only others that start, waits this long for one that knows the lead (N9).
+/// A node that starts, and hears only others that start, waits this long for one that knows the lead (CK4).
 const LEAD_AWAITED_US: u64 = 1_000_000;
 /// Leads that differ by less are the same.
 const LEAD_MIN_US: i64 = 1_000;
@@ -112,7 +112,7 @@ enum Verdict {
     Unknown,
 }
 
-/// N6, N7, N8: each clock that counts has a voice, this one included.
+/// CK1, CK2, CK3: each clock that counts has a voice, this one included.
 fn verdict(offsets: impl Iterator<Item = Offset>) -> Verdict {
     let (mut agree, mut differ) = (1, 0);
     for offset in offsets {
@@ -226,7 +226,7 @@ impl Clocks {
         self.wall.wall().now_us
     }
 
-    /// N9: a replica here holds this bound. If it is from when time was far ahead, time goes on from it: the shard would refuse
+    /// CK4: a replica here holds this bound. If it is from when time was far ahead, time goes on from it: the shard would refuse
     /// everything below.
     pub(crate) fn logged(&self, bound: isochrone_base::Timestamp) {
         if self.clock.is_set() && bound > self.clock.physical().plus_micros(SEEN_AHEAD_MAX_US) {
@@ -365,7 +365,7 @@ impl Clocks {
         }
     }
 
-    /// N9: this clock is right. `theirs`: the lead of the others.
+    /// CK4: this clock is right. `theirs`: the lead of the others.
     fn take_lead(&self, leapt_us: i64, theirs: Option<i64>) {
         let clock = &self.clock;
         let was_set = clock.is_set();
@@ -441,8 +441,8 @@ mod tests {
             Verdict::Agree,
             "within the error"
         );
-        assert_eq!(of(&[offset(300, 1, true)]), Verdict::Unknown, "N8");
-        assert_eq!(of(&[offset(10, 1, true), offset(300, 1, true)]), Verdict::Agree, "N8");
+        assert_eq!(of(&[offset(300, 1, true)]), Verdict::Unknown, "CK3");
+        assert_eq!(of(&[offset(10, 1, true), offset(300, 1, true)]), Verdict::Agree, "CK3");
         assert_eq!(
             of(&[offset(900, 1, false), offset(900, 1, false), offset(0, 1, true), offset(1, 1, true)]),
             Verdict::Agree
@@ -489,7 +489,7 @@ mod tests {
     #[test]
     fn it_goes_out_and_comes_back() {
         let mut two = Two::new(false);
-        assert!(two.clocks.trouble().unwrap().contains("not compared"), "N7");
+        assert!(two.clocks.trouble().unwrap().contains("not compared"), "CK2");
         two.round(100_000);
         assert_eq!(two.clocks.trouble(), None);
         let rows = two.clocks.rows();

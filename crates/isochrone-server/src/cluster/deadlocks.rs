@@ -3,17 +3,17 @@
 //!     this node's table            gateway of B           leaseholder of k2        gateway of C ...
 //!     A waits for k1, held by B ──▶ B waits for k2 ──────▶ k2 is held by C ──────▶ C waits for k1 ──▶ A: a cycle
 //!
-//! A cycle within one node is refused when it would be closed (L2). What is left is looked for from the side that
+//! A cycle within one node is refused when it would be closed (RW2). What is left is looked for from the side that
 //! waits: a node whose table has waits that are [`LOOK_AFTER`] old follows their edges, a level of all of them at a time.
 //! The gateway of a transaction says what it waits for, the node that it asked for the lock says who stands in its way.
 //! There is no place where the whole graph is kept, and nobody looks while nobody waits.
 //!
 //! Invariants
-//!   V1  One of a cycle gives way: the one with the highest transaction id, whoever finds the cycle and however often.
-//!   V2  No victim without a deadlock. A cycle that was found is asked for a second time, edge by edge. Each wait has a
-//!       ticket; a lock is held until its transaction ends. So an edge that was there both times under one ticket was
-//!       there all the time between, and all edges of the cycle were there at one moment, between the two rounds.
-//!   V3  Nothing is remembered from round to round: what a lost message hides, the next round finds.
+//!   DK1  One of a cycle gives way: the one with the highest transaction id, whoever finds the cycle and however often.
+//!   DK2  No victim without a deadlock. A cycle that was found is asked for a second time, edge by edge. Each wait has a
+//!        ticket; a lock is held until its transaction ends. So an edge that was there both times under one ticket was
+//!        there all the time between, and all edges of the cycle were there at one moment, between the two rounds.
+//!   DK3  Nothing is remembered from round to round: what a lost message hides, the next round finds.
 //!
 //! First come edges to holders of locks. Only when a wait is [`LOOK_AROUND_AFTER`] old those to earlier waiters count, too: a
 //! cycle that runs through the queue alone exists only where modes differ, and among the waiters of one row the
@@ -190,7 +190,7 @@ impl Cluster {
         graph
     }
 
-    /// V2: is every edge of the cycle there still, under the same ticket?
+    /// DK2: is every edge of the cycle there still, under the same ticket?
     async fn is_there_still(&self, graph: &Graph, cycle: &[TxnId]) -> bool {
         let members = cycle.iter().filter_map(|t| Some((*t, graph.get(t)?.gateway))).collect();
         let now = self.edges_of(&members).await;

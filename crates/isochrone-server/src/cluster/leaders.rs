@@ -3,7 +3,7 @@
 //! A transfer is graceful (R1): the leaseholder stops serving, writes the highest timestamp it ever served into the log,
 //! and only then lets Raft move the leadership. If that does not happen in time, it serves again.
 //!
-//! A node that drains, or whose clock (N6) or disk is in trouble, gives its own away and is given none. The allocator leaves a shard
+//! A node that drains, or whose clock (CK1) or disk is in trouble, gives its own away and is given none. The allocator leaves a shard
 //! alone for [`PINNED_FOR`] after its leader was placed by hand.
 
 use std::collections::BTreeMap;

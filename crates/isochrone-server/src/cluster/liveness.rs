@@ -1,5 +1,4 @@
-//! Nodes' records in the system keys: who is alive, and until when a node may use what it knows of the schema (design
-//! D16).
+//! Nodes' records in the system keys: who is alive, and until when a node may use what it knows of the schema.
 //!
 //!     key `n` node id     epoch, expires, cluster address, SQL address, draining, end of the lease before
 //!
@@ -7,14 +6,14 @@
 //! runs, the node may use its cached catalog, and all its transactions have `max_ts` at most at its end (R11.6).
 //!
 //! Invariants
-//!   N2  A renewal commits at or below the end of the lease it renews (`max_ts`): whoever reads a record at T above its
-//!       end knows that this lease is over for good.
-//!   N3  A lease that begins (at start, and after a lapse) counts only after the query layer was told that the old one was
-//!       lost ([`Gateway::lease_lost`]): it reads the catalog again, behind a write of the catalog's version that no DDL
-//!       transaction survives that did not know of this node (crate sql, C5).
+//!   LV1  A renewal commits at or below the end of the lease it renews (`max_ts`): whoever reads a record at T above its
+//!        end knows that this lease is over for good.
+//!   LV2  A lease that begins (at start, and after a lapse) counts only after the query layer was told that the old one was
+//!        lost ([`Gateway::lease_lost`]): it reads the catalog again, behind a write of the catalog's version that no DDL
+//!        transaction survives that did not know of this node (CAT5).
 //!
-//!   N6  A node that starts again may begin a lease while that of its earlier process runs, and what that one sent off may still be
-//!       done under it. The record says when it ends, and until then nobody counts it as over.
+//!   LV3  A node that starts again may begin a lease while that of its earlier process runs, and what that one sent off may still be
+//!        done under it. The record says when it ends, and until then nobody counts it as over.
 //!
 //! [`Liveness::tell`] reaches every other node whose lease runs, or waits its lease out: after it, no other node acts
 //! on knowledge from before without having answered.
@@ -66,7 +65,7 @@ pub struct NodeRecord {
     pub sql: String,
     /// It gives its shards away and stops soon.
     pub draining: bool,
-    /// End of the lease before: what an earlier process of the node sent off may still be done until then (N6).
+    /// End of the lease before: what an earlier process of the node sent off may still be done until then (LV3).
     pub before: Timestamp,
 }
 
@@ -222,7 +221,7 @@ impl Liveness {
         self.begin(&store).await
     }
 
-    /// N2. False: the lease is over.
+    /// LV1. False: the lease is over.
     async fn renew(&self, store: &Arc<Store>, held: Timestamp) -> Result<bool, Error> {
         let options = TxnOptions { max_ts: held, ..TxnOptions::default() };
         let backoff = store.coordinator().backoff();
@@ -252,7 +251,7 @@ impl Liveness {
         }
     }
 
-    /// N3.
+    /// LV2.
     async fn begin(&self, store: &Arc<Store>) -> Result<(), Error> {
         let backoff = store.coordinator().backoff();
         let key = keyspace::node_key(self.node);
@@ -336,7 +335,7 @@ impl Liveness {
                     .filter(|r| r.node != self.node && r.expires > now && !answers.contains_key(&r.node))
                     .map(|r| r.node)
                     .collect();
-                // N6: nobody can answer for an earlier process, of this node neither.
+                // LV3: nobody can answer for an earlier process, of this node neither.
                 let mut all = records.iter().all(|r| r.before <= now);
                 if silent.is_empty() && all {
                     return Ok(());
@@ -355,7 +354,7 @@ impl Liveness {
                     }
                 }
                 if all {
-                    // A lease that began meanwhile is N3's affair.
+                    // A lease that began meanwhile is LV2's affair.
                     return Ok(());
                 }
                 self.timer.sleep(TELL_PAUSE).await;

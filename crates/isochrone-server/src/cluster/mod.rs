@@ -23,7 +23,7 @@
 //! [`isochrone_net::Transport`] between.
 //!
 //! Time: requests to shards and news carry the sender's clock. A timestamp further ahead than [`OFFSET_MAX`] and one more
-//! clock error ([`CLOCK_ERROR_MAX`]: commit timestamps run ahead by it, R23) is refused and not taken in (design D8): a node
+//! clock error ([`CLOCK_ERROR_MAX`]: commit timestamps run ahead by it, R23) is refused and not taken in: a node
 //! with a wrong clock is of no use to others, and does them no harm.
 
 pub mod addresses;
@@ -78,7 +78,7 @@ use self::snapshots::Incoming;
 use crate::datadir::Identity;
 use crate::services::Services;
 
-/// The widest difference between the clocks of two nodes (design D8). Timestamps from further ahead are refused.
+/// The widest difference between the clocks of two nodes. Timestamps from further ahead are refused.
 pub const OFFSET_MAX: Duration = Duration::from_millis(250);
 /// How far each node's clock may be from true time, either way: half of it.
 pub const CLOCK_ERROR_MAX: Duration = Duration::from_micros(OFFSET_MAX.as_micros() as u64 / 2);

@@ -325,7 +325,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// L1 and L2 of the whole table, the slow and obvious way.
+/// RW1 and RW2 of the whole table, the slow and obvious way.
 fn check(m: &LockManager) {
     let t = m.lock_table();
     let mut edges: Vec<(TxnId, TxnId)> = Vec::new();
@@ -407,7 +407,7 @@ proptest! {
     }
 }
 
-/// L5.
+/// RW5.
 #[test]
 fn a_span_holds_its_rows_until_its_first_lock_goes() {
     let m = LockManager::new(Arc::new(Never));

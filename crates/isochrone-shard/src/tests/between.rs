@@ -17,7 +17,7 @@ fn commit(client: &Arc<LocalShards>, piece: Piece) -> impl FnOnce() + Send + 'st
 
 #[test]
 fn a_row_committed_while_a_scan_reads_is_seen_or_pushed() {
-    // The scan has its snapshot; a row at or below T is committed before the span is recorded (D1).
+    // The scan has its snapshot; a row at or below T is committed before the span is recorded (RD1).
     let w = World::new();
     w.put(1, "b", "1");
     w.get(9, "z", w.now()).unwrap();
@@ -65,7 +65,7 @@ fn a_read_is_not_answered_by_who_has_lost_the_lease() {
     w.get(2, "a", w.now()).unwrap();
     let shards = w.shards.clone();
     w.hooked.at_read(1, move || shards.follow(LEFT, None));
-    assert!(matches!(w.get(2, "a", w.now()), Err(Error::NotServed(_))), "D9");
+    assert!(matches!(w.get(2, "a", w.now()), Err(Error::NotServed(_))), "C7");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A node among others: leadership that comes and goes, leases (D9), the uncertainty window's end (R5), graceful
+//! A node among others: leadership that comes and goes, leases (C7), the uncertainty window's end (R5), graceful
 //! hand-over (R1), and what several replicas do with one log.
 
 use std::sync::Arc;

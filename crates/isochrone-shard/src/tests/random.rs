@@ -415,7 +415,7 @@ impl Ctx {
             }
         }
         if failed {
-            // ST1: nobody else commits it.
+            // SG1: nobody else commits it.
             hear(Heard::Abort);
         }
         if self.crash && self.chance(20) {

@@ -1,4 +1,4 @@
-//! A shard's answers as bytes (E3).
+//! A shard's answers as bytes (EN3).
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_u64};
 use isochrone_base::memory::{Bound, OutOfMemory};

@@ -1,4 +1,4 @@
-//! E3 for random messages and random bytes.
+//! EN3 for random messages and random bytes.
 
 use isochrone_base::memory::{Bound, OutOfMemory};
 use isochrone_base::{NodeId, ShardId};

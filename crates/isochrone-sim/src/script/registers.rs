@@ -1,7 +1,7 @@
 //! Registers under lease changes: clients of every node read, write and swap single keys while leaderships are moved
 //! gracefully and by force, and the history of each key has to be linearizable.
 //!
-//! What this guards: R1 and D9. A new leaseholder that serves while the old one still does, or starts below what it served,
+//! What this guards: R1 and C7. A new leaseholder that serves while the old one still does, or starts below what it served,
 //! shows as a stale read or as a value that was there and is gone; so does a reader that misses the window of R5. Clocks are
 //! apart, inside their bound.
 //!

@@ -177,7 +177,7 @@ pub(crate) async fn client(world: Arc<World>, node: Arc<Gateway>, life: u64, id:
     let random = SplitMix64::split(world.options.seed, &format!("register {}.{life}.{id}", node.id));
     while goes_on(&world) {
         pause(&world, &random).await;
-        // Sessions hear 57P03 there (N6): its time may be out of bounds.
+        // Sessions hear 57P03 there (CK1): its time may be out of bounds.
         if node.store.out_of_service().is_some() {
             sleep(RETRY).await;
             continue;

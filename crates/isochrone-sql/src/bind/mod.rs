@@ -9,8 +9,8 @@
 //! * `types` type names; `lookup` what names mean in stored definitions
 //!
 //! Invariants
-//!   B1  What leaves the binder has no `unknown` type: literals and parameters got one from their context, or text.
-//!   B2  A column id is unique in the statement ([`crate::plan::rel`] R1).
+//!   BI1  What leaves the binder has no `unknown` type: literals and parameters got one from their context, or text.
+//!   BI2  A column id is unique in the statement ([`crate::plan::rel`] REL1).
 //!
 //! What is not supported is 0A000 with its name.
 

@@ -1,4 +1,4 @@
-//! Advisory locks (design D16): locks on numbers that mean something to clients only, over all gateways.
+//! Advisory locks: locks on numbers that mean something to clients only, over all gateways.
 //!
 //!     key `a` class number [database]     the holders: node, epoch of its lease, session, modes
 //!
@@ -13,18 +13,18 @@
 //!                                                 (2, epoch 9, session t) ◀── txn: put ──  has it
 //!
 //! Invariants
-//!   A1  Two sessions whose modes exclude each other are never in a row together, but for one whose holder is certainly
-//!       over: its node's lease of that epoch has ended for good (N2: read at T above its end, or with another epoch), or it is
-//!       a session of this very gateway that this gateway does not have.
-//!   A2  A claim commits at or below the end of the lease of the epoch that it names.
-//!   A3  A gateway whose lease was lost ends the claims of all its sessions before it gets another lease; a session whose
-//!       claims were ended that way does nothing any more: every statement of it fails with 57P01, COMMIT included.
-//!   A4  A claim that nobody was told of (the statement was cancelled, or its session is gone) is given back, and what is to be
-//!       given back is tried again until it is done or A3 has done it.
+//!   ADL1  Two sessions whose modes exclude each other are never in a row together, but for one whose holder is certainly
+//!         over: its node's lease of that epoch has ended for good (LV1: read at T above its end, or with another epoch), or it is
+//!         a session of this very gateway that this gateway does not have.
+//!   ADL2  A claim commits at or below the end of the lease of the epoch that it names.
+//!   ADL3  A gateway whose lease was lost ends the claims of all its sessions before it gets another lease; a session whose
+//!         claims were ended that way does nothing any more: every statement of it fails with 57P01, COMMIT included.
+//!   ADL4  A claim that nobody was told of (the statement was cancelled, or its session is gone) is given back, and what is to be
+//!         given back is tried again until it is done or ADL3 has done it.
 //!
 //! What is promised. Whatever a session commits while it holds an exclusive lock comes, in the order of commit timestamps,
 //! before everything that the next holder reads or commits: the session's transactions commit at or below the end of an
-//! unbroken row of leases (G3), the next holder's claim commits above that end (A1), and its statements run above its claim.
+//! unbroken row of leases (GW3), the next holder's claim commits above that end (ADL1), and its statements run above its claim.
 //! So *inside* the database the lock is a fence even against a holder that was cut off and does not know it yet. *Outside*,
 //! nobody can promise that: a client whose node lost contact may go on for as long as it does not ask the database; when it
 //! asks, it hears 57P01.
@@ -225,7 +225,7 @@ impl NodeAdvisory {
         state.sessions.insert(claims.id, Arc::downgrade(claims));
     }
 
-    /// A3. To be called before anything else that a lost lease changes.
+    /// ADL3. To be called before anything else that a lost lease changes.
     pub fn lease_lost(&self) {
         let sessions: Vec<Arc<Claims>> = {
             let mut state = self.lock();
@@ -292,7 +292,7 @@ struct Inner {
     /// What the running statement has claimed, and whether it has given something back.
     statement: Vec<Claim>,
     gave_back: bool,
-    /// A3.
+    /// ADL3.
     lost: bool,
     /// What is being given back.
     pending: Vec<JoinHandle<()>>,
@@ -349,7 +349,7 @@ enum Look {
     Blocked(BTreeSet<u128>),
 }
 
-/// A claim on its way to the statement that wants it; dropped before it arrives, it is given back (A4).
+/// A claim on its way to the statement that wants it; dropped before it arrives, it is given back (ADL4).
 struct Granted {
     claims: Arc<Claims>,
     claim: Claim,
@@ -395,7 +395,7 @@ impl Claims {
         self.inner.lock().expect("no panic while the lock is held")
     }
 
-    /// A3: fails when the session's claims were ended.
+    /// ADL3: fails when the session's claims were ended.
     pub fn check(&self) -> Result<(), Error> {
         if self.lock().lost { Err(lost()) } else { Ok(()) }
     }
@@ -507,7 +507,7 @@ impl Claims {
         std::mem::take(&mut self.lock().warnings)
     }
 
-    /// Takes claims back, and the rows that change with them in the background (A4).
+    /// Takes claims back, and the rows that change with them in the background (ADL4).
     fn give_back(self: &Arc<Claims>, claims: &[Claim]) {
         let changed: BTreeSet<Tag> = {
             let mut inner = self.lock();
@@ -599,7 +599,7 @@ impl Claims {
         over.contains(&(h.node, h.epoch))
     }
 
-    /// Which of these nodes' leases have ended for good (A1)? An error is no answer: none.
+    /// Which of these nodes' leases have ended for good (ADL1)? An error is no answer: none.
     async fn over(&self, holders: &[Holder]) -> BTreeSet<(NodeId, u64)> {
         let nodes = match self.node.store.nodes().await {
             Ok(nodes) => nodes,
@@ -621,7 +621,7 @@ impl Claims {
         let mut over = BTreeSet::new();
         let mut may_be_written = false;
         for _ in 0..ATTEMPTS_MAX {
-            // A2: in this order, since an epoch is told before its lease.
+            // ADL2: in this order, since an epoch is told before its lease.
             let losses = self.node.lock().losses;
             let max_ts = store.schema_lease();
             let epoch = store.lease_epoch();
@@ -684,18 +684,18 @@ impl Claims {
         Err(Failed { error: too_often(), may_be_written })
     }
 
-    /// A look in a task of its own, which ends whatever becomes of the statement (A4).
+    /// A look in a task of its own, which ends whatever becomes of the statement (ADL4).
     async fn look_safely(self: &Arc<Claims>, claim: Claim, ask: bool) -> Result<Look, Error> {
         let this = self.clone();
         let looking = tokio::spawn(async move {
             let _one = this.one.lock().await;
-            // From here on this gateway knows the session (A1).
+            // From here on this gateway knows the session (ADL1).
             this.node.know(&this);
             match this.look(claim.tag, claim.mode, ask).await {
                 Ok(Looked::Taken(by)) => Ok(Look::Blocked(by)),
                 Ok(Looked::Free { losses }) => {
                     let mut inner = this.lock();
-                    // A3: from here on the end of the lease finds the claim, or it has come before and the epoch is over.
+                    // ADL3: from here on the end of the lease finds the claim, or it has come before and the epoch is over.
                     if inner.lost || this.node.lock().losses != losses {
                         return Err(kv_error(kv::Error::Unavailable("this node has lost its lease".into())));
                     }

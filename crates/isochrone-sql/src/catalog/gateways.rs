@@ -1,8 +1,8 @@
-//! Schema changes over several gateways (design D16): what keeps a transaction of one gateway from committing on a
+//! Schema changes over several gateways: what keeps a transaction of one gateway from committing on a
 //! table that another one has changed under it, and makes DDL that has returned visible everywhere.
 //!
 //!     DDL's gateway                           every other gateway
-//!       version key locked (C1)
+//!       version key locked (CAT1)
 //!       own table lock
 //!       Freeze{id, table, until} ───────────▶ waits for its transactions, takes the table's exclusive lock
 //!         ◀──────────────────────── Frozen    (or Waiting: asked again; Lost: the DDL fails)
@@ -18,22 +18,22 @@
 //! below ([`KvStore::tell_gateways`]), which is as good as an answer.
 //!
 //! Invariants
-//!   G1  While a table is frozen here, no transaction of this gateway uses it: the freeze owns its exclusive lock (L1).
-//!   G2  The end of a freeze is a timestamp: the DDL commits at or below it (`max_ts`), or never. Before it, this
-//!       gateway lets go only on the word of the DDL's gateway. After it, it doubts its catalog *first*, then lets go,
-//!       and reads the catalog above the end: what was committed at or below is seen (R4), and what is not there then
-//!       can not come any more (R11.6). No clock is trusted for that, and the DDL's gateway may be dead.
-//!   G3  Every transaction commits at or below a schema lease of the unbroken row of leases that it began in
-//!       ([`Database::lease_of`]): one whose gateway was waited out by a DDL commits below that DDL, or never.
-//!   G4  A gateway that gets its first lease, or a new one, stands behind the fence (C5) before it uses its catalog. So
-//!       nobody who was not asked to freeze can be in the way of a DDL that commits.
-//!   G5  A freeze that was let go is never taken for one that holds: `held` in a message is checked, and a message that
-//!       comes after the end of its transaction freezes nothing.
-//!   G6  A hold whose outcome is unknown is neither published nor released: its freezes end by themselves (G2).
+//!   GW1  While a table is frozen here, no transaction of this gateway uses it: the freeze owns its exclusive lock (TL1).
+//!   GW2  The end of a freeze is a timestamp: the DDL commits at or below it (`max_ts`), or never. Before it, this
+//!        gateway lets go only on the word of the DDL's gateway. After it, it doubts its catalog *first*, then lets go,
+//!        and reads the catalog above the end: what was committed at or below is seen (R4), and what is not there then
+//!        can not come any more (R11.6). No clock is trusted for that, and the DDL's gateway may be dead.
+//!   GW3  Every transaction commits at or below a schema lease of the unbroken row of leases that it began in
+//!        ([`Database::lease_of`]): one whose gateway was waited out by a DDL commits below that DDL, or never.
+//!   GW4  A gateway that gets its first lease, or a new one, stands behind the fence (CAT5) before it uses its catalog. So
+//!        nobody who was not asked to freeze can be in the way of a DDL that commits.
+//!   GW5  A freeze that was let go is never taken for one that holds: `held` in a message is checked, and a message that
+//!        comes after the end of its transaction freezes nothing.
+//!   GW6  A hold whose outcome is unknown is neither published nor released: its freezes end by themselves (GW2).
 //!
 //! Why that is enough. Transactions of other gateways on the table have ended when Frozen is answered, and the next ones
-//! use a catalog that is read after Publish (G1) or after the end (G2). Transactions of a gateway that was waited out
-//! commit below the clock that the DDL then reads and commits at (G3). New gateways: G4.
+//! use a catalog that is read after Publish (GW1) or after the end (GW2). Transactions of a gateway that was waited out
+//! commit below the clock that the DDL then reads and commits at (GW3). New gateways: GW4.
 //!
 //! Failure: a DDL statement gives up when a table is not free everywhere within `lock_timeout` (55P03), when a node can
 //! neither be reached nor waited out (57P03), when a freeze was lost (40001), or when it holds tables for more than
@@ -76,9 +76,9 @@ pub const TELL_WAIT_MAX: Duration = Duration::from_secs(12);
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
 /// A wish for a table's lock ends after this, unless it is told again.
 const WISH_MAX: Duration = Duration::from_secs(60);
-/// Freezes of other gateways at once; one more is refused. C1 makes one DDL transaction at a time.
+/// Freezes of other gateways at once; one more is refused. CAT1 makes one DDL transaction at a time.
 const FREEZES_MAX: usize = 1_000;
-/// Ended freezes that are remembered for G5; the oldest are forgotten (their messages are too late by then).
+/// Ended freezes that are remembered for GW5; the oldest are forgotten (their messages are too late by then).
 const ENDED_MAX: usize = 1_000;
 /// How often a committed change is told again before the statement returns with a warning, and the pause between.
 const PUBLISH_ATTEMPTS_MAX: usize = 4;
@@ -234,7 +234,7 @@ impl Database {
         freezes.changed.notify_waiters();
     }
 
-    /// Gives back what a freeze holds. `doubt`: G2.
+    /// Gives back what a freeze holds. `doubt`: GW2.
     fn thaw(&self, freeze: Freeze, doubt: bool) {
         if doubt && freeze.tables.values().any(|w| w.held) {
             self.catalog().mark_doubtful();
@@ -296,7 +296,7 @@ impl Database {
 
     /// The schema lease was lost. Freezes go: what they were to keep apart is kept apart by the fence now.
     fn lease_lost(&self) {
-        // First (A3): a transaction that begins after the loss of the lease finds its session's claims ended.
+        // First (ADL3): a transaction that begins after the loss of the lease finds its session's claims ended.
         self.advisory().lease_lost();
         self.catalog().lease_lost();
         self.sequences().forget_all();
@@ -327,7 +327,7 @@ async fn wish(db: Arc<Database>, id: TxnId, owner: Owner, table: u32) {
     db.freezes().changed.notify_waiters();
 }
 
-/// G2: lets go when the end of a freeze is past and nothing was heard.
+/// GW2: lets go when the end of a freeze is past and nothing was heard.
 async fn end_of_freeze(db: Arc<Database>, id: TxnId) {
     loop {
         let now = db.store().now();
@@ -337,7 +337,7 @@ async fn end_of_freeze(db: Arc<Database>, id: TxnId) {
             if freeze.until >= now {
                 (freeze.until.micros().saturating_sub(now.micros()), None)
             } else {
-                // In the same step as the look at its end, which is moved by whoever prolongs it (G5).
+                // In the same step as the look at its end, which is moved by whoever prolongs it (GW5).
                 (0, state.end(id))
             }
         };
@@ -548,7 +548,7 @@ impl Hold {
         Ok(self.shared.lock().until)
     }
 
-    /// It is not released: everybody was told of the COMMIT, or its outcome is unknown (G6).
+    /// It is not released: everybody was told of the COMMIT, or its outcome is unknown (GW6).
     pub fn forget(mut self) {
         self.over = true;
     }

@@ -6,8 +6,8 @@
 //! transactions of the gateway anyway.
 //!
 //! Invariants
-//!   L1  Exclusive excludes every other owner. An owner may hold both.
-//!   L2  While somebody waits for exclusive, no new owner gets shared: DDL is not starved.
+//!   TL1  Exclusive excludes every other owner. An owner may hold both.
+//!   TL2  While somebody waits for exclusive, no new owner gets shared: DDL is not starved.
 //!
 //! Failure: a wait ends with 55P03 at its bound; two owners of shared who both want exclusive cannot both get it, and
 //! the second is told so at once (40P01). Missing: cycles through row locks; the bound breaks them.

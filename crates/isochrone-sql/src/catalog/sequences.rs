@@ -5,9 +5,9 @@
 //! new base and a new epoch, and the counter of the new epoch starts at 0.
 //!
 //! Invariants
-//!   S1  Within an epoch no value is given out twice.
-//!   S2  When `setval` has returned, a value of an epoch that it ended is not given out on any node any more: it tells
-//!       all gateways, and one that cannot be told has lost its schema lease and forgets what it knew.
+//!   SQ1  Within an epoch no value is given out twice.
+//!   SQ2  When `setval` has returned, a value of an epoch that it ended is not given out on any node any more: it tells
+//!        all gateways, and one that cannot be told has lost its schema lease and forgets what it knew.
 //!
 //! Gaps are normal: after a restart, after an error, between sessions. Failure: a `setval` that is committed and cannot
 //! be told succeeds, with a warning in the log: other nodes may give out the rest of their blocks.
@@ -252,7 +252,7 @@ impl NodeSequences {
         unreachable!("the loop returns at its bound")
     }
 
-    /// S2.
+    /// SQ2.
     async fn tell_all(&self, sequence: &SequenceDescriptor, base: i128, epoch: u64) {
         let message = Message::Sequence { oid: sequence.counter, epoch, base };
         for _ in 0..TELL_ATTEMPTS_MAX {
@@ -348,7 +348,7 @@ impl SessionSequences {
         block_min: u64,
     ) -> Result<(), Error> {
         let descriptor = self.descriptor(sequence)?;
-        // S2: what was reserved before a setval does not count.
+        // SQ2: what was reserved before a setval does not count.
         let epoch = self.node.with(|m| m.get(&descriptor.counter).map(|s| s.epoch));
         let have: u64 = self.with(|m| {
             let ranges = m.reserved.get(&descriptor.counter).into_iter().flatten();
@@ -383,7 +383,7 @@ impl Sequences for SessionSequences {
         self.with(|m| {
             let queue = m.reserved.entry(descriptor.counter).or_default();
             while let Some((e, range)) = queue.front_mut() {
-                // S2: what was reserved before a setval is dropped.
+                // SQ2: what was reserved before a setval is dropped.
                 if *e != epoch || range.is_empty() {
                     queue.pop_front();
                     continue;

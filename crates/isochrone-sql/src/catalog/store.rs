@@ -5,16 +5,16 @@
 //!     table 3, oid        where a sequence stands (`sequences`)
 //!
 //! Invariants
-//!   C1  Two DDL transactions never commit on the same version: each locks and writes the version key, so the second
-//!       waits for the first, or fails with 40001.
-//!   C2  The cached snapshot never goes back: `publish` keeps the higher version.
-//!   C3  A DDL statement's transaction has returned only after its snapshot was published here, and every other gateway
-//!       was told of it or has lost its schema lease ([`super::gateways`]).
-//!   C4  Nobody uses a doubtful snapshot: a doubt is over when the catalog has been read after it was raised, not when
-//!       somebody begins to read.
-//!   C5  The first reading under a new schema lease (at the start, or after one was lost) comes behind a write of the
-//!       version key, the *fence*: a DDL transaction that was under way, and may not have told this gateway, fails
-//!       then by C1; one that reads the version later finds our lease.
+//!   CAT1  Two DDL transactions never commit on the same version: each locks and writes the version key, so the second
+//!         waits for the first, or fails with 40001.
+//!   CAT2  The cached snapshot never goes back: `publish` keeps the higher version.
+//!   CAT3  A DDL statement's transaction has returned only after its snapshot was published here, and every other gateway
+//!         was told of it or has lost its schema lease ([`super::gateways`]).
+//!   CAT4  Nobody uses a doubtful snapshot: a doubt is over when the catalog has been read after it was raised, not when
+//!         somebody begins to read.
+//!   CAT5  The first reading under a new schema lease (at the start, or after one was lost) comes behind a write of the
+//!         version key, the *fence*: a DDL transaction that was under way, and may not have told this gateway, fails
+//!         then by CAT1; one that reads the version later finds our lease.
 //!
 //! Failure: a COMMIT whose outcome is unknown marks the cache as doubtful; the next statement reads the catalog again.
 
@@ -40,7 +40,7 @@ const VERSION: u32 = 2;
 const SEQUENCES: u32 = 3;
 /// First oid of user objects, as in PostgreSQL.
 pub const FIRST_USER_OID: u32 = 16_384;
-/// How long the fence (C5) waits for a DDL transaction that is under way, before it makes it fail.
+/// How long the fence (CAT5) waits for a DDL transaction that is under way, before it makes it fail.
 const FENCE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often the fence is tried again when it meets a DDL transaction that commits; then 40001.
 const FENCE_ATTEMPTS_MAX: usize = 20;
@@ -223,7 +223,7 @@ pub async fn was_the_same(
     })
 }
 
-/// C5: writes the version key as it is.
+/// CAT5: writes the version key as it is.
 async fn fence(store: &Arc<dyn KvStore>) -> Result<(), Error> {
     let key = version_key();
     let mut last = None;
@@ -264,7 +264,7 @@ pub struct CatalogCache {
     settled: AtomicU64,
     /// Times that the schema lease was lost; the start counts as one.
     losses: AtomicU64,
-    /// How many of them the fence (C5) is behind.
+    /// How many of them the fence (CAT5) is behind.
     fenced: AtomicU64,
     /// There is a version at least this high: others told us.
     version_told: AtomicU64,
@@ -327,7 +327,7 @@ impl CatalogCache {
         self.losses.load(Ordering::Acquire)
     }
 
-    /// C2: takes a snapshot with a higher version.
+    /// CAT2: takes a snapshot with a higher version.
     pub fn publish(&self, snapshot: Arc<CatalogSnapshot>) {
         let mut current = self.current.write().expect("no panic while the lock is held");
         if snapshot.version > current.version {
@@ -336,7 +336,7 @@ impl CatalogCache {
         }
     }
 
-    /// C4: reads the catalog from the store if it is doubtful, or waits for who does. False: the schema lease has ended
+    /// CAT4: reads the catalog from the store if it is doubtful, or waits for who does. False: the schema lease has ended
     /// or was lost meanwhile, or our clock is still behind a version that we were told of; to be tried again.
     pub async fn refresh(&self, store: &Arc<dyn KvStore>) -> Result<bool, Error> {
         if !self.is_doubtful() {
@@ -366,7 +366,7 @@ impl CatalogCache {
             return Ok(false);
         }
         let mut current = self.current.write().expect("no panic while the lock is held");
-        // Every committed change raises the version (C1): at the same one the catalog is the same, and so plans stay.
+        // Every committed change raises the version (CAT1): at the same one the catalog is the same, and so plans stay.
         if snapshot.version > current.version {
             snapshot.keep_valid_from(&current);
             self.stamp.store(snapshot.stamp, Ordering::Release);

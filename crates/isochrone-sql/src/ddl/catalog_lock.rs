@@ -1,6 +1,6 @@
 //! The catalog lock: when a transaction takes it, and when it releases it early.
 //!
-//! One lock orders all DDL of the cluster (C1), so its holder delays every REVOKE and ALTER ROLE.
+//! One lock orders all DDL of the cluster (CAT1), so its holder delays every REVOKE and ALTER ROLE.
 //!
 //! Invariants
 //!   CL1  A statement that changes no permanent object and locks no table does not keep the lock. Neither

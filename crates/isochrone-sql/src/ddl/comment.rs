@@ -137,7 +137,7 @@ pub async fn run(ctx: &mut DdlContext<'_>, comment: &Comment) -> Result<(), Erro
 }
 
 impl DdlContext<'_> {
-    /// Writes or removes the comment on an object (D2).
+    /// Writes or removes the comment on an object (DDL2).
     pub(crate) fn put_comment(&mut self, oid: u32, comment: Option<CommentDescriptor>) -> Result<(), Error> {
         if comment.is_some() || self.catalog().comments().get(&oid).is_some() {
             let (key, row) =

@@ -5,10 +5,10 @@
 //! [`STAGED_ROWS_MAX`] go straight to the store (`bulk_write`), and become visible when COMMIT publishes the id.
 //!
 //! Invariants
-//!   B1  No two rows with the same unique key are written: batches are checked within themselves, and against what
-//!       was written before, unless their keys lie beyond everything written so far.
-//!   B2  `bulk_write` is only used on keys that no committed descriptor leads to.
-//!   B3  After a load in bulk the transaction's snapshot moves above it, so that it reads those rows like any others.
+//!   LD1  No two rows with the same unique key are written: batches are checked within themselves, and against what
+//!        was written before, unless their keys lie beyond everything written so far.
+//!   LD2  `bulk_write` is only used on keys that no committed descriptor leads to.
+//!   LD3  After a load in bulk the transaction's snapshot moves above it, so that it reads those rows like any others.
 //!
 //! Failure: 23505 names the key; 54000 when the transaction's buffer is full. Missing: rows written in bulk survive a
 //! crash before COMMIT as garbage under an id that nothing leads to.
@@ -170,7 +170,7 @@ impl Loader {
             }
         }
         if last && self.is_bulk() {
-            txn.refresh().await.map_err(kv_error)?; // B3
+            txn.refresh().await.map_err(kv_error)?; // LD3
         }
         Ok(())
     }
@@ -202,7 +202,7 @@ impl Loader {
     async fn write_bulk(&mut self, entries: Vec<(Key, Value)>, txn: &mut dyn KvTxn) -> Result<(), Error> {
         let (first, last) = (&entries[0].0, &entries[entries.len() - 1].0);
         if self.may_collide(first) {
-            // B1. Nothing of this index is in the transaction's buffer: whoever loads in bulk has seen to that.
+            // LD1. Nothing of this index is in the transaction's buffer: whoever loads in bulk has seen to that.
             let mut stored = self.store.begin(TxnOptions { read_only: true, ..TxnOptions::default() });
             let largest = self.largest.as_mut().map(|all| {
                 let largest = all.entry(prefix(first).to_vec()).or_default();

@@ -12,9 +12,9 @@
 //! * `rewrite` moves a table's rows to a new id or fills an index, in bounded batches
 //!
 //! Invariants
-//!   D1  A descriptor is changed only while its table's exclusive lock is held, on this gateway and on all others
-//!       ([`crate::catalog::gateways`]), or in a table made by the same transaction. Row estimates and comments are exceptions.
-//!   D2  The overlay and the rows written say the same.
+//!   DDL1  A descriptor is changed only while its table's exclusive lock is held, on this gateway and on all others
+//!         ([`crate::catalog::gateways`]), or in a table made by the same transaction. Row estimates and comments are exceptions.
+//!   DDL2  The overlay and the rows written say the same.
 //!
 //! Not supported, and refused by name (0A000): inheritance, PostgreSQL's partitioned tables, exclusion constraints.
 
@@ -246,7 +246,7 @@ impl DdlContext<'_> {
         self.state.overlay = Some(Arc::new(next));
     }
 
-    /// Writes a table's descriptor (D2).
+    /// Writes a table's descriptor (DDL2).
     pub(crate) fn put_table(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
         trigger::follow_change(self, &mut table)?;
         view::check_change(self, &table)?;
@@ -305,7 +305,7 @@ impl DdlContext<'_> {
         store::descriptor_key(self.database.oid, oid)
     }
 
-    /// Writes a sequence's descriptor (D2).
+    /// Writes a sequence's descriptor (DDL2).
     pub(crate) fn put_sequence(&mut self, sequence: SequenceDescriptor) -> Result<(), Error> {
         if sequence.cycle {
             schema::check_version(self, "a sequence with CYCLE")?;
@@ -321,7 +321,7 @@ impl DdlContext<'_> {
         self.put_row(self.key(sequence.oid), row, temporary, |c| c.put_sequence(sequence))
     }
 
-    /// Writes a schema's descriptor (D2). Only `public` leaves a row when it is dropped.
+    /// Writes a schema's descriptor (DDL2). Only `public` leaves a row when it is dropped.
     pub(crate) fn put_schema(&mut self, schema: SchemaDescriptor) -> Result<(), Error> {
         if self.is_temporary(schema.oid) {
             return Err(Error::unsupported("changing the temporary schema"));
@@ -334,7 +334,7 @@ impl DdlContext<'_> {
         self.put_row(self.key(schema.oid), row, false, |c| c.put_schema(schema))
     }
 
-    /// Writes an extension's descriptor (D2).
+    /// Writes an extension's descriptor (DDL2).
     pub(crate) fn put_extension(&mut self, extension: ExtensionDescriptor) -> Result<(), Error> {
         let row = Some(codec::encode_extension(&extension));
         self.put_row(self.key(extension.oid), row, false, |c| c.put_extension(extension))
@@ -410,16 +410,16 @@ impl DdlContext<'_> {
         }
     }
 
-    /// D1: the table of that name, locked against everybody else.
+    /// DDL1: the table of that name, locked against everybody else.
     pub(crate) async fn lock_named(&mut self, name: &Name) -> Result<Arc<TableDescriptor>, Error> {
         let table = self.named(name)?;
         self.lock_table(table.oid).await
     }
 
-    /// D1: the table, locked against everybody else.
+    /// DDL1: the table, locked against everybody else.
     pub(crate) async fn lock_table(&mut self, oid: u32) -> Result<Arc<TableDescriptor>, Error> {
         self.lock(oid).await?;
-        // C1 keeps other DDL away since `begin`, so the descriptor cannot have changed while we waited.
+        // CAT1 keeps other DDL away since `begin`, so the descriptor cannot have changed while we waited.
         self.table(oid)
     }
 
@@ -439,7 +439,7 @@ impl DdlContext<'_> {
         if !self.state.made.contains(&oid) {
             self.state.frozen.insert(lock);
             let hold = self.state.hold.get_or_insert_with(|| {
-                // Other gateways refuse the id of a hold that has ended (G5).
+                // Other gateways refuse the id of a hold that has ended (GW5).
                 let id = match self.state.hold_released {
                     true => self.db.store().begin(Default::default()).id(),
                     false => self.txn.id(),

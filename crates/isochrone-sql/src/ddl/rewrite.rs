@@ -67,7 +67,7 @@ async fn feed(
 ) -> Result<(), Error> {
     let names = ctx.names();
     if ctx.state.isolation == Isolation::RepeatableRead && ctx.is_temporary(old.oid) {
-        // B3 would fail if the tables that it was filled from have changed.
+        // LD3 would fail if the tables that it was filled from have changed.
         loader.never_bulk();
     }
     let mut reader = Reader::new(ctx, old).await?;

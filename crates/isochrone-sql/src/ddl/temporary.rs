@@ -69,7 +69,7 @@ impl DdlContext<'_> {
         }
     }
 
-    /// Writes or removes a row of the catalog (D2): in the temporary schema, or in the store and with `edit` in the overlay.
+    /// Writes or removes a row of the catalog (DDL2): in the temporary schema, or in the store and with `edit` in the overlay.
     pub(crate) fn put_row(
         &mut self,
         key: Key,

@@ -1,7 +1,7 @@
 //! DISTINCT and set operations. The first of equal rows is given, and rows keep their order.
 //!
 //! When the rows that were seen do not fit, further new ones are put off: they are sorted by their hash, and the first of each are sorted
-//! back into their order (X5). The right side of INTERSECT and EXCEPT must fit.
+//! back into their order (OP5). The right side of INTERSECT and EXCEPT must fit.
 
 use isochrone_types::{Datum, Error};
 use rustc_hash::{FxHashMap, FxHashSet};

@@ -1,6 +1,6 @@
 //! INSERT, UPDATE and DELETE.
 //!
-//! Rows are locked and computed first and written afterwards (X3): a batch at a time where the input cannot meet what is written,
+//! Rows are locked and computed first and written afterwards (OP3): a batch at a time where the input cannot meet what is written,
 //! else in rounds whose writes are hidden from the input.
 //! A row that changed between being found and being locked is judged again by what it is now
 //! (READ COMMITTED; above it the transaction itself refuses).
@@ -33,7 +33,7 @@ use crate::routine::Event;
 /// Bytes of rows that wait to be written at which a round ends.
 pub(super) const ROUND_BYTES: usize = if cfg!(test) { 16 << 10 } else { 4 << 20 };
 
-/// Lets a statement that could meet its own writes make them before its input ends (X3).
+/// Lets a statement that could meet its own writes make them before its input ends (OP3).
 #[derive(Default)]
 struct Rounds {
     /// Charged for the rows of this round.
@@ -474,7 +474,7 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
     let mut rounds = Rounds::default();
     while let Some(b) = op.next(&p.input, x).await? {
         let keys = target_keys(&p.writer, &p.slots, &b, (!p.locked).then_some(p.lock), x)?;
-        // Written only when the batch was read: see X3.
+        // Written only when the batch was read: see OP3.
         let mut now = Vec::new();
         for (r, key) in keys.into_iter().enumerate() {
             x.pause(1).await?;

@@ -1,5 +1,5 @@
 //! Grouping, by a hash table. When that does not fit, rows of further groups are sorted by the hash of their keys, and grouped a few at
-//! a time afterwards (X5). The groups that are in memory stay there, so what they go on collecting must fit: lists, and the values
+//! a time afterwards (OP5). The groups that are in memory stay there, so what they go on collecting must fit: lists, and the values
 //! of DISTINCT aggregates.
 
 use std::cmp::Ordering;

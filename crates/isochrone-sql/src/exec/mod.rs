@@ -10,15 +10,15 @@
 //! * `dml` INSERT, UPDATE, DELETE; `fast` the short way for statements on one row
 //!
 //! Invariants
-//!   X1  Rows kept by sorts, hash tables and materialised results are charged to the statement's account before more
-//!       come; what does not fit fails with 53200. Batches under way hold [`batch::BATCH_BYTES`] at most, and one row.
-//!   X2  The cancel flag is looked at once per batch of every operator, and per row of loops without batches (57014).
-//!   X3  A changing statement never meets its own changes: it writes only after it has read, unless what it reads
-//!       next cannot contain what it wrote, or that is hidden.
-//!   X4  A statement that never waits lets others have the thread every few milliseconds: cancel requests, other
-//!       clients and the node's own duties must not wait for its end ([`Exec::pause`], [`crate::turns`]).
-//!   X5  Once the statement holds half of its share, a sort, grouping, DISTINCT or hash join that holds a sixteenth goes on in temporary
-//!       files ([`Exec::keep`]). It gives the same rows, and keeps every order that its plan counts on.
+//!   OP1  Rows kept by sorts, hash tables and materialised results are charged to the statement's account before more
+//!        come; what does not fit fails with 53200. Batches under way hold [`batch::BATCH_BYTES`] at most, and one row.
+//!   OP2  The cancel flag is looked at once per batch of every operator, and per row of loops without batches (57014).
+//!   OP3  A changing statement never meets its own changes: it writes only after it has read, unless what it reads
+//!        next cannot contain what it wrote, or that is hidden.
+//!   OP4  A statement that never waits lets others have the thread every few milliseconds: cancel requests, other
+//!        clients and the node's own duties must not wait for its end ([`Exec::pause`], [`crate::turns`]).
+//!   OP5  Once the statement holds half of its share, a sort, grouping, DISTINCT or hash join that holds a sixteenth goes on in temporary
+//!        files ([`Exec::keep`]). It gives the same rows, and keeps every order that its plan counts on.
 
 pub mod batch;
 mod branches;
@@ -120,7 +120,7 @@ pub(crate) struct State {
     copying: bool,
     /// Oids of tables.
     written_by_routines: std::collections::BTreeSet<u32>,
-    /// Work since the last pause (X4).
+    /// Work since the last pause (OP4).
     work: u32,
     /// Bytes that the running operator has written to temporary files.
     spilled: u64,
@@ -151,7 +151,7 @@ impl State {
         }
     }
 
-    /// Accounts for memory (X1).
+    /// Accounts for memory (OP1).
     pub fn charge(&mut self, bytes: usize) -> Result<(), Error> {
         Ok(self.memory.grow(bytes)?)
     }
@@ -216,12 +216,12 @@ impl Exec<'_> {
         }
     }
 
-    /// X5: the bytes that an operator may count on.
+    /// OP5: the bytes that an operator may count on.
     pub fn work_bytes(&self) -> usize {
         self.state.memory.budget().share() / 16
     }
 
-    /// X5: charges `bytes` more for an operator that holds `own`. False: nothing was charged, it is to go on in temporary files.
+    /// OP5: charges `bytes` more for an operator that holds `own`. False: nothing was charged, it is to go on in temporary files.
     pub fn keep(&mut self, own: usize, bytes: usize) -> Result<bool, Error> {
         if own < self.work_bytes() || self.store.temp_space().is_none() {
             return self.state.charge(bytes).map(|()| true);
@@ -236,7 +236,7 @@ impl Exec<'_> {
         self.txn.get(key, lock).await.map_err(kv_error)
     }
 
-    /// X2.
+    /// OP2.
     #[inline]
     pub fn check_cancel(&self) -> Result<(), Error> {
         if self.cancel.load(Ordering::Relaxed) {
@@ -245,7 +245,7 @@ impl Exec<'_> {
         Ok(())
     }
 
-    /// X2 and X4, after or before so many rows (a batch counts as [`BATCH_WORK`]).
+    /// OP2 and OP4, after or before so many rows (a batch counts as [`BATCH_WORK`]).
     #[inline]
     pub async fn pause(&mut self, work: u32) -> Result<(), Error> {
         self.check_cancel()?;

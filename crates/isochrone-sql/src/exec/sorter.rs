@@ -1,4 +1,4 @@
-//! Sorts any number of rows: in memory while they fit, otherwise by runs in a temporary file (X5). Equal rows keep their order.
+//! Sorts any number of rows: in memory while they fit, otherwise by runs in a temporary file (OP5). Equal rows keep their order.
 //!
 //! Groupings, DISTINCT and hash joins that do not fit sort their rows by a hash with this. Rows that belong together then come one after
 //! the other, however unevenly the keys are spread.
@@ -57,7 +57,7 @@ pub(super) fn hash_key<'d>(key: impl Iterator<Item = &'d Datum>) -> u64 {
 /// Items that are sorted, or merged, between two looks at whether the statement is to go on.
 const SORTED_AT_ONCE: usize = 1 << 13;
 
-/// The order of `n` items; equal ones keep theirs. In steps, because a sort of millions takes seconds (X2, X4).
+/// The order of `n` items; equal ones keep theirs. In steps, because a sort of millions takes seconds (OP2, OP4).
 pub(super) fn sorted(
     n: usize,
     interrupt: &Interrupt,

@@ -1,11 +1,11 @@
 //! Typed expressions: what the binder makes, the planner rewrites and the executor evaluates.
 //!
 //! Invariants
-//!   E1  Every expression has its PostgreSQL type; operands of comparisons have one type (but for modifiers, and for
-//!       widths of integers and floats), so that [`isochrone_types::compare`] decides them.
-//!   E2  [`Kind::Col`] occurs before physical planning only; [`Kind::Slot`], [`Kind::Outer`] and [`Kind::SubValue`]
-//!       after it only.
-//!   E3  AND and OR have any number of operands and do not nest in themselves.
+//!   PE1  Every expression has its PostgreSQL type; operands of comparisons have one type (but for modifiers, and for
+//!        widths of integers and floats), so that [`isochrone_types::compare`] decides them.
+//!   PE2  [`Kind::Col`] occurs before physical planning only; [`Kind::Slot`], [`Kind::Outer`] and [`Kind::SubValue`]
+//!        after it only.
+//!   PE3  AND and OR have any number of operands and do not nest in themselves.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Physical plans: what the executor runs. Immutable and shared; parameters come in at execution.
 //!
 //! Invariants
-//!   N1  Expressions of a node refer by slot to the columns of its input, in order; joins see left then right.
-//!   N2  `Node::cols` says which column each output slot holds.
-//!   N3  Key parts of a scan are constant for one opening of it: they see the outer row of a lookup join, or nothing.
+//!   PN1  Expressions of a node refer by slot to the columns of its input, in order; joins see left then right.
+//!   PN2  `Node::cols` says which column each output slot holds.
+//!   PN3  Key parts of a scan are constant for one opening of it: they see the outer row of a lookup join, or nothing.
 
 use std::sync::Arc;
 
@@ -73,7 +73,7 @@ pub struct Search {
     pub key: usize,
     /// The operator.
     pub strategy: isochrone_types::inverted::Strategy,
-    /// Its other side; constant as key parts are (N3).
+    /// Its other side; constant as key parts are (PN3).
     pub operand: Expr,
 }
 

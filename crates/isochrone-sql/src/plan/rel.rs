@@ -1,10 +1,10 @@
 //! Relational trees: what a bound query means, before it is decided how to compute it.
 //!
 //! Invariants
-//!   R1  A column id is made by exactly one place of the tree; references to ids that nothing below makes belong to
-//!       an enclosing query, or to the left side of a [`Rel::Lateral`]. Copies of a subtree share the ids inside them.
-//!   R2  [`Rel::Aggregate`] gives a group key that is a plain column the id of that column, so that subqueries may
-//!       go on referring to it.
+//!   REL1  A column id is made by exactly one place of the tree; references to ids that nothing below makes belong to
+//!         an enclosing query, or to the left side of a [`Rel::Lateral`]. Copies of a subtree share the ids inside them.
+//!   REL2  [`Rel::Aggregate`] gives a group key that is a plain column the id of that column, so that subqueries may
+//!         go on referring to it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -202,7 +202,7 @@ pub enum Rel {
     Aggregate {
         /// Input.
         input: Box<Rel>,
-        /// Group keys (R2).
+        /// Group keys (REL2).
         keys: Vec<(ColId, Expr)>,
         /// Aggregates.
         aggregates: Vec<(ColId, Aggregate)>,

@@ -167,7 +167,7 @@ impl Session {
         Ok(p)
     }
 
-    /// X1: the plan, with its tables locked, under the catalog that holds now.
+    /// SE1: the plan, with its tables locked, under the catalog that holds now.
     pub(super) async fn lock_plan(&mut self, prepared: &Arc<Prepared>) -> Result<Arc<Planned>, Error> {
         for _ in 0..REPLANS_MAX {
             let losses = self.db.catalog().losses();
@@ -337,7 +337,7 @@ impl Session {
     /// Before an UPDATE or DELETE of many rows is run again after a conflict: locks its rows, then takes the snapshot.
     ///
     /// Rows ahead of a long scan keep changing after its snapshot, so every attempt would fail. A dry run at READ COMMITTED
-    /// locks each row in its newest version; all else of it is thrown away, like any attempt (X2).
+    /// locks each row in its newest version; all else of it is thrown away, like any attempt (SE2).
     pub(super) async fn lock_rows_first(&mut self, portal: &Portal) -> Result<(), Error> {
         let planned = self.lock_plan(&portal.prepared).await?;
         let scans = match &planned.kind {

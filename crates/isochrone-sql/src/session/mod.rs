@@ -5,12 +5,12 @@
 //! Clients drive a session through `portal`: parse, bind, execute, sync, or a script step by step.
 //!
 //! Invariants
-//!   X1  A transaction holds a shared lock on every table it used until it has ended, and its plans were made under
-//!       a catalog that still holds when the lock was got ([`crate::catalog::locks`]), under a schema lease that is
-//!       unbroken from before those plans to the transaction's commit timestamp ([`crate::catalog::gateways`]).
-//!   X2  A statement is run again by the session only while nothing of it can have reached the client, and nothing
-//!       ran before it in its transaction.
-//!   X3  Whatever fails in a block leaves the session in [`TxnStatus::Failed`] until ROLLBACK (or to a savepoint).
+//!   SE1  A transaction holds a shared lock on every table it used until it has ended, and its plans were made under
+//!        a catalog that still holds when the lock was got ([`crate::catalog::locks`]), under a schema lease that is
+//!        unbroken from before those plans to the transaction's commit timestamp ([`crate::catalog::gateways`]).
+//!   SE2  A statement is run again by the session only while nothing of it can have reached the client, and nothing
+//!        ran before it in its transaction.
+//!   SE3  Whatever fails in a block leaves the session in [`TxnStatus::Failed`] until ROLLBACK (or to a savepoint).
 //!
 //! Failure: every error is an SQL error with its SQLSTATE (`error` for those of the store); dropping a session, or a
 //! future of it half-way, rolls back what is open and gives back its locks.

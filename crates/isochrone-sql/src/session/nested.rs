@@ -251,7 +251,7 @@ impl Session {
         planned.map(|(reference, bound)| (reference.plan, bound))
     }
 
-    /// X1 for an inner statement. True if it has locked a table: the catalog may have changed before.
+    /// SE1 for an inner statement. True if it has locked a table: the catalog may have changed before.
     pub(crate) async fn lock_nested(&mut self, plan: &Plan) -> Result<bool, Error> {
         plan.permitted()?;
         let (db, activity, mut locked) = (self.db.clone(), self.activity.clone(), false);

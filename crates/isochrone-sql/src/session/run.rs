@@ -147,7 +147,7 @@ impl Session {
         });
     }
 
-    /// Runs a statement, again after a conflict (X2).
+    /// Runs a statement, again after a conflict (SE2).
     async fn run_attempts(
         &mut self,
         portal: &mut Portal,

@@ -335,7 +335,7 @@ impl Session {
         };
     }
 
-    /// X1: the running transaction, or the next one, uses plans made when the lease had been lost so often.
+    /// SE1: the running transaction, or the next one, uses plans made when the lease had been lost so often.
     pub(super) fn same_lease(&mut self, losses: u64) -> Result<(), Error> {
         match &self.txn {
             Some(txn) if txn.losses != losses => Err(Error::new(
@@ -467,7 +467,7 @@ impl Session {
     pub(super) async fn commit(&mut self) -> Result<&'static str, Error> {
         // DL3.
         let _shield = self.cancel.shield();
-        // A3.
+        // ADL3.
         if let Err(e) = self.claims.check() {
             self.rollback();
             return Err(e);
@@ -649,11 +649,11 @@ impl Session {
         }
     }
 
-    /// X3: a statement failed with this error.
+    /// SE3: a statement failed with this error.
     pub(super) fn failed(&mut self, e: &Error) {
         self.shared.take_changes();
         self.copy = None;
-        // A3: there is nothing to come back to.
+        // ADL3: there is nothing to come back to.
         if self.claims.check().is_err() {
             return self.rollback();
         }
@@ -753,7 +753,7 @@ impl Session {
         Ok(())
     }
 
-    /// X2: may a statement that ended with this error be run again?
+    /// SE2: may a statement that ended with this error be run again?
     pub(super) fn may_retry(&self, e: &Error, attempt: u32, sent: bool, first: bool) -> bool {
         first
             && !sent
@@ -878,7 +878,7 @@ impl Drop for Finish {
     }
 }
 
-/// The highest timestamp the transaction may commit at (X1, and G2 for DDL).
+/// The highest timestamp the transaction may commit at (SE1, and GW2 for DDL).
 async fn bound(db: &Arc<Database>, losses: u64, ddl: &DdlState) -> Result<Timestamp, Error> {
     // First, because a freeze may have to be prolonged, while the lease is prolonged by itself.
     let held = match &ddl.hold {
@@ -986,7 +986,7 @@ async fn release_after(
     db.locks().release(owner, locked);
 }
 
-/// C3, here: the overlay becomes the gateway's catalog.
+/// CAT3, here: the overlay becomes the gateway's catalog.
 fn publish(
     db: &Arc<Database>,
     overlay: &Arc<crate::catalog::CatalogSnapshot>,

@@ -5,9 +5,9 @@
 //! meets far more rows than it promised.
 //!
 //! Invariants
-//!   ST1  Statistics choose between plans. No answer depends on them.
-//!   ST2  A table's version changes whenever its statistics do. It is 0 without any.
-//!   ST3  They take a bounded part of the node's memory; past it the oldest go.
+//!   STA1  Statistics choose between plans. No answer depends on them.
+//!   STA2  A table's version changes whenever its statistics do. It is 0 without any.
+//!   STA3  They take a bounded part of the node's memory; past it the oldest go.
 //!
 //! Failure: an automatic sample that fails or is too slow is left out, and tried again later.
 

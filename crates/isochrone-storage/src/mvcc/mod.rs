@@ -1,4 +1,4 @@
-//! Versioned keys, newest version first (design D5).
+//! Versioned keys, newest version first.
 //!
 //! The newest version of a key lies under the key itself, so a read of the present is one lookup and a scan of it
 //! wades through nothing. When a version is superseded it moves, in the batch that adds its successor, to the history

@@ -298,7 +298,7 @@ impl<'a> Merge<'a> {
     pub fn next_key(&mut self, upto: usize) -> Result<Option<Entry>, Error> {
         let Some(mut out) = self.next()? else { return Ok(None) };
         let visible = |entry: &Entry| Some(entry.number).filter(|number| *number <= upto);
-        // A write and a lock hold a row to their read (S2, S4). Any other read counts only where there is neither.
+        // A write and a lock hold a row to their read (RS2, RS4). Any other read counts only where there is neither.
         let rank = |entry: &Entry| {
             let known = entry.known?;
             let binds = entry.number != UNDONE || known.kind == ReadKind::Locked;

@@ -240,7 +240,7 @@ async fn run(seed: u64, minutes: u64) -> (u64, u64, u64, String) {
                 counts[0] += 1;
                 let ends: Vec<_> =
                     state.ends.iter().filter(|((t, _), _)| t == txn).map(|(_, d)| *d).collect();
-                // C6: a pushed attempt goes on under another id, and a late copy of its first message finds what it wants changed.
+                // CM6: a pushed attempt goes on under another id, and a late copy of its first message finds what it wants changed.
                 let went_on =
                     !versions.contains_key(txn) && versions.values().any(|committed| committed[0] == *c);
                 let expected = if went_on { Decision::Abort } else { Decision::Commit(*c) };

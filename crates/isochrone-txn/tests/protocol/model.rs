@@ -446,7 +446,7 @@ impl State {
         if let Decision::Commit(_) = d
             && self.decided.get(&piece.txn) != Some(&d)
         {
-            self.violations.push(format!("C3: resolve {d:?} of {} before the anchor decided it", piece.txn));
+            self.violations.push(format!("CM3: resolve {d:?} of {} before the anchor decided it", piece.txn));
         }
         match (self.records.get(&id).map(|r| r.state), d) {
             (Some(Record::Prepared(_) | Record::Staged), d) => self.apply(id, d),

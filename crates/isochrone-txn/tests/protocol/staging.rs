@@ -99,7 +99,7 @@ async fn what_was_read_is_validated_at_the_commit_timestamp() {
     world.assert_clean();
 }
 
-/// ST3: a transaction that is given up while it stages, or after that, leaves nothing.
+/// SG3: a transaction that is given up while it stages, or after that, leaves nothing.
 #[tokio::test(start_paused = true)]
 async fn what_is_given_up_is_dropped() {
     for hold in [Some(2), Some(0), None] {
@@ -177,7 +177,7 @@ async fn a_lost_decision_is_asked_for() {
     world.assert_clean();
 }
 
-/// ST2: a shard that is split between two pieces, or through one, costs new pieces, not the transaction.
+/// SG2: a shard that is split between two pieces, or through one, costs new pieces, not the transaction.
 #[tokio::test(start_paused = true)]
 async fn splits_cost_pieces_only() {
     let (world, n) = setup(&[]);

@@ -8,11 +8,11 @@
 //!         └── node3   eth0 10.77.0.3   nft rules   /disk3
 //!
 //! Invariants
-//!   L1  Nothing outside is touched: bridge, addresses, rules and mounts are in a network and a mount namespace that were
-//!       made for one test. They go when its last process ends, however that happens: there is nothing to clean up.
-//!   L2  The clients are beside the bridge: a node that is cut off from the others can still be asked.
-//!   L3  A power cut is ext4's shutdown without a flush of its journal, then SIGKILL, then a new mount: what was not synced
-//!       is gone, what was synced is there. The test `the_power_cut_is_one` checks that of the tool itself.
+//!   LAB1  Nothing outside is touched: bridge, addresses, rules and mounts are in a network and a mount namespace that were
+//!         made for one test. They go when its last process ends, however that happens: there is nothing to clean up.
+//!   LAB2  The clients are beside the bridge: a node that is cut off from the others can still be asked.
+//!   LAB3  A power cut is ext4's shutdown without a flush of its journal, then SIGKILL, then a new mount: what was not synced
+//!         is gone, what was synced is there. The test `the_power_cut_is_one` checks that of the tool itself.
 //!
 //! Failure: where a tool, root or a feature of the kernel is missing, the test says so on standard error and passes.
 

@@ -62,7 +62,7 @@ async fn a_cluster_that_trusts_nobody() {
     };
     refused(enrol(&tokens[0]).await, "the token is used");
     refused(enrol(&tokens[2].replace(&tokens[2][5..69], &"0".repeat(64))).await, "UnknownIssuer");
-    // N8: its secret was not sent.
+    // NET8: its secret was not sent.
     enrol(&tokens[2]).await.unwrap();
 
     let list = |certs| tool(&["node", "ls"], certs);

@@ -1,7 +1,7 @@
 //! Nodes witness each other's logs, so that a node notices when its data directory has gone back in time.
 //!
 //! Every two seconds a node tells its peers how far its log is durable. They keep the highest mark, in `isochrone.witness` too. A
-//! node that starts asks for it first. If its log ends earlier, its replicas go into doubt (C9 of the crate consensus), and it counts
+//! node that starts asks for it first. If its log ends earlier, its replicas go into doubt (C9), and it counts
 //! a new life, whose marks lie above all before.
 //!
 //! Invariant N11: a node takes no Raft message from a peer before that peer has confirmed its log. So it neither votes nor is elected

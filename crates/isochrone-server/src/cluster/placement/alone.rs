@@ -3,7 +3,8 @@
 //! A node is alone while it is the only member of every shard. Its clock is then right by definition, readers need no uncertainty
 //! window, and it starts without waiting for anybody.
 //!
-//! Invariant N10: that a node is not alone is durable, and in force, before it proposes its first membership change.
+//! Before a node proposes its first membership change, it records durably that it is not alone, and acts on
+//! that. So a node that says it is alone is the only member of every shard (N10).
 
 use isochrone_placement::leave_no_gap;
 use isochrone_shard::Routing;

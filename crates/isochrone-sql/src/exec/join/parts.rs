@@ -1,4 +1,4 @@
-//! A hash join whose right side does not fit (X5). Both sides are sorted by the hash of their keys, and are joined one range of hashes
+//! A hash join whose right side does not fit (OP5). Both sides are sorted by the hash of their keys, and are joined one range of hashes
 //! after the other. The rows of the right side that have one key must fit.
 
 use isochrone_types::{Datum, Error};

@@ -1,4 +1,4 @@
-//! X5: what goes through temporary files gives what it gives in memory.
+//! OP5: what goes through temporary files gives what it gives in memory.
 
 use isochrone_txn::TempSpace;
 

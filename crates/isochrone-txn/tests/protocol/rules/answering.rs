@@ -288,7 +288,7 @@ async fn the_model_sees_a_resolve_without_a_decision() {
     let (world, _n) = dead(Kind::Decide, None, false).await;
     let suspect = suspect_of(&world);
     world.state().resolve(&id_of(&suspect, 1), Decision::Commit(Timestamp::MAX));
-    assert!(world.state().violations[0].starts_with("C3"));
+    assert!(world.state().violations[0].starts_with("CM3"));
     let probed = world.state().probe(&id_of(&suspect, 0));
     assert!(matches!(probed, Record::Prepared(_)), "a probe never touches a prepare");
 }

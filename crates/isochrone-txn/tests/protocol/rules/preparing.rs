@@ -238,7 +238,7 @@ async fn r13_commit_in_one_piece() {
     world.assert_clean();
 }
 
-/// R13, C6: pushed while other shards were validated at C. The attempt is over; the next one validates anew.
+/// R13, CM6: pushed while other shards were validated at C. The attempt is over; the next one validates anew.
 #[tokio::test(start_paused = true)]
 async fn r13_a_pushed_commit_in_one_piece_is_tried_again_with_everything_validated_anew() {
     for changed in [false, true] {
