@@ -51,7 +51,7 @@ STAGES = {
     "log and sync": r"isochrone_wal::",
     "propose": r"isochrone_consensus::|raft::",
     "evaluate": r"isochrone_shard::",
-    "coordinate and route": r"isochrone_txn::",
+    "coordinate and route": r"isochrone_txn::|isochrone_kv::",
     "parse": r"isochrone_sql::parse|sqlparser::",
     "plan": r"isochrone_sql::(bind|plan|compile)",
     "execute": r"isochrone_sql::exec",

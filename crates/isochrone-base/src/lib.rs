@@ -15,6 +15,7 @@
 #![forbid(unsafe_code)]
 
 pub mod bank;
+pub mod changes;
 pub mod codec;
 pub mod hash;
 pub mod held;

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use fake::{bind, close, execute, framed, parse, query, sync};
 use futures_util::{SinkExt, TryStreamExt, pin_mut};
 use isochrone_env::os::TokioTimer;
+use isochrone_kv::fake::FakeStore;
 use isochrone_pgwire::{Config, Server, os_secrets};
 use isochrone_sql::session::Database;
-use isochrone_txn::fake::FakeStore;
 use tokio::net::TcpListener;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use isochrone_base::{Bytes, keyspace, ordered};
 use isochrone_env::{Random, SplitMix64};
+use isochrone_kv::{KvStore, Lock, TxnOptions};
 use isochrone_server::{NodeConfig, Running};
-use isochrone_txn::kv::{KvStore, Lock, TxnOptions};
 
 const ROWS: u64 = 100_000;
 

@@ -23,12 +23,12 @@ use isochrone_clock::Hlc;
 use isochrone_consensus::wal_log::WalLog;
 use isochrone_consensus::{GroupStatus, Handle, Progress, Store as Groups, StoreConfig};
 use isochrone_env::Env;
+use isochrone_kv::Error;
 use isochrone_net::Network;
 use isochrone_placement::{Locality, Settings, leave_no_gap};
 use isochrone_shard::api::{Error as ShardError, Recover, Suspect};
 use isochrone_shard::{LocalShards, Routing, Shard, ShardMeta, Shards, SnapshotError, StagedReader};
 use isochrone_storage::Engine;
-use isochrone_txn::kv::Error;
 use isochrone_txn::{Coordinator, RecoverInBackground, Recoverer, Store};
 use isochrone_wal::{LogReader, Position};
 
@@ -118,7 +118,7 @@ pub struct Tuning {
 impl Default for Tuning {
     fn default() -> Tuning {
         Tuning {
-            temp_files_max: isochrone_txn::TempSpace::FILES_MAX,
+            temp_files_max: isochrone_kv::TempSpace::FILES_MAX,
             keep_for_absent: 100_000,
             batches_in_flight_max: 8,
             clock_error_max: cluster::CLOCK_ERROR_MAX,
@@ -311,7 +311,7 @@ impl Node {
         let local = Arc::new(LocalShards::new(shards, proposer, env.timer.clone(), routing));
         let router = Arc::new(Router::new(id, local.clone(), clock.clone(), network.clone()));
         let temp =
-            isochrone_txn::TempSpace::for_node(&env, snapshots.with_file_name("tmp"), tuning.temp_files_max);
+            isochrone_kv::TempSpace::for_node(&env, snapshots.with_file_name("tmp"), tuning.temp_files_max);
         let config = isochrone_txn::Config {
             uncertainty: cluster::UNCERTAINTY,
             memory: env.memory.clone(),

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use hyper::header::HOST;
 use hyper_util::rt::TokioIo;
+use isochrone_kv::BoxFuture;
 use isochrone_net::tls::{self, Connector};
 use isochrone_sql::log::Storage;
-use isochrone_txn::kv::BoxFuture;
 use isochrone_types::Error;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::client::{

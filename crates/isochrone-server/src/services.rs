@@ -7,15 +7,13 @@ use std::time::Duration;
 
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId};
 use isochrone_consensus::Handle;
+use isochrone_kv::placement::Placement;
+use isochrone_kv::{ClockInfo, Error, Gateway, LockRow, NodeInfo, ReplicaInfo, ShardInfo, TxnInfo, WalRow};
 use isochrone_placement::leave_no_gap;
 use isochrone_shard::api::{BoxFuture, Record, ShardClient};
 use isochrone_shard::locks::LockInfo;
 use isochrone_shard::{LocalShards, command};
 pub(crate) use isochrone_txn::coordinator::not_committed as error;
-use isochrone_txn::kv::{
-    ClockInfo, Error, Gateway, LockRow, NodeInfo, ReplicaInfo, ShardInfo, TxnInfo, WalRow,
-};
-use isochrone_txn::placement::Placement;
 use isochrone_txn::{NodeServices, Store};
 use isochrone_wal::{Kind, LogReader};
 

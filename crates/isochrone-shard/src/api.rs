@@ -4,28 +4,12 @@
 //! A request names keys, never shards: [`ShardClient`] routes by key, and a piece is found by its first key, so that
 //! splits between prepare and resolve do no harm (commit protocol, section 11, "Routing").
 
-use std::future::Future;
-use std::pin::Pin;
 use std::time::Duration;
 
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, PieceNo, ShardId, Timestamp, TxnId, Value};
+pub use isochrone_kv::{BoxFuture, Computed, LockMode, ReadAs};
 
 use crate::changes::{ChangePage, ChangeRequest};
-
-/// A boxed future, as trait objects need it. Ready at once when nothing has to be waited for.
-pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
-
-/// Who reads, and when.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ReadAs {
-    /// The reading transaction: its own locks, prepares and cache entries do not stand in its way.
-    pub txn: TxnId,
-    /// The timestamp of the snapshot.
-    pub ts: Timestamp,
-    /// Upper end of the uncertainty window (R5): a foreign version or prepare in `(ts, uncertain_to]` answers
-    /// [`Error::Uncertain`]. Equal to `ts`: no window.
-    pub uncertain_to: Timestamp,
-}
 
 /// One version as a reader sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -46,25 +30,6 @@ pub struct Page {
     pub rest: Option<KeyRange>,
     /// Nothing in this page, deletions included, was committed above this; at or below the reader's timestamp (R24).
     pub newest: Timestamp,
-}
-
-/// What a program has made of the first rows of a range.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Computed {
-    /// Its answer.
-    pub output: Bytes,
-    /// How many rows it saw.
-    pub rows: u32,
-    /// Where the rest of the range begins, and then ascending keys that cut the rest into parts for one request each. Empty: the range
-    /// is finished.
-    pub cuts: Vec<Key>,
-    /// See [`Page::newest`].
-    pub newest: Timestamp,
-}
-
-impl Computed {
-    /// Cuts in one answer. The answer for the last part has further ones.
-    pub const CUTS_MAX: usize = 128;
 }
 
 /// A span that was read, and up to when its reader knows it.
@@ -220,37 +185,6 @@ pub struct PieceId {
     pub key: Key,
     /// Its deadline.
     pub deadline: Timestamp,
-}
-
-/// How strongly a row is locked, as PostgreSQL has it. Each mode conflicts with all that the weaker ones conflict with.
-///
-/// | | KEY SHARE | SHARE | NO KEY UPDATE | UPDATE |
-/// |---|---|---|---|---|
-/// | KEY SHARE | | | | X |
-/// | SHARE | | | X | X |
-/// | NO KEY UPDATE | | X | X | X |
-/// | UPDATE | X | X | X | X |
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum LockMode {
-    /// The row stays, and keeps its key: what a foreign key needs of its parent.
-    KeyShare,
-    /// The row stays as it is.
-    Share,
-    /// It is about to be changed, but for its key.
-    NoKeyUpdate,
-    /// It is about to be deleted, or to get another key.
-    Update,
-}
-
-impl LockMode {
-    /// All, the weakest first.
-    pub const ALL: [LockMode; 4] =
-        [LockMode::KeyShare, LockMode::Share, LockMode::NoKeyUpdate, LockMode::Update];
-
-    /// May two transactions not hold these at a time?
-    pub const fn conflicts_with(self, other: LockMode) -> bool {
-        self as u8 + other as u8 >= 3
-    }
 }
 
 /// How a lock request ends.

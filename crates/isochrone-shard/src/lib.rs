@@ -29,7 +29,6 @@ pub mod follower;
 mod handover;
 mod heartbeat;
 mod held;
-pub mod key_map;
 mod locking;
 pub mod locks;
 pub mod merge;

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use isochrone_base::{Key, KeyRange, Timestamp, TxnId};
+use isochrone_kv::key_map::KeyMap;
 use isochrone_storage::Engine;
 
-use crate::key_map::KeyMap;
 use crate::record::PreparedPiece;
 
 /// Keys from which a piece is a run. Low, so that simulated transactions are runs too.

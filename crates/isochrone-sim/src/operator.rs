@@ -10,10 +10,10 @@ use std::time::Duration;
 use isochrone_base::version::{NEWEST, PLACEMENT};
 use isochrone_base::{KeyRange, NodeId};
 use isochrone_env::SplitMix64;
+use isochrone_kv::KvStore;
+use isochrone_kv::placement::Placement;
 use isochrone_placement::Target;
 use isochrone_server::Node;
-use isochrone_txn::kv::KvStore;
-use isochrone_txn::placement::Placement;
 
 use crate::options::Fault;
 use crate::time::sleep;

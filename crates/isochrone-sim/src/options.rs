@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use isochrone_env::SplitMix64;
 use isochrone_env::fake::MemDisk;
-use isochrone_txn::{Staging, TempSpace};
+use isochrone_kv::TempSpace;
+use isochrone_txn::Staging;
 
 use crate::workload::custom::Script;
 

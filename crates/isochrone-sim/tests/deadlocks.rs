@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use isochrone_kv::Error;
 use isochrone_sim::script::deadlocks::{BROKEN_WITHIN, Report, cycle, moved, queue};
-use isochrone_txn::kv::Error;
 
 fn broken(n: usize) {
     let mut longest = Duration::ZERO;

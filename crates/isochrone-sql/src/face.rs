@@ -1,6 +1,6 @@
 //! The words in which the wire protocol and the embedded library talk with a session: columns, rows, outcomes.
 
-use isochrone_txn::kv::BoxFuture;
+use isochrone_kv::BoxFuture;
 use isochrone_types::{Datum, Error, Type};
 
 /// A column of a result.

@@ -2,7 +2,7 @@
 //!
 //! A statement's way: `session` splits and classifies the text; `bind` turns the parser's tree into typed
 //! expressions, once; `plan` chooses lookups, scans, joins; `exec` pulls column batches through the plan against a
-//! [`isochrone_txn::kv::KvTxn`]; rows leave through a [`face::RowSink`].
+//! [`isochrone_kv::KvTxn`]; rows leave through a [`face::RowSink`].
 //!
 //! The parser's tree (`sqlparser`) stops in this crate.
 #![forbid(unsafe_code)]

@@ -26,7 +26,7 @@ use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put
 use isochrone_base::memory::Account;
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace};
 use isochrone_env::Timer;
-use isochrone_txn::kv::{KvStore, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
+use isochrone_kv::{KvStore, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
 use isochrone_types::{Error, SqlState};
 use tokio::sync::{Notify, watch};
 

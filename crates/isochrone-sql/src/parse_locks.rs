@@ -6,7 +6,7 @@
 //! Only FOR NO KEY UPDATE, FOR KEY SHARE and lists of tables are written anew; everything else passes. The mark begins
 //! with a control character: who quotes a name like that gets a locking clause of that mode, and nothing worse.
 
-use isochrone_txn::kv::{Lock, LockMode};
+use isochrone_kv::{Lock, LockMode};
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast;
 use sqlparser::keywords::Keyword;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use isochrone_txn::kv::{BoxFuture, KvStore};
+use isochrone_kv::{BoxFuture, KvStore};
 use isochrone_types::{Datum, Error, EvalContext, Type};
 
 use crate::catalog::{Name, Names};

@@ -38,7 +38,7 @@ pub fn key_loses(ty: Type) -> bool {
 }
 
 /// Older releases read arrays of one dimension from 1 only: 0A000 for others while one may be in the cluster.
-pub fn check_forms(row: &[Datum], store: &dyn isochrone_txn::kv::KvStore) -> Result<(), Error> {
+pub fn check_forms(row: &[Datum], store: &dyn isochrone_kv::KvStore) -> Result<(), Error> {
     if row.iter().any(|d| matches!(d, Datum::Array(a) if !a.is_plain()))
         && !store.has_version(isochrone_base::version::CATALOG)
     {
@@ -290,7 +290,7 @@ impl IndexCodec {
         rows: &RowCodec,
         row: &[Datum],
         settings: &Settings,
-        sorter: &mut isochrone_txn::Sorter,
+        sorter: &mut isochrone_kv::Sorter,
     ) -> Result<(), Error> {
         self.entries(rows, row, settings)?.try_for_each(|(key, value, _)| {
             settings.interrupt.check()?;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::memory::Budget;
-use isochrone_txn::kv::Isolation;
+use isochrone_kv::Isolation;
 use isochrone_types::{
     ByteaOutput, DateOrder, DateStyle, Encoding, Error, IntervalStyle, SqlState, TimeZone,
 };

@@ -10,52 +10,23 @@
 mod backlog;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
+use isochrone_base::changes::{Change, Position};
 use isochrone_base::memory::{Account, Budget};
 use isochrone_base::{KeyRange, ShardId, Timestamp, bank};
 use isochrone_env::Timer;
+use isochrone_kv::changes::{Window, WindowRequest};
+use isochrone_kv::{Error, TempSpace};
 use isochrone_shard::changes::ChangeRequest;
-pub use isochrone_shard::changes::{Change, ChangeKind, Position};
 
 pub(crate) use self::backlog::Backlogs;
 use self::backlog::{Backlog, Runs};
 use crate::coordinator::{Coordinator, not_committed};
-use crate::kv::Error;
-use crate::spill::TempSpace;
 
 /// Shards that are asked at once.
 const PARALLEL: usize = 16;
-
-/// What a window is to hold.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct WindowRequest {
-    /// The keys: ascending, and not overlapping.
-    pub spans: Vec<KeyRange>,
-    /// Not empty, and not in the future.
-    pub interval: Range<Position>,
-    /// It ends early rather than hold more; but it holds one change of any size.
-    pub bytes_max: usize,
-}
-
-/// See GL3.
-pub struct Window {
-    /// Each with the shard that holds its key now.
-    pub changes: Vec<(ShardId, Change)>,
-    /// Where the next window begins.
-    pub end: Position,
-    memory: Account,
-    _backlog: Option<Arc<Backlog>>,
-}
-
-impl Window {
-    /// What it holds of the node's memory.
-    pub fn bytes(&self) -> usize {
-        self.memory.held()
-    }
-}
 
 struct Merge {
     changes: BTreeMap<Position, (ShardId, Change)>,
@@ -130,7 +101,7 @@ impl Merge {
         if bank::has("log-in-order-of-arrival") {
             changes.sort_by_key(|(shard, _)| *shard);
         }
-        Ok(Window { changes, end, memory, _backlog: backlog })
+        Ok(Window::new(changes, end, memory, backlog.map(|backlog| backlog as _)))
     }
 }
 

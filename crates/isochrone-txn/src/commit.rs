@@ -34,20 +34,20 @@ use futures_util::future::try_join_all;
 use futures_util::stream::{StreamExt, iter};
 use isochrone_base::limits::LOG_ENTRY_BYTES_MAX;
 use isochrone_base::{Key, Timestamp, TxnId, Value, bank, version};
+use isochrone_kv::buffer::Buffered;
+use isochrone_kv::key_map::KeyMap;
+use isochrone_kv::{Backfill, ClockWaits, Committed, Error, Isolation};
 use isochrone_shard::api::{
     self, AnchorReply, BoxFuture, Decision, Mode, Piece, PieceId, PieceRef, Prepared, ReadSpan, ShardClient,
     Write,
 };
-use isochrone_shard::key_map::KeyMap;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::{debug, warn};
 
 use self::plan::{Plan, plan};
-use crate::buffer::Buffered;
 use crate::coordinator::{Coordinator, not_committed};
 use crate::heartbeat::Heartbeat;
-use crate::kv::{Backfill, ClockWaits, Committed, Error, Isolation};
 use crate::stage;
 use crate::txn::Txn;
 
@@ -158,7 +158,7 @@ pub(crate) struct Request {
     pub validate: Vec<ReadSpan>,
     /// C is above this.
     pub above: Timestamp,
-    /// See [`crate::kv::TxnOptions::max_ts`].
+    /// See [`isochrone_kv::TxnOptions::max_ts`].
     pub max_ts: Timestamp,
     /// R24.
     external: Option<ClockWaits>,
@@ -222,7 +222,7 @@ fn is_large(txn: &Txn) -> bool {
     exceeds && config.version.has(version::STAGING) || !txn.spilled.is_empty()
 }
 
-/// Stages the writes of a large transaction; see [`crate::kv::KvTxn::stage`].
+/// Stages the writes of a large transaction; see [`isochrone_kv::KvTxn::stage`].
 pub(crate) async fn stage_if_large(txn: &mut Txn) -> Result<(), Error> {
     if txn.staged.is_some() || !is_large(txn) {
         return Ok(());

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use isochrone_base::ClusterVersion;
 use isochrone_base::memory::Budget;
-
-use crate::spill::TempSpace;
+use isochrone_kv::TempSpace;
 
 /// When the writes of a transaction are staged ahead of its commit, and how (R27).
 #[derive(Clone, Debug)]

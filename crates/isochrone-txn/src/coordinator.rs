@@ -12,13 +12,13 @@ use isochrone_base::held::Held;
 use isochrone_base::{KeyRange, Timestamp, TxnId, bank};
 use isochrone_clock::Hlc;
 use isochrone_env::{Random, Timer};
+use isochrone_kv::{Error, KvTxn, TxnOptions};
 use isochrone_shard::api::{self, BoxFuture, ReadSpan, ShardClient};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::config::Config;
 use crate::contention::{HotIndexes, HotRows};
-use crate::kv::{Error, KvTxn, TxnOptions};
 use crate::metrics::Metrics;
 use crate::retry::Backoff;
 use crate::txn::Txn;

@@ -1,42 +1,34 @@
 //! Transactions: the coordinator, buffered writes, recovery by anyone.
 //!
-//!     kv          the face to the query layer: KvStore, KvTxn
-//!     store       that face on a node: transactions, bulk writes, counters
+//!     store       `isochrone_kv::KvStore` on a node: transactions, bulk writes, counters
 //!     txn         a transaction: reads at a snapshot, read set, write buffer
 //!     contention  blocks that keep aborting each other wait in a queue instead
 //!     spill       the writes of a large transaction, in temporary files
-//!     sorter      the rows of a load, in key order
 //!     commit      COMMIT: pieces, prepares, decision, what the client hears
 //!     stage       COMMIT of large transactions, whose writes go ahead of it
 //!     heartbeat   a coordinator that is at work is heard from
 //!     recovery    R18, for transactions whose coordinator is silent
 //!     coordinator what they share; requests to shards, repeated within bounds
 //!     retry       pauses, and transactions repeated by the server
-//!     fake        a store in memory, for tests of the layers above
 //!
 //! The specification is the commit protocol: its rules R1 to R33 and invariants T1 to T16 are cited where they are
 //! kept. This crate sees shards through [`isochrone_shard::api::ShardClient`] only: it knows nothing of logs, leases,
 //! storage or the network.
 #![forbid(unsafe_code)]
 
-pub mod buffer;
-pub mod changes;
+mod changes;
 mod commit;
 pub mod config;
 mod contention;
 pub mod coordinator;
-pub mod fake;
 mod heartbeat;
-pub mod kv;
 mod lock_ahead;
 mod metrics;
-pub mod placement;
 mod prefetch;
 mod read_ahead;
 mod readset;
 pub mod recovery;
 pub mod retry;
-mod sorter;
 mod spill;
 mod stage;
 pub mod store;
@@ -47,7 +39,5 @@ pub use config::{Config, Staging};
 pub use coordinator::Coordinator;
 pub use readset::READ_SET_BYTES_MAX;
 pub use recovery::{RecoverInBackground, Recoverer};
-pub use sorter::{Sorted, Sorter};
-pub use spill::file::{Extent, TempFile, TempSpace};
 pub use store::{NodeServices, Store};
 pub use txn::LOCKS_MAX;

@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use isochrone_base::KeyRange;
 use isochrone_base::memory::Account;
+use isochrone_kv::{self as kv, ScanOptions};
 use isochrone_shard::api::{Page, ReadAs};
 use tokio::task::JoinHandle;
 
 use crate::coordinator::Coordinator;
-use crate::kv::{self, ScanOptions};
 use crate::txn::SCAN_BYTES_MAX;
 
 /// Smaller pages do not pay for two thread switches, and their readers often stop.

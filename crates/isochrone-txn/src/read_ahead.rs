@@ -15,9 +15,8 @@ use std::collections::BTreeMap;
 
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::{Key, KeyRange, Timestamp};
+use isochrone_kv::buffer::covered;
 use isochrone_shard::api::{Page, Seen};
-
-use crate::buffer::covered;
 
 /// Bytes of a page, about.
 pub(crate) const PAGE_BYTES_MAX: usize = 64 << 10;

@@ -21,8 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use isochrone_base::{Key, KeyRange, Timestamp};
+use isochrone_kv::key_map::KeyMap;
 use isochrone_shard::api::ReadSpan;
-use isochrone_shard::key_map::KeyMap;
 
 /// Bytes of keys (and a constant for each item) a read set may hold; see RS3. Wider spans are in the way of others, so the
 /// bound is high; what a transaction may hold in all is counted beside it.

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_env::{Random, Timer};
-
-use crate::kv::{Error, KvStore, KvTxn, TxnOptions};
+use isochrone_kv::{Error, KvStore, KvTxn, TxnOptions};
 
 /// Pauses that double up to a bound, with jitter: between half of the pause and all of it.
 #[derive(Clone)]
@@ -84,7 +83,7 @@ mod tests {
     use isochrone_env::fake::NoWait;
 
     use super::*;
-    use crate::fake::FakeStore;
+    use isochrone_kv::fake::FakeStore;
 
     fn backoff() -> Backoff {
         let (min, max) = (Duration::from_millis(1), Duration::from_millis(100));

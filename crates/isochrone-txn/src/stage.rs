@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt, iter};
 use isochrone_base::{Bytes, Key, Timestamp, TxnId};
+use isochrone_kv::Error;
 use isochrone_shard::api::{
     self, AnchorReply, Decision, Fix, Mode, Piece, PieceId, PieceRef, Prepared, ReadSpan, Write,
 };
@@ -32,7 +33,6 @@ use isochrone_shard::{BODY_KEY_BYTES, BODY_KEYS_BYTES_MAX};
 use crate::commit::{Finish, GiveUp, Locks, moved};
 use crate::coordinator::{Coordinator, not_committed};
 use crate::heartbeat::Heartbeat;
-use crate::kv::Error;
 use crate::spill::STEP_ENTRIES;
 
 /// Time to stage a transaction, beside the deadline that every piece has: so much for each piece's worth of bytes and of rows.

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use futures_util::stream::{StreamExt, iter};
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, Value, bank};
+use isochrone_kv::changes::{Window, WindowRequest};
+use isochrone_kv::{
+    Backfill, BoxFuture, ClockInfo, Error, Gateway, Isolation, KvStore, KvTxn, Lock, LockRow, NodeInfo,
+    ReplicaInfo, ShardInfo, Told, TxnInfo, TxnOptions, WalRow, counter_bytes, counter_value,
+};
 
-use crate::changes::{Window, WindowRequest};
 use crate::commit::{Request, commit_request};
 use crate::coordinator::Coordinator;
-use crate::kv::{
-    Backfill, BoxFuture, ClockInfo, Error, Gateway, Isolation, KvStore, KvTxn, Lock, LockRow, NodeInfo,
-    ReplicaInfo, ShardInfo, Told, TxnInfo, TxnOptions, WalRow,
-};
 use crate::retry::{Retriable, retry};
 
 /// Bytes of keys and values in one batch of a bulk write, about. Small, as pieces of large transactions are: commits of others
@@ -70,7 +70,7 @@ pub trait NodeServices: Send + Sync {
         None
     }
     /// See [`KvStore::placement`].
-    fn placement(&self) -> Option<&dyn crate::placement::Placement> {
+    fn placement(&self) -> Option<&dyn isochrone_kv::placement::Placement> {
         None
     }
     /// See [`KvStore::transfer_leader`].
@@ -283,11 +283,11 @@ impl KvStore for Store {
         self.coordinator.clock.behind_max_us() > 0
     }
 
-    fn temp_space(&self) -> Option<&Arc<crate::TempSpace>> {
+    fn temp_space(&self) -> Option<&Arc<isochrone_kv::TempSpace>> {
         self.coordinator.config.temp.as_ref()
     }
 
-    fn placement(&self) -> Option<&dyn crate::placement::Placement> {
+    fn placement(&self) -> Option<&dyn isochrone_kv::placement::Placement> {
         self.services.placement()
     }
 
@@ -302,19 +302,4 @@ impl KvStore for Store {
     fn set_gateway(&self, handler: Arc<dyn Gateway>) {
         self.services.set_gateway(handler);
     }
-}
-
-/// The value of a counter: eight bytes, most significant first; an absent row is 0.
-pub fn counter_value(value: Option<&Value>) -> Result<u64, Error> {
-    match value {
-        None => Ok(0),
-        Some(bytes) => <[u8; 8]>::try_from(bytes.as_ref())
-            .map(u64::from_be_bytes)
-            .map_err(|_| Error::Internal(format!("a counter has {} bytes instead of 8", bytes.len()))),
-    }
-}
-
-/// The inverse of [`counter_value`].
-pub fn counter_bytes(n: u64) -> Value {
-    Bytes::copy_from_slice(&n.to_be_bytes())
 }

@@ -47,14 +47,16 @@ use std::time::Duration;
 
 use isochrone_base::memory::Account;
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, Value, bank, version};
+use isochrone_kv::buffer::WriteBuffer;
+use isochrone_kv::key_map::KeyMap;
+use isochrone_kv::{
+    Error, Isolation, KvTxn, Lock, Offer, Page, Savepoint, ScanOptions, Snapshot, TxnOptions,
+};
 use isochrone_shard::api::{self, BoxFuture, LockMode, ReadAs, Seen};
-use isochrone_shard::key_map::KeyMap;
 
-use crate::buffer::WriteBuffer;
 use crate::commit::{stage_if_large, unlock};
 use crate::contention::Turns;
 use crate::coordinator::{Coordinator, not_committed};
-use crate::kv::{Error, Isolation, KvTxn, Lock, Offer, Page, Savepoint, ScanOptions, Snapshot, TxnOptions};
 use crate::lock_ahead::LockAhead;
 use crate::prefetch::Prefetch;
 use crate::read_ahead::{self, ReadAhead};

@@ -36,12 +36,12 @@ pub use frozen::{Datum, NodeConfig, OutputColumn, Storage, Type};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 pub use isochrone_base::Timestamp;
 use isochrone_base::memory::Account;
+use isochrone_kv::BoxFuture;
 use isochrone_server::Running;
 use isochrone_sql::face::{self, Outcome, RowSink};
 pub use isochrone_sql::parse::STACK_BYTES_MIN;
 use isochrone_sql::session::utility::Statement;
 use isochrone_sql::session::{self, Portal, Session};
-use isochrone_txn::kv::BoxFuture;
 use isochrone_types as engine;
 pub use isochrone_types::{Error, Interval, Numeric, SqlState};
 

@@ -17,16 +17,20 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("isochrone-wal", &["isochrone-base", "isochrone-env"]),
     ("isochrone-storage", &["isochrone-base"]),
     ("isochrone-consensus", &["isochrone-base", "isochrone-env", "isochrone-wal"]),
-    ("isochrone-shard", &["isochrone-base", "isochrone-env", "isochrone-clock", "isochrone-storage"]),
+    ("isochrone-kv", &["isochrone-base", "isochrone-placement", "isochrone-env"]),
+    (
+        "isochrone-shard",
+        &["isochrone-kv", "isochrone-base", "isochrone-env", "isochrone-clock", "isochrone-storage"],
+    ),
     (
         "isochrone-txn",
-        &["isochrone-base", "isochrone-placement", "isochrone-env", "isochrone-clock", "isochrone-shard"],
+        &["isochrone-base", "isochrone-kv", "isochrone-env", "isochrone-clock", "isochrone-shard"],
     ),
     ("isochrone-model", &["isochrone-base", "isochrone-env", "isochrone-shard"]),
     ("isochrone-types", &["isochrone-base"]),
     (
         "isochrone-sql",
-        &["isochrone-base", "isochrone-placement", "isochrone-env", "isochrone-txn", "isochrone-types"],
+        &["isochrone-base", "isochrone-placement", "isochrone-env", "isochrone-kv", "isochrone-types"],
     ),
     (
         "isochrone-pgwire",
@@ -45,6 +49,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "isochrone-consensus",
             "isochrone-placement",
             "isochrone-shard",
+            "isochrone-kv",
             "isochrone-txn",
             "isochrone-types",
             "isochrone-sql",
@@ -75,6 +80,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "isochrone-consensus",
             "isochrone-placement",
             "isochrone-shard",
+            "isochrone-kv",
             "isochrone-txn",
             "isochrone-types",
             "isochrone-sql",
@@ -86,7 +92,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &[
             "isochrone-base",
             "isochrone-env",
-            "isochrone-txn",
+            "isochrone-kv",
             "isochrone-types",
             "isochrone-sql",
             "isochrone-server",

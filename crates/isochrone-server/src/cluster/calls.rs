@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_u64};
 use isochrone_base::{Bytes, Key, Members, NodeId, ShardId};
+use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, Health, Node, Reason, Settings, Shard, Wish};
 use isochrone_shard::Admin;
-use isochrone_txn::kv::Error;
 
 use super::Cluster;
 use super::healing::stalls;

@@ -40,7 +40,7 @@ use isochrone_base::{NodeId, bank};
 use isochrone_clock::Hlc;
 use isochrone_env::clocks::UNBOUNDED_US;
 use isochrone_env::{Clock, ClockState};
-use isochrone_txn::kv::ClockInfo;
+use isochrone_kv::ClockInfo;
 
 use super::OFFSET_MAX;
 use super::message::News;

@@ -10,8 +10,8 @@ use std::sync::{Arc, OnceLock};
 
 use isochrone_api as api;
 use isochrone_base::{Bytes, NodeId};
+use isochrone_kv::Error;
 use isochrone_net::{BoxFuture, Hello, Service};
-use isochrone_txn::kv::Error;
 
 use super::Cluster;
 use super::bootstrap::{Bootstrap, COPY};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isochrone_kv::Error;
 use isochrone_net::BoxFuture;
-use isochrone_txn::kv::Error;
 
 use super::Cluster;
 use super::quiet::CLOSE_EVERY;

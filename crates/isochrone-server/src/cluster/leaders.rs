@@ -14,8 +14,8 @@ use futures_util::StreamExt;
 use isochrone_api as api;
 use isochrone_base::{NodeId, ShardId, Term};
 use isochrone_consensus::GroupStatus;
+use isochrone_kv::Error;
 use isochrone_placement::{Health, Intent};
-use isochrone_txn::kv::Error;
 
 use super::duties::{ended, tried};
 use super::message::Ask;

@@ -32,9 +32,9 @@ use std::time::Duration;
 use isochrone_base::codec::{DecodeError, Reader, put_ts};
 use isochrone_base::{Bytes, KeyRange, NodeId, Timestamp, keyspace};
 use isochrone_env::Timer;
+use isochrone_kv::{Error, Gateway, Isolation, KvStore, Lock, ScanOptions, TxnOptions};
 use isochrone_net::{CallError, Lane, Network};
 use isochrone_txn::Store;
-use isochrone_txn::kv::{Error, Gateway, Isolation, KvStore, Lock, ScanOptions, TxnOptions};
 use isochrone_txn::retry::retry;
 
 use super::message::{Kind, Message};

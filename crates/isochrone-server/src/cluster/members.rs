@@ -15,10 +15,10 @@ use futures_util::future::join_all;
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
 use isochrone_base::{LogIndex, Members, NodeId, ShardId, Term, keyspace};
 use isochrone_consensus::Step;
+use isochrone_kv::{Error, Lock, TxnOptions};
 use isochrone_placement::{Descriptor, current};
 use isochrone_shard::Shard;
 use isochrone_shard::merge::MergeStep;
-use isochrone_txn::kv::{Error, Lock, TxnOptions};
 
 use super::Cluster;
 use super::duties::{ended, tried};

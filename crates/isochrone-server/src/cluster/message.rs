@@ -8,8 +8,8 @@
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put_u64};
 use isochrone_base::{Bytes, Key, KeyRange, LogIndex, Members, NodeId, ShardId, Term, Timestamp, TxnId};
+use isochrone_kv::{ClockInfo, Error, TxnInfo};
 use isochrone_shard::{Closed, ClosedNews};
-use isochrone_txn::kv::{ClockInfo, Error, TxnInfo};
 
 mod locks;
 pub use locks::{HeldLock, InTheWay, Wait};

@@ -57,6 +57,7 @@ use isochrone_base::{Bytes, Key, NodeId, Timestamp, TxnId, keyspace};
 use isochrone_clock::Hlc;
 use isochrone_consensus::Handle;
 use isochrone_env::Env;
+use isochrone_kv::{Error, KvStore, NodeInfo};
 use isochrone_net::{BoxFuture, Hello, Network};
 use isochrone_placement::{Health, Locality};
 use isochrone_shard::api::{Error as ShardError, Prepared, ShardClient};
@@ -64,7 +65,6 @@ use isochrone_shard::locks::Owner;
 use isochrone_shard::wire::{Request, Response};
 use isochrone_shard::{ClosedNews, LocalShards};
 use isochrone_txn::Store;
-use isochrone_txn::kv::{Error, KvStore, NodeInfo};
 
 use self::calls::{Call, encode};
 use self::clocks::Clocks;

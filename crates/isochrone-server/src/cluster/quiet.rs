@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_ts};
 use isochrone_base::{NodeId, Timestamp, keyspace, version};
+use isochrone_kv::{Error, KvStore, KvTxn, Lock, Snapshot, TxnOptions};
 use isochrone_shard::quiet::{Epoch, QuietNews};
-use isochrone_txn::kv::{Error, KvStore, KvTxn, Lock, Snapshot, TxnOptions};
 
 use super::Cluster;
 use super::duties::OFTEN;

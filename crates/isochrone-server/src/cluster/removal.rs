@@ -12,10 +12,10 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use isochrone_api::{Removal, Response};
 use isochrone_base::{NodeId, ShardId};
+use isochrone_kv::Error;
 use isochrone_net::Lane;
 use isochrone_placement::removal::{Fault, Loss, report};
 use isochrone_placement::{Intent, leave_no_gap};
-use isochrone_txn::kv::Error;
 
 use super::calls::Call;
 use super::duties::tried;

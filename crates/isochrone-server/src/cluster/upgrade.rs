@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use isochrone_api as api;
 use isochrone_base::version::Speaks;
 use isochrone_base::{ClusterVersion, NodeId, bank};
-use isochrone_txn::kv::Error;
+use isochrone_kv::Error;
 
 use super::Cluster;
 use super::message::News;

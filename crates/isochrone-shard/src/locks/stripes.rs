@@ -5,9 +5,9 @@
 use std::sync::{Mutex, MutexGuard};
 
 use isochrone_base::KeyRange;
+use isochrone_kv::key_map::KeyMap;
 
 use super::Held;
-use crate::key_map::KeyMap;
 use crate::tscache::key_hash;
 
 /// Each wait locks all of them.

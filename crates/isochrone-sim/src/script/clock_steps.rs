@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use isochrone_base::NodeId;
-use isochrone_txn::kv::TxnOptions;
+use isochrone_kv::TxnOptions;
 
 use super::{Stage, account_key};
 use crate::life::EPOCH_US;

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use isochrone_base::{Key, NodeId};
+use isochrone_kv::{Error, KvStore, Lock, TxnOptions};
 use isochrone_server::Node;
-use isochrone_txn::kv::{Error, KvStore, Lock, TxnOptions};
 
 use super::{Part, Stage, account_key, bytes, number};
 use crate::time::sleep;

@@ -10,7 +10,7 @@ use isochrone_consensus::RaftMessageType::{
     MsgAppend, MsgRequestPreVote, MsgRequestPreVoteResponse, MsgRequestVote, MsgRequestVoteResponse,
 };
 use isochrone_env::fake::MemDisk;
-use isochrone_txn::kv::{KvStore, Lock, TxnOptions};
+use isochrone_kv::{KvStore, Lock, TxnOptions};
 
 use super::filter::{Filter, Route};
 use super::placement::IDLE_AFTER;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use isochrone_base::NodeId;
-use isochrone_txn::kv::{ClockWaits, KvStore, Lock, TxnOptions};
+use isochrone_kv::{ClockWaits, KvStore, Lock, TxnOptions};
 
 use super::{START_BALANCE, Stage, account_key, bytes, ledger_key};
 

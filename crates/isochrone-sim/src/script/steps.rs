@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use isochrone_base::{Key, NodeId, TxnId};
+use isochrone_kv::{Error, KvStore, KvTxn, Lock, TxnOptions};
 use isochrone_server::Node;
-use isochrone_txn::kv::{Error, KvStore, KvTxn, Lock, TxnOptions};
 use tokio::sync::oneshot;
 
 use super::{

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_env::SplitMix64;
+use isochrone_kv::BoxFuture;
 use isochrone_sql::face::RowSink;
-use isochrone_txn::kv::BoxFuture;
 use isochrone_types::{Datum, Error};
 
 use super::sql::{Client, heard, insist, int};

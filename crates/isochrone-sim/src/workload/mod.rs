@@ -21,9 +21,9 @@ use std::time::Duration;
 
 use isochrone_base::ShardId;
 use isochrone_env::SplitMix64;
+use isochrone_kv::KvStore;
 use isochrone_server::Node;
 use isochrone_sql::session::Database;
-use isochrone_txn::kv::KvStore;
 
 use crate::options::{Fault, Options, Workload};
 use crate::time::sleep;

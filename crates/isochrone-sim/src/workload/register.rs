@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use isochrone_base::{Bytes, Key, keyspace, ordered};
 use isochrone_check::register::{Answer, Content, Op, OpNo, RegisterChecker};
 use isochrone_env::SplitMix64;
-use isochrone_txn::kv::{Error, KvStore, KvTxn, Lock, TxnOptions};
+use isochrone_kv::{Error, KvStore, KvTxn, Lock, TxnOptions};
 
 use super::append::first;
 use super::{Counts, Gateway, LOCK_WAIT_MAX, RETRY, goes_on, gone, pause};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use isochrone_base::{Key, Timestamp, keyspace};
 use isochrone_env::SplitMix64;
+use isochrone_kv::{Error, KvStore};
 use isochrone_storage::mvcc;
-use isochrone_txn::kv::{Error, KvStore};
 
 use super::{Gateway, goes_on, gone, rest};
 use crate::options::Fault;

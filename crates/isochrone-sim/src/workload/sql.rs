@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use isochrone_kv::BoxFuture;
 use isochrone_sql::face::{Outcome, RowSink};
 use isochrone_sql::session::{Database, Session};
-use isochrone_txn::kv::BoxFuture;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::{Gateway, Heard, LOCK_WAIT_MAX, RETRY, gone};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace, ordered};
 use isochrone_env::SplitMix64;
-use isochrone_txn::kv::{Error, KvStore, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
+use isochrone_kv::{Error, KvStore, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
 
 use super::{Counts, Gateway, LOCK_WAIT_MAX, RETRY, goes_on, gone, pause};
 use crate::time::sleep;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isochrone_txn::kv::Lock;
+use isochrone_kv::Lock;
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast;
 

@@ -40,7 +40,7 @@ use std::time::Duration;
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
 use isochrone_base::{Bytes, Key, NodeId, Timestamp, keyspace};
 use isochrone_env::{Random, Timer};
-use isochrone_txn::kv::{self, BoxFuture, KvStore, Lock, TxnOptions};
+use isochrone_kv::{self as kv, BoxFuture, KvStore, Lock, TxnOptions};
 use isochrone_types::{Datum, Error, SqlState};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;

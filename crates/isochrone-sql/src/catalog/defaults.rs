@@ -13,7 +13,7 @@
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::{Bytes, KeyRange, keyspace};
-use isochrone_txn::kv::{KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
+use isochrone_kv::{KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_types::{Error, SqlState};
 
 use crate::session::kv_error;

@@ -49,7 +49,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use isochrone_base::{Bytes, NodeId, Timestamp, TxnId};
-use isochrone_txn::kv::{self, BoxFuture, Gateway, KvStore};
+use isochrone_kv::{self as kv, BoxFuture, Gateway, KvStore};
 use isochrone_types::{Error, SqlState};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, JoinSet};

@@ -18,8 +18,7 @@ use std::sync::{Arc, Mutex};
 
 use isochrone_base::keyspace::COUNTER;
 use isochrone_base::{Key, version};
-use isochrone_txn::kv::{self, BoxFuture, KvStore, Lock, TxnOptions};
-use isochrone_txn::store::counter_value;
+use isochrone_kv::{self as kv, BoxFuture, KvStore, Lock, TxnOptions, counter_value};
 use isochrone_types::{Error, SqlState};
 
 use super::advisory::SessionAdvisory;

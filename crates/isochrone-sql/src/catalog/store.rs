@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use isochrone_base::keyspace::{COUNTER, index_prefix, table_range};
 use isochrone_base::{Key, Timestamp, Value, ordered};
-use isochrone_txn::kv::{self, Isolation, KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
+use isochrone_kv::{self as kv, Isolation, KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_types::Error;
 
 use super::codec::{self, Descriptor};

@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use isochrone_base::keyspace::{index_prefix, table_range};
 use isochrone_base::memory::Account;
 use isochrone_base::{Key, KeyRange};
-use isochrone_txn::kv::{Isolation, KvStore, ScanOptions, TxnOptions};
+use isochrone_kv::{Isolation, KvStore, ScanOptions, TxnOptions};
 use isochrone_types::Error;
 
 use super::codec::Descriptor;
@@ -203,7 +203,7 @@ pub async fn remove_sequence(db: &Database, oid: u32) -> Result<(), Error> {
     Ok(())
 }
 
-async fn delete(store: &dyn KvStore, range: KeyRange) -> Result<(), isochrone_txn::kv::Error> {
+async fn delete(store: &dyn KvStore, range: KeyRange) -> Result<(), isochrone_kv::Error> {
     let mut rest = Some(range);
     while let Some(range) = rest {
         let mut txn = store.begin(TxnOptions::default());

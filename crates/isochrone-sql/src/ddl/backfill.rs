@@ -16,8 +16,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::{Key, KeyRange, Timestamp, Value, bank, version};
-use isochrone_txn::Sorter;
-use isochrone_txn::kv::{self, Backfill, Lock, ScanOptions, Snapshot, TxnOptions};
+use isochrone_kv::{self as kv, Backfill, Lock, ScanOptions, Snapshot, Sorter, TxnOptions};
 use isochrone_types::{Error, Settings, SqlState};
 
 use super::index::{OnlineIndex, gone};

@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use isochrone_txn::kv::{Isolation, Lock};
+use isochrone_kv::{Isolation, Lock};
 use isochrone_types::{Error, SqlState};
 
 use super::{DdlContext, DdlState, access, database};

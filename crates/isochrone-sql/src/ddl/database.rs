@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use isochrone_base::keyspace::{table_prefix, table_range};
 use isochrone_base::{Bytes, version};
-use isochrone_txn::kv::ScanOptions;
+use isochrone_kv::ScanOptions;
 use isochrone_types::{Error, SqlState};
 
 use super::access::{self, Role};

@@ -19,8 +19,7 @@ use std::sync::Arc;
 use isochrone_base::keyspace::index_prefix;
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::{Key, Value};
-use isochrone_txn::Sorter;
-use isochrone_txn::kv::{KvStore, KvTxn, Lock, TxnOptions};
+use isochrone_kv::{KvStore, KvTxn, Lock, Sorter, TxnOptions};
 use isochrone_types::{Datum, Error, Settings};
 
 use crate::descriptor::TableDescriptor;

@@ -57,7 +57,7 @@ use std::time::Duration;
 
 use isochrone_base::Timestamp;
 use isochrone_base::version::TIME_PRECISION;
-use isochrone_txn::kv::{Isolation, KvStore, KvTxn};
+use isochrone_kv::{Isolation, KvStore, KvTxn};
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{self, Ident, ObjectName};
 

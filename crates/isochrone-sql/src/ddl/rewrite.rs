@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::KeyRange;
 use isochrone_base::keyspace::index_prefix;
-use isochrone_txn::kv::{Isolation, ScanOptions};
+use isochrone_kv::{Isolation, ScanOptions};
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::{DdlContext, Loader, Target};

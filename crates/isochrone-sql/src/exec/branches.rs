@@ -1,6 +1,6 @@
 //! Expressions whose operands run only when they are reached ([`crate::plan::branches`]).
 
-use isochrone_txn::kv::BoxFuture;
+use isochrone_kv::BoxFuture;
 use isochrone_types::{Datum, Error};
 
 use super::Exec;

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use isochrone_base::Key;
-use isochrone_txn::kv::{BoxFuture, Lock};
+use isochrone_kv::{BoxFuture, Lock};
 use isochrone_types::{Datum, Error, fit};
 
 use super::dml::{check_row, refresh_entries, remove_row, replace_row};

@@ -12,7 +12,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use isochrone_base::Key;
-use isochrone_txn::kv::{BoxFuture, KvTxn, Savepoint};
+use isochrone_kv::{BoxFuture, KvTxn, Savepoint};
 use isochrone_types::{Error, SqlState};
 use rustc_hash::FxHashSet;
 

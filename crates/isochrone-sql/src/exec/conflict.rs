@@ -5,7 +5,7 @@
 //! locks. That fails with 40001 if the row goes in between.
 
 use isochrone_base::{Key, Value};
-use isochrone_txn::kv::{Lock, Savepoint};
+use isochrone_kv::{Lock, Savepoint};
 use isochrone_types::{Datum, Error, SqlState};
 use rustc_hash::FxHashSet;
 

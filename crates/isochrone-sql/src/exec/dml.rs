@@ -14,7 +14,7 @@
 use std::collections::VecDeque;
 
 use isochrone_base::{Key, Value};
-use isochrone_txn::kv::{Lock, Savepoint};
+use isochrone_kv::{Lock, Savepoint};
 use isochrone_types::{Datum, Error, SqlState, text};
 use rustc_hash::FxHashSet;
 

@@ -2,7 +2,7 @@
 //!
 //! Failure: 23505 when another row has the key of a unique index; for a deferrable one, later.
 
-use isochrone_txn::kv::Lock;
+use isochrone_kv::Lock;
 use isochrone_types::{Datum, Error};
 
 use super::table::TableWriter;

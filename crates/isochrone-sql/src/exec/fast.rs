@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isochrone_base::Key;
-use isochrone_txn::kv::Lock;
+use isochrone_kv::Lock;
 use isochrone_types::key::encode_key;
 use isochrone_types::{Datum, Error};
 

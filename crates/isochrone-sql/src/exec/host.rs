@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use isochrone_txn::kv::KvTxn;
+use isochrone_kv::KvTxn;
 use isochrone_types::Error;
 
 use crate::references::Deferred;

@@ -60,7 +60,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use isochrone_base::Value;
 use isochrone_base::memory::Account;
-use isochrone_txn::kv::{KvStore, Lock};
+use isochrone_kv::{KvStore, Lock};
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -450,7 +450,7 @@ impl Cursor {
     }
 
     /// For one that is read in parts: it sees none of the transaction's later writes, whatever its routines do.
-    pub(crate) fn keep_view(&mut self, txn: &mut dyn isochrone_txn::kv::KvTxn) {
+    pub(crate) fn keep_view(&mut self, txn: &mut dyn isochrone_kv::KvTxn) {
         self.state.mark_for_calls(&self.plan, txn, self.plan.tables());
     }
 

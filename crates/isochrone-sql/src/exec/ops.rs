@@ -1,6 +1,6 @@
 //! The operators. Each keeps its state here; what it is to do it reads from its node at every call.
 
-use isochrone_txn::kv::{self, BoxFuture};
+use isochrone_kv::{self as kv, BoxFuture};
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};

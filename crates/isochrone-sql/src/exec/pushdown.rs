@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use isochrone_base::memory::Account;
 use isochrone_base::{Bytes, KeyRange};
-use isochrone_txn::kv::Offer;
+use isochrone_kv::Offer;
 use isochrone_types::pushdown::{self, Bloom, Output, Program, split_answer};
 use isochrone_types::row::decode_value;
 use isochrone_types::{Datum, Error};

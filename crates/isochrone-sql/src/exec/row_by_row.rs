@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use isochrone_base::Key;
-use isochrone_txn::kv::{BoxFuture, Lock};
+use isochrone_kv::{BoxFuture, Lock};
 use isochrone_types::{Datum, Error, SqlState};
 use rustc_hash::FxHashSet;
 

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use isochrone_txn::{Extent, TempFile};
+use isochrone_kv::{Extent, TempFile};
 use isochrone_types::row::{decode_value, encode_value, is_storable};
 use isochrone_types::{Datum, Error};
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use isochrone_base::range::prefix_end;
 use isochrone_base::{Bytes, Key, KeyRange, Value};
-use isochrone_txn::kv::{Lock, Page, ScanOptions};
+use isochrone_kv::{Lock, Page, ScanOptions};
 use isochrone_types::key::encode_key;
 use isochrone_types::pushdown::Bloom;
 use isochrone_types::{Datum, Error, SqlState, Type};

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use isochrone_base::KeyRange;
-use isochrone_txn::kv::ScanOptions;
+use isochrone_kv::ScanOptions;
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::batch::BATCH_ROWS;

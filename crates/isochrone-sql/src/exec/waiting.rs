@@ -40,7 +40,7 @@ impl WaitingCall {
             }
             WaitingCall::Log(name) => {
                 let (names, shared) = x.catalog.names().zip(x.catalog.session()).ok_or_else(no_session)?;
-                let call: isochrone_txn::kv::BoxFuture<'_, _> =
+                let call: isochrone_kv::BoxFuture<'_, _> =
                     Box::pin(crate::log::functions::call(name, &args, names, shared.clone(), x.eval));
                 return call.await;
             }

@@ -34,7 +34,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use isochrone_base::Timestamp;
-use isochrone_txn::kv::TxnOptions;
+use isochrone_kv::TxnOptions;
 use isochrone_types::{Datum, Error, Packed, Settings, SqlState};
 
 use crate::catalog::permissions::denied;
@@ -142,10 +142,9 @@ impl Consumer {
     /// A number that tells this cluster from others, drawn when it is first asked for.
     pub(crate) async fn system_id(&self) -> Result<u64, Error> {
         let (store, key) = (&**self.names.db.store(), state::Space::SystemId.key([]));
-        let drawn = isochrone_txn::store::counter_bytes(self.names.db.env().random.next_u64() >> 1);
+        let drawn = isochrone_kv::counter_bytes(self.names.db.env().random.next_u64() >> 1);
         state::update(store, &key, |row| Ok(row.or(Some(drawn.clone())))).await?;
-        isochrone_txn::store::counter_value(state::get(store, &key).await?.as_ref())
-            .map_err(crate::session::kv_error)
+        isochrone_kv::counter_value(state::get(store, &key).await?.as_ref()).map_err(crate::session::kv_error)
     }
 
     /// Reads what was committed above `after` in these tables, or in all if none is named.

@@ -12,8 +12,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use isochrone_base::changes::{self as raw, ChangeKind, Position};
 use isochrone_base::{Bytes, KeyRange, ShardId, Timestamp, keyspace};
-use isochrone_txn::changes::{self as raw, ChangeKind, Position, WindowRequest};
+use isochrone_kv::changes::WindowRequest;
 use isochrone_types::{Datum, Error, Settings, SqlState};
 
 use super::publication::Identity;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use isochrone_base::codec::Reader;
 use isochrone_base::{Bytes, KeyRange, Timestamp, keyspace};
-use isochrone_txn::kv::{self, KvStore, Lock};
+use isochrone_kv::{self as kv, KvStore, Lock};
 use isochrone_types::{Error, SqlState};
 
 use super::claims;

@@ -9,9 +9,10 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, Weak};
 
+use isochrone_base::changes::{Change, Position};
 use isochrone_base::{KeyRange, ShardId, Timestamp};
-use isochrone_txn::changes::{Change, Position, Window, WindowRequest};
-use isochrone_txn::kv::KvStore;
+use isochrone_kv::KvStore;
+use isochrone_kv::changes::{Window, WindowRequest};
 use isochrone_types::Error;
 use tokio::sync::OnceCell;
 

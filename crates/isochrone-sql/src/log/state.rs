@@ -2,7 +2,7 @@
 
 use isochrone_base::codec::{DecodeError, Reader};
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace};
-use isochrone_txn::kv::{Isolation, KvStore, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
+use isochrone_kv::{Isolation, KvStore, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
 use isochrone_types::Error;
 
 use crate::session::kv_error;

@@ -97,7 +97,7 @@ fn span(micros: i64) -> Datum {
 
 pub(super) async fn replicas(s: &Source<'_>) -> Rows {
     let rows = s.context.store.replicas().await.map_err(kv_error)?;
-    let row = |r: isochrone_txn::kv::ReplicaInfo| {
+    let row = |r: isochrone_kv::ReplicaInfo| {
         let (shard, node) = (count(r.shard.0), Int4(r.node.0 as i32));
         vec![shard, node, Datum::text(r.role), count(r.applied), count(r.lag), count(r.last_index)]
     };
@@ -107,7 +107,7 @@ pub(super) async fn replicas(s: &Source<'_>) -> Rows {
 pub(super) async fn nodes(s: &Source<'_>) -> Rows {
     let rows = s.context.store.nodes().await.map_err(kv_error)?;
     let survey = super::placement::survey(s).await.unwrap_or_default();
-    let row = |n: isochrone_txn::kv::NodeInfo| {
+    let row = |n: isochrone_kv::NodeInfo| {
         let seen = survey.as_ref().and_then(|survey| survey.nodes.get(&n.node));
         vec![
             Int4(n.node.0 as i32),
@@ -130,7 +130,7 @@ pub(super) async fn nodes(s: &Source<'_>) -> Rows {
 pub(super) async fn clocks(s: &Source<'_>) -> Rows {
     let rows = s.context.store.clocks().await.map_err(kv_error)?;
     let us = |n: u64| span(i64::try_from(n).unwrap_or(i64::MAX));
-    let row = |c: isochrone_txn::kv::ClockInfo| {
+    let row = |c: isochrone_kv::ClockInfo| {
         vec![
             Int4(c.node.0 as i32),
             Datum::text(c.source),
@@ -173,7 +173,7 @@ fn lock_table<'s>(s: &'s Source<'_>, key: &[u8]) -> Option<&'s crate::catalog::T
 pub(super) async fn locks(s: &Source<'_>) -> Rows {
     let rows = s.context.store.locks().await.map_err(kv_error)?;
     let now = s.context.store.now();
-    let row = |l: isochrone_txn::kv::LockRow| {
+    let row = |l: isochrone_kv::LockRow| {
         let waited = |since: isochrone_base::Timestamp| now.micros().saturating_sub(since.micros()) as i64;
         vec![
             l.shard.map_or(Null, |s| count(s.0)),
@@ -191,8 +191,8 @@ pub(super) async fn locks(s: &Source<'_>) -> Rows {
     Ok(rows.into_iter().map(row).collect())
 }
 
-fn mode_words(mode: isochrone_txn::kv::LockMode) -> &'static str {
-    use isochrone_txn::kv::LockMode;
+fn mode_words(mode: isochrone_kv::LockMode) -> &'static str {
+    use isochrone_kv::LockMode;
     match mode {
         LockMode::KeyShare => "FOR KEY SHARE",
         LockMode::Share => "FOR SHARE",
@@ -204,7 +204,7 @@ fn mode_words(mode: isochrone_txn::kv::LockMode) -> &'static str {
 /// The same as far as PostgreSQL's view has room for it: no transaction here has a number of 32 bits.
 pub(super) async fn pg_locks(s: &Source<'_>) -> Rows {
     let rows = s.context.store.locks().await.map_err(kv_error)?;
-    let row = |l: isochrone_txn::kv::LockRow| {
+    let row = |l: isochrone_kv::LockRow| {
         row!(s; locktype: "tuple", relation: lock_table(s, &l.key).map(|e| e.table.oid),
             virtualtransaction: l.txn.to_string(), mode: mode_words(l.mode), granted: l.waiting_since.is_none(),
             fastpath: false, waitstart: l.waiting_since.map(moment))

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use isochrone_txn::kv::{Isolation, ScanOptions, TxnOptions};
+use isochrone_kv::{Isolation, ScanOptions, TxnOptions};
 use isochrone_types::{Datum, Settings, fit, text};
 
 use super::{Rows, Source, keys, quote_ident};

@@ -9,7 +9,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use isochrone_base::keyspace::index_prefix;
 use isochrone_base::{Bytes, Key, KeyRange, Value};
-use isochrone_txn::kv::{Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
+use isochrone_kv::{Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::{Rows, Source, keys};

@@ -46,7 +46,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::Timestamp;
-use isochrone_txn::kv::{BoxFuture, Isolation};
+use isochrone_kv::{BoxFuture, Isolation};
 use isochrone_types::{Error, Type};
 
 pub(crate) use self::source::{Row, Rows, Source};

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use isochrone_txn::kv::BoxFuture;
+use isochrone_kv::BoxFuture;
 use isochrone_types::{Datum, Error, Type};
 
 use super::{Rows, Source, tables};

@@ -14,7 +14,7 @@ use crate::descriptor::ColumnDescriptor;
 
 macro_rules! now {
     ($f:path) => {{
-        fn make<'a>(s: &'a Source<'a>) -> isochrone_txn::kv::BoxFuture<'a, Rows> {
+        fn make<'a>(s: &'a Source<'a>) -> isochrone_kv::BoxFuture<'a, Rows> {
             Box::pin(async move { $f(s) })
         }
         make
@@ -23,7 +23,7 @@ macro_rules! now {
 
 macro_rules! later {
     ($f:path) => {{
-        fn make<'a>(s: &'a Source<'a>) -> isochrone_txn::kv::BoxFuture<'a, Rows> {
+        fn make<'a>(s: &'a Source<'a>) -> isochrone_kv::BoxFuture<'a, Rows> {
             Box::pin($f(s))
         }
         make

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_txn::kv::Lock;
+use isochrone_kv::Lock;
 use isochrone_types::function::like_range;
 use isochrone_types::inverted::Strategy;
 use isochrone_types::{Datum, Error, Type};

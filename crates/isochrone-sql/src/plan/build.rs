@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use isochrone_txn::kv::Lock;
+use isochrone_kv::Lock;
 use isochrone_types::{Datum, Error, Type};
 
 use super::estimate::{Estimates, ROWS_UNKNOWN, selectivity};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use isochrone_txn::kv::Lock;
+use isochrone_kv::Lock;
 use isochrone_types::Error;
 
 use super::access::{Access, TableRef, WHOLE_COST_MIN, satisfies};

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use isochrone_txn::kv::Lock;
+use isochrone_kv::Lock;
 use isochrone_types::AggregateSpec;
 
 use super::expr::{ColId, Expr, SubKind};

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_txn::kv::Lock;
+use isochrone_kv::Lock;
 use isochrone_types::function::sets::SetFunction;
 use isochrone_types::{AggregateSpec, Datum, Type};
 

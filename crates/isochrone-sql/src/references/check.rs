@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use isochrone_base::memory::Account;
 use isochrone_base::{Key, KeyRange};
-use isochrone_txn::kv::{KvTxn, Lock, ScanOptions};
+use isochrone_kv::{KvTxn, Lock, ScanOptions};
 use isochrone_types::{Error, Settings, SqlState};
 
 use super::{Link, UniqueKey, Values, guard, weight};

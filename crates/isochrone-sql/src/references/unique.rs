@@ -6,7 +6,7 @@
 //!        two such transactions the later one has seen the other, or fails with 40001, at every isolation level.
 
 use isochrone_base::KeyRange;
-use isochrone_txn::kv::{KvTxn, ScanOptions};
+use isochrone_kv::{KvTxn, ScanOptions};
 use isochrone_types::{Datum, Error, Settings};
 
 use super::{Lookup, Values};

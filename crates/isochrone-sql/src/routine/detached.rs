@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use isochrone_txn::kv::TxnOptions;
+use isochrone_kv::TxnOptions;
 use isochrone_types::{Datum, Error, EvalContext, Volatility};
 
 use super::frame::Frame;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isochrone_txn::kv::BoxFuture;
+use isochrone_kv::BoxFuture;
 use isochrone_types::array::Array;
 use isochrone_types::record::{self, Fields};
 use isochrone_types::{Datum, Error, SqlState, Type};

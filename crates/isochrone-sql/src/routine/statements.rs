@@ -5,7 +5,7 @@
 use std::sync::{Arc, PoisonError};
 
 use isochrone_base::memory::Account;
-use isochrone_txn::kv::BoxFuture;
+use isochrone_kv::BoxFuture;
 use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, Volatility, text};
 

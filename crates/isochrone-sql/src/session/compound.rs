@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use isochrone_txn::kv::BoxFuture;
+use isochrone_kv::BoxFuture;
 use isochrone_types::{Datum, Error, SqlState, Type};
 use sqlparser::tokenizer::Token;
 

@@ -90,7 +90,7 @@ impl RowSink for Lines<'_> {
         Err(Error::internal("COPY within COPY"))
     }
 
-    fn ready<'a>(&'a mut self) -> isochrone_txn::kv::BoxFuture<'a, Result<(), Error>> {
+    fn ready<'a>(&'a mut self) -> isochrone_kv::BoxFuture<'a, Result<(), Error>> {
         self.sink.ready()
     }
 

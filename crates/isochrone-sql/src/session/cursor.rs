@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use isochrone_base::Timestamp;
 use isochrone_base::memory::Account;
-use isochrone_txn::kv::{BoxFuture, Savepoint};
+use isochrone_kv::{BoxFuture, Savepoint};
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::portal::{Portal, PortalState};

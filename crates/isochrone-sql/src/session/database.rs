@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use isochrone_base::Timestamp;
 use isochrone_env::{Env, Timer};
-use isochrone_txn::kv::KvStore;
+use isochrone_kv::KvStore;
 use isochrone_types::{Error, Interrupt, SqlState};
 use tokio::sync::Notify;
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use isochrone_txn::kv::Isolation;
+use isochrone_kv::Isolation;
 use isochrone_types::{Datum, Error, EvalContext, SessionInfo, Settings, SqlState, Type};
 use sqlparser::ast;
 
@@ -220,7 +220,7 @@ impl Session {
         }
         let view = self.view();
         let snapshot = view.snapshot();
-        let lock_wait = self.settings.lock_timeout().unwrap_or(isochrone_txn::kv::LOCK_WAIT_MAX);
+        let lock_wait = self.settings.lock_timeout().unwrap_or(isochrone_kv::LOCK_WAIT_MAX);
         if self.transaction().fixed {
             self.settings.require_historical_reads(snapshot)?;
         }
@@ -529,7 +529,7 @@ impl RowSink for Nothing {
     fn copy_out(&mut self, _: usize) -> Result<(), Error> {
         Ok(())
     }
-    fn ready<'a>(&'a mut self) -> isochrone_txn::kv::BoxFuture<'a, Result<(), Error>> {
+    fn ready<'a>(&'a mut self) -> isochrone_kv::BoxFuture<'a, Result<(), Error>> {
         Box::pin(async { Ok(()) })
     }
     fn sent(&self) -> bool {

@@ -1,6 +1,6 @@
 //! One table: what the layers below say, and the SQLSTATE that the client hears.
 
-use isochrone_txn::kv;
+use isochrone_kv as kv;
 use isochrone_types::{Error, SqlState};
 
 /// The SQL error of a store's error.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use isochrone_base::memory::Account;
 use isochrone_base::{Timestamp, version};
-use isochrone_txn::kv::{BoxFuture, TxnOptions};
+use isochrone_kv::{BoxFuture, TxnOptions};
 use isochrone_types::{Error, SqlState};
 
 use super::{Database, NAMED_MAX, Session};

@@ -5,7 +5,7 @@ mod syntax;
 use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::Timestamp;
-use isochrone_txn::kv::{BoxFuture, Isolation, KvTxn};
+use isochrone_kv::{BoxFuture, Isolation, KvTxn};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::run::Job;

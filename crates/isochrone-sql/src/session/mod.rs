@@ -138,11 +138,11 @@ pub struct Session {
     /// In a transaction block (BEGIN), and whether it failed.
     status: TxnStatus,
     /// The block's level, and whether it is read-only.
-    modes: (isochrone_txn::kv::Isolation, bool),
+    modes: (isochrone_kv::Isolation, bool),
     /// What else the block asks for.
     block: transaction::BlockModes,
     /// What the next transaction reads, where its first statement decides that.
-    next_snapshot: Option<isochrone_txn::kv::Snapshot>,
+    next_snapshot: Option<isochrone_kv::Snapshot>,
     /// Where the uncertainty window of the running statement's first attempt ended: later attempts keep to it.
     window_end: Option<isochrone_base::Timestamp>,
     /// See `Txn::own`, of the next transaction.

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_txn::kv::{BoxFuture, KvTxn};
+use isochrone_kv::{BoxFuture, KvTxn};
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState};
 use sqlparser::ast;
 

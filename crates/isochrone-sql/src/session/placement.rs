@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use isochrone_base::{Key, KeyRange, keyspace, version};
+use isochrone_kv::KvStore;
+use isochrone_kv::placement::Placement;
 use isochrone_placement::{CLUSTER_SETTINGS, Constraints, Settings, Spans, TableRef, Target, ZONE_SETTINGS};
-use isochrone_txn::kv::KvStore;
-use isochrone_txn::placement::Placement;
 use isochrone_types::{Datum, Error, SqlState};
 use sqlparser::tokenizer::Token;
 

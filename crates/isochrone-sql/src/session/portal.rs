@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::memory::Account;
-use isochrone_txn::kv::BoxFuture;
+use isochrone_kv::BoxFuture;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::activity::Wait;

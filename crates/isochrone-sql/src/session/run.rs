@@ -342,7 +342,7 @@ impl Session {
                 self.with_ddl(Job::Database(statement)).await.map(|made| Outcome::Complete(made.tag()))
             }
             Statement::View(view) => {
-                let work: isochrone_txn::kv::BoxFuture<'_, _> = Box::pin(self.run_view(view));
+                let work: isochrone_kv::BoxFuture<'_, _> = Box::pin(self.run_view(view));
                 work.await.map(Outcome::Complete)
             }
             Statement::Type(statement) => {
@@ -362,7 +362,7 @@ impl Session {
                 self.run_routine_statement(routine).await.and_then(|()| tag(&routine.tag))
             }
             Statement::Log(statement) => {
-                let work: isochrone_txn::kv::BoxFuture<'_, _> = Box::pin(self.run_log(statement));
+                let work: isochrone_kv::BoxFuture<'_, _> = Box::pin(self.run_log(statement));
                 let rows = work.await?;
                 self.start_rows(portal, rows, &statement.tag, rows_max, sink).await
             }
@@ -731,7 +731,7 @@ impl Session {
                 format!("cannot execute {} in a read-only transaction", job.word()),
             ));
         }
-        if txn.isolation == isochrone_txn::kv::Isolation::ReadCommitted && !self.nesting.keeps_snapshot() {
+        if txn.isolation == isochrone_kv::Isolation::ReadCommitted && !self.nesting.keeps_snapshot() {
             txn.kv.begin_statement();
         }
         let mut ctx = DdlContext {
@@ -752,7 +752,7 @@ impl Session {
         let cascades = job.cascades();
         let (was_locked, is_step) = (ctx.state.catalog_locked, job.is_step());
         // Boxed, so that the future of every other statement stays small.
-        let work: isochrone_txn::kv::BoxFuture<'_, _> = Box::pin(async {
+        let work: isochrone_kv::BoxFuture<'_, _> = Box::pin(async {
             let made = job.run(&mut ctx).await?;
             ddl::dependents::settle(&mut ctx, cascades).await.map(|()| made)
         });

@@ -17,7 +17,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use isochrone_base::memory::OutOfMemory;
-use isochrone_txn::kv::BoxFuture;
+use isochrone_kv::BoxFuture;
 use isochrone_types::{Error, SqlState};
 
 use super::{CancelHandle, Session};

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use isochrone_txn::kv::BoxFuture;
+use isochrone_kv::BoxFuture;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState};
 use sqlparser::tokenizer::Token;
 

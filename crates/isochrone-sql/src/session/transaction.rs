@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use isochrone_base::keyspace::{index_prefix, table_range};
 use isochrone_base::{KeyRange, Timestamp};
-use isochrone_txn::kv::{self, BoxFuture, ClockWaits, Isolation, KvTxn, Savepoint, Snapshot, TxnOptions};
+use isochrone_kv::{self as kv, BoxFuture, ClockWaits, Isolation, KvTxn, Savepoint, Snapshot, TxnOptions};
 use isochrone_types::{Error, SqlState};
 
 use super::activity::Wait;
@@ -352,7 +352,7 @@ impl Session {
 
     /// The session waits for its client from now on; resolves with the reason when it has waited for too long:
     /// `idle_in_transaction_session_timeout`, or `idle_session_timeout` outside of a transaction.
-    pub fn idle_end(&self) -> Option<isochrone_txn::kv::BoxFuture<'static, Error>> {
+    pub fn idle_end(&self) -> Option<isochrone_kv::BoxFuture<'static, Error>> {
         let (limit, state, text) = match self.status {
             TxnStatus::Idle => (
                 self.settings.idle_session_timeout()?,

@@ -12,7 +12,7 @@ mod settings;
 mod tokens;
 
 use isochrone_base::{NodeId, ShardId};
-use isochrone_txn::kv::Isolation;
+use isochrone_kv::Isolation;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast;
 use sqlparser::tokenizer::Token;

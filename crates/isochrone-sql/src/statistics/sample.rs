@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use isochrone_base::memory::Account;
 use isochrone_base::{Key, KeyRange};
-use isochrone_txn::kv::{Isolation, KvStore, ScanOptions, TxnOptions};
+use isochrone_kv::{Isolation, KvStore, ScanOptions, TxnOptions};
 use isochrone_types::{Datum, Error};
 
 use super::{ColumnStatistics, TableStatistics};

@@ -12,11 +12,10 @@ use isochrone_base::codec::{Reader, put_u64};
 use isochrone_base::memory::Account;
 use isochrone_base::{KeyRange, ShardId};
 use isochrone_env::Timer;
+use isochrone_kv::{Error, Extent, TempFile, TempSpace, damaged};
 use isochrone_shard::wire::{put_change, take_change};
 
 use super::{Change, Merge, Position, WindowRequest};
-use crate::kv::Error;
-use crate::spill::file::{Extent, TempFile, TempSpace, damaged};
 
 /// A block ends with the change that passes this.
 const BLOCK_BYTES: usize = if cfg!(test) { 100 } else { 32 << 10 };

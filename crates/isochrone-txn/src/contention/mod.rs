@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{Key, Timestamp, TxnId};
+use isochrone_kv::Error;
 use isochrone_shard::api::{self, BoxFuture, LockMode};
 
 pub(crate) use self::indexes::HotIndexes;
@@ -28,7 +29,6 @@ use self::indexes::{Index, Turn};
 use self::rows::Event;
 pub(crate) use self::rows::HotRows;
 use crate::coordinator::Coordinator;
-use crate::kv::Error;
 use crate::txn::Txn;
 
 /// Longest wait for one turn (CQ2).
@@ -88,7 +88,7 @@ impl Turns {
             };
             self.coordinator.hot_rows.note(row, event);
         }
-        let mut commit = crate::kv::KvTxn::commit(txn);
+        let mut commit = isochrone_kv::KvTxn::commit(txn);
         Box::pin(poll_fn(move |cx| {
             let outcome = commit.as_mut().poll(cx);
             // Its writes are on their way. The next block waits only if it meets one (R3).

@@ -12,7 +12,6 @@
 //!
 //! Failure: after [`Error::TempFile`] writes may be lost, and the transaction cannot commit.
 
-pub(crate) mod file;
 mod run;
 #[cfg(test)]
 mod tests;
@@ -21,13 +20,12 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-pub use file::TempSpace;
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, Value};
+use isochrone_kv::buffer::{WriteBuffer, covered, overlay, rest_after};
+use isochrone_kv::{Error, Page, ScanOptions, TempSpace};
 use isochrone_shard::api::{ReadSpan, Write};
 use run::{Merge, Run, UNDONE, Writer};
 
-use crate::buffer::{WriteBuffer, covered, overlay, rest_after};
-use crate::kv::{Error, Page, ScanOptions};
 use crate::readset::{INDEX_BYTES, ReadKind, ReadSet};
 
 /// Runs of one level that are merged if reads pay for it, and that are merged in any case.

@@ -14,9 +14,8 @@ use std::sync::{Arc, Mutex};
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_u64};
 use isochrone_base::{Bytes, Key, KeyRange, Value};
+use isochrone_kv::{Error, Extent, TempFile, damaged};
 
-use super::file::{Extent, TempFile, damaged};
-use crate::kv::Error;
 use crate::readset::{Known, ReadKind};
 
 /// A block ends behind so many bytes. A longer value lies outside of the blocks.

@@ -2,11 +2,11 @@
 
 use futures_util::FutureExt;
 use isochrone_env::fake::MemDisk;
+use isochrone_kv::buffer::range_of;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::buffer::range_of;
 
 /// Keys of three indexes.
 fn key(n: u8) -> Key {

@@ -5,11 +5,11 @@
 use std::time::Duration;
 
 use isochrone_base::{Timestamp, version};
+use isochrone_kv::Error;
 use isochrone_shard::api::{self, LockMode, LockedRow, Seen};
 
 use super::{LOCKS_MAX, MOVES_MAX, Txn};
 use crate::coordinator::not_committed;
-use crate::kv::Error;
 
 impl Txn {
     /// Locks a row. Gives it, and the timestamp at which it was read.

@@ -5,9 +5,9 @@
 //!        All keys that it covers enter the read set then, also those that the program dropped.
 
 use isochrone_base::{Bytes, KeyRange, version};
+use isochrone_kv::{Error, Offer};
 
 use super::Txn;
-use crate::kv::{Error, Offer};
 
 impl Txn {
     pub(super) fn offer(

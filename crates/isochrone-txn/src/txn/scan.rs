@@ -1,12 +1,12 @@
 //! A transaction's scans: pages of the shards at its snapshot, under its own writes (R7), and into its read set (X1).
 
 use isochrone_base::KeyRange;
+use isochrone_kv::buffer::covered;
+use isochrone_kv::{Error, Page, ScanOptions};
 use isochrone_shard::api;
 
 use super::{MOVES_MAX, SCAN_BYTES_MAX, Txn};
-use crate::buffer::covered;
 use crate::coordinator::not_committed;
-use crate::kv::{Error, Page, ScanOptions};
 use crate::prefetch::Prefetch;
 use crate::read_ahead::LOOKUP_ROWS_MAX;
 

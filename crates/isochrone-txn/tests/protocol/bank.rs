@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId};
 use isochrone_env::SplitMix64;
+use isochrone_kv::{Error, Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_shard::api::{Decision, Recover};
-use isochrone_txn::kv::{Error, Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_txn::{Config, RecoverInBackground};
 
 use crate::net::{Chaos, Node, World, node};

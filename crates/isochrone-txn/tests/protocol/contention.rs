@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use isochrone_base::{Key, KeyRange};
 use isochrone_env::SplitMix64;
+use isochrone_kv::{Error, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_txn::Config;
-use isochrone_txn::kv::{Error, KvTxn, Lock, ScanOptions, TxnOptions};
 use tokio::time::{Instant, sleep};
 
 use crate::net::{Node, World, node};

@@ -6,8 +6,8 @@ use std::time::Duration;
 use isochrone_base::{Bytes, KeyRange, Timestamp, bank};
 use isochrone_env::fake::{ManualClock, TokioClock};
 use isochrone_env::{Clock, ClockReading};
+use isochrone_kv::{ClockWaits, Error, Isolation, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
 use isochrone_txn::Config;
-use isochrone_txn::kv::{ClockWaits, Error, Isolation, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
 use tokio::time::Instant;
 
 use crate::net::{Kind, Node, WALL_US, World, node, node_with_clock};

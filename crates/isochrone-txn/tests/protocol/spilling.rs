@@ -5,8 +5,8 @@ use std::sync::Arc;
 use isochrone_base::Key;
 use isochrone_base::memory::Budget;
 use isochrone_env::fake::MemDisk;
-use isochrone_txn::kv::{Error, Isolation, KvTxn, Lock, TxnOptions};
-use isochrone_txn::{Config, Staging, TempSpace};
+use isochrone_kv::{Error, Isolation, KvTxn, Lock, TempSpace, TxnOptions};
+use isochrone_txn::{Config, Staging};
 
 use crate::net::{Node, World, node};
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{Bytes, Timestamp};
+use isochrone_kv::{Error, Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_shard::api::{AnchorReply, Decision, Mode, Record, Recover};
-use isochrone_txn::kv::{Error, Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_txn::recovery::Outcome;
 use isochrone_txn::{Config, RecoverInBackground, Staging};
 use tokio::sync::Notify;

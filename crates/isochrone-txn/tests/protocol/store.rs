@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp};
-use isochrone_txn::kv::{
+use isochrone_kv::{
     BoxFuture, Error, Gateway, KvStore, LockRow, NodeInfo, ReplicaInfo, ShardInfo, Told, TxnInfo, WalRow,
+    counter_value,
 };
-use isochrone_txn::store::counter_value;
 use isochrone_txn::{Config, NodeServices, Store};
 
 use crate::net::{Action, Kind, World, node};

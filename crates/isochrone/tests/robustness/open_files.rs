@@ -61,9 +61,9 @@ async fn storage_works_while_both_client_ports_are_full() {
 #[test]
 fn temporary_files_are_counted() {
     let (dir, env) = (tempfile::tempdir().unwrap(), isochrone_env::os::env(0).unwrap());
-    let space = isochrone_txn::TempSpace::for_node(&env, dir.path().into(), 2);
+    let space = isochrone_kv::TempSpace::for_node(&env, dir.path().into(), 2);
     let (first, _second) = (space.create().unwrap(), space.create().unwrap());
-    assert!(matches!(space.create(), Err(isochrone_txn::kv::Error::TempFile { full: true, .. })));
+    assert!(matches!(space.create(), Err(isochrone_kv::Error::TempFile { full: true, .. })));
     drop(first);
     assert!(space.create().is_ok());
 }

@@ -24,9 +24,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use isochrone_base::{NodeId, bank};
 use isochrone_env::Env;
+use isochrone_kv::Error;
 use isochrone_placement::{Health, leave_no_gap};
 use isochrone_storage::Engine;
-use isochrone_txn::kv::Error;
 use isochrone_wal::{LogReader, Position};
 use tokio::sync::SetOnce;
 

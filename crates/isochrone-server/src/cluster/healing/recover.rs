@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use isochrone_base::{NodeId, ShardId};
 use isochrone_consensus::LogEnd;
+use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, current};
-use isochrone_txn::kv::Error;
 
 use crate::cluster::calls::Call;
 use crate::cluster::duties::ended;

@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use isochrone_base::ShardId;
+use isochrone_kv::Error;
+use isochrone_kv::placement::Compared;
 use isochrone_placement::Descriptor;
 use isochrone_shard::Admin;
-use isochrone_txn::kv::Error;
-use isochrone_txn::placement::Compared;
 
 use crate::cluster::Cluster;
 use crate::cluster::calls::Call;

@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard};
 use isochrone_base::codec::{DecodeError, Reader};
 use isochrone_base::version::GUARDS;
 use isochrone_base::{NodeId, ShardId};
-use isochrone_txn::kv::Error;
+use isochrone_kv::Error;
 
 use crate::cluster::Cluster;
 use crate::cluster::calls::Call;

@@ -19,8 +19,8 @@ use isochrone_base::codec::{DecodeError, Reader};
 use isochrone_base::hash::fnv64;
 use isochrone_base::{Bytes, NodeId, bank};
 use isochrone_env::{Env, read_file, replace_file};
+use isochrone_kv::Error;
 use isochrone_placement::Intent;
-use isochrone_txn::kv::Error;
 use isochrone_wal::Position;
 
 use crate::cluster::Cluster;

@@ -2,9 +2,9 @@
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put_u64};
 use isochrone_base::{Key, NodeId, ShardId, Timestamp, TxnId};
+use isochrone_kv::LockRow;
 use isochrone_shard::locks::Owner;
 use isochrone_shard::wire::take_lock_mode;
-use isochrone_txn::kv::LockRow;
 
 use super::{Message, put_node, take_node};
 

@@ -1,7 +1,7 @@
 use super::*;
+use isochrone_kv::LockRow;
 use isochrone_shard::api::LockMode;
 use isochrone_shard::locks::Owner;
-use isochrone_txn::kv::LockRow;
 use proptest::prelude::*;
 
 fn there_and_back<T: Message + PartialEq + std::fmt::Debug>(x: T) {

@@ -6,9 +6,9 @@
 //! Before a node proposes its first membership change, it records durably that it is not alone, and acts on
 //! that. So a node that says it is alone is the only member of every shard (N10).
 
+use isochrone_kv::Error;
 use isochrone_placement::leave_no_gap;
 use isochrone_shard::Routing;
-use isochrone_txn::kv::Error;
 
 use crate::cluster::Cluster;
 use crate::cluster::duties::{ended, on_disk};

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all, join3};
 use isochrone_base::{Members, NodeId};
+use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, Health, Intent, Memory, Plan, Survey, plan};
 use isochrone_shard::Admin;
 use isochrone_shard::merge::{MergeId, MergeStep};
-use isochrone_txn::kv::Error;
 
 use crate::cluster::Cluster;
 use crate::cluster::calls::Call;

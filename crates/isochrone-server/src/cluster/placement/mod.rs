@@ -22,8 +22,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::{ShardId, keyspace, version};
+use isochrone_kv::{Error, KvTxn, Lock, TxnOptions};
 use isochrone_placement::{Locality, Policy, Settings, Target, Wish};
-use isochrone_txn::kv::{Error, KvTxn, Lock, TxnOptions};
 use isochrone_txn::retry::retry;
 
 use super::Cluster;

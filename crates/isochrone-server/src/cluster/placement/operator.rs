@@ -1,12 +1,12 @@
 //! What SQL and `isochrone node` ask of placement. They write what is wanted; the controller does the rest, also when they give up.
 
 use isochrone_base::{KeyRange, NodeId, ShardId};
+use isochrone_kv::Error;
+use isochrone_kv::placement::{Compared, Placement};
 use isochrone_net::BoxFuture;
 use isochrone_placement::{Health, Intent, Reason, Settings, Survey, Target, Wish, explain};
 use isochrone_shard::Admin;
 use isochrone_shard::api::ShardClient;
-use isochrone_txn::kv::Error;
-use isochrone_txn::placement::{Compared, Placement};
 
 use crate::cluster::Cluster;
 

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{Key, ShardId, bank, keyspace};
+use isochrone_kv::{Error, KvStore, Lock};
 use isochrone_placement::{Locality, Policy};
 use isochrone_shard::api::Error as ShardError;
 use isochrone_shard::merge::{MergeId, MergeStep};
 use isochrone_shard::{Admin, Shard, ShardMeta};
-use isochrone_txn::kv::{Error, KvStore, Lock};
 
 use crate::cluster::Cluster;
 use crate::cluster::calls::Call;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use isochrone_base::NodeId;
+use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, Health, Intent, Locality, Node, Shard, Survey, current};
-use isochrone_txn::kv::Error;
 
 use super::Stored;
 use crate::cluster::calls::Call;

@@ -1,7 +1,7 @@
 //! INSERT, UPDATE, DELETE, ON CONFLICT, RETURNING, constraints, indexes, locks.
 
 use super::Db;
-use isochrone_txn::kv::Isolation;
+use isochrone_kv::Isolation;
 use isochrone_types::Datum;
 
 async fn accounts() -> Db {

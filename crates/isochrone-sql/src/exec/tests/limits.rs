@@ -50,7 +50,7 @@ fn long_expressions_run() {
 #[tokio::test]
 #[ignore = "a measurement"]
 async fn costs() {
-    use isochrone_txn::kv::{Isolation, Lock};
+    use isochrone_kv::{Isolation, Lock};
     use isochrone_types::Datum;
     let db = Db::script(
         "CREATE TABLE t (id int PRIMARY KEY, bid int, bal int, filler char(84));

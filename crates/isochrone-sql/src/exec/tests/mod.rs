@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex};
 
 use isochrone_base::memory::Budget;
 use isochrone_env::fake::TokioClock;
-use isochrone_txn::fake::FakeStore;
-use isochrone_txn::kv::{BoxFuture, Isolation, KvStore, KvTxn, TxnOptions};
+use isochrone_kv::fake::FakeStore;
+use isochrone_kv::{BoxFuture, Isolation, KvStore, KvTxn, TxnOptions};
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type, text};
 use sqlparser::ast::{self, ColumnOption, TableConstraint};
 

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use isochrone_base::codec::{Reader, put_bytes, put_u64};
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace};
-use isochrone_txn::kv::KvStore;
+use isochrone_kv::KvStore;
 use isochrone_types::{Error, SqlState};
 
 use self::archive::{Archive, Manifest};

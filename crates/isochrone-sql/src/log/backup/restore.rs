@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::{Bytes, Key, Timestamp, keyspace};
-use isochrone_txn::Sorter;
-use isochrone_txn::kv::{KvTxn, Lock, TxnOptions};
-use isochrone_txn::store::counter_value;
+use isochrone_kv::{KvTxn, Lock, Sorter, TxnOptions, counter_value};
 use isochrone_types::{Error, SqlState};
 
 use super::archive::{File, Layer};

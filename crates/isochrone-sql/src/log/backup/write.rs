@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
+use isochrone_base::changes::Position;
 use isochrone_base::memory::Account;
 use isochrone_base::{Bytes, KeyRange, Timestamp, version};
-use isochrone_txn::changes::{Position, WindowRequest};
+use isochrone_kv::changes::WindowRequest;
 use isochrone_types::{Error, SqlState};
 
 use super::archive::{File, Layer, put_record};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use isochrone_base::Timestamp;
-use isochrone_txn::kv::Lock;
+use isochrone_kv::Lock;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::publisher::{Fields, Publisher, literal, malformed};

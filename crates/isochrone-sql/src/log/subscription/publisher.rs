@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Buf;
 use isochrone_base::Bytes;
-use isochrone_txn::kv::BoxFuture;
+use isochrone_kv::BoxFuture;
 use isochrone_types::{Error, SqlState};
 
 use crate::descriptor::quoted;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use isochrone_base::Bytes;
-use isochrone_txn::fake::LEASE;
+use isochrone_kv::fake::LEASE;
 
 use super::*;
 use crate::catalog::gateways::{FREEZE_FOR, TELL_WAIT_MAX};

@@ -1,7 +1,7 @@
 //! Loads and index builds that sort: in memory, in several rounds, and through temporary files.
 
 use isochrone_env::fake::MemDisk;
-use isochrone_txn::TempSpace;
+use isochrone_kv::TempSpace;
 
 use super::*;
 

@@ -48,8 +48,8 @@ use isochrone_base::memory::Budget;
 use isochrone_env::fake::{MemDisk, TokioClock};
 use isochrone_env::os::TokioTimer;
 use isochrone_env::{Env, SplitMix64};
-use isochrone_txn::fake::FakeStore;
-use isochrone_txn::kv::{BoxFuture, KvStore};
+use isochrone_kv::fake::FakeStore;
+use isochrone_kv::{BoxFuture, KvStore};
 use isochrone_types::{Datum, Error, Settings as Eval, Type, text};
 
 use super::*;

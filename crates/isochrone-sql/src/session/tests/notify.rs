@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use isochrone_base::KeyRange;
-use isochrone_txn::kv::ScanOptions;
+use isochrone_kv::ScanOptions;
 
 use super::*;
 use crate::face::Notification;

@@ -1,6 +1,6 @@
 //! OP5: what goes through temporary files gives what it gives in memory.
 
-use isochrone_txn::TempSpace;
+use isochrone_kv::TempSpace;
 
 use super::*;
 

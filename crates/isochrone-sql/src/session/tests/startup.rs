@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, Value};
-use isochrone_txn::kv::{
+use isochrone_kv::{
     Error as KvError, Gateway, KvStore, KvTxn, Lock, LockRow, NodeInfo, Page, ReplicaInfo, Savepoint,
     ScanOptions, ShardInfo, Told, TxnInfo, TxnOptions, WalRow,
 };
@@ -27,7 +27,7 @@ impl KvStore for Slow {
     fn backfill(
         &self,
         rows: Vec<(Key, Value)>,
-        backfill: isochrone_txn::kv::Backfill,
+        backfill: isochrone_kv::Backfill,
     ) -> BoxFuture<'_, Result<(), KvError>> {
         self.0.backfill(rows, backfill)
     }
@@ -107,7 +107,7 @@ impl KvTxn for SlowTxn {
     fn resume_statement(&mut self, read_ts: Timestamp, uncertain_to: Timestamp) {
         self.0.resume_statement(read_ts, uncertain_to);
     }
-    fn restart(&mut self, isolation: isochrone_txn::kv::Isolation) {
+    fn restart(&mut self, isolation: isochrone_kv::Isolation) {
         self.0.restart(isolation);
     }
     fn set_max_ts(&mut self, max_ts: Timestamp) {

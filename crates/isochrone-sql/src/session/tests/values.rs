@@ -1,6 +1,6 @@
 //! Every value that is stored is one of its column's type, whatever way it came; and those of older versions are found.
 
-use isochrone_txn::kv::TxnOptions;
+use isochrone_kv::TxnOptions;
 use isochrone_types::row::encode_row;
 
 use super::*;

@@ -1,6 +1,6 @@
 //! The grammar of SET, RESET, SHOW and of transaction modes.
 
-use isochrone_txn::kv::Isolation;
+use isochrone_kv::Isolation;
 use isochrone_types::{Error, IntervalFields, IntervalModifier, Type};
 use sqlparser::tokenizer::Token;
 

@@ -13,9 +13,9 @@ use std::time::Duration;
 use isochrone_base::{Bytes, KeyRange, Timestamp};
 use isochrone_env::fake::TokioClock;
 use isochrone_env::{Clock, ClockReading};
+use isochrone_kv::{Error, Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_shard::api::{self, AnchorReply, Decision, Mode, Prepared, Record, Suspect};
 use isochrone_txn::Config;
-use isochrone_txn::kv::{Error, Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_txn::recovery::Outcome;
 use tokio::sync::Notify;
 

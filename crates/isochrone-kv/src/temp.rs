@@ -11,7 +11,7 @@ use isochrone_base::Bytes;
 use isochrone_env::{Disk, DiskFile, Env, OpenMode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::kv::Error;
+use crate::Error;
 
 /// A node's temporary files may take so many times the memory that its clients have.
 const TIMES_MEMORY: u64 = 32;
@@ -38,7 +38,8 @@ fn io_error(e: io::Error) -> Error {
     Error::TempFile { full, why: e.to_string() }
 }
 
-pub(crate) fn damaged(why: impl ToString) -> Error {
+/// The error for a file whose contents cannot be decoded.
+pub fn damaged(why: impl ToString) -> Error {
     Error::TempFile { full: false, why: why.to_string() }
 }
 
@@ -67,11 +68,13 @@ impl TempSpace {
         self.bytes.load(Relaxed)
     }
 
-    pub(crate) fn is_quarter_full(&self) -> bool {
+    /// Whether the files take at least a quarter of the limit.
+    pub fn is_quarter_full(&self) -> bool {
         self.bytes() >= self.bytes_max / 4
     }
 
-    pub(crate) fn is_half_full(&self) -> bool {
+    /// Whether the files take at least half of the limit.
+    pub fn is_half_full(&self) -> bool {
         self.bytes() >= self.bytes_max / 2
     }
 
@@ -100,9 +103,12 @@ impl TempSpace {
 /// Bytes that were appended at once.
 #[derive(Clone, Copy)]
 pub struct Extent {
-    pub(crate) offset: u64,
-    pub(crate) bytes: u32,
-    pub(crate) checksum: u32,
+    /// Where they begin in the file.
+    pub offset: u64,
+    /// Their length.
+    pub bytes: u32,
+    /// Their CRC-32C.
+    pub checksum: u32,
 }
 
 /// See the module.

@@ -3,7 +3,7 @@
 use isochrone_base::{KeyRange, NodeId, ShardId};
 use isochrone_placement::{Settings, Survey, Target};
 
-use crate::kv::{BoxFuture, Error};
+use crate::{BoxFuture, Error};
 
 /// What comparing the replicas of a shard found for one of them.
 #[derive(Clone, PartialEq, Eq, Debug)]

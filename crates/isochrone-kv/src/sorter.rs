@@ -17,8 +17,8 @@ use isochrone_base::codec::{Reader, put_bytes};
 use isochrone_base::memory::{Account, Budget};
 use isochrone_base::{Bytes, Key, Value};
 
-use crate::kv::Error;
-use crate::spill::file::{Extent, TempFile, TempSpace, damaged};
+use crate::Error;
+use crate::temp::{Extent, TempFile, TempSpace, damaged};
 
 const RUN_BYTES: usize = 8 << 20;
 const MERGE_BYTES: usize = 32 << 20;

@@ -15,9 +15,9 @@ use std::ops::Bound;
 
 use isochrone_base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use isochrone_base::{Bytes, Key, KeyRange, Value};
-use isochrone_shard::key_map::KeyMap;
 
-use crate::kv::{Error, Page, Savepoint, ScanOptions};
+use crate::key_map::KeyMap;
+use crate::{Error, Page, Savepoint, ScanOptions};
 
 /// What a write takes in memory beside key and value, about.
 const WRITE_BYTES: usize = 96;
@@ -78,7 +78,7 @@ impl WriteBuffer {
     }
 
     /// The number of the last write that reads see.
-    pub(crate) fn visible(&self) -> usize {
+    pub fn visible(&self) -> usize {
         self.hidden.unwrap_or(self.last)
     }
 
@@ -94,12 +94,12 @@ impl WriteBuffer {
     }
 
     /// Each key in order, with its writes from the last one back.
-    pub(crate) fn history(&self) -> impl Iterator<Item = (&[u8], impl Iterator<Item = &Buffered>)> {
+    pub fn history(&self) -> impl Iterator<Item = (&[u8], impl Iterator<Item = &Buffered>)> {
         self.writes.iter().map(|(key, write)| (key, self.chain(write)))
     }
 
     /// Forgets the entries. Numbers and marks go on.
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         *self = WriteBuffer { last: self.last, marked: self.marked, ..WriteBuffer::default() };
     }
 
@@ -194,7 +194,7 @@ impl WriteBuffer {
 }
 
 /// WB3 for the writes in the part that the page covers, in the order of the scan.
-pub(crate) fn overlay<'a>(
+pub fn overlay<'a>(
     range: &KeyRange,
     page: Page,
     options: ScanOptions,
@@ -240,7 +240,7 @@ pub(crate) fn overlay<'a>(
 }
 
 /// The entries of a map within a key range; an inverted range is empty.
-pub(crate) fn range_of<'a, V>(
+pub fn range_of<'a, V>(
     map: &'a BTreeMap<Key, V>,
     range: &KeyRange,
 ) -> std::collections::btree_map::Range<'a, Key, V> {
@@ -254,7 +254,7 @@ pub(crate) fn range_of<'a, V>(
 }
 
 /// The part of `range` that a page with this `rest` looked at.
-pub(crate) fn covered(range: &KeyRange, rest: Option<&KeyRange>, reverse: bool) -> KeyRange {
+pub fn covered(range: &KeyRange, rest: Option<&KeyRange>, reverse: bool) -> KeyRange {
     match rest {
         None => range.clone(),
         Some(rest) if reverse => KeyRange { start: rest.end.clone(), end: range.end.clone() },
@@ -263,7 +263,7 @@ pub(crate) fn covered(range: &KeyRange, rest: Option<&KeyRange>, reverse: bool) 
 }
 
 /// What is left of `range` behind the row with key `last`; `None` when nothing is.
-pub(crate) fn rest_after(range: &KeyRange, last: &[u8], reverse: bool) -> Option<KeyRange> {
+pub fn rest_after(range: &KeyRange, last: &[u8], reverse: bool) -> Option<KeyRange> {
     let rest = if reverse {
         if last.is_empty() {
             return None;

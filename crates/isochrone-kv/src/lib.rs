@@ -1,0 +1,39 @@
+//! What front ends see of the layers below: transactions over an ordered key space, and a few services.
+//!
+//! Start at [`KvStore`] and [`KvTxn`]. `isochrone-txn` implements them on shards, and [`fake`] in memory.
+//! Temporary files and the external sort are here because both sides of the interface use them.
+//!
+//! This crate knows nothing of how rows are replicated or stored, and nothing of SQL.
+#![forbid(unsafe_code)]
+
+pub mod buffer;
+pub mod changes;
+mod counter;
+mod error;
+pub mod fake;
+pub mod key_map;
+mod lock;
+mod options;
+pub mod placement;
+mod read;
+mod sorter;
+mod status;
+mod store;
+mod temp;
+mod txn;
+
+use std::pin::Pin;
+
+pub use counter::{counter_bytes, counter_value};
+pub use error::Error;
+pub use lock::{Lock, LockMode};
+pub use options::{ClockWaits, Committed, Isolation, LOCK_WAIT_MAX, Snapshot, TxnOptions};
+pub use read::{Computed, Offer, Page, ReadAs, ScanOptions};
+pub use sorter::{Sorted, Sorter};
+pub use status::{ClockInfo, LockRow, NodeInfo, ReplicaInfo, ShardInfo, TxnInfo, WalRow};
+pub use store::{Backfill, Gateway, KvStore, Told};
+pub use temp::{Extent, TempFile, TempSpace, damaged};
+pub use txn::{KvTxn, Savepoint};
+
+/// A boxed future, as trait objects need it. Ready at once when nothing has to be waited for.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

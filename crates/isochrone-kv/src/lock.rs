@@ -1,0 +1,67 @@
+//! The strengths of row locks.
+
+#[cfg(doc)]
+use crate::Error;
+
+/// Does a read also lock the row, and how strongly?
+///
+/// A lock is taken first, waiting for it; the value returned is the newest committed one. Above READ COMMITTED, a row
+/// that changed since the snapshot ends in [`Error::Serialization`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum Lock {
+    /// No.
+    #[default]
+    None,
+    /// FOR KEY SHARE.
+    KeyShare,
+    /// FOR SHARE.
+    Share,
+    /// FOR NO KEY UPDATE.
+    NoKeyUpdate,
+    /// FOR UPDATE.
+    Exclusive,
+}
+
+impl Lock {
+    /// The mode at the leaseholder.
+    pub fn mode(self) -> Option<LockMode> {
+        match self {
+            Lock::None => None,
+            Lock::KeyShare => Some(LockMode::KeyShare),
+            Lock::Share => Some(LockMode::Share),
+            Lock::NoKeyUpdate => Some(LockMode::NoKeyUpdate),
+            Lock::Exclusive => Some(LockMode::Update),
+        }
+    }
+}
+
+/// How strongly a row is locked, as PostgreSQL has it. Each mode conflicts with all that the weaker ones conflict with.
+///
+/// | | KEY SHARE | SHARE | NO KEY UPDATE | UPDATE |
+/// |---|---|---|---|---|
+/// | KEY SHARE | | | | X |
+/// | SHARE | | | X | X |
+/// | NO KEY UPDATE | | X | X | X |
+/// | UPDATE | X | X | X | X |
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum LockMode {
+    /// The row stays, and keeps its key: what a foreign key needs of its parent.
+    KeyShare,
+    /// The row stays as it is.
+    Share,
+    /// It is about to be changed, but for its key.
+    NoKeyUpdate,
+    /// It is about to be deleted, or to get another key.
+    Update,
+}
+
+impl LockMode {
+    /// All, the weakest first.
+    pub const ALL: [LockMode; 4] =
+        [LockMode::KeyShare, LockMode::Share, LockMode::NoKeyUpdate, LockMode::Update];
+
+    /// May two transactions not hold these at a time?
+    pub const fn conflicts_with(self, other: LockMode) -> bool {
+        self as u8 + other as u8 >= 3
+    }
+}

@@ -1,0 +1,139 @@
+//! The interface of a node's store, and the callbacks by which it reaches the query layer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, Value};
+use isochrone_placement::{Spans, Target};
+
+use crate::changes::{Window, WindowRequest};
+use crate::{
+    BoxFuture, ClockInfo, Error, KvTxn, LockRow, NodeInfo, ReplicaInfo, ShardInfo, TempSpace, TxnInfo,
+    TxnOptions, WalRow,
+};
+
+/// The timestamps of a [`KvStore::backfill`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Backfill {
+    /// Its rows were made from what was read at or above this.
+    pub since: Timestamp,
+    /// As [`TxnOptions::max_ts`].
+    pub max_ts: Timestamp,
+}
+
+/// What every gateway that was told answered.
+pub type Told = Vec<(NodeId, Result<Bytes, String>)>;
+
+/// The query layer of a node, as the others' reach it.
+pub trait Gateway: Send + Sync {
+    /// A message of another gateway ([`KvStore::tell_gateways`]), and the answer to it. May come more than once. Waits a
+    /// second or two at most. `Err`: it could not be done, in words for the log of the other side.
+    fn told(&self, from: NodeId, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
+    /// The schema lease was lost: another node has waited for its end, and may have changed the catalog since. Called
+    /// before [`KvStore::schema_lease`] answers with a new one. Quick: the catalog is read again later.
+    fn lease_lost(&self);
+    /// The keys that each of these has now; none for what does not exist.
+    fn spans(&self, _of: Vec<Target>) -> BoxFuture<'static, Result<Spans, String>> {
+        Box::pin(std::future::ready(Ok(Spans::new())))
+    }
+}
+
+/// The services of the layers below, as one node sees them.
+///
+/// The schema lease is what lets a gateway use the catalog it remembers. Three promises hold it together:
+/// nothing is committed above its end ([`TxnOptions::max_ts`]); who changes the catalog tells every other holder of a
+/// lease, or waits until that lease has ended *and* sees to it that it cannot be prolonged; and a node whose lease was
+/// ended in that way hears [`Gateway::lease_lost`] before it gets another one.
+pub trait KvStore: Send + Sync {
+    /// Begins a transaction; its snapshot is now, above everything this node has acknowledged (R25).
+    fn begin(&self, options: TxnOptions) -> Box<dyn KvTxn>;
+    /// The clock.
+    fn now(&self) -> Timestamp;
+    /// Up to which timestamp this node can answer reads of these ranges by itself, without waiting (R6): the lowest resolved
+    /// timestamp of its replicas. `None`: it does not have all of them.
+    fn readable_here(&self, ranges: &[KeyRange]) -> Option<Timestamp> {
+        let _ = ranges;
+        None
+    }
+    /// This node.
+    fn node(&self) -> NodeId;
+    /// May forms be written that are there since this cluster version (V1 of `isochrone_base::version`)?
+    fn has_version(&self, since: u32) -> bool {
+        let _ = since;
+        true
+    }
+    /// Is there a global log? Not before the upgrade to it is finished, and not in a fake.
+    fn has_log(&self) -> bool {
+        false
+    }
+    /// A window of the global log.
+    fn changes(&self, request: WindowRequest) -> BoxFuture<'_, Result<Window, Error>> {
+        let _ = request;
+        Box::pin(std::future::ready(Err(Error::Internal("this store has no log".into()))))
+    }
+    /// Until when this node may use its cached catalog; [`Timestamp::MAX`] in a cluster of one. Cheap: an atomic load.
+    fn schema_lease(&self) -> Timestamp;
+    /// The epoch of the lease, as the node's record has it; 0 in a cluster of one. A new epoch is told before its lease, and
+    /// after [`Gateway::lease_lost`].
+    fn lease_epoch(&self) -> u64 {
+        0
+    }
+    /// Writes rows outside any transaction: for tables nobody can see yet (bulk loads, index backfill of a new id).
+    /// Durable when it returns; atomic per shard only; may be repeated.
+    fn bulk_write<'a>(&'a self, rows: Vec<(Key, Value)>) -> BoxFuture<'a, Result<(), Error>>;
+    /// As [`KvStore::bulk_write`], beside other writers: a key that was written or deleted since is left as it is (R33). Needs
+    /// [`isochrone_base::version::BACKFILL`]. [`Error::SnapshotTooOld`] when such a deletion may have been collected.
+    fn backfill(&self, rows: Vec<(Key, Value)>, backfill: Backfill) -> BoxFuture<'_, Result<(), Error>>;
+    /// Removes all rows of a range that nobody can see any more (dropped tables), in bounded steps.
+    fn clear_range<'a>(&'a self, range: KeyRange) -> BoxFuture<'a, Result<(), Error>>;
+    /// Adds `n` to a counter in a transaction of its own and returns its value before: sequences, ids. Never repeats.
+    fn add_counter<'a>(&'a self, key: Key, n: u64) -> BoxFuture<'a, Result<u64, Error>>;
+    /// Cuts shards so that each key starts one. Harmless where one starts already.
+    fn split_at<'a>(&'a self, keys: Vec<Key>) -> BoxFuture<'a, Result<(), Error>>;
+    /// The shards that overlap a range, in key order.
+    fn shards<'a>(&'a self, range: KeyRange) -> BoxFuture<'a, Result<Vec<ShardInfo>, Error>>;
+    /// The records of this node's log, at most `max` (the newest), in log order.
+    fn wal<'a>(&'a self, max: usize) -> BoxFuture<'a, Result<Vec<WalRow>, Error>>;
+    /// The transactions with records or locks anywhere in the cluster, as far as its nodes answer.
+    fn transactions<'a>(&'a self) -> BoxFuture<'a, Result<Vec<TxnInfo>, Error>>;
+    /// The row locks held and waited for anywhere in the cluster, as far as its nodes answer.
+    fn locks<'a>(&'a self) -> BoxFuture<'a, Result<Vec<LockRow>, Error>>;
+    /// The replicas of all shards; every node is asked.
+    fn replicas<'a>(&'a self) -> BoxFuture<'a, Result<Vec<ReplicaInfo>, Error>>;
+    /// The nodes of the cluster.
+    fn nodes<'a>(&'a self) -> BoxFuture<'a, Result<Vec<NodeInfo>, Error>>;
+    /// The clocks of the cluster's nodes, as far as they answer.
+    fn clocks<'a>(&'a self) -> BoxFuture<'a, Result<Vec<ClockInfo>, Error>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+    /// Why this node must not serve, if so: its clock is out of bounds. An atomic load while all is well.
+    fn out_of_service(&self) -> Option<String> {
+        None
+    }
+    /// Why some shards can elect no leader, and what to do, if that is known.
+    fn stalled_shards(&self) -> Option<String> {
+        None
+    }
+    /// May this node's time be behind the others' (H8)? It ends with the next comparison of clocks: within a second, or
+    /// in [`KvStore::out_of_service`].
+    fn time_may_be_behind(&self) -> bool {
+        false
+    }
+    /// Where queries keep rows that do not fit in memory. `None`: nowhere.
+    fn temp_space(&self) -> Option<&Arc<TempSpace>> {
+        None
+    }
+    /// Where shards are, and where they shall be. `None`: this store has no nodes.
+    fn placement(&self) -> Option<&dyn crate::placement::Placement> {
+        None
+    }
+    /// Makes another replica the leader of a shard; returns when it is.
+    fn transfer_leader<'a>(&'a self, shard: ShardId, to: NodeId) -> BoxFuture<'a, Result<(), Error>>;
+    /// Delivers a message to every *other* node that holds a schema lease at some moment after this call began, and
+    /// returns their answers ([`Gateway::told`]). A node that cannot be reached has its lease waited out and revoked
+    /// first, after which it is not in the list: it reads the catalog again before it serves. `Err`: neither was
+    /// possible within `wait_max`, and some may have heard it.
+    fn tell_gateways<'a>(&'a self, message: Bytes, wait_max: Duration) -> BoxFuture<'a, Result<Told, Error>>;
+    /// Who answers `tell_gateways` of other nodes. Once, before anything is served.
+    fn set_gateway(&self, handler: Arc<dyn Gateway>);
+}
