@@ -5,22 +5,19 @@
 
 use std::cmp::Ordering;
 use std::hash::Hasher;
-use std::sync::Arc;
 
-use isochrone_kv::TempFile;
+use isochrone_kv::sort::{Runs, stable_order};
 use isochrone_types::{Datum, Error, Interrupt, compare, hash};
 use rustc_hash::FxHasher;
 
 use super::batch::{BATCH_ROWS, Batch};
 use super::eval::eval_batch;
 use super::ops::{Op, limit_values};
-use super::runs::{Merge, Run};
-use super::{BATCH_WORK, Exec, kv_error};
+use super::runs::{self, Header, Merge};
+use super::{BATCH_WORK, Exec};
 use crate::plan::expr::{Expr, Kind};
 use crate::plan::node::{Node, SortNodeKey};
 
-/// Runs that are merged at once; more take several passes.
-const MERGED_MAX: usize = 256;
 /// Twice four bytes for a row's place in the order.
 const ORDER_BYTES: usize = 8;
 
@@ -54,45 +51,13 @@ pub(super) fn hash_key<'d>(key: impl Iterator<Item = &'d Datum>) -> u64 {
     hasher.finish()
 }
 
-/// Items that are sorted, or merged, between two looks at whether the statement is to go on.
-const SORTED_AT_ONCE: usize = 1 << 13;
-
 /// The order of `n` items; equal ones keep theirs. In steps, because a sort of millions takes seconds (OP2, OP4).
 pub(super) fn sorted(
     n: usize,
     interrupt: &Interrupt,
-    mut compare: impl FnMut(u32, u32) -> Ordering,
+    compare: impl FnMut(u32, u32) -> Ordering,
 ) -> Result<Vec<u32>, Error> {
-    let mut index: Vec<u32> = (0..n as u32).collect();
-    for run in index.chunks_mut(SORTED_AT_ONCE) {
-        interrupt.check()?;
-        run.sort_by(|a, b| compare(*a, *b));
-    }
-    let (mut width, mut merged) =
-        (SORTED_AT_ONCE, Vec::with_capacity(if n > SORTED_AT_ONCE { n } else { 0 }));
-    while width < n {
-        for two in index.chunks(2 * width) {
-            let (mut left, mut right) = two.split_at(width.min(two.len()));
-            while let ([l, later @ ..], [r, rest @ ..]) = (left, right) {
-                if merged.len().is_multiple_of(SORTED_AT_ONCE) {
-                    interrupt.check()?;
-                }
-                if compare(*l, *r).is_le() {
-                    merged.push(*l);
-                    left = later;
-                } else {
-                    merged.push(*r);
-                    right = rest;
-                }
-            }
-            merged.extend_from_slice(left);
-            merged.extend_from_slice(right);
-        }
-        std::mem::swap(&mut index, &mut merged);
-        merged.clear();
-        width *= 2;
-    }
-    Ok(index)
+    stable_order(n, || interrupt.check(), compare)
 }
 
 /// Takes rows. See the module.
@@ -103,18 +68,12 @@ pub(super) struct Sorter {
     rows: Batch,
     /// For `rows`, in bytes.
     charged: usize,
-    file: Option<Arc<TempFile>>,
-    runs: Vec<Run>,
-}
-
-fn temp_file(x: &Exec<'_>) -> Result<Arc<TempFile>, Error> {
-    let space = x.store.temp_space().ok_or_else(|| Error::internal("rows spill without a place for them"))?;
-    space.create().map_err(kv_error)
+    runs: Runs<Header>,
 }
 
 impl Sorter {
     pub fn new(width: usize, keys: Vec<SortKey>, wanted: usize) -> Sorter {
-        Sorter { keys, wanted, rows: Batch::empty(width), charged: 0, file: None, runs: Vec::new() }
+        Sorter { keys, wanted, rows: Batch::empty(width), charged: 0, runs: Runs::default() }
     }
 
     /// For rows whose last column is a hash or a number.
@@ -151,51 +110,35 @@ impl Sorter {
     }
 
     fn write_run(&mut self, x: &mut Exec<'_>) -> Result<(), Error> {
-        let file = self.file.clone().map_or_else(|| temp_file(x), Ok)?;
+        let mut run = runs::start(&self.runs, x)?;
         let (order, width) = (self.order(x)?, self.rows.width());
-        let mut run = Run::new(self.file.insert(file).clone(), width);
-        run.write(&self.rows, order.into_iter().map(|at| at as usize), x)?;
+        runs::write(&mut run, &self.rows, order.into_iter().map(|at| at as usize), x)?;
         self.runs.push(run);
         self.rows = Batch::empty(width);
         x.state.release(std::mem::take(&mut self.charged));
         Ok(())
     }
 
-    /// So many of the first runs can be merged at once.
-    fn mergeable(runs: &[Run], x: &Exec<'_>) -> usize {
-        let mut bytes = 0;
-        let fits = |run: &&Run| {
-            bytes += run.block_bytes;
-            bytes <= x.work_bytes()
-        };
-        runs.iter().take_while(fits).count().clamp(2, MERGED_MAX).min(runs.len())
-    }
-
     /// No more rows come.
     pub async fn finish(mut self, x: &mut Exec<'_>) -> Result<Sorted, Error> {
         if self.runs.is_empty() {
             let source = Source::Memory { order: self.order(x)?.into_iter(), rows: self.rows };
-            return Ok(Sorted { keys: self.keys, source, charged: self.charged, put_back: None });
+            return Ok(Sorted { source, charged: self.charged, put_back: None });
         }
         self.write_run(x)?;
-        // A file goes with its last run.
-        self.file = None;
-        while Sorter::mergeable(&self.runs, x) < self.runs.len() {
-            let (file, mut rest) = (temp_file(x)?, std::mem::take(&mut self.runs));
-            while !rest.is_empty() {
-                let some = rest.drain(..Sorter::mergeable(&rest, x)).collect();
-                let (mut merge, mut run) =
-                    (Merge::open(some, &self.keys, x)?, Run::new(file.clone(), self.rows.width()));
-                while let Some(batch) = merge.next(&self.keys)? {
-                    x.pause(BATCH_WORK).await?;
-                    run.write(&batch, 0..batch.len(), x)?;
-                }
-                x.state.release(merge.charged);
-                self.runs.push(run);
+        let width = self.rows.width();
+        while let Some(group) = self.runs.next_group(x.work_bytes()) {
+            let mut run = runs::start(&self.runs, x)?;
+            let mut merge = Merge::open(group, width, &self.keys, x)?;
+            while let Some(batch) = merge.next()? {
+                x.pause(BATCH_WORK).await?;
+                runs::write(&mut run, &batch, 0..batch.len(), x)?;
             }
+            x.state.release(merge.charged);
+            self.runs.push(run);
         }
-        let merge = Merge::open(self.runs, &self.keys, x)?;
-        Ok(Sorted { keys: self.keys, charged: merge.charged, source: Source::Runs(merge), put_back: None })
+        let merge = Merge::open(self.runs.finish(), width, &self.keys, x)?;
+        Ok(Sorted { charged: merge.charged, source: Source::Runs(merge), put_back: None })
     }
 }
 
@@ -207,7 +150,6 @@ enum Source {
 
 /// Gives the rows of a [`Sorter`], and after the last one its memory back.
 pub(super) struct Sorted {
-    keys: Vec<SortKey>,
     source: Source,
     charged: usize,
     put_back: Option<Batch>,
@@ -221,7 +163,7 @@ impl Sorted {
             Source::Memory { rows, order } => {
                 Some(rows.gather(&Vec::from_iter(order.take(BATCH_ROWS)))).filter(|batch| !batch.is_empty())
             }
-            Source::Runs(merge) => merge.next(&self.keys)?,
+            Source::Runs(merge) => merge.next()?,
             Source::Ended => None,
         };
         if batch.is_none() {
@@ -297,14 +239,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sorts_in_steps_as_at_once() {
+    fn a_cancelled_statement_stops_sorting() {
         let interrupt = Interrupt::default();
-        for n in [0, 1, 7, SORTED_AT_ONCE - 1, SORTED_AT_ONCE, SORTED_AT_ONCE + 1, 5 * SORTED_AT_ONCE + 3] {
-            let key = |i: u32| i.wrapping_mul(0x9e37_79b9) >> 22;
-            let mut want: Vec<u32> = (0..n as u32).collect();
-            want.sort_by_key(|i| key(*i));
-            assert_eq!(sorted(n, &interrupt, |a, b| key(a).cmp(&key(b))).unwrap(), want, "{n} items");
-        }
         interrupt.ask();
         assert_eq!(sorted(9, &interrupt, |a, b| a.cmp(&b)).unwrap_err().sqlstate.code(), "57014");
     }

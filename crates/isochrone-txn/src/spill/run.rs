@@ -6,15 +6,13 @@
 //! A key may have several entries. The form never outlives the process.
 
 use std::cmp::Ordering;
-use std::collections::BinaryHeap;
-use std::collections::binary_heap::PeekMut;
 use std::hash::{DefaultHasher, Hasher};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_u64};
 use isochrone_base::{Bytes, Key, KeyRange, Value};
-use isochrone_kv::{Error, Extent, TempFile, damaged};
+use isochrone_kv::{Error, Extent, TempFile, damaged, sort};
 
 use crate::readset::{Known, ReadKind};
 
@@ -215,13 +213,25 @@ struct Cursor<'a> {
     blocks: Range<usize>,
     /// With the entries that are left of it.
     block: Option<(Arc<Block>, Range<usize>)>,
+    entry: Option<Entry>,
 }
 
 impl<'a> Cursor<'a> {
     fn new(run: &'a Run, range: &'a KeyRange, reverse: bool) -> Cursor<'a> {
         let before = |key: &[u8]| run.blocks.partition_point(|(last, _)| **last < *key);
         let end = if range.end.is_empty() { usize::MAX } else { before(&range.end) + 1 };
-        Cursor { run, range, reverse, blocks: before(&range.start)..end.min(run.blocks.len()), block: None }
+        Cursor {
+            run,
+            range,
+            reverse,
+            blocks: before(&range.start)..end.min(run.blocks.len()),
+            block: None,
+            entry: None,
+        }
+    }
+
+    fn key(&self) -> Option<&[u8]> {
+        self.entry.as_ref().map(|entry| &entry.key[..])
     }
 
     fn next(&mut self) -> Result<Option<Entry>, Error> {
@@ -244,32 +254,22 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// A cursor with its next entry. The one that comes first is the greatest.
-struct Head<'a>(Entry, Cursor<'a>);
+impl sort::Cursor for Cursor<'_> {
+    type Error = Error;
 
-impl Ord for Head<'_> {
-    fn cmp(&self, other: &Self) -> Ordering {
-        let order = self.0.key[..].cmp(&other.0.key[..]);
-        if self.1.reverse { order } else { order.reverse() }
+    fn advance(&mut self) -> Result<bool, Error> {
+        self.entry = self.next()?;
+        Ok(self.entry.is_some())
+    }
+
+    fn compare(&self, other: &Self) -> Ordering {
+        let order = self.key().cmp(&other.key());
+        if self.reverse { order.reverse() } else { order }
     }
 }
-
-impl PartialOrd for Head<'_> {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for Head<'_> {
-    fn eq(&self, other: &Self) -> bool {
-        self.0.key == other.0.key
-    }
-}
-
-impl Eq for Head<'_> {}
 
 /// The entries of several runs within a range, in key order or against it.
-pub(super) struct Merge<'a>(BinaryHeap<Box<Head<'a>>>);
+pub(super) struct Merge<'a>(sort::Merge<Cursor<'a>>);
 
 impl<'a> Merge<'a> {
     pub fn new(
@@ -277,20 +277,11 @@ impl<'a> Merge<'a> {
         range: &'a KeyRange,
         reverse: bool,
     ) -> Result<Merge<'a>, Error> {
-        let mut heads = BinaryHeap::new();
-        for run in runs {
-            let mut cursor = Cursor::new(run, range, reverse);
-            heads.extend(cursor.next()?.map(|entry| Box::new(Head(entry, cursor))));
-        }
-        Ok(Merge(heads))
+        sort::Merge::new(runs.into_iter().map(|run| Cursor::new(run, range, reverse)).collect()).map(Merge)
     }
 
     pub fn next(&mut self) -> Result<Option<Entry>, Error> {
-        let Some(mut head) = self.0.peek_mut() else { return Ok(None) };
-        Ok(Some(match head.1.next()? {
-            Some(next) => std::mem::replace(&mut head.0, next),
-            None => PeekMut::pop(head).0,
-        }))
+        Ok(self.0.pop(|cursor| cursor.entry.take())?.flatten())
     }
 
     /// All entries of the next key as one: the last write up to this number, else one that is [`UNDONE`].
@@ -304,7 +295,7 @@ impl<'a> Merge<'a> {
             Some((binds, binds || known.kind == ReadKind::Point, std::cmp::Reverse(known.seen)))
         };
         let mut best = rank(&out);
-        while self.0.peek().is_some_and(|head| head.0.key == out.key)
+        while self.0.peek().and_then(Cursor::key) == Some(&out.key[..])
             && let Some(other) = self.next()?
         {
             if rank(&other) > best {

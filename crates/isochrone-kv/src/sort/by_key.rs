@@ -8,17 +8,15 @@
 //!
 //! Failure: [`Error::OutOfMemory`], and [`Error::TempFile`] if a run cannot be read. Rows are lost then.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
-use std::collections::binary_heap::PeekMut;
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use isochrone_base::codec::{Reader, put_bytes};
 use isochrone_base::memory::{Account, Budget};
 use isochrone_base::{Bytes, Key, Value};
 
-use crate::Error;
-use crate::temp::{Extent, TempFile, TempSpace, damaged};
+use super::{Cursor, Merge, Run, Runs};
+use crate::{Error, TempSpace, damaged};
 
 const RUN_BYTES: usize = 8 << 20;
 const MERGE_BYTES: usize = 32 << 20;
@@ -34,51 +32,21 @@ fn row_bytes((key, value): &Row) -> usize {
     2 * size_of::<Row>() + key.len() + value.len()
 }
 
-/// See the module.
+/// Sorts keys with their values, through a temporary file if they do not fit in memory.
 pub struct Sorter {
     space: Option<Arc<TempSpace>>,
     rows: Vec<Row>,
-    runs: Vec<Run>,
-    /// Of `memory`, what is set aside for merging the runs.
-    merge_bytes: usize,
+    runs: Runs,
+    /// Charged for `rows`, and for merging `runs`.
     memory: Account,
     is_full: bool,
-}
-
-struct Run {
-    file: Arc<TempFile>,
-    blocks: std::vec::IntoIter<Extent>,
-    block: Reader,
-}
-
-impl Run {
-    fn write(file: Arc<TempFile>, rows: &[Row]) -> Result<Run, Error> {
-        let (mut blocks, mut block) = (Vec::new(), Vec::new());
-        for (at, (key, value)) in rows.iter().enumerate() {
-            put_bytes(&mut block, key);
-            put_bytes(&mut block, value);
-            if block.len() >= BLOCK_BYTES || at + 1 == rows.len() {
-                blocks.push(file.append(&block)?);
-                block.clear();
-            }
-        }
-        Ok(Run { file, blocks: blocks.into_iter(), block: Reader::new(Bytes::new()) })
-    }
-
-    fn next(&mut self) -> Result<Option<Row>, Error> {
-        if self.block.remaining() == 0 {
-            let Some(extent) = self.blocks.next() else { return Ok(None) };
-            self.block = Reader::new(self.file.read(extent)?);
-        }
-        Ok(Some((self.block.key().map_err(damaged)?, self.block.bytes().map_err(damaged)?)))
-    }
 }
 
 impl Sorter {
     /// Without temporary space it is full after one run.
     pub fn new(space: Option<&Arc<TempSpace>>, memory: &Arc<Budget>) -> Sorter {
         let (space, memory) = (space.cloned(), memory.account());
-        Sorter { space, rows: Vec::new(), runs: Vec::new(), merge_bytes: 0, memory, is_full: false }
+        Sorter { space, rows: Vec::new(), runs: Runs::default(), memory, is_full: false }
     }
 
     fn bound(&self, bytes: usize) -> usize {
@@ -93,10 +61,10 @@ impl Sorter {
         let row = (key, value);
         self.memory.grow(row_bytes(&row)).map_err(Error::OutOfMemory)?;
         self.rows.push(row);
-        if !self.is_full && self.memory.held() - self.merge_bytes >= self.bound(RUN_BYTES) {
+        if !self.is_full && self.memory.held() - self.runs.merge_bytes() >= self.bound(RUN_BYTES) {
             self.is_full = self.write_run().is_none();
             if !self.is_full {
-                self.memory.set(self.merge_bytes).map_err(Error::OutOfMemory)?;
+                self.memory.set(self.runs.merge_bytes()).map_err(Error::OutOfMemory)?;
             }
         }
         Ok(())
@@ -105,17 +73,24 @@ impl Sorter {
     /// `None`: the rows stay in memory. There is no room for them, or they came in order and need not wait.
     fn write_run(&mut self) -> Option<()> {
         let space = self.space.as_ref().filter(|space| !space.is_quarter_full())?;
-        let merge_bytes = self.merge_bytes + BLOCK_BYTES + self.rows.iter().map(row_bytes).max()?;
-        if merge_bytes > self.bound(MERGE_BYTES)
+        let block_bytes = BLOCK_BYTES + self.rows.iter().map(row_bytes).max()?;
+        if self.runs.merge_bytes() + block_bytes > self.bound(MERGE_BYTES)
             || self.runs.is_empty() && self.rows.is_sorted_by_key(|row| &row.0)
         {
             return None;
         }
         self.rows.sort_by(|a, b| a.0.cmp(&b.0));
-        let file = self.runs.first().map(|run| run.file.clone()).or_else(|| space.create().ok())?;
-        self.runs.push(Run::write(file, &self.rows).ok()?);
+        let (mut run, mut block) = (self.runs.start(space).ok()?, Vec::new());
+        for (at, (key, value)) in self.rows.iter().enumerate() {
+            put_bytes(&mut block, key);
+            put_bytes(&mut block, value);
+            if block.len() >= BLOCK_BYTES || at + 1 == self.rows.len() {
+                run.append(&block, (), block_bytes).ok()?;
+                block.clear();
+            }
+        }
+        self.runs.push(run);
         self.rows.clear();
-        self.merge_bytes = merge_bytes;
         Some(())
     }
 
@@ -132,39 +107,52 @@ impl Sorter {
         let empty = Sorter::new(self.space.as_ref(), self.memory.budget());
         let Sorter { mut rows, runs, memory, .. } = std::mem::replace(self, empty);
         rows.sort_by(|a, b| a.0.cmp(&b.0));
-        let (mut sources, mut heads) = (Sources { runs, rows: rows.into_iter(), memory }, BinaryHeap::new());
-        for source in 0..=sources.runs.len() {
-            heads.extend(sources.next(source)?);
-        }
-        Ok(Sorted { sources, heads })
+        let runs = runs.finish().into_iter().map(|run| Source::Run(run, Reader::new(Bytes::new())));
+        let sources = runs.chain([Source::Memory(rows.into_iter(), memory)]);
+        Merge::new(sources.map(|source| RowCursor { source, row: Row::default() }).collect()).map(Sorted)
     }
 }
 
-/// The next row of a source, with the source's number.
-type Head = Reverse<(Key, usize, Value)>;
-
-/// The runs, and last the rows in memory.
-struct Sources {
-    runs: Vec<Run>,
-    rows: std::vec::IntoIter<Row>,
-    memory: Account,
+enum Source {
+    /// A run, and the rest of its current block.
+    Run(Run, Reader),
+    /// The rows that were not written, and the account of the whole sort.
+    Memory(std::vec::IntoIter<Row>, Account),
 }
 
-impl Sources {
-    fn next(&mut self, source: usize) -> Result<Option<Head>, Error> {
-        let row = match self.runs.get_mut(source) {
-            Some(run) => run.next()?,
-            None => self.rows.next().inspect(|row| self.memory.shrink(row_bytes(row))),
+struct RowCursor {
+    source: Source,
+    row: Row,
+}
+
+impl Cursor for RowCursor {
+    type Error = Error;
+
+    fn advance(&mut self) -> Result<bool, Error> {
+        self.row = match &mut self.source {
+            Source::Run(run, block) => {
+                if block.remaining() == 0 {
+                    let Some((bytes, ())) = run.next_block()? else { return Ok(false) };
+                    *block = Reader::new(bytes);
+                }
+                (block.key().map_err(damaged)?, block.bytes().map_err(damaged)?)
+            }
+            Source::Memory(rows, memory) => {
+                let Some(row) = rows.next() else { return Ok(false) };
+                memory.shrink(row_bytes(&row));
+                row
+            }
         };
-        Ok(row.map(|(key, value)| Reverse((key, source, value))))
+        Ok(true)
+    }
+
+    fn compare(&self, other: &RowCursor) -> Ordering {
+        self.row.0.cmp(&other.row.0)
     }
 }
 
 /// The rows of a [`Sorter`] in key order.
-pub struct Sorted {
-    sources: Sources,
-    heads: BinaryHeap<Head>,
-}
+pub struct Sorted(Merge<RowCursor>);
 
 impl Sorted {
     /// The next rows: at least one, and about 2 MiB at most.
@@ -174,13 +162,8 @@ impl Sorted {
     pub fn next_batch(&mut self) -> Result<Option<Vec<(Key, Value)>>, Error> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while bytes < BATCH_BYTES
-            && let Some(mut head) = self.heads.peek_mut()
+            && let Some(row) = self.0.pop(|cursor| std::mem::take(&mut cursor.row))?
         {
-            let Reverse((key, _, value)) = match self.sources.next(head.0.1)? {
-                Some(next) => std::mem::replace(&mut *head, next),
-                None => PeekMut::pop(head),
-            };
-            let row = (key, value);
             bytes += row_bytes(&row);
             batch.push(row);
         }
