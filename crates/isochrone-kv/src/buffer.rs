@@ -8,7 +8,7 @@
 //!   WB4  Writes are numbered from 1, and a mark is the number of the last one before it. Hiding changes no entry.
 //!
 //! Failure: a put of an oversized key or value changes nothing and says so. How much a transaction may hold in all is up to
-//! whoever owns the buffer ([`WriteBuffer::held`]).
+//! whoever owns the buffer ([`WriteBuffer::memory_bytes`]).
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -67,8 +67,8 @@ impl WriteBuffer {
         self.writes.len()
     }
 
-    /// Bytes that it takes in memory, about.
-    pub fn held(&self) -> usize {
+    /// Its approximate memory usage.
+    pub fn memory_bytes(&self) -> usize {
         self.bytes + self.undo_bytes + (self.writes.len() + self.undo.len()) * WRITE_BYTES
     }
 

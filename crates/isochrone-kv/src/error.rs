@@ -48,7 +48,7 @@ pub enum Error {
     /// 42704: it names a node or a shard that does not exist.
     #[error("{0}")]
     NoSuch(String),
-    /// XX000: we broke a promise.
+    /// XX000: an invariant is violated.
     #[error("internal error: {0}")]
     Internal(String),
 }

@@ -73,7 +73,7 @@ impl PartialOrd for MapKey {
     }
 }
 
-/// See the module. The methods do what those of [`BTreeMap`] do.
+/// An ordered map from keys to values. The methods do what those of [`BTreeMap`] do.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyMap<V>(BTreeMap<MapKey, V>);
 

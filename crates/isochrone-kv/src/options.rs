@@ -32,7 +32,7 @@ pub enum Snapshot {
     Settled,
 }
 
-/// How long external consistency made a transaction wait for the clock (R24). Shared with who wants to show it.
+/// How long external consistency made a transaction wait for the clock (R24). Clones share the counts.
 #[derive(Clone, Debug, Default)]
 pub struct ClockWaits(Arc<WaitedUs>);
 
@@ -64,7 +64,7 @@ impl ClockWaits {
     }
 }
 
-/// Told when a transaction is certainly committed, and at which timestamp; its answer may still wait for the clock (R23, R24).
+/// Set when a transaction is certainly committed, and at which timestamp; its answer may still wait for the clock (R23, R24).
 pub type Committed = Arc<OnceLock<Timestamp>>;
 
 /// Longest wait of a SQL statement for one lock where `lock_timeout` says nothing. Deadlocks end before; what is left waits
@@ -86,7 +86,7 @@ pub struct TxnOptions {
     pub snapshot: Snapshot,
     /// R24: strictly serializable among the transactions that ask for it. Without effect on [`Snapshot::At`].
     pub external: Option<ClockWaits>,
-    /// Of a transaction that writes.
+    /// Receives the commit timestamp, if the transaction writes.
     pub committed: Committed,
     /// Where others see how much memory the transaction holds.
     pub memory: Option<Arc<AtomicUsize>>,

@@ -18,7 +18,7 @@ pub struct Compared {
     pub agrees: Option<bool>,
 }
 
-/// See the module. What changes something needs cluster version 2.
+/// Inspects and configures where replicas are placed. Changes need cluster version 2.
 pub trait Placement: Send + Sync {
     /// What operators have set.
     fn settings(&self) -> BoxFuture<'_, Result<Settings, Error>>;

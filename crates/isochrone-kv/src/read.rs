@@ -37,7 +37,7 @@ pub struct Offer {
 /// Who reads, and when.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReadAs {
-    /// The reading transaction: its own locks, prepares and cache entries do not stand in its way.
+    /// The reading transaction: its own locks, prepares and cache entries do not block it.
     pub txn: TxnId,
     /// The timestamp of the snapshot.
     pub ts: Timestamp,

@@ -80,7 +80,7 @@ pub struct LockRow {
     pub txn: TxnId,
     /// The node that coordinates the transaction.
     pub gateway: NodeId,
-    /// Held, or wished for.
+    /// The mode that is held or requested.
     pub mode: LockMode,
     /// Since when it is waited for; `None`: it is held.
     pub waiting_since: Option<Timestamp>,

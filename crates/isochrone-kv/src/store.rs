@@ -24,7 +24,7 @@ pub struct Backfill {
 /// What every gateway that was told answered.
 pub type Told = Vec<(NodeId, Result<Bytes, String>)>;
 
-/// The query layer of a node, as the others' reach it.
+/// The query layer of a node, as other nodes call it.
 pub trait Gateway: Send + Sync {
     /// A message of another gateway ([`KvStore::tell_gateways`]), and the answer to it. May come more than once. Waits a
     /// second or two at most. `Err`: it could not be done, in words for the log of the other side.
@@ -41,7 +41,7 @@ pub trait Gateway: Send + Sync {
 /// The services of the layers below, as one node sees them.
 ///
 /// The schema lease is what lets a gateway use the catalog it remembers. Three promises hold it together:
-/// nothing is committed above its end ([`TxnOptions::max_ts`]); who changes the catalog tells every other holder of a
+/// nothing is committed above its end ([`TxnOptions::max_ts`]); a node that changes the catalog tells every other holder of a
 /// lease, or waits until that lease has ended *and* sees to it that it cannot be prolonged; and a node whose lease was
 /// ended in that way hears [`Gateway::lease_lost`] before it gets another one.
 pub trait KvStore: Send + Sync {
@@ -57,7 +57,7 @@ pub trait KvStore: Send + Sync {
     }
     /// This node.
     fn node(&self) -> NodeId;
-    /// May forms be written that are there since this cluster version (V1 of `isochrone_base::version`)?
+    /// May the formats be written that this cluster version introduced (V1 of `isochrone_base::version`)?
     fn has_version(&self, since: u32) -> bool {
         let _ = since;
         true
@@ -134,6 +134,6 @@ pub trait KvStore: Send + Sync {
     /// first, after which it is not in the list: it reads the catalog again before it serves. `Err`: neither was
     /// possible within `wait_max`, and some may have heard it.
     fn tell_gateways<'a>(&'a self, message: Bytes, wait_max: Duration) -> BoxFuture<'a, Result<Told, Error>>;
-    /// Who answers `tell_gateways` of other nodes. Once, before anything is served.
+    /// Sets the handler for `tell_gateways` of other nodes. Call it once, before anything is served.
     fn set_gateway(&self, handler: Arc<dyn Gateway>);
 }

@@ -111,7 +111,7 @@ pub struct Extent {
     pub checksum: u32,
 }
 
-/// See the module.
+/// An unnamed, append-only file whose contents are checksummed.
 pub struct TempFile {
     file: Arc<dyn DiskFile>,
     space: Arc<TempSpace>,

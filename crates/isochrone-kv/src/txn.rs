@@ -35,7 +35,7 @@ pub trait KvTxn: Send {
     fn set_max_ts(&mut self, max_ts: Timestamp);
     /// The value of a key.
     fn get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>>;
-    /// The same, but nobody is waited for: neither who holds the lock, nor who has prepared a write of the row. Then it
+    /// The same, but it waits neither for the lock nor for a prepared write of the row. Then it
     /// is [`Error::LockTimeout`], and nothing happened. A row that is not there (any more) is not kept locked.
     fn try_get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>>;
     /// As [`KvTxn::get`] without a lock, and not validated at any level: what SKIP LOCKED looks at before it locks.
@@ -68,7 +68,7 @@ pub trait KvTxn: Send {
     fn announce_locks(&mut self, _keys: Vec<Key>, _lock: Lock) {}
     /// Takes a row's lock without reading the row. It orders who waits for whom; nothing is validated for it.
     fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>>;
-    /// Puts a range into V at every level: the writes commit only if nobody else has written there (deletions of absent keys
+    /// Has COMMIT validate a range at every isolation level: the writes commit only if nobody else has written there (deletions of absent keys
     /// count) above the present [`KvTxn::read_ts`]. Savepoints do not undo it.
     fn pin(&mut self, range: KeyRange) -> Result<(), Error>;
     /// Where the uncertainty window of the snapshot ends (R5): nothing above it was acknowledged before the snapshot was
@@ -111,6 +111,6 @@ pub trait KvTxn: Send {
     /// Commits: durable at a quorum when it returns. The commit goes on in the background if the future is dropped.
     /// A transaction without writes and locks returns at once (R8).
     fn commit(self: Box<Self>) -> BoxFuture<'static, Result<Timestamp, Error>>;
-    /// Gives up: nothing was sent, locks go.
+    /// Discards the writes and releases the locks.
     fn rollback(self: Box<Self>);
 }

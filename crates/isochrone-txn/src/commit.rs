@@ -14,7 +14,7 @@
 //!   CM2  The pieces of an attempt never change once the first of them left; neither does anything else in them. When
 //!        shards were split meanwhile, the attempt gives up.
 //!   CM3  `resolve` is sent only with what the anchor answered.
-//!   CM4  ABORT is said after: a final refusal, the anchor's `aborted`, or a failure before CM1's prepares. Nothing else.
+//!   CM4  ABORT is reported only after: a final refusal, the anchor's `aborted`, or a failure before CM1's prepares.
 //!   CM5  The clock has been told of c before anybody hears of c or gets a lock (R25).
 //!   CM6  An attempt in one piece that was refused only because it was pushed (R13) is followed by a new one (R22) with the same
 //!        writes, which validates everything anew; at most [`PUSHED_MAX`] times.
@@ -61,7 +61,7 @@ const OUT_OF_RANGE: &str = "the piece is not wholly in one shard any more";
 const PUSHED_MAX: u32 = 3;
 /// Locks that one message gives back.
 const UNLOCKS_MAX: usize = 4_096;
-/// Bytes of keys and values that one transaction may write where large ones cannot be staged: they stand in memory, and in the
+/// Bytes of keys and values that one transaction may write where large ones cannot be staged: they are kept in memory, and in the
 /// logs in few entries.
 const UNSTAGED_BYTES_MAX: usize = 64 << 20;
 /// Resolves and validations under way at once for one transaction.
@@ -607,7 +607,7 @@ impl Finish {
         Finish { coordinator, ids, written, locks, parallel: PARALLEL_MAX, _heartbeat: None, _permit: None }
     }
 
-    /// For large transactions: a few pieces at a time, so that small commits beside them find their turn.
+    /// For large transactions: a few pieces at a time, so that small commits beside them are not starved.
     pub(crate) fn slowly(self, heartbeat: Option<Heartbeat>) -> Finish {
         let parallel = self.coordinator.config.staging.resolves();
         Finish { parallel, _heartbeat: heartbeat, ..self }

@@ -1,6 +1,6 @@
 //! One node's coordinator: what its transactions share, and how requests reach shards.
 //!
-//! Every request of the shard's face may be repeated (each is idempotent), so a lost answer is met by asking again,
+//! Every request to a shard may be repeated (each is idempotent), so a lost answer is met by asking again,
 //! a bounded number of times and for a bounded time. What is left when that ends is told apart here once:
 //! *nothing was done* is only what a shard says of itself ([`api::Error::NotServed`], [`api::Error::NotLeader`]); silence is *unknown*.
 
@@ -29,7 +29,7 @@ const VALIDATIONS_MAX: usize = 64;
 /// is for a clock that was set back meanwhile.
 pub const CLOCK_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Who waits for a clock looks at it at least this often: it may have been set.
-const CLOCK_LOOK_EVERY: Duration = Duration::from_millis(100);
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// On its way into the logs a staged piece is there several times. So much of the memory that transactions may hold is under
 /// way at once, one part in so many; other pieces wait.
@@ -48,7 +48,7 @@ impl Staging {
     }
 }
 
-/// See the module.
+/// The state that all transactions of one node share.
 pub struct Coordinator {
     pub(crate) client: Arc<dyn ShardClient>,
     pub(crate) clock: Arc<Hlc>,
@@ -168,7 +168,7 @@ impl Coordinator {
         }
         let began_ns = self.clock.monotonic_ns();
         loop {
-            self.timer.sleep(Duration::from_micros(behind).min(CLOCK_LOOK_EVERY)).await;
+            self.timer.sleep(Duration::from_micros(behind).min(CLOCK_POLL_INTERVAL)).await;
             behind = behind_us(&self.clock);
             let waited = Duration::from_nanos(self.clock.monotonic_ns().saturating_sub(began_ns));
             if behind == 0 {

@@ -1,4 +1,4 @@
-//! What keeps a commit that takes long from being taken for abandoned (R26): its coordinator is heard from.
+//! Heartbeats of the coordinator, which keep recovery from treating a long commit as abandoned (R26).
 
 use std::pin::Pin;
 use std::sync::Arc;

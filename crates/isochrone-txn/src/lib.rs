@@ -6,7 +6,7 @@
 //!     spill       the writes of a large transaction, in temporary files
 //!     commit      COMMIT: pieces, prepares, decision, what the client hears
 //!     stage       COMMIT of large transactions, whose writes go ahead of it
-//!     heartbeat   a coordinator that is at work is heard from
+//!     heartbeat   keeps recovery away from a commit in progress
 //!     recovery    R18, for transactions whose coordinator is silent
 //!     coordinator what they share; requests to shards, repeated within bounds
 //!     retry       pauses, and transactions repeated by the server

@@ -33,14 +33,14 @@ const BACKOFF_MAX: usize = 1_024;
 
 #[derive(Default)]
 struct Window {
-    held: Option<(KeyRange, Timestamp, Page)>,
+    cached: Option<(KeyRange, Timestamp, Page)>,
     hits: usize,
     /// Reads to leave out before the next scan, and how many it was the last time.
     wait: usize,
     backoff: usize,
 }
 
-/// See the module.
+/// Pages that were read ahead to answer later point reads.
 #[derive(Default)]
 pub(crate) struct ReadAhead {
     misses: usize,
@@ -51,7 +51,8 @@ impl ReadAhead {
     /// What a read of the key at `ts` answers, if that is known. The version is at most as new as it says.
     pub fn get(&mut self, key: &[u8], ts: Timestamp) -> Option<Option<Seen>> {
         let window = self.windows.get_mut(key.get(..INDEX_PREFIX_BYTES)?)?;
-        let (_, _, page) = window.held.as_ref().filter(|(range, at, _)| *at == ts && range.contains(key))?;
+        let (_, _, page) =
+            window.cached.as_ref().filter(|(range, at, _)| *at == ts && range.contains(key))?;
         window.hits += 1;
         let found = page.rows.binary_search_by(|(k, _)| k[..].cmp(key)).ok();
         Some(found.map(|i| Seen { value: page.rows[i].1.clone(), ts: page.newest }))
@@ -61,7 +62,7 @@ impl ReadAhead {
     pub fn scan(&mut self, range: &KeyRange, ts: Timestamp, rows_max: usize, spared: bool) -> Option<Page> {
         let window = self.windows.get_mut(range.start.get(..INDEX_PREFIX_BYTES)?)?;
         let (_, _, page) =
-            window.held.as_ref().filter(|(held, at, _)| *at == ts && held.contains_range(range))?;
+            window.cached.as_ref().filter(|(cached, at, _)| *at == ts && cached.contains_range(range))?;
         let rows = &page.rows[page.rows.partition_point(|(key, _)| **key < *range.start)..];
         let count = rows.iter().take(rows_max + 1).take_while(|(key, _)| range.contains(key)).count();
         (count <= rows_max).then(|| {
@@ -94,7 +95,7 @@ impl ReadAhead {
     pub fn fill(&mut self, range: &KeyRange, ts: Timestamp, page: Page) {
         let small = page.rows.last().is_none_or(|(_, value)| value.len() <= PAGE_BYTES_MAX);
         if let Some(window) = self.windows.get_mut(&range.start[..INDEX_PREFIX_BYTES]) {
-            window.held = small.then(|| (covered(range, page.rest.as_ref(), false), ts, page));
+            window.cached = small.then(|| (covered(range, page.rest.as_ref(), false), ts, page));
         }
     }
 }

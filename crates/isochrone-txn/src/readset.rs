@@ -64,7 +64,7 @@ struct Span {
     seen: Timestamp,
 }
 
-/// See the module.
+/// The keys and ranges that a transaction has read, and at which timestamps.
 #[derive(Debug)]
 pub(crate) struct ReadSet {
     points: KeyMap<Point>,
@@ -129,8 +129,8 @@ impl ReadSet {
         self.joins
     }
 
-    /// Bytes that it takes in memory, about.
-    pub fn held(&self) -> usize {
+    /// Its approximate memory usage.
+    pub fn memory_bytes(&self) -> usize {
         self.bytes + self.pin_bytes + self.cut_bytes
     }
 
@@ -569,7 +569,7 @@ mod tests {
     fn pins_survive_joining() {
         let (mut set, key) = (ReadSet::with_bound(1_000), |n: u64| format!("one index {n:03}").into_bytes());
         (0..200).for_each(|n| set.pin(KeyRange::point(&key(n)), ts(n)));
-        assert!(set.held() <= 1_000);
+        assert!(set.memory_bytes() <= 1_000);
         assert!((0..200).all(|n| set.pinned().any(|s| s.range.contains(&key(n)) && s.seen <= ts(n))));
     }
 

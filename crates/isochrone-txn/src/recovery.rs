@@ -7,7 +7,7 @@
 //!        │    └─ committed: back to 1   what it answers is the outcome
 //!        └─ alive: its coordinator is at work (R26), and the flight ends
 //!
-//! A staged transaction that nobody is heard of is aborted without probes: nobody but its coordinator commits it (R30).
+//! A staged transaction without a heartbeat is aborted without probes: nobody but its coordinator commits it (R30).
 //!
 //! Suspicion may be wrong: a probe blocks what has not been prepared yet, which costs its transaction an abort, never
 //! safety. Recovery never validates, so a pushed at-candidate transaction ends in an abort unless its coordinator is faster.

@@ -1,4 +1,4 @@
-//! Doing it again: pauses between attempts, and whole transactions repeated by the server.
+//! Retries: pauses between attempts, and whole transactions repeated by the server.
 //!
 //! A transaction is repeated only after an error that says it is certainly aborted (R22: [`Error::Serialization`],
 //! [`Error::Deadlock`]). After [`Error::Unknown`] a second attempt could do the work twice, so there is none.

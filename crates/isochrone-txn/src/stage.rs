@@ -37,11 +37,11 @@ use crate::spill::STEP_ENTRIES;
 
 /// Time to stage a transaction, beside the deadline that every piece has: so much for each piece's worth of bytes and of rows.
 /// Far more than a busy node needs; a slower transaction is refused.
-const TIME_A_PIECE: Duration = Duration::from_millis(500);
+const TIME_PER_PIECE: Duration = Duration::from_millis(500);
 /// Pieces that get their timestamps at a time: all must have them before the schema lease ends.
 const FIXES_MAX: usize = 512;
 /// For so many bytes a piece may take once more the time in which an answer is due: it is logged in steps (R31).
-const BYTES_A_WAIT: usize = 4 << 20;
+const BYTES_PER_WAIT: usize = 4 << 20;
 
 /// A piece that is staged, or may be.
 struct Sent {
@@ -136,7 +136,7 @@ async fn send(coordinator: &Coordinator, piece: Piece) -> Result<(usize, End), E
     let room = coordinator.room_to_stage(bytes).await;
     let ask = || coordinator.answer(|| client.prepare(piece.clone()), || moved(coordinator, &piece));
     let mut answer = ask().await;
-    for _ in 0..bytes / BYTES_A_WAIT {
+    for _ in 0..bytes / BYTES_PER_WAIT {
         if matches!(answer, Err(api::Error::Ambiguous(_))) {
             answer = ask().await;
         }
@@ -180,7 +180,7 @@ pub(crate) async fn stage(
 ) -> Result<Staged, Error> {
     let staging = &coordinator.config.staging;
     let pieces = bytes / staging.piece_bytes.max(1) + rows / staging.piece_rows;
-    let time = coordinator.config.deadline + TIME_A_PIECE * u32::try_from(pieces).unwrap_or(u32::MAX);
+    let time = coordinator.config.deadline + TIME_PER_PIECE * u32::try_from(pieces).unwrap_or(u32::MAX);
     let now = coordinator.clock.now();
     let deadline = now.plus_micros(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
     let mut staged =

@@ -1,4 +1,4 @@
-//! The face to the query layer, as one node has it: [`Store`].
+//! The store that a node offers to the query layer: [`Store`].
 //!
 //! Transactions, bulk writes and counters are made here, on the coordinator; what needs the node's shards and log
 //! themselves is asked of [`NodeServices`], which the server implements.
@@ -81,7 +81,7 @@ pub trait NodeServices: Send + Sync {
     fn set_gateway(&self, handler: Arc<dyn Gateway>);
 }
 
-/// See the module.
+/// Implements [`KvStore`] on the shards of the cluster.
 pub struct Store {
     coordinator: Arc<Coordinator>,
     services: Arc<dyn NodeServices>,

@@ -55,7 +55,7 @@ use isochrone_kv::{
 use isochrone_shard::api::{self, BoxFuture, LockMode, ReadAs, Seen};
 
 use crate::commit::{stage_if_large, unlock};
-use crate::contention::Turns;
+use crate::contention::Permits;
 use crate::coordinator::{Coordinator, not_committed};
 use crate::lock_ahead::LockAhead;
 use crate::prefetch::Prefetch;
@@ -76,7 +76,7 @@ const MOVES_MAX: u32 = 100;
 /// X8: more than clocks within their bounds differ by.
 const LEAP_MAX_US: u64 = 1_000_000;
 
-/// See the module.
+/// An open transaction: its snapshot, reads, writes and locks.
 pub(crate) struct Txn {
     pub(crate) coordinator: Arc<Coordinator>,
     pub(crate) id: TxnId,
@@ -109,7 +109,7 @@ pub(crate) struct Txn {
     /// Bytes of keys and values in them.
     pub(crate) staged_bytes: usize,
     /// Of a block that may have to queue.
-    pub(crate) turns: Option<Turns>,
+    pub(crate) permits: Option<Permits>,
     /// X7.
     memory: Account,
 }
@@ -172,7 +172,7 @@ impl Txn {
             options.interactive && options.isolation == Isolation::Serializable && !options.read_only;
         Txn {
             id,
-            turns: queues.then(|| Turns::new(coordinator.clone(), id)),
+            permits: queues.then(|| Permits::new(coordinator.clone(), id)),
             memory: match &options.memory {
                 Some(gauge) => coordinator.config.memory.account_in(gauge),
                 None => coordinator.config.memory.account(),
@@ -331,8 +331,8 @@ impl Txn {
         if !harmless && self.failed.is_none() {
             self.read_conflicted = matches!(error, Error::Serialization(_) | Error::Deadlock);
             self.failed = Some(error.clone());
-            if let Some(turns) = &mut self.turns {
-                turns.ended(Some(&error));
+            if let Some(permits) = &mut self.permits {
+                permits.ended(Some(&error));
             }
         }
         error
@@ -340,8 +340,10 @@ impl Txn {
 
     /// X7.
     fn count(&mut self) -> Result<(), Error> {
-        let now =
-            self.buffer.held() + self.spilled.held() + self.reads.held() + self.locks.len() * LOCK_BYTES;
+        let now = self.buffer.memory_bytes()
+            + self.spilled.memory_bytes()
+            + self.reads.memory_bytes()
+            + self.locks.len() * LOCK_BYTES;
         let held = self.memory.held();
         if now <= held {
             self.memory.shrink(held - now);
@@ -548,7 +550,7 @@ impl KvTxn for Txn {
     }
 
     fn hold_snapshot(&mut self) {
-        self.turns = None;
+        self.permits = None;
     }
 
     fn set_max_ts(&mut self, max_ts: Timestamp) {
@@ -559,7 +561,7 @@ impl KvTxn for Txn {
         Box::pin(async move {
             self.start().await?;
             self.count()?;
-            self.wait_for_turn(key, lock == Lock::None).await;
+            self.wait_for_permit(key, lock == Lock::None).await;
             let wait_max = self.options.lock_wait_max;
             self.get_at(key, lock.mode(), wait_max).await.map_err(|e| self.fail(e))
         })
@@ -587,7 +589,7 @@ impl KvTxn for Txn {
     ) -> BoxFuture<'a, Result<Page, Error>> {
         Box::pin(async move {
             self.start().await?;
-            self.wait_for_turn(&range.start, false).await;
+            self.wait_for_permit(&range.start, false).await;
             self.scan_at(range, options, true).await.map_err(|e| self.fail(e))
         })
     }
@@ -653,7 +655,7 @@ impl KvTxn for Txn {
             return Err(Error::ReadOnly);
         }
         let config = &self.coordinator.config;
-        if self.buffer.held() > config.staging.spill_bytes.min(config.memory.share() / 8) {
+        if self.buffer.memory_bytes() > config.staging.spill_bytes.min(config.memory.share() / 8) {
             self.spill()?;
         }
         self.buffer.put(key, value)?;
@@ -707,8 +709,8 @@ impl KvTxn for Txn {
     }
 
     fn commit(mut self: Box<Self>) -> BoxFuture<'static, Result<Timestamp, Error>> {
-        if let Some(turns) = self.turns.take() {
-            return turns.commit(self);
+        if let Some(permits) = self.permits.take() {
+            return permits.commit(self);
         }
         self.fold_abandoned();
         if let Some(error) = self.failure() {

@@ -1,10 +1,10 @@
-//! A store in memory with the face of the real one, for tests of the layers above: [`FakeStore`].
+//! A store in memory with the interface of the real one, for tests of the layers above: [`FakeStore`].
 //!
 //! One map of versions under one mutex. Transactions read at a snapshot, buffer their writes, and are validated at
 //! commit: written keys that were read (first committer wins) at every level, locked rows, and everything read at
 //! SERIALIZABLE. Locks wait for each other; a cycle answers [`Error::Deadlock`].
 //!
-//! [`FakeStore::cluster`] gives the faces of several nodes on one such store: rows and locks are common, each node has
+//! [`FakeStore::cluster`] gives several nodes on one such store: rows and locks are shared, each node has
 //! its schema lease, prolonged whenever it is asked for, and hears what others tell. [`FakeStore::set_reachable`] cuts
 //! a node off from the others (not from the rows), [`FakeStore::fail_tells`] makes its messages fail.
 //!
@@ -33,12 +33,12 @@ use crate::{Error, Gateway, TempSpace};
 
 /// How long a schema lease in a cluster of fakes is from the moment it was last asked for.
 pub const LEASE: Duration = Duration::from_secs(3);
-/// Others get that many turns while a message between fakes is under way, and as many while its answer is.
-const TRAVEL_TURNS: usize = 3;
+/// How often a task yields to simulate the delay of a message, or of its answer.
+const MESSAGE_DELAY_YIELDS: usize = 3;
 /// Between two looks at the clock while a lease is waited out.
 const LEASE_POLL: Duration = Duration::from_millis(100);
 
-/// See the module. Cloning shares it.
+/// One node's handle on an in-memory store. Cloning shares it.
 #[derive(Clone)]
 pub struct FakeStore {
     shared: Arc<Shared>,
@@ -69,7 +69,7 @@ struct Member {
     gateway: Option<Arc<dyn Gateway>>,
     lease: Timestamp,
     cut_off: bool,
-    time_in_doubt: bool,
+    time_may_be_behind: bool,
     /// Its lease was waited out by another node.
     revoked: bool,
     epoch: u64,
@@ -125,7 +125,7 @@ impl FakeStore {
         FakeStore { shared: Arc::new(Shared { temp: Some(temp), ..Shared::default() }), node: NodeId(1) }
     }
 
-    /// The faces of nodes 1 to `n` on one store, with this time.
+    /// Nodes 1 to `n` on one store, which use this clock and timer.
     pub fn cluster(n: u32, clock: Arc<dyn Clock>, timer: Arc<dyn Timer>) -> Vec<FakeStore> {
         let shared = Shared {
             state: Mutex::new(State { wall: Some(clock), ..State::default() }),
@@ -155,8 +155,8 @@ impl FakeStore {
     }
 
     /// What [`KvStore::time_may_be_behind`] says at this node of a cluster.
-    pub fn set_time_in_doubt(&self, in_doubt: bool) {
-        self.shared.nodes().entry(self.node).and_modify(|member| member.time_in_doubt = in_doubt);
+    pub fn set_time_may_be_behind(&self, may_be_behind: bool) {
+        self.shared.nodes().entry(self.node).and_modify(|member| member.time_may_be_behind = may_be_behind);
     }
 
     /// From now on nodes have by themselves what was committed up to this timestamp ([`KvStore::readable_here`]).
@@ -206,9 +206,9 @@ impl FakeStore {
             let work = async {
                 match gateway {
                     Some(gateway) => {
-                        travel().await;
+                        message_delay().await;
                         let answer = gateway.told(self.node, message.clone()).await;
-                        travel().await;
+                        message_delay().await;
                         Some(answer)
                     }
                     None => {
@@ -243,8 +243,8 @@ impl FakeStore {
     }
 }
 
-async fn travel() {
-    for _ in 0..TRAVEL_TURNS {
+async fn message_delay() {
+    for _ in 0..MESSAGE_DELAY_YIELDS {
         tokio::task::yield_now().await;
     }
 }

@@ -120,8 +120,8 @@ impl State {
         self.leaders.get(&shard).copied().unwrap_or(NodeId(1))
     }
 
-    /// Who holds a key so that `txn` may not have it in this mode?
-    pub fn in_the_way(&self, txn: TxnId, key: &[u8], mode: LockMode) -> impl Iterator<Item = TxnId> {
+    /// The transactions whose locks on a key conflict with this request.
+    pub fn blockers(&self, txn: TxnId, key: &[u8], mode: LockMode) -> impl Iterator<Item = TxnId> {
         let holders = self.locks.get(key).into_iter().flatten();
         holders.filter(move |(t, m)| **t != txn && m.conflicts_with(mode)).map(|(t, _)| *t)
     }
@@ -129,7 +129,7 @@ impl State {
     /// Would `txn` waiting for `key` close a cycle?
     pub fn deadlocks(&self, txn: TxnId, key: &[u8], mode: LockMode) -> bool {
         let mut seen = BTreeSet::new();
-        let mut todo: Vec<TxnId> = self.in_the_way(txn, key, mode).collect();
+        let mut todo: Vec<TxnId> = self.blockers(txn, key, mode).collect();
         while let Some(t) = todo.pop() {
             if t == txn {
                 return true;
@@ -137,7 +137,7 @@ impl State {
             if seen.insert(t)
                 && let Some((key, mode)) = self.waits.get(&t)
             {
-                todo.extend(self.in_the_way(t, key, *mode));
+                todo.extend(self.blockers(t, key, *mode));
             }
         }
         false

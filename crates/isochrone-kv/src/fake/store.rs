@@ -177,7 +177,7 @@ impl KvStore for FakeStore {
     }
 
     fn time_may_be_behind(&self) -> bool {
-        self.shared.nodes().get(&self.node).is_some_and(|member| member.time_in_doubt)
+        self.shared.nodes().get(&self.node).is_some_and(|member| member.time_may_be_behind)
     }
 
     fn lease_epoch(&self) -> u64 {

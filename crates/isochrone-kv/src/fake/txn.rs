@@ -83,7 +83,7 @@ impl FakeTxn {
             {
                 let mut state = self.shared.lock();
                 state.waits.remove(&self.id);
-                if state.in_the_way(self.id, key, mode).next().is_none() {
+                if state.blockers(self.id, key, mode).next().is_none() {
                     let holders = state.locks.entry(key.to_vec()).or_default();
                     let held = holders.entry(self.id).or_insert(mode);
                     *held = mode.max(*held);

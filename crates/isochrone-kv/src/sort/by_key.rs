@@ -27,7 +27,7 @@ const BATCH_BYTES: usize = if cfg!(test) { 1_000 } else { 2 << 20 };
 
 type Row = (Key, Value);
 
-/// In memory, about.
+/// The approximate memory usage of a row.
 fn row_bytes((key, value): &Row) -> usize {
     2 * size_of::<Row>() + key.len() + value.len()
 }
@@ -99,7 +99,7 @@ impl Sorter {
         self.is_full
     }
 
-    /// Gives what it has taken, and is empty again.
+    /// Returns the rows in key order, and leaves the sorter empty.
     ///
     /// # Errors
     /// [`Error::TempFile`].

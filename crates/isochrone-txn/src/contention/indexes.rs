@@ -34,26 +34,26 @@ const STALL: Duration = Duration::from_millis(100);
 
 /// The first bytes of an index's keys.
 pub(super) type Index = [u8; INDEX_BYTES];
-pub(super) type Turn = OwnedSemaphorePermit;
+pub(super) type Permit = OwnedSemaphorePermit;
 
 pub(super) struct Queue {
-    turn: Arc<Semaphore>,
-    turns: AtomicU64,
+    semaphore: Arc<Semaphore>,
+    granted: AtomicU64,
 }
 
 impl Queue {
     /// `None`: the queue was given up, or the time is over.
-    pub(super) async fn turn(&self, timer: &dyn Timer, wait_max: Duration) -> Option<Turn> {
+    pub(super) async fn permit(&self, timer: &dyn Timer, wait_max: Duration) -> Option<Permit> {
         let mut timeout = timer.sleep(wait_max);
-        let mut turn = pin!(self.turn.clone().acquire_owned());
+        let mut permit = pin!(self.semaphore.clone().acquire_owned());
         loop {
-            let before = self.turns.load(Relaxed);
+            let before = self.granted.load(Relaxed);
             tokio::select! {
                 biased;
-                turn = &mut turn => return turn.ok().inspect(|_| _ = self.turns.fetch_add(1, Relaxed)),
+                permit = &mut permit => return permit.ok().inspect(|_| _ = self.granted.fetch_add(1, Relaxed)),
                 () = &mut timeout => return None,
-                () = timer.sleep(STALL) => if self.turns.load(Relaxed) == before {
-                    self.turn.close();
+                () = timer.sleep(STALL) => if self.granted.load(Relaxed) == before {
+                    self.semaphore.close();
                 },
             }
         }
@@ -65,7 +65,7 @@ struct Trial(Arc<Queue>, f64);
 
 impl Drop for Trial {
     fn drop(&mut self) {
-        self.0.turn.close();
+        self.0.semaphore.close();
     }
 }
 
@@ -82,14 +82,14 @@ struct Watched {
 }
 
 impl Watched {
-    fn count_anew(&mut self) {
+    fn recount(&mut self) {
         (self.since_ns, self.ended, self.commits) = (self.used_ns, 0, 0);
     }
 
     /// A block has ended. False: there is nothing to watch any more.
     fn count(&mut self, committed: bool, now_ns: u64) -> bool {
         if now_ns.saturating_sub(std::mem::replace(&mut self.used_ns, now_ns)) > IDLE_NS {
-            self.count_anew();
+            self.recount();
         }
         self.ended += 1;
         self.commits += u32::from(committed);
@@ -104,7 +104,7 @@ impl Watched {
             None
         };
         self.trial = match &self.trial {
-            Some(Trial(queue, _)) if queue.turn.is_closed() => fail(STALL.as_nanos() as f64),
+            Some(Trial(queue, _)) if queue.semaphore.is_closed() => fail(STALL.as_nanos() as f64),
             // Its first window has the aborts of the blocks that were running before.
             Some(Trial(_, before)) if windows > 1 && goodput < before * GOODPUT_MIN => {
                 fail(elapsed_ns * (1.0 - goodput / before))
@@ -113,16 +113,17 @@ impl Watched {
             Some(_) => None,
             None if aborts == 0 => return false,
             None if aborts < WINDOW / 4 || now_ns < self.paused_until_ns => None,
-            None => {
-                Some(Trial(Arc::new(Queue { turn: Arc::new(Semaphore::new(1)), turns: 0.into() }), goodput))
-            }
+            None => Some(Trial(
+                Arc::new(Queue { semaphore: Arc::new(Semaphore::new(1)), granted: 0.into() }),
+                goodput,
+            )),
         };
-        self.count_anew();
+        self.recount();
         true
     }
 }
 
-/// See the module.
+/// The indexes that are watched for conflicts, and their queues.
 #[derive(Default)]
 pub(crate) struct HotIndexes {
     watched: Mutex<BTreeMap<Index, Watched>>,

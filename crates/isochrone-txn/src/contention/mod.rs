@@ -9,9 +9,9 @@
 //! Invariants
 //!   CQ1  A queue only delays. After it the snapshot moves up if all earlier reads still hold (R5), and stays if not. COMMIT
 //!        validates as always (T13).
-//!   CQ2  No wait in a queue ends in an error. After [`WAIT_MAX`], or its own bound on lock waits, a block goes on without its turn.
-//!   CQ3  A turn stands in the way of blocks that queue only: its lock has a key and an owner of its own. A block that holds a row
-//!        lock does not queue, so no cycle has both turns and row locks.
+//!   CQ2  No wait in a queue ends in an error. After [`WAIT_MAX`], or its own bound on lock waits, a block goes on without its permit.
+//!   CQ3  A permit delays only blocks that queue: its lock has a key and an owner of its own. A block that holds a row
+//!        lock does not queue, so no cycle has both permits and row locks.
 
 mod indexes;
 mod rows;
@@ -25,40 +25,40 @@ use isochrone_kv::Error;
 use isochrone_shard::api::{self, BoxFuture, LockMode};
 
 pub(crate) use self::indexes::HotIndexes;
-use self::indexes::{Index, Turn};
+use self::indexes::{Index, Permit};
 use self::rows::Event;
 pub(crate) use self::rows::HotRows;
 use crate::coordinator::Coordinator;
 use crate::txn::Txn;
 
-/// Longest wait for one turn (CQ2).
+/// Longest wait for one permit (CQ2).
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// Rows that one block queues for; it reads further ones at once. Each turn costs a validation of its reads.
-const TURNS_MAX: usize = 8;
+/// Rows that one block queues for; it reads further ones at once. Each permit costs a validation of its reads.
+const PERMITS_MAX: usize = 8;
 
 /// CQ3: the key of a row's queue.
 fn queue_key(row: &[u8]) -> Key {
     [row, b"queue"].concat()
 }
 
-/// The turns of one block. They end when it is dropped.
-pub(crate) struct Turns {
+/// The permits that one block got from queues. They are released when it is dropped.
+pub(crate) struct Permits {
     coordinator: Arc<Coordinator>,
     /// What it read first, while its outcome is yet to be counted for that.
     index: Option<Index>,
     has_read: bool,
-    of_index: Option<Turn>,
+    of_index: Option<Permit>,
     /// CQ3.
     owner: TxnId,
     /// Asked for, and whether another block was ahead.
     rows: Vec<(Key, bool)>,
 }
 
-impl Turns {
-    pub(crate) fn new(coordinator: Arc<Coordinator>, txn: TxnId) -> Turns {
+impl Permits {
+    pub(crate) fn new(coordinator: Arc<Coordinator>, txn: TxnId) -> Permits {
         // Ids are random, so this one is as unique.
         let owner = TxnId(!txn.0);
-        Turns { coordinator, index: None, has_read: false, of_index: None, owner, rows: Vec::new() }
+        Permits { coordinator, index: None, has_read: false, of_index: None, owner, rows: Vec::new() }
     }
 
     /// The block has committed, or met an error.
@@ -78,7 +78,7 @@ impl Turns {
         self.index = None;
     }
 
-    /// Keeps the turns for as long as the commit needs them.
+    /// Keeps the permits for as long as the commit needs them.
     pub(crate) fn commit(mut self, txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, Error>> {
         for (row, waited) in &self.rows {
             let event = match (txn.locks.contains_key(row), waited) {
@@ -100,7 +100,7 @@ impl Turns {
         }))
     }
 
-    /// Waits for the row's turn. True: it has it.
+    /// Waits for the row's permit. Returns whether it was granted.
     async fn queue_for_row(&mut self, row: &[u8], wait_max: Duration) -> bool {
         let (key, place) = (queue_key(row), self.rows.len());
         self.rows.push((row.to_vec(), false));
@@ -115,7 +115,7 @@ impl Turns {
     }
 }
 
-impl Drop for Turns {
+impl Drop for Permits {
     fn drop(&mut self) {
         if !self.rows.is_empty() {
             let keys: Vec<Key> = self.rows.iter().map(|(row, _)| queue_key(row)).collect();
@@ -126,20 +126,23 @@ impl Drop for Turns {
 
 impl Txn {
     /// Before a read that begins at this key. `plain_row`: it is of one row, without a lock.
-    pub(crate) async fn wait_for_turn(&mut self, key: &[u8], plain_row: bool) {
-        let Some(turns) = self.turns.as_mut().filter(|_| self.locks.is_empty()) else { return };
+    pub(crate) async fn wait_for_permit(&mut self, key: &[u8], plain_row: bool) {
+        let Some(permits) = self.permits.as_mut().filter(|_| self.locks.is_empty()) else { return };
         let Coordinator { hot_indexes, hot_rows, timer, metrics, .. } = &*self.coordinator;
         let (mut queued, wait_max) = (false, WAIT_MAX.min(self.options.lock_wait_max));
-        if !std::mem::replace(&mut turns.has_read, true) {
-            turns.index = key.first_chunk().copied();
-            if let Some(queue) = turns.index.and_then(|index| hot_indexes.queue(index)) {
-                turns.of_index = Box::pin(queue.turn(&**timer, wait_max)).await;
+        if !std::mem::replace(&mut permits.has_read, true) {
+            permits.index = key.first_chunk().copied();
+            if let Some(queue) = permits.index.and_then(|index| hot_indexes.queue(index)) {
+                permits.of_index = Box::pin(queue.permit(&**timer, wait_max)).await;
                 queued = true;
             }
         }
-        if plain_row && hot_rows.is_hot(key) && turns.rows.len() < TURNS_MAX && self.reads.seen(key).is_none()
+        if plain_row
+            && hot_rows.is_hot(key)
+            && permits.rows.len() < PERMITS_MAX
+            && self.reads.seen(key).is_none()
         {
-            queued |= Box::pin(turns.queue_for_row(key, wait_max)).await;
+            queued |= Box::pin(permits.queue_for_row(key, wait_max)).await;
         }
         if queued {
             metrics.queued.increment(1);

@@ -1,6 +1,6 @@
 //! Which rows are worth a queue: those that blocks read, and then lose to another writer.
 //!
-//! Each row has a score, which conflicts raise and needless turns lower. Rows are known by a hash, in [`SLOTS`] slots without a
+//! Each row has a score, which conflicts raise and needless permits lower. Rows are known by a hash, in [`SLOTS`] slots without a
 //! lock. A conflict over another row of the same slot lowers the score, and takes the slot when nothing is left of it.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -20,17 +20,17 @@ const SCORE_MAX: i16 = 16 * CONFLICT;
 pub(super) enum Event {
     /// Another one wrote the row before it could.
     Lost,
-    /// It waited for its turn, and wrote the row.
+    /// It waited for its permit, and wrote the row.
     Spared,
-    /// It had its turn at once, and wrote the row.
+    /// It had its permit at once, and wrote the row.
     Uncontended,
-    /// It had its turn, and did not write the row.
+    /// It had its permit, and did not write the row.
     OnlyRead,
-    /// Its turn did not come.
+    /// It did not get its permit.
     TimedOut,
 }
 
-/// See the module. A slot has 16 bits of the hash, and the score.
+/// Conflict scores of rows. A slot has 16 bits of the hash, and the score.
 pub(crate) struct HotRows(Box<[AtomicU32]>);
 
 impl Default for HotRows {
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     /// How many such events change whether the row is hot.
-    fn until_it_turns(rows: &HotRows, event: Event) -> Option<usize> {
+    fn until_it_flips(rows: &HotRows, event: Event) -> Option<usize> {
         let was = rows.is_hot(b"row");
         (1..1_000).find(|_| {
             rows.note(b"row", event);
@@ -89,16 +89,16 @@ mod tests {
     }
 
     #[test]
-    fn conflicts_heat_a_row_and_needless_turns_cool_it() {
+    fn conflicts_heat_a_row_and_needless_permits_cool_it() {
         for (event, to_cool, to_heat) in
             [(Event::Uncontended, 32, 1), (Event::OnlyRead, 1, 1), (Event::TimedOut, 1, 19)]
         {
             let rows = HotRows::default();
-            assert_eq!(until_it_turns(&rows, Event::Lost), Some(3));
+            assert_eq!(until_it_flips(&rows, Event::Lost), Some(3));
             assert!(!rows.is_hot(b"another"));
-            assert_eq!(until_it_turns(&rows, event), Some(to_cool));
-            assert_eq!(until_it_turns(&rows, Event::Lost), Some(to_heat));
-            assert_eq!(until_it_turns(&rows, Event::Spared), None);
+            assert_eq!(until_it_flips(&rows, event), Some(to_cool));
+            assert_eq!(until_it_flips(&rows, Event::Lost), Some(to_heat));
+            assert_eq!(until_it_flips(&rows, Event::Spared), None);
         }
     }
 }

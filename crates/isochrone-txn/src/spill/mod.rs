@@ -32,13 +32,13 @@ use crate::readset::{INDEX_BYTES, ReadKind, ReadSet};
 const MERGE_RUNS: (usize, usize) = (if cfg!(test) { 2 } else { 8 }, 1_024);
 /// A seek in a run costs as much as merging so many entries.
 const SEEK_COST: usize = 32;
-/// Entries, and bytes of values, that are worked on between two turns for others.
+/// Entries, and bytes of values, that are processed before the task yields.
 pub(crate) const STEP_ENTRIES: usize = if cfg!(test) { 3 } else { 4_096 };
 const STEP_BYTES: usize = 1 << 20;
 
 static ALL: KeyRange = KeyRange { start: Key::new(), end: Key::new() };
 
-/// See the module.
+/// A transaction's writes in temporary files.
 #[derive(Default)]
 pub(crate) struct Spilled {
     /// Oldest first.
@@ -53,7 +53,7 @@ pub(crate) struct Spilled {
     due: Option<(Range<usize>, usize)>,
     /// The newest read in any run.
     seen_max: Option<Timestamp>,
-    held: usize,
+    memory_bytes: usize,
     /// Rows, and bytes of keys and values; with those that were overwritten or rolled back since.
     pub rows: usize,
     pub bytes: usize,
@@ -68,9 +68,9 @@ impl Spilled {
         self.runs.is_empty()
     }
 
-    /// Bytes that it takes in memory, about.
-    pub fn held(&self) -> usize {
-        self.held
+    /// Its approximate memory usage.
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
     }
 
     /// The runs of a level share a file, which goes when they are merged.
@@ -112,7 +112,7 @@ impl Spilled {
 
     /// The runs have changed.
     fn plan(&mut self) {
-        self.held = self.runs.iter().map(|run| run.held).sum();
+        self.memory_bytes = self.runs.iter().map(|run| run.memory_bytes).sum();
         let mut end = 0;
         let levels = self.runs.chunk_by(|a, b| a.level == b.level).filter_map(|runs| {
             end += runs.len();

@@ -19,21 +19,21 @@ use crate::readset::{Known, ReadKind};
 /// A block ends behind so many bytes. A longer value lies outside of the blocks.
 const BLOCK_BYTES: usize = if cfg!(test) { 40 } else { 16 << 10 };
 /// Keys that share a word of a filter: about 1 % of absent keys pass it.
-const KEYS_A_WORD: usize = 5;
+const KEYS_PER_WORD: usize = 5;
 /// The number of a write that was rolled back.
 pub(super) const UNDONE: usize = usize::MAX;
 
 #[derive(Clone)]
 pub(super) enum Stored {
     Inline(Option<Value>),
-    Apart(Arc<TempFile>, Extent),
+    OutOfLine(Arc<TempFile>, Extent),
 }
 
 impl Stored {
     pub fn load(self) -> Result<Option<Value>, Error> {
         match self {
             Stored::Inline(value) => Ok(value),
-            Stored::Apart(file, extent) => file.read(extent).map(Some),
+            Stored::OutOfLine(file, extent) => file.read(extent).map(Some),
         }
     }
 }
@@ -68,7 +68,7 @@ pub(super) struct Run {
     /// How often its entries were merged.
     pub level: u32,
     /// Bytes of memory, with one block.
-    pub held: usize,
+    pub memory_bytes: usize,
 }
 
 pub(super) fn hash(key: &[u8]) -> u64 {
@@ -88,10 +88,11 @@ pub(super) struct Writer {
 impl Writer {
     /// With a filter for so many keys, unless that is 0.
     pub fn new(file: Arc<TempFile>, level: u32, filter_keys: usize) -> Writer {
-        let filter = vec![0; filter_keys.div_ceil(KEYS_A_WORD)];
-        let held = size_of_val(&filter[..]) + 2 * BLOCK_BYTES;
+        let filter = vec![0; filter_keys.div_ceil(KEYS_PER_WORD)];
+        let memory_bytes = size_of_val(&filter[..]) + 2 * BLOCK_BYTES;
         let (blocks, cached) = Default::default();
-        let run = Run { file, blocks, filter, cached, entries: 0, oldest: UNDONE, live_to: 0, level, held };
+        let run =
+            Run { file, blocks, filter, cached, entries: 0, oldest: UNDONE, live_to: 0, level, memory_bytes };
         Writer { run, block: Vec::new(), starts: Vec::new(), last: Key::new() }
     }
 
@@ -132,12 +133,12 @@ impl Writer {
         if block.len() >= BLOCK_BYTES { self.end_block() } else { Ok(()) }
     }
 
-    /// Behind the entries stand their offsets and their count.
+    /// The entries are followed by their offsets and their count.
     fn end_block(&mut self) -> Result<(), Error> {
         self.starts.push(self.starts.len() as u16);
         self.block.extend(self.starts.drain(..).flat_map(u16::to_le_bytes));
         self.run.blocks.push((self.last[..].into(), self.run.file.append(&self.block)?));
-        self.run.held += self.last.len() + size_of::<(Key, Extent)>();
+        self.run.memory_bytes += self.last.len() + size_of::<(Key, Extent)>();
         self.block.clear();
         Ok(())
     }
@@ -196,7 +197,7 @@ impl Run {
         let value = match r.u8()? {
             0 => Stored::Inline(None),
             1 => Stored::Inline(Some(r.bytes()?)),
-            _ => Stored::Apart(
+            _ => Stored::OutOfLine(
                 self.file.clone(),
                 Extent { offset: r.u64()?, bytes: r.u32()?, checksum: r.u32()? },
             ),

@@ -102,8 +102,8 @@ impl Txn {
         if waited && self.above_read_committed() && !stays {
             let (now, _) = self.now();
             self.move_up(now).await.inspect_err(|_| {
-                if let Some(turns) = self.turns.as_mut().filter(|_| self.reads.has_point(key)) {
-                    turns.lost(key);
+                if let Some(permits) = self.permits.as_mut().filter(|_| self.reads.has_point(key)) {
+                    permits.lost(key);
                 }
             })?;
         }

@@ -326,7 +326,7 @@ async fn statements_and_readers_of_the_log_wait_while_time_is_in_doubt() {
     let cluster = Cluster::new();
     let (mut a, store, db) = (cluster.client(0).await, &cluster.stores[0], &cluster.gateways[0]);
     a.ok("create table t (id int primary key)").await;
-    store.set_time_in_doubt(true);
+    store.set_time_may_be_behind(true);
     let began = now();
     let (statement, reader, ()) = tokio::join!(
         async {
@@ -336,14 +336,14 @@ async fn statements_and_readers_of_the_log_wait_while_time_is_in_doubt() {
         async { crate::log::settled_now(db).await.map(|_| now() - began).unwrap() },
         async {
             pause(DOUBT).await;
-            store.set_time_in_doubt(false);
+            store.set_time_may_be_behind(false);
         }
     );
     assert!(
         [statement, reader].iter().all(|took| (DOUBT..2 * DOUBT).contains(took)),
         "{statement:?} {reader:?}"
     );
-    store.set_time_in_doubt(true);
+    store.set_time_may_be_behind(true);
     assert!(crate::log::settled_now(db).await.is_err(), "the wait has a bound");
 }
 
