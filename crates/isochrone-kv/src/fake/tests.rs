@@ -3,7 +3,7 @@
 use isochrone_base::{Bytes, KeyRange, Value};
 
 use super::FakeStore;
-use crate::{Error, Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
+use crate::{Error, Isolation, KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
 
 fn begin(store: &FakeStore, isolation: Isolation) -> Box<dyn KvTxn> {
     store.begin(TxnOptions { isolation, ..TxnOptions::default() })
