@@ -3,12 +3,13 @@
 //! Invariants
 //!   WB1  `bytes` is the sum of key and value lengths of the entries, so the bound holds after rollbacks too.
 //!   WB2  Rolling back to a mark restores the entries exactly as they were when the mark was taken.
-//!   WB3  [`WriteBuffer::overlay`] returns each key of the part it covers at most once, in the order of the scan;
-//!        a key deleted here never appears, a key written here appears with the written value.
-//!   WB4  Writes are numbered from 1, and a mark is the number of the last one before it. Hiding changes no entry.
+//!   WB3  [`WriteBuffer::overlay`] returns each key of the part it covers at most once, in the order of the
+//!        scan; a key deleted here never appears, a key written here appears with the written value.
+//!   WB4  Writes are numbered from 1, and a mark is the number of the last one before it. Hiding changes no
+//!        entry.
 //!
-//! Failure: a put of an oversized key or value changes nothing and says so. How much a transaction may hold in all is up to
-//! whoever owns the buffer ([`WriteBuffer::memory_bytes`]).
+//! Failure: a put of an oversized key or value changes nothing and says so. How much a transaction may hold
+//! in all is up to whoever owns the buffer ([`WriteBuffer::memory_bytes`]).
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -38,7 +39,8 @@ pub struct WriteBuffer {
     bytes: usize,
     /// The number of the last write, be it here or spilled.
     last: usize,
-    /// What each of the last puts replaced. Kept only from the first savepoint on: a transaction without savepoints pays nothing.
+    /// What each of the last puts replaced. Kept only from the first savepoint on: a transaction without
+    /// savepoints pays nothing.
     undo: Vec<(Key, Option<Buffered>)>,
     /// Keys and values in `undo`.
     undo_bytes: usize,
@@ -175,8 +177,8 @@ impl WriteBuffer {
         }
     }
 
-    /// Lays the buffer over a page of committed rows: `page` answers the scan of `range`; the result holds at most
-    /// `rows_max` rows and says where to go on (WB3).
+    /// Lays the buffer over a page of committed rows: `page` answers the scan of `range`; the result holds at
+    /// most `rows_max` rows and says where to go on (WB3).
     pub fn overlay(&self, range: &KeyRange, page: Page, options: ScanOptions) -> Page {
         let covered = covered(range, page.rest.as_ref(), options.reverse);
         let own = self.range(&covered);

@@ -37,7 +37,8 @@ pub enum Error {
     /// 58030: the node's storage has stopped (disk full, I/O error); nothing more is acknowledged.
     #[error("storage stopped: {0}")]
     Stopped(String),
-    /// 53100 if there is no room, else 58030: a transaction has lost writes, or a query rows. The node goes on.
+    /// 53100 if there is no room, else 58030: a transaction has lost writes, or a query rows. The node goes
+    /// on.
     #[error("temporary file of a large transaction or query: {why}")]
     TempFile {
         /// The disk is full, or the limit of such files is reached.

@@ -1,7 +1,7 @@
 //! An ordered map from keys, for the millions of rows of a large transaction.
 //!
-//! Most keys are short. They lie inside the tree's nodes and compare as two integers, so that a lookup follows no pointer to a key
-//! and an insert allocates none. The order is that of the bytes.
+//! Most keys are short. They lie inside the tree's nodes and compare as two integers, so that a lookup
+//! follows no pointer to a key and an insert allocates none. The order is that of the bytes.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;

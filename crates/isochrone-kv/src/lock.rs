@@ -5,8 +5,8 @@ use crate::Error;
 
 /// Does a read also lock the row, and how strongly?
 ///
-/// A lock is taken first, waiting for it; the value returned is the newest committed one. Above READ COMMITTED, a row
-/// that changed since the snapshot ends in [`Error::Serialization`].
+/// A lock is taken first, waiting for it; the value returned is the newest committed one. Above READ
+/// COMMITTED, a row that changed since the snapshot ends in [`Error::Serialization`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum Lock {
     /// No.
@@ -35,7 +35,8 @@ impl Lock {
     }
 }
 
-/// How strongly a row is locked, as PostgreSQL has it. Each mode conflicts with all that the weaker ones conflict with.
+/// How strongly a row is locked, as PostgreSQL has it. Each mode conflicts with all that the weaker ones
+/// conflict with.
 ///
 /// | | KEY SHARE | SHARE | NO KEY UPDATE | UPDATE |
 /// |---|---|---|---|---|

@@ -24,11 +24,12 @@ pub enum Snapshot {
     /// The state now; what was acknowledged anywhere before the transaction began is in it (R5).
     #[default]
     Now,
-    /// The state at this timestamp, which is not in the future: one fixed timestamp, no uncertainty window, no writes, no
-    /// locks (R8). Any replica may answer (R6).
+    /// The state at this timestamp, which is not in the future: one fixed timestamp, no uncertainty window,
+    /// no writes, no locks (R8). Any replica may answer (R6).
     At(Timestamp),
-    /// The state at a timestamp that nothing can be acknowledged below any more when the first read runs: it has all that
-    /// [`Snapshot::Now`] has, the first read waits for it, and no read moves it. No writes, no locks. (READ ONLY DEFERRABLE.)
+    /// The state at a timestamp that nothing can be acknowledged below any more when the first read runs: it
+    /// has all that [`Snapshot::Now`] has, the first read waits for it, and no read moves it. No writes, no
+    /// locks. (READ ONLY DEFERRABLE.)
     Settled,
 }
 
@@ -64,11 +65,12 @@ impl ClockWaits {
     }
 }
 
-/// Set when a transaction is certainly committed, and at which timestamp; its answer may still wait for the clock (R23, R24).
+/// Set when a transaction is certainly committed, and at which timestamp; its answer may still wait for the
+/// clock (R23, R24).
 pub type Committed = Arc<OnceLock<Timestamp>>;
 
-/// Longest wait of a SQL statement for one lock where `lock_timeout` says nothing. Deadlocks end before; what is left waits
-/// for somebody who works or is idle (in PostgreSQL without bound).
+/// Longest wait of a SQL statement for one lock where `lock_timeout` says nothing. Deadlocks end before; what
+/// is left waits for somebody who works or is idle (in PostgreSQL without bound).
 pub const LOCK_WAIT_MAX: Duration = Duration::from_secs(3_600);
 
 /// How a transaction is begun.
@@ -90,7 +92,8 @@ pub struct TxnOptions {
     pub committed: Committed,
     /// Where others see how much memory the transaction holds.
     pub memory: Option<Arc<AtomicUsize>>,
-    /// A client hears of its conflicts. At SERIALIZABLE it then waits for others with which it would probably conflict.
+    /// A client hears of its conflicts. At SERIALIZABLE it then waits for others with which it would probably
+    /// conflict.
     pub interactive: bool,
 }
 

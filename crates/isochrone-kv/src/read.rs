@@ -53,8 +53,8 @@ pub struct Computed {
     pub output: Bytes,
     /// How many rows it saw.
     pub rows: u32,
-    /// Where the rest of the range begins, and then ascending keys that cut the rest into parts for one request each. Empty: the range
-    /// is finished.
+    /// Where the rest of the range begins, and then ascending keys that cut the rest into parts for one
+    /// request each. Empty: the range is finished.
     pub cuts: Vec<Key>,
     /// No row that it saw, deletions included, was committed above this (R24).
     pub newest: Timestamp,

@@ -40,7 +40,8 @@ pub struct WalRow {
     pub file: String,
     /// Offset in the file.
     pub offset: u64,
-    /// `commit1`, `prepare`, `commit`, `abort`, `split`, `conf_change`, `truncate`, `snapshot`, `lease`, `noop`, ...
+    /// `commit1`, `prepare`, `commit`, `abort`, `split`, `conf_change`, `truncate`, `snapshot`, `lease`,
+    /// `noop`, ...
     pub kind: &'static str,
     /// The transaction, where the kind has one.
     pub txn: Option<TxnId>,
@@ -63,7 +64,8 @@ pub struct TxnInfo {
     pub pieces: u32,
     /// The shard of the anchor, where known.
     pub anchor: Option<ShardId>,
-    /// Its candidate timestamp, while a record still has it: neither a lock nor a tombstone says when it began.
+    /// Its candidate timestamp, while a record still has it: neither a lock nor a tombstone says when it
+    /// began.
     pub started: Option<Timestamp>,
 }
 
@@ -118,7 +120,8 @@ pub struct NodeInfo {
     pub epoch: u64,
     /// When its liveness record expires; `None`: never.
     pub expires: Option<Timestamp>,
-    /// The lease before this one has not ended: what an earlier process of the node sent off may still be done.
+    /// The lease before this one has not ended: what an earlier process of the node sent off may still be
+    /// done.
     pub lease_before: bool,
     /// Shards it leads.
     pub leaders: u32,

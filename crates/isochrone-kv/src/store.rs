@@ -26,11 +26,13 @@ pub type Told = Vec<(NodeId, Result<Bytes, String>)>;
 
 /// The query layer of a node, as other nodes call it.
 pub trait Gateway: Send + Sync {
-    /// A message of another gateway ([`KvStore::tell_gateways`]), and the answer to it. May come more than once. Waits a
-    /// second or two at most. `Err`: it could not be done, in words for the log of the other side.
+    /// A message of another gateway ([`KvStore::tell_gateways`]), and the answer to it. May come more than
+    /// once. Waits a second or two at most. `Err`: it could not be done, in words for the log of the other
+    /// side.
     fn told(&self, from: NodeId, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
-    /// The schema lease was lost: another node has waited for its end, and may have changed the catalog since. Called
-    /// before [`KvStore::schema_lease`] answers with a new one. Quick: the catalog is read again later.
+    /// The schema lease was lost: another node has waited for its end, and may have changed the catalog
+    /// since. Called before [`KvStore::schema_lease`] answers with a new one. Quick: the catalog is read
+    /// again later.
     fn lease_lost(&self);
     /// The keys that each of these has now; none for what does not exist.
     fn spans(&self, _of: Vec<Target>) -> BoxFuture<'static, Result<Spans, String>> {
@@ -41,16 +43,16 @@ pub trait Gateway: Send + Sync {
 /// The services of the layers below, as one node sees them.
 ///
 /// The schema lease is what lets a gateway use the catalog it remembers. Three promises hold it together:
-/// nothing is committed above its end ([`TxnOptions::max_ts`]); a node that changes the catalog tells every other holder of a
-/// lease, or waits until that lease has ended *and* sees to it that it cannot be prolonged; and a node whose lease was
-/// ended in that way hears [`Gateway::lease_lost`] before it gets another one.
+/// nothing is committed above its end ([`TxnOptions::max_ts`]); a node that changes the catalog tells every
+/// other holder of a lease, or waits until that lease has ended *and* sees to it that it cannot be prolonged;
+/// and a node whose lease was ended in that way hears [`Gateway::lease_lost`] before it gets another one.
 pub trait KvStore: Send + Sync {
     /// Begins a transaction; its snapshot is now, above everything this node has acknowledged (R25).
     fn begin(&self, options: TxnOptions) -> Box<dyn KvTxn>;
     /// The clock.
     fn now(&self) -> Timestamp;
-    /// Up to which timestamp this node can answer reads of these ranges by itself, without waiting (R6): the lowest resolved
-    /// timestamp of its replicas. `None`: it does not have all of them.
+    /// Up to which timestamp this node can answer reads of these ranges by itself, without waiting (R6): the
+    /// lowest resolved timestamp of its replicas. `None`: it does not have all of them.
     fn readable_here(&self, ranges: &[KeyRange]) -> Option<Timestamp> {
         let _ = ranges;
         None
@@ -71,22 +73,25 @@ pub trait KvStore: Send + Sync {
         let _ = request;
         Box::pin(std::future::ready(Err(Error::Internal("this store has no log".into()))))
     }
-    /// Until when this node may use its cached catalog; [`Timestamp::MAX`] in a cluster of one. Cheap: an atomic load.
+    /// Until when this node may use its cached catalog; [`Timestamp::MAX`] in a cluster of one. Cheap: an
+    /// atomic load.
     fn schema_lease(&self) -> Timestamp;
-    /// The epoch of the lease, as the node's record has it; 0 in a cluster of one. A new epoch is told before its lease, and
-    /// after [`Gateway::lease_lost`].
+    /// The epoch of the lease, as the node's record has it; 0 in a cluster of one. A new epoch is told before
+    /// its lease, and after [`Gateway::lease_lost`].
     fn lease_epoch(&self) -> u64 {
         0
     }
-    /// Writes rows outside any transaction: for tables nobody can see yet (bulk loads, index backfill of a new id).
-    /// Durable when it returns; atomic per shard only; may be repeated.
+    /// Writes rows outside any transaction: for tables nobody can see yet (bulk loads, index backfill of a
+    /// new id). Durable when it returns; atomic per shard only; may be repeated.
     fn bulk_write<'a>(&'a self, rows: Vec<(Key, Value)>) -> BoxFuture<'a, Result<(), Error>>;
-    /// As [`KvStore::bulk_write`], beside other writers: a key that was written or deleted since is left as it is (R33). Needs
-    /// [`isochrone_base::version::BACKFILL`]. [`Error::SnapshotTooOld`] when such a deletion may have been collected.
+    /// As [`KvStore::bulk_write`], beside other writers: a key that was written or deleted since is left as
+    /// it is (R33). Needs [`isochrone_base::version::BACKFILL`]. [`Error::SnapshotTooOld`] when such a
+    /// deletion may have been collected.
     fn backfill(&self, rows: Vec<(Key, Value)>, backfill: Backfill) -> BoxFuture<'_, Result<(), Error>>;
     /// Removes all rows of a range that nobody can see any more (dropped tables), in bounded steps.
     fn clear_range<'a>(&'a self, range: KeyRange) -> BoxFuture<'a, Result<(), Error>>;
-    /// Adds `n` to a counter in a transaction of its own and returns its value before: sequences, ids. Never repeats.
+    /// Adds `n` to a counter in a transaction of its own and returns its value before: sequences, ids. Never
+    /// repeats.
     fn add_counter<'a>(&'a self, key: Key, n: u64) -> BoxFuture<'a, Result<u64, Error>>;
     /// Cuts shards so that each key starts one. Harmless where one starts already.
     fn split_at<'a>(&'a self, keys: Vec<Key>) -> BoxFuture<'a, Result<(), Error>>;
@@ -114,8 +119,8 @@ pub trait KvStore: Send + Sync {
     fn stalled_shards(&self) -> Option<String> {
         None
     }
-    /// May this node's time be behind the others' (H8)? It ends with the next comparison of clocks: within a second, or
-    /// in [`KvStore::out_of_service`].
+    /// May this node's time be behind the others' (H8)? It ends with the next comparison of clocks: within a
+    /// second, or in [`KvStore::out_of_service`].
     fn time_may_be_behind(&self) -> bool {
         false
     }
@@ -129,10 +134,10 @@ pub trait KvStore: Send + Sync {
     }
     /// Makes another replica the leader of a shard; returns when it is.
     fn transfer_leader<'a>(&'a self, shard: ShardId, to: NodeId) -> BoxFuture<'a, Result<(), Error>>;
-    /// Delivers a message to every *other* node that holds a schema lease at some moment after this call began, and
-    /// returns their answers ([`Gateway::told`]). A node that cannot be reached has its lease waited out and revoked
-    /// first, after which it is not in the list: it reads the catalog again before it serves. `Err`: neither was
-    /// possible within `wait_max`, and some may have heard it.
+    /// Delivers a message to every *other* node that holds a schema lease at some moment after this call
+    /// began, and returns their answers ([`Gateway::told`]). A node that cannot be reached has its lease
+    /// waited out and revoked first, after which it is not in the list: it reads the catalog again before it
+    /// serves. `Err`: neither was possible within `wait_max`, and some may have heard it.
     fn tell_gateways<'a>(&'a self, message: Bytes, wait_max: Duration) -> BoxFuture<'a, Result<Told, Error>>;
     /// Sets the handler for `tell_gateways` of other nodes. Call it once, before anything is served.
     fn set_gateway(&self, handler: Arc<dyn Gateway>);

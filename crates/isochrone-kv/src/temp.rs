@@ -1,4 +1,5 @@
-//! Temporary files: appended to, never synced, and without a name, so that they go with their last handle or with the process.
+//! Temporary files: appended to, never synced, and without a name, so that they go with their last handle or
+//! with the process.
 //!
 //! Failure: [`Error::TempFile`] when the disk refuses, the node's limit is reached, or a checksum is wrong.
 

@@ -13,7 +13,8 @@ use crate::{Snapshot, TxnOptions};
 pub struct Savepoint(pub usize);
 
 /// A transaction. Dropping it unfinished rolls it back. After an error other than from `rollback_to`, only
-/// `rollback` makes sense (except where the error says that nothing happened: `ReadOnly`, `TooLarge`, `LockTimeout`).
+/// `rollback` makes sense (except where the error says that nothing happened: `ReadOnly`, `TooLarge`,
+/// `LockTimeout`).
 pub trait KvTxn: Send {
     /// The attempt's id.
     fn id(&self) -> TxnId;
@@ -21,24 +22,28 @@ pub trait KvTxn: Send {
     fn read_ts(&self) -> Timestamp;
     /// A statement begins: at READ COMMITTED the snapshot moves to now.
     fn begin_statement(&mut self);
-    /// An earlier statement, a cursor, goes on: at READ COMMITTED the snapshot is again what [`KvTxn::read_ts`] and
-    /// [`KvTxn::uncertain_to`] said when it paused. [`KvTxn::begin_statement`] must follow when it pauses again.
+    /// An earlier statement, a cursor, goes on: at READ COMMITTED the snapshot is again what
+    /// [`KvTxn::read_ts`] and [`KvTxn::uncertain_to`] said when it paused. [`KvTxn::begin_statement`] must
+    /// follow when it pauses again.
     fn resume_statement(&mut self, read_ts: Timestamp, uncertain_to: Timestamp);
-    /// Moves the snapshot to now at any level. Above READ COMMITTED it is [`Error::Serialization`] unless all that was read is
-    /// still so (R5). Only for transactions that may write.
+    /// Moves the snapshot to now at any level. Above READ COMMITTED it is [`Error::Serialization`] unless all
+    /// that was read is still so (R5). Only for transactions that may write.
     fn refresh(&mut self) -> BoxFuture<'_, Result<(), Error>>;
-    /// Forgets all reads, writes and savepoints, and takes a new snapshot at this level. Row locks stay. Only for transactions
-    /// at [`Snapshot::Now`] that have not staged, and of which no client has seen anything.
+    /// Forgets all reads, writes and savepoints, and takes a new snapshot at this level. Row locks stay. Only
+    /// for transactions at [`Snapshot::Now`] that have not staged, and of which no client has seen anything.
     fn restart(&mut self, isolation: Isolation);
-    /// From now on the commit timestamp may not pass this ([`TxnOptions::max_ts`]): at COMMIT the query layer raises it
-    /// to the end of a schema lease that was prolonged meanwhile, or lowers it to the end of what a schema change holds.
+    /// From now on the commit timestamp may not pass this ([`TxnOptions::max_ts`]): at COMMIT the query layer
+    /// raises it to the end of a schema lease that was prolonged meanwhile, or lowers it to the end of what a
+    /// schema change holds.
     fn set_max_ts(&mut self, max_ts: Timestamp);
     /// The value of a key.
     fn get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>>;
     /// The same, but it waits neither for the lock nor for a prepared write of the row. Then it
-    /// is [`Error::LockTimeout`], and nothing happened. A row that is not there (any more) is not kept locked.
+    /// is [`Error::LockTimeout`], and nothing happened. A row that is not there (any more) is not kept
+    /// locked.
     fn try_get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>>;
-    /// As [`KvTxn::get`] without a lock, and not validated at any level: what SKIP LOCKED looks at before it locks.
+    /// As [`KvTxn::get`] without a lock, and not validated at any level: what SKIP LOCKED looks at before it
+    /// locks.
     fn peek<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Value>, Error>>;
     /// Some rows of a range, without locks. Call again with `rest` for more.
     fn scan<'a>(
@@ -52,64 +57,68 @@ pub trait KvTxn: Send {
         range: &'a KeyRange,
         options: ScanOptions,
     ) -> BoxFuture<'a, Result<Page, Error>>;
-    /// Has a shard run a program over the first rows of a range. Many may be under way, on any thread. An answer counts only after
-    /// [`KvTxn::accept`]; without one, whatever the reason, a scan reads those rows.
+    /// Has a shard run a program over the first rows of a range. Many may be under way, on any thread. An
+    /// answer counts only after [`KvTxn::accept`]; without one, whatever the reason, a scan reads those rows.
     fn compute(&self, _range: KeyRange, _program: Bytes) -> BoxFuture<'static, Option<Offer>> {
         Box::pin(std::future::ready(None))
     }
 
-    /// Takes an answer as if its rows had been scanned now. False: the snapshot has moved, or the transaction has written there.
+    /// Takes an answer as if its rows had been scanned now. False: the snapshot has moved, or the transaction
+    /// has written there.
     fn accept<'a>(&'a mut self, _offer: &'a Offer) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(std::future::ready(Ok(false)))
     }
 
-    /// Says that [`KvTxn::get`] or [`KvTxn::queue_for`] is about to lock these rows, in this order, so that they can be locked
-    /// together. A hint; it replaces the one before.
+    /// Says that [`KvTxn::get`] or [`KvTxn::queue_for`] is about to lock these rows, in this order, so that
+    /// they can be locked together. A hint; it replaces the one before.
     fn announce_locks(&mut self, _keys: Vec<Key>, _lock: Lock) {}
     /// Takes a row's lock without reading the row. It orders who waits for whom; nothing is validated for it.
     fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>>;
-    /// Has COMMIT validate a range at every isolation level: the writes commit only if nobody else has written there (deletions of absent keys
-    /// count) above the present [`KvTxn::read_ts`]. Savepoints do not undo it.
+    /// Has COMMIT validate a range at every isolation level: the writes commit only if nobody else has
+    /// written there (deletions of absent keys count) above the present [`KvTxn::read_ts`]. Savepoints do not
+    /// undo it.
     fn pin(&mut self, range: KeyRange) -> Result<(), Error>;
-    /// Where the uncertainty window of the snapshot ends (R5): nothing above it was acknowledged before the snapshot was
-    /// taken. Without a window, the snapshot itself.
+    /// Where the uncertainty window of the snapshot ends (R5): nothing above it was acknowledged before the
+    /// snapshot was taken. Without a window, the snapshot itself.
     fn uncertain_to(&self) -> Timestamp {
         self.read_ts()
     }
-    /// What runs now was begun before and is tried again: it must see what was acknowledged before it began first, and so
-    /// its window ends at `to`, where the first attempt's did. Attempts that read a hot range come to an end by that: the
-    /// snapshot of a later one is above the window. To be called before anything is read.
+    /// What runs now was begun before and is tried again: it must see what was acknowledged before it began
+    /// first, and so its window ends at `to`, where the first attempt's did. Attempts that read a hot range
+    /// come to an end by that: the snapshot of a later one is above the window. To be called before anything
+    /// is read.
     fn cap_uncertainty(&mut self, _to: Timestamp) {}
     /// From now on it is not [`TxnOptions::interactive`], so no queue delays it or moves its snapshot.
     fn hold_snapshot(&mut self) {}
     /// Locks asked for from now on are waited for so long at most.
     fn set_lock_wait_max(&mut self, wait_max: Duration);
-    /// Buffers a write; `None` deletes. Sent only at commit. A key that this transaction read before (point or scan)
-    /// is validated at commit: first committer wins.
+    /// Buffers a write; `None` deletes. Sent only at commit. A key that this transaction read before (point
+    /// or scan) is validated at commit: first committer wins.
     fn put(&mut self, key: Key, value: Option<Value>) -> Result<(), Error>;
     /// Bytes buffered so far.
     fn buffered_bytes(&self) -> usize;
     /// Marks the buffer.
     fn savepoint(&mut self) -> Savepoint;
-    /// Drops writes since the mark. Reads stay in the read set. A read or lock that ended with a conflict or a deadlock counts
-    /// as abandoned: the transaction goes on at its snapshot, and COMMIT validates as always.
+    /// Drops writes since the mark. Reads stay in the read set. A read or lock that ended with a conflict or
+    /// a deadlock counts as abandoned: the transaction goes on at its snapshot, and COMMIT validates as
+    /// always.
     fn rollback_to(&mut self, savepoint: Savepoint);
     /// Releases the lock on a key and forgets the read of it. The transaction must have no write of the key,
     /// and none that depends on its value.
     fn release(&mut self, key: &[u8]);
-    /// Reads do not see what was written since the mark, until [`KvTxn::show`] or the next write: what a subquery of the
-    /// statement that writes must read.
+    /// Reads do not see what was written since the mark, until [`KvTxn::show`] or the next write: what a
+    /// subquery of the statement that writes must read.
     fn hide(&mut self, since: Savepoint);
     /// Reads see all writes again.
     fn show(&mut self);
-    /// Writes a large transaction's rows ahead of its commit, which takes as long as it takes; the commit after it is short.
-    /// Nothing but [`KvTxn::commit`] and [`KvTxn::rollback`] may follow. A future that is dropped leaves a transaction that
-    /// can only be rolled back. Without effect on a small one.
+    /// Writes a large transaction's rows ahead of its commit, which takes as long as it takes; the commit
+    /// after it is short. Nothing but [`KvTxn::commit`] and [`KvTxn::rollback`] may follow. A future that is
+    /// dropped leaves a transaction that can only be rolled back. Without effect on a small one.
     fn stage(&mut self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(std::future::ready(Ok(())))
     }
-    /// Commits: durable at a quorum when it returns. The commit goes on in the background if the future is dropped.
-    /// A transaction without writes and locks returns at once (R8).
+    /// Commits: durable at a quorum when it returns. The commit goes on in the background if the future is
+    /// dropped. A transaction without writes and locks returns at once (R8).
     fn commit(self: Box<Self>) -> BoxFuture<'static, Result<Timestamp, Error>>;
     /// Discards the writes and releases the locks.
     fn rollback(self: Box<Self>);

@@ -1,11 +1,13 @@
 //! The merge: the changes of many shards in one order, a window at a time.
 //!
 //! Invariant
-//!   GL3  A window holds every change of its spans from where it was asked to begin up to its `end`, each once, in the order of
-//!        their positions. It ends between two commit timestamps, unless the first one alone is too large for it.
+//!   GL3  A window holds every change of its spans from where it was asked to begin up to its `end`, each
+//!        once, in the order of their positions. It ends between two commit timestamps, unless the first one
+//!        alone is too large for it.
 //!
-//! Pages are addressed by key and position only, so shards may split, merge and move between any two. What does not fit the window goes to a
-//! `backlog`; failing that, the last changes are dropped. It fails as a read of the past does, and may be asked for again.
+//! Pages are addressed by key and position only, so shards may split, merge and move between any two. What
+//! does not fit the window goes to a `backlog`; failing that, the last changes are dropped. It fails as a
+//! read of the past does, and may be asked for again.
 
 mod backlog;
 
@@ -126,7 +128,8 @@ impl Coordinator {
 
     async fn merge_shards(&self, request: WindowRequest, merge: Merge) -> Result<Merge, Error> {
         let (WindowRequest { spans, interval, .. }, merge) = (request, Mutex::new(merge));
-        // Routes only decide what is asked side by side: the parts cover all keys, however old the routes are.
+        // Routes only decide what is asked side by side: the parts cover all keys, however old the routes
+        // are.
         let mut cuts: Vec<_> =
             spans.iter().flat_map(|span| self.client.route(span)).map(|shard| shard.start).collect();
         cuts.push(Vec::new());

@@ -1,4 +1,5 @@
-//! COMMIT: from a buffer of writes to an answer that is certain, or says that it is not (R9 to R19, R22 to R25).
+//! COMMIT: from a buffer of writes to an answer that is certain, or says that it is not (R9 to R19, R22 to
+//! R25).
 //!
 //!     plan ──▶ validate V where nothing is written (R9.2) ──▶ one piece:  commit1 (R13) ───────────▶ answer
 //!      C, pieces,   │ fails: ABORT at once                    │ several: prepare all
@@ -11,16 +12,17 @@
 //!
 //! Invariants (beside T1 to T4)
 //!   CM1  No prepare leaves before every answer of R9.2 was heard.
-//!   CM2  The pieces of an attempt never change once the first of them left; neither does anything else in them. When
-//!        shards were split meanwhile, the attempt gives up.
+//!   CM2  The pieces of an attempt never change once the first of them left; neither does anything else in
+//!        them. When shards were split meanwhile, the attempt gives up.
 //!   CM3  `resolve` is sent only with what the anchor answered.
-//!   CM4  ABORT is reported only after: a final refusal, the anchor's `aborted`, or a failure before CM1's prepares.
+//!   CM4  ABORT is reported only after: a final refusal, the anchor's `aborted`, or a failure before CM1's
+//!        prepares.
 //!   CM5  The clock has been told of c before anybody hears of c or gets a lock (R25).
-//!   CM6  An attempt in one piece that was refused only because it was pushed (R13) is followed by a new one (R22) with the same
-//!        writes, which validates everything anew; at most [`PUSHED_MAX`] times.
+//!   CM6  An attempt in one piece that was refused only because it was pushed (R13) is followed by a new one
+//!        (R22) with the same writes, which validates everything anew; at most [`PUSHED_MAX`] times.
 //!
-//! Failure: a dropped future goes on in the background (R19). What a background part cannot finish within its bounds is
-//! left to recovery (R18). Locks are given back in any case: they are memory and prove nothing.
+//! Failure: a dropped future goes on in the background (R19). What a background part cannot finish within its
+//! bounds is left to recovery (R18). Locks are given back in any case: they are memory and prove nothing.
 
 mod plan;
 
@@ -51,18 +53,18 @@ use crate::heartbeat::Heartbeat;
 use crate::stage;
 use crate::txn::Txn;
 
-/// Bytes of keys and values after which a piece is closed and the next one begins. A single larger write still is one
-/// piece: it fits an entry.
+/// Bytes of keys and values after which a piece is closed and the next one begins. A single larger write
+/// still is one piece: it fits an entry.
 pub const PIECE_BYTES_MAX: usize = LOG_ENTRY_BYTES_MAX / 2;
 /// Why an attempt ends whose piece lies in two shards.
 const OUT_OF_RANGE: &str = "the piece is not wholly in one shard any more";
-/// Attempts that follow one that was pushed (CM6). Each was pushed by a read of what it writes, between its first step and
-/// its second.
+/// Attempts that follow one that was pushed (CM6). Each was pushed by a read of what it writes, between its
+/// first step and its second.
 const PUSHED_MAX: u32 = 3;
 /// Locks that one message gives back.
 const UNLOCKS_MAX: usize = 4_096;
-/// Bytes of keys and values that one transaction may write where large ones cannot be staged: they are kept in memory, and in the
-/// logs in few entries.
+/// Bytes of keys and values that one transaction may write where large ones cannot be staged: they are kept
+/// in memory, and in the logs in few entries.
 const UNSTAGED_BYTES_MAX: usize = 64 << 20;
 /// Resolves and validations under way at once for one transaction.
 const PARALLEL_MAX: usize = 64;
@@ -194,8 +196,8 @@ impl Request {
     }
 }
 
-/// V by level (section 1). Rows in W are left out: `seen` in W is the stronger check (R11.5), and their prepares keep
-/// everybody else away until c.
+/// V by level (section 1). Rows in W are left out: `seen` in W is the stronger check (R11.5), and their
+/// prepares keep everybody else away until c.
 fn to_validate(txn: &Txn, written: &KeyMap<Buffered>, wrote: bool) -> Vec<ReadSpan> {
     let is_written = |k: &[u8]| written.contains_key(k);
     match txn.options.isolation {
@@ -430,7 +432,8 @@ pub(crate) fn moved(coordinator: &Coordinator, piece: &Piece) -> bool {
 pub(crate) struct GiveUp {
     /// What to say when the anchor confirms the abort.
     pub(crate) error: Error,
-    /// A final refusal (R12), or nobody has asked for a commit that needs asking (R29): aborted whatever else happens.
+    /// A final refusal (R12), or nobody has asked for a commit that needs asking (R29): aborted whatever else
+    /// happens.
     pub(crate) certain: bool,
 }
 
@@ -623,8 +626,8 @@ impl Finish {
         self.coordinator.answer(|| client.decide(self.ids[0].clone(), decision), || false).await
     }
 
-    /// The transaction is committed at c: by R14 (`decided` is false, the anchor is told behind the answer) or by the
-    /// anchor's word.
+    /// The transaction is committed at c: by R14 (`decided` is false, the anchor is told behind the answer)
+    /// or by the anchor's word.
     pub(crate) async fn committed(mut self, c: Timestamp, decided: bool) -> Result<Timestamp, Error> {
         let coordinator = self.coordinator.clone();
         coordinator.clock.update(c); // CM5
@@ -634,8 +637,9 @@ impl Finish {
         }
         coordinator.metrics.commits_many.increment(1);
         coordinator.commits.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        // Behind an implicit commit (R14) this thread goes on when it has sent the answer, and no other is woken. If its runtime
-        // ends first, recovery does the rest (R18). One without threads of its own may not be run again.
+        // Behind an implicit commit (R14) this thread goes on when it has sent the answer, and no other is
+        // woken. If its runtime ends first, recovery does the rest (R18). One without threads of its own may
+        // not be run again.
         let here = Handle::try_current()
             .ok()
             .filter(|here| !decided && here.runtime_flavor() == RuntimeFlavor::MultiThread);

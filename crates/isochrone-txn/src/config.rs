@@ -10,21 +10,23 @@ use isochrone_kv::TempSpace;
 /// When the writes of a transaction are staged ahead of its commit, and how (R27).
 #[derive(Clone, Debug)]
 pub struct Staging {
-    /// Bytes of keys and values above which a transaction is staged. Default 1 MiB: less than that is soon written.
+    /// Bytes of keys and values above which a transaction is staged. Default 1 MiB: less than that is soon
+    /// written.
     pub bytes_min: usize,
     /// Rows above which it is. Default 4,096.
     pub rows_min: usize,
-    /// Bytes of keys and values in one piece, about; a larger row is a piece of its own. Default 256 KiB: small commits wait
-    /// for one such piece at most.
+    /// Bytes of keys and values in one piece, about; a larger row is a piece of its own. Default 256 KiB:
+    /// small commits wait for one such piece at most.
     pub piece_bytes: usize,
     /// Rows in one piece. Default 1,024.
     pub piece_rows: usize,
     /// Pieces under way at once. Default 8.
     pub parallel: usize,
-    /// Bytes of memory above which the write buffer goes to a temporary file. Default 16 MiB; at most an eighth of a
-    /// transaction's share.
+    /// Bytes of memory above which the write buffer goes to a temporary file. Default 16 MiB; at most an
+    /// eighth of a transaction's share.
     pub spill_bytes: usize,
-    /// Row locks above which announced rows are locked by spans. Default 100,000; at most a quarter of a transaction's share.
+    /// Row locks above which announced rows are locked by spans. Default 100,000; at most a quarter of a
+    /// transaction's share.
     pub escalate_locks: usize,
 }
 
@@ -34,8 +36,8 @@ impl Staging {
         self.rows_min / 16
     }
 
-    /// Pieces resolved at once. Fewer than are staged at once: whoever writes beside it waits behind each of them, and nobody
-    /// waits for the last one.
+    /// Pieces resolved at once. Fewer than are staged at once: whoever writes beside it waits behind each of
+    /// them, and nobody waits for the last one.
     pub(crate) fn resolves(&self) -> usize {
         (self.parallel / 2).max(1)
     }
@@ -58,14 +60,14 @@ impl Default for Staging {
 /// Settings of a [`crate::Coordinator`]. Times are this node's.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Distance from the candidate timestamp to the deadline of its pieces: how long a prepare may be under way
-    /// before shards may forget that it could come (R11.2, R20). Default 10 s.
+    /// Distance from the candidate timestamp to the deadline of its pieces: how long a prepare may be under
+    /// way before shards may forget that it could come (R11.2, R20). Default 10 s.
     pub deadline: Duration,
-    /// The uncertainty window of a reader is at least this wide (R5): the widest clock interval of any node. The
-    /// node's own clock error counts as well. Default 0: the only node.
+    /// The uncertainty window of a reader is at least this wide (R5): the widest clock interval of any node.
+    /// The node's own clock error counts as well. Default 0: the only node.
     pub uncertainty: Duration,
-    /// How often one request is sent before the shard counts as not reachable. Default 30: with the back-off below
-    /// about 5 s, which spans an election.
+    /// How often one request is sent before the shard counts as not reachable. Default 30: with the back-off
+    /// below about 5 s, which spans an election.
     pub attempts_max: u32,
     /// First pause between two attempts; doubles each time. Default 1 ms.
     pub backoff_min: Duration,
@@ -73,18 +75,19 @@ pub struct Config {
     pub backoff_max: Duration,
     /// A commit gives up a request that has no answer after this (R19). Below `deadline`. Default 6 s.
     pub answer_wait_max: Duration,
-    /// Commits of several pieces that may be unfinished at once, the part after the client's answer included; the
-    /// next one waits before its prepares leave. Default 4,096.
+    /// Commits of several pieces that may be unfinished at once, the part after the client's answer included;
+    /// the next one waits before its prepares leave. Default 4,096.
     pub unfinished_max: usize,
-    /// How long an aborted commit waits for its prepares to be gone before it answers, so that a retry does not run
-    /// into them. Default 300 ms.
+    /// How long an aborted commit waits for its prepares to be gone before it answers, so that a retry does
+    /// not run into them. Default 300 ms.
     pub abort_settle_max: Duration,
-    /// Recoveries that may run at once; more suspects are dropped, and named again by whoever waits. Default 256.
+    /// Recoveries that may run at once; more suspects are dropped, and named again by whoever waits. Default
+    /// 256.
     pub recoveries_max: usize,
     /// Attempts of the layer's own transactions (counters). Default 100.
     pub own_attempts_max: u32,
-    /// Pause between two heartbeats of a commit that is not over (R26). Default 400 ms: before its prepares are suspected, and
-    /// several within `alive_for` of the shards.
+    /// Pause between two heartbeats of a commit that is not over (R26). Default 400 ms: before its prepares
+    /// are suspected, and several within `alive_for` of the shards.
     pub heartbeat: Duration,
     /// Large transactions.
     pub staging: Staging,

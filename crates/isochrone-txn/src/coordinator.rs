@@ -2,7 +2,8 @@
 //!
 //! Every request to a shard may be repeated (each is idempotent), so a lost answer is met by asking again,
 //! a bounded number of times and for a bounded time. What is left when that ends is told apart here once:
-//! *nothing was done* is only what a shard says of itself ([`api::Error::NotServed`], [`api::Error::NotLeader`]); silence is *unknown*.
+//! *nothing was done* is only what a shard says of itself ([`api::Error::NotServed`],
+//! [`api::Error::NotLeader`]); silence is *unknown*.
 
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
@@ -25,14 +26,14 @@ use crate::txn::Txn;
 
 /// Validations that one transaction sends at the same time; the others wait for a place.
 const VALIDATIONS_MAX: usize = 64;
-/// Nothing waits longer for a clock (R5, R23, R24). Between clocks that agree, waits are well below it; one that were longer
-/// is for a clock that was set back meanwhile.
+/// Nothing waits longer for a clock (R5, R23, R24). Between clocks that agree, waits are well below it; one
+/// that were longer is for a clock that was set back meanwhile.
 pub const CLOCK_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Who waits for a clock looks at it at least this often: it may have been set.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// On its way into the logs a staged piece is there several times. So much of the memory that transactions may hold is under
-/// way at once, one part in so many; other pieces wait.
+/// On its way into the logs a staged piece is there several times. So much of the memory that transactions
+/// may hold is under way at once, one part in so many; other pieces wait.
 const STAGED_PART: usize = 8;
 
 /// Counts the bytes of staged pieces that are under way, in KiB.
@@ -68,8 +69,8 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// A coordinator for this node. Must be called inside the tokio runtime that shall carry what commits leave to
-    /// do after their answer. Refuses a configuration that cannot work.
+    /// A coordinator for this node. Must be called inside the tokio runtime that shall carry what commits
+    /// leave to do after their answer. Refuses a configuration that cannot work.
     pub fn new(
         client: Arc<dyn ShardClient>,
         clock: Arc<Hlc>,
@@ -134,7 +135,8 @@ impl Coordinator {
         self.broken.get()
     }
 
-    /// Waits until a staged piece of so many bytes may leave. One that is larger than all the room goes alone.
+    /// Waits until a staged piece of so many bytes may leave. One that is larger than all the room goes
+    /// alone.
     pub(crate) async fn room_to_stage(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
         let kib = u32::try_from(bytes >> 10).unwrap_or(u32::MAX).saturating_add(1).min(self.staging.kib);
         // Nobody closes it.
@@ -148,8 +150,8 @@ impl Coordinator {
         Held::counted("txn.commits_unfinished", entries, max, 0)
     }
 
-    /// The upper end of the uncertainty window of a snapshot at `ts` (R5): the whole last microsecond counts, so that
-    /// comparing microseconds is enough for R23.
+    /// The upper end of the uncertainty window of a snapshot at `ts` (R5): the whole last microsecond counts,
+    /// so that comparing microseconds is enough for R23.
     pub(crate) fn uncertain_to(&self, ts: Timestamp) -> Timestamp {
         let configured = u64::try_from(self.config.uncertainty.as_micros()).unwrap_or(u64::MAX);
         match self.clock.uncertainty_us().max(configured) {
@@ -159,8 +161,8 @@ impl Coordinator {
         }
     }
 
-    /// Waits while the clock is behind, by what `behind_us` says. Answers for how long, in microseconds; `Err`: it was still
-    /// behind by so much after [`CLOCK_WAIT_MAX`].
+    /// Waits while the clock is behind, by what `behind_us` says. Answers for how long, in microseconds;
+    /// `Err`: it was still behind by so much after [`CLOCK_WAIT_MAX`].
     async fn wait_while(&self, behind_us: impl Fn(&Hlc) -> u64) -> Result<u64, u64> {
         let mut behind = behind_us(&self.clock);
         if behind == 0 {
@@ -185,8 +187,8 @@ impl Coordinator {
         }
     }
 
-    /// R23: waits until `c` is not ahead of the latest time it can be now. Past [`CLOCK_WAIT_MAX`] it costs freshness: who begins
-    /// at another node may not see `c` yet.
+    /// R23: waits until `c` is not ahead of the latest time it can be now. Past [`CLOCK_WAIT_MAX`] it costs
+    /// freshness: who begins at another node may not see `c` yet.
     pub(crate) async fn wait_for(&self, c: Timestamp) {
         let _as_long_as_may_be =
             self.wait_while(|clock| c.micros().saturating_sub(clock.latest().micros())).await;
@@ -195,7 +197,8 @@ impl Coordinator {
     /// R24: waits until `c` lies certainly in the past. Answers for how long, in microseconds.
     ///
     /// # Errors
-    /// It does not within [`CLOCK_WAIT_MAX`]: nothing can be promised about the order of what is at `c`. The text says so.
+    /// It does not within [`CLOCK_WAIT_MAX`]: nothing can be promised about the order of what is at `c`. The
+    /// text says so.
     pub(crate) async fn wait_past(&self, c: Timestamp) -> Result<u64, String> {
         let waited = self.wait_while(|clock| match clock.earliest() {
             earliest if earliest > c => 0,
@@ -219,8 +222,8 @@ impl Coordinator {
             self.wait_while(|clock| ts.micros().saturating_sub(clock.physical().micros())).await;
     }
 
-    /// Sends a request until it is answered with something else than "not here" or silence: at most `attempts_max`
-    /// times. `moved` is asked after each "not here" and ends the attempts when it says so.
+    /// Sends a request until it is answered with something else than "not here" or silence: at most
+    /// `attempts_max` times. `moved` is asked after each "not here" and ends the attempts when it says so.
     pub(crate) async fn attempts<T, Fut>(
         &self,
         mut send: impl FnMut() -> Fut,
@@ -253,7 +256,8 @@ impl Coordinator {
         }
     }
 
-    /// As [`Coordinator::attempts`], and silence for longer than `answer_wait_max` is [`api::Error::Ambiguous`].
+    /// As [`Coordinator::attempts`], and silence for longer than `answer_wait_max` is
+    /// [`api::Error::Ambiguous`].
     pub(crate) async fn answer<T, Fut>(
         &self,
         send: impl FnMut() -> Fut,
@@ -374,7 +378,8 @@ impl Coordinator {
     }
 }
 
-/// What a shard's refusal of a read or validation means for the transaction: nothing of it has been committed.
+/// What a shard's refusal of a read or validation means for the transaction: nothing of it has been
+/// committed.
 pub fn not_committed(error: api::Error) -> Error {
     match error {
         api::Error::Conflict(why) => Error::Serialization(why),

@@ -11,9 +11,9 @@
 //!     coordinator what they share; requests to shards, repeated within bounds
 //!     retry       pauses, and transactions repeated by the server
 //!
-//! The specification is the commit protocol: its rules R1 to R33 and invariants T1 to T16 are cited where they are
-//! kept. This crate sees shards through [`isochrone_shard::api::ShardClient`] only: it knows nothing of logs, leases,
-//! storage or the network.
+//! The specification is the commit protocol: its rules R1 to R33 and invariants T1 to T16 are cited where
+//! they are kept. This crate sees shards through [`isochrone_shard::api::ShardClient`] only: it knows nothing
+//! of logs, leases, storage or the network.
 #![forbid(unsafe_code)]
 
 mod changes;

@@ -1,13 +1,17 @@
-//! Lock-ahead for statements that lock many rows: one request locks the rows that follow, as far as nobody else holds them.
+//! Lock-ahead for statements that lock many rows: one request locks the rows that follow, as far as nobody
+//! else holds them.
 //!
-//! Without this every row costs a round trip to its leaseholder, and at READ COMMITTED a second one to read it again.
+//! Without this every row costs a round trip to its leaseholder, and at READ COMMITTED a second one to read
+//! it again.
 //!
 //! Invariants
-//!   LA1  Locks are taken in the order that the statement announced, and none behind a row that has to be waited for. So
-//!        statements that lock rows in the same order do not deadlock.
-//!   LA2  A row is read at the snapshot in place of the present only if it had no newer version when it was locked.
-//!   LA3  A transaction that holds very many locks has the leaseholder hold announced rows by a span, and keeps only the first key
-//!        of each request (lock escalation). Others then wait for the rows in between too; nothing more is validated.
+//!   LA1  Locks are taken in the order that the statement announced, and none behind a row that has to be
+//!        waited for. So statements that lock rows in the same order do not deadlock.
+//!   LA2  A row is read at the snapshot in place of the present only if it had no newer version when it was
+//!        locked.
+//!   LA3  A transaction that holds very many locks has the leaseholder hold announced rows by a span, and
+//!        keeps only the first key of each request (lock escalation). Others then wait for the rows in
+//!        between too; nothing more is validated.
 //!
 //! After an error the rows are locked one by one.
 

@@ -1,10 +1,12 @@
-//! Prefetching for long scans: the next page is read, on another thread or node, while the statement works on the last one.
+//! Prefetching for long scans: the next page is read, on another thread or node, while the statement works on
+//! the last one.
 //!
 //! Invariant
-//!   PF1  A prefetched page answers only the very request that it was read for, timestamps included. It enters the read set when
-//!        it is used. After an error the request is made again.
+//!   PF1  A prefetched page answers only the very request that it was read for, timestamps included. It
+//!        enters the read set when it is used. After an error the request is made again.
 //!
-//! A transaction has one such page, counted as large as the one before it. Without memory for it, nothing is prefetched.
+//! A transaction has one such page, counted as large as the one before it. Without memory for it, nothing is
+//! prefetched.
 
 use std::sync::Arc;
 

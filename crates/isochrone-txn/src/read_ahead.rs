@@ -1,15 +1,16 @@
-//! Read-ahead for transactions that read many rows by key: one scan answers the point reads and short scans that follow it.
+//! Read-ahead for transactions that read many rows by key: one scan answers the point reads and short scans
+//! that follow it.
 //!
-//! A bulk statement reads each key before it writes it, mostly in key order; so does a join that looks rows up in an index.
-//! Without this every row costs a request.
+//! A bulk statement reads each key before it writes it, mostly in key order; so does a join that looks rows
+//! up in an index. Without this every row costs a request.
 //!
 //! Invariants
-//!   RA1  A window holds all rows of its range at one timestamp, and answers reads at that timestamp only. The shard has
-//!        recorded the scan (R4), so no commit can change that answer.
+//!   RA1  A window holds all rows of its range at one timestamp, and answers reads at that timestamp only.
+//!        The shard has recorded the scan (R4), so no commit can change that answer.
 //!   RA2  Only keys that are asked for enter the read set: reading ahead causes no conflict at COMMIT.
 //!
-//! Bounds: one page for each of [`INDEXES_MAX`] indexes; keys of further ones are read one by one. Where windows go unused,
-//! they shrink and become rare.
+//! Bounds: one page for each of [`INDEXES_MAX`] indexes; keys of further ones are read one by one. Where
+//! windows go unused, they shrink and become rare.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,8 @@ pub(crate) const PAGE_BYTES_MAX: usize = 64 << 10;
 const PAGE_ROWS: (usize, usize) = (8, 1_024);
 /// Scans that ask for more rows are no lookups.
 pub(crate) const LOOKUP_ROWS_MAX: usize = 128;
-/// A scan that a window answers counts as so many point reads: opening it would cost about as much as reading twice as many rows.
+/// A scan that a window answers counts as so many point reads: opening it would cost about as much as reading
+/// twice as many rows.
 const SCAN_HITS: usize = 32;
 const INDEXES_MAX: usize = 16;
 
@@ -58,7 +60,8 @@ impl ReadAhead {
         Some(found.map(|i| Seen { value: page.rows[i].1.clone(), ts: page.newest }))
     }
 
-    /// The same for all rows of a range, if there are at most so many. `spared`: the window was not read for this very scan.
+    /// The same for all rows of a range, if there are at most so many. `spared`: the window was not read for
+    /// this very scan.
     pub fn scan(&mut self, range: &KeyRange, ts: Timestamp, rows_max: usize, spared: bool) -> Option<Page> {
         let window = self.windows.get_mut(range.start.get(..INDEX_PREFIX_BYTES)?)?;
         let (_, _, page) =
@@ -71,7 +74,8 @@ impl ReadAhead {
         })
     }
 
-    /// The key was not known: the range to scan and how many rows of it, if that is worth it. Never for the first `after` keys.
+    /// The key was not known: the range to scan and how many rows of it, if that is worth it. Never for the
+    /// first `after` keys.
     pub fn plan(&mut self, key: &[u8], after: usize) -> Option<(KeyRange, usize)> {
         self.misses += 1;
         let prefix = key.get(..INDEX_PREFIX_BYTES).filter(|_| self.misses > after)?;

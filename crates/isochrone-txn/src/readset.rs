@@ -4,17 +4,22 @@
 //!     spans    ranges that do not overlap          [start, end) ─ seen
 //!     pending  the read that is under way          becomes a span if it is abandoned (R7)
 //!
-//! Above READ COMMITTED a transaction has one snapshot: whenever it moves up, everything is validated up to the new
-//! timestamp (R5), and `base` says so for all items at once. At READ COMMITTED each item keeps the timestamp of its own read.
+//! Above READ COMMITTED a transaction has one snapshot: whenever it moves up, everything is validated up to
+//! the new timestamp (R5), and `base` says so for all items at once. At READ COMMITTED each item keeps the
+//! timestamp of its own read.
 //!
 //! Invariants
-//!   RS1  Every key that was read is covered by an item whose `seen` is not above the timestamp up to which it is known.
-//!   RS2  A locked row keeps the `seen` of the read under its lock, however often it is read later: the lock promises
-//!        that it did not change since.
-//!   RS3  At most [`READ_SET_BYTES_MAX`] (about), or what its owner says; as much again in pins. Past it, neighbours are joined
-//!        into wider spans with the lowest `seen` of their parts: more is validated than was read, never less.
-//!   RS4  A row that was written is known up to when it was read before the write; a later read is hidden by the write.
-//!   RS5  A pinned range is in V at every level, with the `seen` of its first pin. It gives no write a `seen`.
+//!   RS1  Every key that was read is covered by an item whose `seen` is not above the timestamp up to which
+//!        it is known.
+//!   RS2  A locked row keeps the `seen` of the read under its lock, however often it is read later: the lock
+//!        promises that it did not change since.
+//!   RS3  At most [`READ_SET_BYTES_MAX`] (about), or what its owner says; as much again in pins. Past it,
+//!        neighbours are joined into wider spans with the lowest `seen` of their parts: more is validated
+//!        than was read, never less.
+//!   RS4  A row that was written is known up to when it was read before the write; a later read is hidden by
+//!        the write.
+//!   RS5  A pinned range is in V at every level, with the `seen` of its first pin. It gives no write a
+//!        `seen`.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,8 +29,8 @@ use isochrone_base::{Key, KeyRange, Timestamp};
 use isochrone_kv::key_map::KeyMap;
 use isochrone_shard::api::ReadSpan;
 
-/// Bytes of keys (and a constant for each item) a read set may hold; see RS3. Wider spans are in the way of others, so the
-/// bound is high; what a transaction may hold in all is counted beside it.
+/// Bytes of keys (and a constant for each item) a read set may hold; see RS3. Wider spans are in the way of
+/// others, so the bound is high; what a transaction may hold in all is counted beside it.
 pub const READ_SET_BYTES_MAX: usize = 256 << 20;
 /// Scanned rows that one request validates, about.
 const STEP_ROWS: usize = 16_384;
@@ -166,7 +171,8 @@ impl ReadSet {
         self.pending = Some(range);
     }
 
-    /// The read under way ended without an answer that anybody used, and validation does not need it: it failed.
+    /// The read under way ended without an answer that anybody used, and validation does not need it: it
+    /// failed.
     pub fn forget_pending(&mut self) -> Option<KeyRange> {
         self.pending.take()
     }
@@ -199,16 +205,16 @@ impl ReadSet {
         }
     }
 
-    /// A row that was locked so weakly that others could change it was read under a stronger lock: what RS2 says holds
-    /// from there.
+    /// A row that was locked so weakly that others could change it was read under a stronger lock: what RS2
+    /// says holds from there.
     pub fn relocked(&mut self, key: &[u8], seen: Timestamp) {
         if let Some(point) = self.points.get_mut(key) {
             point.seen = point.seen.max(seen);
         }
     }
 
-    /// A row that this transaction has written is about to be covered by a read, which returns that write and says nothing
-    /// of what lies beneath: the row stays known as it is now (RS4).
+    /// A row that this transaction has written is about to be covered by a read, which returns that write and
+    /// says nothing of what lies beneath: the row stays known as it is now (RS4).
     pub fn keep_as_known(&mut self, key: &[u8]) {
         if let Some(seen) = self.seen(key) {
             self.point(key, seen, true);
@@ -338,7 +344,8 @@ impl ReadSet {
         point.map(|p| p.seen).into_iter().chain(span).max().map(|seen| seen.max(self.base))
     }
 
-    /// Everything that was read and is known only below `ts`, at or above `from` (READ COMMITTED: the statement's).
+    /// Everything that was read and is known only below `ts`, at or above `from` (READ COMMITTED: the
+    /// statement's).
     pub fn stale(&self, from: Timestamp, ts: Timestamp) -> Vec<ReadSpan> {
         let mut out = self.items(|seen, _| seen >= from && seen < ts);
         out.extend(self.joined_locked().filter(|s| s.seen >= from && s.seen < ts));
@@ -387,8 +394,8 @@ impl ReadSet {
         self.base = self.base.max(ts);
     }
 
-    /// Everything known at or above `from` was validated up to `ts` (the statement of READ COMMITTED). Locked rows
-    /// keep what they have (RS2): they are validated from there anyway.
+    /// Everything known at or above `from` was validated up to `ts` (the statement of READ COMMITTED). Locked
+    /// rows keep what they have (RS2): they are validated from there anyway.
     pub fn validated_from(&mut self, from: Timestamp, ts: Timestamp) {
         for point in self.points.values_mut() {
             if point.seen >= from && !point.locked {
@@ -475,8 +482,8 @@ mod tests {
     }
 
     proptest! {
-        /// RS1 and RS3 against a map of every key: `seen` is what the newest read says while there is room, and never
-        /// above it when there is not.
+        /// RS1 and RS3 against a map of every key: `seen` is what the newest read says while there is room,
+        /// and never above it when there is not.
         #[test]
         fn equals_a_map_of_keys(
             reads in proptest::collection::vec((0u8..20, 0u8..22, any::<bool>()), 1..60),

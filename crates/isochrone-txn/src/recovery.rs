@@ -7,14 +7,16 @@
 //!        │    └─ committed: back to 1   what it answers is the outcome
 //!        └─ alive: its coordinator is at work (R26), and the flight ends
 //!
-//! A staged transaction without a heartbeat is aborted without probes: nobody but its coordinator commits it (R30).
+//! A staged transaction without a heartbeat is aborted without probes: nobody but its coordinator commits it
+//! (R30).
 //!
-//! Suspicion may be wrong: a probe blocks what has not been prepared yet, which costs its transaction an abort, never
-//! safety. Recovery never validates, so a pushed at-candidate transaction ends in an abort unless its coordinator is faster.
+//! Suspicion may be wrong: a probe blocks what has not been prepared yet, which costs its transaction an
+//! abort, never safety. Recovery never validates, so a pushed at-candidate transaction ends in an abort
+//! unless its coordinator is faster.
 //!
-//! Bounds: one flight per transaction and node, and one per staged piece that somebody waits for; `recoveries_max` flights.
-//! Each request is sent a bounded number of times.
-//! A flight that cannot go on ends; whoever waits for the prepare names the transaction again.
+//! Bounds: one flight per transaction and node, and one per staged piece that somebody waits for;
+//! `recoveries_max` flights. Each request is sent a bounded number of times. A flight that cannot go on ends;
+//! whoever waits for the prepare names the transaction again.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -34,7 +36,8 @@ const PARALLEL_MAX: usize = 64;
 /// A transaction, and the piece if the flight is for one only.
 type FlightId = (TxnId, Option<PieceNo>);
 
-/// Resolving all of a large transaction takes minutes. Who waits for one piece waits neither for that nor for other pieces.
+/// Resolving all of a large transaction takes minutes. Who waits for one piece waits neither for that nor for
+/// other pieces.
 fn only_piece(suspect: &Suspect) -> Option<PieceNo> {
     match &suspect.pieces[..] {
         [_anchor, only] if !suspect.is_whole => Some(only.piece),
@@ -116,8 +119,8 @@ impl Recoverer {
             anchor.ok_or_else(|| api::Error::Invalid(format!("piece {} is no anchor", suspect.anchor)))?;
 
         for _ in 0..ROUNDS_MAX {
-            // 1. An anchor without a record says nothing while its floor is below the deadline: a prepare may be
-            // under way. Only a probe turns absence into an abort.
+            // 1. An anchor without a record says nothing while its floor is below the deadline: a prepare may
+            // be under way. Only a probe turns absence into an abort.
             match coordinator.answer(|| client.ask(anchor.clone()), || false).await? {
                 AnchorReply::Decided(d) => return self.resolve(suspect, &pieces, Outcome::Decided(d)).await,
                 AnchorReply::Gone => return self.resolve(suspect, &pieces, Outcome::Gone).await,
@@ -203,8 +206,8 @@ fn verdict(mode: Mode, candidate: Timestamp, records: &[Record]) -> Option<Decis
     for record in records {
         match record {
             Record::Committed(_) => return None,
-            // `None` after a probe: the floor has passed the deadline, and it can never be prepared (R18.2, T10).
-            // Nobody but its coordinator commits what is staged.
+            // `None` after a probe: the floor has passed the deadline, and it can never be prepared (R18.2,
+            // T10). Nobody but its coordinator commits what is staged.
             Record::Aborted | Record::None | Record::Staged => abort = true,
             Record::Prepared(p) => {
                 max = if bank::has("recovery-commits-at-first-p") && max != Timestamp::MIN {

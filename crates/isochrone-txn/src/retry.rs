@@ -1,7 +1,8 @@
 //! Retries: pauses between attempts, and whole transactions repeated by the server.
 //!
-//! A transaction is repeated only after an error that says it is certainly aborted (R22: [`Error::Serialization`],
-//! [`Error::Deadlock`]). After [`Error::Unknown`] a second attempt could do the work twice, so there is none.
+//! A transaction is repeated only after an error that says it is certainly aborted (R22:
+//! [`Error::Serialization`], [`Error::Deadlock`]). After [`Error::Unknown`] a second attempt could do the
+//! work twice, so there is none.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -53,8 +54,9 @@ impl Retriable for Error {
     }
 }
 
-/// Runs `body` in transactions until it returns something else than a retriable error, at most `attempts_max` times
-/// (then the last error is returned). `body` owns the transaction and commits it; an attempt it drops is rolled back.
+/// Runs `body` in transactions until it returns something else than a retriable error, at most `attempts_max`
+/// times (then the last error is returned). `body` owns the transaction and commits it; an attempt it drops
+/// is rolled back.
 pub async fn retry<T, E, F, Fut>(
     store: &dyn KvStore,
     backoff: &Backoff,

@@ -9,14 +9,15 @@
 //! time in which readers wait for its outcome does not grow with its values.
 //!
 //! Invariants (beside those of `commit`)
-//!   SG1  Nothing but the anchor's `commit` commits a staged transaction, and only [`conclude`] asks for it. So every failure
-//!        before that is a certain ABORT.
-//!   SG2  The pieces that are fixed are exactly those in the anchor's list. One that came to nothing because its shard was split
-//!        is blocked first, and its writes go into new ones.
-//!   SG3  What was staged is dropped when its transaction is: by a task, or by whoever misses the heartbeat (R30).
+//!   SG1  Nothing but the anchor's `commit` commits a staged transaction, and only [`conclude`] asks for it.
+//!        So every failure before that is a certain ABORT.
+//!   SG2  The pieces that are fixed are exactly those in the anchor's list. One that came to nothing because
+//!        its shard was split is blocked first, and its writes go into new ones.
+//!   SG3  What was staged is dropped when its transaction is: by a task, or by whoever misses the heartbeat
+//!        (R30).
 //!
-//! Failure: `Unavailable` when a piece finds no shard in time or comes after its deadline; `Serialization` when a row has
-//! changed. A transaction that was staged cannot go on: nothing but COMMIT follows.
+//! Failure: `Unavailable` when a piece finds no shard in time or comes after its deadline; `Serialization`
+//! when a row has changed. A transaction that was staged cannot go on: nothing but COMMIT follows.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -35,12 +36,13 @@ use crate::coordinator::{Coordinator, not_committed};
 use crate::heartbeat::Heartbeat;
 use crate::spill::STEP_ENTRIES;
 
-/// Time to stage a transaction, beside the deadline that every piece has: so much for each piece's worth of bytes and of rows.
-/// Far more than a busy node needs; a slower transaction is refused.
+/// Time to stage a transaction, beside the deadline that every piece has: so much for each piece's worth of
+/// bytes and of rows. Far more than a busy node needs; a slower transaction is refused.
 const TIME_PER_PIECE: Duration = Duration::from_millis(500);
 /// Pieces that get their timestamps at a time: all must have them before the schema lease ends.
 const FIXES_MAX: usize = 512;
-/// For so many bytes a piece may take once more the time in which an answer is due: it is logged in steps (R31).
+/// For so many bytes a piece may take once more the time in which an answer is due: it is logged in steps
+/// (R31).
 const BYTES_PER_WAIT: usize = 4 << 20;
 
 /// A piece that is staged, or may be.
@@ -169,8 +171,8 @@ async fn send(coordinator: &Coordinator, piece: Piece) -> Result<(usize, End), E
     Ok((at, End::Split(piece.writes)))
 }
 
-/// Stages the writes of a transaction: at most so many, with `bytes` of keys and values. `None` among them is work that gave no
-/// write. Takes back what it did if it fails, or is dropped.
+/// Stages the writes of a transaction: at most so many, with `bytes` of keys and values. `None` among them is
+/// work that gave no write. Takes back what it did if it fails, or is dropped.
 pub(crate) async fn stage(
     coordinator: &Arc<Coordinator>,
     txn: TxnId,

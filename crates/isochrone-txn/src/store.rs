@@ -1,7 +1,7 @@
 //! The store that a node offers to the query layer: [`Store`].
 //!
-//! Transactions, bulk writes and counters are made here, on the coordinator; what needs the node's shards and log
-//! themselves is asked of [`NodeServices`], which the server implements.
+//! Transactions, bulk writes and counters are made here, on the coordinator; what needs the node's shards and
+//! log themselves is asked of [`NodeServices`], which the server implements.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use crate::commit::{Request, commit_request};
 use crate::coordinator::Coordinator;
 use crate::retry::{Retriable, retry};
 
-/// Bytes of keys and values in one batch of a bulk write, about. Small, as pieces of large transactions are: commits of others
-/// wait for one at most.
+/// Bytes of keys and values in one batch of a bulk write, about. Small, as pieces of large transactions are:
+/// commits of others wait for one at most.
 pub const BULK_BYTES_MAX: usize = 256 << 10;
 /// Rows in one batch of a bulk write.
 const BULK_ROWS_MAX: usize = 1_024;
@@ -109,8 +109,9 @@ impl Store {
         result
     }
 
-    /// One batch, which lies in one shard unless that is split meanwhile. A new attempt starts only when the last one
-    /// is known to be aborted: a copy of it that arrives late would otherwise write over what came after.
+    /// One batch, which lies in one shard unless that is split meanwhile. A new attempt starts only when the
+    /// last one is known to be aborted: a copy of it that arrives late would otherwise write over what came
+    /// after.
     async fn write_batch(&self, rows: Vec<(Key, Value)>, backfill: Option<Backfill>) -> Result<(), Error> {
         let (coordinator, mut left, mut attempt) = (&self.coordinator, vec![rows], 0);
         let is_in_time = || backfill.is_none_or(|backfill| coordinator.clock.last() < backfill.max_ts);
@@ -205,7 +206,8 @@ impl KvStore for Store {
         Box::pin(async move {
             let options = TxnOptions { isolation: Isolation::ReadCommitted, ..TxnOptions::default() };
             let attempts_max = self.coordinator.config.own_attempts_max;
-            // An attempt whose outcome is unknown may have taken its numbers: a new one takes others, none comes twice.
+            // An attempt whose outcome is unknown may have taken its numbers: a new one takes others, none
+            // comes twice.
             for _ in 0..attempts_max {
                 let added = retry(self, &self.coordinator.backoff, &options, attempts_max, |mut txn| {
                     let key = &key;

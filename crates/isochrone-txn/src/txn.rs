@@ -1,4 +1,5 @@
-//! A transaction at the gateway: reads at a snapshot, buffered writes, and what has to be validated at COMMIT.
+//! A transaction at the gateway: reads at a snapshot, buffered writes, and what has to be validated at
+//! COMMIT.
 //!
 //!     get, scan ──▶ shards at T ──▶ overlay of own writes (R7) ──▶ caller
 //!        │            │ Uncertain, or a lock that waited
@@ -14,29 +15,33 @@
 //! Invariants
 //!   X1  A read is in the read set before its request leaves; abandoned, it stays there (R7).
 //!   X2  Above READ COMMITTED everything in the read set is unchanged up to `read_ts`.
-//!   X3  A key is in `locks` before its lock is asked for, and every key in `locks` is unlocked once: by the commit,
-//!       or when the transaction is dropped. Rows that a span holds are not there (LA3).
+//!   X3  A key is in `locks` before its lock is asked for, and every key in `locks` is unlocked once: by the
+//!       commit, or when the transaction is dropped. Rows that a span holds are not there (LA3).
 //!   X4  After an error that breaks X2 or leaves the transaction half read, COMMIT answers that error.
-//!   X5  A transaction at a given timestamp ([`Snapshot::At`], [`Snapshot::Settled`]) reads at that timestamp only, has no
-//!       window, and neither writes nor locks: so nothing can move or abort it (R8).
-//!   X6  An external transaction reads at or above its clock's `latest`, without a window, and nothing that was committed
-//!       at or above its clock's `earliest` is in an answer (R24): the wait is here, below everything that could send it.
+//!   X5  A transaction at a given timestamp ([`Snapshot::At`], [`Snapshot::Settled`]) reads at that timestamp
+//!       only, has no window, and neither writes nor locks: so nothing can move or abort it (R8).
+//!   X6  An external transaction reads at or above its clock's `latest`, without a window, and nothing that
+//!       was committed at or above its clock's `earliest` is in an answer (R24): the wait is here, below
+//!       everything that could send it.
 //!
-//!   X7  What it holds in memory (writes, read set, locks) is counted before the next operation ends; past its share, or when the
-//!       node has no more, that operation is refused.
-//!   X8  A snapshot of the present answers nothing once the clock has leapt ahead of it by more than [`LEAP_MAX_US`], beyond the
-//!       time that has passed: other nodes' time was that far ahead, so its window may not cover what they had acknowledged.
-//!       While this node's own time may be behind (H8), the window is wider by as much, also for an external transaction.
+//!   X7  What it holds in memory (writes, read set, locks) is counted before the next operation ends; past
+//!       its share, or when the node has no more, that operation is refused.
+//!   X8  A snapshot of the present answers nothing once the clock has leapt ahead of it by more than
+//!       [`LEAP_MAX_US`], beyond the time that has passed: other nodes' time was that far ahead, so its
+//!       window may not cover what they had acknowledged. While this node's own time may be behind (H8), the
+//!       window is wider by as much, also for an external transaction.
 //!
-//! SKIP LOCKED looks for rows without recording what it read (`peek`, `peek_scan`): gaps and rows that were skipped are not
-//! in V, at no level; a row that is returned is, by its lock. With a wait of zero a row that is gone when its lock is
-//! granted is given back and forgotten as well.
+//! SKIP LOCKED looks for rows without recording what it read (`peek`, `peek_scan`): gaps and rows that were
+//! skipped are not in V, at no level; a row that is returned is, by its lock. With a wait of zero a row that
+//! is gone when its lock is granted is given back and forgotten as well.
 //!
-//! Every locked row is in V, whatever the mode. KEY SHARE lets others change the row (but for its key): who changes it and
-//! who holds it do not wait for each other, and if the change is committed first, the holder's COMMIT is a conflict.
+//! Every locked row is in V, whatever the mode. KEY SHARE lets others change the row (but for its key): who
+//! changes it and who holds it do not wait for each other, and if the change is committed first, the holder's
+//! COMMIT is a conflict.
 //!
-//! At READ COMMITTED a row read under its lock is read at a timestamp of its own, while the statement's snapshot stays:
-//! as in PostgreSQL, an UPDATE sees the newest version of the rows it waited for, and no new rows.
+//! At READ COMMITTED a row read under its lock is read at a timestamp of its own, while the statement's
+//! snapshot stays: as in PostgreSQL, an UPDATE sees the newest version of the rows it waited for, and no new
+//! rows.
 
 mod locking;
 mod pushdown;
@@ -158,7 +163,8 @@ impl Txn {
                 (settled, settled)
             }
         };
-        // H7: until then `now` is only the highest timestamp in this node's logs, and a snapshot there would be stale.
+        // H7: until then `now` is only the highest timestamp in this node's logs, and a snapshot there would
+        // be stale.
         if !clock_is_set {
             failed =
                 Some(Error::Unavailable("this node's clock was not compared with the others yet".into()));
@@ -231,8 +237,8 @@ impl Txn {
         ))
     }
 
-    /// R24: an answer of an external transaction leaves only when everything in it lies certainly in the past: who begins
-    /// after the answer was heard reads above it.
+    /// R24: an answer of an external transaction leaves only when everything in it lies certainly in the
+    /// past: who begins after the answer was heard reads above it.
     async fn seen(&self, newest: Timestamp) -> Result<(), Error> {
         self.check_leap()?;
         if let Some(waits) = &self.options.external
@@ -247,8 +253,8 @@ impl Txn {
         self.options.isolation != Isolation::ReadCommitted
     }
 
-    /// A read-only transaction writes and locks nothing, and without a window its timestamp never moves (R8): nobody
-    /// will ask what it has read.
+    /// A read-only transaction writes and locks nothing, and without a window its timestamp never moves (R8):
+    /// nobody will ask what it has read.
     fn tracks_reads(&self) -> bool {
         !self.options.read_only || self.uncertain_to > self.read_ts
     }
@@ -257,8 +263,8 @@ impl Txn {
         ReadAs { txn: self.id, ts, uncertain_to: uncertain_to.max(ts) }
     }
 
-    /// An operation begins: a read that was abandoned before it goes into V (R7). At READ COMMITTED V holds locked
-    /// rows only, and an unanswered read tells the writer nothing.
+    /// An operation begins: a read that was abandoned before it goes into V (R7). At READ COMMITTED V holds
+    /// locked rows only, and an unanswered read tells the writer nothing.
     fn fold_abandoned(&mut self) {
         if self.above_read_committed() {
             self.reads.keep_abandoned(self.read_ts);
@@ -305,7 +311,8 @@ impl Txn {
         }
     }
 
-    /// Of a row that it has written. A new one nobody else can lock; one that was changed is locked, perhaps not so strongly.
+    /// Of a row that it has written. A new one nobody else can lock; one that was changed is locked, perhaps
+    /// not so strongly.
     fn may_need_lock(&self, key: &[u8], mode: LockMode) -> bool {
         self.locks.contains_key(key) || self.escalated.is_some_and(|held| held < mode)
     }
@@ -352,8 +359,8 @@ impl Txn {
         self.memory.grow(now - held).map_err(Error::OutOfMemory)
     }
 
-    /// R5: T moves up to `to`; what was read before is validated up to it. The read under way is not part of that:
-    /// nobody has seen its answer.
+    /// R5: T moves up to `to`; what was read before is validated up to it. The read under way is not part of
+    /// that: nobody has seen its answer.
     pub(crate) async fn move_up(&mut self, to: Timestamp) -> Result<(), Error> {
         if to <= self.read_ts {
             return Ok(());

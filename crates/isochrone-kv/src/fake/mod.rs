@@ -1,15 +1,16 @@
 //! A store in memory with the interface of the real one, for tests of the layers above: [`FakeStore`].
 //!
-//! One map of versions under one mutex. Transactions read at a snapshot, buffer their writes, and are validated at
-//! commit: written keys that were read (first committer wins) at every level, locked rows, and everything read at
-//! SERIALIZABLE. Locks wait for each other; a cycle answers [`Error::Deadlock`].
+//! One map of versions under one mutex. Transactions read at a snapshot, buffer their writes, and are
+//! validated at commit: written keys that were read (first committer wins) at every level, locked rows, and
+//! everything read at SERIALIZABLE. Locks wait for each other; a cycle answers [`Error::Deadlock`].
 //!
 //! [`FakeStore::cluster`] gives several nodes on one such store: rows and locks are shared, each node has
-//! its schema lease, prolonged whenever it is asked for, and hears what others tell. [`FakeStore::set_reachable`] cuts
-//! a node off from the others (not from the rows), [`FakeStore::fail_tells`] makes its messages fail.
+//! its schema lease, prolonged whenever it is asked for, and hears what others tell.
+//! [`FakeStore::set_reachable`] cuts a node off from the others (not from the rows),
+//! [`FakeStore::fail_tells`] makes its messages fail.
 //!
-//! What it does not do: forget old versions, lose anything in a crash, or answer [`Error::Unknown`]; and outside of a
-//! cluster, wait with a bound (`lock_wait_max` is ignored) or know the time.
+//! What it does not do: forget old versions, lose anything in a crash, or answer [`Error::Unknown`]; and
+//! outside of a cluster, wait with a bound (`lock_wait_max` is ignored) or know the time.
 
 mod state;
 mod store;
@@ -78,7 +79,8 @@ struct Member {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Held for map operations only, never across an await; a panicking test poisons it, which must not hide why.
+        // Held for map operations only, never across an await; a panicking test poisons it, which must not
+        // hide why.
         self.state.lock().unwrap_or_else(|e| e.into_inner())
     }
 
@@ -137,8 +139,8 @@ impl FakeStore {
         (1..=n).map(|id| FakeStore { shared: shared.clone(), node: NodeId(id) }).collect()
     }
 
-    /// Cuts this node off from the others, so that it hears nothing, tells nothing and its lease is not prolonged; or
-    /// joins it again: if its lease was ended meanwhile, it hears of that and has a new one.
+    /// Cuts this node off from the others, so that it hears nothing, tells nothing and its lease is not
+    /// prolonged; or joins it again: if its lease was ended meanwhile, it hears of that and has a new one.
     pub fn set_reachable(&self, reachable: bool) {
         let lost = {
             let mut nodes = self.shared.nodes();
@@ -159,7 +161,8 @@ impl FakeStore {
         self.shared.nodes().entry(self.node).and_modify(|member| member.time_may_be_behind = may_be_behind);
     }
 
-    /// From now on nodes have by themselves what was committed up to this timestamp ([`KvStore::readable_here`]).
+    /// From now on nodes have by themselves what was committed up to this timestamp
+    /// ([`KvStore::readable_here`]).
     pub fn keep_here_until(&self, ts: Timestamp) {
         self.shared.lock().here_until = Some(ts);
     }

@@ -1,10 +1,12 @@
-//! Sorts the rows and index entries of a load by key, so that each batch goes to one place of one shard (ADR 30).
+//! Sorts the rows and index entries of a load by key, so that each batch goes to one place of one shard (ADR
+//! 30).
 //!
-//! What does not fit in memory waits as sorted runs in a temporary file. Rows with equal keys keep their order.
+//! What does not fit in memory waits as sorted runs in a temporary file. Rows with equal keys keep their
+//! order.
 //!
-//! Bounds: [`RUN_BYTES`] of rows, and [`MERGE_BYTES`] for one block of each run; each at most a sixteenth of a statement's share. At
-//! these, or when a quarter of the node's temporary space is taken, the sorter is full. Its user then drains it and goes on, so a
-//! load of any size gets through.
+//! Bounds: [`RUN_BYTES`] of rows, and [`MERGE_BYTES`] for one block of each run; each at most a sixteenth of
+//! a statement's share. At these, or when a quarter of the node's temporary space is taken, the sorter is
+//! full. Its user then drains it and goes on, so a load of any size gets through.
 //!
 //! Failure: [`Error::OutOfMemory`], and [`Error::TempFile`] if a run cannot be read. Rows are lost then.
 

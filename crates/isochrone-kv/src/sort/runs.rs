@@ -82,8 +82,8 @@ impl<H> Runs<H> {
         self.written.push(run);
     }
 
-    /// Takes adjacent runs, which the caller must merge into one and push. Returns `None` once all runs can be
-    /// merged within `bytes_max` of memory. Two runs are always merged, whatever they need.
+    /// Takes adjacent runs, which the caller must merge into one and push. Returns `None` once all runs can
+    /// be merged within `bytes_max` of memory. Two runs are always merged, whatever they need.
     pub fn next_group(&mut self, bytes_max: usize) -> Option<Vec<Run<H>>> {
         if self.unmerged.is_empty() {
             if fan_in(&self.written, bytes_max) == self.written.len() {

@@ -1,7 +1,8 @@
-//! The changes that one scan found beyond its window, as sorted runs in a temporary file. The next windows are read from there.
+//! The changes that one scan found beyond its window, as sorted runs in a temporary file. The next windows
+//! are read from there.
 //!
-//! By GL1 a backlog never goes stale, so all readers of a node share it. It only saves scans: without room for it, or after an error
-//! of the disk, the shards are asked again.
+//! By GL1 a backlog never goes stale, so all readers of a node share it. It only saves scans: without room
+//! for it, or after an error of the disk, the shards are asked again.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -1,10 +1,11 @@
-//! Which blocks run one at a time: those that begin at the same index, while that commits about as many as running at once.
+//! Which blocks run one at a time: those that begin at the same index, while that commits about as many as
+//! running at once.
 //!
-//! An index is watched from a conflict until a [`WINDOW`] without one. When a quarter of its blocks abort, a queue is tried. The
-//! trial ends when it is slower, when it stalls, or when the comparison has become old.
+//! An index is watched from a conflict until a [`WINDOW`] without one. When a quarter of its blocks abort, a
+//! queue is tried. The trial ends when it is slower, when it stalls, or when the comparison has become old.
 //!
-//! At most [`INDEXES_MAX`] are watched; for one more, the one that was used longest ago is forgotten. A queue has at most one
-//! place for each session.
+//! At most [`INDEXES_MAX`] are watched; for one more, the one that was used longest ago is forgotten. A queue
+//! has at most one place for each session.
 
 use std::collections::BTreeMap;
 use std::pin::pin;

@@ -1,17 +1,20 @@
 //! Transaction blocks that keep aborting each other wait in a queue instead.
 //!
-//! The server cannot repeat a block whose reads its client has seen. So a gateway learns from the conflicts of its SERIALIZABLE
-//! blocks, and lets later ones wait before they read:
+//! The server cannot repeat a block whose reads its client has seen. So a gateway learns from the conflicts
+//! of its SERIALIZABLE blocks, and lets later ones wait before they read:
 //!
-//! * [`rows`]: for a row that is read and then written. The queue is a lock beside the row, so all gateways share it.
-//! * [`indexes`]: for the index that they read first, where they conflict over what they only read. The queue is the gateway's.
+//! * [`rows`]: for a row that is read and then written. The queue is a lock beside the row, so all gateways
+//!   share it.
+//! * [`indexes`]: for the index that they read first, where they conflict over what they only read. The queue
+//!   is the gateway's.
 //!
 //! Invariants
-//!   CQ1  A queue only delays. After it the snapshot moves up if all earlier reads still hold (R5), and stays if not. COMMIT
-//!        validates as always (T13).
-//!   CQ2  No wait in a queue ends in an error. After [`WAIT_MAX`], or its own bound on lock waits, a block goes on without its permit.
-//!   CQ3  A permit delays only blocks that queue: its lock has a key and an owner of its own. A block that holds a row
-//!        lock does not queue, so no cycle has both permits and row locks.
+//!   CQ1  A queue only delays. After it the snapshot moves up if all earlier reads still hold (R5), and stays
+//!        if not. COMMIT validates as always (T13).
+//!   CQ2  No wait in a queue ends in an error. After [`WAIT_MAX`], or its own bound on lock waits, a block
+//!        goes on without its permit.
+//!   CQ3  A permit delays only blocks that queue: its lock has a key and an owner of its own. A block that
+//!        holds a row lock does not queue, so no cycle has both permits and row locks.
 
 mod indexes;
 mod rows;
@@ -33,7 +36,8 @@ use crate::txn::Txn;
 
 /// Longest wait for one permit (CQ2).
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// Rows that one block queues for; it reads further ones at once. Each permit costs a validation of its reads.
+/// Rows that one block queues for; it reads further ones at once. Each permit costs a validation of its
+/// reads.
 const PERMITS_MAX: usize = 8;
 
 /// CQ3: the key of a row's queue.

@@ -1,7 +1,8 @@
 //! Which rows are worth a queue: those that blocks read, and then lose to another writer.
 //!
-//! Each row has a score, which conflicts raise and needless permits lower. Rows are known by a hash, in [`SLOTS`] slots without a
-//! lock. A conflict over another row of the same slot lowers the score, and takes the slot when nothing is left of it.
+//! Each row has a score, which conflicts raise and needless permits lower. Rows are known by a hash, in
+//! [`SLOTS`] slots without a lock. A conflict over another row of the same slot lowers the score, and takes
+//! the slot when nothing is left of it.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 

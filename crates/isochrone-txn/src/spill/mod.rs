@@ -1,14 +1,17 @@
-//! The writes of a large transaction that have left memory: sorted runs in temporary files, below the write buffer.
+//! The writes of a large transaction that have left memory: sorted runs in temporary files, below the write
+//! buffer.
 //!
 //!     put ──▶ write buffer ──full──▶ run, run, run .. ──COMMIT: merged──▶ staged pieces
 //!
-//! Shards know nothing of it. Runs are merged before COMMIT only if reads pay for it: a load in key order never looks at them.
+//! Shards know nothing of it. Runs are merged before COMMIT only if reads pay for it: a load in key order
+//! never looks at them.
 //!
 //! Invariants
-//!   SP1  Each write keeps its number. A read sees the last write of a key up to a number, so a savepoint is a number, and a
-//!        rollback or hiding rewrites nothing.
-//!   SP2  The read of a written row moves from the read set into the run. It is validated as before: when the snapshot moves, as the
-//!        write's `seen`, or, if the write was rolled back, in the read set again at COMMIT.
+//!   SP1  Each write keeps its number. A read sees the last write of a key up to a number, so a savepoint is
+//!        a number, and a rollback or hiding rewrites nothing.
+//!   SP2  The read of a written row moves from the read set into the run. It is validated as before: when the
+//!        snapshot moves, as the write's `seen`, or, if the write was rolled back, in the read set again at
+//!        COMMIT.
 //!
 //! Failure: after [`Error::TempFile`] writes may be lost, and the transaction cannot commit.
 
@@ -174,7 +177,8 @@ impl Spilled {
         Ok(None)
     }
 
-    /// As [`WriteBuffer::overlay`], for the writes up to this number. The result may end early, even without a row.
+    /// As [`WriteBuffer::overlay`], for the writes up to this number. The result may end early, even without
+    /// a row.
     pub fn overlay(
         &mut self,
         range: &KeyRange,
@@ -227,7 +231,8 @@ impl Spilled {
         }))
     }
 
-    /// W, in key order; `None` for a key whose writes were rolled back, and whose read is in `reads` again (SP2).
+    /// W, in key order; `None` for a key whose writes were rolled back, and whose read is in `reads` again
+    /// (SP2).
     pub fn writes(
         &self,
         reads: &mut ReadSet,

@@ -1,5 +1,5 @@
-//! A sorted run: writes in key order, in blocks of a temporary file. Memory holds the last key of each block, and a Bloom filter
-//! if one was asked for.
+//! A sorted run: writes in key order, in blocks of a temporary file. Memory holds the last key of each block,
+//! and a Bloom filter if one was asked for.
 //!
 //!     entry   key | number | kind of read | seen, unless blind | kind of value | the value, or its extent
 //!
@@ -289,7 +289,8 @@ impl<'a> Merge<'a> {
     pub fn next_key(&mut self, upto: usize) -> Result<Option<Entry>, Error> {
         let Some(mut out) = self.next()? else { return Ok(None) };
         let visible = |entry: &Entry| Some(entry.number).filter(|number| *number <= upto);
-        // A write and a lock hold a row to their read (RS2, RS4). Any other read counts only where there is neither.
+        // A write and a lock hold a row to their read (RS2, RS4). Any other read counts only where there is
+        // neither.
         let rank = |entry: &Entry| {
             let known = entry.known?;
             let binds = entry.number != UNDONE || known.kind == ReadKind::Locked;

@@ -1,6 +1,7 @@
 //! A transaction's row locks (X3), and its reads under them.
 //!
-//! A row that has not changed since the snapshot comes with its lock (LA2). Any other is read by a second request.
+//! A row that has not changed since the snapshot comes with its lock (LA2). Any other is read by a second
+//! request.
 
 use std::time::Duration;
 
@@ -87,8 +88,8 @@ impl Txn {
             Ok(LockedRow::Unread(locked)) => (locked.waited, None),
             Err(e) => {
                 if matches!(e, api::Error::LockTimeout(_)) {
-                    // Nothing happened: the row was not read. It stays in `locks`, in case a copy of the request is
-                    // granted later.
+                    // Nothing happened: the row was not read. It stays in `locks`, in case a copy of the
+                    // request is granted later.
                     self.reads.forget_pending();
                 }
                 return Err(not_committed(e));
@@ -97,7 +98,8 @@ impl Txn {
         if waited {
             self.contended = Some(key.to_vec());
         }
-        // A load would validate all its rows again for each parent that somebody has changed. COMMIT validates what it reads.
+        // A load would validate all its rows again for each parent that somebody has changed. COMMIT
+        // validates what it reads.
         let stays = mode == LockMode::KeyShare && !self.spilled.is_empty();
         if waited && self.above_read_committed() && !stays {
             let (now, _) = self.now();

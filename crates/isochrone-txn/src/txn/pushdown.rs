@@ -1,8 +1,9 @@
 //! A transaction's reads that shards compute over. Requests run apart from the transaction, and ahead of it.
 //!
 //! Invariant
-//!   PD3  An answer is used only at the snapshot that it was read at, and only where the transaction has no write of its own (R7).
-//!        All keys that it covers enter the read set then, also those that the program dropped.
+//!   PD3  An answer is used only at the snapshot that it was read at, and only where the transaction has no
+//!        write of its own (R7). All keys that it covers enter the read set then, also those that the program
+//!        dropped.
 
 use isochrone_base::{Bytes, KeyRange, version};
 use isochrone_kv::{Error, Offer};

@@ -1,4 +1,5 @@
-//! A transaction's scans: pages of the shards at its snapshot, under its own writes (R7), and into its read set (X1).
+//! A transaction's scans: pages of the shards at its snapshot, under its own writes (R7), and into its read
+//! set (X1).
 
 use isochrone_base::KeyRange;
 use isochrone_kv::buffer::covered;
