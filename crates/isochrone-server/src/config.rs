@@ -9,8 +9,8 @@ use isochrone_api::address;
 pub use isochrone_env::clocks::{Source, duration};
 /// The value of `--memory`.
 pub use isochrone_env::memory::parse_size as size;
+use isochrone_node::cluster::{CLOCK_ERROR_MAX, OFFSET_MAX};
 
-use crate::cluster::{CLOCK_ERROR_MAX, OFFSET_MAX};
 pub use crate::memory::MEMORY_BYTES_MIN;
 
 /// Where rows live.

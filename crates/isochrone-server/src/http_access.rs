@@ -164,7 +164,7 @@ impl HttpAccess {
             let verifier = role.verifier.unwrap_or(Verifier::mock("", &user));
             let check = async {
                 let _turn = self.hashing.acquire().await;
-                crate::blocking(move || verifier.check_password(&password)).await.ok()?.then_some(())
+                isochrone_node::blocking(move || verifier.check_password(&password)).await.ok()?.then_some(())
             };
             proved = self.security.throttle.attempt(client.address, check).await.is_some();
         }

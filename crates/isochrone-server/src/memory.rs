@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use isochrone_base::memory::Budget;
 use isochrone_env::memory::{ThisProcess, available};
+use isochrone_node::Node;
 
 use crate::config::NodeConfig;
-use crate::node::Node;
 
 /// Least memory of a node, in bytes.
 pub const MEMORY_BYTES_MIN: u64 = 64 << 20;

@@ -5,12 +5,12 @@
 
 use std::sync::{Arc, OnceLock};
 
+use isochrone_node::Node;
+use isochrone_node::cluster::Cluster;
+use isochrone_node::cluster::bootstrap::Bootstrap;
 use isochrone_types::{Error, SqlState};
 
-use crate::cluster::Cluster;
-use crate::cluster::bootstrap::Bootstrap;
 use crate::http::Health;
-use crate::node::Node;
 
 /// Why a node does not serve, and what to do.
 struct Reason {

@@ -11,7 +11,7 @@ pub(crate) async fn on_hangup(mut hangup: Signal, logs: LogFiles, security: Arc<
     let logs = Arc::new(logs);
     while hangup.recv().await.is_some() {
         let (logs, security) = (logs.clone(), security.clone());
-        if let Err(error) = crate::blocking(move || reload(&logs, &security)).await {
+        if let Err(error) = isochrone_node::blocking(move || reload(&logs, &security)).await {
             tracing::error!(error, "SIGHUP: the reload failed");
         }
     }

@@ -20,6 +20,12 @@ use isochrone_consensus::shell::{self, Wiring};
 use isochrone_consensus::wal_log::WalSink;
 use isochrone_env::Env;
 use isochrone_net::{BoxFuture, CallError, Lane, Network, PeerStatus};
+use isochrone_node::cluster::NEWS_EVERY;
+use isochrone_node::cluster::liveness::RENEW_EVERY;
+use isochrone_node::cluster::snapshots::ToPeers;
+use isochrone_node::datadir::{self, DirLock, Flag, Identity};
+use isochrone_node::quarantine;
+use isochrone_node::{Assembled, Node, NodeParts, Tuning};
 use isochrone_placement::Locality;
 use isochrone_storage::metrics::{Kind, METRICS};
 use isochrone_storage::{Engine, LsmConfig, LsmEngine, MemEngine};
@@ -29,17 +35,11 @@ use isochrone_wal::{Log, RecoveryReport, Tail};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::cluster::NEWS_EVERY;
-use crate::cluster::liveness::RENEW_EVERY;
-use crate::cluster::snapshots::ToPeers;
 use crate::config::{NodeConfig, Storage};
-use crate::datadir::{self, DirLock, Flag, Identity};
 use crate::disk_watch::{self, DiskWatch, Pace};
 use crate::file_budget::FileBudget;
 use crate::http::Health;
 use crate::memory::Parts;
-use crate::node::{Assembled, Node, NodeParts, Tuning};
-use crate::quarantine;
 
 /// A node's place in the world.
 pub struct Place {
@@ -168,10 +168,10 @@ impl Running {
         let writer = Arc::new(writer::spawn(log).context("cannot start the log writer")?);
         let failure = Arc::new(Mutex::new(None));
         let on_fatal = {
-            let (failure, cluster) = (failure.clone(), node.cluster.clone());
+            let (failure, cluster, local) = (failure.clone(), node.cluster.clone(), node.local.clone());
             Box::new(move |reason: String| {
                 tracing::error!(reason, "the store loop has ended");
-                cluster.local.shards().stop(&reason);
+                local.shards().stop(&reason);
                 if reason.ends_with(isochrone_shard::merge::RIGHT_HALF_LOST) {
                     cluster.found_damage(reason.clone());
                 }
@@ -378,7 +378,7 @@ async fn watch_disk(node: Arc<Node>, mut watch: DiskWatch) {
     loop {
         tokio::time::sleep(disk_watch::LOOK_EVERY).await;
         let pace = watch.look();
-        node.cluster.healing.set_slow(pace != Pace::Quick);
+        node.cluster.set_disk_slow(pace != Pace::Quick);
         if pace == Pace::Stuck && !node.local.is_alone() {
             tracing::error!("this node's disk is stuck: it ends, so that others take over");
             std::process::exit(1);
@@ -531,7 +531,9 @@ async fn duties(
 /// Garbage collection, which may take long and must not hold up leases.
 async fn collect_garbage(node: Arc<Node>, ttl: Duration, stopping: watch::Receiver<bool>) {
     every(GC_EVERY, stopping, || async {
-        if let Err(error) = node.collect_garbage(ttl).await {
+        if let Err(error) =
+            node.collect_garbage(ttl, |store| Box::pin(isochrone_sql::log::protected(store))).await
+        {
             tracing::warn!(%error, "old versions could not be collected; tried again");
         }
     })

@@ -18,10 +18,10 @@ use futures_util::future::join_all;
 use isochrone_api::security::SecurityRequest;
 use isochrone_base::{Bytes, NodeId, version};
 use isochrone_net::{Audit, BoxFuture, Caller, Hello, Security, Service, Token, Trust, certs, tls};
+use isochrone_node::cluster::Cluster;
+use isochrone_node::cluster::bootstrap::Bootstrap;
 
 use crate::ServerConfig;
-use crate::cluster::Cluster;
-use crate::cluster::bootstrap::Bootstrap;
 
 /// Longest wait for one node's answer.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -41,7 +41,7 @@ pub struct SecurityConfig {
     pub token: Option<Token>,
     /// The file of the audit log. Default: none.
     pub audit: Option<PathBuf>,
-    /// The data directory is an [`crate::encryption::Unlocked::path`].
+    /// The data directory is an [`isochrone_node::encryption::Unlocked::path`].
     pub encrypted: bool,
 }
 
@@ -121,7 +121,7 @@ impl Certificates {
 
     async fn files(&self, work: impl FnOnce(&Security) -> io::Result<()> + Send + 'static) -> io::Result<()> {
         let security = self.security.clone();
-        crate::blocking(move || work(&security)).await.map_err(io::Error::other)?
+        isochrone_node::blocking(move || work(&security)).await.map_err(io::Error::other)?
     }
 
     /// One attempt to get a certificate. `create`: without a token, this node may make the authority.

@@ -15,6 +15,10 @@ use isochrone_env::clocks::{OffsetClock, SourcedClock};
 use isochrone_env::os::TokioTimer;
 use isochrone_env::process::{self, LogFiles};
 use isochrone_net::{Network, Transport};
+use isochrone_node::cluster::bootstrap::Bootstrap;
+use isochrone_node::cluster::door::FrontDoor;
+use isochrone_node::cluster::{OFFSET_MAX, addresses};
+use isochrone_node::datadir;
 use isochrone_pgwire as pgwire;
 use isochrone_sql::session::Database;
 use metrics_exporter_prometheus::PrometheusBuilder;
@@ -22,11 +26,7 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::cluster::bootstrap::Bootstrap;
-use crate::cluster::door::FrontDoor;
-use crate::cluster::{OFFSET_MAX, addresses};
 use crate::config::{ServerConfig, Source};
-use crate::datadir;
 use crate::file_budget::FileBudget;
 use crate::http;
 use crate::memory::Parts;
@@ -117,7 +117,7 @@ impl Drop for SessionThreads {
 }
 
 /// Replaces the process by a new one with the same arguments, when healing asks for it. Like a kill, it loses nothing.
-async fn restart_to_heal(cluster: Arc<crate::cluster::Cluster>) {
+async fn restart_to_heal(cluster: Arc<isochrone_node::cluster::Cluster>) {
     let why = cluster.restart().wait().await;
     tracing::warn!(why, "this node starts again, to be refilled");
     let error = process::restart();

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use isochrone_base::NodeId;
-use isochrone_server::cluster::{CLOCK_ERROR_MAX, OFFSET_MAX};
+use isochrone_node::cluster::{CLOCK_ERROR_MAX, OFFSET_MAX};
 
 use crate::fleet::Fleet;
 use crate::life::EPOCH_US;

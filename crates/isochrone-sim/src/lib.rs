@@ -1,6 +1,6 @@
 //! Whole clusters under one seed: virtual time, simulated disks, networks and clocks, trouble, workloads, checkers.
 //!
-//! The nodes are those that ship ([`isochrone_server::Node`]): shards, coordinator, routing, consensus core, log and SQL
+//! The nodes are those that ship ([`isochrone_node::Node`]): shards, coordinator, routing, consensus core, log and SQL
 //! sessions are the same code, run as tasks of one thread. Each life of a node has a tokio runtime and a virtual time of
 //! its own (`time`); dropping it is the kill. The world runs the nodes one after the
 //! other, a step of [`STEP`] each, and delivers in between what they sent (`net`). The disk under a log is
@@ -78,7 +78,7 @@ use std::time::Duration;
 
 use isochrone_base::NodeId;
 use isochrone_env::SplitMix64;
-use isochrone_server::Node;
+use isochrone_node::Node;
 
 use bounds::Bounds;
 use checks::Checks;

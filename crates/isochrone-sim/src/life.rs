@@ -12,11 +12,11 @@ use isochrone_consensus::shell::Transport;
 use isochrone_consensus::wal_log::to_wal_batch;
 use isochrone_consensus::{Event, Handle, Inbox, LogBatch, Output, Store};
 use isochrone_env::{Clock, Env, SplitMix64};
-use isochrone_server::cluster::liveness::RENEW_EVERY;
-use isochrone_server::cluster::snapshots::ToPeers;
-use isochrone_server::cluster::{CLOCK_ERROR_MAX, Cluster, NEWS_EVERY};
-use isochrone_server::datadir::{self, Flag, Identity};
-use isochrone_server::{Assembled, Node, NodeParts};
+use isochrone_node::cluster::liveness::RENEW_EVERY;
+use isochrone_node::cluster::snapshots::ToPeers;
+use isochrone_node::cluster::{CLOCK_ERROR_MAX, Cluster, NEWS_EVERY};
+use isochrone_node::datadir::{self, Flag, Identity};
+use isochrone_node::{Assembled, Node, NodeParts};
 use isochrone_wal::{Log, Tail};
 use tokio::sync::{Notify, mpsc};
 
@@ -329,7 +329,9 @@ fn start_serving_duties(world: &World, node: &Arc<Node>, life: u64) {
             loop {
                 sleep(TICK).await;
                 if draw.below(100) == 0 {
-                    let _tried_again = node.collect_garbage(ttl).await;
+                    let _tried_again = node
+                        .collect_garbage(ttl, |store| Box::pin(isochrone_sql::log::protected(store)))
+                        .await;
                 }
             }
         });
@@ -362,7 +364,7 @@ async fn work(world: &Arc<World>, node: &Arc<Node>, life: u64, state: &State) ->
     node.serve().await.map_err(|e| Found::new("SIM4", format!("node {} does not serve: {e:#}", node.id)))?;
     // Simulated nodes have their ids from the start. A real one asks for its id, and a sole founder takes a schema lease before it answers.
     while world.options.nodes > 1 && node.cluster.liveness().leave_alone().await.is_err() {
-        sleep(isochrone_server::cluster::liveness::RENEW_EVERY).await;
+        sleep(isochrone_node::cluster::liveness::RENEW_EVERY).await;
     }
     start_serving_duties(world, node, life);
     at("has clients");

@@ -18,8 +18,8 @@ use isochrone_base::version::{GUARDS, OLDEST};
 use isochrone_base::{Bytes, NodeId};
 use isochrone_env::SplitMix64;
 use isochrone_net::{BoxFuture, CallError, Lane, Network, PeerStatus};
-use isochrone_server::cluster::Cluster;
-use isochrone_server::cluster::message::Kind;
+use isochrone_node::cluster::Cluster;
+use isochrone_node::cluster::message::Kind;
 use tokio::sync::{Notify, oneshot};
 
 use crate::options::{Fault, Options};

@@ -12,8 +12,8 @@ use isochrone_base::{KeyRange, NodeId};
 use isochrone_env::SplitMix64;
 use isochrone_kv::KvStore;
 use isochrone_kv::placement::Placement;
+use isochrone_node::Node;
 use isochrone_placement::Target;
-use isochrone_server::Node;
 
 use crate::options::Fault;
 use crate::time::sleep;

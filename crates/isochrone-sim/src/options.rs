@@ -372,10 +372,10 @@ impl Tuning {
     }
 
     /// As a node takes it.
-    fn of_a_node(&self) -> isochrone_server::Tuning {
-        let usual = isochrone_server::Tuning::default();
+    fn of_a_node(&self) -> isochrone_node::Tuning {
+        let usual = isochrone_node::Tuning::default();
         let deadline = Duration::from_millis(self.deadline_ms);
-        let mut tuning = isochrone_server::Tuning {
+        let mut tuning = isochrone_node::Tuning {
             keep_for_absent: self.keep_for_absent,
             batches_in_flight_max: self.batches_in_flight_max,
             clock_error_max: usual.clock_error_max,
@@ -553,7 +553,7 @@ impl Options {
     }
 
     /// The constants of a node.
-    pub(crate) fn of_a_node(&self) -> isochrone_server::Tuning {
+    pub(crate) fn of_a_node(&self) -> isochrone_node::Tuning {
         let mut tuning = self.tuning.of_a_node();
         let settings = [
             (Fault::Wipe, "dead_after", "5s"),

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use isochrone_base::{Members, NodeId, ShardId};
+use isochrone_node::Node;
 use isochrone_placement::current;
-use isochrone_server::Node;
 use isochrone_shard::ShardMeta;
 
 /// Of each node, what it had when it was seen last.

@@ -31,8 +31,8 @@ use std::time::Duration;
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, TxnId, keyspace, ordered};
 use isochrone_env::fake::Fault;
 use isochrone_kv::{Error, KvStore, TxnOptions};
-use isochrone_server::Node;
-use isochrone_server::cluster::message::Kind;
+use isochrone_node::Node;
+use isochrone_node::cluster::message::Kind;
 use isochrone_shard::api::Record;
 use isochrone_shard::wire::Request;
 

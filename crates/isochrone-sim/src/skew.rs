@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use isochrone_base::bank;
 use isochrone_env::{Clock, ClockReading, SplitMix64};
-use isochrone_server::cluster::CLOCK_ERROR_MAX;
+use isochrone_node::cluster::CLOCK_ERROR_MAX;
 
 use crate::time::Time;
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use isochrone_cli::{eprintln, println};
-use isochrone_server::encryption::{self, KeySource, Unlocked};
+use isochrone_node::encryption::{self, KeySource, Unlocked};
 
 #[derive(clap::Args)]
 #[group(multiple = false)]

@@ -283,7 +283,7 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
         .build()?;
     // A key command may take long, and SIGHUP must not end the node meanwhile.
     let _hangup = runtime.block_on(async { signal(SignalKind::hangup()) })?;
-    let unlocked = key.map(|key| isochrone_server::encryption::unlock(&args.data, &key, true)).transpose()?;
+    let unlocked = key.map(|key| isochrone_node::encryption::unlock(&args.data, &key, true)).transpose()?;
     if let Some(unlocked) = &unlocked {
         config.node.data_dir = unlocked.path();
     }

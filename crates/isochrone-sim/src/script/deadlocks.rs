@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use isochrone_base::{Key, NodeId};
 use isochrone_kv::{Error, KvStore, Lock, TxnOptions};
-use isochrone_server::Node;
+use isochrone_node::Node;
 
 use super::{Part, Stage, account_key, bytes, number};
 use crate::time::sleep;

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard};
 use isochrone_base::{Bytes, NodeId, ShardId};
 use isochrone_consensus::wire::{decode_messages, encode_messages};
 use isochrone_consensus::{RaftMessage, RaftMessageType};
-use isochrone_server::cluster::message::Kind;
+use isochrone_node::cluster::message::Kind;
 
 use crate::net::Body;
 

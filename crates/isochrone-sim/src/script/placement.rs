@@ -8,9 +8,9 @@ use isochrone_base::{Key, KeyRange, NodeId};
 use isochrone_kv::placement::{Compared, Placement};
 use isochrone_kv::{ClockWaits, Error, KvStore, Lock, Snapshot, TxnOptions};
 use isochrone_net::Hello;
+use isochrone_node::Node;
+use isochrone_node::cluster::message::{Kind, Message, News};
 use isochrone_placement::{Memory, Plan, Survey, Target, plan};
-use isochrone_server::Node;
-use isochrone_server::cluster::message::{Kind, Message, News};
 
 use super::{Stage, account_key, bytes, ledger_key, may_retry, number};
 use crate::net::region;

@@ -22,7 +22,7 @@ use std::time::Duration;
 use isochrone_base::{Key, NodeId};
 use isochrone_env::SplitMix64;
 use isochrone_kv::{Error, KvStore, Lock, TxnOptions};
-use isochrone_server::Node;
+use isochrone_node::Node;
 use tokio::sync::oneshot;
 
 use super::{START_BALANCE, Stage, account_key, bytes, ledger_key, may_retry, number};

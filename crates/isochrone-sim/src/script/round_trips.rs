@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use isochrone_base::{Key, NodeId, ordered};
 use isochrone_kv::{ClockWaits, Error, KvStore, KvTxn, Lock, Snapshot, TxnOptions};
-use isochrone_server::Node;
+use isochrone_node::Node;
 
 use super::{LEDGER_TABLE, Stage, account_key, bytes};
 use crate::time::sleep;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use isochrone_base::{Key, NodeId, TxnId};
 use isochrone_kv::{Error, KvStore, KvTxn, Lock, TxnOptions};
-use isochrone_server::Node;
+use isochrone_node::Node;
 use tokio::sync::oneshot;
 
 use super::{

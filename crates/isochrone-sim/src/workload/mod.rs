@@ -22,7 +22,7 @@ use std::time::Duration;
 use isochrone_base::ShardId;
 use isochrone_env::SplitMix64;
 use isochrone_kv::KvStore;
-use isochrone_server::Node;
+use isochrone_node::Node;
 use isochrone_sql::session::Database;
 
 use crate::options::{Fault, Options, Workload};

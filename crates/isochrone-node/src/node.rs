@@ -40,7 +40,7 @@ use crate::cluster::router::Router;
 use crate::cluster::snapshots::Incoming;
 use crate::cluster::{self, Cluster, Parts};
 use crate::datadir::{self, Flag, Identity};
-use crate::gc::Collector;
+use crate::gc::{Collector, ReadProtected};
 use crate::machine::{Machine, Staging, ToConsensus, group};
 use crate::services::Services;
 
@@ -484,7 +484,7 @@ impl Node {
     }
 
     /// The next tick starts a flush, although the memtable is not full.
-    pub(crate) fn flush_soon(&self) {
+    pub fn flush_soon(&self) {
         self.flushes.lock().expect("nothing panics while it is held").wanted = true;
     }
 
@@ -617,8 +617,8 @@ impl Node {
     ///
     /// # Errors
     /// The engine failed, or the meta range cannot be reached. The next round makes up for it.
-    pub async fn collect_garbage(&self, ttl: Duration) -> anyhow::Result<()> {
-        self.collector.collect(self, ttl).await
+    pub async fn collect_garbage(&self, ttl: Duration, read_protected: ReadProtected) -> anyhow::Result<()> {
+        self.collector.collect(self, ttl, read_protected).await
     }
 }
 

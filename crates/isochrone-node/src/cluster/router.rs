@@ -201,7 +201,7 @@ impl Router {
     }
 
     /// The shard of a key: by the replica here, or by what was heard if that is newer.
-    pub(crate) fn descriptor(&self, key: &[u8]) -> Option<Descriptor> {
+    pub fn descriptor(&self, key: &[u8]) -> Option<Descriptor> {
         let here =
             self.local.shards().of_key(key).map(|s| descriptor(s.meta())).filter(|d| d.range.contains(key));
         let routes = self.routes();

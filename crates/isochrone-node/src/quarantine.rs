@@ -16,7 +16,7 @@ use crate::datadir::{Flag, set_flag};
 const DIR: &str = "quarantine";
 
 /// Did a start fail because bytes are not what was written? A refusal of the system, or a newer format, is no damage.
-pub(crate) fn is_damage(error: &anyhow::Error) -> bool {
+pub fn is_damage(error: &anyhow::Error) -> bool {
     let of_storage = |e: &StorageError| match e {
         StorageError::Format { found, .. } => found.parse::<u32>().is_err(),
         e => matches!(e, StorageError::Corruption(_) | StorageError::NotOurs { .. }),
@@ -34,7 +34,7 @@ pub(crate) fn is_damage(error: &anyhow::Error) -> bool {
 /// Notices a log that is gone altogether, before opening it would make an empty one. The log is created
 /// before the rows, so rows without a log mean a loss. A node among others is refilled; one that is alone
 /// refuses to start.
-pub(crate) fn check_log_exists(env: &Env, dir: &Path, several: bool) -> anyhow::Result<()> {
+pub fn check_log_exists(env: &Env, dir: &Path, several: bool) -> anyhow::Result<()> {
     let files = |dir: &Path| if env.disk.exists(dir)? { env.disk.list(dir) } else { Ok(Vec::new()) };
     let wal = dir.join("wal");
     let is_segment = |name: &OsStr| name.as_encoded_bytes().starts_with(b"wal-");
@@ -53,7 +53,7 @@ pub(crate) fn check_log_exists(env: &Env, dir: &Path, several: bool) -> anyhow::
 }
 
 /// See the module. Nothing of the directory may be open.
-pub(crate) fn set_aside(env: &Env, dir: &Path) -> anyhow::Result<()> {
+pub fn set_aside(env: &Env, dir: &Path) -> anyhow::Result<()> {
     for flag in [Flag::Damaged, Flag::Amnesic, Flag::Doubt] {
         set_flag(env, dir, flag, true)?;
     }
@@ -74,7 +74,7 @@ pub(crate) fn set_aside(env: &Env, dir: &Path) -> anyhow::Result<()> {
 }
 
 /// The node holds everything again.
-pub(crate) fn end(env: &Env, dir: &Path) -> anyhow::Result<()> {
+pub fn end(env: &Env, dir: &Path) -> anyhow::Result<()> {
     if env.disk.exists(&dir.join(DIR))? {
         std::fs::remove_dir_all(dir.join(DIR))?;
         tracing::info!("this node is refilled");

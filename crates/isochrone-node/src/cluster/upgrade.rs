@@ -70,7 +70,7 @@ impl Cluster {
     }
 
     /// V2: the nodes that have to speak a version before it is used.
-    pub(crate) async fn members(&self) -> Result<BTreeSet<NodeId>, Error> {
+    pub async fn members(&self) -> Result<BTreeSet<NodeId>, Error> {
         let (now, records) = self.liveness.records().await?;
         let mut members: BTreeSet<NodeId> =
             records.iter().filter(|r| r.expires > now).map(|r| r.node).collect();

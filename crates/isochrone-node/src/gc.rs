@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use isochrone_base::{ShardId, Timestamp};
+use isochrone_kv::KvStore;
+use isochrone_net::BoxFuture;
 use isochrone_placement::Policy;
 use isochrone_shard::ShardState;
 
@@ -18,6 +20,9 @@ use crate::node::Node;
 const STEPS_PER_TTL: u64 = 16;
 /// Longest wait for the settings and the slots, and for one shard's entry.
 const WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Reads the timestamp that no GC threshold may pass, because consumers of the global log need what follows.
+pub type ReadProtected = fn(&dyn KvStore) -> BoxFuture<'_, Result<Timestamp, isochrone_types::Error>>;
 
 /// See the module.
 #[derive(Default)]
@@ -33,8 +38,13 @@ fn is_due(threshold: Timestamp, newest: Timestamp, to: Timestamp, ttl_us: u64) -
 
 impl Collector {
     /// One round.
-    pub(crate) async fn collect(&self, node: &Node, ttl: Duration) -> anyhow::Result<()> {
-        let raised = raise_thresholds(node, ttl).await;
+    pub(crate) async fn collect(
+        &self,
+        node: &Node,
+        ttl: Duration,
+        read_protected: ReadProtected,
+    ) -> anyhow::Result<()> {
+        let raised = raise_thresholds(node, ttl, read_protected).await;
         let (shards, mut swept) = (node.local.shards(), self.swept.lock().await);
         swept.retain(|shard, _| shards.get(*shard).is_some());
         for ShardState { shard, gc_threshold, .. } in shards.states_light() {
@@ -56,7 +66,7 @@ impl Collector {
     }
 }
 
-async fn raise_thresholds(node: &Node, ttl: Duration) -> anyhow::Result<()> {
+async fn raise_thresholds(node: &Node, ttl: Duration, read_protected: ReadProtected) -> anyhow::Result<()> {
     let (cluster, now) = (&node.cluster, node.clock.latest());
     let next = |shard: &ShardState, policy: &Policy, protected: Timestamp| {
         let ttl_us = u64::try_from(policy.ttl(&shard.range, ttl).as_micros()).unwrap_or(u64::MAX);
@@ -71,8 +81,7 @@ async fn raise_thresholds(node: &Node, ttl: Duration) -> anyhow::Result<()> {
         return Ok(());
     }
     let policy = cluster.within(WAIT_MAX, cluster.policy()).await?;
-    let protected =
-        cluster.within(WAIT_MAX, async { Ok(isochrone_sql::log::protected(&*node.store).await) }).await??;
+    let protected = cluster.within(WAIT_MAX, async { Ok(read_protected(&*node.store).await) }).await??;
     for shard in due {
         let Some(to) = next(&shard, &policy, protected) else { continue };
         let raised =

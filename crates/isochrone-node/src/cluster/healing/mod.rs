@@ -103,6 +103,11 @@ impl Healing {
 }
 
 impl Cluster {
+    /// Reports whether this node's disk is slow. While it is, other nodes take over the leaderships.
+    pub fn set_disk_slow(&self, is_slow: bool) {
+        self.healing.set_slow(is_slow);
+    }
+
     /// How this node is.
     pub(crate) fn health(&self) -> Health {
         let Healing { is_full, is_slow, damage, .. } = &self.healing;
@@ -127,7 +132,7 @@ impl Cluster {
         &self.healing.restart
     }
 
-    pub(crate) fn found_damage(&self, what: String) {
+    pub fn found_damage(&self, what: String) {
         if self.healing.damage.set(what).is_ok() {
             tracing::error!(what = self.damage(), "this node's data is damaged");
             metrics::counter!("isochrone_damage_total").increment(1);

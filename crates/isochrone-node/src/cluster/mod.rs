@@ -146,16 +146,20 @@ pub struct Peer {
 
 /// See the module.
 pub struct Cluster {
-    pub(crate) identity: Identity,
+    /// The ids of this node and its cluster.
+    pub identity: Identity,
     pub(crate) address: String,
     pub(crate) sql: String,
     pub(crate) env: Env,
     pub(crate) clock: Arc<Hlc>,
-    pub(crate) network: Arc<dyn Network>,
+    /// The connections to other nodes.
+    pub network: Arc<dyn Network>,
     pub(crate) local: Arc<LocalShards>,
-    pub(crate) router: Arc<Router>,
+    /// Sends requests to the leaseholders.
+    pub router: Arc<Router>,
     pub(crate) groups: Handle,
-    pub(crate) liveness: Arc<Liveness>,
+    /// This node's lease and the records of all nodes.
+    pub liveness: Arc<Liveness>,
     pub(crate) incoming: Incoming,
     pub(crate) pins: Pins,
     pub(crate) clocks: Clocks,

@@ -73,7 +73,7 @@ impl Cluster {
     }
 
     /// Gives work up after a time.
-    pub(crate) async fn within<T>(
+    pub async fn within<T>(
         &self,
         wait_max: Duration,
         work: impl Future<Output = Result<T, Error>>,

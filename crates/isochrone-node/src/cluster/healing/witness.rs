@@ -118,7 +118,7 @@ impl Cluster {
     }
 
     /// Refuses a node that was removed.
-    pub(crate) fn admit(&self, node: NodeId) -> Result<(), String> {
+    pub fn admit(&self, node: NodeId) -> Result<(), String> {
         if self.is_fenced(node) { Err(removed(node)) } else { Ok(()) }
     }
 

@@ -1,0 +1,36 @@
+//! One node of a cluster: the layers from the log up to transactions, and the protocols between nodes.
+//!
+//! This crate knows neither SQL nor any client protocol. The server gives a node threads and listeners; the
+//! simulator runs the same node on a simulated disk, clock and network.
+//!
+//!     node         joins the layers; flushes the engine and truncates the logs
+//!     cluster      identity, routing, liveness, snapshots, placement and healing
+//!     gc           garbage collection of old versions
+//!     machine      adapters between consensus and the shards
+//!     services     what the layers above can ask for besides transactions
+//!     datadir      the data directory's identity, lock and flags
+//!     encryption   encryption at rest
+//!     quarantine   sets damaged data aside
+#![forbid(unsafe_code)]
+
+pub mod cluster;
+pub mod datadir;
+pub mod encryption;
+mod gc;
+mod machine;
+mod node;
+pub mod quarantine;
+mod services;
+
+pub use gc::ReadProtected;
+pub use node::{Assembled, Node, NodeParts, Tuning};
+
+/// Runs something that blocks (files, the engine) where it does not hold up sockets. On a runtime of one thread, which is a
+/// simulation's, it runs at once: order stays a function of the seed.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
+    use tokio::runtime::{Handle, RuntimeFlavor};
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return Ok(work());
+    }
+    tokio::task::spawn_blocking(work).await.map_err(|e| e.to_string())
+}
