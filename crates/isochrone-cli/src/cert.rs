@@ -53,7 +53,11 @@ pub enum CertCommand {
 }
 
 /// Runs the command. Exit code 0, or an error.
-pub async fn run(command: CertCommand) -> Result<i32> {
+pub fn run(command: CertCommand) -> crate::CommandFuture {
+    Box::pin(run_command(command))
+}
+
+async fn run_command(command: CertCommand) -> Result<i32> {
     match command {
         CertCommand::Client { role, certs, out, days } => {
             ensure!(

@@ -49,7 +49,11 @@ pub(crate) fn address(text: &str) -> Result<String, String> {
 }
 
 /// Runs the command. Exit code 0, or an error.
-pub async fn run(args: InitArgs) -> Result<i32> {
+pub fn run(args: InitArgs) -> crate::CommandFuture {
+    Box::pin(run_command(args))
+}
+
+async fn run_command(args: InitArgs) -> Result<i32> {
     let ask = async || admin::call(&args.cluster, &Request::Init).await;
     let outcome = ask_until(ask, &args.cluster, Duration::from_secs(args.wait), &mut |line| {
         println!("{line}");

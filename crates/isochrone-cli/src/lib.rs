@@ -26,3 +26,6 @@ pub mod sql;
 pub mod table;
 pub mod upgrade;
 pub mod wal;
+
+/// A running command, which resolves to the exit code. It is boxed so that callers do not compile its body.
+pub type CommandFuture = std::pin::Pin<Box<dyn Future<Output = anyhow::Result<i32>>>>;

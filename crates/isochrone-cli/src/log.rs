@@ -92,7 +92,11 @@ fn show(
 }
 
 /// Runs the command.
-pub async fn run(args: LogArgs) -> Result<i32> {
+pub fn run(args: LogArgs) -> crate::CommandFuture {
+    Box::pin(run_command(args))
+}
+
+async fn run_command(args: LogArgs) -> Result<i32> {
     let connection = Connection::open(&args.url).await.context("cannot connect")?;
     let text = if args.json {
         "row_to_json(c)::text"

@@ -122,7 +122,11 @@ pub struct OfNode {
 }
 
 /// Runs the command. Exit code 0, or an error.
-pub async fn run(args: NodeArgs) -> Result<i32> {
+pub fn run(args: NodeArgs) -> crate::CommandFuture {
+    Box::pin(run_command(args))
+}
+
+async fn run_command(args: NodeArgs) -> Result<i32> {
     match args.command {
         NodeCommand::Token(args) => println!("{}", crate::cert::token(&args).await?),
         NodeCommand::Ls { cluster } => {

@@ -45,13 +45,21 @@ pub struct RecoverArgs {
 }
 
 /// Runs `isochrone placement`. Exit code 0, or an error.
-pub async fn run(PlacementCommand::Explain { shard, cluster }: PlacementCommand) -> Result<i32> {
+pub fn run(command: PlacementCommand) -> crate::CommandFuture {
+    Box::pin(run_command(command))
+}
+
+async fn run_command(PlacementCommand::Explain { shard, cluster }: PlacementCommand) -> Result<i32> {
     println!("{}", lines(&cluster, Request::Explain { shard: ShardId(shard) }, WAIT).await?.join("\n"));
     Ok(0)
 }
 
 /// Runs `isochrone recover`. Exit code 0, or an error.
-pub async fn recover(args: RecoverArgs) -> Result<i32> {
+pub fn recover(args: RecoverArgs) -> crate::CommandFuture {
+    Box::pin(run_recovery(args))
+}
+
+async fn run_recovery(args: RecoverArgs) -> Result<i32> {
     let ask = |act| {
         lines(
             &args.cluster,

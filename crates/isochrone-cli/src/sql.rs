@@ -37,7 +37,11 @@ pub struct SqlArgs {
 
 /// Runs the shell. Exit code 0; 1 when a statement of `-c` or of a script on standard input failed; 2 when there is no
 /// connection.
-pub async fn run(args: SqlArgs) -> Result<i32> {
+pub fn run(args: SqlArgs) -> crate::CommandFuture {
+    Box::pin(run_command(args))
+}
+
+async fn run_command(args: SqlArgs) -> Result<i32> {
     let connection = match Connection::open(&args.url).await {
         Ok(connection) => connection,
         Err(error) => {

@@ -40,7 +40,11 @@ pub enum UpgradeCommand {
 }
 
 /// Runs the command.
-pub async fn run(args: UpgradeArgs) -> Result<i32> {
+pub fn run(args: UpgradeArgs) -> crate::CommandFuture {
+    Box::pin(run_command(args))
+}
+
+async fn run_command(args: UpgradeArgs) -> Result<i32> {
     let (cluster, finish) = match args.command {
         UpgradeCommand::Status { cluster } => (cluster, false),
         UpgradeCommand::Finish { cluster } => (cluster, true),

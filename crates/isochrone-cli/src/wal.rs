@@ -51,7 +51,11 @@ pub struct Target {
 }
 
 /// Runs the command. Exit code 0; 1 when `verify` found damage.
-pub async fn run(args: WalArgs) -> Result<i32> {
+pub fn run(args: WalArgs) -> crate::CommandFuture {
+    Box::pin(run_command(args))
+}
+
+async fn run_command(args: WalArgs) -> Result<i32> {
     let (WalCommand::Ls(target)
     | WalCommand::Dump(target)
     | WalCommand::Verify(target)

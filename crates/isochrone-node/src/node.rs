@@ -24,7 +24,7 @@ use isochrone_consensus::wal_log::WalLog;
 use isochrone_consensus::{GroupStatus, Handle, Progress, Store as Groups, StoreConfig};
 use isochrone_env::Env;
 use isochrone_kv::Error;
-use isochrone_net::Network;
+use isochrone_net::{BoxFuture, Network};
 use isochrone_placement::{Locality, Settings, leave_no_gap};
 use isochrone_shard::api::{Error as ShardError, Recover, Suspect};
 use isochrone_shard::{LocalShards, Routing, Shard, ShardMeta, Shards, SnapshotError, StagedReader};
@@ -376,26 +376,28 @@ impl Node {
 
     /// Waits until this node can be of use (see the module). Returns the number of
     /// shards that have a replica here.
-    pub async fn serve(&self) -> anyhow::Result<usize> {
-        if self.local.is_alone() {
-            self.serve_alone().await?;
-            // ADR 3: time goes on above everything that an earlier life may have served or written. Among others it does
-            // not: read limits lie ahead of time, and this clock would stay ahead of the others' by that much.
-            let states = self.local.shards().states_light();
-            let floor = states.iter().map(|s| s.read_limit.max(s.closed)).max().unwrap_or_default();
-            self.clock.raise(floor);
-        } else {
-            self.serve_among_others().await?;
-        }
-        if self.joined_by_others().await? {
-            self.cluster.liveness.leave_alone().await?;
-        } else if self.cluster.liveness.is_alone() {
-            // V2: nobody else has to speak it.
-            let shards = self.local.shards();
-            shards.raise_version(shards.version().newest())?;
-        }
-        self.cluster.begin_placing().await;
-        Ok(self.local.shards().counts().1)
+    pub fn serve(&self) -> BoxFuture<'_, anyhow::Result<usize>> {
+        Box::pin(async move {
+            if self.local.is_alone() {
+                self.serve_alone().await?;
+                // ADR 3: time goes on above everything that an earlier life may have served or written. Among others it does
+                // not: read limits lie ahead of time, and this clock would stay ahead of the others' by that much.
+                let states = self.local.shards().states_light();
+                let floor = states.iter().map(|s| s.read_limit.max(s.closed)).max().unwrap_or_default();
+                self.clock.raise(floor);
+            } else {
+                self.serve_among_others().await?;
+            }
+            if self.joined_by_others().await? {
+                self.cluster.liveness.leave_alone().await?;
+            } else if self.cluster.liveness.is_alone() {
+                // V2: nobody else has to speak it.
+                let shards = self.local.shards();
+                shards.raise_version(shards.version().newest())?;
+            }
+            self.cluster.begin_placing().await;
+            Ok(self.local.shards().counts().1)
+        })
     }
 
     fn stopped(&self) -> anyhow::Result<()> {
@@ -460,27 +462,29 @@ impl Node {
     }
 
     /// Renews the lease; to be called every [`RENEW_EVERY`](crate::cluster::liveness::RENEW_EVERY).
-    pub async fn keep_lease(&self) -> Result<(), Error> {
-        self.cluster.liveness.keep().await
+    pub fn keep_lease(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move { self.cluster.liveness.keep().await })
     }
 
     /// What is due now and then: leases, floors, recovery (the shards' own duties), flushes and truncation. To be
     /// called every 50 to 250 ms.
-    pub async fn tick(&self, wal_bytes_max: u64, durable_engine: bool) -> anyhow::Result<()> {
-        self.cluster.tell_closed();
-        let active = self.local.shards().active();
-        match self.local.tick().await {
-            // A leadership that has just gone took the duty with it.
-            Ok(()) | Err(ShardError::NotLeader { .. } | ShardError::NotServed(_)) => {}
-            Err(e) => anyhow::bail!("a shard's own duties: {e}"),
-        }
-        if durable_engine {
-            let wal_bytes: u64 = self.log.segments().iter().map(|s| s.live_bytes).sum();
-            let flushed = self.flush_step(wal_bytes > wal_bytes_max)?;
-            let shards = if flushed { self.local.shards().all() } else { active };
-            self.truncate_step(&shards, wal_bytes > wal_bytes_max).await?;
-        }
-        Ok(())
+    pub fn tick(&self, wal_bytes_max: u64, durable_engine: bool) -> BoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move {
+            self.cluster.tell_closed();
+            let active = self.local.shards().active();
+            match self.local.tick().await {
+                // A leadership that has just gone took the duty with it.
+                Ok(()) | Err(ShardError::NotLeader { .. } | ShardError::NotServed(_)) => {}
+                Err(e) => anyhow::bail!("a shard's own duties: {e}"),
+            }
+            if durable_engine {
+                let wal_bytes: u64 = self.log.segments().iter().map(|s| s.live_bytes).sum();
+                let flushed = self.flush_step(wal_bytes > wal_bytes_max)?;
+                let shards = if flushed { self.local.shards().all() } else { active };
+                self.truncate_step(&shards, wal_bytes > wal_bytes_max).await?;
+            }
+            Ok(())
+        })
     }
 
     /// The next tick starts a flush, although the memtable is not full.
@@ -515,13 +519,15 @@ impl Node {
     /// Do all replicas hold what they may have acknowledged before the log was cut (C9)? A shard that
     /// has a log and no replica yet does not: what created it was lost, and its leader will speak up. `None`: the
     /// store loop has ended.
-    pub async fn is_whole(&self) -> Option<bool> {
-        let status = self.groups.status().await.ok()?;
-        // What left its group has nothing to catch up with.
-        let removed = self.local.shards().removed();
-        let known = |shard: &ShardId| status.contains_key(shard) || removed.contains(shard);
-        let known = self.log.shards().iter().all(known);
-        Some(known && !status.values().any(|s| s.doubtful) && self.cluster.is_refilled().await)
+    pub fn is_whole(&self) -> BoxFuture<'_, Option<bool>> {
+        Box::pin(async move {
+            let status = self.groups.status().await.ok()?;
+            // What left its group has nothing to catch up with.
+            let removed = self.local.shards().removed();
+            let known = |shard: &ShardId| status.contains_key(shard) || removed.contains(shard);
+            let known = self.log.shards().iter().all(known);
+            Some(known && !status.values().any(|s| s.doubtful) && self.cluster.is_refilled().await)
+        })
     }
 
     /// LT1: truncates logs as far as may be, and lets the leaders of shards with followers decide how far that is.
@@ -617,8 +623,12 @@ impl Node {
     ///
     /// # Errors
     /// The engine failed, or the meta range cannot be reached. The next round makes up for it.
-    pub async fn collect_garbage(&self, ttl: Duration, read_protected: ReadProtected) -> anyhow::Result<()> {
-        self.collector.collect(self, ttl, read_protected).await
+    pub fn collect_garbage(
+        &self,
+        ttl: Duration,
+        read_protected: ReadProtected,
+    ) -> BoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move { self.collector.collect(self, ttl, read_protected).await })
     }
 }
 

@@ -113,7 +113,11 @@ impl Running {
     ///
     /// # Errors
     /// Also when the directory belongs to a cluster of several nodes.
-    pub async fn open(config: &NodeConfig) -> anyhow::Result<Running> {
+    pub fn open(config: &NodeConfig) -> BoxFuture<'_, anyhow::Result<Running>> {
+        Box::pin(Self::open_alone(config))
+    }
+
+    async fn open_alone(config: &NodeConfig) -> anyhow::Result<Running> {
         config.validate().map_err(anyhow::Error::msg)?;
         let mut env = isochrone_env::os::env(0).context("cannot read entropy")?;
         env.memory = Parts::of(config).budget();
@@ -236,7 +240,11 @@ impl Running {
     }
 
     /// Stops the node. What was acknowledged is durable with or without this; it makes the next start quick.
-    pub async fn close(mut self) -> anyhow::Result<()> {
+    pub fn close(self) -> BoxFuture<'static, anyhow::Result<()>> {
+        Box::pin(self.flush_and_stop())
+    }
+
+    async fn flush_and_stop(mut self) -> anyhow::Result<()> {
         let _ = self.stop.send(true);
         for duty in std::mem::take(&mut self.duties) {
             duty.await.context("the node's duties panicked")?;

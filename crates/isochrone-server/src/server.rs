@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::Context;
+use futures_util::future::LocalBoxFuture;
 use isochrone_env::Clock;
 use isochrone_env::clocks::{OffsetClock, SourcedClock};
 use isochrone_env::os::TokioTimer;
@@ -144,7 +145,11 @@ async fn export_statement_times(database: std::sync::Weak<Database>) {
 }
 
 /// Runs a server until it is told to stop. Returns the process's exit code.
-pub async fn run(config: ServerConfig) -> anyhow::Result<i32> {
+pub fn run(config: ServerConfig) -> LocalBoxFuture<'static, anyhow::Result<i32>> {
+    Box::pin(serve_until_stopped(config))
+}
+
+async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     config.validate().map_err(anyhow::Error::msg)?;
     let (hangup, logs) = (signal(SignalKind::hangup())?, LogFiles::find());
     process::restore_name();

@@ -73,7 +73,11 @@ pub struct DemoArgs {
 }
 
 /// Runs the demo. Exit code 0, or an error (DM1).
-pub async fn run(args: DemoArgs) -> Result<i32> {
+pub fn run(args: DemoArgs) -> crate::CommandFuture {
+    Box::pin(run_command(args))
+}
+
+async fn run_command(args: DemoArgs) -> Result<i32> {
     if args.nodes != NODES {
         bail!("--nodes {}: a demo has {NODES} nodes, as a shard has {NODES} replicas", args.nodes);
     }

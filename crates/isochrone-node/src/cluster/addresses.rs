@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::NodeId;
-use isochrone_net::Network;
+use isochrone_net::{BoxFuture, Network};
 
 use super::Cluster;
 use super::bootstrap::Bootstrap;
@@ -31,7 +31,11 @@ const ROUND_PAUSE: Duration = Duration::from_millis(500);
 const BEHIND_A_NAME_MAX: usize = 64;
 
 /// Looks for missing nodes, and remembers where the others are, until it is dropped.
-pub async fn keep(bootstrap: Arc<Bootstrap>, cluster: Arc<Cluster>) {
+pub fn keep(bootstrap: Arc<Bootstrap>, cluster: Arc<Cluster>) -> BoxFuture<'static, ()> {
+    Box::pin(keep_current(bootstrap, cluster))
+}
+
+async fn keep_current(bootstrap: Arc<Bootstrap>, cluster: Arc<Cluster>) {
     let mut remembered: BTreeMap<NodeId, String> = bootstrap.peers().into_iter().collect();
     loop {
         let told = cluster.peers().into_values().flat_map(|peer| peer.news.peers);

@@ -31,7 +31,7 @@ use isochrone_api as api;
 use isochrone_base::version::Speaks;
 use isochrone_base::{Bytes, NodeId};
 use isochrone_env::Env;
-use isochrone_net::{CallError, Hello, Security};
+use isochrone_net::{BoxFuture, CallError, Hello, Security};
 use tokio::sync::watch;
 
 use super::message::{Address, Kind, Membership, Message};
@@ -188,47 +188,49 @@ impl Bootstrap {
     /// elsewhere, because somebody has copied its data directory (B5), and complains about addresses that
     /// belong to another cluster. Others may need a moment to notice that this node's last process, at another address, has
     /// ended.
-    pub async fn look_around(&self) -> Result<(), String> {
-        let Some(identity) = self.identity() else { return Ok(()) };
-        let remembered = self.peers().into_iter().map(|(_, address)| address);
-        let known: BTreeSet<String> = remembered.chain(self.join.iter().cloned()).collect();
-        let mut waited = Duration::ZERO;
-        loop {
-            let asked = known.iter().map(|address| async move { (address, self.ask(address).await) });
-            let mut copy = None;
-            for (address, answer) in futures_util::future::join_all(asked).await {
-                match answer {
-                    Err(why)
-                        if why.contains(COPY)
-                            && !datadir::is_alone(&self.env, &self.dir, &identity).unwrap_or(false) =>
-                    {
-                        copy = Some(why)
+    pub fn look_around(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let Some(identity) = self.identity() else { return Ok(()) };
+            let remembered = self.peers().into_iter().map(|(_, address)| address);
+            let known: BTreeSet<String> = remembered.chain(self.join.iter().cloned()).collect();
+            let mut waited = Duration::ZERO;
+            loop {
+                let asked = known.iter().map(|address| async move { (address, self.ask(address).await) });
+                let mut copy = None;
+                for (address, answer) in futures_util::future::join_all(asked).await {
+                    match answer {
+                        Err(why)
+                            if why.contains(COPY)
+                                && !datadir::is_alone(&self.env, &self.dir, &identity).unwrap_or(false) =>
+                        {
+                            copy = Some(why)
+                        }
+                        Err(why)
+                            if why.contains("another cluster")
+                                && waited.is_zero()
+                                && self.join.contains(address) =>
+                        {
+                            tracing::error!(
+                                address,
+                                why,
+                                "--join has no effect: this directory belongs to node {} of cluster {:032x}, and that is \
+                                 another cluster; start with an empty directory to join it",
+                                identity.node,
+                                identity.cluster
+                            );
+                        }
+                        _ => {}
                     }
-                    Err(why)
-                        if why.contains("another cluster")
-                            && waited.is_zero()
-                            && self.join.contains(address) =>
-                    {
-                        tracing::error!(
-                            address,
-                            why,
-                            "--join has no effect: this directory belongs to node {} of cluster {:032x}, and that is \
-                             another cluster; start with an empty directory to join it",
-                            identity.node,
-                            identity.cluster
-                        );
-                    }
-                    _ => {}
                 }
+                match copy {
+                    Some(why) if waited >= LAST_LIFE_NOTICED => return Err(why),
+                    Some(_) => {}
+                    None => return Ok(()),
+                }
+                self.env.timer.sleep(ROUND_PAUSE).await;
+                waited += ROUND_PAUSE;
             }
-            match copy {
-                Some(why) if waited >= LAST_LIFE_NOTICED => return Err(why),
-                Some(_) => {}
-                None => return Ok(()),
-            }
-            self.env.timer.sleep(ROUND_PAUSE).await;
-            waited += ROUND_PAUSE;
-        }
+        })
     }
 
     async fn ask_all(&self) -> Vec<Answered> {
@@ -369,16 +371,18 @@ impl Bootstrap {
     }
 
     /// Until every voter has its identity. Only the node that made the cluster has to.
-    pub async fn adopt_others(&self) {
-        let Some(identity) = self.identity().filter(|i| i.node == NodeId(1)) else { return };
-        loop {
-            self.adopt_round(&identity).await;
-            let state = self.state().adopted.clone();
-            if identity.voters.iter().all(|n| *n == identity.node || state.contains(n)) {
-                return;
+    pub fn adopt_others(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Some(identity) = self.identity().filter(|i| i.node == NodeId(1)) else { return };
+            loop {
+                self.adopt_round(&identity).await;
+                let state = self.state().adopted.clone();
+                if identity.voters.iter().all(|n| *n == identity.node || state.contains(n)) {
+                    return;
+                }
+                self.env.timer.sleep(ROUND_PAUSE).await;
             }
-            self.env.timer.sleep(ROUND_PAUSE).await;
-        }
+        })
     }
 
     /// The node that was chosen at this address when the cluster was made.
@@ -403,24 +407,26 @@ impl Bootstrap {
     ///
     /// # Errors
     /// The directory cannot be written.
-    pub async fn wait(&self) -> anyhow::Result<Identity> {
-        let mut changed = self.identity.subscribe();
-        let mut told = BTreeSet::new();
-        loop {
-            if let Some(identity) = self.identity() {
-                return Ok(identity);
+    pub fn wait(&self) -> BoxFuture<'_, anyhow::Result<Identity>> {
+        Box::pin(async move {
+            let mut changed = self.identity.subscribe();
+            let mut told = BTreeSet::new();
+            loop {
+                if let Some(identity) = self.identity() {
+                    return Ok(identity);
+                }
+                tokio::select! {
+                    biased;
+                    _ = changed.changed() => continue,
+                    () = self.try_to_register(&mut told) => {}
+                }
+                tokio::select! {
+                    biased;
+                    _ = changed.changed() => {}
+                    () = self.env.timer.sleep(ROUND_PAUSE) => {}
+                }
             }
-            tokio::select! {
-                biased;
-                _ = changed.changed() => continue,
-                () = self.try_to_register(&mut told) => {}
-            }
-            tokio::select! {
-                biased;
-                _ = changed.changed() => {}
-                () = self.env.timer.sleep(ROUND_PAUSE) => {}
-            }
-        }
+        })
     }
 
     /// Asks a running cluster for an identity, if a listed node is of one.

@@ -31,6 +31,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use isochrone_base::{NodeId, Timestamp, TxnId};
+use isochrone_net::BoxFuture;
 use isochrone_shard::locks::Owner;
 
 use super::Cluster;
@@ -262,12 +263,14 @@ impl Cluster {
     }
 
     /// Breaks deadlocks for as long as it is polled. Costs nothing while nobody waits.
-    pub async fn watch_deadlocks(&self) {
-        for round in 0.. {
-            self.local.locks().contended().await;
-            self.env.timer.sleep(LOOK_EVERY).await;
-            self.break_deadlocks(round).await;
-        }
+    pub fn watch_deadlocks(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            for round in 0.. {
+                self.local.locks().contended().await;
+                self.env.timer.sleep(LOOK_EVERY).await;
+                self.break_deadlocks(round).await;
+            }
+        })
     }
 }
 

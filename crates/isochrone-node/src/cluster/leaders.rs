@@ -15,6 +15,7 @@ use isochrone_api as api;
 use isochrone_base::{NodeId, ShardId, Term};
 use isochrone_consensus::GroupStatus;
 use isochrone_kv::Error;
+use isochrone_net::BoxFuture;
 use isochrone_placement::{Health, Intent};
 
 use super::duties::{ended, tried};
@@ -184,20 +185,22 @@ impl Cluster {
     }
 
     /// Before a stop: gives every leadership away that others can take, within bounds.
-    pub async fn give_all_away(&self, wait_max: Duration) {
-        self.liveness.set_draining(true);
-        let given = async {
-            while self.led() > 0 && self.live().len() > 1 {
-                self.exchange_news().await;
-                self.give_away_if_unfit().await;
-                self.env.timer.sleep(GIVE_AWAY_PAUSE).await;
+    pub fn give_all_away(&self, wait_max: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.liveness.set_draining(true);
+            let given = async {
+                while self.led() > 0 && self.live().len() > 1 {
+                    self.exchange_news().await;
+                    self.give_away_if_unfit().await;
+                    self.env.timer.sleep(GIVE_AWAY_PAUSE).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = given => {}
+                () = self.env.timer.sleep(wait_max) => {}
             }
-        };
-        tokio::select! {
-            biased;
-            () = given => {}
-            () = self.env.timer.sleep(wait_max) => {}
-        }
+        })
     }
 
     /// `isochrone node ls`.

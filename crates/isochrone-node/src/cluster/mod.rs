@@ -325,15 +325,17 @@ impl Cluster {
 
     /// Exchanges news with every peer, and judges this node's clock by theirs; to be called every [`NEWS_EVERY`]. Returns when
     /// all have answered or not.
-    pub async fn exchange_news(&self) {
-        let was_out = self.clocks.is_out();
-        self.clocks.logged(self.local.shards().highest_bound());
-        self.exchange_once().await;
-        self.judge_clock();
-        if self.clocks.is_out() != was_out {
-            // Nobody shall give it a leadership that it has to give away.
+    pub fn exchange_news(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let was_out = self.clocks.is_out();
+            self.clocks.logged(self.local.shards().highest_bound());
             self.exchange_once().await;
-        }
+            self.judge_clock();
+            if self.clocks.is_out() != was_out {
+                // Nobody shall give it a leadership that it has to give away.
+                self.exchange_once().await;
+            }
+        })
     }
 
     /// Groups do not hibernate with a node that is silent or in trouble.

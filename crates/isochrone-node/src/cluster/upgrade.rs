@@ -16,6 +16,7 @@ use isochrone_api as api;
 use isochrone_base::version::Speaks;
 use isochrone_base::{ClusterVersion, NodeId, bank};
 use isochrone_kv::Error;
+use isochrone_net::BoxFuture;
 
 use super::Cluster;
 use super::message::News;
@@ -70,41 +71,48 @@ impl Cluster {
     }
 
     /// V2: the nodes that have to speak a version before it is used.
-    pub async fn members(&self) -> Result<BTreeSet<NodeId>, Error> {
-        let (now, records) = self.liveness.records().await?;
-        let mut members: BTreeSet<NodeId> =
-            records.iter().filter(|r| r.expires > now).map(|r| r.node).collect();
-        members.extend(self.wished_voters().await?);
-        for replica in self.services()?.replicas_of_all().await? {
-            members.extend(replica.members.all());
-        }
-        Ok(members)
+    pub fn members(&self) -> BoxFuture<'_, Result<BTreeSet<NodeId>, Error>> {
+        Box::pin(async move {
+            let (now, records) = self.liveness.records().await?;
+            let mut members: BTreeSet<NodeId> =
+                records.iter().filter(|r| r.expires > now).map(|r| r.node).collect();
+            members.extend(self.wished_voters().await?);
+            for replica in self.services()?.replicas_of_all().await? {
+                members.extend(replica.members.all());
+            }
+            Ok(members)
+        })
     }
 
     /// Who speaks the next version, and with `finish` that one from now on, if everybody does.
-    pub async fn upgrade_step(&self, finish: bool) -> api::Response {
-        let step = async {
-            let newest = self.version().newest();
-            if self.version().has(newest) {
-                return Ok(Vec::new());
+    pub fn upgrade_step(&self, finish: bool) -> BoxFuture<'_, api::Response> {
+        Box::pin(async move {
+            let step = async {
+                let newest = self.version().newest();
+                if self.version().has(newest) {
+                    return Ok(Vec::new());
+                }
+                let mut speaks: BTreeMap<_, _> =
+                    self.peers().into_iter().map(|(n, p)| (n, p.speaks)).collect();
+                speaks.insert(self.identity.node, Some(Speaks { newest, ..Speaks::OURS }));
+                let behind = behind(newest, &self.members().await?, &speaks);
+                if finish && (behind.is_empty() || bank::has("upgrade-finished-early")) {
+                    let raised = self.local.shards().raise_version(newest);
+                    raised.map_err(|e| Error::Stopped(e.to_string()))?;
+                    tracing::info!(version = newest, "the upgrade is finished");
+                    self.exchange_news().await;
+                }
+                Ok::<_, Error>(behind)
+            };
+            match step.await {
+                Ok(behind) => api::Response::Upgrade {
+                    now: self.version().now(),
+                    newest: self.version().newest(),
+                    behind,
+                },
+                Err(error) => api::Response::Error { message: error.to_string() },
             }
-            let mut speaks: BTreeMap<_, _> = self.peers().into_iter().map(|(n, p)| (n, p.speaks)).collect();
-            speaks.insert(self.identity.node, Some(Speaks { newest, ..Speaks::OURS }));
-            let behind = behind(newest, &self.members().await?, &speaks);
-            if finish && (behind.is_empty() || bank::has("upgrade-finished-early")) {
-                let raised = self.local.shards().raise_version(newest);
-                raised.map_err(|e| Error::Stopped(e.to_string()))?;
-                tracing::info!(version = newest, "the upgrade is finished");
-                self.exchange_news().await;
-            }
-            Ok::<_, Error>(behind)
-        };
-        match step.await {
-            Ok(behind) => {
-                api::Response::Upgrade { now: self.version().now(), newest: self.version().newest(), behind }
-            }
-            Err(error) => api::Response::Error { message: error.to_string() },
-        }
+        })
     }
 }
 

@@ -132,6 +132,7 @@ impl Cluster {
         &self.healing.restart
     }
 
+    /// Records that this node's data is damaged, which starts its healing.
     pub fn found_damage(&self, what: String) {
         if self.healing.damage.set(what).is_ok() {
             tracing::error!(what = self.damage(), "this node's data is damaged");

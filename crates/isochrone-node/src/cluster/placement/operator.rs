@@ -49,72 +49,78 @@ impl Cluster {
     ///
     /// # Errors
     /// `NoSuch`: there is no such node, or too few would be left.
-    pub async fn decommission(&self, node: NodeId) -> Result<Option<u32>, Error> {
-        if self.is_fenced(node) {
-            return Ok(None);
-        }
-        let survey = self.survey().await?;
-        self.edit(&|stored| {
-            if matches!(stored.settings.intent(node), Some(Intent::Decommissioning | Intent::Removed)) {
-                return Ok(());
+    pub fn decommission(&self, node: NodeId) -> BoxFuture<'_, Result<Option<u32>, Error>> {
+        Box::pin(async move {
+            if self.is_fenced(node) {
+                return Ok(None);
             }
-            survey.nodes.get(&node).ok_or_else(|| no_such(node))?;
-            stored.settings.set_intent(node, Some(Intent::Decommissioning));
-            check_enough(&survey, &stored.settings, node)
+            let survey = self.survey().await?;
+            self.edit(&|stored| {
+                if matches!(stored.settings.intent(node), Some(Intent::Decommissioning | Intent::Removed)) {
+                    return Ok(());
+                }
+                survey.nodes.get(&node).ok_or_else(|| no_such(node))?;
+                stored.settings.set_intent(node, Some(Intent::Decommissioning));
+                check_enough(&survey, &stored.settings, node)
+            })
+            .await?;
+            left_on(&survey, node).map(Some)
         })
-        .await?;
-        left_on(&survey, node).map(Some)
     }
 
     /// A node that was drained, replaced or being decommissioned gets replicas and leaderships again.
     ///
     /// # Errors
     /// `NoSuch`: there is no such node, or it was removed.
-    pub async fn recommission(&self, node: NodeId) -> Result<(), Error> {
-        let survey = self.survey().await?;
-        self.edit(&|stored| {
-            survey.nodes.get(&node).ok_or_else(|| no_such(node))?;
-            if stored.settings.intent(node) == Some(Intent::Removed) {
-                return Err(format!(
-                    "node {node} was removed for good: start a new node with an empty directory"
-                ));
+    pub fn recommission(&self, node: NodeId) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let survey = self.survey().await?;
+            self.edit(&|stored| {
+                survey.nodes.get(&node).ok_or_else(|| no_such(node))?;
+                if stored.settings.intent(node) == Some(Intent::Removed) {
+                    return Err(format!(
+                        "node {node} was removed for good: start a new node with an empty directory"
+                    ));
+                }
+                stored.settings.set_intent(node, None);
+                Ok(())
+            })
+            .await?;
+            if survey.nodes[&node].health < Health::Suspect && self.places() {
+                self.order::<()>(node, &crate::cluster::calls::Call::Undrain, crate::cluster::SILENT_AFTER)
+                    .await?;
             }
-            stored.settings.set_intent(node, None);
             Ok(())
         })
-        .await?;
-        if survey.nodes[&node].health < Health::Suspect && self.places() {
-            self.order::<()>(node, &crate::cluster::calls::Call::Undrain, crate::cluster::SILENT_AFTER)
-                .await?;
-        }
-        Ok(())
     }
 
     /// Gives `old`'s replicas to `new`, or to others where `new` has one. Answers how many are left. To be asked again and again.
     ///
     /// # Errors
     /// `NoSuch`: that makes no sense.
-    pub async fn replace(&self, old: NodeId, new: NodeId) -> Result<u32, Error> {
-        if !self.live().contains(&new) {
-            return Err(Error::NoSuch(format!(
-                "node {new} cannot be reached; start it with --join first (`isochrone node ls` shows who is there)"
-            )));
-        }
-        if !self.places() {
-            return self.replace_in_common_wish(old, new).await;
-        }
-        let survey = self.survey().await?;
-        self.edit(&|stored| {
-            if old == new {
-                return Err(format!("node {new} holds the shards already; name another node"));
+    pub fn replace(&self, old: NodeId, new: NodeId) -> BoxFuture<'_, Result<u32, Error>> {
+        Box::pin(async move {
+            if !self.live().contains(&new) {
+                return Err(Error::NoSuch(format!(
+                    "node {new} cannot be reached; start it with --join first (`isochrone node ls` shows who is there)"
+                )));
             }
-            survey.nodes.get(&old).ok_or_else(|| no_such(old))?;
-            stored.settings.set_intent(old, Some(Intent::ReplacedBy(new)));
-            stored.settings.set_intent(new, None);
-            check_enough(&survey, &stored.settings, old)
+            if !self.places() {
+                return self.replace_in_common_wish(old, new).await;
+            }
+            let survey = self.survey().await?;
+            self.edit(&|stored| {
+                if old == new {
+                    return Err(format!("node {new} holds the shards already; name another node"));
+                }
+                survey.nodes.get(&old).ok_or_else(|| no_such(old))?;
+                stored.settings.set_intent(old, Some(Intent::ReplacedBy(new)));
+                stored.settings.set_intent(new, None);
+                check_enough(&survey, &stored.settings, old)
+            })
+            .await?;
+            left_on(&survey, old)
         })
-        .await?;
-        left_on(&survey, old)
     }
 
     /// Fences nodes that are lost, whatever they hold.
@@ -130,17 +136,19 @@ impl Cluster {
     ///
     /// # Errors
     /// The meta range cannot be reached.
-    pub async fn relocate(&self, shard: ShardId, voters: Vec<NodeId>) -> Result<(), Error> {
-        let wish = Wish {
-            voters: isochrone_base::Members::from(voters).voters,
-            reason: Reason::Operator,
-            since: self.clock.physical(),
-        };
-        let insert = |stored: &mut super::Stored| {
-            stored.wishes.insert(shard, wish.clone());
-            Ok(())
-        };
-        self.edit(&insert).await.map(drop)
+    pub fn relocate(&self, shard: ShardId, voters: Vec<NodeId>) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let wish = Wish {
+                voters: isochrone_base::Members::from(voters).voters,
+                reason: Reason::Operator,
+                since: self.clock.physical(),
+            };
+            let insert = |stored: &mut super::Stored| {
+                stored.wishes.insert(shard, wish.clone());
+                Ok(())
+            };
+            self.edit(&insert).await.map(drop)
+        })
     }
 
     /// `isochrone placement explain`.

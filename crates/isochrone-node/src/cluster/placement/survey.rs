@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use isochrone_base::NodeId;
 use isochrone_kv::Error;
+use isochrone_net::BoxFuture;
 use isochrone_placement::{Descriptor, Health, Intent, Locality, Node, Shard, Survey, current};
 
 use super::Stored;
@@ -46,32 +47,34 @@ impl Cluster {
     ///
     /// # Errors
     /// The meta range cannot be reached.
-    pub async fn survey(&self) -> Result<Survey, Error> {
-        let Stored { settings, wishes } = self.stored().await?;
-        let policy = self.policy_of(settings).await?;
-        let (mut nodes, shards) =
-            if self.places() { self.reports().await } else { self.reports_of_version_1().await? };
-        let mut shards = current(shards, |s| (&s.at.range, (s.at.epoch, s.at.term)));
-        let now_ns = self.env.clock.monotonic_ns();
-        shards.iter_mut().for_each(|s| s.pinned = self.pins.is_pinned(s.at.shard, now_ns));
+    pub fn survey(&self) -> BoxFuture<'_, Result<Survey, Error>> {
+        Box::pin(async move {
+            let Stored { settings, wishes } = self.stored().await?;
+            let policy = self.policy_of(settings).await?;
+            let (mut nodes, shards) =
+                if self.places() { self.reports().await } else { self.reports_of_version_1().await? };
+            let mut shards = current(shards, |s| (&s.at.range, (s.at.epoch, s.at.term)));
+            let now_ns = self.env.clock.monotonic_ns();
+            shards.iter_mut().for_each(|s| s.pinned = self.pins.is_pinned(s.at.shard, now_ns));
 
-        let mut named: BTreeSet<NodeId> = self.network.peers().iter().map(|p| p.node).collect();
-        named.extend(shards.iter().flat_map(|s| s.at.members.all()));
-        named.extend(wishes.values().flat_map(|w| &w.voters));
-        let mut peers = self.peers_lock();
-        for node in named {
-            let peer = peers.get_mut(&node);
-            let silent = Duration::from_nanos(
-                now_ns.saturating_sub(peer.as_ref().map_or(self.started_ns, |p| p.heard_ns)),
-            );
-            let health =
-                if silent > policy.dead_after.max(SILENT_AFTER) { Health::Dead } else { Health::Suspect };
-            let locality = peer.as_ref().map(|p| p.locality.clone()).unwrap_or_default();
-            let seen = nodes.entry(node).or_insert(Node { locality, ..unknown(health) });
-            peer.into_iter().for_each(|p| p.locality.clone_from(&seen.locality));
-        }
-        nodes.iter_mut().for_each(|(id, node)| node.intent = node.intent.or(policy.settings.intent(*id)));
-        Ok(Survey { now: self.clock.physical(), nodes, shards, wishes, policy })
+            let mut named: BTreeSet<NodeId> = self.network.peers().iter().map(|p| p.node).collect();
+            named.extend(shards.iter().flat_map(|s| s.at.members.all()));
+            named.extend(wishes.values().flat_map(|w| &w.voters));
+            let mut peers = self.peers_lock();
+            for node in named {
+                let peer = peers.get_mut(&node);
+                let silent = Duration::from_nanos(
+                    now_ns.saturating_sub(peer.as_ref().map_or(self.started_ns, |p| p.heard_ns)),
+                );
+                let health =
+                    if silent > policy.dead_after.max(SILENT_AFTER) { Health::Dead } else { Health::Suspect };
+                let locality = peer.as_ref().map(|p| p.locality.clone()).unwrap_or_default();
+                let seen = nodes.entry(node).or_insert(Node { locality, ..unknown(health) });
+                peer.into_iter().for_each(|p| p.locality.clone_from(&seen.locality));
+            }
+            nodes.iter_mut().for_each(|(id, node)| node.intent = node.intent.or(policy.settings.intent(*id)));
+            Ok(Survey { now: self.clock.physical(), nodes, shards, wishes, policy })
+        })
     }
 
     pub(super) async fn reports(&self) -> (BTreeMap<NodeId, Node>, Vec<Shard>) {
