@@ -1,4 +1,4 @@
-//! What an operator's tool and a node say to each other, as plain data: one [`Request`], one [`Response`].
+//! The protocol between an operator's tool and a node, as plain data: one [`Request`], one [`Response`].
 //!
 //! They travel as the payload of a call on the cluster port:
 //!

@@ -21,8 +21,8 @@ pub const COUNTER: [u8; 2] = [SYSTEM, b'c'];
 pub const ADVISORY: [u8; 2] = [SYSTEM, b'a'];
 /// Prefix of defaults of settings, by name.
 pub const DEFAULT: [u8; 2] = [SYSTEM, b'd'];
-/// Prefix of wishes for the cluster.
-pub const WISH: [u8; 2] = [SYSTEM, b'w'];
+/// Prefix of the placement settings and of the shards' target replicas.
+pub const PLACEMENT: [u8; 2] = [SYSTEM, b'w'];
 /// Prefix of the records of nodes, by node id.
 pub const NODE: [u8; 2] = [SYSTEM, b'n'];
 /// Prefix of who builds an index, by table oid and index id.
@@ -31,23 +31,23 @@ pub const BUILD: [u8; 2] = [SYSTEM, b'b'];
 pub const FIRST_USER_TABLE: u32 = 100;
 
 /// Who shall vote in every shard, in cluster version 1.
-pub fn wished_voters_key() -> Key {
-    [&WISH[..], b"voters"].concat()
+pub fn target_voters_key() -> Key {
+    [&PLACEMENT[..], b"voters"].concat()
 }
 
 /// What operators have set: zones, cluster settings, nodes that leave.
 pub fn placement_key() -> Key {
-    [&WISH[..], b"settings"].concat()
+    [&PLACEMENT[..], b"settings"].concat()
 }
 
 /// The voters that shards are on their way to.
-pub fn wishes_key() -> Key {
-    [&WISH[..], b"shards"].concat()
+pub fn target_replicas_key() -> Key {
+    [&PLACEMENT[..], b"shards"].concat()
 }
 
 /// The mark that a shard was merged into another one.
 pub fn merged_key(shard: crate::ShardId) -> Key {
-    [&WISH[..], b"merged", &shard.0.to_be_bytes()].concat()
+    [&PLACEMENT[..], b"merged", &shard.0.to_be_bytes()].concat()
 }
 
 /// The common prefix of all rows of an index; index 0 is the primary key, which holds the rows themselves.

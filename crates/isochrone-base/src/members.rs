@@ -1,4 +1,4 @@
-//! Who takes part in a shard's group, while its membership is changed and while it is not.
+//! The voters and learners of a shard's Raft group, including joint configurations.
 //!
 //!     {1 2 3}  ──add 4──▶  {1 2 3} + learner 4  ──▶  {1 2 4} and {1 2 3} both  ──▶  {1 2 4}
 //!

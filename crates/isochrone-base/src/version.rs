@@ -1,4 +1,4 @@
-//! The cluster version: which forms may be written where others read them.
+//! The cluster version, which decides the formats that a node may store or send.
 //!
 //! One number stands for everything that outlives a process or leaves it: messages between nodes, log entries, snapshots and
 //! the storage directory. A release reads every version from [`OLDEST`] to [`NEWEST`], and writes what the present one has.

@@ -1,4 +1,4 @@
-//! One question to a node's cluster port, and its answer. The only place of this crate that knows how they travel.
+//! Sends one admin request to a node's cluster port. No other module of this crate knows the transport.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `isochrone node`: who is there, and taking one out of use.
+//! `isochrone node`: lists nodes, and takes one out of service.
 
 mod removal;
 

@@ -71,12 +71,13 @@ pub struct GroupStatus {
     pub lease_until_ns: u64,
     /// A snapshot is being installed.
     pub installing: bool,
-    /// The log may lack what was acknowledged (C9). While some group of a node is in doubt, the node's next start has to
-    /// be told so again ([`crate::StoreConfig::recovering`]): the doubt itself is not in the log.
-    pub doubtful: bool,
-    /// It doubts its log, and has had no leader for several election timeouts.
+    /// The log may lack what was acknowledged (C9). While some group of a node is in vote recovery, the
+    /// node's next start has to be told so again ([`crate::StoreConfig::recovering`]): the log does not
+    /// record it.
+    pub recovering: bool,
+    /// It is in vote recovery, and has had no leader for several election timeouts.
     pub stalled: bool,
-    /// May vote. Not while a snapshot is installed, or while it doubts its log.
+    /// May vote. Not while a snapshot is installed, or during vote recovery.
     pub votes: bool,
 }
 
@@ -133,8 +134,8 @@ impl Extent {
         (term.unwrap_or(self.base_term), self.last)
     }
 
-    /// Is the entry that the state machine applied last the one that stands in the log? A log that was cut may show again what
-    /// had been replaced.
+    /// Is the entry that the state machine applied last the one that stands in the log? A truncated log may
+    /// show again what had been replaced.
     pub(crate) fn is_of(&self, new: &NewGroup, log: &dyn GroupLog) -> bool {
         let held = match new.applied + 1 == self.first {
             true => self.base_term,

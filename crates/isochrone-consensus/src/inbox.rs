@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use isochrone_base::codec::DecodeError;
-use isochrone_base::held::Held;
+use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::{Bytes, LogIndex, NodeId, ShardId, Term, bank};
 use tokio::sync::oneshot;
 
@@ -118,17 +118,17 @@ impl Inbox {
     }
 
     /// The most that has waited for the loop at once.
-    pub fn held(&self) -> [Held; 2] {
+    pub fn memory_usage(&self) -> [MemoryUsage; 2] {
         let [proposals, proposal_bytes, messages, message_bytes] = self.lock().most;
         [
-            Held {
+            MemoryUsage {
                 what: "consensus.proposals",
                 entries: proposals,
                 entries_max: self.proposals_max,
                 bytes: proposal_bytes,
                 bytes_max: PROPOSAL_BYTES_MAX,
             },
-            Held {
+            MemoryUsage {
                 what: "consensus.messages",
                 entries: messages,
                 entries_max: MESSAGES_MAX,
@@ -356,8 +356,8 @@ impl Handle {
     }
 
     /// The most that has waited for the loop at once.
-    pub fn held(&self) -> [Held; 2] {
-        self.inbox.held()
+    pub fn memory_usage(&self) -> [MemoryUsage; 2] {
+        self.inbox.memory_usage()
     }
 
     /// Ends the loop after what is in the inbox.

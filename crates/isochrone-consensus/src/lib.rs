@@ -25,9 +25,9 @@
 //!   C8  A replica acknowledges a snapshot only when it is installed, and takes no part in the group before.
 //!   C9  A vote never helps a candidate who lacks what this replica acknowledged, even if the replica lacks it itself. It
 //!       knows how much that was (a blank replica over a log that it cannot use): candidates are held against that. It
-//!       does not (its log was cut at recovery): its vote counts only together with those of all other voters, and it takes
-//!       nothing from a leader that has not proved to be one, until it holds again everything up to where the
-//!       leader's log ended then (see the module `doubt`).
+//!       does not (its log was truncated at recovery): its vote counts only together with those of all other
+//!       voters, and it takes nothing from a leader that has not proved to be one, until it holds again
+//!       everything up to where the leader's log ended then (see the module `vote_recovery`).
 //!
 //!   C12  A replica that left its group and is added again applies no entry for members only from the time between. It
 //!        becomes blank there, and gets a snapshot ([`StateMachine::is_for_members_only`]).
@@ -41,16 +41,16 @@
 //! - `outbox`: merging and delaying appends changes no log (C14).
 //! - `replica::votes`: a vote that the log lost is never cast again (C15, C16).
 //!
-//! How it fails: C9's doubt is not in the log; a node that is started again before it is over has to be told again
-//! ([`GroupStatus::doubtful`]). A group without a leader gets none while one voter is missing and another in doubt.
+//! How it fails: vote recovery (C9) is not recorded in the log; a node that is started again before it is
+//! over has to be told again ([`GroupStatus::recovering`]). A group without a leader gets none while one
+//! voter is missing and another in vote recovery.
 //!
 //! Not here: what an entry means (crate shard), where bytes go (crate wal), streams between nodes and snapshot chunks
 //! (crates net, server), who wants which voters (crate server).
 #![forbid(unsafe_code)]
 
-mod doubt;
+mod early_messages;
 mod group;
-mod held;
 mod inbox;
 mod lease;
 pub mod log;
@@ -63,6 +63,7 @@ pub mod shell;
 mod store;
 #[cfg(test)]
 mod tests;
+mod vote_recovery;
 pub mod wal_log;
 pub mod wire;
 

@@ -5,7 +5,7 @@
 //!     L4               ── leave ──────────▶  {1 2 4}
 //!
 //! Each arrow is one entry of the log; it takes effect when it is applied. [`next`] is a function of what is and of what is
-//! wanted, so that another leader, or another wish, goes on from wherever a change was left.
+//! wanted, so that another leader, or one with another target, goes on from wherever a change was left.
 //!
 //! Invariants
 //!   C10  A replica whose log holds the entry of a change knows that every earlier change is committed, also after a restart:
@@ -37,14 +37,14 @@ use crate::wire::node;
 /// A learner may be this many entries behind, and still become a voter.
 const BEHIND_MAX: u64 = 1_000;
 
-/// What became of a wish for other voters.
+/// The progress of a change towards the target voters.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// The group is as it was wished.
+    /// The group has the target voters.
     Done,
     /// The next step was begun, or waits for what is said.
     UnderWay(String),
-    /// This leader is not among the wished voters: somebody has to move the leadership to one of them.
+    /// This leader is not among the target voters: somebody has to move the leadership to one of them.
     LeadElsewhere,
 }
 
@@ -53,7 +53,7 @@ pub enum Step {
 pub(crate) struct Learner {
     pub(crate) behind: u64,
     pub(crate) is_there: bool,
-    /// It gets a snapshot, or is in doubt (C9): as a voter it would count for nothing yet.
+    /// It gets a snapshot, or is in vote recovery (C9): as a voter it would count for nothing yet.
     pub(crate) is_being_filled: bool,
 }
 
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wish_that_changes_in_the_middle_is_followed_from_there() {
+    fn a_target_that_changes_in_the_middle_is_followed_from_there() {
         let learning = Members { learners: nodes(&[4]), ..Members::from(nodes(&[1, 2, 3])) };
         let (way, end) = walk(&learning, &set(&[1, 2, 5]), 2);
         assert!(matches!(end, Next::Done) && way.iter().all(|m| !m.voters.contains(&NodeId(4))));

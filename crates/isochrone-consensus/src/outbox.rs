@@ -1,4 +1,4 @@
-//! Fewer messages for the same entries (ADR 28).
+//! Merges and delays appends, so that the same entries need fewer messages (ADR 28).
 //!
 //! raft-rs makes an append for each proposal, and an empty one whenever the commit index moves. Each is answered. Here appends that
 //! continue each other become one ([`push`]), and empty ones wait for the next message to their peer ([`Outbox`]).

@@ -1,4 +1,4 @@
-//! Large entries take turns, so that small ones pass them.
+//! Paces the proposal of large entries, so that small ones do not queue behind them.
 //!
 //! A log is one line: a small commit behind 50 MB of entries waits until all of that is written, replicated and applied. So a
 //! leader has at most [`IN_FLIGHT_BYTES_MAX`] of large entries under way in a group, or one that is larger; the others

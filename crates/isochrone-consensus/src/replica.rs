@@ -1,4 +1,4 @@
-//! One replica of a group: raft-rs's node with what it does not know about: leases, doubts about its own log,
+//! One replica of a group: raft-rs's node with what it does not know about: leases, vote recovery,
 //! snapshots that are being installed, transfers.
 
 mod election;
@@ -21,19 +21,19 @@ use self::election::HURRY_MAX;
 use self::hibernation::Hibernation;
 use self::ready::{Installing, Unpersisted};
 use self::transfer::Transfer;
-use crate::doubt::{self, Doubt, Doubters, Tally};
 use crate::group::{GroupStatus, GroupStorage, Progress, Shared};
 use crate::inbox::ProposeError;
 use crate::lease::{self, Lease, Terms};
 use crate::membership;
 use crate::pace::Pace;
 use crate::store::{Output, StoreConfig};
+use crate::vote_recovery::{self, RecoveringFollowers, Tally, VoteRecovery};
 use crate::wire::node;
 use crate::{OutgoingSnapshot, Role, SnapshotMeta, metrics};
 
 /// Election timeouts for which a former leader's proposals wait for their outcome. It may have left the group, and never hear it.
 const OUTCOME_WAIT_TIMEOUTS: usize = 5;
-/// Election timeouts without a leader after which a replica in doubt reports its group as stalled.
+/// Election timeouts without a leader after which a recovering replica reports its group as stalled.
 const STALLED_AFTER_TIMEOUTS: usize = 3;
 /// Bytes of entries in one message.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
@@ -84,7 +84,7 @@ pub type LogEnd = (Term, LogIndex);
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Past {
     /// The log may lack what was acknowledged, and nobody knows how much (C9).
-    pub(crate) doubtful: bool,
+    pub(crate) recovering: bool,
     /// It acknowledged a log up to here, which it does not hold any more, or does not use: whoever gets its vote must
     /// hold at least that (C9).
     pub(crate) acknowledged: LogEnd,
@@ -116,18 +116,18 @@ pub(crate) struct Replica {
     /// In this term a follower was told to take over: no lease any more (L1).
     given_up_term: Term,
     installing: Option<Installing>,
-    doubt: Option<Doubt>,
+    recovery: Option<VoteRecovery>,
     tally: Tally,
     /// Of a leader.
-    doubters: Doubters,
+    recovering_followers: RecoveringFollowers,
     acknowledged: LogEnd,
-    /// Led while in doubt, and has to apply what its own log held then, up to here.
-    doubted_upto: LogIndex,
+    /// Led while in vote recovery, and has to apply what its own log held then, up to here.
+    recovering_upto: LogIndex,
     /// Up to here the log may hold what the leader sends again behind a snapshot.
     kept_upto: LogIndex,
     /// No vote in this term or an earlier one: a lost end of the log may have held one.
     voted_term_max: Term,
-    /// The log batch that stores `voted_term_max` at the end of a doubt, until it is durable (C15).
+    /// The log batch that stores `voted_term_max` at the end of vote recovery, until it is durable (C15).
     abstention_batch: Option<u64>,
     transfer: Option<Transfer>,
     hurry: u32,
@@ -164,11 +164,11 @@ impl Replica {
         // A log that begins behind a snapshot is empty as well, and had leaders.
         let (base, base_term) = storage.base();
         let is_new = storage.last() == base && base_term <= INIT_TERM && hs.vote == 0 && hs.term <= base_term;
-        let fresh = is_new && !past.doubtful;
+        let fresh = is_new && !past.recovering;
         let durable_term = env.shared.log.hard_state(shard).map_or(0, |hs| hs.term);
         let raft = RawNode::new(&config, storage, &env.logger).map_err(|e| format!("shard {shard}: {e}"))?;
         let term = raft.raft.term;
-        let doubt = past.doubtful.then(|| Doubt::new(env.random.next_u64()));
+        let recovery = past.recovering.then(|| VoteRecovery::new(env.random.next_u64()));
         let mut replica = Replica {
             shard,
             raft,
@@ -187,13 +187,13 @@ impl Replica {
             lease: Lease::default(),
             given_up_term: 0,
             installing: None,
-            doubted_upto: 0,
+            recovering_upto: 0,
             kept_upto: 0,
-            voted_term_max: if doubt.is_some() { term + 1 } else { votes::abstains_until(hs) },
+            voted_term_max: if recovery.is_some() { term + 1 } else { votes::abstains_until(hs) },
             abstention_batch: None,
-            doubt,
+            recovery,
             tally: Tally::default(),
-            doubters: Doubters::default(),
+            recovering_followers: RecoveringFollowers::default(),
             acknowledged: past.acknowledged,
             transfer: None,
             hurry: if fresh { 0 } else { HURRY_MAX },
@@ -203,7 +203,7 @@ impl Replica {
         Ok(replica)
     }
 
-    /// What a replica that this one replaces has promised (L2), and doubted.
+    /// Takes over the promises (L2), abstentions and acknowledgements of the replica that this one replaces.
     pub(crate) fn take_over(&mut self, old: &Replica) {
         self.promised_until = self.promised_until.max(old.promised_until);
         self.voted_term_max = self.voted_term_max.max(old.voted_term_max);
@@ -224,7 +224,7 @@ impl Replica {
 
     /// It may have lost what it acknowledged: it neither leads without an election nor is given leadership.
     fn lacks_acknowledged(&self) -> bool {
-        self.doubt.is_some() || !self.holds_acknowledged()
+        self.recovery.is_some() || !self.holds_acknowledged()
     }
 
     /// The voters without this one.
@@ -234,14 +234,14 @@ impl Replica {
     }
 
     /// Nobody knows how much is lacking.
-    pub(crate) fn is_in_doubt(&self) -> bool {
-        self.doubt.is_some()
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.recovery.is_some()
     }
 
-    /// May what it applies next be from before its log was cut, and what it creates have been cut as well? Also where an election
-    /// has ended the doubt about its own log.
-    pub(crate) fn applies_in_doubt(&self) -> bool {
-        self.is_in_doubt() || self.applied < self.doubted_upto
+    /// Whether the next entry may predate the log's truncation, so that groups which it creates may have lost
+    /// entries too. This can hold after an election has ended its vote recovery.
+    pub(crate) fn applies_in_recovery(&self) -> bool {
+        self.is_recovering() || self.applied < self.recovering_upto
     }
 
     fn is_leader(&self) -> bool {
@@ -261,12 +261,12 @@ impl Replica {
         if self.deposed_ticks >= OUTCOME_WAIT_TIMEOUTS * env.config.election_ticks {
             self.abandon("the leadership was lost, and no other leader has said what became of the entry");
         }
-        if let Some(doubt) = &mut self.doubt
-            && doubt.tick()
+        if let Some(recovery) = &mut self.recovery
+            && recovery.tick()
         {
             tracing::warn!(
                 shard = %self.shard,
-                "no leader, and the end of this replica's log was cut: its vote counts only with those of all other voters"
+                "no leader, and the end of this replica's log was truncated: its vote counts only with those of all other voters"
             );
         }
         let raft = &self.raft.raft;
@@ -318,28 +318,28 @@ impl Replica {
             return;
         }
         let leads = matches!(m.msg_type, MsgAppend | MsgHeartbeat) && m.term >= self.raft.raft.term;
-        if let Some(doubt) = self.doubt.as_mut().filter(|_| leads)
-            && !doubt.heard(&m)
+        if let Some(recovery) = self.recovery.as_mut().filter(|_| leads)
+            && !recovery.heard(&m)
         {
-            let question = doubt.question(&m);
+            let question = recovery.question(&m);
             if m.msg_type == MsgHeartbeat {
                 self.raft.raft.msgs.push(question);
                 self.raft.raft.election_elapsed = 0; // somebody leads, or will soon hear that he does not
             }
             return;
         }
-        // It is in doubt, and says its number; or it is blank.
+        // It is in vote recovery, and says its number; or it is blank.
         let lacks = m.msg_type == MsgHeartbeatResponse && m.reject;
-        let doubts = lacks && m.reject_hint != 0;
+        let is_recovering = lacks && m.reject_hint != 0;
         if m.msg_type == MsgHeartbeatResponse && self.is_leader() && m.term == self.raft.raft.term {
-            match doubts {
+            match is_recovering {
                 true => {
                     let is_sole_voter = self.others(env).is_empty();
-                    self.doubters.doubts(m.from, m.reject_hint, env.now, is_sole_voter);
+                    self.recovering_followers.insert(m.from, m.reject_hint, env.now, is_sole_voter);
                 }
-                false => self.doubters.trusts(m.from),
+                false => self.recovering_followers.remove(m.from),
             }
-            if doubts && m.context.is_empty() {
+            if is_recovering && m.context.is_empty() {
                 return; // it acknowledges nothing
             }
         }
@@ -347,7 +347,7 @@ impl Replica {
             // The leader counts on what we acknowledged, and we may have lost that: what stands in its place in a log
             // that was cut may be older. An append that fits commits as well.
             let log = &self.raft.raft.raft_log;
-            m.commit = m.commit.min(if self.doubt.is_some() { log.committed } else { log.last_index() });
+            m.commit = m.commit.min(if self.recovery.is_some() { log.committed } else { log.last_index() });
         }
         if m.msg_type == MsgRequestPreVoteResponse && m.reject && m.commit > self.raft.raft.raft_log.committed
         {
@@ -360,8 +360,8 @@ impl Replica {
         // raft-rs refuses what does not fit its state (an unknown peer, a local message type): such a message is
         // dropped, as the network might have done.
         let led = self.is_leader();
-        let counted = match doubt::is_grant(&m) {
-            true => self.tally.count(m, self.doubt.is_some(), &self.others(env)),
+        let counted = match vote_recovery::is_grant(&m) {
+            true => self.tally.count(m, self.recovery.is_some(), &self.others(env)),
             false => vec![m],
         };
         let sent = self.raft.raft.msgs.len();
@@ -376,11 +376,16 @@ impl Replica {
         if led {
             self.fit_window(from, sent);
         }
-        if let Some(doubt) = self.doubt.as_ref().filter(|_| asks_for_vote && !forgets) {
-            self.raft.raft.msgs.iter_mut().filter(|m| doubt::is_grant(m)).for_each(|m| doubt.mark(m));
+        if let Some(recovery) = self.recovery.as_ref().filter(|_| asks_for_vote && !forgets) {
+            self.raft
+                .raft
+                .msgs
+                .iter_mut()
+                .filter(|m| vote_recovery::is_grant(m))
+                .for_each(|m| recovery.mark(m));
         }
         if !led && self.is_leader() {
-            self.doubters.elected(self.tally.marked(term));
+            self.recovering_followers.elected(self.tally.marked(term));
         }
         self.drawn_again(shape, env);
         if leads && self.raft.raft.term == term {
@@ -419,7 +424,8 @@ impl Replica {
             return;
         }
         let (members, me) = (self.raft.store().members(), env.config.node);
-        self.doubters.answered(from, stamp, |answered| membership::is_quorum(members, me, answered));
+        self.recovering_followers
+            .answered(from, stamp, |answered| membership::is_quorum(members, me, answered));
         if self.transfer.is_some() || self.given_up_term == term {
             return;
         }
@@ -443,7 +449,7 @@ impl Replica {
         {
             return false;
         }
-        if self.doubt.as_mut().is_some_and(|doubt| !doubt.heard(&m)) {
+        if self.recovery.as_mut().is_some_and(|recovery| !recovery.heard(&m)) {
             return false;
         }
         let shape = self.shape();
@@ -534,12 +540,12 @@ impl Replica {
         self.refuse_waiting();
         env.shared.machine.role(self.shard, role);
         if !matches!(role, Role::Leader(_)) {
-            self.doubters.clear();
+            self.recovering_followers.clear();
         }
         if let Role::Leader(term) = role {
             ::metrics::counter!(metrics::ELECTIONS_WON).increment(1);
-            if self.doubt.take().is_some() {
-                self.doubted_upto = self.raft.raft.raft_log.last_index();
+            if self.recovery.take().is_some() {
+                self.recovering_upto = self.raft.raft.raft_log.last_index();
                 tracing::info!(shard = %self.shard, "all voters agree that this log lacks nothing that is left");
             }
             self.hurry = 0;
@@ -566,13 +572,13 @@ impl Replica {
                 MessageType::MsgHeartbeat => {
                     lease::stamp(&mut m, env.now);
                     self.mark_idle(&mut m);
-                    self.doubters.prove(&mut m, self.raft.raft.raft_log.last_index());
+                    self.recovering_followers.prove(&mut m, self.raft.raft.raft_log.last_index());
                 }
                 MessageType::MsgHeartbeatResponse => {
                     self.mark_idle(&mut m);
                     m.reject = self.is_blank();
-                    if let Some(doubt) = &self.doubt {
-                        doubt.sign(&mut m);
+                    if let Some(recovery) = &self.recovery {
+                        recovery.sign(&mut m);
                     }
                 }
                 MessageType::MsgTimeoutNow => {
@@ -666,12 +672,11 @@ impl Replica {
             last_term: raft.raft_log.last_term(),
             changing: raft.has_pending_conf(),
             hibernates: self.hibernates(),
-            doubtful: self.applies_in_doubt() || self.abstention_batch.is_some(),
-            stalled: self
-                .doubt
-                .as_ref()
-                .is_some_and(|doubt| doubt.silent_ticks >= STALLED_AFTER_TIMEOUTS * raft.election_timeout()),
-            votes: self.doubt.is_none() && self.installing.is_none(),
+            recovering: self.applies_in_recovery() || self.abstention_batch.is_some(),
+            stalled: self.recovery.as_ref().is_some_and(|recovery| {
+                recovery.silent_ticks >= STALLED_AFTER_TIMEOUTS * raft.election_timeout()
+            }),
+            votes: self.recovery.is_none() && self.installing.is_none(),
         }
     }
 }

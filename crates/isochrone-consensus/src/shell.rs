@@ -1,4 +1,4 @@
-//! The threads around the core: one that steps the store, one (the log writer's own) that writes and syncs.
+//! The threads that drive the store: one steps it, and the log writer writes and syncs.
 //!
 //! Where no peer waits for the store and it has nothing else to do, it syncs a small batch itself. That saves two thread switches a
 //! commit; proposals that come meanwhile wait in the inbox, and share the next sync.

@@ -13,8 +13,8 @@ use isochrone_env::Random;
 use raft::eraftpb::Message;
 use tokio::sync::oneshot;
 
+use crate::early_messages::EarlyMessages;
 use crate::group::{Extent, GroupStatus, GroupStorage, Shared, Slot};
-use crate::held::Held;
 use crate::inbox::{Inbox, Proposal, ProposeError};
 use crate::lease::Terms;
 use crate::log::{CONF_CHANGE, GroupLog, LogBatch};
@@ -52,7 +52,7 @@ pub struct StoreConfig {
     pub promise_ticks: usize,
     /// Log batches written but not yet durable; at the bound a group's further entries wait in memory. Default 8.
     pub batches_in_flight_max: usize,
-    /// The log was cut at recovery: it may lack what was acknowledged (C9). Default no.
+    /// The log was truncated at recovery: it may lack what was acknowledged (C9). Default no.
     pub recovering: bool,
     /// The node has once lost more than the end of its log: a blank replica may have acknowledged anything (C9). Default no.
     pub amnesic: bool,
@@ -202,7 +202,7 @@ struct Gone {
     /// What the leaseholder of its group had applied.
     upto: LogEnd,
     /// Its log may have lacked what it had acknowledged.
-    doubtful: bool,
+    recovering: bool,
     reply: oneshot::Sender<Result<(), String>>,
 }
 
@@ -240,7 +240,7 @@ pub struct Store {
     env: Env,
     /// Boxed: the nodes of the map are half empty, and a replica is large.
     groups: BTreeMap<ShardId, Box<Replica>>,
-    held: Held,
+    early_messages: EarlyMessages,
     next_batch: u64,
     durable_batch: u64,
     /// Groups that may have something to do.
@@ -281,7 +281,7 @@ impl Store {
                 started: 0,
             },
             groups: BTreeMap::new(),
-            held: Held::default(),
+            early_messages: EarlyMessages::default(),
             next_batch: 1,
             durable_batch: 0,
             active: BTreeSet::new(),
@@ -300,11 +300,11 @@ impl Store {
     /// A blank replica is replaced. A replica of several voters whose log does not fit what was applied becomes blank
     /// (C9): its peers refill it.
     pub fn create_group(&mut self, new: NewGroup) -> Result<(), String> {
-        let doubtful = self.env.config.recovering;
-        self.create(new, doubtful)
+        let recovering = self.env.config.recovering;
+        self.create(new, recovering)
     }
 
-    fn create(&mut self, new: NewGroup, doubtful: bool) -> Result<(), String> {
+    fn create(&mut self, new: NewGroup, recovering: bool) -> Result<(), String> {
         let shard = new.shard;
         if self.groups.get(&shard).is_some_and(|g| !g.is_blank()) {
             return Ok(()); // a split that is applied again after a restart, or one whose right half came by snapshot
@@ -314,7 +314,7 @@ impl Store {
         }
         let shared = self.env.shared.clone();
         let extent = Extent::of(&*shared.log, shard);
-        let whole = Past { doubtful, ..Past::default() };
+        let whole = Past { recovering, ..Past::default() };
         let (storage, applied, past) = if extent.is_unborn(&new) {
             let storage = GroupStorage::born(shard, &new.members, shared);
             self.births.resets.push((shard, INIT_INDEX + 1, storage.base().1));
@@ -343,7 +343,7 @@ impl Store {
             tracing::warn!(%shard, applied, misfit, "the replica has to be refilled");
             let (term, last) = extent.end(&*shared.log, shard);
             // What was applied was acknowledged, in that term or a later one.
-            let past = Past { doubtful: doubtful || lost, acknowledged: (term, last.max(new.applied)) };
+            let past = Past { recovering: recovering || lost, acknowledged: (term, last.max(new.applied)) };
             (GroupStorage::blank(shard, shared), 0, past)
         };
         let mut replica = Replica::new(shard, storage, applied, past, &self.env)?;
@@ -360,7 +360,7 @@ impl Store {
             // Votes of the old one that are not durable yet have not left, and will not: the log's hard state counts.
             replica.take_over(old);
         }
-        for message in self.held.take(shard) {
+        for message in self.early_messages.take(shard) {
             replica.message(message, &self.env);
         }
         self.groups.insert(shard, Box::new(replica));
@@ -372,13 +372,13 @@ impl Store {
         self.create_blank(shard, self.config().recovering || self.config().amnesic);
     }
 
-    fn create_blank(&mut self, shard: ShardId, doubtful: bool) {
+    fn create_blank(&mut self, shard: ShardId, recovering: bool) {
         if self.removing.contains(&shard) && !self.groups.contains_key(&shard) {
             return;
         }
         let shared = self.env.shared.clone();
         let acknowledged = Extent::of(&*shared.log, shard).end(&*shared.log, shard);
-        let past = Past { doubtful, acknowledged };
+        let past = Past { recovering, acknowledged };
         match Replica::new(shard, GroupStorage::blank(shard, shared), 0, past, &self.env) {
             Ok(replica) => {
                 tracing::info!(%shard, "a blank replica waits for a snapshot");
@@ -388,9 +388,9 @@ impl Store {
         }
     }
 
-    /// Does some group doubt its log? See [`GroupStatus::doubtful`].
-    pub fn is_doubtful(&self) -> bool {
-        self.groups.values().any(|group| group.is_in_doubt())
+    /// Is any group in vote recovery? See [`GroupStatus::recovering`].
+    pub fn is_recovering(&self) -> bool {
+        self.groups.values().any(|group| group.is_recovering())
     }
 
     /// The length of a tick.
@@ -400,7 +400,7 @@ impl Store {
 
     /// Does something need ticks? Groups of one and hibernating groups do not.
     pub fn needs_ticks(&self) -> bool {
-        !self.awake.is_empty() || !self.held.is_empty()
+        !self.awake.is_empty() || !self.early_messages.is_empty()
     }
 
     /// Has something to do even without an event. While too many batches wait for the disk it has not: the next
@@ -469,7 +469,7 @@ impl Store {
                     }
                     group.needs_ticks()
                 });
-                self.held
+                self.early_messages
                     .forget(self.ticks, FORGOTTEN_AFTER_TIMEOUTS * self.env.config.election_ticks as u64);
             }
             Event::SnapshotReceived(shard, meta, message) => {
@@ -571,7 +571,7 @@ impl Store {
         if message.to != u64::from(self.config().node.0) {
             return;
         }
-        let speaking = self.held.keep(shard, message, self.ticks);
+        let speaking = self.early_messages.keep(shard, message, self.ticks);
         let election = self.config().election_ticks as u64;
         if speaking < BLANK_AFTER_TIMEOUTS * election {
             return;
@@ -618,7 +618,7 @@ impl Store {
                 self.removing.insert(shard);
                 old.abandon("the replica is removed from this node");
                 tracing::info!(%shard, "the replica is no part of its group any more, and is removed");
-                let gone = Gone { shard, upto: upto.unwrap_or(end), doubtful: old.is_in_doubt(), reply };
+                let gone = Gone { shard, upto: upto.unwrap_or(end), recovering: old.is_recovering(), reply };
                 out.removals.push(Removal { gone, machine: self.env.shared.machine.clone() });
                 return;
             }
@@ -633,7 +633,7 @@ impl Store {
             return;
         }
         let mut hs = log.hard_state(shard).unwrap_or_default();
-        if gone.doubtful {
+        if gone.recovering {
             // A vote in the next term may have been lost: it counts as cast.
             (hs.term, hs.vote) = (hs.term + 1, self.env.me());
         }
@@ -648,7 +648,7 @@ impl Store {
         } else if let Some((_, last)) = log.bounds(shard) {
             batch.truncate.push((shard, last));
             batch.hard_states.push((shard, hs));
-        } else if gone.doubtful && log.hard_state(shard).is_some() {
+        } else if gone.recovering && log.hard_state(shard).is_some() {
             batch.hard_states.push((shard, hs));
         }
     }
@@ -660,8 +660,8 @@ impl Store {
             Err(reason) => {
                 // The log begins behind the snapshot, the state is nothing: another snapshot has to come.
                 tracing::warn!(%shard, reason, "a snapshot was not installed");
-                let doubtful = self.groups[&shard].is_in_doubt();
-                self.create_blank(shard, doubtful);
+                let recovering = self.groups[&shard].is_recovering();
+                self.create_blank(shard, recovering);
             }
         }
     }
@@ -728,11 +728,12 @@ impl Store {
             let mut created = Vec::new();
             let group = self.groups.get_mut(&shard).expect("active groups exist");
             while group.has_ready() && applied_bytes < STEP_APPLIES_BYTES_MAX {
-                // What a replica in doubt applies may be from before its log was cut, and so may the groups that it
-                // creates: their logs were cut with its own. Asked first: what it applies now may end its doubt.
-                let doubtful = group.applies_in_doubt();
+                // What a recovering replica applies may be from before its log was truncated, and so may the
+                // groups that it creates: their logs were truncated with its own. Asked first: what it
+                // applies now may end its recovery.
+                let recovering = group.applies_in_recovery();
                 let (new, waits) = group.ready(&self.env, self.next_batch, batch, out)?;
-                created.extend(new.into_iter().map(|new| (new, doubtful)));
+                created.extend(new.into_iter().map(|new| (new, recovering)));
                 if waits {
                     self.persisting.entry(self.next_batch).or_default().insert(shard);
                 }
@@ -746,12 +747,12 @@ impl Store {
                 self.active.insert(shard);
             }
             if group.needs_snapshot && !group.waits_for_disk() {
-                let doubtful = group.is_in_doubt();
-                self.create_blank(shard, doubtful);
+                let recovering = group.is_recovering();
+                self.create_blank(shard, recovering);
             }
-            for (new, doubtful) in created {
+            for (new, recovering) in created {
                 let shard = new.shard;
-                self.create(new, doubtful).map_err(|reason| ApplyError { shard, index: 0, reason })?;
+                self.create(new, recovering).map_err(|reason| ApplyError { shard, index: 0, reason })?;
             }
         }
         self.bear(batch);

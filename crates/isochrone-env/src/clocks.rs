@@ -13,9 +13,9 @@
 //!   H5  What a source says is taken whole: a page of shared memory that was being written is read again, and what does not
 //!       look like one is no answer.
 //!
-//! How it fails: a source that cannot be read at the start is an error; later it is a [`ClockState::trouble`], and whoever
-//! serves with the clock decides by the bound when that is too much. A source that says that the clock was disrupted leaves no
-//! bound at all, at once ([`UNBOUNDED_US`]).
+//! How it fails: a source that cannot be read at the start is an error; later it is a [`ClockState::fault`],
+//! and whoever serves with the clock decides by the bound when that is too much. A source that says that the
+//! clock was disrupted leaves no bound at all, at once ([`UNBOUNDED_US`]).
 //!
 //! Shared memory is read with `pread` of its file, which lies in the page cache that the daemon writes to: a system call more
 //! than a mapping, twice a second or so, and nothing unsafe.
@@ -270,7 +270,7 @@ pub struct SourcedClock {
     asked_at_ns: AtomicU64,
     asked: AtomicU32,
     ask_every_ns: u64,
-    trouble: Mutex<Option<String>>,
+    fault: Mutex<Option<String>>,
 }
 
 impl SourcedClock {
@@ -289,14 +289,14 @@ impl SourcedClock {
             asked_at_ns: AtomicU64::new(now_ns),
             asked: AtomicU32::new(1),
             ask_every_ns,
-            trouble: Mutex::new(None),
+            fault: Mutex::new(None),
         })
     }
 
     /// Any two clocks differ by at most `apart`, because another source would not say more: `why` is shown beside it.
     pub fn fixed_instead(apart: Duration, why: String) -> SourcedClock {
         let clock = SourcedClock::open(Source::Fixed(apart)).expect("a fixed bound is always known");
-        SourcedClock { trouble: Mutex::new(Some(why)), ..clock }
+        SourcedClock { fault: Mutex::new(Some(why)), ..clock }
     }
 
     /// H4. Whoever comes first after a while asks; the others go on with what was said.
@@ -317,7 +317,7 @@ impl SourcedClock {
                 self.said_at_ns.store(now_ns, Ordering::Release);
                 self.bound_us.store(bound_us, Ordering::Release);
             }
-            *self.trouble.lock().expect("nothing panics while it is held") = answer.err();
+            *self.fault.lock().expect("nothing panics while it is held") = answer.err();
         }
         let since_ns = now_ns.saturating_sub(self.said_at_ns.load(Ordering::Acquire));
         self.bound_us.load(Ordering::Acquire).saturating_add(since_ns / 1_000 * DRIFT_PPM / 1_000_000)
@@ -339,8 +339,8 @@ impl Clock for SourcedClock {
 
     fn state(&self) -> ClockState {
         let error_us = self.error_us();
-        let trouble = self.trouble.lock().expect("nothing panics while it is held").clone();
-        ClockState { source: self.source.name(), error_us, trouble }
+        let fault = self.fault.lock().expect("nothing panics while it is held").clone();
+        ClockState { source: self.source.name(), error_us, fault }
     }
 }
 
@@ -530,15 +530,15 @@ mod tests {
         std::fs::write(&path, page(2, 2, 1)).unwrap();
         let mut clock = SourcedClock::open(Source::ClockBound(Some(path.clone()))).unwrap();
         clock.ask_every_ns = 0;
-        assert_eq!(clock.state().trouble, None);
+        assert_eq!(clock.state().fault, None);
         let before = clock.wall().error_us;
         std::fs::remove_file(&path).unwrap();
         let state = clock.state();
-        assert!(state.trouble.is_some() && state.error_us >= before, "{state:?}");
+        assert!(state.fault.is_some() && state.error_us >= before, "{state:?}");
         assert_eq!(state.source, "clockbound");
         // It comes back.
         std::fs::write(&path, page(2, 4, 1)).unwrap();
-        assert_eq!(clock.state().trouble, None);
+        assert_eq!(clock.state().fault, None);
         // Disrupted: what was said before counts no more.
         std::fs::write(&path, page(2, 6, 3)).unwrap();
         assert!(clock.is_disrupted() && clock.state().error_us >= UNBOUNDED_US);
@@ -548,7 +548,7 @@ mod tests {
         let instead = SourcedClock::fixed_instead(Duration::from_millis(250), "nobody answers".into());
         let state = instead.state();
         assert_eq!(
-            (state.source, state.error_us, state.trouble.as_deref()),
+            (state.source, state.error_us, state.fault.as_deref()),
             ("fixed", 125_000, Some("nobody answers"))
         );
     }

@@ -1,4 +1,4 @@
-//! A world for tests and simulations: nothing in it happens by itself.
+//! A fake environment for tests and simulations. It changes only when the caller drives it.
 //!
 //! [`MemDisk`] models a disk under a page cache. A write is volatile until `sync_data` of its file; a creation,
 //! rename or removal until `sync_dir`. [`MemDisk::crash`] keeps a random subset of what was not synced, in pieces of

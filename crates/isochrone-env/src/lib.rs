@@ -133,7 +133,7 @@ pub struct ClockState {
     /// The error bound now, either way. It grows while the source says nothing.
     pub error_us: u64,
     /// Why the source says nothing now.
-    pub trouble: Option<String>,
+    pub fault: Option<String>,
 }
 
 /// Time, as seen by one node.
@@ -149,7 +149,7 @@ pub trait Clock: Send + Sync {
     }
     /// What stands behind the readings.
     fn state(&self) -> ClockState {
-        ClockState { source: "fixed", error_us: self.wall().error_us, trouble: None }
+        ClockState { source: "fixed", error_us: self.wall().error_us, fault: None }
     }
 }
 

@@ -11,14 +11,14 @@ use crate::state::{
     IN_FLIGHT_MAX, Kind, Packed, Proposal, READER, ShardState, State, TS_MAX, Ts, piece, real, small, txn,
 };
 
-/// Who counts as standing on a key.
+/// Which kinds of pending write count as an obstacle on a key.
 #[derive(Clone, Copy)]
-struct Standing {
+struct PendingKinds {
     prepared: bool,
     in_flight: bool,
 }
 
-const ALL_STANDING: Standing = Standing { prepared: true, in_flight: true };
+const ALL_PENDING: PendingKinds = PendingKinds { prepared: true, in_flight: true };
 
 impl Model {
     /// The shard that a piece lives on now.
@@ -32,7 +32,7 @@ impl Model {
     }
 
     /// Does a transaction other than `t` stand on the key with `p <= upto`: prepared, or in flight (R3)?
-    fn stands(&self, s: &State, k: usize, t: usize, upto: Ts, which: Standing) -> bool {
+    fn has_pending_write(&self, s: &State, k: usize, t: usize, upto: Ts, which: PendingKinds) -> bool {
         let writes = |t: usize, i: usize| self.spec(t).pieces[i].writes.has(k);
         let prepared = |other: usize| {
             self.pieces_of(other).any(|i| match s.record(other, i) {
@@ -84,11 +84,11 @@ impl Model {
 
     /// R4: may the key be read at `ts`, or does a prepare stand in the way?
     fn readable(&self, s: &State, k: usize, ts: Ts, t: usize) -> bool {
-        let which = Standing {
+        let which = PendingKinds {
             prepared: !self.makes(Mistake::ReaderIgnoresPrepare),
             in_flight: !self.makes(Mistake::ReadsIgnoreInFlight),
         };
-        !self.stands(s, k, t, ts, which)
+        !self.has_pending_write(s, k, t, ts, which)
     }
 
     /// R4, by a client that is no transaction of the model.
@@ -103,8 +103,9 @@ impl Model {
     /// R1: a predecessor of the present leaseholder serves nothing above the limit that its successor began with. It knows
     /// every prepare that was there when it was replaced; later ones lie above that limit. Nobody else hears of it.
     pub(crate) fn stale_read(&self, n: &mut State, k: usize, ts: Ts) -> bool {
-        let applied = Standing { prepared: true, in_flight: false };
-        let ok = ts <= n.shards[self.shard_of_key(n, k)].low && !self.stands(n, k, READER, ts, applied);
+        let applied = PendingKinds { prepared: true, in_flight: false };
+        let ok =
+            ts <= n.shards[self.shard_of_key(n, k)].low && !self.has_pending_write(n, k, READER, ts, applied);
         if ok {
             self.relied_on(n, k, ts, READER);
         }
@@ -123,8 +124,9 @@ impl Model {
 
     /// R6. A follower knows what is applied, nothing else, and nobody at the leaseholder knows of its reads.
     pub(crate) fn follower_read(&self, n: &mut State, k: usize, ts: Ts) -> bool {
-        let applied = Standing { prepared: true, in_flight: false };
-        let ok = ts <= n.shards[self.shard_of_key(n, k)].closed && !self.stands(n, k, READER, ts, applied);
+        let applied = PendingKinds { prepared: true, in_flight: false };
+        let ok = ts <= n.shards[self.shard_of_key(n, k)].closed
+            && !self.has_pending_write(n, k, READER, ts, applied);
         if ok {
             self.relied_on(n, k, ts, READER);
         }
@@ -136,7 +138,8 @@ impl Model {
         let seen = self.spec(t).read_ts;
         let version = |(other, v): (usize, &Ts)| other != t && *v > seen && *v <= upto;
         s.keys[k].versions.iter().enumerate().any(version)
-            || !self.makes(Mistake::ValidationIgnoresPrepares) && self.stands(s, k, t, upto, ALL_STANDING)
+            || !self.makes(Mistake::ValidationIgnoresPrepares)
+                && self.has_pending_write(s, k, t, upto, ALL_PENDING)
     }
 
     /// R10, one key.
@@ -232,7 +235,7 @@ impl Model {
             _ => TS_MAX,
         };
         let newer = |v: &Ts| *v > spec.read_ts && *v <= checked_upto;
-        self.stands(s, k, t, TS_MAX, ALL_STANDING)
+        self.has_pending_write(s, k, t, TS_MAX, ALL_PENDING)
             || spec.known().has(k) && s.keys[k].versions.iter().any(newer)
     }
 

@@ -1,4 +1,4 @@
-//! Bounds on those who have not proved who they are, for every port of a node.
+//! Limits on unauthenticated connections, for every port of a node.
 //!
 //! Both count by source: an IPv4 address, or the /64 of an IPv6 address. A source that floods or guesses slows down itself.
 

@@ -1,4 +1,4 @@
-//! The first words on a stream, in both directions: preamble, then Hello or Refused.
+//! The handshake of a stream. Each side sends a preamble, then Hello or Refused.
 //!
 //!     dialler                                          acceptor
 //!     ISO-NET 1, Hello{me, lane, whom I expect} ─────►

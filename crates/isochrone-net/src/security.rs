@@ -1,4 +1,4 @@
-//! Whom a node believes: its certificates, revoked keys, and where trust without proof ends. One for all ports.
+//! A node's trust settings for all ports: certificates, revoked keys, and who needs no authentication.
 //!
 //! Invariants
 //!   NET6  A stream of the cluster port is TLS with a node's certificate at both ends, or its other end is [`Trust`]ed. This is

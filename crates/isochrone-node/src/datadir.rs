@@ -1,4 +1,4 @@
-//! The data directory: whose it is, and who has it open.
+//! The data directory: its identity file, its lock and its flags.
 //!
 //!     data/
 //!       isochrone.id     format version, cluster id, node id, first voters: written once, when the node gets its identity
@@ -259,7 +259,7 @@ fn parse_identity(bytes: &[u8]) -> Result<Identity, String> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Flag {
     /// The log may lack what was acknowledged (C9).
-    Doubt,
+    VoteRecovery,
     /// The node has once lost more than the end of its log. It stays.
     Amnesic,
     /// Log and rows are to be set aside.
@@ -273,7 +273,7 @@ pub enum Flag {
 impl Flag {
     fn path(self, dir: &Path) -> PathBuf {
         dir.join(match self {
-            Flag::Doubt => "isochrone.doubt",
+            Flag::VoteRecovery => "isochrone.doubt",
             Flag::Amnesic => "isochrone.amnesic",
             Flag::Damaged => "isochrone.damaged",
             Flag::Grown => "isochrone.grown",

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
-use isochrone_base::held::Held;
+use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::{LogIndex, NodeId, ShardId, Timestamp, bank};
 use isochrone_clock::Hlc;
 use isochrone_consensus::wal_log::WalLog;
@@ -140,8 +140,8 @@ pub struct NodeParts {
     pub engine: Arc<dyn Engine>,
     /// Its log.
     pub log: LogReader,
-    /// The log was cut at its end when it was opened: see [`StoreConfig::recovering`].
-    pub log_was_cut: bool,
+    /// The log was truncated at its end when it was opened: see [`StoreConfig::recovering`].
+    pub log_was_truncated: bool,
     /// The operator accepts that the log may have lost writes (`--trust-cut-log`).
     pub trust_cut_log: bool,
     /// Where the log ended when it was opened.
@@ -247,7 +247,7 @@ impl Node {
             identity,
             engine,
             log,
-            log_was_cut,
+            log_was_truncated,
             trust_cut_log,
             log_end,
             dir,
@@ -283,18 +283,18 @@ impl Node {
             engine.flush()?;
             shards = open()?;
         }
-        let lost_writes = !alone && !log_was_cut && !trust_cut_log && is_behind_rows(&log, &shards);
+        let lost_writes = !alone && !log_was_truncated && !trust_cut_log && is_behind_rows(&log, &shards);
         if lost_writes {
             tracing::warn!("the log lacks entries that the rows hold: it is treated as truncated");
             // The first snapshot may remove the evidence.
-            datadir::set_flag(&env, &dir, Flag::Doubt, true)?;
+            datadir::set_flag(&env, &dir, Flag::VoteRecovery, true)?;
         }
-        let in_doubt = (log_was_cut || lost_writes) && !alone;
+        let in_vote_recovery = (log_was_truncated || lost_writes) && !alone;
         let machine = Arc::new(Machine::new(shards.clone(), staging));
         let config = StoreConfig {
             amnesic,
             hibernate_ticks: Some(tuning.hibernate_ticks),
-            recovering: in_doubt && !bank::has("cut-log-not-doubted"),
+            recovering: in_vote_recovery && !bank::has("cut-log-not-doubted"),
             batches_in_flight_max: tuning.batches_in_flight_max,
             ..StoreConfig::new(id)
         };
@@ -349,7 +349,14 @@ impl Node {
             incoming: Incoming::new(snapshots),
             clocks,
             placing: Placing::new(locality, volatile, tuning.settings.clone()),
-            healing: Healing::new(&env, dir, engine.clone(), (log.clone(), log_end), in_doubt, amnesic),
+            healing: Healing::new(
+                &env,
+                dir,
+                engine.clone(),
+                (log.clone(), log_end),
+                in_vote_recovery,
+                amnesic,
+            ),
         }));
         let services = Arc::new(Services::new(local.clone(), log.clone(), groups.clone(), cluster.clone()));
         let store_face = Arc::new(Store::new(coordinator, services.clone()));
@@ -442,7 +449,7 @@ impl Node {
                 self.cluster.learn_routes().await;
             }
             // CK2: not even a lease is written with a clock that may be wrong.
-            let trouble = match self.cluster.clocks.trouble() {
+            let fault = match self.cluster.clocks.fault() {
                 None => match self.cluster.liveness.keep().await {
                     Ok(()) if !self.cluster.clocks.is_out() => return Ok(()),
                     Ok(()) => None,
@@ -450,7 +457,7 @@ impl Node {
                 },
                 why => why,
             };
-            if let Some(why) = trouble
+            if let Some(why) = fault
                 && attempt % QUORUM_SAY_EVERY == 0
             {
                 let live = self.cluster.live().len();
@@ -466,16 +473,16 @@ impl Node {
         Box::pin(async move { self.cluster.liveness.keep().await })
     }
 
-    /// What is due now and then: leases, floors, recovery (the shards' own duties), flushes and truncation. To be
-    /// called every 50 to 250 ms.
+    /// What is due now and then: leases, floors, recovery (the shards' background tasks), flushes and
+    /// truncation. To be called every 50 to 250 ms.
     pub fn tick(&self, wal_bytes_max: u64, durable_engine: bool) -> BoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move {
             self.cluster.tell_closed();
             let active = self.local.shards().active();
             match self.local.tick().await {
-                // A leadership that has just gone took the duty with it.
+                // The leadership has just moved, and the new leader does this work.
                 Ok(()) | Err(ShardError::NotLeader { .. } | ShardError::NotServed(_)) => {}
-                Err(e) => anyhow::bail!("a shard's own duties: {e}"),
+                Err(e) => anyhow::bail!("a shard's background tasks: {e}"),
             }
             if durable_engine {
                 let wal_bytes: u64 = self.log.segments().iter().map(|s| s.live_bytes).sum();
@@ -516,7 +523,7 @@ impl Node {
         Ok(flushed)
     }
 
-    /// Do all replicas hold what they may have acknowledged before the log was cut (C9)? A shard that
+    /// Do all replicas hold what they may have acknowledged before the log was truncated (C9)? A shard that
     /// has a log and no replica yet does not: what created it was lost, and its leader will speak up. `None`: the
     /// store loop has ended.
     pub fn is_whole(&self) -> BoxFuture<'_, Option<bool>> {
@@ -526,7 +533,7 @@ impl Node {
             let removed = self.local.shards().removed();
             let known = |shard: &ShardId| status.contains_key(shard) || removed.contains(shard);
             let known = self.log.shards().iter().all(known);
-            Some(known && !status.values().any(|s| s.doubtful) && self.cluster.is_refilled().await)
+            Some(known && !status.values().any(|s| s.recovering) && self.cluster.is_refilled().await)
         })
     }
 
@@ -588,14 +595,14 @@ impl Node {
 
     /// What this node's queues, caches and tables hold. Not here: the log entries that the store loop caches (bounded for
     /// each group), what streams have not sent yet (bounded by the network), and the memory of SQL statements.
-    pub fn held(&self) -> Vec<Held> {
-        let mut all = self.local.held();
-        all.extend(self.groups.held());
-        all.extend(self.cluster.router.held());
-        all.push(self.cluster.incoming.held());
-        all.push(self.store.coordinator().held());
+    pub fn memory_usage(&self) -> Vec<MemoryUsage> {
+        let mut all = self.local.memory_usage();
+        all.extend(self.groups.memory_usage());
+        all.extend(self.cluster.router.memory_usage());
+        all.push(self.cluster.incoming.memory_usage());
+        all.push(self.store.coordinator().memory_usage());
         let memory = &self.env.memory;
-        all.push(Held {
+        all.push(MemoryUsage {
             what: "clients.memory",
             entries: 0,
             entries_max: usize::MAX,
@@ -685,7 +692,7 @@ mod tests {
                 followers: followers.to_vec(),
                 lease_until_ns: 0,
                 installing: false,
-                doubtful: false,
+                recovering: false,
                 stalled: false,
                 votes: true,
                 changing: false,

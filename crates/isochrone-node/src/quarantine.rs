@@ -49,12 +49,12 @@ pub fn check_log_exists(env: &Env, dir: &Path, several: bool) -> anyhow::Result<
         wal.display()
     );
     tracing::error!(path = %wal.display(), "the log is missing; the other nodes refill this one");
-    Ok([Flag::Amnesic, Flag::Doubt].into_iter().try_for_each(|flag| set_flag(env, dir, flag, true))?)
+    Ok([Flag::Amnesic, Flag::VoteRecovery].into_iter().try_for_each(|flag| set_flag(env, dir, flag, true))?)
 }
 
 /// See the module. Nothing of the directory may be open.
 pub fn set_aside(env: &Env, dir: &Path) -> anyhow::Result<()> {
-    for flag in [Flag::Damaged, Flag::Amnesic, Flag::Doubt] {
+    for flag in [Flag::Damaged, Flag::Amnesic, Flag::VoteRecovery] {
         set_flag(env, dir, flag, true)?;
     }
     let (disk, aside) = (&env.disk, dir.join(DIR));
@@ -79,5 +79,5 @@ pub fn end(env: &Env, dir: &Path) -> anyhow::Result<()> {
         std::fs::remove_dir_all(dir.join(DIR))?;
         tracing::info!("this node is refilled");
     }
-    Ok(set_flag(env, dir, Flag::Doubt, false)?)
+    Ok(set_flag(env, dir, Flag::VoteRecovery, false)?)
 }

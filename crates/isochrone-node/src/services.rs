@@ -71,7 +71,7 @@ impl Services {
                 other => Err(Error::Internal(format!("{other:?} is not for a shard's leader"))),
             },
         };
-        done.inspect_err(|_| self.cluster.router.doubt(key))
+        done.inspect_err(|_| self.cluster.router.mark_stale(key))
     }
 
     async fn split_one(&self, store: &Store, key: &Key) -> Result<(), Error> {
@@ -424,7 +424,7 @@ impl NodeServices for Services {
     }
 
     fn out_of_service(&self) -> Option<String> {
-        self.cluster.clocks.trouble()
+        self.cluster.clocks.fault()
     }
 
     fn transfer_leader<'a>(&'a self, shard: ShardId, to: NodeId) -> BoxFuture<'a, Result<(), Error>> {

@@ -1,4 +1,4 @@
-//! The allocator: from what is and what is wanted, the next moves (PL1, PL2).
+//! The allocator computes the next replica moves from a survey of the cluster and its policy (PL1, PL2).
 //!
 //! Moves under way count as done. While some shard has no leader, the counts are not known, and only repairs are planned.
 
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use isochrone_base::{KeyRange, NodeId, ShardId};
 
-use crate::{Descriptor, Health, Intent, Reason, Shard, Survey, Wish, Zone};
+use crate::{Descriptor, Health, Intent, Reason, Shard, Survey, TargetReplicas, Zone};
 
 /// Replica counts within this part of the mean are balanced.
 const COUNT_TOLERANCE: f64 = 0.05;
@@ -23,8 +23,8 @@ const MERGES_MAX: usize = 8;
 /// What to do next.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Plan {
-    /// New wishes.
-    pub moves: BTreeMap<ShardId, Wish>,
+    /// The target replicas of the shards that start to move.
+    pub moves: BTreeMap<ShardId, TargetReplicas>,
     /// Neighbours to merge, left and right.
     pub merges: Vec<(Descriptor, Descriptor)>,
     /// Leaderships to move: shard, from, to.
@@ -70,7 +70,7 @@ pub fn plan(survey: &Survey) -> Plan {
         allocator.merge();
         while allocator.balance_counts() {}
         // An exchange is two moves: while only one is done, the counts are off.
-        if survey.wishes.is_empty() && allocator.plan.moves.is_empty() {
+        if survey.targets.is_empty() && allocator.plan.moves.is_empty() {
             while allocator.balance_weights() {}
         }
     }
@@ -86,8 +86,8 @@ pub fn explain(survey: &Survey) -> Vec<String> {
     let list = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(",");
     let explain = |shard: &Shard| {
         let (voters, zone) = (&shard.at.members.voters, allocator.zone(shard));
-        if let Some(wish) = survey.wishes.get(&shard.at.shard) {
-            return format!("moving to {{{}}}: {}", list(&wish.voters), wish.reason.words());
+        if let Some(target) = survey.targets.get(&shard.at.shard) {
+            return format!("moving to {{{}}}: {}", list(&target.voters), target.reason.words());
         }
         if let Some((to, reason)) = allocator.repair_of(shard) {
             return format!("waiting to move to {{{}}}: {}", list(&to), reason.words());
@@ -113,8 +113,8 @@ impl<'a> Allocator<'a> {
         let mut allocator = Allocator { survey, nodes, is_busy, plan: Plan::default() };
         for (at, shard) in survey.shards.iter().enumerate() {
             shard.at.members.voters.iter().for_each(|node| allocator.give(at, *node));
-            if let Some(wish) = survey.wishes.get(&shard.at.shard) {
-                allocator.count_move(at, &wish.voters);
+            if let Some(target) = survey.targets.get(&shard.at.shard) {
+                allocator.count_move(at, &target.voters);
             }
         }
         allocator
@@ -147,13 +147,13 @@ impl<'a> Allocator<'a> {
     }
 
     /// Plans a move, if those that get a replica have room for one more. Returns whether it did.
-    fn wish(&mut self, at: usize, voters: Vec<NodeId>, reason: Reason) -> bool {
-        let (shard, Survey { policy, wishes, nodes, now, .. }) = (&self.survey.shards[at].at, self.survey);
-        let fits = wishes.len() + self.plan.moves.len() < policy.moves_per_node * nodes.len()
+    fn plan_move(&mut self, at: usize, voters: Vec<NodeId>, reason: Reason) -> bool {
+        let (shard, Survey { policy, targets, nodes, now, .. }) = (&self.survey.shards[at].at, self.survey);
+        let fits = targets.len() + self.plan.moves.len() < policy.moves_per_node * nodes.len()
             && voters.iter().all(|n| shard.members.contains(*n) || self.has_room(*n));
         if fits {
             self.count_move(at, &voters);
-            self.plan.moves.insert(shard.shard, Wish { voters, reason, since: *now });
+            self.plan.moves.insert(shard.shard, TargetReplicas { voters, reason, since: *now });
         }
         fits
     }
@@ -264,7 +264,7 @@ impl<'a> Allocator<'a> {
         for (_, at) in needed {
             // Again: the repairs before it have changed the counts.
             if let Some((voters, reason)) = self.repair_of(&self.survey.shards[at]) {
-                all &= self.wish(at, voters, reason);
+                all &= self.plan_move(at, voters, reason);
             }
         }
         all
@@ -295,7 +295,7 @@ impl<'a> Allocator<'a> {
                     (self.plan.merges.len() < MERGES_MAX).then(|| (left.at.clone(), right.at.clone())),
                 );
             } else if is_ready && voters.len() == right.at.members.voters.len() {
-                self.wish(at + 1, voters.clone(), Reason::Merge);
+                self.plan_move(at + 1, voters.clone(), Reason::Merge);
             }
             // Balancing would part them again, also while one that has just moved is measured.
             self.is_busy[at..=at + 1].fill(true);
@@ -344,7 +344,7 @@ impl<'a> Allocator<'a> {
             if gap >= 2
                 && let Some((at, voters)) = shards.find_map(|at| Some((*at, self.moved(*at, from, to)?)))
             {
-                return self.wish(at, voters, Reason::Count);
+                return self.plan_move(at, voters, Reason::Count);
             }
         }
         false
@@ -374,8 +374,8 @@ impl<'a> Allocator<'a> {
                 .filter(|(by, ..)| (worth..=gap - worth).contains(by))
                 .min_by_key(|(by, ..)| by.abs_diff(gap / 2));
             if let Some((_, heavy, light)) = best {
-                return self.wish(heavy.1, heavy.2.clone(), Reason::Weight)
-                    && self.wish(light.1, light.2.clone(), Reason::Weight);
+                return self.plan_move(heavy.1, heavy.2.clone(), Reason::Weight)
+                    && self.plan_move(light.1, light.2.clone(), Reason::Weight);
             }
         }
         false

@@ -25,4 +25,6 @@ mod tests;
 pub use allocator::{Plan, explain, plan};
 pub use locality::{Constraints, Locality};
 pub use policy::{CLUSTER_SETTINGS, Intent, Policy, Settings, Spans, TableRef, Target, ZONE_SETTINGS, Zone};
-pub use survey::{Descriptor, Health, Memory, Node, Reason, Shard, Survey, Wish, current, leave_no_gap};
+pub use survey::{
+    Descriptor, Health, Memory, Node, Reason, Shard, Survey, TargetReplicas, current, leave_no_gap,
+};

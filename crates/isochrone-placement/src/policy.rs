@@ -1,4 +1,4 @@
-//! What operators have said, as they said it ([`Settings`]), and what follows from it ([`Policy`]).
+//! Placement settings as operators wrote them ([`Settings`]), and the [`Policy`] derived from them.
 //!
 //! A zone setting of a partition wins over that of its index, then its table, its database, then the cluster. A value is checked when it is set.
 

@@ -1,4 +1,4 @@
-//! What is: nodes, shards as their leaders report them, and moves under way.
+//! The observed state of a cluster: nodes, shards as their leaders report them, and moves under way.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ pub fn leave_no_gap<'a>(ranges: impl Iterator<Item = &'a KeyRange>) -> bool {
 pub enum Health {
     /// It takes replicas and leaderships.
     Live,
-    /// It keeps its replicas and gets nothing: it is about to stop, or its clock or disk is in trouble.
+    /// It keeps its replicas and gets nothing: it is about to stop, or its clock or disk is faulty.
     Draining,
     /// Its disk is nearly full.
     Full,
@@ -190,7 +190,7 @@ impl Reason {
 
 /// The voters that a shard is on its way to.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Wish {
+pub struct TargetReplicas {
     /// In ascending order.
     pub voters: Vec<NodeId>,
     /// Why.
@@ -204,12 +204,12 @@ pub struct Wish {
 pub struct Survey {
     /// When.
     pub now: Timestamp,
-    /// Every node that a shard or a wish names is here.
+    /// Every node that a shard or its target replicas name is here.
     pub nodes: BTreeMap<NodeId, Node>,
     /// In key order.
     pub shards: Vec<Shard>,
     /// Moves under way.
-    pub wishes: BTreeMap<ShardId, Wish>,
+    pub targets: BTreeMap<ShardId, TargetReplicas>,
     /// What is wanted.
     pub policy: Arc<Policy>,
 }
@@ -222,8 +222,9 @@ impl Survey {
 
     /// The shards that have a replica on a node, or are about to.
     pub fn held_by(&self, node: NodeId) -> impl Iterator<Item = &Shard> {
-        let wished = move |s: &Shard| self.wishes.get(&s.at.shard).is_some_and(|w| w.voters.contains(&node));
-        self.shards.iter().filter(move |s| s.at.members.contains(node) || wished(s))
+        let targeted =
+            move |s: &Shard| self.targets.get(&s.at.shard).is_some_and(|w| w.voters.contains(&node));
+        self.shards.iter().filter(move |s| s.at.members.contains(node) || targeted(s))
     }
 
     /// The shards with most requests, in descending order.

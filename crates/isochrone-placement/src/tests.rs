@@ -48,7 +48,7 @@ impl Cluster {
             now: Timestamp::from_micros(1 << 40),
             nodes: (1..).map(NodeId).zip(localities.iter().map(node)).collect(),
             shards: (0..shards).map(shard).collect(),
-            wishes: BTreeMap::new(),
+            targets: BTreeMap::new(),
             policy: Arc::new(Policy::new(all, &BTreeMap::new())),
         };
         Cluster { is, memory: Memory::default(), unmeasured: BTreeSet::new() }
@@ -70,7 +70,7 @@ impl Cluster {
         let mut arriving = BTreeMap::<NodeId, usize>::new();
         for Shard { at, .. } in &mut self.is.shards {
             let leader = at.leader;
-            if let Some(Wish { voters, .. }) = plan.moves.get(&at.shard) {
+            if let Some(TargetReplicas { voters, .. }) = plan.moves.get(&at.shard) {
                 assert!(
                     voters.len() >= at.members.voters.len().min(seen.policy.zone(&at.range.start).replicas),
                     "PL1"

@@ -1,4 +1,4 @@
-//! What an operator can say about a node. Data only; injected parts (disk, clock) come apart from it.
+//! The configuration of a node. It is plain data; the disk and the clock are passed in separately.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -44,7 +44,8 @@ pub struct NodeConfig {
     pub gc_ttl: Duration,
     /// A log whose end was cut counts as whole (C9 of the crate consensus does not hold). Default no.
     pub trust_cut_log: bool,
-    /// How often background duties look for work. Default 100 ms: leases last 300 ms and are renewed at half of it.
+    /// How often background tasks look for work. Default 100 ms: leases last 300 ms and are renewed at half
+    /// of it.
     pub tick: Duration,
     /// The node serves while the error bound of its clock is at most this. Default, and most: half of the widest difference
     /// between two clocks, 125 ms.

@@ -156,7 +156,7 @@ fn render(survey: &Survey, rates: &VecDeque<u64>) -> String {
             survey.shards.len().to_string(),
             if survey.is_complete() { "shards" } else { "shards; others have no leader" },
         ),
-        (survey.wishes.len().to_string(), "moving"),
+        (survey.targets.len().to_string(), "moving"),
         (rates.back().map_or("-".into(), u64::to_string), "commits a second"),
     ];
     let nodes = survey.nodes.iter().map(|(id, node)| {
@@ -194,7 +194,7 @@ fn render(survey: &Survey, rates: &VecDeque<u64>) -> String {
         table(
             "Moves",
             columns,
-            states.iter().filter(|(s, _)| survey.wishes.contains_key(&s.at.shard)).map(row),
+            states.iter().filter(|(s, _)| survey.targets.contains_key(&s.at.shard)).map(row),
         ),
         table("Hot shards", ["shard", "leader", "requests a second"], hot),
         table(

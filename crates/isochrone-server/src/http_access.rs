@@ -154,7 +154,7 @@ impl HttpAccess {
         let database = self.database.get().and_then(Weak::upgrade).ok_or_else(unavailable)?;
         let role = match database.login_role(&user).await {
             Ok(role) => role,
-            // Metrics are needed most when the cluster is in trouble.
+            // Metrics are needed most when the cluster is unhealthy.
             Err(_) if monitoring => database.last_known_login_role(&user),
             Err(_) => return Err(unavailable()),
         };

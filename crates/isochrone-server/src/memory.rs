@@ -1,4 +1,4 @@
-//! One number for the memory of a node, and what each of its parts gets.
+//! Divides a node's memory limit among the block cache, the memtables and the clients.
 //!
 //!     memory ── 1/4          block cache
 //!            ── 1/32 (x 6)   a memtable: one is written, others are flushed, and writes wait while those are too many

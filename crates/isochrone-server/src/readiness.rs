@@ -71,7 +71,7 @@ impl Readiness {
             );
             return Reason { why, hint };
         }
-        match node.cluster.clocks().trouble() {
+        match node.cluster.clocks().fault() {
             Some(why) => Reason {
                 why: format!("this node is out of service: {why}"),
                 hint: "Put its clock right, for example with chrony: it serves by itself then.".into(),

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
-use isochrone_base::held::Held;
+use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::{Bytes, NodeId};
 use isochrone_consensus::Handle;
 use isochrone_consensus::shell::{self, Wiring};
@@ -86,8 +86,8 @@ impl Network for NoNetwork {
 /// How often old versions are collected.
 const GC_EVERY: Duration = Duration::from_secs(10);
 
-/// How often a node whose log was cut looks whether it has got back what it may have lost.
-const DOUBT_EVERY: Duration = Duration::from_secs(2);
+/// How often a node whose log was truncated looks whether it has got back what it may have lost.
+const VOTE_RECOVERY_POLL: Duration = Duration::from_secs(2);
 /// Longest wait for the engine of a node that was dropped in this process.
 const ENGINE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The pause between two tries.
@@ -99,7 +99,7 @@ pub struct Running {
     identity: Identity,
     durable_engine: bool,
     stop: watch::Sender<bool>,
-    duties: Vec<JoinHandle<()>>,
+    tasks: Vec<JoinHandle<()>>,
     loop_thread: Option<shell::Running>,
     writer: Arc<LogWriter>,
     failure: Arc<Mutex<Option<String>>>,
@@ -168,7 +168,7 @@ impl Running {
                 }
                 assembled => assembled?,
             };
-        let log_was_cut = datadir::has_flag(&env, dir, Flag::Doubt)?;
+        let log_was_truncated = datadir::has_flag(&env, dir, Flag::VoteRecovery)?;
         let writer = Arc::new(writer::spawn(log).context("cannot start the log writer")?);
         let failure = Arc::new(Mutex::new(None));
         let on_fatal = {
@@ -196,15 +196,15 @@ impl Running {
             durable_engine,
             stop,
             // Leases of shards are due at once: others wait for what this node leads.
-            duties: vec![
-                tokio::spawn(duties(node.clone(), config.clone(), durable_engine, stopping.clone())),
+            tasks: vec![
+                tokio::spawn(keep_ticking(node.clone(), config.clone(), durable_engine, stopping.clone())),
                 tokio::spawn(exchange_news(node.clone(), stopping.clone())),
                 tokio::spawn(until(stopping.clone(), watch_disk(node.clone(), watch))),
                 tokio::spawn(until(stopping.clone(), crate::memory::shrink_when_idle(node.clone()))),
-                tokio::spawn(settle_doubt(
+                tokio::spawn(finish_vote_recovery(
                     running_node,
                     config.data_dir.clone(),
-                    log_was_cut,
+                    log_was_truncated,
                     stopping.clone(),
                 )),
             ],
@@ -214,8 +214,11 @@ impl Running {
             _recoverer: recoverer,
             _lock: lock,
         };
-        running.duties.extend(
-            node.cluster.duties().into_iter().map(|duty| tokio::spawn(until(stopping.clone(), duty))),
+        running.tasks.extend(
+            node.cluster
+                .background_tasks()
+                .into_iter()
+                .map(|task| tokio::spawn(until(stopping.clone(), task))),
         );
         Ok(Opened { running, gc_ttl: config.gc_ttl, stopping })
     }
@@ -246,8 +249,8 @@ impl Running {
 
     async fn flush_and_stop(mut self) -> anyhow::Result<()> {
         let _ = self.stop.send(true);
-        for duty in std::mem::take(&mut self.duties) {
-            duty.await.context("the node's duties panicked")?;
+        for task in std::mem::take(&mut self.tasks) {
+            task.await.context("a background task panicked")?;
         }
         let (node, durable) = (self.node.clone(), self.durable_engine && self.writer.failed().is_none());
         let loop_thread = self.loop_thread.take();
@@ -308,7 +311,7 @@ impl Opened {
         let node = running.node.clone();
         let shards = node.serve().await?;
         tracing::info!(shards, "serving");
-        running.duties.extend([
+        running.tasks.extend([
             tokio::spawn(collect_garbage(node.clone(), gc_ttl, stopping.clone())),
             tokio::spawn(keep_lease(node.clone(), stopping.clone())),
             tokio::spawn(until(stopping, async move { node.cluster.watch_deadlocks().await })),
@@ -317,11 +320,11 @@ impl Opened {
     }
 }
 
-/// Repeats a duty until the node stops.
+/// Repeats a background task until the node stops.
 async fn every<F: Future<Output = ()>>(
     period: Duration,
     mut stopping: watch::Receiver<bool>,
-    mut duty: impl FnMut() -> F,
+    mut task: impl FnMut() -> F,
 ) {
     loop {
         tokio::select! {
@@ -332,7 +335,7 @@ async fn every<F: Future<Output = ()>>(
         tokio::select! {
             biased;
             _ = stopping.changed() => return,
-            () = duty() => {}
+            () = task() => {}
         }
     }
 }
@@ -341,16 +344,21 @@ async fn exchange_news(node: Arc<Node>, stopping: watch::Receiver<bool>) {
     every(NEWS_EVERY, stopping, || node.cluster.exchange_news()).await;
 }
 
-/// Forgets the doubt about the log when every group has got back what it may have lost.
-async fn settle_doubt(node: Arc<Node>, dir: PathBuf, doubtful: bool, mut stopping: watch::Receiver<bool>) {
-    if !doubtful {
+/// Clears the flag of vote recovery when every group has got back what it may have lost.
+async fn finish_vote_recovery(
+    node: Arc<Node>,
+    dir: PathBuf,
+    recovering: bool,
+    mut stopping: watch::Receiver<bool>,
+) {
+    if !recovering {
         return;
     }
     loop {
         tokio::select! {
             biased;
             _ = stopping.changed() => return,
-            () = tokio::time::sleep(DOUBT_EVERY) => {}
+            () = tokio::time::sleep(VOTE_RECOVERY_POLL) => {}
         }
         match node.is_whole().await {
             None => return,
@@ -358,7 +366,7 @@ async fn settle_doubt(node: Arc<Node>, dir: PathBuf, doubtful: bool, mut stoppin
             Some(true) => {}
         }
         if let Err(error) = quarantine::end(&node.env, &dir) {
-            tracing::warn!(%error, "the doubt about the log is over, and could not be cleared; the next start doubts again");
+            tracing::warn!(%error, "vote recovery is over, but its flag could not be cleared; the next start repeats it");
         }
         return;
     }
@@ -374,11 +382,11 @@ async fn keep_lease(node: Arc<Node>, stopping: watch::Receiver<bool>) {
 }
 
 /// Runs a loop until the node stops.
-async fn until(mut stopping: watch::Receiver<bool>, duty: impl Future<Output = ()>) {
+async fn until(mut stopping: watch::Receiver<bool>, task: impl Future<Output = ()>) {
     tokio::select! {
         biased;
         _ = stopping.changed() => {}
-        () = duty => {}
+        () = task => {}
     }
 }
 
@@ -404,17 +412,17 @@ async fn assemble(
 ) -> anyhow::Result<(Log, Assembled)> {
     let dir = &config.data_dir;
     let (log, report) = open_log(env, config, several)?;
-    let log_was_cut = matches!(report.tail, Tail::Cut { .. });
-    let doubted = datadir::has_flag(env, dir, Flag::Doubt)?;
-    if (log_was_cut || doubted) && config.trust_cut_log {
+    let log_was_truncated = matches!(report.tail, Tail::Cut { .. });
+    let was_recovering = datadir::has_flag(env, dir, Flag::VoteRecovery)?;
+    if (log_was_truncated || was_recovering) && config.trust_cut_log {
         tracing::warn!(
-            "the end of the log was cut, and is trusted as --trust-cut-log says: what this node had acknowledged may be lost"
+            "the end of the log was truncated, and is trusted as --trust-cut-log says: what this node had acknowledged may be lost"
         );
-        if doubted {
-            datadir::set_flag(env, dir, Flag::Doubt, false)?;
+        if was_recovering {
+            datadir::set_flag(env, dir, Flag::VoteRecovery, false)?;
         }
     }
-    let log_was_cut = (log_was_cut || doubted) && !config.trust_cut_log;
+    let log_was_truncated = (log_was_truncated || was_recovering) && !config.trust_cut_log;
     let engine: Arc<dyn Engine> = match config.storage {
         Storage::Memory => Arc::new(MemEngine::new()),
         Storage::Lsm => {
@@ -429,7 +437,7 @@ async fn assemble(
         identity: place.identity.clone(),
         engine,
         log: log.reader(),
-        log_was_cut,
+        log_was_truncated,
         trust_cut_log: config.trust_cut_log,
         log_end: report.end,
         dir: dir.clone(),
@@ -476,19 +484,20 @@ async fn open_engine(
     }
 }
 
-/// The log, and how it ended. Among several nodes the doubt that follows is durable before the cut.
+/// Opens the log and reports how it ended. In a cluster, the flag of vote recovery is made durable before a
+/// torn tail is truncated.
 fn open_log(env: &Env, config: &NodeConfig, several: bool) -> anyhow::Result<(Log, RecoveryReport)> {
     quarantine::check_log_exists(env, &config.data_dir, several)?;
     let dir = config.data_dir.join("wal");
     let mut wal = isochrone_wal::Config::new(&dir);
     wal.segment_bytes = config.wal_segment_bytes;
-    let mut before_a_cut = |tail: &Tail| match tail {
+    let mut before_truncation = |tail: &Tail| match tail {
         Tail::Cut { .. } if several => {
-            datadir::set_flag(env, &config.data_dir, Flag::Doubt, true).map_err(std::io::Error::other)
+            datadir::set_flag(env, &config.data_dir, Flag::VoteRecovery, true).map_err(std::io::Error::other)
         }
         _ => Ok(()),
     };
-    let (mut log, report) = Log::open_telling(env.disk.clone(), wal, &mut before_a_cut)
+    let (mut log, report) = Log::open_telling(env.disk.clone(), wal, &mut before_truncation)
         .with_context(|| format!("cannot open the log in {}", dir.display()))?;
     log.set_clock(env.clock.clone());
     if let Tail::Cut { file, offset, what } = &report.tail {
@@ -497,8 +506,8 @@ fn open_log(env: &Env, config: &NodeConfig, several: bool) -> anyhow::Result<(Lo
     Ok((log, report))
 }
 
-/// The node's own duties, in time for leases.
-async fn duties(
+/// Ticks the node, often enough to renew its leases in time.
+async fn keep_ticking(
     node: Arc<Node>,
     config: NodeConfig,
     durable_engine: bool,
@@ -520,8 +529,8 @@ async fn duties(
         match ticked {
             Ok(()) => warned = false,
             Err(error) if !warned => {
-                // Repeated ticks meet the same trouble: say it once.
-                tracing::warn!(%error, "some duties could not be done; they are tried again");
+                // Repeated ticks meet the same fault, so it is logged once.
+                tracing::warn!(%error, "some background tasks failed; they are tried again");
                 warned = true;
             }
             Err(_) => {}
@@ -529,7 +538,7 @@ async fn duties(
         export(&*node.engine);
         // Goes through every shard and every lock that is held: not at each tick.
         if ticks_to_look == 0 {
-            export_held(&node.held());
+            export_memory_usage(&node.memory_usage());
             ticks_to_look = TICKS_PER_LOOK.max(node.local.shards().counts().1 / SHARDS_PER_TICK);
         }
         ticks_to_look -= 1;
@@ -559,12 +568,12 @@ const TICKS_PER_LOOK: usize = 10;
 const SHARDS_PER_TICK: usize = 100;
 
 /// What queues and tables in memory hold, as metrics.
-fn export_held(all: &[Held]) {
-    for held in all {
-        metrics::gauge!(HELD, "of" => held.what).set(held.entries as f64);
-        metrics::gauge!(HELD_BYTES, "of" => held.what).set(held.bytes as f64);
-        if held.entries_max < usize::MAX {
-            metrics::gauge!(HELD_MAX, "of" => held.what).set(held.entries_max as f64);
+fn export_memory_usage(all: &[MemoryUsage]) {
+    for usage in all {
+        metrics::gauge!(HELD, "of" => usage.what).set(usage.entries as f64);
+        metrics::gauge!(HELD_BYTES, "of" => usage.what).set(usage.bytes as f64);
+        if usage.entries_max < usize::MAX {
+            metrics::gauge!(HELD_MAX, "of" => usage.what).set(usage.entries_max as f64);
         }
     }
 }
@@ -621,7 +630,7 @@ impl Health for NodeHealth {
         if let Some(what) = self.node.cluster.damage() {
             return Err(format!("this node's data is damaged: {what}"));
         }
-        if let Some(why) = self.node.cluster.clocks().trouble() {
+        if let Some(why) = self.node.cluster.clocks().fault() {
             return Err(format!("out of service: {why}"));
         }
         let liveness = &self.node.cluster.liveness;

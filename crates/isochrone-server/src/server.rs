@@ -16,8 +16,8 @@ use isochrone_env::clocks::{OffsetClock, SourcedClock};
 use isochrone_env::os::TokioTimer;
 use isochrone_env::process::{self, LogFiles};
 use isochrone_net::{Network, Transport};
+use isochrone_node::cluster::admission::ConnectionAdmission;
 use isochrone_node::cluster::bootstrap::Bootstrap;
-use isochrone_node::cluster::door::FrontDoor;
 use isochrone_node::cluster::{OFFSET_MAX, addresses};
 use isochrone_node::datadir;
 use isochrone_pgwire as pgwire;
@@ -188,13 +188,13 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     tokio::spawn(crate::reload::on_hangup(hangup, logs, security.clone()));
     let bootstrap =
         Arc::new(Bootstrap::new(env.clone(), dir.clone(), address.clone(), listed, security.clone())?);
-    let door = FrontDoor::new(bootstrap.clone());
+    let admission = ConnectionAdmission::new(bootstrap.clone());
     let certificates = crate::security::Certificates {
         security: security.clone(),
         bootstrap: bootstrap.clone(),
         join: config.join.clone(),
         token: config.security.token.clone(),
-        inner: door.clone(),
+        inner: admission.clone(),
         last_admin: Arc::default(),
     };
     let net = isochrone_net::Config {
@@ -266,7 +266,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         files,
     };
     let opened = Running::prepare(&config.node, env, lock, place).await?;
-    door.open(opened.node().cluster.clone());
+    admission.open(opened.node().cluster.clone());
     tokio::spawn(restart_to_heal(opened.node().cluster.clone()));
     readiness.takes_part(opened.node().clone());
     let finding = tokio::spawn(addresses::keep(bootstrap.clone(), opened.node().cluster.clone()));

@@ -68,11 +68,11 @@ impl Shard {
         self.active.load(Ordering::Relaxed)
     }
 
-    /// Ticks pass it over from now on, if it has no duties.
+    /// Ticks pass it over from now on, if it has no background work.
     pub(crate) fn rest_if_idle(&self) {
         let mut g = self.lock();
         let r = &g.repl;
-        let has_duties = !r.prepared.is_empty()
+        let has_work = !r.prepared.is_empty()
             || !r.tombstones.is_empty()
             || !g.inflight.is_empty()
             || !g.serving
@@ -82,7 +82,7 @@ impl Shard {
             || self.clock.monotonic_ns() < g.following.wanted_until_ns
             || (g.listed.is_none() && self.missing_mark(&g).is_some());
         let is_indexed = g.changes.as_ref().is_some_and(|index| !index.is_empty());
-        if !((g.term != 0 && has_duties)
+        if !((g.term != 0 && has_work)
             || is_indexed
             || g.left
             || (g.term == 0 && g.following.served)

@@ -21,10 +21,10 @@ use crate::api::{Decision, Mode, PieceId, Record};
 use crate::body::Body;
 use crate::command::{self, Command, Entry, LoggedPiece, find_key};
 use crate::outcome::{ApplyError, ApplyResult, Outcome};
+use crate::pending_writes::PendingWrite;
 use crate::record::{APPLIED, PreparedPiece, RecordKey, Replicated, SHARD, Tombstone};
 use crate::rows;
 use crate::shard::{Effect, Inner, Shard};
-use crate::standing::Standing;
 
 /// Keys one `clear` entry removes, about; the rest needs another entry. Few, because commits of every shard of the
 /// node wait while it is applied: 10,000 keys held them up for 150 ms, these for a few.
@@ -116,12 +116,14 @@ impl Inner {
     /// T8: nobody else has an unresolved prepare on a key of this piece.
     fn assert_free(&self, piece: &LoggedPiece) -> Result<(), String> {
         for w in &piece.writes {
-            let unresolved = |s: &Standing| match s {
+            let unresolved = |s: &PendingWrite| match s {
                 // What the engine shows of a body depends on how this replica cuts its batches.
-                Standing::Prepared(p) => !p.has_keys_in_body() && self.repl.prepared.contains_key(&p.key()),
-                Standing::InFlight(_) => false,
+                PendingWrite::Prepared(p) => {
+                    !p.has_keys_in_body() && self.repl.prepared.contains_key(&p.key())
+                }
+                PendingWrite::InFlight(_) => false,
             };
-            if let Some(other) = self.standing_on(&w.key, piece.txn, unresolved) {
+            if let Some(other) = self.pending_write_on(&w.key, piece.txn, unresolved) {
                 return Err(format!(
                     "T8: {} and {} are both prepared on {:02x?}",
                     piece.txn,
@@ -264,10 +266,11 @@ impl Shard {
         };
         if let Some(range) = clear {
             let staged = |key: &[u8]| {
-                let begins_here = |s: &Standing| matches!(s, Standing::Prepared(p) if p.first_key() == key);
-                match self.lock().standing.on(key, begins_here)? {
-                    Standing::Prepared(p) => p.parts(),
-                    Standing::InFlight(_) => None,
+                let begins_here =
+                    |s: &PendingWrite| matches!(s, PendingWrite::Prepared(p) if p.first_key() == key);
+                match self.lock().pending_writes.on(key, begins_here)? {
+                    PendingWrite::Prepared(p) => p.parts(),
+                    PendingWrite::InFlight(_) => None,
                 }
             };
             let rest = mvcc::clear_range_but(batch, engine, &range, CLEAR_KEYS_MAX, staged)
@@ -583,7 +586,7 @@ impl Shard {
             .collect();
         for key in moved {
             let p = left.prepared.remove(&key).expect("found just now");
-            g.standing.remove(&Standing::Prepared(p.clone()));
+            g.pending_writes.remove(&PendingWrite::Prepared(p.clone()));
             rows::delete_parts(batch, &key.physical(left.shard), &p.piece);
             batch.delete(key.physical(left.shard));
             let fixed = p.encode_fixed();

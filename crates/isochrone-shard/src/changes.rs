@@ -161,7 +161,7 @@ impl Shard {
                 return Ok(step.retype());
             }
             let waits = !bank::has("log-overlooks-prepares");
-            if let Some((key, by)) = g.standing_in(&hull, who.txn, |s| s.p() <= ts && waits) {
+            if let Some((key, by)) = g.pending_write_in(&hull, who.txn, |s| s.p() <= ts && waits) {
                 let (hash, by) = (key_hash(key), by.clone());
                 return Ok(Step::Blocked(g.blocked_by(hash, Some(&by))));
             }

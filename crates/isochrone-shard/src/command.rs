@@ -1,4 +1,4 @@
-//! What stands in an entry of a shard's log: a header and one command, in a versioned binary encoding.
+//! The content of a shard's log entry: a header and one command, in a versioned binary encoding.
 //!
 //!     version u8 | kind u8 | term varint | seq varint | closed 8 | read limit 8 | fields of the command
 //!

@@ -1,4 +1,4 @@
-//! The times that a shard lives by. All are about speed and how soon things are cleaned up; none is needed for safety.
+//! A shard's intervals and timeouts. They affect speed and cleanup; safety depends on none of them.
 
 use std::sync::Arc;
 use std::time::Duration;

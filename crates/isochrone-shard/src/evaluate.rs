@@ -194,12 +194,12 @@ impl Shard {
             // R11.4. Mostly nobody else writes anywhere near a large piece.
             let ends = piece.writes.first().zip(piece.writes.last()).filter(|_| body.is_some());
             let span = ends.map(|(first, last)| KeyRange::new(&*first.key, KeyRange::point(&last.key).end));
-            let alone = span.is_some_and(|span| g.standing_in(&span, piece.txn, |_| true).is_none());
+            let alone = span.is_some_and(|span| g.pending_write_in(&span, piece.txn, |_| true).is_none());
             for w in &piece.writes {
                 if w.seen.is_some_and(|s| s < g.repl.gc_threshold) {
                     return Ok(self.refuse(g, piece, "what was read may have been collected".into()));
                 }
-                if !alone && let Some(by) = g.standing_on(&w.key, piece.txn, |_| true) {
+                if !alone && let Some(by) = g.pending_write_on(&w.key, piece.txn, |_| true) {
                     let by = by.clone();
                     if patient {
                         return Ok(Evaluated::Blocked(g.blocked_by(key_hash(&w.key), Some(&by))));
@@ -290,7 +290,7 @@ impl Shard {
                 if v.seen < g.repl.gc_threshold {
                     refused.get_or_insert_with(|| "what was read may have been collected".into());
                 } else if !bank::has("validation-ignores-prepares")
-                    && g.standing_in(&v.range, piece.txn, |by| by.p() <= upto).is_some()
+                    && g.pending_write_in(&v.range, piece.txn, |by| by.p() <= upto).is_some()
                 {
                     refused.get_or_insert_with(|| "another transaction is writing what was read".into());
                 }

@@ -1,4 +1,4 @@
-//! What any replica can answer (R6), and how it learns what is closed.
+//! Follower reads (R6), and how a replica learns the closed timestamp.
 //!
 //!     leaseholder ── entries, each with a closed timestamp ──────────────▶ replica: closed with what is visible here
 //!          └──────── (shard, index i, closed c), node to node ───────────▶ replica: closed once i is visible here
@@ -9,8 +9,9 @@
 //! the limit of a predecessor, and that limit is in the log), so only what lies at or below it is told. The limit stands at
 //! most 300 ms ahead of the clock and closed timestamps behind it: an entry that raises the limit gives room for about a
 //! second. A shard that is read anyway has such entries; one that was written to, or read at a replica, in the last
-//! [`crate::Config::closed_keep`] gets them for that (`duties`). Any other goes quiet, and is closed by its node's epoch
-//! ([`crate::quiet`]), up to a second later. Who reads it more freshly asks the leaseholder once, which wakes it.
+//! [`crate::Config::closed_keep`] gets them for that (`background`). Any other goes quiet, and is closed by
+//! its node's epoch ([`crate::quiet`]), up to a second later. Who reads it more freshly asks the leaseholder
+//! once, which wakes it.
 //!
 //! Invariants
 //!   F1  What is told was promised in the same step: `c` is below every write in flight, and `closed_proposed`, above which
@@ -34,10 +35,10 @@ use isochrone_storage::mvcc;
 
 use crate::api::{Error, Page, ReadAs, Seen};
 use crate::config::us;
+use crate::pending_writes::PendingWrite;
 use crate::read::{ReadPage, join, last_key_side, outside, storage};
 use crate::service::LocalShards;
 use crate::shard::{Inner, Shard};
-use crate::standing::Standing;
 
 /// A closed timestamp is told again when it has risen by this much.
 const TELL_STEP_US: u64 = 100_000;
@@ -198,10 +199,10 @@ impl Shard {
         if who.ts < g.repl.gc_threshold {
             return Err(Error::BelowThreshold { ts: who.ts, threshold: g.repl.gc_threshold });
         }
-        let stops = |s: &Standing| s.p() <= who.ts;
+        let stops = |s: &PendingWrite| s.p() <= who.ts;
         let blocked = match whole.is_point() {
-            true => g.standing_on(&whole.start, who.txn, stops).is_some(),
-            false => g.standing_in(whole, who.txn, stops).is_some(),
+            true => g.pending_write_on(&whole.start, who.txn, stops).is_some(),
+            false => g.pending_write_in(whole, who.txn, stops).is_some(),
         };
         if blocked {
             // R6. The leaseholder waits for it, and has it recovered.

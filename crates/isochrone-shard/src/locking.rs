@@ -9,10 +9,10 @@ use isochrone_storage::mvcc;
 
 use crate::api::{BoxFuture, Error, LockMode, Locked, LockedRow, ReadAs, Seen};
 use crate::locks::{Owner, TryLock};
+use crate::pending_writes::PendingWrite;
 use crate::read::{Step, storage};
 use crate::service::{LocalShards, ready};
 use crate::shard::Shard;
-use crate::standing::Standing;
 
 impl LocalShards {
     /// [`crate::api::ShardClient::lock`] for a transaction that another node may coordinate.
@@ -71,7 +71,7 @@ impl LocalShards {
                 self.locks().unlock(txn, &[key.to_vec()]);
                 ready(Err(Error::LockTimeout(Duration::ZERO)))
             }
-            TryLock::Granted | TryLock::Held => ready(after(false)),
+            TryLock::Granted | TryLock::AlreadyGranted => ready(after(false)),
             TryLock::Busy if wait_max.is_zero() => ready(Err(Error::LockTimeout(Duration::ZERO))),
             TryLock::Busy => Box::pin(async move {
                 let now = self.shards.clock.latest();
@@ -112,14 +112,14 @@ impl Shard {
     /// Has somebody else prepared a write of this key, or is about to? A prepare that the reader waits for anyway (R4) does not count:
     /// it may be of a commit that was answered before the reader began.
     fn written_by_other(&self, txn: TxnId, key: &[u8], read_ts: Timestamp) -> bool {
-        let is_past = |by: &Standing| matches!(by, Standing::Prepared(_)) && by.p() <= read_ts;
-        self.lock().standing_on(key, txn, |by| !is_past(by)).is_some()
+        let is_past = |by: &PendingWrite| matches!(by, PendingWrite::Prepared(_)) && by.p() <= read_ts;
+        self.lock().pending_write_on(key, txn, |by| !is_past(by)).is_some()
     }
 
     /// A read whose window has no end, so that any newer version refuses it (R5, S6). `None`: a lock and a read of their own say why.
     fn get_if_newest(&self, txn: TxnId, key: &[u8], ts: Timestamp) -> Option<Option<Seen>> {
         // A reader would pass a staged write.
-        if self.lock().standing_on(key, txn, |_| true).is_some() {
+        if self.lock().pending_write_on(key, txn, |_| true).is_some() {
             return None;
         }
         match self.get(ReadAs { txn, ts, uncertain_to: Timestamp::MAX }, key) {
@@ -133,7 +133,7 @@ impl Shard {
         {
             let g = self.lock();
             self.served(&g)?;
-            if g.standing_on(key, txn, |_| true).is_some() {
+            if g.pending_write_on(key, txn, |_| true).is_some() {
                 return Ok(true);
             }
         }
@@ -145,7 +145,9 @@ impl Shard {
         let mut all: Vec<Locked> = {
             let g = self.lock();
             self.served(&g)?;
-            keys.iter().map(|key| Locked { waited: g.standing_on(key, txn, |_| true).is_some() }).collect()
+            keys.iter()
+                .map(|key| Locked { waited: g.pending_write_on(key, txn, |_| true).is_some() })
+                .collect()
         };
         let mut versions = mvcc::Newest::of(&*self.engine, keys.iter().map(Vec::as_slice));
         for (key, locked) in keys.iter().zip(&mut all) {

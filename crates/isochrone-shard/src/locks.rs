@@ -41,7 +41,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
-use isochrone_base::{Key, KeyRange, NodeId, Timestamp, TxnId, held};
+use isochrone_base::{Key, KeyRange, NodeId, Timestamp, TxnId, memory_usage};
 use isochrone_env::Timer;
 use metrics::Counter;
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -71,7 +71,7 @@ pub enum TryLock {
     /// Granted now.
     Granted,
     /// It was held in this mode or a stronger one already.
-    Held,
+    AlreadyGranted,
     /// Somebody stands in the way.
     Busy,
 }
@@ -97,14 +97,14 @@ struct Holder {
 }
 
 #[derive(Default)]
-struct Held {
+struct LockHolders {
     /// Nearly always there is one: no list is made for it.
     first: Option<Holder>,
     more: Vec<Holder>,
     queue: VecDeque<Waiter>,
 }
 
-impl Held {
+impl LockHolders {
     fn holders(&self) -> impl Iterator<Item = &Holder> {
         self.first.iter().chain(&self.more)
     }
@@ -311,7 +311,7 @@ pub struct LockInfo {
     pub key: Key,
     /// Who holds it, or waits.
     pub owner: Owner,
-    /// Held, or wished for.
+    /// The mode that is held or requested.
     pub mode: LockMode,
     /// Waits since then; `None`: it is held.
     pub waiting_since: Option<Timestamp>,
@@ -409,12 +409,12 @@ impl LockManager {
     fn try_in(stripe: &mut Stripe, owner: Owner, key: &[u8], mode: LockMode) -> TryLock {
         let Some(held) = stripe.get_mut(key) else {
             let first = Some(Holder { owner, mode, ticket: 0, before: None });
-            stripe.insert(key, Box::new(Held { first, ..Held::default() }));
+            stripe.insert(key, Box::new(LockHolders { first, ..LockHolders::default() }));
             return TryLock::Granted;
         };
         let has = held.mode_of(owner.txn);
         if has.is_some_and(|m| m >= mode) {
-            return TryLock::Held;
+            return TryLock::AlreadyGranted;
         }
         let ahead = has.is_none() && held.queue.iter().any(|w| w.mode.conflicts_with(mode));
         let full = has.is_none() && held.more.len() >= QUEUE_MAX;
@@ -434,7 +434,7 @@ impl LockManager {
         let mut t = self.lock_table();
         let is_free = |key: &&Key| {
             t.expand_spans(owner.txn, key, mode);
-            let admits = |h: &Held| {
+            let admits = |h: &LockHolders| {
                 h.mode_of(owner.txn) >= Some(mode) || h.queue.is_empty() && h.allows(owner.txn, mode)
             };
             same_index(key) && t.held.get(key).is_none_or(admits)
@@ -508,7 +508,7 @@ impl LockManager {
         t.expand_spans(owner.txn, key, mode);
         let Some(held) = t.held.get_mut(key) else {
             let first = Some(Holder { owner, mode, ticket: 0, before: None });
-            t.held.of(key).insert(key, Box::new(Held { first, ..Held::default() }));
+            t.held.of(key).insert(key, Box::new(LockHolders { first, ..LockHolders::default() }));
             return Ok(None);
         };
         let ticket = t.rest.next_ticket;
@@ -666,13 +666,13 @@ impl LockManager {
         waiter.granted.send(Err(Error::Deadlock)).is_ok()
     }
 
-    /// The locks, and the longest queue ([`isochrone_base::held::Held`]).
-    pub fn held(&self) -> [held::Held; 2] {
+    /// The locks, and the longest queue ([`isochrone_base::memory_usage::MemoryUsage`]).
+    pub fn memory_usage(&self) -> [memory_usage::MemoryUsage; 2] {
         /// Locks that are looked at while the table is locked; the rest is estimated.
         const SAMPLE_MAX: usize = 10_000;
         let t = self.lock_table();
         let sample = || t.held.iter().take(SAMPLE_MAX);
-        let bytes: usize = sample().map(|(key, _)| key.len() + size_of::<(Key, Held)>()).sum();
+        let bytes: usize = sample().map(|(key, _)| key.len() + size_of::<(Key, LockHolders)>()).sum();
         let bytes = bytes * t.held.len().max(SAMPLE_MAX) / SAMPLE_MAX;
         let waited_for = t.rest.waits.values().flatten().filter_map(|key| t.held.get(key));
         let longest = sample()
@@ -681,11 +681,11 @@ impl LockManager {
             .map(|h| h.queue.len().max(h.more.len()))
             .max()
             .unwrap_or(0);
-        let locks = held::Held::counted("shard.locks", t.held.len(), usize::MAX, 0);
-        let queue = held::Held::counted("shard.lock_queue", longest, QUEUE_MAX, 0);
+        let locks = memory_usage::MemoryUsage::counted("shard.locks", t.held.len(), usize::MAX, 0);
+        let queue = memory_usage::MemoryUsage::counted("shard.lock_queue", longest, QUEUE_MAX, 0);
         [
-            held::Held { bytes, ..locks },
-            held::Held { bytes: t.rest.waits.len() * size_of::<Waiter>(), ..queue },
+            memory_usage::MemoryUsage { bytes, ..locks },
+            memory_usage::MemoryUsage { bytes: t.rest.waits.len() * size_of::<Waiter>(), ..queue },
         ]
     }
 

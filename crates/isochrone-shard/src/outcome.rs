@@ -1,4 +1,4 @@
-//! What application found (R2), and how a shard fails.
+//! The outcome of applying a log entry (R2), and the errors that stop a shard.
 
 use isochrone_base::{Key, LogIndex, ShardId, Term};
 

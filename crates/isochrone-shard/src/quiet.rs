@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
-use isochrone_base::held::Held;
+use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::{LogIndex, NodeId, ShardId, Timestamp, bank, keyspace};
 use tokio::sync::Notify;
 
@@ -96,12 +96,12 @@ impl Quiet {
     }
 
     /// The shards that are listed, here and in what the nodes have told.
-    pub(crate) fn held(&self) -> Held {
+    pub(crate) fn memory_usage(&self) -> MemoryUsage {
         let lists = self.lock();
         let (led, heard) =
             (lists.led.len(), lists.heard.values().map(|news| news.shards.len()).sum::<usize>());
         let bytes = led * size_of::<(ShardId, Listed)>() + heard * size_of::<(ShardId, LogIndex)>();
-        Held { bytes, ..Held::counted("shard.quiet", led + heard, usize::MAX, 0) }
+        MemoryUsage { bytes, ..MemoryUsage::counted("shard.quiet", led + heard, usize::MAX, 0) }
     }
 }
 

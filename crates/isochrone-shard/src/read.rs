@@ -20,8 +20,8 @@ use isochrone_base::{KeyRange, Timestamp, TxnId, bank};
 use isochrone_storage::{Counted, Reader, Snapshot, mvcc};
 
 use crate::api::{Error, Page, ReadAs, ReadSpan, Seen};
+use crate::pending_writes::PendingWrite;
 use crate::shard::{Inner, Shard};
-use crate::standing::Standing;
 use crate::tscache::key_hash;
 use crate::waiting::Blocked;
 
@@ -46,10 +46,10 @@ pub(crate) fn storage(e: isochrone_storage::Error) -> Error {
     }
 }
 
-fn stops(who: ReadAs) -> impl Fn(&Standing) -> bool {
+fn stops(who: ReadAs) -> impl Fn(&PendingWrite) -> bool {
     move |s| match s {
-        Standing::Prepared(_) if bank::has("reader-ignores-prepares") => false,
-        Standing::InFlight(_) if bank::has("reader-ignores-in-flight") => false,
+        PendingWrite::Prepared(_) if bank::has("reader-ignores-prepares") => false,
+        PendingWrite::InFlight(_) if bank::has("reader-ignores-in-flight") => false,
         _ if bank::has("uncertainty-ignores-prepares") => s.p() <= who.ts,
         _ => s.p() <= who.uncertain_to,
     }
@@ -66,8 +66,8 @@ impl Shard {
     }
 }
 
-/// R4, R5: what a standing write with p in the window means for a reader.
-fn met(g: &mut Inner, who: ReadAs, hash: u64, by: &Standing) -> Result<Blocked, Error> {
+/// R4, R5: what a pending write with p in the window means for a reader.
+fn met(g: &mut Inner, who: ReadAs, hash: u64, by: &PendingWrite) -> Result<Blocked, Error> {
     if by.p() > who.ts {
         return Err(Error::Uncertain(by.p()));
     }
@@ -111,7 +111,7 @@ impl Shard {
                 Err(step) => return Ok(step.retype()),
             };
             g.meter.count(key, None);
-            if let Some(by) = g.standing_on(key, who.txn, stops(who)) {
+            if let Some(by) = g.pending_write_on(key, who.txn, stops(who)) {
                 let by = by.clone();
                 return Ok(Step::Blocked(met(g, who, hash, &by)?));
             }
@@ -191,7 +191,7 @@ impl Shard {
             if !g.repl.range.contains_range(&here) {
                 return Err(self.not_here(&range.start));
             }
-            if let Some((key, by)) = g.standing_in(&looked_at, who.txn, stops(who)) {
+            if let Some((key, by)) = g.pending_write_in(&looked_at, who.txn, stops(who)) {
                 let (hash, by) = (key_hash(key), by.clone());
                 return Ok(Step::Blocked(met(g, who, hash, &by)?));
             }
@@ -285,7 +285,7 @@ impl Shard {
                     )));
                 }
                 let ignored = bank::has("validation-ignores-prepares");
-                if let Some((_, by)) = g.standing_in(&s.range, txn, |by| by.p() <= ts && !ignored) {
+                if let Some((_, by)) = g.pending_write_in(&s.range, txn, |by| by.p() <= ts && !ignored) {
                     return Err(Error::Conflict(format!(
                         "transaction {} is writing what was read",
                         by.txn()

@@ -78,7 +78,8 @@ pub struct LocalShards {
     recover: OnceLock<Arc<dyn Recover>>,
 }
 
-/// A proposal whose fate a request waits for. If the request is dropped, the shard's duties look after it.
+/// A proposal whose fate a request waits for. If the request is dropped, the shard's background tasks look
+/// after it.
 struct Awaited<'a> {
     shard: &'a Shard,
     proposer: &'a dyn Proposer,

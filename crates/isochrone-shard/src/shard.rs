@@ -7,10 +7,11 @@
 //!
 //! Invariants
 //!   S1  The mutex is held for memory only: never over an engine call, a wait, or a proposal. The one exception is the
-//!       lookup of a key in the middle of another transaction's large piece (see `standing`).
+//!       lookup of a key in the middle of another transaction's large piece (see `pending_writes`).
 //!   S2  `repl` is what the entries applied so far made, whether or not the engine shows it yet. Whatever the engine
-//!       does not show yet stands in `standing`: a write in flight or prepared leaves it in `after_write` only. So who
-//!       finds nothing standing on a key at or below T finds everything at or below T in the engine.
+//!       does not show yet is in `pending_writes`: a write in flight or prepared leaves it in `after_write`
+//!       only. So who finds no pending write on a key at or below T finds everything at or below T in the
+//!       engine.
 //!   S3  A proposal of this term stands in `inflight` (R3) until it was applied, or is certainly not logged, or the term
 //!       is over. A lost answer removes nothing.
 //!   S4  Nothing is read, validated or cached unless `serving`: an entry of the own term was applied and is visible,
@@ -46,10 +47,10 @@ use crate::command::{Command, Entry};
 use crate::config::{Config, us};
 use crate::follower::Following;
 use crate::outcome::Outcome;
+use crate::pending_writes::{Latch, PendingWrite, PendingWrites};
 use crate::proposer::{Applied, ProposeError};
 use crate::quiet::Quiet;
 use crate::record::{PreparedPiece, RecordKey, Replicated};
-use crate::standing::{Latch, Standing, StandingIndex};
 pub use crate::state::ShardState;
 use crate::tscache::{TsCache, key_hash};
 use crate::usage::Meter;
@@ -125,7 +126,7 @@ impl Effect {
 
 pub(crate) struct Inner {
     pub(crate) repl: Replicated,
-    pub(crate) standing: StandingIndex,
+    pub(crate) pending_writes: PendingWrites,
     pub(crate) pending: VecDeque<Effect>,
     /// The term this node leads in; 0: it does not.
     pub(crate) term: Term,
@@ -219,28 +220,28 @@ impl Inner {
     }
 
     /// The first thing of another transaction on a key for which `stops` holds.
-    pub(crate) fn standing_on(
+    pub(crate) fn pending_write_on(
         &self,
         key: &[u8],
         txn: TxnId,
-        stops: impl Fn(&Standing) -> bool,
-    ) -> Option<&Standing> {
-        self.standing.on(key, |s| s.txn() != txn && stops(s))
+        stops: impl Fn(&PendingWrite) -> bool,
+    ) -> Option<&PendingWrite> {
+        self.pending_writes.on(key, |s| s.txn() != txn && stops(s))
     }
 
     /// The same for a range, with its key.
-    pub(crate) fn standing_in(
+    pub(crate) fn pending_write_in(
         &self,
         range: &KeyRange,
         txn: TxnId,
-        stops: impl Fn(&Standing) -> bool,
-    ) -> Option<(&[u8], &Standing)> {
-        self.standing.within(range, |s| s.txn() != txn && stops(s))
+        stops: impl Fn(&PendingWrite) -> bool,
+    ) -> Option<(&[u8], &PendingWrite)> {
+        self.pending_writes.within(range, |s| s.txn() != txn && stops(s))
     }
 
     /// Takes it off its keys, and wakes who waits for them.
-    fn unstand(&mut self, what: &Standing) {
-        self.standing.remove(what);
+    fn remove_pending_write(&mut self, what: &PendingWrite) {
+        self.pending_writes.remove(what);
         if !self.waiters.is_empty() {
             what.keys().for_each(|key| self.wake(key_hash(key)));
             if let Some(p) = what.with_keys_in_body() {
@@ -255,7 +256,7 @@ impl Inner {
         self.next_seq += 1;
         let seq = self.next_seq;
         let latch = Arc::new(Latch::new(txn, keys));
-        self.standing.insert(&Standing::InFlight(latch.clone()));
+        self.pending_writes.insert(&PendingWrite::InFlight(latch.clone()));
         if let Some(id) = piece {
             self.by_piece.insert(id, seq);
         }
@@ -266,7 +267,7 @@ impl Inner {
     /// Takes a proposal out (S3) and wakes who waits for it.
     pub(crate) fn unregister(&mut self, seq: u64) -> Option<oneshot::Sender<Outcome>> {
         let gone = self.inflight.remove(&seq)?;
-        self.unstand(&Standing::InFlight(gone.latch));
+        self.remove_pending_write(&PendingWrite::InFlight(gone.latch));
         if let Some((txn, piece)) = gone.piece {
             self.by_piece.remove(&(txn, piece));
             self.wake(piece_hash(txn, piece));
@@ -292,11 +293,11 @@ impl Inner {
     }
 
     pub(crate) fn unprepare(&mut self, p: &Arc<PreparedPiece>) {
-        self.unstand(&Standing::Prepared(p.clone()));
+        self.remove_pending_write(&PendingWrite::Prepared(p.clone()));
     }
 
     pub(crate) fn index_prepared(&mut self, p: &Arc<PreparedPiece>) {
-        self.standing.insert(&Standing::Prepared(p.clone()));
+        self.pending_writes.insert(&PendingWrite::Prepared(p.clone()));
     }
 
     fn forget_leadership(&mut self) {
@@ -328,7 +329,7 @@ impl Shard {
     ) -> Shard {
         config.activity.note_bounds(&repl);
         let mut inner = Inner {
-            standing: StandingIndex::new(engine.clone()),
+            pending_writes: PendingWrites::new(engine.clone()),
             pending: VecDeque::new(),
             term: 0,
             leader: None,
@@ -626,7 +627,7 @@ impl Shard {
         self.proposal(g, seq, command, limit_needed)
     }
 
-    /// Nobody waits for the fate of a proposal any more; the duties do (S3).
+    /// Nobody waits for the fate of a proposal any more; the background tasks do (S3).
     pub(crate) fn left_alone(&self, left: LeftAlone) {
         let mut g = self.lock();
         if g.term == left.term && g.inflight.contains_key(&left.seq) {

@@ -7,8 +7,8 @@ use isochrone_base::{PieceNo, TxnId};
 use tokio::sync::oneshot;
 
 use crate::api::Suspect;
+use crate::pending_writes::PendingWrite;
 use crate::shard::Inner;
-use crate::standing::Standing;
 
 /// What waits for the shard to serve, for its read limit to rise, for the lease, and for nothing to be in flight.
 pub(crate) const SERVE: u64 = u64::MAX;
@@ -83,14 +83,15 @@ impl Inner {
         rx
     }
 
-    pub(crate) fn blocked_by(&mut self, hash: u64, by: Option<&Standing>) -> Blocked {
+    pub(crate) fn blocked_by(&mut self, hash: u64, by: Option<&PendingWrite>) -> Blocked {
         let (suspect, what) = match by {
-            Some(Standing::Prepared(p)) => (Some(p.suspect()), Obstacle::Prepared),
-            Some(Standing::InFlight(_)) => (None, Obstacle::InFlight),
+            Some(PendingWrite::Prepared(p)) => (Some(p.suspect()), Obstacle::Prepared),
+            Some(PendingWrite::InFlight(_)) => (None, Obstacle::InFlight),
             None => (None, Obstacle::Copy),
         };
-        let hash =
-            by.and_then(Standing::with_keys_in_body).map_or(hash, |p| piece_hash(p.piece.txn, p.piece.piece));
+        let hash = by
+            .and_then(PendingWrite::with_keys_in_body)
+            .map_or(hash, |p| piece_hash(p.piece.txn, p.piece.piece));
         Blocked { gone: self.wait(hash), suspect, what }
     }
 

@@ -69,7 +69,7 @@ impl Bounds {
 /// When all clocks are within their bounds again.
 pub(crate) fn at_the_end(fleet: &Fleet) -> Result<(), Found> {
     for life in fleet.moving() {
-        if let Some(why) = life.node.cluster.clocks().trouble() {
+        if let Some(why) = life.node.cluster.clocks().fault() {
             return Err(Found::new("SIM19", format!("node {} is still out of service: {why}", life.node.id)));
         }
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use isochrone_base::hash::Fnv64;
-use isochrone_base::held::Held;
+use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::{Bytes, KeyRange, LogIndex, Members, NodeId, PieceNo, ShardId, Term, Timestamp, TxnId};
 use isochrone_node::Node;
 use isochrone_placement::leave_no_gap;
@@ -144,7 +144,7 @@ pub(crate) struct Checks {
 }
 
 /// SIM21, SIM22.
-fn held(node: NodeId, all: &[Held]) -> Result<(), Found> {
+fn held(node: NodeId, all: &[MemoryUsage]) -> Result<(), Found> {
     if let Some(over) = all.iter().find(|h| !h.is_within()) {
         return Err(Found::new("SIM21", format!("node {node} holds more than it may: {over:?}")));
     }
@@ -254,7 +254,7 @@ impl Checks {
             self.logs(node)?;
         }
         for node in nodes {
-            held(node.id, &node.held())?;
+            held(node.id, &node.memory_usage())?;
             if let Some((invariant, what)) = node.store.coordinator().broken() {
                 return Err(Found::new(invariant, format!("node {}: {what}", node.id)));
             }
@@ -563,14 +563,14 @@ mod tests {
 
     #[test]
     fn too_much_in_memory_is_found() {
-        let table = |entries, max, bytes| Held::counted("a.table", entries, max, bytes);
-        let id = |all: &[Held]| held(NodeId(1), all).err().map(|f| f.id);
+        let table = |entries, max, bytes| MemoryUsage::counted("a.table", entries, max, bytes);
+        let id = |all: &[MemoryUsage]| held(NodeId(1), all).err().map(|f| f.id);
         assert_eq!(id(&[table(3, 3, 100)]), None);
         assert_eq!(id(&[table(4, 3, 100)]), Some("SIM21"));
-        assert_eq!(id(&[Held { bytes_max: 399, ..table(4, 9, 100) }]), Some("SIM21"));
+        assert_eq!(id(&[MemoryUsage { bytes_max: 399, ..table(4, 9, 100) }]), Some("SIM21"));
         let half = table(1, usize::MAX, HELD_BYTES_MAX / 2 + 1);
         assert_eq!(id(&[half]), None);
         assert_eq!(id(&[half, half]), Some("SIM22"));
-        assert_eq!(id(&[half, Held { bytes_max: HELD_BYTES_MAX, ..half }]), None);
+        assert_eq!(id(&[half, MemoryUsage { bytes_max: HELD_BYTES_MAX, ..half }]), None);
     }
 }

@@ -107,7 +107,7 @@ impl Life {
         let dir = Path::new(DIR);
         let mut before_a_cut = |tail: &Tail| match tail {
             Tail::Cut { .. } if several => {
-                datadir::set_flag(&env, dir, Flag::Doubt, true).map_err(std::io::Error::other)
+                datadir::set_flag(&env, dir, Flag::VoteRecovery, true).map_err(std::io::Error::other)
             }
             _ => Ok(()),
         };
@@ -119,7 +119,7 @@ impl Life {
             datadir::has_flag(&env, dir, flag)
                 .map_err(|e| Found::new("SIM4", format!("node {id} does not come up: {e}")))
         };
-        let doubtful = has_flag(Flag::Doubt)?;
+        let doubtful = has_flag(Flag::VoteRecovery)?;
         let log_was_cut = several && (log_was_cut || doubtful);
 
         let notify = Arc::new(Notify::new());
@@ -133,7 +133,7 @@ impl Life {
             identity: Identity { cluster: CLUSTER, node: id, voters: world.founders() },
             engine: Arc::new(machine.engine.clone()),
             log: log.reader(),
-            log_was_cut,
+            log_was_truncated: log_was_cut,
             trust_cut_log: false,
             log_end: report.end,
             dir: dir.into(),
@@ -152,7 +152,7 @@ impl Life {
         })
         .map_err(|e| Found::new("SIM4", format!("node {id} does not come up: {e:#}")))?;
         // The node may have found that its log is behind its rows.
-        let log_was_cut = several && has_flag(Flag::Doubt)?;
+        let log_was_cut = several && has_flag(Flag::VoteRecovery)?;
         let doubts_new_replicas = log_was_cut || has_flag(Flag::Amnesic)?;
         let (to_disk, batches) = mpsc::channel(BATCHES_MAX);
         let latency = SplitMix64::split(seed, &format!("disk {id}.{life}"));
@@ -168,7 +168,7 @@ impl Life {
             doubts(node.clone(), state.clone(), log_was_cut),
         ]
         .into_iter()
-        .chain(node.cluster.duties())
+        .chain(node.cluster.background_tasks())
         {
             tokio::spawn(duty);
         }
@@ -350,7 +350,7 @@ fn doubts(node: Arc<Node>, state: Arc<State>, mut doubtful: bool) -> Duty {
             state.whole.store(whole, Ordering::Relaxed);
             if whole && doubtful {
                 // If it cannot be forgotten, the next life doubts again.
-                let _ = datadir::set_flag(&node.env, Path::new(DIR), Flag::Doubt, false);
+                let _ = datadir::set_flag(&node.env, Path::new(DIR), Flag::VoteRecovery, false);
                 doubtful = false;
             }
         }

@@ -49,7 +49,7 @@ async fn change(world: &World, node: &Node) -> Option<(NodeId, NodeId)> {
     let heals_itself = node.cluster.version().has(PLACEMENT);
     let voters = match heals_itself {
         true => node.store.shards(KeyRange::point(&[])).await.ok()?.pop()?.replicas,
-        false => node.cluster.wished_voters().await.ok()?,
+        false => node.cluster.target_voters().await.ok()?,
     };
     let others: Vec<NodeId> = world.nodes().into_iter().filter(|n| !voters.contains(n)).collect();
     let gone = voters.iter().find(|n| !world.is_present(**n) && !heals_itself);

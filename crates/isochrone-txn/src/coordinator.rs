@@ -9,7 +9,7 @@ use std::future::Future;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use isochrone_base::held::Held;
+use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::{KeyRange, Timestamp, TxnId, bank};
 use isochrone_clock::Hlc;
 use isochrone_env::{Random, Timer};
@@ -144,10 +144,10 @@ impl Coordinator {
     }
 
     /// Commits of several pieces that are under way.
-    pub fn held(&self) -> Held {
+    pub fn memory_usage(&self) -> MemoryUsage {
         let max = self.config.unfinished_max;
         let entries = max.saturating_sub(self.unfinished.available_permits());
-        Held::counted("txn.commits_unfinished", entries, max, 0)
+        MemoryUsage::counted("txn.commits_unfinished", entries, max, 0)
     }
 
     /// The upper end of the uncertainty window of a snapshot at `ts` (R5): the whole last microsecond counts,

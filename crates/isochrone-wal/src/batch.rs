@@ -1,4 +1,4 @@
-//! Records on their way to the log.
+//! A batch of records to append to the log.
 //!
 //! A [`Batch`] that fits `batch_bytes_max` is recovered whole or not at all; a larger one is cut at record
 //! boundaries, in order.

@@ -1,4 +1,4 @@
-//! What can go wrong, by what the caller should do.
+//! The log's errors, grouped by what the caller should do.
 
 use std::io;
 use std::path::PathBuf;

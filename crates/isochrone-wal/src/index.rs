@@ -1,9 +1,9 @@
 //! What the log knows in memory: per shard, where each entry lies; per segment, how much of it is still needed.
 //!
 //! The index takes about 60 bytes per live entry, so its size is bounded by what the shards keep: truncation is the
-//! owner's duty. The same [`State::apply`] builds it at recovery and keeps it up to date while writing, so both
-//! give the same answer. While records are replayed, a shard may have holes (its older entries were moved to the
-//! head of the log, behind newer ones): [`ShardIndex::missing`] tells at the end.
+//! owner's responsibility. The same [`State::apply`] builds it at recovery and keeps it up to date while
+//! writing, so both give the same answer. While records are replayed, a shard may have holes (its older
+//! entries were moved to the head of the log, behind newer ones): [`ShardIndex::missing`] tells at the end.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -27,8 +27,8 @@
 //! Known gaps: damage to the very last batch, before any later one or an orderly shutdown marked it durable, cannot
 //! be told from a torn write (it is cut, and reported as a cut); the loss of whole newest segment files is not noticed
 //! here (the engine's applied index is above the log's end then). The index of live entries is in memory: its size is
-//! bounded by truncation, which is the owner's duty. Two processes on one directory are kept apart by the server.
-//! Not here: deciding what to truncate (`storage`, `consensus`), refilling a damaged replica.
+//! bounded by truncation, which is the owner's responsibility. Two processes on one directory are kept apart
+//! by the server. Not here: deciding what to truncate (`storage`, `consensus`), refilling a damaged replica.
 #![forbid(unsafe_code)]
 
 mod batch;

@@ -24,7 +24,8 @@ use crate::{Config, Error};
 /// What opening found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveryReport {
-    /// How the log ended. A replica whose log was cut must not vote before it caught up; a single node says so.
+    /// How the log ended. A replica whose log was truncated must not vote before it caught up; a single node
+    /// says so.
     pub tail: Tail,
     /// Everything below was known to be durable before this opening.
     pub durable_end: Position,

@@ -137,7 +137,7 @@ struct InFlight {
 }
 
 /// A value that was read before anybody was known to write it.
-struct Doubt {
+struct UnmatchedRead {
     /// When every transaction below this number has ended, the writer is known or there is none.
     until: u64,
     key: u64,
@@ -158,7 +158,7 @@ pub struct AppendChecker {
     /// Retired keys, and the first transaction that does not count for them any more.
     retiring: VecDeque<(u64, u64)>,
     gone: Intervals,
-    doubts: VecDeque<Doubt>,
+    unmatched_reads: VecDeque<UnmatchedRead>,
     /// Last acknowledged transaction of each session that has one in the window.
     sessions: FxHashMap<u64, u64>,
     since_check: usize,
@@ -179,7 +179,7 @@ impl AppendChecker {
             ages: VecDeque::new(),
             retiring: VecDeque::new(),
             gone: Intervals::default(),
-            doubts: VecDeque::new(),
+            unmatched_reads: VecDeque::new(),
             sessions: FxHashMap::default(),
             since_check: 0,
             graph: Graph::default(),
@@ -244,7 +244,7 @@ impl AppendChecker {
             }
         }
 
-        self.settle_doubts();
+        self.settle_unmatched_reads();
         self.drop_keys();
         self.since_check += 1;
         if self.since_check >= self.options.check_every.max(self.window.span() / 4) {
@@ -301,7 +301,7 @@ impl AppendChecker {
     /// No more calls will come: the last search, and the verdict on values that nobody wrote.
     pub fn end(&mut self) {
         if self.in_flight.is_empty() {
-            self.settle_doubts();
+            self.settle_unmatched_reads();
         }
         self.check();
     }
@@ -392,7 +392,7 @@ impl AppendChecker {
             let held = std::mem::replace(&mut txn.status, Status::Committed) == Status::Unknown;
             let (before, name, heard) = (txn.session_before, txn.name, txn.heard);
             if held {
-                self.doubt_later_writers(no, heard, &ops);
+                self.recheck_later_writers(no, heard, &ops);
             }
             self.stats.committed += 1;
             if let Some(before) = self.window.get_mut(before) {
@@ -415,14 +415,14 @@ impl AppendChecker {
     }
 
     /// The reads of a transaction that is seen late were answered when it ended: the writers must have begun by then.
-    fn doubt_later_writers(&mut self, reader: u64, until: u64, ops: &[Op]) {
+    fn recheck_later_writers(&mut self, reader: u64, until: u64, ops: &[Op]) {
         for op in ops {
             let Op::Read { key, list } = op else { continue };
             let Some(k) = self.keys.get(key) else { continue };
             for value in list {
                 let writer = k.values.get(value).map_or(NONE, |v| v.writer);
                 if writer == NONE || self.window.get(writer).is_some_and(|w| w.name >= until) {
-                    self.doubts.push_back(Doubt { until, key: *key, value: *value, reader });
+                    self.unmatched_reads.push_back(UnmatchedRead { until, key: *key, value: *value, reader });
                 }
             }
         }
@@ -485,9 +485,24 @@ impl AppendChecker {
             let known = base == Some(seen);
             base = Some(seen);
             base_after_own |= !own.is_empty();
-            if !take_list(no, name, key, k, list, &mut self.window, &mut self.findings, resolved, |doubt| {
-                self.doubts.push_back(Doubt { until: self.next, key, value: doubt, reader: no })
-            }) || known
+            if !take_list(
+                no,
+                name,
+                key,
+                k,
+                list,
+                &mut self.window,
+                &mut self.findings,
+                resolved,
+                |unmatched| {
+                    self.unmatched_reads.push_back(UnmatchedRead {
+                        until: self.next,
+                        key,
+                        value: unmatched,
+                        reader: no,
+                    })
+                },
+            ) || known
             {
                 continue;
             }
@@ -541,20 +556,20 @@ impl AppendChecker {
     }
 
     /// Values without a writer whose possible writers have all ended.
-    fn settle_doubts(&mut self) {
+    fn settle_unmatched_reads(&mut self) {
         let oldest = self.in_flight.first_key_value().map_or(self.next, |(no, _)| *no);
-        while let Some(doubt) = self.doubts.front() {
-            if doubt.until > oldest {
+        while let Some(unmatched) = self.unmatched_reads.front() {
+            if unmatched.until > oldest {
                 break;
             }
-            let doubt = self.doubts.pop_front().expect("it was there a moment ago");
-            let Some(k) = self.keys.get_mut(&doubt.key) else { continue };
-            let Some(v) = k.values.get_mut(&doubt.value) else { continue };
+            let unmatched = self.unmatched_reads.pop_front().expect("it was there a moment ago");
+            let Some(k) = self.keys.get_mut(&unmatched.key) else { continue };
+            let Some(v) = k.values.get_mut(&unmatched.value) else { continue };
             // A writer that began after the read had ended is none.
-            let late = self.window.get(v.writer).is_some_and(|w| w.name >= doubt.until);
+            let late = self.window.get(v.writer).is_some_and(|w| w.name >= unmatched.until);
             if v.writer == NONE || late {
                 v.writer = window::NOBODY;
-                self.garbage(doubt.key, doubt.value, doubt.reader);
+                self.garbage(unmatched.key, unmatched.value, unmatched.reader);
             }
         }
     }
@@ -783,7 +798,7 @@ fn take_list(
     window: &mut Window,
     findings: &mut Findings,
     resolved: &mut Vec<u64>,
-    mut doubt: impl FnMut(u64),
+    mut unmatched: impl FnMut(u64),
 ) -> bool {
     let known = k.order.len().min(list.len());
     let agrees = list[..known] == k.order[..known];
@@ -820,7 +835,7 @@ fn take_list(
         k.order.push(value);
         k.writers.push(v.writer);
         if v.writer == NONE {
-            doubt(value);
+            unmatched(value);
             continue;
         }
         match window.get(v.writer).map(|t| t.status) {

@@ -53,7 +53,8 @@ impl Replica {
                 behind: last - p.matched.min(last),
                 // One that was just added counts as active before it has said anything.
                 is_there: p.recent_active && p.matched > 0,
-                is_being_filled: p.pending_snapshot != 0 || self.doubters.contains(u64::from(n.0)),
+                is_being_filled: p.pending_snapshot != 0
+                    || self.recovering_followers.contains(u64::from(n.0)),
             })
         };
         let wanted = wanted.iter().copied().collect();

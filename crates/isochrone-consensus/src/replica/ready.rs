@@ -5,11 +5,11 @@ use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use raft::{INVALID_ID, StateRole};
 
 use super::{Env, Replica};
-use crate::doubt::Doubt;
 use crate::group::to_log_entry;
 use crate::inbox::ProposeError;
 use crate::log::{HardState, LogBatch};
 use crate::store::Output;
+use crate::vote_recovery::VoteRecovery;
 use crate::{ApplyError, CommittedEntry, Install, NewGroup, Role, SnapshotMeta, membership, metrics};
 
 /// A ready that is in a log batch.
@@ -194,14 +194,14 @@ impl Replica {
         if !created.is_empty() {
             batch.hard_states.push((self.shard, hs)); // C13
         }
-        if let Some(Doubt { target: Some(upto), .. }) = self.doubt
+        if let Some(VoteRecovery { target: Some(upto), .. }) = self.recovery
             && self.applied >= upto
         {
             let term = self.raft.raft.term;
             tracing::info!(shard = %self.shard, term, upto, "the log holds again what it may have lost");
             // C15: a vote may have been lost with it, at most in the next term.
             self.voted_term_max = self.voted_term_max.max(term + 1);
-            self.doubt = None;
+            self.recovery = None;
             batch
                 .hard_states
                 .push((self.shard, HardState { commit: hs.commit, ..self.hard_state_to_store(env) }));

@@ -13,8 +13,8 @@ use raft::INVALID_ID;
 use raft::eraftpb::{Message, MessageType};
 
 use super::{Env, Replica};
-use crate::doubt::is_grant;
 use crate::log::HardState;
+use crate::vote_recovery::is_grant;
 
 /// The stored vote of a replica that abstains in the stored term and in the next one. No node has this id,
 /// so releases that do not know the value read it as a vote that was cast.

@@ -262,10 +262,10 @@ struct Peer {
     booted: u64,
     next_tick: u64,
     paused_until: u64,
-    /// It was told that its log had been cut.
+    /// It was told that its log had been truncated.
     recovering: bool,
     /// And some shard is not whole again yet, or not even here.
-    doubts: bool,
+    still_recovering: bool,
 }
 
 impl Peer {
@@ -395,7 +395,7 @@ impl World {
             next_tick: 0,
             paused_until: 0,
             recovering,
-            doubts: recovering,
+            still_recovering: recovering,
         }
     }
 
@@ -405,8 +405,8 @@ impl World {
 
     fn crash(&mut self, i: usize) {
         // One disk at a time forgets: two would be more than three replicas can bear.
-        let in_doubt = self.peers.iter().any(|p| p.recovering);
-        let mut recovering = self.peers[i].doubts;
+        let any_recovering = self.peers.iter().any(|p| p.recovering);
+        let mut recovering = self.peers[i].still_recovering;
         let peer = &mut self.peers[i];
         let durable = self.random.below(peer.pending.len() as u64 + 1) as usize;
         let mut lost = peer.pending.split_off(durable);
@@ -417,7 +417,7 @@ impl World {
             let (_, batch) = lost.swap_remove(0);
             peer.log.write_some(batch, self.random.below(8) as usize);
         }
-        if self.cuts && whole && !in_doubt && self.random.below(3) == 0 {
+        if self.cuts && whole && !any_recovering && self.random.below(3) == 0 {
             *peer.log.0.lock().unwrap() = peer.before.clone();
             recovering = true;
             self.counts.cuts += 1;
@@ -434,7 +434,7 @@ impl World {
         }
     }
 
-    fn trouble(&mut self) {
+    fn inject_fault(&mut self) {
         let nodes = self.peers.len();
         let i = self.random.below(nodes as u64) as usize;
         let j = (i + 1 + self.random.below(nodes as u64 - 1) as usize) % nodes;
@@ -583,7 +583,7 @@ impl World {
         let here = peer.engine.lock().unwrap().state.len();
         // With changing voters it cannot know what it should hold.
         let lacks = self.wanted.len() == 3 && nodes == 3 && here < 1 + usize::from(split);
-        peer.doubts &= peer.store.is_doubtful() || lacks;
+        peer.still_recovering &= peer.store.is_recovering() || lacks;
         self.check_leases();
     }
 
@@ -673,7 +673,7 @@ impl World {
                 self.peers.iter_mut().for_each(|p| p.paused_until = 0);
             }
             if chaos && self.chance(25) {
-                self.trouble();
+                self.inject_fault();
             }
             self.deliver();
             let nodes = self.peers.len();
@@ -720,7 +720,7 @@ impl World {
         for key in &acknowledged {
             assert_eq!(times.get(key), Some(&1), "{key:?} was acknowledged, seed {seed}");
         }
-        if self.peers.iter().any(|p| p.store.is_doubtful()) {
+        if self.peers.iter().any(|p| p.store.is_recovering()) {
             // One disk forgot, and another node lost its state: nobody can know whose log counts. No answer is right.
             self.counts.stuck += 1;
             return;
@@ -732,7 +732,7 @@ impl World {
         }
         let states: Vec<_> = wanted.iter().map(|n| states[n.0 as usize - 1].clone()).collect();
         for image in states.iter().flat_map(BTreeMap::values) {
-            assert_eq!(image.members, wanted.clone().into(), "the voters are as wished, seed {seed}");
+            assert_eq!(image.members, wanted.clone().into(), "the voters match the target, seed {seed}");
         }
         self.counts.changes = states[0].values().map(|image| image.epoch).max().unwrap_or(0);
         for (i, state) in states.iter().enumerate() {

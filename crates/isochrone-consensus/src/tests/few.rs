@@ -1,9 +1,9 @@
 //! Several nodes by exact steps: one rule each.
 
-mod cut_logs;
 mod leases;
 mod members;
 mod snapshots;
+mod truncated_logs;
 
 use raft::eraftpb::Entry;
 

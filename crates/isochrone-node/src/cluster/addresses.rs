@@ -1,4 +1,4 @@
-//! Where the other nodes are now.
+//! Keeps the addresses of the other nodes current.
 //!
 //! After a stop, all that a node remembers of the others' addresses may be wrong at once: containers and DHCP give out new
 //! ones, and a restored copy runs on other machines.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_u64};
 use isochrone_base::{Bytes, Key, Members, NodeId, ShardId};
 use isochrone_kv::Error;
-use isochrone_placement::{Descriptor, Health, Node, Reason, Settings, Shard, Wish};
+use isochrone_placement::{Descriptor, Health, Node, Reason, Settings, Shard, TargetReplicas};
 use isochrone_shard::Admin;
 
 use super::Cluster;
@@ -180,7 +180,7 @@ impl Message for Node {
     }
 }
 
-impl Message for Wish {
+impl Message for TargetReplicas {
     fn put(&self, out: &mut Vec<u8>) {
         self.voters.put(out);
         out.push(self.reason as u8);
@@ -190,7 +190,7 @@ impl Message for Wish {
     fn take(r: &mut Reader) -> Result<Self, DecodeError> {
         let voters = Vec::take(r)?;
         let reason = Reason::ALL.get(usize::from(r.u8()?)).ok_or(DecodeError::Invalid("reason of a move"))?.0;
-        Ok(Wish { voters, reason, since: r.ts()? })
+        Ok(TargetReplicas { voters, reason, since: r.ts()? })
     }
 }
 
@@ -289,7 +289,7 @@ mod tests {
             check::<Call>(&bytes);
             check::<Node>(&bytes);
             check::<Shard>(&bytes);
-            check::<Wish>(&bytes);
+            check::<TargetReplicas>(&bytes);
             check::<Settings>(&bytes);
         }
     }

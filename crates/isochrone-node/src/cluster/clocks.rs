@@ -1,4 +1,4 @@
-//! Is this node's clock fit to serve with?
+//! Compares this node's clock with those of its peers, and takes the node out of service if it is wrong.
 //!
 //!     exchange of news, every 500 ms                what it is judged by
 //!       my monotonic   sent ─────────── received    the source's own error bound       --clock-error-max
@@ -133,7 +133,7 @@ fn verdict(offsets: impl Iterator<Item = Offset>) -> Verdict {
 struct State {
     measured: BTreeMap<NodeId, Measured>,
     /// Why it is out of service.
-    trouble: Option<String>,
+    fault: Option<String>,
     /// What the wall clock showed, less what the monotonic clock had gone on by.
     shown_us: i64,
 }
@@ -160,7 +160,7 @@ impl Clocks {
         clock: Arc<Hlc>,
     ) -> Clocks {
         let alone = others == 0;
-        let trouble =
+        let fault =
             (!alone).then(|| "its clock was not compared with those of most other nodes yet".to_string());
         if !alone {
             clock.guard(OFFSET_MAX);
@@ -172,8 +172,8 @@ impl Clocks {
             error_max,
             wall,
             clock,
-            out: AtomicBool::new(trouble.is_some()),
-            state: Mutex::new(State { measured: BTreeMap::new(), trouble, shown_us }),
+            out: AtomicBool::new(fault.is_some()),
+            state: Mutex::new(State { measured: BTreeMap::new(), fault, shown_us }),
         };
         let _nobody_to_tell_yet = clocks.judge();
         clocks
@@ -200,13 +200,13 @@ impl Clocks {
     }
 
     /// Why it is out of service.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn fault(&self) -> Option<String> {
         if self.wall.is_disrupted()
-            && let Some(why) = self.error_trouble(&self.wall.state())
+            && let Some(why) = self.error_bound_fault(&self.wall.state())
         {
             return Some(why);
         }
-        if self.is_out() { self.lock().trouble.clone() } else { None }
+        if self.is_out() { self.lock().fault.clone() } else { None }
     }
 
     /// What to know of the clock although the node serves.
@@ -271,15 +271,14 @@ impl Clocks {
             let note = self.note();
             tracing::warn!(node = %self.node, set_by_ms = set_by_us / 1_000, note, "the system's clock was set");
         }
-        let was = state.trouble.take();
+        let was = state.fault.take();
         if bank::has("wrong-clock-serves") {
             if !self.clock.is_set() {
                 self.clock.begin(0);
             }
             return self.out.swap(false, Ordering::AcqRel);
         }
-        let now =
-            self.error_trouble(&source).or_else(|| self.trouble_among_others(&state.measured, was.clone()));
+        let now = self.error_bound_fault(&source).or_else(|| self.offset_fault(&state.measured, was.clone()));
         match (&was, &now) {
             (None, Some(why)) => tracing::warn!(node = %self.node, why, "this node is out of service"),
             (Some(_), None) => {
@@ -291,11 +290,11 @@ impl Clocks {
         metrics::gauge!("isochrone_clock_in_service").set(if now.is_none() { 1.0 } else { 0.0 });
         let changed = was.is_some() != now.is_some();
         self.out.store(now.is_some(), Ordering::Release);
-        state.trouble = now;
+        state.fault = now;
         changed
     }
 
-    fn error_trouble(&self, source: &ClockState) -> Option<String> {
+    fn error_bound_fault(&self, source: &ClockState) -> Option<String> {
         if source.error_us >= UNBOUNDED_US {
             return Some(format!(
                 "its clock was disrupted, says its source {}, and may be off by anything",
@@ -304,7 +303,7 @@ impl Clocks {
         }
         let error = Duration::from_micros(source.error_us);
         (error > self.error_max).then(|| {
-            let silent = source.trouble.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
+            let silent = source.fault.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
             format!(
                 "its clock may be off by {} ms, more than the {} ms of --clock-error-max, says its source {}{silent}",
                 error.as_millis(),
@@ -314,11 +313,7 @@ impl Clocks {
         })
     }
 
-    fn trouble_among_others(
-        &self,
-        measured: &BTreeMap<NodeId, Measured>,
-        was: Option<String>,
-    ) -> Option<String> {
+    fn offset_fault(&self, measured: &BTreeMap<NodeId, Measured>, was: Option<String>) -> Option<String> {
         let others = self.others.load(Ordering::Acquire);
         if others == 0 {
             return None;
@@ -404,8 +399,8 @@ impl Clocks {
             peer: peer.as_ref().map(|(node, _)| *node),
             offset_us: peer.as_ref().map(|(_, o)| o.offset_us),
             offset_error_us: peer.as_ref().map(|(_, o)| o.error_us),
-            in_service: state.trouble.is_none(),
-            reason: state.trouble.clone().or_else(|| source.trouble.clone()).or_else(|| self.note()),
+            in_service: state.fault.is_none(),
+            reason: state.fault.clone().or_else(|| source.fault.clone()).or_else(|| self.note()),
         };
         let fresh = state.measured.iter().filter(|(_, m)| now_ns.saturating_sub(m.at_ns) <= COUNTS_FOR_NS);
         let rows: Vec<ClockInfo> = fresh.map(|(node, m)| row(Some((*node, m.offset(shown_us))))).collect();
@@ -489,21 +484,21 @@ mod tests {
     #[test]
     fn it_goes_out_and_comes_back() {
         let mut two = Two::new(false);
-        assert!(two.clocks.trouble().unwrap().contains("not compared"), "CK2");
+        assert!(two.clocks.fault().unwrap().contains("not compared"), "CK2");
         two.round(100_000);
-        assert_eq!(two.clocks.trouble(), None);
+        assert_eq!(two.clocks.fault(), None);
         let rows = two.clocks.rows();
         assert_eq!(rows.len(), 2);
         assert!(rows.iter().all(|r| r.in_service && (r.offset_us.unwrap() - 100_000).abs() <= 1), "{rows:?}");
         for off_us in [10_000_000, -10_000_000, 300_000] {
             two.round(off_us);
-            let why = two.clocks.trouble().unwrap();
+            let why = two.clocks.fault().unwrap();
             let way = if off_us > 0 { "ahead of" } else { "behind" };
             assert!(why.contains(&format!("{way} those of 2 of the 2")), "{why}");
             let ahead_us = two.clocks.clock.now().micros().cast_signed() - two.true_us.cast_signed();
             assert!((0..=400_000).contains(&ahead_us), "not followed: {ahead_us}");
             two.round(0);
-            assert_eq!(two.clocks.trouble(), None);
+            assert_eq!(two.clocks.fault(), None);
         }
     }
 
@@ -516,9 +511,9 @@ mod tests {
         two.wall.set_wall_us(two.true_us);
         assert_eq!(two.clocks.clock.behind_max_us(), 60_000_000, "H8: before anybody has looked");
         two.clocks.judge();
-        assert!(two.clocks.trouble().is_some(), "until it has heard the others");
+        assert!(two.clocks.fault().is_some(), "until it has heard the others");
         two.round(0);
-        assert_eq!((two.clocks.trouble(), two.clocks.clock.behind_max_us()), (None, 0));
+        assert_eq!((two.clocks.fault(), two.clocks.clock.behind_max_us()), (None, 0));
         assert!(two.clocks.clock.now().micros() >= two.true_us);
     }
 
@@ -531,7 +526,7 @@ mod tests {
             two.true_us = two.true_us.saturating_add_signed(set_us);
             two.ahead_us -= set_us;
             two.round(0);
-            assert_eq!(two.clocks.trouble(), None);
+            assert_eq!(two.clocks.fault(), None);
             let went_on = two.clocks.clock.physical().micros() - before;
             assert!((9_000..11_000).contains(&went_on), "{went_on}");
         }
@@ -591,13 +586,13 @@ mod tests {
         for alone in [true, false] {
             let mut two = Two::new(alone);
             two.round(0);
-            assert_eq!(two.clocks.trouble(), None);
+            assert_eq!(two.clocks.fault(), None);
             two.wall.set_error_us(125_001);
             two.round(0);
-            assert!(two.clocks.trouble().unwrap().contains("--clock-error-max"));
+            assert!(two.clocks.fault().unwrap().contains("--clock-error-max"));
             two.wall.set_error_us(125_000);
             two.round(0);
-            assert_eq!(two.clocks.trouble(), None);
+            assert_eq!(two.clocks.fault(), None);
         }
     }
 
@@ -605,9 +600,9 @@ mod tests {
     fn alone_nobody_can_tell() {
         let mut two = Two::new(true);
         two.round(10_000_000);
-        assert_eq!((two.clocks.trouble(), two.clocks.note()), (None, None));
+        assert_eq!((two.clocks.fault(), two.clocks.note()), (None, None));
         two.round(0);
-        assert_eq!(two.clocks.trouble(), None);
+        assert_eq!(two.clocks.fault(), None);
         assert!(two.clocks.note().unwrap().contains("goes on from where it stood, 10000 ms ahead"));
     }
 }

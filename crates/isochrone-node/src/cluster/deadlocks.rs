@@ -35,7 +35,7 @@ use isochrone_net::BoxFuture;
 use isochrone_shard::locks::Owner;
 
 use super::Cluster;
-use super::message::{Ask, HeldLock, InTheWay, Wait};
+use super::message::{Ask, Blockers, HeldLock, Wait};
 
 /// Waits younger than this are left alone: nearly all end by themselves.
 pub const LOOK_AFTER: Duration = Duration::from_millis(200);
@@ -64,7 +64,7 @@ struct Edge {
     gateway: NodeId,
     /// Where it waits.
     node: NodeId,
-    way: InTheWay,
+    way: Blockers,
 }
 
 impl Edge {
@@ -127,7 +127,7 @@ fn micros(d: Duration) -> u64 {
 
 impl Cluster {
     /// Who stands in the way of these waiters here.
-    pub(crate) fn in_the_way(&self, waits: &[HeldLock]) -> Vec<InTheWay> {
+    pub(crate) fn blockers(&self, waits: &[HeldLock]) -> Vec<Blockers> {
         let mut told = 0;
         let mut out = Vec::new();
         for lock in waits {
@@ -136,7 +136,7 @@ impl Cluster {
             }
             if let Some(o) = self.local.locks().obstacles(lock.txn, &lock.key) {
                 told += 1 + o.holders.len() + o.earlier.len();
-                out.push(InTheWay {
+                out.push(Blockers {
                     lock: lock.clone(),
                     ticket: o.ticket,
                     holders: o.holders,
@@ -161,11 +161,11 @@ impl Cluster {
         self.ask(node, &Ask::Waits { txns }, ASK_WAIT_MAX).await.unwrap_or_default()
     }
 
-    async fn ways_at(&self, node: NodeId, waits: Vec<HeldLock>) -> (NodeId, Vec<InTheWay>) {
+    async fn blockers_at(&self, node: NodeId, waits: Vec<HeldLock>) -> (NodeId, Vec<Blockers>) {
         if node == self.identity.node {
-            return (node, self.in_the_way(&waits));
+            return (node, self.blockers(&waits));
         }
-        (node, self.ask(node, &Ask::InTheWay { waits }, ASK_WAIT_MAX).await.unwrap_or_default())
+        (node, self.ask(node, &Ask::Blockers { waits }, ASK_WAIT_MAX).await.unwrap_or_default())
     }
 
     /// The waits of these transactions, as their gateways and leaseholders tell now.
@@ -179,7 +179,7 @@ impl Cluster {
         for wait in waits.into_iter().flatten() {
             by_node.entry(wait.node).or_default().push(wait.lock);
         }
-        let ways = join_all(by_node.into_iter().map(|(node, waits)| self.ways_at(node, waits))).await;
+        let ways = join_all(by_node.into_iter().map(|(node, waits)| self.blockers_at(node, waits))).await;
         let mut graph = Graph::new();
         for (node, ways) in ways {
             for way in ways {
@@ -216,7 +216,7 @@ impl Cluster {
         let mut starts = Vec::new();
         for (owner, key, since) in waiting {
             let lock = HeldLock { txn: owner.txn, key };
-            if let Some(way) = self.in_the_way(std::slice::from_ref(&lock)).pop() {
+            if let Some(way) = self.blockers(std::slice::from_ref(&lock)).pop() {
                 starts.push((owner.txn, since <= before(LOOK_AROUND_AFTER)));
                 graph.entry(owner.txn).or_insert(Edge {
                     gateway: owner.gateway,
@@ -284,7 +284,7 @@ mod tests {
 
     fn graph(edges: &[(u128, &[u128], &[u128])]) -> Graph {
         let edge = |(from, holders, earlier): &(u128, &[u128], &[u128])| {
-            let way = InTheWay {
+            let way = Blockers {
                 lock: HeldLock { txn: TxnId(*from), key: b"k".to_vec() },
                 ticket: 1,
                 holders: holders.iter().map(|n| owner(*n)).collect(),

@@ -1,10 +1,10 @@
-//! Who leads what: leaderships are moved, and given away before a stop.
+//! Leadership transfers, including those that drain a node before it stops.
 //!
 //! A transfer is graceful (R1): the leaseholder stops serving, writes the highest timestamp it ever served into the log,
 //! and only then lets Raft move the leadership. If that does not happen in time, it serves again.
 //!
-//! A node that drains, or whose clock (CK1) or disk is in trouble, gives its own away and is given none. The allocator leaves a shard
-//! alone for [`PINNED_FOR`] after its leader was placed by hand.
+//! A node that drains, or whose clock (CK1) or disk is faulty, gives its own away and is given none. The
+//! allocator leaves a shard alone for [`PINNED_FOR`] after its leader was placed by hand.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -18,7 +18,7 @@ use isochrone_kv::Error;
 use isochrone_net::BoxFuture;
 use isochrone_placement::{Health, Intent};
 
-use super::duties::{ended, tried};
+use super::background::{ended, tried};
 use super::message::Ask;
 use super::{Cluster, liveness};
 

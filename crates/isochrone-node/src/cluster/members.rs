@@ -3,7 +3,8 @@
 //! A node whose replica left its group is not told so by Raft. A replica without a leader, or one that does not find itself among the
 //! members, asks the leaseholder once a second, and is removed by its word.
 //!
-//! In cluster version 1 all shards have the same voters: `isochrone node replace` writes one wish for all (ADR 10).
+//! In cluster version 1 all shards have the same voters: `isochrone node replace` writes one target for all
+//! (ADR 10).
 //!
 //! How it fails: while the new node is not there, or the shard has no quorum, nothing moves and nothing is lost.
 
@@ -21,7 +22,7 @@ use isochrone_shard::Shard;
 use isochrone_shard::merge::MergeStep;
 
 use super::Cluster;
-use super::duties::{ended, tried};
+use super::background::{ended, tried};
 use super::leaders::{META_SHARD, is_ready};
 use super::message::{Ask, Message, ReplicaStatus};
 use super::routes::descriptor;
@@ -35,12 +36,12 @@ const STEP_PAUSE: Duration = Duration::from_millis(25);
 const RENEWAL_WAIT: Duration = Duration::from_millis(300);
 /// Shards asked for in one question.
 const ASKED_MAX: usize = 1_000;
-/// Attempts to read or write the wish.
+/// Attempts to read or write the target voters.
 const ATTEMPTS_MAX: u32 = 5;
 
-/// What a leaseholder says of its group.
+/// The status of a group, as its leaseholder reports it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Standing {
+pub struct GroupStatus {
     /// The shard.
     pub shard: ShardId,
     /// Its members.
@@ -49,7 +50,7 @@ pub struct Standing {
     pub applied: (Term, LogIndex),
 }
 
-impl Message for Standing {
+impl Message for GroupStatus {
     fn put(&self, out: &mut Vec<u8>) {
         put_u64(out, self.shard.0);
         self.members.encode(out);
@@ -58,21 +59,25 @@ impl Message for Standing {
     }
 
     fn take(r: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Standing { shard: ShardId(r.u64()?), members: Members::decode(r)?, applied: (r.u64()?, r.u64()?) })
+        Ok(GroupStatus {
+            shard: ShardId(r.u64()?),
+            members: Members::decode(r)?,
+            applied: (r.u64()?, r.u64()?),
+        })
     }
 }
 
 fn decode(value: &isochrone_base::Value) -> Result<Vec<NodeId>, Error> {
-    Vec::decode(value.clone()).map_err(|e| Error::Internal(format!("the wished voters: {e}")))
+    Vec::decode(value.clone()).map_err(|e| Error::Internal(format!("the target voters: {e}")))
 }
 
 /// `old`'s place for `new`. `None`: it is so already.
 fn replaced(now: &[NodeId], old: NodeId, new: NodeId) -> Result<Option<Vec<NodeId>>, String> {
     match (now.contains(&old), now.contains(&new)) {
         (true, false) => {
-            let mut wish: Vec<NodeId> = now.iter().map(|n| if *n == old { new } else { *n }).collect();
-            wish.sort_unstable();
-            Ok(Some(wish))
+            let mut target: Vec<NodeId> = now.iter().map(|n| if *n == old { new } else { *n }).collect();
+            target.sort_unstable();
+            Ok(Some(target))
         }
         (false, true) => Ok(None),
         (true, true) => Err(format!("node {new} holds the shards already; name a node that holds none")),
@@ -86,60 +91,66 @@ pub(crate) fn freshest(all: Vec<ReplicaStatus>) -> BTreeMap<ShardId, ReplicaStat
 }
 
 impl Cluster {
-    /// Who shall vote in every shard. `None`: nobody ever wished for others than the first.
-    pub(super) async fn wish(&self) -> Result<Option<Vec<NodeId>>, Error> {
+    /// The target voters that all shards share. `None`: the initial voters were never changed.
+    pub(super) async fn common_target(&self) -> Result<Option<Vec<NodeId>>, Error> {
         let store = self.store()?;
         let (backoff, options) =
             (store.coordinator().backoff(), TxnOptions { read_only: true, ..TxnOptions::default() });
         isochrone_txn::retry::retry(&*store, backoff, &options, ATTEMPTS_MAX, |mut txn| async move {
-            let value = txn.get(&keyspace::wished_voters_key(), Lock::None).await?;
+            let value = txn.get(&keyspace::target_voters_key(), Lock::None).await?;
             txn.commit().await?;
             value.as_ref().map(decode).transpose()
         })
         .await
     }
 
-    /// Who shall vote in every shard: as was wished last, or who votes in the meta range.
-    pub async fn wished_voters(&self) -> Result<Vec<NodeId>, Error> {
-        if let Some(wish) = self.wish().await? {
-            return Ok(wish);
+    /// The target voters that all shards share, or the voters of the meta range if none are stored.
+    pub async fn target_voters(&self) -> Result<Vec<NodeId>, Error> {
+        if let Some(target) = self.common_target().await? {
+            return Ok(target);
         }
         let meta = freshest(self.services()?.replicas_of_all().await?).remove(&META_SHARD);
         let meta = meta.ok_or_else(|| Error::Unavailable("the meta range cannot be reached".into()))?;
         Ok(meta.members.voters)
     }
 
-    /// Wishes for `new` in `old`'s place; `NoSuch` where that makes no sense. `first`: who votes when there was no wish yet.
-    async fn wish_for(&self, old: NodeId, new: NodeId, first: &[NodeId]) -> Result<Vec<NodeId>, Error> {
+    /// Replaces `old` by `new` in the target voters, which are `first` if none are stored. An invalid
+    /// replacement is `NoSuch`.
+    async fn replace_target_voter(
+        &self,
+        old: NodeId,
+        new: NodeId,
+        first: &[NodeId],
+    ) -> Result<Vec<NodeId>, Error> {
         let store = self.store()?;
         let (backoff, options) = (store.coordinator().backoff(), TxnOptions::default());
         isochrone_txn::retry::retry(&*store, backoff, &options, ATTEMPTS_MAX, |mut txn| async move {
-            let key = keyspace::wished_voters_key();
+            let key = keyspace::target_voters_key();
             let now = match txn.get(&key, Lock::None).await? {
                 Some(value) => decode(&value)?,
                 None => first.to_vec(),
             };
-            let Some(wish) = replaced(&now, old, new).map_err(Error::NoSuch)? else {
+            let Some(target) = replaced(&now, old, new).map_err(Error::NoSuch)? else {
                 txn.rollback();
                 return Ok(now);
             };
-            txn.put(key, Some(wish.encode().into()))?;
+            txn.put(key, Some(target.encode().into()))?;
             txn.commit().await?;
-            Ok(wish)
+            Ok(target)
         })
         .await
     }
 
-    /// Cluster version 1: every shard goes on towards the wish for all.
-    pub(super) async fn follow_common_wish(&self) -> Result<(), Error> {
+    /// Cluster version 1: every shard takes a step towards the common target.
+    pub(super) async fn follow_common_target(&self) -> Result<(), Error> {
         if self.clocks.is_out() {
             return Ok(());
         }
-        let Some(wish) = self.wish().await? else { return Ok(()) };
+        let Some(target) = self.common_target().await? else { return Ok(()) };
         let mut all: Vec<Descriptor> =
             freshest(self.services()?.replicas_of_all().await?).into_values().map(Into::into).collect();
-        all.retain(|shard| shard.members != Members::from(&wish[..]));
-        for step in join_all(all.iter().map(|shard| self.change_members(shard, wish.clone()))).await {
+        all.retain(|shard| shard.members != Members::from(&target[..]));
+        for step in join_all(all.iter().map(|shard| self.change_members(shard, target.clone()))).await {
             tried("a membership change", step);
         }
         Ok(())
@@ -156,21 +167,21 @@ impl Cluster {
     }
 
     /// Some steps of a group that is led here.
-    pub(crate) async fn change_members_here(&self, shard: ShardId, wish: Vec<NodeId>) -> Result<(), Error> {
+    pub(crate) async fn change_members_here(&self, shard: ShardId, target: Vec<NodeId>) -> Result<(), Error> {
         for _ in 0..STEPS_MAX {
             let growing = self.placing.growing.lock().await;
             if self.local.is_alone() {
                 self.set_alone(false).await?; // N10
             }
-            let step = self.groups.change_members(shard, wish.clone());
+            let step = self.groups.change_members(shard, target.clone());
             drop(growing);
             match step.await.map_err(ended)?.map_err(Error::Unavailable)? {
                 Step::Done => break,
                 Step::UnderWay(what) => tracing::debug!(%shard, what, "the shard's members change"),
                 Step::LeadElsewhere => {
                     let status = self.group(shard).await?;
-                    // A joint group is left for its new voters, whatever is wished for by now.
-                    let stays = |n: &NodeId| status.members.is_joint() || wish.contains(n);
+                    // A joint group is left for its new voters, even if the target has changed since.
+                    let stays = |n: &NodeId| status.members.is_joint() || target.contains(n);
                     let mut voters = status
                         .members
                         .voters
@@ -191,7 +202,7 @@ impl Cluster {
     }
 
     /// What this node knows of those of these groups whose lease it holds.
-    pub(crate) async fn standing(&self, shards: &[ShardId]) -> Result<Vec<Standing>, Error> {
+    pub(crate) async fn group_statuses(&self, shards: &[ShardId]) -> Result<Vec<GroupStatus>, Error> {
         let mut hibernating = self.groups.status_of(shards.to_vec()).await.map_err(ended)?;
         hibernating.retain(|_, s| s.leading && s.hibernates);
         if !hibernating.is_empty() {
@@ -207,7 +218,7 @@ impl Cluster {
         let leases = |shard| status.get(&shard).is_some_and(|s| s.leading && s.lease_until_ns > now);
         let known = known.into_iter().filter(|s| leases(s.shard));
         Ok(known
-            .map(|s| Standing { shard: s.shard, members: s.members, applied: (s.applied_term, s.applied) })
+            .map(|s| GroupStatus { shard: s.shard, members: s.members, applied: (s.applied_term, s.applied) })
             .collect())
     }
 
@@ -229,11 +240,12 @@ impl Cluster {
         unclear.retain(|shard| shards.pinned_by(*shard).is_none());
         let asked = unclear
             .chunks(ASKED_MAX)
-            .map(|shards| services.ask_all::<Vec<Standing>>(Ask::Standing { shards: shards.to_vec() }));
-        let mut words: Vec<Standing> =
+            .map(|shards| services.ask_all::<Vec<GroupStatus>>(Ask::GroupStatus { shards: shards.to_vec() }));
+        let mut words: Vec<GroupStatus> =
             join_all(asked).await.into_iter().flatten().flat_map(|(_, words)| words).collect();
         words.sort_by_key(|word| word.applied);
-        let words: BTreeMap<ShardId, Standing> = words.into_iter().map(|word| (word.shard, word)).collect();
+        let words: BTreeMap<ShardId, GroupStatus> =
+            words.into_iter().map(|word| (word.shard, word)).collect();
         let mut removals = Vec::new();
         for word in
             words.values().filter(|word| !word.members.contains(me) && shards.pinned_by(word.shard).is_none())
@@ -255,7 +267,7 @@ impl Cluster {
     }
 
     /// [`Cluster::replace`] in cluster version 1.
-    pub(super) async fn replace_in_common_wish(&self, old: NodeId, new: NodeId) -> Result<u32, Error> {
+    pub(super) async fn replace_in_common_target(&self, old: NodeId, new: NodeId) -> Result<u32, Error> {
         if self.local.is_alone() {
             return Err(Error::NoSuch("a node that is alone grows after `isochrone upgrade finish`".into()));
         }
@@ -263,8 +275,8 @@ impl Cluster {
         let Some(meta) = all.get(&META_SHARD) else {
             return Err(Error::Unavailable("the meta range cannot be reached".into()));
         };
-        let wished = Members::from(self.wish_for(old, new, &meta.members.voters).await?);
-        Ok(all.values().filter(|r| r.members != wished).count() as u32)
+        let targeted = Members::from(self.replace_target_voter(old, new, &meta.members.voters).await?);
+        Ok(all.values().filter(|r| r.members != targeted).count() as u32)
     }
 }
 

@@ -1,4 +1,4 @@
-//! What nodes say to each other, as plain data, with its encoding.
+//! The messages between nodes, and their encoding.
 //!
 //! The first byte of every payload says what it is ([`Kind`]); a version byte follows, then the fields in the order of
 //! the structs. Raft's messages and the requests to shards have encodings of their own (crates consensus and shard):
@@ -12,7 +12,7 @@ use isochrone_kv::{ClockInfo, Error, TxnInfo};
 use isochrone_shard::{Closed, ClosedNews};
 
 mod locks;
-pub use locks::{HeldLock, InTheWay, Wait};
+pub use locks::{Blockers, HeldLock, Wait};
 
 /// Version of the messages that are encoded here.
 const VERSION: u8 = 1;
@@ -548,8 +548,9 @@ pub enum Ask {
         /// Its voters in the end.
         voters: Vec<NodeId>,
     },
-    /// Who are the members of these shards' groups? Answer: `Vec<Standing>`, of those whose lease you hold.
-    Standing {
+    /// Who are the members of these shards' groups? Answer: `Vec<GroupStatus>`, of those whose lease you
+    /// hold.
+    GroupStatus {
         /// The shards.
         shards: Vec<ShardId>,
     },
@@ -568,8 +569,9 @@ pub enum Ask {
         /// The transactions.
         txns: Vec<TxnId>,
     },
-    /// Who stands in the way of these waiters there? Waits that are over are left out. Answer: `Vec<InTheWay>`.
-    InTheWay {
+    /// Who stands in the way of these waiters there? Waits that are over are left out. Answer:
+    /// `Vec<Blockers>`.
+    Blockers {
         /// The waits.
         waits: Vec<HeldLock>,
     },
@@ -612,7 +614,7 @@ impl Message for Ask {
                 put_u64(out, shard.0);
                 voters.put(out);
             }
-            Ask::Standing { shards } => {
+            Ask::GroupStatus { shards } => {
                 out.push(11);
                 put_u64(out, shards.len() as u64);
                 shards.iter().for_each(|s| put_u64(out, s.0));
@@ -628,7 +630,7 @@ impl Message for Ask {
                 put_u64(out, txns.len() as u64);
                 txns.iter().for_each(|t| put_txn(out, *t));
             }
-            Ask::InTheWay { waits } => {
+            Ask::Blockers { waits } => {
                 out.push(22);
                 waits.put(out);
             }
@@ -654,7 +656,7 @@ impl Message for Ask {
             11 => {
                 let n = r.count(1)?;
                 let shards = (0..n).map(|_| r.u64().map(ShardId));
-                Ask::Standing { shards: shards.collect::<Result<_, _>>()? }
+                Ask::GroupStatus { shards: shards.collect::<Result<_, _>>()? }
             }
             8 => Ask::Orphans { locks: Vec::take(r)? },
             20 => Ask::Locks,
@@ -662,7 +664,7 @@ impl Message for Ask {
                 let n = r.count(16)?;
                 Ask::Waits { txns: (0..n).map(|_| r.txn()).collect::<Result<_, _>>()? }
             }
-            22 => Ask::InTheWay { waits: Vec::take(r)? },
+            22 => Ask::Blockers { waits: Vec::take(r)? },
             23 => Ask::GiveWay { lock: HeldLock::take(r)?, ticket: r.u64()? },
             9 => Ask::Clocks,
             _ => return Err(DecodeError::Invalid("question")),

@@ -1,9 +1,9 @@
-//! One node among others: what it asks of them and what it does for them.
+//! A node's part in the cluster: the requests that it sends to its peers, and those that it serves.
 //!
 //!     message    what is said, and how it is encoded
 //!     bootstrap  how a node gets its identity (init, join)
 //!     addresses  where the other nodes are now
-//!     door       the cluster port: who is let in, and to whom what arrives belongs
+//!     admission  admits connections on the cluster port and dispatches their messages
 //!     router     requests for keys, to the leaders of their shards
 //!     routes     where keys live
 //!     pushdown   programs of queries, run over the rows here
@@ -14,7 +14,8 @@
 //!     members    membership changes; replicas that have left
 //!     placement  shards move, split and merge
 //!     healing    damage, old copies, lost majorities
-//!     calls, duties   what those two ask of other nodes, and their loops
+//!     calls      the requests that placement and healing send to other nodes
+//!     background the periodic tasks
 //!     deadlocks  cycles of transactions that wait for each other at several nodes
 //!     clocks     clocks of other nodes, measured; out of service with a wrong one
 //!     upgrade    which versions the nodes speak, and the end of an upgrade
@@ -27,12 +28,12 @@
 //! with a wrong clock is of no use to others, and does them no harm.
 
 pub mod addresses;
+pub mod admission;
+mod background;
 pub mod bootstrap;
 mod calls;
 pub mod clocks;
 pub mod deadlocks;
-pub mod door;
-mod duties;
 pub(crate) mod healing;
 pub mod leaders;
 pub mod liveness;
@@ -338,7 +339,7 @@ impl Cluster {
         })
     }
 
-    /// Groups do not hibernate with a node that is silent or in trouble.
+    /// Groups do not hibernate with a node that is silent or faulty.
     fn wake_with_unfit(&self) {
         let fit = self.fit_others();
         let mut peers: BTreeSet<NodeId> = self.network.peers().into_iter().map(|p| p.node).collect();
@@ -669,7 +670,7 @@ impl Cluster {
             }
             Ask::Transfer { shard, to } => encode(self.transfer_here(shard, to).await),
             Ask::ChangeMembers { shard, voters } => encode(self.change_members_here(shard, voters).await),
-            Ask::Standing { shards } => encode(self.standing(&shards).await),
+            Ask::GroupStatus { shards } => encode(self.group_statuses(&shards).await),
             Ask::Pin { shard } => {
                 self.pins.pin(shard, self.env.clock.monotonic_ns());
                 encode(Ok(()))
@@ -677,7 +678,7 @@ impl Cluster {
             Ask::Orphans { locks } => encode(Ok(self.router.orphans(locks))),
             Ask::Locks => encode(Ok(services.locks_here())),
             Ask::Waits { txns } => encode(Ok(self.router.waits(&txns))),
-            Ask::InTheWay { waits } => encode(Ok(self.in_the_way(&waits))),
+            Ask::Blockers { waits } => encode(Ok(self.blockers(&waits))),
             Ask::GiveWay { lock, ticket } => {
                 self.gives_way(&lock, ticket);
                 encode(Ok(()))

@@ -1,4 +1,4 @@
-//! Where a query's programs meet the rows of this node's shards (ADR 26).
+//! Runs the programs that queries push down over the rows of this node's shards (ADR 26).
 //!
 //! Those of its own sessions run in their turns. Those of other nodes run beside the runtime that carries leases and commits,
 //! [`RUNNING_MAX`] at once; further ones wait, as many as the network lets calls in.

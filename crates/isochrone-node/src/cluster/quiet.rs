@@ -16,7 +16,7 @@ use isochrone_kv::{Error, KvStore, KvTxn, Lock, Snapshot, TxnOptions};
 use isochrone_shard::quiet::{Epoch, QuietNews};
 
 use super::Cluster;
-use super::duties::OFTEN;
+use super::background::OFTEN;
 use super::message::{Kind, Message};
 
 /// The pause between rounds. With the closing lag and two round trips between continents it stays below the 2 s of

@@ -17,8 +17,8 @@ use isochrone_net::Lane;
 use isochrone_placement::removal::{Fault, Loss, report};
 use isochrone_placement::{Intent, leave_no_gap};
 
+use super::background::tried;
 use super::calls::Call;
-use super::duties::tried;
 use super::leaders::ASK_WAIT_MAX;
 use super::members::freshest;
 use super::message::{Ask, Kind, Message, News, ReplicaStatus};

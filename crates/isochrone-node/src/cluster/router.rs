@@ -1,4 +1,4 @@
-//! The way to the leaseholders, wherever they are: [`ShardClient`] over this node's shards and the network.
+//! Routes requests to leaseholders: a [`ShardClient`] over this node's shards and the network.
 //!
 //!     request for a key ──▶ a read of the past that the replica here can answer (R6)? else: led here? ──yes──▶ LocalShards, on this thread
 //!                              │ no
@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_ts};
-use isochrone_base::held::Held;
+use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId};
 use isochrone_clock::Hlc;
 use isochrone_net::{CallError, Lane, Network};
@@ -106,14 +106,19 @@ fn unanswered(request: &Request, why: String) -> Error {
 
 impl Router {
     /// What it remembers of shards elsewhere, and of locks asked of others.
-    pub fn held(&self) -> [Held; 3] {
+    pub fn memory_usage(&self) -> [MemoryUsage; 3] {
         let routes = self.routes().len();
         let asked = self.asked().len();
         let waiting = self.waiting().len();
         [
-            Held::counted("router.routes", routes, ROUTES_MAX, size_of::<(Key, Descriptor)>()),
-            Held::counted("router.locks_asked", asked, usize::MAX, size_of::<(HeldLock, Vec<NodeId>)>()),
-            Held::counted("router.lock_waits", waiting, usize::MAX, size_of::<(TxnId, u64, Wait)>()),
+            MemoryUsage::counted("router.routes", routes, ROUTES_MAX, size_of::<(Key, Descriptor)>()),
+            MemoryUsage::counted(
+                "router.locks_asked",
+                asked,
+                usize::MAX,
+                size_of::<(HeldLock, Vec<NodeId>)>(),
+            ),
+            MemoryUsage::counted("router.lock_waits", waiting, usize::MAX, size_of::<(TxnId, u64, Wait)>()),
         ]
     }
 
@@ -196,8 +201,8 @@ impl Router {
     }
 
     /// The keys whose routes have led nowhere since the last call.
-    pub(super) fn take_doubts(&self) -> Vec<Key> {
-        std::mem::take(&mut self.routes().doubts).into_iter().collect()
+    pub(super) fn take_stale_keys(&self) -> Vec<Key> {
+        std::mem::take(&mut self.routes().stale).into_iter().collect()
     }
 
     /// The shard of a key: by the replica here, or by what was heard if that is newer.
@@ -211,7 +216,7 @@ impl Router {
 
     /// Does this node know where every key lives, as far as it can tell?
     pub fn knows_everything(&self) -> bool {
-        if !self.routes().doubts.is_empty() {
+        if !self.routes().stale.is_empty() {
             return false;
         }
         let mut at = Key::new();
@@ -254,7 +259,7 @@ impl Router {
     /// Where the request goes when it is not for this node; see the module.
     async fn remote(&self, key: &[u8], request: Request, wait_max: Duration) -> Result<Response, Error> {
         let Some((shard, _)) = self.shard_at(key) else {
-            self.doubt(key);
+            self.mark_stale(key);
             return Err(Error::NotServed(format!("where key {key:02x?} lives is not known")));
         };
         // Looked up each time: an answer may have brought a newer descriptor.
@@ -308,7 +313,7 @@ impl Router {
                 Ok(answer) => {
                     // The shard was split, and nobody told a node that has no replica of it.
                     if answer == Response::Prepared(Prepared::OutOfRange) {
-                        self.doubt(key);
+                        self.mark_stale(key);
                     }
                     if asked.len() > 1 {
                         self.leaders().insert(shard, node);
@@ -327,13 +332,13 @@ impl Router {
                 }
             }
         }
-        self.doubt(key);
+        self.mark_stale(key);
         Err(self.stalls.explain(Some(shard), self.clock.monotonic_ns()).map_or(last, Error::NotServed))
     }
 
     /// What is known of a key's shard led nowhere: others are asked soon.
-    pub(crate) fn doubt(&self, key: &[u8]) {
-        self.routes().doubt(key);
+    pub(crate) fn mark_stale(&self, key: &[u8]) {
+        self.routes().mark_stale(key);
     }
 
     /// R6: what the replica here answers by itself to a read of the past.

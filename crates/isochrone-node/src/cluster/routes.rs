@@ -1,4 +1,4 @@
-//! Where keys live, for a node that has no replica of them (ADR 14).
+//! The route cache, which locates keys that have no replica on this node (ADR 14).
 //!
 //! A leader announces its shard's descriptor to all nodes when it changes. Who is asked for a key in vain answers with the descriptor
 //! that it knows. When that leads nowhere either, all nodes are asked. No lookup goes through the meta range.
@@ -20,7 +20,7 @@ use super::message::{Ask, Kind, Message, ReplicaStatus};
 /// Shards remembered; past it the cache begins anew.
 pub(super) const ROUTES_MAX: usize = 100_000;
 /// Keys that are asked for at a time; the others are when they are missed again.
-const DOUBTS_MAX: usize = 64;
+const STALE_KEYS_MAX: usize = 64;
 /// Longest wait for a node to say where keys live.
 const LOCATE_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Descriptors in one announcement.
@@ -43,7 +43,7 @@ impl From<ReplicaStatus> for Descriptor {
 pub(super) struct Routes {
     by_start: BTreeMap<Key, Descriptor>,
     /// Keys whose route led nowhere. It stays until a better one is heard.
-    pub(super) doubts: BTreeSet<Key>,
+    pub(super) stale: BTreeSet<Key>,
 }
 
 impl Routes {
@@ -57,9 +57,9 @@ impl Routes {
         route.range.contains(key).then_some(route)
     }
 
-    pub(super) fn doubt(&mut self, key: &[u8]) {
-        if self.doubts.len() < DOUBTS_MAX {
-            self.doubts.insert(key.to_vec());
+    pub(super) fn mark_stale(&mut self, key: &[u8]) {
+        if self.stale.len() < STALE_KEYS_MAX {
+            self.stale.insert(key.to_vec());
         }
     }
 
@@ -86,7 +86,7 @@ impl Routes {
                 self.by_start.insert(range.start.clone(), Descriptor { range, ..old.clone() });
             }
         }
-        self.doubts.retain(|key| !heard.range.contains(key));
+        self.stale.retain(|key| !heard.range.contains(key));
         self.by_start.insert(start.clone(), heard);
         true
     }

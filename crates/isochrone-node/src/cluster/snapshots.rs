@@ -1,4 +1,4 @@
-//! Snapshots of shards on their way between nodes.
+//! Sends and receives snapshots of shards.
 //!
 //!     leader   store loop ── source, Raft's message ──▶ task ── part 0, 1, 2 .. (bulk stream) ──▶ follower
 //!     follower part ──▶ staged file ── last part: synced ──▶ store loop: Raft takes it ──▶ installed in the background
@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use isochrone_base::held::Held;
+use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::{Bytes, NodeId, ShardId};
 use isochrone_consensus::{Handle, OutgoingSnapshot, RaftMessage, SnapshotMeta, shell, wire};
 use isochrone_env::Env;
@@ -69,8 +69,13 @@ impl Incoming {
     }
 
     /// Snapshots that are arriving. Their parts are in files.
-    pub(crate) fn held(&self) -> Held {
-        Held::counted("snapshots.arriving", self.receiving().len(), RECEIVING_MAX, size_of::<Receiving>())
+    pub(crate) fn memory_usage(&self) -> MemoryUsage {
+        MemoryUsage::counted(
+            "snapshots.arriving",
+            self.receiving().len(),
+            RECEIVING_MAX,
+            size_of::<Receiving>(),
+        )
     }
 
     /// Takes one part; the last one gives the snapshot and Raft's message. `pause`: the longest that senders make between parts.

@@ -76,7 +76,7 @@ impl Cluster {
             let (now, records) = self.liveness.records().await?;
             let mut members: BTreeSet<NodeId> =
                 records.iter().filter(|r| r.expires > now).map(|r| r.node).collect();
-            members.extend(self.wished_voters().await?);
+            members.extend(self.target_voters().await?);
             for replica in self.services()?.replicas_of_all().await? {
                 members.extend(replica.members.all());
             }

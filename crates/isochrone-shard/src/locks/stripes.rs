@@ -7,14 +7,14 @@ use std::sync::{Mutex, MutexGuard};
 use isochrone_base::KeyRange;
 use isochrone_kv::key_map::KeyMap;
 
-use super::Held;
+use super::LockHolders;
 use crate::tscache::key_hash;
 
 /// Each wait locks all of them.
 const STRIPES: usize = 16;
 
 /// A tree: a hash table of a million locks stops everybody while it grows, and never shrinks.
-pub(super) type Stripe = KeyMap<Box<Held>>;
+pub(super) type Stripe = KeyMap<Box<LockHolders>>;
 
 /// On a cache line of its own.
 #[derive(Default)]
@@ -50,11 +50,11 @@ impl AllStripes<'_> {
         &mut self.0[number(key)]
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Option<&Held> {
+    pub(super) fn get(&self, key: &[u8]) -> Option<&LockHolders> {
         self.0[number(key)].get(key).map(Box::as_ref)
     }
 
-    pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut Held> {
+    pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut LockHolders> {
         self.of(key).get_mut(key).map(Box::as_mut)
     }
 
@@ -63,12 +63,12 @@ impl AllStripes<'_> {
     }
 
     /// Not in key order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], &Held)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], &LockHolders)> {
         self.0.iter().flat_map(|stripe| stripe.iter()).map(|(key, held)| (key, &**held))
     }
 
     /// Some keys of a range, in order.
-    pub(super) fn keys(&self, range: &KeyRange, wanted: impl Fn(&Held) -> bool) -> Vec<Vec<u8>> {
+    pub(super) fn keys(&self, range: &KeyRange, wanted: impl Fn(&LockHolders) -> bool) -> Vec<Vec<u8>> {
         let all = self.0.iter().flat_map(|stripe| stripe.range(range));
         let mut keys = Vec::from_iter(all.filter(|(_, held)| wanted(held)).map(|(key, _)| key.to_vec()));
         keys.sort();

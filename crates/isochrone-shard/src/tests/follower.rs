@@ -246,7 +246,8 @@ fn a_prepare_blocks_a_replica() {
     assert!(r.client.readable_here(&[KeyRange::new("a", "c")]) >= Some(closed));
 }
 
-/// Duties: a shard that was written to, or that replicas are asked about, closes by about an entry a second; others are quiet.
+/// Background tasks: a shard that was written to, or that replicas are asked about, closes by about an entry
+/// a second; others are quiet.
 #[test]
 fn idle_shards_are_quiet_until_somebody_wants_them() {
     let keep = Duration::from_secs(3);

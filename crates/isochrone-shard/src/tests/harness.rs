@@ -38,14 +38,14 @@ impl Timer for Silent {
 }
 
 /// A proposal that the log has not decided about.
-pub(super) struct Held {
+pub(super) struct DelayedProposal {
     pub(super) shard: ShardId,
     pub(super) term: Term,
     pub(super) payload: Bytes,
     reply: oneshot::Sender<Result<Applied, ProposeError>>,
 }
 
-impl Held {
+impl DelayedProposal {
     pub(super) fn kind(&self) -> &'static str {
         crate::command::show(&self.payload).kind
     }
@@ -58,7 +58,7 @@ pub(super) struct LogState {
     pub(super) logs: BTreeMap<ShardId, Vec<(LogIndex, Term, Bytes)>>,
     /// Proposals are held instead of applied at once.
     pub(super) hold: bool,
-    pub(super) held: Vec<Held>,
+    pub(super) held: Vec<DelayedProposal>,
     /// Something was deferred, and not hurried since.
     pub(super) deferred: bool,
 }
@@ -99,7 +99,7 @@ impl Proposer for Log {
         }
         if s.hold {
             let (reply, rx) = oneshot::channel();
-            s.held.push(Held { shard, term, payload, reply });
+            s.held.push(DelayedProposal { shard, term, payload, reply });
             return Box::pin(async move { rx.await.unwrap_or(Err(ProposeError::Ambiguous("lost".into()))) });
         }
         drop(s);
@@ -356,7 +356,7 @@ impl World {
     }
 
     pub(super) fn held(&self) -> Vec<&'static str> {
-        self.log.state().held.iter().map(Held::kind).collect()
+        self.log.state().held.iter().map(DelayedProposal::kind).collect()
     }
 
     /// Applies one of the held proposals.

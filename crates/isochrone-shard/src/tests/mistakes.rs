@@ -106,7 +106,7 @@ fn prepare_probe_and_decide_in_flight_together() {
         }
         assert_eq!(w.versions("a"), []);
         w.unhold();
-        assert_eq!(w.get(2, "a", w.now()), Ok(None), "nothing is left standing");
+        assert_eq!(w.get(2, "a", w.now()), Ok(None), "no write is left pending");
     }
 }
 

@@ -129,7 +129,7 @@ fn a_leader_that_waits_for_a_fence_says_so_to_its_node_and_to_requests() {
 #[test]
 fn the_lists_count_as_held() {
     let (w, _) = quiet();
-    let listed = w.client.held().into_iter().find(|held| held.what == "shard.quiet").unwrap();
+    let listed = w.client.memory_usage().into_iter().find(|held| held.what == "shard.quiet").unwrap();
     assert_eq!(listed.entries, 2, "as led, and as told to this node");
 }
 

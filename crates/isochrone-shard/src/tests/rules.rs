@@ -105,7 +105,7 @@ fn r2_application_checks_closed_and_bounds_again() {
     let p = one(1, &[("c", "x")], None, w.now());
     let mut f = w.client.prepare(p.clone());
     assert!(poll(&mut f).is_pending());
-    // Something closes p before the proposal lands (a duty would not).
+    // Something closes p before the proposal lands (a background task would not).
     let closed = w.now().plus_micros(50);
     let term = w.log.state().terms[&LEFT];
     w.log_command_of(LEFT, term, Command::Close, closed);

@@ -64,7 +64,7 @@ impl Fleet {
     fn set_aside(&mut self, node: NodeId, env: &Env) {
         self.world.fault("refill", &[u64::from(node.0)]);
         self.put_back(node, &MemDisk::new(), Vec::new());
-        for flag in [Flag::Amnesic, Flag::Doubt] {
+        for flag in [Flag::Amnesic, Flag::VoteRecovery] {
             set_flag(env, Path::new(DIR), flag, true).expect("the disk is new");
         }
     }

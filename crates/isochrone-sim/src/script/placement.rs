@@ -62,11 +62,11 @@ impl Stage {
             self.wait(SECOND)?;
             let mut survey = self.survey()?;
             Memory::default().steady(&mut survey);
-            if survey.is_complete() && survey.wishes.is_empty() && plan(&survey) == Plan::default() {
+            if survey.is_complete() && survey.targets.is_empty() && plan(&survey) == Plan::default() {
                 return Ok(survey);
             }
         }
-        Err(format!("not balanced within {BALANCE_MAX:?}: {:?}", self.survey()?.wishes))
+        Err(format!("not balanced within {BALANCE_MAX:?}: {:?}", self.survey()?.targets))
     }
 
     /// One transaction that reads a key, or writes it. Answers how long it took, and what it read.

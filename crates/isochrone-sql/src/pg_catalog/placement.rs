@@ -77,16 +77,16 @@ pub(super) async fn jobs(s: &Source<'_>) -> Rows {
         ]);
     };
     for Shard { at, merging, .. } in &survey.shards {
-        if let Some(wish) = survey.wishes.get(&at.shard) {
+        if let Some(target) = survey.targets.get(&at.shard) {
             let steps =
-                [wish.voters.iter().all(|n| at.members.contains(*n)), at.members.voters == wish.voters];
+                [target.voters.iter().all(|n| at.members.contains(*n)), at.members.voters == target.voters];
             let fraction = steps.iter().filter(|done| **done).count() as f64 / 3.0;
             job(
                 "move",
                 at.shard.0,
-                format!("shard {} to {}: {}", at.shard, list(&wish.voters), wish.reason.words()),
+                format!("shard {} to {}: {}", at.shard, list(&target.voters), target.reason.words()),
                 Float8(fraction),
-                moment(wish.since),
+                moment(target.since),
             );
         }
         if *merging {

@@ -1,4 +1,4 @@
-//! Whose directory it is. `docs/formats/storage.md` has the layout.
+//! Identifies and locks the engine's directory. `docs/formats/storage.md` has the layout.
 //!
 //! A directory is made in three steps, so that a crash in between is seen: `creating` is written and synced, the
 //! tree is made in `tree/`, `creating` becomes `isochrone-storage`. Found with `creating` only, the directory is

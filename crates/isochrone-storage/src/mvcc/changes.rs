@@ -8,7 +8,7 @@ pub use isochrone_base::changes::{Change, ChangeKind, Position};
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
 
 use super::read::{history_at, history_ts, newest_row, value_of};
-use super::{Held, PART_BYTES, Space, decode, history_between, user_key};
+use super::{PART_BYTES, Space, StoredValue, decode, history_between, user_key};
 use crate::{Reader, Result};
 
 /// A page ends after so much work: a byte returned counts 1, a key or version looked at [`STEP_COST`].
@@ -61,7 +61,7 @@ impl<'a> ChangeScan<'a> {
         self.resume.is_some()
     }
 
-    fn versions(&mut self, key: &[u8], newest: (Timestamp, Held)) -> Result<()> {
+    fn versions(&mut self, key: &[u8], newest: (Timestamp, StoredValue)) -> Result<()> {
         let (reader, last) = (self.reader, self.interval.end.ts);
         let first =
             self.interval.start.ts.max(if key == self.begin.0 { self.begin.1 } else { Timestamp::MIN });
@@ -84,7 +84,7 @@ impl<'a> ChangeScan<'a> {
             Ok(value_of(reader, key, held)?
                 .map(|v| if v.len() > PART_BYTES { v } else { Bytes::copy_from_slice(&v) }))
         };
-        let mut old = old.map_or(Held::Deletion(0), |(_, held)| held);
+        let mut old = old.map_or(StoredValue::Deletion(0), |(_, held)| held);
         for version in between.chain((newest.0 <= last).then_some(Ok(newest))) {
             let (ts, new) = version?;
             if self.is_full_at(key, ts) {
@@ -92,12 +92,14 @@ impl<'a> ChangeScan<'a> {
             }
             let old = std::mem::replace(&mut old, new.clone());
             let kind = match (&old, &new) {
-                (Held::Deletion(_), Held::Deletion(_)) => continue,
-                (_, Held::Deletion(_)) => ChangeKind::Delete,
-                (Held::Deletion(_), _) => ChangeKind::Insert,
+                (StoredValue::Deletion(_), StoredValue::Deletion(_)) => continue,
+                (_, StoredValue::Deletion(_)) => ChangeKind::Delete,
+                (StoredValue::Deletion(_), _) => ChangeKind::Insert,
                 _ => ChangeKind::Update,
             };
-            let (Held::Deletion(writer) | Held::Value(_, writer) | Held::Overflow(_, writer)) = new;
+            let (StoredValue::Deletion(writer)
+            | StoredValue::Value(_, writer)
+            | StoredValue::Overflow(_, writer)) = new;
             let at = Position { ts, writer, kind, key: key.to_vec() };
             if self.interval.contains(&at) {
                 let change = Change { at, old: value(old)?, new: value(new)? };

@@ -5,7 +5,7 @@
 use isochrone_base::{Key, KeyRange, Timestamp};
 
 use super::read::history_at;
-use super::{FLAG_TOMBSTONE, FLAG_VALUE, Held, PART_BYTES, Space, parts, user_key};
+use super::{FLAG_TOMBSTONE, FLAG_VALUE, PART_BYTES, Space, StoredValue, parts, user_key};
 use crate::{Result, Snapshot};
 
 /// See the module.
@@ -68,9 +68,9 @@ impl CopiedRows {
         }
         *keys += 16;
         Ok(match history_at(snapshot, key, ts)? {
-            Some((_, Held::Value(value, _))) => self.push(key, &value),
-            Some((_, Held::Overflow(..))) => false,
-            Some((_, Held::Deletion(_))) | None => true,
+            Some((_, StoredValue::Value(value, _))) => self.push(key, &value),
+            Some((_, StoredValue::Overflow(..))) => false,
+            Some((_, StoredValue::Deletion(_))) | None => true,
         })
     }
 

@@ -5,7 +5,7 @@ use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
 
 use super::read::{history_ts, value_of};
 use super::{
-    Held, Space, data_key, decode, history_prefix, history_range, parse_history_key, read, user_key,
+    Space, StoredValue, data_key, decode, history_prefix, history_range, parse_history_key, read, user_key,
 };
 use crate::{Reader, Result, WriteBatch};
 
@@ -78,14 +78,14 @@ pub fn gc<R: Reader + ?Sized>(
         }
         let (key, ts) = parse_history_key(&physical)?;
         // A marker and nothing else is superseded when it begins (invariant 4).
-        if superseded == ts && matches!(held, Held::Deletion(_)) {
+        if superseded == ts && matches!(held, StoredValue::Deletion(_)) {
             let newest = read::newest_row(reader, &key)?;
-            if matches!(newest, Some((at, Held::Deletion(_))) if at == ts) {
+            if matches!(newest, Some((at, StoredValue::Deletion(_))) if at == ts) {
                 done.bytes += (key.len() + 1 + bytes.len()) as u64;
                 done.batch.delete(data_key(&key));
             }
         }
-        if let Held::Overflow(at, _) = held {
+        if let StoredValue::Overflow(at, _) = held {
             at.delete(&mut done.batch, &key);
             done.bytes += at.bytes;
         }

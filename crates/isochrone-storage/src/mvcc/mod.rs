@@ -68,7 +68,7 @@ pub struct Version {
 
 /// What stands in a version's row, with its writer ([`Position::writer`]).
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Held {
+enum StoredValue {
     Deletion(u64),
     Value(Bytes, u64),
     Overflow(Overflow, u64),
@@ -88,12 +88,12 @@ fn row(ts: Timestamp, flags: u8, writer: u64, rest: &[u8]) -> Bytes {
     out.into()
 }
 
-impl Held {
+impl StoredValue {
     fn row(&self, ts: Timestamp) -> Bytes {
         match self {
-            Held::Deletion(writer) => row(ts, FLAG_TOMBSTONE, *writer, &[]),
-            Held::Value(value, writer) => row(ts, FLAG_VALUE, *writer, value),
-            Held::Overflow(at, writer) => row(ts, FLAG_OVERFLOW, *writer, &at.encode()),
+            StoredValue::Deletion(writer) => row(ts, FLAG_TOMBSTONE, *writer, &[]),
+            StoredValue::Value(value, writer) => row(ts, FLAG_VALUE, *writer, value),
+            StoredValue::Overflow(at, writer) => row(ts, FLAG_OVERFLOW, *writer, &at.encode()),
         }
     }
 }
@@ -115,16 +115,16 @@ fn parts(bytes: &[u8]) -> Result<(Timestamp, u8, u64, &[u8])> {
 }
 
 #[inline]
-fn decode(mut bytes: Bytes) -> Result<(Timestamp, Held)> {
+fn decode(mut bytes: Bytes) -> Result<(Timestamp, StoredValue)> {
     let (ts, flags, writer, rest) = parts(&bytes)?;
     let held = match (flags, rest) {
         (FLAG_VALUE, value) => {
             let header = bytes.len() - value.len();
             bytes::Buf::advance(&mut bytes, header);
-            Held::Value(bytes, writer)
+            StoredValue::Value(bytes, writer)
         }
-        (FLAG_TOMBSTONE, []) => Held::Deletion(writer),
-        (FLAG_OVERFLOW, at) => Held::Overflow(Overflow::decode(at)?, writer),
+        (FLAG_TOMBSTONE, []) => StoredValue::Deletion(writer),
+        (FLAG_OVERFLOW, at) => StoredValue::Overflow(Overflow::decode(at)?, writer),
         _ => return Err(Error::Corruption(format!("a version with flags {flags}"))),
     };
     Ok((ts, held))
@@ -174,13 +174,13 @@ pub fn put_version_of_parts<R: Reader + ?Sized>(
     parts: Overflow,
 ) -> Result<()> {
     put_version(batch, reader, key, ts, Some(&[]))?;
-    batch.put(data_key(key), Held::Overflow(parts, batch.writer).row(ts));
+    batch.put(data_key(key), StoredValue::Overflow(parts, batch.writer).row(ts));
     Ok(())
 }
 
 fn supersede(
     batch: &mut WriteBatch,
-    stored: impl FnOnce() -> Result<Option<(Timestamp, Held)>>,
+    stored: impl FnOnce() -> Result<Option<(Timestamp, StoredValue)>>,
     key: &[u8],
     ts: Timestamp,
     value: Option<&Bytes>,
@@ -196,7 +196,7 @@ fn supersede(
         }
         let superseded = match held {
             // From before large values lay apart.
-            Held::Value(value, writer) => row_of(batch, key, *newest, ts, *writer, value),
+            StoredValue::Value(value, writer) => row_of(batch, key, *newest, ts, *writer, value),
             held => held.row(ts),
         };
         batch.put(history_key(key, *newest), superseded);
@@ -205,8 +205,8 @@ fn supersede(
         Some(value) => row_of(batch, key, ts, ts, batch.writer, value),
         None => {
             // The marker of invariant 4.
-            batch.put(history_key(key, ts), Held::Deletion(0).row(ts));
-            Held::Deletion(batch.writer).row(ts)
+            batch.put(history_key(key, ts), StoredValue::Deletion(0).row(ts));
+            StoredValue::Deletion(batch.writer).row(ts)
         }
     };
     batch.put(physical, new);
@@ -223,7 +223,7 @@ fn row_of(
     value: &Bytes,
 ) -> Bytes {
     match batch.in_parts(value.len()) {
-        true => Held::Overflow(Overflow::write(batch, key, id, value), writer).row(ts),
+        true => StoredValue::Overflow(Overflow::write(batch, key, id, value), writer).row(ts),
         false => row(ts, FLAG_VALUE, writer, value),
     }
 }

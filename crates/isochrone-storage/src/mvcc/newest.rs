@@ -7,7 +7,7 @@ use std::iter::Peekable;
 
 use isochrone_base::{KeyRange, Timestamp};
 
-use super::{Held, Space, decode, read, user_key};
+use super::{Space, StoredValue, decode, read, user_key};
 use crate::{Reader, Result, ScanIter};
 
 /// Fewer keys do not pay for opening a scan.
@@ -40,7 +40,7 @@ impl<'a, R: Reader + ?Sized> Newest<'a, R> {
         Ok(self.row(key)?.map(|(ts, _)| ts))
     }
 
-    pub(super) fn row(&mut self, key: &[u8]) -> Result<Option<(Timestamp, Held)>> {
+    pub(super) fn row(&mut self, key: &[u8]) -> Result<Option<(Timestamp, StoredValue)>> {
         self.skips_left += SKIPS_A_KEY;
         while let Some(scan) = &mut self.scan {
             let Some(row) = scan.next_if(|row| !matches!(row, Ok((at, _)) if user_key(at) > key)) else {

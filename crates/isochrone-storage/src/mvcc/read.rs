@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use isochrone_base::{Bytes, KeyRange, Timestamp};
 
-use super::{Held, Space, Version, decode, history_between, history_range, history_upto, overflow_range};
+use super::{
+    Space, StoredValue, Version, decode, history_between, history_range, history_upto, overflow_range,
+};
 use crate::{Error, Reader, Result, ScanIter, Snapshot};
 
 /// Keys up to this long are looked up without an allocation.
@@ -23,7 +25,10 @@ fn get_data<R: Reader + ?Sized>(reader: &R, key: &[u8]) -> Result<Option<Bytes>>
 }
 
 /// The newest version of a key, without a large value.
-pub(super) fn newest_row<R: Reader + ?Sized>(reader: &R, key: &[u8]) -> Result<Option<(Timestamp, Held)>> {
+pub(super) fn newest_row<R: Reader + ?Sized>(
+    reader: &R,
+    key: &[u8],
+) -> Result<Option<(Timestamp, StoredValue)>> {
     get_data(reader, key)?.map(decode).transpose()
 }
 
@@ -32,11 +37,15 @@ fn lost(key: &[u8]) -> Error {
 }
 
 /// The value of a version that the reader, which does not change, shows.
-pub(super) fn value_of<R: Reader + ?Sized>(reader: &R, key: &[u8], held: Held) -> Result<Option<Bytes>> {
+pub(super) fn value_of<R: Reader + ?Sized>(
+    reader: &R,
+    key: &[u8],
+    held: StoredValue,
+) -> Result<Option<Bytes>> {
     match held {
-        Held::Deletion(_) => Ok(None),
-        Held::Value(value, _) => Ok(Some(value)),
-        Held::Overflow(at, _) => at.read(reader, key)?.map(Some).ok_or_else(|| lost(key)),
+        StoredValue::Deletion(_) => Ok(None),
+        StoredValue::Value(value, _) => Ok(Some(value)),
+        StoredValue::Overflow(at, _) => at.read(reader, key)?.map(Some).ok_or_else(|| lost(key)),
     }
 }
 
@@ -45,15 +54,15 @@ pub(super) fn value_of<R: Reader + ?Sized>(reader: &R, key: &[u8], held: Held) -
 fn version<R: Reader + ?Sized>(
     reader: &R,
     key: &[u8],
-    look: impl Fn() -> Result<Option<(Timestamp, Held)>>,
+    look: impl Fn() -> Result<Option<(Timestamp, StoredValue)>>,
 ) -> Result<Option<Version>> {
     let mut missed = None;
     loop {
         let Some((ts, held)) = look()? else { return Ok(None) };
         let value = match held {
-            Held::Deletion(_) => None,
-            Held::Value(value, _) => Some(value),
-            Held::Overflow(at, _) => match at.read(reader, key)? {
+            StoredValue::Deletion(_) => None,
+            StoredValue::Value(value, _) => Some(value),
+            StoredValue::Overflow(at, _) => match at.read(reader, key)? {
                 Some(value) => Some(value),
                 None if missed == Some(at) => return Err(lost(key)),
                 None => {
@@ -93,7 +102,7 @@ pub(super) fn history_at<R: Reader + ?Sized>(
     reader: &R,
     key: &[u8],
     ts: Timestamp,
-) -> Result<Option<(Timestamp, Held)>> {
+) -> Result<Option<(Timestamp, StoredValue)>> {
     let Some(row) = reader.scan(&history_upto(key, ts), false).next() else { return Ok(None) };
     let (physical, bytes) = row?;
     let (superseded, held) = decode(bytes)?;

@@ -87,7 +87,7 @@ fn l3_a_late_rejection_does_not_break_a_promise() {
 }
 
 #[test]
-fn l3_only_the_leaders_own_wish_goes_before_a_promise() {
+fn l3_only_the_leaders_own_request_goes_before_a_promise() {
     let mut node = Node::open(NodeId(1), &VOTERS, Arc::default(), INIT_INDEX, 3);
     let mut heartbeat = from(2, 1, MessageType::MsgHeartbeat, 6);
     heartbeat.context = 7u64.to_be_bytes().to_vec().into();

@@ -1,6 +1,6 @@
 //! Membership changes, and replicas that leave.
 
-use super::cut_logs::cut;
+use super::truncated_logs::cut;
 use super::*;
 
 #[test]
@@ -136,7 +136,7 @@ fn c12_a_replica_that_returns_gets_a_snapshot_for_what_only_members_apply() {
     t.off.clear();
     t.change(leader, &VOTERS);
     t.until("a snapshot", |t| {
-        assert!(!t.status(away).doubtful, "it knows what it has acknowledged");
+        assert!(!t.status(away).recovering, "it knows what it has acknowledged");
         !t.nodes[away].machine.installs.lock().unwrap().is_empty()
     });
     let applied = t.nodes[away].machine.applied.lock().unwrap();
@@ -144,7 +144,7 @@ fn c12_a_replica_that_returns_gets_a_snapshot_for_what_only_members_apply() {
 }
 
 #[test]
-fn a_learner_in_doubt_votes_only_when_that_is_over() {
+fn a_learner_in_vote_recovery_votes_only_when_that_is_over() {
     let mut t = Trio::new(3);
     let leader = t.leader();
     let away = (leader + 1) % 3;
@@ -159,7 +159,7 @@ fn a_learner_in_doubt_votes_only_when_that_is_over() {
     t.round();
     assert_eq!(t.change(leader, &VOTERS), Step::UnderWay(format!("node {} is being filled", VOTERS[away])));
     t.until("it votes", |t| t.change(leader, &VOTERS) == Step::Done);
-    assert!(!t.status(away).doubtful);
+    assert!(!t.status(away).recovering);
 }
 
 /// It may have been removed from the group meanwhile: then no leader ever speaks to it again.
@@ -223,7 +223,7 @@ fn a_log_without_a_group_is_removed_and_remembers_what_it_may_have_said() {
         assert!(log.hard_state(SHARD).unwrap().term >= 7);
         let mut status = node.handle.status();
         node.step();
-        assert!(status.try_recv().unwrap().is_empty() && !node.store.is_doubtful());
+        assert!(status.try_recv().unwrap().is_empty() && !node.store.is_recovering());
         // Of a shard that it knows nothing of, there is nothing to remove.
         let mut answer = node.handle.remove(ShardId(99), (7, 20));
         node.settle();

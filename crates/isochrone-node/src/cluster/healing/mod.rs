@@ -1,4 +1,4 @@
-//! Damage heals (ADR 16).
+//! Detects damaged data and restores it from other replicas (ADR 16).
 //!
 //!     witness   peers remember how far a node's log was: an old copy of it does not vote
 //!     scrub     replicas are read and compared
@@ -6,8 +6,8 @@
 //!     recover   the last resort, when a majority is lost
 //!
 //! All replicas of a node share one log and one tree, so damage is the whole node's. It gives its leaderships away, asks the others
-//! whether they can do without it, and starts again with both set aside (`crate::quarantine`). Its replicas are then in doubt (C9 of
-//! the crate consensus) until their leaders have refilled them.
+//! whether they can do without it, and starts again with both set aside (`crate::quarantine`). Its replicas
+//! are then in vote recovery (C9 of the crate consensus) until their leaders have refilled them.
 //!
 //! How it fails: a damaged node that holds the only replica of a shard, or whose peers are not all whole, goes on as it is. Reads that
 //! meet the damage fail.
@@ -31,8 +31,8 @@ use isochrone_wal::{LogReader, Position};
 use tokio::sync::SetOnce;
 
 use self::witness::Witnesses;
+use super::background::{on_disk, tried};
 use super::calls::Call;
-use super::duties::{on_disk, tried};
 use super::members::freshest;
 use super::{Cluster, SILENT_AFTER};
 use crate::datadir::{self, Flag};
@@ -47,8 +47,8 @@ pub(crate) struct Healing {
     engine: Arc<dyn Engine>,
     log: LogReader,
     witnesses: Mutex<Witnesses>,
-    /// It started with its replicas in doubt.
-    in_doubt: bool,
+    /// It started with its replicas in vote recovery.
+    in_vote_recovery: bool,
     /// It has once lost more than the end of its log.
     amnesic: bool,
     /// It may have lost writes, and is not yet known to hold all its replicas again.
@@ -67,7 +67,7 @@ impl Healing {
         dir: PathBuf,
         engine: Arc<dyn Engine>,
         (log, log_end): (LogReader, Position),
-        in_doubt: bool,
+        in_vote_recovery: bool,
         amnesic: bool,
     ) -> Healing {
         let gates = engine.version().has(isochrone_base::version::PLACEMENT);
@@ -76,9 +76,9 @@ impl Healing {
             dir,
             engine,
             log,
-            in_doubt,
+            in_vote_recovery,
             amnesic,
-            refilling: AtomicBool::new(in_doubt && (amnesic || !bank::has("lost-shard-not-missed"))),
+            refilling: AtomicBool::new(in_vote_recovery && (amnesic || !bank::has("lost-shard-not-missed"))),
             damage: OnceLock::new(),
             is_slow: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
@@ -201,7 +201,7 @@ impl Cluster {
         let all = freshest(services.leading_replicas().await.unwrap_or_default());
         let Ok(groups) = self.groups.status().await else { return false };
         let is_here =
-            |shard| groups.get(shard).is_some_and(|g| g.votes && !g.doubtful && !g.members.is_empty());
+            |shard| groups.get(shard).is_some_and(|g| g.votes && !g.recovering && !g.members.is_empty());
         let is_refilled = leave_no_gap(all.values().map(|r| &r.range))
             && all.iter().all(|(shard, r)| is_here(shard) || !r.members.contains(self.identity.node));
         self.healing.refilling.store(!is_refilled, Ordering::Release);

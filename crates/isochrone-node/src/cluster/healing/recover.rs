@@ -10,8 +10,8 @@ use isochrone_consensus::LogEnd;
 use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, current};
 
+use crate::cluster::background::ended;
 use crate::cluster::calls::Call;
-use crate::cluster::duties::ended;
 use crate::cluster::routes::descriptor;
 use crate::cluster::{Cluster, SILENT_AFTER};
 

@@ -12,8 +12,8 @@ use isochrone_placement::Descriptor;
 use isochrone_shard::Admin;
 
 use crate::cluster::Cluster;
+use crate::cluster::background::{SECOND, on_disk, tried};
 use crate::cluster::calls::Call;
-use crate::cluster::duties::{SECOND, on_disk, tried};
 use crate::cluster::routes::descriptor;
 use crate::services::error;
 
@@ -60,7 +60,7 @@ impl Cluster {
         }
         let leader = self.router.leader(key).unwrap_or(self.identity.node);
         let logged = self.order(leader, &Call::Checkpoint(key.clone()), CHECKPOINT_WAIT_MAX).await;
-        let Some(number) = tried("a checkpoint", logged.inspect_err(|_| self.router.doubt(key))) else {
+        let Some(number) = tried("a checkpoint", logged.inspect_err(|_| self.router.mark_stale(key))) else {
             return found;
         };
         let answers =

@@ -12,8 +12,8 @@ use isochrone_base::{NodeId, ShardId};
 use isochrone_kv::Error;
 
 use crate::cluster::Cluster;
+use crate::cluster::background::{SECOND, ended};
 use crate::cluster::calls::Call;
-use crate::cluster::duties::{SECOND, ended};
 use crate::cluster::message::Message;
 
 /// A report that is not repeated expires after this time.
@@ -102,7 +102,7 @@ impl Cluster {
 
     /// Tells all nodes which shards wait because this node's vote does not count.
     pub(super) async fn report_stalls(&self) -> Result<(), Error> {
-        if !self.healing.in_doubt && !self.healing.amnesic {
+        if !self.healing.in_vote_recovery && !self.healing.amnesic {
             return Ok(());
         }
         let live = self.live();

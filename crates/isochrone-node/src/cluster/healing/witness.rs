@@ -1,8 +1,8 @@
 //! Nodes witness each other's logs, so that a node notices when its data directory has gone back in time.
 //!
 //! Every two seconds a node tells its peers how far its log is durable. They keep the highest mark, in `isochrone.witness` too. A
-//! node that starts asks for it first. If its log ends earlier, its replicas go into doubt (C9), and it counts
-//! a new life, whose marks lie above all before.
+//! node that starts asks for it first. If its log ends earlier, its replicas enter vote recovery (C9), and it
+//! counts a new life, whose marks lie above all before.
 //!
 //! Invariant N11: a node takes no Raft message from a peer before that peer has confirmed its log. So it neither votes nor is elected
 //! with a log that one of the majority knows to be old.
@@ -24,8 +24,8 @@ use isochrone_placement::Intent;
 use isochrone_wal::Position;
 
 use crate::cluster::Cluster;
+use crate::cluster::background::{SECOND, on_disk, tried};
 use crate::cluster::calls::Call;
-use crate::cluster::duties::{SECOND, on_disk, tried};
 use crate::cluster::message::Message;
 use crate::datadir::Flag;
 
@@ -201,11 +201,11 @@ impl Cluster {
         let has_replicas_elsewhere = !self.local.is_alone();
         if has_replicas_elsewhere {
             self.healing.refilling.store(true, Ordering::Release);
-            self.set_flags(&[Flag::Amnesic, Flag::Doubt]).await?;
+            self.set_flags(&[Flag::Amnesic, Flag::VoteRecovery]).await?;
         }
         self.witnesses().opened.life = seen.life.saturating_add(1);
         let written = self.write_witnesses().await;
-        if has_replicas_elsewhere && !self.healing.in_doubt {
+        if has_replicas_elsewhere && !self.healing.in_vote_recovery {
             let _the_first_reason = self.restart().set("its data directory is an old copy".into());
         }
         written

@@ -80,7 +80,7 @@ impl Message for Wait {
 
 /// Who stands in the way of a waiter, as the leaseholder knows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct InTheWay {
+pub struct Blockers {
     /// The wait.
     pub lock: HeldLock,
     /// Names this wait among all of that node.
@@ -91,7 +91,7 @@ pub struct InTheWay {
     pub earlier: Vec<Owner>,
 }
 
-impl Message for InTheWay {
+impl Message for Blockers {
     fn put(&self, out: &mut Vec<u8>) {
         self.lock.put(out);
         put_u64(out, self.ticket);
@@ -101,6 +101,6 @@ impl Message for InTheWay {
 
     fn take(r: &mut Reader) -> Result<Self, DecodeError> {
         let (lock, ticket) = (HeldLock::take(r)?, r.u64()?);
-        Ok(InTheWay { lock, ticket, holders: Vec::take(r)?, earlier: Vec::take(r)? })
+        Ok(Blockers { lock, ticket, holders: Vec::take(r)?, earlier: Vec::take(r)? })
     }
 }

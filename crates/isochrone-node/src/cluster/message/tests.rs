@@ -103,11 +103,11 @@ fn messages_come_back() {
         Ask::Pin { shard: ShardId(1) },
         Ask::Drain,
         Ask::ChangeMembers { shard: ShardId(9), voters: vec![NodeId(1), NodeId(70_000)] },
-        Ask::Standing { shards: vec![ShardId(0), ShardId(u64::MAX)] },
+        Ask::GroupStatus { shards: vec![ShardId(0), ShardId(u64::MAX)] },
         Ask::Orphans { locks: vec![HeldLock { txn: TxnId(7), key: b"k".to_vec() }] },
         Ask::Locks,
         Ask::Waits { txns: vec![TxnId(7), TxnId(u128::MAX)] },
-        Ask::InTheWay { waits: vec![HeldLock { txn: TxnId(7), key: b"k".to_vec() }] },
+        Ask::Blockers { waits: vec![HeldLock { txn: TxnId(7), key: b"k".to_vec() }] },
         Ask::GiveWay { lock: HeldLock { txn: TxnId(7), key: b"k".to_vec() }, ticket: 300 },
         Ask::Clocks,
     ] {
@@ -116,7 +116,7 @@ fn messages_come_back() {
     let lock = HeldLock { txn: TxnId(7), key: b"k".to_vec() };
     let owner = |n| Owner { txn: TxnId(n), gateway: NodeId(2) };
     there_and_back(vec![Wait { lock: lock.clone(), node: NodeId(3) }]);
-    there_and_back(vec![InTheWay {
+    there_and_back(vec![Blockers {
         lock,
         ticket: 70_000,
         holders: vec![owner(1), owner(2)],
@@ -174,7 +174,7 @@ proptest! {
         let _ = Answer::<Vec<ReplicaStatus>>::decode(bytes.clone());
         let _ = Answer::<Vec<LockRow>>::decode(bytes.clone());
         let _ = Answer::<Vec<Wait>>::decode(bytes.clone());
-        let _ = Answer::<Vec<InTheWay>>::decode(bytes.clone());
+        let _ = Answer::<Vec<Blockers>>::decode(bytes.clone());
         let _ = Answer::<Vec<TxnInfo>>::decode(bytes.clone());
         let _ = Answer::<Vec<ClockInfo>>::decode(bytes);
     }

@@ -1,4 +1,4 @@
-//! From one node to several, and back, while it serves.
+//! Switches a serving node between single-node and cluster operation.
 //!
 //! A node is alone while it is the only member of every shard. Its clock is then right by definition, readers need no uncertainty
 //! window, and it starts without waiting for anybody.
@@ -11,7 +11,7 @@ use isochrone_placement::leave_no_gap;
 use isochrone_shard::Routing;
 
 use crate::cluster::Cluster;
-use crate::cluster::duties::{ended, on_disk};
+use crate::cluster::background::{ended, on_disk};
 use crate::cluster::leaders::META_SHARD;
 use crate::datadir;
 

@@ -1,8 +1,9 @@
-//! Where the meta range is led: survey, plan, write the wishes, let the leaders go on towards them.
+//! The placement controller, which runs at the leader of the meta range. It surveys the nodes, plans moves,
+//! stores each shard's target replicas, and has the leaders move towards them.
 //!
-//! A round remembers nothing that matters, so the next leader of the meta range goes on from wherever this one stops. A wish ends when
-//! it has come true, when a node that it adds is gone, or after [`WISH_AGE_MAX`]. A membership change without a wish is brought to its
-//! nearest end.
+//! A round remembers nothing that matters, so the next leader of the meta range goes on from wherever this
+//! one stops. A target is dropped when it is reached, when a node that it adds is gone, or after
+//! [`TARGET_AGE_MAX`]. A membership change without a target is brought to its nearest end.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use isochrone_shard::Admin;
 use isochrone_shard::merge::{MergeId, MergeStep};
 
 use crate::cluster::Cluster;
+use crate::cluster::background::{SECOND, tried};
 use crate::cluster::calls::Call;
-use crate::cluster::duties::{SECOND, tried};
 use crate::cluster::leaders::META_SHARD;
 
 /// The pause after a round that had something to do.
@@ -23,19 +24,19 @@ const BUSY_PAUSE: Duration = Duration::from_millis(100);
 /// After any other, one more second for so many shards, unless nodes or settings change: surveys cost the same at any size.
 const SHARDS_PER_SECOND: usize = 250;
 /// A move that takes longer makes room for others, and is planned anew.
-const WISH_AGE_MAX: Duration = Duration::from_secs(3_600);
+const TARGET_AGE_MAX: Duration = Duration::from_secs(3_600);
 
-fn drop_ended_wishes(survey: &mut Survey) {
+fn drop_ended_targets(survey: &mut Survey) {
     let is_complete = survey.is_complete();
-    let Survey { wishes, shards, nodes, now, .. } = survey;
-    wishes.retain(|id, wish| {
+    let Survey { targets, shards, nodes, now, .. } = survey;
+    targets.retain(|id, target| {
         let Some(Descriptor { members, .. }) = shards.iter().map(|s| &s.at).find(|at| at.shard == *id) else {
             return !is_complete;
         };
         let is_there = |n: &NodeId| members.voters.contains(n) || nodes[n].health <= Health::Draining;
-        *members != Members::from(&wish.voters[..])
-            && wish.voters.iter().all(is_there)
-            && *now < wish.since.plus_micros(WISH_AGE_MAX.as_micros() as u64)
+        *members != Members::from(&target.voters[..])
+            && target.voters.iter().all(is_there)
+            && *now < target.since.plus_micros(TARGET_AGE_MAX.as_micros() as u64)
     });
 }
 
@@ -71,28 +72,28 @@ impl Cluster {
     /// Answers in how many seconds the next round is due.
     async fn control_once(&self, memory: &mut Memory) -> Result<usize, Error> {
         if !self.places() {
-            self.follow_common_wish().await?;
+            self.follow_common_target().await?;
         }
         let mut survey = self.survey().await?;
-        let read = survey.wishes.clone();
-        drop_ended_wishes(&mut survey);
+        let read = survey.targets.clone();
+        drop_ended_targets(&mut survey);
         memory.steady(&mut survey);
         let planned = crate::blocking(move || (plan(&survey), survey)).await;
         let (Plan { moves, merges, transfers }, mut survey) = planned.map_err(Error::Internal)?;
-        for (shard, wish) in moves {
-            tracing::info!(%shard, voters = ?wish.voters, why = wish.reason.words(), "a shard moves");
+        for (shard, target) in moves {
+            tracing::info!(%shard, voters = ?target.voters, why = target.reason.words(), "a shard moves");
             metrics::counter!("isochrone_placement_moves_total").increment(1);
-            survey.wishes.insert(shard, wish);
+            survey.targets.insert(shard, target);
         }
         let emptied = emptied(&survey);
-        if survey.wishes != read || !emptied.is_empty() {
+        if survey.targets != read || !emptied.is_empty() {
             self.edit(&|stored| {
-                if stored.wishes != read
+                if stored.targets != read
                     || stored.settings.clone().or(&self.placing.defaults) != survey.policy.settings
                 {
-                    return Err("wishes or settings have changed meanwhile".into());
+                    return Err("target replicas or settings have changed meanwhile".into());
                 }
-                stored.wishes.clone_from(&survey.wishes);
+                stored.targets.clone_from(&survey.targets);
                 emptied.iter().for_each(|node| stored.settings.set_intent(*node, Some(Intent::Removed)));
                 Ok(())
             })
@@ -104,7 +105,7 @@ impl Cluster {
             .filter_map(|shard| {
                 let Descriptor { shard: id, members, .. } = &shard.at;
                 let nearest = (self.places() && !members.is_settled()).then_some(&members.voters);
-                Some(self.step_towards(&shard.at, survey.wishes.get(id).map(|w| &w.voters).or(nearest)?))
+                Some(self.step_towards(&shard.at, survey.targets.get(id).map(|w| &w.voters).or(nearest)?))
             })
             .collect();
         let merges = merges.into_iter().map(|(left, right)| async move {

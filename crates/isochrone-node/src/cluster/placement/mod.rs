@@ -1,13 +1,14 @@
-//! Placement at work (ADR 14). What is decided, and how, is in the crate `isochrone_placement`.
+//! Carries out the placement decisions of the crate `isochrone_placement` (ADR 14).
 //!
-//!     mod         settings and wishes in the meta range
+//!     mod         settings and target replicas in the meta range
 //!     survey      asking all nodes what is
 //!     controller  where the meta range is led: plans, and carries the plan out
 //!     reshape     where a shard is led: splits, and the steps of merges
 //!     operator    what SQL and `isochrone node` ask for
 //!     alone       from one node to several, and back
 //!
-//! Settings and wishes change in serializable transactions, so two controllers at once do not both get their way.
+//! Settings and target replicas change in serializable transactions, so two controllers at once do not both
+//! get their way.
 //!
 //! How it fails: without a quorum for the meta range nothing moves or splits. In cluster version 1 only leaderships are placed.
 
@@ -23,7 +24,7 @@ use std::sync::{Arc, Mutex};
 
 use isochrone_base::{ShardId, keyspace, version};
 use isochrone_kv::{Error, KvTxn, Lock, TxnOptions};
-use isochrone_placement::{Locality, Policy, Settings, Target, Wish};
+use isochrone_placement::{Locality, Policy, Settings, Target, TargetReplicas};
 use isochrone_txn::retry::retry;
 
 use super::Cluster;
@@ -36,7 +37,7 @@ const ATTEMPTS_MAX: u32 = 20;
 #[derive(Clone, PartialEq, Eq, Default)]
 struct Stored {
     settings: Settings,
-    wishes: BTreeMap<ShardId, Wish>,
+    targets: BTreeMap<ShardId, TargetReplicas>,
 }
 
 /// A node's part in placement.
@@ -86,7 +87,7 @@ impl Cluster {
     pub(crate) async fn begin_placing(&self) {
         self.placing.is_on.store(true, Ordering::Release);
         if self.liveness.is_alone() {
-            super::duties::tried("reading the settings", self.stored().await);
+            super::background::tried("reading the settings", self.stored().await);
         }
     }
 
@@ -102,7 +103,8 @@ impl Cluster {
         retry(&*store, store.coordinator().backoff(), &TxnOptions::default(), ATTEMPTS_MAX, body).await
     }
 
-    /// Reads settings and wishes, and writes what `change` makes of them. Its error is an [`Error::NoSuch`].
+    /// Reads settings and target replicas, and writes what `change` makes of them. Its error is an
+    /// [`Error::NoSuch`].
     async fn edit(
         &self,
         change: &(dyn Fn(&mut Stored) -> Result<(), String> + Sync),
@@ -111,8 +113,9 @@ impl Cluster {
         kept.iter_mut().for_each(|kept| **kept = None);
         let edited = self.transact(|mut txn| async move {
             let settings = row(&mut *txn, &keyspace::placement_key()).await?;
-            let wishes = row::<Vec<(ShardId, Wish)>>(&mut *txn, &keyspace::wishes_key()).await?;
-            let old = Stored { settings, wishes: wishes.into_iter().collect() };
+            let targets =
+                row::<Vec<(ShardId, TargetReplicas)>>(&mut *txn, &keyspace::target_replicas_key()).await?;
+            let old = Stored { settings, targets: targets.into_iter().collect() };
             let mut new = old.clone();
             change(&mut new).map_err(Error::NoSuch)?;
             if new != old && !self.places() {
@@ -123,8 +126,11 @@ impl Cluster {
             if new.settings != old.settings {
                 txn.put(keyspace::placement_key(), Some(Message::encode(&new.settings).into()))?;
             }
-            if new.wishes != old.wishes {
-                txn.put(keyspace::wishes_key(), Some(Vec::from_iter(new.wishes.clone()).encode().into()))?;
+            if new.targets != old.targets {
+                txn.put(
+                    keyspace::target_replicas_key(),
+                    Some(Vec::from_iter(new.targets.clone()).encode().into()),
+                )?;
             }
             txn.commit().await?;
             Ok(new)

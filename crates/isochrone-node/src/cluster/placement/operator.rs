@@ -1,10 +1,11 @@
-//! What SQL and `isochrone node` ask of placement. They write what is wanted; the controller does the rest, also when they give up.
+//! Placement requests from SQL and `isochrone node`. They store the desired state, and the controller reaches
+//! it even if the caller stops waiting.
 
 use isochrone_base::{KeyRange, NodeId, ShardId};
 use isochrone_kv::Error;
 use isochrone_kv::placement::{Compared, Placement};
 use isochrone_net::BoxFuture;
-use isochrone_placement::{Health, Intent, Reason, Settings, Survey, Target, Wish, explain};
+use isochrone_placement::{Health, Intent, Reason, Settings, Survey, Target, TargetReplicas, explain};
 use isochrone_shard::Admin;
 use isochrone_shard::api::ShardClient;
 
@@ -106,7 +107,7 @@ impl Cluster {
                 )));
             }
             if !self.places() {
-                return self.replace_in_common_wish(old, new).await;
+                return self.replace_in_common_target(old, new).await;
             }
             let survey = self.survey().await?;
             self.edit(&|stored| {
@@ -132,19 +133,20 @@ impl Cluster {
         self.edit(&remove).await.map(drop)
     }
 
-    /// Wishes for a shard's voters, at least one. The allocator may move it on afterwards.
+    /// Sets a shard's target voters, of which there must be at least one. The allocator may move it on
+    /// afterwards.
     ///
     /// # Errors
     /// The meta range cannot be reached.
     pub fn relocate(&self, shard: ShardId, voters: Vec<NodeId>) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let wish = Wish {
+            let target = TargetReplicas {
                 voters: isochrone_base::Members::from(voters).voters,
                 reason: Reason::Operator,
                 since: self.clock.physical(),
             };
             let insert = |stored: &mut super::Stored| {
-                stored.wishes.insert(shard, wish.clone());
+                stored.targets.insert(shard, target.clone());
                 Ok(())
             };
             self.edit(&insert).await.map(drop)

@@ -14,8 +14,8 @@ use isochrone_shard::merge::{MergeId, MergeStep};
 use isochrone_shard::{Admin, Shard, ShardMeta};
 
 use crate::cluster::Cluster;
+use crate::cluster::background::{SECOND, on_disk, tried};
 use crate::cluster::calls::Call;
-use crate::cluster::duties::{SECOND, on_disk, tried};
 use crate::services::error;
 
 /// Ids below are the shards of a new cluster.
@@ -166,7 +166,7 @@ impl Cluster {
     pub(in crate::cluster) async fn administer(&self, key: &[u8], admin: Admin) -> Result<(), Error> {
         let leader = self.router.leader(key).unwrap_or(self.identity.node);
         let done = self.order(leader, &Call::Administer(key.to_vec(), admin), STEP_WAIT_MAX).await;
-        done.inspect_err(|_| self.router.doubt(key))
+        done.inspect_err(|_| self.router.mark_stale(key))
     }
 
     pub(in crate::cluster) async fn drive_merges(&self) {

@@ -1,4 +1,4 @@
-//! Asking all nodes what is. Each says how it is, and reports the shards that it leads. Who does not answer is suspect.
+//! Surveys the cluster. Each node reports its health and the shards that it leads; a silent node is suspect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl Cluster {
     /// The meta range cannot be reached.
     pub fn survey(&self) -> BoxFuture<'_, Result<Survey, Error>> {
         Box::pin(async move {
-            let Stored { settings, wishes } = self.stored().await?;
+            let Stored { settings, targets } = self.stored().await?;
             let policy = self.policy_of(settings).await?;
             let (mut nodes, shards) =
                 if self.places() { self.reports().await } else { self.reports_of_version_1().await? };
@@ -59,7 +59,7 @@ impl Cluster {
 
             let mut named: BTreeSet<NodeId> = self.network.peers().iter().map(|p| p.node).collect();
             named.extend(shards.iter().flat_map(|s| s.at.members.all()));
-            named.extend(wishes.values().flat_map(|w| &w.voters));
+            named.extend(targets.values().flat_map(|w| &w.voters));
             let mut peers = self.peers_lock();
             for node in named {
                 let peer = peers.get_mut(&node);
@@ -73,7 +73,7 @@ impl Cluster {
                 peer.into_iter().for_each(|p| p.locality.clone_from(&seen.locality));
             }
             nodes.iter_mut().for_each(|(id, node)| node.intent = node.intent.or(policy.settings.intent(*id)));
-            Ok(Survey { now: self.clock.physical(), nodes, shards, wishes, policy })
+            Ok(Survey { now: self.clock.physical(), nodes, shards, targets, policy })
         })
     }
 
@@ -93,7 +93,7 @@ impl Cluster {
 
     /// Enough to place leaders. Every node counts as volatile, so that no replica moves.
     async fn reports_of_version_1(&self) -> Result<(BTreeMap<NodeId, Node>, Vec<Shard>), Error> {
-        let wish = self.wish().await?;
+        let target = self.common_target().await?;
         let replicas = self.services()?.replicas_anywhere().await?;
         let fit = self.fit_others();
         let node = |id: NodeId| {
@@ -102,7 +102,8 @@ impl Cluster {
                 false if fit.contains(&id) => Health::Live,
                 false => Health::Draining,
             };
-            let intent = wish.as_ref().filter(|voters| !voters.contains(&id)).map(|_| Intent::ReplacedBy(id));
+            let intent =
+                target.as_ref().filter(|voters| !voters.contains(&id)).map(|_| Intent::ReplacedBy(id));
             (id, Node { volatile: true, intent, ..unknown(health) })
         };
         let led = replicas.into_iter().filter(|r| r.leader.is_some_and(|n| r.members.contains(n)));

@@ -1,4 +1,4 @@
-//! Messages for groups that are not here.
+//! Buffers Raft messages for groups that have no replica on this node yet.
 //!
 //! A split is applied here a moment after it was applied elsewhere, so its right half's leader may speak before the
 //! group is here: the last few messages wait for it. When a leader or candidate goes on speaking, the group is not
@@ -25,9 +25,9 @@ struct Waiting {
 
 /// See the module. Times are ticks of the store.
 #[derive(Debug, Default)]
-pub(crate) struct Held(BTreeMap<ShardId, Waiting>);
+pub(crate) struct EarlyMessages(BTreeMap<ShardId, Waiting>);
 
-impl Held {
+impl EarlyMessages {
     /// Keeps a message. Returns for how many ticks a leader or candidate has been speaking to the missing group.
     pub(crate) fn keep(&mut self, shard: ShardId, message: Message, now: u64) -> u64 {
         use MessageType::*;

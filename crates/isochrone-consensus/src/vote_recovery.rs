@@ -1,23 +1,24 @@
-//! A replica whose log may lack what it acknowledged (C9), and elections in which such replicas take part.
+//! Vote recovery: how a replica whose log may lack entries that it acknowledged takes part in elections (C9).
 //!
-//! A log that was cut at recovery has lost an unknown part of its end. A vote from it may help a candidate who lacks what only
-//! the lost part proved, so it counts together with the votes of *all* other voters only:
+//! A log that was truncated at startup has lost an unknown part of its end. A vote from it may help a
+//! candidate who lacks what only the lost part proved, so it counts together with the votes of *all* other
+//! voters only:
 //!
-//!     voter in doubt ── grant, marked ──▶ candidate: held back until every voter has granted
-//!     any voter ─────── grant ──────────▶ candidate in doubt: the same
+//!     recovering voter ── grant, marked ──▶ candidate: held back until every voter has granted
+//!     any voter ───────── grant ──────────▶ recovering candidate: the same
 //!
 //! Why that is enough. Each voter grants only to a log that ends no earlier than its own. If all do, the candidate's log ends
 //! no earlier than any log that is left, so it holds every committed entry that is left anywhere (the argument of Raft's
 //! leader completeness, over all voters instead of a quorum).
 //!
-//! A lost end may have held a vote as well. A replica in doubt neither votes nor campaigns in the term after
-//! the one that its log knows. The module `replica::votes` says where it abstains once the doubt has ended.
+//! A lost end may have held a vote as well. A recovering replica neither votes nor campaigns in the term
+//! after the one that its log knows. The module `replica::votes` says where it abstains after vote recovery.
 //!
 //! It has lost promises, too: a leader whose time is over may be in the term that the log still knows. So nothing from a leader is
 //! taken before it has proved that it leads *now*:
 //!
-//!     leader ── heartbeat ──▶ in doubt
-//!            ◀── "in doubt, my number is n" ──
+//!     leader ── heartbeat ──▶ recovering replica
+//!            ◀── "recovering, my number is n" ──
 //!     leader: heartbeats answered by a quorum without that replica, later than this
 //!            ── heartbeat with n, and where the leader's log ends ──▶ proven
 //!
@@ -27,9 +28,9 @@
 //!
 //! How it ends. The replica has applied everything up to where the proven leader's log ended: whatever it had acknowledged lies
 //! before that, or was never committed. Or this replica is elected by all. While a voter is missing and
-//! another is in doubt, a group that has lost its leader gets none: nobody can know what the missing one holds. An operator
-//! who knows that it will never come back starts the others with their logs trusted ([`crate::StoreConfig::recovering`] is what
-//! says otherwise).
+//! another is in vote recovery, a group that has lost its leader gets none: nobody can know what the missing
+//! one holds. An operator who knows that it will never come back starts the others with their logs trusted
+//! ([`crate::StoreConfig::recovering`] is what says otherwise).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,11 +39,11 @@ use raft::eraftpb::{Message, MessageType};
 
 /// A grant's context: it counts together with all others only.
 const ONLY_WITH_ALL: &[u8] = b"only with all";
-/// A replica in doubt that hears of no leader for this long says so: in ticks.
+/// A recovering replica that hears of no leader for this long says so: in ticks.
 const SAID_AFTER_TICKS: usize = 100;
 
-/// What would end the doubt.
-pub(crate) struct Doubt {
+/// The state of a recovering replica: what must happen before its vote counts alone again.
+pub(crate) struct VoteRecovery {
     /// What a leader has to repeat.
     number: u64,
     /// A leader of this term has. One of a later term was elected since.
@@ -53,9 +54,9 @@ pub(crate) struct Doubt {
     pub(crate) silent_ticks: usize,
 }
 
-impl Doubt {
-    pub(crate) fn new(number: u64) -> Doubt {
-        Doubt { number: number.max(1), proven: None, target: None, silent_ticks: 0 }
+impl VoteRecovery {
+    pub(crate) fn new(number: u64) -> VoteRecovery {
+        VoteRecovery { number: number.max(1), proven: None, target: None, silent_ticks: 0 }
     }
 
     /// A tick without a leader so far. `true`: it is time to say that nobody can be elected without all voters.
@@ -84,7 +85,7 @@ impl Doubt {
         Message { msg_type, from: m.to, to: m.from, term: m.term, ..Message::default() }
     }
 
-    /// Says in an answer to a heartbeat that this replica is in doubt.
+    /// Says in an answer to a heartbeat that this replica is in vote recovery.
     pub(crate) fn sign(&self, answer: &mut Message) {
         (answer.reject, answer.reject_hint) = (true, self.number);
     }
@@ -96,11 +97,11 @@ impl Doubt {
     }
 }
 
-/// The followers of a leader that are in doubt.
+/// The followers of a leader that are in vote recovery.
 #[derive(Default)]
-pub(crate) struct Doubters(BTreeMap<u64, Doubter>);
+pub(crate) struct RecoveringFollowers(BTreeMap<u64, RecoveringFollower>);
 
-struct Doubter {
+struct RecoveringFollower {
     number: u64,
     /// When it was heard, by the leader's clock.
     since: u64,
@@ -109,25 +110,28 @@ struct Doubter {
     proven: bool,
 }
 
-impl Doubters {
-    /// A follower is in doubt. `proven`: the leader is a quorum by itself.
-    pub(crate) fn doubts(&mut self, follower: u64, number: u64, now: u64, proven: bool) {
+impl RecoveringFollowers {
+    /// A follower is in vote recovery. `proven`: the leader is a quorum by itself.
+    pub(crate) fn insert(&mut self, follower: u64, number: u64, now: u64, proven: bool) {
         match self.0.get_mut(&follower).filter(|d| d.number == number) {
             // The other voters may have left since.
             Some(known) => known.proven |= proven,
             None => {
-                _ = self.0.insert(follower, Doubter { number, since: now, answered: BTreeSet::new(), proven })
+                _ = self.0.insert(
+                    follower,
+                    RecoveringFollower { number, since: now, answered: BTreeSet::new(), proven },
+                )
             }
         }
     }
 
-    /// Did its last answer say that it is in doubt?
+    /// Did its last answer say that it is in vote recovery?
     pub(crate) fn contains(&self, follower: u64) -> bool {
         self.0.contains_key(&follower)
     }
 
-    /// A follower is not in doubt.
-    pub(crate) fn trusts(&mut self, follower: u64) {
+    /// A follower is not in vote recovery.
+    pub(crate) fn remove(&mut self, follower: u64) {
         self.0.remove(&follower);
     }
 
@@ -143,9 +147,13 @@ impl Doubters {
     pub(crate) fn elected(&mut self, grants: &[(u64, u64)]) {
         self.0.clear();
         for (follower, number) in grants {
-            let doubter =
-                Doubter { number: *number, since: u64::MAX, answered: BTreeSet::new(), proven: true };
-            self.0.insert(*follower, doubter);
+            let recovering = RecoveringFollower {
+                number: *number,
+                since: u64::MAX,
+                answered: BTreeSet::new(),
+                proven: true,
+            };
+            self.0.insert(*follower, recovering);
         }
     }
 
@@ -179,14 +187,14 @@ pub(crate) struct Tally {
 
 impl Tally {
     /// Takes a grant, and gives back those that count now. `others`: the voters without the candidate.
-    pub(crate) fn count(&mut self, m: Message, in_doubt: bool, others: &BTreeSet<u64>) -> Vec<Message> {
+    pub(crate) fn count(&mut self, m: Message, recovering: bool, others: &BTreeSet<u64>) -> Vec<Message> {
         let round = (m.term, m.msg_type);
         if self.round != round {
             *self = Tally { round, ..Tally::default() };
         }
         self.granted.insert(m.from);
         let mut counts = Vec::new();
-        if in_doubt || *m.context == *ONLY_WITH_ALL {
+        if recovering || *m.context == *ONLY_WITH_ALL {
             self.held.retain(|h| h.from != m.from);
             self.held.push(m);
         } else {
@@ -213,7 +221,7 @@ mod tests {
     fn grant(from: u64, term: Term, msg_type: MessageType, marked: bool) -> Message {
         let mut m = Message { msg_type, from, term, ..Message::default() };
         if marked {
-            Doubt::new(7 * from).mark(&mut m);
+            VoteRecovery::new(7 * from).mark(&mut m);
         }
         m
     }
@@ -223,8 +231,8 @@ mod tests {
         use MessageType::{MsgRequestPreVoteResponse as Pre, MsgRequestVoteResponse as Vote};
         let others = BTreeSet::from([2, 3]);
         let mut tally = Tally::default();
-        let mut count = |m: Message, in_doubt| -> Vec<u64> {
-            tally.count(m, in_doubt, &others).into_iter().map(|m| m.from).collect()
+        let mut count = |m: Message, recovering| -> Vec<u64> {
+            tally.count(m, recovering, &others).into_iter().map(|m| m.from).collect()
         };
         assert_eq!(count(grant(2, 5, Vote, true), false), []);
         assert_eq!(count(grant(2, 5, Vote, true), false), [], "twice the same");
@@ -233,54 +241,57 @@ mod tests {
         assert_eq!(count(grant(3, 6, Pre, true), false), []);
         assert_eq!(count(grant(2, 6, Vote, true), false), []);
         assert_eq!(count(grant(3, 6, Vote, true), false), [2, 3]);
-        // A candidate in doubt needs everybody.
+        // A recovering candidate needs everybody.
         assert_eq!(count(grant(3, 7, Vote, false), true), []);
         assert_eq!(count(grant(2, 7, Vote, false), true), [3, 2]);
-        // Without doubts nothing is held.
+        // If no replica is recovering, no grant is held back.
         assert_eq!(count(grant(3, 8, Vote, false), false), [3]);
         assert!(tally.marked(8).is_empty());
     }
 
     #[test]
-    fn a_leader_is_one_when_a_quorum_without_the_doubter_says_so_later() {
-        let heartbeat = |doubters: &Doubters| {
+    fn a_leader_is_one_when_a_quorum_without_the_recovering_replica_says_so_later() {
+        let heartbeat = |recovering_followers: &RecoveringFollowers| {
             let mut m = Message { msg_type: MessageType::MsgHeartbeat, to: 3, term: 5, ..Message::default() };
-            doubters.prove(&mut m, 40);
+            recovering_followers.prove(&mut m, 40);
             m
         };
-        let (mut doubters, mut doubt) = (Doubters::default(), Doubt::new(9));
+        let (mut recovering_followers, mut recovery) = (RecoveringFollowers::default(), VoteRecovery::new(9));
         let two = |answered: &BTreeSet<u64>| !answered.is_empty();
-        assert!(!doubt.heard(&heartbeat(&doubters)));
-        doubters.doubts(3, 9, 100, false);
-        doubters.answered(3, 101, two);
-        doubters.answered(2, 100, two);
-        assert!(!doubt.heard(&heartbeat(&doubters)), "not by itself, and not by what left before");
-        doubters.doubts(3, 9, 200, false);
-        doubters.answered(2, 101, two);
-        let proof = heartbeat(&doubters);
-        assert!(doubt.heard(&proof) && doubt.target == Some(40));
-        assert!(!Doubt::new(8).heard(&proof), "said to an earlier life");
+        assert!(!recovery.heard(&heartbeat(&recovering_followers)));
+        recovering_followers.insert(3, 9, 100, false);
+        recovering_followers.answered(3, 101, two);
+        recovering_followers.answered(2, 100, two);
+        assert!(
+            !recovery.heard(&heartbeat(&recovering_followers)),
+            "not by itself, and not by what left before"
+        );
+        recovering_followers.insert(3, 9, 200, false);
+        recovering_followers.answered(2, 101, two);
+        let proof = heartbeat(&recovering_followers);
+        assert!(recovery.heard(&proof) && recovery.target == Some(40));
+        assert!(!VoteRecovery::new(8).heard(&proof), "said to an earlier life");
         let append = |term| Message { msg_type: MessageType::MsgAppend, term, ..Message::default() };
-        assert!(doubt.heard(&append(5)) && doubt.heard(&append(6)) && !doubt.heard(&append(4)));
+        assert!(recovery.heard(&append(5)) && recovery.heard(&append(6)) && !recovery.heard(&append(4)));
         // Elected by all: proved by that.
         let mut tally = Tally::default();
         tally.count(grant(2, 5, MessageType::MsgRequestVoteResponse, true), false, &BTreeSet::from([2, 3]));
         tally.count(grant(3, 5, MessageType::MsgRequestVoteResponse, true), false, &BTreeSet::from([2, 3]));
-        doubters.elected(tally.marked(5));
-        assert!(Doubt::new(21).heard(&heartbeat(&doubters)) && tally.marked(4).is_empty());
-        doubters.trusts(3);
-        assert_eq!(heartbeat(&doubters).reject_hint, 0);
+        recovering_followers.elected(tally.marked(5));
+        assert!(VoteRecovery::new(21).heard(&heartbeat(&recovering_followers)) && tally.marked(4).is_empty());
+        recovering_followers.remove(3);
+        assert_eq!(heartbeat(&recovering_followers).reject_hint, 0);
     }
 
     #[test]
     fn a_leader_that_has_become_the_only_voter_needs_no_quorum_and_its_first_proof_counts() {
-        let (mut doubters, mut doubt) = (Doubters::default(), Doubt::new(9));
-        doubters.doubts(3, 9, 100, false);
-        doubters.doubts(3, 9, 200, true);
+        let (mut recovering_followers, mut recovery) = (RecoveringFollowers::default(), VoteRecovery::new(9));
+        recovering_followers.insert(3, 9, 100, false);
+        recovering_followers.insert(3, 9, 200, true);
         for last in [40, 50] {
             let mut m = Message { msg_type: MessageType::MsgHeartbeat, to: 3, term: 5, ..Message::default() };
-            doubters.prove(&mut m, last);
-            assert!(doubt.heard(&m) && doubt.target == Some(40));
+            recovering_followers.prove(&mut m, last);
+            assert!(recovery.heard(&m) && recovery.target == Some(40));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a node does again and again for placement and healing. Each duty has a loop of its own: none waits for another.
+//! A node's background tasks for placement and healing. Each has its own loop, so none waits for another.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use isochrone_net::BoxFuture;
 use super::Cluster;
 use super::quiet::CLOSE_EVERY;
 
-/// The pause of duties that requests may wait for.
+/// The interval of background tasks that requests may wait for.
 pub(super) const OFTEN: Duration = Duration::from_millis(100);
-/// That of the others.
+/// The interval of the other background tasks.
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
-/// A duty that fails is done again in its next round.
+/// Logs the failure of a background task, which tries again in its next round.
 pub(super) fn tried<T>(what: &str, result: Result<T, Error>) -> Option<T> {
     result.inspect_err(|error| tracing::debug!(%error, "{what}: tried again")).ok()
 }
 
 impl Cluster {
     /// The loops, to be run as tasks for as long as the node takes part in its cluster.
-    pub fn duties(self: &Arc<Cluster>) -> Vec<BoxFuture<'static, ()>> {
+    pub fn background_tasks(self: &Arc<Cluster>) -> Vec<BoxFuture<'static, ()>> {
         let (a, b, c, d, e) = (self.clone(), self.clone(), self.clone(), self.clone(), self.clone());
         vec![
             Box::pin(async move { a.keep_witnesses().await }),
@@ -36,7 +36,7 @@ impl Cluster {
                     e.announce_routes(&mut told);
                 }
             }),
-            self.every(OFTEN, |this| async move { this.locate(this.router.take_doubts()).await }),
+            self.every(OFTEN, |this| async move { this.locate(this.router.take_stale_keys()).await }),
             self.every(OFTEN, |this| async move { this.drive_merges().await }),
             Box::pin(self.clone().fence_predecessors()),
             self.every(CLOSE_EVERY, |this| async move {
@@ -49,7 +49,9 @@ impl Cluster {
                 SECOND,
                 |this| async move { _ = tried("removing replicas", this.retire_replicas().await) },
             ),
-            self.every(SECOND, |this| async move { _ = tried("standing alone", this.become_alone().await) }),
+            self.every(SECOND, |this| async move {
+                _ = tried("becoming a single node", this.become_alone().await)
+            }),
             self.every(SECOND, |this| async move { _ = tried("healing", this.heal().await) }),
             self.every(
                 2 * SECOND,
@@ -61,13 +63,13 @@ impl Cluster {
     fn every<F: Future<Output = ()> + Send + 'static>(
         self: &Arc<Cluster>,
         pause: Duration,
-        duty: fn(Arc<Cluster>) -> F,
+        task: fn(Arc<Cluster>) -> F,
     ) -> BoxFuture<'static, ()> {
         let this = self.clone();
         Box::pin(async move {
             loop {
                 this.env.timer.sleep(pause).await;
-                duty(this.clone()).await;
+                task(this.clone()).await;
             }
         })
     }

@@ -1,4 +1,4 @@
-//! The cluster port: who is let in, and to whom what arrives belongs.
+//! Connection admission on the cluster port: accepts or refuses peers, and dispatches their messages.
 //!
 //! The port is open before the node has an identity: until then it answers operators ([`isochrone_api`]) and the node
 //! that chooses it ([`Kind::Adopt`]); everything else hears that this node is no member yet.
@@ -18,15 +18,15 @@ use super::bootstrap::{Bootstrap, COPY};
 use super::message::{Address, Kind, Membership, Message};
 
 /// See the module.
-pub struct FrontDoor {
+pub struct ConnectionAdmission {
     bootstrap: Arc<Bootstrap>,
     cluster: OnceLock<Arc<Cluster>>,
 }
 
-impl FrontDoor {
+impl ConnectionAdmission {
     /// Before there is a node.
-    pub fn new(bootstrap: Arc<Bootstrap>) -> Arc<FrontDoor> {
-        Arc::new(FrontDoor { bootstrap, cluster: OnceLock::new() })
+    pub fn new(bootstrap: Arc<Bootstrap>) -> Arc<ConnectionAdmission> {
+        Arc::new(ConnectionAdmission { bootstrap, cluster: OnceLock::new() })
     }
 
     /// The node is there. Once.
@@ -42,7 +42,7 @@ impl FrontDoor {
     }
 }
 
-impl Service for FrontDoor {
+impl Service for ConnectionAdmission {
     fn hello(&self) -> Hello {
         self.bootstrap.hello()
     }

@@ -1,7 +1,7 @@
-//! What a node's shards keep in memory beside rows ([`Held`]). Of what each shard has, the fullest one counts against the
-//! bound; bytes are those of all.
+//! What a node's shards keep in memory beside rows ([`MemoryUsage`]). Of what each shard has, the fullest one
+//! counts against the bound; bytes are those of all.
 
-use isochrone_base::held::Held;
+use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::{Key, Timestamp, TxnId};
 
 use crate::follower::PENDING_MAX;
@@ -14,21 +14,21 @@ use crate::tscache::{POINTS_MAX, SEGMENTS_MAX};
 const READ_BYTES: usize = size_of::<(u64, Timestamp, Option<TxnId>)>();
 const SEGMENT_BYTES: usize = READ_BYTES + 64;
 
-fn most(of: &mut Held, entries: usize, bytes: usize) {
+fn most(of: &mut MemoryUsage, entries: usize, bytes: usize) {
     of.entries = of.entries.max(entries);
     of.bytes += bytes;
 }
 
 impl LocalShards {
     /// See the module. Takes each shard's mutex for a moment.
-    pub fn held(&self) -> Vec<Held> {
-        let mut in_flight = Held::counted("shard.proposals_in_flight", 0, INFLIGHT_MAX, 0);
-        let mut prepared = Held::counted("shard.prepared", 0, usize::MAX, 0);
-        let mut tombstones = Held::counted("shard.decided", 0, usize::MAX, 0);
-        let mut points = Held::counted("shard.reads_of_keys", 0, 2 * POINTS_MAX, 0);
+    pub fn memory_usage(&self) -> Vec<MemoryUsage> {
+        let mut in_flight = MemoryUsage::counted("shard.proposals_in_flight", 0, INFLIGHT_MAX, 0);
+        let mut prepared = MemoryUsage::counted("shard.prepared", 0, usize::MAX, 0);
+        let mut tombstones = MemoryUsage::counted("shard.decided", 0, usize::MAX, 0);
+        let mut points = MemoryUsage::counted("shard.reads_of_keys", 0, 2 * POINTS_MAX, 0);
         // The last span may cut two segments.
-        let mut segments = Held::counted("shard.reads_of_spans", 0, 2 * (SEGMENTS_MAX + 2), 0);
-        let mut told = Held::counted("shard.closed_told", 0, PENDING_MAX, 0);
+        let mut segments = MemoryUsage::counted("shard.reads_of_spans", 0, 2 * (SEGMENTS_MAX + 2), 0);
+        let mut told = MemoryUsage::counted("shard.closed_told", 0, PENDING_MAX, 0);
         for shard in self.shards().all() {
             let g = shard.lock();
             let keys: usize =
@@ -45,8 +45,8 @@ impl LocalShards {
             most(&mut told, waiting, waiting * size_of::<(u64, Timestamp)>());
         }
         let mut all = vec![in_flight, prepared, tombstones, points, segments, told];
-        all.push(self.shards().config().activity.quiet.held());
-        all.extend(self.locks().held());
+        all.push(self.shards().config().activity.quiet.memory_usage());
+        all.extend(self.locks().memory_usage());
         all
     }
 }

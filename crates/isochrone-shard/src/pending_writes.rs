@@ -2,10 +2,10 @@
 //!
 //! A small piece is indexed key by key. A larger one is a sorted run with one entry, so that a transaction of a million rows costs a
 //! thousand entries. The runs of a level do not overlap; a piece that fits into no level is indexed key by key. Answers are exact
-//! either way: a run stands on its keys only, not on those between them.
+//! either way: a run covers its keys only, not those between them.
 //!
-//! A piece whose keys are in its body is always a run. Who asks for something between its first and last key costs one lookup in
-//! the engine, if the piece counts for the asker at all.
+//! A piece whose keys are in its body is always a run. A request for a key between its first and last key
+//! costs one lookup in the engine, if the piece matters to that request at all.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -47,31 +47,31 @@ impl Latch {
     }
 }
 
-/// What stands on a key and is not yet a version that everybody sees.
+/// A write that is in flight or prepared, and so is not yet a version that every reader sees.
 #[derive(Clone, Debug)]
-pub(crate) enum Standing {
+pub(crate) enum PendingWrite {
     InFlight(Arc<Latch>),
     Prepared(Arc<PreparedPiece>),
 }
 
-impl Standing {
+impl PendingWrite {
     /// Its keys, ascending; without those that are only in its body.
     pub(crate) fn keys(&self) -> impl DoubleEndedIterator<Item = &[u8]> + ExactSizeIterator {
         let len = match self {
-            Standing::InFlight(l) => l.keys.len(),
-            Standing::Prepared(p) => p.piece.writes.len(),
+            PendingWrite::InFlight(l) => l.keys.len(),
+            PendingWrite::Prepared(p) => p.piece.writes.len(),
         };
         (0..len).map(move |at| match self {
-            Standing::InFlight(l) => l.keys[at].as_slice(),
-            Standing::Prepared(p) => p.piece.writes[at].key.as_slice(),
+            PendingWrite::InFlight(l) => l.keys[at].as_slice(),
+            PendingWrite::Prepared(p) => p.piece.writes[at].key.as_slice(),
         })
     }
 
     /// The first of its keys that is not below this one.
     fn key_from(&self, from: &[u8]) -> Option<&[u8]> {
         let key = match self {
-            Standing::InFlight(l) => l.keys.get(l.keys.partition_point(|k| **k < *from))?,
-            Standing::Prepared(p) => {
+            PendingWrite::InFlight(l) => l.keys.get(l.keys.partition_point(|k| **k < *from))?,
+            PendingWrite::Prepared(p) => {
                 &p.piece.writes.get(p.piece.writes.partition_point(|w| *w.key < *from))?.key
             }
         };
@@ -81,7 +81,7 @@ impl Standing {
     /// The piece, if it has keys that are only in its body.
     pub(crate) fn with_keys_in_body(&self) -> Option<&PreparedPiece> {
         match self {
-            Standing::Prepared(p) if p.has_keys_in_body() => Some(p),
+            PendingWrite::Prepared(p) if p.has_keys_in_body() => Some(p),
             _ => None,
         }
     }
@@ -93,50 +93,50 @@ impl Standing {
         Some((keys.next()?, keys.next_back()?))
     }
 
-    fn is(&self, other: &Standing) -> bool {
+    fn is(&self, other: &PendingWrite) -> bool {
         match (self, other) {
-            (Standing::InFlight(a), Standing::InFlight(b)) => Arc::ptr_eq(a, b),
-            (Standing::Prepared(a), Standing::Prepared(b)) => Arc::ptr_eq(a, b),
+            (PendingWrite::InFlight(a), PendingWrite::InFlight(b)) => Arc::ptr_eq(a, b),
+            (PendingWrite::Prepared(a), PendingWrite::Prepared(b)) => Arc::ptr_eq(a, b),
             _ => false,
         }
     }
 
     pub(crate) fn txn(&self) -> TxnId {
         match self {
-            Standing::InFlight(l) => l.txn,
-            Standing::Prepared(p) => p.piece.txn,
+            PendingWrite::InFlight(l) => l.txn,
+            PendingWrite::Prepared(p) => p.piece.txn,
         }
     }
 
     pub(crate) fn p(&self) -> Timestamp {
         match self {
-            Standing::InFlight(l) => l.p(),
-            Standing::Prepared(p) => p.stands_at(),
+            PendingWrite::InFlight(l) => l.p(),
+            PendingWrite::Prepared(p) => p.stands_at(),
         }
     }
 }
 
 /// Runs that do not overlap, by their last key.
-type Level = BTreeMap<Key, Standing>;
+type Level = BTreeMap<Key, PendingWrite>;
 
 /// The runs that end at the key or behind it.
-fn runs_from<'a>(level: &'a Level, key: &[u8]) -> impl Iterator<Item = &'a Standing> + use<'a> {
+fn runs_from<'a>(level: &'a Level, key: &[u8]) -> impl Iterator<Item = &'a PendingWrite> + use<'a> {
     level.range::<[u8], _>((Bound::Included(key), Bound::Unbounded)).map(|(_, run)| run)
 }
 
 /// See the module.
-pub(crate) struct StandingIndex {
-    points: KeyMap<Vec<Standing>>,
+pub(crate) struct PendingWrites {
+    points: KeyMap<Vec<PendingWrite>>,
     levels: Vec<Level>,
     engine: Arc<dyn Engine>,
 }
 
-impl StandingIndex {
-    pub(crate) fn new(engine: Arc<dyn Engine>) -> StandingIndex {
-        StandingIndex { points: KeyMap::default(), levels: Vec::new(), engine }
+impl PendingWrites {
+    pub(crate) fn new(engine: Arc<dyn Engine>) -> PendingWrites {
+        PendingWrites { points: KeyMap::default(), levels: Vec::new(), engine }
     }
 
-    pub(crate) fn insert(&mut self, what: &Standing) {
+    pub(crate) fn insert(&mut self, what: &PendingWrite) {
         if let Some((first, last)) = what.as_run() {
             let fits = |level: &&mut Level| {
                 runs_from(level, first).next().is_none_or(|r| r.keys().next() > Some(last))
@@ -155,7 +155,7 @@ impl StandingIndex {
     }
 
     /// Does nothing if it is not there.
-    pub(crate) fn remove(&mut self, what: &Standing) {
+    pub(crate) fn remove(&mut self, what: &PendingWrite) {
         if let Some((_, last)) = what.as_run()
             && let Some(level) = self.levels.iter_mut().find(|l| l.get(last).is_some_and(|r| r.is(what)))
         {
@@ -172,13 +172,14 @@ impl StandingIndex {
     }
 
     /// Something on the key for which `counts` holds.
-    pub(crate) fn on(&self, key: &[u8], counts: impl Fn(&Standing) -> bool) -> Option<&Standing> {
+    pub(crate) fn on(&self, key: &[u8], counts: impl Fn(&PendingWrite) -> bool) -> Option<&PendingWrite> {
         let point = self.points.get(key).and_then(|list| list.iter().find(|s| counts(s)));
         let mut runs = self.levels.iter().filter(|l| !l.is_empty()).filter_map(|l| runs_from(l, key).next());
         let in_body =
             |p: &PreparedPiece| p.first_key() < key && p.body_touches(&*self.engine, &KeyRange::point(key));
-        let has =
-            |run: &Standing| run.key_from(key) == Some(key) || run.with_keys_in_body().is_some_and(in_body);
+        let has = |run: &PendingWrite| {
+            run.key_from(key) == Some(key) || run.with_keys_in_body().is_some_and(in_body)
+        };
         point.or_else(|| runs.find(|run| counts(run) && has(run)))
     }
 
@@ -186,11 +187,11 @@ impl StandingIndex {
     pub(crate) fn within(
         &self,
         range: &KeyRange,
-        counts: impl Fn(&Standing) -> bool,
-    ) -> Option<(&[u8], &Standing)> {
+        counts: impl Fn(&PendingWrite) -> bool,
+    ) -> Option<(&[u8], &PendingWrite)> {
         let points = self.points.range(range).flat_map(|(key, list)| list.iter().map(move |s| (key, s)));
         let begins_before_end =
-            |run: &&Standing| range.end.is_empty() || run.keys().next() < Some(&range.end[..]);
+            |run: &&PendingWrite| range.end.is_empty() || run.keys().next() < Some(&range.end[..]);
         let runs =
             self.levels.iter().flat_map(|level| runs_from(level, &range.start).take_while(begins_before_end));
         let runs = runs.filter(|run| counts(run)).filter_map(|run| {
@@ -213,11 +214,11 @@ mod tests {
         #[test]
         fn it_answers_as_a_list_does(steps in vec((0..30u8, btree_set(0..12u8, 0..6), 0..30usize), 1..30)) {
             let engine = Arc::new(isochrone_storage::MemEngine::new());
-            let (mut index, mut list) = (StandingIndex::new(engine), Vec::new());
-            let counts = |s: &Standing| !s.txn().0.is_multiple_of(3);
+            let (mut index, mut list) = (PendingWrites::new(engine), Vec::new());
+            let counts = |s: &PendingWrite| !s.txn().0.is_multiple_of(3);
             for (txn, (base, keys, gone)) in (0..).zip(steps) {
                 let keys = keys.into_iter().map(|k| vec![base + k]).collect();
-                let new = Standing::InFlight(Arc::new(Latch::new(TxnId(txn), keys)));
+                let new = PendingWrite::InFlight(Arc::new(Latch::new(TxnId(txn), keys)));
                 index.insert(&new);
                 list.push(new);
                 if gone < list.len() {

@@ -55,7 +55,7 @@ fn c9_what_was_acknowledged_outlives_a_snapshot_and_what_is_sent_again() {
 }
 
 #[test]
-fn c9_a_cut_log_keeps_a_replica_from_voting_until_it_is_whole_again() {
+fn c9_a_truncated_log_keeps_a_replica_from_voting_until_it_is_whole_again() {
     let mut t = Trio::new(3);
     let leader = t.leader();
     t.propose(leader, 10);
@@ -80,10 +80,10 @@ fn c9_a_cut_log_keeps_a_replica_from_voting_until_it_is_whole_again() {
     t.sent.clear();
     t.round();
     t.round();
-    let mut grants = t.sent.iter().filter(|(i, _, m)| *i == f && doubt::is_grant(m)).map(|(.., m)| m);
+    let mut grants = t.sent.iter().filter(|(i, _, m)| *i == f && vote_recovery::is_grant(m)).map(|(.., m)| m);
     assert!(grants.next().is_some_and(|m| !m.context.is_empty()), "with all others only");
     assert_eq!(t.leads(), None);
-    assert!(t.status(f).doubtful);
+    assert!(t.status(f).recovering);
     t.off.clear();
     let leader = t.leader();
     t.until("whole again", |t| {
@@ -92,7 +92,7 @@ fn c9_a_cut_log_keeps_a_replica_from_voting_until_it_is_whole_again() {
     });
     t.for_ms(300);
     let status = t.status(f);
-    assert!(!status.doubtful && status.votes);
+    assert!(!status.recovering && status.votes);
 }
 
 /// Starts a node again whose log lacks its last `lost` entries.
@@ -108,7 +108,7 @@ pub(super) fn cut(t: &mut Trio, i: usize, lost: u64) {
 }
 
 #[test]
-fn c9_replicas_in_doubt_elect_who_holds_all_that_is_left_once_all_are_there() {
+fn c9_replicas_in_vote_recovery_elect_who_holds_all_that_is_left_once_all_are_there() {
     for longest in 0..3 {
         let mut t = Trio::new(3);
         let leader = t.leader();
@@ -128,7 +128,7 @@ fn c9_replicas_in_doubt_elect_who_holds_all_that_is_left_once_all_are_there() {
         t.for_ms(1_000);
         for i in 0..3 {
             let status = t.status(i);
-            assert!(!status.doubtful && status.votes, "{i}");
+            assert!(!status.recovering && status.votes, "{i}");
             // Its first entry of the new term, and one more.
             assert_eq!(status.last_index, last - 1 + 2);
         }
@@ -140,7 +140,7 @@ fn c9_replicas_in_doubt_elect_who_holds_all_that_is_left_once_all_are_there() {
 }
 
 #[test]
-fn c9_a_doubt_about_an_idle_group_ends() {
+fn c9_vote_recovery_of_an_idle_group_ends() {
     for lost in [0, 2] {
         let mut t = Trio::new(3);
         let leader = t.leader();
@@ -151,11 +151,11 @@ fn c9_a_doubt_about_an_idle_group_ends() {
         cut(&mut t, f, lost);
         t.for_ms(1_000);
         let status = t.status(f);
-        assert_eq!((status.doubtful, status.last_index, t.leads()), (false, last, Some(leader)));
+        assert_eq!((status.recovering, status.last_index, t.leads()), (false, last, Some(leader)));
     }
 }
 
-/// A log that was cut shows again an entry that had been replaced, at the index that was applied.
+/// A truncated log shows again an entry that had been replaced, at the index that was applied.
 #[test]
 fn c9_a_log_whose_entry_is_not_the_one_that_was_applied_is_refilled() {
     let mut t = Trio::new(3);
@@ -178,7 +178,7 @@ fn c9_a_log_whose_entry_is_not_the_one_that_was_applied_is_refilled() {
 }
 
 #[test]
-fn c9_one_in_doubt_and_the_two_others_need_nobody() {
+fn c9_one_in_vote_recovery_and_the_two_others_need_nobody() {
     let mut t = Trio::new(3);
     let leader = t.leader();
     t.propose(leader, 10);
@@ -187,19 +187,19 @@ fn c9_one_in_doubt_and_the_two_others_need_nobody() {
     cut(&mut t, f, 2);
     t.off.insert(leader);
     t.for_ms(5_000);
-    assert_eq!(t.leads(), None, "one is missing, one in doubt");
+    assert_eq!(t.leads(), None, "one is missing, one in vote recovery");
     t.off.clear();
     t.off.insert(f);
     let new = t.leader();
     t.propose(new, 1);
     t.off.clear();
     t.off.insert(new);
-    // The doubt has not ended: f was not heard by a leader yet.
+    // Vote recovery has not ended: f was not heard by a leader yet.
     t.for_ms(5_000);
     assert_eq!(t.leads(), None, "{other}");
     t.off.clear();
     t.leader();
-    t.until("whole again", |t| !t.status(f).doubtful);
+    t.until("whole again", |t| !t.status(f).recovering);
 }
 
 /// Starts a node again over its log, which it trusts, and lets its promises run out.
@@ -228,7 +228,7 @@ fn c15_a_replica_abstains_after_any_number_of_restarts() {
     t.for_ms(300);
     let (f, candidate) = ((leader + 1) % 3, (leader + 2) % 3);
     cut(&mut t, f, 2);
-    t.until("whole again", |t| !t.status(f).doubtful);
+    t.until("whole again", |t| !t.status(f).recovering);
     let term = t.status(f).term;
     t.off.extend([leader, candidate]);
     let candidate = candidate as u64 + 1;

@@ -1,4 +1,4 @@
-//! What a leaseholder does by itself, a step at a time: [`LocalShards::tick`].
+//! The background tasks of a leaseholder, which [`LocalShards::tick`] runs one step at a time.
 //!
 //! Idle shards cost nothing: an entry is only written when there is something to renew, close or drop.
 
@@ -29,7 +29,7 @@ impl LocalShards {
     /// * forgets the locks of shards whose leadership was lost;
     /// * takes back hand-overs that came to nothing, and proposals that were refused when nobody waited any more.
     ///
-    /// Returns when the entries it proposed were applied, with the first error (the other duties are done
+    /// Returns when the entries it proposed were applied, with the first error (the other tasks are run
     /// nevertheless, and the next tick does what is left).
     pub async fn tick(&self) -> Result<(), Error> {
         let now = self.shards.clock.latest();
@@ -47,7 +47,7 @@ impl LocalShards {
             if shard.hand_over_is_stuck() {
                 stuck.push(shard);
             }
-            let (suspects, proposals) = shard.duties(now);
+            let (suspects, proposals) = shard.background_work(now);
             let now_ns = self.shards.clock.monotonic_ns();
             // What its coordinator is at work on is not asked after (R26).
             for suspect in suspects.into_iter().filter(|s| !self.heartbeats.is_alive(s.txn, now_ns)) {
@@ -98,7 +98,7 @@ impl LocalShards {
 }
 
 impl Shard {
-    fn duties(&self, now: Timestamp) -> (Vec<crate::api::Suspect>, Vec<Proposal>) {
+    fn background_work(&self, now: Timestamp) -> (Vec<crate::api::Suspect>, Vec<Proposal>) {
         {
             let g = self.lock();
             if !g.serving {

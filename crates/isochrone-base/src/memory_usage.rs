@@ -2,7 +2,7 @@
 
 /// One queue, cache or table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Held {
+pub struct MemoryUsage {
     /// Which: `layer.name`.
     pub what: &'static str,
     /// Its entries; of a queue that is emptied all the time, the most there have been since the node began.
@@ -15,10 +15,10 @@ pub struct Held {
     pub bytes_max: usize,
 }
 
-impl Held {
+impl MemoryUsage {
     /// Of entries of one size, which are bounded by their number.
-    pub fn counted(what: &'static str, entries: usize, entries_max: usize, bytes_each: usize) -> Held {
-        Held { what, entries, entries_max, bytes: entries * bytes_each, bytes_max: usize::MAX }
+    pub fn counted(what: &'static str, entries: usize, entries_max: usize, bytes_each: usize) -> MemoryUsage {
+        MemoryUsage { what, entries, entries_max, bytes: entries * bytes_each, bytes_max: usize::MAX }
     }
 
     /// Does it keep its bounds?
