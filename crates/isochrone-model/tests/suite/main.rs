@@ -1,0 +1,5 @@
+//! Integration tests of the model of the commit protocol.
+
+mod conformance;
+mod mistakes;
+mod protocol;

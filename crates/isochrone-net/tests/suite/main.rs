@@ -1,0 +1,5 @@
+//! Integration tests of the transport between nodes.
+
+mod common;
+mod faults;
+mod talk;

@@ -1,0 +1,12 @@
+//! Clusters of real nodes: membership, clocks, locks, schema changes and upgrades.
+
+mod addresses;
+mod advisory;
+mod bad_input;
+mod clocks;
+mod locks;
+mod members;
+mod not_ready;
+mod schema;
+mod sql;
+mod upgrade;

@@ -1,0 +1,149 @@
+//! Data directories, slots and backups of formats 1 and 2 open in every release, whole.
+//!
+//! The archives were written with `fill.sql`, those in `format_1/` by commit f84dd63 and in `format_2/` by
+//! commit 7fec35a: a node that was killed (`one`), one that was stopped in order (`stopped`), three that were
+//! killed, and a full and an incremental backup. They are never regenerated. Needs psql, tar and xz.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+
+use isochrone_base::version::NEWEST;
+use isochrone_cli::local::{NodeProcess, reserve_ports};
+
+use crate::common;
+use crate::common::Server;
+use crate::common::cluster::PATIENCE;
+
+fn file(format: u32, name: &str) -> String {
+    format!("{}/tests/format_{format}/{name}", env!("CARGO_MANIFEST_DIR"))
+}
+
+fn unpack(format: u32, name: &str) -> tempfile::TempDir {
+    let (dir, archive) = (tempfile::tempdir().unwrap(), file(format, &format!("{name}.tar.xz")));
+    assert!(Command::new("tar").args(["-xf", &archive, "-C"]).arg(dir.path()).status().unwrap().success());
+    dir
+}
+
+/// Returns the output and the warnings.
+fn psql(node: SocketAddr, database: &str, args: &[&str]) -> [String; 2] {
+    let url = format!("postgres://root@{node}/{database}?client_encoding=UTF8");
+    let out = Command::new("psql").args(["-X", &url]).args(args).output().expect("these tests need psql");
+    assert!(out.status.success(), "{out:?}");
+    [out.stdout, out.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
+}
+
+fn expected(format: u32) -> String {
+    std::fs::read_to_string(file(format, "expected.txt")).unwrap()
+}
+
+/// The node gives the recorded answers, and takes writes.
+fn check(format: u32, node: SocketAddr) {
+    assert_eq!(psql(node, "isochrone", &["-f", &file(format, "ask.sql")]), [&*expected(format), ""]);
+    let (database, writes) = match format {
+        1 => (
+            "isochrone",
+            "UPDATE accounts SET balance = balance;
+            INSERT INTO nokey VALUES (9, 'new'); DELETE FROM nokey WHERE a = 9;
+            INSERT INTO orders (account) VALUES (-1); DELETE FROM orders WHERE account = -1",
+        ),
+        // Writes to the first database would show in its slots.
+        _ => (
+            "second",
+            "INSERT INTO other (v) VALUES ('new'); DELETE FROM other WHERE v = 'new'; UPDATE other SET v = v",
+        ),
+    };
+    let damaged = "SELECT count(*) FROM isochrone.damaged_rows";
+    assert_eq!(psql(node, database, &["-qAt", "-c", writes, "-c", damaged]), ["0\n", ""]);
+}
+
+fn assert_format(data: &Path, format: u32) {
+    let marker = std::fs::read_to_string(data.join("store/isochrone-storage")).unwrap();
+    assert_eq!(marker, format!("isochrone storage format {format}\n"));
+}
+
+#[test]
+fn a_single_node_opens() {
+    for (format, name) in [(1, "one"), (1, "stopped"), (2, "one")] {
+        let dir = unpack(format, name);
+        // The second start reads what the first one migrated.
+        for _ in 0..2 {
+            let server = Server::start(&dir.path().join(name));
+            check(format, server.sql);
+            server.kill();
+            assert_format(&dir.path().join(name), NEWEST);
+        }
+    }
+}
+
+/// Restores a backup of format 2 and checks the answers. Returns the warnings.
+fn restore(node: SocketAddr, database: &str, dir: &Path) -> String {
+    let sql = format!("RESTORE DATABASE {database} FROM '{}/backup'", dir.display());
+    let [_, warnings] = psql(node, "isochrone", &["-c", &sql]);
+    let all = expected(2);
+    let expected = all.split_inclusive("-- what a backup leaves out\n").next().unwrap();
+    assert_eq!(psql(node, database, &["-v", "restored=1", "-f", &file(2, "ask.sql")]), [expected, ""]);
+    warnings
+}
+
+#[test]
+fn a_backup_restores_and_says_what_it_lacks() {
+    let dir = unpack(2, "backup");
+    let server = Server::start(&dir.path().join("data"));
+    for database in ["isochrone", "copy"] {
+        let warnings = restore(server.sql, database, dir.path());
+        assert!(warnings.contains("lacks the settings of the database"), "{warnings}");
+    }
+}
+
+#[test]
+fn a_backup_takes_a_new_incremental_layer() {
+    let (data, backup) = (unpack(2, "one"), unpack(2, "backup"));
+    let server = Server::start(&data.path().join("one"));
+    let sql = format!("BACKUP INTO LATEST IN '{}/backup'", backup.path().display());
+    psql(server.sql, "isochrone", &["-c", "ALTER DATABASE isochrone SET lock_timeout = '44s'", "-c", &sql]);
+    assert_eq!(restore(server.sql, "copy", backup.path()), "");
+    assert_eq!(psql(server.sql, "copy", &["-Atc", "SHOW lock_timeout"]), ["44s\n", ""]);
+}
+
+async fn check_cluster(format: u32, dir: &Path, addresses: &[String]) {
+    let check_all = |gateways: &[SocketAddr], version| {
+        for (n, gateway) in (1..).zip(gateways) {
+            check(format, *gateway);
+            assert_format(&dir.join(format!("three/n{n}")), version);
+        }
+    };
+    let start = |(n, address): (u32, &String)| {
+        let data = dir.join(format!("three/n{n}"));
+        let args = ["--data", data.to_str().unwrap(), "--sql", "127.0.0.1:0", "--http", "127.0.0.1:0"];
+        let more = ["--cluster", address, "--join", &addresses.join(",")];
+        let args: Vec<String> = args.into_iter().chain(more).map(String::from).collect();
+        NodeProcess::start(&common::executable(), &args, &data.with_extension("log")).unwrap()
+    };
+    let nodes: Vec<NodeProcess> = (1..).zip(addresses).map(start).collect();
+    let mut gateways = Vec::new();
+    for node in &nodes {
+        gateways.push(node.ready(PATIENCE).await.unwrap().sql);
+    }
+    check_all(&gateways, format);
+    let finish =
+        common::isochrone().args(["upgrade", "finish", "--cluster", &addresses[0]]).output().unwrap();
+    assert!(finish.status.success(), "{finish:?}");
+    check_all(&gateways, NEWEST);
+    for node in nodes {
+        node.kill().unwrap();
+    }
+}
+
+/// One test for both: the copies are the same cluster, and would find each other.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_opens_under_its_own_ports_and_under_new_ones() {
+    for (format, own) in [(1, 24_611..=24_613), (2, 24_621..=24_623)] {
+        let own = own.map(|port| format!("127.0.0.1:{port}")).collect();
+        let ports = reserve_ports(3).unwrap();
+        let new: Vec<String> = ports.iter().map(|port| port.address().to_string()).collect();
+        for addresses in [own, new] {
+            check_cluster(format, unpack(format, "three").path(), &addresses).await;
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! Tests of the binary and the library as their users see them. The folders beside `suite` hold their data.
+
+mod cluster;
+mod common;
+mod embedded;
+mod faults;
+mod formats;
+mod global_log;
+mod placement;
+mod robustness;
+mod security;
+mod sql;
+mod tools;

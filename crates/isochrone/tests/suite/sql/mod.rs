@@ -1,0 +1,9 @@
+//! SQL on real nodes, much of it compared with PostgreSQL's answers.
+
+mod catalog;
+mod differential;
+mod drivers;
+mod isolation;
+mod large;
+mod pushdown;
+mod sessions;

@@ -1,0 +1,6 @@
+//! The commands of the binary other than the server.
+
+mod bank;
+mod demo;
+mod inspection;
+mod shell;
