@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod key;
+mod log_filter;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -215,7 +216,7 @@ fn run(command: Command) -> anyhow::Result<i32> {
 
 /// What simulated nodes log is shown only where it is asked for: there are many of them.
 fn simulate(args: &SimArgs) -> anyhow::Result<i32> {
-    if let Ok(filter) = tracing_subscriber::EnvFilter::try_from_env("ISOCHRONE_LOG") {
+    if let Some(filter) = log_filter::from_env() {
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| LogWriter).without_time().init();
     }
     isochrone_sim::command::command(args).or_else(|error| {
@@ -229,8 +230,7 @@ fn current_thread() -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 fn start(args: StartArgs) -> anyhow::Result<i32> {
-    let filter = tracing_subscriber::EnvFilter::try_from_env("ISOCHRONE_LOG")
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info"));
+    let filter = log_filter::from_env().unwrap_or_else(|| tracing_subscriber::EnvFilter::new("info"));
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| LogWriter).with_target(false).init();
     if args.stop_with_stdin {
         stop_with_stdin().context("cannot watch standard input")?;
