@@ -237,7 +237,7 @@ fn list(v: Option<&str>) -> Vec<u64> {
 }
 
 /// One fault, and its end.
-async fn trouble(lab: &mut Lab, random: &SplitMix64) -> &'static str {
+async fn inject_fault(lab: &mut Lab, random: &SplitMix64) -> &'static str {
     let nodes = lab.cluster.nodes();
     let node = nodes[random.below(nodes.len() as u64) as usize];
     let other = nodes.iter().copied().find(|n| *n != node).expect("there are three");
@@ -329,7 +329,7 @@ fn lists_at_every_level() {
             let until = run.now_us() + seconds * 1_000_000;
             let mut faults: BTreeMap<&str, u64> = BTreeMap::new();
             while run.now_us() < until {
-                *faults.entry(trouble(&mut lab, &random).await).or_default() += 1;
+                *faults.entry(inject_fault(&mut lab, &random).await).or_default() += 1;
                 if let Some(wrong) = run.told().wrong() {
                     panic!("{name}: {wrong}");
                 }
