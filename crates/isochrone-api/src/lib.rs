@@ -554,7 +554,14 @@ mod tests {
         }
 
         #[test]
-        fn p2_garbage_is_refused(bytes: Vec<u8>, kind in 0u8..15) {
+        fn p2_an_unknown_kind_is_refused(bytes: Vec<u8>, kind in 128u8..) {
+            let behind = |head: &[u8]| Bytes::from([head, &bytes].concat());
+            prop_assert!(Request::decode(behind(&[ADMIN_REQUEST, VERSION, kind])).is_err());
+            prop_assert!(Response::decode(behind(&[VERSION, kind])).is_err());
+        }
+
+        #[test]
+        fn p2_garbage_never_panics(bytes: Vec<u8>, kind in 0u8..15) {
             let behind = |head: &[u8]| Bytes::from([head, &bytes].concat());
             let _ = Request::decode(bytes.clone().into());
             let _ = Response::decode(bytes.clone().into());

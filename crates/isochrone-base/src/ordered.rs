@@ -134,7 +134,7 @@ mod tests {
         }
 
         #[test]
-        fn garbage(b: Vec<u8>) {
+        fn garbage_never_panics(b: Vec<u8>) {
             let _ = take_bytes(&mut b.as_slice());
             let _ = take_f64(&mut b.as_slice());
         }

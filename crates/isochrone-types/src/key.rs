@@ -352,7 +352,23 @@ mod tests {
         }
 
         #[test]
-        fn garbage_is_an_error(t in scalar_types(), b: Vec<u8>, desc: bool) {
+        fn a_truncated_key_or_an_unknown_marker_is_an_error(
+            (t, v) in scalar_types().prop_flat_map(|t| (Just(t), value(t))),
+            desc: bool,
+            marker: u8,
+        ) {
+            let mut bytes = key(&v, &t, desc);
+            for end in 0..bytes.len() {
+                prop_assert!(decode_key(&t, desc, &mut &bytes[..end]).is_err(), "truncated at {}", end);
+            }
+            if ![NULL, PRESENT].contains(&marker) {
+                bytes[0] = if desc { !marker } else { marker };
+                prop_assert!(decode_key(&t, desc, &mut bytes.as_slice()).is_err());
+            }
+        }
+
+        #[test]
+        fn garbage_never_panics(t in scalar_types(), b: Vec<u8>, desc: bool) {
             let _ = decode_key(&t, desc, &mut b.as_slice());
         }
     }

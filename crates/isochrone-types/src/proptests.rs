@@ -178,7 +178,7 @@ proptest! {
     }
 
     #[test]
-    fn bad_bytes_and_texts_are_errors(t in scalar_types(), b: Vec<u8>, s in ".{0,12}", r in "[-0-9:./ TZ+a-z{},\"\\\\]{0,20}") {
+    fn garbage_never_panics(t in scalar_types(), b: Vec<u8>, s in ".{0,12}", r in "[-0-9:./ TZ+a-z{},\"\\\\]{0,20}") {
         let _ = binary::parse_binary(&t, &b, &Settings::default());
         let _ = text::parse_text(&t, &s, &Settings::default());
         let _ = text::parse_text(&t, &r, &Settings::default());

@@ -490,7 +490,25 @@ mod tests {
         }
 
         #[test]
-        fn garbage_is_an_error(mut b: Vec<u8>) {
+        fn a_truncated_value_or_an_unknown_version_is_an_error(
+            v in scalar_types().prop_flat_map(value),
+            version in VERSION + 1..,
+        ) {
+            let refused = |bytes: &[u8]| {
+                decode_row_all(bytes).is_err() && decode_row(bytes, &[(3, 0)], &mut [Datum::Null]).is_err()
+            };
+            let mut bytes = Vec::new();
+            encode_row(&[(3, &v)], &mut bytes);
+            // The version alone is a row without columns.
+            for end in 2..bytes.len() {
+                prop_assert!(refused(&bytes[..end]), "truncated at {}", end);
+            }
+            bytes[0] = version;
+            prop_assert!(refused(&bytes));
+        }
+
+        #[test]
+        fn garbage_never_panics(mut b: Vec<u8>) {
             let _ = decode_row_all(&b);
             b.insert(0, VERSION);
             let _ = decode_row_all(&b);

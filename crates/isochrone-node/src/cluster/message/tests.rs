@@ -162,20 +162,30 @@ fn what_may_pass_does_not_arrive_as_an_internal_error() {
     }
 }
 
+/// Bytes that decode are a message that survives a round trip. Behind an unknown version nothing decodes.
+fn refused_or_stable<T: Message>(bytes: &Bytes) {
+    let behind = |version: u8| Bytes::from([&[version], &bytes[..]].concat());
+    assert!(T::decode(behind(u8::MAX)).is_err());
+    for message in [bytes.clone(), behind(VERSION)].into_iter().flat_map(T::decode) {
+        let encoded = message.encode();
+        assert_eq!(T::decode(encoded.clone().into()).unwrap().encode(), encoded);
+    }
+}
+
 proptest! {
     #[test]
     fn garbage_is_an_error_or_a_message(bytes: Vec<u8>) {
         let bytes = Bytes::from(bytes);
         let _ = Kind::split(&bytes);
-        let _ = News::decode(bytes.clone());
-        let _ = Membership::decode(bytes.clone());
-        let _ = SnapshotPart::decode(bytes.clone());
-        let _ = Ask::decode(bytes.clone());
-        let _ = Answer::<Vec<ReplicaStatus>>::decode(bytes.clone());
-        let _ = Answer::<Vec<LockRow>>::decode(bytes.clone());
-        let _ = Answer::<Vec<Wait>>::decode(bytes.clone());
-        let _ = Answer::<Vec<Blockers>>::decode(bytes.clone());
-        let _ = Answer::<Vec<TxnInfo>>::decode(bytes.clone());
-        let _ = Answer::<Vec<ClockInfo>>::decode(bytes);
+        refused_or_stable::<News>(&bytes);
+        refused_or_stable::<Membership>(&bytes);
+        refused_or_stable::<SnapshotPart>(&bytes);
+        refused_or_stable::<Ask>(&bytes);
+        refused_or_stable::<Answer<Vec<ReplicaStatus>>>(&bytes);
+        refused_or_stable::<Answer<Vec<LockRow>>>(&bytes);
+        refused_or_stable::<Answer<Vec<Wait>>>(&bytes);
+        refused_or_stable::<Answer<Vec<Blockers>>>(&bytes);
+        refused_or_stable::<Answer<Vec<TxnInfo>>>(&bytes);
+        refused_or_stable::<Answer<Vec<ClockInfo>>>(&bytes);
     }
 }
