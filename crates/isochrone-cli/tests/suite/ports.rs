@@ -1,5 +1,5 @@
-//! Reserved ports. A program of its own: a process that another test is just starting holds copies of this one's listening
-//! sockets until it has become its own program, and so takes a port for an instant.
+//! Reserved ports. No test of this binary may start a process: between fork and exec, a child holds copies of
+//! the listening sockets, and so occupies their ports.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

@@ -788,7 +788,7 @@ fn c10_five_nodes_agree_while_their_voters_change() {
 }
 
 #[test]
-#[ignore = "minutes: many seeds, for a machine that has nothing else to do"]
+#[ignore = "soak: thousands of seeds take minutes"]
 fn three_nodes_agree_whatever_happens_for_long() {
     let from = std::env::var("ISOCHRONE_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1_000);
     let count = std::env::var("ISOCHRONE_SEEDS").ok().and_then(|s| s.parse().ok()).unwrap_or(2_000);

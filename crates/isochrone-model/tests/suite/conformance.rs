@@ -610,10 +610,8 @@ fn a_mistake_makes_a_difference() {
 
 /// And so does a bug of the bank that is put back into the real shards.
 #[test]
+#[cfg_attr(not(debug_assertions), ignore = "a release build has no injected bugs")]
 fn a_bug_makes_a_difference() {
-    if !bank::IN_THIS_BUILD {
-        return;
-    }
     let bugs = [
         "tombstone-not-kept",
         "anchor-forgets-on-acks",

@@ -135,10 +135,24 @@ async fn check_cluster(format: u32, dir: &Path, addresses: &[String]) {
     }
 }
 
+/// Reserves a given port as [`reserve_ports`] does. Another test may have drawn it: waits until that one ends.
+async fn reserve(port: u16) -> tokio::net::TcpSocket {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    let bound = async {
+        while socket.bind(([127, 0, 0, 1], port).into()).is_err() {
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(4 * PATIENCE, bound).await.unwrap_or_else(|_| panic!("port {port} stays in use"));
+    socket.set_reuseaddr(true).unwrap();
+    socket
+}
+
 /// One test for both: the copies are the same cluster, and would find each other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_opens_under_its_own_ports_and_under_new_ones() {
     for (format, own) in [(1, 24_611..=24_613), (2, 24_621..=24_623)] {
+        let _reserved = futures_util::future::join_all(own.clone().map(reserve)).await;
         let own = own.map(|port| format!("127.0.0.1:{port}")).collect();
         let ports = reserve_ports(3).unwrap();
         let new: Vec<String> = ports.iter().map(|port| port.address().to_string()).collect();

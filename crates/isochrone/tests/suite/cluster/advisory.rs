@@ -10,6 +10,7 @@ use isochrone_env::os::OsClock;
 use tokio_postgres::{Client, Error};
 
 use crate::common::cluster::{Cluster, PATIENCE};
+use crate::common::skip::skip;
 
 async fn ok(client: &Client, sql: &str) {
     client.batch_execute(sql).await.unwrap_or_else(|e| panic!("{sql}: {}", inspect::describe(&e)));
@@ -145,7 +146,7 @@ async fn eight_migrations_at_once_apply_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn eight_processes_of_sqlx_cli_apply_once() {
     if Command::new("sqlx").arg("--version").stdout(Stdio::null()).status().is_err() {
-        println!("skipped: sqlx-cli is not installed");
+        skip("sqlx-cli is not installed");
         return;
     }
     let mut cluster = Cluster::start(&[]).await;

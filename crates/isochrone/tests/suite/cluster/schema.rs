@@ -6,21 +6,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use isochrone_cli::inspect;
-use isochrone_env::{SplitMix64, os};
+use isochrone_env::SplitMix64;
 use tokio::task::JoinSet;
 use tokio_postgres::Client;
 
 use crate::common;
 use crate::common::cluster::{Cluster, PATIENCE};
+use crate::common::knobs::{length, seed};
 
 const WRITERS: usize = 8;
 const LEVELS: [&str; 3] = ["SERIALIZABLE", "REPEATABLE READ", "READ COMMITTED"];
-
-fn seed() -> u64 {
-    let seed = os::entropy().unwrap();
-    println!("seed {seed}");
-    seed
-}
 
 /// Clients that run statements until they are stopped, each at the next node when its own is gone.
 struct Load {
@@ -135,7 +130,7 @@ async fn compare_indexes(client: &Client) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn indexes_stay_equal_to_their_table() {
-    let rounds = std::env::var("ISOCHRONE_TEST_KILLS").map_or(2, |kills| kills.parse().unwrap());
+    let rounds = u32::try_from(length("ISOCHRONE_TEST_KILLS", 2, 2)).unwrap();
     let mut cluster = Cluster::start(&[]).await;
     let client = cluster.connect(1).await;
     client

@@ -1,5 +1,5 @@
 //! Three nodes go from the release before this one to this one while they serve, and back until the upgrade is finished.
-//! `ISOCHRONE_BEFORE` names the binary of the release before; without it there is nothing to upgrade, and the test says so.
+//! `ISOCHRONE_BEFORE` names the binary of the release before; `.ci/soak` builds it.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -10,6 +10,7 @@ use isochrone_cli::local::LocalCluster;
 
 use crate::common;
 use crate::common::cluster::{Cluster, PATIENCE};
+use crate::common::skip::skip;
 
 /// The nodes started from now on run this program.
 fn install(program: &Path, at: &Path) {
@@ -55,9 +56,10 @@ fn version(cluster: &Cluster, node: u32) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "soak: needs a build of the previous release"]
 async fn node_by_node_and_back_until_it_is_finished() {
     let Some(before) = std::env::var_os("ISOCHRONE_BEFORE").map(PathBuf::from) else {
-        println!("skipped: ISOCHRONE_BEFORE names no binary");
+        skip("ISOCHRONE_BEFORE names no binary");
         return;
     };
     let dir = tempfile::tempdir().unwrap();

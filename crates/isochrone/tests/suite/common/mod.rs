@@ -9,8 +9,10 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use tokio_postgres::{Client, Config, NoTls};
 
 pub mod cluster;
+pub mod knobs;
 pub mod postgres;
 pub mod real;
+pub mod skip;
 pub mod strace;
 
 /// For tests that examine a node whose storage has stopped: it does not exit meanwhile.

@@ -14,7 +14,7 @@
 //!   LAB3  A power cut is ext4's shutdown without a flush of its journal, then SIGKILL, then a new mount: what was not synced
 //!         is gone, what was synced is there. The test `the_power_cut_is_one` checks that of the tool itself.
 //!
-//! Failure: where a tool, root or a feature of the kernel is missing, the test says so on standard error and passes.
+//! Failure: where a tool, root or a feature of the kernel is missing, the test calls [`skip`].
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -29,11 +29,10 @@ use isochrone_env::Clock;
 use isochrone_env::os::OsClock;
 
 use super::cluster::{Cluster, PATIENCE};
+use super::skip::{SKIPPED, skip};
 
 /// Set for the process in the namespaces: the directory that it may use.
-const INSIDE: &str = "ISOCHRONE_LAB";
-/// How the process in the namespaces says that something is missing here.
-const SKIPPED: &str = "skipped: ";
+pub(super) const INSIDE: &str = "ISOCHRONE_LAB";
 const TOOLS: [&str; 11] =
     ["unshare", "nsenter", "ip", "nft", "mount", "umount", "mkfs.ext4", "truncate", "perl", "strace", "kill"];
 /// A disk's size. The file is sparse.
@@ -57,13 +56,13 @@ pub fn in_lab(nodes: u8, body: impl AsyncFnOnce(Lab)) {
     let test = thread.name().expect("the harness names the thread after the test");
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     if let Err(reason) = is_possible() {
-        return skip(test, &reason);
+        return skip(&reason);
     }
     let dir = tempfile::tempdir().expect("a directory");
     let mut child = Command::new("unshare")
         .args(["--net", "--mount", "--", "sh", "-c", "exec \"$0\" \"$@\" 2>&1"])
         .arg(std::env::current_exe().expect("a test knows its own file"))
-        .args([test, "--exact", "--nocapture", "--test-threads=1"])
+        .args([test, "--exact", "--include-ignored", "--nocapture", "--test-threads=1"])
         .env(INSIDE, dir.path())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -72,18 +71,13 @@ pub fn in_lab(nodes: u8, body: impl AsyncFnOnce(Lab)) {
     let mut ran = false;
     for line in BufReader::new(child.stdout.take().expect("it is piped")).lines().map_while(Result::ok) {
         ran |= line.contains("1 passed");
-        if let Some(reason) = line.strip_prefix(SKIPPED) {
-            skip(test, reason);
+        if let Some((_, reason)) = line.split_once(SKIPPED) {
+            skip(reason);
         }
         println!("{line}");
     }
     let status = child.wait().expect("it ends");
     assert!(status.success() && ran, "{test} ended in its lab with {status}, see above");
-}
-
-/// Not by `eprintln!`: the harness would keep it to itself.
-fn skip(test: &str, reason: &str) {
-    let _ = writeln!(std::io::stderr(), "{SKIPPED}{test}: {reason}"); // nobody may be there to read it
 }
 
 fn is_possible() -> Result<(), String> {
@@ -110,7 +104,7 @@ fn inside(dir: &Path, nodes: u8, body: impl AsyncFnOnce(Lab)) {
             .build()
             .expect("a runtime")
             .block_on(body(lab)),
-        Err(reason) => println!("{SKIPPED}{reason}"),
+        Err(reason) => skip(&reason),
     }
 }
 

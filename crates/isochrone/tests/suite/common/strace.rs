@@ -5,6 +5,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use crate::common::skip::skip;
+
 /// Injected errors that are shown.
 const SHOWN_MAX: usize = 3;
 
@@ -12,7 +14,7 @@ const SHOWN_MAX: usize = 3;
 pub struct Strace(Child);
 
 impl Strace {
-    /// Attaches to every thread. `None`, and why on standard error, where that is not possible.
+    /// Attaches to every thread. Where that is not possible, reports a skip and returns `None`.
     pub fn attach(pid: u32, inject: &str) -> Option<Strace> {
         let child = Command::new("strace")
             .args(["-f", "-p", &pid.to_string(), "-e", "trace=fdatasync,fsync", "-e", inject])
@@ -22,14 +24,14 @@ impl Strace {
         let mut child = match child {
             Ok(child) => child,
             Err(e) => {
-                eprintln!("not tested: strace cannot be run: {e}");
+                skip(&format!("strace cannot be run: {e}"));
                 return None;
             }
         };
         let mut lines = BufReader::new(child.stderr.take().expect("stderr is piped")).lines();
         let first = lines.next().and_then(Result::ok).unwrap_or_default();
         if !first.contains("attached") {
-            eprintln!("not tested: strace says: {first}");
+            skip(&format!("strace says: {first}"));
             let _ = child.wait();
             return None;
         }

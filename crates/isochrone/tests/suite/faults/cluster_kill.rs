@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use isochrone_cli::bank::{self, Load, Watcher};
 use isochrone_cli::inspect;
-use isochrone_env::{SplitMix64, os};
+use isochrone_env::SplitMix64;
 
 use crate::common::cluster::{Cluster, progress};
+use crate::common::knobs::{length, seed};
 
 const CLIENTS: usize = 6;
 /// The promise; the aim is 3 s.
@@ -22,8 +23,9 @@ const TRUNCATION_MAX: Duration = Duration::from_secs(180);
 /// A replica that is this close behind while clients write has caught up.
 const LAG_MAX: u64 = 300;
 
+/// Even the short run kills each node twice, and reaches [`SNAPSHOT_KILL`].
 fn kills() -> u64 {
-    std::env::var("ISOCHRONE_TEST_KILLS").ok().and_then(|v| v.parse().ok()).unwrap_or(21)
+    length("ISOCHRONE_TEST_KILLS", 6, 21)
 }
 
 /// Waits until a shard's leader no longer has the entry that a dead node needs next. Returns that shard.
@@ -50,8 +52,7 @@ async fn cut_above(cluster: &Cluster, dead: u32) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_node_can_be_killed() {
-    let seed = os::entropy().unwrap();
-    println!("seed {seed}");
+    let seed = seed();
     let random = SplitMix64::split(seed, "killer");
     let mut cluster = Cluster::start(&["--wal-bytes-max", WAL_BYTES_MAX]).await;
     cluster.open_bank().await;

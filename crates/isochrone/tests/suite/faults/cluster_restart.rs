@@ -4,20 +4,20 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use isochrone_cli::bank::{self, Load};
-use isochrone_env::{SplitMix64, os};
+use isochrone_env::SplitMix64;
 
 use crate::common::cluster::{Cluster, PATIENCE};
+use crate::common::knobs::{length, seed};
 
 const CLIENTS: usize = 6;
 
 fn rounds() -> u32 {
-    std::env::var("ISOCHRONE_TEST_KILLS").ok().and_then(|v| v.parse().ok()).unwrap_or(20)
+    u32::try_from(length("ISOCHRONE_TEST_KILLS", 3, 20)).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_at_once() {
-    let seed = os::entropy().unwrap();
-    println!("seed {seed}");
+    let seed = seed();
     let random = SplitMix64::split(seed, "killer");
     let mut cluster = Cluster::start(&["--wal-bytes-max", "1000000"]).await;
     cluster.open_bank().await;

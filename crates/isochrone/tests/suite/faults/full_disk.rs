@@ -1,8 +1,7 @@
 //! A full disk and a disk that fails, under the real process: clients hear why, nothing acknowledged is lost, nothing
 //! is there by half, and a restart is all it takes once there is room again.
 //!
-//! Needs to mount a tmpfs (root on Linux) and to trace a process (`strace`); where that is refused, the test says so
-//! on standard error and returns.
+//! Needs to mount a tmpfs (root on Linux) and to trace a process (`strace`); skips where it cannot.
 #![allow(clippy::disallowed_methods, reason = "waits for the kernel, which tells nobody")]
 
 use std::collections::BTreeSet;
@@ -14,6 +13,7 @@ use tokio_postgres::Client;
 
 use crate::common;
 use crate::common::Server;
+use crate::common::skip::skip;
 use crate::common::strace::Strace;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -31,11 +31,11 @@ impl Tmpfs {
         match out {
             Ok(out) if out.status.success() => Some(Tmpfs(Some(dir))),
             Ok(out) => {
-                eprintln!("not tested: mounting is refused: {}", String::from_utf8_lossy(&out.stderr).trim());
+                skip(&format!("mounting is refused: {}", String::from_utf8_lossy(&out.stderr).trim()));
                 None
             }
             Err(e) => {
-                eprintln!("not tested: no mount command: {e}");
+                skip(&format!("no mount command: {e}"));
                 None
             }
         }

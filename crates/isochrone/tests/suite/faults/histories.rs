@@ -17,10 +17,11 @@ use isochrone_check::lists::{self, Lists, PER_PLACE, Rules};
 use isochrone_check::{Level, Outcome};
 use isochrone_cli::inspect;
 use isochrone_env::os::OsClock;
-use isochrone_env::{Clock, SplitMix64, os};
+use isochrone_env::{Clock, SplitMix64};
 use tokio_postgres::{Client, NoTls};
 
 use crate::common::cluster::PATIENCE;
+use crate::common::knobs::{length, seed};
 use crate::common::real::{Lab, Loss, cut, in_lab};
 
 /// Clients of each node.
@@ -42,10 +43,6 @@ const LEVELS: [(&str, &str, Level); 4] = [
     ("SERIALIZABLE", "", Level::Serializable),
     ("SERIALIZABLE", "SET transaction_consistency = 'external'", Level::StrictSerializable),
 ];
-
-fn knob(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().map_or(default, |v| v.parse().expect("a number"))
-}
 
 /// What clients did and were told.
 struct Told {
@@ -292,9 +289,8 @@ async fn statement_at(lab: &Lab, node: u32, sql: &str) {
 #[test]
 fn lists_at_every_level() {
     in_lab(3, async |mut lab| {
-        let seconds = knob("ISOCHRONE_HISTORY_SECONDS", 6);
-        let seed = knob("ISOCHRONE_REAL_SEED", os::entropy().unwrap());
-        println!("ISOCHRONE_REAL_SEED={seed}");
+        let seconds = length("ISOCHRONE_HISTORY_SECONDS", 6, 6);
+        let seed = seed();
         lab.open(&[]).await;
         for (level, settings, checked) in LEVELS {
             let name = if settings.is_empty() { level } else { settings };

@@ -6,19 +6,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use isochrone_env::{SplitMix64, os};
+use isochrone_env::SplitMix64;
 use tokio::sync::watch;
 use tokio_postgres::Config;
 
 use crate::common;
 use crate::common::Server;
+use crate::common::knobs::{length, seed};
 
 const ACCOUNTS: i32 = 300;
 const CLIENTS: u64 = 6;
 const START_BALANCE: i64 = 1_000;
 
 fn kills() -> u64 {
-    std::env::var("ISOCHRONE_TEST_KILLS").ok().and_then(|v| v.parse().ok()).unwrap_or(50)
+    length("ISOCHRONE_TEST_KILLS", 10, 50)
 }
 
 struct Shared {
@@ -83,8 +84,7 @@ async fn client(id: u64, seed: u64, shared: Arc<Shared>) -> BTreeSet<i64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_survives_kills() {
-    let seed = os::entropy().unwrap();
-    println!("seed {seed}");
+    let seed = seed();
     let random = SplitMix64::split(seed, "killer");
     let dir = tempfile::tempdir().unwrap();
     let mut server = Server::start(dir.path());

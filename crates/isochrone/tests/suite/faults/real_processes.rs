@@ -2,18 +2,19 @@
 //! their links are cut, and their disks fill up and fail: nothing acknowledged is lost, no money appears or goes, and
 //! nobody has to help.
 //!
-//! Needs Linux, root and some tools (see `common::real`); a test that cannot run here says so on standard error and
-//! passes. Smokes by default; for runs that last, see the functions below, and `ISOCHRONE_BIN` for a release build.
+//! Needs Linux, root and some tools (see `common::real`), and skips without them. For long runs, see the
+//! functions below, and `ISOCHRONE_BIN` for a release build.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use isochrone_cli::bank::{self, Load, Watcher};
 use isochrone_cli::inspect;
-use isochrone_env::{SplitMix64, os};
+use isochrone_env::SplitMix64;
 
 use crate::common;
 use crate::common::cluster::{PATIENCE, progress};
+use crate::common::knobs::{knob, length, seed};
 use crate::common::real::{self, Lab, Loss, cut, in_lab};
 use crate::common::strace::Strace;
 
@@ -23,35 +24,24 @@ const STALL_MAX: Duration = Duration::from_secs(5);
 /// Small, so that the log is flushed out of and cut while the tests run.
 const SMALL_LOG: [&str; 2] = ["--wal-bytes-max", "1000000"];
 
-fn knob(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().map_or(default, |v| v.parse().expect("a number"))
-}
-
 /// Power cuts of all nodes at once.
 fn power_cuts() -> u64 {
-    knob("ISOCHRONE_POWER_CUTS", 3)
+    length("ISOCHRONE_POWER_CUTS", 2, 3)
 }
 
 /// Kills of one, two or all nodes.
 fn kills() -> u64 {
-    knob("ISOCHRONE_KILLS", 4)
+    length("ISOCHRONE_KILLS", 4, 4)
 }
 
 /// How often each fault of the network is there.
 fn network_rounds() -> u64 {
-    knob("ISOCHRONE_NETWORK_ROUNDS", 1)
+    length("ISOCHRONE_NETWORK_ROUNDS", 1, 1)
 }
 
 /// How long a fault of the network or a pause lasts.
 fn fault_lasts() -> Duration {
     Duration::from_secs(knob("ISOCHRONE_FAULT_SECONDS", 3))
-}
-
-/// The seed, printed: also which one to ask for to get the same choices again.
-fn seed() -> u64 {
-    let seed = knob("ISOCHRONE_REAL_SEED", os::entropy().unwrap());
-    println!("ISOCHRONE_REAL_SEED={seed}");
-    seed
 }
 
 async fn pause(random: &SplitMix64, ms_max: u64) {

@@ -4,18 +4,18 @@
 
 use std::time::Duration;
 
-use isochrone_env::{SplitMix64, os};
+use isochrone_env::SplitMix64;
 
 use crate::common;
 use crate::common::Server;
+use crate::common::knobs::seed;
 
 const LIVES: u64 = 14;
 const ROWS_PER_LIFE: i64 = 300;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn splits_outlive_every_kind_of_end() {
-    let seed = os::entropy().unwrap();
-    println!("seed {seed}");
+    let seed = seed();
     let random = SplitMix64::split(seed, "lives");
     let dir = tempfile::tempdir().unwrap();
     let mut rows = 0i64;

@@ -1,4 +1,4 @@
-//! The global log, through real processes. Tests that need PostgreSQL 15 say so and pass where none is installed.
+//! The global log, through real processes. Tests that need PostgreSQL 15 skip where none is installed.
 
 mod backup;
 mod reading;
@@ -18,6 +18,7 @@ use crate::common::Server;
 use crate::common::cluster::PATIENCE;
 use crate::common::postgres;
 use crate::common::postgres::Postgres;
+use crate::common::skip::skip;
 
 async fn start() -> (TempDir, Server, Client) {
     let dir = tempfile::tempdir().unwrap();
@@ -28,7 +29,7 @@ async fn start() -> (TempDir, Server, Client) {
 
 async fn start_postgres() -> Option<(Postgres, Client)> {
     let Some(postgres) = Postgres::start() else {
-        eprintln!("skipped: PostgreSQL 15 is not installed");
+        skip("PostgreSQL 15 is not installed");
         return None;
     };
     let client = common::connect(&postgres.config).await.unwrap();

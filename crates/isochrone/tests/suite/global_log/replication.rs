@@ -58,7 +58,7 @@ async fn postgresql_subscribes_through_a_split_and_a_kill() {
 
 #[tokio::test]
 async fn pg_recvlogical_gets_each_transaction_once() {
-    let Some(tools) = postgres::tools() else { return eprintln!("skipped: PostgreSQL 15 is not installed") };
+    let Some(tools) = postgres::tools() else { return skip("PostgreSQL 15 is not installed") };
     let (_dir, server, client) = start().await;
     let receive = |args: &[&str]| {
         let mut command = std::process::Command::new(tools.join("pg_recvlogical"));
@@ -79,7 +79,9 @@ async fn pg_recvlogical_gets_each_transaction_once() {
 #[tokio::test]
 async fn a_subscription_to_postgresql_survives_a_kill_and_a_conflict() {
     let Some((postgres, theirs)) = start_postgres().await else { return };
-    let tokio_postgres::config::Host::Unix(socket) = &postgres.config.get_hosts()[0] else { return };
+    let tokio_postgres::config::Host::Unix(socket) = &postgres.config.get_hosts()[0] else {
+        return skip("PostgreSQL is not on a Unix socket");
+    };
     let (dir, server, ours) = start().await;
     run(&theirs, &format!("{SCHEMA}\n{ROWS}")).await;
     let create = format!(

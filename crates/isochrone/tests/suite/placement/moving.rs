@@ -7,6 +7,7 @@ use isochrone_cli::inspect;
 
 use super::Nodes;
 use crate::common::cluster::{Cluster, PATIENCE, progress};
+use crate::common::skip::skip;
 use crate::common::{self, http_get};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -189,7 +190,7 @@ async fn zones_place_tables_and_the_page_shows_it() {
         Ok(dom) => {
             assert!(dom.contains("<rect class=\"leader\"") && dom.contains("<td>zone=z4</td>"), "{dom}")
         }
-        Err(_) => println!("skipped: chromium is not installed"),
+        Err(_) => skip("chromium is not installed"),
     }
 }
 

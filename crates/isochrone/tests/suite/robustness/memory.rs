@@ -1,7 +1,7 @@
 //! A node in a control group of 512 MiB, and 200 clients who want much more than that: what does not fit is refused, the
 //! process goes on, and who reads single rows hardly notices.
 //!
-//! Needs root and a control group that can limit memory; where there is none, the test says so on standard error and passes.
+//! Needs root and a control group that can limit memory; skips where there is none.
 //! `ISOCHRONE_SECONDS` makes it last.
 
 use std::collections::BTreeMap;
@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::common;
 use crate::common::Server;
+use crate::common::skip::skip;
 
 const GROUP_BYTES: u64 = 512 << 20;
 const ROWS: u64 = 10_000;
@@ -136,7 +137,7 @@ async fn read_slowly(server: std::net::SocketAddr) {
 async fn two_hundred_clients_do_not_end_a_small_node() {
     let group = match Group::create() {
         Ok(group) => group,
-        Err(why) => return eprintln!("skipped: {why}"),
+        Err(why) => return skip(&why),
     };
     let seconds = std::env::var("ISOCHRONE_SECONDS").map_or(10, |s| s.parse().expect("a number"));
     let dir = tempfile::tempdir().expect("a directory");

@@ -1,9 +1,10 @@
-//! Encryption at rest, on an ext4 image that is searched afterwards. Needs to mount it; says so and returns where it cannot.
+//! Encryption at rest, on an ext4 image that is searched afterwards. Skips where it cannot be mounted.
 
 use std::process::Command;
 
 use super::{refused, run, sql};
 use crate::common::Server;
+use crate::common::skip::skip;
 
 /// A directory with `image`, mounted at `disk`.
 struct Image(tempfile::TempDir);
@@ -24,7 +25,7 @@ impl Drop for Image {
 fn a_disk_tells_nothing_without_its_key() {
     let image = Image(tempfile::tempdir().unwrap());
     if !image.sh("test -e /sys/fs/ext4/features/encryption && mkdir disk && truncate -s 400M image && mkfs.ext4 -qb 4096 image && mount -o loop image disk") {
-        return eprintln!("skipped: no ext4 with encryption can be mounted");
+        return skip("no ext4 with encryption can be mounted");
     }
     let must = |script: &str| assert!(image.sh(script), "{script}");
     must("for key in old new; do head -c 32 /dev/urandom | base64 >$key; done; echo pencil >short");

@@ -6,6 +6,7 @@ use futures_util::{SinkExt, TryStreamExt};
 use tokio_postgres::{Client, Config, Error, SimpleQueryMessage};
 
 use crate::common::postgres::Postgres;
+use crate::common::skip::skip;
 use crate::common::{self, Server};
 
 /// Roles with just this on the tables and views.
@@ -166,7 +167,7 @@ pub async fn compare(run: impl AsyncFn(Config) -> Vec<(String, String)>) {
     // Roles belong to a whole server, so only a temporary one will do.
     let Some(postgres) = std::env::var_os("DIFFERENTIAL_POSTGRES").is_none().then(Postgres::start).flatten()
     else {
-        return eprintln!("skipped: no PostgreSQL 15");
+        return skip("no PostgreSQL 15");
     };
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(dir.path());

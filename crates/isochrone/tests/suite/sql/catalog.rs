@@ -1,5 +1,5 @@
-//! The catalog, psql's descriptions and dumps, against a live PostgreSQL 15 with the same schema. The tests say so and
-//! pass where none is installed.
+//! The catalog, psql's descriptions and dumps, against a live PostgreSQL 15 with the same schema.
+//! The tests skip where none is installed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -8,6 +8,7 @@ use tokio_postgres::config::Host;
 use tokio_postgres::{Client, Config, SimpleQueryMessage};
 
 use crate::common::postgres::Postgres;
+use crate::common::skip::skip;
 use crate::common::{Server, connect};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/catalog");
@@ -49,7 +50,7 @@ struct Servers {
 impl Servers {
     fn start() -> Option<Servers> {
         let Some(postgres) = Postgres::start() else {
-            eprintln!("skipped: PostgreSQL 15 is not installed");
+            skip("PostgreSQL 15 is not installed");
             return None;
         };
         let dir = tempfile::tempdir().unwrap();

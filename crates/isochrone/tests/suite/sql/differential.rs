@@ -1,9 +1,9 @@
 //! Every operator, cast, function and aggregate that we have, with edge values of each argument, here and on
 //! PostgreSQL 15; the binary form of every type; and the statements of `differential/*.sql`.
 //!
-//!     cargo test -p isochrone --test differential -- --nocapture
+//!     cargo nextest run -p isochrone --no-capture differential
 //!
-//! The tests start an installed PostgreSQL 15 in a temporary directory; without one they say so and pass.
+//! The tests start an installed PostgreSQL 15 in a temporary directory; without one they skip.
 //! `DIFFERENTIAL_POSTGRES="host=127.0.0.1 user=postgres"` names a running one instead, of the locale C.UTF-8.
 //! `DIFFERENTIAL_ONLY` limits the run to signatures that contain this text.
 //!
@@ -20,6 +20,7 @@ use tokio_postgres::{Client, Config, SimpleQueryMessage};
 use crate::common;
 use crate::common::Server;
 use crate::common::postgres::Postgres;
+use crate::common::skip::skip;
 
 /// Most combinations of arguments that a signature is tried with.
 const COMBINATIONS_MAX: usize = 250;
@@ -413,7 +414,7 @@ async fn our_answers(client: &Client, questions: &[Question], want: &[String]) -
 /// Runs a test with connections to PostgreSQL and to a new node.
 fn with_both(test: impl AsyncFnOnce(Client, Client)) {
     let Some(postgres) = Postgres::start() else {
-        return println!("skipped: PostgreSQL 15 is not installed");
+        return skip("PostgreSQL 15 is not installed");
     };
     let dir = tempfile::tempdir().expect("a directory");
     let server = Server::start(dir.path());
