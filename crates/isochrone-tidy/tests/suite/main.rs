@@ -1,7 +1,7 @@
-//! Checks of the repository itself.
+//! Checks of the repository itself. They use none of the database's crates, so they build in seconds.
 
 mod arrows;
-mod citations;
-mod invariants;
-mod terms;
-mod text;
+mod features;
+mod links;
+mod repository;
+mod targets;
