@@ -7,6 +7,7 @@ trap 'rm -rf "$scratch"' EXIT
 mkdir -p "$cache/tools/bin"
 touch "$scratch"/{tests,skipped-tests,skipped-checks}
 status=0
+skipped=77 # The exit code of a skipped step.
 
 export PATH=$cache/tools/bin:$PATH
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$cache/target}
@@ -22,7 +23,7 @@ step() {
   # Inside a condition, bash would ignore `set -e`.
   (set -e; "$@")
   code=$?
-  if [ "$code" != 0 ]; then result=FAILED status=1; fi
+  if [ "$code" = "$skipped" ]; then result=skipped; elif [ "$code" != 0 ]; then result=FAILED status=1; fi
   printf '%-22s %5d s  %s\n' "$name" $((SECONDS - began)) "$result" | tee -a "$scratch/steps"
 }
 
@@ -31,7 +32,7 @@ have() { command -v "$1" >/dev/null; }
 # Ends a step as skipped.
 skip() {
   echo "$1" | tee -a "$scratch/skipped-checks"
-  exit 0
+  exit "$skipped"
 }
 
 # Ends a step that lacks one of these tools: as failed in CI, and as skipped elsewhere.
