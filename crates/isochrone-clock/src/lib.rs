@@ -27,7 +27,7 @@
 //! Over restarts: the caller starts the clock with the highest timestamp that the node's logs hold (leases' read
 //! limits, commit and prepare timestamps, closed timestamps). That is the persisted upper bound: a timestamp above
 //! every logged read limit was never served to anyone, and one above every logged write was never written, so issuing it
-//! again repeats nothing (commit protocol R1; see docs/adr/0003).
+//! again repeats nothing (commit protocol R1; see ADR 3).
 //!
 //! What breaks if the clock's error bound is wrong: freshness (a reader may miss a commit acknowledged elsewhere
 //! just before). Serializability, atomicity and durability do not depend on it.
