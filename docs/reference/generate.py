@@ -1,0 +1,201 @@
+#!/usr/bin/env python3
+"""Writes the references of commands, settings, metrics and system tables.
+
+    docs/reference/generate.py BINARY           rewrites the pages
+    docs/reference/generate.py BINARY --check   prints a diff and fails if a page is stale
+
+Names, types and defaults come from the binary's help, a temporary node and the Rust sources. Descriptions
+that the code does not carry come from descriptions.ini. Needs psql.
+"""
+
+import argparse
+import configparser
+import csv
+import difflib
+import os
+import re
+import subprocess
+import sys
+import tempfile
+import textwrap
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+NOTICE = "<!-- Do not edit. Run `docs/reference/generate.py BINARY` to update this page. -->"
+# The caller's terminal width, time zone and PG* variables must not reach the pages.
+ENVIRONMENT = {"PATH": os.environ["PATH"], "ISOCHRONE_LOG": "error", "COLUMNS": "100"}
+
+
+def descriptions(section: str) -> dict[str, str]:
+    parser = configparser.ConfigParser(interpolation=None)
+    parser.read(HERE / "descriptions.ini", encoding="utf-8")
+    return dict(parser[section])
+
+
+def describe(section: str, name: str) -> str:
+    return descriptions(section).get(name) or sys.exit(f"descriptions.ini: [{section}] lacks {name}")
+
+
+def reject_stale(section: str, names: Iterable[str]) -> None:
+    if stale := sorted(descriptions(section).keys() - set(names)):
+        sys.exit(f"descriptions.ini: [{section}] describes what does not exist: {stale}")
+
+
+def wrap(text: str, indent: str = "") -> str:
+    return textwrap.fill(text, 110, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False)
+
+
+def bullets(items: Iterable[str]) -> str:
+    return "\n".join(wrap(f"- {item}", "  ") for item in items)
+
+
+def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    return "\n".join(f"| {' | '.join(row)} |" for row in [header, ["---"] * len(header), *rows])
+
+
+def run(*command: str, executable: Path | None = None) -> str:
+    return subprocess.check_output(
+        command,
+        executable=executable,
+        env=ENVIRONMENT,
+        stdin=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        encoding="utf-8",
+        timeout=60,
+    )
+
+
+def query(url: str, sql: str) -> list[list[str]]:
+    return list(csv.reader(run("psql", "-Xt", "--csv", "-c", sql, url).splitlines()))
+
+
+@contextmanager
+def temporary_node(binary: Path) -> Iterator[str]:
+    """Runs an empty node on free loopback ports, and yields its URL."""
+    ports = [f"--{port}=127.0.0.1:0" for port in ("sql", "http", "cluster")]
+    with tempfile.TemporaryDirectory() as directory:
+        command = [str(binary), "start", f"--data={directory}/data", *ports]
+        with subprocess.Popen(command, env=ENVIRONMENT, stdout=subprocess.PIPE, text=True) as node:
+            try:
+                for line in node.stdout or ():
+                    if ready := re.match(r"ready sql=(\S+)", line):
+                        yield f"postgresql://root@{ready[1]}/isochrone?application_name=&sslmode=disable"
+                        return
+                sys.exit("the node exited before it was ready")
+            finally:
+                node.kill()
+
+
+def command_help(binary: Path, *command: str) -> Iterator[str]:
+    text = run(*command, "--help", executable=binary)
+    yield f"## {' '.join(command)}"
+    yield "\n".join(["```text", *(line.rstrip() for line in text.splitlines()), "```"])
+    listing = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
+    for name in re.findall(r"(?m)^  (\S+)", listing):
+        if name != "help":
+            yield from command_help(binary, *command, name)
+
+
+def commands(binary: Path) -> Iterator[str]:
+    yield "## Environment variables"
+    yield bullets(f"`{name.upper()}`: {text}" for name, text in descriptions("environment").items())
+    yield from command_help(binary, "isochrone")
+
+
+def settings(url: str) -> Iterator[str]:
+    rows = query(url, "SELECT name, current_setting(name), vartype, context FROM pg_settings ORDER BY 1")
+    reject_stale("session", (row[0] for row in rows))
+    own = descriptions("session")
+    yield "## Session settings specific to Isochrone"
+    yield bullets(f"`{name}` (default `{value}`): {own[name]}" for name, value, *_ in rows if name in own)
+
+    cluster = query(url, "SHOW ALL CLUSTER SETTINGS")
+    reject_stale("cluster", (row[0] for row in cluster))
+    yield "## Cluster and zone settings"
+    yield wrap(describe("introductions", "cluster settings"))
+    yield bullets(f"`{name}` (default `{value}`): {describe('cluster', name)}" for name, value, _ in cluster)
+
+    yield "## Session settings shared with PostgreSQL"
+    yield wrap(describe("introductions", "shared settings"))
+    yield table(
+        ["Setting", "Default", "Type", "Read-only"],
+        (
+            [f"`{name}`", f"`{value}`" if value else "empty", kind, "yes" if context == "internal" else "no"]
+            for name, value, kind, context in rows
+            if name not in own
+        ),
+    )
+
+
+def system_tables(url: str) -> Iterator[str]:
+    rows = query(
+        url,
+        "SELECT table_name, column_name, udt_name FROM information_schema.columns"
+        " WHERE table_schema = 'isochrone' ORDER BY table_name, ordinal_position",
+    )
+    names = sorted({row[0] for row in rows})
+    reject_stale("tables", names)
+    for name in names:
+        yield f"## isochrone.{name}"
+        yield wrap(describe("tables", name))
+        yield table(["Column", "Type"], ([f"`{column}`", kind] for of, column, kind in rows if of == name))
+
+
+def metrics() -> Iterator[str]:
+    """Reads the sources, because a node exports some metrics only after their first event."""
+    use = re.compile(
+        r'(counter|gauge|histogram)!?\(\s*(?:"(isochrone_\w+)"|([A-Z_]+))'  # the kind; a name or a constant
+        r'(?:,\s*(?:[\w:]+,\s*)?"([^"]+)"(?!\s*=>))?'  # a unit and the help text, but not a label
+    )
+    kinds: dict[str, str] = {}
+    helps: dict[str, str] = {}
+    for path in sorted(HERE.parents[1].glob("crates/*/src/**/*.rs")):
+        source = path.read_text(encoding="utf-8")
+        constants = dict(re.findall(r'const (\w+): &str =\s*"(isochrone_\w+)"', source))
+        for kind, literal, constant, text in use.findall(source):
+            if name := literal or constants.get(constant):
+                kinds[name] = "summary" if kind == "histogram" else kind
+                if text:
+                    helps[name] = f"{text[0].upper()}{text[1:].rstrip('.')}."
+    reject_stale("metrics", kinds)
+    helps |= descriptions("metrics")
+    yield bullets(
+        f"`{name}` ({kind}): {helps.get(name) or describe('metrics', name)}"
+        for name, kind in sorted(kinds.items())
+    )
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("binary", type=Path)
+    parser.add_argument("--check", action="store_true")
+    arguments = parser.parse_args()
+    binary = arguments.binary.resolve()
+    with temporary_node(binary) as url:
+        pages = {
+            "commands": list(commands(binary)),
+            "settings": list(settings(url)),
+            "metrics": list(metrics()),
+            "system tables": list(system_tables(url)),
+        }
+    status = 0
+    for title, blocks in pages.items():
+        path = HERE / f"{title.replace(' ', '-')}.md"
+        opening = [f"# {title.capitalize()}", NOTICE, wrap(describe("introductions", title))]
+        text = "\n\n".join(opening + blocks) + "\n"
+        if not arguments.check:
+            path.write_text(text, encoding="utf-8")
+        elif (stored := path.read_text(encoding="utf-8")) != text:
+            print(f"{path} is stale; run {sys.argv[0]} {binary}")
+            print(*difflib.unified_diff(stored.splitlines(), text.splitlines(), lineterm=""), sep="\n")
+            status = 1
+    return status
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except subprocess.CalledProcessError as error:
+        sys.exit(f"{error}\n{error.stderr}")
