@@ -1,0 +1,10 @@
+//! The simulator's integration tests.
+
+mod bank;
+mod deadlocks;
+mod faults;
+mod placement;
+mod reads;
+mod round_trips;
+mod seeded;
+mod steps;
