@@ -3,7 +3,7 @@
 use isochrone_base::bank;
 use isochrone_base::version::{NEWEST, OLDEST};
 use isochrone_env::{SplitMix64, os};
-use isochrone_sim::bugs::{Arena, CPU_MAX, SEEDS, prove, prove_by, schedule_of};
+use isochrone_sim::bugs::{CPU_MAX, SEEDS, Scenario, prove, prove_by, schedule_of};
 use isochrone_sim::{Fault, Options, run};
 
 /// Bugs that one run of the tests looks for; `ISOCHRONE_BUGS=n` more of them, up to all.
@@ -57,12 +57,12 @@ fn a_wrong_clock_that_serves_is_found() {
     }
 }
 
-/// A bug that few seeds of its arena show is lost with every change of the product. This one needs a rare sleep.
+/// A bug that few seeds of its scenario show is lost with every change of the product. This one needs a rare sleep.
 #[test]
 fn lost_time_shows_in_many_seeds() {
     if bank::IN_THIS_BUILD {
         bank::put_back(bank::find("leap-is-taken-for-wrong"));
-        let shows = |seed: &u64| run(Arena::Sleeps.options(*seed)).is_err_and(|f| f.found.id == "CH6");
+        let shows = |seed: &u64| run(Scenario::Sleeps.options(*seed)).is_err_and(|f| f.found.id == "CH6");
         let found = (1..=40).filter(shows).take(5).count();
         bank::put_back(None);
         assert_eq!(found, 5);
@@ -73,7 +73,7 @@ fn lost_time_shows_in_many_seeds() {
 #[test]
 fn indexes_are_built_beside_writers() {
     for seed in 1..=3 {
-        let mut options = Arena::Builds.options(seed);
+        let mut options = Scenario::IndexBuilds.options(seed);
         // This cluster begins as one node, which must tell the others of its schema changes too.
         if seed == 3 {
             options.faults = [(Fault::Resize, 4_000)].into();
@@ -138,7 +138,7 @@ fn schedule_recovery_aborts_a_pushed_transaction() {
 #[test]
 fn clusters_of_every_older_version_are_upgraded() {
     for seed in OLDEST..NEWEST {
-        let mut options = Options { seconds: 10, ..Arena::Upgrades.options(seed.into()) };
+        let mut options = Options { seconds: 10, ..Scenario::Upgrades.options(seed.into()) };
         options.faults.insert(Fault::Upgrade, 1_000);
         run(options).unwrap_or_else(|failure| panic!("{failure}"));
     }

@@ -2,7 +2,7 @@
 //! for it.
 
 use isochrone_base::bank;
-use isochrone_sim::bugs::Arena;
+use isochrone_sim::bugs::Scenario;
 use isochrone_sim::{Failure, Fault, Options, run};
 
 /// The failure of one of some runs with a mistake put back.
@@ -33,13 +33,13 @@ fn cluster(seed: u64, closed_lag_ms: u64) -> Options {
 /// inside their bound. Mistake: "External: writers wait, readers do not".
 #[test]
 fn external_sessions_are_in_the_order_of_real_time() {
-    let runs = || (1..=3).map(|seed| Arena::External.options(seed));
+    let runs = || (1..=3).map(|seed| Scenario::External.options(seed));
     for options in runs() {
         let report = run(options).unwrap_or_else(|f| panic!("{f}\n{}", f.recent.join("\n")));
         assert!(report.committed > 100, "{report:?}");
     }
     if bank::IN_THIS_BUILD {
-        let more = (1..=60).map(|seed| Arena::External.options(seed));
+        let more = (1..=60).map(|seed| Scenario::External.options(seed));
         let found = mistaken("external-readers-do-not-wait", more).expect("it is found");
         println!("{found}");
     }
