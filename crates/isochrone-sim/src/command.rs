@@ -285,7 +285,7 @@ fn prove_bugs(args: &SimArgs, known: bool) -> Result<i32> {
     say!("|---|---|---|---|---|---|");
     let next = AtomicU64::new(0);
     let mut asked: Vec<_> = bank::BUGS.iter().filter(|b| bugs::is_known(b) == known).collect();
-    let cpu_max = args.cpu_seconds.map_or(bugs::CPU_MAX, Duration::from_secs);
+    let cpu_max = args.cpu_seconds.map(Duration::from_secs);
     let (sender, verdicts) = mpsc::sync_channel(1);
     let mut cpu = Vec::new();
     for (bug, schedule) in asked.iter().filter_map(|bug| Some((*bug, bugs::schedule_of(bug)?))) {

@@ -187,7 +187,7 @@ impl SimNet {
         SimNet::reachable(&s, a, b) && SimNet::reachable(&s, b, a) && clear(a, b) && clear(b, a)
     }
 
-    fn post(&self, world: &World, from: NodeId, to: NodeId, body: Body) {
+    pub(crate) fn post(&self, world: &World, from: NodeId, to: NodeId, body: Body) {
         if !self.state().up.contains_key(&from) {
             return; // a process that is being taken down
         }
@@ -202,7 +202,7 @@ impl SimNet {
             return;
         }
         let body = match &self.watch {
-            Some(watch) => watch.filter.apply(from, body),
+            Some(watch) => watch.filter.apply(from, body).and_then(|body| watch.calls.apply(from, to, body)),
             None => Some(body),
         };
         let Some(body) = body else { return };

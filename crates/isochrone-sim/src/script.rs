@@ -13,7 +13,9 @@
 //!
 //! A script that did not come to the chosen moment has failed: no case passes by not happening.
 
+mod calls;
 pub mod clock_steps;
+pub mod commits;
 pub mod deadlocks;
 mod filter;
 pub mod lost_writes;
@@ -22,6 +24,7 @@ pub mod races;
 pub mod registers;
 pub mod round_trips;
 pub mod steps;
+pub mod write_skew;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -32,7 +35,6 @@ use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, TxnId, keyspace, ord
 use isochrone_env::fake::Fault;
 use isochrone_kv::{Error, KvStore, TxnOptions};
 use isochrone_node::Node;
-use isochrone_node::cluster::message::Kind;
 use isochrone_shard::api::Record;
 use isochrone_shard::wire::Request;
 
@@ -150,11 +152,17 @@ pub(crate) struct Watch {
     silent: bool,
     state: Mutex<Watching>,
     pub(crate) filter: filter::Filter,
+    pub(crate) calls: calls::Calls,
 }
 
 impl Watch {
     fn new(silent: bool) -> Watch {
-        Watch { silent, state: Mutex::default(), filter: filter::Filter::default() }
+        Watch {
+            silent,
+            state: Mutex::default(),
+            filter: filter::Filter::default(),
+            calls: calls::Calls::default(),
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, Watching> {
@@ -237,11 +245,7 @@ impl Watching {
 
     fn is_request(&self, step: Step, payload: &Bytes) -> bool {
         let Some(watched) = &self.watched else { return false };
-        // Behind the kind and the sender's clock.
-        let Ok((Kind::Shard, body)) = Kind::split(payload) else { return false };
-        let Some(request) = body.get(8..).and_then(|_| Request::decode(body.slice(8..)).ok()) else {
-            return false;
-        };
+        let Some(request) = calls::request(payload) else { return false };
         let txn = match &request {
             Request::Validate { txn, .. } => *txn,
             Request::Prepare(piece) | Request::Commit1(piece) => piece.txn,

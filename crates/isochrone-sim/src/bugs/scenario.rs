@@ -61,10 +61,14 @@ pub enum Scenario {
     IndexBuilds,
     /// One node that loses power ([`Options::one_node`]).
     OneNode,
+    /// Tiny log segments and queues, on nodes that lose power.
+    SmallLimits,
+    /// One node is killed again and again while transfers are prepared.
+    Restarts,
 }
 
 impl Scenario {
-    pub(super) const ALL: [Scenario; 26] = [
+    pub(super) const ALL: [Scenario; 28] = [
         Scenario::Cluster,
         Scenario::Contention,
         Scenario::Registers,
@@ -91,6 +95,8 @@ impl Scenario {
         Scenario::Quiet,
         Scenario::Sums,
         Scenario::IndexBuilds,
+        Scenario::SmallLimits,
+        Scenario::Restarts,
     ];
 
     /// The run of a seed.
@@ -98,9 +104,20 @@ impl Scenario {
         let cluster = Options { seconds: 20, ..Options::cluster(seed) };
         let with = |faults: &[(Fault, u64)]| BTreeMap::from_iter(faults.iter().copied());
         match self {
-            Scenario::Cluster => Options::cluster(seed),
+            Scenario::Cluster => cluster,
             Scenario::Swarm => Options::draw(seed, 3, 20, &Wanted::all()),
             Scenario::OneNode => Options::one_node(seed),
+            Scenario::SmallLimits => Options {
+                seconds: 10,
+                clients: 3,
+                tuning: Tuning { segment_bytes: 8 << 10, proposals_max: 1, ..Tuning::USUAL },
+                ..cluster
+            },
+            Scenario::Restarts => Options {
+                seconds: 10,
+                faults: with(&[(Fault::Kill, 500), (Fault::Flush, 1), (Fault::SlowDisk, 1)]),
+                ..Options::quiet(seed)
+            },
             Scenario::Sums => Options { accounts: 300, seconds: 10, ..cluster },
             Scenario::IndexBuilds => Options {
                 clients: 2,

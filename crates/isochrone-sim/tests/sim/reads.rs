@@ -1,12 +1,12 @@
-//! Reads of replicas and external consistency under trouble: no violation, and each mistake is found by the checker named
+//! Reads of replicas and external consistency under trouble: no violation, and each injected bug is found by the checker named
 //! for it.
 
 use isochrone_base::bank;
 use isochrone_sim::bugs::Scenario;
 use isochrone_sim::{Failure, Fault, Options, run};
 
-/// The failure of one of some runs with a mistake put back.
-fn mistaken(bug: &str, runs: impl IntoIterator<Item = Options>) -> Option<Box<Failure>> {
+/// The first failure of these runs that a checker named for the injected bug reports.
+fn first_failure(bug: &str, runs: impl IntoIterator<Item = Options>) -> Option<Box<Failure>> {
     let bug = bank::find(bug).expect("it is in the bank");
     for options in runs {
         bank::put_back(Some(bug));
@@ -30,7 +30,7 @@ fn cluster(seed: u64, closed_lag_ms: u64) -> Options {
 }
 
 /// R24: transactions of external sessions are in the order of real time, while clocks are off, drift and are set, all
-/// inside their bound. Mistake: "External: writers wait, readers do not".
+/// inside their bound.
 #[test]
 fn external_sessions_are_in_the_order_of_real_time() {
     let runs = || (1..=3).map(|seed| Scenario::External.options(seed));
@@ -38,11 +38,14 @@ fn external_sessions_are_in_the_order_of_real_time() {
         let report = run(options).unwrap_or_else(|f| panic!("{f}\n{}", f.recent.join("\n")));
         assert!(report.committed > 100, "{report:?}");
     }
-    if bank::IN_THIS_BUILD {
-        let more = (1..=60).map(|seed| Scenario::External.options(seed));
-        let found = mistaken("external-readers-do-not-wait", more).expect("it is found");
-        println!("{found}");
-    }
+}
+
+#[test]
+#[ignore = "soak: searches seeds"]
+fn external_readers_that_do_not_wait_are_found() {
+    let more = (1..=300).map(|seed| Scenario::External.options(seed));
+    let found = first_failure("external-readers-do-not-wait", more).expect("it is found");
+    println!("{found}");
 }
 
 /// R6, T7: audits at timestamps of the past, mostly answered by replicas, add up (SIM1), and nothing is written below what
@@ -53,11 +56,14 @@ fn replicas_answer_the_past_as_it_was() {
         let report = run(options).unwrap_or_else(|f| panic!("{f}\n{}", f.recent.join("\n")));
         assert!(report.audits > 20, "{report:?}");
     }
-    if bank::IN_THIS_BUILD {
-        let found = mistaken("follower-ignores-closed", (1..=60).map(|seed| cluster(seed, 700)));
-        println!("{}", found.expect("it is found"));
-        // Nodes that stood still hear what is closed before they have written what came meanwhile.
-        let found = mistaken("follower-believes-early", (1..=60).map(|seed| cluster(seed, 100)));
-        println!("{}", found.expect("it is found"));
-    }
+}
+
+#[test]
+#[ignore = "soak: searches seeds"]
+fn replicas_that_answer_too_early_are_found() {
+    let found = first_failure("follower-ignores-closed", (1..=300).map(|seed| cluster(seed, 700)));
+    println!("{}", found.expect("it is found"));
+    // Nodes that stood still hear what is closed before they have written what came meanwhile.
+    let found = first_failure("follower-believes-early", (1..=300).map(|seed| cluster(seed, 100)));
+    println!("{}", found.expect("it is found"));
 }

@@ -1,8 +1,11 @@
 //! The same seed twice gives the same run, and nothing acknowledged is lost in it.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use isochrone_sim::{Fault, Options, Wanted, Workload, run};
+
+use crate::{seeds, soak_seeds};
 
 #[test]
 fn a_seed_is_a_run() {
@@ -21,8 +24,7 @@ fn a_seed_is_a_run() {
 /// 12 seeds; `ISOCHRONE_SEEDS=n` runs more of them.
 #[test]
 fn many_short_runs() {
-    let n: u64 = std::env::var("ISOCHRONE_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(12);
-    for seed in 100..100 + n {
+    for seed in 100..100 + seeds(12) {
         let report = run(Options { seconds: 5, ..Options::one_node(seed) }).unwrap();
         assert!(report.committed > 0, "{report:?}");
     }
@@ -53,21 +55,32 @@ fn sums_at_the_shards_see_one_snapshot() {
 
 /// The storage of a leader failed, and a node that asked it took that for its own storage's end.
 #[test]
+#[ignore = "soak: replays long runs"]
 fn seed_23_a_stopped_leader_stops_nobody_else() {
     run(Options::cluster(23)).unwrap();
 }
 
 /// The quorum went between a start's lease and its last step, and the start gave up.
 #[test]
+#[ignore = "soak: replays long runs"]
 fn seed_5154_a_start_outlasts_a_lost_quorum() {
     run(Options { seconds: 20, ..Options::cluster(5154) }).unwrap();
 }
 
-/// Everything there is, as 20 seeds pick it: each twice, and `ISOCHRONE_SEEDS=n` more seeds.
 #[test]
-fn what_seeds_draw() {
-    let n: u64 = std::env::var("ISOCHRONE_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(20);
-    for seed in 1_000..1_000 + n {
+fn drawn_runs_are_the_same_twice() {
+    repeat_drawn_runs(1_000..1_004);
+}
+
+#[test]
+#[ignore = "soak: fresh seeds"]
+fn drawn_runs_are_the_same_twice_under_fresh_seeds() {
+    repeat_drawn_runs(soak_seeds(1_000, 20));
+}
+
+/// Each seed picks its own workloads and faults.
+fn repeat_drawn_runs(seeds: Range<u64>) {
+    for seed in seeds {
         let options = Options::draw(seed, 3, 8, &Wanted::all());
         let first = run(options.clone()).unwrap_or_else(|failure| panic!("{failure}\n{options}"));
         let second = run(options).unwrap();
@@ -75,11 +88,20 @@ fn what_seeds_draw() {
     }
 }
 
-/// Each workload by itself: 20 seeds, each twice.
 #[test]
 fn each_workload_is_the_same_twice() {
+    repeat_each_workload(2_000..2_002);
+}
+
+#[test]
+#[ignore = "soak: fresh seeds"]
+fn each_workload_is_the_same_twice_under_fresh_seeds() {
+    repeat_each_workload(soak_seeds(2_000, 20));
+}
+
+fn repeat_each_workload(seeds: Range<u64>) {
     for (workload, name) in Workload::ALL {
-        for seed in 2_000..2_020 {
+        for seed in seeds.clone() {
             let wanted = Wanted { workloads: BTreeSet::from([*workload]), ..Wanted::all() };
             let options = Options { clients: 1, ..Options::draw(seed, 3, 2, &wanted) };
             let first = run(options.clone()).unwrap_or_else(|failure| panic!("{name}: {failure}\n{options}"));
@@ -91,6 +113,7 @@ fn each_workload_is_the_same_twice() {
 /// What the simulator found, as the seeds that found it. They show it only as long as the draws stay as they are: a change
 /// of them makes these ordinary runs, which stay clean.
 #[test]
+#[ignore = "soak: replays long runs"]
 fn seeds_that_found_something() {
     let found = [
         // A later statement scanned over the transaction's own write, and a row committed meanwhile was overwritten.
@@ -113,6 +136,7 @@ fn seeds_that_found_something() {
 
 /// A gateway went on asking a node that had left a shard's group.
 #[test]
+#[ignore = "soak: replays long runs"]
 fn seed_115_who_left_a_group_is_not_asked_for_ever() {
     let faults = [Fault::Replace, Fault::Wipe, Fault::Swap, Fault::Kill];
     let wanted = Wanted { faults: faults.into(), exactly: true, ..Wanted::all() };
@@ -121,12 +145,14 @@ fn seed_115_who_left_a_group_is_not_asked_for_ever() {
 
 /// Who began to lead the meta range gave leaderships to a node that was to leave, which gave them back.
 #[test]
+#[ignore = "soak: replays long runs"]
 fn seed_1034_leaderships_do_not_go_to_who_leaves() {
     run(Options::draw(1034, 3, 40, &Wanted::all())).unwrap();
 }
 
 /// Balancing moved a shard away from the neighbour that had just come to merge with it, again and again.
 #[test]
+#[ignore = "soak: replays long runs"]
 fn seed_54000364_neighbours_come_to_rest() {
     let wanted = Wanted { workloads: BTreeSet::from([Workload::Log]), ..Wanted::all() };
     run(Options::draw(54_000_364, 3, 60, &wanted)).unwrap();
@@ -134,6 +160,7 @@ fn seed_54000364_neighbours_come_to_rest() {
 
 /// A node counted replicas that it was removing, concluded that it held every shard, and never served again after a restart.
 #[test]
+#[ignore = "soak: replays long runs"]
 fn seed_60009192_a_node_with_some_shards_is_not_alone() {
     let wanted = Wanted { workloads: BTreeSet::from([Workload::Log]), ..Wanted::all() };
     run(Options::draw(60_009_192, 3, 60, &wanted)).unwrap();
@@ -141,6 +168,7 @@ fn seed_60009192_a_node_with_some_shards_is_not_alone() {
 
 /// A leader was held up for longer than history is kept while it drew a shard id, and the split ended in an internal error.
 #[test]
+#[ignore = "soak: replays long runs"]
 fn seed_80003914_a_split_outlasts_the_history() {
     let rates = [Fault::Split, Fault::Merge, Fault::Move, Fault::Replace].map(|fault| (fault, 200)).into();
     let workloads = BTreeSet::from([Workload::Register]);
@@ -151,6 +179,7 @@ fn seed_80003914_a_split_outlasts_the_history() {
 /// An upgrade finished without a node that was cut off and had lost its replicas; and the first node was upgraded before it had
 /// made the cluster.
 #[test]
+#[ignore = "soak: replays long runs"]
 fn seeds_of_upgrades() {
     let wanted = Wanted { workloads: BTreeSet::from([Workload::Log]), ..Wanted::all() };
     for seed in [43_000_645, 44_000_915] {
@@ -160,6 +189,7 @@ fn seeds_of_upgrades() {
 
 /// The same, of lists with clocks that may be beyond their bound (`--workload append --faults all,clock-beyond`).
 #[test]
+#[ignore = "soak: replays long runs"]
 fn seeds_of_clocks_beyond_their_bound() {
     let mut wanted = Wanted { workloads: BTreeSet::from([Workload::Append]), ..Wanted::all() };
     wanted.faults.insert(Fault::ClockBeyond);
@@ -179,8 +209,9 @@ fn locks_of_a_dead_gateway_go() {
 
 /// 6 seeds of three nodes; `ISOCHRONE_SEEDS=n` runs more of them.
 #[test]
+#[ignore = "soak: more seeds"]
 fn many_short_runs_of_three_nodes() {
-    let n: u64 = std::env::var("ISOCHRONE_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(6);
+    let n = seeds(6);
     let mut committed = 0;
     for seed in 500..500 + n {
         committed += run(Options { seconds: 15, ..Options::cluster(seed) }).unwrap().committed;

@@ -13,6 +13,8 @@ use isochrone_sim::script::{MOMENTS, Moment, Step, registers};
 
 use tracing_subscriber::util::SubscriberInitExt;
 
+use crate::seeds;
+
 /// What the nodes of this thread log as errors.
 #[derive(Clone, Default)]
 struct Errors(Arc<Mutex<Vec<u8>>>);
@@ -44,10 +46,6 @@ impl Errors {
         let broken: Vec<&str> = said.lines().filter(|l| l.contains("broken invariant")).collect();
         if broken.is_empty() { result } else { Err(format!("{:?}: {}", result.err(), broken.join("\n"))) }
     }
-}
-
-fn seeds(default: u64) -> u64 {
-    std::env::var("ISOCHRONE_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(default)
 }
 
 /// What the scripts of a test came to.
@@ -352,10 +350,18 @@ fn a_script_is_a_run() {
     assert_eq!(play(&case).unwrap(), play(&case).unwrap(), "SIM5");
 }
 
-/// 20 seeds; `ISOCHRONE_SEEDS=n` runs more of them.
 #[test]
 fn registers_are_linearizable_while_leaders_change() {
-    let n = seeds(20);
+    check_registers(6);
+}
+
+#[test]
+#[ignore = "soak: more seeds"]
+fn registers_are_linearizable_under_more_seeds() {
+    check_registers(seeds(20));
+}
+
+fn check_registers(n: u64) {
     let mut longest: BTreeMap<registers::Change, (usize, Duration)> = BTreeMap::new();
     let (mut failed, mut done) = (Vec::new(), 0);
     for seed in 1..=n {

@@ -1,0 +1,63 @@
+//! Finds a bug by playing a scripted schedule.
+
+use isochrone_base::bank::{self, Bug};
+
+use crate::script::{clock_steps, commits, lost_writes, races, write_skew};
+
+/// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
+pub type Schedule = fn(u64) -> Result<(), String>;
+
+/// Bugs, each with a schedule that shows it whatever the seed.
+pub const SCHEDULES: &[(&str, Schedule)] = &[
+    ("cut-log-not-doubted", lost_writes::lost_entry),
+    ("lost-vote-forgotten", lost_writes::lost_vote),
+    ("log-behind-rows-trusted", lost_writes::log_behind_rows),
+    ("lost-shard-not-missed", lost_writes::lost_shard),
+    ("clock-steps-add-up", clock_steps::read_after_small_steps),
+    ("lease-does-not-end", races::paused_leader),
+    ("external-readers-do-not-wait", races::reads_during_commit_wait),
+    ("recovery-commits-pushed", races::pushed_after_coordinator_died),
+    ("later-decision-wins", commits::late_commit_answer),
+    ("one-step-commit-leaves-no-record", commits::late_commit_answer),
+    ("unknown-retried-under-a-new-id", commits::late_commit_answer),
+    ("gone-is-abort", commits::abort_after_the_floor),
+    ("silence-is-abort", commits::silent_anchor),
+    ("anchor-forgets-on-acks", commits::late_prepare_answers),
+    ("closed-ignored", commits::commit_below_closed),
+    ("no-record-is-abort", commits::late_anchor_prepare),
+    ("probe-does-not-block", commits::prepare_after_probe),
+    ("prepare-evaluated-again", commits::duplicate_while_prepared),
+    ("tombstone-not-kept", commits::late_commit_answer),
+    ("probe-removes-a-prepare", commits::late_decision),
+    ("deadline-not-checked", commits::prepare_after_the_floor),
+    ("acked-although-unresolved", commits::unresolved_past_the_floor),
+    ("anchor-forgets-at-deadline", commits::unresolved_past_the_floor),
+    ("floor-drops-prepares", commits::unresolved_past_the_floor),
+    ("split-loses-records", commits::split_at_a_prepare),
+    ("recovery-commits-at-first-p", commits::recovery_of_unequal_prepares),
+    ("pushed-answered-early", commits::recovery_decides_first),
+    ("recovery-trusts-its-verdict", commits::coordinator_decides_first),
+    ("validated-to-candidate", write_skew::in_one_shard),
+    ("one-step-pushed-after-validation", write_skew::with_one_piece),
+    ("validation-not-remembered", write_skew::with_one_piece),
+    ("at-max-despite-reads", write_skew::with_two_pieces),
+    ("pushed-not-validated-again", write_skew::with_two_pieces),
+    ("no-low-water-mark", write_skew::across_a_lease_transfer),
+];
+
+/// The schedule that shows a bug, if it has one.
+pub fn schedule_of(bug: &Bug) -> Option<Schedule> {
+    SCHEDULES.iter().find(|(name, _)| *name == bug.name).map(|(_, schedule)| *schedule)
+}
+
+/// Plays a schedule with a bug and without it. Returns the invariant that the bug broke.
+pub fn prove_by(schedule: Schedule, bug: &'static Bug, seed: u64) -> Result<&'static str, String> {
+    bank::put_back(Some(bug));
+    let ended = schedule(seed);
+    bank::put_back(None);
+    let found = ended.err().ok_or("the bug is not found")?;
+    let id = bug.found_by.iter().find(|id| found.starts_with(&format!("{id}:")));
+    let id = id.ok_or_else(|| format!("with the bug, something else fails: {found}"))?;
+    schedule(seed).map_err(|found| format!("without the bug: {found}"))?;
+    Ok(id)
+}

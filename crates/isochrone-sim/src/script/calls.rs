@@ -1,0 +1,108 @@
+//! Lets a script hold back chosen requests of the commit protocol, or their answers.
+//!
+//! Only calls between nodes can be held: what a node asks of its own shards does not cross the network.
+//! A rule sees only requests about the script's rows. Once there is a rule, coordinators' heartbeats for
+//! those rows are lost, because they would keep recovery away from a delayed commit (R26).
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard};
+
+use isochrone_base::{Bytes, NodeId};
+use isochrone_node::cluster::message::Kind;
+use isochrone_shard::wire::Request;
+
+use super::{Stage, account_key};
+use crate::net::Body;
+
+/// What the network does with a call.
+pub(super) enum Action {
+    Pass,
+    /// The request waits for [`Stage::release_calls`].
+    Hold,
+    /// The request is executed, and its answer waits.
+    HoldAnswer,
+    /// The call passes, and a copy of the request waits.
+    Duplicate,
+    /// The request is lost, and its caller times out.
+    Lose,
+}
+
+/// Chooses an action by sender, receiver and request.
+pub(super) type Rule = fn(NodeId, NodeId, &Request) -> Action;
+
+#[derive(Default)]
+struct State {
+    rule: Option<Rule>,
+    /// Ids of the calls whose answers are to be held.
+    answers: BTreeSet<u64>,
+    /// Sender, receiver and content, in the order of sending.
+    held: Vec<(NodeId, NodeId, Body)>,
+}
+
+/// Applies a script's rule to the network's traffic.
+#[derive(Default)]
+pub(crate) struct Calls(Mutex<State>);
+
+impl Calls {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("one thread")
+    }
+
+    /// Returns what passes of something that a node sends.
+    pub(crate) fn apply(&self, from: NodeId, to: NodeId, body: Body) -> Option<Body> {
+        let state = &mut *self.state();
+        let action = match (&body, state.rule) {
+            (Body::Call(_, payload), Some(rule)) => {
+                match request(payload).filter(|r| r.key() >= account_key(0).as_slice()) {
+                    None => Action::Pass,
+                    Some(Request::Alive(_)) => Action::Lose,
+                    Some(request) => rule(from, to, &request),
+                }
+            }
+            (Body::Answer(id, _), _) if state.answers.remove(id) => Action::Hold,
+            _ => Action::Pass,
+        };
+        match (action, &body) {
+            (Action::Lose, _) => return None,
+            (Action::Hold, _) => {
+                state.held.push((from, to, body));
+                return None;
+            }
+            (Action::HoldAnswer, Body::Call(id, _)) => _ = state.answers.insert(*id),
+            (Action::Duplicate, Body::Call(_, payload)) => {
+                state.held.push((from, to, Body::Again(payload.clone())))
+            }
+            _ => {}
+        }
+        Some(body)
+    }
+}
+
+/// Decodes a request to a shard. It follows the message's kind and eight bytes of the sender's clock.
+pub(super) fn request(payload: &Bytes) -> Option<Request> {
+    let Ok((Kind::Shard, body)) = Kind::split(payload) else { return None };
+    body.get(8..).and_then(|_| Request::decode(body.slice(8..)).ok())
+}
+
+impl Stage {
+    /// Replaces the rule, and sends everything that was held again under the new one.
+    pub(super) fn intercept_calls(&self, rule: Rule) {
+        let fresh = State { rule: Some(rule), ..State::default() };
+        let before = std::mem::replace(&mut *self.watch().calls.state(), fresh);
+        for (from, to, body) in before.held {
+            self.world.net.post(&self.world, from, to, body);
+        }
+    }
+
+    /// Delivers what was held, and holds nothing more.
+    pub(super) fn release_calls(&self) {
+        self.intercept_calls(|_, _, _| Action::Pass);
+    }
+
+    /// Steps until a request or an answer that this node sent is held.
+    pub(super) fn until_held_from(&mut self, node: NodeId) -> Result<(), String> {
+        self.until(crate::SETTLE_MAX, &format!("a message of node {node} is held"), |stage| {
+            stage.watch().calls.state().held.iter().any(|(from, ..)| *from == node)
+        })
+    }
+}
