@@ -1,16 +1,16 @@
-//! The bug bank: mistakes that were made, here or elsewhere, and can be put back to see that the simulator's checkers find
-//! them (`isochrone sim --bug NAME`).
+//! The bug bank: mistakes that were made, here or elsewhere, and can be injected to see that the simulator's
+//! checkers find them (`isochrone sim --bug NAME`).
 //!
-//! A site asks [`has`]. In a build without debug assertions, so in every release, that is `false` at compile time and
-//! there is nothing to switch on ([`IN_THIS_BUILD`]); one development build serves all bugs. The switch belongs to a
-//! thread: a simulated world runs on one.
+//! A site asks [`has`]. In a build without debug assertions, so in every release, that is `false` at compile
+//! time and there is nothing to switch on ([`IN_THIS_BUILD`]); one development build serves all bugs. The
+//! switch belongs to a thread: a simulated world runs on one.
 //!
-//! Each bug names the invariant whose checker must find it; those of the commit protocol are T1 to T13, those of the
-//! simulator stand in the opening comment of `isochrone-sim`.
+//! Each bug names the invariant whose checker must find it; those of the commit protocol are T1 to T13, those
+//! of the simulator stand in the opening comment of `isochrone-sim`.
 
 use std::cell::Cell;
 
-/// Can bugs be put back in this build?
+/// Can bugs be injected in this build?
 pub const IN_THIS_BUILD: bool = cfg!(debug_assertions);
 
 /// A bug of the bank.
@@ -362,7 +362,7 @@ thread_local! {
     static ON: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 
-/// Is this bug put back on this thread?
+/// Is this bug injected on this thread?
 #[inline]
 pub fn has(name: &'static str) -> bool {
     if !IN_THIS_BUILD {
@@ -378,8 +378,8 @@ pub fn find(name: &str) -> Option<&'static Bug> {
     BUGS.iter().find(|b| b.name == name)
 }
 
-/// Puts a bug back on this thread, or none. No effect in a build without debug assertions.
-pub fn put_back(bug: Option<&'static Bug>) {
+/// Injects a bug on this thread, or none. No effect in a build without debug assertions.
+pub fn inject(bug: Option<&'static Bug>) {
     if IN_THIS_BUILD {
         ON.set(bug.map(|b| b.name));
     }
@@ -400,10 +400,10 @@ mod tests {
     fn a_bug_is_of_one_thread() {
         let Some(bug) = BUGS.first() else { return };
         assert!(!has(bug.name));
-        put_back(Some(bug));
+        inject(Some(bug));
         assert_eq!(has(bug.name), IN_THIS_BUILD);
         std::thread::scope(|s| s.spawn(|| assert!(!has(bug.name))).join().expect("no panic"));
-        put_back(None);
+        inject(None);
         assert!(!has(bug.name));
     }
 }

@@ -1,8 +1,9 @@
 //! SIM19: who has a wrong clock serves nobody.
 //!
-//! A clock counts as wrong when no clock within its bound can be taken to agree with it, whatever the measuring does. While
-//! wrong clocks are as many as right ones, nobody can know, and nothing is asked. Nor is it while a node cannot measure most
-//! clocks as right ones: who is cut off from them cannot know either (CK1).
+//! A clock counts as wrong when no clock within its bound can be taken to agree with it, whatever the
+//! measuring does. While wrong clocks are as many as right ones, nobody can know, and nothing is asked. Nor
+//! is it while a node cannot measure most clocks as right ones: who is cut off from them cannot know either
+//! (CK1).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Tests the checkers. A bug of the bank ([`isochrone_base::bank`]) is injected and must be found by a checker
-//! named for it, and the same run without the bug must be clean.
+//! Tests the checkers. A bug of the bank ([`isochrone_base::bank`]) is injected and must be found by a
+//! checker named for it, and the same run without the bug must be clean.
 //!
 //! A bug has a scripted schedule ([`SCHEDULES`]), a scenario to search ([`SCENARIOS`]), or both. No seed is
 //! recorded, because any change of the product gives a seed a different run.

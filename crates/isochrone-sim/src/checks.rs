@@ -1,5 +1,5 @@
-//! Looks at the state of all nodes while they run. Each finding names an invariant of this crate's opening comment, or one
-//! of the commit protocol (T1 to T13).
+//! Looks at the state of all nodes while they run. Each finding names an invariant of this crate's opening
+//! comment, or one of the commit protocol (T1 to T13).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -43,7 +43,8 @@ struct Piece {
 /// What is closed in a shard, and written.
 #[derive(Default)]
 struct Told {
-    /// What replicas were told to be closed, who, and what they had applied when they believed it. The newest.
+    /// What replicas were told to be closed, who, and what they had applied when they believed it. The
+    /// newest.
     promises: VecDeque<(Timestamp, NodeId, LogIndex)>,
     /// Entries that write, and where. The newest that were compared.
     writes: BTreeMap<LogIndex, Timestamp>,
@@ -118,8 +119,9 @@ struct Seen {
 /// By the shard in which it was seen.
 type Ends = Vec<(Record, Arc<ShardMeta>)>;
 
-/// Does a state of a shard come from another one? Splits and merges copy tombstones to shards that never had the piece, and a
-/// replica of the piece's own shard may be behind those. Indexes of different shards say nothing; epochs order the states of a key.
+/// Does a state of a shard come from another one? Splits and merges copy tombstones to shards that never had
+/// the piece, and a replica of the piece's own shard may be behind those. Indexes of different shards say
+/// nothing; epochs order the states of a key.
 fn descends(state: &ShardMeta, from: &ShardMeta) -> bool {
     state.range.overlaps(&from.range) && (state.epoch, state.applied) >= (from.epoch, from.applied)
 }
@@ -148,7 +150,8 @@ fn held(node: NodeId, all: &[MemoryUsage]) -> Result<(), Found> {
     if let Some(over) = all.iter().find(|h| !h.is_within()) {
         return Err(Found::new("SIM21", format!("node {node} holds more than it may: {over:?}")));
     }
-    // What has a bound in bytes of its own may come near it: a replica that is filled by the log queues windows of it.
+    // What has a bound in bytes of its own may come near it: a replica that is filled by the log queues
+    // windows of it.
     let bytes: usize = all.iter().filter(|h| h.bytes_max == usize::MAX).map(|h| h.bytes).sum();
     if bytes > HELD_BYTES_MAX {
         return Err(Found::new("SIM22", format!("node {node} holds {bytes} bytes in memory: {all:?}")));
@@ -162,7 +165,8 @@ impl Checks {
         self.nodes.remove(&node);
     }
 
-    /// What can be seen cheaply. Of nodes that run and do not stand still; with what their monotonic clocks say.
+    /// What can be seen cheaply. Of nodes that run and do not stand still; with what their monotonic clocks
+    /// say.
     pub(crate) fn look(&mut self, nodes: &[(Arc<Node>, u64)]) -> Result<(), Found> {
         let mut serve: BTreeMap<ShardId, NodeId> = BTreeMap::new();
         for (node, now_ns) in nodes {
@@ -249,7 +253,7 @@ impl Checks {
 
     /// What costs more: logs and records.
     pub(crate) fn look_closely(&mut self, nodes: &[Arc<Node>], whole: &[Arc<Node>]) -> Result<(), Found> {
-        // A log that was cut may show what had been replaced; its replica is refilled.
+        // A truncated log may show what had been replaced; its replica is refilled.
         for node in whole {
             self.logs(node)?;
         }
@@ -367,8 +371,8 @@ impl Checks {
                             }
                             Some(_) => {}
                         }
-                        // A piece that was never prepared may be blocked: after its transaction was long over, or because others
-                        // took its place (R27).
+                        // A piece that was never prepared may be blocked: after its transaction was long
+                        // over, or because others took its place (R27).
                         let blocked = end == Record::Aborted && known.p.is_none();
                         let whole = if blocked { end } else { *self.commits.entry(info.txn).or_insert(end) };
                         if whole != end {

@@ -1,4 +1,5 @@
-//! `isochrone sim`: runs clusters under seeds, prints what was drawn, what was found, and how to see it again.
+//! `isochrone sim`: runs clusters under seeds, prints what was drawn, what was found, and how to see it
+//! again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -48,7 +49,8 @@ const QUIET: Duration = Duration::from_secs(120);
 /// Stack of a thread that runs a seed: statements nest.
 const STACK_BYTES: usize = 64 << 20;
 
-/// Runs whole clusters in one thread each, under a seed that decides time, network, disks, clocks and scheduling.
+/// Runs whole clusters in one thread each, under a seed that decides time, network, disks, clocks and
+/// scheduling.
 ///
 ///   isochrone sim                                  one seed of three nodes for a virtual minute
 ///   isochrone sim --seed 7                         the same run again, event by event
@@ -56,14 +58,15 @@ const STACK_BYTES: usize = 64 << 20;
 ///   isochrone sim --seed 7 --trace events.txt      every event of it
 ///   isochrone sim --seed 7 --shrink                the smallest run in which the same check fails
 ///   isochrone sim --workload append --faults none  lists only, and nothing goes wrong
-///   isochrone sim --faults power,drop              exactly these kinds of trouble
+///   isochrone sim --faults power,drop              exactly these kinds of fault
 ///
 /// Prints the seed and everything that was drawn from it; a check that failed, with its invariant, the events
 /// before it, and the command that shows it again. The last line is the summary:
 ///
 ///   seed=S simulated_s=... ops=... faults=... violations=... trace=HASH
 ///
-/// Exit code 0: no check failed; 1: one did; 2: the command line is wrong. What the checks are: docs/simulation.md.
+/// Exit code 0: no check failed; 1: one did; 2: the command line is wrong. What the checks are:
+/// docs/simulation.md.
 #[derive(clap::Args, Debug, Clone)]
 #[command(verbatim_doc_comment)]
 pub struct SimArgs {
@@ -76,12 +79,12 @@ pub struct SimArgs {
     /// Begins no more seeds once so much CPU time was used, in seconds; with --bug all, for each bug.
     #[arg(long, value_name = "N")]
     pub cpu_seconds: Option<u64>,
-    /// What clients do: names, exactly these, of bank, append, register; all: each seed picks; or a file of your own that ends
-    /// in .sql (see docs/simulation.md).
+    /// What clients do: names, exactly these, of bank, append, register; all: each seed picks; or a file of
+    /// your own that ends in .sql (see docs/simulation.md).
     #[arg(long, value_name = "LIST", default_value = "all")]
     pub workload: String,
-    /// The level of the transactions that append: serializable, external, repeatable-read, read-committed; all: each seed
-    /// picks among them, but not external, where a COMMIT waits for clocks.
+    /// The level of the transactions that append: serializable, external, repeatable-read, read-committed;
+    /// all: each seed picks among them, but not external, where a COMMIT waits for clocks.
     #[arg(long, value_name = "LEVEL", default_value = "all")]
     pub level: String,
     /// Clients of each workload, per node; without it, each seed picks.
@@ -96,9 +99,9 @@ pub struct SimArgs {
     /// Virtual seconds of load; setting up and the end come on top.
     #[arg(long, value_name = "VIRTUAL", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub seconds: u64,
-    /// What goes wrong: names, exactly these; all: each seed picks; all,-NAME,..: of all but these; all,NAME: also
-    /// clock-beyond and suspend, which all leaves out; none. NAME=N: in every run, every N milliseconds on average, or for faults of
-    /// messages N in a thousand.
+    /// What goes wrong: names, exactly these; all: each seed picks; all,-NAME,..: of all but these; all,NAME:
+    /// also clock-beyond and suspend, which all leaves out; none. NAME=N: in every run, every N milliseconds
+    /// on average, or for faults of messages N in a thousand.
     #[arg(long, value_name = "LIST", default_value = "all")]
     pub faults: String,
     /// Writes every event of the run to a file; one seed only.
@@ -107,8 +110,8 @@ pub struct SimArgs {
     /// Makes a failure smaller before it is shown.
     #[arg(long)]
     pub shrink: bool,
-    /// Puts a bug of the bank back, to see that it is found; not in release builds. --bug list names them, --bug all
-    /// looks for each that was ever found, --bug others for each that was not.
+    /// Injects a bug of the bank, to see that it is found; not in release builds. --bug list names them,
+    /// --bug all looks for each that was ever found, --bug others for each that was not.
     #[arg(long, value_name = "NAME")]
     pub bug: Option<String>,
     /// Threads; 0: as many as there are cores.
@@ -211,7 +214,7 @@ fn read(args: &SimArgs) -> Result<Asked> {
         None => None,
         Some(_) if !bank::IN_THIS_BUILD => {
             bail!(
-                "--bug: this is a release build, which has no bugs to put back; use `cargo run -- sim --bug ..`"
+                "--bug: this is a release build, which has no bugs to inject; use `cargo run -- sim --bug ..`"
             )
         }
         Some(name) => {
@@ -278,7 +281,7 @@ impl Total {
 fn prove_bugs(args: &SimArgs, known: bool) -> Result<i32> {
     if !bank::IN_THIS_BUILD {
         bail!(
-            "--bug: this is a release build, which has no bugs to put back; use `cargo run -- sim --bug all`"
+            "--bug: this is a release build, which has no bugs to inject; use `cargo run -- sim --bug all`"
         );
     }
     say!("| bug | found by | CPU s | runs | where | without it |");
@@ -343,11 +346,11 @@ fn threads(args: &SimArgs) -> usize {
     }
 }
 
-/// A thread of its own: with a stack that deep statements need, and the bug put back there.
+/// A thread of its own: with a stack that deep statements need, and the bug injected there.
 fn on_a_thread<T: Send>(bug: Option<&'static Bug>, work: impl FnOnce() -> T + Send) -> Result<T> {
     std::thread::scope(|scope| {
         let run = move || {
-            bank::put_back(bug);
+            bank::inject(bug);
             work()
         };
         let thread = std::thread::Builder::new()
@@ -467,7 +470,7 @@ fn many(args: &SimArgs, asked: &Asked) -> Result<Total> {
             let (next, used_ns, running, sender) = (&next, &used_ns, &running, sender.clone());
             let lock = || running.lock().expect("nothing panics while it is held");
             let work = move || {
-                bank::put_back(asked.bug);
+                bank::inject(asked.bug);
                 let mut before = bugs::cpu_time();
                 loop {
                     let now = bugs::cpu_time();

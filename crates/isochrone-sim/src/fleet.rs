@@ -25,8 +25,9 @@ const DOWN_MS_MAX: u64 = 3_000;
 const NOTICED_MS_MAX: u64 = 2_000;
 /// Entries by which replicas may differ and still count as level.
 const LEVEL_MAX: LogIndex = 20;
-/// With all nodes up, a node whose log is not in doubt any more counts as having caught up after this at the latest.
-const HURT_MAX: Duration = Duration::from_secs(20);
+/// With all nodes up, a node that has finished vote recovery counts as having caught up after this at the
+/// latest.
+const CATCH_UP_MAX: Duration = Duration::from_secs(20);
 /// How disks fail without the power going.
 const FAILURES: &[(Fault, fake::Fault)] = &[
     (Fault::Eio, fake::Fault::Eio),
@@ -43,10 +44,10 @@ pub(crate) enum Place {
 }
 
 /// A node that has to catch up.
-struct Hurt {
+struct DamagedNode {
     node: NodeId,
-    /// What all logs held together, each when its node was up for the first time since; which these were; and when the last
-    /// of them was seen.
+    /// What all logs held together, each when its node was up for the first time since; which these were; and
+    /// when the last of them was seen.
     target: BTreeMap<ShardId, LogIndex>,
     seen: BTreeSet<NodeId>,
     since: Option<Duration>,
@@ -69,14 +70,14 @@ pub(crate) struct Fleet {
     rot: SplitMix64,
     replicas: Replicas,
     /// The node whose log has lost something, until it has caught up.
-    hurt: Option<Hurt>,
+    damaged: Option<DamagedNode>,
     /// The node whose disk is gone, until others have its place in every shard.
     vacant: Option<NodeId>,
     copy: Option<restore::Copy>,
     /// The node that runs on an old copy and has not noticed yet, and since when.
     restored: Option<(NodeId, Duration)>,
     /// Nodes that have lost something of their logs.
-    were_hurt: BTreeSet<NodeId>,
+    were_damaged: BTreeSet<NodeId>,
     /// The cluster began with the release before, and its version has not been raised yet.
     is_upgrading: bool,
     pub(crate) crashes: u64,
@@ -103,11 +104,11 @@ impl Fleet {
             rotting: BTreeMap::new(),
             rot: SplitMix64::split(world.options.seed, "rot"),
             replicas: Replicas::default(),
-            hurt: None,
+            damaged: None,
             vacant: None,
             copy: None,
             restored: None,
-            were_hurt: BTreeSet::new(),
+            were_damaged: BTreeSet::new(),
             is_upgrading: world.options.rate(Fault::Upgrade) > 0,
             crashes: 0,
         }
@@ -192,7 +193,8 @@ impl Fleet {
         }
     }
 
-    /// Takes the power from a node, and lets its log rot while it is down. Of several nodes only one at a time.
+    /// Takes the power from a node, and lets its log rot while it is down. Of several nodes only one at a
+    /// time.
     pub(crate) fn rot(&mut self, node: NodeId, fault: Fault) {
         if self.is_complete() && self.rotting.is_empty() && self.replicas.has_some(node) {
             self.end(node, true);
@@ -230,14 +232,14 @@ impl Fleet {
 
     /// Is nobody's log or disk lost, as far as is known?
     fn is_complete(&self) -> bool {
-        self.hurt.is_none() && self.vacant.is_none()
+        self.damaged.is_none() && self.vacant.is_none()
     }
 
     /// What was to happen to a log while its node was down.
     fn damage(&mut self, node: NodeId) -> Result<(), Found> {
         let Some(fault) = self.rotting.remove(&node) else { return Ok(()) };
-        // Somebody else may have lost something meanwhile, and nothing happens when the trouble is over.
-        if !self.world.in_trouble() || !self.is_complete() {
+        // Somebody else may have lost something meanwhile, and nothing happens when the faults are over.
+        if !self.world.injects_faults() || !self.is_complete() {
             return Ok(());
         }
         let world = self.world.clone();
@@ -254,25 +256,27 @@ impl Fleet {
         };
         world.fault(fault.name(), &[u64::from(node.0), what]);
         if came == Rotten::Cut {
-            self.hurt(node);
+            self.mark_damaged(node);
         }
         Ok(())
     }
 
-    fn hurt(&mut self, node: NodeId) {
-        self.were_hurt.insert(node);
-        self.hurt = Some(Hurt { node, target: BTreeMap::new(), seen: BTreeSet::new(), since: None });
+    fn mark_damaged(&mut self, node: NodeId) {
+        self.were_damaged.insert(node);
+        self.damaged =
+            Some(DamagedNode { node, target: BTreeMap::new(), seen: BTreeSet::new(), since: None });
         // What it has lost, one other node may be the only one to have.
         self.world.machines.values().for_each(|machine| machine.disk.disarm());
     }
 
-    /// Are all others up, and in every shard whose members change no more, level with each other? Otherwise what this one
-    /// holds may be the last good copy of something.
+    /// Are all others up, and in every shard whose members change no more, level with each other? Otherwise
+    /// what this one holds may be the last good copy of something.
     fn others_are_whole(&self, node: NodeId) -> bool {
         let mut applied: BTreeMap<ShardId, BTreeMap<NodeId, LogIndex>> = BTreeMap::new();
         for other in self.world.nodes().into_iter().filter(|n| *n != node) {
             let Some(life) = self.life(other).filter(|life| life.is_whole()) else { return false };
-            // Whoever ends a process whose disk has failed may do so with the machine's power, and cut its log.
+            // Whoever ends a process whose disk has failed may do so with the machine's power, and truncate
+            // its log.
             if self.failed.contains_key(&other) || self.world.machines[&other].disk.failed().is_some() {
                 return false;
             }
@@ -291,46 +295,46 @@ impl Fleet {
     }
 
     /// Is there a node that has lost something, and has not yet caught up?
-    pub(crate) fn is_hurt(&self) -> bool {
-        self.hurt.is_some()
+    pub(crate) fn has_damaged_node(&self) -> bool {
+        self.damaged.is_some()
     }
 
-    /// Once the node has caught up with what all held together, trouble goes on.
-    fn look_after_hurt(&mut self) {
-        let Some(mut hurt) = self.hurt.take() else { return };
-        self.see_what_is_left(&mut hurt);
-        let hurt = self.hurt.insert(hurt);
-        let (target, Some(since)) = (&hurt.target, hurt.since) else { return };
-        let Some(Place::Up(life, None)) = self.places.get(&hurt.node) else { return };
+    /// Once the node has caught up with what all held together, faults go on.
+    fn track_catch_up(&mut self) {
+        let Some(mut damaged) = self.damaged.take() else { return };
+        self.see_what_is_left(&mut damaged);
+        let damaged = self.damaged.insert(damaged);
+        let (target, Some(since)) = (&damaged.target, damaged.since) else { return };
+        let Some(Place::Up(life, None)) = self.places.get(&damaged.node) else { return };
         let applied: BTreeMap<ShardId, LogIndex> =
             life.node.local.shards().list().into_iter().map(|m| (m.shard, m.applied)).collect();
         let groups = self.replicas.groups();
         let level = target.iter().all(|(shard, upto)| {
-            let takes_part = groups.get(shard).is_some_and(|members| members.contains(hurt.node));
+            let takes_part = groups.get(shard).is_some_and(|members| members.contains(damaged.node));
             applied.get(shard).map_or(!takes_part, |at| at >= upto)
         });
         // An entry that was in one log only, and was never committed, may have no successor for a long time.
-        if self.restored.is_none() && life.is_whole() && (level || self.now > since + HURT_MAX) {
-            self.world.note("caught up", &[u64::from(hurt.node.0), u64::from(level)]);
-            self.hurt = None;
+        if self.restored.is_none() && life.is_whole() && (level || self.now > since + CATCH_UP_MAX) {
+            self.world.note("caught up", &[u64::from(damaged.node.0), u64::from(level)]);
+            self.damaged = None;
             self.world.nodes().into_iter().for_each(|node| self.arm(node));
         }
     }
 
-    /// What the logs hold of nodes that are up for the first time since one of them was cut.
-    fn see_what_is_left(&self, hurt: &mut Hurt) {
+    /// What the logs hold of nodes that are up for the first time since one of them was truncated.
+    fn see_what_is_left(&self, damaged: &mut DamagedNode) {
         let nodes = self.world.nodes();
         for life in nodes.iter().filter_map(|n| self.life(*n)) {
-            if !hurt.seen.insert(life.node.id) {
+            if !damaged.seen.insert(life.node.id) {
                 continue;
             }
             for meta in life.node.local.shards().list() {
                 let last = life.node.log.last_index(meta.shard).unwrap_or_default();
-                let highest = hurt.target.entry(meta.shard).or_default();
+                let highest = damaged.target.entry(meta.shard).or_default();
                 *highest = last.max(*highest);
             }
-            if nodes.iter().all(|n| hurt.seen.contains(n)) {
-                hurt.since = Some(self.now);
+            if nodes.iter().all(|n| damaged.seen.contains(n)) {
+                damaged.since = Some(self.now);
             }
         }
     }
@@ -374,8 +378,8 @@ impl Fleet {
         true
     }
 
-    /// Ends processes whose disk has failed: by a kill, which leaves what a failed sync marked clean in the page cache, or
-    /// by a restart of the machine.
+    /// Ends processes whose disk has failed: by a kill, which leaves what a failed sync marked clean in the
+    /// page cache, or by a restart of the machine.
     fn end_failed(&mut self) {
         let due: Vec<NodeId> =
             self.failed.iter().filter(|(_, at)| **at <= self.now).map(|(node, _)| *node).collect();
@@ -388,7 +392,7 @@ impl Fleet {
 
     /// Draws the I/Os at which a node loses power, or its disk fails.
     pub(crate) fn arm(&mut self, node: NodeId) {
-        if !self.world.in_trouble() || !self.is_complete() {
+        if !self.world.injects_faults() || !self.is_complete() {
             return;
         }
         let disk = &self.world.machines[&node].disk;
@@ -479,12 +483,12 @@ impl Fleet {
                 self.replicas.see(&life.node);
             }
         }
-        self.look_after_hurt();
+        self.track_catch_up();
         self.look_after_vacancy();
     }
 
-    /// Are these a majority of every shard that anybody has, with replicas as far as was seen, whatever change of its
-    /// members may be under way?
+    /// Are these a majority of every shard that anybody has, with replicas as far as was seen, whatever
+    /// change of its members may be under way?
     pub(crate) fn are_a_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
         // Any node may be about to hold the only replica of a shard.
         (self.world.founders().len() > 1 || nodes.len() == self.world.nodes().len())
@@ -494,7 +498,7 @@ impl Fleet {
     /// Will this node's vote count in every shard, also where its replica is still to be made (C9)?
     pub(crate) fn has_its_votes(&self, life: &Life) -> bool {
         let all_were_asked = || self.replicas.is_filled(life.node.id) && !life.has_new_replicas();
-        life.is_whole() && (!life.doubts_new_replicas || all_were_asked())
+        life.is_whole() && (!life.new_replicas_recover_votes || all_were_asked())
     }
 
     /// Where all nodes stand, for a report.

@@ -1,15 +1,17 @@
-//! Whole clusters under one seed: virtual time, simulated disks, networks and clocks, trouble, workloads, checkers.
+//! Whole clusters under one seed: virtual time, simulated disks, networks and clocks, faults, workloads,
+//! checkers.
 //!
-//! The nodes are those that ship ([`isochrone_node::Node`]): shards, coordinator, routing, consensus core, log and SQL
-//! sessions are the same code, run as tasks of one thread. Each life of a node has a tokio runtime and a virtual time of
-//! its own (`time`); dropping it is the kill. The world runs the nodes one after the
-//! other, a step of [`STEP`] each, and delivers in between what they sent (`net`). The disk under a log is
-//! [`isochrone_env::fake::MemDisk`], which loses unsynced writes in a power cut; rows live in
+//! The nodes are those that ship ([`isochrone_node::Node`]): shards, coordinator, routing, consensus core,
+//! log and SQL sessions are the same code, run as tasks of one thread. Each life of a node has a tokio
+//! runtime and a virtual time of its own (`time`); dropping it is the kill. The world runs the nodes one
+//! after the other, a step of [`STEP`] each, and delivers in between what they sent (`net`). The disk under a
+//! log is [`isochrone_env::fake::MemDisk`], which loses unsynced writes in a power cut; rows live in
 //! [`isochrone_storage::MemEngine`], which falls back to its last flush.
 //!
-//! A run has four phases. *Set-up*: tables are made. *Chaos*: load and trouble, with the checks below all the time. *Core*: no new load; a majority is
-//! healed and the others stay down; everything that was begun must end, and new transactions succeed, within 30 virtual
-//! seconds. *Last*: every node starts once more from what is durable, and everything is looked at.
+//! A run has four phases. *Set-up*: tables are made. *Chaos*: load and faults, with the checks below all the
+//! time. *Core*: no new load; a majority is healed and the others stay down; everything that was begun must
+//! end, and new transactions succeed, within 30 virtual seconds. *Last*: every node starts once more from
+//! what is durable, and everything is looked at.
 //!
 //! Checks, beside T1 to T13 of the commit protocol and CH1 to CH7 of [`isochrone_check`]
 //!   SIM0   Nobody sees an error that cannot happen.
@@ -31,7 +33,7 @@
 //!   SIM14  Replicas that applied the same entries have the same newest versions and the same records.
 //!   SIM15  Every key belongs to exactly one shard.
 //!   SIM16  The timestamps of a process go up.
-//!   SIM17  A damaged log is found damaged, or cut and said to be, when it is opened.
+//!   SIM17  A damaged log is found damaged, or truncated and said to be, when it is opened.
 //!   SIM20  No entry writes at or below what a replica before it was told to be closed (T7), and no leaseholder would.
 //!   SIM18  What a user's workload calls an invariant holds at every snapshot.
 //!   SIM19  A node whose clock is beyond its bound, while most clocks are not and it can measure them, is out of service
@@ -47,8 +49,8 @@
 //!   SIM42  All rows of a transaction have one place in it, the same for every consumer.
 //!   SIM43  Nothing is collected that a slot needs (GL6).
 //!
-//! Beside these runs: [`script`] kills a node at a chosen step of one transaction, and changes leaders under clients of single
-//! keys.
+//! Beside these runs: [`script`] kills a node at a chosen step of one transaction, and changes leaders under
+//! clients of single keys.
 #![forbid(unsafe_code)]
 
 mod bounds;
@@ -94,7 +96,7 @@ pub(crate) const CLUSTER: u128 = 0x150c;
 pub(crate) const STEP: Duration = Duration::from_millis(1);
 /// Virtual time within which everything that was begun must end, once a majority is whole (T11).
 pub(crate) const SETTLE_MAX: Duration = Duration::from_secs(30);
-/// The load begins after this at the latest; with trouble from the beginning tables may not be there by then.
+/// The load begins after this at the latest; with faults from the beginning tables may not be there by then.
 const SET_UP_MAX: Duration = Duration::from_secs(30);
 /// Virtual time that the last checks may take.
 const LAST_MAX: Duration = Duration::from_secs(120);
@@ -163,7 +165,7 @@ struct Run {
     checks: Checks,
     bounds: Bounds,
     choice: SplitMix64,
-    /// Trouble does not begin any more.
+    /// Faults do not begin any more.
     is_over: bool,
 }
 
@@ -171,7 +173,7 @@ impl Run {
     /// One step of everything, and a look at it.
     fn step(&mut self) -> Result<(), Found> {
         let world = self.fleet.world.clone();
-        if world.in_trouble() && !self.is_over {
+        if world.injects_faults() && !self.is_over {
             self.nemesis.act(&mut self.fleet);
         }
         for node in self.fleet.step()? {
@@ -220,14 +222,15 @@ impl Run {
             self.step()?;
         }
         self.is_over = true;
-        if self.fleet.is_hurt() || self.fleet.is_vacant() {
+        if self.fleet.has_damaged_node() || self.fleet.is_vacant() {
             self.fleet.calm();
         }
-        // A node that has lost something is one copy less: the core may not be without what only the others have.
-        while self.fleet.is_hurt() || self.fleet.is_vacant() {
+        // A node that has lost something is one copy less: the core may not be without what only the others
+        // have.
+        while self.fleet.has_damaged_node() || self.fleet.is_vacant() {
             self.step()?;
             if self.fleet.now > until + LAST_MAX {
-                let what = if self.fleet.is_hurt() {
+                let what = if self.fleet.has_damaged_node() {
                     "a node whose log was cut"
                 } else {
                     "who takes a lost node's place"
@@ -256,7 +259,7 @@ impl Run {
         world.enter(Phase::Core);
         world.net.heal();
         world.put_clocks_right();
-        self.end_doubts(&core)?;
+        self.finish_vote_recovery(&core)?;
         let core: Vec<NodeId> = core.into_iter().collect();
         for node in world.nodes() {
             if core.contains(&node) {
@@ -278,17 +281,18 @@ impl Run {
         Ok(())
     }
 
-    /// While a log is in doubt, or may be when its node starts, elections may need every voter (C9):
-    /// nobody is left out before that is over.
-    fn end_doubts(&mut self, core: &BTreeSet<NodeId>) -> Result<(), Found> {
+    /// While a replica is in vote recovery, or may be when its node starts, elections may need every voter
+    /// (C9): nobody is left out before that is over.
+    fn finish_vote_recovery(&mut self, core: &BTreeSet<NodeId>) -> Result<(), Found> {
         core.iter().filter_map(|n| self.fleet.life(*n)).for_each(life::Life::look_again);
-        let looked = self.fleet.now + life::DOUBT_EVERY + STEP;
+        let looked = self.fleet.now + life::VOTE_RECOVERY_POLL + STEP;
         while self.fleet.now < looked {
             self.step()?;
         }
-        // A split may have committed without one of them, which then got the left half in a snapshot: if its node once
-        // lost data, its vote in the right half counts only with all others until somebody has filled it (C9). That the
-        // others are a majority without it is not enough: a membership change may be logged, and not applied yet.
+        // A split may have committed without one of them, which then got the left half in a snapshot: if its
+        // node once lost data, its vote in the right half counts only with all others until somebody has
+        // filled it (C9). That the others are a majority without it is not enough: a membership change may be
+        // logged, and not applied yet.
         let all: Vec<NodeId> = core.iter().copied().collect();
         let ready =
             |fleet: &Fleet| fleet.all(&all, |life| fleet.has_its_votes(life)) && fleet.are_a_majority(core);

@@ -36,7 +36,7 @@ const BATCHES_MAX: usize = 64;
 /// What a node keeps beside its log.
 pub(crate) const DIR: &str = "/data";
 /// How often a node looks whether its log holds everything again.
-pub(crate) const DOUBT_EVERY: Duration = Duration::from_secs(1);
+pub(crate) const VOTE_RECOVERY_POLL: Duration = Duration::from_secs(1);
 /// Raft's tick.
 const TICK: Duration = Duration::from_millis(100);
 
@@ -55,8 +55,9 @@ pub(crate) struct Life {
     state: Arc<State>,
     /// When it began, in the run's time.
     began: Duration,
-    /// Its log was in doubt then, or it has once lost its data. So every blank replica that it makes is in doubt (C9).
-    pub(crate) doubts_new_replicas: bool,
+    /// It was in vote recovery then, or it has once lost its data. So every blank replica that it makes is in
+    /// vote recovery (C9).
+    pub(crate) new_replicas_recover_votes: bool,
     /// Up to when it has run; and whether its machine sleeps since.
     ran: (Duration, bool),
     slept: Slept,
@@ -74,7 +75,7 @@ struct State {
     settled: AtomicBool,
     /// The last checks have passed.
     checked: AtomicBool,
-    /// Its log is not in doubt.
+    /// It is not in vote recovery.
     whole: AtomicBool,
     /// The filled replicas of which that was asked last.
     asked: Mutex<BTreeSet<ShardId>>,
@@ -103,7 +104,7 @@ impl Life {
         };
         let draw = SplitMix64::split(seed, &format!("life {id}.{life}"));
         let tuning = &world.options.tuning;
-        // The doubt outlives the process, as in a server.
+        // Vote recovery outlives the process, as in a server.
         let dir = Path::new(DIR);
         let mut before_a_cut = |tail: &Tail| match tail {
             Tail::Cut { .. } if several => {
@@ -119,8 +120,8 @@ impl Life {
             datadir::has_flag(&env, dir, flag)
                 .map_err(|e| Found::new("SIM4", format!("node {id} does not come up: {e}")))
         };
-        let doubtful = has_flag(Flag::VoteRecovery)?;
-        let log_was_cut = several && (log_was_cut || doubtful);
+        let recovering = has_flag(Flag::VoteRecovery)?;
+        let log_was_cut = several && (log_was_cut || recovering);
 
         let notify = Arc::new(Notify::new());
         let wake = notify.clone();
@@ -153,7 +154,7 @@ impl Life {
         .map_err(|e| Found::new("SIM4", format!("node {id} does not come up: {e:#}")))?;
         // The node may have found that its log is behind its rows.
         let log_was_cut = several && has_flag(Flag::VoteRecovery)?;
-        let doubts_new_replicas = log_was_cut || has_flag(Flag::Amnesic)?;
+        let new_replicas_recover_votes = log_was_cut || has_flag(Flag::Amnesic)?;
         let (to_disk, batches) = mpsc::channel(BATCHES_MAX);
         let latency = SplitMix64::split(seed, &format!("disk {id}.{life}"));
         let slowest_us = if world.options.rate(Fault::SlowDisk) > 0 { 50_000 } else { 1_000 };
@@ -161,16 +162,16 @@ impl Life {
         tokio::spawn(store_task(world.clone(), groups, inbox, notify, to_disk, node.cluster.clone(), clock));
         tokio::spawn(receive(world.clone(), id, mailbox.clone(), node.cluster.clone()));
         let state = Arc::new(State { whole: AtomicBool::new(!log_was_cut), ..State::default() });
-        for duty in [
+        for task in [
             ticks(world.clone(), node.clone(), draw),
             news(node.clone(), several),
             Box::pin(operator(world.clone(), node.clone(), life)),
-            doubts(node.clone(), state.clone(), log_was_cut),
+            track_vote_recovery(node.clone(), state.clone(), log_was_cut),
         ]
         .into_iter()
         .chain(node.cluster.background_tasks())
         {
-            tokio::spawn(duty);
+            tokio::spawn(task);
         }
         tokio::spawn({
             let (world, node, state) = (world.clone(), node.clone(), state.clone());
@@ -184,7 +185,7 @@ impl Life {
         });
         drop(entered);
         world.net.join(id, mailbox);
-        Ok(Life { node, state, began: now, doubts_new_replicas, ran: (now, false), slept, tasks })
+        Ok(Life { node, state, began: now, new_replicas_recover_votes, ran: (now, false), slept, tasks })
     }
 
     /// Lets the node run up to a moment of the run. `Err`: a check failed.
@@ -242,9 +243,9 @@ impl Life {
                 format!("{}{mark} of {} at {} of {last}{merge}", s.shard, s.members, s.applied)
             })
             .collect();
-        let doubt = if self.is_whole() { "" } else { "in doubt, " };
+        let recovery = if self.is_whole() { "" } else { "in doubt, " };
         format!(
-            "{stage}, {doubt}{prepared} prepares, serves {leading} of {} shards ({})",
+            "{stage}, {recovery}{prepared} prepares, serves {leading} of {} shards ({})",
             states.len(),
             shards.join(", ")
         )
@@ -265,7 +266,7 @@ impl Life {
         self.state.whole.load(Ordering::Relaxed)
     }
 
-    /// Was a replica filled since [`Life::is_whole`] was found out? It may still be in doubt.
+    /// Was a replica filled since [`Life::is_whole`] was found out? It may still be in vote recovery.
     pub(crate) fn has_new_replicas(&self) -> bool {
         !filled(&self.node).is_subset(&self.state.asked.lock().expect("one thread"))
     }
@@ -280,10 +281,10 @@ fn filled(node: &Node) -> BTreeSet<ShardId> {
     node.local.shards().all().iter().map(|shard| shard.id()).collect()
 }
 
-type Duty = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
+type BackgroundTask = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// What a server does every 100 ms; where the seed says so, with more flushes than it would.
-fn ticks(world: Arc<World>, node: Arc<Node>, draw: SplitMix64) -> Duty {
+fn ticks(world: Arc<World>, node: Arc<Node>, draw: SplitMix64) -> BackgroundTask {
     let often = world.options.rate(Fault::Flush) > 0;
     Box::pin(async move {
         loop {
@@ -298,7 +299,7 @@ fn ticks(world: Arc<World>, node: Arc<Node>, draw: SplitMix64) -> Duty {
 }
 
 /// What a server says to others.
-fn news(node: Arc<Node>, several: bool) -> Duty {
+fn news(node: Arc<Node>, several: bool) -> BackgroundTask {
     Box::pin(async move {
         if !several {
             return;
@@ -310,8 +311,9 @@ fn news(node: Arc<Node>, several: bool) -> Duty {
     })
 }
 
-/// Starts what a server does once it serves. As there, each duty is a task: one that waits for a quorum holds no other up.
-fn start_serving_duties(world: &World, node: &Arc<Node>, life: u64) {
+/// Starts what a server does once it serves. As there, each job has its own task: one that waits for a quorum
+/// holds no other up.
+fn start_serving_tasks(world: &World, node: &Arc<Node>, life: u64) {
     if world.options.nodes > 1 {
         let (node, cluster) = (node.clone(), node.cluster.clone());
         tokio::spawn(async move { cluster.watch_deadlocks().await });
@@ -338,20 +340,20 @@ fn start_serving_duties(world: &World, node: &Arc<Node>, life: u64) {
     }
 }
 
-/// Forgets that the log was cut when every group has got back what it may have lost. Looks on afterwards: a group may
-/// find by itself that it lacks something.
-fn doubts(node: Arc<Node>, state: Arc<State>, mut doubtful: bool) -> Duty {
+/// Forgets that the log was truncated when every group has got back what it may have lost. Looks on
+/// afterwards: a group may find by itself that it lacks something.
+fn track_vote_recovery(node: Arc<Node>, state: Arc<State>, mut recovering: bool) -> BackgroundTask {
     Box::pin(async move {
         loop {
-            sleep(DOUBT_EVERY).await;
+            sleep(VOTE_RECOVERY_POLL).await;
             let asked = filled(&node);
             let Some(whole) = node.is_whole().await else { return };
             *state.asked.lock().expect("one thread") = asked;
             state.whole.store(whole, Ordering::Relaxed);
-            if whole && doubtful {
-                // If it cannot be forgotten, the next life doubts again.
+            if whole && recovering {
+                // If it cannot be forgotten, the next life repeats vote recovery.
                 let _ = datadir::set_flag(&node.env, Path::new(DIR), Flag::VoteRecovery, false);
-                doubtful = false;
+                recovering = false;
             }
         }
     })
@@ -362,11 +364,12 @@ async fn work(world: &Arc<World>, node: &Arc<Node>, life: u64, state: &State) ->
     let at = |stage| *state.stage.lock().expect("one thread") = stage;
     at("begins to serve");
     node.serve().await.map_err(|e| Found::new("SIM4", format!("node {} does not serve: {e:#}", node.id)))?;
-    // Simulated nodes have their ids from the start. A real one asks for its id, and a sole founder takes a schema lease before it answers.
+    // Simulated nodes have their ids from the start. A real one asks for its id, and a sole founder takes a
+    // schema lease before it answers.
     while world.options.nodes > 1 && node.cluster.liveness().leave_alone().await.is_err() {
         sleep(isochrone_node::cluster::liveness::RENEW_EVERY).await;
     }
-    start_serving_duties(world, node, life);
+    start_serving_tasks(world, node, life);
     at("has clients");
     if world.phase() <= Phase::Chaos {
         workload::load(world, gateway, life).await?;
@@ -443,7 +446,8 @@ async fn store_task(
     }
 }
 
-/// The log writer, as `isochrone_wal::writer` runs it on a thread: everything that waits, one write, one sync.
+/// The log writer, as `isochrone_wal::writer` runs it on a thread: everything that waits, one write, one
+/// sync.
 async fn disk_task(
     mut log: Log,
     mut batches: mpsc::Receiver<(u64, LogBatch)>,

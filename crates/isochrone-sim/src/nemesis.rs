@@ -1,5 +1,5 @@
-//! Trouble that comes at its own times. Each kind has its own stream of the seed, so that turning one off leaves the times
-//! of the others as they are.
+//! Faults that come at their own times. Each kind has its own stream of the seed, so that turning one off
+//! leaves the times of the others as they are.
 //!
 //! Whatever is done here leaves the last good copy alone: a loss is a bug.
 
@@ -16,11 +16,13 @@ use crate::options::{Fault, Options};
 
 /// Shortest partition or clog.
 const CUT_MS_MIN: u64 = 100;
-/// How often that may double: as often short as long, up to 13 s, over requests' and blank replicas' patience.
+/// How often that may double: as often short as long, up to 13 s, over requests' and blank replicas'
+/// patience.
 const CUT_DOUBLINGS: u64 = 7;
 /// Longest pause: over leases and elections, up to the liveness lease.
 const PAUSE_MS_MAX: u64 = 8_000;
-/// The slowest clock loses 900 ms in it: more than the uncertainty window, less than the leap that ends a transaction (X8).
+/// The slowest clock loses 900 ms in it: more than the uncertainty window, less than the leap that ends a
+/// transaction (X8).
 const SUSPENSION: Duration = Duration::from_secs(18);
 /// From the end of a suspension until the network is back. Any message would tell the time.
 const RECONNECTION: Duration = Duration::from_millis(150);
@@ -68,7 +70,7 @@ const KINDS: &[Fault] = &[
     Fault::ClockSet,
     Fault::ClocksSet,
 ];
-/// What takes nothing from any disk. The others wait until a node whose log was cut has caught up.
+/// What takes nothing from any disk. The others wait until a node whose log was truncated has caught up.
 const SPARES_DISKS: &[Fault] = &[
     Fault::Move,
     Fault::Merge,
@@ -115,7 +117,7 @@ impl Nemesis {
         }
         let due: Vec<Fault> = self.next.iter().filter(|(_, (at, _))| *at <= now).map(|(f, _)| *f).collect();
         for fault in due {
-            if fleet.runs_old_copy() || (fleet.is_hurt() && !SPARES_DISKS.contains(&fault)) {
+            if fleet.runs_old_copy() || (fleet.has_damaged_node() && !SPARES_DISKS.contains(&fault)) {
                 continue;
             }
             let (at, random) = self.next.get_mut(&fault).expect("it is due");
@@ -169,7 +171,7 @@ impl Nemesis {
                     self.undo.push((until, Undo::Block(from, to)));
                 }
             }
-            // One at a time: two would be no majority, which is another kind of trouble.
+            // One at a time: two would be no majority, which is another kind of fault.
             Fault::Isolate if !self.has_isolated() => {
                 world.fault("isolate", &[a, long.as_millis() as u64]);
                 self.partitions += 1;

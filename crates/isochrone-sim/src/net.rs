@@ -1,12 +1,12 @@
-//! The network between the simulated nodes: messages and calls that take time, overtake each other, get lost, and
-//! stop at a partition.
+//! The network between the simulated nodes: messages and calls that take time, overtake each other, get lost,
+//! and stop at a partition.
 //!
-//! What is sent in one step of the world is delivered in a later one, so that nodes can be run one after the other. All
-//! randomness is the network's own stream of the seed.
+//! What is sent in one step of the world is delivered in a later one, so that nodes can be run one after the
+//! other. All randomness is the network's own stream of the seed.
 //!
-//! A call that is lost, or whose answer is, ends as [`CallError::Lost`] a moment later, as a broken TCP stream would. A call may
-//! arrive once more, or although its caller was told that it is lost (`call-again`): the commit protocol asks for no more
-//! of a network.
+//! A call that is lost, or whose answer is, ends as [`CallError::Lost`] a moment later, as a broken TCP
+//! stream would. A call may arrive once more, or although its caller was told that it is lost (`call-again`):
+//! the commit protocol asks for no more of a network.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -48,8 +48,9 @@ pub(crate) fn region(node: NodeId) -> usize {
 pub(crate) enum Body {
     Message(Bytes),
     Call(u64, Bytes),
-    /// A second copy of a call, or one whose caller has given it up: it is executed, and its answer goes nowhere.
-    Again(Bytes),
+    /// A second copy of a call, or one whose caller has given it up: it is executed, and its answer goes
+    /// nowhere.
+    DuplicateCall(Bytes),
     Answer(u64, Result<Bytes, CallError>),
     Connected(NodeId),
     Disconnected(NodeId),
@@ -103,7 +104,7 @@ pub(crate) struct SimNet {
     state: Mutex<State>,
     random: SplitMix64,
     /// Do messages get lost and late now?
-    troubled: AtomicBool,
+    faulty: AtomicBool,
     drop: u64,
     duplicate: u64,
     delay: u64,
@@ -122,7 +123,7 @@ impl SimNet {
         SimNet {
             state: Mutex::new(State::default()),
             random: SplitMix64::split(options.seed, "network"),
-            troubled: AtomicBool::new(options.early),
+            faulty: AtomicBool::new(options.early),
             drop: options.rate(Fault::Drop),
             duplicate: options.rate(Fault::Duplicate),
             delay: options.rate(Fault::Delay),
@@ -140,8 +141,8 @@ impl SimNet {
         self.fixed_us.store(delay.as_micros() as u64, Ordering::Relaxed);
     }
 
-    pub(crate) fn set_troubled(&self, troubled: bool) {
-        self.troubled.store(troubled, Ordering::Relaxed);
+    pub(crate) fn set_faulty(&self, faulty: bool) {
+        self.faulty.store(faulty, Ordering::Relaxed);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -149,7 +150,7 @@ impl SimNet {
     }
 
     fn chance(&self, in_a_thousand: u64) -> bool {
-        in_a_thousand > 0 && self.troubled.load(Ordering::Relaxed) && self.random.below(1_000) < in_a_thousand
+        in_a_thousand > 0 && self.faulty.load(Ordering::Relaxed) && self.random.below(1_000) < in_a_thousand
     }
 
     fn latency(&self) -> Duration {
@@ -245,12 +246,17 @@ impl SimNet {
 
     /// Lets a call arrive at its own time: soon, beside the first copy, or after most things are over.
     fn call_again(&self, world: &World, s: &mut State, from: NodeId, to: NodeId, payload: Bytes) {
-        if !self.troubled.load(Ordering::Relaxed) {
+        if !self.faulty.load(Ordering::Relaxed) {
             return;
         }
         let late_us = 100 + self.random_again.below(1 << (10 + self.random_again.below(14)));
         world.fault("call again", &[u64::from(from.0), u64::from(to.0), late_us]);
-        self.put(s, to, Duration::from_micros(late_us), Envelope { from, body: Body::Again(payload) });
+        self.put(
+            s,
+            to,
+            Duration::from_micros(late_us),
+            Envelope { from, body: Body::DuplicateCall(payload) },
+        );
     }
 
     /// Lets arrive what is due, and moves partitions along.
@@ -435,7 +441,7 @@ pub(crate) async fn receive(world: Arc<World>, node: NodeId, mailbox: Arc<Mailbo
         loop {
             let next = mailbox.arrived.lock().expect("one thread").pop_front();
             let Some(Envelope { from, body }) = next else { break };
-            if let Body::Message(payload) | Body::Call(_, payload) | Body::Again(payload) = &body {
+            if let Body::Message(payload) | Body::Call(_, payload) | Body::DuplicateCall(payload) = &body {
                 let (version, speaks) = (version_of(payload), world.speaks(node));
                 // V1, V2: the older release would not understand it.
                 assert!(speaks.includes(version), "V2: node {node} hears version {version} from node {from}");
@@ -450,7 +456,7 @@ pub(crate) async fn receive(world: Arc<World>, node: NodeId, mailbox: Arc<Mailbo
                         world.net.post(&world, node, from, Body::Answer(id, answer));
                     });
                 }
-                Body::Again(payload) => {
+                Body::DuplicateCall(payload) => {
                     let hello = world.hello(from);
                     tokio::spawn(cluster.call(hello, payload));
                 }

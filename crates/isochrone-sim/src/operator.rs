@@ -1,8 +1,9 @@
-//! Who finishes upgrades, and who replaces nodes, as people with `isochrone node replace` would: one that is there when the nemesis asks for it, or one whose
-//! disk is gone in cluster version 1. Others move shards, let them be merged, and change the number of replicas.
+//! Who finishes upgrades, and who replaces nodes, as people with `isochrone node replace` would: one that is
+//! there when the nemesis asks for it, or one whose disk is gone in cluster version 1. Others move shards,
+//! let them be merged, and change the number of replicas.
 //!
-//! Every node has somebody who looks once in a while, so that no node's death keeps a lost one from being replaced. They know what
-//! the cluster knows: whom it was asked to have as voters, and who can be reached.
+//! Every node has somebody who looks once in a while, so that no node's death keeps a lost one from being
+//! replaced. They know what the cluster knows: whom it was asked to have as voters, and who can be reached.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! What a run is made of: drawn from the seed, or said one by one.
 //!
-//! Swarm testing (Groce et al., ISSTA 2012): each seed turns on some kinds of trouble and not others, at rates of its own,
-//! and draws the constants of the product anew, so that runs differ in kind and not only in luck.
+//! Swarm testing (Groce et al., ISSTA 2012): each seed turns on some kinds of fault and not others, at rates
+//! of its own, and draws the constants of the product anew, so that runs differ in kind and not only in luck.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,10 +16,11 @@ use isochrone_txn::Staging;
 
 use crate::workload::custom::Script;
 
-/// A kind of trouble.
+/// A kind of fault.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Fault {
-    /// A node loses power at one of its I/Os; what was not synced survives in any subset of sectors and names.
+    /// A node loses power at one of its I/Os; what was not synced survives in any subset of sectors and
+    /// names.
     Power,
     /// A node's process is killed; what it wrote stays in the page cache.
     Kill,
@@ -27,8 +28,8 @@ pub enum Fault {
     Pause,
     /// A node's disk takes up to 50 ms for each sync.
     SlowDisk,
-    /// A node's disk fails one I/O with EIO. Whoever runs the node ends its process, which has stopped by itself, and starts
-    /// it again: the process, or the machine.
+    /// A node's disk fails one I/O with EIO. Whoever runs the node ends its process, which has stopped by
+    /// itself, and starts it again: the process, or the machine.
     Eio,
     /// A node's disk is full from some I/O on; there is space again after the restart.
     Enospc,
@@ -48,8 +49,8 @@ pub enum Fault {
     Delay,
     /// A one-way message arrives once more, seconds later.
     Replay,
-    /// A call arrives twice, the second time up to seconds later, and perhaps at the next process of that node; or a lost one
-    /// arrives late. Nobody hears the answer.
+    /// A call arrives twice, the second time up to seconds later, and perhaps at the next process of that
+    /// node; or a lost one arrives late. Nobody hears the answer.
     CallAgain,
     /// One direction of one link holds everything back for a while, and lets it through at once.
     Clog,
@@ -65,8 +66,9 @@ pub enum Fault {
     ClockStep,
     /// A clock stands still for a while, inside its bound.
     ClockFreeze,
-    /// A clock is set far beyond its bound, either way. What clients saw may then be old (CH5, CH6), and is not judged; nothing
-    /// is lost and nothing is done by half all the same. Only where it is asked for by name.
+    /// A clock is set far beyond its bound, either way. What clients saw may then be old (CH5, CH6), and is
+    /// not judged; nothing is lost and nothing is done by half all the same. Only where it is asked for by
+    /// name.
     ClockBeyond,
     /// Leaders are moved.
     Transfer,
@@ -78,39 +80,45 @@ pub enum Fault {
     Collect,
     /// Constants of the product are drawn anew.
     Tuning,
-    /// A node's place among the voters is given to another one, which is there; often before the last such change is over.
+    /// A node's place among the voters is given to another one, which is there; often before the last such
+    /// change is over.
     Replace,
-    /// A node's disk is gone for good, and another node, new to the cluster, takes its place. Never that with the last good copy:
-    /// only when everybody else is whole; and until every shard has moved no disk fails, and no power.
+    /// A node's disk is gone for good, and another node, new to the cluster, takes its place. Never that with
+    /// the last good copy: only when everybody else is whole; and until every shard has moved no disk fails,
+    /// and no power.
     Wipe,
-    /// Two nodes lose power, and each disk starts again in the other's machine: with its clock, and at its address.
+    /// Two nodes lose power, and each disk starts again in the other's machine: with its clock, and at its
+    /// address.
     Swap,
-    /// The cluster is of the release before this one. Nodes are upgraded one by one, and operators finish the upgrade when they
-    /// can.
+    /// The cluster is of the release before this one. Nodes are upgraded one by one, and operators finish the
+    /// upgrade when they can.
     Upgrade,
     /// A machine sleeps for a while: its timers stand still, and its clocks go on.
     Sleep,
     /// A clock is set by seconds or minutes, either way, and put right again after a while.
     ClockSet,
-    /// All clocks are set by the same, and put right again after a while: the nodes share a machine, or a time server. Not while a
-    /// cluster is being upgraded: the release before follows such clocks.
+    /// All clocks are set by the same, and put right again after a while: the nodes share a machine, or a
+    /// time server. Not while a cluster is being upgraded: the release before follows such clocks.
     ClocksSet,
     /// Sessions come that compute for long, read slowly, and leave in the middle of everything.
     Guests,
-    /// A shard is wished to three nodes that are drawn by lot, often before its last move is over.
+    /// A shard is moved to three nodes that are drawn by lot, often before its last move is over.
     Move,
     /// Shards split when they have a few kilobytes, and all are merged again as soon as they may be.
     Merge,
     /// Shards hibernate after 200 ms, and are marked as quiet a second after their last entry.
     Hibernate,
-    /// A node's log and rows are set aside as damaged, and it starts empty. Only when everybody else is whole.
+    /// A node's log and rows are set aside as damaged, and it starts empty. Only when everybody else is
+    /// whole.
     Refill,
-    /// A node starts from an old copy of its disk, of which all others know that it is old. Only when they are whole.
+    /// A node starts from an old copy of its disk, of which all others know that it is old. Only when they
+    /// are whole.
     OldCopy,
-    /// The cluster begins as one node, and goes to and fro between one replica and three. No disk is lost then, and no clock set.
+    /// The cluster begins as one node, and goes to and fro between one replica and three. No disk is lost
+    /// then, and no clock set.
     Resize,
-    /// One machine at a time sleeps for so long, with the slowest clock, that it loses more time than clocks may differ by. Its
-    /// network comes back a moment after it.
+    /// One machine at a time sleeps for so long, with the slowest clock, that it loses more time than clocks
+    /// may differ by. Its network comes back a moment after it.
     Suspend,
 }
 
@@ -494,8 +502,8 @@ impl Options {
         Options { nodes: 3, clients: 1, faults, ..Options::quiet(seed) }
     }
 
-    /// Draws a run from a seed: of the workloads and the kinds of trouble that are wanted, some. With `exactly`, all. What is not
-    /// wanted leaves the draws of everything else as they are.
+    /// Draws a run from a seed: of the workloads and the kinds of fault that are wanted, some. With
+    /// `exactly`, all. What is not wanted leaves the draws of everything else as they are.
     pub fn draw(seed: u64, nodes: u32, seconds: u64, wanted: &Wanted) -> Options {
         let random = SplitMix64::split(seed, "options");
         let mut options = Options { nodes, seconds, ..Options::quiet(seed) };
@@ -577,7 +585,8 @@ impl Options {
 
     /// Invariants that nobody promises in this run.
     pub(crate) fn muted(&self) -> &'static [&'static str] {
-        // A node whose clock was set goes on with its monotonic clock, which drifts out of its bound in runs with drift.
+        // A node whose clock was set goes on with its monotonic clock, which drifts out of its bound in runs
+        // with drift.
         let drifts = self.rate(Fault::ClockSet) > 0 && self.rate(Fault::Drift) > 0;
         if self.rate(Fault::ClockBeyond) > 0 || drifts { &["CH5", "CH6"] } else { &[] }
     }
@@ -611,18 +620,18 @@ pub struct Wanted {
     pub every_workload: bool,
     /// So many clients of each, instead of what the seed picks.
     pub clients: Option<u64>,
-    /// No trouble while tables are made.
+    /// No faults while tables are made.
     pub late: bool,
     /// A user's workload, instead.
     pub custom: Option<Arc<Script>>,
-    /// The level of the transactions that append; `None`: each seed picks, but not [`Level::External`], where a COMMIT
-    /// waits for clocks and little happens.
+    /// The level of the transactions that append; `None`: each seed picks, but not [`Level::External`], where
+    /// a COMMIT waits for clocks and little happens.
     pub level: Option<Level>,
 }
 
 impl Wanted {
-    /// Everything there is, as each seed picks; but for clocks beyond their bound, under which less is promised, and for
-    /// suspensions, which take most of a run.
+    /// Everything there is, as each seed picks; but for clocks beyond their bound, under which less is
+    /// promised, and for suspensions, which take most of a run.
     pub fn all() -> Wanted {
         Wanted {
             workloads: Workload::ALL.iter().map(|(w, _)| *w).collect(),

@@ -1,4 +1,5 @@
-//! Panics of a world's thread: an assertion of the product that fired. A task's panic would otherwise end with the task.
+//! Panics of a world's thread: an assertion of the product that fired. A task's panic would otherwise end
+//! with the task.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Once;

@@ -1,4 +1,5 @@
-//! Which replicas are where, as far as was seen: what decides whether a disk may be lost, and who is a majority.
+//! Which replicas are where, as far as was seen: what decides whether a disk may be lost, and who is a
+//! majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,7 +62,8 @@ impl Replicas {
         self.groups().into_iter().all(|(shard, members)| !members.voting().contains(&node) || has(shard))
     }
 
-    /// Are these, with the replicas that they have, a majority of every shard that anybody has? In a joint group of both sides.
+    /// Are these, with the replicas that they have, a majority of every shard that anybody has? In a joint
+    /// group of both sides.
     pub(crate) fn have_a_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
         self.groups().into_iter().all(|(shard, members)| {
             let has = |n: &NodeId| self.0.get(n).is_some_and(|all| all.contains_key(&shard));

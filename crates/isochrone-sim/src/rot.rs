@@ -1,12 +1,12 @@
-//! Disks that change what they hold: bits that flip, sectors that show what they held before, writes that went to another
-//! place of the file. Of the log, while its node is down.
+//! Disks that change what they hold: bits that flip, sectors that show what they held before, writes that
+//! went to another place of the file. Of the log, while its node is down.
 //!
-//! What the product owes: opening says that the log is damaged; or it cuts a tail that cannot be told from a torn
-//! write, and says so; or what is damaged is of no use any more. Anything else is a finding (SIM17). That the last write was lost
-//! whole, nothing can see; the disk does not do that here.
+//! What the product owes: opening says that the log is damaged; or it cuts a tail that cannot be told from a
+//! torn write, and says so; or what is damaged is of no use any more. Anything else is a finding (SIM17).
+//! That the last write was lost whole, nothing can see; the disk does not do that here.
 //!
-//! Only one node at a time has lost something, and until it has caught up no other disk fails and no power goes: what only the
-//! others hold, they keep. Processes, links and clocks go on failing.
+//! Only one node at a time has lost something, and until it has caught up no other disk fails and no power
+//! goes: what only the others hold, they keep. Processes, links and clocks go on failing.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -45,7 +45,8 @@ struct Sector {
     bytes: Vec<u8>,
 }
 
-/// Damages a log. With `repair`, a log that would be cut is put right again, and counts as refused: it has no other copy.
+/// Damages a log. With `repair`, a log that would be truncated is put right again, and counts as refused: it
+/// has no other copy.
 pub(crate) fn strike(
     disk: &MemDisk,
     tuning: &Tuning,

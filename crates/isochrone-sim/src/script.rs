@@ -4,12 +4,13 @@
 //!                                                                                                      │
 //!     checks ◀── replicas equal ◀── the dead node is back ◀── rows written again, prepares gone ◀──────┘
 //!
-//! The watch sits in the network: it knows the requests of the commit protocol by their encoding, and kills at one of the
-//! four moments of a call ([`Moment`]). From that instant on nothing that the dead node says is heard, and its disk takes
-//! nothing more; the world then takes it down as in any crash.
+//! The watch sits in the network: it knows the requests of the commit protocol by their encoding, and kills
+//! at one of the four moments of a call ([`Moment`]). From that instant on nothing that the dead node says is
+//! heard, and its disk takes nothing more; the world then takes it down as in any crash.
 //!
-//! A request whose receiver or sender died is lost. Who waits for its answer hears of that when the stream ends: at once, as
-//! when a process is killed, or after [`SILENCE`], as when a machine has lost its power and nobody is left to close streams.
+//! A request whose receiver or sender died is lost. Who waits for its answer hears of that when the stream
+//! ends: at once, as when a process is killed, or after [`SILENCE`], as when a machine has lost its power and
+//! nobody is left to close streams.
 //!
 //! A script that did not come to the chosen moment has failed: no case passes by not happening.
 
@@ -361,8 +362,8 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// A cluster that is up, with accounts on several shards. `clocks_us`: how far the nodes' clocks are off; inside their
-    /// bound, or the rules that are tested do not hold.
+    /// A cluster that is up, with accounts on several shards. `clocks_us`: how far the nodes' clocks are off;
+    /// inside their bound, or the rules that are tested do not hold.
     pub(crate) fn open(seed: u64, silent: bool, clocks_us: [i64; 3]) -> Result<Stage, String> {
         Stage::open_with(Options { nodes: 3, ..Options::quiet(seed) }, silent, &clocks_us)
     }
@@ -410,7 +411,8 @@ impl Stage {
         self.fleet.life(node).map(|life| &life.node)
     }
 
-    /// A step of the world, with what the watch wants, and a look at the state of all nodes. Says who has just died.
+    /// A step of the world, with what the watch wants, and a look at the state of all nodes. Says who has
+    /// just died.
     pub(crate) fn step(&mut self) -> Result<Option<NodeId>, String> {
         let said = |found: Found| format!("{}: {}", found.id, found.what);
         self.watch().turn_ends();
@@ -515,7 +517,8 @@ impl Stage {
         self.until(time + STEP, "time passes", |s| s.fleet.now >= end)
     }
 
-    /// Starts a part of the script on a node; it ends with the node. A node that is down never gives a result.
+    /// Starts a part of the script on a node; it ends with the node. A node that is down never gives a
+    /// result.
     pub(crate) fn spawn<T, F>(&self, node: NodeId, part: impl FnOnce(Arc<Node>) -> F) -> Part<T>
     where
         T: Send + 'static,
@@ -565,7 +568,8 @@ impl Stage {
         Ok(shards.first().ok_or("a key without a shard")?.shard)
     }
 
-    /// Makes nodes the leaders of the shards of keys. The cluster spreads leaderships as well, so it may take some rounds.
+    /// Makes nodes the leaders of the shards of keys. The cluster spreads leaderships as well, so it may take
+    /// some rounds.
     pub(crate) fn place(&mut self, leaders: &[(Key, NodeId)]) -> Result<(), String> {
         for round in 0..PLACE_ROUNDS_MAX {
             let mut moved = false;

@@ -1,9 +1,9 @@
-//! Makes a failure small: fewer workloads, fewer kinds of trouble, fewer clients, less time, as long as the same invariant
-//! breaks.
+//! Makes a failure small: fewer workloads, fewer kinds of fault, fewer clients, less time, as long as the
+//! same invariant breaks.
 //!
-//! Delta debugging by hand (Zeller and Hildebrandt, TSE 2002): what can be left out is tried one after the other, over and
-//! over, until nothing more can go. Every kind of trouble has its own stream of the seed, so that what stays comes at the same
-//! times.
+//! Delta debugging by hand (Zeller and Hildebrandt, TSE 2002): what can be left out is tried one after the
+//! other, over and over, until nothing more can go. Every kind of fault has its own stream of the seed, so
+//! that what stays comes at the same times.
 
 use std::time::Duration;
 

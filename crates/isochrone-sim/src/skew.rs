@@ -1,8 +1,8 @@
 //! What is wrong with a node's clock. True time is known to the world only.
 //!
-//! Clocks stay inside the bound that nodes assume of themselves ([`CLOCK_ERROR_MAX`]): what they read may be anything in it,
-//! and what they do with it must be right. Where they run slow, so does the monotonic clock beside them: by up to five
-//! in a hundred, of the twenty that leases leave room for (L1).
+//! Clocks stay inside the bound that nodes assume of themselves ([`CLOCK_ERROR_MAX`]): what they read may be
+//! anything in it, and what they do with it must be right. Where they run slow, so does the monotonic clock
+//! beside them: by up to five in a hundred, of the twenty that leases leave room for (L1).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -163,7 +163,8 @@ impl State {
     }
 }
 
-/// By how much a sleeping machine's timers are behind, in nanoseconds: they stand still, and its clocks go on.
+/// By how much a sleeping machine's timers are behind, in nanoseconds: they stand still, and its clocks go
+/// on.
 pub(crate) type Slept = Arc<AtomicU64>;
 
 /// A node's clock: virtual time, shown as its skew says.

@@ -1,7 +1,8 @@
 //! Virtual time of one life of a node, and the runtime that it drives.
 //!
-//! Time moves in whole milliseconds, and only between steps. Sleeps are rounded up to those; sleeps that end together end in the
-//! order in which they were first polled. A step in which no sleep ends and nothing has arrived costs two loads: most are such.
+//! Time moves in whole milliseconds, and only between steps. Sleeps are rounded up to those; sleeps that end
+//! together end in the order in which they were first polled. A step in which no sleep ends and nothing has
+//! arrived costs two loads: most are such.
 //!
 //! The runtime has no time driver, so a use of `tokio::time` in a simulated node panics (SIM7).
 

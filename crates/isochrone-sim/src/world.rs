@@ -50,9 +50,9 @@ impl From<String> for Found {
 /// What goes on.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Phase {
-    /// Tables are made; no trouble yet, unless the seed says so.
+    /// Tables are made; no faults yet, unless the seed says so.
     SetUp,
-    /// Load and trouble.
+    /// Load and faults.
     Chaos,
     /// No new load; a majority is whole, the others are down: what was begun must end.
     Core,
@@ -63,8 +63,8 @@ pub(crate) enum Phase {
 /// Nodes that may lose their disks in one run; each needs another one to take its place.
 const WIPES_MAX: u32 = 4;
 
-/// What outlives a crash of a node: its disk, its engine's flushed image, and its clock's faults as long as the disk is not
-/// put into another machine.
+/// What outlives a crash of a node: its disk, its engine's flushed image, and its clock's faults as long as
+/// the disk is not put into another machine.
 pub(crate) struct Machine {
     pub(crate) disk: MemDisk,
     pub(crate) engine: MemEngine,
@@ -72,7 +72,7 @@ pub(crate) struct Machine {
 }
 
 /// Who is there, and where.
-struct Seats {
+struct Roster {
     /// Nodes that are part of the cluster, up or not: their disks exist.
     present: BTreeSet<NodeId>,
     /// Nodes that have not been there yet.
@@ -105,7 +105,7 @@ pub(crate) struct World {
     pub(crate) machines: BTreeMap<NodeId, Machine>,
     pub(crate) net: SimNet,
     pub(crate) books: Books,
-    seats: Mutex<Seats>,
+    roster: Mutex<Roster>,
     trace: Mutex<Trace>,
     phase: AtomicU8,
     /// True time since the run began, in microseconds.
@@ -127,7 +127,7 @@ impl World {
         };
         let there = options.nodes + options.spares();
         let all = there + if options.rate(Fault::Wipe) > 0 { WIPES_MAX } else { 0 };
-        let seats = Seats {
+        let roster = Roster {
             present: (1..=there).map(NodeId).collect(),
             to_come: (there + 1..=all).map(NodeId).collect(),
             moved: BTreeMap::new(),
@@ -135,7 +135,7 @@ impl World {
         };
         World {
             machines: (1..=all).map(machine).collect(),
-            seats: Mutex::new(seats),
+            roster: Mutex::new(roster),
             net: SimNet::new(&options),
             books: Books::new(&options),
             trace: Mutex::new(Trace { sink, ..Trace::default() }),
@@ -147,23 +147,23 @@ impl World {
         }
     }
 
-    fn seats(&self) -> MutexGuard<'_, Seats> {
-        self.seats.lock().expect("one thread")
+    fn roster(&self) -> MutexGuard<'_, Roster> {
+        self.roster.lock().expect("one thread")
     }
 
     /// The nodes that are part of the cluster, up or not.
     pub(crate) fn nodes(&self) -> Vec<NodeId> {
-        self.seats().present.iter().copied().collect()
+        self.roster().present.iter().copied().collect()
     }
 
     /// Is this node part of the cluster?
     pub(crate) fn is_present(&self, node: NodeId) -> bool {
-        self.seats().present.contains(&node)
+        self.roster().present.contains(&node)
     }
 
     /// The node that does what one node has to do for all.
     pub(crate) fn first(&self) -> NodeId {
-        *self.seats().present.first().expect("a cluster has nodes")
+        *self.roster().present.first().expect("a cluster has nodes")
     }
 
     /// The nodes that hold the replicas when the cluster begins.
@@ -175,21 +175,21 @@ impl World {
 
     /// A node's disk is gone for good. Says who comes in its place; `None`: nobody can, and nothing is gone.
     pub(crate) fn lose(&self, node: NodeId) -> Option<NodeId> {
-        let seats = &mut *self.seats();
-        let new = seats.to_come.pop_first()?;
-        seats.present.remove(&node);
-        seats.present.insert(new);
+        let roster = &mut *self.roster();
+        let new = roster.to_come.pop_first()?;
+        roster.present.remove(&node);
+        roster.present.insert(new);
         Some(new)
     }
 
     fn machine_of(&self, node: NodeId) -> NodeId {
-        *self.seats().moved.get(&node).unwrap_or(&node)
+        *self.roster().moved.get(&node).unwrap_or(&node)
     }
 
     /// Puts the disks of two nodes into each other's machines.
     pub(crate) fn swap(&self, a: NodeId, b: NodeId) {
         let (of_a, of_b) = (self.machine_of(a), self.machine_of(b));
-        self.seats().moved.extend([(a, of_b), (b, of_a)]);
+        self.roster().moved.extend([(a, of_b), (b, of_a)]);
     }
 
     /// What a node's clock does: that of the machine which its disk is in.
@@ -219,12 +219,12 @@ impl World {
 
     /// Asks an operator to give a node's place to another one.
     pub(crate) fn order(&self, number: u64) {
-        self.seats().order = Some(number);
+        self.roster().order = Some(number);
     }
 
     /// What an operator is asked for; it is asked once.
     pub(crate) fn take_order(&self) -> Option<u64> {
-        self.seats().order.take()
+        self.roster().order.take()
     }
 
     pub(crate) fn phase(&self) -> Phase {
@@ -237,7 +237,7 @@ impl World {
     }
 
     /// Do things go wrong by themselves now?
-    pub(crate) fn in_trouble(&self) -> bool {
+    pub(crate) fn injects_faults(&self) -> bool {
         match self.phase() {
             Phase::SetUp => self.options.early,
             Phase::Chaos => true,
@@ -248,7 +248,7 @@ impl World {
     pub(crate) fn enter(&self, phase: Phase) {
         self.phase.store(phase as u8, Ordering::Relaxed);
         // Messages may get lost as long as there are nodes, but for the core: it is whole.
-        self.net.set_troubled(self.in_trouble());
+        self.net.set_faulty(self.injects_faults());
         self.note("phase", &[phase as u64]);
     }
 

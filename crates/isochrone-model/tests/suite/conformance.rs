@@ -634,13 +634,13 @@ fn a_bug_makes_a_difference() {
         "read-not-remembered",
     ];
     let differs = |name: &str| {
-        bank::put_back(Some(bank::find(name).unwrap()));
+        bank::inject(Some(bank::find(name).unwrap()));
         let found = configs().into_iter().any(|config| {
             let model = Model::new(config, None);
             (0..300)
                 .any(|seed| std::panic::catch_unwind(|| walk(&model, seed, &mut BTreeMap::new())).is_err())
         });
-        bank::put_back(None);
+        bank::inject(None);
         found
     };
     let unnoticed: Vec<&str> = bugs.into_iter().filter(|b| !differs(b)).collect();

@@ -87,11 +87,11 @@ fn what_was_told_binds_whoever_comes() {
         let mut w = World::in_cluster(config());
         lived(&w);
         if way == "mistake" {
-            bank::put_back(bank::find("closed-above-the-read-limit"));
+            bank::inject(bank::find("closed-above-the-read-limit"));
             w.pass(5_000);
         }
         let closed = told(&w.client.closed_news(), LEFT).unwrap();
-        bank::put_back(None);
+        bank::inject(None);
         assert_eq!(closed.index, state(&w, LEFT).applied);
         assert!(way == "mistake" || closed.closed <= state(&w, LEFT).read_limit, "F2");
         match way {
@@ -208,9 +208,9 @@ fn the_mistake_of_believing_early() {
     let w = World::in_cluster(config());
     let r = Replica::new(&w);
     let c = lived(&w);
-    bank::put_back(bank::find("follower-believes-early"));
+    bank::inject(bank::find("follower-believes-early"));
     r.client.hear_closed(&w.client.closed_news()[&OTHER]);
-    bank::put_back(None);
+    bank::inject(None);
     assert_eq!(r.get("a", c), Ok(None), "an unstable snapshot: `a` was committed at {c}");
 }
 

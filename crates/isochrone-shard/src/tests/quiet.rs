@@ -168,14 +168,14 @@ fn every_shard_has_its_turn_while_epochs_keep_changing() {
 fn the_entry_that_ends_the_mark_covers_what_was_told() {
     for way in ["read", "split", "hand-over", "administration", "mistake"] {
         let (mut w, closed) = quiet();
-        bank::put_back(bank::find("quiet-ends-without-limit").filter(|_| way == "mistake"));
+        bank::inject(bank::find("quiet-ends-without-limit").filter(|_| way == "mistake"));
         match way {
             "read" => drop(w.get(3, "z", w.now()).unwrap()),
             "hand-over" => now(w.client.hand_over(RIGHT)).unwrap(),
             "administration" => now(w.client.administer(b"m", crate::Admin::Sticky(false))).unwrap(),
             _ => assert_eq!(now(w.client.split(b"x", ShardId(3))), Ok(true)),
         }
-        bank::put_back(None);
+        bank::inject(None);
         w.restart(false, &[]);
         assert!(w.shards.states().iter().all(|s| s.serving && !s.quiet), "{way}");
         let shard = w.shards.of_key(b"z").unwrap().state();

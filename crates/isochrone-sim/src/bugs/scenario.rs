@@ -26,8 +26,8 @@ pub enum Scenario {
     Clocks,
     /// Disks that fail, rot and lose power.
     Disks,
-    /// Everything about commits is over within a second: prepares are suspected at once, answers come late or never, nodes
-    /// without replicas die, and who forgets does so while others still ask.
+    /// Everything about commits is over within a second: prepares are suspected at once, answers come late or
+    /// never, nodes without replicas die, and who forgets does so while others still ask.
     EagerRecovery,
     /// Leases move all the time, over clocks that are set, and little is ever closed in time.
     Leases,
@@ -39,7 +39,7 @@ pub enum Scenario {
     Staged,
     /// Calls arrive again after their caller has given up, long before their deadline.
     DuplicateCalls,
-    /// A log is cut, while nodes that hold what it lost are away.
+    /// A log is truncated, while nodes that hold what it lost are away.
     TruncatedLogs,
     /// Nodes that are replaced all the time, while links break and leaders move.
     Members,
@@ -228,7 +228,8 @@ impl Scenario {
                 ]),
                 ..cluster
             },
-            // Nodes without replicas hear of timestamps by what they ask only: their clocks are the most naive.
+            // Nodes without replicas hear of timestamps by what they ask only: their clocks are the most
+            // naive.
             Scenario::External => Options {
                 nodes: 5,
                 accounts: 3,

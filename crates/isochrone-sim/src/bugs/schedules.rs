@@ -52,9 +52,9 @@ pub fn schedule_of(bug: &Bug) -> Option<Schedule> {
 
 /// Plays a schedule with a bug and without it. Returns the invariant that the bug broke.
 pub fn prove_by(schedule: Schedule, bug: &'static Bug, seed: u64) -> Result<&'static str, String> {
-    bank::put_back(Some(bug));
+    bank::inject(Some(bug));
     let ended = schedule(seed);
-    bank::put_back(None);
+    bank::inject(None);
     let found = ended.err().ok_or("the bug is not found")?;
     let id = bug.found_by.iter().find(|id| found.starts_with(&format!("{id}:")));
     let id = id.ok_or_else(|| format!("with the bug, something else fails: {found}"))?;

@@ -110,8 +110,8 @@ impl Verdict {
     }
 }
 
-/// Searches for a bug on this thread, in its scenario from seed 1 on. A bug without a scenario is tried once in
-/// each. The number of runs bounds the search, unless `cpu_max` is given instead.
+/// Searches for a bug on this thread, in its scenario from seed 1 on. A bug without a scenario is tried once
+/// in each. The number of runs bounds the search, unless `cpu_max` is given instead.
 pub fn prove(bug: &'static Bug, cpu_max: Option<Duration>) -> Verdict {
     let (scenarios, runs_max) = match scenario_of(bug) {
         Some(scenario) => (vec![scenario], RUNS_MAX),
@@ -129,12 +129,13 @@ pub fn prove(bug: &'static Bug, cpu_max: Option<Duration>) -> Verdict {
     for place in (1..).flat_map(|seed| scenarios.iter().map(move |scenario| (*scenario, seed))) {
         verdict.place = place;
         verdict.tries += 1;
-        bank::put_back(Some(bug));
+        bank::inject(Some(bug));
         let ended = run(place.0.options(place.1));
-        bank::put_back(None);
+        bank::inject(None);
         verdict.cpu = cpu_time().saturating_sub(began);
         if let Err(failure) = ended {
-            // A run may also break something that no checker named for the bug guards: another run shows it better.
+            // A run may also break something that no checker named for the bug guards: another run shows it
+            // better.
             let named = bug.found_by.contains(&failure.found.id);
             verdict.found = Some(failure);
             if named {

@@ -44,7 +44,7 @@ impl Fleet {
         self.world.machines[&node].engine.scan(&KeyRange::all(), false).flatten().collect()
     }
 
-    pub(crate) fn put_back(&mut self, node: NodeId, disk: &MemDisk, rows: Vec<(Bytes, Bytes)>) {
+    pub(crate) fn inject(&mut self, node: NodeId, disk: &MemDisk, rows: Vec<(Bytes, Bytes)>) {
         self.end(node, true);
         let machine = &self.world.machines[&node];
         let (mut gone, mut back) = (WriteBatch::new(), WriteBatch::new());
@@ -57,13 +57,13 @@ impl Fleet {
             .and(machine.engine.flush())
             .expect("memory does not fail");
         machine.disk.restore(disk);
-        self.hurt(node);
+        self.mark_damaged(node);
     }
 
     /// As a server leaves its directory after damage.
     fn set_aside(&mut self, node: NodeId, env: &Env) {
         self.world.fault("refill", &[u64::from(node.0)]);
-        self.put_back(node, &MemDisk::new(), Vec::new());
+        self.inject(node, &MemDisk::new(), Vec::new());
         for flag in [Flag::Amnesic, Flag::VoteRecovery] {
             set_flag(env, Path::new(DIR), flag, true).expect("the disk is new");
         }
@@ -77,7 +77,7 @@ impl Fleet {
 
     /// Takes a copy of this node's disk, or puts the one back that was taken before.
     pub(crate) fn copy_or_restore(&mut self, node: NodeId) {
-        self.copy.take_if(|copy| self.were_hurt.contains(&copy.node) || !self.world.is_present(copy.node));
+        self.copy.take_if(|copy| self.were_damaged.contains(&copy.node) || !self.world.is_present(copy.node));
         let node = self.copy.as_ref().map_or(node, |copy| copy.node);
         if self.may_lose(node).is_none() {
             return;
@@ -89,7 +89,7 @@ impl Fleet {
             .min();
         if let Some(copy) = self.copy.take_if(|copy| Some(copy.log_end) < known) {
             self.world.fault("old copy", &[u64::from(node.0)]);
-            self.put_back(node, &copy.disk, copy.rows);
+            self.inject(node, &copy.disk, copy.rows);
             self.restored = Some((node, self.now));
         } else if self.copy.is_none() {
             self.end(node, true);
@@ -122,7 +122,7 @@ impl Fleet {
             Some((n.cluster.damage().or(n.cluster.restart().get())?.clone(), n.id, n.env.clone()))
         });
         match asks {
-            Some((why, node, _)) if !self.were_hurt.contains(&node) => {
+            Some((why, node, _)) if !self.were_damaged.contains(&node) => {
                 return Err(Found::new("SIM31", format!("node {node} has lost nothing: {why}")));
             }
             Some((why, node, env)) if why == RIGHT_HALF_LOST => self.set_aside(node, &env),

@@ -24,8 +24,8 @@ impl Fleet {
         self.world.machines[&old].engine.version().upgrade();
     }
 
-    /// V2: an upgrade may finish without a node that has neither a replica nor a lease. The others refuse that node, and its
-    /// operator upgrades it.
+    /// V2: an upgrade may finish without a node that has neither a replica nor a lease. The others refuse
+    /// that node, and its operator upgrades it.
     pub(super) fn look_after_upgrade(&mut self) -> Result<(), Found> {
         if !self.is_upgrading || !self.world.machines.values().any(|m| m.engine.version().has(NEWEST)) {
             return Ok(());

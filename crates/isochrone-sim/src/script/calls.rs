@@ -70,7 +70,7 @@ impl Calls {
             }
             (Action::HoldAnswer, Body::Call(id, _)) => _ = state.answers.insert(*id),
             (Action::Duplicate, Body::Call(_, payload)) => {
-                state.held.push((from, to, Body::Again(payload.clone())))
+                state.held.push((from, to, Body::DuplicateCall(payload.clone())))
             }
             _ => {}
         }

@@ -137,7 +137,8 @@ impl Transfer {
     }
 }
 
-/// A one-step commit succeeds, and its answer is late. The coordinator's request to abort must find the commit.
+/// A one-step commit succeeds, and its answer is late. The coordinator's request to abort must find the
+/// commit.
 pub fn late_commit_answer(seed: u64) -> Result<(), String> {
     let rule: Rule = |_, _, request| if matches!(request, Commit1(_)) { HoldAnswer } else { Pass };
     Transfer::start(seed, Tuning::USUAL, Shape::OnePiece, rule)?.delay(ANCHOR, 8 * SECOND)

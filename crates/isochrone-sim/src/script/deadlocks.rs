@@ -67,7 +67,8 @@ async fn both(
     txn.commit().await.map(drop)
 }
 
-/// A cycle of `n` transactions, two or three. `shift`: how far each one's gateway is from the leader of its first row.
+/// A cycle of `n` transactions, two or three. `shift`: how far each one's gateway is from the leader of its
+/// first row.
 pub fn cycle(seed: u64, n: usize, shift: usize) -> Result<Report, String> {
     let mut stage = Stage::open(seed, false, [0; 3])?;
     let rows = rows();

@@ -62,7 +62,7 @@ impl Stage {
 
     fn restart_victim_from(&mut self, image: Image) -> Result<(), String> {
         self.kill(VICTIM);
-        self.fleet.put_back(VICTIM, &image.disk, image.rows);
+        self.fleet.inject(VICTIM, &image.disk, image.rows);
         // What was sent to its earlier life does not reach the next.
         self.wait(SECOND / 10)?;
         self.filter().mute(None);

@@ -1,4 +1,5 @@
-//! Placement without random faults: a large cluster that balances and goes quiet, leaders that die, three regions.
+//! Placement without random faults: a large cluster that balances and goes quiet, leaders that die, three
+//! regions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -173,7 +174,8 @@ pub fn balance(seed: u64, nodes: u32, shards: u64) -> Result<Balance, String> {
     })
 }
 
-/// The leader of a hibernating shard loses power, and no stream ends. Answers how long a write elsewhere waits.
+/// The leader of a hibernating shard loses power, and no stream ends. Answers how long a write elsewhere
+/// waits.
 pub fn idle_leader_dies(seed: u64) -> Result<Duration, String> {
     let mut stage = Stage::open(seed, true, [0; 3])?;
     stage.place(&[(account_key(0), NodeId(2))])?;
@@ -185,7 +187,8 @@ pub fn idle_leader_dies(seed: u64) -> Result<Duration, String> {
     Ok(stage.now() - began)
 }
 
-/// Every node reads a hibernating shard as of two seconds ago, so often. Answers how many entries that has cost.
+/// Every node reads a hibernating shard as of two seconds ago, so often. Answers how many entries that has
+/// cost.
 pub fn idle_shard_is_read(seed: u64, rounds: u32) -> Result<u64, String> {
     let mut stage = Stage::open(seed, false, [0; 3])?;
     stage.write(FIRST, 7)?;
@@ -206,12 +209,13 @@ pub fn idle_shard_is_read(seed: u64, rounds: u32) -> Result<u64, String> {
     Ok(applied(&stage)? - before)
 }
 
-/// A follower compares the replicas of all shards so often, while one is written and every call arrives twice.
+/// A follower compares the replicas of all shards so often, while one is written and every call arrives
+/// twice.
 pub fn compared_under_repeats(seed: u64, rounds: u32) -> Result<Vec<Compared>, String> {
     let options = Options { nodes: 3, faults: [(Fault::CallAgain, 1_000)].into(), ..Options::quiet(seed) };
     let mut stage = Stage::open_with(options, false, &[0; 3])?;
     stage.place(&[(account_key(0), NodeId(2))])?;
-    stage.world.net.set_troubled(true);
+    stage.world.net.set_faulty(true);
     let _writer = stage.spawn(NodeId(2), |node| async move {
         for n in 0..i64::MAX {
             let mut txn = node.store.begin(TxnOptions::default());
@@ -227,7 +231,8 @@ pub fn compared_under_repeats(seed: u64, rounds: u32) -> Result<Vec<Compared>, S
     Ok(all)
 }
 
-/// What a node of a cluster at the newest version answers to the news of a connected peer that speaks these versions.
+/// What a node of a cluster at the newest version answers to the news of a connected peer that speaks these
+/// versions.
 pub fn news_from(seed: u64, speaks: Speaks) -> Result<Result<(), String>, String> {
     let mut stage = Stage::open(seed, false, [0; 3])?;
     let hello = Hello { speaks, ..stage.world.hello(NodeId(2)) };

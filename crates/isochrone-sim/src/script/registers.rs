@@ -1,18 +1,19 @@
-//! Registers under lease changes: clients of every node read, write and swap single keys while leaderships are moved
-//! gracefully and by force, and the history of each key has to be linearizable.
+//! Registers under lease changes: clients of every node read, write and swap single keys while leaderships
+//! are moved gracefully and by force, and the history of each key has to be linearizable.
 //!
-//! What this guards: R1 and C7. A new leaseholder that serves while the old one still does, or starts below what it served,
-//! shows as a stale read or as a value that was there and is gone; so does a reader that misses the window of R5. Clocks are
-//! apart, inside their bound.
+//! What this guards: R1 and C7. A new leaseholder that serves while the old one still does, or starts below
+//! what it served, shows as a stale read or as a value that was there and is gone; so does a reader that
+//! misses the window of R5. Clocks are apart, inside their bound.
 //!
-//! What single keys cannot show is a write below a read that was served (T5): [`snapshot_over_change`] holds a snapshot over
-//! one change of leaders, with the reader's clock ahead of all others.
+//! What single keys cannot show is a write below a read that was served (T5): [`snapshot_over_change`] holds
+//! a snapshot over one change of leaders, with the reader's clock ahead of all others.
 //!
-//! The check ([`linearizable`]) is the search of Wing and Gong, run forward with the operations that are under way as its
-//! state (Lowe's "just-in-time linearization"): each write has a value of its own, so few orders fit what was read.
+//! The check ([`linearizable`]) is the search of Wing and Gong, run forward with the operations that are
+//! under way as its state (Lowe's "just-in-time linearization"): each write has a value of its own, so few
+//! orders fit what was read.
 //!
-//! A write without an answer (40003, or its client died) may take effect at any later time, or never. If its value was read
-//! it did, before that read returned; if not, leaving it out is as good as any place.
+//! A write without an answer (40003, or its client died) may take effect at any later time, or never. If its
+//! value was read it did, before that read returned; if not, leaving it out is as good as any place.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -60,14 +61,14 @@ pub struct Op {
     pub wrote: Option<Value>,
 }
 
-/// Is there an order of the operations that fits what they read, and in which whoever returned before another one was
-/// called comes first? Times that are equal say nothing. `Err` tells what does not fit.
+/// Is there an order of the operations that fits what they read, and in which whoever returned before another
+/// one was called comes first? Times that are equal say nothing. `Err` tells what does not fit.
 pub fn linearizable(initial: Value, ops: &[Op]) -> Result<(), String> {
     let writers: BTreeMap<Value, usize> =
         ops.iter().enumerate().filter_map(|(i, op)| Some((op.wrote?, i))).collect();
     let mut returned: Vec<u64> = ops.iter().map(|op| op.returned).collect();
-    // Writes without an answer whose value was read: they are as good as returned when that read returned. A reader may be
-    // such a write itself.
+    // Writes without an answer whose value was read: they are as good as returned when that read returned. A
+    // reader may be such a write itself.
     let mut again = true;
     while again {
         again = false;
@@ -495,12 +496,13 @@ impl Registers {
     }
 }
 
-/// A reader on node 3, whose clock is ahead by all that the bound allows, reads a key that node 1 leads; the leadership
-/// changes; a gateway whose clock is behind writes the key; the reader reads again. T5: the write is above the read, and
-/// the snapshot has not changed.
+/// A reader on node 3, whose clock is ahead by all that the bound allows, reads a key that node 1 leads; the
+/// leadership changes; a gateway whose clock is behind writes the key; the reader reads again. T5: the write
+/// is above the read, and the snapshot has not changed.
 ///
-/// `wait`: before all that. What nodes have heard of each other's clocks hides the difference for a part of the time.
-/// Returns whether the writer's clock was still below the snapshot, so that only R1 kept them apart.
+/// `wait`: before all that. What nodes have heard of each other's clocks hides the difference for a part of
+/// the time. Returns whether the writer's clock was still below the snapshot, so that only R1 kept them
+/// apart.
 pub fn snapshot_over_change(change: Change, wait: Duration) -> Result<bool, String> {
     let (old, new, reader) = (NodeId(1), NodeId(2), NodeId(3));
     let off = CLOCK_OFF_US_MAX as i64;

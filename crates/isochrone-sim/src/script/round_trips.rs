@@ -1,9 +1,10 @@
-//! What a statement costs in round trips: links of a fixed delay, disks that take no time beside it, and a clock.
+//! What a statement costs in round trips: links of a fixed delay, disks that take no time beside it, and a
+//! clock.
 //!
-//! Three nodes, each as far from the others; a gateway; its shards led by itself, or by another node. What took less than three
-//! tenths of a round trip more than n of them took n: disks, and the steps of the world. Nothing contends, and leases are warm: the
-//! table of `docs/consistency.md`. (Leases are renewed when 150 ms are left of them: a quorum that is further away than that
-//! makes reads wait for them.)
+//! Three nodes, each as far from the others; a gateway; its shards led by itself, or by another node. What
+//! took less than three tenths of a round trip more than n of them took n: disks, and the steps of the world.
+//! Nothing contends, and leases are warm: the table of `docs/consistency.md`. (Leases are renewed when 150 ms
+//! are left of them: a quorum that is further away than that makes reads wait for them.)
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,8 +42,8 @@ pub enum Statement {
     Shards(u64),
 }
 
-/// Round trips of a statement, where the gateway leads everything, and where another node does. Those of the statements,
-/// and those of COMMIT.
+/// Round trips of a statement, where the gateway leads everything, and where another node does. Those of the
+/// statements, and those of COMMIT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Cost {
     /// Reads and locks.

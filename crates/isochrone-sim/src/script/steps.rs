@@ -25,18 +25,21 @@ use crate::time::sleep;
 
 /// T11, in virtual time after the (last) death.
 pub const RECOVERED_MAX: Duration = Duration::from_secs(30);
-/// A client waits at most this long for the answer to COMMIT: all the coordinator's bounds, and a silence of the network.
+/// A client waits at most this long for the answer to COMMIT: all the coordinator's bounds, and a silence of
+/// the network.
 pub const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// A step has to come within this time.
 const STEP_MAX: Duration = Duration::from_secs(20);
-/// With [`Back::Late`] nobody touches the rows for so long: time for the leaders' own scans, and for elections.
+/// With [`Back::Late`] nobody touches the rows for so long: time for the leaders' own scans, and for
+/// elections.
 const UNTOUCHED: Duration = Duration::from_millis(2_500);
 /// The victim of [`Back::Soon`] is down for this long.
 const DOWN: Duration = Duration::from_millis(700);
-/// And so long are those of [`Back::BothLater`]: longer than a coordinator waits for a prepare, shorter than it waits for that
-/// and for the anchor's word.
+/// And so long are those of [`Back::BothLater`]: longer than a coordinator waits for a prepare, shorter than
+/// it waits for that and for the anchor's word.
 pub const DOWN_LONG: Duration = Duration::from_secs(8);
-/// What the scripted transaction moves from one account to the other. Others move 1 at a time, fewer than this.
+/// What the scripted transaction moves from one account to the other. Others move 1 at a time, fewer than
+/// this.
 const AMOUNT: i64 = 1_000_000;
 
 /// The transaction of a script. Each writes two rows, and each is SERIALIZABLE.
@@ -48,10 +51,11 @@ pub enum Shape {
     TwoPieces,
     /// Two shards, and a row was read in a third: validated first (R9.2), at-candidate (R14).
     ReadElsewhere,
-    /// Two shards, and another row was read in the first. A later reader pushes the prepare: validated again, and decided
-    /// before the answer (R15).
+    /// Two shards, and another row was read in the first. A later reader pushes the prepare: validated again,
+    /// and decided before the answer (R15).
     Pushed,
-    /// Two shards, and somebody else has written the second row meanwhile: refused (R12), and decided so (R19).
+    /// Two shards, and somebody else has written the second row meanwhile: refused (R12), and decided so
+    /// (R19).
     Refused,
 }
 
@@ -74,11 +78,11 @@ pub const VICTIMS: [Victim; 3] = [Victim::Coordinator, Victim::Anchor, Victim::O
 pub enum Back {
     /// A moment later; its streams end with it, and clients write to the rows at once.
     Soon,
-    /// After the two others have finished without it. Its streams end only after [`SILENCE`], and nobody touches the rows
-    /// before the prepares are gone: the leaders find them by themselves.
+    /// After the two others have finished without it. Its streams end only after [`SILENCE`], and nobody
+    /// touches the rows before the prepares are gone: the leaders find them by themselves.
     Late,
-    /// The leader of the other shard dies right after it, and both come back after [`DOWN_LONG`]: nothing answers, and the
-    /// coordinator gives up (R19).
+    /// The leader of the other shard dies right after it, and both come back after [`DOWN_LONG`]: nothing
+    /// answers, and the coordinator gives up (R19).
     BothLater,
 }
 
@@ -87,8 +91,8 @@ pub enum Back {
 pub enum At {
     /// At a moment of a call of the coordinator.
     Step(Step, Moment),
-    /// When it is about to send its n-th message after COMMIT was called, counted from 0: also where the coordinator leads a
-    /// piece itself and no request crosses the network.
+    /// When it is about to send its n-th message after COMMIT was called, counted from 0: also where the
+    /// coordinator leads a piece itself and no request crosses the network.
     Message(u64),
 }
 
@@ -304,7 +308,8 @@ impl Play {
         // ST3, ST4.
         let soon = self.case.back != Back::Late;
         let down_for = if self.case.back == Back::BothLater { DOWN_LONG } else { DOWN };
-        // The last moment at which there was one: an entry in flight may become a prepare after a while without any.
+        // The last moment at which there was one: an entry in flight may become a prepare after a while
+        // without any.
         let mut gone = Duration::ZERO;
         let mut writers: Vec<(NodeId, Part<Result<(), String>>)> = Vec::new();
         let mut trying = died;

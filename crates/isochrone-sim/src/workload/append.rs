@@ -1,7 +1,8 @@
-//! Lists, appended to and read by SQL transactions of several statements over several shards; judged as Elle judges them
-//! ([`isochrone_check::append`]).
+//! Lists, appended to and read by SQL transactions of several statements over several shards; judged as Elle
+//! judges them ([`isochrone_check::append`]).
 //!
-//! A list is a row ([`isochrone_check::lists`]), which is reached by its key, by an index, and by scans over several lists.
+//! A list is a row ([`isochrone_check::lists`]), which is reached by its key, by an index, and by scans over
+//! several lists.
 
 use std::sync::{Arc, Mutex};
 
@@ -283,7 +284,8 @@ async fn statement(
                     Err(e) => return Ok(Err(e)),
                 }
             }
-            // With SELECT it looks before it locks, which meets more conflicts. The log's workload has the other kind.
+            // With SELECT it looks before it locks, which meets more conflicts. The log's workload has the
+            // other kind.
             let upsert = "INSERT INTO lists SELECT $1::int8, $1::int8, ',' || $2::text \
                           ON CONFLICT (id) DO UPDATE SET v = lists.v || ',' || $2::text";
             if let Err(e) = client.run(upsert, &params).await {

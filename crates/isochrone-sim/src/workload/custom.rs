@@ -10,9 +10,9 @@
 //!     -- invariant
 //!     SELECT sum(n) FROM stock HAVING sum(n) <> 2000;
 //!
-//! What stands before the first heading is the schema; each of its statements is said until it succeeds, so that it must do
-//! no harm twice. `{a..b}` is a number that each client draws anew. An invariant is a query that returns nothing, at
-//! any snapshot.
+//! What stands before the first heading is the schema; each of its statements is said until it succeeds, so
+//! that it must do no harm twice. `{a..b}` is a number that each client draws anew. An invariant is a query
+//! that returns nothing, at any snapshot.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,7 +1,9 @@
-//! Guests: sessions that compute for long, that read slowly, and that leave in the middle of whatever they do.
+//! Guests: sessions that compute for long, that read slowly, and that leave in the middle of whatever they
+//! do.
 //!
-//! They move points between the rows of a table of their own. Whatever they leave behind is undone or finished without them:
-//! the sum of the points is the same at every snapshot (SIM1), what they held is free again (SIM8), and everybody else goes on.
+//! They move points between the rows of a table of their own. Whatever they leave behind is undone or
+//! finished without them: the sum of the points is the same at every snapshot (SIM1), what they held is free
+//! again (SIM8), and everybody else goes on.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +19,8 @@ use crate::options::Fault;
 use crate::time::sleep;
 use crate::world::{Found, World};
 
-/// Few: with one row a piece on a slow disk, every node must still write them all in the time that SIM8 allows.
+/// Few: with one row a piece on a slow disk, every node must still write them all in the time that SIM8
+/// allows.
 const ROWS: u64 = 20;
 const POINTS: i64 = 100;
 /// Guests leave after this at the latest.

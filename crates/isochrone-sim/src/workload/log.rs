@@ -1,7 +1,7 @@
 //! Consumers of the global log, beside writers and schema changes: SIM40 to SIM43.
 //!
-//! Each node has a consumer with a slot. It keeps a copy of the tables, which outlives the node, as of its last resolved mark. It
-//! pauses, and is dropped after any event.
+//! Each node has a consumer with a slot. It keeps a copy of the tables, which outlives the node, as of its
+//! last resolved mark. It pauses, and is dropped after any event.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,8 @@ use crate::Fault;
 use crate::time::sleep;
 use crate::world::{Found, World};
 
-/// Rows of `cells` are changed; `stamps` has one for each transaction. Every row has the number of who wrote it.
+/// Rows of `cells` are changed; `stamps` has one for each transaction. Every row has the number of who wrote
+/// it.
 const TABLES: [&str; 2] = ["cells", "stamps"];
 const CELLS: u64 = 24;
 
@@ -212,7 +213,8 @@ async fn judge(result: Result<Result<(), Found>, Error>) -> Result<bool, Found> 
         Err(e) if e.sqlstate.code() == "72000" && e.message.starts_with("changes are gone") => {
             Err(Found::new("SIM43", e.to_string()))
         }
-        // An earlier attempt at the slot, of unknown outcome, took effect late; or this node's clock was set back.
+        // An earlier attempt at the slot, of unknown outcome, took effect late; or this node's clock was set
+        // back.
         Err(e) if matches!(e.sqlstate.code(), "42710" | "42704" | "55006" | "55000") => Ok(false),
         Err(e) if heard(&e)? == Heard::Down => gone().await,
         Err(_) => Ok(false),

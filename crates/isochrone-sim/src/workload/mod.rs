@@ -1,7 +1,7 @@
-//! What clients do, what they were told, and what is asked when the trouble is over.
+//! What clients do, what they were told, and what is asked when the faults are over.
 //!
-//! Every workload has a book of what its clients were told, which outlives nodes. Clients belong to a life of a node and end
-//! with it: what they were doing then, they were told nothing about.
+//! Every workload has a book of what its clients were told, which outlives nodes. Clients belong to a life of
+//! a node and end with it: what they were doing then, they were told nothing about.
 
 mod append;
 mod bank;
@@ -208,7 +208,8 @@ pub(crate) async fn load(world: &Arc<World>, node: &Arc<Gateway>, life: u64) -> 
     Ok(())
 }
 
-/// Whichever life of the first node comes far enough sets up; the other nodes wait for it. Every step may be repeated.
+/// Whichever life of the first node comes far enough sets up; the other nodes wait for it. Every step may be
+/// repeated.
 async fn set_up(world: &Arc<World>, node: &Arc<Gateway>) -> Result<(), Found> {
     tokio::select! {
         biased;

@@ -1,9 +1,10 @@
-//! Single rows, read, written and compared-and-set by key-value transactions at every node in service; judged for linearizability
-//! ([`isochrone_check::register`]): clocks stay inside their bound, so R1 and R5 promise it for a single key.
+//! Single rows, read, written and compared-and-set by key-value transactions at every node in service; judged
+//! for linearizability ([`isochrone_check::register`]): clocks stay inside their bound, so R1 and R5 promise
+//! it for a single key.
 //!
-//! A register holds one value after the other, none twice. It is used for [`WRITES_MAX`] writes, then the next one takes its
-//! place. Every other write takes a register of another shard along in the same transaction, so that there are prepares
-//! to read through; each of the two is judged by itself.
+//! A register holds one value after the other, none twice. It is used for [`WRITES_MAX`] writes, then the
+//! next one takes its place. Every other write takes a register of another shard along in the same
+//! transaction, so that there are prepares to read through; each of the two is judged by itself.
 
 use std::sync::{Arc, Mutex};
 

@@ -46,7 +46,8 @@ impl Client {
         Ok(client)
     }
 
-    /// Runs a statement; integers only as parameters. A COMMIT that rolled back is an error, as drivers make it one.
+    /// Runs a statement; integers only as parameters. A COMMIT that rolled back is an error, as drivers make
+    /// it one.
     pub(crate) async fn run(&mut self, sql: &str, params: &[i64]) -> Result<Vec<Vec<Datum>>, Error> {
         let mut rows = Rows::default();
         self.run_into(sql, params, &mut rows).await?;

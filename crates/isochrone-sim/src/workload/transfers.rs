@@ -1,4 +1,5 @@
-//! The bank without SQL: accounts over several shards, a ledger, and audits, by key-value transactions. For volume.
+//! The bank without SQL: accounts over several shards, a ledger, and audits, by key-value transactions. For
+//! volume.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -91,8 +92,8 @@ pub(crate) async fn set_up(world: &World, node: &Arc<Gateway>) -> Result<(), Fou
         }
         match txn.commit().await {
             Ok(_) => break,
-            // Nobody else writes yet, and the same rows again do no harm. Not at once: time must pass, which may be what is
-            // missing.
+            // Nobody else writes yet, and the same rows again do no harm. Not at once: time must pass, which
+            // may be what is missing.
             Err(Error::Serialization(_) | Error::Unknown(_) | Error::Unavailable(_)) => {
                 sleep(RETRY).await;
             }

@@ -83,10 +83,10 @@ fn random_faults_find_scheduled_bugs_too() {
 #[test]
 #[ignore = "soak: searches seeds"]
 fn lost_time_shows_in_many_seeds() {
-    bank::put_back(bank::find("leap-is-taken-for-wrong"));
+    bank::inject(bank::find("leap-is-taken-for-wrong"));
     let shows = |seed: &u64| run(Scenario::Sleeps.options(*seed)).is_err_and(|f| f.found.id == "CH6");
     let found = (1..=40).filter(shows).take(5).count();
-    bank::put_back(None);
+    bank::inject(None);
     assert_eq!(found, 5);
 }
 

@@ -1,5 +1,5 @@
-//! Row locks over several leaders: deadlocks end within a second with one victim, queues have none, and a lock that its
-//! leaseholder forgot does no harm. See `isochrone_sim::script::deadlocks`.
+//! Row locks over several leaders: deadlocks end within a second with one victim, queues have none, and a
+//! lock that its leaseholder forgot does no harm. See `isochrone_sim::script::deadlocks`.
 
 use std::time::Duration;
 

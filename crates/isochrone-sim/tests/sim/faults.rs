@@ -139,8 +139,8 @@ fn clocks_go_beyond_their_bound(load: Load) {
     assert!(count(&seen, "clock beyond") > 5);
 }
 
-/// SIM19, in runs where it has time to fail: clocks stay wrong for long, with and without restarts and lost messages. No
-/// seed breaks anything but freshness.
+/// SIM19, in runs where it has time to fail: clocks stay wrong for long, with and without restarts and lost
+/// messages. No seed breaks anything but freshness.
 fn wrong_clocks_are_noticed(load: Load) {
     for seed in 0..4 {
         let mut faults = vec![(Fault::ClockBeyond, 9_000)];
@@ -167,8 +167,8 @@ fn machines_sleep_and_clocks_are_set(load: Load) {
     assert!(count(&seen, "clocks set") > 5);
 }
 
-/// Voters change all the time, also while the last change is under way; at the end the replicas are where the last wish wants
-/// them, and nowhere else (SIM6).
+/// Voters change all the time, also while the last change is under way; at the end the replicas are where the
+/// last request put them, and nowhere else (SIM6).
 fn nodes_are_replaced(load: Load) {
     let mut moved = 0;
     for seed in 20..22 {
@@ -178,8 +178,8 @@ fn nodes_are_replaced(load: Load) {
     assert!(moved > 8, "{moved}");
 }
 
-/// A lost disk's node is replaced by one that is new to the cluster, one after the other, until no founder is left; everything
-/// that was acknowledged is still there.
+/// A lost disk's node is replaced by one that is new to the cluster, one after the other, until no founder is
+/// left; everything that was acknowledged is still there.
 fn disks_are_lost_for_good(load: Load) {
     let seen = events(three_nodes(load, 23, 40, &[(Fault::Wipe, 2_000), (Fault::Power, 4_000)]));
     let (wiped, filled) = (count(&seen, "wipe"), count(&seen, "place filled"));

@@ -1,4 +1,5 @@
-//! Placement in simulated clusters. `NODES=50 SHARDS=5000` makes the first one large; `--nocapture` shows the figures.
+//! Placement in simulated clusters. `NODES=50 SHARDS=5000` makes the first one large; `--nocapture` shows the
+//! figures.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Reads of replicas and external consistency under trouble: no violation, and each injected bug is found by the checker named
-//! for it.
+//! Reads of replicas and external consistency under faults: no violation, and each injected bug is found by
+//! the checker named for it.
 
 use isochrone_base::bank;
 use isochrone_sim::bugs::Scenario;
@@ -9,9 +9,9 @@ use isochrone_sim::{Failure, Fault, Options, run};
 fn first_failure(bug: &str, runs: impl IntoIterator<Item = Options>) -> Option<Box<Failure>> {
     let bug = bank::find(bug).expect("it is in the bank");
     for options in runs {
-        bank::put_back(Some(bug));
+        bank::inject(Some(bug));
         let ended = run(options);
-        bank::put_back(None);
+        bank::inject(None);
         if let Err(failure) = ended
             && bug.found_by.contains(&failure.found.id)
         {
@@ -21,7 +21,7 @@ fn first_failure(bug: &str, runs: impl IntoIterator<Item = Options>) -> Option<B
     None
 }
 
-/// A cluster in trouble whose nodes also stand still now and then.
+/// A cluster under faults whose nodes also stand still now and then.
 fn cluster(seed: u64, closed_lag_ms: u64) -> Options {
     let mut options = Options { seconds: 20, ..Options::cluster(seed) };
     options.tuning.closed_lag_ms = closed_lag_ms;
@@ -29,8 +29,8 @@ fn cluster(seed: u64, closed_lag_ms: u64) -> Options {
     options
 }
 
-/// R24: transactions of external sessions are in the order of real time, while clocks are off, drift and are set, all
-/// inside their bound.
+/// R24: transactions of external sessions are in the order of real time, while clocks are off, drift and are
+/// set, all inside their bound.
 #[test]
 fn external_sessions_are_in_the_order_of_real_time() {
     let runs = || (1..=3).map(|seed| Scenario::External.options(seed));
@@ -48,8 +48,8 @@ fn external_readers_that_do_not_wait_are_found() {
     println!("{found}");
 }
 
-/// R6, T7: audits at timestamps of the past, mostly answered by replicas, add up (SIM1), and nothing is written below what
-/// replicas were told (SIM20).
+/// R6, T7: audits at timestamps of the past, mostly answered by replicas, add up (SIM1), and nothing is
+/// written below what replicas were told (SIM20).
 #[test]
 fn replicas_answer_the_past_as_it_was() {
     for options in [cluster(1, 700), cluster(2, 700), cluster(3, 100)] {

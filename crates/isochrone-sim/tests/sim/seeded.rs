@@ -30,8 +30,8 @@ fn many_short_runs() {
     }
 }
 
-/// Three nodes, messages dropped, repeated and delayed, nodes cut off, power cuts: the same seed twice gives the same
-/// run, and nothing acknowledged is lost in it.
+/// Three nodes, messages dropped, repeated and delayed, nodes cut off, power cuts: the same seed twice gives
+/// the same run, and nothing acknowledged is lost in it.
 #[test]
 fn a_seed_is_a_run_of_three_nodes() {
     let seed = 1;
@@ -110,20 +110,22 @@ fn repeat_each_workload(seeds: Range<u64>) {
     }
 }
 
-/// What the simulator found, as the seeds that found it. They show it only as long as the draws stay as they are: a change
-/// of them makes these ordinary runs, which stay clean.
+/// What the simulator found, as the seeds that found it. They show it only as long as the draws stay as they
+/// are: a change of them makes these ordinary runs, which stay clean.
 #[test]
 #[ignore = "soak: replays long runs"]
 fn seeds_that_found_something() {
     let found = [
-        // A later statement scanned over the transaction's own write, and a row committed meanwhile was overwritten.
+        // A later statement scanned over the transaction's own write, and a row committed meanwhile was
+        // overwritten.
         35, // A staged snapshot from before a split kept a node from ever starting again.
         1_004,
         1_035,
         1_182,
-        // A group made by a split that ended its parent's doubt about a cut log was trusted, and voted.
+        // A group made by a split that ended its parent's vote recovery was trusted, and voted.
         10_033,
-        // While a clock stood still, the set-up repeated a commit that came too late without letting time pass.
+        // While a clock stood still, the set-up repeated a commit that came too late without letting time
+        // pass.
         300_001_205,
         // A learner that was removed knew a leader for ever, and kept its replica.
         257,
@@ -158,7 +160,8 @@ fn seed_54000364_neighbours_come_to_rest() {
     run(Options::draw(54_000_364, 3, 60, &wanted)).unwrap();
 }
 
-/// A node counted replicas that it was removing, concluded that it held every shard, and never served again after a restart.
+/// A node counted replicas that it was removing, concluded that it held every shard, and never served again
+/// after a restart.
 #[test]
 #[ignore = "soak: replays long runs"]
 fn seed_60009192_a_node_with_some_shards_is_not_alone() {
@@ -166,7 +169,8 @@ fn seed_60009192_a_node_with_some_shards_is_not_alone() {
     run(Options::draw(60_009_192, 3, 60, &wanted)).unwrap();
 }
 
-/// A leader was held up for longer than history is kept while it drew a shard id, and the split ended in an internal error.
+/// A leader was held up for longer than history is kept while it drew a shard id, and the split ended in an
+/// internal error.
 #[test]
 #[ignore = "soak: replays long runs"]
 fn seed_80003914_a_split_outlasts_the_history() {
@@ -176,8 +180,8 @@ fn seed_80003914_a_split_outlasts_the_history() {
     run(Options::draw(80_003_914, 3, 60, &wanted)).unwrap();
 }
 
-/// An upgrade finished without a node that was cut off and had lost its replicas; and the first node was upgraded before it had
-/// made the cluster.
+/// An upgrade finished without a node that was cut off and had lost its replicas; and the first node was
+/// upgraded before it had made the cluster.
 #[test]
 #[ignore = "soak: replays long runs"]
 fn seeds_of_upgrades() {
@@ -187,21 +191,23 @@ fn seeds_of_upgrades() {
     }
 }
 
-/// The same, of lists with clocks that may be beyond their bound (`--workload append --faults all,clock-beyond`).
+/// The same, of lists with clocks that may be beyond their bound (`--workload append --faults
+/// all,clock-beyond`).
 #[test]
 #[ignore = "soak: replays long runs"]
 fn seeds_of_clocks_beyond_their_bound() {
     let mut wanted = Wanted { workloads: BTreeSet::from([Workload::Append]), ..Wanted::all() };
     wanted.faults.insert(Fault::ClockBeyond);
-    // A node that was cut off from most right clocks served on, as it may (SIM19); and a split committed without a replica
-    // that was counted for the core, although nobody had filled it (SIM8).
+    // A node that was cut off from most right clocks served on, as it may (SIM19); and a split committed
+    // without a replica that was counted for the core, although nobody had filled it (SIM8).
     for seed in [400_000_222, 400_000_960, 400_000_599] {
         let options = Options::draw(seed, 3, 60, &wanted);
         run(options.clone()).unwrap_or_else(|failure| panic!("{failure}\n{options}"));
     }
 }
 
-/// A gateway died with a request in a lock's queue: what it was granted later was locked for as long as nobody gave up.
+/// A gateway died with a request in a lock's queue: what it was granted later was locked for as long as
+/// nobody gave up.
 #[test]
 fn locks_of_a_dead_gateway_go() {
     run(Options { nodes: 3, seconds: 5, ..Options::quiet(1) }).unwrap();

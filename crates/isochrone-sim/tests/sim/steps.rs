@@ -1,7 +1,7 @@
 //! A coordinator or a leader dies at any step of a commit, and leaderships change under single-key traffic.
 //!
-//! Each test plays the scripts of one step: every victim, every moment of the call, back soon and back late. What is
-//! checked is at the top of `isochrone_sim::script::steps`.
+//! Each test plays the scripts of one step: every victim, every moment of the call, back soon and back late.
+//! What is checked is at the top of `isochrone_sim::script::steps`.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -31,7 +31,8 @@ impl Write for Errors {
 }
 
 impl Errors {
-    /// Runs something, and adds to its findings what the nodes said of broken invariants of the commit protocol.
+    /// Runs something, and adds to its findings what the nodes said of broken invariants of the commit
+    /// protocol.
     fn heard<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
         let errors = Errors::default();
         let writer = errors.clone();
@@ -207,8 +208,8 @@ fn none_there(played: Vec<(Case, Outcome)>) {
     }
 }
 
-/// The coordinator leads pieces itself: what it does for itself crosses no network, but what it logs does. It dies when it
-/// is about to send its n-th message, for every n.
+/// The coordinator leads pieces itself: what it does for itself crosses no network, but what it logs does. It
+/// dies when it is about to send its n-th message, for every n.
 fn at_every_message(nodes: [u32; 3], shape: Shape, messages: u64) {
     let mut table = Table::new(format!("every message of {shape:?}, coordinator and leaders {nodes:?}"));
     for n in 0..messages {
@@ -242,7 +243,8 @@ fn every_message_of_one_piece() {
     at_every_message([1, 1, 2], Shape::OnePiece, 15);
 }
 
-/// A leader dies when it is about to send its n-th message: between the appends to its two followers, for one.
+/// A leader dies when it is about to send its n-th message: between the appends to its two followers, for
+/// one.
 fn leader_at_every_message(victim: Victim) {
     let mut table = Table::new(format!("every message of the leader of {victim:?}"));
     for n in 0..30 {
@@ -263,8 +265,8 @@ fn every_message_of_the_other_pieces_leader() {
     leader_at_every_message(Victim::Other);
 }
 
-/// Both leaders are gone for longer than a coordinator waits. It gives up, asks the anchor for an abort (R19), and says what
-/// it knows (R22).
+/// Both leaders are gone for longer than a coordinator waits. It gives up, asks the anchor for an abort
+/// (R19), and says what it knows (R22).
 #[test]
 fn the_coordinator_gives_up() {
     let mut table = Table::new("both leaders gone");
