@@ -58,29 +58,29 @@ impl Phase {
     }
 }
 
-/// What keeps a message from being answered as wished.
-pub(crate) enum Trouble {
+/// Why a message could not be handled.
+pub(crate) enum MessageError {
     /// The statement fails; the connection goes on.
     Sql(Error),
     /// The connection ends.
     Failure(Failure),
 }
 
-impl From<Error> for Trouble {
-    fn from(e: Error) -> Trouble {
-        Trouble::Sql(e)
+impl From<Error> for MessageError {
+    fn from(e: Error) -> MessageError {
+        MessageError::Sql(e)
     }
 }
 
-impl From<Failure> for Trouble {
-    fn from(f: Failure) -> Trouble {
-        Trouble::Failure(f)
+impl From<Failure> for MessageError {
+    fn from(f: Failure) -> MessageError {
+        MessageError::Failure(f)
     }
 }
 
-impl From<io::Error> for Trouble {
-    fn from(e: io::Error) -> Trouble {
-        Trouble::Failure(Failure::Io(e))
+impl From<io::Error> for MessageError {
+    fn from(e: io::Error) -> MessageError {
+        MessageError::Failure(Failure::Io(e))
     }
 }
 
@@ -503,12 +503,12 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
         };
         match result {
             Ok(()) => Ok(()),
-            Err(Trouble::Sql(e)) => {
+            Err(MessageError::Sql(e)) => {
                 self.error(&link.unless_fatal(e)?);
                 self.skipping = true;
                 Ok(())
             }
-            Err(Trouble::Failure(f)) => Err(f),
+            Err(MessageError::Failure(f)) => Err(f),
         }
     }
 

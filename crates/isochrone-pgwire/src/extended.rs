@@ -12,7 +12,7 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::backend::Session;
-use crate::connection::{Connection, Link, Trouble, stays};
+use crate::connection::{Connection, Link, MessageError, stays};
 use crate::encode;
 use crate::error::protocol;
 use crate::frontend::{self, Target, Values};
@@ -128,7 +128,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
     }
 
     /// Parse.
-    pub(crate) async fn parse(&mut self, body: &[u8]) -> Result<(), Trouble> {
+    pub(crate) async fn parse(&mut self, body: &[u8]) -> Result<(), MessageError> {
         let parse = frontend::parse(body, self.session.encoding())?;
         check_name(&parse.name)?;
         check_text(&parse.text)?;
@@ -148,7 +148,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
     }
 
     /// Bind.
-    pub(crate) async fn bind(&mut self, body: &[u8]) -> Result<(), Trouble> {
+    pub(crate) async fn bind(&mut self, body: &[u8]) -> Result<(), MessageError> {
         let bind = frontend::bind(body, self.session.encoding())?;
         check_name(&bind.portal)?;
         if bind.portal.is_empty() {
@@ -169,7 +169,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
     }
 
     /// Describe.
-    pub(crate) fn describe(&mut self, body: &[u8]) -> Result<(), Trouble> {
+    pub(crate) fn describe(&mut self, body: &[u8]) -> Result<(), MessageError> {
         let encoding = self.session.encoding();
         let (statement, formats) = match frontend::target(body, "DESCRIBE", encoding)? {
             (Target::Statement, name) => {
@@ -191,7 +191,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
         &mut self,
         link: &mut Link<R>,
         body: &[u8],
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), MessageError> {
         let (name, rows_max) = frontend::execute(body, self.session.encoding())?;
         let (statement, formats) = self.portal(&name)?;
         let (session, unnamed) = (&mut self.session, &mut self.unnamed.portal);
@@ -219,7 +219,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
     }
 
     /// Close: fine if there is none of that name.
-    pub(crate) fn close(&mut self, body: &[u8]) -> Result<(), Trouble> {
+    pub(crate) fn close(&mut self, body: &[u8]) -> Result<(), MessageError> {
         let (target, name) = frontend::target(body, "CLOSE", self.session.encoding())?;
         match (target, &*name) {
             (Target::Statement, "") => self.unnamed.statement = None,
@@ -237,7 +237,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
         link: &mut Link<R>,
         outcome: Outcome,
         copying: bool,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), MessageError> {
         let out = &mut self.out.buf;
         match outcome {
             Outcome::Complete(tag) => {

@@ -4,7 +4,7 @@ use isochrone_sql::log::Sender;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::backend::Session;
-use crate::connection::{Connection, Link, Trouble};
+use crate::connection::{Connection, Link, MessageError};
 use crate::encode;
 use crate::error::{Failure, protocol};
 
@@ -13,7 +13,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
         &mut self,
         link: &mut Link<R>,
         mut sender: Sender,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), MessageError> {
         encode::copy_response(&mut self.out.buf, b'W', 0, false);
         self.out.due = true;
         let streamed = self.stream(link, &mut sender).await;
@@ -37,7 +37,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
         &mut self,
         link: &mut Link<R>,
         sender: &mut Sender,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), MessageError> {
         let mut ends = self.session.copy_end();
         // The client is heard while it does not read, so the link gets an output with nothing to write.
         let mut nothing = crate::output::Output::new(tokio::io::sink());

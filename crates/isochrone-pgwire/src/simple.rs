@@ -5,7 +5,7 @@ use isochrone_types::{Error, SqlState};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::backend::Session;
-use crate::connection::{Connection, Link, Trouble, stays};
+use crate::connection::{Connection, Link, MessageError, stays};
 use crate::encode;
 use crate::error::{Failure, protocol};
 use crate::extended::check_text;
@@ -22,12 +22,12 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
     ) -> Result<(), Failure> {
         let result = match steps {
             Ok(steps) => self.script(link, steps).await,
-            Err(e) => Err(Trouble::Sql(e)),
+            Err(e) => Err(MessageError::Sql(e)),
         };
         match result {
             Ok(()) => {}
-            Err(Trouble::Sql(e)) => self.error(&link.unless_fatal(e)?),
-            Err(Trouble::Failure(f)) => return Err(f),
+            Err(MessageError::Sql(e)) => self.error(&link.unless_fatal(e)?),
+            Err(MessageError::Failure(f)) => return Err(f),
         }
         self.end_cycle().await
     }
@@ -44,7 +44,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
         &mut self,
         link: &mut Link<R>,
         steps: Vec<S::Step>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), MessageError> {
         if steps.is_empty() {
             encode::empty(&mut self.out.buf, b'I');
             return Ok(());
@@ -84,7 +84,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
     pub(crate) async fn copy_in<R: AsyncRead + Unpin + Send>(
         &mut self,
         link: &mut Link<R>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), MessageError> {
         self.out.due = true;
         let mut ends = self.session.copy_end();
         loop {

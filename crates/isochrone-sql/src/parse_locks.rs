@@ -137,7 +137,7 @@ pub(crate) fn rewrite(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
 
 /// A locking clause as it was written.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct LockWish {
+pub(crate) struct LockClause {
     /// How strongly.
     pub lock: Lock,
     /// The table; `None`: all.
@@ -168,7 +168,7 @@ pub(crate) fn words(lock: Lock) -> &'static str {
 }
 
 /// Reads a clause back.
-pub(crate) fn wish(clause: &ast::LockClause) -> Result<LockWish, Error> {
+pub(crate) fn lock_clause(clause: &ast::LockClause) -> Result<LockClause, Error> {
     let mut lock = match clause.lock_type {
         ast::LockType::Share => Lock::Share,
         ast::LockType::Update => Lock::Exclusive,
@@ -195,18 +195,18 @@ pub(crate) fn wish(clause: &ast::LockClause) -> Result<LockWish, Error> {
         Some(ast::NonBlock::SkipLocked) => RowWait::Skip,
         Some(ast::NonBlock::Nowait) => RowWait::Fail,
     };
-    Ok(LockWish { lock, of: names.pop(), wait })
+    Ok(LockClause { lock, of: names.pop(), wait })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn wishes(sql: &str) -> Vec<(Lock, Option<String>, RowWait)> {
+    fn clauses(sql: &str) -> Vec<(Lock, Option<String>, RowWait)> {
         let parsed = crate::parse::parse(sql).unwrap_or_else(|e| panic!("{sql}: {e:?}"));
         let ast::Statement::Query(q) = &*parsed[0].statement else { panic!("{sql}") };
         assert_eq!(&sql[parsed[0].range.clone()], sql);
-        q.locks.iter().map(wish).map(|w| w.map(|w| (w.lock, w.of, w.wait)).unwrap()).collect()
+        q.locks.iter().map(lock_clause).map(|w| w.map(|w| (w.lock, w.of, w.wait)).unwrap()).collect()
     }
 
     #[test]
@@ -233,7 +233,7 @@ mod tests {
             ),
         ];
         for (sql, expected) in cases {
-            assert_eq!(wishes(sql), expected, "{sql}");
+            assert_eq!(clauses(sql), expected, "{sql}");
         }
         // Not a locking clause, and not a name.
         assert!(crate::parse::parse("select substring('abc' from 1 for 2)").is_ok());
@@ -244,6 +244,6 @@ mod tests {
         }
         let parsed = crate::parse::parse("select 1 from a for key share of s.a").unwrap();
         let ast::Statement::Query(q) = &*parsed[0].statement else { panic!() };
-        assert_eq!(wish(&q.locks[0]).unwrap_err().sqlstate, SqlState::SYNTAX_ERROR);
+        assert_eq!(lock_clause(&q.locks[0]).unwrap_err().sqlstate, SqlState::SYNTAX_ERROR);
     }
 }

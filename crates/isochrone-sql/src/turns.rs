@@ -1,20 +1,20 @@
-//! The scheduler: the sessions of a node share its processors in turns, so that no statement keeps the others waiting.
+//! The scheduler: the sessions of a node share its processors in time slices, so that no statement keeps the others waiting.
 //!
 //!     a statement is polled ─► has its session computed for long, lately?
 //!                               no:  it runs
 //!                               yes: it waits for one of a few [`permits`], and then runs until it waits for
-//!                                    something else, or until its turn is over
+//!                                    something else, or until its time slice is over
 //!
 //! A monitor thread samples every [`TICK`] which sessions compute. A poll that it finds again at the next tick is due
 //! ([`Interrupt::set_due`]): the executor returns from it at the next batch of rows. Code that cannot return (inside a function
-//! call) calls [`Interrupt::check`], which waits in [`Turns::pass_on`] and gives the runtime another thread meanwhile.
+//! call) calls [`Interrupt::check`], which waits in [`Scheduler::yield_slice`] and gives the runtime another thread meanwhile.
 //!
 //! Invariants
 //!   TU1  At most as many sessions that have computed for long run at once as there are permits.
 //!   TU2  A runtime with more threads than permits has a free one within some ticks, whatever its sessions compute, and that
 //!        thread watches sockets and timers.
 //!   TU5  Finding a session out takes two ticks, which add up when many begin at once. So while several that have just begun
-//!        wait for permits, work that may be long queues before it runs ([`Seat::before_long_work`]).
+//!        wait for permits, work that may be long queues before it runs ([`SchedulerEntry::before_long_work`]).
 //!   TU6  A short statement is not taken for a long one because the kernel keeps its thread waiting, or because ticks meet it by
 //!        chance. On a full machine such mistakes would feed each other: they quicken the ticks and start threads.
 //!   MEM5 When the process is well above its memory limit and still grows, the long statements that run are ended (53200).
@@ -36,7 +36,7 @@ use std::time::Duration;
 use isochrone_base::memory::{Budget, SMALL_BYTES};
 use isochrone_env::os::ThreadClock;
 use isochrone_env::{Clock, Env};
-use isochrone_types::{Error, Interrupt, SqlState, Turns};
+use isochrone_types::{Error, Interrupt, Scheduler, SqlState};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -44,7 +44,7 @@ use crate::session::activity::{Activity, Wait};
 use admission::{Admission, Ticket};
 use permits::{Permit, Permits};
 
-/// The monitor's period while long statements run; about the length of a turn.
+/// The monitor's period while long statements run; about the length of a time slice.
 pub const TICK: Duration = Duration::from_micros(500);
 /// Its period while only short ones do.
 const SLOW_TICK: Duration = Duration::from_millis(4);
@@ -62,8 +62,8 @@ const COMPUTED_NS: u64 = TICK.as_nanos() as u64 / 2;
 const SPENT_TICKS_MAX: u32 = 32;
 /// The node is busy while short statements are polled once a tick for each processor, on average over so many ticks.
 const LOAD_TICKS: u64 = 64;
-/// MEM5 spares work that has used up fewer turns.
-const LONG_TURNS: u32 = 4;
+/// MEM5 spares work that has used up fewer time slices.
+const LONG_SLICES: u32 = 4;
 /// MEM5 acts one part in so many above the limit, so that accounts are refused first.
 const OVERRUN_PART: usize = 16;
 
@@ -71,7 +71,7 @@ const OVERRUN_PART: usize = 16;
 #[derive(Default)]
 pub struct Processors {
     shared: OnceLock<Shared>,
-    seats: Mutex<Vec<(Weak<Seat>, Seen)>>,
+    entries: Mutex<Vec<(Weak<SchedulerEntry>, Seen)>>,
     idle: AtomicBool,
 }
 
@@ -87,7 +87,7 @@ struct Seen {
 #[derive(Default)]
 struct Sample {
     /// The sessions that compute for long right now.
-    long: Vec<Arc<Seat>>,
+    long: Vec<Arc<SchedulerEntry>>,
     /// How many others run, and how often the others were polled since the last tick.
     short: usize,
     short_polls: u64,
@@ -135,17 +135,17 @@ impl Processors {
         self.shared.get().map_or(1, |shared| shared.count)
     }
 
-    /// Runs work beside its statement, in a turn of a long one (TU1, TU4). Its first poll computes, for some milliseconds at most;
+    /// Runs work beside its statement, in a time slice of a long one (TU1, TU4). Its first poll computes, for some milliseconds at most;
     /// later ones only take an answer. Gives also the nanoseconds of that poll.
     pub(crate) async fn help<F: Future>(&self, clock: &dyn Clock, work: F) -> (F::Output, u64) {
         let permit = match self.shared.get() {
             Some(shared) => shared.permits.request(SPENT_TICKS_MAX).await.ok(),
             None => None,
         };
-        let (mut work, mut turn, mut ran_ns) = (pin!(work), Some((permit, clock.monotonic_ns())), 0);
+        let (mut work, mut slice, mut ran_ns) = (pin!(work), Some((permit, clock.monotonic_ns())), 0);
         let output = poll_fn(|cx| {
             let poll = work.as_mut().poll(cx);
-            if let Some((_permit, began_ns)) = turn.take() {
+            if let Some((_permit, began_ns)) = slice.take() {
                 ran_ns = clock.monotonic_ns().saturating_sub(began_ns);
             }
             poll
@@ -154,25 +154,25 @@ impl Processors {
         (output, ran_ns)
     }
 
-    fn seats(&self) -> MutexGuard<'_, Vec<(Weak<Seat>, Seen)>> {
-        self.seats.lock().expect("no panic while the lock is held")
+    fn entries(&self) -> MutexGuard<'_, Vec<(Weak<SchedulerEntry>, Seen)>> {
+        self.entries.lock().expect("no panic while the lock is held")
     }
 
     fn sample(&self) -> Sample {
         let mut sample = Sample::default();
-        self.seats().retain_mut(|(seat, seen)| {
-            let Some(seat) = seat.upgrade() else { return false };
-            let polls = seat.polls.load(Ordering::Acquire);
+        self.entries().retain_mut(|(entry, seen)| {
+            let Some(entry) = entry.upgrade() else { return false };
+            let polls = entry.polls.load(Ordering::Acquire);
             let (running, since) = (polls % 2 == 1, polls - std::mem::replace(&mut seen.polls, polls));
             if running {
                 sample.thread_held |= since == 0;
-                seat.found_running(since == 0, seen);
+                entry.found_running(since == 0, seen);
             }
-            if seat.spent() < LIGHT_TICKS {
+            if entry.spent() < LIGHT_TICKS {
                 sample.short += usize::from(running);
                 sample.short_polls += since.div_ceil(2);
             } else if running {
-                sample.long.push(seat);
+                sample.long.push(entry);
             }
             true
         });
@@ -202,8 +202,9 @@ fn monitor(processors: &Weak<Processors>, count: usize, runtime: &Handle) {
             // MEM5.
             match shared.memory.overrun().filter(|o| o.asked > o.limit / OVERRUN_PART) {
                 Some(overrun) if overrun.asked > overrun_min + SMALL_BYTES => {
-                    let guilty = long.iter().filter(|seat| seat.turns.load(Ordering::Relaxed) >= LONG_TURNS);
-                    guilty.for_each(|seat| seat.activity.cancel().out_of_memory(overrun));
+                    let guilty =
+                        long.iter().filter(|entry| entry.slices.load(Ordering::Relaxed) >= LONG_SLICES);
+                    guilty.for_each(|entry| entry.activity.cancel().out_of_memory(overrun));
                     overrun_min = overrun.asked;
                 }
                 other => overrun_min = overrun_min.min(other.map_or(0, |o| o.asked)),
@@ -221,8 +222,8 @@ fn monitor(processors: &Weak<Processors>, count: usize, runtime: &Handle) {
     }
 }
 
-/// A session's place among those who compute.
-pub struct Seat {
+/// What the scheduler knows of one session.
+pub struct SchedulerEntry {
     processors: Arc<Processors>,
     interrupt: Interrupt,
     activity: Arc<Activity>,
@@ -234,15 +235,15 @@ pub struct Seat {
     found: AtomicU32,
     /// Of the thread that polled it last.
     thread: Mutex<Option<ThreadClock>>,
-    /// Turns that its present work has used up.
-    turns: AtomicU32,
+    /// Time slices that its present work has used up.
+    slices: AtomicU32,
     permit: Mutex<Option<Permit>>,
 }
 
-impl Seat {
+impl SchedulerEntry {
     /// For a new session.
-    pub(crate) fn new(processors: &Arc<Processors>, activity: &Arc<Activity>) -> Arc<Seat> {
-        let seat = Arc::new(Seat {
+    pub(crate) fn new(processors: &Arc<Processors>, activity: &Arc<Activity>) -> Arc<SchedulerEntry> {
+        let entry = Arc::new(SchedulerEntry {
             processors: processors.clone(),
             interrupt: activity.cancel().interrupt(),
             activity: activity.clone(),
@@ -250,23 +251,23 @@ impl Seat {
             spent: AtomicU32::new(0),
             found: AtomicU32::new(0),
             thread: Mutex::default(),
-            turns: AtomicU32::new(0),
+            slices: AtomicU32::new(0),
             permit: Mutex::default(),
         });
-        let turns: Weak<Seat> = Arc::downgrade(&seat);
-        seat.interrupt.set_turns(turns);
-        // The monitor also removes the seats of sessions that are gone.
+        let weak: Weak<SchedulerEntry> = Arc::downgrade(&entry);
+        entry.interrupt.set_scheduler(weak);
+        // The monitor also removes the entries of sessions that are gone.
         if processors.shared.get().is_some() {
-            processors.seats().push((Arc::downgrade(&seat), Seen::default()));
+            processors.entries().push((Arc::downgrade(&entry), Seen::default()));
         }
-        seat
+        entry
     }
 
-    /// Runs a piece of the session's work, with turns for others (TU1). It comes pinned: by value, its kilobytes would be copied
+    /// Runs a piece of the session's work, with time slices for others (TU1). It comes pinned: by value, its kilobytes would be copied
     /// for each statement.
     pub(crate) async fn run<F: Future>(&self, mut work: Pin<&mut F>) -> F::Output {
         let mut waiting = None;
-        self.turns.store(0, Ordering::Relaxed);
+        self.slices.store(0, Ordering::Relaxed);
         self.found.store(0, Ordering::Relaxed);
         if self.spent() > 0 {
             self.spent.store(self.spent().min(SPENT_TICKS_MAX) / 2, Ordering::Relaxed);
@@ -275,10 +276,10 @@ impl Seat {
         }
         poll_fn(|cx| {
             if waiting.is_none() {
-                waiting = self.queue().map(|request| Box::pin(self.turn(request)));
+                waiting = self.queue().map(|request| Box::pin(self.wait_for_permit(request)));
             }
-            if let Some(turn) = &mut waiting {
-                std::task::ready!(turn.as_mut().poll(cx));
+            if let Some(slice) = &mut waiting {
+                std::task::ready!(slice.as_mut().poll(cx));
                 waiting = None;
             }
             self.compute(|| work.as_mut().poll(cx))
@@ -286,7 +287,7 @@ impl Seat {
         .await
     }
 
-    /// Runs work that cannot wait. If it takes long, it gets its turns in [`Interrupt::check`]. Calls do not nest.
+    /// Runs work that cannot wait. If it takes long, it gets its time slices in [`Interrupt::check`]. Calls do not nest.
     pub(crate) fn compute<R>(&self, work: impl FnOnce() -> R) -> R {
         let Some(shared) = self.processors.shared.get() else { return work() };
         *self.thread.lock().expect("no panic while the lock is held") = ThreadClock::current();
@@ -299,7 +300,7 @@ impl Seat {
         work()
     }
 
-    /// TU5; to be called inside [`Seat::run`].
+    /// TU5; to be called inside [`SchedulerEntry::run`].
     pub(crate) async fn before_long_work(&self) {
         self.found.store(CHANCE_POLLS, Ordering::Relaxed);
         if self.spent() < LIGHT_TICKS && self.processors.shared.get().is_some_and(|s| s.permits.is_crowded())
@@ -323,7 +324,7 @@ impl Seat {
             self.spent.store(spent, Ordering::Relaxed);
         }
         if again && !self.interrupt.is_due() {
-            self.turns.fetch_add(1, Ordering::Relaxed);
+            self.slices.fetch_add(1, Ordering::Relaxed);
             self.interrupt.set_due(true);
         }
     }
@@ -348,7 +349,7 @@ impl Seat {
     }
 
     /// Waits for a permit. What is broken off does not need one: it ends.
-    async fn turn(&self, request: oneshot::Receiver<Permit>) {
+    async fn wait_for_permit(&self, request: oneshot::Receiver<Permit>) {
         let _wait = self.activity.waits_for(Wait::Processor);
         tokio::select! {
             biased;
@@ -358,8 +359,8 @@ impl Seat {
     }
 }
 
-impl Turns for Seat {
-    fn pass_on(&self) {
+impl Scheduler for SchedulerEntry {
+    fn yield_slice(&self) {
         // The monitor may have marked a poll that has ended since.
         if self.polls.load(Ordering::Relaxed).is_multiple_of(2) {
             return;
@@ -371,13 +372,14 @@ impl Turns for Seat {
             return drop(tokio::spawn(async {}));
         };
         self.polls.fetch_add(1, Ordering::Relaxed);
-        self.activity
-            .blocked(|| tokio::task::block_in_place(|| Handle::current().block_on(self.turn(request))));
+        self.activity.blocked(|| {
+            tokio::task::block_in_place(|| Handle::current().block_on(self.wait_for_permit(request)))
+        });
         self.polls.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// A session's standing with [`admission`].
+/// A session's state in [`admission`].
 #[derive(Default)]
 pub(crate) struct Admitted {
     ticket: Option<Ticket>,
@@ -388,11 +390,11 @@ pub(crate) struct Admitted {
 
 impl Admitted {
     /// A transaction is about to begin. False: [`Admitted::wait`] has to follow.
-    pub(crate) fn at_once(&mut self, seat: &Seat) -> bool {
-        let Some(shared) = seat.processors.shared.get().filter(|_| self.ticket.is_none()) else {
+    pub(crate) fn at_once(&mut self, entry: &SchedulerEntry) -> bool {
+        let Some(shared) = entry.processors.shared.get().filter(|_| self.ticket.is_none()) else {
             return true;
         };
-        let ran_ns = seat.activity.ran_ns();
+        let ran_ns = entry.activity.ran_ns();
         self.cost_us = admission::next_cost(
             self.cost_us,
             (ran_ns - std::mem::replace(&mut self.ran_ns, ran_ns)) / 1_000,
@@ -404,12 +406,12 @@ impl Admitted {
     /// 53000 when it is refused (AD3).
     pub(crate) async fn wait(
         &mut self,
-        seat: &Seat,
+        entry: &SchedulerEntry,
         env: &Env,
         timeout: Option<Duration>,
     ) -> Result<(), Error> {
-        let Some(shared) = seat.processors.shared.get() else { return Ok(()) };
-        let _wait = seat.activity.waits_for(Wait::Admission);
+        let Some(shared) = entry.processors.shared.get() else { return Ok(()) };
+        let _wait = entry.activity.waits_for(Wait::Admission);
         if let Some(admitted) =
             shared.admission.lane(self.cost_us).queue(self.cost_us, env.clock.monotonic_ns(), timeout)
         {
@@ -437,8 +439,8 @@ impl Admitted {
     }
 }
 
-/// Ends [`Seat::compute`], after a panic as well.
-struct Running<'a>(&'a Seat, &'a Shared);
+/// Ends [`SchedulerEntry::compute`], after a panic as well.
+struct Running<'a>(&'a SchedulerEntry, &'a Shared);
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
@@ -466,27 +468,27 @@ mod tests {
         }
     }
 
-    fn lone_seat() -> (Arc<Processors>, Arc<Seat>) {
+    fn lone_entry() -> (Arc<Processors>, Arc<SchedulerEntry>) {
         let (processors, clock) =
             (Arc::<Processors>::default(), Arc::new(isochrone_env::os::OsClock::new(0)));
         processors.share_without_monitor();
-        let seat = Seat::new(
+        let entry = SchedulerEntry::new(
             &processors,
             &Activity::new(1, "root", "isochrone", clock, Arc::default(), Budget::unlimited()),
         );
-        (processors, seat)
+        (processors, entry)
     }
 
     #[test]
     #[cfg(target_os = "linux")]
     fn tu6_a_poll_is_long_by_its_processor_time() {
-        let (processors, seat) = lone_seat();
+        let (processors, entry) = lone_entry();
         let thread = ThreadClock::current().unwrap();
         let used_ns = || thread.used_ns().unwrap();
         // The ticks come from the poll's own thread, which an interrupt may cost some time.
         let is_tested = |_| {
-            seat.compute(|| {
-                seat.spent.store(0, Ordering::Relaxed);
+            entry.compute(|| {
+                entry.spent.store(0, Ordering::Relaxed);
                 let began_ns = used_ns();
                 let [.., last] = [(); 4].map(|()| {
                     std::thread::park_timeout(TICK); // time passes, and the thread does not run
@@ -495,9 +497,9 @@ mod tests {
                 if used_ns() >= began_ns + COMPUTED_NS {
                     return false;
                 }
-                assert!(last.thread_held && last.long.is_empty() && !seat.interrupt.is_due());
+                assert!(last.thread_held && last.long.is_empty() && !entry.interrupt.is_due());
                 while used_ns() < began_ns + 2 * COMPUTED_NS {}
-                assert!(processors.sample().long.len() == 1 && seat.interrupt.is_due());
+                assert!(processors.sample().long.len() == 1 && entry.interrupt.is_due());
                 true
             })
         };
@@ -507,11 +509,14 @@ mod tests {
     #[tokio::test]
     async fn tu6_a_few_polls_may_be_found_by_chance() {
         for (may_be_long, polls) in [(false, CHANCE_POLLS + 1), (true, LIGHT_TICKS)] {
-            let (processors, seat) = lone_seat();
+            let (processors, entry) = lone_entry();
             if may_be_long {
-                seat.before_long_work().await;
+                entry.before_long_work().await;
             }
-            assert_eq!((1..100).find(|_| seat.compute(|| !processors.sample().long.is_empty())), Some(polls));
+            assert_eq!(
+                (1..100).find(|_| entry.compute(|| !processors.sample().long.is_empty())),
+                Some(polls)
+            );
         }
     }
 
@@ -527,21 +532,21 @@ mod tests {
         let work = sessions.iter().enumerate().map(|(i, cancel)| {
             let clock = Arc::new(isochrone_env::os::OsClock::new(0));
             let activity = Activity::new(1, "root", "isochrone", clock, cancel.clone(), Budget::unlimited());
-            let (seat, interrupt, steps) =
-                (Seat::new(&processors, &activity), cancel.interrupt(), steps.clone());
+            let (entry, interrupt, steps) =
+                (SchedulerEntry::new(&processors, &activity), cancel.interrupt(), steps.clone());
             runtime.spawn(async move {
                 let compute = async {
                     while interrupt.check().is_ok() {
                         steps[i].fetch_add(1, Ordering::Relaxed);
                     }
                 };
-                seat.run(std::pin::pin!(compute)).await;
+                entry.run(std::pin::pin!(compute)).await;
             })
         });
         let work: Vec<_> = work.collect();
         runtime.block_on(async {
             let answer = async {
-                // Every one gets its turns, and all the while a neighbour is answered.
+                // Every one gets its time slices, and all the while a neighbour is answered.
                 while steps.iter().any(|n| n.load(Ordering::Relaxed) < 1_000) {
                     tokio::spawn(tokio::time::sleep(Duration::from_millis(1))).await.unwrap();
                 }

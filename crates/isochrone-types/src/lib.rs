@@ -74,7 +74,7 @@ pub use function::{ResolvedFunction, ScalarFn, Volatility, resolve_function, res
 pub use numeric::Numeric;
 pub use packed::Packed;
 pub use settings::{
-    ByteaOutput, DateOrder, DateStyle, EvalContext, Interrupt, IntervalStyle, SessionInfo, Settings,
-    TimeZone, Turns,
+    ByteaOutput, DateOrder, DateStyle, EvalContext, Interrupt, IntervalStyle, Scheduler, SessionInfo,
+    Settings, TimeZone,
 };
 pub use types::{Category, IntervalFields, IntervalModifier, Type};

@@ -57,16 +57,16 @@ pub enum IntervalStyle {
 }
 
 /// Who hands processors on, as work that never waits sees it.
-pub trait Turns: Send + Sync {
+pub trait Scheduler: Send + Sync {
     /// The turn of this work is over: returns when it may go on, or when it was asked to stop.
-    fn pass_on(&self);
+    fn yield_slice(&self);
 }
 
 #[derive(Default)]
 struct Flags {
     asked: AtomicBool,
     due: AtomicBool,
-    turns: OnceLock<Weak<dyn Turns>>,
+    scheduler: OnceLock<Weak<dyn Scheduler>>,
 }
 
 /// Reaches work that never waits: a session's statement, inside one function call as well. Asks it to stop, or to let
@@ -92,8 +92,8 @@ impl Interrupt {
     }
 
     /// Says who hands processors on. Once.
-    pub fn set_turns(&self, turns: Weak<dyn Turns>) {
-        let _second = self.0.turns.set(turns);
+    pub fn set_scheduler(&self, scheduler: Weak<dyn Scheduler>) {
+        let _second = self.0.scheduler.set(scheduler);
     }
 
     /// Says that the work has had the processor for long, or that it has it anew.
@@ -112,7 +112,7 @@ impl Interrupt {
     #[inline]
     pub fn check(&self) -> Result<()> {
         if self.is_due() {
-            self.pass_on();
+            self.yield_slice();
         }
         if self.is_asked() { Err(Interrupt::error()) } else { Ok(()) }
     }
@@ -123,10 +123,10 @@ impl Interrupt {
     }
 
     #[cold]
-    fn pass_on(&self) {
+    fn yield_slice(&self) {
         self.set_due(false);
-        if let Some(turns) = self.0.turns.get().and_then(Weak::upgrade) {
-            turns.pass_on();
+        if let Some(scheduler) = self.0.scheduler.get().and_then(Weak::upgrade) {
+            scheduler.yield_slice();
         }
     }
 

@@ -7,7 +7,7 @@ use isochrone_types::{Error, SqlState};
 use sqlparser::ast;
 
 use crate::descriptor::TableDescriptor;
-use crate::parse_locks::{LockWish, RowWait, wish, words};
+use crate::parse_locks::{LockClause, RowWait, lock_clause, words};
 use crate::plan::expr::{ColId, Expr};
 use crate::plan::rel::{JoinKind, Rel};
 
@@ -36,7 +36,7 @@ struct LockableTable {
     alias: Arc<str>,
     /// An outer join may leave it out.
     nullable: bool,
-    wish: Option<(Lock, RowWait)>,
+    lock_clause: Option<(Lock, RowWait)>,
 }
 
 impl Lockable {
@@ -47,7 +47,7 @@ impl Lockable {
                 cols: cols.clone(),
                 alias: alias.clone(),
                 nullable,
-                wish: None,
+                lock_clause: None,
             }),
             Rel::Join { kind, left, right, on } => {
                 match kind {
@@ -100,15 +100,15 @@ pub(super) fn lock_rows(mut rel: Rel, clauses: &[ast::LockClause]) -> Result<Rel
     let mut at = Lockable::default();
     at.look(&rel, false);
     for clause in clauses {
-        let LockWish { lock, of, wait } = wish(clause)?;
+        let LockClause { lock, of, wait } = lock_clause(clause)?;
         let mut found = false;
         for t in at.tables.iter_mut().filter(|t| of.as_deref().is_none_or(|o| o == &*t.alias)) {
             found = true;
             if t.nullable {
                 return Err(not_lockable(lock, "cannot be applied to the nullable side of an outer join"));
             }
-            let (l, w) = t.wish.unwrap_or((lock, wait));
-            t.wish = Some((l.max(lock), w.max(wait)));
+            let (l, w) = t.lock_clause.unwrap_or((lock, wait));
+            t.lock_clause = Some((l.max(lock), w.max(wait)));
         }
         match of {
             None if at.opaque => {
@@ -129,11 +129,13 @@ pub(super) fn lock_rows(mut rel: Rel, clauses: &[ast::LockClause]) -> Result<Rel
     }
     let Lockable { tables, mut predicates, barriers, outer, .. } = at;
     crate::plan::barrier::guard(barriers, &mut predicates);
-    if predicates.iter().any(Expr::has_subquery) && tables.iter().filter(|t| t.wish.is_some()).count() > 1 {
+    if predicates.iter().any(Expr::has_subquery)
+        && tables.iter().filter(|t| t.lock_clause.is_some()).count() > 1
+    {
         return Err(Error::unsupported("FOR UPDATE of a join with a subquery in WHERE"));
     }
-    for LockableTable { table, cols, wish, .. } in tables {
-        if let Some((lock, wait)) = wish {
+    for LockableTable { table, cols, lock_clause, .. } in tables {
+        if let Some((lock, wait)) = lock_clause {
             let (input, predicates) = (Box::new(rel), predicates.clone());
             rel = Rel::Lock { input, table, cols, predicates, lock, wait, outer };
         }

@@ -8,7 +8,7 @@ use sqlparser::ast::{self, Distinct, LimitClause, OrderByKind, SetExpr};
 use super::expr::strip;
 use super::locking::{lock_rows, not_lockable};
 use super::{Binder, BoundQuery, Entry, Scope, check_list, ident};
-use crate::parse_locks::wish;
+use crate::parse_locks::lock_clause;
 use crate::plan::expr::{ColId, Expr, Kind};
 use crate::plan::rel::{OutCol, Rel, SortKey};
 
@@ -201,7 +201,7 @@ impl Binder<'_> {
                 SetExpr::Values(_) => "cannot be applied to VALUES",
                 _ => "is not allowed with UNION/INTERSECT/EXCEPT",
             };
-            return Err(not_lockable(wish(lock)?.lock, text));
+            return Err(not_lockable(lock_clause(lock)?.lock, text));
         }
         // ORDER BY sees the output columns only.
         let BoundQuery { mut rel, out } = query;
@@ -488,7 +488,7 @@ impl Binder<'_> {
         let grouping = grouped || !self.scope().aggregates.is_empty() || !self.scope().groupings.is_empty();
         let locks = around.map_or(&[][..], |a| a.locks);
         if let Some(lock) = locks.first() {
-            let lock = wish(lock)?.lock;
+            let lock = lock_clause(lock)?.lock;
             if distinct || !distinct_on.is_empty() {
                 return Err(not_lockable(lock, "is not allowed with DISTINCT clause"));
             }

@@ -9,7 +9,7 @@
 //!       works; prolongs the freeze            keeps it until `until`
 //!       COMMIT with max_ts <= until
 //!       own catalog
-//!       Publish{id, version} ───────────────▶ doubts its catalog, lets go, reads it
+//!       Publish{id, version} ───────────────▶ invalidates its catalog, lets go, reads it
 //!         ◀────────────────────────── Done
 //!       the statement returns
 //!
@@ -20,7 +20,7 @@
 //! Invariants
 //!   GW1  While a table is frozen here, no transaction of this gateway uses it: the freeze owns its exclusive lock (TL1).
 //!   GW2  The end of a freeze is a timestamp: the DDL commits at or below it (`max_ts`), or never. Before it, this
-//!        gateway lets go only on the word of the DDL's gateway. After it, it doubts its catalog *first*, then lets go,
+//!        gateway lets go only on the word of the DDL's gateway. After it, it invalidates its catalog *first*, then lets go,
 //!        and reads the catalog above the end: what was committed at or below is seen (R4), and what is not there then
 //!        can not come any more (R11.6). No clock is trusted for that, and the DDL's gateway may be dead.
 //!   GW3  Every transaction commits at or below a schema lease of the unbroken row of leases that it began in
@@ -72,10 +72,10 @@ pub const HOLD_MAX: Duration = Duration::from_secs(3_600);
 const FREEZE_AHEAD_MAX: Duration = Duration::from_secs(60);
 /// Longest wait for a message to be heard, or waited out, everywhere: several schema leases.
 pub const TELL_WAIT_MAX: Duration = Duration::from_secs(12);
-/// A gateway answers Waiting after this, so that it is not taken for dead; its wish for the table stays.
+/// A gateway answers Waiting after this, so that it is not taken for dead; its request for the table stays.
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
-/// A wish for a table's lock ends after this, unless it is told again.
-const WISH_MAX: Duration = Duration::from_secs(60);
+/// A request for a table's lock ends after this, unless it is told again.
+const LOCK_REQUEST_MAX: Duration = Duration::from_secs(60);
 /// Freezes of other gateways at once; one more is refused. CAT1 makes one DDL transaction at a time.
 const FREEZES_MAX: usize = 1_000;
 /// Ended freezes that are remembered for GW5; the oldest are forgotten (their messages are too late by then).
@@ -105,7 +105,7 @@ pub async fn tell(
 /// A table frozen here, or wanted.
 struct Wanted {
     held: bool,
-    wish: JoinHandle<()>,
+    request: JoinHandle<()>,
 }
 
 struct Freeze {
@@ -194,13 +194,13 @@ impl Database {
             }
             freeze.until = freeze.until.max(until);
             for &table in more {
-                let wished = freeze.tables.get(&table).is_some_and(|w| w.held || !w.wish.is_finished());
-                if !wished {
+                let requested = freeze.tables.get(&table).is_some_and(|w| w.held || !w.request.is_finished());
+                if !requested {
                     if freeze.tables.len() >= TABLES_MAX {
                         return Err("too many tables in one schema change".to_string());
                     }
-                    let wish = tokio::spawn(wish(self.clone(), id, freeze.owner, table));
-                    freeze.tables.insert(table, Wanted { held: false, wish });
+                    let request = tokio::spawn(request(self.clone(), id, freeze.owner, table));
+                    freeze.tables.insert(table, Wanted { held: false, request });
                 }
             }
         }
@@ -234,18 +234,18 @@ impl Database {
         freezes.changed.notify_waiters();
     }
 
-    /// Gives back what a freeze holds. `doubt`: GW2.
-    fn thaw(&self, freeze: Freeze, doubt: bool) {
-        if doubt && freeze.tables.values().any(|w| w.held) {
-            self.catalog().mark_doubtful();
+    /// Gives back what a freeze holds. `invalidate`: GW2.
+    fn thaw(&self, freeze: Freeze, invalidate: bool) {
+        if invalidate && freeze.tables.values().any(|w| w.held) {
+            self.catalog().mark_stale();
         }
         for wanted in freeze.tables.values() {
-            wanted.wish.abort();
+            wanted.request.abort();
         }
         self.locks().release(freeze.owner, freeze.tables.into_keys());
     }
 
-    /// Publish: the catalog is doubtful from here on, so that nobody uses the old one; reading it now only spares the
+    /// Publish: the catalog is stale from here on, so that nobody uses the old one; reading it now only spares the
     /// next statement the wait.
     async fn published(self: &Arc<Database>, id: TxnId, version: u64) -> Answer {
         let before = self.catalog().current();
@@ -309,8 +309,8 @@ impl Database {
 }
 
 /// Waits for a table's lock in the name of a freeze.
-async fn wish(db: Arc<Database>, id: TxnId, owner: Owner, table: u32) {
-    let got = db.locks().exclusive(table, owner, WISH_MAX, db.timer()).await;
+async fn request(db: Arc<Database>, id: TxnId, owner: Owner, table: u32) {
+    let got = db.locks().exclusive(table, owner, LOCK_REQUEST_MAX, db.timer()).await;
     if got.is_err() {
         return;
     }

@@ -132,7 +132,7 @@ impl TableLocks {
         if self.try_exclusive(oid, owner)? {
             return Ok(());
         }
-        // Dropped at any await (cancel), the wish must not stand in the others' way.
+        // Dropped at any await (cancel), the request must not stand in the others' way.
         let guard = Waiting { locks: self, oid, owner };
         let mut timeout = timer.sleep(wait_max);
         loop {

@@ -10,13 +10,13 @@
 //!   CAT2  The cached snapshot never goes back: `publish` keeps the higher version.
 //!   CAT3  A DDL statement's transaction has returned only after its snapshot was published here, and every other gateway
 //!         was told of it or has lost its schema lease ([`super::gateways`]).
-//!   CAT4  Nobody uses a doubtful snapshot: a doubt is over when the catalog has been read after it was raised, not when
+//!   CAT4  Nobody uses a stale snapshot: it is fresh when the catalog has been read after the invalidation, not when
 //!         somebody begins to read.
 //!   CAT5  The first reading under a new schema lease (at the start, or after one was lost) comes behind a write of the
 //!         version key, the *fence*: a DDL transaction that was under way, and may not have told this gateway, fails
 //!         then by CAT1; one that reads the version later finds our lease.
 //!
-//! Failure: a COMMIT whose outcome is unknown marks the cache as doubtful; the next statement reads the catalog again.
+//! Failure: a COMMIT whose outcome is unknown marks the cache as stale; the next statement reads the catalog again.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
@@ -258,9 +258,9 @@ async fn fence(store: &Arc<dyn KvStore>) -> Result<(), Error> {
 pub struct CatalogCache {
     current: RwLock<Arc<CatalogSnapshot>>,
     stamp: AtomicU64,
-    /// Doubts raised so far.
-    doubts: AtomicU64,
-    /// Doubts raised before the read of the catalog that `current` came from began.
+    /// Invalidations so far.
+    invalidations: AtomicU64,
+    /// Invalidations before the read of the catalog that `current` came from began.
     settled: AtomicU64,
     /// Times that the schema lease was lost; the start counts as one.
     losses: AtomicU64,
@@ -278,7 +278,7 @@ impl Default for CatalogCache {
         CatalogCache {
             stamp: AtomicU64::new(snapshot.stamp),
             current: RwLock::new(Arc::new(snapshot)),
-            doubts: AtomicU64::new(1),
+            invalidations: AtomicU64::new(1),
             settled: AtomicU64::new(0),
             losses: AtomicU64::new(1),
             fenced: AtomicU64::new(0),
@@ -300,25 +300,25 @@ impl CatalogCache {
     }
 
     /// Must the catalog be read again before it is used?
-    pub fn is_doubtful(&self) -> bool {
-        self.settled.load(Ordering::Acquire) != self.doubts.load(Ordering::Acquire)
+    pub fn is_stale(&self) -> bool {
+        self.settled.load(Ordering::Acquire) != self.invalidations.load(Ordering::Acquire)
     }
 
     /// The outcome of a change is not known: the cache cannot be trusted.
-    pub fn mark_doubtful(&self) {
-        self.doubts.fetch_add(1, Ordering::AcqRel);
+    pub fn mark_stale(&self) {
+        self.invalidations.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Another gateway has committed this version of the catalog: ours is doubtful until it has been read.
+    /// Another gateway has committed this version of the catalog: ours is stale until it has been read.
     pub fn expect_version(&self, version: u64) {
         self.version_told.fetch_max(version, Ordering::AcqRel);
-        self.mark_doubtful();
+        self.mark_stale();
     }
 
     /// The schema lease was lost: anything may have changed since.
     pub fn lease_lost(&self) {
         self.losses.fetch_add(1, Ordering::AcqRel);
-        self.mark_doubtful();
+        self.mark_stale();
     }
 
     /// How often the schema lease was lost so far. As long as it stays the same, every lease the store shows belongs to
@@ -336,16 +336,16 @@ impl CatalogCache {
         }
     }
 
-    /// CAT4: reads the catalog from the store if it is doubtful, or waits for who does. False: the schema lease has ended
+    /// CAT4: reads the catalog from the store if it is stale, or waits for who does. False: the schema lease has ended
     /// or was lost meanwhile, or our clock is still behind a version that we were told of; to be tried again.
     pub async fn refresh(&self, store: &Arc<dyn KvStore>) -> Result<bool, Error> {
-        if !self.is_doubtful() {
+        if !self.is_stale() {
             return Ok(true);
         }
         let _reading = self.reading.lock().await;
-        // A doubt that is raised while we read is not settled by it.
-        let doubts = self.doubts.load(Ordering::Acquire);
-        if self.settled.load(Ordering::Acquire) == doubts {
+        // This read does not cover an invalidation that arrives during it.
+        let invalidations = self.invalidations.load(Ordering::Acquire);
+        if self.settled.load(Ordering::Acquire) == invalidations {
             return Ok(true);
         }
         let losses = self.losses();
@@ -373,7 +373,7 @@ impl CatalogCache {
             *current = Arc::new(snapshot);
         }
         self.fenced.store(losses, Ordering::Release);
-        self.settled.store(doubts, Ordering::Release);
+        self.settled.store(invalidations, Ordering::Release);
         Ok(true)
     }
 }

@@ -136,7 +136,7 @@ impl Builder<'_> {
             db.locks().shared(lock, owner, TABLE_LOCK_WAIT_MAX, db.timer()).await?;
             let in_use = InUse { db, owner, lock };
             let max_ts = match db.lease_of(losses).await {
-                Ok(max_ts) if !db.catalog().is_doubtful() => max_ts,
+                Ok(max_ts) if !db.catalog().is_stale() => max_ts,
                 Err(e) if !e.is_retryable() => return Err(e),
                 _ => continue,
             };

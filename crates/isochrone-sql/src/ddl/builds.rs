@@ -136,7 +136,7 @@ impl Database {
             return;
         };
         let mut log = tokio::task::JoinSet::new();
-        crate::log::start_duties(&this, &mut log);
+        crate::log::start_background_tasks(&this, &mut log);
         let mut looks_left = 0;
         loop {
             tokio::select! {

@@ -101,7 +101,7 @@ impl DdlContext<'_> {
     /// The catalog at the version that was read under the lock.
     async fn committed_catalog(&mut self, version: u64) -> Result<Arc<CatalogSnapshot>, Error> {
         let cached = self.db.catalog().current();
-        if cached.version == version && !self.db.catalog().is_doubtful() {
+        if cached.version == version && !self.db.catalog().is_stale() {
             return Ok(cached);
         }
         if self.state.isolation == Isolation::ReadCommitted {

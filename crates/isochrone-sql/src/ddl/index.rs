@@ -12,7 +12,7 @@
 //! the shared lock of their own gateway only. That is enough: writers elsewhere may go on, because they maintain the
 //! index, and a batch is validated against their writes like any transaction; and who wants to *change* the table, on any
 //! gateway, must freeze it on this one first, which waits for the running batch and holds back the next. That one
-//! looks at the catalog after it got the lock and when it is beyond doubt. If this gateway is cut off instead, the
+//! looks at the catalog after it got the lock and when it is fresh. If this gateway is cut off instead, the
 //! change waits for the end of its schema lease, and a batch never commits above the lease it began under.
 //!
 //! Whatever ends the build early leaves an index that is maintained and never read: it is removed within seconds, by

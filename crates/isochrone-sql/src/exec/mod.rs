@@ -16,7 +16,7 @@
 //!   OP3  A changing statement never meets its own changes: it writes only after it has read, unless what it reads
 //!        next cannot contain what it wrote, or that is hidden.
 //!   OP4  A statement that never waits lets others have the thread every few milliseconds: cancel requests, other
-//!        clients and the node's own duties must not wait for its end ([`Exec::pause`], [`crate::turns`]).
+//!        clients and the node's background tasks must not wait for its end ([`Exec::pause`], [`crate::turns`]).
 //!   OP5  Once the statement holds half of its share, a sort, grouping, DISTINCT or hash join that holds a sixteenth goes on in temporary
 //!        files ([`Exec::keep`]). It gives the same rows, and keeps every order that its plan counts on.
 

@@ -187,7 +187,7 @@ impl Database {
 }
 
 /// Starts the sweeps, and the looks for jobs and subscriptions that nobody is at. They end with the database.
-pub(crate) fn start_duties(this: &Weak<Database>, tasks: &mut tokio::task::JoinSet<()>) {
+pub(crate) fn start_background_tasks(this: &Weak<Database>, tasks: &mut tokio::task::JoinSet<()>) {
     let Some(db) = this.upgrade() else { return };
     tasks.spawn(repeat(this.clone(), db.log.work.clone(), |db| async move { retention::sweep(&db).await }));
     tasks.spawn(repeat(this.clone(), db.log.started.clone(), |db| async move {
@@ -196,11 +196,11 @@ pub(crate) fn start_duties(this: &Weak<Database>, tasks: &mut tokio::task::JoinS
     }));
 }
 
-/// Does a duty every few seconds while it says that there is more to do; otherwise every minute, or when woken.
+/// Runs a background task every few seconds while it says that there is more to do; otherwise every minute, or when woken.
 async fn repeat<F: Future<Output = Result<bool, Error>>>(
     this: Weak<Database>,
     woken: Arc<tokio::sync::Notify>,
-    duty: impl Fn(Arc<Database>) -> F,
+    task: impl Fn(Arc<Database>) -> F,
 ) {
     const BUSY: Duration = Duration::from_secs(4);
     const IDLE: Duration = Duration::from_secs(60);
@@ -208,7 +208,7 @@ async fn repeat<F: Future<Output = Result<bool, Error>>>(
         this.upgrade().map(|db| (db.timer().clone(), Some(db).filter(|db| db.store().has_log())))
     {
         let busy = match db {
-            Some(db) => duty(db).await,
+            Some(db) => task(db).await,
             None => Ok(false),
         };
         let busy = busy

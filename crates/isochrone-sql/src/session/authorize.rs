@@ -112,7 +112,7 @@ impl Session {
     /// AU1, for what is not a query.
     pub(super) async fn authorize(&mut self, statement: &Statement, text: &str) -> Result<(), Error> {
         // It may have been prepared before a REVOKE through another gateway.
-        let sets = matches!(statement, Statement::Set { .. }) && self.db.catalog().is_doubtful();
+        let sets = matches!(statement, Statement::Set { .. }) && self.db.catalog().is_stale();
         if self.login != SUPERUSER && (sets || statement.needs_catalog()) {
             Box::pin(self.db.settle()).await?;
         }

@@ -240,13 +240,14 @@ impl Session {
             let Some(mut copy) = self.copy.take() else {
                 return Err(Error::new(SqlState::PROTOCOL_VIOLATION, "no COPY is in progress"));
             };
-            let (activity, seat, cancel) = (self.activity.clone(), self.seat.clone(), self.cancel.clone());
+            let (activity, scheduler, cancel) =
+                (self.activity.clone(), self.scheduler.clone(), self.cancel.clone());
             let fed = copy.feed(data);
             let work = async {
                 fed?;
                 self.take_rows(&mut copy, false).await
             };
-            let result = activity.watch(pin!(seat.run(pin!(cancel.guard(work))))).await;
+            let result = activity.watch(pin!(scheduler.run(pin!(cancel.guard(work))))).await;
             match result {
                 Ok(()) => self.copy = Some(copy),
                 Err(ref e) => {
@@ -274,10 +275,10 @@ impl Session {
             return Err(Error::new(SqlState::PROTOCOL_VIOLATION, "no COPY is in progress"));
         };
         let last = copy.last;
-        let (seat, cancel) = (self.seat.clone(), self.cancel.clone());
-        let mut result = seat.run(pin!(cancel.guard(self.finish_copy(&mut copy)))).await;
+        let (scheduler, cancel) = (self.scheduler.clone(), self.cancel.clone());
+        let mut result = scheduler.run(pin!(cancel.guard(self.finish_copy(&mut copy)))).await;
         if result.is_ok() && last && self.status == TxnStatus::Idle {
-            result = seat.run(pin!(self.commit())).await.map(|_| copy.rows);
+            result = scheduler.run(pin!(self.commit())).await.map(|_| copy.rows);
         }
         self.end_statement();
         match result {

@@ -186,13 +186,13 @@ impl Database {
             .with_hint("Use another node, or put this node's clock right: it comes back by itself."))
     }
 
-    /// Before the catalog is used: this gateway has a schema lease, its time is not in doubt (H8), and the catalog is beyond doubt. When all is
-    /// well it costs some atomic loads, and among other nodes a few looks at the clocks.
+    /// Before the catalog is used: this gateway has a schema lease, its time is not behind (H8), and the
+    /// catalog is fresh. Usually that costs some atomic loads, and in a cluster a few clock reads.
     ///
     /// 57P03 while this node is out of service.
     pub async fn settle(&self) -> Result<(), Error> {
         self.in_service()?;
-        if !self.catalog.is_doubtful() && self.lease_holds() {
+        if !self.catalog.is_stale() && self.lease_holds() {
             return Ok(());
         }
         let mut timeout = self.env.timer.sleep(LEASE_WAIT_MAX);

@@ -191,8 +191,8 @@ impl Session {
                 reference.plan =
                     Box::pin(self.follow_statistics(prepared, reference.plan, reference.stamp)).await?;
             }
-            // Doubtful: what froze the table was let go without a word of what became of it.
-            if reference.stamp == self.stamp() && !self.db.catalog().is_doubtful() {
+            // Stale: the table was released, and the outcome of the DDL that froze it is unknown.
+            if reference.stamp == self.stamp() && !self.db.catalog().is_stale() {
                 self.same_lease(losses)?;
                 return Ok(reference.plan);
             }

@@ -84,7 +84,7 @@ use crate::catalog::{CatalogSnapshot, Names, SessionView};
 use crate::face::{Notice, TxnStatus};
 use crate::pg_catalog::SessionShared;
 use crate::settings::Settings;
-use crate::turns::{Admitted, Seat};
+use crate::turns::{Admitted, SchedulerEntry};
 use transaction::Txn;
 
 /// Statements a session may PREPARE, and cursors it may DECLARE; one more is refused with 53000.
@@ -113,7 +113,7 @@ pub struct Session {
     deadline: Option<statement::Deadline>,
     /// When the running statement arrived, in microseconds since 2000.
     statement_time: i64,
-    seat: Arc<Seat>,
+    scheduler: Arc<SchedulerEntry>,
     admitted: Admitted,
     /// How long the next refusal for memory or overload is held back.
     refusal_delay: std::time::Duration,
@@ -190,7 +190,7 @@ impl Session {
             claims,
             advisory,
             admitted: Admitted::default(),
-            seat: Seat::new(db.processors(), &activity),
+            scheduler: SchedulerEntry::new(db.processors(), &activity),
             db,
             database,
             pid,

@@ -100,8 +100,8 @@ impl Session {
             }
         };
         self.begin_statement();
-        let seat = self.seat.clone();
-        let result = seat.run(pin!(self.prepare_text(text, param_types))).await;
+        let scheduler = self.scheduler.clone();
+        let result = scheduler.run(pin!(self.prepare_text(text, param_types))).await;
         self.end_statement();
         result.map_err(|e| self.fail_with(shifted(e, before.chars().count() as u32)))
     }
@@ -279,7 +279,7 @@ impl Session {
         Box::pin(async move {
             self.begin_statement();
             let begun = self.begins(&portal.prepared.text);
-            let (activity, seat) = (self.activity.clone(), self.seat.clone());
+            let (activity, scheduler) = (self.activity.clone(), self.scheduler.clone());
             let work = pin!(async {
                 let result = match begun {
                     Ok(()) => self.run_portal(portal, rows_max, last, sink).await,
@@ -287,7 +287,7 @@ impl Session {
                 };
                 self.ended(result, last).await
             });
-            activity.watch(pin!(seat.run(work))).await
+            activity.watch(pin!(scheduler.run(work))).await
         })
     }
 
@@ -302,7 +302,7 @@ impl Session {
         Box::pin(async move {
             self.begin_statement();
             let begun = self.portal(name).and_then(|(prepared, _)| self.begins(&prepared.text));
-            let (activity, seat) = (self.activity.clone(), self.seat.clone());
+            let (activity, scheduler) = (self.activity.clone(), self.scheduler.clone());
             let work = pin!(async {
                 let result = match begun {
                     Ok(()) => Box::pin(self.run_cursor(name, rows_max, last, sink)).await,
@@ -310,7 +310,7 @@ impl Session {
                 };
                 self.ended(result, last).await
             });
-            activity.watch(pin!(seat.run(work))).await
+            activity.watch(pin!(scheduler.run(work))).await
         })
     }
 
@@ -379,8 +379,8 @@ impl Session {
     fn commit_implicit(&mut self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.begin_statement();
-            let (activity, seat) = (self.activity.clone(), self.seat.clone());
-            let result = activity.watch(pin!(seat.run(pin!(self.commit())))).await;
+            let (activity, scheduler) = (self.activity.clone(), self.scheduler.clone());
+            let result = activity.watch(pin!(scheduler.run(pin!(self.commit())))).await;
             let result = result.map_err(|e| self.fail_with(e));
             self.end_statement();
             self.stands();
@@ -396,7 +396,8 @@ impl Session {
     /// Cuts a script into its statements; an error of syntax anywhere means that none runs.
     pub fn script(&mut self, sql: &str) -> Result<Vec<Step>, Error> {
         self.begin_statement();
-        let steps = self.seat.compute(|| compile::bounded(sql, self.settings.eval(), || self.steps(sql)));
+        let steps =
+            self.scheduler.compute(|| compile::bounded(sql, self.settings.eval(), || self.steps(sql)));
         steps.map_err(|e| {
             self.end_statement();
             self.fail_with(e)
@@ -460,7 +461,7 @@ impl Session {
             }
             self.in_script = !(step.first && last);
             let (begun, offset) = (self.begins(&step.text), step.offset);
-            let (activity, seat) = (self.activity.clone(), self.seat.clone());
+            let (activity, scheduler) = (self.activity.clone(), self.scheduler.clone());
             let work = pin!(async {
                 let result = match begun {
                     Ok(()) => self.run_step(step, last, sink).await.map_err(|e| shifted(e, offset)),
@@ -468,7 +469,7 @@ impl Session {
                 };
                 self.ended(result, last).await
             });
-            activity.watch(pin!(seat.run(work))).await
+            activity.watch(pin!(scheduler.run(work))).await
         })
     }
 

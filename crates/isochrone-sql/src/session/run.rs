@@ -98,9 +98,10 @@ impl Session {
         };
         if uses_tables
             && self.txn.as_ref().is_none_or(|txn| txn.kv.buffered_bytes() == 0)
-            && !self.admitted.at_once(&self.seat)
+            && !self.admitted.at_once(&self.scheduler)
         {
-            let admitted = self.admitted.wait(&self.seat, self.db.env(), self.settings.admission_timeout());
+            let admitted =
+                self.admitted.wait(&self.scheduler, self.db.env(), self.settings.admission_timeout());
             Box::pin(self.cancel.guard(admitted)).await?;
         }
         if prepared
@@ -108,7 +109,7 @@ impl Session {
             .as_ref()
             .map_or(matches!(statement, Statement::Routine(_) | Statement::Copy(_)), |p| !p.plan.is_short)
         {
-            self.seat.before_long_work().await;
+            self.scheduler.before_long_work().await;
         }
         self.claims.check()?;
         self.claims.begin_statement();

@@ -950,7 +950,7 @@ fn finish(
                     hold.forget();
                 }
                 if overlay.is_some() {
-                    db.catalog().mark_doubtful();
+                    db.catalog().mark_stale();
                 }
                 drop(tokio::spawn(release_after(db, max_ts, owner, locked, overlay.is_some())));
             }
@@ -981,7 +981,7 @@ async fn release_after(
         db.timer().sleep(Duration::from_micros(left)).await;
     }
     if changed_catalog {
-        db.catalog().mark_doubtful();
+        db.catalog().mark_stale();
     }
     db.locks().release(owner, locked);
 }

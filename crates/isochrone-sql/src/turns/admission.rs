@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn ad3_a_standing_queue_refuses_at_once_until_it_is_gone() {
+    fn ad3_a_persistent_queue_refuses_at_once_until_it_is_gone() {
         let lane = Admission::new(1).cheap;
         let (_held, first) = (fill(&lane, 1_000), lane.queue(1_000, 0, None));
         let queues = |now_ms: u64, timeout| lane.queue(1_000, now_ms * 1_000_000, timeout).is_some();

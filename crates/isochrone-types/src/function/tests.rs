@@ -108,8 +108,8 @@ fn large_arguments_give_what_small_ones_do() {
 /// Asks to stop at the tenth look at the interrupt.
 struct Impatient(crate::Interrupt, std::sync::atomic::AtomicU32);
 
-impl crate::Turns for Impatient {
-    fn pass_on(&self) {
+impl crate::Scheduler for Impatient {
+    fn yield_slice(&self) {
         if self.1.fetch_add(1, std::sync::atomic::Ordering::Relaxed) < 10 {
             self.0.set_due(true)
         } else {
@@ -140,9 +140,9 @@ fn long_calls_look_at_the_interrupt_again_and_again() {
     ] {
         for name in names.split(' ') {
             let settings = crate::Settings::default();
-            let turns: std::sync::Arc<dyn crate::Turns> =
+            let scheduler: std::sync::Arc<dyn crate::Scheduler> =
                 std::sync::Arc::new(Impatient(settings.interrupt.clone(), 0.into()));
-            settings.interrupt.set_turns(std::sync::Arc::downgrade(&turns));
+            settings.interrupt.set_scheduler(std::sync::Arc::downgrade(&scheduler));
             settings.interrupt.set_due(true);
             assert_eq!(
                 call(name, &args, &settings).err().map(|e| e.sqlstate),

@@ -151,7 +151,7 @@ async fn the_schema_of_then() {
     let out = c.run(&format!("select a from u as of system time {before}")).await;
     assert!(out.contains(&refused("u")), "{out}");
     // A gateway that begins later, and has not seen the change, knows the same.
-    db.catalog().mark_doubtful();
+    db.catalog().mark_stale();
     let later = database_over(db.store().clone());
     let mut c = Client::new(&later).await;
     assert_eq!(c.rows(&format!("select a from u as of system time {then}")).await, ["1"]);

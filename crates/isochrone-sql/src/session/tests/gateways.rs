@@ -321,8 +321,8 @@ async fn a_lost_lease_ends_its_transactions() {
 
 /// H8.
 #[tokio::test(start_paused = true)]
-async fn statements_and_readers_of_the_log_wait_while_time_is_in_doubt() {
-    const DOUBT: Duration = Duration::from_millis(500);
+async fn statements_and_readers_of_the_log_wait_while_time_may_be_behind() {
+    const UNCERTAIN_FOR: Duration = Duration::from_millis(500);
     let cluster = Cluster::new();
     let (mut a, store, db) = (cluster.client(0).await, &cluster.stores[0], &cluster.gateways[0]);
     a.ok("create table t (id int primary key)").await;
@@ -335,12 +335,12 @@ async fn statements_and_readers_of_the_log_wait_while_time_is_in_doubt() {
         },
         async { crate::log::settled_now(db).await.map(|_| now() - began).unwrap() },
         async {
-            pause(DOUBT).await;
+            pause(UNCERTAIN_FOR).await;
             store.set_time_may_be_behind(false);
         }
     );
     assert!(
-        [statement, reader].iter().all(|took| (DOUBT..2 * DOUBT).contains(took)),
+        [statement, reader].iter().all(|took| (UNCERTAIN_FOR..2 * UNCERTAIN_FOR).contains(took)),
         "{statement:?} {reader:?}"
     );
     store.set_time_may_be_behind(true);

@@ -195,13 +195,13 @@ async fn the_first_sessions_all_see_the_tables() {
     for t in tasks {
         assert_eq!(t.await.unwrap(), ["1"]);
     }
-    assert!(!db.catalog().is_doubtful());
+    assert!(!db.catalog().is_stale());
 
-    // A doubt that is raised while the catalog is read outlives that reading.
-    db.catalog().mark_doubtful();
-    let (read, ()) = tokio::join!(db.catalog().refresh(db.store()), async { db.catalog().mark_doubtful() });
+    // An invalidation that arrives while the catalog is read outlives that reading.
+    db.catalog().mark_stale();
+    let (read, ()) = tokio::join!(db.catalog().refresh(db.store()), async { db.catalog().mark_stale() });
     read.unwrap();
-    assert!(db.catalog().is_doubtful());
+    assert!(db.catalog().is_stale());
     db.catalog().refresh(db.store()).await.unwrap();
-    assert!(!db.catalog().is_doubtful());
+    assert!(!db.catalog().is_stale());
 }
