@@ -30,4 +30,3 @@ pub mod session;
 pub mod settings;
 pub mod stack;
 mod statistics;
-pub mod turns;

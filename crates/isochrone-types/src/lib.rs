@@ -78,3 +78,6 @@ pub use settings::{
     Settings, TimeZone,
 };
 pub use types::{Category, IntervalFields, IntervalModifier, Type};
+
+/// Microseconds from 1970 to 2000, where PostgreSQL's time begins.
+pub const EPOCH_2000_US: i64 = 946_684_800_000_000;

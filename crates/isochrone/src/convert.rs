@@ -190,7 +190,7 @@ const _: () = {
 
 #[cfg(feature = "jiff")]
 const _: () = {
-    use isochrone_sql::session::EPOCH_2000_US;
+    use isochrone_types::EPOCH_2000_US;
     use jiff::civil::{Date, DateTime, Time, date};
     use jiff::{SignedDuration as Span, Timestamp};
     const DAY: Date = date(2000, 1, 1);

@@ -17,7 +17,7 @@ pub const SUPERUSER_NAME: &str = "root";
 /// In place of a role: everybody. It has a descriptor for the defaults of settings that are no role's.
 pub const PUBLIC: u32 = 0;
 /// The oid of no role: it has what [`PUBLIC`] has.
-pub const NOBODY: u32 = u32::MAX;
+pub const NOBODY: u32 = isochrone_sched::NO_ROLE;
 /// `pg_read_all_stats`.
 pub const READ_ALL_STATS: u32 = 3375;
 /// `pg_signal_backend`.

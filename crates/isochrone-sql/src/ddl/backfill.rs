@@ -17,6 +17,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::{Key, KeyRange, Timestamp, Value, bank, version};
 use isochrone_kv::{self as kv, Backfill, Lock, ScanOptions, Snapshot, Sorter, TxnOptions};
+use isochrone_sched::Activity;
 use isochrone_types::{Error, Settings, SqlState};
 
 use super::index::{OnlineIndex, gone};
@@ -25,7 +26,7 @@ use crate::catalog::locks::{Owner, TABLE_LOCK_WAIT_MAX, lock_id};
 use crate::descriptor::TableDescriptor;
 use crate::relation::CatalogView;
 use crate::rows::{IndexCodec, RowCodec};
-use crate::session::{Activity, Database, kv_error};
+use crate::session::{Database, kv_error};
 
 /// Rows of the first transaction.
 const FIRST_ROWS: usize = 256;

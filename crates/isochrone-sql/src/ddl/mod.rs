@@ -204,7 +204,7 @@ pub struct DdlContext<'a> {
     /// Tables locked by this transaction.
     pub locked: &'a mut BTreeSet<u32>,
     /// What others see of the session.
-    pub activity: &'a crate::session::Activity,
+    pub activity: &'a isochrone_sched::Activity,
     /// Longest wait for a table lock.
     pub lock_wait: Duration,
     /// For the client.
@@ -434,7 +434,7 @@ impl DdlContext<'_> {
         self.keep_overlay();
         let lock = crate::catalog::locks::lock_id(self.database.oid, oid);
         self.locked.insert(lock);
-        let _wait = self.activity.waits_for(crate::session::activity::Wait::Table);
+        let _wait = self.activity.waits_for(isochrone_sched::Wait::Table);
         self.db.locks().exclusive(lock, self.owner, self.lock_wait, self.db.timer()).await?;
         if !self.state.made.contains(&oid) {
             self.state.frozen.insert(lock);

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use isochrone_base::Key;
 use isochrone_kv::{BoxFuture, Lock};
+use isochrone_sched::Wait;
 use isochrone_types::{Datum, Error, fit};
 
 use super::dml::{check_row, refresh_entries, remove_row, replace_row};
@@ -21,7 +22,6 @@ use crate::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
 use crate::plan::Cascade;
 use crate::references::{Checker, Checks, Link, Side, UniqueKey, Values, guard, weight};
 use crate::routine::Event;
-use crate::session::activity::Wait;
 
 /// A key that the parent has lost, and the one that took its place; `None`: the row was deleted.
 type Loss = (Values, Option<Values>);

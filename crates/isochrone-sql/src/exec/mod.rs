@@ -16,7 +16,7 @@
 //!   OP3  A changing statement never meets its own changes: it writes only after it has read, unless what it reads
 //!        next cannot contain what it wrote, or that is hidden.
 //!   OP4  A statement that never waits lets others have the thread every few milliseconds: cancel requests, other
-//!        clients and the node's background tasks must not wait for its end ([`Exec::pause`], [`crate::turns`]).
+//!        clients and the node's background tasks must not wait for its end ([`Exec::pause`], [`isochrone_sched`]).
 //!   OP5  Once the statement holds half of its share, a sort, grouping, DISTINCT or hash join that holds a sixteenth goes on in temporary
 //!        files ([`Exec::keep`]). It gives the same rows, and keeps every order that its plan counts on.
 
@@ -61,6 +61,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use isochrone_base::Value;
 use isochrone_base::memory::Account;
 use isochrone_kv::{KvStore, Lock};
+use isochrone_sched::{Activity, Wait};
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -69,8 +70,6 @@ use crate::plan::expr::{Expr, Kind, SubKind};
 use crate::plan::node::{ApplyItem, Exprs, Node, Reserve};
 use crate::plan::{NodeStats, Plan, PlanKind};
 use crate::relation::{CatalogView, Sequences};
-use crate::session::Activity;
-use crate::session::activity::Wait;
 pub(crate) use crate::session::kv_error;
 use crate::stack::{Deep, Depth, Tree};
 use batch::Batch;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use isochrone_sched::Wait;
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::Exec;
 use crate::relation::WaitingCall;
-use crate::session::activity::Wait;
 
 /// Longest sleep, in microseconds: a year. It also stands for infinity.
 const SLEEP_US_MAX: i128 = 365 * 86_400 * 1_000_000;

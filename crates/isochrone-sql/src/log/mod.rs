@@ -260,5 +260,5 @@ pub(crate) fn parse_lsn(text: &str) -> Option<Timestamp> {
 
 /// Microseconds since 2000, as PostgreSQL counts.
 pub(crate) fn time_of(ts: Timestamp) -> i64 {
-    ts.micros() as i64 - crate::session::EPOCH_2000_US
+    ts.micros() as i64 - isochrone_types::EPOCH_2000_US
 }

@@ -1,10 +1,10 @@
 //! Sessions, settings and statistics as PostgreSQL's views show them. A counter that is not kept is NULL.
 
+use isochrone_sched::SessionEntry;
 use isochrone_types::{Datum, Type, text};
 
 use super::{Rows, Source};
 use crate::catalog::snapshot::index_oid;
-use crate::session::SessionEntry;
 use crate::settings::Settings;
 
 pub(super) fn pg_settings(s: &Source) -> Rows {

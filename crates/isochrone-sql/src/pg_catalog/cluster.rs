@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use isochrone_sched::SessionEntry;
 use isochrone_types::Datum::{self, Bool, Int4, Int8, Null};
+use isochrone_types::EPOCH_2000_US;
 use isochrone_types::Interval;
 
 use super::{Rows, Source, keys};
-use crate::session::{EPOCH_2000_US, SessionEntry, kv_error};
+use crate::session::kv_error;
 
 /// Log records that `isochrone.wal` shows: the newest.
 const WAL_ROWS_MAX: usize = 100_000;

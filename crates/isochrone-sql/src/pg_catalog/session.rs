@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use isochrone_sched::SessionEntry;
 use isochrone_types::{Datum, Encoding, EvalContext, Type};
 
 use super::functions::{Found, found};
 use super::source::array;
 use super::{Rows, SessionShared, Source};
 use crate::catalog::Names;
-use crate::session::{Position, SessionEntry};
+use crate::session::Position;
 
 pub(super) fn pg_cursors(s: &Source) -> Rows {
     let Some(session) = s.context.catalog.session() else { return Ok(Vec::new()) };

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use isochrone_base::memory::Account;
 use isochrone_base::{Key, KeyRange};
 use isochrone_kv::{KvTxn, Lock, ScanOptions};
+use isochrone_sched::{Activity, Wait};
 use isochrone_types::{Error, Settings, SqlState};
 
 use super::{Link, UniqueKey, Values, guard, weight};
@@ -20,8 +21,7 @@ use crate::catalog::CatalogSnapshot;
 use crate::catalog::snapshot::index_oid;
 use crate::ddl::{BATCH_ROWS, index_range};
 use crate::descriptor::{ForeignKeyDescriptor, IndexDescriptor, TableDescriptor};
-use crate::session::activity::Wait;
-use crate::session::{Activity, kv_error};
+use crate::session::kv_error;
 
 /// Reads between two turns for other sessions.
 const PAUSE_READS: usize = 256;

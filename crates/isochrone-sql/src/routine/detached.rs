@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use isochrone_kv::TxnOptions;
+use isochrone_sched::Activity;
 use isochrone_types::{Datum, Error, EvalContext, Volatility};
 
 use super::frame::Frame;
@@ -20,7 +21,7 @@ use crate::catalog::{Names, SessionView};
 use crate::exec::eval::{EvalCx, RowRef, eval};
 use crate::exec::{Cursor, ExecContext, Host};
 use crate::plan::expr::Expr;
-use crate::session::{Activity, Planned, make_plan};
+use crate::session::{Planned, make_plan};
 use crate::stack::{Depth, Tree, with_room};
 
 thread_local! {
@@ -170,7 +171,7 @@ impl Detached<'_> {
         // It is never used: the plan has no tables.
         let (mut txn, mut deferred) =
             (db.store().begin(TxnOptions { read_only: true, ..TxnOptions::default() }), Default::default());
-        let (view, activity) = (self.view(), Activity::detached(db));
+        let (view, activity) = (self.view(), Activity::detached(db.env()));
         let mut context = ExecContext {
             txn: Host::Detached(&mut *txn, &mut deferred),
             store: db.store(),

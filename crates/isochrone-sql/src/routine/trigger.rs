@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use isochrone_base::memory::Account;
+use isochrone_sched::Activity;
 use isochrone_types::array::Array;
 use isochrone_types::{Datum, Error, Settings, Type, record};
 
@@ -11,7 +12,7 @@ use super::{Call, Event, Trigger, invoke};
 use crate::catalog::Names;
 use crate::descriptor::TableDescriptor;
 use crate::exec::ROW_BYTES;
-use crate::session::{Activity, Session};
+use crate::session::Session;
 
 /// A trigger with its table and its function.
 #[derive(Debug)]

@@ -18,10 +18,10 @@
 
 use isochrone_base::Timestamp;
 use isochrone_base::timestamp::LOGICAL_BITS;
+use isochrone_types::EPOCH_2000_US;
 use isochrone_types::{Datum, Error, Settings, Type, text};
 use sqlparser::tokenizer::Token;
 
-use super::EPOCH_2000_US;
 use super::utility::Tokens;
 
 /// What `follower_read_timestamp()` is behind now: the lag of closed timestamps, the time until followers hear of them, and

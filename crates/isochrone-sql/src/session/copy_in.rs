@@ -10,9 +10,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::memory::Account;
 use isochrone_kv::BoxFuture;
+use isochrone_sched::CopyProgress;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 
-use super::activity::CopyProgress;
 use super::engine::Planned;
 use super::utility::{Copy, CopySource};
 use super::{Session, cursor};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use isochrone_sched::CopyProgress;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::Session;
-use super::activity::CopyProgress;
 use super::portal::{Portal, PortalState};
 use super::utility::{Copy, CopySource, Statement};
 use crate::copy::CopyWriter;

@@ -2,17 +2,18 @@
 //! sessions (for cancel requests and `pg_stat_activity`); and whether it may serve at all ([`Database::settle`]).
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering, fence};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use isochrone_base::Timestamp;
 use isochrone_env::{Env, Timer};
 use isochrone_kv::KvStore;
-use isochrone_types::{Error, Interrupt, SqlState};
-use tokio::sync::Notify;
+use isochrone_sched::CancelHandle;
+use isochrone_sched::{Activity, Processors, SessionEntry};
+use isochrone_types::EPOCH_2000_US;
+use isochrone_types::{Error, SqlState};
 
-use super::activity::{Activity, SessionEntry};
 use super::plans::PlanCache;
 use super::{InDatabase, Session};
 use crate::catalog::advisory::NodeAdvisory;
@@ -24,7 +25,6 @@ use crate::catalog::store::CatalogCache;
 use crate::catalog::temporary::LiveSchemas;
 use crate::ddl::Builds;
 use crate::pg_catalog::VirtualTables;
-use crate::turns::Processors;
 
 /// How long a statement waits for a schema lease before it fails with 57P03.
 pub const LEASE_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -34,87 +34,6 @@ const LEASE_POLL: Duration = Duration::from_millis(20);
 pub(super) const CONNECT_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Sessions of one node; one more is refused with 53300.
 pub const SESSIONS_MAX: usize = 10_000;
-/// Microseconds from 1970 to 2000, where PostgreSQL's time begins.
-pub const EPOCH_2000_US: i64 = 946_684_800_000_000;
-
-/// Breaks off the running statement of a session.
-#[derive(Default, Debug)]
-pub struct CancelHandle {
-    pub(super) asked: Interrupt,
-    /// It was `statement_timeout` that asked.
-    pub(super) by_timeout: AtomicBool,
-    /// It was the lack of memory.
-    pub(super) by_memory: Mutex<Option<isochrone_base::memory::OutOfMemory>>,
-    /// The session is to end: no statement of it runs any more.
-    pub(super) terminated: AtomicBool,
-    pub(super) notify: Notify,
-    /// The number of the statement that runs or ran last.
-    pub(super) statement: Mutex<u64>,
-    /// Work that is not to be dropped.
-    pub(super) shields: AtomicU32,
-}
-
-impl CancelHandle {
-    /// Asks; without effect when no statement runs.
-    pub fn cancel(&self) {
-        self.asked.ask();
-        self.notify.notify_waiters();
-    }
-
-    /// Ends the session: what runs is broken off, and whoever serves the session closes it (57P01).
-    pub fn terminate(&self) {
-        self.terminated.store(true, Ordering::Release);
-        fence(Ordering::SeqCst);
-        self.cancel();
-    }
-
-    /// 57P01 once the session is to end.
-    pub(super) fn check(&self) -> Result<(), Error> {
-        if self.terminated.load(Ordering::Acquire) { Err(self.error()) } else { Ok(()) }
-    }
-
-    /// Resolves when the session is to end.
-    pub(super) async fn terminated(&self) -> Error {
-        loop {
-            let notified = self.notify.notified();
-            tokio::pin!(notified);
-            notified.as_mut().enable();
-            if let Err(e) = self.check() {
-                return e;
-            }
-            notified.await;
-        }
-    }
-
-    /// Was it asked for since the statement began?
-    #[inline]
-    pub fn is_asked(&self) -> bool {
-        self.asked.is_asked()
-    }
-
-    /// The flag itself, for loops that never wait.
-    pub fn flag(&self) -> &AtomicBool {
-        self.asked.flag()
-    }
-
-    /// The flag, for the settings that functions see.
-    pub(crate) fn interrupt(&self) -> Interrupt {
-        self.asked.clone()
-    }
-
-    /// Resolves when it is asked for.
-    pub(crate) async fn asked(&self) {
-        loop {
-            let notified = self.notify.notified();
-            tokio::pin!(notified);
-            notified.as_mut().enable();
-            if self.is_asked() {
-                return;
-            }
-            notified.await;
-        }
-    }
-}
 
 /// The database as one gateway has it. See the file's head.
 pub struct Database {

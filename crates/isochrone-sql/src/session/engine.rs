@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use isochrone_kv::Isolation;
+use isochrone_sched::Wait;
 use isochrone_types::{Datum, Error, EvalContext, SessionInfo, Settings, SqlState, Type};
 use sqlparser::ast;
 
-use super::activity::Wait;
 use super::as_of::{self, AsOf};
 use super::plans::{self, PlanRef, Prepared};
 use super::portal::{Portal, PortalState};

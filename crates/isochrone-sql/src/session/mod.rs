@@ -15,7 +15,6 @@
 //! Failure: every error is an SQL error with its SQLSTATE (`error` for those of the store); dropping a session, or a
 //! future of it half-way, rolls back what is open and gives back its locks.
 
-pub mod activity;
 mod as_of;
 mod audit;
 mod authorize;
@@ -59,16 +58,17 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use activity::{Activity, SessionEntry};
 pub(crate) use as_of::words as parse_moment;
 pub use as_of::{AsOf, FOLLOWER_READ_LAG_US, Moment};
 pub use audit::Audit;
 pub use copy_in::CopyIn;
 pub use cursor::PORTALS_MAX;
-pub use database::{CancelHandle, Database, EPOCH_2000_US, LEASE_WAIT_MAX, SESSIONS_MAX};
+pub use database::{Database, LEASE_WAIT_MAX, SESSIONS_MAX};
 pub use engine::Internal;
 pub(crate) use engine::{Planned, make_plan};
 pub use error::{kv_error, survives_savepoint};
+use isochrone_sched::{Activity, CancelHandle};
+use isochrone_sched::{Admitted, SchedulerEntry};
 use isochrone_types::{Error, SessionInfo, SqlState};
 pub(crate) use objects::{Objects, Position};
 pub(crate) use plans::statement_bytes;
@@ -84,7 +84,6 @@ use crate::catalog::{CatalogSnapshot, Names, SessionView};
 use crate::face::{Notice, TxnStatus};
 use crate::pg_catalog::SessionShared;
 use crate::settings::Settings;
-use crate::turns::{Admitted, SchedulerEntry};
 use transaction::Txn;
 
 /// Statements a session may PREPARE, and cursors it may DECLARE; one more is refused with 53000.

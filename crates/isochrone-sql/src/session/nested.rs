@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_kv::{BoxFuture, KvTxn};
+use isochrone_sched::Wait;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState};
 use sqlparser::ast;
 
-use super::activity::Wait;
 use super::engine::Planned;
 use super::portal::{Portal, PortalState};
 use super::utility::Statement;

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use isochrone_base::memory::Account;
 use isochrone_kv::BoxFuture;
+use isochrone_sched::Wait;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
-use super::activity::Wait;
 use super::engine::Running;
 use super::plans::{self, Prepared};
 use super::shapes::Shape;

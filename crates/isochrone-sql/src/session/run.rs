@@ -4,11 +4,11 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use isochrone_base::{NodeId, ShardId};
+use isochrone_sched::State;
 use isochrone_types::{Datum, Error, SqlState, Type};
 use sqlparser::ast;
 
 use super::Session;
-use super::activity::State;
 use super::engine::{self, Ran};
 use super::plans::Prepared;
 use super::portal::{Portal, PortalState};

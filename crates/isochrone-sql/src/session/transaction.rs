@@ -13,14 +13,14 @@ use std::time::Duration;
 use isochrone_base::keyspace::{index_prefix, table_range};
 use isochrone_base::{KeyRange, Timestamp};
 use isochrone_kv::{self as kv, BoxFuture, ClockWaits, Isolation, KvTxn, Savepoint, Snapshot, TxnOptions};
+use isochrone_sched::{CancelHandle, Wait};
 use isochrone_types::{Error, SqlState};
 
-use super::activity::Wait;
 use super::engine::Planned;
 use super::nested::BLOCK;
 use super::run::Job;
 use super::statement::COMMIT_PATIENCE;
-use super::{AsOf, CancelHandle, Database, Session, kv_error, survives_savepoint};
+use super::{AsOf, Database, Session, kv_error, survives_savepoint};
 use crate::catalog::gateways::{self, FREEZE_FOR};
 use crate::catalog::locks::{Owner, TABLE_LOCK_WAIT_MAX};
 use crate::ddl::{Action, DdlMark, DdlState};

@@ -13,6 +13,7 @@ use isochrone_base::memory::Budget;
 use isochrone_env::fake::TokioClock;
 use isochrone_kv::fake::FakeStore;
 use isochrone_kv::{BoxFuture, Isolation, KvStore, KvTxn, TxnOptions};
+use isochrone_sched::Activity;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type, text};
 use sqlparser::ast::{self, ColumnOption, TableConstraint};
 
@@ -26,7 +27,6 @@ use crate::descriptor::{
 use crate::face::RowSink;
 use crate::plan::{Plan, explain, explain_analyze, prepare};
 use crate::relation::{CatalogView, Relation, Sequences, SessionFunction};
-use crate::session::Activity;
 
 #[derive(Default)]
 struct MapCatalog {

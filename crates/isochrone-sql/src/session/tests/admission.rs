@@ -35,11 +35,7 @@ async fn ad3_new_transactions_wait_or_are_refused_and_those_that_have_begun_go_o
     assert!(db.statement_times()["ConflictRetry"] - before >= (4 + 32 + 256 + 500) * 1_000);
 
     let ends = async {
-        while !db
-            .sessions()
-            .iter()
-            .any(|s| matches!(s.wait, Some((crate::session::activity::Wait::Admission, _))))
-        {
+        while !db.sessions().iter().any(|s| matches!(s.wait, Some((isochrone_sched::Wait::Admission, _)))) {
             tokio::task::yield_now().await;
         }
         blocks[0].ok("insert into t default values; commit").await;

@@ -23,9 +23,6 @@
 //! Failure: what neither returns nor checks keeps its thread and its permit until it is done. Before [`Processors::share`]
 //! there is no monitor (embedded databases, the simulator), and statements return after so many rows.
 
-mod admission;
-mod permits;
-
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -40,9 +37,9 @@ use isochrone_types::{Error, Interrupt, Scheduler, SqlState};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use crate::session::activity::{Activity, Wait};
-use admission::{Admission, Ticket};
-use permits::{Permit, Permits};
+use crate::admission::{self, Admission, Ticket};
+use crate::permits::{Permit, Permits};
+use crate::{Activity, Wait};
 
 /// The monitor's period while long statements run; about the length of a time slice.
 pub const TICK: Duration = Duration::from_micros(500);
@@ -130,14 +127,24 @@ impl Processors {
         Ok(())
     }
 
+    /// For tests of admission: one processor and no monitor, so a full lane stays full.
+    pub fn share_without_monitor(&self) {
+        let (admission, permits, memory) = (Admission::new(1), Permits::new(1), Budget::unlimited());
+        assert!(
+            self.shared
+                .set(Shared { count: 1, admission, permits, memory, monitor: std::thread::current() })
+                .is_ok()
+        );
+    }
+
     /// How many there are; 1 before [`Processors::share`].
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.shared.get().map_or(1, |shared| shared.count)
     }
 
     /// Runs work beside its statement, in a time slice of a long one (TU1, TU4). Its first poll computes, for some milliseconds at most;
     /// later ones only take an answer. Gives also the nanoseconds of that poll.
-    pub(crate) async fn help<F: Future>(&self, clock: &dyn Clock, work: F) -> (F::Output, u64) {
+    pub async fn help<F: Future>(&self, clock: &dyn Clock, work: F) -> (F::Output, u64) {
         let permit = match self.shared.get() {
             Some(shared) => shared.permits.request(SPENT_TICKS_MAX).await.ok(),
             None => None,
@@ -242,7 +249,7 @@ pub struct SchedulerEntry {
 
 impl SchedulerEntry {
     /// For a new session.
-    pub(crate) fn new(processors: &Arc<Processors>, activity: &Arc<Activity>) -> Arc<SchedulerEntry> {
+    pub fn new(processors: &Arc<Processors>, activity: &Arc<Activity>) -> Arc<SchedulerEntry> {
         let entry = Arc::new(SchedulerEntry {
             processors: processors.clone(),
             interrupt: activity.cancel().interrupt(),
@@ -265,7 +272,7 @@ impl SchedulerEntry {
 
     /// Runs a piece of the session's work, with time slices for others (TU1). It comes pinned: by value, its kilobytes would be copied
     /// for each statement.
-    pub(crate) async fn run<F: Future>(&self, mut work: Pin<&mut F>) -> F::Output {
+    pub async fn run<F: Future>(&self, mut work: Pin<&mut F>) -> F::Output {
         let mut waiting = None;
         self.slices.store(0, Ordering::Relaxed);
         self.found.store(0, Ordering::Relaxed);
@@ -288,7 +295,7 @@ impl SchedulerEntry {
     }
 
     /// Runs work that cannot wait. If it takes long, it gets its time slices in [`Interrupt::check`]. Calls do not nest.
-    pub(crate) fn compute<R>(&self, work: impl FnOnce() -> R) -> R {
+    pub fn compute<R>(&self, work: impl FnOnce() -> R) -> R {
         let Some(shared) = self.processors.shared.get() else { return work() };
         *self.thread.lock().expect("no panic while the lock is held") = ThreadClock::current();
         self.polls.fetch_add(1, Ordering::Release);
@@ -301,7 +308,7 @@ impl SchedulerEntry {
     }
 
     /// TU5; to be called inside [`SchedulerEntry::run`].
-    pub(crate) async fn before_long_work(&self) {
+    pub async fn before_long_work(&self) {
         self.found.store(CHANCE_POLLS, Ordering::Relaxed);
         if self.spent() < LIGHT_TICKS && self.processors.shared.get().is_some_and(|s| s.permits.is_crowded())
         {
@@ -381,7 +388,7 @@ impl Scheduler for SchedulerEntry {
 
 /// A session's state in [`admission`].
 #[derive(Default)]
-pub(crate) struct Admitted {
+pub struct Admitted {
     ticket: Option<Ticket>,
     cost_us: u64,
     /// The session's time on a processor when its last transaction began.
@@ -390,7 +397,7 @@ pub(crate) struct Admitted {
 
 impl Admitted {
     /// A transaction is about to begin. False: [`Admitted::wait`] has to follow.
-    pub(crate) fn at_once(&mut self, entry: &SchedulerEntry) -> bool {
+    pub fn at_once(&mut self, entry: &SchedulerEntry) -> bool {
         let Some(shared) = entry.processors.shared.get().filter(|_| self.ticket.is_none()) else {
             return true;
         };
@@ -404,7 +411,7 @@ impl Admitted {
     }
 
     /// 53000 when it is refused (AD3).
-    pub(crate) async fn wait(
+    pub async fn wait(
         &mut self,
         entry: &SchedulerEntry,
         env: &Env,
@@ -434,7 +441,7 @@ impl Admitted {
     }
 
     /// The transaction is over.
-    pub(crate) fn end(&mut self) {
+    pub fn end(&mut self) {
         self.ticket = None;
     }
 }
@@ -454,19 +461,7 @@ impl Drop for Running<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::session::CancelHandle;
-
-    impl Processors {
-        /// One processor, and nobody who ticks.
-        pub(crate) fn share_without_monitor(&self) {
-            let (admission, permits, memory) = (Admission::new(1), Permits::new(1), Budget::unlimited());
-            assert!(
-                self.shared
-                    .set(Shared { count: 1, admission, permits, memory, monitor: std::thread::current() })
-                    .is_ok()
-            );
-        }
-    }
+    use crate::CancelHandle;
 
     fn lone_entry() -> (Arc<Processors>, Arc<SchedulerEntry>) {
         let (processors, clock) =

@@ -20,12 +20,16 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use isochrone_base::memory::{Account, Budget};
-use isochrone_env::Clock;
+use isochrone_env::{Clock, Env};
+use isochrone_types::EPOCH_2000_US;
 
-use super::{CancelHandle, EPOCH_2000_US};
+use super::CancelHandle;
 
 /// Bytes of a statement's text that others see, as `track_activity_query_size` says; the rest is cut off.
 pub const QUERY_BYTES_MAX: usize = 1_023;
+
+/// The role of work for which nobody has logged in.
+pub const NO_ROLE: u32 = u32::MAX;
 
 /// What a session can wait for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -197,7 +201,8 @@ struct Shown {
 
 /// See the file's head.
 pub struct Activity {
-    pub(crate) encrypted: std::sync::atomic::AtomicBool,
+    /// The client uses TLS.
+    pub encrypted: std::sync::atomic::AtomicBool,
     pid: i32,
     user: String,
     database: String,
@@ -221,8 +226,8 @@ pub struct Activity {
 
 impl Activity {
     /// For work that belongs to no session.
-    pub(crate) fn detached(db: &super::Database) -> Arc<Activity> {
-        Activity::new(0, "", "", db.env().clock.clone(), Arc::default(), db.env().memory.clone())
+    pub fn detached(env: &Env) -> Arc<Activity> {
+        Activity::new(0, "", "", env.clock.clone(), Arc::default(), env.memory.clone())
     }
 
     /// Of a session that begins now.
@@ -236,7 +241,7 @@ impl Activity {
     ) -> Arc<Activity> {
         let now = since_2000(&*clock);
         let shown = Shown {
-            role: crate::catalog::roles::NOBODY,
+            role: NO_ROLE,
             copy: Weak::new(),
             index: Weak::new(),
             application: String::new(),
@@ -286,7 +291,7 @@ impl Activity {
     }
 
     /// Records the role that logged in.
-    pub(super) fn set_role(&self, role: u32) {
+    pub fn set_role(&self, role: u32) {
         self.shown().role = role;
     }
 
@@ -371,7 +376,7 @@ impl Activity {
     }
 
     /// Blocks the thread in `wait`, in the middle of a poll: that is no time on a processor.
-    pub(crate) fn blocked(&self, wait: impl FnOnce()) {
+    pub fn blocked(&self, wait: impl FnOnce()) {
         let (began, now) = (self.poll_ns.swap(0, Relaxed), self.clock.monotonic_ns());
         self.wait_ns.store(now, Relaxed);
         if began == 0 {
@@ -385,17 +390,17 @@ impl Activity {
     }
 
     /// Nanoseconds that its statements kept a thread, without the poll that runs.
-    pub(crate) fn ran_ns(&self) -> u64 {
+    pub fn ran_ns(&self) -> u64 {
         self.ran_ns.load(Relaxed)
     }
 
     /// Another thread has worked for its statement for so many nanoseconds.
-    pub(crate) fn add_processor_time(&self, ns: u64) {
+    pub fn add_processor_time(&self, ns: u64) {
         self.ran_ns.fetch_add(ns, Relaxed);
     }
 
     /// Adds the microseconds of its statements: `CPU`, and each wait by its event.
-    pub(super) fn add_times(&self, to: &mut std::collections::BTreeMap<&'static str, u64>) {
+    pub fn add_times(&self, to: &mut std::collections::BTreeMap<&'static str, u64>) {
         for (stage, ns) in self
             .waited_ns()
             .map(|(wait, ns)| (wait.names().1, ns))
@@ -407,7 +412,7 @@ impl Activity {
     }
 
     /// For how long its statements have waited for each thing, in nanoseconds.
-    pub(crate) fn waited_ns(&self) -> [(Wait, u64); Wait::ALL.len()] {
+    pub fn waited_ns(&self) -> [(Wait, u64); Wait::ALL.len()] {
         Wait::ALL.map(|wait| (wait, self.waited_ns[wait as usize].load(Relaxed)))
     }
 
