@@ -13,16 +13,12 @@ mod view;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isochrone_syntax::quoted;
 use isochrone_types::{Datum, Type};
 
 pub use partition::{Partition, Partitions};
 pub use policy::{Policy, RowSecurity};
 pub use view::{SourceColumn, ViewDescriptor, ViewSource};
-
-/// An identifier in quotes.
-pub fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
 
 /// Name of the hidden row id of tables without a primary key. The column has a DEFAULT as others have:
 /// `nextval('..')` of a sequence that the table owns.

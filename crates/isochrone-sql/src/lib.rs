@@ -9,7 +9,6 @@
 
 pub mod bind;
 pub mod catalog;
-mod compile;
 pub mod copy;
 pub mod ddl;
 pub mod descriptor;
@@ -18,8 +17,6 @@ pub mod face;
 pub mod log;
 mod notify;
 pub mod opaque;
-pub mod parse;
-mod parse_locks;
 pub mod pg_catalog;
 pub mod plan;
 pub mod references;
@@ -28,5 +25,4 @@ pub mod routine;
 pub mod rows;
 pub mod session;
 pub mod settings;
-pub mod stack;
 mod statistics;

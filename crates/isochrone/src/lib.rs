@@ -39,9 +39,9 @@ use isochrone_base::memory::Account;
 use isochrone_kv::BoxFuture;
 use isochrone_server::Running;
 use isochrone_sql::face::{self, Outcome, RowSink};
-pub use isochrone_sql::parse::STACK_BYTES_MIN;
 use isochrone_sql::session::utility::Statement;
 use isochrone_sql::session::{self, Portal, Session};
+pub use isochrone_syntax::parse::STACK_BYTES_MIN;
 use isochrone_types as engine;
 pub use isochrone_types::{Error, Interval, Numeric, SqlState};
 

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::parse::targets::PART;
 use isochrone_types::assign::{STEPS_MAX, Step, assign};
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type};
 use sqlparser::ast::{self, AccessExpr};
@@ -12,7 +13,6 @@ use sqlparser::ast::{self, AccessExpr};
 use super::rows::computed;
 use super::{Binder, check_list, ident, too_many};
 use crate::descriptor::{ColumnDescriptor, TableDescriptor};
-use crate::parse::targets::PART;
 use crate::plan::expr::{ColId, Expr};
 use crate::plan::rel::Rel;
 
@@ -54,7 +54,7 @@ impl Binder<'_> {
             _ => return Err(Error::syntax(format!("invalid target {name}"))),
         };
         check_list(parts.paths.len())?;
-        let tree = crate::parse::parse_expression(&format!("(a){text}"))?;
+        let tree = isochrone_syntax::parse::parse_expression(&format!("(a){text}"))?;
         self.needs(tree.depth())?;
         let ast::Expr::CompoundFieldAccess { access_chain, .. } = &*tree else {
             return Err(Error::syntax(format!("invalid target {text}")));

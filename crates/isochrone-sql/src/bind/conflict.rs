@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::parse::marks::{KEY, PREDICATE};
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast;
 
 use super::{Binder, Stored};
 use crate::ddl::stored;
 use crate::descriptor::TableDescriptor;
-use crate::parse::marks::{KEY, PREDICATE};
 use crate::plan::expr::ColId;
 use crate::plan::implies::{implies, normal};
 

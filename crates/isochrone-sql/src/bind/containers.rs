@@ -55,7 +55,7 @@ impl Binder<'_> {
         {
             e = match &run[0] {
                 AccessExpr::Dot(ast::Expr::Identifier(name))
-                    if name.value == crate::parse::targets::ALL_FIELDS =>
+                    if name.value == isochrone_syntax::parse::targets::ALL_FIELDS =>
                 {
                     e
                 }

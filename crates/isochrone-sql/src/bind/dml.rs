@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::parse::marks::OVERRIDING;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{self, AssignmentTarget, FromTable, OnConflictAction, OnInsert, SetExpr, TableObject};
 
@@ -10,7 +11,6 @@ use super::from::check_aliases;
 use super::{Binder, Entry, Scope, Stored, ident, name_parts};
 use crate::catalog::Name;
 use crate::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
-use crate::parse::marks::OVERRIDING;
 use crate::plan::expr::{ColId, Expr};
 use crate::plan::rel::{JoinKind, Rel};
 use crate::relation::Relation;

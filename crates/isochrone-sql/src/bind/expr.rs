@@ -36,7 +36,7 @@ fn comparable(a: Type, b: Type) -> bool {
 impl Binder<'_> {
     /// Binds an expression; literals and parameters may come out `unknown`.
     pub(crate) fn expr(&mut self, e: &ast::Expr) -> Result<Expr, Error> {
-        crate::compile::build(1);
+        isochrone_syntax::compile::build(1);
         match e {
             ast::Expr::Identifier(i) => self.column_name(None, None, i),
             ast::Expr::CompoundIdentifier(parts) => match parts.as_slice() {
@@ -578,7 +578,10 @@ impl Binder<'_> {
                 .collect();
             // An error is raised when, and only if, the expression is evaluated.
             if let Ok(v) = self.fold(|cx| f.call(&values, cx)) {
-                crate::compile::folded(values.iter().map(Datum::memory_bytes).sum(), v.memory_bytes());
+                isochrone_syntax::compile::folded(
+                    values.iter().map(Datum::memory_bytes).sum(),
+                    v.memory_bytes(),
+                );
                 return Expr::constant(v, ty);
             }
         }
@@ -919,7 +922,7 @@ impl Binder<'_> {
             if (d.is_null() || !(dated(e.ty) || dated(ty)))
                 && let Ok(v) = cast(d.clone(), &e.ty, &ty, context, self.settings)
             {
-                crate::compile::folded(d.memory_bytes(), v.memory_bytes());
+                isochrone_syntax::compile::folded(d.memory_bytes(), v.memory_bytes());
                 return Ok(Expr::constant(v, ty));
             }
         }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_kv::BoxFuture;
+use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::{Datum, Error, EvalContext, Settings, Type, Volatility};
 use sqlparser::tokenizer::Location;
 
@@ -15,7 +16,6 @@ use crate::descriptor::{ColumnDescriptor, TableDescriptor};
 use crate::exec::eval::{EvalCx, RowRef, eval};
 use crate::plan::expr::{ColId, Expr, Kind, QuantOp};
 use crate::relation::{CatalogView, Sequences};
-use crate::stack::{Depth, Tree};
 
 /// What a [`Formula`] must give.
 #[derive(Clone, Copy)]

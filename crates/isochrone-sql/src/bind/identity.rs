@@ -5,6 +5,7 @@
 //!
 //! Failure: 0A000 for other keys and for the system columns of transactions; 24000 for a cursor that is on no row of the table.
 
+use isochrone_syntax::parse::tables::CURRENT_OF;
 use isochrone_types::row::{decode_row, encode_row};
 use isochrone_types::{Datum, Error, Packed, SqlState, Type};
 use sqlparser::ast;
@@ -12,7 +13,6 @@ use sqlparser::ast;
 use super::rows::computed;
 use super::{Binder, BoundQuery, Entry, ident};
 use crate::descriptor::TableDescriptor;
-use crate::parse::tables::CURRENT_OF;
 use crate::plan::expr::{ColId, Expr, Kind};
 use crate::plan::rel::Rel;
 

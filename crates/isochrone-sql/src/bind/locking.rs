@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use isochrone_kv::Lock;
+use isochrone_syntax::parse::locks::{LockClause, RowWait, lock_clause, words};
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast;
 
 use crate::descriptor::TableDescriptor;
-use crate::parse_locks::{LockClause, RowWait, lock_clause, words};
 use crate::plan::expr::{ColId, Expr};
 use crate::plan::rel::{JoinKind, Rel};
 

@@ -57,21 +57,21 @@ mod with;
 
 use std::sync::Arc;
 
+use isochrone_syntax::parse::Places;
+use isochrone_syntax::stack::Depth;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type};
 use sqlparser::ast;
 use sqlparser::tokenizer::Span;
 
 use crate::catalog::names::{SYSTEM, no_schema};
 use crate::descriptor::TableDescriptor;
-use crate::parse::Places;
 use crate::plan::expr::{ColId, Expr};
 use crate::plan::rel::{Aggregate, OutCol, Rel, SetCall};
 use crate::relation::CatalogView;
-use crate::stack::Depth;
 
-/// An identifier as PostgreSQL folds it.
-pub use crate::ddl::fold as ident;
 pub use dml::{BoundConflict, BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
+/// An identifier as PostgreSQL folds it.
+pub use isochrone_syntax::fold as ident;
 pub use moments::fix_literals;
 pub(crate) use rows::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
 
@@ -246,7 +246,7 @@ pub struct Binder<'a> {
 
 impl<'a> Binder<'a> {
     /// Calls `bind` with a binder for a tree whose locations are those of `source`: on a stack for that depth, and within the
-    /// bounds of `crate::compile`. Calls it again on a larger stack if a stored expression is deeper than the statement.
+    /// bounds of `isochrone_syntax::compile`. Calls it again on a larger stack if a stored expression is deeper than the statement.
     pub(crate) fn run<R>(
         catalog: &'a dyn CatalogView,
         settings: &'a Settings,
@@ -258,7 +258,10 @@ impl<'a> Binder<'a> {
         let on = |depth: Depth| {
             depth.run(|| {
                 let mut binder = Binder::new(catalog, settings, source, param_types, depth);
-                (crate::compile::bounded(source, settings, || bind(&mut binder)), binder.needs_depth)
+                (
+                    isochrone_syntax::compile::bounded(source, settings, || bind(&mut binder)),
+                    binder.needs_depth,
+                )
             })
         };
         match on(depth) {
@@ -345,7 +348,7 @@ impl<'a> Binder<'a> {
     }
 
     pub(crate) fn new_col(&mut self, name: &str, ty: Type) -> ColId {
-        crate::compile::build(1);
+        isochrone_syntax::compile::build(1);
         self.cols.push(ColInfo { name: name.into(), ty, table_oid: 0, attnum: 0, instance: None });
         (self.cols.len() - 1) as ColId
     }
@@ -359,7 +362,7 @@ impl<'a> Binder<'a> {
 
     /// Column ids for a table's columns.
     pub(crate) fn table_cols(&mut self, table: &Arc<TableDescriptor>) -> Vec<ColId> {
-        crate::compile::build(table.columns.len());
+        isochrone_syntax::compile::build(table.columns.len());
         let instance = self.instances.len();
         let cols: Vec<ColId> = table
             .columns
@@ -418,7 +421,7 @@ impl<'a> Binder<'a> {
         name: &str,
         span: Span,
     ) -> Result<ColId, Error> {
-        crate::compile::step();
+        isochrone_syntax::compile::step();
         let mut qualifier_seen = false;
         for scope in self.scopes.iter().rev() {
             let mut found: Option<ColId> = None;
@@ -513,7 +516,7 @@ impl<'a> Binder<'a> {
         stored: Stored,
         entries: Vec<Entry>,
     ) -> Result<Expr, Error> {
-        let ast = crate::parse::parse_expression(text)?;
+        let ast = isochrone_syntax::parse::parse_expression(text)?;
         self.needs(ast.depth())?;
         let scopes = std::mem::take(&mut self.scopes);
         let places = std::mem::replace(&mut self.places, Places::new(""));

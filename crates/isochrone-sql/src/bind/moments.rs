@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isochrone_syntax::parse::OffsetCursor;
+use isochrone_syntax::stack::Depth;
 use isochrone_types::{Category, Datum, Error, Settings, Type, text};
 use sqlparser::tokenizer::Span;
 
@@ -13,10 +15,8 @@ use super::lookup::{follows_path, settings_with};
 use super::{Binder, Stored};
 use crate::catalog::Names;
 use crate::descriptor::TableDescriptor;
-use crate::parse::OffsetCursor;
 use crate::plan::expr::Expr;
 use crate::relation::CatalogView;
-use crate::stack::Depth;
 
 /// The strings of a text that is being bound.
 #[derive(Default)]

@@ -116,7 +116,7 @@ pub(super) fn choose(
 ) -> Result<Option<Fit>, Error> {
     let mut left: Vec<Fit> = routines
         .into_iter()
-        .inspect(|_| crate::compile::step())
+        .inspect(|_| isochrone_syntax::compile::step())
         .filter_map(|r| Fit::new(r, arguments, settings))
         .collect();
     let narrow = |left: &mut Vec<Fit>, score: &dyn Fn(&Fit) -> usize| {

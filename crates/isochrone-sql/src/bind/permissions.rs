@@ -80,7 +80,7 @@ impl Binder<'_> {
     }
 
     fn require_columns(&mut self, role: u32, oid: u32, letters: &str, columns: &[u32]) {
-        crate::compile::step();
+        isochrone_syntax::compile::step();
         self.require(|names| match names.snapshot.allows_columns(role, oid, letters, columns) {
             true => Ok(()),
             false => Err(names.no_privilege(oid, Kind::Table)),
@@ -108,7 +108,7 @@ impl Binder<'_> {
         // A target may be a view whose owner is bound by policies.
         let is_view = || names.snapshot.table_by_oid(oid).is_some_and(|e| e.table.view.is_some());
         if !self.views.system && (!names.is_superuser() || !owners.is_empty() || is_target && is_view()) {
-            crate::compile::build(owners.len());
+            isochrone_syntax::compile::build(owners.len());
             let cols = cols.iter().copied().zip(columns.iter().map(|c| c.id)).collect();
             self.permissions.reads.push(Read { oid, within: owners.clone(), cols, is_target });
         }

@@ -54,7 +54,7 @@ impl Binder<'_> {
         table: &TableDescriptor,
         cols: &[ColId],
     ) -> Result<Expr, Error> {
-        let tree = crate::parse::parse_expression(text)?;
+        let tree = isochrone_syntax::parse::parse_expression(text)?;
         self.needs(tree.depth())?;
         let entries = self.source_entries(source, table, cols, &source.name.as_str().into());
         self.scopes.push(Scope { entries, no_aggregates: Some("policy expressions"), ..Scope::default() });

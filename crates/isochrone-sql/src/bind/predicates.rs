@@ -2,6 +2,7 @@
 //!
 //! Missing (0A000): volatile functions where these would evaluate them more than once.
 
+use isochrone_syntax::parse::forms::SYMMETRIC_BOUND;
 use isochrone_types::{CastContext, Category, Datum, Error, Type};
 use sqlparser::ast::{self, BinaryOperator};
 use sqlparser::tokenizer::Span;
@@ -9,7 +10,6 @@ use sqlparser::tokenizer::Span;
 use super::expr::strip;
 use super::rows::{construct, constructed};
 use super::{Binder, BoundQuery};
-use crate::parse::forms::SYMMETRIC_BOUND;
 use crate::plan::expr::{Comparison, Expr, Kind, QuantOp, Sub, SubKind};
 use crate::plan::rel::Rel;
 
@@ -101,13 +101,13 @@ impl Binder<'_> {
         let (mut nodes, mut varies) = (0, false);
         rel.visit_rels(&mut |r| {
             nodes += 1;
-            varies |= matches!(r, Rel::Lock { wait: crate::parse_locks::RowWait::Skip, .. });
+            varies |= matches!(r, Rel::Lock { wait: isochrone_syntax::parse::locks::RowWait::Skip, .. });
             r.exprs(&mut |e| varies |= e.is_volatile());
         });
         if varies && out.len() > 1 {
             return Err(Error::unsupported("a volatile subquery as the source of several columns"));
         }
-        crate::compile::build(nodes * out.len());
+        isochrone_syntax::compile::build(nodes * out.len());
         let of = |col| Sub { kind: SubKind::Scalar, left: Vec::new(), rel: rel.clone(), cols: vec![col] };
         Ok(out.iter().map(|o| Expr::new(Kind::Sub(Box::new(of(o.col))), o.ty)).collect())
     }

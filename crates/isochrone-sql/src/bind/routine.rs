@@ -5,6 +5,9 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::parse::calls::VARIADIC;
+use isochrone_syntax::parse::clauses::ROWS_FROM;
+use isochrone_syntax::stack::{Depth, SHALLOW_BYTES};
 use isochrone_types::function::sets::resolve_set_function;
 use isochrone_types::record::Fields;
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type, aggregate, resolve_function};
@@ -17,12 +20,9 @@ use super::rows::computed;
 use super::{Binder, BoundQuery, Entry, Scope, Stored, check_list, ident, too_many};
 use crate::catalog::{Name, Names};
 use crate::face::OutputColumn;
-use crate::parse::calls::VARIADIC;
-use crate::parse::clauses::ROWS_FROM;
 use crate::plan::expr::{Expr, Function, Kind};
 use crate::plan::rel::{OutCol, Rel, SetCall};
 use crate::routine::{Call, Mode, Routine};
-use crate::stack::{Depth, SHALLOW_BYTES};
 
 /// Defaults of parameters that call routines with defaults, inside each other; more are 54001.
 const DEFAULTS_MAX: usize = 16;
@@ -111,7 +111,7 @@ impl Binder<'_> {
         text: &str,
         ty: Type,
     ) -> Result<Expr, Error> {
-        if self.calls.defaults == DEFAULTS_MAX || crate::parse::stack_bytes(text) > SHALLOW_BYTES {
+        if self.calls.defaults == DEFAULTS_MAX || isochrone_syntax::parse::stack_bytes(text) > SHALLOW_BYTES {
             return Err(too_many("the default of a parameter is nested too deep".to_owned()));
         }
         if self.calls.defaults > 0 {

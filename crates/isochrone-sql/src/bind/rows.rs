@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::parse::targets::ALL_FIELDS;
 use isochrone_types::record::{self, Fields};
 use isochrone_types::{
     CastContext, Datum, Error, EvalContext, ResolvedFunction, ScalarFn, SqlState, Type, Volatility, aggregate,
@@ -13,7 +14,6 @@ use sqlparser::tokenizer::Span;
 
 use super::from::Item;
 use super::{Binder, Entry, ident, name_parts};
-use crate::parse::targets::ALL_FIELDS;
 use crate::plan::expr::{ColId, Expr, Function, Kind};
 use crate::plan::rel::Rel;
 use crate::relation::SessionFunction;

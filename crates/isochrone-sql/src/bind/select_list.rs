@@ -19,7 +19,7 @@ impl Binder<'_> {
             match item {
                 SelectItem::UnnamedExpr(e) if let Some(fields) = self.expanded(e)? => items.extend(fields),
                 SelectItem::UnnamedExpr(ast::Expr::Identifier(i))
-                    if i.value == crate::parse::tables::NO_COLUMNS => {}
+                    if i.value == isochrone_syntax::parse::tables::NO_COLUMNS => {}
                 SelectItem::ExprWithAlias { alias, .. } if alias.quote_style == Some('\'') => {
                     return Err(Error::syntax(format!("syntax error at or near \"{alias}\"")));
                 }

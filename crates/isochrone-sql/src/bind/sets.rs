@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_syntax::parse::clauses::ROWS_FROM;
 use isochrone_types::function::sets::{is_set_function, resolve_set_function};
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{self, FunctionArguments};
@@ -11,7 +12,6 @@ use sqlparser::ast::{self, FunctionArguments};
 use super::from::{Item, joined, rename};
 use super::function::argument;
 use super::{Binder, Entry, check_list, ident};
-use crate::parse::clauses::ROWS_FROM;
 use crate::plan::expr::{ColId, Expr, Kind};
 use crate::plan::rel::{JoinKind, Rel, SetCall};
 

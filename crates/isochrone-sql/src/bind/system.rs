@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isochrone_syntax::parse::Places;
+use isochrone_syntax::stack::Depth;
 use isochrone_types::{CastContext, Datum, Error, Type};
 
 use super::{Binder, BoundQuery};
 use crate::descriptor::ColumnDescriptor;
-use crate::parse::Places;
 use crate::plan::expr::{ColId, Expr, Kind};
 use crate::plan::rel::Rel;
 use crate::relation::VirtualTable;
-use crate::stack::Depth;
 
 /// Columns inside the system's views that only select lists use. The views are wide, and a statement reads little of them.
 #[derive(Default)]
@@ -70,7 +70,7 @@ impl Binder<'_> {
         let Some(text) = table.query() else {
             return Ok((Rel::Virtual { table, cols: cols.clone(), alias: alias.clone() }, cols));
         };
-        crate::compile::build(text.len());
+        isochrone_syntax::compile::build(text.len());
         self.needs(Depth::Deep)?;
         let outside = (
             std::mem::take(&mut self.scopes),

@@ -141,7 +141,7 @@ pub fn type_from_text(text: &str, names: &Names) -> Result<Type, Error> {
     if text.trim().chars().filter(|c| !c.is_alphanumeric() && *c != '_').count() > SEPARATORS_MAX {
         return Err(invalid());
     }
-    match &*crate::parse::parse_expression(&format!("NULL::{text}"))? {
+    match &*isochrone_syntax::parse::parse_expression(&format!("NULL::{text}"))? {
         ast::Expr::Cast { expr, data_type, .. } if matches!(**expr, ast::Expr::Value(_)) => {
             resolve_declared(data_type, names)
         }

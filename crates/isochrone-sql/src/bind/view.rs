@@ -8,17 +8,18 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_syntax::parse;
+use isochrone_syntax::parse::Places;
+use isochrone_syntax::stack::{Depth, SHALLOW_BYTES, TEXT_BYTES_MAX};
 use isochrone_types::{Error, Settings, SqlState, Type};
 use sqlparser::ast::{self, Spanned};
 
 use super::{Binder, BoundQuery, Entry, too_many};
 use crate::catalog::{Found, Name, Names};
 use crate::descriptor::{SourceColumn, TableDescriptor, ViewDescriptor, ViewSource};
-use crate::parse::{self, Places};
 use crate::plan::expr::ColId;
 use crate::plan::rel::{OutCol, Rel};
 use crate::relation::CatalogView;
-use crate::stack::{Depth, SHALLOW_BYTES, TEXT_BYTES_MAX};
 
 /// Views inside each other; more are 54001.
 const NESTING_MAX: usize = 200;
@@ -163,7 +164,7 @@ impl Binder<'_> {
         // A view is among the statement's tables too, and locked with them.
         let cols = self.table_cols(table);
         if !self.views.open.is_empty() {
-            crate::compile::build(cols.len());
+            isochrone_syntax::compile::build(cols.len());
         }
         match table.view.as_deref() {
             Some(view) if !view.materialized => self.expand(table, view),
@@ -188,7 +189,7 @@ impl Binder<'_> {
             let message = format!("infinite recursion detected in rules for relation \"{}\"", table.name);
             return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
         }
-        crate::compile::build(view.query.len());
+        isochrone_syntax::compile::build(view.query.len());
         let around = match self.views.stack_bytes {
             0 => parse::stack_bytes(self.places.text),
             known => known,

@@ -210,7 +210,7 @@ pub fn is_updatable(
     };
     let bind =
         |b: &mut Binder<'_>| b.target_table(view.clone()).map(|_| b.through.as_ref().is_some_and(writable));
-    Binder::run(catalog, settings, "", &[], crate::stack::Depth::Shallow, bind).unwrap_or(false)
+    Binder::run(catalog, settings, "", &[], isochrone_syntax::stack::Depth::Shallow, bind).unwrap_or(false)
 }
 
 impl Binder<'_> {

@@ -1,5 +1,6 @@
 //! Binding of window functions, their windows and frames. What is misplaced or contradicts itself is 42P20.
 
+use isochrone_syntax::parse::clauses::{Exclusion, window_name};
 use isochrone_types::{
     CastContext, Datum, Error, SqlState, Type, aggregate, can_cast, common_type, function, resolve_operator,
     text,
@@ -8,10 +9,9 @@ use sqlparser::ast::{self, FunctionArg, WindowFrameBound, WindowFrameUnits};
 
 use super::function::{argument, no_function};
 use super::{Binder, check_list, ident};
-use crate::parse::clauses::window_name;
 use crate::plan::expr::{ColId, Expr};
 use crate::plan::rel::SortKey;
-use crate::plan::window::{Exclusion, Frame, FrameBound, Window, WindowCall, WindowFunction};
+use crate::plan::window::{Frame, FrameBound, Window, WindowCall, WindowFunction};
 
 /// The windows of one query level.
 #[derive(Default)]

@@ -211,7 +211,7 @@ impl Binder<'_> {
                 *read = true;
                 let exprs = cols.into_iter().zip(query.out.iter().map(|o| Expr::col(o.col, o.ty))).collect();
                 let input = Box::new(query.rel.clone());
-                crate::compile::build(nodes);
+                isochrone_syntax::compile::build(nodes);
                 Rel::Project { input, exprs }
             }
             Source::Misplaced(_) | Source::Silent | Source::Later(_) => return Ok(None),

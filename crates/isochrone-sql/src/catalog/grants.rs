@@ -270,6 +270,6 @@ pub fn acl_name(name: &str) -> String {
     if name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
         name.to_owned()
     } else {
-        crate::descriptor::quoted(name)
+        isochrone_syntax::quoted(name)
     }
 }

@@ -11,14 +11,14 @@
 use std::fmt;
 use std::sync::Arc;
 
+use isochrone_syntax::{fold, quote_ident};
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{ObjectName, ObjectNamePart};
 
 use super::snapshot::{CatalogSnapshot, Object, VIRTUAL_SCHEMAS, index_oid};
 use super::temporary::ALIAS;
-use crate::ddl::fold;
 use crate::descriptor::ViewSource;
-use crate::pg_catalog::{Computed, quote_ident};
+use crate::pg_catalog::Computed;
 use crate::session::Database;
 
 /// The schema of what is built in.

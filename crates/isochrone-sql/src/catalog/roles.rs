@@ -6,9 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isochrone_syntax::IDENTIFIER_BYTES_MAX;
 use isochrone_types::{Error, SqlState};
-
-use crate::ddl::IDENTIFIER_BYTES_MAX;
 
 /// The oid of the superuser.
 pub const SUPERUSER: u32 = 10;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::quote_ident;
 use isochrone_types::catalog::{Catalog, DomainCheck, Label};
 use isochrone_types::record::Fields;
 use isochrone_types::{Error, SqlState, Type};
@@ -9,7 +10,7 @@ use isochrone_types::{Error, SqlState, Type};
 use super::names::no_schema;
 use super::{Name, Names};
 use crate::descriptor::{ColumnDescriptor, TableDescriptor};
-use crate::pg_catalog::{builtin, quote_ident};
+use crate::pg_catalog::builtin;
 
 /// An enum.
 #[derive(Clone, PartialEq, Debug)]

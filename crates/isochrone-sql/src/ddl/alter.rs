@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_syntax::fold;
+use isochrone_syntax::stack::Deep;
 use isochrone_types::{Datum, Error, SqlState};
 use sqlparser::ast::{
     self, AlterTable, AlterTableOperation, ConstraintUsingIndex, DropBehavior, RenameTableNameKind,
@@ -14,11 +16,10 @@ use super::create_table::{
     Parts, WantedKey, add_checks, add_row_id, check_expressions, constraint_name, make_index,
 };
 use super::rewrite::{Reader, contains_null, fill_index, rewrite_table};
-use super::{Action, ColumnChange, DdlContext, bare_name, column, drop, fold, foreign_key, index, relation};
+use super::{Action, ColumnChange, DdlContext, bare_name, column, drop, foreign_key, index, relation};
 use crate::bind::formula::Yields;
 use crate::catalog::{Name, Object};
 use crate::descriptor::{CheckDescriptor, IndexState, ROW_ID, TableDescriptor};
-use crate::stack::Deep;
 
 /// An action of an ALTER TABLE in which the parser does not know all.
 #[derive(Clone, PartialEq, Debug)]
@@ -115,11 +116,13 @@ pub(super) async fn change(
             }
             TableChange::ForParser(text) => {
                 let sql = format!("ALTER TABLE {} {text}", table.sql_name());
-                let parsed = crate::compile::bounded(&sql, ctx.settings, || crate::parse::parse(&sql))
-                    .map_err(|mut e| {
-                        e.position = None;
-                        e
-                    })?;
+                let parsed = isochrone_syntax::compile::bounded(&sql, ctx.settings, || {
+                    isochrone_syntax::parse::parse(&sql)
+                })
+                .map_err(|mut e| {
+                    e.position = None;
+                    e
+                })?;
                 let Some(ast::Statement::AlterTable(alter)) = parsed.first().map(|p| &*p.statement) else {
                     return Err(Error::syntax("an action of ALTER TABLE was expected"));
                 };

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::limits::COLUMNS_MAX;
+use isochrone_syntax::fold;
+use isochrone_syntax::parse::marks::NULLS_EQUAL;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{
     self, ColumnDef, ColumnOption, CreateTable, CreateTableOptions, DataType, Expr, ForeignKeyConstraint,
@@ -11,8 +13,7 @@ use sqlparser::ast::{
 };
 
 use super::{
-    DdlContext, SequenceChange, expressions, fold, foreign_key, index_keys, made_name, numbered, sequence,
-    stored,
+    DdlContext, SequenceChange, expressions, foreign_key, index_keys, made_name, numbered, sequence, stored,
 };
 use crate::bind::formula::Yields;
 use crate::bind::types::resolve_declared;
@@ -21,7 +22,6 @@ use crate::descriptor::{
     CheckDescriptor, ColumnDescriptor, Generated, IndexDescriptor, IndexState, ROW_ID, SequenceDescriptor,
     TableDescriptor,
 };
-use crate::parse::marks::NULLS_EQUAL;
 
 /// Row ids a node takes at once: every insert needs one, and a block costs a commit.
 const ROW_ID_BLOCK: u32 = 1_024;
@@ -235,7 +235,7 @@ impl Parts {
                 ColumnOption::Collation(c)
                     if let Some(given) = c.0[0]
                         .as_ident()
-                        .and_then(|i| i.value.strip_prefix(crate::parse::marks::SEQUENCE)) =>
+                        .and_then(|i| i.value.strip_prefix(isochrone_syntax::parse::marks::SEQUENCE)) =>
                 {
                     self.sequence_names.insert(name.clone(), Name::parse(given)?);
                 }
@@ -552,7 +552,7 @@ pub(super) async fn run(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Resul
     check_columns(create.columns.len())?;
     let mut likes = Vec::new();
     for def in &create.columns {
-        let Some(text) = def.name.value.strip_prefix(crate::parse::marks::LIKE) else {
+        let Some(text) = def.name.value.strip_prefix(isochrone_syntax::parse::marks::LIKE) else {
             parts.column(def, &ctx.names())?;
             continue;
         };

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::{IDENTIFIER_BYTES_MAX, fold};
 use isochrone_types::catalog::Label;
 use isochrone_types::types::ENUM_OIDS;
 use isochrone_types::{Error, SqlState, Type};
@@ -16,8 +17,9 @@ use sqlparser::ast::{
     UserDefinedTypeRepresentation,
 };
 
+use super::schema::check_version;
 use super::types::{check_free, lock_users, relocate, schema_for};
-use super::{DdlContext, IDENTIFIER_BYTES_MAX, RelationChange, fold, schema::check_version};
+use super::{DdlContext, RelationChange};
 use crate::catalog::types::EnumDescriptor;
 use crate::catalog::{Name, codec, store};
 

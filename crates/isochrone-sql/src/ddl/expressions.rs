@@ -7,13 +7,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isochrone_syntax::parse::OffsetCursor;
+use isochrone_syntax::quoted;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::tokenizer::Token;
 
 use super::{DdlContext, stored};
 use crate::bind::formula::{Formula, Yields};
-use crate::descriptor::{Generated, TableDescriptor, quoted};
-use crate::parse::OffsetCursor;
+use crate::descriptor::{Generated, TableDescriptor};
 use crate::pg_catalog::deparse::deparse;
 
 impl DdlContext<'_> {
@@ -105,7 +106,7 @@ pub(super) fn follow_names(
     for text in new.texts_mut() {
         let references: BTreeMap<_, _> =
             ctx.formula(old, text, Yields::Any(Type::Text))?.references.into_iter().collect();
-        let tokens = crate::parse::tokenize(text)?;
+        let tokens = isochrone_syntax::parse::tokenize(text)?;
         let (mut offsets, mut out, mut copied) = (OffsetCursor::new(text), String::new(), 0);
         for (n, token) in tokens.iter().enumerate() {
             let Some(at) = references.get(&token.span.start) else { continue };

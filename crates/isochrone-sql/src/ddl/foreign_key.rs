@@ -5,16 +5,17 @@
 
 use std::collections::BTreeSet;
 
+use isochrone_syntax::fold;
+use isochrone_syntax::parse::marks::SETS;
 use isochrone_types::{CastContext, Error, SqlState, cast};
 use sqlparser::ast::{self, ConstraintReferenceMatchKind, DeferrableInitial, ForeignKeyConstraint};
 
 use super::create_table::{KEYS_MAX, constraint_name};
 use super::drop::{depended_on, described};
 use super::rewrite::Reader;
-use super::{DdlContext, fold, made_name};
+use super::{DdlContext, made_name};
 use crate::catalog::{Name, store};
 use crate::descriptor::{ForeignKeyDescriptor, Generated, IndexState, ReferentialAction, TableDescriptor};
-use crate::parse::marks::SETS;
 use crate::references::{Link, Side, alike};
 
 fn action(action: Option<ast::ReferentialAction>) -> ReferentialAction {

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::fold;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{CreateIndex, Expr, IndexColumn, IndexType, OrderBySort};
 
 use super::create_table::{check_key_count, check_ordered};
-use super::{DdlContext, fold, made_name};
+use super::{DdlContext, made_name};
 use crate::bind::formula::Yields;
 use crate::catalog::Name;
 use crate::descriptor::{IndexDescriptor, KeyOptions, TableDescriptor};
@@ -50,7 +51,7 @@ pub(super) fn describe(
 
 /// An expression's part in the name of its index.
 fn word(text: &str) -> Result<String, Error> {
-    let tree = crate::parse::parse_expression(text)?;
+    let tree = isochrone_syntax::parse::parse_expression(text)?;
     let mut expr = &*tree;
     while let Expr::Cast { expr: inner, .. } | Expr::Nested(inner) = expr {
         expr = inner;

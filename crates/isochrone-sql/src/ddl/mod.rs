@@ -58,6 +58,7 @@ use std::time::Duration;
 use isochrone_base::Timestamp;
 use isochrone_base::version::TIME_PRECISION;
 use isochrone_kv::{Isolation, KvStore, KvTxn};
+use isochrone_syntax::IDENTIFIER_BYTES_MAX;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{self, Ident, ObjectName};
 
@@ -85,9 +86,6 @@ pub use partition::PartitionBy;
 pub use relation::{AlterRelation, RelationChange, alter as alter_relation};
 pub use rewrite::{BATCH_ROWS, index_range};
 pub use sequence::SequenceChange;
-
-/// Longest identifier, in bytes, as in PostgreSQL.
-pub const IDENTIFIER_BYTES_MAX: usize = 63;
 
 /// Something to do when a transaction has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -491,22 +489,6 @@ impl DdlContext<'_> {
         self.state.on_rollback.push(Action::ClearTable(id));
         Ok(id)
     }
-}
-
-/// An identifier as the catalog has it: folded unless quoted, cut to 63 bytes.
-pub fn fold(ident: &Ident) -> String {
-    let mut name = match ident.quote_style {
-        Some(_) => ident.value.clone(),
-        None => ident.value.to_lowercase(),
-    };
-    if name.len() > IDENTIFIER_BYTES_MAX {
-        let mut end = IDENTIFIER_BYTES_MAX;
-        while !name.is_char_boundary(end) {
-            end -= 1;
-        }
-        name.truncate(end);
-    }
-    name
 }
 
 /// The name for something that lives in the schema of its table: PostgreSQL takes it without a schema.

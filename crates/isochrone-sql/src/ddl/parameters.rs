@@ -38,7 +38,7 @@ impl Parameters {
     /// The same; `set` is false for those of RESET.
     pub fn read(items: &[impl ToString], set: bool) -> Result<Parameters, Error> {
         let item = |text: String| {
-            let words: String = crate::parse::tokenize(&text)?
+            let words: String = isochrone_syntax::parse::tokenize(&text)?
                 .iter()
                 .filter(|t| !matches!(t.token, sqlparser::tokenizer::Token::Whitespace(_)))
                 .map(|t| t.to_string().trim_matches(['\'', '"']).to_lowercase())
@@ -73,7 +73,7 @@ impl Parameters {
                 }
                 _ => return Err(Error::invalid_parameter(format!("unrecognized parameter \"{name}\""))),
             };
-            if !valid || value.len() > super::IDENTIFIER_BYTES_MAX {
+            if !valid || value.len() > isochrone_syntax::IDENTIFIER_BYTES_MAX {
                 return Err(Error::invalid_parameter(format!(
                     "invalid value for option \"{name}\": {value}"
                 )));

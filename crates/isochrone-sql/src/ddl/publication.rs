@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::fold;
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast::ReplicaIdentity;
 
+use super::DdlContext;
 use super::access::Role;
-use super::{DdlContext, fold};
 use crate::bind::formula::Yields;
 use crate::catalog::names::no_schema;
 use crate::catalog::{CatalogSnapshot, Name, codec, store};

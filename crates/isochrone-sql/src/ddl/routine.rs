@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use isochrone_base::version;
 use isochrone_kv::BoxFuture;
+use isochrone_syntax::stack::Depth;
 use isochrone_types::function::function_exists;
 use isochrone_types::{Error, SqlState, Type};
 
@@ -27,7 +28,6 @@ use crate::routine::syntax::{Action, Clause, Reference, RoutineStatement, is_plp
 use crate::routine::{BodyNames, Declared, Mode, PSEUDO_TYPES, Parameter, Routine, body};
 
 use crate::settings::Settings;
-use crate::stack::Depth;
 
 /// Every gateway keeps all routines and triggers in memory; a larger definition is 54000.
 const DEFINITION_BYTES_MAX: usize = 1 << 20;
@@ -596,7 +596,7 @@ pub(super) fn remove<'a>(
     routine: Arc<Routine>,
     cascade: bool,
 ) -> BoxFuture<'a, Result<(), Error>> {
-    Box::pin(crate::stack::Roomy::new(async move {
+    Box::pin(isochrone_syntax::stack::Roomy::new(async move {
         let (oid, names, mut views) = (routine.oid, ctx.names(), Vec::new());
         let what = format!("function {}", names.signature(&routine));
         if let Some(domain) = domain_using(ctx, oid) {

@@ -4,6 +4,7 @@
 //! built in, and can be called with or without it.
 
 use isochrone_base::version;
+use isochrone_syntax::fold;
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast::{
     AlterSchema, AlterSchemaOperation, CreateExtension, DropExtension, Ident, ObjectName, SchemaName,
@@ -11,7 +12,7 @@ use sqlparser::ast::{
 
 use super::access::{self, Role};
 use super::relation::relocate;
-use super::{DdlContext, drop, fold};
+use super::{DdlContext, drop};
 use crate::catalog::names::no_schema;
 use crate::catalog::snapshot::VIRTUAL_SCHEMAS;
 use crate::catalog::{Name, store};
@@ -167,7 +168,7 @@ pub(super) async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterSchema) -> Resu
                     super::routine::follow(
                         ctx,
                         &routine,
-                        &[&new, &routine.name].map(|n| crate::pg_catalog::quote_ident(n)).join("."),
+                        &[&new, &routine.name].map(|n| isochrone_syntax::quote_ident(n)).join("."),
                     )
                     .await?;
                 }

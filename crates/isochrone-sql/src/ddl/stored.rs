@@ -11,13 +11,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isochrone_syntax::parse::Places;
+use isochrone_syntax::quote_ident;
 use isochrone_types::{Error, Type};
 use sqlparser::tokenizer::Token;
 
 use crate::catalog::{Name, Names};
-use crate::parse::Places;
 use crate::pg_catalog::calls::Casts;
-use crate::pg_catalog::quote_ident;
 use crate::routine::Routine;
 use crate::routine::lexer::Lexer;
 
@@ -141,7 +141,7 @@ pub(crate) fn map_relations(
     if !lower.contains("regclass") && !TAKE_RELATION.iter().any(|f| lower.contains(f)) {
         return Ok(text.to_string());
     }
-    let tokens = crate::parse::tokenize(text)?;
+    let tokens = isochrone_syntax::parse::tokenize(text)?;
     let tokens: Vec<_> = tokens.into_iter().filter(|t| !matches!(t.token, Token::Whitespace(_))).collect();
     let word = |at: Option<usize>| match at.and_then(|at| tokens.get(at)).map(|t| &t.token) {
         Some(Token::Word(w)) => w.value.to_ascii_lowercase(),

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::quote_ident;
+use isochrone_syntax::stack::Depth;
 use isochrone_types::{Error, SqlState};
 
 use super::column::column_at;
@@ -10,12 +12,10 @@ use super::{DdlContext, routine, stored};
 use crate::bind::Binder;
 use crate::catalog::{Name, codec, store};
 use crate::descriptor::TableDescriptor;
-use crate::pg_catalog::quote_ident;
 use crate::plan::triggers::bind_when;
 use crate::routine::lexer::Lexer;
 use crate::routine::syntax::{Reference, TriggerChange, Which};
 use crate::routine::{Declared, Event, Timing, Trigger};
-use crate::stack::Depth;
 
 pub(super) async fn create(
     ctx: &mut DdlContext<'_>,

@@ -452,7 +452,7 @@ async fn create_range(
     };
     let mut multirange = TypeDescriptor {
         ty: range.ty.range_family().map_or(range.ty, |family| family.1),
-        name: made[..made.floor_char_boundary(super::IDENTIFIER_BYTES_MAX)].to_owned(),
+        name: made[..made.floor_char_boundary(isochrone_syntax::IDENTIFIER_BYTES_MAX)].to_owned(),
         ..range.clone()
     };
     for (option, value) in options.iter().filter(|o| o.0 != "subtype") {

@@ -11,12 +11,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isochrone_syntax::fold;
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast::{AlterColumnOperation, AlterTableOperation, DropBehavior};
 
 use super::create_table::{Parts, create_from_parts};
 use super::drop::{described, drop_relations};
-use super::{Action, DdlContext, fold, schema};
+use super::{Action, DdlContext, schema};
 use crate::bind;
 use crate::catalog::{Name, store};
 use crate::descriptor::{ColumnDescriptor, TableDescriptor, ViewDescriptor, ViewSource};

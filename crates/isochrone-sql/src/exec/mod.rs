@@ -62,6 +62,7 @@ use isochrone_base::Value;
 use isochrone_base::memory::Account;
 use isochrone_kv::{KvStore, Lock};
 use isochrone_sched::{Activity, Wait};
+use isochrone_syntax::stack::{Deep, Depth, Tree};
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -71,7 +72,6 @@ use crate::plan::node::{ApplyItem, Exprs, Node, Reserve};
 use crate::plan::{NodeStats, Plan, PlanKind};
 use crate::relation::{CatalogView, Sequences};
 pub(crate) use crate::session::kv_error;
-use crate::stack::{Deep, Depth, Tree};
 use batch::Batch;
 use eval::{EvalCx, RowRef, SubAnswer, eval};
 pub use host::Host;

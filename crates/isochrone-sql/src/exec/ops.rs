@@ -1,6 +1,7 @@
 //! The operators. Each keeps its state here; what it is to do it reads from its node at every call.
 
 use isochrone_kv::{self as kv, BoxFuture};
+use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
@@ -15,7 +16,6 @@ use super::sorter::SortRun;
 use super::spool::{self, HashLookupRun};
 use super::window::WindowRun;
 use super::{BATCH_WORK, Exec, kv_error, memo};
-use crate::parse_locks::RowWait;
 use crate::plan::expr::Expr;
 use crate::plan::node::{ApplyItem, LockTarget, Node, NodeOp, Scan};
 use crate::plan::rel::JoinKind;

@@ -5,6 +5,7 @@
 //! Failure: a WITH query that does not fit is 53200. A hash table that does not fit is given up, and each later lookup
 //! reads the input again. No lookup begins anew midway: rows that spill may come in another order the next time.
 
+use isochrone_syntax::stack::Tree;
 use isochrone_types::{Datum, Error};
 use rustc_hash::FxHashMap;
 
@@ -15,7 +16,6 @@ use super::repeat::Scoped;
 use super::{Exec, ROW_BYTES};
 use crate::plan::expr::Expr;
 use crate::plan::node::Node;
-use crate::stack::Tree;
 
 /// The rows that a node has given so far.
 #[derive(Default)]

@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use isochrone_syntax::parse::clauses::Exclusion;
 use isochrone_types::{
     AggState, AggregateSpec, CastContext, Datum, Error, ResolvedFunction, SqlState, Type, cast, compare,
 };
@@ -15,7 +16,7 @@ use super::ops::{Op, eval_all};
 use super::{Exec, ROW_BYTES};
 use crate::plan::expr::Expr;
 use crate::plan::node::Node;
-use crate::plan::window::{Exclusion, Window, WindowCall, WindowFunction};
+use crate::plan::window::{Window, WindowCall, WindowFunction};
 
 /// A window in progress.
 pub(super) struct WindowRun {

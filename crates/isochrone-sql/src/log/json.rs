@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use isochrone_base::memory::Account;
 use isochrone_base::{Bytes, Timestamp};
+use isochrone_syntax::quote_ident;
 use isochrone_types::json::object::ObjectShape;
 use isochrone_types::settings::{ByteaOutput, DateOrder, DateStyle, IntervalStyle};
 use isochrone_types::{Datum, Error, Settings, Type};
@@ -11,7 +12,6 @@ use isochrone_types::{Datum, Error, Settings, Type};
 use super::reader::Step;
 use super::shared::SharedWindow;
 use super::{Change, Event, Reader, Table};
-use crate::pg_catalog::quote_ident;
 
 /// Text that a follower collects for itself at most, but for its last line.
 const CHUNK_BYTES: usize = 64 << 10;

@@ -162,7 +162,7 @@ impl Consumer {
         self.audit("slot", &[("action", action), ("slot", name)]);
         self.shared.log.acted.store(true, Relaxed);
         let legal = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_';
-        if !(1..=crate::ddl::IDENTIFIER_BYTES_MAX).contains(&name.len()) || !name.bytes().all(legal) {
+        if !(1..=isochrone_syntax::IDENTIFIER_BYTES_MAX).contains(&name.len()) || !name.bytes().all(legal) {
             return Err(Error::new(
                 SqlState::INVALID_NAME,
                 format!("invalid replication slot name \"{name}\""),

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use isochrone_base::Timestamp;
+use isochrone_syntax::quote_ident;
 use isochrone_types::text::{to_text, try_to_text};
 use isochrone_types::{Datum, Error, Settings, Type};
 
 use super::plugin::{Options, Plugin, flag};
 use super::publication::Identity;
 use super::{Change, Op, Table, time_of};
-use crate::pg_catalog::{quote_ident, types::format_type};
+use crate::pg_catalog::types::format_type;
 use crate::relation::CatalogView;
 
 pub(super) struct TestDecoding {

@@ -7,9 +7,10 @@
 use std::sync::Arc;
 
 use isochrone_kv::{Isolation, ScanOptions, TxnOptions};
+use isochrone_syntax::quote_ident;
 use isochrone_types::{Datum, Settings, fit, text};
 
-use super::{Rows, Source, keys, quote_ident};
+use super::{Rows, Source, keys};
 use crate::ddl::{BATCH_ROWS, index_range};
 use crate::descriptor::{ColumnDescriptor, TableDescriptor};
 use crate::rows::{RowCodec, damage};

@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use isochrone_syntax::quote_ident;
 use isochrone_types::{Datum, Type};
 
+use super::SessionShared;
 use super::constraints::{Kind, constraints};
 use super::deparse::shown;
 use super::functions::{Found, found, oid};
-use super::{SessionShared, quote_ident};
 use crate::catalog::{Names, SessionView};
 use crate::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
 use crate::relation::CatalogView;
@@ -72,8 +73,8 @@ fn index_column(
 ) -> String {
     let Some((text, ty)) = index.expression(n) else { return column_list(table, index.column_ids().nth(n)) };
     let text = shown(view, table, text, *ty, pretty);
-    let call =
-        crate::parse::parse_expression(&text).is_ok_and(|e| matches!(*e, sqlparser::ast::Expr::Function(_)));
+    let call = isochrone_syntax::parse::parse_expression(&text)
+        .is_ok_and(|e| matches!(*e, sqlparser::ast::Expr::Function(_)));
     if call { text } else { format!("({text})") }
 }
 

@@ -5,10 +5,11 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::quote_ident;
+use isochrone_syntax::stack::Depth;
 use isochrone_types::catalog::Catalog;
 use isochrone_types::{CastContext, Datum, Settings, Type, text};
 
-use super::quote_ident;
 use crate::bind::formula::{Formula, fixed_settings};
 use crate::bind::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
 use crate::catalog::types::SessionNames;
@@ -16,7 +17,6 @@ use crate::ddl::stored::{join, split, to_shown};
 use crate::descriptor::TableDescriptor;
 use crate::plan::expr::{Expr, Kind, QuantOp};
 use crate::relation::CatalogView;
-use crate::stack::Depth;
 
 /// A stored expression for the session's eyes. A bare literal is of type `ty`.
 pub(super) fn shown(

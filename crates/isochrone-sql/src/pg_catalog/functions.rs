@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::quote_ident;
 use isochrone_types::{Datum, Error, EvalContext, Numeric, SqlState, Type};
 
-use super::{SessionShared, quote_ident};
+use super::SessionShared;
 use crate::catalog::{Name as NameOf, Names};
 
 use crate::descriptor::SequenceDescriptor;

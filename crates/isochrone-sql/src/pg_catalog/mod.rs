@@ -332,17 +332,6 @@ pub(crate) const PG_NAMESPACE: u32 = 2615;
 pub(crate) const PG_EXTENSION: u32 = 3079;
 pub(crate) const PG_DATABASE: u32 = 1262;
 
-/// A name, quoted where SQL needs it.
-pub(crate) fn quote_ident(name: &str) -> String {
-    let plain = name.starts_with(|c: char| c.is_ascii_lowercase() || c == '_')
-        && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
-    if plain && isochrone_types::function::RESERVED.binary_search(&name).is_err() {
-        name.to_string()
-    } else {
-        crate::descriptor::quoted(name)
-    }
-}
-
 /// `format_type`.
 pub(crate) fn format_type(oid: u32, typmod: Option<i32>) -> String {
     match Type::from_oid_typmod(oid, typmod.unwrap_or(-1)) {

@@ -16,7 +16,7 @@ fn trigram_schema(names: &Names) -> Option<&str> {
 /// The name of a class, with its schema if that is not in the path.
 pub(super) fn shown(class: &str, names: &Names) -> String {
     match trigram_schema(names).filter(|schema| class == TRIGRAMS && !names.schemas(true).contains(schema)) {
-        Some(schema) => format!("{}.{class}", super::quote_ident(schema)),
+        Some(schema) => format!("{}.{class}", isochrone_syntax::quote_ident(schema)),
         None => class.to_owned(),
     }
 }

@@ -125,7 +125,7 @@ pub(super) fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> R
 
 /// The name of an index's column that is an expression: that of the function, if it is a call.
 fn expression_name(text: &str) -> String {
-    let call = crate::parse::parse_expression(text).ok().and_then(|e| match &*e {
+    let call = isochrone_syntax::parse::parse_expression(text).ok().and_then(|e| match &*e {
         sqlparser::ast::Expr::Function(f) => crate::catalog::Name::of(&f.name).ok(),
         _ => None,
     });

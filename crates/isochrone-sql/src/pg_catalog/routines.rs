@@ -4,13 +4,14 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::quote_ident;
 use isochrone_types::{Datum, Error, EvalContext, Type, Volatility};
 
 use super::builtin::{PLPGSQL, SQL};
 use super::depend::{dependency, of_sources};
 use super::functions::{Found, found, oid};
 use super::source::array;
-use super::{PG_CLASS, PG_LANGUAGE, PG_NAMESPACE, PG_TYPE, Rows, Source, quote_ident};
+use super::{PG_CLASS, PG_LANGUAGE, PG_NAMESPACE, PG_TYPE, Rows, Source};
 use crate::catalog::Names;
 use crate::ddl::routine::named_in;
 use crate::ddl::stored::{split, to_shown};

@@ -90,7 +90,7 @@ pub(super) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
             };
             found(vec![], ty, true, true, Arc::new(call))
         }
-        (crate::parse::tables::CURRENT_OF, 1) => {
+        (isochrone_syntax::parse::tables::CURRENT_OF, 1) => {
             let call =
                 move |a: &[Datum], _: &EvalContext| Position::of(&shared, a[0].as_str().unwrap_or_default());
             found(vec![Type::Text], Type::Bytea, false, true, Arc::new(call))

@@ -89,10 +89,10 @@ pub(super) fn pg_enum(s: &Source) -> Rows {
 /// The name of a type that is not built in nor made by CREATE TYPE, qualified where the search path does not find it.
 pub(crate) fn shown(names: &Names, oid: u32) -> Option<String> {
     let Some(ty) = Type::from_oid(oid) else {
-        return builtin::entry("pg_type", oid).map(|e| super::quote_ident(e.text("typname")));
+        return builtin::entry("pg_type", oid).map(|e| isochrone_syntax::quote_ident(e.text("typname")));
     };
     let extension = extension_of(names, ty).filter(|e| !names.schemas(true).contains(&&*e.schema))?;
-    Some(format!("{}.{}", super::quote_ident(&extension.schema), ty.sql_name()))
+    Some(format!("{}.{}", isochrone_syntax::quote_ident(&extension.schema), ty.sql_name()))
 }
 
 /// `format_type`.

@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::quote_ident;
 use isochrone_types::{Datum, Error, EvalContext, Type};
 
 use super::calls::Casts;
 use super::functions::{Found, found, oid};
-use super::{Rows, Source, quote_ident};
+use super::{Rows, Source};
 use crate::bind::view_target::is_updatable;
 use crate::catalog::{Name, Names, SessionView};
 use crate::ddl::stored::map_relations;

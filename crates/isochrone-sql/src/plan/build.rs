@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use isochrone_kv::Lock;
+use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::{Datum, Error, Type};
 
 use super::estimate::{Estimates, ROWS_UNKNOWN, selectivity};
@@ -13,7 +14,6 @@ use super::node::{
 use super::rel::{GroupingSet, Rel, SetOpKind, SortKey};
 use super::simplify::simplify;
 use crate::bind::{Binder, Bound};
-use crate::parse_locks::RowWait;
 
 /// Nodes by which a predicate may grow when it moves below a projection; it could double at each one.
 const COPIED_MAX: usize = 256;
@@ -64,7 +64,7 @@ pub(crate) struct Planner<'p, 'a> {
 
 /// The slot of a column; XX000 when it is not there.
 pub(crate) fn slot(cols: &[ColId], col: ColId) -> Result<usize, Error> {
-    crate::compile::step();
+    isochrone_syntax::compile::step();
     cols.iter()
         .position(|c| *c == col)
         .ok_or_else(|| Error::internal(format!("column {col} is missing in the input of an operator")))
@@ -181,7 +181,7 @@ impl<'p, 'a> Planner<'p, 'a> {
     }
 
     pub fn new_id(&mut self) -> usize {
-        crate::compile::step();
+        isochrone_syntax::compile::step();
         self.nodes += 1;
         self.nodes - 1
     }

@@ -176,7 +176,7 @@ impl Estimates {
         if self.columns.is_empty() {
             return selectivity(e);
         }
-        crate::compile::step();
+        isochrone_syntax::compile::step();
         self.by_statistics(e, own).map_or_else(|| selectivity(e), |part| part.clamp(0.0, 1.0))
     }
 

@@ -30,7 +30,7 @@ pub struct Expr {
 
 impl Clone for Expr {
     fn clone(&self) -> Expr {
-        crate::compile::build(1);
+        isochrone_syntax::compile::build(1);
         Expr { kind: self.kind.clone(), ty: self.ty }
     }
 }
@@ -310,7 +310,7 @@ impl Expr {
 
     /// Calls `f` on every direct operand, not on subqueries' relations.
     pub fn children_mut(&mut self, f: &mut dyn FnMut(&mut Expr)) {
-        crate::compile::step();
+        isochrone_syntax::compile::step();
         match &mut self.kind {
             Kind::Const(_)
             | Kind::Col(_)
@@ -353,7 +353,7 @@ impl Expr {
 
     /// Calls `f` on every direct operand.
     pub fn children(&self, f: &mut dyn FnMut(&Expr)) {
-        crate::compile::step();
+        isochrone_syntax::compile::step();
         match &self.kind {
             Kind::Const(_)
             | Kind::Col(_)
@@ -484,7 +484,7 @@ impl Expr {
 /// Structural equality: the same computation. A subquery equals only its copies.
 impl PartialEq for Expr {
     fn eq(&self, other: &Expr) -> bool {
-        crate::compile::step();
+        isochrone_syntax::compile::step();
         if self.ty != other.ty {
             return false;
         }

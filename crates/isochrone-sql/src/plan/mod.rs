@@ -35,6 +35,7 @@ pub mod window;
 
 use std::sync::Arc;
 
+use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::{Error, Settings, Type};
 use sqlparser::ast;
 
@@ -42,7 +43,6 @@ use crate::bind::{Binder, Bound};
 use crate::descriptor::TableDescriptor;
 use crate::face::OutputColumn;
 use crate::relation::CatalogView;
-use crate::stack::{Depth, Tree};
 
 pub use cascade::Cascade;
 pub use dml::{ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, UpdatePlan};
@@ -292,7 +292,7 @@ fn prepare_here(
         columns,
         outers,
         nodes,
-        extra_bytes: crate::compile::bytes(),
+        extra_bytes: isochrone_syntax::compile::bytes(),
         read_only,
         settings_dependent: binder.settings_dependent,
         cascades: std::mem::take(&mut binder.cascades),

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use isochrone_kv::Lock;
+use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::AggregateSpec;
 
 use super::expr::{ColId, Expr, SubKind};
@@ -15,7 +16,6 @@ use super::rel::{GroupingSet, JoinKind, SetCall, SetOpKind};
 use super::window::Window;
 use crate::descriptor::TableDescriptor;
 use crate::exec::table::TableReader;
-use crate::parse_locks::RowWait;
 use crate::relation::VirtualTable;
 
 /// An operator and what is known of its output.

@@ -258,7 +258,7 @@ impl Planner<'_, '_> {
             for left in subsets.filter(|left| *left != 0 && *left != set) {
                 let right = set & !left;
                 let (Some(l), Some(r)) = (best[left as usize], best[right as usize]) else { continue };
-                crate::compile::step();
+                isochrone_syntax::compile::step();
                 if !graph.conditions.iter().any(|c| c.connects(left, right)) {
                     continue;
                 }

@@ -10,13 +10,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_kv::Lock;
+use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::function::sets::SetFunction;
 use isochrone_types::{AggregateSpec, Datum, Type};
 
 use super::expr::{ColId, Expr, Kind};
 use super::window::Window;
 use crate::descriptor::TableDescriptor;
-use crate::parse_locks::RowWait;
 use crate::relation::VirtualTable;
 
 /// Kinds of joins. RIGHT is LEFT with its sides exchanged.
@@ -288,7 +288,7 @@ impl std::fmt::Debug for Rel {
 impl Rel {
     /// Calls `f` on each direct input.
     pub fn inputs_mut(&mut self, f: &mut dyn FnMut(&mut Rel)) {
-        crate::compile::step();
+        isochrone_syntax::compile::step();
         match self {
             Rel::One
             | Rel::Table { .. }
@@ -317,7 +317,7 @@ impl Rel {
 
     /// Calls `f` on each direct input.
     pub fn inputs(&self, f: &mut dyn FnMut(&Rel)) {
-        crate::compile::step();
+        isochrone_syntax::compile::step();
         match self {
             Rel::One
             | Rel::Table { .. }
@@ -423,7 +423,7 @@ impl Rel {
 
     /// The columns that come out.
     pub fn output(&self) -> Vec<ColId> {
-        crate::compile::step();
+        isochrone_syntax::compile::step();
         match self {
             Rel::One => Vec::new(),
             Rel::Table { cols, .. }

@@ -1,5 +1,6 @@
 //! Windows, and their plan: a sort by partition and order, then one operator for all functions of the window.
 
+use isochrone_syntax::parse::clauses::Exclusion;
 use isochrone_types::{AggregateSpec, Datum, Error, ResolvedFunction};
 
 use super::build::{Hint, Planner};
@@ -88,19 +89,6 @@ impl PartialEq for FrameBound {
             && self.following == other.following
             && self.step.is_some() == other.step.is_some()
     }
-}
-
-/// What EXCLUDE takes out of a frame.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Exclusion {
-    /// Nothing.
-    NoOthers,
-    /// The row.
-    CurrentRow,
-    /// The row and its peers.
-    Group,
-    /// Its peers.
-    Ties,
 }
 
 impl Window {

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isochrone_syntax::quote_ident;
 use isochrone_types::{Type, Volatility};
 
 use crate::catalog::names::SYSTEM;
 use crate::catalog::temporary::is_temporary;
 use crate::catalog::{Name, Names};
 use crate::descriptor::ViewSource;
-use crate::pg_catalog::{builtin, quote_ident};
+use crate::pg_catalog::builtin;
 
 /// The type of a parameter or a result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

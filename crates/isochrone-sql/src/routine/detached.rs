@@ -9,6 +9,7 @@ use std::task::{Context, Poll, Waker};
 
 use isochrone_kv::TxnOptions;
 use isochrone_sched::Activity;
+use isochrone_syntax::stack::{Depth, Tree, with_room};
 use isochrone_types::{Datum, Error, EvalContext, Volatility};
 
 use super::frame::Frame;
@@ -22,7 +23,6 @@ use crate::exec::eval::{EvalCx, RowRef, eval};
 use crate::exec::{Cursor, ExecContext, Host};
 use crate::plan::expr::Expr;
 use crate::session::{Planned, make_plan};
-use crate::stack::{Depth, Tree, with_room};
 
 thread_local! {
     /// For each run on this thread, the programs of the outermost. They come back here through the evaluator.
@@ -117,7 +117,7 @@ impl Routines {
             );
             let mut t = Lexer::new(&routine.body);
             while !t.is_done() {
-                crate::compile::step();
+                isochrone_syntax::compile::step();
                 let word = t.ident_at(t.at).unwrap_or_default();
                 if WORDS.contains(&&*word) || word.starts_with("pg_") {
                     return false;

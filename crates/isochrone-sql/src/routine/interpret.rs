@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_kv::BoxFuture;
+use isochrone_syntax::quoted;
+use isochrone_syntax::stack::Roomy;
 use isochrone_types::array::Array;
 use isochrone_types::record::{self, Fields};
 use isochrone_types::{Datum, Error, SqlState, Type};
@@ -14,10 +16,8 @@ use super::statements::CURSOR_ROWS;
 use super::statements::{Answer, Runner};
 use super::variables::Transition;
 use super::{Call, Declared, plpgsql, raise};
-use crate::descriptor::quoted;
 use crate::exec::ROW_BYTES;
 use crate::session::{Session, survives_savepoint};
-use crate::stack::Roomy;
 
 /// Runs a routine in a session's transaction.
 pub(crate) fn invoke<'a>(

@@ -67,7 +67,7 @@ impl<'a> Lexer<'a> {
     }
 
     pub fn is_at(&self, at: usize, pattern: &str) -> bool {
-        crate::compile::step();
+        isochrone_syntax::compile::step();
         pattern.split(' ').enumerate().all(|(n, word)| self.token(at + n).eq_ignore_ascii_case(word))
     }
 
@@ -118,7 +118,7 @@ impl<'a> Lexer<'a> {
             [b'$', b'0'..=b'9', ..] | [b'a'..=b'z' | b'A'..=b'Z' | b'_' | 0x80.., ..] => Ident::new(token),
             _ => return None,
         };
-        Some(crate::ddl::fold(&ident))
+        Some(isochrone_syntax::fold(&ident))
     }
 
     pub fn ident(&mut self) -> Result<String, Error> {
@@ -154,7 +154,7 @@ impl<'a> Lexer<'a> {
     pub fn string(&mut self) -> Option<String> {
         let mut whole: Option<String> = None;
         while whole.is_none() || self.text[self.tokens[self.at - 1].end..self.byte(self.at)].contains('\n') {
-            let part = match crate::parse::tokenize(self.token(self.at))
+            let part = match isochrone_syntax::parse::tokenize(self.token(self.at))
                 .ok()
                 .and_then(|mut t| t.pop())
                 .map(|t| t.token)

@@ -4,6 +4,7 @@
 
 mod simple;
 
+use isochrone_syntax::stack::with_room;
 use isochrone_types::{Error, Settings, SqlState, Type};
 
 use super::lexer::Lexer;
@@ -12,7 +13,6 @@ use super::variables::Conflict;
 use super::{Call, Declared, raise};
 use crate::catalog::Names;
 use crate::session::{script, statement_bytes, utility};
-use crate::stack::with_room;
 
 /// Most statements inside each other.
 const NESTING_MAX: usize = 500;
@@ -59,7 +59,7 @@ struct Compiler<'a> {
 
 pub(super) fn compile(call: &Call, names: &Names, settings: &Settings) -> Result<Program, Error> {
     let body = &call.routine.body;
-    crate::compile::bounded(body, settings, || {
+    isochrone_syntax::compile::bounded(body, settings, || {
         let mut memory = settings.memory.account();
         memory.grow(statement_bytes(body))?;
         let program = Program {

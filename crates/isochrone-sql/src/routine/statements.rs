@@ -6,6 +6,7 @@ use std::sync::{Arc, PoisonError};
 
 use isochrone_base::memory::Account;
 use isochrone_kv::BoxFuture;
+use isochrone_syntax::stack::Depth;
 use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, Volatility, text};
 
@@ -20,7 +21,6 @@ use crate::plan::expr::Expr;
 use crate::plan::node::NodeOp;
 use crate::session::utility::{Statement, parse_statement};
 use crate::session::{Planned, Session, script, statement_bytes};
-use crate::stack::Depth;
 
 /// As [`Answer::wanted`]: all rows, planned for a cursor ([`crate::relation::CatalogView::is_for_cursor`]).
 pub(super) const CURSOR_ROWS: usize = usize::MAX - 1;
@@ -220,7 +220,7 @@ impl Frame<'_> {
             return Ok(None);
         }
         let Statement::Query(tree) =
-            crate::compile::bounded(&sql.text, settings, || parse_statement(&sql.text))?
+            isochrone_syntax::compile::bounded(&sql.text, settings, || parse_statement(&sql.text))?
         else {
             return Ok(None);
         };
@@ -322,7 +322,7 @@ impl Frame<'_> {
         let using = self.all(using).await?;
         let (mut answer, mut memory) = (Answer::new(0, self.runner.account()), self.runner.account());
         let (bytes, held) = (
-            crate::compile::bounded(&text, self.runner.settings(), || Ok(statement_bytes(&text)))?,
+            isochrone_syntax::compile::bounded(&text, self.runner.settings(), || Ok(statement_bytes(&text)))?,
             using.iter().map(|v| v.0.memory_bytes()).sum::<usize>(),
         );
         memory.grow(bytes + held)?;

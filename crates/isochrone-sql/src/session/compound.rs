@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use isochrone_kv::BoxFuture;
+use isochrone_syntax::quoted;
 use isochrone_types::{Datum, Error, SqlState, Type};
 use sqlparser::tokenizer::Token;
 
@@ -14,7 +15,6 @@ use super::Session;
 use super::portal::{Portal, PortalState};
 use super::utility::{Statement, Tokens};
 use crate::catalog::Name;
-use crate::descriptor::quoted;
 use crate::face::{Outcome, RowSink};
 
 /// What a schema can be made with, in the order in which it is made; GRANT comes last.
@@ -84,7 +84,7 @@ fn partitioned(t: &mut Tokens) -> Result<Option<Compound>, Error> {
 /// Goes to the next CREATE or GRANT that begins a statement, or to the end.
 fn skip_element(t: &mut Tokens) {
     while !matches!(t.peek_word().as_deref(), Some("create" | "grant")) {
-        crate::compile::step();
+        isochrone_syntax::compile::step();
         // Behind these the words are privileges or names.
         let _ =
             t.eat(&["with"]) || t.eat(&["as"]) || t.eat_token(&Token::Comma) || t.eat_token(&Token::Period);

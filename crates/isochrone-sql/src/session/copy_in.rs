@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use isochrone_base::memory::Account;
 use isochrone_kv::BoxFuture;
 use isochrone_sched::CopyProgress;
+use isochrone_syntax::quoted;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 
 use super::engine::Planned;
@@ -19,7 +20,7 @@ use super::{Session, cursor};
 use crate::bind::formula::{Formula, Yields};
 use crate::copy::{CopyReader, Fields, check_count, check_header};
 use crate::ddl::{Loader, Target};
-use crate::descriptor::{ColumnDescriptor, Generated, TableDescriptor, quoted};
+use crate::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use crate::exec::{ExecContext, run_to_sink};
 use crate::face::{Outcome, TxnStatus};
 use crate::references::Checker;

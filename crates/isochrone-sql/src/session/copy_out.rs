@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_sched::CopyProgress;
+use isochrone_syntax::quoted;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::Session;
 use super::portal::{Portal, PortalState};
 use super::utility::{Copy, CopySource, Statement};
 use crate::copy::CopyWriter;
-use crate::descriptor::quoted;
 use crate::face::{Outcome, RowSink};
 
 impl Session {

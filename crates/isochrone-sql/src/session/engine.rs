@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use isochrone_kv::Isolation;
 use isochrone_sched::Wait;
+use isochrone_syntax::stack::Tree;
 use isochrone_types::{Datum, Error, EvalContext, SessionInfo, Settings, SqlState, Type};
 use sqlparser::ast;
 
@@ -19,7 +20,6 @@ use crate::exec::{Cursor, ExecContext, run_to_sink};
 use crate::face::{Outcome, RowSink};
 use crate::pg_catalog::SessionShared;
 use crate::plan::{self, Plan, PlanKind};
-use crate::stack::Tree;
 
 /// How often a statement is planned again because the catalog changed while it waited for its tables.
 const REPLANS_MAX: usize = 100;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use isochrone_kv::{BoxFuture, KvTxn};
 use isochrone_sched::Wait;
+use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState};
 use sqlparser::ast;
 
@@ -26,7 +27,6 @@ use crate::plan::expr::Expr;
 use crate::references::Deferred;
 use crate::routine::variables::Variables;
 use crate::routine::{Answer, Call, DEEP_PLANS_MAX, DEPTH_MAX, Programs, invoke, too_deep};
-use crate::stack::{Depth, Tree};
 
 /// The savepoint of a block with handlers. No user's has this name.
 pub(super) const BLOCK: &str = "\0";

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use isochrone_base::{NodeId, ShardId};
 use isochrone_sched::State;
+use isochrone_syntax::stack::{Deep, Depth};
 use isochrone_types::{Datum, Error, SqlState, Type};
 use sqlparser::ast;
 
@@ -19,7 +20,6 @@ use crate::ddl::{self, DdlContext};
 use crate::descriptor::TableDescriptor;
 use crate::face::{Outcome, OutputColumn, RowSink, TxnStatus};
 use crate::settings::isolation_name;
-use crate::stack::{Deep, Depth};
 
 /// Rows that SHOW, EXPLAIN and their like may have.
 const SMALL_ROWS_MAX: usize = 100_000;

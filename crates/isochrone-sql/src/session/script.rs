@@ -16,7 +16,7 @@ pub fn statements(sql: &str) -> impl Iterator<Item = Range<usize>> {
     let (b, mut i) = (sql.as_bytes(), 0);
     let pieces = std::iter::from_fn(move || {
         let start = Some(skip_blank(b, i)).filter(|start| *start < b.len())?;
-        crate::compile::step();
+        isochrone_syntax::compile::step();
         let mut end = start;
         // Between BEGIN ATOMIC and its END, semicolons belong to the definition of a routine.
         let is = |at: usize, word: &str| {
@@ -34,7 +34,7 @@ pub fn statements(sql: &str) -> impl Iterator<Item = Range<usize>> {
             end += plain;
         }
         while b.get(end).is_some_and(|c| *c != b';' || open > 0) {
-            crate::compile::step();
+            isochrone_syntax::compile::step();
             let next = end_of_token(b, end);
             if creates {
                 open += usize::from(
@@ -52,7 +52,7 @@ pub fn statements(sql: &str) -> impl Iterator<Item = Range<usize>> {
 
 /// Words, strings, comments and single other bytes: about the tokens that the parser will see.
 pub(crate) fn tokens(sql: &str) -> impl Iterator<Item = &[u8]> {
-    short_tokens(sql).inspect(|_| crate::compile::step())
+    short_tokens(sql).inspect(|_| isochrone_syntax::compile::step())
 }
 
 /// The same for a text so short that it need not be interrupted.

@@ -1,10 +1,9 @@
 //! SELECT INTO, which is another way to write CREATE TABLE AS.
 
+use isochrone_syntax::stack::Tree;
 use isochrone_types::Error;
 use sqlparser::ast::helpers::stmt_create_table::CreateTableBuilder;
 use sqlparser::ast::{self, Expr, ObjectName, SelectInto, SetExpr};
-
-use crate::stack::Tree;
 
 /// The INTO of the leftmost SELECT.
 fn target(mut body: &SetExpr) -> Option<&SelectInto> {

@@ -85,7 +85,7 @@ fn check_length(items: usize) -> Result<(), Error> {
             format!("this list can have at most {ITEMS_MAX} entries"),
         ));
     }
-    crate::compile::step();
+    isochrone_syntax::compile::step();
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 //! statements, cursors, COPY, EXPLAIN's outside, and ours that no parser knows (SPLIT AT, SHOW SHARDS,
 //! ALTER SHARD).
 //!
-//! Everything else is handed to `crate::parse` and comes back as [`Statement::Query`] or [`Statement::Ddl`].
+//! Everything else is handed to `isochrone_syntax::parse` and comes back as [`Statement::Query`] or [`Statement::Ddl`].
 //! What neither knows but PostgreSQL does is refused with 0A000 and its name.
 
 mod copy;
@@ -13,6 +13,8 @@ mod tokens;
 
 use isochrone_base::{NodeId, ShardId};
 use isochrone_kv::Isolation;
+use isochrone_syntax::parse;
+use isochrone_syntax::stack::Tree;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast;
 use sqlparser::tokenizer::Token;
@@ -30,8 +32,6 @@ use crate::copy::CopyOptions;
 use crate::ddl::access::{Access, AccessStatement};
 use crate::ddl::{AlterRelation, DatabaseStatement};
 use crate::opaque::Opaque;
-use crate::parse;
-use crate::stack::Tree;
 
 /// How a transaction is to be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

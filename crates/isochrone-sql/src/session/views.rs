@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use isochrone_base::Timestamp;
+use isochrone_syntax::{IDENTIFIER_BYTES_MAX, quoted};
 use isochrone_types::Error;
 use sqlparser::tokenizer::Token;
 
@@ -15,8 +16,8 @@ use super::utility::{self, Statement, Tokens};
 use super::{Session, cursor};
 use crate::catalog::{Name, Names, SessionView};
 use crate::ddl::view::{ViewAction, ViewStatement};
-use crate::ddl::{AlterRelation, IDENTIFIER_BYTES_MAX, RelationChange, TableChange};
-use crate::descriptor::{TableDescriptor, ViewDescriptor, quoted};
+use crate::ddl::{AlterRelation, RelationChange, TableChange};
+use crate::descriptor::{TableDescriptor, ViewDescriptor};
 
 /// `None`: it is no statement on a view.
 pub(super) fn parse(text: &str) -> Result<Option<Statement>, Error> {
@@ -233,7 +234,7 @@ impl Session {
             SessionView::new(Names { snapshot: Arc::new(catalog), ..self.names() }, self.shared.clone());
         let mut tag = statement.tag.to_owned();
         for sql in &statements {
-            for parsed in crate::parse::parse(sql)? {
+            for parsed in isochrone_syntax::parse::parse(sql)? {
                 let planned = make_plan(&parsed.statement, sql, &catalog, &[], self.settings.eval())?;
                 self.admit(&planned, false).await?;
                 let ran = self.run_whole(&planned, Vec::new(), &mut cursor::Rows::default()).await?;

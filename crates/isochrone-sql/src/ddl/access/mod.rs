@@ -37,7 +37,7 @@ pub enum Role {
 impl Role {
     /// What an identifier means.
     pub fn of(ident: &sqlparser::ast::Ident) -> Role {
-        match (super::fold(ident).as_str(), ident.quote_style) {
+        match (isochrone_syntax::fold(ident).as_str(), ident.quote_style) {
             ("current_user" | "current_role", None) => Role::Current,
             ("session_user", None) => Role::Session,
             (name, _) => Role::Named(name.to_owned()),

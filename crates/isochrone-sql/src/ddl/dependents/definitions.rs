@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_syntax::stack::Depth;
 use isochrone_types::{Error, Settings, Type};
 
 use crate::bind::Binder;
@@ -16,7 +17,6 @@ use crate::descriptor::{ColumnDescriptor, Generated, Policy, TableDescriptor, Vi
 use crate::plan::triggers::bind_when;
 use crate::routine::{BodyNames, Routine, Trigger, body};
 use crate::session::script;
-use crate::stack::Depth;
 
 /// What a stored text is part of.
 #[derive(Clone, Copy)]

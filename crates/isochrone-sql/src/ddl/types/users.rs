@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_syntax::fold;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::Token;
@@ -17,7 +18,8 @@ use crate::catalog::types::is_of;
 use crate::catalog::{CatalogSnapshot, Names};
 use crate::ddl::drop::{depended_on, described};
 use crate::ddl::rewrite::Reader;
-use crate::ddl::{Action, DdlContext, column, fold, schema::check_version, view};
+use crate::ddl::schema::check_version;
+use crate::ddl::{Action, DdlContext, column, view};
 use crate::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 
 /// Every type that has parts, with them: tables are among these.
@@ -180,7 +182,7 @@ fn names_type(names: &Names, of: &TableDescriptor, text: &str, ty: Type) -> bool
     else {
         return false;
     };
-    let mut tokens = crate::parse::tokenize(text).unwrap_or_default();
+    let mut tokens = isochrone_syntax::parse::tokenize(text).unwrap_or_default();
     tokens.retain(|t| !matches!(t.token, Token::Whitespace(_)));
     let token = |at: usize| tokens.get(at).map_or(&Token::EOF, |t| &t.token);
     let is = |at: usize, name: &str| matches!(token(at), Token::Word(w) if fold(&w.to_ident(tokens[at].span)) == name);

@@ -1,7 +1,8 @@
 //! Bounds: memory, cancel, long and deep expressions.
 
+use isochrone_syntax::parse::STACK_BYTES_MIN;
+
 use super::Db;
-use crate::parse::STACK_BYTES_MIN;
 
 #[tokio::test]
 async fn memory_is_bounded() {

@@ -149,7 +149,7 @@ impl Db {
     /// CREATE TABLE and CREATE INDEX, as far as tests need them. Other statements run.
     async fn script(sql: &str) -> Db {
         let mut db = Db::new();
-        for p in crate::parse::parse(sql).unwrap() {
+        for p in isochrone_syntax::parse::parse(sql).unwrap() {
             match &*p.statement {
                 ast::Statement::CreateTable(t) => db.create_table(t),
                 ast::Statement::CreateIndex(i) => db.create_index(i),
@@ -326,7 +326,7 @@ impl Db {
     }
 
     fn plan_typed(&self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Plan>, Error> {
-        let parsed = crate::parse::parse(sql)?;
+        let parsed = isochrone_syntax::parse::parse(sql)?;
         prepare(&parsed[0].statement, sql, &self.catalog, types, &self.settings)
     }
 

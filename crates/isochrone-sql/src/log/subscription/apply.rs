@@ -11,12 +11,13 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use isochrone_base::Timestamp;
 use isochrone_kv::Lock;
+use isochrone_syntax::quoted;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::publisher::{Fields, Publisher, literal, malformed};
 use super::{Subscription, UNCOPIED};
 use crate::catalog::CatalogSnapshot;
-use crate::descriptor::{Generated, TableDescriptor, quoted};
+use crate::descriptor::{Generated, TableDescriptor};
 use crate::log::{lsn_text, parse_lsn};
 use crate::session::{Database, Session, kv_error};
 

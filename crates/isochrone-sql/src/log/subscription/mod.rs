@@ -16,6 +16,7 @@ use std::time::Duration;
 use isochrone_base::codec::{Reader, put_bytes, put_u64};
 use isochrone_base::{Bytes, Key, Timestamp};
 use isochrone_kv::KvStore;
+use isochrone_syntax::quoted;
 use isochrone_types::{Error, SqlState};
 
 use self::publisher::Publisher;
@@ -23,7 +24,6 @@ use super::Consumer;
 use super::claims::{self, Claim};
 use super::plugin::{Options, flag};
 use super::state::{self, Space};
-use crate::descriptor::quoted;
 use crate::session::Database;
 
 pub use publisher::{Dial, Wire};

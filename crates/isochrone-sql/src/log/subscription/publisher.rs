@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Buf;
 use isochrone_base::Bytes;
 use isochrone_kv::BoxFuture;
+use isochrone_syntax::quoted;
 use isochrone_types::{Error, SqlState};
 
-use crate::descriptor::quoted;
 use crate::session::Database;
 
 /// A replication connection that is ready for a query.

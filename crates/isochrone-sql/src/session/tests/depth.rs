@@ -1,8 +1,9 @@
 //! Statements that are long or deep: every kind of expression, query, join, list and DDL element, inside each other and in
 //! a row, is answered or refused. Nothing leaves its stack, which would end the process and this test.
 
+use isochrone_syntax::parse::STACK_BYTES_MIN;
+
 use super::*;
-use crate::parse::STACK_BYTES_MIN;
 
 /// A kind of text of any size: `open` n times, `middle`, `close` n times. In `open`, `{}` is the number of the repetition,
 /// `{+}` the next one; in `after`, `{}` is n.

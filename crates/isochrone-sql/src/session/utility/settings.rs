@@ -1,11 +1,11 @@
 //! The grammar of SET, RESET, SHOW and of transaction modes.
 
 use isochrone_kv::Isolation;
+use isochrone_syntax::quote_ident;
 use isochrone_types::{Error, IntervalFields, IntervalModifier, Type};
 use sqlparser::tokenizer::Token;
 
 use super::{Modes, Statement, Tokens};
-use crate::pg_catalog::quote_ident;
 use crate::session::{as_of, tables};
 
 pub(super) fn modes(t: &mut Tokens) -> Result<Modes, Error> {

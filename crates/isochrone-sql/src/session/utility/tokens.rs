@@ -1,10 +1,10 @@
 //! A statement's tokens, for the statements that are parsed by hand. Errors are 42601, with their position.
 
+use isochrone_syntax::parse;
 use isochrone_types::Error;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::catalog::Name;
-use crate::parse;
 
 /// Tokens with a place in the text.
 pub(crate) struct Tokens<'a> {
@@ -90,7 +90,7 @@ impl<'a> Tokens<'a> {
     pub(crate) fn ident(&mut self) -> Result<String, Error> {
         match self.peek() {
             Some(Token::Word(w)) => {
-                let name = crate::ddl::fold(&w.to_ident(sqlparser::tokenizer::Span::empty()));
+                let name = isochrone_syntax::fold(&w.to_ident(sqlparser::tokenizer::Span::empty()));
                 self.at += 1;
                 Ok(name)
             }

@@ -8,7 +8,9 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::OffsetCursor;
 
+/// Marks a field or subscript of an assignment target.
 pub const PART: &str = "\u{1}part ";
+/// Marks `(row).*`.
 pub const ALL_FIELDS: &str = "\u{1}*";
 
 /// Where we are within one pair of brackets.

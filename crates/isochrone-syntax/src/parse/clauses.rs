@@ -10,17 +10,19 @@
 //! | `CREATE TABLE t (a) AS` | a column of type `unknown`: the query gives it another |
 //! | `TABLE t` | `SELECT * FROM t` |
 //!
-//! Marks begin with a control character, as those of [`crate::parse_locks`] do.
+//! Marks begin with a control character, as those of [`crate::parse::locks`] do.
 
 use sqlparser::ast::Ident;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use crate::bind::ident;
-use crate::plan::window::Exclusion;
+use crate::fold;
 
+/// Marks ROWS FROM.
 pub const ROWS_FROM: &str = "\u{1}rows from";
+/// Marks GROUPING SETS.
 pub const GROUPING_SETS: &str = "\u{1}grouping sets";
+/// Marks GROUP BY DISTINCT.
 pub const DISTINCT: &str = "\u{1}distinct";
 
 const EXCLUSIONS: [(&[&str], &str, Exclusion); 4] = [
@@ -38,7 +40,7 @@ pub fn window_name(name: Option<&Ident>) -> (Option<String>, Exclusion) {
             return ((!rest.is_empty()).then(|| rest.to_owned()), exclusion);
         }
     }
-    (Some(ident(name)), Exclusion::NoOthers)
+    (Some(fold(name)), Exclusion::NoOthers)
 }
 
 /// What an open bracket holds.
@@ -144,7 +146,7 @@ pub(super) fn rewrite(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
                 let span = out[start].span;
                 let base = match &out[start].token {
                     Token::Word(w) if !is(out.get(start), "partition|order|rows|range|groups") => {
-                        ident(&w.to_ident(span))
+                        fold(&w.to_ident(span))
                     }
                     _ => String::new(),
                 };
@@ -180,4 +182,17 @@ pub(super) fn rewrite(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
         }
     }
     out
+}
+
+/// What EXCLUDE takes out of a frame.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Exclusion {
+    /// Nothing.
+    NoOthers,
+    /// The row.
+    CurrentRow,
+    /// The row and its peers.
+    Group,
+    /// Its peers.
+    Ties,
 }

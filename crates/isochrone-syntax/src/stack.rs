@@ -16,11 +16,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 /// Stack that a thread needs to have left for ordinary statements; one with less gets another stack.
-pub(crate) const SHALLOW_BYTES: usize = 1 << 20;
+pub const SHALLOW_BYTES: usize = 1 << 20;
 /// Stack for the others: for the text, and for joins and WITH queries that only the binder counts.
-pub(crate) const DEEP_BYTES: usize = TEXT_BYTES_MAX + (128 << 20);
+pub const DEEP_BYTES: usize = TEXT_BYTES_MAX + (128 << 20);
 /// What the trees of a text may need (`crate::parse` measures it).
-pub(crate) const TEXT_BYTES_MAX: usize = 256 << 20;
+pub const TEXT_BYTES_MAX: usize = 256 << 20;
 /// What calls between two looks at the stack may take.
 const SPARE_BYTES: usize = 256 << 10;
 
@@ -124,14 +124,15 @@ impl<F: Future> Drop for Deep<F> {
 }
 
 /// Runs one level of a recursion whose depth no text tells, such as that of routines, with [`SHALLOW_BYTES`] left.
-pub(crate) fn with_room<R>(f: impl FnOnce() -> R) -> R {
+pub fn with_room<R>(f: impl FnOnce() -> R) -> R {
     stacker::maybe_grow(SHALLOW_BYTES + SPARE_BYTES, 8 * SHALLOW_BYTES, f)
 }
 
 /// A future that is such a level: it is polled and dropped [`with_room`].
-pub(crate) struct Roomy<F>(Option<Pin<Box<F>>>);
+pub struct Roomy<F>(Option<Pin<Box<F>>>);
 
 impl<F> Roomy<F> {
+    /// Wraps a future.
     pub fn new(future: F) -> Roomy<F> {
         Roomy(Some(Box::pin(future)))
     }

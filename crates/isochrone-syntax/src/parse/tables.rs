@@ -21,11 +21,17 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use super::clauses::is;
 use super::forms::keyword;
 
+/// Marks the alias of a USING clause.
 pub const JOIN_ALIAS: &str = "\u{1}join alias";
+/// Marks an empty list of columns.
 pub const NO_COLUMNS: &str = "\u{1}no columns";
+/// Marks WHERE CURRENT OF.
 pub const CURRENT_OF: &str = "\u{1}current of";
+/// Marks SEARCH DEPTH FIRST.
 pub const DEPTH: &str = "\u{1}depth";
+/// Marks SEARCH BREADTH FIRST.
 pub const BREADTH: &str = "\u{1}breadth";
+/// Marks a CYCLE clause.
 pub const CYCLE: &str = "\u{1}cycle";
 
 /// A statement, or an open bracket.

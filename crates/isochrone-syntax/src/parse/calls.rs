@@ -8,6 +8,7 @@
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
+/// Marks an argument after VARIADIC.
 pub const VARIADIC: &str = "\u{1}variadic";
 
 pub(super) fn rewrite(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {

@@ -11,7 +11,7 @@ use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, Whit
 use super::operators::Grammar;
 
 /// The tokens of a text. A run of blanks and comments is one token.
-pub(crate) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, Error> {
+pub fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, Error> {
     let (mut lexer, mut tokens, mut at) = (Lexer { rest: text }, Vec::new(), Location::new(1, 1));
     while !lexer.rest.is_empty() {
         crate::compile::step();

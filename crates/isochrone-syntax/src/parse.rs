@@ -11,18 +11,19 @@
 //! Missing: PostgreSQL's own wording for most syntax errors (`syntax error at or near` is given where the parser says
 //! which token it met).
 
-pub(crate) mod calls;
-pub(crate) mod clauses;
+pub mod calls;
+pub mod clauses;
 mod depth;
-pub(crate) mod forms;
+pub mod forms;
 mod lexer;
 mod literals;
-pub(crate) mod marks;
+pub mod locks;
+pub mod marks;
 mod missing;
 mod operators;
 mod storage;
-pub(crate) mod tables;
-pub(crate) mod targets;
+pub mod tables;
+pub mod targets;
 
 use std::ops::Range;
 
@@ -33,7 +34,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 
-pub(crate) use lexer::tokenize;
+pub use lexer::tokenize;
 use operators::Grammar;
 
 use crate::stack::{Depth, SHALLOW_BYTES, TEXT_BYTES_MAX, Tree};
@@ -53,7 +54,8 @@ pub struct Parsed {
 }
 
 /// Maps the parser's lines and columns to places in the text.
-pub(crate) struct Places<'a> {
+pub struct Places<'a> {
+    /// Its text.
     pub text: &'a str,
 }
 
@@ -110,7 +112,7 @@ pub fn parse_expression(text: &str) -> Result<Tree<Expr>, Error> {
 }
 
 /// Bytes of stack that the trees of a text need where it stands as a subquery.
-pub(crate) fn stack_bytes(text: &str) -> usize {
+pub fn stack_bytes(text: &str) -> usize {
     let tokens = tokenize(text).unwrap_or_default();
     depth::bytes(&operators::rewrite(tokens)).unwrap_or(TEXT_BYTES_MAX) + depth::LEVEL_BYTES
 }
@@ -144,7 +146,7 @@ fn on_its_stack<R>(
 }
 
 fn statements(tokens: Vec<TokenWithSpan>, depth: Depth, places: &Places) -> Result<Vec<Parsed>, Error> {
-    let tokens = tables::rewrite(clauses::rewrite(crate::parse_locks::rewrite(tokens)));
+    let tokens = tables::rewrite(clauses::rewrite(crate::parse::locks::rewrite(tokens)));
     let tokens = targets::rewrite(marks::rewrite(tokens, places.text), places.text);
 
     // One forward pass turns token locations into bytes, so that long scripts cost linear time.
@@ -269,7 +271,7 @@ fn parse_location(at: &str) -> Option<Location> {
 }
 
 /// Locations to bytes for locations that only grow.
-pub(crate) struct OffsetCursor<'a> {
+pub struct OffsetCursor<'a> {
     text: &'a str,
     byte: usize,
     line: u64,
@@ -277,10 +279,12 @@ pub(crate) struct OffsetCursor<'a> {
 }
 
 impl<'a> OffsetCursor<'a> {
+    /// Starts at the beginning of the text.
     pub fn new(text: &'a str) -> Self {
         OffsetCursor { text, byte: 0, line: 1, column: 1 }
     }
 
+    /// The byte offset of a line and column.
     pub fn byte(&mut self, at: Location) -> usize {
         for c in self.text[self.byte..].chars() {
             if (self.line, self.column) >= (at.line, at.column) {

@@ -12,7 +12,7 @@ use sqlparser::ast;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use crate::bind::ident;
+use crate::fold;
 
 const NO_KEY_UPDATE: &str = "\u{1}for no key update";
 const KEY_SHARE: &str = "\u{1}for key share";
@@ -113,7 +113,7 @@ fn clause(tokens: &[TokenWithSpan], at: usize) -> Option<(usize, Vec<TokenWithSp
 }
 
 /// See the module.
-pub(crate) fn rewrite(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
+pub fn rewrite(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     if !tokens.iter().any(|t| keyword(t) == Keyword::FOR) {
         return tokens;
     }
@@ -137,7 +137,7 @@ pub(crate) fn rewrite(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
 
 /// A locking clause as it was written.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct LockClause {
+pub struct LockClause {
     /// How strongly.
     pub lock: Lock,
     /// The table; `None`: all.
@@ -158,7 +158,7 @@ pub enum RowWait {
 }
 
 /// The clause's words, for messages.
-pub(crate) fn words(lock: Lock) -> &'static str {
+pub fn words(lock: Lock) -> &'static str {
     match lock.mode() {
         Some(LockMode::KeyShare) => "FOR KEY SHARE",
         Some(LockMode::Share) => "FOR SHARE",
@@ -168,14 +168,14 @@ pub(crate) fn words(lock: Lock) -> &'static str {
 }
 
 /// Reads a clause back.
-pub(crate) fn lock_clause(clause: &ast::LockClause) -> Result<LockClause, Error> {
+pub fn lock_clause(clause: &ast::LockClause) -> Result<LockClause, Error> {
     let mut lock = match clause.lock_type {
         ast::LockType::Share => Lock::Share,
         ast::LockType::Update => Lock::Exclusive,
     };
     let mut names = Vec::new();
     for part in clause.of.iter().flat_map(|n| &n.0) {
-        let name = part.as_ident().map(ident);
+        let name = part.as_ident().map(fold);
         names.push(name.ok_or_else(|| Error::syntax("a table is expected in a locking clause"))?);
     }
     match names.first().map(String::as_str) {

@@ -33,7 +33,7 @@ thread_local! {
 }
 
 /// Compiles `text` by calling `compile`, within the bounds.
-pub(crate) fn bounded<R>(
+pub fn bounded<R>(
     text: &str,
     settings: &Settings,
     compile: impl FnOnce() -> Result<R, Error>,
@@ -61,12 +61,12 @@ fn check(f: impl FnOnce(&mut Work) -> Result<(), Error>) {
 }
 
 /// One step of a walk.
-pub(crate) fn step() {
+pub fn step() {
     check(|work| work.interrupt.check());
 }
 
 /// So many nodes are about to be built.
-pub(crate) fn build(nodes: usize) {
+pub fn build(nodes: usize) {
     check(|work| {
         work.nodes += nodes;
         if work.nodes > work.nodes_max {
@@ -78,7 +78,7 @@ pub(crate) fn build(nodes: usize) {
 }
 
 /// Constants of `from` bytes were folded into one of `to` bytes.
-pub(crate) fn folded(from: usize, to: usize) {
+pub fn folded(from: usize, to: usize) {
     check(|work| {
         work.constant_bytes = (work.constant_bytes + to).saturating_sub(from);
         if work.constant_bytes > work.constant_bytes_max {
@@ -89,6 +89,6 @@ pub(crate) fn folded(from: usize, to: usize) {
 }
 
 /// Bytes of the nodes and constants so far: what a plan may take beyond the estimate from its text.
-pub(crate) fn bytes() -> usize {
+pub fn bytes() -> usize {
     WORK.with_borrow(|work| work.as_ref().map_or(0, |w| w.nodes * NODE_BYTES + w.constant_bytes))
 }

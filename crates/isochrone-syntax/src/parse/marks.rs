@@ -1,4 +1,4 @@
-//! Clauses that the parser's tree has no place for. They travel in it as marked names, like those of `crate::parse_locks`.
+//! Clauses that the parser's tree has no place for. They travel in it as marked names, like those of `crate::parse::locks`.
 //!
 //!     INSERT INTO t (a) OVERRIDING SYSTEM VALUE       a last column, OVERRIDING + "system"
 //!     ON CONFLICT (lower(a)) WHERE b                  columns KEY + "lower(a)" and PREDICATE + "b"
@@ -14,12 +14,19 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::OffsetCursor;
 
+/// Marks an OVERRIDING clause.
 pub const OVERRIDING: &str = "\u{1}overriding ";
+/// Marks a key of ON CONFLICT.
 pub const KEY: &str = "\u{1}key ";
+/// Marks the index predicate of ON CONFLICT.
 pub const PREDICATE: &str = "\u{1}where ";
+/// Marks the sequence options of an identity column.
 pub const SEQUENCE: &str = "\u{1}sequence ";
+/// Marks LIKE in CREATE TABLE.
 pub const LIKE: &str = "\u{1}like ";
+/// Marks a column that a referential action sets.
 pub const SETS: &str = "\u{1}sets ";
+/// Marks NULLS NOT DISTINCT.
 pub const NULLS_EQUAL: &str = "\u{1}nulls not distinct";
 
 pub(super) fn is(token: &TokenWithSpan, word: &str) -> bool {
@@ -112,9 +119,7 @@ fn mark(words: &[TokenWithSpan], text: &str) -> Option<Vec<TokenWithSpan>> {
             let behind = out.split_off(referenced.take().filter(|at| *at <= out.len())?);
             for item in list(&mut rest)? {
                 let [TokenWithSpan { token: Token::Word(column), span }] = item else { return None };
-                out.extend(
-                    [marked(SETS, &crate::ddl::fold(&column.to_ident(*span))), Token::Period].map(here),
-                );
+                out.extend([marked(SETS, &crate::fold(&column.to_ident(*span))), Token::Period].map(here));
             }
             out.extend(behind);
         } else if begins(rest, &["unique", "nulls", "not", "distinct"]) && !begins(&rest[4..], &["("]) {
