@@ -5,7 +5,7 @@
 //! and writes an answer of the same size without looking at them, so that the difference is ours and the rest is the
 //! kernel's and the runtime's. Target: 15 us per execution.
 
-#[path = "../tests/fake/mod.rs"]
+#[path = "../tests/suite/fake/mod.rs"]
 mod fake;
 
 use fake::*;

@@ -9,11 +9,12 @@
 use std::io;
 use std::net::SocketAddr;
 
+use crate::backend::LoginRole;
+use crate::password::Verifier;
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
 use isochrone_net::keepalive::{ClientStream, Monitor};
 use isochrone_net::tls::{self, Channel, Port, Socket};
 use isochrone_net::{Origin, Security, certs};
-use isochrone_sql::session::login::{LoginRole, Verifier};
 use isochrone_types::{Encoding, Error, SqlState};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;

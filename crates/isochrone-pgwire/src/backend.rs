@@ -1,4 +1,4 @@
-//! What the wire protocol needs of the query layer, as two traits small enough to be faked.
+//! What the wire protocol needs of the query layer, as traits small enough to be faked.
 //!
 //! The loop drives a session with one call at a time; a future may be dropped half-way (the client's socket failed,
 //! the server stops), after which only the session's drop follows, which must roll back.
@@ -8,11 +8,11 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use crate::face::{Formats, Notice, Notification, Outcome, OutputColumn, RowSink, ScriptSink, TxnStatus};
+use crate::password::Verifier;
 use isochrone_base::memory::{Account, Budget};
 use isochrone_env::tcp::Timeouts;
-pub use isochrone_sql::face::ScriptSink;
-use isochrone_sql::face::{Formats, Notice, Notification, Outcome, OutputColumn, RowSink, TxnStatus};
-use isochrone_sql::session::login::LoginRole;
+use isochrone_kv::BoxFuture;
 use isochrone_types::settings::Settings;
 use isochrone_types::{Datum, Encoding, Error, Type};
 use tokio::sync::watch;
@@ -34,6 +34,25 @@ pub struct ClientInfo {
     pub address: Option<SocketAddr>,
     /// Settings given at startup, in order: parameters of the packet and `-c name=value` of its `options`.
     pub settings: Vec<(String, String)>,
+}
+
+/// What holds for a login under one name.
+#[derive(Default)]
+pub struct LoginRole {
+    /// The role of that name, or else the first superuser.
+    pub oid: u32,
+    /// A role has that name. Other names are for trusted clients only.
+    pub exists: bool,
+    /// Even a trusted client has to prove who it is.
+    pub has_password: bool,
+    /// `None`: no password is right. It has none, it has expired, or it is an MD5 hash.
+    pub verifier: Option<Verifier>,
+    /// LOGIN.
+    pub can_login: bool,
+    /// SUPERUSER.
+    pub is_superuser: bool,
+    /// It has the privileges of `pg_monitor`.
+    pub is_monitor: bool,
 }
 
 /// Breaks off the running statement of one session, if there is one; may be called at any time from any thread.
@@ -175,7 +194,7 @@ pub trait Session: Send + 'static {
     ) -> impl Future<Output = Result<Outcome, Error>> + Send;
 
     /// The stream, if the last step was START_REPLICATION.
-    fn take_sender(&mut self) -> Option<isochrone_sql::log::Sender> {
+    fn take_sender(&mut self) -> Option<Box<dyn ReplicationStream>> {
         None
     }
 
@@ -190,4 +209,18 @@ pub trait Session: Send + 'static {
     fn copy_done(&mut self) -> impl Future<Output = Result<Outcome, Error>> + Send;
     /// COPY FROM STDIN: the client (or the loop, on its behalf) gives up, for this reason. The statement has failed.
     fn copy_fail(&mut self, reason: &Error) -> impl Future<Output = ()> + Send;
+}
+
+/// What follows START_REPLICATION: the contents of CopyData messages in both directions.
+pub trait ReplicationStream: Send {
+    /// The next messages for the client. The future may be dropped. An error ends the stream.
+    fn next(&mut self) -> BoxFuture<'_, Result<Vec<Vec<u8>>, Error>>;
+    /// Resolves when the client has been silent for too long.
+    fn timed_out(&self) -> IdleEnd;
+    /// Takes a message of the client.
+    fn receive(&mut self, message: &[u8]) -> Result<(), Error>;
+    /// Stores the position that the client has flushed, if that is due.
+    fn store(&mut self) -> BoxFuture<'_, Result<(), Error>>;
+    /// Stores that position and frees the slot.
+    fn finish(self: Box<Self>) -> BoxFuture<'static, Result<(), Error>>;
 }

@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use crate::face::TxnStatus;
 use isochrone_env::Timer;
-use isochrone_sql::face::TxnStatus;
 use isochrone_types::{Error, SqlState};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, watch};

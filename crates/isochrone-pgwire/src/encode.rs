@@ -1,6 +1,6 @@
 //! Encoding of the server's messages into one buffer. A message's length is patched in at its end.
 
-use isochrone_sql::face::{Formats, Notice, Notification, OutputColumn, TxnStatus};
+use crate::face::{Formats, Notice, Notification, OutputColumn, TxnStatus};
 use isochrone_types::{Encoding, Error, Type};
 
 /// The protocol version we speak: 3.0.

@@ -3,8 +3,8 @@
 //! Statements and portals with names are the session's. The unnamed ones live here, until the next of their kind or a
 //! simple query. Portals end with their transaction.
 
+use crate::face::{Formats, Outcome};
 use isochrone_base::memory::Account;
-use isochrone_sql::face::{Formats, Outcome};
 use isochrone_types::binary::parse_binary;
 use isochrone_types::settings::Settings;
 use isochrone_types::text::parse_text;

@@ -23,9 +23,10 @@
 //! Parse named (DEALLOCATE works).
 #![forbid(unsafe_code)]
 
-mod adapter;
 pub mod backend;
+pub mod face;
 pub mod limits;
+pub mod password;
 
 mod auth;
 mod cancel;
@@ -54,7 +55,7 @@ extern crate self as isochrone_pgwire;
 #[cfg(test)]
 mod endings;
 #[cfg(test)]
-#[path = "../tests/fake/mod.rs"]
+#[path = "../tests/suite/fake/mod.rs"]
 mod fake;
 #[cfg(test)]
 mod writes;

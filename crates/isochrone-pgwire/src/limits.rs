@@ -3,7 +3,6 @@
 pub use isochrone_base::limits::{
     PARAMETERS_MAX, STARTUP_PACKET_BYTES_MAX, STATEMENT_BYTES_MAX, VALUE_BYTES_MAX,
 };
-pub use isochrone_sql::session::{PORTALS_MAX, STATEMENTS_BYTES_MAX, STATEMENTS_MAX};
 
 /// Largest body of an ordinary small message (PostgreSQL's constant), in bytes. Past it the connection ends: 08P01.
 pub const SMALL_FRAME_BYTES_MAX: usize = 10_000;
@@ -33,5 +32,3 @@ pub const ROW_BYTES_MAX: usize = 1 << 30;
 
 const _: () = assert!(DATA_FRAME_BYTES_MAX < ROW_BYTES_MAX && ROW_BYTES_MAX < i32::MAX as usize);
 const _: () = assert!(IDLE_BYTES < READ_BYTES_MAX);
-// The longest statement can be given a name.
-const _: () = assert!(STATEMENTS_BYTES_MAX > STATEMENT_BYTES_MAX);

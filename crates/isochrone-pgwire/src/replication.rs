@@ -1,9 +1,8 @@
 //! The stream behind START_REPLICATION: CopyData both ways, until the client says CopyDone or the server drains.
 
-use isochrone_sql::log::Sender;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::backend::Session;
+use crate::backend::{ReplicationStream, Session};
 use crate::connection::{Connection, Link, MessageError};
 use crate::encode;
 use crate::error::{Failure, protocol};
@@ -12,11 +11,11 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
     pub(crate) async fn copy_both<R: AsyncRead + Unpin + Send>(
         &mut self,
         link: &mut Link<R>,
-        mut sender: Sender,
+        mut sender: Box<dyn ReplicationStream>,
     ) -> Result<(), MessageError> {
         encode::copy_response(&mut self.out.buf, b'W', 0, false);
         self.out.due = true;
-        let streamed = self.stream(link, &mut sender).await;
+        let streamed = self.stream(link, &mut *sender).await;
         // A write that failed may have left the client's last confirmation unread.
         while streamed.is_err()
             && link.input.rest().starts_with(b"d")
@@ -36,7 +35,7 @@ impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {
     async fn stream<R: AsyncRead + Unpin + Send>(
         &mut self,
         link: &mut Link<R>,
-        sender: &mut Sender,
+        sender: &mut dyn ReplicationStream,
     ) -> Result<(), MessageError> {
         let mut ends = self.session.copy_end();
         // The client is heard while it does not read, so the link gets an output with nothing to write.

@@ -1,6 +1,6 @@
 //! The simple protocol, a script of statements per Query; and COPY FROM STDIN, which both protocols share.
 
-use isochrone_sql::face::{Formats, Outcome};
+use crate::face::{Formats, Outcome};
 use isochrone_types::{Error, SqlState};
 use tokio::io::{AsyncRead, AsyncWrite};
 

@@ -1,7 +1,7 @@
 //! Rows and COPY data on their way into the output buffer, in the formats the client asked for.
 
+use crate::face::{Formats, OutputColumn, RowSink};
 use isochrone_base::Bytes;
-use isochrone_sql::face::{Formats, OutputColumn, RowSink};
 use isochrone_types::binary::write_binary;
 use isochrone_types::settings::Settings;
 use isochrone_types::text::write_text;
@@ -10,8 +10,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use tokio::io::AsyncWrite;
 
-use crate::backend::ScriptSink;
 use crate::encode;
+use crate::face::ScriptSink;
 use crate::limits::{ROW_BYTES_MAX, STREAMED_BYTES_MIN};
 use crate::output::Output;
 

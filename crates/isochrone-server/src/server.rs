@@ -21,7 +21,8 @@ use isochrone_node::cluster::bootstrap::Bootstrap;
 use isochrone_node::cluster::{OFFSET_MAX, addresses};
 use isochrone_node::datadir;
 use isochrone_pgwire as pgwire;
-use isochrone_sql::session::Database;
+use isochrone_sql::SqlBackend;
+use isochrone_sql::session::{Database, Session};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -239,7 +240,8 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         async move {
             let until = async { drop(served.await) };
             let why = move || readiness.refusal();
-            pgwire::turn_away(sql, wire, Arc::new(TokioTimer), pgwire::os_secrets(), why, until).await
+            pgwire::turn_away::<Session>(sql, wire, Arc::new(TokioTimer), pgwire::os_secrets(), why, until)
+                .await
         }
     });
     certificates.try_to_obtain().await;
@@ -301,7 +303,12 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     sessions.handle().spawn(crate::memory::trim_after_large_work(node.env.memory.clone()));
     sessions.handle().spawn(Database::keep_clean(std::sync::Arc::downgrade(&database)));
     tokio::spawn(export_statement_times(Arc::downgrade(&database)));
-    let server = pgwire::Server::new(wire, database, std::sync::Arc::new(TokioTimer), pgwire::os_secrets())?;
+    let server = pgwire::Server::new(
+        wire,
+        SqlBackend(database),
+        std::sync::Arc::new(TokioTimer),
+        pgwire::os_secrets(),
+    )?;
     drop(serves);
     let sql = turning_away.await.context("answering SQL clients panicked")??;
     readiness.serves(running.health());

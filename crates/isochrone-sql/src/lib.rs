@@ -7,13 +7,13 @@
 //! The parser's tree (`sqlparser`) stops in this crate.
 #![forbid(unsafe_code)]
 
+mod backend;
 pub mod bind;
 pub mod catalog;
 pub mod copy;
 pub mod ddl;
 pub mod descriptor;
 pub mod exec;
-pub mod face;
 pub mod log;
 mod notify;
 pub mod opaque;
@@ -26,3 +26,5 @@ pub mod rows;
 pub mod session;
 pub mod settings;
 mod statistics;
+
+pub use backend::SqlBackend;

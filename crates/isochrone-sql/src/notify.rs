@@ -27,12 +27,12 @@ use isochrone_base::memory::Account;
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace};
 use isochrone_env::Timer;
 use isochrone_kv::{KvStore, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
+use isochrone_pgwire::face::Notification;
 use isochrone_types::{Error, SqlState};
 use tokio::sync::{Notify, watch};
 
 use crate::catalog::gateways;
 use crate::catalog::messages::Message;
-use crate::face::Notification;
 use crate::session::kv_error;
 
 /// Time for a commit, in microseconds; it gets one more for each byte that it writes. Every read scans so much of the queue.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isochrone_kv::BoxFuture;
-use isochrone_sql::face::{Outcome, RowSink};
+use isochrone_pgwire::face::{Outcome, RowSink};
 use isochrone_sql::session::{Database, Session};
 use isochrone_types::{Datum, Error, SqlState, Type};
 

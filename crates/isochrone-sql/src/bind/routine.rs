@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use isochrone_pgwire::face::OutputColumn;
 use isochrone_syntax::parse::calls::VARIADIC;
 use isochrone_syntax::parse::clauses::ROWS_FROM;
 use isochrone_syntax::stack::{Depth, SHALLOW_BYTES};
@@ -19,7 +20,6 @@ use super::overloads::{self, Argument, Fit, exact};
 use super::rows::computed;
 use super::{Binder, BoundQuery, Entry, Scope, Stored, check_list, ident, too_many};
 use crate::catalog::{Name, Names};
-use crate::face::OutputColumn;
 use crate::plan::expr::{Expr, Function, Kind};
 use crate::plan::rel::{OutCol, Rel, SetCall};
 use crate::routine::{Call, Mode, Routine};

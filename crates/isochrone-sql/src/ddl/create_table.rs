@@ -469,7 +469,7 @@ pub(super) async fn add_owned_sequence(
         "{verb} TABLE will create implicit sequence \"{name}\" for serial column \"{}.{column}\"",
         table.name
     );
-    ctx.notices.push(crate::face::Notice::new("DEBUG", "00000", message));
+    ctx.notices.push(isochrone_pgwire::face::Notice::new("DEBUG", "00000", message));
     sequence.owned_by = Some((table.oid, table.columns[at].id));
     table.columns[at].default = Some(sequence::nextval_of(&name));
     table.columns[at].not_null = true;

@@ -58,6 +58,7 @@ use std::time::Duration;
 use isochrone_base::Timestamp;
 use isochrone_base::version::TIME_PRECISION;
 use isochrone_kv::{Isolation, KvStore, KvTxn};
+use isochrone_pgwire::face::Notice;
 use isochrone_syntax::IDENTIFIER_BYTES_MAX;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{self, Ident, ObjectName};
@@ -68,7 +69,6 @@ use crate::catalog::snapshot::PUBLIC_OID;
 use crate::catalog::temporary::{TemporarySchema, is_temporary};
 use crate::catalog::{CatalogSnapshot, Found, Name, Names, Object, codec, store};
 use crate::descriptor::{ExtensionDescriptor, SchemaDescriptor, SequenceDescriptor, TableDescriptor};
-use crate::face::Notice;
 use crate::references::{Deferred, DeferredMark};
 use crate::session::{Database, InDatabase, Internal, kv_error};
 

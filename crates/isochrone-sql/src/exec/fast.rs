@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use isochrone_base::Key;
 use isochrone_kv::Lock;
+use isochrone_pgwire::face::RowSink;
 use isochrone_types::key::encode_key;
 use isochrone_types::{Datum, Error};
 
 use super::eval::{RowRef, eval, eval_true};
 use super::{Exec, ExecContext, RunOutcome, State, cascade, dml, kv_error};
-use crate::face::RowSink;
 use crate::plan::node::{KeyPart, Node, NodeOp, Scan};
 use crate::plan::{InsertColumn, Plan, PlanKind};
 

@@ -61,12 +61,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use isochrone_base::Value;
 use isochrone_base::memory::Account;
 use isochrone_kv::{KvStore, Lock};
+use isochrone_pgwire::face::RowSink;
 use isochrone_sched::{Activity, Wait};
 use isochrone_syntax::stack::{Deep, Depth, Tree};
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use crate::face::RowSink;
 use crate::plan::expr::{Expr, Kind, SubKind};
 use crate::plan::node::{ApplyItem, Exprs, Node, Reserve};
 use crate::plan::{NodeStats, Plan, PlanKind};

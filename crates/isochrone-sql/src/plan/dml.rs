@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_kv::Lock;
+use isochrone_pgwire::face::OutputColumn;
 use isochrone_types::Error;
 
 use super::build::{Hint, Planner, slot};
@@ -16,7 +17,6 @@ use super::rel::Rel;
 use crate::bind::{BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
 use crate::descriptor::TableDescriptor;
 use crate::exec::table::TableWriter;
-use crate::face::OutputColumn;
 
 /// Where a column of a new row comes from.
 #[derive(Debug)]

@@ -35,13 +35,13 @@ pub mod window;
 
 use std::sync::Arc;
 
+use isochrone_pgwire::face::OutputColumn;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::{Error, Settings, Type};
 use sqlparser::ast;
 
 use crate::bind::{Binder, Bound};
 use crate::descriptor::TableDescriptor;
-use crate::face::OutputColumn;
 use crate::relation::CatalogView;
 
 pub use cascade::Cascade;

@@ -6,6 +6,7 @@ use std::sync::{Arc, PoisonError};
 
 use isochrone_base::memory::Account;
 use isochrone_kv::BoxFuture;
+use isochrone_pgwire::face::{OutputColumn, RowSink};
 use isochrone_syntax::stack::Depth;
 use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, Volatility, text};
@@ -15,7 +16,6 @@ use super::frame::{Frame, convert, null};
 use super::program::{Query, Sql};
 use super::variables::{Use, Value, Variable, Variables};
 use crate::exec::ROW_BYTES;
-use crate::face::{OutputColumn, RowSink};
 use crate::plan::PlanKind;
 use crate::plan::expr::Expr;
 use crate::plan::node::NodeOp;

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::memory::Account;
 use isochrone_kv::BoxFuture;
+use isochrone_pgwire::face::{Outcome, TxnStatus};
 use isochrone_sched::CopyProgress;
 use isochrone_syntax::quoted;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
@@ -22,7 +23,6 @@ use crate::copy::{CopyReader, Fields, check_count, check_header};
 use crate::ddl::{Loader, Target};
 use crate::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use crate::exec::{ExecContext, run_to_sink};
-use crate::face::{Outcome, TxnStatus};
 use crate::references::Checker;
 use crate::relation::{CatalogView, Sequences};
 

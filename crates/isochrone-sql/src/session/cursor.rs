@@ -18,13 +18,13 @@ use std::sync::Arc;
 use isochrone_base::Timestamp;
 use isochrone_base::memory::Account;
 use isochrone_kv::{BoxFuture, Savepoint};
+use isochrone_pgwire::face::{Formats, Outcome, RowSink};
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::portal::{Portal, PortalState};
 use super::utility::{CursorOptions, Fetch};
 use super::{NAMED_MAX, Prepared, Session};
 use crate::exec::ROW_BYTES;
-use crate::face::{Formats, Outcome, RowSink};
 use crate::pg_catalog::SessionShared;
 
 /// Bind fails with 54000 in a session that has so many cursors.
@@ -188,7 +188,7 @@ impl Session {
             return Err(Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many cursors"));
         }
         let name = name.map_or_else(|| format!("<unnamed portal {}>", self.declared + 1), str::to_owned);
-        let column = |(name, ty): &(Arc<str>, _)| crate::face::OutputColumn {
+        let column = |(name, ty): &(Arc<str>, _)| isochrone_pgwire::face::OutputColumn {
             name: name.to_string(),
             ty: *ty,
             table_oid: 0,
@@ -276,7 +276,9 @@ impl Session {
     pub fn portal(&self, name: &str) -> Result<(Arc<Prepared>, Formats), Error> {
         match self.cursors.get(name) {
             Some(cursor) => Ok((cursor.portal.prepared.clone(), cursor.formats.clone())),
-            None if self.status == crate::face::TxnStatus::Failed => Err(Session::in_failed_block()),
+            None if self.status == isochrone_pgwire::face::TxnStatus::Failed => {
+                Err(Session::in_failed_block())
+            }
             None => Err(unknown("portal", name)),
         }
     }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use isochrone_kv::Isolation;
+use isochrone_pgwire::face::{Outcome, RowSink};
 use isochrone_sched::Wait;
 use isochrone_syntax::stack::Tree;
 use isochrone_types::{Datum, Error, EvalContext, SessionInfo, Settings, SqlState, Type};
@@ -17,7 +18,6 @@ use super::{Database, Session, run};
 use crate::catalog::sequences::SessionSequences;
 use crate::catalog::{self, Names, SessionView};
 use crate::exec::{Cursor, ExecContext, run_to_sink};
-use crate::face::{Outcome, RowSink};
 use crate::pg_catalog::SessionShared;
 use crate::plan::{self, Plan, PlanKind};
 
@@ -109,7 +109,7 @@ impl Session {
             .within(self.nesting.variables.clone(), self.settings.is_replica())
             .for_cursor(std::mem::take(&mut self.nesting.cursor));
         let stamp = crate::relation::CatalogView::version(&view);
-        if self.txn.is_none() && self.status == crate::face::TxnStatus::Idle {
+        if self.txn.is_none() && self.status == isochrone_pgwire::face::TxnStatus::Idle {
             // Literals such as 'now' are read while binding.
             self.settings.set_transaction_time(self.statement_time);
         }
@@ -506,7 +506,7 @@ impl Session {
 
 /// 0A000 when a new plan gives other columns than the client was told.
 fn check_same(prepared: &Prepared, plan: &Plan) -> Result<(), Error> {
-    let types = |c: Option<&[crate::face::OutputColumn]>| -> Option<Vec<Type>> {
+    let types = |c: Option<&[isochrone_pgwire::face::OutputColumn]>| -> Option<Vec<Type>> {
         c.map(|c| c.iter().map(|c| c.ty).collect())
     };
     if types(prepared.columns()) != types(plan.columns()) {

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use isochrone_base::memory::Account;
 use isochrone_base::{Timestamp, version};
 use isochrone_kv::{BoxFuture, TxnOptions};
+use isochrone_pgwire::face::{Notification, TxnStatus};
 use isochrone_types::{Error, SqlState};
 
 use super::{Database, NAMED_MAX, Session};
-use crate::face::{Notification, TxnStatus};
 use crate::notify;
 
 const CHANNEL_BYTES_MAX: usize = 63;

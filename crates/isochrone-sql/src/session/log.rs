@@ -6,13 +6,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::Timestamp;
 use isochrone_kv::{BoxFuture, Isolation, KvTxn};
+use isochrone_pgwire::face::{OutputColumn, TxnStatus};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::run::Job;
 use super::utility::Modes;
 use super::{AsOf, Database, Moment, Session};
 use crate::ddl::publication::PublicationStep;
-use crate::face::{OutputColumn, TxnStatus};
 use crate::log::plugin::{Options, flag};
 use crate::log::subscription::Definition;
 use crate::log::{Consumer, Sender, backup, lock, lsn_text};

@@ -1,30 +1,12 @@
 //! What a server needs of the catalog to let somebody in. How they prove who they are is the protocol's business.
 
+use isochrone_pgwire::backend::LoginRole;
+use isochrone_pgwire::password::Verifier;
 use isochrone_types::{Error, SqlState};
 
 use super::{Database, Session};
 use crate::catalog::grants::Kind;
 use crate::catalog::roles::{MONITOR, NOBODY, Roles, SUPERUSER};
-pub use crate::ddl::access::password::Verifier;
-
-/// What holds for a login under one name.
-#[derive(Default)]
-pub struct LoginRole {
-    /// The role of that name, or else the first superuser.
-    pub oid: u32,
-    /// A role has that name. Other names are for trusted clients only.
-    pub exists: bool,
-    /// Even a trusted client has to prove who it is.
-    pub has_password: bool,
-    /// `None`: no password is right. It has none, it has expired, or it is an MD5 hash.
-    pub verifier: Option<Verifier>,
-    /// LOGIN.
-    pub can_login: bool,
-    /// SUPERUSER.
-    pub is_superuser: bool,
-    /// It has the privileges of `pg_monitor`.
-    pub is_monitor: bool,
-}
 
 impl Database {
     /// By the current catalog; 57P03 when that cannot be had.

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_kv::{BoxFuture, KvTxn};
+use isochrone_pgwire::face::{Notice, Outcome, RowSink, TxnStatus};
 use isochrone_sched::Wait;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState};
@@ -21,7 +22,6 @@ use super::{Session, script};
 use crate::catalog::Names;
 use crate::exec::eval::{EvalCx, RowRef, eval};
 use crate::exec::{Cursor, ExecContext, Host, RunOutcome};
-use crate::face::{Notice, Outcome, RowSink, TxnStatus};
 use crate::plan::Plan;
 use crate::plan::expr::Expr;
 use crate::references::Deferred;

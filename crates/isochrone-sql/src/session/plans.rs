@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::memory::{Account, Budget, OutOfMemory};
+use isochrone_pgwire::face::OutputColumn;
 use isochrone_types::Type;
 use rustc_hash::{FxHashMap, FxHasher};
 
 use super::utility::Statement;
-use crate::face::OutputColumn;
 
 /// Plans a node keeps; past it, or past its part of the memory, the least recently used go.
 pub const PLANS_MAX: usize = 32_768;

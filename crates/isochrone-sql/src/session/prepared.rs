@@ -14,6 +14,8 @@ use super::{NAMED_MAX, Prepared, Session};
 pub const STATEMENTS_MAX: usize = 8_192;
 /// Parse fails when their texts would take more bytes.
 pub const STATEMENTS_BYTES_MAX: usize = 64 << 20;
+// The longest statement can be given a name.
+const _: () = assert!(STATEMENTS_BYTES_MAX > isochrone_base::limits::STATEMENT_BYTES_MAX);
 
 pub(crate) struct NamedStatement {
     pub prepared: Arc<Prepared>,

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use isochrone_base::{NodeId, ShardId};
+use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_sched::State;
 use isochrone_syntax::stack::{Deep, Depth};
 use isochrone_types::{Datum, Error, SqlState, Type};
@@ -18,7 +19,6 @@ use crate::catalog::{Found, Name, Object};
 use crate::ddl::access::Need;
 use crate::ddl::{self, DdlContext};
 use crate::descriptor::TableDescriptor;
-use crate::face::{Outcome, OutputColumn, RowSink, TxnStatus};
 use crate::settings::isolation_name;
 
 /// Rows that SHOW, EXPLAIN and their like may have.

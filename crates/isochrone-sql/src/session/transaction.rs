@@ -13,6 +13,7 @@ use std::time::Duration;
 use isochrone_base::keyspace::{index_prefix, table_range};
 use isochrone_base::{KeyRange, Timestamp};
 use isochrone_kv::{self as kv, BoxFuture, ClockWaits, Isolation, KvTxn, Savepoint, Snapshot, TxnOptions};
+use isochrone_pgwire::face::TxnStatus;
 use isochrone_sched::{CancelHandle, Wait};
 use isochrone_types::{Error, SqlState};
 
@@ -24,7 +25,6 @@ use super::{AsOf, Database, Session, kv_error, survives_savepoint};
 use crate::catalog::gateways::{self, FREEZE_FOR};
 use crate::catalog::locks::{Owner, TABLE_LOCK_WAIT_MAX};
 use crate::ddl::{Action, DdlMark, DdlState};
-use crate::face::TxnStatus;
 use crate::pg_catalog::Characteristics;
 use crate::session::utility::Modes;
 use crate::settings::{Freshness, Mark};

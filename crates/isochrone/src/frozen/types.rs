@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
-use isochrone_sql::face;
+use isochrone_pgwire::face;
 use isochrone_types::{self as engine, Category, IntervalModifier};
 
 use super::packed::Packed;

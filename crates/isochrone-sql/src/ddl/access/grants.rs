@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isochrone_pgwire::face::Notice;
 use isochrone_types::{Error, SqlState};
 
 use super::{Grant, Objects, Role, Target, check_version};
@@ -12,7 +13,6 @@ use crate::catalog::roles::{PUBLIC, SUPERUSER};
 use crate::catalog::snapshot::VIRTUAL_SCHEMAS;
 use crate::catalog::{Found, Object, codec, store};
 use crate::ddl::{DdlContext, column, database, drop, schema};
-use crate::face::Notice;
 
 fn get(ctx: &DdlContext<'_>, oid: u32, kind: Kind) -> Grants {
     if kind == Kind::Database { ctx.root().of(oid) } else { ctx.catalog() }.grants_on(oid, kind)

@@ -6,7 +6,6 @@
 
 mod checks;
 mod grants;
-pub mod password;
 pub mod policies;
 mod roles;
 

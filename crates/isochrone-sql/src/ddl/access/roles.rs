@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use isochrone_pgwire::password;
 use isochrone_types::{Datum, Error, SqlState, Type, text};
 
-use super::{Grant, Role, RoleOption, check_version, password};
+use super::{Grant, Role, RoleOption, check_version};
 use crate::catalog::defaults::{self, Change};
 use crate::catalog::roles::{PUBLIC, RoleDescriptor, SUPERUSER};
 use crate::catalog::snapshot::FIRST_DATABASE;

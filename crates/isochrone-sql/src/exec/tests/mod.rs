@@ -13,6 +13,7 @@ use isochrone_base::memory::Budget;
 use isochrone_env::fake::TokioClock;
 use isochrone_kv::fake::FakeStore;
 use isochrone_kv::{BoxFuture, Isolation, KvStore, KvTxn, TxnOptions};
+use isochrone_pgwire::face::RowSink;
 use isochrone_sched::Activity;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type, text};
 use sqlparser::ast::{self, ColumnOption, TableConstraint};
@@ -24,7 +25,6 @@ use crate::descriptor::{
     CheckDescriptor, ColumnDescriptor, IndexDescriptor, IndexState, ROW_ID, SequenceDescriptor,
     TableDescriptor,
 };
-use crate::face::RowSink;
 use crate::plan::{Plan, explain, explain_analyze, prepare};
 use crate::relation::{CatalogView, Relation, Sequences, SessionFunction};
 

@@ -50,10 +50,10 @@ use isochrone_env::os::TokioTimer;
 use isochrone_env::{Env, SplitMix64};
 use isochrone_kv::fake::FakeStore;
 use isochrone_kv::{BoxFuture, KvStore};
+use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, ScriptSink};
 use isochrone_types::{Datum, Error, Settings as Eval, Type, text};
 
 use super::*;
-use crate::face::{Outcome, OutputColumn, RowSink, ScriptSink};
 
 fn assert_send<T: Send>(t: T) -> T {
     t

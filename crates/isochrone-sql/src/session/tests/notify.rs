@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use isochrone_base::KeyRange;
 use isochrone_kv::ScanOptions;
+use isochrone_pgwire::face::Notification;
 
 use super::*;
-use crate::face::Notification;
 
 async fn two() -> (Client, Client) {
     let clock = Arc::new(TokioClock::new(1_700_000_000_000_000));

@@ -1,13 +1,11 @@
 //! Random and garbled bytes before and after login: the connection may end, its neighbours work on.
-#![allow(missing_docs, reason = "a test")]
 
-mod fake;
-
-use fake::*;
 use isochrone_pgwire::Config;
 use proptest::prelude::*;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::fake::*;
 
 /// Frames that are well formed, nearly so, or not at all.
 fn frame() -> impl Strategy<Value = Vec<u8>> {

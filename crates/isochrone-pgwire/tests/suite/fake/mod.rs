@@ -8,9 +8,8 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use isochrone_env::os::TokioTimer;
-use isochrone_pgwire::backend::ScriptSink;
+use isochrone_pgwire::face::{Formats, Notice, Outcome, OutputColumn, RowSink, ScriptSink, TxnStatus};
 use isochrone_pgwire::{Backend, ClientInfo, Config, Error as ServerError, Server, Session};
-use isochrone_sql::face::{Formats, Notice, Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_types::settings::Settings;
 use isochrone_types::{Datum, Error, SqlState, Type};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

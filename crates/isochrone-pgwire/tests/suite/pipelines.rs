@@ -1,11 +1,9 @@
 //! One read and one write per round trip; back-pressure; answers that do not wait for slow statements behind them.
-#![allow(missing_docs, reason = "a test")]
 
-mod fake;
-
-use fake::*;
 use isochrone_pgwire::Config;
 use tokio::io::AsyncReadExt;
+
+use crate::fake::*;
 
 /// Everything the next read of the socket brings: the server's next write, as long as it is small.
 async fn one_read(c: &mut Client) -> Vec<u8> {

@@ -1,15 +1,13 @@
 //! A driver that others wrote (tokio-postgres) and a codec that others wrote (the pgwire crate) understand us.
-#![allow(missing_docs, reason = "a test")]
-
-mod fake;
 
 use bytes::{Bytes, BytesMut};
-use fake::*;
 use futures_util::{SinkExt, TryStreamExt, pin_mut};
 use isochrone_pgwire::Config;
 use pgwire::messages::{DecodeContext, PgWireBackendMessage, ProtocolVersion};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client as Driver, NoTls, SimpleQueryMessage};
+
+use crate::fake::*;
 
 async fn driver(server: &Running) -> Driver {
     let config = format!("host=127.0.0.1 port={} user=root dbname=isochrone", server.addr.port());

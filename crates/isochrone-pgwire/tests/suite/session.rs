@@ -1,25 +1,24 @@
 //! The real query layer behind the protocol, over a store in memory, seen through a driver that others wrote.
-#![allow(missing_docs, reason = "a test")]
-
-mod fake;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fake::{bind, close, execute, framed, parse, query, sync};
 use futures_util::{SinkExt, TryStreamExt, pin_mut};
 use isochrone_env::os::TokioTimer;
 use isochrone_kv::fake::FakeStore;
 use isochrone_pgwire::{Config, Server, os_secrets};
+use isochrone_sql::SqlBackend;
 use isochrone_sql::session::Database;
 use tokio::net::TcpListener;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
+use crate::fake::{bind, close, execute, framed, parse, query, sync};
+
 async fn start() -> SocketAddr {
     let env = isochrone_env::os::env(0).expect("entropy");
     let database = Database::new(Arc::new(FakeStore::new()), env, "isochrone");
-    let server = Server::new(Config::default(), database, Arc::new(TokioTimer), os_secrets())
+    let server = Server::new(Config::default(), SqlBackend(database), Arc::new(TokioTimer), os_secrets())
         .expect("a configuration");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let addr = listener.local_addr().expect("a bound socket");
@@ -144,8 +143,8 @@ async fn cancel_and_notices() {
     assert_eq!(b.query("SELECT * FROM t", &[]).await.unwrap().len(), 1);
 }
 
-async fn raw(addr: SocketAddr) -> fake::Client {
-    let mut client = fake::Client::connect(addr).await;
+async fn raw(addr: SocketAddr) -> crate::fake::Client {
+    let mut client = crate::fake::Client::connect(addr).await;
     client.login("isochrone").await;
     client
 }

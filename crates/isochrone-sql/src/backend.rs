@@ -1,26 +1,33 @@
-//! The query layer's [`Database`] and [`Session`](isochrone_sql::session::Session) as the loop sees them.
+//! Implements the traits of the wire protocol for SQL sessions.
 
 use std::pin::Pin;
 use std::sync::Arc;
 
+use crate::log::Sender;
+use crate::session::{Database, Portal, Prepared, Session as SqlSession, Step};
 use isochrone_base::memory::Account;
-use isochrone_sql::face::{Formats, Notice, Notification, Outcome, OutputColumn, RowSink, TxnStatus};
-use isochrone_sql::session::login::LoginRole;
-use isochrone_sql::session::{Database, Portal, Prepared, Session as SqlSession, Step};
+use isochrone_kv::BoxFuture;
+use isochrone_pgwire::backend::{
+    Backend, Canceller, ClientInfo, IdleEnd, LoginRole, ReplicationStream, Session,
+};
+use isochrone_pgwire::face::{
+    Formats, Notice, Notification, Outcome, OutputColumn, RowSink, ScriptSink, TxnStatus,
+};
 use isochrone_types::settings::Settings;
 use isochrone_types::{Datum, Encoding, Error, SqlState, Type};
 
-use crate::backend::{Backend, Canceller, ClientInfo, IdleEnd, ScriptSink, Session};
+/// A database as the backend of a PostgreSQL listener.
+pub struct SqlBackend(pub Arc<Database>);
 
-impl Backend for Arc<Database> {
+impl Backend for SqlBackend {
     type Session = SqlSession;
 
     async fn login_role(&self, user: &str) -> Result<LoginRole, Error> {
-        Database::login_role(self, user).await
+        self.0.login_role(user).await
     }
 
     async fn connect(&self, client: &ClientInfo) -> Result<SqlSession, Error> {
-        let mut session = Database::connect(self, &client.user, &client.database).await?;
+        let mut session = self.0.connect(&client.user, &client.database).await?;
         session.check_login(client.role)?;
         if client.encrypted {
             session.set_encrypted();
@@ -166,8 +173,8 @@ impl Session for SqlSession {
     async fn step(&mut self, step: Step, last: bool, sink: &mut dyn ScriptSink) -> Result<Outcome, Error> {
         SqlSession::step(self, step, last, sink).await
     }
-    fn take_sender(&mut self) -> Option<isochrone_sql::log::Sender> {
-        SqlSession::take_sender(self)
+    fn take_sender(&mut self) -> Option<Box<dyn ReplicationStream>> {
+        Some(Box::new(SqlSession::take_sender(self)?))
     }
     fn copy_end(&self) -> Option<IdleEnd> {
         Some(SqlSession::copy_end(self))
@@ -181,5 +188,23 @@ impl Session for SqlSession {
     async fn copy_fail(&mut self, reason: &Error) {
         // It words an error of its own, for callers that have none.
         let _same = SqlSession::copy_fail(self, &reason.message);
+    }
+}
+
+impl ReplicationStream for Sender {
+    fn next(&mut self) -> BoxFuture<'_, Result<Vec<Vec<u8>>, Error>> {
+        Box::pin(Sender::next(self))
+    }
+    fn timed_out(&self) -> IdleEnd {
+        Box::pin(Sender::timed_out(self))
+    }
+    fn receive(&mut self, message: &[u8]) -> Result<(), Error> {
+        Sender::receive(self, message)
+    }
+    fn store(&mut self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(Sender::store(self))
+    }
+    fn finish(self: Box<Self>) -> BoxFuture<'static, Result<(), Error>> {
+        Box::pin(Sender::finish(*self))
     }
 }

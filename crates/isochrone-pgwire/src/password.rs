@@ -33,7 +33,8 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    pub(crate) fn parse(text: &str) -> Option<Verifier> {
+    /// Reads the stored form.
+    pub fn parse(text: &str) -> Option<Verifier> {
         let ["SCRAM-SHA-256", rounds, salt, stored, server] = text.split(['$', ':']).collect::<Vec<_>>()[..]
         else {
             return None;
@@ -119,7 +120,8 @@ fn salted(password: &str, salt: &[u8], iterations: u32) -> [u8; 32] {
     pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(password.as_bytes(), salt, iterations)
 }
 
-pub(super) fn verifier(password: &str, salt: &[u8]) -> Result<String, Error> {
+/// What to store for a password. One that the client has hashed is kept as it is.
+pub fn verifier(password: &str, salt: &[u8]) -> Result<String, Error> {
     if password.len() > BYTES_MAX {
         return Err(Error::new(
             SqlState::PROGRAM_LIMIT_EXCEEDED,

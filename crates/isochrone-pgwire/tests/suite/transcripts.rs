@@ -1,11 +1,9 @@
 //! What goes over the wire, message by message, against a database that does what its statements say.
-#![allow(missing_docs, reason = "a test")]
 
-mod fake;
-
-use fake::*;
 use isochrone_pgwire::Config;
 use std::time::Duration;
+
+use crate::fake::*;
 
 const SSL: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 const GSS: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 48];
