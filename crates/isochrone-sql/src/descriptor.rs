@@ -332,7 +332,7 @@ pub struct TableDescriptor {
     /// Its replica identity and publications.
     pub replication: crate::log::publication::Replication,
     /// Its triggers.
-    pub triggers: crate::routine::Triggers,
+    pub triggers: crate::catalog::routines::Triggers,
     /// Its policies.
     pub row_security: RowSecurity,
 }

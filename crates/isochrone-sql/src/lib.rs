@@ -26,5 +26,6 @@ pub mod rows;
 pub mod session;
 pub mod settings;
 mod statistics;
+mod store_error;
 
 pub use backend::SqlBackend;

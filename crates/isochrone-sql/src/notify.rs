@@ -33,7 +33,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::catalog::gateways;
 use crate::catalog::messages::Message;
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 /// Time for a commit, in microseconds; it gets one more for each byte that it writes. Every read scans so much of the queue.
 const COMMIT_US: u64 = 4_000_000;

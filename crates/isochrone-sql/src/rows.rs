@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_base::KeyRange;
 use isochrone_base::keyspace::index_prefix;
 use isochrone_base::limits::KEY_BYTES_MAX;
 use isochrone_base::{Key, Value};
@@ -294,7 +295,7 @@ impl IndexCodec {
     ) -> Result<(), Error> {
         self.entries(rows, row, settings)?.try_for_each(|(key, value, _)| {
             settings.interrupt.check()?;
-            sorter.push(key, value).map_err(crate::session::kv_error)
+            sorter.push(key, value).map_err(crate::store_error::kv_error)
         })
     }
 
@@ -372,4 +373,9 @@ pub(crate) fn unique_violation(
         )
         .with_table(table.schema.clone(), table.name.clone())
         .with_constraint(index.name.clone())
+}
+
+/// The rows of an index (0: the table itself).
+pub fn index_range(table_id: u32, index: u32) -> KeyRange {
+    KeyRange::prefix(&index_prefix(table_id, index))
 }

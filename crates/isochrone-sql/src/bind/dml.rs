@@ -10,11 +10,11 @@ use super::assign::Parts;
 use super::from::check_aliases;
 use super::{Binder, Entry, Scope, Stored, ident, name_parts};
 use crate::catalog::Name;
+use crate::catalog::routines::Event;
 use crate::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use crate::plan::expr::{ColId, Expr};
 use crate::plan::rel::{JoinKind, Rel};
 use crate::relation::Relation;
-use crate::routine::Event;
 
 /// INSERT. Expressions over the new row refer to `cols`.
 pub struct BoundInsert {

@@ -22,9 +22,9 @@ use super::formula::fixed_settings;
 use super::types::{array_of, data_type, resolve_declared};
 use crate::catalog::names::SYSTEM;
 use crate::catalog::origin::Origin;
+use crate::catalog::routines::{BodyNames, Routine};
 use crate::catalog::{Name, Names, SessionView};
 use crate::descriptor::ViewSource;
-use crate::routine::{BodyNames, Routine};
 
 /// Does the search path decide what a literal of this type means?
 pub(super) fn follows_path(ty: Type) -> bool {

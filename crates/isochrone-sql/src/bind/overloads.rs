@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use isochrone_types::{CastContext, Category, Error, Settings, SqlState, Type, can_cast, common_type};
 
+use crate::catalog::routines::{Declared, Mode, Routine, Shape};
 use crate::plan::expr::Expr;
-use crate::routine::{Declared, Mode, Routine, Shape};
 
 /// An argument as it was written.
 pub(super) struct Argument {

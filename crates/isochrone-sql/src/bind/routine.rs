@@ -19,10 +19,11 @@ use super::function::{argument, no_function};
 use super::overloads::{self, Argument, Fit, exact};
 use super::rows::computed;
 use super::{Binder, BoundQuery, Entry, Scope, Stored, check_list, ident, too_many};
+use crate::catalog::routines::{Mode, Routine};
 use crate::catalog::{Name, Names};
 use crate::plan::expr::{Expr, Function, Kind};
 use crate::plan::rel::{OutCol, Rel, SetCall};
-use crate::routine::{Call, Mode, Routine};
+use crate::routine::Call;
 
 /// Defaults of parameters that call routines with defaults, inside each other; more are 54001.
 const DEFAULTS_MAX: usize = 16;

@@ -12,12 +12,12 @@ use isochrone_types::{Error, Settings, SqlState, Type};
 use sqlparser::ast;
 
 use super::{Binder, Bound, BoundConflictAction, Entry, ident};
+use crate::catalog::routines::{Event, Timing};
 use crate::descriptor::TableDescriptor;
 use crate::plan::barrier;
 use crate::plan::expr::{ColId, Expr, Kind};
 use crate::plan::rel::Rel;
 use crate::relation::CatalogView;
-use crate::routine::{Event, Timing};
 
 /// Before a view's name, the name of the check that stands for its CHECK OPTION. No constraint's name has this character.
 pub const CHECK_OPTION: char = '\0';

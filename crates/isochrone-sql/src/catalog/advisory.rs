@@ -47,7 +47,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use crate::relation::{AdvisoryCall, AdvisoryLocks};
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 /// Locks that one session may hold; one more is refused with 53200.
 pub const LOCKS_MAX: usize = 10_000;

@@ -63,7 +63,7 @@ pub enum Descriptor {
     /// The owner of an object, and privileges on it.
     Grants(super::grants::Grants),
     /// A function or a procedure.
-    Routine(crate::routine::Routine),
+    Routine(crate::catalog::routines::Routine),
 }
 
 fn put_str(out: &mut Vec<u8>, s: &str) {

@@ -57,7 +57,8 @@ use tracing::{debug, warn};
 
 use super::locks::Owner;
 use super::messages::{Answer, Message, TABLES_MAX};
-use crate::session::{Database, kv_error};
+use crate::session::Database;
+use crate::store_error::kv_error;
 
 /// A freeze lasts this long from the moment it is told: how long a table stays frozen when the DDL's gateway dies. More than a
 /// schema lease, so that a gateway that keeps its lease keeps its freezes.

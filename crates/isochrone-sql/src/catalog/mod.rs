@@ -14,6 +14,7 @@ pub mod names;
 pub mod origin;
 pub mod permissions;
 pub mod roles;
+pub mod routines;
 pub mod sequences;
 pub mod shared_map;
 pub mod snapshot;

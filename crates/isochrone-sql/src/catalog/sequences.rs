@@ -28,7 +28,7 @@ use super::snapshot::CatalogSnapshot;
 use super::store::sequence_key;
 use crate::descriptor::SequenceDescriptor;
 use crate::relation::{AdvisoryLocks, Sequences};
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 /// How often `setval` and the first use try again when they meet each other.
 const STATE_ATTEMPTS_MAX: usize = 16;

@@ -90,7 +90,7 @@ pub struct CatalogSnapshot {
     /// Enums by oid.
     pub enums: BTreeMap<u32, Arc<super::types::EnumDescriptor>>,
     /// Functions and procedures.
-    pub routines: Arc<crate::routine::Routines>,
+    pub routines: Arc<crate::catalog::routines::Routines>,
     extensions: BTreeMap<u32, ExtensionDescriptor>,
     comments: SharedMap<u32, Arc<CommentDescriptor>>,
     /// Oids of parent and child of every foreign key.

@@ -30,7 +30,7 @@ use isochrone_types::Error;
 use super::codec::{self, Descriptor};
 use super::snapshot::{CatalogSnapshot, FIRST_DATABASE};
 use crate::descriptor::TableDescriptor;
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 /// Table id of descriptors.
 const DESCRIPTORS: u32 = 1;

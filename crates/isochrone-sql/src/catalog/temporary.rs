@@ -23,7 +23,8 @@ use isochrone_types::Error;
 use super::codec::Descriptor;
 use super::{CatalogSnapshot, sequences, store};
 use crate::descriptor::SchemaDescriptor;
-use crate::session::{Database, kv_error};
+use crate::session::Database;
+use crate::store_error::kv_error;
 
 /// What every session calls its own temporary schema.
 pub const ALIAS: &str = "pg_temp";

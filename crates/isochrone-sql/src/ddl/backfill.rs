@@ -21,12 +21,14 @@ use isochrone_sched::Activity;
 use isochrone_types::{Error, Settings, SqlState};
 
 use super::index::{OnlineIndex, gone};
-use super::rewrite::{BATCH_ROWS, index_range};
+use super::rewrite::BATCH_ROWS;
 use crate::catalog::locks::{Owner, TABLE_LOCK_WAIT_MAX, lock_id};
 use crate::descriptor::TableDescriptor;
 use crate::relation::CatalogView;
+use crate::rows::index_range;
 use crate::rows::{IndexCodec, RowCodec};
-use crate::session::{Database, kv_error};
+use crate::session::Database;
+use crate::store_error::kv_error;
 
 /// Rows of the first transaction.
 const FIRST_ROWS: usize = 256;

@@ -22,7 +22,8 @@ use tokio::sync::Notify;
 
 use super::{DdlContext, OnlineIndex};
 use crate::descriptor::IndexState;
-use crate::session::{Database, kv_error};
+use crate::session::Database;
+use crate::store_error::kv_error;
 
 /// How often a gateway looks for builds that nobody goes on with.
 pub const LOOK_EVERY: Duration = Duration::from_secs(2);

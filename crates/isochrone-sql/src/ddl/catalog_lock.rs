@@ -17,7 +17,8 @@ use super::{DdlContext, DdlState, access, database};
 use crate::catalog::grants::Kind;
 use crate::catalog::roles::SUPERUSER;
 use crate::catalog::{CatalogSnapshot, store};
-use crate::session::{Database, kv_error};
+use crate::session::Database;
+use crate::store_error::kv_error;
 
 fn concurrent_change() -> Error {
     Error::new(

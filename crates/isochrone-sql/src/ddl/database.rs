@@ -20,7 +20,7 @@ use crate::catalog::messages::{Answer, Message};
 use crate::catalog::snapshot::FIRST_DATABASE;
 use crate::catalog::{codec, store};
 use crate::descriptor::{DatabaseDescriptor, IndexState};
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 /// A client that has just left may still have its session: so often, and so far apart, sessions are looked for.
 const LEAVING: (usize, Duration) = (50, Duration::from_millis(20));

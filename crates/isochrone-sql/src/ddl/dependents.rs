@@ -24,9 +24,9 @@ use super::access::{self, policies};
 use super::drop::depended_on;
 use super::{DdlContext, routine, stored};
 use crate::catalog::permissions::denied;
+use crate::catalog::routines::BodyNames;
 use crate::catalog::{CatalogSnapshot, Names};
 use crate::descriptor::TableDescriptor;
-use crate::routine::BodyNames;
 use crate::routine::lexer::Lexer;
 
 /// A name that an object has in one catalog and not in another.

@@ -225,7 +225,8 @@ pub(super) async fn verify(
         for values in keys {
             ctx.check_hold()?;
             match link.parent_key(&values)? {
-                Some(entry) if ctx.txn.peek(&entry).await.map_err(crate::session::kv_error)?.is_some() => {}
+                Some(entry)
+                    if ctx.txn.peek(&entry).await.map_err(crate::store_error::kv_error)?.is_some() => {}
                 _ => return Err(link.violation(Side::Child, &values, ctx.settings)),
             }
         }

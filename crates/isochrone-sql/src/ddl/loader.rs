@@ -25,7 +25,7 @@ use isochrone_types::{Datum, Error, Settings};
 use crate::descriptor::TableDescriptor;
 use crate::relation::CatalogView;
 use crate::rows::{IndexCodec, RowCodec};
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 /// Rows that a load into a fresh table keeps for the transaction's buffer before it goes on in bulk.
 const STAGED_ROWS_MAX: usize = 5_000;

@@ -61,7 +61,7 @@ use isochrone_kv::{Isolation, KvStore, KvTxn};
 use isochrone_pgwire::face::Notice;
 use isochrone_syntax::IDENTIFIER_BYTES_MAX;
 use isochrone_types::{Error, SqlState, Type};
-use sqlparser::ast::{self, Ident, ObjectName};
+use sqlparser::ast::{self, ObjectName};
 
 use crate::catalog::gateways::Hold;
 use crate::catalog::locks::Owner;
@@ -70,7 +70,8 @@ use crate::catalog::temporary::{TemporarySchema, is_temporary};
 use crate::catalog::{CatalogSnapshot, Found, Name, Names, Object, codec, store};
 use crate::descriptor::{ExtensionDescriptor, SchemaDescriptor, SequenceDescriptor, TableDescriptor};
 use crate::references::{Deferred, DeferredMark};
-use crate::session::{Database, InDatabase, Internal, kv_error};
+use crate::session::{Database, InDatabase, Internal};
+use crate::store_error::kv_error;
 
 pub use alter::TableChange;
 pub use backfill::build_index_online;
@@ -84,7 +85,7 @@ pub use loader::{Loader, Target};
 pub use parameters::Parameters;
 pub use partition::PartitionBy;
 pub use relation::{AlterRelation, RelationChange, alter as alter_relation};
-pub use rewrite::{BATCH_ROWS, index_range};
+pub use rewrite::BATCH_ROWS;
 pub use sequence::SequenceChange;
 
 /// Something to do when a transaction has ended.

@@ -11,7 +11,7 @@ use crate::catalog::snapshot::FIRST_DATABASE;
 use crate::catalog::{CatalogSnapshot, store};
 use crate::descriptor::DatabaseDescriptor;
 use crate::log::backup::Restored;
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 pub(crate) use table::TableCopy;
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::KeyRange;
-use isochrone_base::keyspace::index_prefix;
 use isochrone_kv::{Isolation, ScanOptions};
 use isochrone_types::{Datum, Error, SqlState};
 
@@ -14,15 +13,11 @@ use crate::bind::formula::Formula;
 use crate::descriptor::TableDescriptor;
 use crate::references::UniqueKey;
 use crate::rows::RowCodec;
-use crate::session::kv_error;
+use crate::rows::index_range;
+use crate::store_error::kv_error;
 
 /// Rows per batch.
 pub const BATCH_ROWS: usize = 2_000;
-
-/// The rows of an index (0: the table itself).
-pub fn index_range(table_id: u32, index: u32) -> KeyRange {
-    KeyRange::prefix(&index_prefix(table_id, index))
-}
 
 /// Reads a locked table as it will be at COMMIT.
 pub(super) struct Reader {

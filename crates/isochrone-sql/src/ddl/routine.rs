@@ -20,12 +20,13 @@ use crate::bind::Binder;
 use crate::bind::formula::Yields;
 use crate::bind::routine::{called, check_default};
 use crate::bind::types::type_from_text;
+use crate::catalog::routines::{BodyNames, Declared, Mode, PSEUDO_TYPES, Parameter, Routine};
 use crate::catalog::{Name, Names, codec, store};
 use crate::descriptor::{CommentDescriptor, Generated, TableDescriptor};
 use crate::pg_catalog::routines::PG_PROC;
+use crate::routine::body;
 use crate::routine::lexer::Lexer;
 use crate::routine::syntax::{Action, Clause, Reference, RoutineStatement, is_plpgsql};
-use crate::routine::{BodyNames, Declared, Mode, PSEUDO_TYPES, Parameter, Routine, body};
 
 use crate::settings::Settings;
 

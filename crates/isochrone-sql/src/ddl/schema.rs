@@ -199,7 +199,7 @@ async fn rename(ctx: &mut DdlContext<'_>, oid: u32, old: &str, new: String) -> R
         }
     }
     for routine in names.snapshot.routines.all() {
-        let mut next = crate::routine::Routine::clone(routine);
+        let mut next = crate::catalog::routines::Routine::clone(routine);
         next.parameters.iter_mut().flat_map(|p| &mut p.default).for_each(follow);
         if next != **routine {
             super::routine::put(ctx, next)?;

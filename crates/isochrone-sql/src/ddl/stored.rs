@@ -16,9 +16,9 @@ use isochrone_syntax::quote_ident;
 use isochrone_types::{Error, Type};
 use sqlparser::tokenizer::Token;
 
+use crate::catalog::routines::Routine;
 use crate::catalog::{Name, Names};
 use crate::pg_catalog::calls::Casts;
-use crate::routine::Routine;
 use crate::routine::lexer::Lexer;
 
 /// What begins the list of NS2.

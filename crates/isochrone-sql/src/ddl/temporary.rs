@@ -11,7 +11,7 @@ use crate::catalog::codec::{self, Descriptor};
 use crate::catalog::temporary::{Stored, TemporarySchema, is_temporary};
 use crate::catalog::{CatalogSnapshot, Name, store};
 use crate::descriptor::TableDescriptor;
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 /// Memory that a byte of an encoded descriptor takes, in the temporary schema and in the session's catalog, about.
 const DECODED_BYTES: usize = 24;

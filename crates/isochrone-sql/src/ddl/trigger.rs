@@ -10,12 +10,12 @@ use super::column::column_at;
 use super::drop::{depended_on, described};
 use super::{DdlContext, routine, stored};
 use crate::bind::Binder;
+use crate::catalog::routines::{Declared, Event, Timing, Trigger};
 use crate::catalog::{Name, codec, store};
 use crate::descriptor::TableDescriptor;
 use crate::plan::triggers::bind_when;
 use crate::routine::lexer::Lexer;
 use crate::routine::syntax::{Reference, TriggerChange, Which};
-use crate::routine::{Declared, Event, Timing, Trigger};
 
 pub(super) async fn create(
     ctx: &mut DdlContext<'_>,

@@ -17,11 +17,12 @@ use super::dml::{check_row, refresh_entries, remove_row, replace_row};
 use super::row_by_row;
 use super::table::TableWriter;
 use super::triggers::Change;
-use super::{Exec, ROW_BYTES, kv_error};
+use super::{Exec, ROW_BYTES};
+use crate::catalog::routines::Event;
 use crate::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
 use crate::plan::Cascade;
 use crate::references::{Checker, Checks, Link, Side, UniqueKey, Values, guard, weight};
-use crate::routine::Event;
+use crate::store_error::kv_error;
 
 /// A key that the parent has lost, and the one that took its place; `None`: the row was deleted.
 type Loss = (Values, Option<Values>);

@@ -169,11 +169,11 @@ impl Exec<'_> {
 
     /// Has the row another value than it had before the statement, by a write of this transaction?
     pub(super) async fn has_written(&mut self, key: &[u8]) -> Result<bool, Error> {
-        let now = self.txn.peek(key).await.map_err(super::kv_error)?;
+        let now = self.txn.peek(key).await.map_err(crate::store_error::kv_error)?;
         self.state.changes.iter().for_each(|c| self.txn.hide(c.before));
         let then = self.txn.peek(key).await;
         self.txn.show();
-        Ok(then.map_err(super::kv_error)? != now)
+        Ok(then.map_err(crate::store_error::kv_error)? != now)
     }
 
     /// XC2: is the statement about to change this row for the first time?

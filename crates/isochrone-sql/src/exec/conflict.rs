@@ -11,11 +11,12 @@ use rustc_hash::FxHashSet;
 
 use super::dml::{check_row, check_violation, replace_row};
 use super::triggers::Change;
-use super::{Exec, kv_error, row_by_row};
+use super::{Exec, row_by_row};
+use crate::catalog::routines::Event;
 use crate::descriptor::TableDescriptor;
 use crate::plan::node::{Exprs, NodeOp};
 use crate::plan::{ConflictPlan, InsertPlan};
-use crate::routine::Event;
+use crate::store_error::kv_error;
 
 /// A row that is in the way.
 pub(super) struct Existing {

@@ -24,11 +24,12 @@ use super::ops::Op;
 use super::row_by_row;
 use super::table::TableWriter;
 use super::triggers::Change;
-use super::{Exec, ROW_BYTES, cascade, conflict, kv_error};
+use super::{Exec, ROW_BYTES, cascade, conflict};
+use crate::catalog::routines::Event;
 use crate::descriptor::TableDescriptor;
 use crate::plan::node::Exprs;
 use crate::plan::{ConflictAction, DeletePlan, InsertColumn, InsertPlan, PlanKind, UpdatePlan};
-use crate::routine::Event;
+use crate::store_error::kv_error;
 
 /// Bytes of rows that wait to be written at which a round ends.
 pub(super) const ROUND_BYTES: usize = if cfg!(test) { 16 << 10 } else { 4 << 20 };

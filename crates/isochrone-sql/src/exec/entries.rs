@@ -6,8 +6,9 @@ use isochrone_kv::Lock;
 use isochrone_types::{Datum, Error};
 
 use super::table::TableWriter;
-use super::{Exec, cascade, kv_error};
+use super::{Exec, cascade};
 use crate::rows::IndexCodec;
+use crate::store_error::kv_error;
 
 /// Writes the difference between the entries of the old row and those of the new one.
 pub(super) async fn replace(

@@ -9,9 +9,10 @@ use isochrone_types::key::encode_key;
 use isochrone_types::{Datum, Error};
 
 use super::eval::{RowRef, eval, eval_true};
-use super::{Exec, ExecContext, RunOutcome, State, cascade, dml, kv_error};
+use super::{Exec, ExecContext, RunOutcome, State, cascade, dml};
 use crate::plan::node::{KeyPart, Node, NodeOp, Scan};
 use crate::plan::{InsertColumn, Plan, PlanKind};
+use crate::store_error::kv_error;
 
 /// One key of the primary key, with a value for each column?
 fn point(scan: &Scan) -> bool {

@@ -71,7 +71,7 @@ use crate::plan::expr::{Expr, Kind, SubKind};
 use crate::plan::node::{ApplyItem, Exprs, Node, Reserve};
 use crate::plan::{NodeStats, Plan, PlanKind};
 use crate::relation::{CatalogView, Sequences};
-pub(crate) use crate::session::kv_error;
+use crate::store_error::kv_error;
 use batch::Batch;
 use eval::{EvalCx, RowRef, SubAnswer, eval};
 pub use host::Host;

@@ -15,10 +15,11 @@ use super::scan::ScanRun;
 use super::sorter::SortRun;
 use super::spool::{self, HashLookupRun};
 use super::window::WindowRun;
-use super::{BATCH_WORK, Exec, kv_error, memo};
+use super::{BATCH_WORK, Exec, memo};
 use crate::plan::expr::Expr;
 use crate::plan::node::{ApplyItem, LockTarget, Node, NodeOp, Scan};
 use crate::plan::rel::JoinKind;
+use crate::store_error::kv_error;
 
 /// An operator in progress.
 pub(crate) struct Op {

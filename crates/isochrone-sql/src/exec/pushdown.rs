@@ -22,9 +22,10 @@ use tokio::task::JoinHandle;
 
 use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use super::eval::eval_filter;
-use super::{BATCH_WORK, Exec, kv_error};
+use super::{BATCH_WORK, Exec};
 use crate::plan::expr::{Expr, Kind};
 use crate::plan::node::Scan;
+use crate::store_error::kv_error;
 
 /// Parts under way for each processor, and in all.
 const AHEAD: (usize, usize) = (3, 24);

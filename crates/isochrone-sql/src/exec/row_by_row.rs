@@ -15,9 +15,9 @@ use super::dml::{self, Returned};
 use super::ops::Op;
 use super::triggers::Change;
 use super::{Exec, ROW_BYTES, cascade};
+use crate::catalog::routines::Event;
 use crate::plan::PlanKind;
 use crate::plan::node::{Exprs, Node};
-use crate::routine::Event;
 
 type Checks = [(String, Exprs)];
 

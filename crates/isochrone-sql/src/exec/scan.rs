@@ -13,10 +13,11 @@ use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use super::eval::{EvalCx, RowRef, eval, eval_true};
 use super::pushdown::{Next, Pushdown};
 use super::table::TableReader;
-use super::{BATCH_WORK, Exec, Host, kv_error};
+use super::{BATCH_WORK, Exec, Host};
 use crate::plan::NodeStats;
 use crate::plan::expr::Expr;
 use crate::plan::node::{KeyPart, Scan};
+use crate::store_error::kv_error;
 
 /// Rows of the first page of a scan that may end early; each further one has four times as many, up to a batch.
 const FIRST_PAGE_ROWS: usize = 32;

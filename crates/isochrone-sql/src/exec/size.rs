@@ -10,13 +10,14 @@ use isochrone_kv::ScanOptions;
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::batch::BATCH_ROWS;
-use super::{BATCH_WORK, Exec, kv_error};
+use super::{BATCH_WORK, Exec};
 use crate::catalog::grants::Kind;
 use crate::catalog::roles::READ_ALL_STATS;
 use crate::catalog::{CatalogSnapshot, Names};
-use crate::ddl::index_range;
 use crate::descriptor::TableDescriptor;
 use crate::pg_catalog::builtin;
+use crate::rows::index_range;
+use crate::store_error::kv_error;
 
 /// PostgreSQL's, by which tools divide.
 const PAGE_BYTES: u64 = 8_192;

@@ -11,9 +11,9 @@ use isochrone_types::{Datum, Error};
 
 use super::table::TableWriter;
 use super::{Exec, ROW_BYTES};
+use crate::catalog::routines::{Event, Timing, Trigger};
 use crate::routine::trigger::{Firing, Rows};
 use crate::routine::variables::Transition;
-use crate::routine::{Event, Timing, Trigger};
 use crate::session::Session;
 
 type TransitionRows = [Arc<Vec<Vec<Datum>>>; 2];

@@ -11,7 +11,8 @@ use isochrone_types::{Error, SqlState};
 
 use super::lock;
 use super::state::{self, Space};
-use crate::session::{Database, kv_error};
+use crate::session::Database;
+use crate::store_error::kv_error;
 
 /// Given back when it is dropped.
 pub(crate) struct Claim {

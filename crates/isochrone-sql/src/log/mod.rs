@@ -144,7 +144,8 @@ impl Consumer {
         let (store, key) = (&**self.names.db.store(), state::Space::SystemId.key([]));
         let drawn = isochrone_kv::counter_bytes(self.names.db.env().random.next_u64() >> 1);
         state::update(store, &key, |row| Ok(row.or(Some(drawn.clone())))).await?;
-        isochrone_kv::counter_value(state::get(store, &key).await?.as_ref()).map_err(crate::session::kv_error)
+        isochrone_kv::counter_value(state::get(store, &key).await?.as_ref())
+            .map_err(crate::store_error::kv_error)
     }
 
     /// Reads what was committed above `after` in these tables, or in all if none is named.

@@ -23,10 +23,10 @@ use super::{Consumer, retention, state};
 use crate::catalog::codec::{self, Descriptor};
 use crate::catalog::types::SessionNames;
 use crate::catalog::{CatalogSnapshot, Names, SessionView, store};
-use crate::ddl::index_range;
 use crate::descriptor::TableDescriptor;
+use crate::rows::index_range;
 use crate::rows::{IndexCodec, RowCodec};
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 /// Followers read up to multiples of this, so that they ask for the same windows. They stay one behind the clock, where their
 /// reads push no commit.

@@ -18,8 +18,10 @@ use super::claims;
 use super::slots::Slot;
 use super::state::{self, Space};
 use crate::catalog::CatalogSnapshot;
-use crate::ddl::{Action, index_range};
-use crate::session::{Database, kv_error};
+use crate::ddl::Action;
+use crate::rows::index_range;
+use crate::session::Database;
+use crate::store_error::kv_error;
 
 /// History that was asked for is gone.
 pub(super) const TOO_OLD: SqlState = SqlState("72000");

@@ -17,7 +17,7 @@ use isochrone_types::Error;
 use tokio::sync::OnceCell;
 
 use super::{json, lock, retention};
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 /// A follower reads twenty windows a second, half of them of the catalog.
 const KEPT_MAX: usize = 128;

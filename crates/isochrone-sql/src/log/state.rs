@@ -5,7 +5,7 @@ use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace};
 use isochrone_kv::{Isolation, KvStore, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
 use isochrone_types::Error;
 
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 pub(super) const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: 1_000 };
 /// Attempts at a write that meets others; then 40001.

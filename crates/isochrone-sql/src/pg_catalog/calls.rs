@@ -5,8 +5,8 @@
 use isochrone_types::Type;
 
 use crate::catalog::Names;
+use crate::catalog::routines::{Declared, Mode, Routine};
 use crate::routine::lexer::Lexer;
-use crate::routine::{Declared, Mode, Routine};
 
 /// Texts to insert into a stored text, each at a byte offset.
 #[derive(Default)]

@@ -8,7 +8,7 @@ use isochrone_types::EPOCH_2000_US;
 use isochrone_types::Interval;
 
 use super::{Rows, Source, keys};
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 /// Log records that `isochrone.wal` shows: the newest.
 const WAL_ROWS_MAX: usize = 100_000;

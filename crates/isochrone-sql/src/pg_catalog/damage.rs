@@ -11,10 +11,11 @@ use isochrone_syntax::quote_ident;
 use isochrone_types::{Datum, Settings, fit, text};
 
 use super::{Rows, Source, keys};
-use crate::ddl::{BATCH_ROWS, index_range};
+use crate::ddl::BATCH_ROWS;
 use crate::descriptor::{ColumnDescriptor, TableDescriptor};
+use crate::rows::index_range;
 use crate::rows::{RowCodec, damage};
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 /// Damaged values that are listed at once.
 pub const DAMAGED_ROWS_MAX: usize = 10_000;

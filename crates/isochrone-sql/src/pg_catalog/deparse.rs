@@ -206,7 +206,7 @@ impl Printer<'_> {
                     .routine
                     .parameters
                     .iter()
-                    .all(|p| p.default.is_none() && p.mode != crate::routine::Mode::Variadic);
+                    .all(|p| p.default.is_none() && p.mode != crate::catalog::routines::Mode::Variadic);
                 return plain.then_some(format!("{}({})", call.name, items(args)?));
             }
             _ if let Some((value, domain)) = crate::bind::domains::conversion(e) => {

@@ -14,10 +14,11 @@ use isochrone_types::{Datum, Error, SqlState};
 
 use super::{Rows, Source, keys};
 use crate::catalog::SessionView;
-use crate::ddl::{BATCH_ROWS, index_range};
+use crate::ddl::BATCH_ROWS;
 use crate::descriptor::IndexState;
+use crate::rows::index_range;
 use crate::rows::{IndexCodec, RowCodec};
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 /// Faults that are listed at once.
 const FAULTS_MAX: usize = 1_000;

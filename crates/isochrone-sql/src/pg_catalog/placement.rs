@@ -7,7 +7,7 @@ use isochrone_types::Error;
 
 use super::cluster::{count, moment};
 use super::{Rows, Source, keys};
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 /// Rows of `isochrone.hot_shards`.
 const HOT_MAX: usize = 100;

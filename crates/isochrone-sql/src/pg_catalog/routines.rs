@@ -13,11 +13,11 @@ use super::functions::{Found, found, oid};
 use super::source::array;
 use super::{PG_CLASS, PG_LANGUAGE, PG_NAMESPACE, PG_TYPE, Rows, Source};
 use crate::catalog::Names;
+use crate::catalog::routines::{BodyNames, Event, Mode, Parameter, Routine, Trigger};
 use crate::ddl::routine::named_in;
 use crate::ddl::stored::{split, to_shown};
 use crate::descriptor::{TableDescriptor, ViewDescriptor};
 use crate::routine::body::{RETURN_PREFIX, STATEMENT_END, as_recorded};
-use crate::routine::{BodyNames, Event, Mode, Parameter, Routine, Trigger};
 
 /// Oids of system catalogs.
 pub(crate) const PG_PROC: u32 = 1255;

@@ -9,10 +9,10 @@ use isochrone_types::Error;
 use super::build::Planner;
 
 use super::node::Exprs;
+use crate::catalog::routines::{Event, Timing};
 use crate::descriptor::ReferentialAction;
 use crate::exec::table::TableWriter;
 use crate::references::Link;
-use crate::routine::{Event, Timing};
 
 /// A table that referential actions change.
 #[derive(Debug)]

@@ -10,8 +10,8 @@ use super::expr::{ColId, Expr};
 use super::node::Exprs;
 use super::{ConflictAction, PlanKind};
 use crate::bind::{Binder, Stored};
+use crate::catalog::routines::Event;
 use crate::descriptor::TableDescriptor;
-use crate::routine::Event;
 use crate::routine::trigger::BoundTrigger;
 
 /// By the oid of the table, in the order of firing; each with its WHEN over the old row and the new one.

@@ -19,9 +19,10 @@ use isochrone_types::{Error, Settings, SqlState};
 use super::{Link, UniqueKey, Values, guard, weight};
 use crate::catalog::CatalogSnapshot;
 use crate::catalog::snapshot::index_oid;
-use crate::ddl::{BATCH_ROWS, index_range};
+use crate::ddl::BATCH_ROWS;
 use crate::descriptor::{ForeignKeyDescriptor, IndexDescriptor, TableDescriptor};
-use crate::session::kv_error;
+use crate::rows::index_range;
+use crate::store_error::kv_error;
 
 /// Reads between two turns for other sessions.
 const PAUSE_READS: usize = 256;
@@ -325,7 +326,7 @@ impl Deferred {
     }
 
     /// Must this trigger wait?
-    pub fn defers_trigger(&self, trigger: &crate::routine::Trigger) -> bool {
+    pub fn defers_trigger(&self, trigger: &crate::catalog::routines::Trigger) -> bool {
         trigger.deferrable && self.modes.says(trigger.oid, trigger.deferred)
     }
 

@@ -11,7 +11,7 @@ use isochrone_types::{Datum, Error, Settings};
 
 use super::{Lookup, Values};
 use crate::descriptor::{IndexDescriptor, TableDescriptor};
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 /// A deferrable constraint and its table.
 #[derive(Clone, Copy)]

@@ -7,9 +7,10 @@ use isochrone_types::{Datum, Error, Settings, Type};
 
 use super::lexer::Lexer;
 use super::variables::{Variable, Variables};
-use super::{BodyNames, Call, Declared, Routine, plpgsql};
+use super::{Call, plpgsql};
 use crate::bind::formula::fixed_settings;
 use crate::bind::view::define_statement;
+use crate::catalog::routines::{BodyNames, Declared, Routine};
 use crate::catalog::{Names, SessionView};
 use crate::descriptor::ViewDescriptor;
 use crate::session::script;

@@ -15,9 +15,11 @@ use super::program::{Handler, Op, Part, Query, Source, Target};
 use super::statements::CURSOR_ROWS;
 use super::statements::{Answer, Runner};
 use super::variables::Transition;
-use super::{Call, Declared, plpgsql, raise};
+use super::{Call, plpgsql, raise};
+use crate::catalog::routines::Declared;
 use crate::exec::ROW_BYTES;
-use crate::session::{Session, survives_savepoint};
+use crate::session::Session;
+use crate::store_error::survives_savepoint;
 
 /// Runs a routine in a session's transaction.
 pub(crate) fn invoke<'a>(

@@ -12,7 +12,6 @@
 //!   RT4  No handler catches a cancel, or an error after which the transaction cannot go on. So conflicts are still retried.
 
 pub(crate) mod body;
-mod descriptor;
 mod detached;
 mod frame;
 mod interpret;
@@ -31,8 +30,8 @@ use isochrone_types::record::Fields;
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::catalog::Names;
+use crate::catalog::routines::{Declared, Routine};
 use crate::opaque::Opaque;
-pub use descriptor::*;
 pub(crate) use interpret::{invoke, validate};
 pub(crate) use program::Programs;
 pub(crate) use statements::Answer;

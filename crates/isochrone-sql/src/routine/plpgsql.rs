@@ -10,8 +10,9 @@ use isochrone_types::{Error, Settings, SqlState, Type};
 use super::lexer::Lexer;
 use super::program::{Binding, Handler, Op, Program, Query, Slot, Source, Sql, Step};
 use super::variables::Conflict;
-use super::{Call, Declared, raise};
+use super::{Call, raise};
 use crate::catalog::Names;
+use crate::catalog::routines::Declared;
 use crate::session::{script, statement_bytes, utility};
 
 /// Most statements inside each other.

@@ -4,8 +4,8 @@ use isochrone_types::{Error, SqlState, Volatility};
 
 use super::body::{RETURN_PREFIX, STATEMENT_END};
 use super::lexer::Lexer;
-use super::{Event, Mode, Parameter, Timing, Trigger};
 use crate::catalog::Name;
+use crate::catalog::routines::{Event, Mode, Parameter, Timing, Trigger};
 use crate::session::utility;
 
 /// As in PostgreSQL; more are 54023.

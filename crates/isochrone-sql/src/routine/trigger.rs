@@ -8,8 +8,9 @@ use isochrone_types::array::Array;
 use isochrone_types::{Datum, Error, Settings, Type, record};
 
 use super::variables::Transition;
-use super::{Call, Event, Trigger, invoke};
+use super::{Call, invoke};
 use crate::catalog::Names;
+use crate::catalog::routines::{Event, Trigger};
 use crate::descriptor::TableDescriptor;
 use crate::exec::ROW_BYTES;
 use crate::session::Session;

@@ -82,7 +82,7 @@ pub struct Variables {
     pub(crate) visible: Vec<Variable>,
     pub(crate) conflict: Conflict,
     /// The routine that the statement is part of.
-    pub(crate) routine: Option<Arc<super::Routine>>,
+    pub(crate) routine: Option<Arc<crate::catalog::routines::Routine>>,
     pub(crate) tables: Vec<Arc<Transition>>,
     /// Their values become constants: the statement takes no parameters.
     pub(crate) constant: bool,

@@ -93,7 +93,9 @@ impl Session {
         };
         let table = self.table_named(name)?;
         if table.view.is_some()
-            && !table.triggers.has(crate::routine::Timing::Instead, crate::routine::Event::Insert)
+            && !table
+                .triggers
+                .has(crate::catalog::routines::Timing::Instead, crate::catalog::routines::Event::Insert)
         {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,

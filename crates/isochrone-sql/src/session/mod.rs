@@ -12,7 +12,7 @@
 //!        ran before it in its transaction.
 //!   SE3  Whatever fails in a block leaves the session in [`TxnStatus::Failed`] until ROLLBACK (or to a savepoint).
 //!
-//! Failure: every error is an SQL error with its SQLSTATE (`error` for those of the store); dropping a session, or a
+//! Failure: every error is an SQL error with its SQLSTATE ([`crate::store_error`] for those of the store); dropping a session, or a
 //! future of it half-way, rolls back what is open and gives back its locks.
 
 mod as_of;
@@ -25,7 +25,6 @@ mod cursor;
 mod database;
 mod definitions;
 mod engine;
-mod error;
 mod listen;
 mod log;
 mod login;
@@ -66,7 +65,6 @@ pub use cursor::PORTALS_MAX;
 pub use database::{Database, LEASE_WAIT_MAX, SESSIONS_MAX};
 pub use engine::Internal;
 pub(crate) use engine::{Planned, make_plan};
-pub use error::{kv_error, survives_savepoint};
 use isochrone_pgwire::face::{Notice, TxnStatus};
 use isochrone_sched::{Activity, CancelHandle};
 use isochrone_sched::{Admitted, SchedulerEntry};

@@ -11,10 +11,11 @@ use isochrone_placement::{CLUSTER_SETTINGS, Constraints, Settings, Spans, TableR
 use isochrone_types::{Datum, Error, SqlState};
 use sqlparser::tokenizer::Token;
 
+use super::Session;
 use super::utility::{Tokens, has_word};
-use super::{Session, kv_error};
 use crate::catalog::{CatalogSnapshot, Found, Name, Object};
 use crate::descriptor::TableDescriptor;
+use crate::store_error::kv_error;
 
 /// What has a zone.
 #[derive(Clone, PartialEq, Debug)]

@@ -10,9 +10,11 @@ use sqlparser::ast;
 use super::Session;
 use super::run::{Job, Made};
 use crate::catalog::Name;
+use crate::catalog::routines::{Event, Routine, Timing};
+use crate::routine;
+use crate::routine::Call;
 use crate::routine::syntax::{Action, RoutineStatement};
 use crate::routine::trigger::{BoundTrigger, Firing};
-use crate::routine::{self, Call, Event, Routine, Timing};
 
 impl Session {
     pub(super) fn run_routine_statement<'a>(

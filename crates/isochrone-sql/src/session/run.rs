@@ -396,7 +396,7 @@ impl Session {
             },
             Statement::SplitAt(name, rows) => {
                 let keys = self.split_keys(name, rows).await?;
-                self.db.store().split_at(keys).await.map_err(super::kv_error)?;
+                self.db.store().split_at(keys).await.map_err(crate::store_error::kv_error)?;
                 tag("ALTER TABLE")
             }
             Statement::TransferLeader { shard, to } => {
@@ -884,7 +884,7 @@ impl Session {
     async fn shards_of(&mut self, name: &Name) -> Result<Vec<Vec<Datum>>, Error> {
         let table = self.table_named(name)?;
         let range = isochrone_base::keyspace::table_range(table.table_id);
-        let shards = self.db.store().shards(range).await.map_err(super::kv_error)?;
+        let shards = self.db.store().shards(range).await.map_err(crate::store_error::kv_error)?;
         let snapshot = self.snapshot();
         let show = |key: &[u8]| crate::pg_catalog::keys::show(key, &snapshot, self.settings.eval());
         Ok(shards
@@ -908,7 +908,8 @@ impl Session {
     /// Returns when the other node leads. Not part of the transaction, as SPLIT AT.
     async fn transfer_leader(&mut self, shard: ShardId, to: NodeId) -> Result<(), Error> {
         let store = self.db.store().clone();
-        let shards = store.shards(isochrone_base::KeyRange::all()).await.map_err(super::kv_error)?;
+        let shards =
+            store.shards(isochrone_base::KeyRange::all()).await.map_err(crate::store_error::kv_error)?;
         let Some(found) = shards.iter().find(|s| s.shard == shard) else {
             return Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("shard {shard} does not exist")));
         };
@@ -919,7 +920,7 @@ impl Session {
         if found.leader == Some(to) {
             return Ok(());
         }
-        store.transfer_leader(shard, to).await.map_err(super::kv_error)
+        store.transfer_leader(shard, to).await.map_err(crate::store_error::kv_error)
     }
 
     /// ANALYZE of the tables that are named, or of all.
@@ -961,7 +962,7 @@ pub(super) enum Job<'a> {
 #[expect(clippy::large_enum_variant, reason = "one at a time, and taken apart at once")]
 pub(super) enum Made {
     Tag(String),
-    Routine(Option<Arc<crate::routine::Routine>>),
+    Routine(Option<Arc<crate::catalog::routines::Routine>>),
     Table(Option<TableDescriptor>),
     Index(Option<(ddl::OnlineIndex, ddl::Build)>),
     Nothing,

@@ -21,13 +21,14 @@ use super::engine::Planned;
 use super::nested::BLOCK;
 use super::run::Job;
 use super::statement::COMMIT_PATIENCE;
-use super::{AsOf, Database, Session, kv_error, survives_savepoint};
+use super::{AsOf, Database, Session};
 use crate::catalog::gateways::{self, FREEZE_FOR};
 use crate::catalog::locks::{Owner, TABLE_LOCK_WAIT_MAX};
 use crate::ddl::{Action, DdlMark, DdlState};
 use crate::pg_catalog::Characteristics;
 use crate::session::utility::Modes;
 use crate::settings::{Freshness, Mark};
+use crate::store_error::{kv_error, survives_savepoint};
 
 /// How often a statement is run again after a conflict, before the client hears of it: with the waits below about
 /// two seconds. With 12, 14 of about 420 updates of the same eleven rows by six clients failed.

@@ -18,10 +18,10 @@ use isochrone_kv::{Isolation, KvStore, ScanOptions, TxnOptions};
 use isochrone_types::{Datum, Error};
 
 use super::{ColumnStatistics, TableStatistics};
-use crate::ddl::index_range;
 use crate::descriptor::TableDescriptor;
 use crate::exec::table::TableReader;
-use crate::session::kv_error;
+use crate::rows::index_range;
+use crate::store_error::kv_error;
 
 /// Rounds of the search. Ranges that are still open then are not counted.
 const ROUNDS_MAX: usize = 48;

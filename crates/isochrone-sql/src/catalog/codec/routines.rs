@@ -8,7 +8,7 @@ use super::records::{
     put_sources,
 };
 use super::{ROUTINE, VERSION, get_opt_str, get_str, put_opt_str, put_str};
-use crate::routine::{BodyNames, Declared, Mode, Parameter, Routine, Timing, Trigger, Triggers};
+use crate::catalog::routines::{BodyNames, Declared, Mode, Parameter, Routine, Timing, Trigger, Triggers};
 
 /// By their stored numbers.
 const MODES: [Mode; 5] = [Mode::In, Mode::Out, Mode::InOut, Mode::Variadic, Mode::Table];

@@ -12,8 +12,8 @@ use crate::catalog::snapshot::FIRST_DATABASE;
 use crate::catalog::store::FIRST_USER_OID;
 use crate::catalog::{codec, store};
 use crate::ddl::DdlContext;
-use crate::session::kv_error;
 use crate::settings::HISTORICAL_READS;
+use crate::store_error::kv_error;
 
 /// Every gateway keeps all roles in memory. More of them, or more bytes in one, are 54000.
 const ROLES_MAX: usize = 10_000;

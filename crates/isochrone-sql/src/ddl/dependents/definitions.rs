@@ -10,12 +10,13 @@ use isochrone_types::{Error, Settings, Type};
 use crate::bind::Binder;
 use crate::bind::formula::{Yields, fixed_settings};
 use crate::bind::routine::check_default;
+use crate::catalog::routines::{BodyNames, Routine, Trigger};
 use crate::catalog::{CatalogSnapshot, Names, SessionView};
 use crate::ddl::drop::{described, drop_relations};
 use crate::ddl::{DdlContext, routine, stored, types};
 use crate::descriptor::{ColumnDescriptor, Generated, Policy, TableDescriptor, ViewDescriptor};
 use crate::plan::triggers::bind_when;
-use crate::routine::{BodyNames, Routine, Trigger, body};
+use crate::routine::body;
 use crate::session::script;
 
 /// What a stored text is part of.

@@ -16,7 +16,7 @@ use crate::catalog::{codec, store};
 use crate::ddl::DdlContext;
 use crate::ddl::access::put_role;
 use crate::log::backup::Restored;
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 /// Roles that one warning names. The others are counted.
 const ROLES_NAMED_MAX: usize = 20;

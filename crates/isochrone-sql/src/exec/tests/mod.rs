@@ -389,7 +389,7 @@ impl Db {
         let plan = self.plan(sql)?;
         let mut txn = self.begin(Isolation::Serializable);
         let answer = self.run_in(txn.as_mut(), &plan, params).await?;
-        txn.commit().await.map_err(super::kv_error)?;
+        txn.commit().await.map_err(crate::store_error::kv_error)?;
         Ok(answer)
     }
 

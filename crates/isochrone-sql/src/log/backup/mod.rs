@@ -27,7 +27,8 @@ use self::cipher::Cipher;
 use super::claims::Claim;
 use super::state::{self, Space};
 use crate::ddl::restore::TableCopy;
-use crate::session::{Database, kv_error};
+use crate::session::Database;
+use crate::store_error::kv_error;
 
 pub(crate) use request::{Request, Task};
 pub(crate) use restore::Restored;

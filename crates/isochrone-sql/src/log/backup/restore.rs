@@ -17,11 +17,11 @@ use crate::catalog::codec::{self, Descriptor};
 use crate::catalog::grants::Grants;
 use crate::catalog::snapshot::FIRST_DATABASE;
 use crate::catalog::{CatalogSnapshot, Names, SessionView, sequences, store};
-use crate::ddl::index_range;
 use crate::descriptor::{IndexState, TableDescriptor};
 use crate::log::state;
+use crate::rows::index_range;
 use crate::rows::{IndexCodec, RowCodec};
-use crate::session::kv_error;
+use crate::store_error::kv_error;
 
 /// What the last transaction of a restore writes.
 pub(crate) struct Restored {

@@ -20,9 +20,9 @@ use crate::catalog::codec::{self, Descriptor};
 use crate::catalog::roles::{RoleDescriptor, Roles};
 use crate::catalog::snapshot::FIRST_DATABASE;
 use crate::catalog::store;
-use crate::ddl::index_range;
 use crate::log::{reader, retention, settled_now, state};
-use crate::session::kv_error;
+use crate::rows::index_range;
+use crate::store_error::kv_error;
 
 /// A file ends with the record that passes this.
 const FILE_BYTES: usize = 4 << 20;

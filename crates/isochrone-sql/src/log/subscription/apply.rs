@@ -19,7 +19,8 @@ use super::{Subscription, UNCOPIED};
 use crate::catalog::CatalogSnapshot;
 use crate::descriptor::{Generated, TableDescriptor};
 use crate::log::{lsn_text, parse_lsn};
-use crate::session::{Database, Session, kv_error};
+use crate::session::{Database, Session};
+use crate::store_error::kv_error;
 
 /// Between two status updates, and two commits at most while transactions keep arriving.
 const STATUS_EVERY: Duration = Duration::from_secs(1);
