@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use isochrone_base::{NodeId, keyspace};
+use isochrone_kv::BoxFuture;
 use isochrone_kv::{Lock, TxnOptions};
 use isochrone_types::Error;
 use tokio::sync::Notify;
@@ -131,29 +132,32 @@ impl Database {
     }
 
     /// BU1, and TM3 of [`crate::catalog::temporary`], for as long as the database is there: a task of its gateway.
-    pub async fn keep_clean(this: Weak<Database>) {
-        let Some((ended, timer)) = this.upgrade().map(|db| (db.builds().ended.clone(), db.timer().clone()))
-        else {
-            return;
-        };
-        let mut log = tokio::task::JoinSet::new();
-        crate::log::start_background_tasks(&this, &mut log);
-        let mut looks_left = 0;
-        loop {
-            tokio::select! {
-                biased;
-                () = ended.notified() => {}
-                () = timer.sleep(LOOK_EVERY) => {}
+    pub fn keep_clean(this: Weak<Database>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let Some((ended, timer)) =
+                this.upgrade().map(|db| (db.builds().ended.clone(), db.timer().clone()))
+            else {
+                return;
+            };
+            let mut log = tokio::task::JoinSet::new();
+            crate::log::start_background_tasks(&this, &mut log);
+            let mut looks_left = 0;
+            loop {
+                tokio::select! {
+                    biased;
+                    () = ended.notified() => {}
+                    () = timer.sleep(LOOK_EVERY) => {}
+                }
+                let Some(db) = this.upgrade() else { return };
+                if let Err(error) = db.clean_up().await {
+                    tracing::debug!(%error, "an index that nobody builds was not removed yet");
+                }
+                if looks_left > 0 {
+                    looks_left -= 1;
+                } else if crate::catalog::temporary::sweep_all(&db).await.is_ok() {
+                    looks_left = LOOKS_PER_SWEEP;
+                }
             }
-            let Some(db) = this.upgrade() else { return };
-            if let Err(error) = db.clean_up().await {
-                tracing::debug!(%error, "an index that nobody builds was not removed yet");
-            }
-            if looks_left > 0 {
-                looks_left -= 1;
-            } else if crate::catalog::temporary::sweep_all(&db).await.is_ok() {
-                looks_left = LOOKS_PER_SWEEP;
-            }
-        }
+        })
     }
 }

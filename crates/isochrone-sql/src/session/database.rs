@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use isochrone_base::Timestamp;
 use isochrone_env::{Env, Timer};
+use isochrone_kv::BoxFuture;
 use isochrone_kv::KvStore;
 use isochrone_sched::CancelHandle;
 use isochrone_sched::{Activity, Processors, SessionEntry};
@@ -156,70 +157,79 @@ impl Database {
 
     /// Opens a session for a user; 3D000 for another database, 53300 when there are too many, 57P03 when the cluster cannot be
     /// reached within [`CONNECT_WAIT_MAX`].
-    pub async fn connect(self: &Arc<Database>, user: &str, database: &str) -> Result<Session, Error> {
-        let ready = async {
-            self.settle().await?;
-            self.defaults.now(&self.store).await
-        };
-        let (defaults, stale) = tokio::select! {
-            biased;
-            ready = ready => ready?,
-            () = self.env.timer.sleep(CONNECT_WAIT_MAX) => return Err(lost_contact(self)),
-        };
-        let root = self.catalog.current();
-        let oid = match database == self.name {
-            true => Some(root.database),
-            false => root.databases().find(|(name, _)| ***name == *database).map(|(_, oid)| oid),
-        };
-        let oid = oid.ok_or_else(|| {
-            let message = format!("database \"{database}\" does not exist");
-            Error::new(SqlState::INVALID_CATALOG_NAME, message)
-                .with_hint(format!("The database of this server is named \"{}\".", self.name))
-        })?;
-        let database = InDatabase { oid, name: database.into() };
-        // From the weakest to the strongest. Those of the first database are stored apart.
-        let (role, all) = (root.roles.at_login(user)?, crate::catalog::roles::PUBLIC);
-        let stronger =
-            [(all, oid), (role, 0), (role, oid)].map(|(role, database)| root.roles.settings(role, database));
-        let first = defaults.into_iter().filter(|_| oid == root.database);
-        let defaults: Vec<_> =
-            root.roles.settings(all, 0).chain(first).chain(stronger.into_iter().flatten()).collect();
-        let pid = {
-            let sessions = self.sessions.lock().expect("no panic while the lock is held");
-            if sessions.len() >= SESSIONS_MAX {
-                return Err(Error::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already"));
-            }
-            let mut next = self.next_pid.lock().expect("no panic while the lock is held");
-            while sessions.contains_key(&next) {
+    pub fn connect<'a>(
+        self: &'a Arc<Database>,
+        user: &'a str,
+        database: &'a str,
+    ) -> BoxFuture<'a, Result<Session, Error>> {
+        Box::pin(async move {
+            let ready = async {
+                self.settle().await?;
+                self.defaults.now(&self.store).await
+            };
+            let (defaults, stale) = tokio::select! {
+                biased;
+                ready = ready => ready?,
+                () = self.env.timer.sleep(CONNECT_WAIT_MAX) => return Err(lost_contact(self)),
+            };
+            let root = self.catalog.current();
+            let oid = match database == self.name {
+                true => Some(root.database),
+                false => root.databases().find(|(name, _)| ***name == *database).map(|(_, oid)| oid),
+            };
+            let oid = oid.ok_or_else(|| {
+                let message = format!("database \"{database}\" does not exist");
+                Error::new(SqlState::INVALID_CATALOG_NAME, message)
+                    .with_hint(format!("The database of this server is named \"{}\".", self.name))
+            })?;
+            let database = InDatabase { oid, name: database.into() };
+            // From the weakest to the strongest. Those of the first database are stored apart.
+            let (role, all) = (root.roles.at_login(user)?, crate::catalog::roles::PUBLIC);
+            let stronger = [(all, oid), (role, 0), (role, oid)]
+                .map(|(role, database)| root.roles.settings(role, database));
+            let first = defaults.into_iter().filter(|_| oid == root.database);
+            let defaults: Vec<_> =
+                root.roles.settings(all, 0).chain(first).chain(stronger.into_iter().flatten()).collect();
+            let pid = {
+                let sessions = self.sessions.lock().expect("no panic while the lock is held");
+                if sessions.len() >= SESSIONS_MAX {
+                    return Err(Error::new(
+                        SqlState::TOO_MANY_CONNECTIONS,
+                        "sorry, too many clients already",
+                    ));
+                }
+                let mut next = self.next_pid.lock().expect("no panic while the lock is held");
+                while sessions.contains_key(&next) {
+                    *next = next.checked_add(1).unwrap_or(1);
+                }
+                let pid = *next;
                 *next = next.checked_add(1).unwrap_or(1);
+                pid
+            };
+            let cancel = Arc::new(CancelHandle::default());
+            let (clock, memory) = (self.env.clock.clone(), self.env.memory.clone());
+            let activity = Activity::new(pid, user, &database.name, clock, cancel.clone(), memory);
+            activity.set_role(role);
+            self.sessions.lock().expect("no panic while the lock is held").insert(pid, activity.clone());
+            let mut session = Session::new(self.clone(), pid, (user, role), database, cancel, activity);
+            session.settings_changed();
+            for (name, value) in defaults {
+                // A newer version may have set what this one does not know.
+                if let Err(error) = session.set_initial(&name, &value) {
+                    tracing::warn!(name, value, %error, "a default of the database is not used");
+                }
             }
-            let pid = *next;
-            *next = next.checked_add(1).unwrap_or(1);
-            pid
-        };
-        let cancel = Arc::new(CancelHandle::default());
-        let (clock, memory) = (self.env.clock.clone(), self.env.memory.clone());
-        let activity = Activity::new(pid, user, &database.name, clock, cancel.clone(), memory);
-        activity.set_role(role);
-        self.sessions.lock().expect("no panic while the lock is held").insert(pid, activity.clone());
-        let mut session = Session::new(self.clone(), pid, (user, role), database, cancel, activity);
-        session.settings_changed();
-        for (name, value) in defaults {
-            // A newer version may have set what this one does not know.
-            if let Err(error) = session.set_initial(&name, &value) {
-                tracing::warn!(name, value, %error, "a default of the database is not used");
+            if let Some(e) = stale {
+                session.warn(
+                    SqlState::WARNING,
+                    &format!(
+                        "the defaults of the database could not be read, those read last are used: {}",
+                        e.message
+                    ),
+                );
             }
-        }
-        if let Some(e) = stale {
-            session.warn(
-                SqlState::WARNING,
-                &format!(
-                    "the defaults of the database could not be read, those read last are used: {}",
-                    e.message
-                ),
-            );
-        }
-        Ok(session)
+            Ok(session)
+        })
     }
 
     /// The layers below.

@@ -554,13 +554,19 @@ impl Session {
     }
 
     /// Runs a whole script and gives every result's rows as text: for tools and tests.
-    pub async fn run_script(&mut self, sql: &str, sink: &mut dyn ScriptSink) -> Result<Vec<Outcome>, Error> {
-        let steps = self.script(sql)?;
-        let n = steps.len();
-        let mut out = Vec::with_capacity(n);
-        for (i, step) in steps.into_iter().enumerate() {
-            out.push(self.step(step, i + 1 == n, sink).await?);
-        }
-        Ok(out)
+    pub fn run_script<'a>(
+        &'a mut self,
+        sql: &'a str,
+        sink: &'a mut dyn ScriptSink,
+    ) -> BoxFuture<'a, Result<Vec<Outcome>, Error>> {
+        Box::pin(async move {
+            let steps = self.script(sql)?;
+            let n = steps.len();
+            let mut out = Vec::with_capacity(n);
+            for (i, step) in steps.into_iter().enumerate() {
+                out.push(self.step(step, i + 1 == n, sink).await?);
+            }
+            Ok(out)
+        })
     }
 }
