@@ -536,7 +536,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn garbage_is_refused_without_panic(b: Vec<u8>, at: usize, to: u8) {
+        fn garbage_never_panics(b: Vec<u8>, at: usize, to: u8) {
             let _ = decode(b.into());
             let mut t = encode_table(&table());
             let at = at % t.len();

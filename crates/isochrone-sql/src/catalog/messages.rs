@@ -244,7 +244,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn garbage_is_refused_without_panic(b: Vec<u8>, which in 0usize..5, at: usize, to: u8) {
+        fn garbage_never_panics(b: Vec<u8>, which in 0usize..5, at: usize, to: u8) {
             let _ = Answer::decode(b.clone().into());
             let _ = Message::decode(b.into());
             let mut m = all()[which].encode().to_vec();
