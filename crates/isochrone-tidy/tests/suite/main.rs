@@ -1,7 +1,11 @@
 //! Checks of the repository itself. They use none of the database's crates, so they build in seconds.
 
 mod arrows;
+mod citations;
 mod features;
+mod invariants;
 mod links;
 mod repository;
 mod targets;
+mod terms;
+mod text;
