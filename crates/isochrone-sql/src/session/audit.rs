@@ -49,7 +49,7 @@ impl Session {
                 self.audit(event, &[("statement", part)]);
                 (event, rest) = ("continued", behind);
             }
-            self.audited = true;
+            self.current.audited = true;
         }
     }
 
@@ -59,7 +59,7 @@ impl Session {
             Cow::Borrowed(_) => self.activity.begins(text),
             Cow::Owned(text) => self.activity.begins(&text.into()),
         }
-        self.audited = false;
+        self.current.audited = false;
         if self.db.audit.get().is_some()
             && matches!(self.settings.get_opt("log_statement").as_deref(), Some("mod" | "all"))
         {
@@ -70,7 +70,7 @@ impl Session {
     pub(super) fn audit_failure(&self, error: &Error) {
         if error.sqlstate == SqlState::INSUFFICIENT_PRIVILEGE {
             self.audit("denied", &[("reason", &error.message)]);
-        } else if self.audited || self.shared.log.acted.load(std::sync::atomic::Ordering::Relaxed) {
+        } else if self.current.audited || self.shared.log.acted.load(std::sync::atomic::Ordering::Relaxed) {
             self.audit("failed", &[("sqlstate", error.sqlstate.code())]);
         }
     }

@@ -399,7 +399,7 @@ impl Session {
         let context = EvalContext {
             settings: self.settings.eval(),
             session: &self.info,
-            statement_time: self.statement_time,
+            statement_time: self.current.arrived,
             clock: &|| db.now(),
             random: &|| db.env().random.next_u64(),
         };
@@ -457,7 +457,7 @@ impl Session {
         let eval = EvalContext {
             settings: self.settings.eval(),
             session: &self.info,
-            statement_time: self.statement_time,
+            statement_time: self.current.arrived,
             clock: &clock,
             random: &random,
         };

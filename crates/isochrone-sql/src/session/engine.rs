@@ -111,7 +111,7 @@ impl Session {
         let stamp = crate::relation::CatalogView::version(&view);
         if self.txn.is_none() && self.status == isochrone_pgwire::face::TxnStatus::Idle {
             // Literals such as 'now' are read while binding.
-            self.settings.set_transaction_time(self.statement_time);
+            self.settings.set_transaction_time(self.current.arrived);
         }
         let planned = make_plan(tree, text, &view, declared, self.settings.eval())?;
         let bound = view.is_session_bound() || planned.depends_on_settings();
@@ -236,7 +236,7 @@ impl Session {
         }
         if !nested {
             let window_end = txn.kv.uncertain_to();
-            let window_end = *self.window_end.get_or_insert(window_end);
+            let window_end = *self.current.window_end.get_or_insert(window_end);
             self.transaction().kv.cap_uncertainty(window_end);
         }
         let txn = self.transaction();
@@ -391,7 +391,7 @@ impl Session {
         let eval = EvalContext {
             settings: self.settings.eval(),
             session: &self.info,
-            statement_time: self.statement_time,
+            statement_time: self.current.arrived,
             clock: &clock,
             random: &random,
         };
@@ -434,7 +434,7 @@ impl Session {
         let eval = EvalContext {
             settings: self.settings.eval(),
             session: &self.info,
-            statement_time: self.statement_time,
+            statement_time: self.current.arrived,
             clock: &clock,
             random: &random,
         };

@@ -29,6 +29,7 @@ mod listen;
 mod log;
 mod login;
 mod nested;
+mod next_txn;
 mod objects;
 mod online_index;
 pub mod placement;
@@ -106,10 +107,6 @@ pub struct Session {
     cancel: Arc<CancelHandle>,
     tcp_timeouts: tokio::sync::watch::Sender<isochrone_env::tcp::Timeouts>,
     activity: Arc<Activity>,
-    /// Of the running statement.
-    deadline: Option<statement::Deadline>,
-    /// When the running statement arrived, in microseconds since 2000.
-    statement_time: i64,
     scheduler: Arc<SchedulerEntry>,
     admitted: Admitted,
     /// How long the next refusal for memory or overload is held back.
@@ -118,36 +115,23 @@ pub struct Session {
     info: SessionInfo,
     /// The role that logged in.
     login: u32,
-    /// The running statement is in the audit log.
-    audited: bool,
     shared: Arc<SessionShared>,
     sequences: Arc<SessionSequences>,
     claims: Arc<Claims>,
     advisory: Arc<SessionAdvisory>,
+    current: statement::CurrentStatement,
     txn: Option<Txn>,
+    next_txn: next_txn::NextTxn,
     /// As the last commit left it.
     temporary: Option<Arc<TemporarySchema>>,
-    /// Locks got before the transaction that they are for has begun, and their owner.
-    early_locks: std::collections::BTreeSet<u32>,
-    next_owner: Option<crate::catalog::locks::Owner>,
-    /// Of the next transaction: see [`Txn::losses`].
-    next_losses: Option<u64>,
     /// In a transaction block (BEGIN), and whether it failed.
     status: TxnStatus,
     /// The block's level, and whether it is read-only.
     modes: (isochrone_kv::Isolation, bool),
     /// What else the block asks for.
     block: transaction::BlockModes,
-    /// What the next transaction reads, where its first statement decides that.
-    next_snapshot: Option<isochrone_kv::Snapshot>,
-    /// Where the uncertainty window of the running statement's first attempt ended: later attempts keep to it.
-    window_end: Option<isochrone_base::Timestamp>,
-    /// See `Txn::own`, of the next transaction.
-    next_own: Option<Option<AsOf>>,
     /// The highest timestamp of what this session has committed or read (R25, and for reads of replicas).
     seen: isochrone_base::Timestamp,
-    /// The running statement is one of several in a message, which form an implicit block.
-    in_script: bool,
     /// While it listens on any channel.
     listener: Option<crate::notify::Listener>,
     cursors: BTreeMap<String, Box<cursor::Cursor>>,
@@ -194,27 +178,19 @@ impl Session {
             cancel,
             tcp_timeouts: Default::default(),
             activity,
-            deadline: None,
-            statement_time: 0,
             refusal_delay: std::time::Duration::ZERO,
             settings,
             login,
-            audited: false,
             info,
             shared,
+            current: Default::default(),
             txn: None,
+            next_txn: Default::default(),
             temporary: None,
-            early_locks: Default::default(),
-            next_owner: None,
-            next_losses: None,
             status: TxnStatus::Idle,
             modes: Default::default(),
             block: Default::default(),
-            next_snapshot: None,
-            window_end: None,
-            next_own: None,
             seen: isochrone_base::Timestamp::MIN,
-            in_script: false,
             listener: None,
             cursors: BTreeMap::new(),
             declared: 0,

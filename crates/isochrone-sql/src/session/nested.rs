@@ -205,8 +205,8 @@ impl Session {
             } else {
                 self.rollback();
             }
-            self.statement_time = self.db.now();
-            self.window_end = None;
+            self.current.arrived = self.db.now();
+            self.current.window_end = None;
             self.db.settle().await?;
             self.transaction();
             self.view();

@@ -325,7 +325,7 @@ impl Session {
 
     /// What follows from how a statement ended.
     async fn ended(&mut self, result: Result<Outcome, Error>, last: bool) -> Result<Outcome, Error> {
-        self.in_script = false;
+        self.current.in_script = false;
         let result = result.map_err(|e| self.cancel.explain(e));
         if let Err(e) = &result {
             self.set_definer(None);
@@ -459,7 +459,7 @@ impl Session {
             if !step.first && !self.cancel.is_requested() {
                 self.begin_statement();
             }
-            self.in_script = !(step.first && last);
+            self.current.in_script = !(step.first && last);
             let (begun, offset) = (self.begins(&step.text), step.offset);
             let (activity, scheduler) = (self.activity.clone(), self.scheduler.clone());
             let work = pin!(async {

@@ -113,7 +113,7 @@ impl Session {
         }
         self.claims.check()?;
         self.claims.begin_statement();
-        self.window_end = None;
+        self.current.window_end = None;
         self.nesting.reset(last && !self.in_block() && self.txn.is_none());
         let cancel = self.cancel.clone();
         // Pinned here: it has kilobytes, and would be copied.

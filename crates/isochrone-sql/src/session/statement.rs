@@ -12,6 +12,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use isochrone_base::Timestamp;
 use isochrone_kv::BoxFuture;
 use isochrone_types::Error;
 
@@ -20,8 +21,23 @@ use super::Session;
 /// How much longer than its statement may last a COMMIT is waited for.
 pub(super) const COMMIT_PATIENCE: Duration = Duration::from_millis(200);
 
+/// The statement that runs, or that ran last.
+#[derive(Default)]
+pub(super) struct CurrentStatement {
+    /// The timer of `statement_timeout`.
+    deadline: Option<Deadline>,
+    /// When it arrived, in microseconds since 2000.
+    pub arrived: i64,
+    /// It is in the audit log.
+    pub audited: bool,
+    /// Where the uncertainty window of its first attempt ended. Later attempts keep to it.
+    pub window_end: Option<Timestamp>,
+    /// It is one of several in a message, which form an implicit block.
+    pub in_script: bool,
+}
+
 /// The timer of a statement, which ends with it.
-pub(super) struct Deadline(tokio::task::JoinHandle<()>);
+struct Deadline(tokio::task::JoinHandle<()>);
 
 impl Drop for Deadline {
     fn drop(&mut self) {
@@ -34,11 +50,11 @@ impl Session {
     pub(super) fn begin_statement(&mut self) {
         // The last one may have been dropped inside a routine.
         self.set_definer(None);
-        self.statement_time = self.db.now();
+        self.current.arrived = self.db.now();
         self.shared.log.acted.store(false, Ordering::Relaxed);
         let number = self.cancel.begin();
         // In a task of its own, so that it reaches work that never waits.
-        self.deadline = self.settings.statement_timeout().map(|limit| {
+        self.current.deadline = self.settings.statement_timeout().map(|limit| {
             let (cancel, timer) = (self.cancel.clone(), self.db.timer().sleep(limit));
             Deadline(tokio::spawn(async move {
                 timer.await;
@@ -48,7 +64,7 @@ impl Session {
     }
 
     pub(super) fn end_statement(&mut self) {
-        self.deadline = None;
+        self.current.deadline = None;
     }
 
     /// COPY FROM STDIN waits for its client: resolves with the reason when the statement is broken off.

@@ -162,7 +162,7 @@ impl Session {
             let fixed = matches!(snapshot, Snapshot::At(_));
             let read_only = self.read_only() || fixed;
             let waits = (!fixed && self.settings.externally_consistent()).then(ClockWaits::default);
-            let losses = self.next_losses.take().unwrap_or_else(|| self.db.catalog().losses());
+            let losses = self.next_txn.losses.take().unwrap_or_else(|| self.db.catalog().losses());
             let max_ts = self.db.store().schema_lease();
             let mut options = TxnOptions {
                 isolation,
@@ -179,20 +179,20 @@ impl Session {
                 options.lock_wait_max = wait;
             }
             if self.status == TxnStatus::Idle {
-                self.settings.set_transaction_time(self.statement_time);
+                self.settings.set_transaction_time(self.current.arrived);
             }
             self.txn = Some(Txn {
                 kv: self.db.store().begin(options),
                 isolation,
                 read_only,
-                owner: self.next_owner.take().unwrap_or_else(|| self.db.next_owner()),
+                owner: self.next_txn.owner.take().unwrap_or_else(|| self.db.next_owner()),
                 losses,
-                locked: std::mem::take(&mut self.early_locks),
+                locked: std::mem::take(&mut self.next_txn.locked),
                 ddl: DdlState { isolation, temporary: self.temporary.clone(), ..DdlState::default() },
                 waits,
                 committed,
                 fixed,
-                own: self.next_own.take(),
+                own: self.next_txn.own.take(),
                 saves: Vec::new(),
                 notify_deadline: Timestamp::MAX,
                 statements: 0,
@@ -204,7 +204,7 @@ impl Session {
 
     /// What the transaction that begins now reads.
     fn snapshot_to_read(&mut self, isolation: Isolation) -> Snapshot {
-        if let Some(chosen) = self.next_snapshot.take() {
+        if let Some(chosen) = self.next_txn.snapshot.take() {
             return chosen;
         }
         if let Some((_, ts)) = self.block.as_of {
@@ -238,12 +238,12 @@ impl Session {
                 (_, true) => self.block.as_of.is_some_and(|(b, at)| b == as_of || (exact && at == ts)),
                 (Some(txn), false) => txn.own == Some(Some(as_of)),
                 (None, false) => {
-                    self.next_own = Some(Some(as_of));
+                    self.next_txn.own = Some(Some(as_of));
                     let chosen = match exact {
                         true => ts,
                         false => self.newest_here(planned, ts).unwrap_or(ts),
                     };
-                    self.next_snapshot = Some(Snapshot::At(chosen));
+                    self.next_txn.snapshot = Some(Snapshot::At(chosen));
                     true
                 }
             };
@@ -262,14 +262,14 @@ impl Session {
             }
             return Ok(());
         }
-        if self.next_snapshot.is_some() {
+        if self.next_txn.snapshot.is_some() {
             return Ok(());
         }
         if let Some((as_of, ts)) = self.block.as_of {
             if let AsOf::Since(_) = as_of
                 && let Some(newest) = self.newest_here(planned, ts)
             {
-                self.next_snapshot = Some(Snapshot::At(newest));
+                self.next_txn.snapshot = Some(Snapshot::At(newest));
             }
             return Ok(());
         }
@@ -289,9 +289,9 @@ impl Session {
         // What this session wrote, or has read in this way before, stays seen. A strong read is as far away as an old one.
         if let Some(newest) = self.newest_here(planned, since.max(self.seen)) {
             self.seen = newest;
-            self.next_snapshot = Some(Snapshot::At(newest));
+            self.next_txn.snapshot = Some(Snapshot::At(newest));
             if !in_block {
-                self.next_own = Some(None);
+                self.next_txn.own = Some(None);
             }
         }
         Ok(())
@@ -316,7 +316,7 @@ impl Session {
     pub(super) fn owner(&mut self) -> Owner {
         match &self.txn {
             Some(txn) => txn.owner,
-            None => *self.next_owner.get_or_insert_with(|| self.db.next_owner()),
+            None => *self.next_txn.owner.get_or_insert_with(|| self.db.next_owner()),
         }
     }
 
@@ -324,7 +324,7 @@ impl Session {
     pub(super) fn holds(&self, oid: u32) -> bool {
         match &self.txn {
             Some(txn) => txn.locked.contains(&oid),
-            None => self.early_locks.contains(&oid),
+            None => self.next_txn.locked.contains(&oid),
         }
     }
 
@@ -332,7 +332,7 @@ impl Session {
     pub(super) fn keep_locks(&mut self, oid: u32) {
         match &mut self.txn {
             Some(txn) => txn.locked.insert(oid),
-            None => self.early_locks.insert(oid),
+            None => self.next_txn.locked.insert(oid),
         };
     }
 
@@ -345,7 +345,7 @@ impl Session {
             )),
             Some(txn) => txn.ddl.check_current(&self.db),
             None => {
-                self.next_losses = Some(losses);
+                self.next_txn.losses = Some(losses);
                 Ok(())
             }
         }
@@ -391,7 +391,7 @@ impl Session {
             return self.set_modes(modes);
         }
         if self.txn.is_none() {
-            self.settings.set_transaction_time(self.statement_time);
+            self.settings.set_transaction_time(self.current.arrived);
         }
         let Characteristics { isolation, uncommitted, read_only, deferrable } = self.characteristics();
         self.status = TxnStatus::InBlock;
@@ -510,7 +510,7 @@ impl Session {
 
     /// In a transaction block, or among the statements of one message?
     pub(super) fn in_block(&self) -> bool {
-        self.status != TxnStatus::Idle || self.in_script || self.nesting.depth > 0
+        self.status != TxnStatus::Idle || self.current.in_script || self.nesting.depth > 0
     }
 
     /// Outside of a transaction: makes final what was done since the last one began.
@@ -768,9 +768,9 @@ impl Session {
     }
 
     fn drop_early_locks(&mut self) {
-        self.next_losses = None;
-        if let Some(owner) = self.next_owner.take() {
-            self.db.locks().release(owner, std::mem::take(&mut self.early_locks));
+        self.next_txn.losses = None;
+        if let Some(owner) = self.next_txn.owner.take() {
+            self.db.locks().release(owner, std::mem::take(&mut self.next_txn.locked));
         }
     }
 
@@ -791,7 +791,7 @@ impl Session {
             self.db.timer().sleep(Duration::from_micros(wait)).await;
         }
         // The next attempt's `now()` must not lie before what it will read.
-        self.statement_time = self.db.now();
+        self.current.arrived = self.db.now();
     }
 
     /// An error of a statement as the client should hear it: positions and all stay.
