@@ -1,132 +1,48 @@
-//! What documents say about the code is so: the arrows between crates point down (ARCHITECTURE.md), and the README's program is the
-//! example that compiles. A new arrow is a decision: it gets an ADR and a line here.
+//! Dependencies between crates point down, as ARCHITECTURE.md draws them. A new one needs an ADR and an entry
+//! here.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
-/// What each crate may lean on (normal dependencies; tests may lean on more).
-const ARROWS: &[(&str, &[&str])] = &[
-    ("isochrone-base", &[]),
-    ("isochrone-check", &[]),
-    ("isochrone-features", &[]),
-    ("isochrone-tidy", &[]),
-    ("isochrone-api", &["isochrone-base"]),
-    ("isochrone-placement", &["isochrone-base"]),
-    ("isochrone-env", &["isochrone-base"]),
-    ("isochrone-clock", &["isochrone-base", "isochrone-env"]),
-    ("isochrone-net", &["isochrone-base", "isochrone-env"]),
-    ("isochrone-wal", &["isochrone-base", "isochrone-env"]),
-    ("isochrone-storage", &["isochrone-base"]),
-    ("isochrone-consensus", &["isochrone-base", "isochrone-env", "isochrone-wal"]),
-    ("isochrone-kv", &["isochrone-base", "isochrone-placement", "isochrone-env"]),
-    (
-        "isochrone-shard",
-        &["isochrone-kv", "isochrone-base", "isochrone-env", "isochrone-clock", "isochrone-storage"],
-    ),
-    (
-        "isochrone-txn",
-        &["isochrone-base", "isochrone-kv", "isochrone-env", "isochrone-clock", "isochrone-shard"],
-    ),
-    ("isochrone-model", &["isochrone-base", "isochrone-env", "isochrone-shard"]),
-    ("isochrone-types", &["isochrone-base"]),
-    (
-        "isochrone-sql",
-        &["isochrone-base", "isochrone-placement", "isochrone-env", "isochrone-kv", "isochrone-types"],
-    ),
-    (
-        "isochrone-pgwire",
-        &["isochrone-base", "isochrone-env", "isochrone-net", "isochrone-sql", "isochrone-types"],
-    ),
-    (
-        "isochrone-node",
-        &[
-            "isochrone-kv",
-            "isochrone-api",
-            "isochrone-base",
-            "isochrone-placement",
-            "isochrone-env",
-            "isochrone-clock",
-            "isochrone-wal",
-            "isochrone-storage",
-            "isochrone-consensus",
-            "isochrone-net",
-            "isochrone-shard",
-            "isochrone-txn",
-            "isochrone-types",
-        ],
-    ),
-    (
-        "isochrone-server",
-        &[
-            "isochrone-node",
-            "isochrone-api",
-            "isochrone-base",
-            "isochrone-env",
-            "isochrone-clock",
-            "isochrone-net",
-            "isochrone-wal",
-            "isochrone-storage",
-            "isochrone-consensus",
-            "isochrone-placement",
-            "isochrone-shard",
-            "isochrone-kv",
-            "isochrone-txn",
-            "isochrone-types",
-            "isochrone-sql",
-            "isochrone-pgwire",
-        ],
-    ),
-    (
-        "isochrone-cli",
-        &[
-            "isochrone-api",
-            "isochrone-base",
-            "isochrone-env",
-            "isochrone-net",
-            "isochrone-wal",
-            "isochrone-shard",
-        ],
-    ),
-    (
-        "isochrone-sim",
-        &[
-            "isochrone-base",
-            "isochrone-env",
-            "isochrone-check",
-            "isochrone-clock",
-            "isochrone-net",
-            "isochrone-wal",
-            "isochrone-storage",
-            "isochrone-consensus",
-            "isochrone-placement",
-            "isochrone-shard",
-            "isochrone-kv",
-            "isochrone-txn",
-            "isochrone-types",
-            "isochrone-sql",
-            "isochrone-node",
-        ],
-    ),
-    (
-        "isochrone",
-        &[
-            "isochrone-base",
-            "isochrone-env",
-            "isochrone-kv",
-            "isochrone-types",
-            "isochrone-sql",
-            "isochrone-node",
-            "isochrone-server",
-            "isochrone-cli",
-            "isochrone-sim",
-        ],
-    ),
+use crate::repository::crates;
+
+/// Each crate, from the lowest up, and what it may depend on. Its tests may depend on more.
+#[rustfmt::skip]
+const ARROWS: &[(&str, &str)] = &[
+    ("base", ""),
+    ("check", ""),
+    ("features", ""),
+    ("tidy", ""),
+    ("api", "base"),
+    ("placement", "base"),
+    ("env", "base"),
+    ("clock", "base env"),
+    ("net", "base env"),
+    ("wal", "base env"),
+    ("storage", "base"),
+    ("consensus", "base env wal"),
+    ("kv", "base placement env"),
+    ("shard", "kv base env clock storage"),
+    ("txn", "base kv env clock shard"),
+    ("model", "base env shard"),
+    ("types", "base"),
+    ("sched", "base env types"),
+    ("syntax", "base kv types"),
+    ("pgwire", "base env net kv types"),
+    ("sql", "base placement env kv types sched syntax pgwire"),
+    ("node", "kv api base placement env clock wal storage consensus net shard txn types"),
+    ("server",
+     "node api base env clock net wal storage consensus placement shard kv txn types sql pgwire syntax"),
+    ("cli", "api base env net wal shard"),
+    ("sim", "base env check clock net wal storage consensus placement shard kv txn types sql node pgwire"),
+    ("isochrone", "base env kv types sql node server cli sim syntax pgwire"),
 ];
 
 /// Crates of others that stop at one crate of ours.
 const FOREIGN: &[(&str, &str)] = &[
     ("raft", "isochrone-consensus"),
     ("lsm-tree", "isochrone-storage"),
+    ("sqlparser", "isochrone-syntax"),
     ("sqlparser", "isochrone-sql"),
     ("pgwire", "isochrone-pgwire"),
     ("axum", "isochrone-server"),
@@ -152,19 +68,19 @@ fn dependencies(manifest: &str) -> BTreeSet<String> {
 
 #[test]
 fn arrows_point_down() {
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let allowed: BTreeMap<&str, BTreeSet<&str>> =
-        ARROWS.iter().map(|(c, d)| (*c, d.iter().copied().collect())).collect();
-    let mut seen = BTreeSet::new();
-    for entry in std::fs::read_dir(crates).unwrap() {
-        let path = entry.unwrap().path();
+    assert_eq!(crates().len(), ARROWS.len(), "ARROWS lists every crate once");
+    for path in crates() {
         let name = path.file_name().unwrap().to_str().unwrap().to_string();
         let manifest = std::fs::read_to_string(path.join("Cargo.toml")).unwrap();
         assert!(manifest.contains(&format!("name = \"{name}\"")), "{name}: folder and package have one name");
-        let allowed = allowed.get(name.as_str()).unwrap_or_else(|| panic!("{name} is not in ARROWS"));
+        let entry = ARROWS.iter().find(|entry| entry.0 == name.trim_start_matches("isochrone-"));
+        let allowed = Vec::from_iter(entry.unwrap_or_else(|| panic!("{name} is not in ARROWS")).1.split(' '));
         for dependency in dependencies(&manifest) {
             if dependency.starts_with("isochrone") {
-                assert!(allowed.contains(dependency.as_str()), "{name} may not lean on {dependency}");
+                assert!(
+                    allowed.contains(&dependency.trim_start_matches("isochrone-")),
+                    "{name} may not depend on {dependency}"
+                );
             }
             for (foreign, home) in FOREIGN {
                 assert!(
@@ -175,18 +91,16 @@ fn arrows_point_down() {
                 );
             }
         }
-        seen.insert(name);
     }
-    assert_eq!(seen, ARROWS.iter().map(|(c, _)| c.to_string()).collect(), "every crate of ARROWS exists");
 }
 
 #[test]
 fn arrows_have_no_cycle() {
-    // A crate may lean only on crates above it in the list.
+    // A crate may depend only on crates before it in the list.
     let order: Vec<&str> = ARROWS.iter().map(|(c, _)| *c).collect();
     for (i, (name, deps)) in ARROWS.iter().enumerate() {
-        for dep in *deps {
-            assert!(order[..i].contains(dep), "{name} leans on {dep}, which comes after it");
+        for dep in deps.split_whitespace() {
+            assert!(order[..i].contains(&dep), "{name} depends on {dep}, which comes after it");
         }
     }
 }

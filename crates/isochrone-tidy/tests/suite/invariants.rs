@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::text::{Line, assert_none, lines, root, words};
+use crate::repository::root;
+use crate::text::{Line, assert_none, lines, words};
 
 /// The page that lists the families. Its column of files is generated.
 const INDEX: &str = "docs/invariants.md";

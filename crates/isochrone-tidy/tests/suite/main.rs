@@ -6,6 +6,7 @@ mod features;
 mod invariants;
 mod links;
 mod repository;
+mod sql_layers;
 mod targets;
 mod terms;
 mod text;

@@ -4,32 +4,17 @@ use std::fmt;
 use std::path::Path;
 use std::sync::LazyLock;
 
-const EXTENSIONS: &[&str] = &["rs", "md", "toml", "py", "sh"];
+use crate::repository::{self, root};
 
-pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap()
-}
+const EXTENSIONS: &[&str] = &["rs", "md", "toml", "py", "sh"];
 
 /// Each file's path from the root, and its text.
 pub fn files() -> &'static [(String, String)] {
     static FILES: LazyLock<Vec<(String, String)>> = LazyLock::new(|| {
-        let (mut files, mut dirs) = (Vec::new(), vec![root().to_path_buf()]);
-        while let Some(dir) = dirs.pop() {
-            for entry in std::fs::read_dir(dir).unwrap().map(Result::unwrap) {
-                let (path, name) = (entry.path(), entry.file_name().into_string().unwrap());
-                let is_hidden = name.starts_with('.') && name != ".ci" && name != ".config";
-                if is_hidden || name == "target" || name == "node_modules" {
-                    continue;
-                }
-                if entry.file_type().unwrap().is_dir() {
-                    dirs.push(path);
-                } else if name.rsplit_once('.').is_some_and(|(_, extension)| EXTENSIONS.contains(&extension))
-                {
-                    let text = std::fs::read_to_string(&path).unwrap();
-                    files.push((path.strip_prefix(root()).unwrap().display().to_string(), text));
-                }
-            }
-        }
+        let read = |path: &Path| {
+            (path.strip_prefix(root()).unwrap().display().to_string(), std::fs::read_to_string(path).unwrap())
+        };
+        let mut files: Vec<_> = repository::files(EXTENSIONS).iter().map(|path| read(path)).collect();
         files.sort();
         files
     });
