@@ -1,4 +1,4 @@
-//! The scheduler: the sessions of a node share its processors in time slices, so that no statement keeps the others waiting.
+//! The scheduler. Sessions share the processors in time slices, so that no statement keeps others waiting.
 //!
 //!     a statement is polled ─► has its session computed for long, lately?
 //!                               no:  it runs

@@ -1,10 +1,9 @@
 //! The query layer: catalog, binding, planning, execution, sessions.
 //!
-//! A statement's way: `session` splits and classifies the text; `bind` turns the parser's tree into typed
-//! expressions, once; `plan` chooses lookups, scans, joins; `exec` pulls column batches through the plan against a
-//! [`isochrone_kv::KvTxn`]; rows leave through a [`face::RowSink`].
+//! `session` splits and classifies a text. `bind` turns the parser's tree into typed expressions, `plan` chooses
+//! lookups, scans and joins, and `exec` runs the plan in an [`isochrone_kv::KvTxn`]. See `docs/query-journey.md`.
 //!
-//! The parser's tree (`sqlparser`) stops in this crate.
+//! This crate knows no shards, and the parser's tree goes no higher than here.
 #![forbid(unsafe_code)]
 
 mod backend;
