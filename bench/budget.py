@@ -52,10 +52,10 @@ STAGES = {
     "propose": r"isochrone_consensus::|raft::",
     "evaluate": r"isochrone_shard::",
     "coordinate and route": r"isochrone_txn::|isochrone_kv::",
-    "parse": r"isochrone_sql::parse|sqlparser::",
-    "plan": r"isochrone_sql::(bind|plan|compile)",
+    "parse": r"isochrone_syntax::parse|sqlparser::",
+    "plan": r"isochrone_sql::(bind|plan)|isochrone_syntax::compile",
     "execute": r"isochrone_sql::exec",
-    "session": r"isochrone_sql::",
+    "session": r"isochrone_(sql|sched|syntax)::",
     "protocol": r"isochrone_pgwire::",
     "runtime": r"",
 }
