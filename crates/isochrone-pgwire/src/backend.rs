@@ -8,14 +8,15 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use crate::face::{Formats, Notice, Notification, Outcome, OutputColumn, RowSink, ScriptSink, TxnStatus};
-use crate::password::Verifier;
 use isochrone_base::memory::{Account, Budget};
 use isochrone_env::tcp::Timeouts;
 use isochrone_kv::BoxFuture;
 use isochrone_types::settings::Settings;
 use isochrone_types::{Datum, Encoding, Error, Type};
 use tokio::sync::watch;
+
+use crate::face::{Formats, Notice, Notification, Outcome, OutputColumn, RowSink, ScriptSink, TxnStatus};
+use crate::password::Verifier;
 
 /// Who connects, from the startup packet.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

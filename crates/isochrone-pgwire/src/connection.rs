@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use crate::face::TxnStatus;
 use isochrone_env::Timer;
 use isochrone_types::{Error, SqlState};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -29,6 +28,7 @@ use crate::cancel::{CancelKeys, Registration};
 use crate::encode::{self, Severity};
 use crate::error::{Failure, protocol};
 use crate::extended::Unnamed;
+use crate::face::TxnStatus;
 use crate::input::{Frame, Input};
 use crate::limits::{NOTIFICATIONS_AT_ONCE, READ_BYTES_MAX};
 use crate::metrics::{self, Metrics};

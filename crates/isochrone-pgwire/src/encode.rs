@@ -1,7 +1,8 @@
 //! Encoding of the server's messages into one buffer. A message's length is patched in at its end.
 
-use crate::face::{Formats, Notice, Notification, OutputColumn, TxnStatus};
 use isochrone_types::{Encoding, Error, Type};
+
+use crate::face::{Formats, Notice, Notification, OutputColumn, TxnStatus};
 
 /// The protocol version we speak: 3.0.
 pub(crate) const PROTOCOL_VERSION: i32 = 3 << 16;

@@ -3,7 +3,6 @@
 //! Statements and portals with names are the session's. The unnamed ones live here, until the next of their kind or a
 //! simple query. Portals end with their transaction.
 
-use crate::face::{Formats, Outcome};
 use isochrone_base::memory::Account;
 use isochrone_types::binary::parse_binary;
 use isochrone_types::settings::Settings;
@@ -15,6 +14,7 @@ use crate::backend::Session;
 use crate::connection::{Connection, Link, MessageError, stays};
 use crate::encode;
 use crate::error::protocol;
+use crate::face::{Formats, Outcome};
 use crate::frontend::{self, Target, Values};
 use crate::limits::{NAME_BYTES_MAX, STATEMENT_BYTES_MAX};
 use crate::sink::WireSink;

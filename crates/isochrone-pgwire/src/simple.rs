@@ -1,6 +1,5 @@
 //! The simple protocol, a script of statements per Query; and COPY FROM STDIN, which both protocols share.
 
-use crate::face::{Formats, Outcome};
 use isochrone_types::{Error, SqlState};
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -9,6 +8,7 @@ use crate::connection::{Connection, Link, MessageError, stays};
 use crate::encode;
 use crate::error::{Failure, protocol};
 use crate::extended::check_text;
+use crate::face::{Formats, Outcome};
 use crate::frontend;
 use crate::output::Output;
 use crate::sink::WireSink;

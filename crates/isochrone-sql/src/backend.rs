@@ -3,8 +3,6 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use crate::log::Sender;
-use crate::session::{Database, Portal, Prepared, Session as SqlSession, Step};
 use isochrone_base::memory::Account;
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::backend::{
@@ -15,6 +13,9 @@ use isochrone_pgwire::face::{
 };
 use isochrone_types::settings::Settings;
 use isochrone_types::{Datum, Encoding, Error, SqlState, Type};
+
+use crate::log::Sender;
+use crate::session::{Database, Portal, Prepared, Session as SqlSession, Step};
 
 /// A database as the backend of a PostgreSQL listener.
 pub struct SqlBackend(pub Arc<Database>);

@@ -10,10 +10,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_base::KeyRange;
 use isochrone_base::keyspace::index_prefix;
 use isochrone_base::limits::KEY_BYTES_MAX;
-use isochrone_base::{Key, Value};
+use isochrone_base::{Key, KeyRange, Value};
 use isochrone_types::fit::{Misfit, misfit};
 use isochrone_types::key::{decode_key, encode_key};
 use isochrone_types::row::{decode_row, encode_row};

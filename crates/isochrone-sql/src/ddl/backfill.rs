@@ -25,8 +25,7 @@ use super::rewrite::BATCH_ROWS;
 use crate::catalog::locks::{Owner, TABLE_LOCK_WAIT_MAX, lock_id};
 use crate::descriptor::TableDescriptor;
 use crate::relation::CatalogView;
-use crate::rows::index_range;
-use crate::rows::{IndexCodec, RowCodec};
+use crate::rows::{IndexCodec, RowCodec, index_range};
 use crate::session::Database;
 use crate::store_error::kv_error;
 

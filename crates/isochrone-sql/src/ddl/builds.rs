@@ -16,8 +16,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use isochrone_base::{NodeId, keyspace};
-use isochrone_kv::BoxFuture;
-use isochrone_kv::{Lock, TxnOptions};
+use isochrone_kv::{BoxFuture, Lock, TxnOptions};
 use isochrone_types::Error;
 use tokio::sync::Notify;
 

@@ -12,8 +12,7 @@ use super::{DdlContext, Loader, Target};
 use crate::bind::formula::Formula;
 use crate::descriptor::TableDescriptor;
 use crate::references::UniqueKey;
-use crate::rows::RowCodec;
-use crate::rows::index_range;
+use crate::rows::{RowCodec, index_range};
 use crate::store_error::kv_error;
 
 /// Rows per batch.

@@ -14,10 +14,9 @@ use isochrone_sched::Wait;
 use isochrone_types::{Datum, Error, fit};
 
 use super::dml::{check_row, refresh_entries, remove_row, replace_row};
-use super::row_by_row;
 use super::table::TableWriter;
 use super::triggers::Change;
-use super::{Exec, ROW_BYTES};
+use super::{Exec, ROW_BYTES, row_by_row};
 use crate::catalog::routines::Event;
 use crate::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
 use crate::plan::Cascade;

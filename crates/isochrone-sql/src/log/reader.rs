@@ -24,8 +24,7 @@ use crate::catalog::codec::{self, Descriptor};
 use crate::catalog::types::SessionNames;
 use crate::catalog::{CatalogSnapshot, Names, SessionView, store};
 use crate::descriptor::TableDescriptor;
-use crate::rows::index_range;
-use crate::rows::{IndexCodec, RowCodec};
+use crate::rows::{IndexCodec, RowCodec, index_range};
 use crate::store_error::kv_error;
 
 /// Followers read up to multiples of this, so that they ask for the same windows. They stay one behind the clock, where their

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use isochrone_sched::SessionEntry;
 use isochrone_types::Datum::{self, Bool, Int4, Int8, Null};
-use isochrone_types::EPOCH_2000_US;
-use isochrone_types::Interval;
+use isochrone_types::{EPOCH_2000_US, Interval};
 
 use super::{Rows, Source, keys};
 use crate::store_error::kv_error;

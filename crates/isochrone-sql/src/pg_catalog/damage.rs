@@ -13,8 +13,7 @@ use isochrone_types::{Datum, Settings, fit, text};
 use super::{Rows, Source, keys};
 use crate::ddl::BATCH_ROWS;
 use crate::descriptor::{ColumnDescriptor, TableDescriptor};
-use crate::rows::index_range;
-use crate::rows::{RowCodec, damage};
+use crate::rows::{RowCodec, damage, index_range};
 use crate::store_error::kv_error;
 
 /// Damaged values that are listed at once.

@@ -16,8 +16,7 @@ use super::{Rows, Source, keys};
 use crate::catalog::SessionView;
 use crate::ddl::BATCH_ROWS;
 use crate::descriptor::IndexState;
-use crate::rows::index_range;
-use crate::rows::{IndexCodec, RowCodec};
+use crate::rows::{IndexCodec, RowCodec, index_range};
 use crate::store_error::kv_error;
 
 /// Faults that are listed at once.

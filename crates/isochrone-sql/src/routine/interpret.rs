@@ -12,8 +12,7 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::frame::{Frame, members, mismatch, null};
 use super::program::{Handler, Op, Part, Query, Source, Target};
-use super::statements::CURSOR_ROWS;
-use super::statements::{Answer, Runner};
+use super::statements::{Answer, CURSOR_ROWS, Runner};
 use super::variables::Transition;
 use super::{Call, plpgsql, raise};
 use crate::catalog::routines::Declared;

@@ -18,8 +18,7 @@
 
 use isochrone_base::Timestamp;
 use isochrone_base::timestamp::LOGICAL_BITS;
-use isochrone_types::EPOCH_2000_US;
-use isochrone_types::{Datum, Error, Settings, Type, text};
+use isochrone_types::{Datum, EPOCH_2000_US, Error, Settings, Type, text};
 use sqlparser::tokenizer::Token;
 
 use super::utility::Tokens;

@@ -8,12 +8,9 @@ use std::time::Duration;
 
 use isochrone_base::Timestamp;
 use isochrone_env::{Env, Timer};
-use isochrone_kv::BoxFuture;
-use isochrone_kv::KvStore;
-use isochrone_sched::CancelHandle;
-use isochrone_sched::{Activity, Processors, SessionEntry};
-use isochrone_types::EPOCH_2000_US;
-use isochrone_types::{Error, SqlState};
+use isochrone_kv::{BoxFuture, KvStore};
+use isochrone_sched::{Activity, CancelHandle, Processors, SessionEntry};
+use isochrone_types::{EPOCH_2000_US, Error, SqlState};
 
 use super::plans::PlanCache;
 use super::{InDatabase, Session};

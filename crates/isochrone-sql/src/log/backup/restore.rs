@@ -19,8 +19,7 @@ use crate::catalog::snapshot::FIRST_DATABASE;
 use crate::catalog::{CatalogSnapshot, Names, SessionView, sequences, store};
 use crate::descriptor::{IndexState, TableDescriptor};
 use crate::log::state;
-use crate::rows::index_range;
-use crate::rows::{IndexCodec, RowCodec};
+use crate::rows::{IndexCodec, RowCodec, index_range};
 use crate::store_error::kv_error;
 
 /// What the last transaction of a restore writes.
