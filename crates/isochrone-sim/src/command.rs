@@ -49,8 +49,7 @@ const QUIET: Duration = Duration::from_secs(120);
 /// Stack of a thread that runs a seed: statements nest.
 const STACK_BYTES: usize = 64 << 20;
 
-/// Runs whole clusters in one thread each, under a seed that decides time, network, disks, clocks and
-/// scheduling.
+/// Runs whole clusters in one thread each, under a seed that decides time, network, disks, clocks and scheduling.
 ///
 ///   isochrone sim                                  one seed of three nodes for a virtual minute
 ///   isochrone sim --seed 7                         the same run again, event by event

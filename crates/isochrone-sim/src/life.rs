@@ -114,14 +114,14 @@ impl Life {
         };
         let (log, report) = Log::open_telling(env.disk.clone(), log_config(tuning), &mut before_a_cut)
             .map_err(|e| Found::new("SIM4", format!("the log of node {id} does not open: {e}")))?;
-        let log_was_cut = matches!(report.tail, Tail::Cut { .. });
-        world.note("log opened", &[u64::from(id.0), life, u64::from(log_was_cut)]);
+        let log_was_truncated = matches!(report.tail, Tail::Cut { .. });
+        world.note("log opened", &[u64::from(id.0), life, u64::from(log_was_truncated)]);
         let has_flag = |flag| {
             datadir::has_flag(&env, dir, flag)
                 .map_err(|e| Found::new("SIM4", format!("node {id} does not come up: {e}")))
         };
         let recovering = has_flag(Flag::VoteRecovery)?;
-        let log_was_cut = several && (log_was_cut || recovering);
+        let log_was_truncated = several && (log_was_truncated || recovering);
 
         let notify = Arc::new(Notify::new());
         let wake = notify.clone();
@@ -134,7 +134,7 @@ impl Life {
             identity: Identity { cluster: CLUSTER, node: id, voters: world.founders() },
             engine: Arc::new(machine.engine.clone()),
             log: log.reader(),
-            log_was_truncated: log_was_cut,
+            log_was_truncated,
             trust_cut_log: false,
             log_end: report.end,
             dir: dir.into(),
@@ -153,20 +153,20 @@ impl Life {
         })
         .map_err(|e| Found::new("SIM4", format!("node {id} does not come up: {e:#}")))?;
         // The node may have found that its log is behind its rows.
-        let log_was_cut = several && has_flag(Flag::VoteRecovery)?;
-        let new_replicas_recover_votes = log_was_cut || has_flag(Flag::Amnesic)?;
+        let log_was_truncated = several && has_flag(Flag::VoteRecovery)?;
+        let new_replicas_recover_votes = log_was_truncated || has_flag(Flag::Amnesic)?;
         let (to_disk, batches) = mpsc::channel(BATCHES_MAX);
         let latency = SplitMix64::split(seed, &format!("disk {id}.{life}"));
         let slowest_us = if world.options.rate(Fault::SlowDisk) > 0 { 50_000 } else { 1_000 };
         tokio::spawn(disk_task(log, batches, inbox.clone(), latency, slowest_us));
         tokio::spawn(store_task(world.clone(), groups, inbox, notify, to_disk, node.cluster.clone(), clock));
         tokio::spawn(receive(world.clone(), id, mailbox.clone(), node.cluster.clone()));
-        let state = Arc::new(State { whole: AtomicBool::new(!log_was_cut), ..State::default() });
+        let state = Arc::new(State { whole: AtomicBool::new(!log_was_truncated), ..State::default() });
         for task in [
             ticks(world.clone(), node.clone(), draw),
             news(node.clone(), several),
             Box::pin(operator(world.clone(), node.clone(), life)),
-            track_vote_recovery(node.clone(), state.clone(), log_was_cut),
+            track_vote_recovery(node.clone(), state.clone(), log_was_truncated),
         ]
         .into_iter()
         .chain(node.cluster.background_tasks())
