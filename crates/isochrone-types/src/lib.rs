@@ -80,4 +80,4 @@ pub use settings::{
 pub use types::{Category, IntervalFields, IntervalModifier, Type};
 
 /// Microseconds from 1970 to 2000, where PostgreSQL's time begins.
-pub const EPOCH_2000_US: i64 = 946_684_800_000_000;
+pub const EPOCH_2000_US: i64 = datetime::EPOCH_SECONDS * 1_000_000;
