@@ -19,7 +19,7 @@
 //!   P5  Whoever holds neither process id nor secret of a connection cannot cancel its statements.
 //!
 //! Failure: a broken frame, a panic of the session or a failed socket ends that connection only.
-//! Missing: GSSAPI, replication connections, the function call message, protocol 3.2; EXECUTE by SQL of what
+//! Missing: GSSAPI, the function call message, protocol 3.2; EXECUTE by SQL of what
 //! Parse named (DEALLOCATE works).
 #![forbid(unsafe_code)]
 

@@ -2,6 +2,7 @@
 
 use crate::face::{Formats, OutputColumn, RowSink};
 use isochrone_base::Bytes;
+use isochrone_kv::BoxFuture;
 use isochrone_types::binary::write_binary;
 use isochrone_types::settings::Settings;
 use isochrone_types::text::write_text;
@@ -14,9 +15,6 @@ use crate::encode;
 use crate::face::ScriptSink;
 use crate::limits::{ROW_BYTES_MAX, STREAMED_BYTES_MIN};
 use crate::output::Output;
-
-/// What `RowSink::ready` returns.
-type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A large value that the client gets as it lies in memory.
 fn to_stream(datum: &Datum, binary: bool, settings: &Settings) -> Option<Bytes> {
