@@ -55,14 +55,12 @@ fn sums_at_the_shards_see_one_snapshot() {
 
 /// The storage of a leader failed, and a node that asked it took that for its own storage's end.
 #[test]
-#[ignore = "soak: replays long runs"]
 fn seed_23_a_stopped_leader_stops_nobody_else() {
     run(Options::cluster(23)).unwrap();
 }
 
 /// The quorum went between a start's lease and its last step, and the start gave up.
 #[test]
-#[ignore = "soak: replays long runs"]
 fn seed_5154_a_start_outlasts_a_lost_quorum() {
     run(Options { seconds: 20, ..Options::cluster(5154) }).unwrap();
 }
@@ -113,7 +111,6 @@ fn repeat_each_workload(seeds: Range<u64>) {
 /// What the simulator found, as the seeds that found it. They show it only as long as the draws stay as they
 /// are: a change of them makes these ordinary runs, which stay clean.
 #[test]
-#[ignore = "soak: replays long runs"]
 fn seeds_that_found_something() {
     let found = [
         // A later statement scanned over the transaction's own write, and a row committed meanwhile was
@@ -138,7 +135,6 @@ fn seeds_that_found_something() {
 
 /// A gateway went on asking a node that had left a shard's group.
 #[test]
-#[ignore = "soak: replays long runs"]
 fn seed_115_who_left_a_group_is_not_asked_for_ever() {
     let faults = [Fault::Replace, Fault::Wipe, Fault::Swap, Fault::Kill];
     let wanted = Wanted { faults: faults.into(), exactly: true, ..Wanted::all() };
@@ -147,14 +143,12 @@ fn seed_115_who_left_a_group_is_not_asked_for_ever() {
 
 /// Who began to lead the meta range gave leaderships to a node that was to leave, which gave them back.
 #[test]
-#[ignore = "soak: replays long runs"]
 fn seed_1034_leaderships_do_not_go_to_who_leaves() {
     run(Options::draw(1034, 3, 40, &Wanted::all())).unwrap();
 }
 
 /// Balancing moved a shard away from the neighbour that had just come to merge with it, again and again.
 #[test]
-#[ignore = "soak: replays long runs"]
 fn seed_54000364_neighbours_come_to_rest() {
     let wanted = Wanted { workloads: BTreeSet::from([Workload::Log]), ..Wanted::all() };
     run(Options::draw(54_000_364, 3, 60, &wanted)).unwrap();
@@ -163,7 +157,6 @@ fn seed_54000364_neighbours_come_to_rest() {
 /// A node counted replicas that it was removing, concluded that it held every shard, and never served again
 /// after a restart.
 #[test]
-#[ignore = "soak: replays long runs"]
 fn seed_60009192_a_node_with_some_shards_is_not_alone() {
     let wanted = Wanted { workloads: BTreeSet::from([Workload::Log]), ..Wanted::all() };
     run(Options::draw(60_009_192, 3, 60, &wanted)).unwrap();
@@ -172,7 +165,6 @@ fn seed_60009192_a_node_with_some_shards_is_not_alone() {
 /// A leader was held up for longer than history is kept while it drew a shard id, and the split ended in an
 /// internal error.
 #[test]
-#[ignore = "soak: replays long runs"]
 fn seed_80003914_a_split_outlasts_the_history() {
     let rates = [Fault::Split, Fault::Merge, Fault::Move, Fault::Replace].map(|fault| (fault, 200)).into();
     let workloads = BTreeSet::from([Workload::Register]);
@@ -183,7 +175,6 @@ fn seed_80003914_a_split_outlasts_the_history() {
 /// An upgrade finished without a node that was cut off and had lost its replicas; and the first node was
 /// upgraded before it had made the cluster.
 #[test]
-#[ignore = "soak: replays long runs"]
 fn seeds_of_upgrades() {
     let wanted = Wanted { workloads: BTreeSet::from([Workload::Log]), ..Wanted::all() };
     for seed in [43_000_645, 44_000_915] {
@@ -194,7 +185,6 @@ fn seeds_of_upgrades() {
 /// The same, of lists with clocks that may be beyond their bound (`--workload append --faults
 /// all,clock-beyond`).
 #[test]
-#[ignore = "soak: replays long runs"]
 fn seeds_of_clocks_beyond_their_bound() {
     let mut wanted = Wanted { workloads: BTreeSet::from([Workload::Append]), ..Wanted::all() };
     wanted.faults.insert(Fault::ClockBeyond);
