@@ -15,8 +15,8 @@ pub trait Cursor {
 /// The rows of several cursors in one order. Equal rows come in the order of their cursors.
 pub struct Merge<C> {
     cursors: Vec<C>,
-    /// The cursors that have a row, sorted so that the next row is last. Binary insertion takes half as many
-    /// comparisons as a heap, and comparing rows costs more than moving these numbers.
+    /// The cursors that have a row, sorted so that the next row is last. Binary insertion keeps comparisons
+    /// few, which suits SQL rows. For short keys, whose comparison is cheap, a heap is faster.
     queue: Vec<u32>,
     /// The last row and the next come from one cursor. While that lasts, a row costs one comparison.
     in_streak: bool,

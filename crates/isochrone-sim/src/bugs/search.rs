@@ -11,7 +11,7 @@ use crate::{Failure, run};
 /// of 2 in 10 million.
 const RUNS_MAX: usize = 300;
 
-/// Bugs, each with a scenario that shows it in a good share of all seeds. Some have a schedule too: a search
+/// Bugs, each with a scenario whose faults are chosen to show it. Some have a schedule too: a search
 /// also tests the workloads' checkers, which schedules do not use.
 pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("wrong-clock-serves", Scenario::Clocks),
