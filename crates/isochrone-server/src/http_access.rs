@@ -23,7 +23,7 @@ use isochrone_net::keepalive::ClientStream;
 use isochrone_net::tls::{self, Channel, Port};
 use isochrone_net::{Origin, Security};
 use isochrone_pgwire::password::Verifier;
-use isochrone_sql::session::Database;
+use isochrone_sql::catalog::database::Database;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;

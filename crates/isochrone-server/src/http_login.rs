@@ -8,7 +8,7 @@ use axum::body::{Body, HttpBody};
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use futures_util::StreamExt;
-use isochrone_sql::session::Database;
+use isochrone_sql::catalog::database::Database;
 
 /// The role that a request was allowed for.
 pub(crate) struct HttpLogin {

@@ -24,8 +24,7 @@ use isochrone_node::cluster::NEWS_EVERY;
 use isochrone_node::cluster::liveness::RENEW_EVERY;
 use isochrone_node::cluster::snapshots::ToPeers;
 use isochrone_node::datadir::{self, DirLock, Flag, Identity};
-use isochrone_node::quarantine;
-use isochrone_node::{Assembled, Node, NodeParts, Tuning};
+use isochrone_node::{Assembled, Node, NodeParts, Tuning, quarantine};
 use isochrone_placement::Locality;
 use isochrone_storage::metrics::{Kind, METRICS};
 use isochrone_storage::{Engine, LsmConfig, LsmEngine, MemEngine};
@@ -549,7 +548,7 @@ async fn keep_ticking(
 async fn collect_garbage(node: Arc<Node>, ttl: Duration, stopping: watch::Receiver<bool>) {
     every(GC_EVERY, stopping, || async {
         if let Err(error) =
-            node.collect_garbage(ttl, |store| Box::pin(isochrone_sql::log::protected(store))).await
+            node.collect_garbage(ttl, |store| Box::pin(isochrone_sql::log::retention::protected(store))).await
         {
             tracing::warn!(%error, "old versions could not be collected; tried again");
         }

@@ -25,9 +25,9 @@ use crate::operator::operator;
 use crate::options::{Fault, Tuning};
 use crate::skew::{SkewedClock, Slept};
 use crate::time::{Tasks, sleep};
-use crate::workload::Gateway;
+use crate::workload::{self, Gateway};
 use crate::world::{Found, Phase, World};
-use crate::{CLUSTER, STEP, workload};
+use crate::{CLUSTER, STEP};
 
 /// Wall time at which every run begins: 2024-01-01.
 pub(crate) const EPOCH_US: u64 = 1_704_067_200_000_000;
@@ -332,7 +332,9 @@ fn start_serving_tasks(world: &World, node: &Arc<Node>, life: u64) {
                 sleep(TICK).await;
                 if draw.below(100) == 0 {
                     let _tried_again = node
-                        .collect_garbage(ttl, |store| Box::pin(isochrone_sql::log::protected(store)))
+                        .collect_garbage(ttl, |store| {
+                            Box::pin(isochrone_sql::log::retention::protected(store))
+                        })
                         .await;
                 }
             }

@@ -330,7 +330,7 @@ pub struct TableDescriptor {
     /// Of a view: its definition.
     pub view: Option<Arc<ViewDescriptor>>,
     /// Its replica identity and publications.
-    pub replication: crate::log::publication::Replication,
+    pub replication: crate::catalog::publication::Replication,
     /// Its triggers.
     pub triggers: crate::catalog::routines::Triggers,
     /// Its policies.

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod backend;
+pub mod backup;
 pub mod bind;
 pub mod catalog;
 pub mod copy;
@@ -25,6 +26,6 @@ pub mod rows;
 pub mod session;
 pub mod settings;
 mod statistics;
-mod store_error;
+pub mod subscription;
 
 pub use backend::SqlBackend;

@@ -18,6 +18,8 @@
 //! Failure: a commit that misses its deadline is 40001. A listener is ended when it holds [`INBOX_BYTES_MAX`] (54000), when
 //! memory is short (53200), or when its gateway could not read for half of [`RETENTION`] (57P03).
 
+pub mod channels;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
@@ -28,12 +30,12 @@ use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace};
 use isochrone_env::Timer;
 use isochrone_kv::{KvStore, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
 use isochrone_pgwire::face::Notification;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 use tokio::sync::{Notify, watch};
 
 use crate::catalog::gateways;
 use crate::catalog::messages::Message;
-use crate::store_error::kv_error;
 
 /// Time for a commit, in microseconds; it gets one more for each byte that it writes. Every read scans so much of the queue.
 const COMMIT_US: u64 = 4_000_000;

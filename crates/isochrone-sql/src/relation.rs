@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use isochrone_kv::{BoxFuture, KvStore};
+use isochrone_syntax::name::Name;
 use isochrone_types::{Datum, Error, EvalContext, Type};
 
-use crate::catalog::{Name, Names};
+use crate::catalog::Names;
 use crate::descriptor::{ColumnDescriptor, SequenceDescriptor, TableDescriptor};
 
 /// What a name in FROM can stand for.
@@ -94,11 +95,11 @@ pub trait CatalogView: Send + Sync {
         None
     }
     /// The session; `None` in a test's fake.
-    fn session(&self) -> Option<&Arc<crate::pg_catalog::SessionShared>> {
+    fn session(&self) -> Option<&Arc<crate::catalog::session_state::SessionShared>> {
         None
     }
     /// Of the routine that the statement stands in.
-    fn variables(&self) -> Option<&crate::routine::variables::Variables> {
+    fn variables(&self) -> Option<&crate::catalog::variables::Variables> {
         None
     }
     /// Is the `session_replication_role` that of a replica? Then ordinary triggers and foreign keys are off.
@@ -184,5 +185,21 @@ pub trait Sequences: Send + Sync {
     /// The session's advisory locks, which travel the same way; `None` where there is no session.
     fn advisory(&self) -> Option<&dyn AdvisoryLocks> {
         None
+    }
+}
+
+impl WaitingCall {
+    /// For EXPLAIN and errors.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            WaitingCall::Advisory(_) => "pg_advisory",
+            WaitingCall::Sleep => "pg_sleep",
+            WaitingCall::InOrder => "",
+            WaitingCall::UserName { of_session: true } => "session_user",
+            WaitingCall::UserName { of_session: false } => "current_user",
+            WaitingCall::TriggerDepth => "pg_trigger_depth",
+            WaitingCall::Sequence(name) | WaitingCall::Log(name) | WaitingCall::Size(name) => name,
+            WaitingCall::Terminate => "pg_terminate_backend",
+        }
     }
 }

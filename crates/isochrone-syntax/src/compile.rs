@@ -92,3 +92,15 @@ pub fn folded(from: usize, to: usize) {
 pub fn bytes() -> usize {
     WORK.with_borrow(|work| work.as_ref().map_or(0, |w| w.nodes * NODE_BYTES + w.constant_bytes))
 }
+
+/// Columns of a select list, of a row, of GROUP BY and of ORDER BY, as in PostgreSQL; more are 54011.
+const TARGETS_MAX: usize = 1_664;
+
+/// Refuses lists that are longer than PostgreSQL's lists of targets.
+pub fn check_list(length: usize) -> Result<(), Error> {
+    if length > TARGETS_MAX {
+        let message = format!("target lists can have at most {TARGETS_MAX} entries");
+        return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
+    }
+    Ok(())
+}

@@ -8,7 +8,11 @@
 
 pub mod compile;
 mod identifier;
+pub mod lexer;
+pub mod moment;
+pub mod name;
 pub mod parse;
+pub mod script;
 pub mod stack;
 
 pub use identifier::{IDENTIFIER_BYTES_MAX, fold, quote_ident, quoted};

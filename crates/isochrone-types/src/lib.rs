@@ -60,6 +60,7 @@ pub mod record;
 mod regex;
 pub mod row;
 pub mod settings;
+pub mod store_error;
 pub mod text;
 pub mod types;
 mod work;

@@ -30,20 +30,22 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::stream;
+use futures_util::stream::{BoxStream, Stream, StreamExt};
+use isochrone_base::memory::Account;
+use isochrone_kv::BoxFuture;
+use isochrone_pgwire::face::{self, Outcome, RowSink};
+use isochrone_server::Running;
+use isochrone_sql::session;
+use isochrone_sql::session::utility::Statement;
+use isochrone_sql::session::{Portal, Session};
+use isochrone_types as engine;
+
 pub use changes::{Change, ChangeStream, LogEvent, Op};
 pub use convert::{Converted, FromDatum, IntoDatum};
 pub use frozen::{Datum, NodeConfig, OutputColumn, Storage, Type};
-use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 pub use isochrone_base::Timestamp;
-use isochrone_base::memory::Account;
-use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face;
-use isochrone_pgwire::face::{Outcome, RowSink};
-use isochrone_server::Running;
-use isochrone_sql::session::utility::Statement;
-use isochrone_sql::session::{self, Portal, Session};
 pub use isochrone_syntax::parse::STACK_BYTES_MIN;
-use isochrone_types as engine;
 pub use isochrone_types::{Error, Interval, Numeric, SqlState};
 
 /// Parameters of a statement: `params![1, "ada", None::<i32>]`.
@@ -144,7 +146,7 @@ impl RowLayout {
 /// A database in a directory, open in this process.
 pub struct Database {
     running: Running,
-    sql: Arc<session::Database>,
+    sql: Arc<isochrone_sql::catalog::database::Database>,
 }
 
 impl Database {
@@ -157,8 +159,12 @@ impl Database {
     pub async fn open_with(config: NodeConfig) -> anyhow::Result<Database> {
         let running = Running::open(&config.to_engine()).await?;
         let node = running.node();
-        let sql = session::Database::new(node.store.clone(), node.env.clone(), "isochrone");
-        drop(tokio::spawn(session::Database::keep_clean(Arc::downgrade(&sql))));
+        let sql = isochrone_sql::catalog::database::Database::new(
+            node.store.clone(),
+            node.env.clone(),
+            "isochrone",
+        );
+        drop(tokio::spawn(isochrone_sql::catalog::database::Database::keep_clean(Arc::downgrade(&sql))));
         Ok(Database { running, sql })
     }
 

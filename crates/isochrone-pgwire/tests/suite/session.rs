@@ -9,7 +9,7 @@ use isochrone_env::os::TokioTimer;
 use isochrone_kv::fake::FakeStore;
 use isochrone_pgwire::{Config, Server, os_secrets};
 use isochrone_sql::SqlBackend;
-use isochrone_sql::session::Database;
+use isochrone_sql::catalog::database::Database;
 use tokio::net::TcpListener;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 

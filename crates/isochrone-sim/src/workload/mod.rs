@@ -23,7 +23,7 @@ use isochrone_base::ShardId;
 use isochrone_env::SplitMix64;
 use isochrone_kv::KvStore;
 use isochrone_node::Node;
-use isochrone_sql::session::Database;
+use isochrone_sql::catalog::database::Database;
 
 use crate::options::{Fault, Options, Workload};
 use crate::time::sleep;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, RowSink};
-use isochrone_sql::session::{Database, Session};
+use isochrone_sql::catalog::database::Database;
+use isochrone_sql::session::Session;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::{Gateway, Heard, LOCK_WAIT_MAX, RETRY, gone};

@@ -5,13 +5,14 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::compile::check_list;
 use isochrone_syntax::parse::targets::PART;
 use isochrone_types::assign::{STEPS_MAX, Step, assign};
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type};
 use sqlparser::ast::{self, AccessExpr};
 
 use super::rows::computed;
-use super::{Binder, check_list, ident, too_many};
+use super::{Binder, ident, too_many};
 use crate::descriptor::{ColumnDescriptor, TableDescriptor};
 use crate::plan::expr::{ColId, Expr};
 use crate::plan::rel::Rel;

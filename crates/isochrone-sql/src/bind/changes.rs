@@ -49,7 +49,7 @@ impl Binder<'_> {
         if m.output.is_some() || m.clauses.is_empty() {
             return Err(Error::syntax("MERGE ends with its WHEN clauses"));
         }
-        super::check_list(m.clauses.len())?;
+        isochrone_syntax::compile::check_list(m.clauses.len())?;
         let item = |relation: &ast::TableFactor| ast::TableWithJoins {
             relation: relation.clone(),
             joins: Vec::new(),

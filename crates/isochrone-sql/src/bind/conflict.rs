@@ -8,7 +8,7 @@ use isochrone_types::{Error, SqlState};
 use sqlparser::ast;
 
 use super::{Binder, Stored};
-use crate::ddl::stored;
+use crate::catalog::stored;
 use crate::descriptor::TableDescriptor;
 use crate::plan::expr::ColId;
 use crate::plan::implies::{implies, normal};
@@ -22,7 +22,7 @@ impl Binder<'_> {
         cols: &[ColId],
         alias: &Arc<str>,
     ) -> Result<usize, Error> {
-        super::check_list(target.len())?;
+        isochrone_syntax::compile::check_list(target.len())?;
         let bind = |binder: &mut Self, text: &str, alias: &Arc<str>| {
             binder
                 .stored_expr(text, Stored::of(table, false), Self::table_entries(table, cols, alias))

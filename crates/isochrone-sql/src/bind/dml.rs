@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::name::Name;
 use isochrone_syntax::parse::marks::OVERRIDING;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{self, AssignmentTarget, FromTable, OnConflictAction, OnInsert, SetExpr, TableObject};
@@ -9,7 +10,6 @@ use sqlparser::ast::{self, AssignmentTarget, FromTable, OnConflictAction, OnInse
 use super::assign::Parts;
 use super::from::check_aliases;
 use super::{Binder, Entry, Scope, Stored, ident, name_parts};
-use crate::catalog::Name;
 use crate::catalog::routines::Event;
 use crate::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use crate::plan::expr::{ColId, Expr};

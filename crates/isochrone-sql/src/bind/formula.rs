@@ -13,7 +13,7 @@ use sqlparser::tokenizer::Location;
 
 use super::{Binder, Stored};
 use crate::descriptor::{ColumnDescriptor, TableDescriptor};
-use crate::exec::eval::{EvalCx, RowRef, eval};
+use crate::plan::eval::{EvalCx, RowRef, eval};
 use crate::plan::expr::{ColId, Expr, Kind, QuantOp};
 use crate::relation::{CatalogView, Sequences};
 
@@ -124,7 +124,9 @@ impl Formula {
 pub fn fixed_settings(catalog: &dyn CatalogView) -> Settings {
     let settings = Settings::default();
     if let Some(names) = catalog.names() {
-        settings.catalog.set((catalog.version(), 0), || crate::catalog::types::SessionNames(names.clone()));
+        settings
+            .catalog
+            .set((catalog.version(), 0), || crate::bind::session_names::SessionNames(names.clone()));
     }
     settings
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_syntax::name::Name;
 use isochrone_syntax::parse::tables::JOIN_ALIAS;
 use isochrone_types::{Error, SqlState, common_type};
 use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
 
 use super::function::argument;
 use super::{Binder, Entry, ident, qualified_name, too_many};
-use crate::catalog::Name;
 use crate::plan::expr::{Expr, Kind};
 use crate::plan::rel::{JoinKind, Rel};
 use crate::relation::Relation;

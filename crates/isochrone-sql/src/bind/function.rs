@@ -157,7 +157,7 @@ impl Binder<'_> {
         for e in exprs {
             bound.push(self.expr(e)?);
         }
-        if function::sets::is_set_function(&name) || crate::log::functions::gives_rows(&name) {
+        if function::sets::is_set_function(&name) || crate::bind::log_functions::gives_rows(&name) {
             return self.set_function_value(&name, bound);
         }
         self.call(&name, bound, span)
@@ -345,7 +345,7 @@ impl Binder<'_> {
             let (desc, nulls_first) = super::query::direction(&o.options)?;
             keys.push(SortKey { expr: e, desc, nulls_first });
         }
-        super::check_list(keys.len())?;
+        isochrone_syntax::compile::check_list(keys.len())?;
         Ok(keys)
     }
 

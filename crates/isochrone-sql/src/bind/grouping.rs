@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use isochrone_syntax::compile::check_list;
 use isochrone_syntax::parse::clauses;
 use isochrone_types::{Datum, Error, SqlState, Type};
 use sqlparser::ast::{self, GroupByExpr};
 
 use super::expr::strip;
 use super::sets::plain_arguments;
-use super::{Binder, check_list, ident, name_parts, too_many};
+use super::{Binder, ident, name_parts, too_many};
 use crate::plan::expr::{ColId, Expr, Kind};
 use crate::plan::rel::{GroupingSet, Rel};
 

@@ -1,13 +1,15 @@
 //! `json_to_record`, `json_populate_record`, and their forms for sets and `jsonb`. The fields of the result are those of the
 //! first argument, or those that the alias in FROM defines.
 
+use isochrone_syntax::compile::check_list;
+use isochrone_types::json::populate;
 use isochrone_types::record::Fields;
-use isochrone_types::{Datum, Error, SqlState, Type, json::populate};
+use isochrone_types::{Datum, Error, SqlState, Type};
 use sqlparser::ast;
 
 use super::from::{Item, rename};
 use super::rows::computed;
-use super::{Binder, Entry, check_list, ident};
+use super::{Binder, Entry, ident};
 use crate::plan::expr::Expr;
 use crate::plan::rel::{Rel, SetCall};
 

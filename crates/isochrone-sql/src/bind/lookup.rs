@@ -4,7 +4,7 @@
 //! |---|---|
 //! | a client's statement, a quoted body | what the session's search path finds |
 //! | a view, a policy, a SQL-standard body | the objects that were recorded with it ([`ViewSource`]) |
-//! | a default, a check, an index, a trigger condition | the oids that it lists ([`crate::ddl::stored`]) |
+//! | a default, a check, an index, a trigger condition | the oids that it lists ([`crate::catalog::stored`]) |
 //!
 //! Invariant
 //!   LK1  No name in a stored definition is looked up by the session's search path. What the definition has not
@@ -14,6 +14,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_syntax::name::Name;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, text};
 use sqlparser::ast::{self, ArrayElemTypeDef, DataType};
 
@@ -23,7 +24,7 @@ use super::types::{array_of, data_type, resolve_declared};
 use crate::catalog::names::SYSTEM;
 use crate::catalog::origin::Origin;
 use crate::catalog::routines::{BodyNames, Routine};
-use crate::catalog::{Name, Names, SessionView};
+use crate::catalog::{Names, SessionView, builtin};
 use crate::descriptor::ViewSource;
 
 /// Does the search path decide what a literal of this type means?
@@ -35,7 +36,7 @@ pub(super) fn follows_path(ty: Type) -> bool {
 pub(super) fn is_built_in(Name { schema, name, .. }: &Name) -> bool {
     isochrone_types::function::is_of_extension(name)
         || schema.is_none()
-            && (crate::pg_catalog::builtin::is_function_name(name)
+            && (builtin::is_function_name(name)
                 || ["coalesce", "nullif", "greatest", "least"].contains(&name.as_str()))
 }
 
@@ -204,7 +205,7 @@ impl<'a> Binder<'a> {
         if let Some(stored) = &self.stored {
             let is_bare = name.schema.is_none() && !matches!(t, DataType::Custom(_, m) if !m.is_empty());
             if let Some(ty) =
-                crate::ddl::stored::listed_type(&stored.oids, &name.name, names).filter(|_| is_bare)
+                crate::catalog::stored::listed_type(&stored.oids, &name.name, names).filter(|_| is_bare)
             {
                 self.note_object(ty.oid());
                 return Ok(ty);
@@ -229,7 +230,7 @@ impl<'a> Binder<'a> {
         if self.views.system {
             Vec::new()
         } else if let Some(stored) = &self.stored {
-            crate::ddl::stored::routines(&stored.oids, name, names)
+            crate::catalog::stored::routines(&stored.oids, name, names)
         } else if let Some((_, sources)) = self.recorded_sources() {
             let call = format!("{}()", name.name);
             let meant = sources.iter().filter(|s| s.is_written(name.schema.as_deref(), &call));

@@ -15,6 +15,7 @@
 //! What is not supported is 0A000 with its name.
 
 pub mod assign;
+pub mod body;
 mod changes;
 mod collation;
 mod conflict;
@@ -29,6 +30,7 @@ mod grouping;
 mod identity;
 mod json;
 mod locking;
+pub mod log_functions;
 mod lookup;
 mod moments;
 mod ordered_set;
@@ -42,8 +44,10 @@ mod rows;
 mod sample;
 mod search;
 mod select_list;
+pub mod session_names;
 mod set_operations;
 mod sets;
+pub mod signature;
 mod support;
 mod system;
 pub mod types;
@@ -70,13 +74,11 @@ use crate::plan::rel::{Aggregate, OutCol, Rel, SetCall};
 use crate::relation::CatalogView;
 
 pub use dml::{BoundConflict, BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
-/// An identifier as PostgreSQL folds it.
-pub use isochrone_syntax::fold as ident;
 pub use moments::fix_literals;
 pub(crate) use rows::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
 
-/// Columns of a select list, of a row, of GROUP BY and of ORDER BY, as in PostgreSQL; more are 54011.
-const TARGETS_MAX: usize = 1_664;
+/// An identifier as PostgreSQL folds it.
+pub use isochrone_syntax::fold as ident;
 
 /// Joins or WITH queries in a row that [`Depth::Shallow`] holds.
 const SHALLOW_ROW_MAX: usize = 12;
@@ -279,7 +281,7 @@ impl<'a> Binder<'a> {
     ) -> Binder<'a> {
         // Settings that are no session's know no labels of enums yet.
         if let Some(names) = catalog.names().filter(|_| !settings.catalog.is_set()) {
-            settings.catalog.set((0, 0), || crate::catalog::types::SessionNames(names.clone()));
+            settings.catalog.set((0, 0), || crate::bind::session_names::SessionNames(names.clone()));
         }
         Binder {
             catalog,
@@ -497,7 +499,9 @@ impl<'a> Binder<'a> {
             Some(schema) if schema == SYSTEM || isochrone_types::function::is_of_extension(&function) => {
                 return Ok(function);
             }
-            Some(schema) if let Some(f) = crate::log::functions::find(&format!("{schema}.{function}")) => {
+            Some(schema)
+                if let Some(f) = crate::bind::log_functions::find(&format!("{schema}.{function}")) =>
+            {
                 return Ok(f.name.to_owned());
             }
             Some(schema) if !self.catalog.has_schema(schema) => no_schema(schema),
@@ -522,7 +526,7 @@ impl<'a> Binder<'a> {
         let places = std::mem::replace(&mut self.places, Places::new(""));
         self.scopes.push(Scope { entries, no_aggregates: Some(stored.plural()), ..Scope::default() });
         let wanted = self.plain(stored.yields).ok().filter(|ty| lookup::follows_path(*ty));
-        let outer = self.stored.replace(Stored { oids: crate::ddl::stored::split(text).0, ..stored });
+        let outer = self.stored.replace(Stored { oids: crate::catalog::stored::split(text).0, ..stored });
         // A bare literal that names an object is read here, where the session's search path does not count.
         let bound = self.expr(&ast).and_then(|e| match wanted {
             Some(ty) if e.ty == Type::Unknown => self.coerce(e, ty),
@@ -629,15 +633,6 @@ pub fn check_stored(
 /// 54001.
 pub(crate) fn too_many(message: String) -> Error {
     Error::new(SqlState::STATEMENT_TOO_COMPLEX, message)
-}
-
-/// Refuses lists that are longer than PostgreSQL's lists of targets.
-pub(crate) fn check_list(length: usize) -> Result<(), Error> {
-    if length > TARGETS_MAX {
-        let message = format!("target lists can have at most {TARGETS_MAX} entries");
-        return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
-    }
-    Ok(())
 }
 
 /// A name's parts, folded. 0A000 for what is no plain name.

@@ -10,12 +10,13 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
+use isochrone_syntax::name::Name;
 use isochrone_types::Error;
 
 use super::{Binder, Bound, BoundConflictAction};
+use crate::catalog::Names;
 use crate::catalog::grants::Kind;
 use crate::catalog::roles::{MONITOR, SUPERUSER};
-use crate::catalog::{Name, Names};
 use crate::descriptor::{ColumnDescriptor, TableDescriptor};
 use crate::plan::expr::ColId;
 use crate::relation::VirtualTable;

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use isochrone_syntax::compile::check_list;
 use isochrone_syntax::parse::locks::lock_clause;
 use isochrone_types::{Error, SqlState, Type, common_type};
 use sqlparser::ast::{self, Distinct, LimitClause, OrderByKind, SetExpr};
 
 use super::expr::strip;
 use super::locking::{lock_rows, not_lockable};
-use super::{Binder, BoundQuery, Entry, Scope, check_list, ident};
+use super::{Binder, BoundQuery, Entry, Scope, ident};
 use crate::plan::expr::{ColId, Expr, Kind};
 use crate::plan::rel::{OutCol, Rel, SortKey};
 

@@ -6,6 +6,8 @@
 use std::sync::Arc;
 
 use isochrone_pgwire::face::OutputColumn;
+use isochrone_syntax::compile::check_list;
+use isochrone_syntax::name::Name;
 use isochrone_syntax::parse::calls::VARIADIC;
 use isochrone_syntax::parse::clauses::ROWS_FROM;
 use isochrone_syntax::stack::{Depth, SHALLOW_BYTES};
@@ -18,12 +20,12 @@ use super::from::{Item, rename};
 use super::function::{argument, no_function};
 use super::overloads::{self, Argument, Fit, exact};
 use super::rows::computed;
-use super::{Binder, BoundQuery, Entry, Scope, Stored, check_list, ident, too_many};
+use super::{Binder, BoundQuery, Entry, Scope, Stored, ident, too_many};
+use crate::catalog::Names;
+use crate::catalog::routines::call::Call;
 use crate::catalog::routines::{Mode, Routine};
-use crate::catalog::{Name, Names};
 use crate::plan::expr::{Expr, Function, Kind};
 use crate::plan::rel::{OutCol, Rel, SetCall};
-use crate::routine::Call;
 
 /// Defaults of parameters that call routines with defaults, inside each other; more are 54001.
 const DEFAULTS_MAX: usize = 16;

@@ -14,6 +14,7 @@ use sqlparser::tokenizer::Span;
 
 use super::from::Item;
 use super::{Binder, Entry, ident, name_parts};
+use crate::catalog::builtin;
 use crate::plan::expr::{ColId, Expr, Function, Kind};
 use crate::plan::rel::Rel;
 use crate::relation::SessionFunction;
@@ -46,7 +47,7 @@ pub(super) fn computed(
 
 /// `ROW(..)`. Literals keep no type, so that a comparison can give them one.
 pub(super) fn construct(items: Vec<Expr>) -> Result<Expr, Error> {
-    super::check_list(items.len())?;
+    isochrone_syntax::compile::check_list(items.len())?;
     let fields: Fields = items.iter().zip(1..).map(|(e, n)| (format!("f{n}").into(), e.ty)).collect();
     Ok(computed(ROW, items, Type::Record, move |a, c| {
         record::construct(fields.clone(), a.to_vec(), c.settings)
@@ -304,7 +305,7 @@ impl Binder<'_> {
                 exprs.push((col, e));
                 spread.push(Entry::derived(entry.qualifier.as_ref(), &name, col));
             }
-            super::check_list(spread.len())?;
+            isochrone_syntax::compile::check_list(spread.len())?;
         }
         Ok((Rel::Project { input: Box::new(rel), exprs }, spread))
     }
@@ -314,13 +315,14 @@ impl Binder<'_> {
         if self.catalog.names().is_none_or(|names| names.snapshot.types.is_empty()) {
             return Ok(None);
         }
-        let crate::catalog::Name { schema, name, .. } = crate::catalog::Name::of(&f.name)?;
+        let isochrone_syntax::name::Name { schema, name, .. } = isochrone_syntax::name::Name::of(&f.name)?;
         let is_named = |names: &crate::catalog::Names| {
             names.snapshot.types.values().any(|t| t.name == name && t.ty.subtype().is_some())
         };
         if !self.catalog.names().is_some_and(is_named)
-            || schema.is_none() && crate::pg_catalog::builtin::is_function_name(&name)
-            || self.stored.is_some() && super::lookup::is_built_in(&crate::catalog::Name::of(&f.name)?)
+            || schema.is_none() && builtin::is_function_name(&name)
+            || self.stored.is_some()
+                && super::lookup::is_built_in(&isochrone_syntax::name::Name::of(&f.name)?)
         {
             return Ok(None);
         }
@@ -388,7 +390,7 @@ impl Binder<'_> {
         }
         let mut args = Vec::new();
         for a in &list.args {
-            super::check_list(args.len())?;
+            isochrone_syntax::compile::check_list(args.len())?;
             if name == "row"
                 && let FunctionArg::Unnamed(FunctionArgExpr::Expr(e)) = a
                 && let Some(fields) = self.expanded(e)?

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use isochrone_syntax::compile::check_list;
 use isochrone_syntax::parse::tables::{BREADTH, CYCLE, DEPTH};
 use isochrone_types::{Datum, Error, SqlState, Type, common_type};
 use sqlparser::ast::{self, SelectItem, SetExpr};
 use sqlparser::tokenizer::Span;
 
 use super::rows::{computed, construct};
-use super::{Binder, BoundQuery, Entry, check_list, ident};
+use super::{Binder, BoundQuery, Entry, ident};
 use crate::plan::expr::{Comparison, Expr, Kind, QuantOp};
 use crate::plan::rel::{OutCol, Rel};
 

@@ -1,9 +1,10 @@
 //! Binding of select lists and RETURNING: `*` is expanded, and columns are named as PostgreSQL names them.
 
+use isochrone_syntax::compile::check_list;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{self, SelectItem, SetExpr};
 
-use super::{Binder, Entry, check_list, ident, qualified_name};
+use super::{Binder, Entry, ident, qualified_name};
 use crate::plan::expr::{ColId, Expr, Kind, SubKind};
 
 impl Binder<'_> {

@@ -1,10 +1,11 @@
 //! Calls of PostgreSQL's functions that are in no registry here. Those behind operators and binary output run as these do;
 //! any other is 0A000, so that it is not taken for a misspelt name.
 
-use isochrone_types::{CastContext, Datum, Error, Type, binary, cast::can_cast, resolve_operator};
+use isochrone_types::cast::can_cast;
+use isochrone_types::{CastContext, Datum, Error, Type, binary, resolve_operator};
 
 use super::Binder;
-use crate::pg_catalog::builtin::{entries, entry, functions_named};
+use crate::catalog::builtin::{entries, entry, functions_named};
 use crate::plan::expr::{Expr, Function};
 
 /// Of the extensions that can be created.

@@ -1,5 +1,6 @@
 //! Type names of the parser's tree to types. Shared with DDL.
 
+use isochrone_syntax::name::Name;
 use isochrone_types::types::SECOND_DIGITS_MAX;
 use isochrone_types::{Error, IntervalFields, IntervalModifier, SqlState, Type};
 use sqlparser::ast::{
@@ -7,8 +8,8 @@ use sqlparser::ast::{
 };
 
 use super::name_parts;
+use crate::catalog::Names;
 use crate::catalog::names::SYSTEM;
-use crate::catalog::{Name, Names};
 
 /// Longest varchar and char, as in PostgreSQL.
 const CHARACTERS_MAX: u64 = 10_485_760;

@@ -1,12 +1,12 @@
-//! Names that stand for the variables of a routine ([`crate::routine::variables`]). Views and stored expressions see none.
+//! Names that stand for the variables of a routine ([`crate::catalog::variables`]). Views and stored expressions see none.
 
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast;
 use sqlparser::tokenizer::Span;
 
 use super::{Binder, name_parts};
+use crate::catalog::variables::{Conflict, Use, Variable, Variables, fields_of, position, unassigned};
 use crate::plan::expr::{Expr, Kind};
-use crate::routine::variables::{Conflict, Use, Variable, Variables, fields_of, position, unassigned};
 
 impl<'a> Binder<'a> {
     pub(super) fn variables(&self) -> Option<&'a Variables> {

@@ -8,14 +8,14 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_syntax::parse;
-use isochrone_syntax::parse::Places;
+use isochrone_syntax::name::Name;
+use isochrone_syntax::parse::{self, Places};
 use isochrone_syntax::stack::{Depth, SHALLOW_BYTES, TEXT_BYTES_MAX};
 use isochrone_types::{Error, Settings, SqlState, Type};
 use sqlparser::ast::{self, Spanned};
 
 use super::{Binder, BoundQuery, Entry, too_many};
-use crate::catalog::{Found, Name, Names};
+use crate::catalog::{Found, Names};
 use crate::descriptor::{SourceColumn, TableDescriptor, ViewDescriptor, ViewSource};
 use crate::plan::expr::ColId;
 use crate::plan::rel::{OutCol, Rel};

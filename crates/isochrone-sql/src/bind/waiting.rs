@@ -5,8 +5,9 @@ use sqlparser::ast;
 use sqlparser::tokenizer::Span;
 
 use super::Binder;
+use crate::bind::log_functions::Function;
 use crate::catalog::advisory::Mode;
-use crate::log::functions::{self, Function};
+use crate::log::functions;
 use crate::plan::expr::{Expr, Kind};
 use crate::relation::{AdvisoryCall, WaitingCall};
 
@@ -33,7 +34,9 @@ pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
         ("pg_sleep_for", 1) => (WaitingCall::Sleep, &[Type::Interval(None)], Type::Void),
         ("pg_sleep_until", 1) => (WaitingCall::Sleep, &[Type::Timestamptz(None)], Type::Void),
         ("pg_terminate_backend", 2) => (WaitingCall::Terminate, &[Type::Int4, Type::Int8], Type::Bool),
-        _ if let Some(f) = functions::find(name).filter(|f| f.columns.len() == 1 && f.args.len() == args) => {
+        _ if let Some(f) = crate::bind::log_functions::find(name)
+            .filter(|f| f.columns.len() == 1 && f.args.len() == args) =>
+        {
             (WaitingCall::Log(f.name), f.args, f.columns[0].1)
         }
         _ => {

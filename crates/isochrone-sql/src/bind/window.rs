@@ -1,5 +1,6 @@
 //! Binding of window functions, their windows and frames. What is misplaced or contradicts itself is 42P20.
 
+use isochrone_syntax::compile::check_list;
 use isochrone_syntax::parse::clauses::{Exclusion, window_name};
 use isochrone_types::{
     CastContext, Datum, Error, SqlState, Type, aggregate, can_cast, common_type, function, resolve_operator,
@@ -8,7 +9,7 @@ use isochrone_types::{
 use sqlparser::ast::{self, FunctionArg, WindowFrameBound, WindowFrameUnits};
 
 use super::function::{argument, no_function};
-use super::{Binder, check_list, ident};
+use super::{Binder, ident};
 use crate::plan::expr::{ColId, Expr};
 use crate::plan::rel::SortKey;
 use crate::plan::window::{Frame, FrameBound, Window, WindowCall, WindowFunction};

@@ -42,12 +42,12 @@ use isochrone_base::{Bytes, Key, NodeId, Timestamp, keyspace};
 use isochrone_env::{Random, Timer};
 use isochrone_kv::{self as kv, BoxFuture, KvStore, Lock, TxnOptions};
 use isochrone_sched::CancelHandle;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use crate::relation::{AdvisoryCall, AdvisoryLocks};
-use crate::store_error::kv_error;
 
 /// Locks that one session may hold; one more is refused with 53200.
 pub const LOCKS_MAX: usize = 10_000;

@@ -9,11 +9,6 @@ mod records;
 mod replication;
 mod routines;
 
-pub use replication::encode_publication;
-pub use routines::encode_routine;
-
-pub use access::{encode_grants, encode_role};
-
 use isochrone_base::Bytes;
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 use isochrone_types::{Error, Type};
@@ -22,6 +17,10 @@ use crate::descriptor::{
     CheckDescriptor, ColumnDescriptor, CommentDescriptor, DatabaseDescriptor, ExtensionDescriptor,
     IndexDescriptor, IndexState, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
+
+pub use access::{encode_grants, encode_role};
+pub use replication::encode_publication;
+pub use routines::encode_routine;
 
 /// Version of the encoding written today.
 pub const VERSION: u8 = 1;
@@ -55,7 +54,7 @@ pub enum Descriptor {
     /// A database.
     Database(DatabaseDescriptor),
     /// A publication.
-    Publication(crate::log::publication::Publication),
+    Publication(crate::catalog::publication::Publication),
     /// A comment.
     Comment(CommentDescriptor),
     /// A role.

@@ -14,10 +14,10 @@ use std::sync::{Arc, Mutex};
 
 use isochrone_base::{Bytes, KeyRange, keyspace};
 use isochrone_kv::{KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use crate::settings::Settings;
-use crate::store_error::kv_error;
 
 /// Settings with a default of their own; one more is refused with 54000.
 pub const DEFAULTS_MAX: usize = 1_000;

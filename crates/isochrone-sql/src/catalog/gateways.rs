@@ -50,6 +50,7 @@ use std::time::Duration;
 
 use isochrone_base::{Bytes, NodeId, Timestamp, TxnId};
 use isochrone_kv::{self as kv, BoxFuture, Gateway, KvStore};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, JoinSet};
@@ -57,8 +58,7 @@ use tracing::{debug, warn};
 
 use super::locks::Owner;
 use super::messages::{Answer, Message, TABLES_MAX};
-use crate::session::Database;
-use crate::store_error::kv_error;
+use crate::catalog::database::Database;
 
 /// A freeze lasts this long from the moment it is told: how long a table stays frozen when the DDL's gateway dies. More than a
 /// schema lease, so that a gateway that keeps its lease keeps its freezes.
@@ -364,7 +364,7 @@ impl Gateway for DatabaseGateway {
         Box::pin(async move {
             let db = db.ok_or("the node is going down")?;
             db.settle().await.map_err(|e| e.to_string())?;
-            Ok(crate::session::placement::spans(&db.catalog().current(), of))
+            Ok(crate::catalog::placement::spans(&db.catalog().current(), of))
         })
     }
 

@@ -3,26 +3,43 @@
 //! defaults of settings.
 
 pub mod advisory;
+pub mod audit;
+pub mod builtin;
+pub mod calls;
 pub mod codec;
 pub mod collations;
+pub mod database;
 pub mod defaults;
 pub mod gateways;
 pub mod grants;
 pub mod locks;
+pub mod login;
 pub mod messages;
 pub mod names;
+pub mod oids;
+pub mod opclass;
 pub mod origin;
 pub mod permissions;
+pub mod placement;
+pub mod publication;
+pub mod registry;
 pub mod roles;
 pub mod routines;
+pub mod sequence_table;
 pub mod sequences;
+pub mod session_objects;
+pub mod session_state;
 pub mod shared_map;
 pub mod snapshot;
 pub mod store;
+pub mod stored;
+pub mod subscription;
 pub mod temporary;
+pub mod type_names;
 pub mod types;
+pub mod variables;
 pub mod view;
 
-pub use names::{Found, Name, Names};
+pub use names::{Found, Names};
 pub use snapshot::{CatalogSnapshot, Object, TableEntry};
 pub use view::SessionView;

@@ -6,103 +6,24 @@
 //!        schemas of the path that exist, in their order. The first relation of that name is meant, of whatever kind it is.
 //!   NA2  Without a schema, an object is made in the first schema of the path that exists; without one there it is 3F000.
 //!
-//! Names in stored expressions are not the session's: see [`crate::ddl::stored`].
+//! Names in stored expressions are not the session's: see [`crate::catalog::stored`].
 
 use std::fmt;
 use std::sync::Arc;
 
+use isochrone_syntax::name::Name;
 use isochrone_syntax::{fold, quote_ident};
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{ObjectName, ObjectNamePart};
 
 use super::snapshot::{CatalogSnapshot, Object, VIRTUAL_SCHEMAS, index_oid};
 use super::temporary::ALIAS;
+use crate::catalog::database::Database;
+use crate::catalog::registry::Computed;
 use crate::descriptor::ViewSource;
-use crate::pg_catalog::Computed;
-use crate::session::Database;
 
 /// The schema of what is built in.
 pub const SYSTEM: &str = "pg_catalog";
-
-/// A possibly qualified name, folded.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Name {
-    /// Database, if given.
-    pub database: Option<String>,
-    /// Schema, if given.
-    pub schema: Option<String>,
-    /// Name.
-    pub name: String,
-}
-
-impl Name {
-    /// A name from its parts, the last one being the name itself.
-    pub fn from_parts(mut parts: Vec<String>) -> Result<Name, Error> {
-        if parts.len() > 3 {
-            let shown = parts.join(".");
-            return Err(Error::syntax(format!("improper relation name (too many dotted names): {shown}")));
-        }
-        let name = parts.pop().ok_or_else(|| Error::syntax("a name is missing"))?;
-        Ok(Name { schema: parts.pop(), database: parts.pop(), name })
-    }
-
-    /// The name in a parser's tree.
-    pub fn of(name: &ObjectName) -> Result<Name, Error> {
-        let part = |p: &ObjectNamePart| match p {
-            ObjectNamePart::Identifier(i) => Ok(fold(i)),
-            other => Err(Error::unsupported(format!("the name {other}"))),
-        };
-        Name::from_parts(name.0.iter().map(part).collect::<Result<_, _>>()?)
-    }
-
-    /// The name in a text, as `regclass` reads it: dotted, folded where it is not quoted. 42602 for what is none.
-    pub fn parse(text: &str) -> Result<Name, Error> {
-        let invalid = || Error::new(SqlState::INVALID_NAME, "invalid name syntax");
-        let mut parts = Vec::new();
-        let mut rest = text.trim();
-        loop {
-            let mut part = String::new();
-            if let Some(mut quoted) = rest.strip_prefix('"') {
-                loop {
-                    let end = quoted.find('"').ok_or_else(invalid)?;
-                    part.push_str(&quoted[..end]);
-                    quoted = &quoted[end + 1..];
-                    match quoted.strip_prefix('"') {
-                        Some(more) => {
-                            part.push('"');
-                            quoted = more;
-                        }
-                        None => break,
-                    }
-                }
-                rest = quoted;
-            } else {
-                let end =
-                    rest.find(|c: char| c == '.' || c == '"' || c.is_whitespace()).unwrap_or(rest.len());
-                part = rest[..end].to_lowercase();
-                rest = &rest[end..];
-            }
-            if part.is_empty() {
-                return Err(invalid());
-            }
-            parts.push(part);
-            match rest.trim_start().strip_prefix('.') {
-                Some(more) => rest = more.trim_start(),
-                None if rest.trim().is_empty() => return Name::from_parts(parts),
-                None => return Err(invalid()),
-            }
-        }
-    }
-}
-
-impl fmt::Display for Name {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for part in self.database.iter().chain(&self.schema) {
-            write!(f, "{part}.")?;
-        }
-        f.write_str(&self.name)
-    }
-}
 
 /// What a name stands for.
 #[derive(Clone)]

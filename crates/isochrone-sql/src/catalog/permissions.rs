@@ -4,12 +4,13 @@
 
 use std::collections::BTreeSet;
 
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::grants::{Kind, bits};
 use super::roles::{DATABASE_OWNER, MONITOR, READ_ALL_STATS, Roles, SIGNAL_BACKEND, SUPERUSER};
 use super::snapshot::PUBLIC_OID;
-use super::{CatalogSnapshot, Name, Names};
+use super::{CatalogSnapshot, Names};
 use crate::descriptor::TableDescriptor;
 
 /// The settings that only a superuser may change.

@@ -1,16 +1,20 @@
 //! What the catalog knows of routines and triggers: plain data, and its lookup by name.
 
+pub mod body;
+pub mod call;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isochrone_syntax::name::Name;
 use isochrone_syntax::quote_ident;
 use isochrone_types::{Type, Volatility};
 
 use crate::catalog::names::SYSTEM;
 use crate::catalog::temporary::is_temporary;
-use crate::catalog::{Name, Names};
+use crate::catalog::{Names, builtin};
 use crate::descriptor::ViewSource;
-use crate::pg_catalog::builtin;
+use crate::pg_catalog::builtin_rows;
 
 /// The type of a parameter or a result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -339,9 +343,11 @@ impl Names {
     pub fn declared_name(&self, ty: Declared) -> String {
         use isochrone_types::catalog::Catalog;
         match ty {
-            Declared::Type(ty) if ty.is_user_defined() => crate::catalog::types::SessionNames(self.clone())
-                .name(Type::Regtype, ty.oid())
-                .unwrap_or_default(),
+            Declared::Type(ty) if ty.is_user_defined() => {
+                crate::bind::session_names::SessionNames(self.clone())
+                    .name(Type::Regtype, ty.oid())
+                    .unwrap_or_default()
+            }
             Declared::Type(ty) => ty.base_sql_name(),
             _ => PSEUDO_TYPES.iter().find(|p| p.0 == ty).map_or("", |p| p.1).to_owned(),
         }

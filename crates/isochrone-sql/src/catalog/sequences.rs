@@ -19,6 +19,7 @@ use std::sync::{Arc, Mutex};
 use isochrone_base::keyspace::COUNTER;
 use isochrone_base::{Key, version};
 use isochrone_kv::{self as kv, BoxFuture, KvStore, Lock, TxnOptions, counter_value};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use super::advisory::SessionAdvisory;
@@ -28,7 +29,6 @@ use super::snapshot::CatalogSnapshot;
 use super::store::sequence_key;
 use crate::descriptor::SequenceDescriptor;
 use crate::relation::{AdvisoryLocks, Sequences};
-use crate::store_error::kv_error;
 
 /// How often `setval` and the first use try again when they meet each other.
 const STATE_ATTEMPTS_MAX: usize = 16;

@@ -86,7 +86,7 @@ pub struct CatalogSnapshot {
     /// Domains, composite types, ranges and multiranges by oid.
     pub types: BTreeMap<u32, Arc<super::types::TypeDescriptor>>,
     /// Publications by oid.
-    pub publications: BTreeMap<u32, Arc<crate::log::publication::Publication>>,
+    pub publications: BTreeMap<u32, Arc<crate::catalog::publication::Publication>>,
     /// Enums by oid.
     pub enums: BTreeMap<u32, Arc<super::types::EnumDescriptor>>,
     /// Functions and procedures.
@@ -431,7 +431,10 @@ impl CatalogSnapshot {
         if free(base) {
             return base.to_string();
         }
-        (1u64..).map(|i| crate::ddl::numbered(base, i)).find(|n| free(n)).expect("some number is not taken")
+        (1u64..)
+            .map(|i| isochrone_syntax::name::numbered(base, i))
+            .find(|n| free(n))
+            .expect("some number is not taken")
     }
 
     fn forget_names(&mut self, schema: &str, names: impl Iterator<Item = impl AsRef<str>>) {

@@ -26,11 +26,11 @@ use isochrone_base::keyspace::{COUNTER, index_prefix, table_range};
 use isochrone_base::{Key, Timestamp, Value, ordered};
 use isochrone_kv::{self as kv, Isolation, KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_types::Error;
+use isochrone_types::store_error::kv_error;
 
 use super::codec::{self, Descriptor};
 use super::snapshot::{CatalogSnapshot, FIRST_DATABASE};
 use crate::descriptor::TableDescriptor;
-use crate::store_error::kv_error;
 
 /// Table id of descriptors.
 const DESCRIPTORS: u32 = 1;

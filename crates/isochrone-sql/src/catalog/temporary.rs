@@ -19,12 +19,12 @@ use isochrone_base::memory::Account;
 use isochrone_base::{Key, KeyRange};
 use isochrone_kv::{Isolation, KvStore, ScanOptions, TxnOptions};
 use isochrone_types::Error;
+use isochrone_types::store_error::kv_error;
 
 use super::codec::Descriptor;
 use super::{CatalogSnapshot, sequences, store};
+use crate::catalog::database::Database;
 use crate::descriptor::SchemaDescriptor;
-use crate::session::Database;
-use crate::store_error::kv_error;
 
 /// What every session calls its own temporary schema.
 pub const ALIAS: &str = "pg_temp";

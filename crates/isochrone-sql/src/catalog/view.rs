@@ -3,15 +3,17 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, Type};
 
-use super::names::{Found, Name, Names};
+use super::names::{Found, Names};
 use super::snapshot::{CatalogSnapshot, Object};
+use crate::catalog::sequence_table::SequenceTable;
+use crate::catalog::session_state::SessionShared;
+use crate::catalog::variables::Variables;
 use crate::descriptor::SequenceDescriptor;
-use crate::pg_catalog::sequence::SequenceTable;
-use crate::pg_catalog::{self, SessionShared};
+use crate::pg_catalog;
 use crate::relation::{CatalogView, Relation, SessionFunction};
-use crate::routine::variables::Variables;
 
 /// See the file's head.
 pub struct SessionView {

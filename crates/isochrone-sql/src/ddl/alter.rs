@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_syntax::fold;
+use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::Deep;
 use isochrone_types::{Datum, Error, SqlState};
 use sqlparser::ast::{
@@ -18,7 +19,7 @@ use super::create_table::{
 use super::rewrite::{Reader, contains_null, fill_index, rewrite_table};
 use super::{Action, ColumnChange, DdlContext, bare_name, column, drop, foreign_key, index, relation};
 use crate::bind::formula::Yields;
-use crate::catalog::{Name, Object};
+use crate::catalog::Object;
 use crate::descriptor::{CheckDescriptor, IndexState, ROW_ID, TableDescriptor};
 
 /// An action of an ALTER TABLE in which the parser does not know all.
@@ -170,7 +171,8 @@ pub(super) async fn run(ctx: &mut DdlContext<'_>, alter: &AlterTable) -> Result<
         {
             // PostgreSQL would give it the old value.
             let formula = using.as_ref().and_then(|e| {
-                let text = super::stored::to_stored(&e.to_string(), &table.schema, &ctx.names()).ok()?;
+                let text =
+                    crate::catalog::stored::to_stored(&e.to_string(), &table.schema, &ctx.names()).ok()?;
                 ctx.formula(&table, &text, Yields::Any(isochrone_types::Type::Text)).ok()
             });
             if formula.is_some_and(|f| !f.reads().is_disjoint(&retyped)) {

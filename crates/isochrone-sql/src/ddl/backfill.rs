@@ -18,16 +18,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use isochrone_base::{Key, KeyRange, Timestamp, Value, bank, version};
 use isochrone_kv::{self as kv, Backfill, Lock, ScanOptions, Snapshot, Sorter, TxnOptions};
 use isochrone_sched::Activity;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, Settings, SqlState};
 
 use super::index::{OnlineIndex, gone};
-use super::rewrite::BATCH_ROWS;
+use crate::catalog::database::Database;
 use crate::catalog::locks::{Owner, TABLE_LOCK_WAIT_MAX, lock_id};
 use crate::descriptor::TableDescriptor;
+use crate::plan::index_codec::IndexCodec;
 use crate::relation::CatalogView;
-use crate::rows::{IndexCodec, RowCodec, index_range};
-use crate::session::Database;
-use crate::store_error::kv_error;
+use crate::rows::{BATCH_ROWS, RowCodec, index_range};
 
 /// Rows of the first transaction.
 const FIRST_ROWS: usize = 256;

@@ -18,12 +18,12 @@ use std::time::Duration;
 use isochrone_base::{NodeId, keyspace};
 use isochrone_kv::{BoxFuture, Lock, TxnOptions};
 use isochrone_types::Error;
+use isochrone_types::store_error::kv_error;
 use tokio::sync::Notify;
 
 use super::{DdlContext, OnlineIndex};
+use crate::catalog::database::Database;
 use crate::descriptor::IndexState;
-use crate::session::Database;
-use crate::store_error::kv_error;
 
 /// How often a gateway looks for builds that nobody goes on with.
 pub const LOOK_EVERY: Duration = Duration::from_secs(2);

@@ -11,14 +11,14 @@
 use std::sync::Arc;
 
 use isochrone_kv::{Isolation, Lock};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use super::{DdlContext, DdlState, access, database};
+use crate::catalog::database::Database;
 use crate::catalog::grants::Kind;
 use crate::catalog::roles::SUPERUSER;
 use crate::catalog::{CatalogSnapshot, store};
-use crate::session::Database;
-use crate::store_error::kv_error;
 
 fn concurrent_change() -> Error {
     Error::new(

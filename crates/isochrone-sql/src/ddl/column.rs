@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_syntax::name::Name;
 use isochrone_syntax::{fold, quoted};
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type, can_cast};
 use sqlparser::ast::{AlterColumnOperation, ColumnDef, Expr};
@@ -16,10 +17,10 @@ use super::create_table::{
 };
 use super::expressions::{follow_names, settle_generated};
 use super::rewrite::{check_not_null, contains_null, find_row, rewrite_table};
-use super::{Action, DdlContext, SequenceChange, drop, foreign_key, index_keys, sequence, stored};
+use super::{Action, DdlContext, SequenceChange, drop, foreign_key, index_keys, sequence};
 use crate::bind::formula::{Formula, Yields};
 use crate::bind::types::resolve_declared;
-use crate::catalog::Name;
+use crate::catalog::stored;
 use crate::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 
 /// ALTER COLUMN, in the forms that the parser does not know.

@@ -1,15 +1,16 @@
 //! COMMENT ON. The comment on a part of a table is in the table's descriptor; any other has a row of its own. Either way it
 //! follows its object through renames, and goes with it.
 
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
 use super::alter::no_constraint;
 use super::column::column_at;
 use super::{DdlContext, schema};
 use crate::catalog::names::no_schema;
-use crate::catalog::{Name, Object, codec, store};
+use crate::catalog::oids::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE};
+use crate::catalog::{Object, codec, store};
 use crate::descriptor::{CommentDescriptor, TableDescriptor};
-use crate::pg_catalog::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE};
 
 /// Every gateway keeps all comments in memory; a longer one is 54000.
 const COMMENT_BYTES_MAX: usize = 64 << 10;
@@ -62,7 +63,7 @@ pub async fn run(ctx: &mut DdlContext<'_>, comment: &Comment) -> Result<(), Erro
     schema::check_version(ctx, "COMMENT")?;
     let (class, oid) = match &comment.on {
         CommentOn::Type(name, is_domain) => {
-            (crate::pg_catalog::PG_TYPE, super::types::named(ctx, name, *is_domain)?.oid())
+            (crate::catalog::oids::PG_TYPE, super::types::named(ctx, name, *is_domain)?.oid())
         }
         CommentOn::DomainConstraint(domain, name) => {
             return super::types::comment_on_constraint(ctx, domain, name, text);
@@ -74,7 +75,7 @@ pub async fn run(ctx: &mut DdlContext<'_>, comment: &Comment) -> Result<(), Erro
             (PG_NAMESPACE, ctx.catalog().schema_oid(name).ok_or_else(|| no_schema(name))?)
         }
         CommentOn::Database(name) if **name == *ctx.database.name => {
-            (crate::pg_catalog::PG_DATABASE, ctx.database.oid)
+            (crate::catalog::oids::PG_DATABASE, ctx.database.oid)
         }
         CommentOn::Database(name) => {
             ctx.names().database_oid(name).ok_or_else(|| super::database::missing(name))?;
@@ -127,10 +128,10 @@ pub async fn run(ctx: &mut DdlContext<'_>, comment: &Comment) -> Result<(), Erro
         }
     };
     match class {
-        PG_CLASS | crate::pg_catalog::PG_TYPE => {}
+        PG_CLASS | crate::catalog::oids::PG_TYPE => {}
         PG_NAMESPACE => ctx.names().require_owner(oid, crate::catalog::grants::Kind::Schema)?,
         _ if ctx.catalog().owns(ctx.names().role, ctx.database.oid)
-            && matches!(class, PG_EXTENSION | crate::pg_catalog::PG_DATABASE) => {}
+            && matches!(class, PG_EXTENSION | crate::catalog::oids::PG_DATABASE) => {}
         _ => ctx.names().require_attribute("superuser", "comment on this object")?,
     }
     ctx.put_comment(oid, text.map(|text| CommentDescriptor { oid, class, text }))

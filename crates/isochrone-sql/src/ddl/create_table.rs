@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use isochrone_base::limits::COLUMNS_MAX;
 use isochrone_syntax::fold;
+use isochrone_syntax::name::{Name, made_name, numbered};
 use isochrone_syntax::parse::marks::NULLS_EQUAL;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{
@@ -12,12 +13,10 @@ use sqlparser::ast::{
     GeneratedAs, Ident, IndexColumn, ObjectNamePart, TableConstraint,
 };
 
-use super::{
-    DdlContext, SequenceChange, expressions, foreign_key, index_keys, made_name, numbered, sequence, stored,
-};
+use super::{DdlContext, SequenceChange, expressions, foreign_key, index_keys, sequence};
 use crate::bind::formula::Yields;
 use crate::bind::types::resolve_declared;
-use crate::catalog::{Name, Names, store};
+use crate::catalog::{Names, store, stored};
 use crate::descriptor::{
     CheckDescriptor, ColumnDescriptor, Generated, IndexDescriptor, IndexState, ROW_ID, SequenceDescriptor,
     TableDescriptor,

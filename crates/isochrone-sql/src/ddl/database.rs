@@ -8,23 +8,23 @@ use std::time::Duration;
 use isochrone_base::keyspace::{table_prefix, table_range};
 use isochrone_base::{Bytes, version};
 use isochrone_kv::ScanOptions;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use super::access::{self, Role};
 use super::schema::check_version;
 use super::{Action, DdlContext};
-use crate::catalog::codec::Descriptor;
+use crate::catalog::codec::{self, Descriptor};
 use crate::catalog::gateways::tell;
 use crate::catalog::grants::Kind;
 use crate::catalog::messages::{Answer, Message};
 use crate::catalog::snapshot::FIRST_DATABASE;
-use crate::catalog::{codec, store};
+use crate::catalog::store;
 use crate::descriptor::{DatabaseDescriptor, IndexState};
-use crate::store_error::kv_error;
 
 /// A client that has just left may still have its session: so often, and so far apart, sessions are looked for.
 const LEAVING: (usize, Duration) = (50, Duration::from_millis(20));
-const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: super::BATCH_ROWS };
+const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: crate::rows::BATCH_ROWS };
 
 /// CREATE, ALTER and DROP DATABASE.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -128,7 +128,7 @@ pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Res
                 return Ok(tag.to_string());
             };
             check_made(ctx, oid, name, "drop")?;
-            if crate::log::subscription::Subscription::all(&**ctx.db.store())
+            if crate::catalog::subscription::Subscription::all(&**ctx.db.store())
                 .await?
                 .iter()
                 .any(|s| s.database == oid)
@@ -154,11 +154,11 @@ fn find(ctx: &DdlContext<'_>, name: &str) -> Option<u32> {
 }
 
 /// The oid of a database; 3D000 if there is none.
-pub(super) fn named(ctx: &DdlContext<'_>, name: &str) -> Result<u32, Error> {
+pub(crate) fn named(ctx: &DdlContext<'_>, name: &str) -> Result<u32, Error> {
     find(ctx, name).ok_or_else(|| missing(name))
 }
 
-impl crate::session::Database {
+impl crate::catalog::database::Database {
     /// Has a database no session at this gateway? With `force`, those that it has are told to end.
     pub(crate) fn vacate(&self, database: u32, force: bool) -> bool {
         let (root, mut sessions) = (self.catalog().current(), self.sessions());
@@ -180,7 +180,7 @@ async fn vacate(ctx: &mut DdlContext<'_>, database: u32, name: &str, force: bool
     Err(in_use(format!("database \"{name}\" is being accessed by other users")))
 }
 
-pub(super) fn check_free(ctx: &DdlContext<'_>, name: &str) -> Result<(), Error> {
+pub(crate) fn check_free(ctx: &DdlContext<'_>, name: &str) -> Result<(), Error> {
     if name == "template0" || find(ctx, name).is_some() {
         let message = format!("database \"{name}\" already exists");
         return Err(Error::new(SqlState::DUPLICATE_DATABASE, message));
@@ -205,7 +205,7 @@ fn check_made(ctx: &DdlContext<'_>, oid: u32, name: &str, verb: &str) -> Result<
     Ok(())
 }
 
-pub(super) fn put(ctx: &mut DdlContext<'_>, database: DatabaseDescriptor) -> Result<(), Error> {
+pub(crate) fn put(ctx: &mut DdlContext<'_>, database: DatabaseDescriptor) -> Result<(), Error> {
     let row = codec::encode_database(&database);
     let key = store::descriptor_key(FIRST_DATABASE, database.oid);
     ctx.txn.put(key, Some(row.into())).map_err(kv_error)?;

@@ -17,17 +17,17 @@ mod definitions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isochrone_syntax::lexer::Lexer;
 use isochrone_types::Error;
 
 use self::definitions::{Definition, definitions};
 use super::access::{self, policies};
 use super::drop::depended_on;
-use super::{DdlContext, routine, stored};
+use super::{DdlContext, routine};
 use crate::catalog::permissions::denied;
 use crate::catalog::routines::BodyNames;
-use crate::catalog::{CatalogSnapshot, Names};
+use crate::catalog::{CatalogSnapshot, Names, stored};
 use crate::descriptor::TableDescriptor;
-use crate::routine::lexer::Lexer;
 
 /// A name that an object has in one catalog and not in another.
 struct LostName {

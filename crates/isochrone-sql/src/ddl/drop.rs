@@ -7,13 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast::{CascadeOption, ObjectName, ObjectType, Truncate, TruncateIdentityOption};
 
 use super::access::Need;
-use super::{Action, DdlContext, foreign_key, schema, stored};
+use super::{Action, DdlContext, foreign_key, schema};
 use crate::catalog::names::no_schema;
-use crate::catalog::{Name, Object};
+use crate::catalog::{Object, stored};
 use crate::descriptor::TableDescriptor;
 
 fn missing(ctx: &DdlContext<'_>, kind: &str, name: &Name) -> Error {

@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::name::Name;
 use isochrone_syntax::{IDENTIFIER_BYTES_MAX, fold};
 use isochrone_types::catalog::Label;
 use isochrone_types::types::ENUM_OIDS;
@@ -21,7 +22,7 @@ use super::schema::check_version;
 use super::types::{check_free, lock_users, relocate, schema_for};
 use super::{DdlContext, RelationChange};
 use crate::catalog::types::EnumDescriptor;
-use crate::catalog::{Name, codec, store};
+use crate::catalog::{codec, store};
 
 /// Most labels of an enum; more are 54000.
 const LABELS_MAX: usize = 10_000;

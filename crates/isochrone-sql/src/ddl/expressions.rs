@@ -12,10 +12,11 @@ use isochrone_syntax::quoted;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::tokenizer::Token;
 
-use super::{DdlContext, stored};
+use super::DdlContext;
 use crate::bind::formula::{Formula, Yields};
+use crate::catalog::stored;
 use crate::descriptor::{Generated, TableDescriptor};
-use crate::pg_catalog::deparse::deparse;
+use crate::plan::deparse::deparse;
 
 impl DdlContext<'_> {
     /// Binds an expression over a table's row, with the session's settings.
@@ -97,7 +98,7 @@ pub(super) fn settle_generated(
 }
 
 /// `new` is `old` with other names: its expressions get the new names of columns, and lose the table's name before them.
-pub(super) fn follow_names(
+pub(crate) fn follow_names(
     ctx: &DdlContext<'_>,
     old: &Arc<TableDescriptor>,
     new: &mut TableDescriptor,

@@ -6,17 +6,19 @@
 use std::collections::BTreeSet;
 
 use isochrone_syntax::fold;
+use isochrone_syntax::name::{Name, made_name};
 use isochrone_syntax::parse::marks::SETS;
 use isochrone_types::{CastContext, Error, SqlState, cast};
 use sqlparser::ast::{self, ConstraintReferenceMatchKind, DeferrableInitial, ForeignKeyConstraint};
 
+use super::DdlContext;
 use super::create_table::{KEYS_MAX, constraint_name};
 use super::drop::{depended_on, described};
 use super::rewrite::Reader;
-use super::{DdlContext, made_name};
-use crate::catalog::{Name, store};
+use crate::catalog::store;
 use crate::descriptor::{ForeignKeyDescriptor, Generated, IndexState, ReferentialAction, TableDescriptor};
-use crate::references::{Link, Side, alike};
+use crate::exec::checks::Side;
+use crate::references::{Link, alike};
 
 fn action(action: Option<ast::ReferentialAction>) -> ReferentialAction {
     match action {
@@ -226,7 +228,12 @@ pub(super) async fn verify(
             ctx.check_hold()?;
             match link.parent_key(&values)? {
                 Some(entry)
-                    if ctx.txn.peek(&entry).await.map_err(crate::store_error::kv_error)?.is_some() => {}
+                    if ctx
+                        .txn
+                        .peek(&entry)
+                        .await
+                        .map_err(isochrone_types::store_error::kv_error)?
+                        .is_some() => {}
                 _ => return Err(link.violation(Side::Child, &values, ctx.settings)),
             }
         }

@@ -21,6 +21,7 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast::CreateIndex;
 
@@ -28,7 +29,7 @@ use super::builds::{self, Build};
 use super::drop::remove_index;
 use super::rewrite::fill_index;
 use super::{Action, DdlContext, bare_name, index_keys};
-use crate::catalog::{Name, store};
+use crate::catalog::store;
 use crate::descriptor::{IndexDescriptor, IndexState, TableDescriptor};
 
 /// An index that is being built.

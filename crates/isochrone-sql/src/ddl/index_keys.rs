@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use isochrone_syntax::fold;
+use isochrone_syntax::name::{Name, made_name};
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{CreateIndex, Expr, IndexColumn, IndexType, OrderBySort};
 
+use super::DdlContext;
 use super::create_table::{check_key_count, check_ordered};
-use super::{DdlContext, made_name};
 use crate::bind::formula::Yields;
-use crate::catalog::Name;
 use crate::descriptor::{IndexDescriptor, KeyOptions, TableDescriptor};
 use crate::pg_catalog::opclass;
 use crate::references::alike;
@@ -64,7 +64,7 @@ fn word(text: &str) -> Result<String, Error> {
 }
 
 /// The name that an index gets when none is given.
-pub(super) fn made_index_name(
+pub(crate) fn made_index_name(
     ctx: &DdlContext<'_>,
     table: &TableDescriptor,
     index: &IndexDescriptor,
@@ -154,21 +154,23 @@ fn check_key(index: &IndexDescriptor, class: Option<&str>, ty: Type) -> Result<S
     if !index.inverted {
         check_ordered(ty)?;
         class.map_or(Ok(()), |class| check_class(class, ty))?;
-        return Ok(opclass::default_of(ty).name.to_string());
+        return Ok(crate::catalog::opclass::default_of(ty).name.to_string());
     }
     let (state, message) = match class {
         None | Some("jsonb_ops" | "jsonb_path_ops") if ty == Type::Jsonb => return Ok("jsonb_ops".to_owned()),
         None | Some("array_ops") if ty.element().is_some_and(|e| e.is_ordered()) => {
             return Ok("array_ops".to_owned());
         }
-        Some(opclass::TRIGRAMS) if matches!(ty, Type::Text | Type::Varchar(_) | Type::Citext) => {
+        Some(crate::catalog::opclass::TRIGRAMS)
+            if matches!(ty, Type::Text | Type::Varchar(_) | Type::Citext) =>
+        {
             return Ok(String::new());
         }
         None => (
             SqlState::UNDEFINED_OBJECT,
             format!("data type {ty} has no default operator class for access method \"gin\""),
         ),
-        Some(class @ ("jsonb_ops" | "jsonb_path_ops" | "array_ops" | opclass::TRIGRAMS)) => (
+        Some(class @ ("jsonb_ops" | "jsonb_path_ops" | "array_ops" | crate::catalog::opclass::TRIGRAMS)) => (
             SqlState::DATATYPE_MISMATCH,
             format!("operator class \"{class}\" does not accept data type {ty}"),
         ),
@@ -181,8 +183,8 @@ fn check_key(index: &IndexDescriptor, class: Option<&str>, ty: Type) -> Result<S
 }
 
 fn check_class(name: &str, ty: Type) -> Result<(), Error> {
-    match opclass::all().into_iter().find(|c| c.name == name) {
-        _ if name == opclass::default_of(ty).name => Ok(()),
+    match crate::catalog::opclass::all().into_iter().find(|c| c.name == name) {
+        _ if name == crate::catalog::opclass::default_of(ty).name => Ok(()),
         Some(class) if ty.is_string() && (alike(class.ty, ty) || class.ty == Type::Char(None)) => Ok(()),
         Some(_) => Err(Error::new(
             SqlState::DATATYPE_MISMATCH,

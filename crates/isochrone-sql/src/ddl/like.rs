@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::name::Name;
 use isochrone_types::Error;
 
 use super::create_table::{Parts, WantedKey, check_columns, duplicate_column};
-use super::{DdlContext, SequenceChange, drop, expressions, index, index_keys, stored};
-use crate::catalog::Name;
+use super::{DdlContext, SequenceChange, drop, expressions, index, index_keys};
+use crate::catalog::stored;
 use crate::descriptor::{ColumnDescriptor, Generated, IndexDescriptor, IndexState, TableDescriptor};
 
 const OPTIONS: [&str; 10] = [

@@ -20,12 +20,13 @@ use isochrone_base::keyspace::index_prefix;
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::{Key, Value};
 use isochrone_kv::{KvStore, KvTxn, Lock, Sorter, TxnOptions};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, Settings};
 
 use crate::descriptor::TableDescriptor;
+use crate::plan::index_codec::IndexCodec;
 use crate::relation::CatalogView;
-use crate::rows::{IndexCodec, RowCodec};
-use crate::store_error::kv_error;
+use crate::rows::RowCodec;
 
 /// Rows that a load into a fresh table keeps for the transaction's buffer before it goes on in bulk.
 const STAGED_ROWS_MAX: usize = 5_000;

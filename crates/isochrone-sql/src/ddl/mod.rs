@@ -26,26 +26,26 @@ mod catalog_lock;
 mod column;
 mod comment;
 mod create_table;
-mod database;
+pub(crate) mod database;
 pub mod dependents;
 mod drop;
 mod enums;
-mod expressions;
+pub mod evaluator;
+pub(crate) mod expressions;
 mod foreign_key;
 mod index;
-mod index_keys;
+pub(crate) mod index_keys;
 mod like;
 mod loader;
 mod parameters;
 mod partition;
 pub mod publication;
 mod relation;
-pub(crate) mod restore;
 mod rewrite;
 pub(crate) mod routine;
+pub mod routine_statement;
 pub(crate) mod schema;
 mod sequence;
-pub mod stored;
 pub mod temporary;
 mod trigger;
 pub mod types;
@@ -60,18 +60,21 @@ use isochrone_base::version::TIME_PRECISION;
 use isochrone_kv::{Isolation, KvStore, KvTxn};
 use isochrone_pgwire::face::Notice;
 use isochrone_syntax::IDENTIFIER_BYTES_MAX;
+use isochrone_syntax::name::Name;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{self, ObjectName};
 
+use crate::catalog::database::Database;
 use crate::catalog::gateways::Hold;
 use crate::catalog::locks::Owner;
+use crate::catalog::session_state::InDatabase;
 use crate::catalog::snapshot::PUBLIC_OID;
 use crate::catalog::temporary::{TemporarySchema, is_temporary};
-use crate::catalog::{CatalogSnapshot, Found, Name, Names, Object, codec, store};
+use crate::catalog::{CatalogSnapshot, Found, Names, Object, codec, store};
+use crate::ddl::evaluator::Internal;
 use crate::descriptor::{ExtensionDescriptor, SchemaDescriptor, SequenceDescriptor, TableDescriptor};
-use crate::references::{Deferred, DeferredMark};
-use crate::session::{Database, InDatabase, Internal};
-use crate::store_error::kv_error;
+use crate::exec::checks::{Deferred, DeferredMark};
 
 pub use alter::TableChange;
 pub use backfill::build_index_online;
@@ -85,7 +88,6 @@ pub use loader::{Loader, Target};
 pub use parameters::Parameters;
 pub use partition::PartitionBy;
 pub use relation::{AlterRelation, RelationChange, alter as alter_relation};
-pub use rewrite::BATCH_ROWS;
 pub use sequence::SequenceChange;
 
 /// Something to do when a transaction has ended.
@@ -138,7 +140,7 @@ pub struct DdlState {
     /// Checks of foreign keys that wait for COMMIT.
     pub deferred: Deferred,
     /// Triggers that do.
-    pub triggers: crate::routine::trigger::DeferredTriggers,
+    pub triggers: crate::exec::firing::DeferredTriggers,
     /// The transaction's level.
     pub isolation: Isolation,
     /// After COMMIT.
@@ -239,7 +241,7 @@ impl DdlContext<'_> {
         self.state.overlay = Some(Arc::new(self.root().with(next)));
     }
 
-    fn edit_root(&mut self, f: impl FnOnce(&mut CatalogSnapshot)) {
+    pub(crate) fn edit_root(&mut self, f: impl FnOnce(&mut CatalogSnapshot)) {
         let mut next = self.root().edit();
         f(&mut next);
         self.state.overlay = Some(Arc::new(next));
@@ -256,7 +258,7 @@ impl DdlContext<'_> {
         self.write_table(table)
     }
 
-    fn write_table(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
+    pub(crate) fn write_table(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
         types::check_table(self, &table)?;
         self.require_types(&table)?;
         let precise = |t: Type| {
@@ -499,27 +501,6 @@ pub(crate) fn bare_name(name: &ObjectName, schema: &str) -> Result<String, Error
         Some(given) if given != schema => Err(Error::syntax("syntax error at or near \".\"")),
         _ => Ok(name.name),
     }
-}
-
-/// `{a}_{b}_{suffix}`, cut so that it fits an identifier.
-pub(crate) fn made_name(table: &str, columns: &str, suffix: &str) -> String {
-    let room = IDENTIFIER_BYTES_MAX.saturating_sub(suffix.len() + 1 + usize::from(!columns.is_empty()));
-    let (mut a, mut b) = (table.to_string(), columns.to_string());
-    while a.len() + b.len() > room {
-        // The longer part gives way, as in PostgreSQL's makeObjectName.
-        if a.len() > b.len() {
-            a.pop()
-        } else {
-            b.pop()
-        };
-    }
-    if b.is_empty() { format!("{a}_{suffix}") } else { format!("{a}_{b}_{suffix}") }
-}
-
-/// A name of [`made_name`] with a number behind its suffix, cut so that it still fits.
-pub(crate) fn numbered(name: &str, number: u64) -> String {
-    let (head, suffix) = name.rsplit_once('_').unwrap_or((name, ""));
-    made_name(head, "", &format!("{suffix}{number}"))
 }
 
 /// Runs one DDL statement in the session's transaction; gives its command tag.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use isochrone_syntax::fold;
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast::ReplicaIdentity;
 
@@ -10,10 +11,10 @@ use super::DdlContext;
 use super::access::Role;
 use crate::bind::formula::Yields;
 use crate::catalog::names::no_schema;
-use crate::catalog::{CatalogSnapshot, Name, codec, store};
+use crate::catalog::publication::{Identity, Listing, OPERATIONS, Publication};
+use crate::catalog::{CatalogSnapshot, codec, store};
 use crate::descriptor::{Generated, TableDescriptor};
 use crate::log::plugin::flag;
-use crate::log::publication::{Identity, Listing, OPERATIONS, Publication};
 
 /// What a publication lists.
 #[derive(Clone, Debug)]
@@ -43,15 +44,6 @@ pub enum PublicationStep {
     Owner(Role),
     /// Drops it; true: IF EXISTS.
     Drop(bool),
-}
-
-impl CatalogSnapshot {
-    /// The publication of that name; 42704 if there is none.
-    pub fn publication(&self, name: &str) -> Result<&Arc<Publication>, Error> {
-        let missing =
-            || Error::new(SqlState::UNDEFINED_OBJECT, format!("publication \"{name}\" does not exist"));
-        self.publications.values().find(|p| p.name == name).ok_or_else(missing)
-    }
 }
 
 /// Does each step to the publication that it names.
@@ -212,7 +204,9 @@ fn listing(
             text,
             Yields::Condition,
         );
-        if !ctx.formula(table, &super::stored::with_oids(text, &ctx.names()), Yields::Condition)?.immutable
+        if !ctx
+            .formula(table, &crate::catalog::stored::with_oids(text, &ctx.names()), Yields::Condition)?
+            .immutable
             || !built_in.is_ok_and(|f| f.reads().iter().all(|at| !table.columns[*at].ty.is_user_defined()))
         {
             return Err(Error::unsupported(

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::sequence::{self, SequenceChange};
-use super::{DdlContext, TableChange, expressions, stored};
+use super::{DdlContext, TableChange, expressions};
 use crate::catalog::names::no_schema;
-use crate::catalog::{Name, Object};
+use crate::catalog::{Object, stored};
 use crate::descriptor::{SequenceDescriptor, TableDescriptor};
 
 /// ALTER of a relation, in the forms that the parser does not know.

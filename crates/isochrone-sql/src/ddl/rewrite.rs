@@ -6,17 +6,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::KeyRange;
 use isochrone_kv::{Isolation, ScanOptions};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::{DdlContext, Loader, Target};
 use crate::bind::formula::Formula;
 use crate::descriptor::TableDescriptor;
-use crate::references::UniqueKey;
-use crate::rows::{RowCodec, index_range};
-use crate::store_error::kv_error;
-
-/// Rows per batch.
-pub const BATCH_ROWS: usize = 2_000;
+use crate::exec::unique::UniqueKey;
+use crate::rows::{BATCH_ROWS, RowCodec, index_range};
 
 /// Reads a locked table as it will be at COMMIT.
 pub(super) struct Reader {

@@ -10,24 +10,25 @@ use std::sync::Arc;
 
 use isochrone_base::version;
 use isochrone_kv::BoxFuture;
+use isochrone_syntax::lexer::Lexer;
+use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::function::function_exists;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::drop::{depended_on, described, drop_relations};
-use super::{DdlContext, schema, stored, trigger};
-use crate::bind::Binder;
+use super::{DdlContext, schema, trigger};
 use crate::bind::formula::Yields;
 use crate::bind::routine::{called, check_default};
+use crate::bind::signature::{Reference, bare_type, find};
 use crate::bind::types::type_from_text;
+use crate::bind::{Binder, body};
+use crate::catalog::oids::PG_PROC;
 use crate::catalog::routines::{BodyNames, Declared, Mode, PSEUDO_TYPES, Parameter, Routine};
-use crate::catalog::{Name, Names, codec, store};
+use crate::catalog::stored::{self, map_calls};
+use crate::catalog::{Names, codec, store};
+use crate::ddl::routine_statement::{Action, Clause, RoutineStatement, is_plpgsql};
 use crate::descriptor::{CommentDescriptor, Generated, TableDescriptor};
-use crate::pg_catalog::routines::PG_PROC;
-use crate::routine::body;
-use crate::routine::lexer::Lexer;
-use crate::routine::syntax::{Action, Clause, Reference, RoutineStatement, is_plpgsql};
-
 use crate::settings::Settings;
 
 /// Every gateway keeps all routines and triggers in memory; a larger definition is 54000.
@@ -122,102 +123,6 @@ pub(crate) async fn run(
 
 fn owned(ctx: &DdlContext<'_>, routine: Arc<Routine>) -> Result<Arc<Routine>, Error> {
     ctx.names().require_owner(routine.oid, crate::catalog::grants::Kind::Routine).map(|()| routine)
-}
-
-/// The name of a type, `table%ROWTYPE`, or `table.column%TYPE`.
-pub(crate) fn declared_type(
-    text: &str,
-    names: &Names,
-    settings: &isochrone_types::Settings,
-) -> Result<Declared, Error> {
-    let t = &mut Lexer::new(text);
-    let mut parts = t.list(".", Lexer::ident)?;
-    if t.is_done()
-        && let Some(pseudo) = PSEUDO_TYPES.iter().find(|p| parts == [p.1] || parts == ["pg_catalog", p.1])
-    {
-        return Ok(pseudo.0);
-    }
-    if t.is_done()
-        && ["event_trigger", "anyrange", "anymultirange", "anycompatiblerange", "internal", "cstring"]
-            .iter()
-            .any(|name| parts == [*name])
-    {
-        return Err(Error::unsupported(format!("type {text} in a routine")));
-    }
-    let Some(attribute) = t.eat_any(&["% type", "% rowtype"]) else {
-        return type_from_text(text, names).map(Declared::Type);
-    };
-    t.end()?;
-    let column = parts.pop_if(|_| attribute == "% type");
-    let table = Name::from_parts(parts)?;
-    names.require_usage(&table)?;
-    let row = names.find_type(&table).ok_or_else(|| names.missing(&table))?;
-    let Some(column) = column else { return Ok(Declared::Type(row)) };
-    let missing = || {
-        Error::new(
-            SqlState::UNDEFINED_COLUMN,
-            format!("column \"{column}\" of relation \"{table}\" does not exist"),
-        )
-    };
-    settings
-        .catalog
-        .fields(row)?
-        .iter()
-        .find(|f| *f.0 == *column)
-        .map(|f| Declared::Type(f.1))
-        .ok_or_else(missing)
-}
-
-/// Parameters and results have no modifiers.
-fn bare_type(text: &str, names: &Names, settings: &isochrone_types::Settings) -> Result<Declared, Error> {
-    settings.interrupt.check()?;
-    declared_type(text, names, settings)
-        .map(|declared| if let Declared::Type(ty) = declared { Declared::Type(ty.base()) } else { declared })
-}
-
-/// 42883 when there is no such routine, 42725 when there are several.
-pub(crate) fn find(
-    reference: &Reference,
-    names: &Names,
-    settings: &isochrone_types::Settings,
-) -> Result<Arc<Routine>, Error> {
-    let Reference { kind, name, parameters } = reference;
-    names.require_usage(name)?;
-    let (mut found, mut shown) = (names.routines(name), name.to_string());
-    let is_of_kind = |r: &Routine| *kind == "routine" || r.kind() == *kind;
-    if let Some(parameters) = parameters {
-        let types = parameters
-            .iter()
-            .filter(|p| p.mode.is_input())
-            .map(|p| bare_type(&p.ty, names, settings))
-            .collect::<Result<Vec<_>, _>>()?;
-        found.retain(|r| {
-            r.inputs().eq(types.iter().copied())
-                || r.procedure && r.parameters.iter().map(|p| &p.ty).eq(&types)
-        });
-        shown +=
-            &format!("({})", types.iter().map(|ty| names.declared_name(*ty)).collect::<Vec<_>>().join(", "));
-    } else {
-        found.retain(|r| is_of_kind(r));
-    }
-    match &found[..] {
-        [] => Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("{kind} {shown} does not exist"))),
-        [only] if is_of_kind(only) => Ok(only.clone()),
-        [_] => Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("{shown} is not a {kind}"))),
-        _ => Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, format!("{kind} name \"{name}\" is not unique"))),
-    }
-}
-
-/// [`find`], for the text of a name and perhaps its parameters.
-pub(crate) fn find_written(
-    kind: &'static str,
-    text: &str,
-    names: &Names,
-    settings: &isochrone_types::Settings,
-) -> Result<Arc<Routine>, Error> {
-    let t = &mut Lexer::new(text);
-    let reference = crate::routine::syntax::reference(t, kind)?;
-    t.end().and_then(|()| find(&reference, names, settings))
 }
 
 fn schema_for(ctx: &DdlContext<'_>, name: &Name, creating: bool) -> Result<u32, Error> {
@@ -476,29 +381,6 @@ pub(super) fn put(ctx: &mut DdlContext<'_>, mut routine: Routine) -> Result<(), 
         return Err(Error::unsupported("a permanent routine that uses a temporary type"));
     }
     ctx.put_row(ctx.key(routine.oid), Some(bytes), temporary, |c| c.routines.put(routine.oid, Some(routine)))
-}
-
-/// The text with the name in each call of a user's routine replaced by what `f` makes of the routines that it may mean.
-/// A bare name that a built-in function has is left alone.
-pub(crate) fn map_calls(
-    text: &str,
-    names: &Names,
-    mut f: impl FnMut(&[Arc<Routine>]) -> Option<String>,
-) -> String {
-    if names.snapshot.routines.all().next().is_none() {
-        return text.to_owned();
-    }
-    let oids = stored::split(text).0;
-    Lexer::replace(text, |t| {
-        t.ident_at(t.at).filter(|_| t.at == 0 || !matches!(t.token(t.at - 1), "." | ":"))?;
-        let name = t
-            .name()
-            .ok()
-            .filter(|name| t.is("(") && (name.schema.is_some() || !function_exists(&name.name)))?;
-        Some(stored::routines(&oids, &name, names))
-            .filter(|found| !found.is_empty())
-            .and_then(|found| f(&found))
-    })
 }
 
 /// Oids of the routines that a stored expression may call (NS2).

@@ -5,6 +5,7 @@
 
 use isochrone_base::version;
 use isochrone_syntax::fold;
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast::{
     AlterSchema, AlterSchemaOperation, CreateExtension, DropExtension, Ident, ObjectName, SchemaName,
@@ -15,7 +16,7 @@ use super::relation::relocate;
 use super::{DdlContext, drop};
 use crate::catalog::names::no_schema;
 use crate::catalog::snapshot::VIRTUAL_SCHEMAS;
-use crate::catalog::{Name, store};
+use crate::catalog::store;
 use crate::descriptor::{ExtensionDescriptor, SchemaDescriptor};
 
 /// Extensions whose functions are built in, and their versions in PostgreSQL 15.
@@ -189,7 +190,8 @@ async fn rename(ctx: &mut DdlContext<'_>, oid: u32, old: &str, new: String) -> R
     relocate(ctx, moved).await?;
     let names = ctx.names();
     ctx.put_schema(SchemaDescriptor { oid, name: Some(new.clone()) })?;
-    let follow = |text: &mut String| *text = super::stored::with_schema_renamed(text, old, &new, &names);
+    let follow =
+        |text: &mut String| *text = crate::catalog::stored::with_schema_renamed(text, old, &new, &names);
     for table in names.snapshot.tables_and_parts() {
         let mut next = crate::descriptor::TableDescriptor::clone(table);
         next.texts_mut().for_each(follow);

@@ -1,14 +1,14 @@
 //! CREATE SEQUENCE, and the sequences of SERIAL and identity columns.
 
 use isochrone_syntax::fold;
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{DataType, Expr, ObjectName, SequenceOptions, UnaryOperator, Value};
 
 use super::relation::limits;
 use super::{Action, DdlContext};
 use crate::bind::types::data_type;
-
-use crate::catalog::{Name, store};
+use crate::catalog::store;
 use crate::descriptor::SequenceDescriptor;
 
 /// The DEFAULT that draws from a sequence.

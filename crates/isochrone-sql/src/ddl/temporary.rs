@@ -4,14 +4,15 @@
 use std::sync::Arc;
 
 use isochrone_base::{Bytes, Key};
+use isochrone_syntax::name::Name;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
-use super::{Action, DdlContext, DdlState, drop, schema, stored};
+use super::{Action, DdlContext, DdlState, drop, schema};
 use crate::catalog::codec::{self, Descriptor};
 use crate::catalog::temporary::{Stored, TemporarySchema, is_temporary};
-use crate::catalog::{CatalogSnapshot, Name, store};
+use crate::catalog::{CatalogSnapshot, store, stored};
 use crate::descriptor::TableDescriptor;
-use crate::store_error::kv_error;
 
 /// Memory that a byte of an encoded descriptor takes, in the temporary schema and in the session's catalog, about.
 const DECODED_BYTES: usize = 24;

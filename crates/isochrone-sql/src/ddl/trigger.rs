@@ -2,20 +2,22 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::lexer::Lexer;
+use isochrone_syntax::name::Name;
 use isochrone_syntax::quote_ident;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::{Error, SqlState};
 
 use super::column::column_at;
 use super::drop::{depended_on, described};
-use super::{DdlContext, routine, stored};
+use super::{DdlContext, routine};
 use crate::bind::Binder;
+use crate::bind::signature::Reference;
 use crate::catalog::routines::{Declared, Event, Timing, Trigger};
-use crate::catalog::{Name, codec, store};
+use crate::catalog::{codec, store, stored};
+use crate::ddl::routine_statement::{TriggerChange, Which};
 use crate::descriptor::TableDescriptor;
 use crate::plan::triggers::bind_when;
-use crate::routine::lexer::Lexer;
-use crate::routine::syntax::{Reference, TriggerChange, Which};
 
 pub(super) async fn create(
     ctx: &mut DdlContext<'_>,
@@ -39,7 +41,7 @@ pub(super) async fn create(
         .collect::<Result<_, Error>>()?;
     trigger.when = trigger.when.map(|text| stored::to_stored(&text, &table.schema, &names)).transpose()?;
     check(ctx, &table, &trigger)?;
-    let function = routine::find(
+    let function = crate::bind::signature::find(
         &Reference { kind: "function", name: function.clone(), parameters: Some(Vec::new()) },
         &names,
         ctx.settings,

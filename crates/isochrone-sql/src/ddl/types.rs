@@ -9,13 +9,16 @@ pub(super) mod users;
 
 use std::sync::Arc;
 
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 
-use super::{DdlContext, RelationChange, schema::check_version, stored};
+use super::schema::check_version;
+use super::{DdlContext, RelationChange};
 use crate::bind::formula::Yields;
 use crate::bind::types::type_from_text;
+use crate::catalog::names::no_schema;
 use crate::catalog::types::{EnumDescriptor, TypeDescriptor, no_type};
-use crate::catalog::{Name, codec, names::no_schema, store};
+use crate::catalog::{codec, store, stored};
 use crate::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
 
 pub(super) use users::{
@@ -319,8 +322,9 @@ async fn change_domain(
             }
         }
         DomainChange::Check { name, condition, not_valid } => {
-            let made = super::made_name(&domain.name, "", "check");
-            let mut candidates = [made.clone()].into_iter().chain((1..).map(|n| super::numbered(&made, n)));
+            let made = isochrone_syntax::name::made_name(&domain.name, "", "check");
+            let mut candidates =
+                [made.clone()].into_iter().chain((1..).map(|n| isochrone_syntax::name::numbered(&made, n)));
             let name = unused(
                 &name.clone().or_else(|| candidates.find(|name| unused(name).is_ok())).unwrap_or_default(),
             )?;
@@ -448,7 +452,7 @@ async fn create_range(
     let made = if name.name.contains("range") {
         name.name.replacen("range", "multirange", 1)
     } else {
-        super::made_name(&name.name, "", "multirange")
+        isochrone_syntax::name::made_name(&name.name, "", "multirange")
     };
     let mut multirange = TypeDescriptor {
         ty: range.ty.range_family().map_or(range.ty, |family| family.1),
@@ -469,7 +473,7 @@ async fn create_range(
                 (multirange.schema, multirange.name) = (schema_for(ctx, &value)?, value.name)
             }
             "subtype_diff" => range.difference = Some(value.name),
-            "subtype_opclass" if crate::pg_catalog::opclass::default_of(subtype).name == value.name => {}
+            "subtype_opclass" if crate::catalog::opclass::default_of(subtype).name == value.name => {}
             "subtype_opclass" | "canonical" => {
                 return Err(Error::unsupported(format!("a range with {option} = {value}")));
             }

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_syntax::fold;
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast::{AlterColumnOperation, AlterTableOperation, DropBehavior};
 
@@ -19,7 +20,7 @@ use super::create_table::{Parts, create_from_parts};
 use super::drop::{described, drop_relations};
 use super::{Action, DdlContext, schema};
 use crate::bind;
-use crate::catalog::{Name, store};
+use crate::catalog::store;
 use crate::descriptor::{ColumnDescriptor, TableDescriptor, ViewDescriptor, ViewSource};
 
 /// Every gateway keeps the queries of all views in memory; a longer one is 54000.

@@ -4,8 +4,8 @@ use isochrone_kv::BoxFuture;
 use isochrone_types::{Datum, Error};
 
 use super::Exec;
-use super::eval::{RowRef, eval};
 use crate::plan::branches::{Branch, Branching};
+use crate::plan::eval::{RowRef, eval};
 
 async fn value(branch: &Branch, row: RowRef<'_>, x: &mut Exec<'_>) -> Result<Datum, Error> {
     for (n, kind) in &branch.subs {

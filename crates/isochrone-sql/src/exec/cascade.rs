@@ -11,17 +11,20 @@ use std::sync::Arc;
 use isochrone_base::Key;
 use isochrone_kv::{BoxFuture, Lock};
 use isochrone_sched::Wait;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, fit};
 
 use super::dml::{check_row, refresh_entries, remove_row, replace_row};
-use super::table::TableWriter;
 use super::triggers::Change;
-use super::{Exec, ROW_BYTES, row_by_row};
+use super::{Exec, row_by_row};
 use crate::catalog::routines::Event;
 use crate::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
+use crate::exec::checks::{Checker, Checks, Side};
+use crate::exec::unique::UniqueKey;
 use crate::plan::Cascade;
-use crate::references::{Checker, Checks, Link, Side, UniqueKey, Values, guard, weight};
-use crate::store_error::kv_error;
+use crate::plan::batch::ROW_BYTES;
+use crate::plan::table::TableWriter;
+use crate::references::{Link, Values, guard, weight};
 
 /// A key that the parent has lost, and the one that took its place; `None`: the row was deleted.
 type Loss = (Values, Option<Values>);

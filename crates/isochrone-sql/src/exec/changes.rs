@@ -16,9 +16,9 @@ use isochrone_kv::{BoxFuture, KvTxn, Savepoint};
 use isochrone_types::{Error, SqlState};
 use rustc_hash::FxHashSet;
 
-use super::batch::Batch;
 use super::triggers::Change;
-use super::{Exec, ROW_BYTES, cascade, collect, dml, spool};
+use super::{Exec, cascade, collect, dml, spool};
+use crate::plan::batch::{Batch, ROW_BYTES};
 use crate::plan::{Plan, PlanKind};
 
 /// What such a statement has done so far.
@@ -169,11 +169,11 @@ impl Exec<'_> {
 
     /// Has the row another value than it had before the statement, by a write of this transaction?
     pub(super) async fn has_written(&mut self, key: &[u8]) -> Result<bool, Error> {
-        let now = self.txn.peek(key).await.map_err(crate::store_error::kv_error)?;
+        let now = self.txn.peek(key).await.map_err(isochrone_types::store_error::kv_error)?;
         self.state.changes.iter().for_each(|c| self.txn.hide(c.before));
         let then = self.txn.peek(key).await;
         self.txn.show();
-        Ok(then.map_err(crate::store_error::kv_error)? != now)
+        Ok(then.map_err(isochrone_types::store_error::kv_error)? != now)
     }
 
     /// XC2: is the statement about to change this row for the first time?

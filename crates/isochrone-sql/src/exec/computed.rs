@@ -2,9 +2,9 @@
 
 use isochrone_types::{Datum, Error};
 
-use super::batch::{BATCH_ROWS, Batch};
-use super::eval::{EvalCx, RowRef, eval, eval_true};
-use super::{BATCH_WORK, Exec, ROW_BYTES};
+use super::{BATCH_WORK, Exec};
+use crate::plan::batch::{BATCH_ROWS, Batch, ROW_BYTES};
+use crate::plan::eval::{EvalCx, RowRef, eval, eval_true};
 use crate::plan::expr::{Comparison, Expr, Kind, QuantOp};
 use crate::relation::{VirtualContext, VirtualTable};
 

@@ -6,6 +6,7 @@
 
 use isochrone_base::{Key, Value};
 use isochrone_kv::{Lock, Savepoint};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 use rustc_hash::FxHashSet;
 
@@ -16,7 +17,6 @@ use crate::catalog::routines::Event;
 use crate::descriptor::TableDescriptor;
 use crate::plan::node::{Exprs, NodeOp};
 use crate::plan::{ConflictPlan, InsertPlan};
-use crate::store_error::kv_error;
 
 /// A row that is in the way.
 pub(super) struct Existing {

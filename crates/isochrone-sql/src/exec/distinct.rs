@@ -6,10 +6,10 @@
 use isochrone_types::{Datum, Error};
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::batch::Batch;
+use super::Exec;
 use super::ops::Op;
 use super::sorter::{Sorted, Sorter, hash_key};
-use super::{Exec, ROW_BYTES};
+use crate::plan::batch::{Batch, ROW_BYTES};
 use crate::plan::node::Node;
 use crate::plan::rel::SetOpKind;
 

@@ -15,20 +15,20 @@ use std::collections::VecDeque;
 
 use isochrone_base::{Key, Value};
 use isochrone_kv::{Lock, Savepoint};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState, text};
 use rustc_hash::FxHashSet;
 
-use super::batch::{BATCH_ROWS, Batch};
-use super::eval::{RowRef, eval};
 use super::ops::Op;
-use super::table::TableWriter;
 use super::triggers::Change;
-use super::{Exec, ROW_BYTES, cascade, conflict, row_by_row};
+use super::{Exec, cascade, conflict, row_by_row};
 use crate::catalog::routines::Event;
 use crate::descriptor::TableDescriptor;
+use crate::plan::batch::{BATCH_ROWS, Batch, ROW_BYTES};
+use crate::plan::eval::{RowRef, eval};
 use crate::plan::node::Exprs;
+use crate::plan::table::TableWriter;
 use crate::plan::{ConflictAction, DeletePlan, InsertColumn, InsertPlan, PlanKind, UpdatePlan};
-use crate::store_error::kv_error;
 
 /// Bytes of rows that wait to be written at which a round ends.
 pub(super) const ROUND_BYTES: usize = if cfg!(test) { 16 << 10 } else { 4 << 20 };
@@ -190,7 +190,7 @@ pub(super) fn check_violation(name: &str, row: &[Datum], table: &TableDescriptor
 
 /// Writes a new row and its index entries. The primary key was checked by the caller.
 async fn put_row(writer: &TableWriter, key: Key, row: &[Datum], x: &mut Exec<'_>) -> Result<(), Error> {
-    crate::session::placement::check_room(&**x.store)?;
+    crate::rows::check_room(&**x.store)?;
     cascade::note_child(writer, None, row, x)?;
     for codec in &writer.indexes {
         super::entries::replace(writer, codec, None, Some(row), x).await?;
@@ -343,7 +343,7 @@ pub(crate) async fn replace_row(
     new: &[Datum],
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
-    crate::session::placement::check_room(&**x.store)?;
+    crate::rows::check_room(&**x.store)?;
     cascade::note_parent(writer, old_key, old, Some(new), x).await?;
     let mut new_key = None;
     if moves {

@@ -3,12 +3,12 @@
 //! Failure: 23505 when another row has the key of a unique index; for a deferrable one, later.
 
 use isochrone_kv::Lock;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error};
 
-use super::table::TableWriter;
 use super::{Exec, cascade};
-use crate::rows::IndexCodec;
-use crate::store_error::kv_error;
+use crate::plan::index_codec::IndexCodec;
+use crate::plan::table::TableWriter;
 
 /// Writes the difference between the entries of the old row and those of the new one.
 pub(super) async fn replace(

@@ -6,13 +6,13 @@ use isochrone_base::Key;
 use isochrone_kv::Lock;
 use isochrone_pgwire::face::RowSink;
 use isochrone_types::key::encode_key;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error};
 
-use super::eval::{RowRef, eval, eval_true};
 use super::{Exec, ExecContext, RunOutcome, State, cascade, dml};
+use crate::plan::eval::{RowRef, eval, eval_true};
 use crate::plan::node::{KeyPart, Node, NodeOp, Scan};
 use crate::plan::{InsertColumn, Plan, PlanKind};
-use crate::store_error::kv_error;
 
 /// One key of the primary key, with a value for each column?
 fn point(scan: &Scan) -> bool {
@@ -33,7 +33,7 @@ fn key_of(scan: &Scan, x: &Exec<'_>) -> Result<Option<Key>, Error> {
     for (part, (ty, desc)) in scan.parts.iter().zip(&scan.reader.key_types) {
         let KeyPart::One(e) = part else { return Ok(None) };
         let d = eval(e, RowRef::NONE, &cx)?;
-        match super::scan::narrow(d, *ty) {
+        match crate::rows::narrow(d, *ty) {
             Some(d) if !d.is_null() => encode_key(&d, ty, *desc, &mut key)?,
             _ => return Ok(None),
         }

@@ -4,9 +4,9 @@ use isochrone_types::function::sets::SetRows;
 use isochrone_types::{Datum, Error};
 
 use super::Exec;
-use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use super::eval::RowRef;
 use super::ops::{apply_item, eval_all};
+use crate::plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
+use crate::plan::eval::RowRef;
 use crate::plan::node::{ApplyItem, Reserve};
 use crate::plan::rel::SetCall;
 

@@ -9,12 +9,12 @@ use isochrone_types::pushdown::Output;
 use isochrone_types::{AggState, Datum, Error};
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use super::eval::{EvalCx, RowRef, at_hand, eval, eval_true};
+use super::Exec;
 use super::ops::Op;
 use super::pushdown::translate;
 use super::sorter::{Sorted, Sorter, compare_values, hash_key, sorted};
-use super::{Exec, ROW_BYTES};
+use crate::plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch, ROW_BYTES};
+use crate::plan::eval::{EvalCx, RowRef, at_hand, eval, eval_true};
 use crate::plan::expr::Expr;
 use crate::plan::node::{AggregateNode, Node, SortNodeKey};
 use crate::plan::rel::GroupingSet;

@@ -5,7 +5,7 @@ use std::ops::{Deref, DerefMut};
 use isochrone_kv::KvTxn;
 use isochrone_types::Error;
 
-use crate::references::Deferred;
+use crate::exec::checks::Deferred;
 use crate::session::Session;
 
 /// Dereferences to the transaction.

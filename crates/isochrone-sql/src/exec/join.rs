@@ -2,20 +2,20 @@
 
 mod parts;
 
-use isochrone_types::pushdown::Bloom;
-use isochrone_types::{Datum, Error, hash};
-use rustc_hash::{FxHashMap, FxHasher};
 use std::hash::Hasher;
 use std::sync::atomic::Ordering::Relaxed;
 
-use self::parts::{Parts, Side};
-use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use super::eval::{RowRef, eval_batch, eval_true};
+use isochrone_types::pushdown::Bloom;
+use isochrone_types::{Datum, Error, hash};
+use rustc_hash::{FxHashMap, FxHasher};
 
+use self::parts::{Parts, Side};
 use super::ops::Op;
 use super::scan::ScanRun;
 use super::sorter::{Sorted, Sorter};
 use super::{BATCH_WORK, Exec};
+use crate::plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
+use crate::plan::eval::{RowRef, eval_batch, eval_true};
 use crate::plan::expr::{Expr, Kind};
 use crate::plan::node::{Node, NodeOp};
 use crate::plan::rel::JoinKind;

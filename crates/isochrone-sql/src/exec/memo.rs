@@ -8,8 +8,9 @@
 use isochrone_types::Datum;
 use rustc_hash::FxHashMap;
 
-use super::eval::SubAnswer;
-use super::{Exec, ROW_BYTES};
+use super::Exec;
+use crate::plan::batch::ROW_BYTES;
+use crate::plan::eval::SubAnswer;
 
 /// All answers together have one part in so many of a statement's memory, and so many bytes at most.
 const MEMORY_PART: usize = 32;

@@ -20,22 +20,23 @@
 //!   OP5  Once the statement holds half of its share, a sort, grouping, DISTINCT or hash join that holds a sixteenth goes on in temporary
 //!        files ([`Exec::keep`]). It gives the same rows, and keeps every order that its plan counts on.
 
-pub mod batch;
 mod branches;
 mod cascade;
 mod changes;
+pub mod checks;
 mod computed;
 mod conflict;
-mod decimal;
 mod distinct;
 mod dml;
 mod entries;
-pub mod eval;
 mod fast;
+pub mod firing;
 mod function;
 mod group;
 mod host;
 mod join;
+pub mod sample;
+pub mod unique;
 
 mod memo;
 mod ops;
@@ -48,7 +49,6 @@ mod scan;
 mod size;
 mod sorter;
 mod spool;
-pub mod table;
 #[cfg(test)]
 mod tests;
 mod triggers;
@@ -64,19 +64,19 @@ use isochrone_kv::{KvStore, Lock};
 use isochrone_pgwire::face::RowSink;
 use isochrone_sched::{Activity, Wait};
 use isochrone_syntax::stack::{Deep, Depth, Tree};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 use rustc_hash::{FxHashMap, FxHashSet};
 
+use crate::plan::batch::{Batch, ROW_BYTES};
+use crate::plan::eval::{EvalCx, RowRef, SubAnswer, eval};
 use crate::plan::expr::{Expr, Kind, SubKind};
 use crate::plan::node::{ApplyItem, Exprs, Node, Reserve};
 use crate::plan::{NodeStats, Plan, PlanKind};
 use crate::relation::{CatalogView, Sequences};
-use crate::store_error::kv_error;
-use batch::Batch;
-use eval::{EvalCx, RowRef, SubAnswer, eval};
-pub use host::Host;
 use ops::Op;
-pub(crate) use scan::narrow;
+
+pub use host::Host;
 pub(crate) use triggers::AfterTriggers;
 
 /// What an execution works on.
@@ -176,8 +176,6 @@ impl State {
     }
 }
 
-/// What a row costs beside its values where it is kept by itself, in a list or a set.
-pub(crate) const ROW_BYTES: usize = 64;
 /// Bytes given to a sink before it is asked whether it takes more.
 const SINK_BYTES: usize = 64 << 10;
 

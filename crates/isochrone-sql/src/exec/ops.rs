@@ -2,11 +2,10 @@
 
 use isochrone_kv::{self as kv, BoxFuture};
 use isochrone_syntax::parse::locks::RowWait;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
-use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use super::distinct::{Seen, SetOpRun};
-use super::eval::{RowRef, eval, eval_filter, eval_some, sub_value};
 use super::function::FunctionRun;
 use super::group::AggregateRun;
 use super::join::{JoinRun, LookupRun};
@@ -16,10 +15,11 @@ use super::sorter::SortRun;
 use super::spool::{self, HashLookupRun};
 use super::window::WindowRun;
 use super::{BATCH_WORK, Exec, memo};
+use crate::plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
+use crate::plan::eval::{RowRef, eval, eval_filter, eval_some, sub_value};
 use crate::plan::expr::Expr;
 use crate::plan::node::{ApplyItem, LockTarget, Node, NodeOp, Scan};
 use crate::plan::rel::JoinKind;
-use crate::store_error::kv_error;
 
 /// An operator in progress.
 pub(crate) struct Op {
@@ -529,7 +529,7 @@ pub(crate) async fn apply_item(item: &ApplyItem, row: RowRef<'_>, x: &mut Exec<'
                 let cx = x.cx();
                 args.iter().map(|e| eval(e, row, &cx)).collect::<Result<Vec<_>, _>>()?
             };
-            call.run(args, x).await
+            super::waiting::run(*call, args, x).await
         }
     }
 }

@@ -10,10 +10,10 @@ use isochrone_base::{Key, KeyRange, Value};
 use isochrone_types::{Error, inverted};
 
 use super::Exec;
-use super::eval::{RowRef, eval};
 use super::scan::read_page;
+use crate::plan::eval::{RowRef, eval};
+use crate::plan::index_codec::term_prefix;
 use crate::plan::node::Scan;
-use crate::rows::term_prefix;
 
 /// Lists that are intersected.
 const GROUPS_MAX: usize = 32;

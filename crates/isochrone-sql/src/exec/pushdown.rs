@@ -17,15 +17,15 @@ use isochrone_base::{Bytes, KeyRange};
 use isochrone_kv::Offer;
 use isochrone_types::pushdown::{self, Bloom, Output, Program, split_answer};
 use isochrone_types::row::decode_value;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error};
 use tokio::task::JoinHandle;
 
-use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use super::eval::eval_filter;
 use super::{BATCH_WORK, Exec};
+use crate::plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
+use crate::plan::eval::eval_filter;
 use crate::plan::expr::{Expr, Kind};
 use crate::plan::node::Scan;
-use crate::store_error::kv_error;
 
 /// Parts under way for each processor, and in all.
 const AHEAD: (usize, usize) = (3, 24);

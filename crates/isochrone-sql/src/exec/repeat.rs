@@ -4,9 +4,9 @@
 use isochrone_types::{Datum, Error};
 
 use super::Exec;
-use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use super::distinct::Seen;
 use super::ops::Op;
+use crate::plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use crate::plan::node::Node;
 use crate::plan::rel::JoinKind;
 

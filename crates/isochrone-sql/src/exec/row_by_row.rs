@@ -10,13 +10,13 @@ use isochrone_kv::{BoxFuture, Lock};
 use isochrone_types::{Datum, Error, SqlState};
 use rustc_hash::FxHashSet;
 
-use super::batch::Batch;
 use super::dml::{self, Returned};
 use super::ops::Op;
 use super::triggers::Change;
-use super::{Exec, ROW_BYTES, cascade};
+use super::{Exec, cascade};
 use crate::catalog::routines::Event;
 use crate::plan::PlanKind;
+use crate::plan::batch::{Batch, ROW_BYTES};
 use crate::plan::node::{Exprs, Node};
 
 type Checks = [(String, Exprs)];

@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use isochrone_kv::sort::{self, Cursor, Run, Runs};
 use isochrone_types::row::{decode_value, encode_value, is_storable};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error};
 
 use super::Exec;
-use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use super::sorter::{SortKey, compare_rows};
-use crate::store_error::kv_error;
+use crate::plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 
 /// A block ends with the row that passes this, in bytes of memory.
 const BLOCK_BYTES: usize = 64 << 10;

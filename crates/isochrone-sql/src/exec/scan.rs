@@ -7,17 +7,18 @@ use isochrone_base::{Bytes, Key, KeyRange, Value};
 use isochrone_kv::{Lock, Page, ScanOptions};
 use isochrone_types::key::encode_key;
 use isochrone_types::pushdown::Bloom;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
-use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use super::eval::{EvalCx, RowRef, eval, eval_true};
 use super::pushdown::{Next, Pushdown};
-use super::table::TableReader;
 use super::{BATCH_WORK, Exec, Host};
 use crate::plan::NodeStats;
+use crate::plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
+use crate::plan::eval::{EvalCx, RowRef, eval, eval_true};
 use crate::plan::expr::Expr;
 use crate::plan::node::{KeyPart, Scan};
-use crate::store_error::kv_error;
+use crate::plan::table::TableReader;
+use crate::rows::narrow;
 
 /// Rows of the first page of a scan that may end early; each further one has four times as many, up to a batch.
 const FIRST_PAGE_ROWS: usize = 32;
@@ -55,20 +56,6 @@ pub(crate) struct ScanRun {
     pub(super) pushdown: Option<Box<Pushdown>>,
     /// Of [`Pushdown::read`], what [`ScanRun::count`] has told.
     told: u64,
-}
-
-/// A value as the key column's type; `None` when no value of that type equals it.
-pub(crate) fn narrow(d: Datum, ty: Type) -> Option<Datum> {
-    match (ty, &d) {
-        (Type::Int2, Datum::Int4(_) | Datum::Int8(_)) => {
-            d.as_i64().and_then(|v| v.try_into().ok()).map(Datum::Int2)
-        }
-        (Type::Int4, Datum::Int2(_) | Datum::Int8(_)) => {
-            d.as_i64().and_then(|v| v.try_into().ok()).map(Datum::Int4)
-        }
-        (Type::Int8, Datum::Int2(_) | Datum::Int4(_)) => d.as_i64().map(Datum::Int8),
-        _ => Some(d),
-    }
 }
 
 /// The value of a bound as the key column's type, where it need not fit: the largest or smallest then stands for it.

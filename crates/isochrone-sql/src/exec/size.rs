@@ -7,17 +7,17 @@ use std::sync::Arc;
 
 use isochrone_base::KeyRange;
 use isochrone_kv::ScanOptions;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
-use super::batch::BATCH_ROWS;
 use super::{BATCH_WORK, Exec};
 use crate::catalog::grants::Kind;
 use crate::catalog::roles::READ_ALL_STATS;
-use crate::catalog::{CatalogSnapshot, Names};
+use crate::catalog::{CatalogSnapshot, Names, builtin};
 use crate::descriptor::TableDescriptor;
-use crate::pg_catalog::builtin;
+use crate::pg_catalog::builtin_rows;
+use crate::plan::batch::BATCH_ROWS;
 use crate::rows::index_range;
-use crate::store_error::kv_error;
 
 /// PostgreSQL's, by which tools divide.
 const PAGE_BYTES: u64 = 8_192;

@@ -10,11 +10,11 @@ use isochrone_kv::sort::{Runs, stable_order};
 use isochrone_types::{Datum, Error, Interrupt, compare, hash};
 use rustc_hash::FxHasher;
 
-use super::batch::{BATCH_ROWS, Batch};
-use super::eval::eval_batch;
 use super::ops::{Op, limit_values};
 use super::runs::{self, Header, Merge};
 use super::{BATCH_WORK, Exec};
+use crate::plan::batch::{BATCH_ROWS, Batch};
+use crate::plan::eval::eval_batch;
 use crate::plan::expr::{Expr, Kind};
 use crate::plan::node::{Node, SortNodeKey};
 

@@ -9,11 +9,11 @@ use isochrone_syntax::stack::Tree;
 use isochrone_types::{Datum, Error};
 use rustc_hash::FxHashMap;
 
-use super::batch::{BATCH_ROWS, Batch};
-use super::eval::RowRef;
+use super::Exec;
 use super::ops::eval_all;
 use super::repeat::Scoped;
-use super::{Exec, ROW_BYTES};
+use crate::plan::batch::{BATCH_ROWS, Batch, ROW_BYTES};
+use crate::plan::eval::RowRef;
 use crate::plan::expr::Expr;
 use crate::plan::node::Node;
 

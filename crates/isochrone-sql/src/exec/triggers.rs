@@ -9,11 +9,12 @@ use std::sync::Arc;
 use isochrone_base::memory::Account;
 use isochrone_types::{Datum, Error};
 
-use super::table::TableWriter;
-use super::{Exec, ROW_BYTES};
+use super::Exec;
 use crate::catalog::routines::{Event, Timing, Trigger};
-use crate::routine::trigger::{Firing, Rows};
-use crate::routine::variables::Transition;
+use crate::catalog::variables::Transition;
+use crate::exec::firing::{Firing, Rows};
+use crate::plan::batch::ROW_BYTES;
+use crate::plan::table::TableWriter;
 use crate::session::Session;
 
 type TransitionRows = [Arc<Vec<Vec<Datum>>>; 2];

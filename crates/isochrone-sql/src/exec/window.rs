@@ -10,10 +10,10 @@ use isochrone_types::{
     AggState, AggregateSpec, CastContext, Datum, Error, ResolvedFunction, SqlState, Type, cast, compare,
 };
 
-use super::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use super::eval::{RowRef, eval, eval_true};
+use super::Exec;
 use super::ops::{Op, eval_all};
-use super::{Exec, ROW_BYTES};
+use crate::plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch, ROW_BYTES};
+use crate::plan::eval::{RowRef, eval, eval_true};
 use crate::plan::expr::Expr;
 use crate::plan::node::Node;
 use crate::plan::window::{Window, WindowCall, WindowFunction};

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use isochrone_base::codec::{Reader, put_u64};
 use isochrone_base::{Bytes, Key};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use super::lock;
 use super::state::{self, Space};
-use crate::session::Database;
-use crate::store_error::kv_error;
+use crate::catalog::database::Database;
 
 /// Given back when it is dropped.
 pub(crate) struct Claim {
@@ -40,7 +40,7 @@ async fn holder_in(db: &Database, row: Option<Bytes>) -> Result<Option<(u32, i32
 }
 
 /// Node and session of who uses the row with this key.
-pub(super) async fn holder(db: &Database, of: &[u8]) -> Result<Option<(u32, i32)>, Error> {
+pub(crate) async fn holder(db: &Database, of: &[u8]) -> Result<Option<(u32, i32)>, Error> {
     holder_in(db, state::get(&**db.store(), &Space::Claim.key(of)).await?).await
 }
 
@@ -60,7 +60,7 @@ pub(super) async fn sweep(db: &Database) -> Result<(), Error> {
 
 impl Claim {
     /// Claims the row with this key for a session. 55006, with `what` in the message, if another has it.
-    pub(super) async fn take(db: &Arc<Database>, of: &[u8], pid: i32, what: &str) -> Result<Claim, Error> {
+    pub(crate) async fn take(db: &Arc<Database>, of: &[u8], pid: i32, what: &str) -> Result<Claim, Error> {
         let (store, key, token) = (&**db.store(), Space::Claim.key(of), db.env().random.next_u64());
         let in_use = |by: &str| Error::new(SqlState::OBJECT_IN_USE, format!("{what} is active{by}"));
         let seen = state::get(store, &key).await?;

@@ -11,21 +11,19 @@
 //! An LSN is a timestamp, and names the place before the commits at it. Everything here needs a superuser or the attribute
 //! REPLICATION (42501) and cluster version 2 (0A000).
 
-pub(crate) mod backup;
-mod claims;
+pub(crate) mod claims;
 pub(crate) mod functions;
 mod json;
 mod pgoutput;
 pub(crate) mod plugin;
-pub mod publication;
-mod reader;
+pub mod publisher;
+pub(crate) mod reader;
 mod remote;
 pub(crate) mod retention;
 mod sender;
 mod shared;
 pub(crate) mod slots;
-mod state;
-pub(crate) mod subscription;
+pub(crate) mod state;
 mod test_decoding;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,21 +33,21 @@ use std::time::Duration;
 
 use isochrone_base::Timestamp;
 use isochrone_kv::TxnOptions;
+use isochrone_syntax::name::Name;
 use isochrone_types::{Datum, Error, Packed, Settings, SqlState};
 
+use crate::backup::OpenBucket;
+use crate::catalog::database::Database;
 use crate::catalog::permissions::denied;
 use crate::catalog::roles::SUPERUSER;
-use crate::catalog::{CatalogSnapshot, Found, Name, Names, Object};
-use crate::pg_catalog::SessionShared;
-use crate::session::Database;
+use crate::catalog::session_state::SessionShared;
+use crate::catalog::{CatalogSnapshot, Found, Names, Object};
+use crate::log::publisher::Dial;
 
-pub use backup::{OpenBucket, Storage};
 pub use json::JsonLines;
 pub use reader::{Change, Event, Op, Reader, Table};
 pub use remote::{RemoteEvent, RemoteReader};
-pub use retention::protected;
 pub use sender::Sender;
-pub use subscription::{Dial, Wire};
 
 /// What the consumers of a gateway share.
 #[derive(Default)]
@@ -60,10 +58,10 @@ pub(crate) struct NodeLog {
     /// There is something to sweep.
     work: Arc<tokio::sync::Notify>,
     /// A job or a subscription was started here.
-    started: Arc<tokio::sync::Notify>,
+    pub(crate) started: Arc<tokio::sync::Notify>,
     dial: std::sync::OnceLock<Dial>,
-    encrypted_at_rest: std::sync::OnceLock<bool>,
-    buckets: std::sync::OnceLock<OpenBucket>,
+    pub(crate) encrypted_at_rest: std::sync::OnceLock<bool>,
+    pub(crate) buckets: std::sync::OnceLock<OpenBucket>,
     disk_bytes: std::sync::OnceLock<u64>,
 }
 
@@ -86,8 +84,8 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// A session that may read the log of its database.
 #[derive(Clone)]
 pub struct Consumer {
-    names: Names,
-    shared: Arc<SessionShared>,
+    pub(crate) names: Names,
+    pub(crate) shared: Arc<SessionShared>,
     settings: Settings,
 }
 
@@ -131,7 +129,7 @@ impl Consumer {
         if text == "now" {
             return settled_now(&self.names.db).await;
         }
-        let moment = crate::session::parse_moment(text)?;
+        let moment = isochrone_syntax::moment::parse_moment(text)?;
         match moment.resolve(self.names.db.store().now()) {
             // It may come from a node whose clock is ahead.
             Err(_) => moment.resolve(settled_now(&self.names.db).await?),
@@ -145,7 +143,7 @@ impl Consumer {
         let drawn = isochrone_kv::counter_bytes(self.names.db.env().random.next_u64() >> 1);
         state::update(store, &key, |row| Ok(row.or(Some(drawn.clone())))).await?;
         isochrone_kv::counter_value(state::get(store, &key).await?.as_ref())
-            .map_err(crate::store_error::kv_error)
+            .map_err(isochrone_types::store_error::kv_error)
     }
 
     /// Reads what was committed above `after` in these tables, or in all if none is named.
@@ -193,7 +191,7 @@ pub(crate) fn start_background_tasks(this: &Weak<Database>, tasks: &mut tokio::t
     tasks.spawn(repeat(this.clone(), db.log.work.clone(), |db| async move { retention::sweep(&db).await }));
     tasks.spawn(repeat(this.clone(), db.log.started.clone(), |db| async move {
         let has_peers = db.store().schema_lease() != Timestamp::MAX;
-        Ok(backup::adopt(&db).await? | subscription::adopt(&db).await? | has_peers)
+        Ok(crate::backup::adopt(&db).await? | crate::subscription::adopt(&db).await? | has_peers)
     }));
 }
 

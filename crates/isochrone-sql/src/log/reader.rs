@@ -15,23 +15,24 @@ use std::time::Duration;
 use isochrone_base::changes::{self as raw, ChangeKind, Position};
 use isochrone_base::{Bytes, KeyRange, ShardId, Timestamp, keyspace};
 use isochrone_kv::changes::WindowRequest;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, Settings, SqlState};
 
-use super::publication::Identity;
 use super::shared::{SharedWindow, SharedWindows};
 use super::{Consumer, retention, state};
+use crate::bind::session_names::SessionNames;
 use crate::catalog::codec::{self, Descriptor};
-use crate::catalog::types::SessionNames;
+use crate::catalog::publication::Identity;
 use crate::catalog::{CatalogSnapshot, Names, SessionView, store};
 use crate::descriptor::TableDescriptor;
-use crate::rows::{IndexCodec, RowCodec, index_range};
-use crate::store_error::kv_error;
+use crate::plan::index_codec::IndexCodec;
+use crate::rows::{RowCodec, index_range};
 
 /// Followers read up to multiples of this, so that they ask for the same windows. They stay one behind the clock, where their
 /// reads push no commit.
 const TICK_US: u64 = 100_000;
 /// The most that a window holds.
-pub(super) const WINDOW_BYTES_MAX: usize = 32 << 20;
+pub(crate) const WINDOW_BYTES_MAX: usize = 32 << 20;
 /// Schema changes in one window: each keeps a catalog.
 const CATALOGS_MAX: usize = 64;
 /// How long a follower waits for shards that do not answer, before its consumer hears of it and can try another node.

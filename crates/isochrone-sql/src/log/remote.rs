@@ -8,8 +8,8 @@ use isochrone_base::codec::{Reader, put_bytes, put_u64};
 use isochrone_pgwire::face::OutputColumn;
 use isochrone_types::{Datum, Error, Settings, Type, text};
 
-use super::subscription::publisher::{Publisher, literal, malformed};
-use super::{Event, Op, Table, Wire, state};
+use super::{Event, Op, Table, state};
+use crate::log::publisher::{Publisher, Wire, literal, malformed};
 
 /// The tag, the two LSNs and the time of an XLogData message.
 const HEADER_BYTES: usize = 25;

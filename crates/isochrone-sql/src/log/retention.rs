@@ -12,19 +12,19 @@ use std::sync::Arc;
 use isochrone_base::codec::Reader;
 use isochrone_base::{Bytes, KeyRange, Timestamp, keyspace};
 use isochrone_kv::{self as kv, KvStore, Lock};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use super::claims;
 use super::slots::Slot;
 use super::state::{self, Space};
 use crate::catalog::CatalogSnapshot;
+use crate::catalog::database::Database;
 use crate::ddl::Action;
 use crate::rows::index_range;
-use crate::session::Database;
-use crate::store_error::kv_error;
 
 /// History that was asked for is gone.
-pub(super) const TOO_OLD: SqlState = SqlState("72000");
+pub(crate) const TOO_OLD: SqlState = SqlState("72000");
 /// How long the rows of a dropped table stay for readers without a slot: a minute.
 const GRACE_US: u64 = 60_000_000;
 /// A slot that is behind by less has its lag in bytes not measured.
@@ -96,7 +96,7 @@ fn retired(name: &Bytes) -> Result<(Timestamp, u32), Error> {
 }
 
 /// GL7: the table ids that were in use at `ts` or later, and whose rows are gone.
-pub(super) async fn gone_since(store: &dyn KvStore, ts: Timestamp) -> Result<BTreeSet<u32>, Error> {
+pub(crate) async fn gone_since(store: &dyn KvStore, ts: Timestamp) -> Result<BTreeSet<u32>, Error> {
     Space::Gone.rows(store, &ts.0.to_be_bytes()).await?.iter().map(|(name, _)| Ok(retired(name)?.1)).collect()
 }
 

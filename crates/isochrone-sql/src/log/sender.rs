@@ -16,7 +16,7 @@ use super::claims::Claim;
 use super::plugin::{Decoding, Message, Options};
 use super::slots::Slot;
 use super::{Consumer, Event, Reader, Table, remote, state};
-use crate::session::Database;
+use crate::catalog::database::Database;
 
 const BATCH_BYTES: usize = 64 << 10;
 /// Between two keepalives, and two writes of the slot.

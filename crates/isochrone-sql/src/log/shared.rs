@@ -14,10 +14,10 @@ use isochrone_base::{KeyRange, ShardId, Timestamp};
 use isochrone_kv::KvStore;
 use isochrone_kv::changes::{Window, WindowRequest};
 use isochrone_types::Error;
+use isochrone_types::store_error::kv_error;
 use tokio::sync::OnceCell;
 
 use super::{json, lock, retention};
-use crate::store_error::kv_error;
 
 /// A follower reads twenty windows a second, half of them of the catalog.
 const KEPT_MAX: usize = 128;

@@ -18,7 +18,7 @@ use super::claims::{self, Claim};
 use super::state::{self, Space};
 use super::{Consumer, lock, plugin, retention, settled_now};
 use crate::catalog::CatalogSnapshot;
-use crate::session::Database;
+use crate::catalog::database::Database;
 
 /// Slots of a cluster; one more is 53400.
 const SLOTS_MAX: usize = 1_000;
@@ -125,7 +125,7 @@ impl Slot {
         .await
     }
 
-    pub(super) async fn confirm(&mut self, store: &dyn KvStore, to: Timestamp) -> Result<(), Error> {
+    pub(crate) async fn confirm(&mut self, store: &dyn KvStore, to: Timestamp) -> Result<(), Error> {
         if to > self.position {
             self.change(store, |slot| Some(Slot { position: slot.position.max(to), ..slot })).await?;
             self.position = to;
@@ -241,7 +241,7 @@ impl Consumer {
     }
 
     /// A slot of the session's database, and the claim to it.
-    pub(super) async fn acquire_slot(&self, name: &str, action: &str) -> Result<(Slot, Arc<Claim>), Error> {
+    pub(crate) async fn acquire_slot(&self, name: &str, action: &str) -> Result<(Slot, Arc<Claim>), Error> {
         let claim = self.claim_slot(name, action, false).await?;
         let slot = self.claimed_slot(name).await?.ok_or_else(|| missing(name))?;
         if slot.database != self.names.snapshot.database {

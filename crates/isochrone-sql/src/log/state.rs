@@ -4,17 +4,16 @@ use isochrone_base::codec::{DecodeError, Reader};
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace};
 use isochrone_kv::{Isolation, KvStore, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
 use isochrone_types::Error;
+use isochrone_types::store_error::kv_error;
 
-use crate::store_error::kv_error;
-
-pub(super) const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: 1_000 };
+pub(crate) const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: 1_000 };
 /// Attempts at a write that meets others; then 40001.
 const ATTEMPTS_MAX: usize = 10;
 
 /// The kinds of rows.
 #[derive(Clone, Copy)]
 #[repr(u8)]
-pub(super) enum Space {
+pub(crate) enum Space {
     Claim = b'c',
     /// Table ids whose rows wait to be cleared.
     Dropped = b'd',
@@ -49,16 +48,16 @@ fn begin(store: &dyn KvStore) -> Box<dyn KvTxn> {
 }
 
 /// A transaction that reads the past.
-pub(super) fn at(store: &dyn KvStore, ts: Timestamp) -> Box<dyn KvTxn> {
+pub(crate) fn at(store: &dyn KvStore, ts: Timestamp) -> Box<dyn KvTxn> {
     store.begin(TxnOptions { snapshot: Snapshot::At(ts), ..TxnOptions::default() })
 }
 
-pub(super) async fn get(store: &dyn KvStore, key: &[u8]) -> Result<Option<Bytes>, Error> {
+pub(crate) async fn get(store: &dyn KvStore, key: &[u8]) -> Result<Option<Bytes>, Error> {
     begin(store).get(key, Lock::None).await.map_err(kv_error)
 }
 
 /// Changes a row in a transaction of its own.
-pub(super) async fn update(
+pub(crate) async fn update(
     store: &dyn KvStore,
     key: &[u8],
     change: impl Fn(Option<Bytes>) -> Result<Option<Bytes>, Error>,
@@ -82,11 +81,11 @@ pub(super) async fn update(
     }
 }
 
-pub(super) fn text(r: &mut Reader) -> Result<String, DecodeError> {
+pub(crate) fn text(r: &mut Reader) -> Result<String, DecodeError> {
     String::from_utf8(r.key()?).map_err(|_| DecodeError::Invalid("text"))
 }
 
 /// May the same work succeed in a moment, when a shard has a leader again?
-pub(super) fn is_transient(e: &Error) -> bool {
+pub(crate) fn is_transient(e: &Error) -> bool {
     matches!(e.sqlstate.code(), "57P03" | "40001" | "40003")
 }

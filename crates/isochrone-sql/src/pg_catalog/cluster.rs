@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use isochrone_sched::SessionEntry;
-use isochrone_types::Datum::{self, Bool, Int4, Int8, Null};
-use isochrone_types::{EPOCH_2000_US, Interval};
+use isochrone_types::Datum::{Bool, Int4, Int8, Null};
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Datum, EPOCH_2000_US, Interval};
 
 use super::{Rows, Source, keys};
-use crate::store_error::kv_error;
 
 /// Log records that `isochrone.wal` shows: the newest.
 const WAL_ROWS_MAX: usize = 100_000;

@@ -4,11 +4,14 @@ use std::sync::Arc;
 
 use isochrone_types::{Datum, Type};
 
-use super::definitions::{action_names, node};
+use super::definitions::action_names;
 use super::source::array;
-use super::{PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE, Rows, Source};
+use super::{Rows, Source};
 use crate::bind::formula::{Formula, Yields};
+use crate::catalog::builtin;
+use crate::catalog::oids::{PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE};
 use crate::catalog::snapshot::{PUBLIC, PUBLIC_OID, index_oid};
+use crate::catalog::stored::node;
 use crate::descriptor::{CheckDescriptor, ForeignKeyDescriptor, IndexDescriptor, TableDescriptor};
 use crate::relation::CatalogView;
 
@@ -97,7 +100,7 @@ fn operators(s: &Source, child: &TableDescriptor, key: &ForeignKeyDescriptor, si
     let operator = |(own, referred): &(u32, u32)| {
         let types =
             [s.names.snapshot.table_by_oid(key.parent)?.table.column(*referred)?.ty, child.column(*own)?.ty];
-        super::builtin::equality(sides.map(|side| super::opclass::default_of(types[side]).ty.oid()))
+        builtin::equality(sides.map(|side| crate::catalog::opclass::default_of(types[side]).ty.oid()))
     };
     array(Type::Oid, key.columns.iter().map(|pair| operator(pair).unwrap_or(0)))
 }
@@ -143,7 +146,7 @@ pub(super) fn descriptions(
     let whole = catalog
         .comments()
         .values()
-        .filter(|c| c.class != super::PG_DATABASE)
+        .filter(|c| c.class != crate::catalog::oids::PG_DATABASE)
         .map(|c| (c.oid, c.class, 0, &*c.text));
     // Where `public` lacks its usual comment, pg_dump writes a statement that removes it.
     let usual = "standard public schema";

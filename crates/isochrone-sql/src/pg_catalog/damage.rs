@@ -8,13 +8,12 @@ use std::sync::Arc;
 
 use isochrone_kv::{Isolation, ScanOptions, TxnOptions};
 use isochrone_syntax::quote_ident;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Settings, fit, text};
 
 use super::{Rows, Source, keys};
-use crate::ddl::BATCH_ROWS;
 use crate::descriptor::{ColumnDescriptor, TableDescriptor};
-use crate::rows::{RowCodec, damage, index_range};
-use crate::store_error::kv_error;
+use crate::rows::{BATCH_ROWS, RowCodec, damage, index_range};
 
 /// Damaged values that are listed at once.
 pub const DAMAGED_ROWS_MAX: usize = 10_000;

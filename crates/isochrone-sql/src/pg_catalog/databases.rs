@@ -1,6 +1,7 @@
 //! Databases, schemas and extensions.
 
 use super::{ROLE_OID, Rows, Source};
+use crate::catalog::builtin;
 use crate::catalog::snapshot::PLPGSQL_OID;
 
 pub(super) fn pg_namespace(s: &Source) -> Rows {
@@ -46,20 +47,19 @@ pub(super) fn comment(names: &crate::catalog::Names, database: u32) -> Option<St
 pub(super) fn pg_shdescription(s: &Source) -> Rows {
     let row = |(_, oid)| {
         comment(s.names, oid)
-            .map(|text| row!(s; objoid: oid, classoid: super::PG_DATABASE, description: text))
+            .map(|text| row!(s; objoid: oid, classoid: crate::catalog::oids::PG_DATABASE, description: text))
     };
     Ok(s.names.databases().into_iter().filter_map(row).collect())
 }
 
 pub(super) fn pg_collation(s: &Source) -> Rows {
     let listed = crate::catalog::collations::listed(&s.names.snapshot).into_iter();
-    let rows =
-        listed.filter(|(oid, _)| super::builtin::entry("pg_collation", *oid).is_none()).map(|(oid, name)| {
-            let icu = name.strip_suffix("-x-icu");
-            let libc = icu.is_none().then_some(name);
-            row!(s; oid: oid, collname: name, collnamespace: s.schema_oid("pg_catalog"), collowner: ROLE_OID,
+    let rows = listed.filter(|(oid, _)| builtin::entry("pg_collation", *oid).is_none()).map(|(oid, name)| {
+        let icu = name.strip_suffix("-x-icu");
+        let libc = icu.is_none().then_some(name);
+        row!(s; oid: oid, collname: name, collnamespace: s.schema_oid("pg_catalog"), collowner: ROLE_OID,
                 collprovider: icu.map_or("c", |_| "i"), collisdeterministic: true, collencoding: -1,
                 collcollate: libc, collctype: libc, colliculocale: icu)
-        });
+    });
     Ok(rows.collect())
 }

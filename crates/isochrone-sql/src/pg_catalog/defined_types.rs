@@ -3,12 +3,14 @@
 use isochrone_types::Type;
 
 use super::constraints::constraints;
-use super::definitions::node;
 use super::depend::{called_in, dependency, made_type, named_in};
 use super::relations::{class, table_attribute};
 use super::types::{collation, function, type_rows};
-use super::{PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE, PG_TYPE, Rows, Source, deparse, opclass};
+use super::{Rows, Source, opclass};
+use crate::catalog::oids::{PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE, PG_TYPE};
+use crate::catalog::stored::node;
 use crate::catalog::types::TypeDescriptor;
+use crate::plan::deparse;
 
 fn all<'a>(s: &Source<'a>) -> impl Iterator<Item = &'a TypeDescriptor> + use<'a> {
     s.names.snapshot.types.values().map(|t| &**t)
@@ -36,7 +38,7 @@ pub(super) fn pg_type(s: &Source) -> Rows {
                 set!(s, rows[0]; typtype: "c", typcategory: "C", typrelid: t.parts.oid);
                 rows
             }
-            ty => like(opclass::default_of(ty).ty),
+            ty => like(crate::catalog::opclass::default_of(ty).ty),
         }
     };
     Ok(all(s).flat_map(rows).collect())

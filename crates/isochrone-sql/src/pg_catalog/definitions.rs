@@ -7,18 +7,15 @@ use std::sync::{Arc, OnceLock};
 use isochrone_syntax::quote_ident;
 use isochrone_types::{Datum, Type};
 
-use super::SessionShared;
 use super::constraints::{Kind, constraints};
-use super::deparse::shown;
-use super::functions::{Found, found, oid};
+use super::functions::{found, oid};
+use crate::catalog::registry::Found;
+use crate::catalog::session_state::SessionShared;
+use crate::catalog::stored::node;
 use crate::catalog::{Names, SessionView};
 use crate::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
+use crate::plan::deparse::shown;
 use crate::relation::CatalogView;
-
-/// What stands in a column of type `pg_node_tree`: where `pg_get_expr` finds the expression.
-pub(super) fn node(kind: &str, table: u32, part: u32) -> Datum {
-    format!("{kind} {table} {part}").into()
-}
 
 fn expression(view: &dyn CatalogView, node: &str, pretty: bool) -> Option<String> {
     let mut words = node.split(' ');

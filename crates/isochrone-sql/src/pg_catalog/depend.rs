@@ -7,15 +7,17 @@ use isochrone_types::Type;
 
 use super::constraints::{Kind, constraints};
 use super::relations::default_oid;
-use super::types::{extension_of, row_type_oid};
-use super::{
-    PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_REWRITE, PG_TYPE, Row,
-    Rows, Source, builtin,
-};
+use super::types::row_type_oid;
+use super::{Row, Rows, Source};
 use crate::bind::formula::{Formula, Yields};
+use crate::catalog::oids::{
+    PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_REWRITE, PG_TYPE,
+};
 use crate::catalog::snapshot::{PLPGSQL_OID, index_oid};
-use crate::ddl::stored;
+use crate::catalog::type_names::extension_of;
+use crate::catalog::{builtin, stored};
 use crate::descriptor::{TableDescriptor, ViewSource};
+use crate::pg_catalog::builtin_rows;
 
 /// The oid of a catalog, of an object in it, and a column's number or 0.
 pub(super) type Address = (u32, u32, u32);
@@ -45,7 +47,9 @@ pub(super) fn named_in(s: &Source, table: &Arc<TableDescriptor>, text: &str) -> 
 
 /// The routines that a stored expression calls.
 pub(super) fn called_in(s: &Source, text: &str) -> impl Iterator<Item = Address> + use<> {
-    crate::ddl::routine::named_in(text, s.names).into_iter().map(|oid| (super::routines::PG_PROC, oid, 0))
+    crate::ddl::routine::named_in(text, s.names)
+        .into_iter()
+        .map(|oid| (crate::catalog::oids::PG_PROC, oid, 0))
 }
 
 fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Address, &'static str)> {
@@ -110,7 +114,7 @@ pub(super) fn of_sources(s: &Source, sources: &[ViewSource]) -> BTreeSet<Address
     let mut out = BTreeSet::new();
     for source in sources.iter().filter(|source| source.oid != 0) {
         let class = if s.names.snapshot.routines.get(source.oid).is_some() {
-            super::routines::PG_PROC
+            crate::catalog::oids::PG_PROC
         } else if Type::from_oid(source.oid).is_some() {
             PG_TYPE
         } else {
@@ -157,7 +161,7 @@ pub(super) fn pg_depend(s: &Source) -> Rows {
     let mut add = |this, on, kind| out.push(dependency(s, this, on, kind));
     // pg_dump leaves out what belongs to a built-in extension, and it must leave out our own schema.
     let own = s.system().filter(|v| v.schema == "isochrone").map(|v| (PG_CLASS, v.oid, 0));
-    for member in own.chain([schema(s, "isochrone"), (PG_LANGUAGE, builtin::PLPGSQL, 0)]) {
+    for member in own.chain([schema(s, "isochrone"), (PG_LANGUAGE, builtin_rows::PLPGSQL, 0)]) {
         add(member, (PG_EXTENSION, PLPGSQL_OID, 0), "e");
     }
     for e in catalog.extensions().filter(|e| e.oid != PLPGSQL_OID) {

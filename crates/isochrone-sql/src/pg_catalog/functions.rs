@@ -2,23 +2,16 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::moment::FOLLOWER_READ_LAG_US;
+use isochrone_syntax::name::Name as NameOf;
 use isochrone_syntax::quote_ident;
 use isochrone_types::{Datum, Error, EvalContext, Numeric, SqlState, Type};
 
-use super::SessionShared;
-use crate::catalog::{Name as NameOf, Names};
-
+use crate::catalog::registry::Found;
+use crate::catalog::session_state::SessionShared;
+use crate::catalog::{Names, builtin};
 use crate::descriptor::SequenceDescriptor;
 use crate::relation::{SessionCall, SessionFunction};
-use crate::session::FOLLOWER_READ_LAG_US;
-
-/// A function, and whether a plan with it is for one session only.
-pub struct Found {
-    /// The function.
-    pub function: SessionFunction,
-    /// See above.
-    pub session_bound: bool,
-}
 
 pub(super) fn found(
     args: Vec<Type>,
@@ -172,7 +165,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                 Arc::new(move |a, _| {
                     Ok(Type::from_oid(oid(&a[0]))
                         .map(|t| names.is_type_visible(t))
-                        .or(super::builtin::entry("pg_type", oid(&a[0])).map(|_| true))
+                        .or(builtin::entry("pg_type", oid(&a[0])).map(|_| true))
                         .into())
                 }),
             )
@@ -195,7 +188,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             let call = move |a: &[Datum], c: &EvalContext| {
                 let typmod = a[1].as_i64().map(|v| v as i32);
                 Ok((!a[0].is_null())
-                    .then(|| super::types::format_type(&names, c.settings, oid(&a[0]), typmod))
+                    .then(|| crate::catalog::type_names::format_type(&names, c.settings, oid(&a[0]), typmod))
                     .into())
             };
             found(vec![Oid, Int4], Text, false, false, Arc::new(call))

@@ -10,14 +10,14 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use isochrone_base::keyspace::index_prefix;
 use isochrone_base::{Bytes, Key, KeyRange, Value};
 use isochrone_kv::{Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::{Rows, Source, keys};
 use crate::catalog::SessionView;
-use crate::ddl::BATCH_ROWS;
 use crate::descriptor::IndexState;
-use crate::rows::{IndexCodec, RowCodec, index_range};
-use crate::store_error::kv_error;
+use crate::plan::index_codec::IndexCodec;
+use crate::rows::{BATCH_ROWS, RowCodec, index_range};
 
 /// Faults that are listed at once.
 const FAULTS_MAX: usize = 1_000;

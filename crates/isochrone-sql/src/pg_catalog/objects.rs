@@ -6,11 +6,13 @@ use std::sync::OnceLock;
 use isochrone_types::{Datum, Settings, Type};
 
 use super::constraints::{constraints, descriptions};
-use super::functions::{Found, oid};
+use super::functions::oid;
 use super::relations::default_oid;
 use super::standard::simple;
-use super::{builtin, types};
-use crate::catalog::Names;
+use super::types;
+use crate::catalog::registry::Found;
+use crate::catalog::{Names, builtin};
+use crate::pg_catalog::builtin_rows;
 
 /// The tables of constraints and defaults, with a constraint's name or a default's column.
 type Parts = BTreeMap<u32, (u32, String)>;
@@ -60,10 +62,12 @@ fn describe(names: &Names, settings: &Settings, known: &OnceLock<Parts>, a: &[Da
         "pg_constraint" => part().map(|(name, table)| format!("constraint {name} on {table}"))?,
         "pg_attrdef" => part().map(|(name, table)| format!("default value for column {name} of {table}"))?,
         "pg_rewrite" => format!("rule _RETURN on {}", relation(names, object)?),
-        "pg_type" => format!("type {}", types::format_type(names, settings, object, None)),
+        "pg_type" => {
+            format!("type {}", crate::catalog::type_names::format_type(names, settings, object, None))
+        }
         "pg_namespace" => format!("schema {}", catalog.schemas().find(|s| s.1 == object)?.0),
         "pg_extension" => format!("extension {}", catalog.extensions().find(|e| e.oid == object)?.name),
-        "pg_language" => format!("language {}", builtin::LANGUAGES.iter().find(|l| l.0 == object)?.1),
+        "pg_language" => format!("language {}", builtin_rows::LANGUAGES.iter().find(|l| l.0 == object)?.1),
         _ => return None,
     })
 }
@@ -129,14 +133,17 @@ pub(super) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
         ("pg_get_function_result", 1) => simple(&[Oid], Text, move |a, cx| {
             let f = builtin::entry("pg_proc", oid(&a[0]))?;
             let set = if f.text("proretset") == "t" { "SETOF " } else { "" };
-            Some(format!("{set}{}", types::format_type(&names, cx.settings, f.oid("prorettype"), None)))
+            Some(format!(
+                "{set}{}",
+                crate::catalog::type_names::format_type(&names, cx.settings, f.oid("prorettype"), None)
+            ))
         }),
         ("pg_get_function_arguments" | "pg_get_function_identity_arguments", 1) => {
             simple(&[Oid], Text, move |a, cx| {
                 let f = builtin::entry("pg_proc", oid(&a[0]))?;
                 let mut all: Vec<_> = f
                     .oids("proargtypes")
-                    .map(|ty| types::format_type(&names, cx.settings, ty, None))
+                    .map(|ty| crate::catalog::type_names::format_type(&names, cx.settings, ty, None))
                     .collect();
                 if f.oid("provariadic") != 0 {
                     all.last_mut()?.insert_str(0, "VARIADIC ");

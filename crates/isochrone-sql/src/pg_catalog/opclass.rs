@@ -1,12 +1,11 @@
-//! Operator classes of B-trees. Every type has one order here, so a class is a name that an index remembers.
+//! Operator classes in the system catalogs.
 
 use isochrone_types::Type;
 
 use super::{Rows, Source};
-use crate::catalog::Names;
+use crate::catalog::opclass::{TRIGRAMS, default_of};
+use crate::catalog::{Names, builtin};
 
-/// The class of `pg_trgm` for GIN indexes, and its oid.
-pub const TRIGRAMS: &str = "gin_trgm_ops";
 const TRIGRAMS_OID: u32 = 13_590;
 
 fn trigram_schema(names: &Names) -> Option<&str> {
@@ -33,58 +32,22 @@ pub(super) fn pg_opclass(s: &Source) -> Rows {
 /// They belong to their extensions, and so are not dumped.
 pub(super) fn pg_depend(s: &Source) -> Rows {
     const PG_OPCLASS: u32 = 2616;
-    let member =
-        |of| super::depend::dependency(s, (PG_OPCLASS, TRIGRAMS_OID, 0), (super::PG_EXTENSION, of, 0), "e");
-    Ok(s.names.snapshot.extensions().filter(|e| e.name == "pg_trgm").map(|e| member(e.oid)).collect())
-}
-
-/// An operator class.
-pub struct Class {
-    /// Its name.
-    pub name: String,
-    /// A type that it takes.
-    pub ty: Type,
-    /// An index gets it unless it names another.
-    pub default: bool,
-}
-
-/// The class that an index on this type gets.
-pub fn default_of(ty: Type) -> Class {
-    let (name, ty) = match ty {
-        Type::Varchar(_) => ("text", Type::Text),
-        Type::Composite(_) => ("record", Type::Record),
-        Type::Range(_) => ("range", Type::Range(3904)),
-        Type::Multirange(_) => ("multirange", Type::Multirange(4451)),
-        Type::Enum(_) => ("enum", Type::Enum(0)),
-        Type::Array(_) | Type::ModifiedArray(..) | Type::UserArray(_) => ("array", Type::Array(&Type::Text)),
-        _ => (ty.name(), ty.base()),
+    let member = |of| {
+        super::depend::dependency(
+            s,
+            (PG_OPCLASS, TRIGRAMS_OID, 0),
+            (crate::catalog::oids::PG_EXTENSION, of, 0),
+            "e",
+        )
     };
-    Class { name: format!("{name}_ops"), ty, default: true }
-}
-
-/// All classes.
-pub fn all() -> Vec<Class> {
-    let others = [
-        ("text_pattern_ops", Type::Text),
-        ("varchar_pattern_ops", Type::Text),
-        ("bpchar_pattern_ops", Type::Char(None)),
-        ("varchar_ops", Type::Text),
-    ];
-    let types = Type::all_scalar()
-        .filter(|ty| ty.is_ordered() && !matches!(ty, Type::Varchar(_)))
-        .chain(Type::Text.array_of())
-        .chain([Type::Enum(0)]);
-    types
-        .map(default_of)
-        .chain(others.map(|(name, ty)| Class { name: name.to_string(), ty, default: false }))
-        .collect()
+    Ok(s.names.snapshot.extensions().filter(|e| e.name == "pg_trgm").map(|e| member(e.oid)).collect())
 }
 
 /// The oid of a class of an access method: the one that is named, or the default for a type.
 pub(super) fn oid(method: u32, name: Option<&str>, ty: Type) -> u32 {
     use std::{collections::BTreeMap, sync::LazyLock};
     static OIDS: LazyLock<BTreeMap<(u32, &str), u32>> = LazyLock::new(|| {
-        super::builtin::entries("pg_opclass")
+        builtin::entries("pg_opclass")
             .map(|c| ((c.oid("opcmethod"), c.text("opcname")), c.oid("oid")))
             .chain([((super::relations::GIN_AM, TRIGRAMS), TRIGRAMS_OID)])
             .collect()

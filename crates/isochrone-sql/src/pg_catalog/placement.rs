@@ -2,12 +2,12 @@
 
 use isochrone_base::{NodeId, keyspace};
 use isochrone_placement::{Intent, Shard, Survey, explain};
-use isochrone_types::Datum::{self, Bool, Float8, Int4, Null};
-use isochrone_types::Error;
+use isochrone_types::Datum::{Bool, Float8, Int4, Null};
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Datum, Error};
 
 use super::cluster::{count, moment};
 use super::{Rows, Source, keys};
-use crate::store_error::kv_error;
 
 /// Rows of `isochrone.hot_shards`.
 const HOT_MAX: usize = 100;

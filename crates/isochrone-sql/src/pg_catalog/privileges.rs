@@ -3,13 +3,14 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::name::Name;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, Type, aggregate, function};
 
-use super::SessionShared;
-use super::functions::Found;
 use crate::catalog::names::no_schema;
+use crate::catalog::registry::Found;
 use crate::catalog::roles::{DATABASE_OWNER, PUBLIC};
-use crate::catalog::{Name, Names, grants};
+use crate::catalog::session_state::SessionShared;
+use crate::catalog::{Names, grants};
 use crate::relation::SessionFunction;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -197,7 +198,7 @@ fn target(
         (Kind::Database, None) => known(names.databases().iter().any(|(_, o)| *o == oid)),
         (Kind::Function, Some(text))
             if let Ok(routine) =
-                crate::ddl::routine::find_written("routine", text, names, &Default::default()) =>
+                crate::bind::signature::find_written("routine", text, names, &Default::default()) =>
         {
             Some((routine.oid, 0))
         }

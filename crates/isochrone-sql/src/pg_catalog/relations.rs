@@ -2,12 +2,12 @@
 
 use isochrone_types::Type;
 
-use super::definitions::node;
 use super::source::array;
 use super::types::{collation, layout, row_type_oid};
 use super::{Row, Rows, Source, opclass, sequence};
 use crate::catalog::collations;
 use crate::catalog::snapshot::index_oid;
+use crate::catalog::stored::node;
 use crate::descriptor::{Generated, IndexDescriptor, IndexState, TableDescriptor};
 
 const HEAP_AM: u32 = 2;
@@ -74,7 +74,7 @@ pub(super) fn pg_class(s: &Source) -> Rows {
         }
     }
     for q in s.sequences() {
-        let mut row = class(s, q.oid, &q.schema, &q.name, "S", sequence::COLUMNS.len());
+        let mut row = class(s, q.oid, &q.schema, &q.name, "S", crate::catalog::sequence_table::COLUMNS.len());
         set!(s, row; reltuples: 1.0);
         out.push(row);
     }
@@ -126,7 +126,7 @@ pub(super) fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> R
 /// The name of an index's column that is an expression: that of the function, if it is a call.
 fn expression_name(text: &str) -> String {
     let call = isochrone_syntax::parse::parse_expression(text).ok().and_then(|e| match &*e {
-        sqlparser::ast::Expr::Function(f) => crate::catalog::Name::of(&f.name).ok(),
+        sqlparser::ast::Expr::Function(f) => isochrone_syntax::name::Name::of(&f.name).ok(),
         _ => None,
     });
     call.map_or("expr".to_owned(), |f| f.name)
@@ -149,7 +149,11 @@ pub(super) fn pg_attribute(s: &Source) -> Rows {
         }
     }
     for q in s.sequences() {
-        out.extend(sequence::COLUMNS.iter().map(|c| attribute(s, q.oid, c.id, &c.name, c.ty, true)));
+        out.extend(
+            crate::catalog::sequence_table::COLUMNS
+                .iter()
+                .map(|c| attribute(s, q.oid, c.id, &c.name, c.ty, true)),
+        );
     }
     for v in s.system() {
         out.extend(v.visible().map(|c| attribute(s, v.oid, c.id, &c.name, c.ty, c.not_null)));
@@ -183,7 +187,7 @@ pub(super) fn pg_index(s: &Source) -> Rows {
         row!(s; indexrelid: index_oid(table.oid, i.id), indrelid: table.oid,
             indnatts: i.column_ids().count() as i16, indnkeyatts: i.columns.len() as i16,
             indisunique: i.unique, indnullsnotdistinct: i.nulls_equal, indisprimary: i.is_primary(),
-            indisreplident: table.replication.identity == crate::log::publication::Identity::Index(i.id),
+            indisreplident: table.replication.identity == crate::catalog::publication::Identity::Index(i.id),
             indimmediate: !i.deferrable, indisvalid: i.state == IndexState::Public, indisready: true, indislive: true,
             indkey: array(Type::Int2, i.column_ids().map(|id| id as i16)),
             indcollation: array(Type::Oid, table.key_types(i).enumerate().map(|(n, ty)| key_collation(table, i, n, ty))),

@@ -3,14 +3,14 @@
 use isochrone_base::Timestamp;
 use isochrone_types::{Datum, Error, Type};
 
-use super::definitions::node;
 use super::source::{Cell, array};
 use super::{Rows, Source};
+use crate::backup::Job;
+use crate::catalog::publication::{Listing, listed};
+use crate::catalog::stored::node;
+use crate::catalog::subscription::{Subscription, UNCOPIED};
 use crate::descriptor::TableDescriptor;
-use crate::log::backup::Job;
-use crate::log::publication::Listing;
 use crate::log::slots::Slot;
-use crate::log::subscription::{Subscription, UNCOPIED};
 use crate::log::{lsn_datum, time_of};
 
 pub(super) fn pg_publication(s: &Source) -> Rows {
@@ -32,19 +32,6 @@ pub(super) fn pg_publication_namespace(s: &Source) -> Rows {
         .collect())
 }
 
-/// `prattrs` and `prqual`.
-pub(crate) fn listed(
-    table: &TableDescriptor,
-    publication: u32,
-    listing: &Listing,
-) -> Result<[Datum; 2], Error> {
-    let columns = match array(Type::Int2, listing.columns.iter().map(|id| *id as i16)) {
-        Datum::Array(ids) if !listing.columns.is_empty() => ids.to_vector()?,
-        _ => Datum::Null,
-    };
-    Ok([columns, listing.filter.as_ref().map(|_| node("FILTER", table.oid, publication)).datum()])
-}
-
 pub(super) fn pg_publication_rel(s: &Source) -> Rows {
     let listings =
         s.tables().flat_map(|table| table.replication.listings.iter().map(move |listing| (table, listing)));
@@ -59,7 +46,7 @@ pub(super) fn pg_publication_tables(s: &Source) -> Rows {
     let pairs = s.names.snapshot.publications.values().flat_map(|p| s.tables().map(move |table| (p, table)));
     let rows = pairs.filter_map(|(p, table)| {
         let listing = p.listing(&s.names.snapshot, table)?;
-        let shown = |text| super::deparse::shown(s.context.catalog, table, text, Type::Bool, false);
+        let shown = |text| crate::plan::deparse::shown(s.context.catalog, table, text, Type::Bool, false);
         Some(row!(s; pubname: &p.name, schemaname: &table.schema, tablename: &table.name,
             attnames: array(Type::Name, listing.positions(table).into_iter().map(|at| &table.columns[at].name)),
             rowfilter: listing.filter.as_deref().map(shown)))

@@ -7,20 +7,21 @@ use std::sync::Arc;
 use isochrone_syntax::quote_ident;
 use isochrone_types::{Datum, Error, EvalContext, Type, Volatility};
 
-use super::builtin::{PLPGSQL, SQL};
 use super::depend::{dependency, of_sources};
-use super::functions::{Found, found, oid};
+use super::functions::{found, oid};
 use super::source::array;
-use super::{PG_CLASS, PG_LANGUAGE, PG_NAMESPACE, PG_TYPE, Rows, Source};
+use super::{Rows, Source};
+use crate::bind::body::as_recorded;
 use crate::catalog::Names;
+use crate::catalog::oids::{PG_CLASS, PG_LANGUAGE, PG_NAMESPACE, PG_PROC, PG_TYPE};
+use crate::catalog::registry::Found;
+use crate::catalog::routines::body::{RETURN_PREFIX, STATEMENT_END};
 use crate::catalog::routines::{BodyNames, Event, Mode, Parameter, Routine, Trigger};
+use crate::catalog::stored::{split, to_shown};
 use crate::ddl::routine::named_in;
-use crate::ddl::stored::{split, to_shown};
 use crate::descriptor::{TableDescriptor, ViewDescriptor};
-use crate::routine::body::{RETURN_PREFIX, STATEMENT_END, as_recorded};
+use crate::pg_catalog::builtin_rows::{PLPGSQL, SQL};
 
-/// Oids of system catalogs.
-pub(crate) const PG_PROC: u32 = 1255;
 pub(crate) const PG_TRIGGER: u32 = 2620;
 
 fn letter(byte: u8) -> String {
@@ -44,7 +45,7 @@ fn default(r: &Routine, p: &Parameter, names: &Names) -> Option<String> {
     Some(match p.ty.or(Type::Void) {
         // A literal for a polymorphic parameter has no type.
         Type::Void => to_shown(text, &home.schema, names),
-        ty => super::deparse::shown(
+        ty => crate::plan::deparse::shown(
             &crate::catalog::SessionView::detached(names),
             &home,
             text,

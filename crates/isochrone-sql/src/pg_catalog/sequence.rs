@@ -1,4 +1,4 @@
-//! Sequences in the catalog, and a sequence read as a table: one row that says where it stands.
+//! Sequences in the system catalogs.
 
 use std::sync::{Arc, LazyLock};
 
@@ -8,51 +8,6 @@ use isochrone_types::{Datum, Error, Type};
 use super::{Rows, Source, tables};
 use crate::descriptor::{ColumnDescriptor, SequenceDescriptor};
 use crate::relation::{VirtualContext, VirtualTable};
-
-pub(super) static COLUMNS: LazyLock<Vec<ColumnDescriptor>> =
-    LazyLock::new(|| tables::columns("last_value int8, log_cnt int8, is_called bool"));
-
-/// See the file's head.
-pub struct SequenceTable {
-    sequence: Arc<SequenceDescriptor>,
-}
-
-impl SequenceTable {
-    /// For this sequence.
-    pub fn new(sequence: Arc<SequenceDescriptor>) -> SequenceTable {
-        SequenceTable { sequence }
-    }
-}
-
-impl VirtualTable for SequenceTable {
-    fn oid(&self) -> Option<u32> {
-        Some(self.sequence.oid)
-    }
-
-    fn schema(&self) -> &str {
-        &self.sequence.schema
-    }
-
-    fn name(&self) -> &str {
-        &self.sequence.name
-    }
-
-    fn columns(&self) -> &[ColumnDescriptor] {
-        &COLUMNS
-    }
-
-    fn rows<'a>(&'a self, context: VirtualContext<'a>) -> BoxFuture<'a, Rows> {
-        Box::pin(async move {
-            let names = context.catalog.names().ok_or_else(|| Error::internal("there is no session"))?;
-            let stands = names.db.sequences().positions(&[&self.sequence]).await?;
-            let row = |(last, called)| {
-                let all = [Datum::Int8(last), Datum::Int8(0), Datum::Bool(called)];
-                context.columns.iter().map(|at| all[*at].clone()).collect()
-            };
-            Ok(stands.into_iter().map(row).collect())
-        })
-    }
-}
 
 fn sequence_type(q: &SequenceDescriptor) -> Type {
     match q.max {

@@ -1,16 +1,19 @@
 //! Views and functions of a session's cursors, prepared statements, channels and COPY.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_sched::SessionEntry;
 use isochrone_types::{Datum, Encoding, EvalContext, Type};
 
-use super::functions::{Found, found};
+use super::functions::found;
 use super::source::array;
-use super::{Rows, SessionShared, Source};
+use super::{Rows, Source};
 use crate::catalog::Names;
-use crate::session::Position;
+use crate::catalog::registry::Found;
+use crate::catalog::session_objects::Position;
+use crate::catalog::session_state::SessionShared;
 
 pub(super) fn pg_cursors(s: &Source) -> Rows {
     let Some(session) = s.context.catalog.session() else { return Ok(Vec::new()) };

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use isochrone_types::{Datum, Error, Type};
 
-use super::Computed;
 use crate::catalog::Names;
+use crate::catalog::registry::Computed;
 use crate::descriptor::{ColumnDescriptor, SequenceDescriptor, TableDescriptor};
 use crate::relation::{VirtualContext, VirtualTable};
 
@@ -59,12 +59,12 @@ impl<T: Cell> Cell for Option<T> {
 }
 
 /// An array, or an `int2vector` or `oidvector`.
-pub(super) fn array(element: Type, items: impl IntoIterator<Item = impl Cell>) -> Datum {
+pub(crate) fn array(element: Type, items: impl IntoIterator<Item = impl Cell>) -> Datum {
     Datum::array(element, items.into_iter().map(Cell::datum).collect())
 }
 
 /// Columns that say which relation a row belongs to, by its oid or name.
-pub(super) const RELATION_KEYS: &[(&str, &[&str])] = &[
+pub(crate) const RELATION_KEYS: &[(&str, &[&str])] = &[
     ("pg_type", &["oid"]),
     ("pg_class", &["oid", "relname"]),
     ("pg_attribute", &["attrelid"]),
@@ -90,7 +90,7 @@ pub(crate) struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    pub(super) fn new(table: &'a Computed, context: VirtualContext<'a>, names: &'a Names) -> Source<'a> {
+    pub(crate) fn new(table: &'a Computed, context: VirtualContext<'a>, names: &'a Names) -> Source<'a> {
         let read: Vec<_> = context.columns.iter().map(|at| &table.columns[*at]).collect();
         let blank = |c: &&ColumnDescriptor| match c.ty {
             Type::Oid if c.hidden => Datum::Oid(table.oid),
@@ -174,7 +174,7 @@ impl<'a> Source<'a> {
     }
 
     /// Makes the arrays in columns of `int2vector` and `oidvector` count from 0.
-    pub(super) fn finish(&self, mut rows: Vec<Row>) -> Rows {
+    pub(crate) fn finish(&self, mut rows: Vec<Row>) -> Rows {
         for (at, _) in
             self.read.iter().enumerate().filter(|(_, c)| matches!(c.ty, Type::Int2Vector | Type::OidVector))
         {

@@ -4,12 +4,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use isochrone_syntax::name::Name;
 use isochrone_types::{Datum, EvalContext, Type};
 
-use super::functions::{Found, found, oid};
+use super::functions::{found, oid};
 use super::source::Cell;
-use super::{builtin, types};
-use crate::catalog::{Name, Names};
+use super::types;
+use crate::catalog::registry::Found;
+use crate::catalog::{Names, builtin};
+use crate::pg_catalog::builtin_rows;
 
 /// A stable, strict function that cannot fail.
 pub(super) fn simple<T: Cell>(
@@ -109,12 +112,12 @@ pub(super) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
         ("identity_sequence", 2) => simple(&[Oid, Int2], Oid, move |a, _| {
             let table = &names.snapshot.table_by_oid(oid(&a[0]))?.table;
             let column = table.column(oid(&a[1])).filter(|c| c.is_identity())?;
-            crate::ddl::stored::relations(column.default.as_ref()?, &table.schema, &names).pop()
+            crate::catalog::stored::relations(column.default.as_ref()?, &table.schema, &names).pop()
         }),
         ("data_type", 1) => simple(&[Oid], Text, move |a, cx| match oid(&a[0]) {
             ty if Type::from_oid(ty).is_some_and(|ty| ty.element().is_some()) => "ARRAY".to_owned(),
             ty if builtin::entry("pg_type", ty).is_some() => {
-                types::format_type(&names, cx.settings, ty, None)
+                crate::catalog::type_names::format_type(&names, cx.settings, ty, None)
             }
             _ => "USER-DEFINED".to_owned(),
         }),

@@ -8,9 +8,13 @@ use std::sync::LazyLock;
 
 use isochrone_types::Type;
 
-use super::{Computed, MakeRows, Rows, Source};
-use super::{activity, builtin, cluster, constraints, databases, depend, relations, sequence, types, views};
+use super::{
+    MakeRows, Rows, Source, activity, cluster, constraints, databases, depend, relations, sequence, types,
+    views,
+};
+use crate::catalog::registry::{Computed, columns};
 use crate::descriptor::ColumnDescriptor;
+use crate::pg_catalog::builtin_rows;
 
 macro_rules! now {
     ($f:path) => {{
@@ -32,7 +36,7 @@ macro_rules! later {
 
 /// Relations of `pg_catalog`, and functions that make rows of them.
 const PARTS: &[(&str, MakeRows)] = &[
-    ("pg_aggregate", now!(builtin::pg_aggregate)),
+    ("pg_aggregate", now!(builtin_rows::pg_aggregate)),
     ("pg_attrdef", now!(relations::pg_attrdef)),
     ("pg_attribute", now!(relations::pg_attribute)),
     ("pg_available_extension_versions", now!(databases::available_extensions)),
@@ -51,7 +55,7 @@ const PARTS: &[(&str, MakeRows)] = &[
     ("pg_enum", now!(types::pg_enum)),
     ("pg_extension", now!(databases::pg_extension)),
     ("pg_index", now!(relations::pg_index)),
-    ("pg_language", now!(builtin::pg_language)),
+    ("pg_language", now!(builtin_rows::pg_language)),
     ("pg_locks", later!(cluster::pg_locks)),
     ("pg_namespace", now!(databases::pg_namespace)),
     ("pg_opclass", now!(super::opclass::pg_opclass)),
@@ -101,7 +105,7 @@ const PARTS: &[(&str, MakeRows)] = &[
 ];
 
 /// The schema of our own tables, and the first of their oids.
-pub(super) const OWN: &str = "isochrone";
+pub(crate) const OWN: &str = "isochrone";
 const OWN_OIDS: u32 = 15_000;
 
 /// Their names, columns and rows.
@@ -197,9 +201,9 @@ pub(crate) fn query(name: &str) -> Option<&'static str> {
 pub(super) fn all() -> Vec<Computed> {
     let relation = |schema, name, oid, text, query: Option<&'static str>, parts| {
         let mut columns = columns(text);
-        if oid < super::FIRST_VIEW_OID {
+        if oid < crate::catalog::registry::FIRST_VIEW_OID {
             columns.extend(
-                self::columns("tableoid oid!, xmin xid!")
+                crate::catalog::registry::columns("tableoid oid!, xmin xid!")
                     .into_iter()
                     .map(|c| ColumnDescriptor { hidden: true, ..c }),
             );
@@ -214,29 +218,4 @@ pub(super) fn all() -> Vec<Computed> {
     });
     let own = OWN_TABLES.iter().zip(OWN_OIDS..).map(|(t, oid)| relation(OWN, t.0, oid, t.1, None, vec![t.2]));
     listed.chain(own).collect()
-}
-
-/// The type of that name in `pg_type`, or what stands for it here.
-fn ty(name: &str) -> Type {
-    match name {
-        "char" => Type::InternalChar,
-        "xid" => Type::Int8,
-        "_aclitem" => Type::Array(&Type::Text),
-        _ => Type::from_sql_name(name).unwrap_or(match name {
-            _ if name.starts_with('_') => Type::Array(&Type::Text),
-            _ => Type::Text,
-        }),
-    }
-}
-
-/// The columns of a line of the list.
-pub(super) fn columns(text: &str) -> Vec<ColumnDescriptor> {
-    let column = |(text, id): (&str, u32)| {
-        let (name, t) = text.split_once(' ').expect("each column has a name and a type");
-        ColumnDescriptor {
-            not_null: t.ends_with('!'),
-            ..ColumnDescriptor::new(id, name.to_string(), ty(t.trim_end_matches('!')))
-        }
-    };
-    text.split(", ").zip(1..).map(column).collect()
 }

@@ -2,10 +2,12 @@
 
 use isochrone_types::{Category, Type};
 
-use super::builtin::{self, Entry};
 use super::{Row, Rows, SYSTEM_OID, Source};
 use crate::catalog::Names;
+use crate::catalog::builtin::{self, Entry};
+use crate::catalog::type_names::extension_of;
 use crate::descriptor::ExtensionDescriptor;
+use crate::pg_catalog::builtin_rows;
 
 pub(super) fn row_type_oid(table: u32) -> u32 {
     Type::row_of(table).oid()
@@ -28,16 +30,12 @@ pub(super) fn collation(ty: Type) -> u32 {
     layout(ty.element().unwrap_or(ty)).oid("typcollation")
 }
 
-/// The extension that a type, or that of its elements, came with.
-pub(super) fn extension_of(names: &Names, ty: Type) -> Option<&ExtensionDescriptor> {
-    names.snapshot.extensions().find(|e| e.name == ty.element().unwrap_or(ty).name())
-}
-
 /// The rows of a type and of its array, which has the next oid. But for their names they are those of `like`.
 pub(super) fn type_rows(s: &Source, oid: u32, name: &str, schema: u32, like: Type) -> [Row; 2] {
     let mut patterns = s.patterns.lock().expect("no panic while the lock is held");
-    let [mut own, mut array] = [like, like.array_of().unwrap_or(like)]
-        .map(|ty| patterns.entry(ty.oid()).or_insert_with(|| layout(ty).row(s)).clone());
+    let [mut own, mut array] = [like, like.array_of().unwrap_or(like)].map(|ty| {
+        patterns.entry(ty.oid()).or_insert_with(|| super::builtin_rows::row(layout(ty), s)).clone()
+    });
     set!(s, own; oid: oid, typname: name, typnamespace: schema, typarray: oid + 1, typispreferred: false, typelem: 0_u32);
     set!(s, array; oid: oid + 1, typname: format!("_{}", &name[..name.floor_char_boundary(62)]), typnamespace: schema,
         typelem: oid, typtype: "b", typcategory: "A", typmodin: 0_u32, typmodout: 0_u32);
@@ -84,28 +82,4 @@ pub(super) fn pg_enum(s: &Source) -> Rows {
     Ok(labels
         .map(|(ty, l)| row!(s; oid: l.oid, enumtypid: ty, enumsortorder: l.order, enumlabel: &*l.name))
         .collect())
-}
-
-/// The name of a type that is not built in nor made by CREATE TYPE, qualified where the search path does not find it.
-pub(crate) fn shown(names: &Names, oid: u32) -> Option<String> {
-    let Some(ty) = Type::from_oid(oid) else {
-        return builtin::entry("pg_type", oid).map(|e| isochrone_syntax::quote_ident(e.text("typname")));
-    };
-    let extension = extension_of(names, ty).filter(|e| !names.schemas(true).contains(&&*e.schema))?;
-    Some(format!("{}.{}", isochrone_syntax::quote_ident(&extension.schema), ty.sql_name()))
-}
-
-/// `format_type`.
-pub(crate) fn format_type(
-    names: &Names,
-    settings: &isochrone_types::Settings,
-    oid: u32,
-    typmod: Option<i32>,
-) -> String {
-    let named = shown(names, oid).or_else(|| {
-        Type::from_oid(oid)
-            .filter(|ty| ty.is_user_defined())
-            .map(|_| settings.catalog.name(Type::Regtype, oid))
-    });
-    named.unwrap_or_else(|| super::format_type(oid, typmod))
 }

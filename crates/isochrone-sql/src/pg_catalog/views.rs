@@ -5,17 +5,19 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::lexer::Lexer;
+use isochrone_syntax::name::Name;
 use isochrone_syntax::quote_ident;
 use isochrone_types::{Datum, Error, EvalContext, Type};
 
-use super::calls::Casts;
-use super::functions::{Found, found, oid};
+use super::functions::{found, oid};
 use super::{Rows, Source};
 use crate::bind::view_target::is_updatable;
-use crate::catalog::{Name, Names, SessionView};
-use crate::ddl::stored::map_relations;
+use crate::catalog::calls::Casts;
+use crate::catalog::registry::Found;
+use crate::catalog::stored::map_relations;
+use crate::catalog::{Names, SessionView};
 use crate::descriptor::{SourceColumn, TableDescriptor, ViewSource};
-use crate::routine::lexer::Lexer;
 
 /// Longest definition that is shown, in bytes; more is 54000.
 const SHOWN_BYTES_MAX: usize = 16 << 20;

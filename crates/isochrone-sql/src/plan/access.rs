@@ -17,7 +17,7 @@ use super::implies::{implies, normal};
 use super::node::{KeyPart, Scan, Search, Span};
 use crate::bind::formula::{Formula, Yields};
 use crate::descriptor::{IndexDescriptor, IndexState, TableDescriptor};
-use crate::exec::table::TableReader;
+use crate::plan::table::TableReader;
 use crate::references::alike;
 use crate::rows::key_loses;
 

@@ -7,11 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use isochrone_types::Error;
 
 use super::build::Planner;
-
 use super::node::Exprs;
 use crate::catalog::routines::{Event, Timing};
 use crate::descriptor::ReferentialAction;
-use crate::exec::table::TableWriter;
+use crate::plan::table::TableWriter;
 use crate::references::Link;
 
 /// A table that referential actions change.

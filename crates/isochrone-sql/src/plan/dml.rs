@@ -16,7 +16,7 @@ use super::node::{Exprs, Node, NodeOp};
 use super::rel::Rel;
 use crate::bind::{BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
 use crate::descriptor::TableDescriptor;
-use crate::exec::table::TableWriter;
+use crate::plan::table::TableWriter;
 
 /// Where a column of a new row comes from.
 #[derive(Debug)]

@@ -43,7 +43,7 @@ pub enum Function {
     /// From the catalog.
     Session(String, Arc<SessionFunction>),
     /// A user's. Unless it is detached, an Apply calls it where one can stand.
-    Routine(Arc<crate::routine::Call>),
+    Routine(Arc<crate::catalog::routines::call::Call>),
 }
 
 impl std::fmt::Debug for Function {

@@ -15,7 +15,7 @@ use super::nulls::reduce_join;
 use super::order::{Condition, Leaf};
 use super::rel::{JoinKind, Rel};
 use super::simplify::{close_over_constants, implied, simplify};
-use crate::exec::batch::BATCH_ROWS;
+use crate::plan::batch::BATCH_ROWS;
 
 /// Relations that are put in order together: of a larger join, parts are planned by themselves.
 const LEAVES_MAX: usize = 128;

@@ -12,16 +12,21 @@
 
 mod access;
 pub(crate) mod barrier;
+pub mod batch;
 pub mod branches;
 mod build;
 mod cascade;
 mod correlated;
+pub mod decimal;
+pub mod deparse;
 mod dml;
 mod estimate;
+pub mod eval;
 mod explain;
 pub mod expr;
 mod hoist;
 pub(crate) mod implies;
+pub mod index_codec;
 mod join;
 pub mod node;
 mod nulls;
@@ -30,6 +35,7 @@ pub mod rel;
 mod semi;
 mod set_config;
 mod simplify;
+pub mod table;
 pub mod triggers;
 pub mod window;
 
@@ -43,12 +49,12 @@ use sqlparser::ast;
 use crate::bind::{Binder, Bound};
 use crate::descriptor::TableDescriptor;
 use crate::relation::CatalogView;
+use node::{Node, SubPlan};
 
 pub use cascade::Cascade;
 pub use dml::{ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, UpdatePlan};
 pub use explain::{Explained, Format, NodeStats, explain, explain_analyze, explained};
 pub(crate) use join::relations;
-use node::{Node, SubPlan};
 
 /// What a plan does at the top.
 #[derive(Debug)]
@@ -75,7 +81,7 @@ impl PlanKind {
     }
 
     /// How it writes that table.
-    pub fn writer(&self) -> Option<&crate::exec::table::TableWriter> {
+    pub fn writer(&self) -> Option<&crate::plan::table::TableWriter> {
         match self {
             PlanKind::Query { .. } => None,
             PlanKind::Insert(p) => Some(&p.writer),

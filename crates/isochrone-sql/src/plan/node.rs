@@ -15,7 +15,7 @@ use super::expr::{ColId, Expr, SubKind};
 use super::rel::{GroupingSet, JoinKind, SetCall, SetOpKind};
 use super::window::Window;
 use crate::descriptor::TableDescriptor;
-use crate::exec::table::TableReader;
+use crate::plan::table::TableReader;
 use crate::relation::VirtualTable;
 
 /// An operator and what is known of its output.
@@ -135,7 +135,7 @@ pub enum ApplyItem {
     /// CASE, COALESCE, AND or OR, with its operands.
     Branches(super::branches::Branching, Vec<super::branches::Branch>),
     /// A user's function, its arguments, and the sequences that these take from.
-    Routine(Arc<crate::routine::Call>, Vec<Expr>, Reserve),
+    Routine(Arc<crate::catalog::routines::call::Call>, Vec<Expr>, Reserve),
     /// setval.
     SetVal {
         /// Sequence.

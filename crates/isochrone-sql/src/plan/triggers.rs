@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use isochrone_types::Error;
+use isochrone_types::{Error, Settings, Type};
 
 use super::build::Planner;
 use super::expr::{ColId, Expr};
 use super::node::Exprs;
 use super::{ConflictAction, PlanKind};
 use crate::bind::{Binder, Stored};
-use crate::catalog::routines::Event;
+use crate::catalog::Names;
+use crate::catalog::routines::call::Call;
+use crate::catalog::routines::{Event, Trigger};
 use crate::descriptor::TableDescriptor;
-use crate::routine::trigger::BoundTrigger;
 
 /// By the oid of the table, in the order of firing; each with its WHEN over the old row and the new one.
 pub type Triggers = BTreeMap<u32, Vec<(Arc<BoundTrigger>, Option<Exprs>)>>;
@@ -83,5 +84,32 @@ impl Planner<'_, '_> {
             }
         }
         Ok(all)
+    }
+}
+
+/// A trigger with its table and its function.
+#[derive(Debug)]
+pub struct BoundTrigger {
+    /// The trigger.
+    pub trigger: Trigger,
+    /// Its table.
+    pub table: Arc<TableDescriptor>,
+    pub(crate) call: Call,
+}
+
+impl BoundTrigger {
+    pub(crate) fn new(
+        table: &Arc<TableDescriptor>,
+        trigger: &Trigger,
+        names: &Names,
+        settings: &Settings,
+    ) -> Result<Arc<BoundTrigger>, Error> {
+        let function = names
+            .snapshot
+            .routines
+            .get(trigger.function)
+            .ok_or_else(|| Error::internal("a trigger has lost its function"))?;
+        let call = Call::new(function, names, settings, |_| Ok(Type::row_of(table.oid)))?;
+        Ok(Arc::new(BoundTrigger { trigger: trigger.clone(), table: table.clone(), call }))
     }
 }

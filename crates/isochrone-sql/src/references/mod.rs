@@ -21,9 +21,6 @@
 //!
 //! Failure: 23503 names the key.
 
-mod check;
-mod unique;
-
 use std::sync::Arc;
 
 use isochrone_base::hash::Fnv64;
@@ -33,13 +30,10 @@ use isochrone_base::{Key, KeyRange};
 use isochrone_types::key::encode_key;
 use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, cast, text};
 
-pub use check::{Checker, Checks, Deferred, DeferredMark, Side};
-pub use unique::UniqueKey;
-
 use crate::catalog::CatalogSnapshot;
 use crate::descriptor::{ForeignKeyDescriptor, IndexDescriptor, IndexState, TableDescriptor};
-use crate::exec::narrow;
-use crate::rows::RowCodec;
+use crate::exec::checks::Side;
+use crate::rows::{RowCodec, narrow};
 
 /// In place of an index id, in the keys of marks (FK3).
 const MARKS: u32 = u32::MAX;
@@ -49,7 +43,7 @@ pub type Values = Vec<Datum>;
 
 /// What a key costs where it is kept, in bytes, about.
 pub fn weight(values: &[Datum]) -> usize {
-    2 * crate::exec::ROW_BYTES + values.iter().map(Datum::memory_bytes).sum::<usize>()
+    2 * crate::plan::batch::ROW_BYTES + values.iter().map(Datum::memory_bytes).sum::<usize>()
 }
 
 /// Do values of these types compare without a conversion?
@@ -70,15 +64,15 @@ pub fn guard(key: &Key) -> Key {
 
 /// An index whose first columns are those of a foreign key.
 #[derive(Debug)]
-struct Lookup {
+pub(crate) struct Lookup {
     table_id: u32,
-    index_id: u32,
+    pub(crate) index_id: u32,
     /// Position in [`Values`], type, descending.
     columns: Vec<(usize, Type, bool)>,
 }
 
 impl Lookup {
-    fn new(table: &TableDescriptor, index: &IndexDescriptor, ids: &[u32]) -> Option<Lookup> {
+    pub(crate) fn new(table: &TableDescriptor, index: &IndexDescriptor, ids: &[u32]) -> Option<Lookup> {
         let first = index.columns.get(..ids.len())?;
         let column = |(id, descending): &(u32, bool)| {
             Some((ids.iter().position(|i| i == id)?, table.column(*id)?.ty, *descending))
@@ -93,7 +87,7 @@ impl Lookup {
     }
 
     /// What the keys of these values begin with; `None`: no row can have them.
-    fn prefix(&self, values: &[Datum]) -> Result<Option<Key>, Error> {
+    pub(crate) fn prefix(&self, values: &[Datum]) -> Result<Option<Key>, Error> {
         let mut key = index_prefix(self.table_id, self.index_id);
         for (n, ty, descending) in &self.columns {
             let Some(value) = narrow(values[*n].clone(), *ty) else { return Ok(None) };
@@ -103,7 +97,7 @@ impl Lookup {
     }
 
     /// The key of the row of an entry.
-    fn row(&self, key: &[u8], value: &[u8]) -> Key {
+    pub(crate) fn row(&self, key: &[u8], value: &[u8]) -> Key {
         if self.index_id == 0 { key.to_vec() } else { [&index_prefix(self.table_id, 0), value].concat() }
     }
 }
@@ -121,9 +115,9 @@ pub struct Link {
     pub child_at: Vec<usize>,
     /// And in the parent.
     pub parent_at: Vec<usize>,
-    child_rows: RowCodec,
-    parents: Lookup,
-    children: Option<Lookup>,
+    pub(crate) child_rows: RowCodec,
+    pub(crate) parents: Lookup,
+    pub(crate) children: Option<Lookup>,
 }
 
 impl Link {
@@ -199,7 +193,7 @@ impl Link {
     }
 
     /// The marks of a parent's key (FK3). Keys with one hash cost each other a retry at most.
-    fn marks(&self, parent_key: &Key) -> KeyRange {
+    pub(crate) fn marks(&self, parent_key: &Key) -> KeyRange {
         let mut hash = Fnv64::default();
         hash.update(parent_key);
         KeyRange::prefix(

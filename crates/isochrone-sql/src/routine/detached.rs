@@ -9,19 +9,20 @@ use std::task::{Context, Poll, Waker};
 
 use isochrone_kv::TxnOptions;
 use isochrone_sched::Activity;
+use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::stack::{Depth, Tree, with_room};
 use isochrone_types::{Datum, Error, EvalContext, Volatility};
 
 use super::frame::Frame;
-use super::lexer::Lexer;
 use super::statements::{Answer, Runner};
-use super::variables::Variables;
-use super::{Call, DEPTH_MAX, Programs, too_deep};
+use super::{DEPTH_MAX, Programs, too_deep};
 use crate::bind::formula::NoSequences;
+use crate::catalog::routines::call::Call;
 use crate::catalog::routines::{Routine, Routines};
+use crate::catalog::variables::Variables;
 use crate::catalog::{Names, SessionView};
-use crate::exec::eval::{EvalCx, RowRef, eval};
 use crate::exec::{Cursor, ExecContext, Host};
+use crate::plan::eval::{EvalCx, RowRef, eval};
 use crate::plan::expr::Expr;
 use crate::session::{Planned, make_plan};
 
@@ -76,58 +77,6 @@ impl Call {
                 Poll::Pending => Err(needs_session()),
             }
         })
-    }
-}
-
-impl Routines {
-    /// Is it immutable, and has neither its text nor that of a routine it may call a word that could need a session?
-    pub(crate) fn is_self_contained(&self, routine: &Arc<Routine>) -> bool {
-        const WORDS: &[&str] = &[
-            "from",
-            "table",
-            "execute",
-            "call",
-            "open",
-            "fetch",
-            "move",
-            "close",
-            "assert",
-            "debug",
-            "log",
-            "info",
-            "notice",
-            "warning",
-            "nextval",
-            "currval",
-            "lastval",
-            "setval",
-            "current_setting",
-            "set_config",
-        ];
-        let (mut todo, mut seen) = (vec![routine], BTreeSet::from([routine.oid]));
-        while let Some(routine) = todo.pop() {
-            if routine.volatility != Volatility::Immutable
-                || routine.definer
-                || routine.config.iter().any(|c| c.0 != "search_path")
-            {
-                return false;
-            }
-            // A routine that it calls may have been renamed.
-            todo.extend(
-                routine.sources().iter().filter_map(|s| self.get(s.oid)).filter(|r| seen.insert(r.oid)),
-            );
-            let mut t = Lexer::new(&routine.body);
-            while !t.is_done() {
-                isochrone_syntax::compile::step();
-                let word = t.ident_at(t.at).unwrap_or_default();
-                if WORDS.contains(&&*word) || word.starts_with("pg_") {
-                    return false;
-                }
-                todo.extend(self.named(&word).filter(|r| seen.insert(r.oid)));
-                t.at += 1;
-            }
-        }
-        true
     }
 }
 

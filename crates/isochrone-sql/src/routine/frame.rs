@@ -7,11 +7,11 @@ use isochrone_types::assign::{Step, assign};
 use isochrone_types::record::{self, Fields};
 use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, can_cast, cast, text};
 
-use super::Call;
 use super::program::{Part, Program, Target};
 use super::statements::Runner;
-use super::variables::{Transition, Value, fields_of, position, unassigned};
 use crate::catalog::routines::Declared;
+use crate::catalog::routines::call::Call;
+use crate::catalog::variables::{Transition, Value, fields_of, position, unassigned};
 
 /// What a run takes beside its values, its stack above all; in bytes, about.
 const FRAME_BYTES: usize = 32 << 10;

@@ -8,17 +8,18 @@ use isochrone_syntax::quoted;
 use isochrone_syntax::stack::Roomy;
 use isochrone_types::array::Array;
 use isochrone_types::record::{self, Fields};
+use isochrone_types::store_error::survives_savepoint;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::frame::{Frame, members, mismatch, null};
 use super::program::{Handler, Op, Part, Query, Source, Target};
 use super::statements::{Answer, CURSOR_ROWS, Runner};
-use super::variables::Transition;
-use super::{Call, plpgsql, raise};
+use super::{plpgsql, raise};
 use crate::catalog::routines::Declared;
-use crate::exec::ROW_BYTES;
+use crate::catalog::routines::call::Call;
+use crate::catalog::variables::Transition;
+use crate::plan::batch::ROW_BYTES;
 use crate::session::Session;
-use crate::store_error::survives_savepoint;
 
 /// Runs a routine in a session's transaction.
 pub(crate) fn invoke<'a>(
@@ -66,7 +67,7 @@ enum Sequence {
         step: i64,
     },
     /// With a position if they are those of a cursor.
-    Rows(Answer, Fields, Option<crate::session::Position>),
+    Rows(Answer, Fields, Option<crate::catalog::session_objects::Position>),
     /// With the dimensions of SLICE, and what pays for it.
     Array {
         array: Arc<Array>,
@@ -351,7 +352,10 @@ impl<'a> Frame<'a> {
                 let (answer, columns) =
                     self.rows(query, if cursor.is_some() { CURSOR_ROWS } else { usize::MAX }).await?;
                 let position = cursor.and_then(|name| {
-                    Some(crate::session::Position::new(self.runner.session().ok()?, name.as_str()?))
+                    Some(crate::catalog::session_objects::Position::new(
+                        self.runner.session().ok()?,
+                        name.as_str()?,
+                    ))
                 });
                 Ok(Sequence::Rows(answer, columns, position))
             }

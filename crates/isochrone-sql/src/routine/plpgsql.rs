@@ -4,16 +4,18 @@
 
 mod simple;
 
+use isochrone_syntax::lexer::Lexer;
+use isochrone_syntax::script;
 use isochrone_syntax::stack::with_room;
 use isochrone_types::{Error, Settings, SqlState, Type};
 
-use super::lexer::Lexer;
 use super::program::{Binding, Handler, Op, Program, Query, Slot, Source, Sql, Step};
-use super::variables::Conflict;
-use super::{Call, raise};
+use super::raise;
 use crate::catalog::Names;
 use crate::catalog::routines::Declared;
-use crate::session::{script, statement_bytes, utility};
+use crate::catalog::routines::call::Call;
+use crate::catalog::variables::Conflict;
+use crate::session::{statement_bytes, utility};
 
 /// Most statements inside each other.
 const NESTING_MAX: usize = 500;
@@ -58,7 +60,7 @@ struct Compiler<'a> {
     what: &'static str,
 }
 
-pub(super) fn compile(call: &Call, names: &Names, settings: &Settings) -> Result<Program, Error> {
+pub(crate) fn compile(call: &Call, names: &Names, settings: &Settings) -> Result<Program, Error> {
     let body = &call.routine.body;
     isochrone_syntax::compile::bounded(body, settings, || {
         let mut memory = settings.memory.account();
@@ -309,7 +311,7 @@ impl Compiler<'_> {
             return Ok(self.program.slots[slot].ty);
         }
         let text = self.t.until(&[",", "not", "default", ":", "=", "collate"])?;
-        match crate::ddl::routine::declared_type(text, self.names, self.settings)?.or(Type::Void) {
+        match crate::bind::signature::declared_type(text, self.names, self.settings)?.or(Type::Void) {
             Type::Void => Err(Error::unsupported(format!("a variable of pseudo-type {text}"))),
             ty => Ok(ty),
         }

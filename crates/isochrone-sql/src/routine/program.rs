@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use isochrone_base::memory::Account;
 use isochrone_types::{Error, Settings, SqlState, Type};
 
-use super::Call;
 use super::statements::Compiled;
-use super::variables::Conflict;
 use crate::catalog::Names;
+use crate::catalog::routines::call::Call;
+use crate::catalog::variables::Conflict;
 
 /// What a cache keeps, in bytes; past it, it begins anew.
 const CACHE_BYTES_MAX: usize = 4 << 20;
@@ -23,7 +23,7 @@ pub(super) struct Sql {
 }
 
 /// A name for a slot.
-pub(super) struct Binding {
+pub(crate) struct Binding {
     pub name: String,
     /// Of its block.
     pub label: String,
@@ -33,7 +33,7 @@ pub(super) struct Binding {
 }
 
 /// A variable. Parameters come first.
-pub(super) struct Slot {
+pub(crate) struct Slot {
     pub name: String,
     /// `unknown`: that of whatever is assigned.
     pub ty: Type,
@@ -142,14 +142,14 @@ pub(super) enum Op {
     },
 }
 
-pub(super) struct Step {
+pub(crate) struct Step {
     pub op: Op,
     /// For the context of errors, as is the next.
     pub line: usize,
     pub what: &'static str,
 }
 
-pub(super) struct Program {
+pub(crate) struct Program {
     pub steps: Vec<Step>,
     pub slots: Vec<Slot>,
     pub bindings: Vec<Binding>,

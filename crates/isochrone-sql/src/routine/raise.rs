@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
+use isochrone_syntax::lexer::Lexer;
 use isochrone_types::{Error, SqlState};
 
 use super::frame::Frame;
-use super::lexer::Lexer;
 use super::program::Raise;
 
 /// Codes that users have made up live as long as the process. One more than this is 54000.

@@ -7,6 +7,7 @@ use std::sync::{Arc, PoisonError};
 use isochrone_base::memory::Account;
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{OutputColumn, RowSink};
+use isochrone_syntax::script;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, Volatility, text};
@@ -14,13 +15,13 @@ use isochrone_types::{Datum, Error, Settings, SqlState, Type, Volatility, text};
 use super::detached::{self, Detached};
 use super::frame::{Frame, convert, null};
 use super::program::{Query, Sql};
-use super::variables::{Use, Value, Variable, Variables};
-use crate::exec::ROW_BYTES;
+use crate::catalog::variables::{Use, Value, Variable, Variables};
 use crate::plan::PlanKind;
+use crate::plan::batch::ROW_BYTES;
 use crate::plan::expr::Expr;
 use crate::plan::node::NodeOp;
 use crate::session::utility::{Statement, parse_statement};
-use crate::session::{Planned, Session, script, statement_bytes};
+use crate::session::{Planned, Session, statement_bytes};
 
 /// As [`Answer::wanted`]: all rows, planned for a cursor ([`crate::relation::CatalogView::is_for_cursor`]).
 pub(super) const CURSOR_ROWS: usize = usize::MAX - 1;

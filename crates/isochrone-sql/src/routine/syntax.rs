@@ -1,79 +1,14 @@
 //! Statements on routines and triggers, and DO, from their text. Names and types are resolved when they run.
 
+use isochrone_syntax::lexer::Lexer;
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Volatility};
 
-use super::body::{RETURN_PREFIX, STATEMENT_END};
-use super::lexer::Lexer;
-use crate::catalog::Name;
+use crate::bind::signature::{Reference, reference};
+use crate::catalog::routines::body::{RETURN_PREFIX, STATEMENT_END};
 use crate::catalog::routines::{Event, Mode, Parameter, Timing, Trigger};
+use crate::ddl::routine_statement::{Action, Clause, RoutineStatement, TriggerChange, Which, is_plpgsql};
 use crate::session::utility;
-
-/// As in PostgreSQL; more are 54023.
-const PARAMETERS_MAX: usize = 100;
-
-/// Such a statement.
-#[derive(Clone, Debug)]
-pub struct RoutineStatement {
-    /// Its command tag.
-    pub tag: String,
-    pub(crate) action: Action,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) enum Action {
-    Do(String),
-    Create { replace: bool, head: Reference, result: Option<String>, set: bool, options: Vec<Clause> },
-    Alter(Reference, Vec<Clause>),
-    Drop { routines: Vec<Reference>, if_exists: bool, cascade: bool },
-    Comment(Reference, Option<String>),
-    CreateTrigger { replace: bool, table: Name, trigger: Box<Trigger>, columns: Vec<String>, function: Name },
-    ChangeTriggers { table: Name, if_exists: bool, changes: Vec<(Which, TriggerChange)> },
-}
-
-/// A routine as a statement names it.
-#[derive(Clone, Debug)]
-pub(crate) struct Reference {
-    /// `function`, `procedure` or `routine`.
-    pub kind: &'static str,
-    pub name: Name,
-    pub parameters: Option<Vec<Parameter<String>>>,
-}
-
-/// An option of CREATE, or an action of ALTER.
-#[derive(Clone, Debug)]
-pub(crate) enum Clause {
-    Language(String),
-    /// True: it was written as SQL, and not as a string.
-    Body(String, bool),
-    Volatility(Volatility),
-    Strict(bool),
-    Definer(bool),
-    Leakproof(bool),
-    Parallel(u8),
-    Cost(f32),
-    Rows(f32),
-    /// `None`: FROM CURRENT.
-    Set(String, Option<String>),
-    /// `None`: ALL.
-    Reset(Option<String>),
-    Rename(String),
-    Schema(String),
-}
-
-#[derive(Clone, Debug)]
-pub(crate) enum Which {
-    Named(String),
-    User,
-    All,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) enum TriggerChange {
-    Drop,
-    Rename(String),
-    Enable(u8),
-    Comment(Option<String>),
-}
 
 /// The words that an option begins with.
 const OPTIONS: &[&str] = &[
@@ -151,15 +86,6 @@ pub(crate) fn parse(text: &str) -> Result<Option<RoutineStatement>, Error> {
     Ok(Some(RoutineStatement { tag: tag.to_uppercase(), action }))
 }
 
-/// Is it PL/pgSQL, or else SQL? An error for any other language.
-pub(crate) fn is_plpgsql(language: &str) -> Result<bool, Error> {
-    match language {
-        "plpgsql" | "sql" => Ok(language == "plpgsql"),
-        "c" | "internal" => Err(Error::unsupported(format!("language {language}"))),
-        _ => Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("language \"{language}\" does not exist"))),
-    }
-}
-
 fn word_or_string(t: &mut Lexer) -> Result<String, Error> {
     t.string().map_or_else(|| t.ident(), Ok)
 }
@@ -175,39 +101,6 @@ fn block(t: &mut Lexer) -> Result<Action, Error> {
 fn comment(t: &mut Lexer) -> Result<Option<String>, Error> {
     t.expect("is")?;
     Ok(if t.eat("null") { None } else { Some(t.expect_string()?).filter(|text| !text.is_empty()) })
-}
-
-pub(crate) fn reference(t: &mut Lexer, kind: &'static str) -> Result<Reference, Error> {
-    let name = t.name()?;
-    let parameters = if t.is("(") { Some(t.bracketed(parameter)?) } else { None };
-    if parameters.iter().flatten().filter(|p| p.mode.is_input()).count() > PARAMETERS_MAX {
-        return Err(Error::new(
-            SqlState::TOO_MANY_ARGUMENTS,
-            format!("functions cannot have more than {PARAMETERS_MAX} arguments"),
-        ));
-    }
-    Ok(Reference { kind, name, parameters })
-}
-
-fn parameter(t: &mut Lexer) -> Result<Parameter<String>, Error> {
-    const MODES: [(&str, Mode); 5] = [
-        ("in out", Mode::InOut),
-        ("inout", Mode::InOut),
-        ("in", Mode::In),
-        ("out", Mode::Out),
-        ("variadic", Mode::Variadic),
-    ];
-    /// After the first word of a type.
-    const GOES_ON: [&str; 6] = ["precision", "varying", "with", "without", "array", "default"];
-    let mode = |t: &mut Lexer| MODES.iter().find(|m| t.eat(m.0)).map(|m| m.1);
-    let first = mode(t);
-    let named =
-        t.ident_at(t.at + 1).is_some() && !t.is("interval") && !GOES_ON.iter().any(|w| t.is_at(t.at + 1, w));
-    let name = if named { t.ident()? } else { String::new() };
-    let mode = first.or_else(|| mode(t)).unwrap_or(Mode::In);
-    let ty = t.until(&[",", "default", "="])?.to_owned();
-    let default = if t.eat("default") || t.eat("=") { Some(t.until(&[","])?.to_owned()) } else { None };
-    Ok(Parameter { name, mode, ty, default })
 }
 
 fn create(t: &mut Lexer, kind: &'static str, replace: bool) -> Result<Action, Error> {
@@ -245,7 +138,7 @@ fn alter(t: &mut Lexer) -> Result<Vec<Clause>, Error> {
     })
 }
 
-fn options(t: &mut Lexer, creating: bool) -> Result<Vec<Clause>, Error> {
+pub(crate) fn options(t: &mut Lexer, creating: bool) -> Result<Vec<Clause>, Error> {
     let mut all: Vec<Clause> = Vec::new();
     while !t.is_done() && !t.eat("restrict") {
         let new = option(t, creating)?;
@@ -255,7 +148,7 @@ fn options(t: &mut Lexer, creating: bool) -> Result<Vec<Clause>, Error> {
             return Err(Error::syntax("conflicting or redundant options"));
         }
         all.push(new);
-        crate::bind::check_list(all.len())?;
+        isochrone_syntax::compile::check_list(all.len())?;
     }
     Ok(all)
 }

@@ -96,10 +96,10 @@ impl Job<'_> {
                 matches!(operation, ast::AlterTableOperation::DropColumn { drop_behavior: Some(ast::DropBehavior::Cascade), .. })
             }),
             Job::AlterRelation(alter) if let RelationChange::Table(changes) = &alter.change => changes.iter().any(|change| {
-                matches!(change, TableChange::ForParser(text) if text.to_lowercase().ends_with(" cascade") && super::script::first_word(text) == "drop")
+                matches!(change, TableChange::ForParser(text) if text.to_lowercase().ends_with(" cascade") && isochrone_syntax::script::first_word(text) == "drop")
             }),
             Job::Type(s) => matches!(s.action, crate::ddl::types::TypeAction::Drop { cascade: true, .. }),
-            Job::Routine(s, _) => matches!(s.action, crate::routine::syntax::Action::Drop { cascade: true, .. }),
+            Job::Routine(s, _) => matches!(s.action, crate::ddl::routine_statement::Action::Drop { cascade: true, .. }),
             Job::Access(s) => matches!(s.access, Access::DropOwned(_, true)),
             // ON COMMIT DROP.
             Job::BeforeCommit => true,

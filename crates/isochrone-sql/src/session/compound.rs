@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, RowSink};
+use isochrone_syntax::name::Name;
 use isochrone_syntax::quoted;
 use isochrone_types::{Datum, Error, SqlState, Type};
 use sqlparser::tokenizer::Token;
@@ -15,7 +16,6 @@ use sqlparser::tokenizer::Token;
 use super::Session;
 use super::portal::{Portal, PortalState};
 use super::utility::{Statement, Tokens};
-use crate::catalog::Name;
 
 /// What a schema can be made with, in the order in which it is made; GRANT comes last.
 const ELEMENTS: [&str; 5] = ["sequence", "table", "view", "index", "trigger"];

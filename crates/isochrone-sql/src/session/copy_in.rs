@@ -22,8 +22,8 @@ use crate::bind::formula::{Formula, Yields};
 use crate::copy::{CopyReader, Fields, check_count, check_header};
 use crate::ddl::{Loader, Target};
 use crate::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use crate::exec::checks::Checker;
 use crate::exec::{ExecContext, run_to_sink};
-use crate::references::Checker;
 use crate::relation::{CatalogView, Sequences};
 
 /// Lines from here on are counted against the session's memory.
@@ -141,7 +141,7 @@ impl Session {
         let filter = copy
             .filter
             .as_ref()
-            .map(|text| crate::ddl::stored::to_stored(text, &table.schema, &self.names()))
+            .map(|text| crate::catalog::stored::to_stored(text, &table.schema, &self.names()))
             .map(|text| Formula::new(&*view, &settings, &table, &text?, Yields::Condition))
             .transpose()?;
         let is_known = |at: &usize| columns.contains(at) || table.columns[*at].default.is_none();

@@ -22,10 +22,11 @@ use isochrone_pgwire::face::{Formats, Outcome, RowSink};
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::portal::{Portal, PortalState};
-use super::utility::{CursorOptions, Fetch};
-use super::{NAMED_MAX, Prepared, Session};
-use crate::exec::ROW_BYTES;
-use crate::pg_catalog::SessionShared;
+use super::utility::Fetch;
+use super::{Prepared, Session};
+use crate::catalog::session_objects::{CursorEntry, CursorOptions};
+use crate::catalog::session_state::{NAMED_MAX, SessionShared};
+use crate::plan::batch::ROW_BYTES;
 
 /// Bind fails with 54000 in a session that has so many cursors.
 pub const PORTALS_MAX: usize = 1_024;
@@ -33,15 +34,6 @@ pub const PORTALS_MAX: usize = 1_024;
 const WINDOW_BYTES: usize = 256 << 10;
 /// A scan may pass over each of the transaction's later writes, so a cursor reads one row ahead for so many of them.
 const WRITES_PER_ROW_AHEAD: usize = 64;
-
-/// A row of `pg_cursors`.
-pub(crate) struct CursorEntry {
-    pub name: String,
-    pub source: Arc<str>,
-    pub options: CursorOptions,
-    /// In microseconds since 2000.
-    pub created: i64,
-}
 
 /// See the file's head.
 pub(super) struct Cursor {
@@ -55,7 +47,7 @@ pub(super) struct Cursor {
     window: Window,
     /// The current row: 0 is before the first, and one more than there are is behind the last.
     position: i64,
-    shown: super::Position,
+    shown: crate::catalog::session_objects::Position,
     /// The command tag, once all rows are computed.
     tag: Option<String>,
     failed: bool,
@@ -110,7 +102,7 @@ impl Window {
         self.dropped_key = row.get(self.width).cloned().unwrap_or_default();
     }
 
-    /// For [`super::Position::set`].
+    /// For [`crate::catalog::session_objects::Position::set`].
     fn key(&self, number: i64) -> Option<Datum> {
         if number == self.dropped {
             return (number > 0).then(|| self.dropped_key.clone());
@@ -249,7 +241,7 @@ impl Session {
         self.shared.objects.cursors().insert(self.declared, entry);
         let width = portal.columns().map_or(0, <[_]>::len);
         Ok(Box::new(Cursor {
-            shown: super::Position::new(self, name),
+            shown: crate::catalog::session_objects::Position::new(self, name),
             portal,
             options,
             formats: Formats::All(false),

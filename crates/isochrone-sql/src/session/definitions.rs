@@ -1,11 +1,11 @@
 //! DDL that the parser does not know, from its tokens: databases, COMMENT, ALTER SEQUENCE, ALTER INDEX and some forms of
 //! ALTER TABLE.
 
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::tokenizer::Token;
 
 use super::utility::{Tokens, type_named};
-use crate::catalog::Name;
 use crate::ddl::access::Role;
 use crate::ddl::{
     AlterRelation, ColumnChange, Comment, CommentOn, DatabaseStatement, Parameters, PartitionBy,

@@ -14,12 +14,14 @@ use super::as_of::{self, AsOf};
 use super::plans::{self, PlanRef, Prepared};
 use super::portal::{Portal, PortalState};
 use super::utility::{Explain, Statement};
-use super::{Database, Session, run};
+use super::{Session, run};
+use crate::catalog::database::Database;
 use crate::catalog::sequences::SessionSequences;
+use crate::catalog::session_state::SessionShared;
 use crate::catalog::{self, Names, SessionView};
 use crate::exec::{Cursor, ExecContext, run_to_sink};
-use crate::pg_catalog::SessionShared;
-use crate::plan::{self, Plan, PlanKind};
+use crate::plan;
+use crate::plan::{Plan, PlanKind};
 
 /// How often a statement is planned again because the catalog changed while it waited for its tables.
 const REPLANS_MAX: usize = 100;
@@ -69,30 +71,6 @@ pub fn make_plan(
     // The parser's tree comes from the text without the clause.
     let as_of = as_of::find(text)?.map(|(as_of, _)| as_of);
     Ok(Arc::new(Planned { plan, writes, as_of, successor: Default::default() }))
-}
-
-/// What DDL needs of its session to bind and evaluate expressions.
-pub struct Internal {
-    pub(super) db: Arc<Database>,
-    pub(super) shared: Arc<SessionShared>,
-    pub(super) info: SessionInfo,
-    /// Oids of `session_user` and `current_user`.
-    pub(crate) roles: [u32; 2],
-    /// See [`Names::alias`].
-    pub(crate) alias: Option<Arc<str>>,
-    pub(super) sequences: Arc<SessionSequences>,
-}
-
-impl Internal {
-    /// Who and where the session is.
-    pub fn session(&self) -> &SessionInfo {
-        &self.info
-    }
-
-    /// A view in which names mean this.
-    pub fn view(&self, names: Names) -> SessionView {
-        SessionView::new(names, self.shared.clone())
-    }
 }
 
 impl Session {

@@ -1,7 +1,4 @@
 //! LISTEN, UNLISTEN and NOTIFY in a session. They take effect at COMMIT; [`crate::notify`] has the queue and its invariants.
-//!
-//! Failure: 22023 for a name or payload out of bounds, 54000 past [`PENDING_BYTES_MAX`] or [`NAMED_MAX`] channels, 55000
-//! before an upgrade is finished.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,116 +9,11 @@ use isochrone_kv::{BoxFuture, TxnOptions};
 use isochrone_pgwire::face::{Notification, TxnStatus};
 use isochrone_types::{Error, SqlState};
 
-use super::{Database, NAMED_MAX, Session};
+use super::Session;
+use crate::catalog::database::Database;
+use crate::catalog::session_state::NAMED_MAX;
 use crate::notify;
-
-const CHANNEL_BYTES_MAX: usize = 63;
-const PAYLOAD_BYTES_MAX: usize = 7_999;
-/// Memory that the notifications of one transaction may take.
-const PENDING_BYTES_MAX: usize = 32 << 20;
-
-enum Change {
-    Listen(String),
-    Unlisten(Option<String>),
-}
-
-/// A session's channels, and what its transaction will do at COMMIT.
-#[derive(Default)]
-pub(crate) struct Channels {
-    pub listening: BTreeSet<String>,
-    changes: Vec<Change>,
-    pending: Vec<Arc<Notification>>,
-    /// The same: a transaction sends equal notifications once.
-    distinct: BTreeSet<Arc<Notification>>,
-    memory: Option<Account>,
-}
-
-/// A savepoint of [`Channels`].
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Mark(usize, usize);
-
-fn check_version(db: &Database) -> Result<(), Error> {
-    if db.store().has_version(version::CATALOG) {
-        return Ok(());
-    }
-    Err(Error::new(
-        SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-        "NOTIFY has to wait until the upgrade of the cluster is finished",
-    )
-    .with_hint("Once all nodes run the new release: isochrone upgrade finish."))
-}
-
-impl Channels {
-    /// NOTIFY and `pg_notify`.
-    pub fn notify(&mut self, db: &Database, pid: i32, channel: &str, payload: &str) -> Result<(), Error> {
-        check_version(db)?;
-        if channel.is_empty() {
-            return Err(Error::invalid_parameter("channel name cannot be empty"));
-        }
-        if channel.len() > CHANNEL_BYTES_MAX {
-            return Err(Error::invalid_parameter("channel name too long"));
-        }
-        if payload.len() > PAYLOAD_BYTES_MAX {
-            return Err(Error::invalid_parameter("payload string too long"));
-        }
-        let new = Arc::new(Notification { pid, channel: channel.to_string(), payload: payload.to_string() });
-        if self.distinct.contains(&new) {
-            return Ok(());
-        }
-        let memory = self.memory.get_or_insert_with(|| db.env().memory.account());
-        if memory.held() >= PENDING_BYTES_MAX {
-            return Err(Error::new(
-                SqlState::PROGRAM_LIMIT_EXCEEDED,
-                "too many notifications in one transaction",
-            ));
-        }
-        memory.grow(notify::weight(&new))?;
-        self.distinct.insert(new.clone());
-        self.pending.push(new);
-        Ok(())
-    }
-
-    fn change(&mut self, change: Change) -> Result<(), Error> {
-        let channels = if matches!(change, Change::Listen(_)) { self.listening.len() } else { 0 };
-        if channels + self.changes.len() >= NAMED_MAX {
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many channels"));
-        }
-        self.changes.push(change);
-        Ok(())
-    }
-
-    pub fn is_pending(&self) -> bool {
-        !self.changes.is_empty() || !self.pending.is_empty()
-    }
-
-    pub fn mark(&self) -> Mark {
-        Mark(self.changes.len(), self.pending.len())
-    }
-
-    pub fn rollback_to(&mut self, Mark(changes, pending): Mark) {
-        self.changes.truncate(changes);
-        for undone in self.pending.drain(pending.min(self.pending.len())..) {
-            self.distinct.remove(&undone);
-            self.memory.iter_mut().for_each(|memory| memory.shrink(notify::weight(&undone)));
-        }
-    }
-
-    pub fn rollback(&mut self) {
-        *self = Channels { listening: std::mem::take(&mut self.listening), ..Channels::default() };
-    }
-
-    fn after_commit(&self) -> BTreeSet<String> {
-        let mut channels = self.listening.clone();
-        for change in &self.changes {
-            match change {
-                Change::Listen(channel) => _ = channels.insert(channel.clone()),
-                Change::Unlisten(Some(channel)) => _ = channels.remove(channel),
-                Change::Unlisten(None) => channels.clear(),
-            }
-        }
-        channels
-    }
-}
+use crate::notify::channels::Change;
 
 impl Session {
     pub(super) fn listen(&mut self, channel: &str) -> Result<(), Error> {

@@ -7,15 +7,18 @@ use std::sync::atomic::Ordering::Relaxed;
 use isochrone_base::Timestamp;
 use isochrone_kv::{BoxFuture, Isolation, KvTxn};
 use isochrone_pgwire::face::{OutputColumn, TxnStatus};
+use isochrone_syntax::moment::Moment;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::run::Job;
 use super::utility::Modes;
-use super::{AsOf, Database, Moment, Session};
+use super::{AsOf, Session};
+use crate::backup;
+use crate::catalog::database::Database;
 use crate::ddl::publication::PublicationStep;
 use crate::log::plugin::{Options, flag};
-use crate::log::subscription::Definition;
-use crate::log::{Consumer, Sender, backup, lock, lsn_text};
+use crate::log::{Consumer, Sender, lock, lsn_text};
+use crate::subscription::Definition;
 
 pub(super) use syntax::{parse, parse_command};
 

@@ -12,7 +12,7 @@
 //!        ran before it in its transaction.
 //!   SE3  Whatever fails in a block leaves the session in [`TxnStatus::Failed`] until ROLLBACK (or to a savepoint).
 //!
-//! Failure: every error is an SQL error with its SQLSTATE ([`crate::store_error`] for those of the store); dropping a session, or a
+//! Failure: every error is an SQL error with its SQLSTATE ([`isochrone_types::store_error`] for those of the store); dropping a session, or a
 //! future of it half-way, rolls back what is open and gives back its locks.
 
 mod as_of;
@@ -22,7 +22,6 @@ mod compound;
 mod copy_in;
 mod copy_out;
 mod cursor;
-mod database;
 mod definitions;
 mod engine;
 mod listen;
@@ -30,18 +29,16 @@ mod log;
 mod login;
 mod nested;
 mod next_txn;
-mod objects;
 mod online_index;
 pub mod placement;
-mod plans;
+pub(crate) mod plans;
 mod policies;
 mod portal;
-mod prepared;
+pub(crate) mod prepared;
 mod redact;
 mod roles;
 mod routines;
 mod run;
-pub mod script;
 mod select_into;
 mod shapes;
 mod statement;
@@ -58,45 +55,31 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(crate) use as_of::words as parse_moment;
-pub use as_of::{AsOf, FOLLOWER_READ_LAG_US, Moment};
-pub use audit::Audit;
-pub use copy_in::CopyIn;
-pub use cursor::PORTALS_MAX;
-pub use database::{Database, LEASE_WAIT_MAX, SESSIONS_MAX};
-pub use engine::Internal;
-pub(crate) use engine::{Planned, make_plan};
 use isochrone_pgwire::face::{Notice, TxnStatus};
 use isochrone_sched::{Activity, Admitted, CancelHandle, SchedulerEntry};
 use isochrone_types::{Error, SessionInfo, SqlState};
-pub(crate) use objects::{Objects, Position};
+
+use crate::catalog::advisory::{Claims, SessionAdvisory};
+use crate::catalog::database::Database;
+use crate::catalog::sequences::SessionSequences;
+use crate::catalog::session_state::{InDatabase, SessionShared};
+use crate::catalog::snapshot::FIRST_DATABASE;
+use crate::catalog::temporary::TemporarySchema;
+use crate::catalog::{CatalogSnapshot, Names, SessionView};
+use crate::settings::Settings;
+use transaction::Txn;
+
+pub use as_of::AsOf;
+pub use copy_in::CopyIn;
+pub use cursor::PORTALS_MAX;
+pub(crate) use engine::{Planned, make_plan};
 pub(crate) use plans::statement_bytes;
 pub use plans::{PLANS_MAX, PlanCache, Prepared};
 pub use portal::{Portal, Step};
 pub use prepared::{STATEMENTS_BYTES_MAX, STATEMENTS_MAX};
 
-use crate::catalog::advisory::{Claims, SessionAdvisory};
-use crate::catalog::sequences::SessionSequences;
-use crate::catalog::snapshot::FIRST_DATABASE;
-use crate::catalog::temporary::TemporarySchema;
-use crate::catalog::{CatalogSnapshot, Names, SessionView};
-use crate::pg_catalog::SessionShared;
-use crate::settings::Settings;
-use transaction::Txn;
-
-/// Statements a session may PREPARE, and cursors it may DECLARE; one more is refused with 53000.
-pub const NAMED_MAX: usize = 10_000;
 /// Notices kept for the client; later ones are dropped.
 const NOTICES_MAX: usize = 1_000;
-
-/// The database that a session is in.
-#[derive(Clone, Debug)]
-pub struct InDatabase {
-    /// Its oid.
-    pub oid: u32,
-    /// Its name when the session began.
-    pub name: Arc<str>,
-}
 
 /// One client's session. Not shared: one call at a time.
 pub struct Session {
@@ -114,7 +97,7 @@ pub struct Session {
     info: SessionInfo,
     /// The role that logged in.
     login: u32,
-    shared: Arc<SessionShared>,
+    pub(crate) shared: Arc<SessionShared>,
     sequences: Arc<SessionSequences>,
     claims: Arc<Claims>,
     advisory: Arc<SessionAdvisory>,
@@ -288,7 +271,7 @@ impl Session {
         std::mem::take(&mut self.notices)
     }
 
-    fn warn(&mut self, sqlstate: SqlState, message: &str) {
+    pub(crate) fn warn(&mut self, sqlstate: SqlState, message: &str) {
         if self.notices.len() < NOTICES_MAX {
             let notice = Notice::new("WARNING", sqlstate.code(), message.to_string());
             self.notices.push(notice);
@@ -296,7 +279,7 @@ impl Session {
     }
 
     /// After any change of settings: what depends on them.
-    fn settings_changed(&mut self) {
+    pub(crate) fn settings_changed(&mut self) {
         self.settings.follow_roles(&self.snapshot().roles);
         self.report_superuser();
         self.shared.set_settings(&self.settings);
@@ -345,7 +328,7 @@ impl Session {
 
     /// Lets text forms (`regclass`, enums) see the catalog as the session has it now.
     fn share_names(&self) {
-        let names = || crate::catalog::types::SessionNames(self.names());
+        let names = || crate::bind::session_names::SessionNames(self.names());
         self.settings.eval().catalog.set((self.stamp(), self.settings.fingerprint()), names);
     }
 

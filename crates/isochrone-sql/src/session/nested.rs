@@ -11,22 +11,24 @@ use std::sync::Arc;
 use isochrone_kv::{BoxFuture, KvTxn};
 use isochrone_pgwire::face::{Notice, Outcome, RowSink, TxnStatus};
 use isochrone_sched::Wait;
+use isochrone_syntax::script;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState};
 use sqlparser::ast;
 
+use super::Session;
 use super::engine::Planned;
 use super::portal::{Portal, PortalState};
 use super::utility::Statement;
-use super::{Session, script};
 use crate::catalog::Names;
-use crate::exec::eval::{EvalCx, RowRef, eval};
+use crate::catalog::routines::call::Call;
+use crate::catalog::variables::Variables;
+use crate::exec::checks::Deferred;
 use crate::exec::{Cursor, ExecContext, Host, RunOutcome};
 use crate::plan::Plan;
+use crate::plan::eval::{EvalCx, RowRef, eval};
 use crate::plan::expr::Expr;
-use crate::references::Deferred;
-use crate::routine::variables::Variables;
-use crate::routine::{Answer, Call, DEEP_PLANS_MAX, DEPTH_MAX, Programs, invoke, too_deep};
+use crate::routine::{Answer, DEEP_PLANS_MAX, DEPTH_MAX, Programs, invoke, too_deep};
 
 /// The savepoint of a block with handlers. No user's has this name.
 pub(super) const BLOCK: &str = "\0";

@@ -9,8 +9,9 @@ use std::time::Duration;
 use isochrone_types::Error;
 use sqlparser::ast;
 
+use super::Session;
 use super::run::{Job, Made};
-use super::{Database, Session};
+use crate::catalog::database::Database;
 use crate::ddl;
 
 /// How long the answer to a statement that failed waits until what it left behind is gone.

@@ -8,14 +8,15 @@ use isochrone_base::{Key, KeyRange, keyspace, version};
 use isochrone_kv::KvStore;
 use isochrone_kv::placement::Placement;
 use isochrone_placement::{CLUSTER_SETTINGS, Constraints, Settings, Spans, TableRef, Target, ZONE_SETTINGS};
+use isochrone_syntax::name::Name;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 use sqlparser::tokenizer::Token;
 
 use super::Session;
 use super::utility::{Tokens, has_word};
-use crate::catalog::{CatalogSnapshot, Found, Name, Object};
+use crate::catalog::{CatalogSnapshot, Found, Object};
 use crate::descriptor::TableDescriptor;
-use crate::store_error::kv_error;
 
 /// What has a zone.
 #[derive(Clone, PartialEq, Debug)]
@@ -117,7 +118,7 @@ pub(super) fn parse(text: &str, word: &str) -> Result<Option<Statement>, Error> 
     Ok(Some(statement))
 }
 
-fn of(t: &mut Tokens) -> Result<Of, Error> {
+pub(crate) fn of(t: &mut Tokens) -> Result<Of, Error> {
     if t.eat(&["database"]) {
         return t.ident().map(Of::Database);
     }
@@ -156,48 +157,6 @@ fn assignment(t: &mut Tokens) -> Result<(String, Option<String>), Error> {
 /// 0A000 for a store without nodes.
 pub(crate) fn placement(store: &dyn KvStore) -> Result<&dyn Placement, Error> {
     store.placement().ok_or_else(|| Error::unsupported("placement in a store without nodes"))
-}
-
-/// 53100 while disks are nearly full: what is left is kept for reads, deletions and the node's own work.
-pub(crate) fn check_room(store: &dyn KvStore) -> Result<(), Error> {
-    match store.placement().is_some_and(Placement::is_full) {
-        true => Err(Error::new(SqlState::DISK_FULL, "no rows are added or changed: the disk is nearly full")
-            .with_hint("Free space, drop or truncate tables, or add nodes.")),
-        false => Ok(()),
-    }
-}
-
-/// The keys that these have in a catalog. They change when a table is truncated or rewritten.
-pub(crate) fn spans(root: &CatalogSnapshot, of: Vec<Target>) -> Spans {
-    let stored = |of: TableRef| {
-        Some(&root.everywhere().find(|c| c.database == of.database)?.table_by_oid(of.oid)?.table)
-    };
-    let id = |of| stored(of).map(|table| table.table_id);
-    let table =
-        |id: u32| KeyRange::new(keyspace::table_prefix(id), keyspace::table_prefix(id.saturating_add(1)));
-    let spans = |target| match target {
-        Target::Database(oid) => {
-            // Ids that no table has count as the table's before them: they need no shard of their own.
-            let all: BTreeMap<u32, u32> =
-                root.everywhere().flat_map(|c| c.tables().map(|t| (t.table_id, c.database))).collect();
-            let ends = all.keys().copied().skip(1).chain([u32::MAX]);
-            let own = all.iter().zip(ends).filter(|((_, database), _)| **database == oid);
-            own.map(|((id, _), end)| KeyRange::new(table(*id).start, table(end).start)).collect()
-        }
-        Target::Table(of) => Vec::from_iter(id(of).map(table)),
-        Target::Index(of, index) => {
-            Vec::from_iter(id(of).map(|id| KeyRange::prefix(&keyspace::index_prefix(id, index))))
-        }
-        Target::Partition(of, partition) => stored(of).map_or_else(Vec::new, |table| {
-            let prefix = |index| keyspace::index_prefix(table.table_id, index);
-            table
-                .named_indexes()
-                .flat_map(|index| index.partitions.spans(&prefix(index.id), partition))
-                .collect()
-        }),
-        Target::Cluster | Target::Node(_) => Vec::new(),
-    };
-    of.into_iter().map(|target| (target, spans(target))).collect()
 }
 
 impl Session {

@@ -43,7 +43,7 @@ pub fn statement_bytes(text: &str) -> usize {
     };
     size_of::<sqlparser::ast::Statement>()
         + 3 * text.len()
-        + super::script::tokens(text).map(token).sum::<usize>()
+        + isochrone_syntax::script::tokens(text).map(token).sum::<usize>()
 }
 
 /// An account that holds what a statement of this text takes, with its plan. It is no session's: others may use the statement.

@@ -11,14 +11,14 @@ use isochrone_base::memory::Account;
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, ScriptSink, TxnStatus};
 use isochrone_sched::Wait;
-use isochrone_syntax::compile;
+use isochrone_syntax::{compile, script};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
+use super::Session;
 use super::engine::Running;
 use super::plans::{self, Prepared};
 use super::shapes::Shape;
 use super::utility::{self, Statement};
-use super::{Session, script};
 
 /// How often a query of a script is prepared again because its columns changed while it waited for its tables; then the
 /// client hears that they did (0A000).

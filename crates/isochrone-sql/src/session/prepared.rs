@@ -8,7 +8,8 @@ use std::sync::Arc;
 use isochrone_types::{Error, SqlState};
 
 use super::utility::Statement;
-use super::{NAMED_MAX, Prepared, Session};
+use super::{Prepared, Session};
+use crate::catalog::session_state::NAMED_MAX;
 
 /// Parse fails in a session that has so many statements.
 pub const STATEMENTS_MAX: usize = 8_192;

@@ -7,7 +7,7 @@
 
 use std::borrow::Cow;
 
-use super::script;
+use isochrone_syntax::script;
 
 const HIDDEN: &str = "***";
 /// Levels of literals within literals that are searched. A deeper one that mentions a secret is hidden.

@@ -85,7 +85,7 @@ pub(super) fn list<T>(
     let mut items = vec![item(t)?];
     while t.eat_token(&Token::Comma) {
         items.push(item(t)?);
-        crate::bind::check_list(items.len())?;
+        isochrone_syntax::compile::check_list(items.len())?;
     }
     Ok(items)
 }

@@ -4,17 +4,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_kv::BoxFuture;
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, Type};
 use sqlparser::ast;
 
 use super::Session;
 use super::run::{Job, Made};
-use crate::catalog::Name;
+use crate::catalog::routines::call::Call;
 use crate::catalog::routines::{Event, Routine, Timing};
+use crate::ddl::routine_statement::{Action, RoutineStatement};
+use crate::exec::firing::Firing;
+use crate::plan::triggers::BoundTrigger;
 use crate::routine;
-use crate::routine::Call;
-use crate::routine::syntax::{Action, RoutineStatement};
-use crate::routine::trigger::{BoundTrigger, Firing};
 
 impl Session {
     pub(super) fn run_routine_statement<'a>(

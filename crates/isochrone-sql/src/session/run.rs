@@ -6,6 +6,7 @@ use std::sync::Arc;
 use isochrone_base::{NodeId, ShardId};
 use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_sched::State;
+use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::{Deep, Depth};
 use isochrone_types::{Datum, Error, SqlState, Type};
 use sqlparser::ast;
@@ -15,7 +16,7 @@ use super::engine::{self, Ran};
 use super::plans::Prepared;
 use super::portal::{Portal, PortalState};
 use super::utility::{Discard, Explain, Modes, Statement};
-use crate::catalog::{Found, Name, Object};
+use crate::catalog::{Found, Object};
 use crate::ddl::access::Need;
 use crate::ddl::{self, DdlContext};
 use crate::descriptor::TableDescriptor;
@@ -396,7 +397,7 @@ impl Session {
             },
             Statement::SplitAt(name, rows) => {
                 let keys = self.split_keys(name, rows).await?;
-                self.db.store().split_at(keys).await.map_err(crate::store_error::kv_error)?;
+                self.db.store().split_at(keys).await.map_err(isochrone_types::store_error::kv_error)?;
                 tag("ALTER TABLE")
             }
             Statement::TransferLeader { shard, to } => {
@@ -717,7 +718,7 @@ impl Session {
         self.transaction();
         let mut notices = Vec::new();
         let (db, shared, eval) = (self.db.clone(), self.shared.clone(), self.settings.eval().clone());
-        let query = engine::Internal {
+        let query = crate::ddl::evaluator::Internal {
             db: db.clone(),
             shared,
             info: self.info.clone(),
@@ -837,7 +838,7 @@ impl Session {
         last: bool,
     ) -> Result<Vec<Vec<Datum>>, Error> {
         let began_ns = self.db.env().clock.monotonic_ns();
-        let (prepared, params) = if super::script::first_word(&explain.body) == "execute"
+        let (prepared, params) = if isochrone_syntax::script::first_word(&explain.body) == "execute"
             && let Statement::Execute { name, args } = self.parse_text(&explain.body)?
         {
             let prepared = self.statement(&name, true)?;
@@ -884,7 +885,7 @@ impl Session {
     async fn shards_of(&mut self, name: &Name) -> Result<Vec<Vec<Datum>>, Error> {
         let table = self.table_named(name)?;
         let range = isochrone_base::keyspace::table_range(table.table_id);
-        let shards = self.db.store().shards(range).await.map_err(crate::store_error::kv_error)?;
+        let shards = self.db.store().shards(range).await.map_err(isochrone_types::store_error::kv_error)?;
         let snapshot = self.snapshot();
         let show = |key: &[u8]| crate::pg_catalog::keys::show(key, &snapshot, self.settings.eval());
         Ok(shards
@@ -908,8 +909,10 @@ impl Session {
     /// Returns when the other node leads. Not part of the transaction, as SPLIT AT.
     async fn transfer_leader(&mut self, shard: ShardId, to: NodeId) -> Result<(), Error> {
         let store = self.db.store().clone();
-        let shards =
-            store.shards(isochrone_base::KeyRange::all()).await.map_err(crate::store_error::kv_error)?;
+        let shards = store
+            .shards(isochrone_base::KeyRange::all())
+            .await
+            .map_err(isochrone_types::store_error::kv_error)?;
         let Some(found) = shards.iter().find(|s| s.shard == shard) else {
             return Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("shard {shard} does not exist")));
         };
@@ -920,7 +923,7 @@ impl Session {
         if found.leader == Some(to) {
             return Ok(());
         }
-        store.transfer_leader(shard, to).await.map_err(crate::store_error::kv_error)
+        store.transfer_leader(shard, to).await.map_err(isochrone_types::store_error::kv_error)
     }
 
     /// ANALYZE of the tables that are named, or of all.
@@ -943,7 +946,7 @@ pub(super) enum Job<'a> {
     FinishIndex(&'a ddl::OnlineIndex),
     AbandonIndex(&'a ddl::OnlineIndex),
     RowEstimate(u32, u64),
-    Restore(&'a crate::log::backup::Restored),
+    Restore(&'a crate::backup::Restored),
     Publication(&'a str, &'a [(String, ddl::publication::PublicationStep)]),
     Access(&'a ddl::access::AccessStatement),
     BeforeCommit,
@@ -951,7 +954,7 @@ pub(super) enum Job<'a> {
     Comment(&'a ddl::Comment),
     Lock(&'a Name),
     BeforeTruncate(&'a Name),
-    Routine(&'a crate::routine::syntax::RoutineStatement, &'a crate::settings::Settings),
+    Routine(&'a crate::ddl::routine_statement::RoutineStatement, &'a crate::settings::Settings),
     Database(&'a ddl::DatabaseStatement),
     Type(&'a ddl::types::TypeStatement),
     AlterRelation(&'a ddl::AlterRelation),
@@ -1014,7 +1017,9 @@ impl Job<'_> {
             Job::AlterRelation(alter) => Made::Tag(ddl::alter_relation(ctx, alter).await?),
             Job::Database(statement) => Made::Tag(ddl::run_database(ctx, statement).await?),
             Job::Publication(_, steps) => ddl::publication::run(ctx, steps).await.map(|()| Made::Nothing)?,
-            Job::Restore(restored) => ddl::restore::run(ctx, restored).await.map(|()| Made::Nothing)?,
+            Job::Restore(restored) => {
+                crate::backup::install::run(ctx, restored).await.map(|()| Made::Nothing)?
+            }
             Job::Comment(comment) => ddl::comment(ctx, comment).await.map(|()| Made::Nothing)?,
             Job::LockCatalog => ctx.lock_catalog().await.map(|()| Made::Nothing)?,
             Job::BeforeCommit => ddl::temporary::on_commit(ctx).await.map(|()| Made::Nothing)?,

@@ -10,10 +10,11 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
+use isochrone_syntax::script;
 use isochrone_types::{Category, Datum, Error, Settings, Type, text};
 
 use super::portal::{Portal, PortalState};
-use super::{Prepared, Session, script};
+use super::{Prepared, Session};
 
 /// Longer statements seldom have the same shape twice.
 const TEXT_BYTES_MAX: usize = 4 << 10;

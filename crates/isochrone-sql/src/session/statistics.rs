@@ -6,6 +6,7 @@
 //!
 //! Failure: ANALYZE reports the errors of its scans. An automatic sample never fails its statement.
 
+use crate::exec::sample::sample;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,8 +18,8 @@ use super::plans::Prepared;
 use super::run::Job;
 use super::utility::Statement;
 use crate::descriptor::TableDescriptor;
+use crate::exec::sample::Effort;
 use crate::plan::Plan;
-use crate::statistics::{Effort, sample};
 
 /// How long a statement waits for the samples of its tables. Then it runs without those that are missing.
 const SAMPLE_WAIT_MAX: Duration = Duration::from_secs(2);

@@ -6,15 +6,17 @@
 use std::time::Duration;
 
 use isochrone_kv::BoxFuture;
+use isochrone_syntax::name::Name;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState};
 use sqlparser::tokenizer::Token;
 
+use super::Session;
 use super::run::Job;
 use super::utility::{Statement, Tokens};
-use super::{Internal, Session};
 use crate::bind::formula::Formula;
-use crate::catalog::{Name, Names};
-use crate::references::Checker;
+use crate::catalog::Names;
+use crate::ddl::evaluator::Internal;
+use crate::exec::checks::Checker;
 use crate::relation::Sequences;
 
 /// LOCK TABLE.
@@ -197,30 +199,5 @@ impl Session {
             self.keep_locks(oid);
         }
         Ok(())
-    }
-}
-
-impl Internal {
-    /// The value of a formula for a row of a table that DDL changes.
-    pub async fn eval(
-        &self,
-        formula: &Formula,
-        row: &[Datum],
-        names: &Names,
-        settings: &Settings,
-    ) -> Result<Datum, Error> {
-        for oid in &formula.draws {
-            self.sequences.set_catalog(&names.snapshot);
-            self.sequences.reserve(*oid, formula.draws.iter().filter(|o| *o == oid).count()).await?;
-        }
-        let (clock, random) = (|| self.db.now(), || self.db.env().random.next_u64());
-        let context = EvalContext {
-            settings,
-            session: &self.info,
-            statement_time: self.db.now(),
-            clock: &clock,
-            random: &random,
-        };
-        formula.eval(row, &context, &*self.sequences)
     }
 }

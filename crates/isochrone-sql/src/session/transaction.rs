@@ -15,20 +15,21 @@ use isochrone_base::{KeyRange, Timestamp};
 use isochrone_kv::{self as kv, BoxFuture, ClockWaits, Isolation, KvTxn, Savepoint, Snapshot, TxnOptions};
 use isochrone_pgwire::face::TxnStatus;
 use isochrone_sched::{CancelHandle, Wait};
+use isochrone_types::store_error::{kv_error, survives_savepoint};
 use isochrone_types::{Error, SqlState};
 
 use super::engine::Planned;
 use super::nested::BLOCK;
 use super::run::Job;
 use super::statement::COMMIT_PATIENCE;
-use super::{AsOf, Database, Session};
+use super::{AsOf, Session};
+use crate::catalog::database::Database;
 use crate::catalog::gateways::{self, FREEZE_FOR};
 use crate::catalog::locks::{Owner, TABLE_LOCK_WAIT_MAX};
+use crate::catalog::session_state::Characteristics;
 use crate::ddl::{Action, DdlMark, DdlState};
-use crate::pg_catalog::Characteristics;
 use crate::session::utility::Modes;
 use crate::settings::{Freshness, Mark};
-use crate::store_error::{kv_error, survives_savepoint};
 
 /// How often a statement is run again after a conflict, before the client hears of it: with the waits below about
 /// two seconds. With 12, 14 of about 420 updates of the same eleven rows by six clients failed.
@@ -65,7 +66,7 @@ struct Save {
     claims: usize,
     /// Cursors that had been declared.
     declared: u64,
-    channels: super::listen::Mark,
+    channels: crate::notify::channels::Mark,
     /// The table locks that were held.
     locked: BTreeSet<u32>,
     catalog_locked: bool,

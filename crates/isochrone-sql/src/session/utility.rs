@@ -13,8 +13,9 @@ mod tokens;
 
 use isochrone_base::{NodeId, ShardId};
 use isochrone_kv::Isolation;
-use isochrone_syntax::parse;
+use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::Tree;
+use isochrone_syntax::{parse, script};
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast;
 use sqlparser::tokenizer::Token;
@@ -23,15 +24,16 @@ use self::copy::copy;
 use self::cursors::{declare, fetch};
 use self::maintenance::{explain, split_at, table_list, transfer_leader, vacuum};
 use self::settings::{chain, modes, reset, set, show};
-pub(crate) use self::tokens::Tokens;
 use super::as_of::{self, AsOf};
-use super::{definitions, script};
-use crate::catalog::Name;
+use super::definitions;
 use crate::catalog::defaults::Change;
+use crate::catalog::session_objects::CursorOptions;
 use crate::copy::CopyOptions;
 use crate::ddl::access::{Access, AccessStatement};
 use crate::ddl::{AlterRelation, DatabaseStatement};
 use crate::opaque::Opaque;
+
+pub(crate) use self::tokens::Tokens;
 
 /// How a transaction is to be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -104,17 +106,6 @@ pub enum Fetch {
     Relative(i64),
 }
 
-/// The options of DECLARE.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct CursorOptions {
-    /// WITH HOLD.
-    pub hold: bool,
-    /// BINARY.
-    pub binary: bool,
-    /// SCROLL or NO SCROLL.
-    pub scroll: Option<bool>,
-}
-
 /// What DISCARD forgets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Discard {
@@ -181,7 +172,7 @@ pub enum Statement {
     /// SET CONSTRAINTS: which (empty: ALL), and whether DEFERRED.
     SetConstraints(Vec<Name>, bool),
     /// DO, and DDL of routines and triggers.
-    Routine(Box<crate::routine::syntax::RoutineStatement>),
+    Routine(Box<crate::ddl::routine_statement::RoutineStatement>),
     /// One of the global log.
     Log(Box<super::log::LogStatement>),
     /// LOCK TABLE.

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use isochrone_base::Timestamp;
+use isochrone_syntax::name::Name;
 use isochrone_syntax::{IDENTIFIER_BYTES_MAX, quoted};
 use isochrone_types::Error;
 use sqlparser::tokenizer::Token;
@@ -14,7 +15,7 @@ use super::engine::{Ran, make_plan};
 use super::run::{Job, Made};
 use super::utility::{self, Statement, Tokens};
 use super::{Session, cursor};
-use crate::catalog::{Name, Names, SessionView};
+use crate::catalog::{Names, SessionView};
 use crate::ddl::view::{ViewAction, ViewStatement};
 use crate::ddl::{AlterRelation, RelationChange, TableChange};
 use crate::descriptor::{TableDescriptor, ViewDescriptor};
@@ -64,7 +65,7 @@ fn list<T>(t: &mut Tokens, item: impl Fn(&mut Tokens) -> Result<T, Error>) -> Re
     let mut items = vec![item(t)?];
     while t.eat_token(&Token::Comma) {
         items.push(item(t)?);
-        crate::bind::check_list(items.len())?;
+        isochrone_syntax::compile::check_list(items.len())?;
     }
     t.expect_token(&Token::RParen).map(|()| items)
 }

@@ -56,7 +56,7 @@ fn order(a: &Datum, b: &Datum) -> Ordering {
 
 impl ColumnStatistics {
     /// From some values, each with the number of its block, of a table with so many rows.
-    pub(super) fn of(ty: Type, mut values: Vec<(Datum, usize)>, rows: f64) -> ColumnStatistics {
+    pub(crate) fn of(ty: Type, mut values: Vec<(Datum, usize)>, rows: f64) -> ColumnStatistics {
         let sampled = values.len() as f64;
         let rate = (sampled / rows).min(1.0);
         values.retain(|(d, _)| !d.is_null());

@@ -12,14 +12,13 @@
 //! Failure: an automatic sample that fails or is too slow is left out, and tried again later.
 
 mod column;
-mod sample;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-pub(crate) use self::column::ColumnStatistics;
-pub(crate) use self::sample::{Effort, sample};
 use crate::descriptor::{ColumnDescriptor, TableDescriptor};
+
+pub(crate) use self::column::ColumnStatistics;
 
 const SECOND_NS: u64 = 1_000_000_000;
 /// How long a sample lasts: at first, and at most. In between, the time doubles while the table keeps its size.
@@ -40,7 +39,7 @@ const ENTRY_BYTES: usize = 256;
 pub(crate) struct TableStatistics {
     pub rows: f64,
     /// By column id.
-    columns: BTreeMap<u32, Arc<ColumnStatistics>>,
+    pub(crate) columns: BTreeMap<u32, Arc<ColumnStatistics>>,
 }
 
 impl TableStatistics {

@@ -6,7 +6,6 @@ mod features;
 mod invariants;
 mod links;
 mod repository;
-mod sql_layers;
 mod targets;
 mod terms;
 mod text;

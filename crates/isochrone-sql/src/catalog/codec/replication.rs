@@ -4,7 +4,7 @@ use isochrone_base::codec::{DecodeError, Reader, put_u64};
 
 use super::records::{get_flags, get_ids, get_list, put_flags, put_ids};
 use super::{VERSION, get_opt_str, get_str, put_opt_str, put_str};
-use crate::log::publication::{Identity, Listing, Publication, Replication};
+use crate::catalog::publication::{Identity, Listing, Publication, Replication};
 
 /// The kind of the descriptor, and the tag of the record.
 pub(super) const PUBLICATION: u8 = 0x50;

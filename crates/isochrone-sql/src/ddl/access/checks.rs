@@ -2,13 +2,14 @@
 //!
 //! A check that counts comes behind [`DdlContext::begin`]: from there on no other DDL changes what a name means.
 
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, Type};
 
 use super::{Role, RoleOption};
 use crate::catalog::grants::Kind;
 use crate::catalog::permissions::denied;
 use crate::catalog::roles::{ATTRIBUTES, SUPERUSER};
-use crate::catalog::{Name, Names, Object};
+use crate::catalog::{Names, Object};
 use crate::ddl::DdlContext;
 use crate::descriptor::TableDescriptor;
 

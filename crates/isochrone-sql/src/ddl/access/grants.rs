@@ -11,7 +11,7 @@ use crate::catalog::grants::{Grants, Kind, OWNER, bits, privilege};
 use crate::catalog::names::no_schema;
 use crate::catalog::roles::{PUBLIC, SUPERUSER};
 use crate::catalog::snapshot::VIRTUAL_SCHEMAS;
-use crate::catalog::{Found, Object, codec, store};
+use crate::catalog::{Found, Object, builtin, codec, store};
 use crate::ddl::{DdlContext, column, database, drop, schema};
 
 fn get(ctx: &DdlContext<'_>, oid: u32, kind: Kind) -> Grants {
@@ -55,12 +55,10 @@ pub(super) fn resolve(ctx: &DdlContext<'_>, Target(word, name, text): &Target) -
             _ => return Err(Error::unsupported("an owner or privileges for this type")),
         },
         "function" | "procedure" | "routine" => {
-            if ctx.names().routines(name).is_empty()
-                && !crate::pg_catalog::builtin::functions_named(&name.name).is_empty()
-            {
+            if ctx.names().routines(name).is_empty() && !builtin::functions_named(&name.name).is_empty() {
                 return Err(Error::unsupported(format!("privileges on {word} {text}")));
             }
-            (crate::ddl::routine::find_written(word, text, &ctx.names(), ctx.settings)?.oid, Kind::Routine)
+            (crate::bind::signature::find_written(word, text, &ctx.names(), ctx.settings)?.oid, Kind::Routine)
         }
         _ => match ctx.names().get(name)? {
             Found::Computed(table) if *word == "table" => (table.oid, Kind::Table),

@@ -9,18 +9,18 @@ mod grants;
 pub mod policies;
 mod roles;
 
+use isochrone_syntax::name::Name;
 use isochrone_types::Error;
+
+use super::{DdlContext, schema};
+use crate::catalog::defaults::Change;
+use crate::catalog::grants::Kind;
+use crate::catalog::roles::PUBLIC;
 
 pub use checks::Need;
 pub use grants::settle;
 pub(super) use grants::{first_owner, owner_to};
-pub(super) use roles::{forget_database, put as put_role};
-
-use super::{DdlContext, schema};
-use crate::catalog::Name;
-use crate::catalog::defaults::Change;
-use crate::catalog::grants::Kind;
-use crate::catalog::roles::PUBLIC;
+pub(crate) use roles::{forget_database, put as put_role};
 
 /// A role as a statement names it.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -7,12 +7,13 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
 use super::Role;
 use crate::bind::view::define_policy;
 use crate::catalog::roles::PUBLIC;
-use crate::catalog::{Name, codec, store};
+use crate::catalog::{codec, store};
 use crate::ddl::{DdlContext, drop, routine};
 use crate::descriptor::{Policy, RowSecurity, TableDescriptor, ViewSource};
 

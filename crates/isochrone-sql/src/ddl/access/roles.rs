@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use isochrone_pgwire::password;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState, Type, text};
 
 use super::{Grant, Role, RoleOption, check_version};
+use crate::catalog::codec;
 use crate::catalog::defaults::{self, Change};
 use crate::catalog::roles::{PUBLIC, RoleDescriptor, SUPERUSER};
 use crate::catalog::snapshot::FIRST_DATABASE;
-use crate::catalog::store::FIRST_USER_OID;
-use crate::catalog::{codec, store};
+use crate::catalog::store::{self, FIRST_USER_OID};
 use crate::ddl::DdlContext;
 use crate::settings::HISTORICAL_READS;
-use crate::store_error::kv_error;
 
 /// Every gateway keeps all roles in memory. More of them, or more bytes in one, are 54000.
 const ROLES_MAX: usize = 10_000;
@@ -28,11 +28,7 @@ fn get(ctx: &DdlContext<'_>, oid: u32) -> Result<RoleDescriptor, Error> {
         .ok_or_else(|| Error::internal("a role is missing"))
 }
 
-pub(in crate::ddl) fn put(
-    ctx: &mut DdlContext<'_>,
-    oid: u32,
-    role: Option<RoleDescriptor>,
-) -> Result<(), Error> {
+pub fn put(ctx: &mut DdlContext<'_>, oid: u32, role: Option<RoleDescriptor>) -> Result<(), Error> {
     check_version(ctx)?;
     ctx.settings.interrupt.check()?;
     let row = role.as_ref().map(codec::encode_role);

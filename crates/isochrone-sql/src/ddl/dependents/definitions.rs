@@ -4,20 +4,19 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_syntax::script;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::{Error, Settings, Type};
 
-use crate::bind::Binder;
 use crate::bind::formula::{Yields, fixed_settings};
 use crate::bind::routine::check_default;
+use crate::bind::{Binder, body};
 use crate::catalog::routines::{BodyNames, Routine, Trigger};
-use crate::catalog::{CatalogSnapshot, Names, SessionView};
+use crate::catalog::{CatalogSnapshot, Names, SessionView, stored};
 use crate::ddl::drop::{described, drop_relations};
-use crate::ddl::{DdlContext, routine, stored, types};
+use crate::ddl::{DdlContext, routine, types};
 use crate::descriptor::{ColumnDescriptor, Generated, Policy, TableDescriptor, ViewDescriptor};
 use crate::plan::triggers::bind_when;
-use crate::routine::body;
-use crate::session::script;
 
 /// What a stored text is part of.
 #[derive(Clone, Copy)]

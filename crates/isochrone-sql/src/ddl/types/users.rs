@@ -169,7 +169,7 @@ fn texts(table: &TableDescriptor) -> impl Iterator<Item = &String> {
 fn would_break(names: &Names, holder: Type, text: &str) -> Error {
     Error::unsupported(format!(
         "changing what the expression {} of \"{}\" names",
-        crate::ddl::stored::split(text).1,
+        crate::catalog::stored::split(text).1,
         names.type_name(holder).1
     ))
     .with_hint("Drop the default, check, index or view first, and make it anew afterwards.")
@@ -365,7 +365,7 @@ async fn remove_expressions(
         depended_on(
             ctx,
             &format!("type {}", names.type_name(ty).1),
-            &format!("expression {} of {}", crate::ddl::stored::split(text).1, names.type_name(holder).1),
+            &format!("expression {} of {}", crate::catalog::stored::split(text).1, names.type_name(holder).1),
             cascade,
         )?;
     }

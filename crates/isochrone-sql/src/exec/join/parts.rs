@@ -5,9 +5,9 @@ use isochrone_types::{Datum, Error};
 
 use super::{hash_of, right_bytes};
 use crate::exec::Exec;
-use crate::exec::batch::Batch;
-use crate::exec::eval::eval_batch;
 use crate::exec::sorter::{Sorted, Sorter};
+use crate::plan::batch::Batch;
+use crate::plan::eval::eval_batch;
 use crate::plan::expr::Expr;
 
 /// Takes the rows of one side. Each gets its number and its hash as further columns.

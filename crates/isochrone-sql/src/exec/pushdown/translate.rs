@@ -6,7 +6,7 @@ use isochrone_types::pushdown::{self as program, CONSTANT_BYTES_MAX, DEPTH_MAX, 
 use isochrone_types::row::is_storable;
 use isochrone_types::{Datum, Numeric, Type};
 
-use crate::exec::eval::{EvalCx, RowRef, eval};
+use crate::plan::eval::{EvalCx, RowRef, eval};
 use crate::plan::expr::{Comparison, Expr, Function, Kind, QuantOp, SubKind};
 use crate::plan::node::{AggregateNode, SortNodeKey};
 

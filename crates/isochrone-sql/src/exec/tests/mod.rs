@@ -15,12 +15,13 @@ use isochrone_kv::fake::FakeStore;
 use isochrone_kv::{BoxFuture, Isolation, KvStore, KvTxn, TxnOptions};
 use isochrone_pgwire::face::RowSink;
 use isochrone_sched::Activity;
+use isochrone_syntax::name::Name;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type, text};
 use sqlparser::ast::{self, ColumnOption, TableConstraint};
 
 use super::{Cursor, ExecContext, run_to_sink};
-use crate::bind::{ident, types::data_type};
-use crate::catalog::Name;
+use crate::bind::ident;
+use crate::bind::types::data_type;
 use crate::descriptor::{
     CheckDescriptor, ColumnDescriptor, IndexDescriptor, IndexState, ROW_ID, SequenceDescriptor,
     TableDescriptor,
@@ -389,7 +390,7 @@ impl Db {
         let plan = self.plan(sql)?;
         let mut txn = self.begin(Isolation::Serializable);
         let answer = self.run_in(txn.as_mut(), &plan, params).await?;
-        txn.commit().await.map_err(crate::store_error::kv_error)?;
+        txn.commit().await.map_err(isochrone_types::store_error::kv_error)?;
         Ok(answer)
     }
 

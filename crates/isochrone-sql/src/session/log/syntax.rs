@@ -4,12 +4,12 @@ use isochrone_types::{Error, SqlState};
 use sqlparser::tokenizer::Token;
 
 use super::{Action, LogStatement};
+use crate::backup::{Request, Task};
 use crate::ddl::publication::{Member, PublicationStep};
-use crate::log::backup::{Request, Task};
 use crate::log::plugin::Options;
-use crate::log::subscription::Definition;
 use crate::session::utility::{Statement, Tokens};
 use crate::session::{AsOf, as_of};
+use crate::subscription::Definition;
 
 fn statement(t: &Tokens, tag: &str, action: Action) -> Result<Option<Statement>, Error> {
     t.end().map(|()| Some(Statement::Log(Box::new(LogStatement { tag: tag.to_uppercase(), action }))))
@@ -19,7 +19,7 @@ fn list<T>(t: &mut Tokens, mut item: impl FnMut(&mut Tokens) -> Result<T, Error>
     let mut items = vec![item(t)?];
     while t.eat_token(&Token::Comma) {
         items.push(item(t)?);
-        crate::bind::check_list(items.len())?;
+        isochrone_syntax::compile::check_list(items.len())?;
     }
     Ok(items)
 }

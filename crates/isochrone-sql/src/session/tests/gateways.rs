@@ -8,8 +8,8 @@ use isochrone_base::Bytes;
 use isochrone_kv::fake::LEASE;
 
 use super::*;
+use crate::catalog::database::LEASE_WAIT_MAX;
 use crate::catalog::gateways::{FREEZE_FOR, TELL_WAIT_MAX};
-use crate::session::LEASE_WAIT_MAX;
 
 struct Cluster {
     stores: Vec<FakeStore>,

@@ -3,7 +3,8 @@
 use isochrone_types::{Error, SqlState};
 use sqlparser::tokenizer::Token;
 
-use super::{CursorOptions, Fetch, Statement, Tokens};
+use super::{Fetch, Statement, Tokens};
+use crate::catalog::session_objects::CursorOptions;
 
 pub(super) fn declare(t: &mut Tokens) -> Result<Statement, Error> {
     let name = t.ident()?;

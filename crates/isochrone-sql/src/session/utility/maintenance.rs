@@ -1,11 +1,11 @@
 //! The grammar of EXPLAIN, VACUUM, ANALYZE and of the statements about shards.
 
 use isochrone_base::{NodeId, ShardId};
+use isochrone_syntax::name::Name;
 use isochrone_types::Error;
 use sqlparser::tokenizer::Token;
 
 use super::{Explain, Statement, Tokens};
-use crate::catalog::Name;
 use crate::plan::Format;
 
 pub(super) fn explain(t: &mut Tokens) -> Result<Statement, Error> {

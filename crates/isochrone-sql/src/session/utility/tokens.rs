@@ -1,10 +1,9 @@
 //! A statement's tokens, for the statements that are parsed by hand. Errors are 42601, with their position.
 
+use isochrone_syntax::name::Name;
 use isochrone_syntax::parse;
 use isochrone_types::Error;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
-
-use crate::catalog::Name;
 
 /// Tokens with a place in the text.
 pub(crate) struct Tokens<'a> {

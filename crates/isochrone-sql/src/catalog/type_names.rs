@@ -1,0 +1,50 @@
+//! The names of types as clients are shown them.
+
+use isochrone_types::Type;
+
+use crate::catalog::{Names, builtin};
+use crate::descriptor::ExtensionDescriptor;
+
+/// The extension that a type, or that of its elements, came with.
+pub(crate) fn extension_of(names: &Names, ty: Type) -> Option<&ExtensionDescriptor> {
+    names.snapshot.extensions().find(|e| e.name == ty.element().unwrap_or(ty).name())
+}
+
+/// The name of a type that is not built in nor made by CREATE TYPE, qualified where the search path does not find it.
+pub(crate) fn shown(names: &Names, oid: u32) -> Option<String> {
+    let Some(ty) = Type::from_oid(oid) else {
+        return builtin::entry("pg_type", oid).map(|e| isochrone_syntax::quote_ident(e.text("typname")));
+    };
+    let extension = extension_of(names, ty).filter(|e| !names.schemas(true).contains(&&*e.schema))?;
+    Some(format!("{}.{}", isochrone_syntax::quote_ident(&extension.schema), ty.sql_name()))
+}
+
+/// `format_type`.
+pub(crate) fn format_type(
+    names: &Names,
+    settings: &isochrone_types::Settings,
+    oid: u32,
+    typmod: Option<i32>,
+) -> String {
+    let named = shown(names, oid).or_else(|| {
+        Type::from_oid(oid)
+            .filter(|ty| ty.is_user_defined())
+            .map(|_| settings.catalog.name(Type::Regtype, oid))
+    });
+    named.unwrap_or_else(|| crate::catalog::type_names::format_builtin(oid, typmod))
+}
+
+/// [`format_type`] for a built-in type.
+pub(crate) fn format_builtin(oid: u32, typmod: Option<i32>) -> String {
+    match Type::from_oid_typmod(oid, typmod.unwrap_or(-1)) {
+        // Without quotes it would mean bit(1).
+        Some(ty @ (Type::Bit(None) | Type::Array(Type::Bit(None)))) if typmod.is_some() => {
+            ty.sql_name().replace("bit", "\"bit\"")
+        }
+        Some(Type::Char(None)) if typmod.is_none() => "character".to_string(),
+        Some(Type::Array(Type::Char(None))) if typmod.is_some() => "bpchar[]".to_string(),
+        Some(ty) => ty.sql_name().to_string(),
+        None if oid == 0 => "-".to_string(),
+        None => "???".to_string(),
+    }
+}

@@ -1,0 +1,367 @@
+//! The worker of a subscription: copies tables, then applies pgoutput's messages as statements of a replica's session.
+//!
+//! Transactions that have arrived together are committed together. As in PostgreSQL, a row that is not found is passed over, and
+//! a violated constraint is an error.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use isochrone_base::Timestamp;
+use isochrone_kv::Lock;
+use isochrone_syntax::quoted;
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Error, SqlState, Type};
+
+use crate::catalog::CatalogSnapshot;
+use crate::catalog::database::Database;
+use crate::catalog::subscription::{Subscription, UNCOPIED};
+use crate::descriptor::{Generated, TableDescriptor};
+use crate::log::publisher::{Fields, Publisher, literal, malformed};
+use crate::log::{lsn_text, parse_lsn};
+use crate::session::Session;
+
+/// Between two status updates, and two commits at most while transactions keep arriving.
+const STATUS_EVERY: Duration = Duration::from_secs(1);
+/// So many of them without an answer end the connection.
+const SILENCE_MAX: u32 = 60;
+
+/// A table of the publisher.
+struct Relation {
+    schema: String,
+    name: String,
+    /// Its identity is the whole row.
+    full: bool,
+    /// Names, and whether they are of the identity.
+    columns: Vec<(String, bool)>,
+}
+
+/// `None`: a large value that has not changed. `Some(None)`: NULL.
+type Tuple = Vec<Option<Option<String>>>;
+type Parameters<'a> = Vec<(Type, Option<&'a str>)>;
+
+/// The table here that has the name of one there.
+pub(super) fn target(
+    catalog: &CatalogSnapshot,
+    schema: &str,
+    name: &str,
+) -> Result<Arc<TableDescriptor>, Error> {
+    let found =
+        catalog.table(schema, name).map(|entry| entry.table.clone()).filter(|table| table.is_logged());
+    found.ok_or_else(|| {
+        Error::new(SqlState::UNDEFINED_TABLE, format!("table \"{schema}.{name}\" does not exist"))
+    })
+}
+
+impl Relation {
+    fn read(m: &mut Fields) -> Result<Relation, Error> {
+        let (schema, name, full, count) = (m.name()?, m.name()?, m.byte()? == b'f', m.number(2)?);
+        let column = |_| {
+            let (flags, name, _type) = (m.byte()?, m.name()?, m.number(8)?);
+            Ok((name, flags & 1 == 1))
+        };
+        Ok(Relation { schema, name, full, columns: (0..count).map(column).collect::<Result<_, Error>>()? })
+    }
+
+    /// The next row of a message, if it has one of these tags.
+    fn tuple(&self, m: &mut Fields, tags: &[u8]) -> Result<Option<Tuple>, Error> {
+        if !m.0.first().is_some_and(|tag| tags.contains(tag)) {
+            return Ok(None);
+        }
+        if m.byte().and(m.number(2))? != self.columns.len() as u64 {
+            return Err(malformed());
+        }
+        let value = |_| match m.byte()? {
+            b'u' => Ok(None),
+            b'n' => Ok(Some(None)),
+            b't' => Ok(Some(Some(m.value()?))),
+            _ => Err(malformed()),
+        };
+        (0..self.columns.len()).map(value).collect::<Result<_, _>>().map(Some)
+    }
+
+    /// The statement for an Insert, Update or Delete message; `None`: it changes nothing.
+    fn statement<'a>(
+        &self,
+        tag: u8,
+        table: &TableDescriptor,
+        old: &'a Tuple,
+        new: &'a Tuple,
+    ) -> Result<Option<(String, Parameters<'a>)>, Error> {
+        let primary =
+            Vec::from_iter(table.key_positions(&table.primary).into_iter().map(|at| &table.columns[at].name));
+        let by_primary =
+            primary.iter().all(|name| self.columns.iter().any(|(there, is_key)| there == *name && *is_key));
+        let (mut parameters, mut set, mut conditions) = (Parameters::new(), Vec::new(), Vec::new());
+        for ((name, is_key), (old, new)) in self.columns.iter().zip(old.iter().zip(new)) {
+            let lacks = || {
+                Error::new(
+                    SqlState::UNDEFINED_COLUMN,
+                    format!("table {} lacks the replicated column \"{name}\"", table.sql_name()),
+                )
+            };
+            let column = &table.columns[table.position_of(name).ok_or_else(lacks)?];
+            let mut parameter = |value: &'a Option<String>| {
+                parameters.push((column.ty, value.as_deref()));
+                format!("${}", parameters.len())
+            };
+            let stays = if *is_key { old == new } else { column.generated == Generated::Always };
+            if let Some(new) = new.as_ref().filter(|_| tag == b'I' || tag == b'U' && !stays) {
+                set.push((quoted(name), parameter(new)));
+            }
+            if tag != b'I' && *is_key && (!by_primary || primary.contains(&name)) {
+                let old = old.as_ref().ok_or_else(malformed)?;
+                conditions.push(
+                    quoted(name)
+                        + &if old.is_some() {
+                            format!(" = {}", parameter(old))
+                        } else {
+                            " IS NULL".to_owned()
+                        },
+                );
+            }
+        }
+        let (name, mut condition) = (table.sql_name(), conditions.join(" AND "));
+        if self.full && !by_primary {
+            // One of several equal rows.
+            let primary = Vec::from_iter(primary.iter().map(|name| quoted(name))).join(", ");
+            condition = format!("({primary}) = (SELECT {primary} FROM {name} WHERE {condition} LIMIT 1)");
+        }
+        let list = |part: fn(&(String, String)) -> String| Vec::from_iter(set.iter().map(part)).join(", ");
+        let sql = match tag {
+            b'I' => format!(
+                "INSERT INTO {name} ({}) OVERRIDING SYSTEM VALUE VALUES ({})",
+                list(|s| s.0.clone()),
+                list(|s| s.1.clone())
+            ),
+            b'U' if set.is_empty() => return Ok(None),
+            b'U' => format!(
+                "UPDATE {name} SET {} WHERE {condition}",
+                list(|(column, value)| format!("{column} = {value}"))
+            ),
+            _ => format!("DELETE FROM {name} WHERE {condition}"),
+        };
+        Ok(Some((sql, parameters)))
+    }
+}
+
+struct Worker {
+    db: Arc<Database>,
+    session: Session,
+    publisher: Publisher,
+    /// As it is stored.
+    subscription: Subscription,
+    relations: BTreeMap<u64, Relation>,
+    /// The commit LSN of the publisher's transaction that is arriving.
+    arriving: Option<u64>,
+    /// All below is applied; it is committed too unless `open`.
+    applied: u64,
+    open: bool,
+}
+
+pub(super) async fn run(mut session: Session, subscription: Subscription) -> Result<Infallible, Error> {
+    session.set_initial("session_replication_role", "replica")?;
+    let db = session.database().clone();
+    let (publisher, applied) =
+        (Publisher::connect(&db, &subscription.connection).await?, subscription.position);
+    let mut worker = Worker {
+        db,
+        session,
+        publisher,
+        subscription,
+        relations: BTreeMap::new(),
+        arriving: None,
+        applied,
+        open: false,
+    };
+    if worker.subscription.tables.values().any(|lsn| *lsn == UNCOPIED) {
+        worker.copy().await?;
+    }
+    worker.follow().await
+}
+
+impl Worker {
+    fn target(&self, schema: &str, name: &str) -> Result<Arc<TableDescriptor>, Error> {
+        target(&self.db.catalog().current().of(self.subscription.database), schema, name)
+    }
+
+    async fn execute(&mut self, sql: &str, parameters: &[(Type, Option<&str>)]) -> Result<(), Error> {
+        if !std::mem::replace(&mut self.open, true) {
+            self.session.run_own("BEGIN", &[]).await?;
+        }
+        self.session.run_own(sql, parameters).await
+    }
+
+    /// GL9.
+    async fn commit(&mut self, mut next: Subscription) -> Result<(), Error> {
+        let (key, txn) = (next.key(), self.session.own_transaction());
+        if txn.get(&key, Lock::Exclusive).await.map_err(kv_error)? != Some(self.subscription.encode()) {
+            return Err(Error::new(SqlState::OBJECT_IN_USE, "the subscription was changed meanwhile"));
+        }
+        next.error.clear();
+        txn.put(key, Some(next.encode())).map_err(kv_error)?;
+        self.execute("COMMIT", &[]).await?;
+        (self.subscription, self.open) = (next, false);
+        Ok(())
+    }
+
+    /// Copies tables from the snapshot of a temporary slot, which is ahead of the subscription's.
+    async fn copy(&mut self) -> Result<(), Error> {
+        let slot = format!("isochrone_copy_{:x}", self.db.env().random.next_u64());
+        self.publisher.query("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ").await?;
+        let made = self
+            .publisher
+            .query(&format!("CREATE_REPLICATION_SLOT {slot} TEMPORARY LOGICAL pgoutput USE_SNAPSHOT"))
+            .await?;
+        let lsn = made.concat().get(1).and_then(|lsn| parse_lsn(lsn)).ok_or_else(malformed)?.0;
+        for ((schema, name), published) in self.publisher.tables(&self.subscription.publications).await? {
+            let Some(table) = self
+                .target(&schema, &name)
+                .ok()
+                .filter(|t| self.subscription.tables.get(&t.oid) == Some(&UNCOPIED))
+            else {
+                continue;
+            };
+            let (columns, filter) = (
+                Vec::from_iter(published.columns).join(", "),
+                Vec::from_iter(published.filters).join(") OR ("),
+            );
+            let (name, only) = (table.sql_name(), if published.partitioned { "" } else { "ONLY" });
+            self.execute(&format!("COPY {name} ({columns}) FROM STDIN"), &[]).await?;
+            self.publisher
+                .query(&format!("COPY (SELECT {columns} FROM {only} {name} WHERE ({filter})) TO STDOUT"))
+                .await?;
+            loop {
+                match self.publisher.0.receive().await? {
+                    (b'd', data) => self.session.copy_data(&data).await?,
+                    (b'Z', _) => break,
+                    _ => {}
+                }
+            }
+            self.session.copy_done().await?;
+            let mut next = self.subscription.clone();
+            next.tables.insert(table.oid, lsn);
+            self.commit(next).await?;
+        }
+        self.publisher.query("COMMIT").await?;
+        self.publisher.query(&format!("DROP_REPLICATION_SLOT {slot}")).await.map(drop)
+    }
+
+    async fn follow(&mut self) -> Result<Infallible, Error> {
+        let (slot, from) = (quoted(&self.subscription.slot), lsn_text(Timestamp(self.applied)));
+        let names = literal(
+            &Vec::from_iter(self.subscription.publications.iter().map(|name| quoted(name))).join(","),
+        );
+        self.publisher
+            .query(&format!(
+                "START_REPLICATION SLOT {slot} LOGICAL {from} (proto_version '1', publication_names {names})"
+            ))
+            .await?;
+        let (mut due, mut silence, mut flushed, mut overdue) =
+            (self.db.timer().sleep(STATUS_EVERY), 0, self.applied, false);
+        loop {
+            let arrived = self.publisher.0.receive().now_or_never();
+            // An old error goes once a whole interval has passed without one.
+            if self.arriving.is_none()
+                && (self.open && arrived.is_none()
+                    || overdue && (self.open || !self.subscription.error.is_empty()))
+            {
+                self.commit(Subscription { position: self.applied, ..self.subscription.clone() }).await?;
+                overdue = false;
+            }
+            if !self.open {
+                flushed = self.applied;
+            }
+            let (message, is_due) = match arrived {
+                Some(message) => (Some(message?), (&mut due).now_or_never().is_some()),
+                None => tokio::select! {
+                    biased;
+                    () = &mut due => (None, true),
+                    message = self.publisher.0.receive() => (Some(message?), false),
+                },
+            };
+            if is_due {
+                let status = [
+                    &b"r"[..],
+                    &flushed.to_be_bytes().repeat(3),
+                    &self.db.now().to_be_bytes(),
+                    &[(silence > 0).into()],
+                ]
+                .concat();
+                self.publisher.0.send(b'd', &status).await?;
+                (due, silence, overdue) = (self.db.timer().sleep(STATUS_EVERY), silence + 1, true);
+            }
+            match message {
+                Some((b'd', body)) => self.data(&mut Fields(body)).await.map(|()| silence = 0)?,
+                None | Some((b'N' | b'S', _)) if silence < SILENCE_MAX => {}
+                _ => {
+                    return Err(Error::new(
+                        SqlState::CONNECTION_FAILURE,
+                        "the publisher has stopped sending",
+                    ));
+                }
+            }
+        }
+    }
+
+    /// The relation that a message names, and its table here if the arriving transaction is for it.
+    fn relation(&self, m: &mut Fields) -> Result<Option<(&Relation, Arc<TableDescriptor>)>, Error> {
+        let (relation, lsn) = self.relations.get(&m.number(4)?).zip(self.arriving).ok_or_else(malformed)?;
+        let table = self.target(&relation.schema, &relation.name)?;
+        Ok(self
+            .subscription
+            .tables
+            .get(&table.oid)
+            .is_some_and(|copied| *copied <= lsn)
+            .then_some((relation, table)))
+    }
+
+    /// A keepalive, or a message of pgoutput.
+    async fn data(&mut self, m: &mut Fields) -> Result<(), Error> {
+        if let (b'k', sent) = (m.byte()?, m.number(8)?) {
+            self.applied = self.applied.max(if self.arriving.is_none() { sent } else { 0 });
+            return Ok(());
+        }
+        let (_end, _time) = (m.number(8)?, m.number(8)?);
+        match m.byte()? {
+            b'B' => self.arriving = Some(m.number(8)?),
+            b'C' => {
+                let (_flags, _commit, end) = (m.byte()?, m.number(8)?, m.number(8)?);
+                (self.arriving, self.applied) = (None, end);
+            }
+            b'R' => _ = self.relations.insert(m.number(4)?, Relation::read(m)?),
+            tag @ (b'I' | b'U' | b'D') => {
+                let Some((relation, table)) = self.relation(m)? else { return Ok(()) };
+                let (old, new) = (relation.tuple(m, b"KO")?, relation.tuple(m, b"N")?);
+                let (old, new) =
+                    old.as_ref().or(new.as_ref()).zip(new.as_ref().or(old.as_ref())).ok_or_else(malformed)?;
+                if let Some((sql, parameters)) = relation.statement(tag, &table, old, new)? {
+                    self.execute(&sql, &parameters).await?;
+                }
+            }
+            b'T' => {
+                let (count, restarts, mut names) = (m.number(4)?, m.byte()? & 2 != 0, Vec::new());
+                for _ in 0..count {
+                    names.extend(self.relation(m)?.map(|(_, table)| table.sql_name()));
+                }
+                if !names.is_empty() {
+                    self.execute(
+                        &format!(
+                            "TRUNCATE {} {} IDENTITY",
+                            names.join(", "),
+                            if restarts { "RESTART" } else { "CONTINUE" }
+                        ),
+                        &[],
+                    )
+                    .await?;
+                }
+            }
+            // The names of origins and types.
+            b'O' | b'Y' => {}
+            _ => return Err(malformed()),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,216 @@
+//! Words, strings and single signs of a text, with their places. SQL inside a routine is only delimited here, and goes to the
+//! parser as text. Failure: 42601.
+
+use std::ops::Range;
+
+use isochrone_types::Error;
+use sqlparser::ast::Ident;
+use sqlparser::tokenizer::Token;
+
+use crate::name::Name;
+
+/// A position in the tokens of a text. Patterns are tokens parted by blanks, in any case: `end if`, `: =`.
+pub struct Lexer<'a> {
+    text: &'a str,
+    tokens: Vec<Range<usize>>,
+    /// The next token.
+    pub at: usize,
+}
+
+impl<'a> Lexer<'a> {
+    pub fn new(text: &'a str) -> Lexer<'a> {
+        let (mut tokens, mut at): (Vec<Range<usize>>, _) = (Vec::new(), 0);
+        let in_word = |c: u8| c.is_ascii_alphanumeric() || c == b'_' || c >= 0x80;
+        for token in crate::script::tokens(text) {
+            match tokens.last_mut() {
+                _ if token[0].is_ascii_whitespace()
+                    || token.starts_with(b"--")
+                    || token.starts_with(b"/*") => {}
+                // A name may have dollar signs.
+                Some(last)
+                    if last.end == at
+                        && in_word(text.as_bytes()[last.start])
+                        && (token == b"$" || text[..at].ends_with('$') && in_word(token[0])) =>
+                {
+                    last.end += token.len()
+                }
+                _ => tokens.push(at..at + token.len()),
+            }
+            at += token.len();
+        }
+        Lexer { text, tokens, at: 0 }
+    }
+
+    /// Empty behind the last.
+    pub fn token(&self, at: usize) -> &'a str {
+        self.source(at..at + 1)
+    }
+
+    /// Where a token begins, in bytes.
+    pub fn byte(&self, at: usize) -> usize {
+        self.tokens.get(at).map_or(self.text.len(), |t| t.start)
+    }
+
+    /// Moves to the first token that begins at this byte or later.
+    pub fn seek(&mut self, byte: usize) {
+        self.at = self.tokens.partition_point(|token| token.start < byte);
+    }
+
+    /// The text from the first of these tokens to the last.
+    pub fn source(&self, tokens: Range<usize>) -> &'a str {
+        let tokens = self.tokens.get(tokens).unwrap_or_default();
+        tokens.first().zip(tokens.last()).map_or("", |(first, last)| &self.text[first.start..last.end])
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.at >= self.tokens.len()
+    }
+
+    pub fn is_at(&self, at: usize, pattern: &str) -> bool {
+        crate::compile::step();
+        pattern.split(' ').enumerate().all(|(n, word)| self.token(at + n).eq_ignore_ascii_case(word))
+    }
+
+    pub fn is(&self, pattern: &str) -> bool {
+        self.is_at(self.at, pattern)
+    }
+
+    pub fn is_any(&self, patterns: &[&str]) -> bool {
+        patterns.iter().any(|p| self.is(p))
+    }
+
+    pub fn eat(&mut self, pattern: &str) -> bool {
+        let is = self.is(pattern);
+        self.at += if is { pattern.split(' ').count() } else { 0 };
+        is
+    }
+
+    pub fn eat_any(&mut self, patterns: &[&'static str]) -> Option<&'static str> {
+        patterns.iter().copied().find(|p| self.eat(p))
+    }
+
+    pub fn expect(&mut self, pattern: &str) -> Result<(), Error> {
+        if self.eat(pattern) { Ok(()) } else { Err(self.unexpected()) }
+    }
+
+    pub fn expect_any(&mut self, patterns: &[&'static str]) -> Result<&'static str, Error> {
+        self.eat_any(patterns).ok_or_else(|| self.unexpected())
+    }
+
+    pub fn end(&self) -> Result<(), Error> {
+        if self.is_done() { Ok(()) } else { Err(self.unexpected()) }
+    }
+
+    pub fn unexpected(&self) -> Error {
+        let error = match self.token(self.at) {
+            "" => Error::syntax("syntax error at end of input"),
+            token => Error::syntax(format!("syntax error at or near \"{token}\"")),
+        };
+        error.with_position(self.text[..self.byte(self.at)].chars().count() as u32 + 1)
+    }
+
+    /// The token as a folded name. `$1` counts as one.
+    pub fn ident_at(&self, at: usize) -> Option<String> {
+        let token = self.token(at);
+        let ident = match token.as_bytes() {
+            [b'"', _, .., b'"'] => Ident::with_quote('"', token[1..token.len() - 1].replace("\"\"", "\"")),
+            [_, b'\'', ..] => return None,
+            [b'$', b'0'..=b'9', ..] | [b'a'..=b'z' | b'A'..=b'Z' | b'_' | 0x80.., ..] => Ident::new(token),
+            _ => return None,
+        };
+        Some(crate::fold(&ident))
+    }
+
+    pub fn ident(&mut self) -> Result<String, Error> {
+        self.ident_at(self.at).ok_or_else(|| self.unexpected()).inspect(|_| self.at += 1)
+    }
+
+    /// One item or more, with this between them.
+    pub fn list<T>(
+        &mut self,
+        separator: &str,
+        mut item: impl FnMut(&mut Self) -> Result<T, Error>,
+    ) -> Result<Vec<T>, Error> {
+        let mut items = vec![item(self)?];
+        while self.eat(separator) {
+            items.push(item(self)?);
+            crate::compile::check_list(items.len())?;
+        }
+        Ok(items)
+    }
+
+    /// `(item, ..)`, possibly empty.
+    pub fn bracketed<T>(&mut self, item: impl FnMut(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
+        self.expect("(")?;
+        let items = if self.is(")") { Vec::new() } else { self.list(",", item)? };
+        self.expect(")").map(|()| items)
+    }
+
+    pub fn name(&mut self) -> Result<Name, Error> {
+        Name::from_parts(self.list(".", Self::ident)?)
+    }
+
+    /// Takes a string, if one is next. It may be continued on further lines.
+    pub fn string(&mut self) -> Option<String> {
+        let mut whole: Option<String> = None;
+        while whole.is_none() || self.text[self.tokens[self.at - 1].end..self.byte(self.at)].contains('\n') {
+            let part = match crate::parse::tokenize(self.token(self.at))
+                .ok()
+                .and_then(|mut t| t.pop())
+                .map(|t| t.token)
+            {
+                Some(Token::SingleQuotedString(s) | Token::EscapedStringLiteral(s)) => s,
+                Some(Token::DollarQuotedString(s)) => s.value,
+                _ => break,
+            };
+            whole.get_or_insert_default().push_str(&part);
+            self.at += 1;
+        }
+        whole
+    }
+
+    pub fn expect_string(&mut self) -> Result<String, Error> {
+        self.string().ok_or_else(|| self.unexpected())
+    }
+
+    /// Takes the text up to one of the patterns outside of brackets and CASE, a closing bracket, a semicolon, or the end.
+    pub fn skip(&mut self, ends: &[&str]) -> &'a str {
+        let (from, mut brackets, mut cases) = (self.at, 0usize, 0usize);
+        while !self.is_done() && !self.is(";") {
+            let field = self.at > from && self.token(self.at - 1) == ".";
+            match self.token(self.at) {
+                _ if brackets + cases == 0 && !field && self.is_any(ends) => break,
+                ")" | "]" if brackets == 0 => break,
+                ")" | "]" => brackets -= 1,
+                "(" | "[" => brackets += 1,
+                _ if field => {}
+                _ if self.is("case") => cases += 1,
+                _ if self.is("end") => cases = cases.saturating_sub(1),
+                _ => {}
+            }
+            self.at += 1;
+        }
+        self.source(from..self.at)
+    }
+
+    /// As [`Lexer::skip`]; there must be something.
+    pub fn until(&mut self, ends: &[&str]) -> Result<&'a str, Error> {
+        Some(self.skip(ends)).filter(|text| !text.is_empty()).ok_or_else(|| self.unexpected())
+    }
+
+    /// The text with some runs of tokens replaced. `f` is asked at each token, and takes those that it replaces.
+    pub fn replace(text: &str, mut f: impl FnMut(&mut Lexer) -> Option<String>) -> String {
+        let (mut t, mut out, mut copied) = (Lexer::new(text), String::new(), 0);
+        while !t.is_done() {
+            let from = t.at;
+            match f(&mut t) {
+                Some(new) => {
+                    out = out + &text[copied..t.byte(from)] + &new;
+                    copied = t.tokens[t.at - 1].end;
+                }
+                None => t.at = from + 1,
+            }
+        }
+        out + &text[copied..]
+    }
+}
