@@ -26,6 +26,7 @@ pub mod memory;
 pub mod memory_usage;
 pub mod ordered;
 pub mod range;
+pub mod sync;
 pub mod timestamp;
 pub mod version;
 

@@ -23,7 +23,7 @@ use isochrone_net::keepalive::ClientStream;
 use isochrone_net::tls::{self, Channel, Port};
 use isochrone_net::{Origin, Security};
 use isochrone_pgwire::password::Verifier;
-use isochrone_sql::catalog::database::Database;
+use isochrone_sql::session::Frontend;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -43,7 +43,7 @@ const LOGINS_MAX: usize = 512;
 /// See the module.
 pub struct HttpAccess {
     security: Arc<Security>,
-    database: OnceLock<Weak<Database>>,
+    database: OnceLock<Weak<Frontend>>,
     /// Passwords are hashed one at a time.
     hashing: Semaphore,
     /// Open connections; further ones are closed at once.
@@ -79,11 +79,11 @@ impl HttpAccess {
     }
 
     /// The roles are known from now on. Once.
-    pub(crate) fn open(&self, database: &Arc<Database>) {
+    pub(crate) fn open(&self, database: &Arc<Frontend>) {
         let _second = self.database.set(Arc::downgrade(database));
     }
 
-    pub(crate) fn database(&self) -> Option<Arc<Database>> {
+    pub(crate) fn database(&self) -> Option<Arc<Frontend>> {
         self.database.get()?.upgrade()
     }
 

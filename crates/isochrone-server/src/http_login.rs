@@ -8,11 +8,11 @@ use axum::body::{Body, HttpBody};
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use futures_util::StreamExt;
-use isochrone_sql::catalog::database::Database;
+use isochrone_sql::session::Frontend;
 
 /// The role that a request was allowed for.
 pub(crate) struct HttpLogin {
-    pub database: Weak<Database>,
+    pub database: Weak<Frontend>,
     pub role: u32,
     /// The route needs `pg_monitor`, not a superuser.
     pub monitoring: bool,

@@ -22,8 +22,8 @@ use isochrone_node::cluster::{OFFSET_MAX, addresses};
 use isochrone_node::datadir;
 use isochrone_pgwire as pgwire;
 use isochrone_sql::SqlBackend;
-use isochrone_sql::catalog::database::Database;
-use isochrone_sql::session::Session;
+use isochrone_sql::backup::BackupOptions;
+use isochrone_sql::session::{Frontend, Session};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -137,7 +137,7 @@ async fn storage_failure(stopped: impl Future<Output = String>, grace: std::time
 }
 
 /// For as long as the database is there.
-async fn export_statement_times(database: std::sync::Weak<Database>) {
+async fn export_statement_times(database: std::sync::Weak<Frontend>) {
     const NAME: &str = "isochrone_sql_statement_microseconds_total";
     metrics::describe_counter!(NAME, "time of statements on a processor and in each wait event, by stage");
     while let Some(times) = database.upgrade().map(|database| database.statement_times()) {
@@ -287,13 +287,17 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     };
     let node = running.node().clone();
     let requiring_tls = tokio::spawn(certificates.require_tls_when_possible(node.cluster.clone()));
-    let database = Database::new(node.store.clone(), node.env.clone(), DATABASE);
-    database.set_encrypted_at_rest(config.security.encrypted);
+    let options = isochrone_sql::session::FrontendOptions {
+        dial: Some(crate::publisher::dial(node.env.memory.clone())),
+        backups: BackupOptions {
+            encrypted_at_rest: config.security.encrypted,
+            buckets: Some(crate::s3::open),
+        },
+    };
+    let database = Frontend::with_options(node.store.clone(), node.env.clone(), DATABASE, options);
     access.open(&database);
-    database.set_dial(crate::publisher::dial(node.env.memory.clone()));
-    database.set_buckets(crate::s3::open);
     if let Some((_, total)) = node.env.disk.space(&config.node.data_dir) {
-        database.set_disk_bytes(total);
+        database.log().set_disk_bytes(total);
     }
     audit.into_iter().for_each(|audit| database.set_audit(audit));
     let processors = std::thread::available_parallelism().map_or(1, |n| n.get());
@@ -302,7 +306,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         database.processors().share(processors, sessions.handle().clone(), node.env.memory.clone());
     scheduled.context("cannot start the scheduler's thread")?;
     sessions.handle().spawn(crate::memory::trim_after_large_work(node.env.memory.clone()));
-    sessions.handle().spawn(Database::keep_clean(std::sync::Arc::downgrade(&database)));
+    sessions.handle().spawn(database.background_tasks());
     tokio::spawn(export_statement_times(Arc::downgrade(&database)));
     let server = pgwire::Server::new(
         wire,

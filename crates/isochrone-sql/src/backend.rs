@@ -14,12 +14,11 @@ use isochrone_pgwire::face::{
 use isochrone_types::settings::Settings;
 use isochrone_types::{Datum, Encoding, Error, SqlState, Type};
 
-use crate::catalog::database::Database;
-use crate::log::Sender;
-use crate::session::{Portal, Prepared, Session as SqlSession, Step};
+use crate::changes::Sender;
+use crate::session::{Frontend, Portal, Prepared, Session as SqlSession, Step};
 
 /// A database as the backend of a PostgreSQL listener.
-pub struct SqlBackend(pub Arc<Database>);
+pub struct SqlBackend(pub Arc<Frontend>);
 
 impl Backend for SqlBackend {
     type Session = SqlSession;

@@ -7,7 +7,6 @@
 //!   ROW3  Every value of a row is one of its column's type, modifier included: [`RowCodec::value`] makes no bytes of others,
 //!         and all that writes rows gets them from there. Rows that older versions damaged are found by [`damage`].
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::keyspace::index_prefix;
@@ -20,9 +19,7 @@ use isochrone_types::key::{decode_key, encode_key};
 use isochrone_types::row::{decode_row, encode_row};
 use isochrone_types::{Datum, Error, Settings, SqlState, Type};
 
-use crate::bind::formula::{Formula, Yields};
 use crate::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
-use crate::relation::CatalogView;
 
 /// A row of up to so many bytes is encoded without growing its buffer, and then copied to one of its size.
 const SMALL_ROW_BYTES: usize = 512;

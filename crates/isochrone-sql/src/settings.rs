@@ -10,10 +10,7 @@
 mod history;
 mod listed;
 mod tcp;
-mod users;
-
-pub(crate) use history::HISTORICAL_READS;
-pub(crate) use users::Definer;
+pub(crate) mod users;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +22,9 @@ use isochrone_types::{
     ByteaOutput, DateOrder, DateStyle, Encoding, Error, IntervalStyle, SqlState, TimeZone,
 };
 use sha2::{Digest, Sha256};
+
+pub(crate) use history::HISTORICAL_READS;
+pub(crate) use users::Definer;
 
 /// What `server_version` says. Clients parse the number in front.
 pub const SERVER_VERSION: &str = "15.0 (Isochrone 0.1.0)";

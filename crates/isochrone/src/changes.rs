@@ -7,7 +7,8 @@ use std::time::Duration;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use isochrone_base::Timestamp;
 use isochrone_base::memory::Budget;
-use isochrone_sql::log::{self, RemoteEvent, RemoteReader};
+use isochrone_sql::changes as log;
+use isochrone_sql::changes::{RemoteEvent, RemoteReader};
 use isochrone_types::{Datum, Settings};
 
 use crate::{Database, Error, Row, RowLayout, SqlState};

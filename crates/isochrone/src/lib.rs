@@ -36,7 +36,6 @@ use isochrone_base::memory::Account;
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{self, Outcome, RowSink};
 use isochrone_server::Running;
-use isochrone_sql::session;
 use isochrone_sql::session::utility::Statement;
 use isochrone_sql::session::{Portal, Session};
 use isochrone_types as engine;
@@ -146,7 +145,7 @@ impl RowLayout {
 /// A database in a directory, open in this process.
 pub struct Database {
     running: Running,
-    sql: Arc<isochrone_sql::catalog::database::Database>,
+    sql: Arc<isochrone_sql::session::Frontend>,
 }
 
 impl Database {
@@ -159,12 +158,8 @@ impl Database {
     pub async fn open_with(config: NodeConfig) -> anyhow::Result<Database> {
         let running = Running::open(&config.to_engine()).await?;
         let node = running.node();
-        let sql = isochrone_sql::catalog::database::Database::new(
-            node.store.clone(),
-            node.env.clone(),
-            "isochrone",
-        );
-        drop(tokio::spawn(isochrone_sql::catalog::database::Database::keep_clean(Arc::downgrade(&sql))));
+        let sql = isochrone_sql::session::Frontend::new(node.store.clone(), node.env.clone(), "isochrone");
+        drop(tokio::spawn(sql.background_tasks()));
         Ok(Database { running, sql })
     }
 

@@ -9,7 +9,7 @@ use isochrone_env::os::TokioTimer;
 use isochrone_kv::fake::FakeStore;
 use isochrone_pgwire::{Config, Server, os_secrets};
 use isochrone_sql::SqlBackend;
-use isochrone_sql::catalog::database::Database;
+use isochrone_sql::session::Frontend;
 use tokio::net::TcpListener;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
@@ -17,7 +17,7 @@ use crate::fake::{bind, close, execute, framed, parse, query, sync};
 
 async fn start() -> SocketAddr {
     let env = isochrone_env::os::env(0).expect("entropy");
-    let database = Database::new(Arc::new(FakeStore::new()), env, "isochrone");
+    let database = Frontend::new(Arc::new(FakeStore::new()), env, "isochrone");
     let server = Server::new(Config::default(), SqlBackend(database), Arc::new(TokioTimer), os_secrets())
         .expect("a configuration");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use isochrone_base::{NodeId, Timestamp};
 use isochrone_env::SplitMix64;
-use isochrone_sql::log::{Change, Consumer, Event, Op};
+use isochrone_sql::changes::{Change, Consumer, Event, Op};
 use isochrone_types::{Datum, Error};
 
 use super::sql::{Client, heard, insist};

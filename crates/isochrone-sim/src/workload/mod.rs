@@ -23,7 +23,7 @@ use isochrone_base::ShardId;
 use isochrone_env::SplitMix64;
 use isochrone_kv::KvStore;
 use isochrone_node::Node;
-use isochrone_sql::catalog::database::Database;
+use isochrone_sql::session::Frontend;
 
 use crate::options::{Fault, Options, Workload};
 use crate::time::sleep;
@@ -98,12 +98,12 @@ impl Books {
 /// A node as clients see it. Its SQL side is opened once a life: other nodes' schema changes wait for it.
 pub(crate) struct Gateway {
     node: Arc<Node>,
-    database: Arc<Database>,
+    database: Arc<Frontend>,
 }
 
 impl Gateway {
     pub(crate) fn new(node: &Arc<Node>) -> Arc<Gateway> {
-        let database = Database::new(node.store.clone(), node.env.clone(), "isochrone");
+        let database = Frontend::new(node.store.clone(), node.env.clone(), "isochrone");
         Arc::new(Gateway { node: node.clone(), database })
     }
 }

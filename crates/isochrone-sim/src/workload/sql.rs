@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, RowSink};
-use isochrone_sql::catalog::database::Database;
-use isochrone_sql::session::Session;
+use isochrone_sql::session::{Frontend, Session};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::{Gateway, Heard, LOCK_WAIT_MAX, RETRY, gone};
@@ -41,7 +40,7 @@ impl RowSink for Rows {
 }
 
 impl Client {
-    pub(crate) async fn connect(database: &Arc<Database>) -> Result<Client, Error> {
+    pub(crate) async fn connect(database: &Arc<Frontend>) -> Result<Client, Error> {
         let mut client = Client(database.connect("root", "isochrone").await?);
         client.run(&format!("SET lock_timeout = {}", LOCK_WAIT_MAX.as_millis()), &[]).await?;
         Ok(client)

@@ -12,10 +12,10 @@ use isochrone_env::Random;
 use isochrone_types::{Error, SqlState};
 use sha2::{Digest, Sha256};
 
-use super::Job;
 use super::cipher::Cipher;
 use super::storage::{self, Storage};
-use crate::catalog::database::Database;
+use crate::backup::Backups;
+use crate::backup::job::Job;
 
 const MANIFEST: &str = "manifest";
 const DATA: &str = "data";
@@ -24,14 +24,14 @@ const MAGIC: &[u8] = b"isochrone backup 1\n";
 
 /// A data file, which is named after its SHA-256.
 #[derive(Clone)]
-pub(super) struct File {
+pub(crate) struct File {
     hash: Bytes,
     pub bytes: u64,
 }
 
 /// What one BACKUP added.
 #[derive(Clone, Default)]
-pub(super) struct Layer {
+pub(crate) struct Layer {
     pub job: u64,
     /// A full one has the state at `upto`; another has the changes since the layer before.
     pub full: bool,
@@ -40,7 +40,7 @@ pub(super) struct Layer {
     pub files: Vec<File>,
 }
 
-pub(super) struct Manifest {
+pub(crate) struct Manifest {
     /// Of the directory, and of the cluster and the database that it is from.
     pub id: u64,
     pub cluster: u64,
@@ -64,7 +64,7 @@ impl File {
     }
 }
 
-pub(super) struct Archive {
+pub(crate) struct Archive {
     storage: Box<dyn Storage>,
     location: String,
     cipher: Option<Cipher>,
@@ -78,12 +78,12 @@ async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
 }
 
 impl Archive {
-    pub fn new(db: &Database, job: &Job) -> Result<Archive, Error> {
+    pub fn new(backups: &Backups, job: &Job) -> Result<Archive, Error> {
         Ok(Archive {
-            storage: storage::open(db, &job.location, &job.query)?,
+            storage: storage::open(backups, &job.location, &job.query)?,
             location: job.location.trim_end_matches('/').to_owned(),
             cipher: job.cipher,
-            random: db.env().random.clone(),
+            random: backups.db.env().random.clone(),
         })
     }
 

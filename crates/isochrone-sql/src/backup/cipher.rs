@@ -14,7 +14,7 @@ pub(super) type Salt = [u8; 16];
 
 /// The key of a directory.
 #[derive(Clone, Copy)]
-pub(super) struct Cipher {
+pub(crate) struct Cipher {
     pub salt: Salt,
     key: [u8; 32],
 }

@@ -1,16 +1,22 @@
 //! A BACKUP or RESTORE statement becomes a job. What can be refused at once is refused before there is one.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use isochrone_kv::BoxFuture;
 use isochrone_syntax::moment::Moment;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
 use super::archive::{Archive, Manifest};
-use super::{Job, SUCCEEDED, key, take_up};
+use crate::backup::Backups;
+use crate::backup::attempt::take_up;
 use crate::backup::install::{TableCopy, check_empty};
+use crate::backup::job::{Job, SUCCEEDED, key};
 use crate::catalog::Names;
-use crate::log::{Consumer, retention, state};
+use crate::changes::Consumer;
+use crate::jobs::state;
+use crate::log::retention;
 
 /// Between two looks at the job.
 const POLL: Duration = Duration::from_millis(50);
@@ -47,7 +53,7 @@ impl std::fmt::Debug for Request {
 }
 
 impl Request {
-    fn job(&self, names: &Names) -> Result<Job, Error> {
+    fn job(&self, backups: &Backups, names: &Names) -> Result<Job, Error> {
         let (url, now) = (
             self.location.split_once('?').filter(|_| !self.location.starts_with('/')),
             names.db.store().now(),
@@ -70,9 +76,7 @@ impl Request {
                 ));
             }
             Task::Backup { .. }
-                if !self.unencrypted
-                    && self.passphrase.is_none()
-                    && names.db.log.encrypted_at_rest.get() == Some(&true) =>
+                if !self.unencrypted && self.passphrase.is_none() && backups.options.encrypted_at_rest =>
             {
                 return Err(Error::invalid_parameter(
                     "this node's data is encrypted, and the backup would not be",
@@ -103,10 +107,18 @@ impl Request {
     }
 
     /// Starts the job and waits for its end. It goes on if this is dropped.
-    pub async fn run(&self, consumer: &Consumer) -> Result<Job, Error> {
+    pub fn run<'a>(
+        &'a self,
+        backups: &'a Arc<Backups>,
+        consumer: &'a Consumer,
+    ) -> BoxFuture<'a, Result<Job, Error>> {
+        Box::pin(self.start_and_wait(backups, consumer))
+    }
+
+    async fn start_and_wait(&self, backups: &Arc<Backups>, consumer: &Consumer) -> Result<Job, Error> {
         let (db, store) = (&consumer.names.db, &**consumer.names.db.store());
-        let mut job = self.job(&consumer.names)?;
-        let mut archive = Archive::new(db, &job)?;
+        let mut job = self.job(backups, &consumer.names)?;
+        let mut archive = Archive::new(backups, &job)?;
         if let Some(passphrase) = &self.passphrase {
             job.cipher = Some(archive.unlock(passphrase.clone()).await?);
         }
@@ -126,8 +138,7 @@ impl Request {
         }
         job.archive = manifest.id;
         state::update(store, &key(job.id), |_| Ok(Some(job.encode()))).await?;
-        tokio::spawn(take_up(db.clone(), job.id));
-        db.log.started.notify_one();
+        db.jobs().start(Box::pin(take_up(backups.clone(), job.id)));
         while job.runs() {
             db.timer().sleep(POLL).await;
             match Job::get(store, job.id).await {

@@ -12,19 +12,20 @@ use isochrone_types::{Error, SqlState};
 
 use super::archive::{File, Layer};
 use super::settings::{self, DatabaseSettings};
-use super::{Attempt, Job, SUCCEEDED, clear, key, taken_away};
+use crate::backup::attempt::{Attempt, clear, taken_away};
+use crate::backup::job::{Job, SUCCEEDED, key};
 use crate::bind::formula::fixed_settings;
 use crate::catalog::codec::{self, Descriptor};
 use crate::catalog::grants::Grants;
 use crate::catalog::snapshot::FIRST_DATABASE;
 use crate::catalog::{CatalogSnapshot, Names, SessionView, sequences, store};
 use crate::descriptor::{IndexState, TableDescriptor};
-use crate::log::state;
+use crate::jobs::state;
 use crate::plan::index_codec::IndexCodec;
 use crate::rows::{RowCodec, index_range};
 
 /// What the last transaction of a restore writes.
-pub(crate) struct Restored {
+pub struct Restored {
     /// The job as it is when it has succeeded.
     pub job: Job,
     /// Roles are known by their oids in the cluster that the backup is from.
@@ -202,7 +203,8 @@ impl Attempt {
             store::skip_oids(kv, counter_value(system.get(&store::oid_counter())).map_err(kv_error)?).await?;
         }
 
-        let mut session = self.db.own_session(if whole { FIRST_DATABASE } else { self.job.database }).await?;
+        let mut session =
+            (self.backups.open_session)(if whole { FIRST_DATABASE } else { self.job.database }).await?;
         let (consumer, prefix) = (session.consumer()?, store::descriptors_of(manifest.database).start);
         let rows = system.iter().filter(|(key, _)| keyspace::table_of(key) == keyspace::table_of(&prefix));
         let rows: Vec<_> = rows
@@ -266,8 +268,6 @@ impl Attempt {
             Job { sqlstate: SUCCEEDED.into(), as_of, done, attempt, table_ids: 0..0, ..self.job.clone() };
         let same_cluster = consumer.system_id().await? == manifest.cluster;
         let settings = settings::read(&system, &names.snapshot.roles, manifest.database);
-        session
-            .show_restored(&Restored { job, same_cluster, descriptors, names, grants, settings, counters })
-            .await
+        session.install(&Restored { job, same_cluster, descriptors, names, grants, settings, counters }).await
     }
 }

@@ -8,7 +8,7 @@ use isochrone_env::{Disk, OpenMode};
 use isochrone_kv::BoxFuture;
 use isochrone_types::{Error, SqlState};
 
-use crate::catalog::database::Database;
+use crate::backup::Backups;
 
 /// Whole files by their names. No error quotes a credential.
 pub trait Storage: Send + Sync {
@@ -50,15 +50,15 @@ impl Storage for Directory {
 }
 
 /// Reaches nothing yet.
-pub(super) fn open(db: &Database, location: &str, query: &str) -> Result<Box<dyn Storage>, Error> {
+pub(super) fn open(backups: &Backups, location: &str, query: &str) -> Result<Box<dyn Storage>, Error> {
+    let db = &backups.db;
     let bytes_max = db.env().memory.share();
     if Path::new(location).is_absolute() {
         Ok(Box::new(Directory { disk: db.env().disk.clone(), path: location.into(), bytes_max }))
     } else if location.contains("://") {
-        let open = db
-            .log
+        let open = backups
+            .options
             .buckets
-            .get()
             .ok_or_else(|| Error::unsupported("object storage in the embedded library"))?;
         open(location, query, bytes_max)
     } else {

@@ -16,12 +16,17 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use super::archive::{File, Layer, put_record};
-use super::{Attempt, Job, SUCCEEDED, settings, taken_away};
+use super::settings;
+use crate::backup::attempt::{Attempt, taken_away};
+use crate::backup::job::{Job, SUCCEEDED};
 use crate::catalog::codec::{self, Descriptor};
+use crate::catalog::database::settled_now;
 use crate::catalog::roles::{RoleDescriptor, Roles};
 use crate::catalog::snapshot::FIRST_DATABASE;
 use crate::catalog::store;
-use crate::log::{reader, retention, settled_now, state};
+use crate::changes::reader;
+use crate::jobs::state;
+use crate::log::retention;
 use crate::rows::index_range;
 
 /// A file ends with the record that passes this.
@@ -226,7 +231,7 @@ impl Attempt {
 
     pub(super) async fn back_up(&self) -> Result<(), Error> {
         let (kv, job) = (&**self.db.store(), &self.job);
-        let consumer = self.db.own_session(self.manifest().await?.database).await?.consumer()?;
+        let consumer = (self.backups.open_session)(self.manifest().await?.database).await?.consumer()?;
         let name = format!("backup_{:016x}", job.archive);
         let (mut slot, _claim) = match consumer.acquire_slot(&name, "advance").await {
             Err(e) if e.sqlstate == SqlState::UNDEFINED_OBJECT => {

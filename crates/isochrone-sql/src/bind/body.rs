@@ -3,20 +3,16 @@
 
 use std::sync::Arc;
 
-use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::script;
-use isochrone_types::{Datum, Error, Settings, Type};
+use isochrone_types::{Error, Settings, Type};
 
 use crate::bind::formula::fixed_settings;
 use crate::bind::view::define_statement;
 use crate::catalog::routines::body::STATEMENT_END;
 use crate::catalog::routines::call::Call;
-use crate::catalog::routines::{BodyNames, Declared, Routine};
-use crate::catalog::variables::{Variable, Variables};
+use crate::catalog::routines::{BodyNames, Routine};
 use crate::catalog::{Names, SessionView};
 use crate::descriptor::ViewDescriptor;
-use crate::routine::plpgsql;
-use crate::settings::split_path;
 
 /// The catalog as the statements of a SQL routine see it: with its parameters.
 pub(crate) fn scope(
@@ -25,15 +21,7 @@ pub(crate) fn scope(
     settings: &Settings,
 ) -> Result<SessionView, Error> {
     let call = Call::new(routine, names, settings, |ty| Ok(ty.or(Type::Record)))?;
-    let program = plpgsql::compile(&call, names, settings)?;
-    let mut visible = Vec::new();
-    for binding in program.bindings.iter().rev() {
-        let value = (Datum::Null, settings.catalog.plain(program.slots[binding.slot].ty)?);
-        let (label, name) = (binding.label.clone(), binding.name.clone());
-        visible.push(Variable { label, name, slot: binding.slot, value });
-    }
-    let (conflict, routine) = (program.conflict, Some(routine.clone()));
-    let variables = Variables { visible, conflict, routine, ..Variables::default() };
+    let variables = names.db.interpreter().variables(&call, settings)?;
     Ok(SessionView::detached(names).within(Some(Arc::new(variables)), false))
 }
 

@@ -3,24 +3,13 @@
 use std::sync::Arc;
 
 use isochrone_syntax::name::Name;
-use isochrone_syntax::quote_ident;
 use isochrone_types::catalog::{Catalog, DomainCheck, Label};
 use isochrone_types::record::Fields;
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::catalog::names::no_schema;
+use crate::catalog::type_names::{object_name, signature};
 use crate::catalog::{Names, builtin};
-
-/// Name and argument types of a built-in function (for `regprocedure`) or operator.
-fn signature(ty: Type, oid: u32) -> Option<(&'static str, Vec<u32>)> {
-    match ty {
-        Type::Regprocedure => {
-            builtin::entry("pg_proc", oid).map(|f| (f.text("proname"), f.oids("proargtypes").collect()))
-        }
-        _ => builtin::entry("pg_operator", oid)
-            .map(|o| (o.text("oprname"), vec![o.oid("oprleft"), o.oid("oprright")])),
-    }
-}
 
 /// The oid of `name(type, ..)`; for `regoper`, of a name alone.
 fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
@@ -70,43 +59,7 @@ impl Catalog for SessionNames {
     }
 
     fn name(&self, ty: Type, oid: u32) -> Option<String> {
-        let SessionNames(names) = self;
-        match ty {
-            Type::Regclass => names.shown(oid),
-            Type::Regcollation => {
-                crate::catalog::collations::listed(&names.snapshot).get(&oid).map(|name| quote_ident(name))
-            }
-            Type::Regconfig | Type::Regdictionary => None,
-            Type::Regnamespace => names.schema_name(oid).map(quote_ident),
-            Type::Regrole => names.role_name(oid).map(quote_ident),
-            Type::Regproc if let Some(routine) = names.snapshot.routines.get(oid) => {
-                Some(names.routine_name(routine))
-            }
-            Type::Regproc => builtin::entry("pg_proc", oid).map(|f| f.text("proname").to_owned()),
-            Type::Regoper => signature(ty, oid).map(|(name, _)| name.to_owned()),
-            Type::Regprocedure if let Some(routine) = names.snapshot.routines.get(oid) => {
-                Some(names.signature(routine))
-            }
-            Type::Regprocedure | Type::Regoperator => {
-                let (name, args) = signature(ty, oid)?;
-                let shown = |oid| {
-                    self.name(Type::Regtype, oid)
-                        .or_else(|| Type::from_oid(oid).map(Type::base_sql_name))
-                        .unwrap_or("NONE".to_owned())
-                };
-                Some(format!("{name}({})", args.into_iter().map(shown).collect::<Vec<_>>().join(",")))
-            }
-            _ if let Some(name) = crate::catalog::type_names::shown(names, oid) => Some(name),
-            _ => {
-                let ty = Type::from_oid(oid)?;
-                let name = quote_ident(names.type_place(ty)?.1) + ty.element().map_or("", |_| "[]");
-                Some(if names.is_type_visible(ty) {
-                    name
-                } else {
-                    format!("{}.{name}", quote_ident(names.type_name(ty).0))
-                })
-            }
-        }
+        object_name(&self.0, ty, oid)
     }
 
     fn oid(&self, ty: Type, text: &str) -> Result<u32, Error> {

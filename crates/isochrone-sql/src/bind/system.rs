@@ -105,8 +105,10 @@ impl Binder<'_> {
 
     /// In a view of the system: the part of views that a name stands for.
     pub(super) fn system_part(&mut self, name: &str) -> Result<Option<BoundQuery>, Error> {
-        let text =
-            (self.views.system && name.starts_with('_')).then(|| crate::pg_catalog::tables::query(name));
-        text.flatten().map(|text| self.query_text(text)).transpose()
+        let names = self.catalog.names().filter(|_| self.views.system && name.starts_with('_'));
+        names
+            .and_then(|names| (names.db.registry().query)(name))
+            .map(|text| self.query_text(text))
+            .transpose()
     }
 }

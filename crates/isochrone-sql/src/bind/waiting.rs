@@ -7,7 +7,6 @@ use sqlparser::tokenizer::Span;
 use super::Binder;
 use crate::bind::log_functions::Function;
 use crate::catalog::advisory::Mode;
-use crate::log::functions;
 use crate::plan::expr::{Expr, Kind};
 use crate::relation::{AdvisoryCall, WaitingCall};
 

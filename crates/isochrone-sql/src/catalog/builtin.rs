@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use isochrone_types::{function, text};
-
-use crate::pg_catalog::builtin_rows::rows;
+use isochrone_types::function;
 
 struct List {
     columns: Vec<&'static str>,
@@ -109,3 +107,7 @@ pub(crate) fn equality(types: [u32; 2]) -> Option<u32> {
     });
     BY_TYPES.get(&types).copied()
 }
+
+/// Extensions whose functions are built in, and their versions in PostgreSQL 15.
+pub(crate) const EXTENSIONS: [(&str, &str); 5] =
+    [("citext", "1.6"), ("hstore", "1.8"), ("pg_trgm", "1.6"), ("pgcrypto", "1.3"), ("uuid-ossp", "1.1")];

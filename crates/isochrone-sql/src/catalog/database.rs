@@ -1,4 +1,4 @@
-//! What all sessions of a gateway share: the store, the cached catalog, table locks, sequences, plans, and the list of
+//! What all sessions of a gateway share: the store, the cached catalog, table locks, sequences, jobs, and the list of
 //! sessions (for cancel requests and `pg_stat_activity`); and whether it may serve at all ([`Database::settle`]).
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use isochrone_base::Timestamp;
 use isochrone_env::{Env, Timer};
-use isochrone_kv::{BoxFuture, KvStore};
+use isochrone_kv::{BoxFuture, KvStore, TxnOptions};
 use isochrone_sched::{Activity, CancelHandle, Processors, SessionEntry};
 use isochrone_types::{EPOCH_2000_US, Error, SqlState};
 
@@ -16,14 +16,14 @@ use crate::catalog::advisory::NodeAdvisory;
 use crate::catalog::defaults::Defaults;
 use crate::catalog::gateways::{DatabaseGateway, Freezes};
 use crate::catalog::locks::{Owner, TableLocks};
-use crate::catalog::registry::VirtualTables;
+use crate::catalog::registry::Registry;
+use crate::catalog::routines::call::Interpreter;
 use crate::catalog::sequences::NodeSequences;
 use crate::catalog::session_state::InDatabase;
 use crate::catalog::store::CatalogCache;
 use crate::catalog::temporary::LiveSchemas;
-use crate::ddl::Builds;
-use crate::session::Session;
-use crate::session::plans::PlanCache;
+use crate::jobs::Jobs;
+use crate::log::Log;
 
 /// How long a statement waits for a schema lease before it fails with 57P03.
 pub const LEASE_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -39,19 +39,21 @@ pub struct Database {
     store: Arc<dyn KvStore>,
     env: Env,
     name: String,
+    /// It is built at its first use.
+    registry: fn() -> &'static Registry,
+    interpreter: &'static dyn Interpreter,
     catalog: CatalogCache,
-    defaults: Defaults,
+    pub(crate) defaults: Defaults,
     locks: TableLocks,
     freezes: Freezes,
     sequences: Arc<NodeSequences>,
     advisory: Arc<NodeAdvisory>,
-    plans: PlanCache,
     pub(crate) statistics: crate::statistics::Statistics,
     processors: Arc<Processors>,
-    builds: Builds,
+    jobs: Arc<Jobs>,
     pub(crate) audit: std::sync::OnceLock<crate::catalog::audit::Audit>,
     temporary_schemas: LiveSchemas,
-    pub(crate) log: crate::log::NodeLog,
+    log: Arc<Log>,
     pub(crate) notifier: Arc<crate::notify::Notifier>,
     sessions: Mutex<BTreeMap<i32, Arc<Activity>>>,
     /// [`Database::statement_times`] of sessions that have ended. Locked after `sessions`.
@@ -63,8 +65,15 @@ pub struct Database {
 
 impl Database {
     /// A database over a store. `name` is what `current_database()` says.
-    pub fn new(store: Arc<dyn KvStore>, env: Env, name: &str) -> Arc<Database> {
+    pub fn new(
+        store: Arc<dyn KvStore>,
+        env: Env,
+        name: &str,
+        registry: fn() -> &'static Registry,
+        interpreter: &'static dyn Interpreter,
+    ) -> Arc<Database> {
         let started = env.clock.wall().now_us as i64 - EPOCH_2000_US;
+        let jobs = Jobs::new(store.clone(), env.clone());
         let db = Arc::new(Database {
             sequences: Arc::new(NodeSequences::new(store.clone())),
             advisory: Arc::new(NodeAdvisory::new(store.clone(), env.timer.clone(), env.random.clone())),
@@ -73,14 +82,15 @@ impl Database {
             store,
             env,
             name: name.to_string(),
+            registry,
+            interpreter,
             catalog: CatalogCache::default(),
             defaults: Defaults::default(),
             locks: TableLocks::default(),
             freezes: Freezes::default(),
-            plans: PlanCache::default(),
             processors: Arc::default(),
-            builds: Builds::default(),
-            log: Default::default(),
+            log: Log::new(jobs.clone(), super::store::version_key()),
+            jobs,
             audit: Default::default(),
             temporary_schemas: LiveSchemas::default(),
             sessions: Mutex::default(),
@@ -153,81 +163,57 @@ impl Database {
         }
     }
 
-    /// Opens a session for a user; 3D000 for another database, 53300 when there are too many, 57P03 when the cluster cannot be
-    /// reached within [`CONNECT_WAIT_MAX`].
-    pub fn connect<'a>(
-        self: &'a Arc<Database>,
-        user: &'a str,
-        database: &'a str,
-    ) -> BoxFuture<'a, Result<Session, Error>> {
-        Box::pin(async move {
-            let ready = async {
-                self.settle().await?;
-                self.defaults.now(&self.store).await
-            };
-            let (defaults, stale) = tokio::select! {
-                biased;
-                ready = ready => ready?,
-                () = self.env.timer.sleep(CONNECT_WAIT_MAX) => return Err(lost_contact(self)),
-            };
-            let root = self.catalog.current();
-            let oid = match database == self.name {
-                true => Some(root.database),
-                false => root.databases().find(|(name, _)| ***name == *database).map(|(_, oid)| oid),
-            };
-            let oid = oid.ok_or_else(|| {
-                let message = format!("database \"{database}\" does not exist");
-                Error::new(SqlState::INVALID_CATALOG_NAME, message)
-                    .with_hint(format!("The database of this server is named \"{}\".", self.name))
-            })?;
-            let database = InDatabase { oid, name: database.into() };
-            // From the weakest to the strongest. Those of the first database are stored apart.
-            let (role, all) = (root.roles.at_login(user)?, crate::catalog::roles::PUBLIC);
-            let stronger = [(all, oid), (role, 0), (role, oid)]
-                .map(|(role, database)| root.roles.settings(role, database));
-            let first = defaults.into_iter().filter(|_| oid == root.database);
-            let defaults: Vec<_> =
-                root.roles.settings(all, 0).chain(first).chain(stronger.into_iter().flatten()).collect();
-            let pid = {
-                let sessions = self.sessions.lock().expect("no panic while the lock is held");
-                if sessions.len() >= SESSIONS_MAX {
-                    return Err(Error::new(
-                        SqlState::TOO_MANY_CONNECTIONS,
-                        "sorry, too many clients already",
-                    ));
-                }
-                let mut next = self.next_pid.lock().expect("no panic while the lock is held");
-                while sessions.contains_key(&next) {
-                    *next = next.checked_add(1).unwrap_or(1);
-                }
-                let pid = *next;
+    /// Lists a new session until [`Database::forget_session`]. Fails with 53300 when there are too many.
+    pub fn add_session(
+        &self,
+        user: &str,
+        role: u32,
+        database: &InDatabase,
+    ) -> Result<(i32, Arc<CancelHandle>, Arc<Activity>), Error> {
+        let pid = {
+            let sessions = self.sessions.lock().expect("no panic while the lock is held");
+            if sessions.len() >= SESSIONS_MAX {
+                return Err(Error::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already"));
+            }
+            let mut next = self.next_pid.lock().expect("no panic while the lock is held");
+            while sessions.contains_key(&next) {
                 *next = next.checked_add(1).unwrap_or(1);
-                pid
-            };
-            let cancel = Arc::new(CancelHandle::default());
-            let (clock, memory) = (self.env.clock.clone(), self.env.memory.clone());
-            let activity = Activity::new(pid, user, &database.name, clock, cancel.clone(), memory);
-            activity.set_role(role);
-            self.sessions.lock().expect("no panic while the lock is held").insert(pid, activity.clone());
-            let mut session = Session::new(self.clone(), pid, (user, role), database, cancel, activity);
-            session.settings_changed();
-            for (name, value) in defaults {
-                // A newer version may have set what this one does not know.
-                if let Err(error) = session.set_initial(&name, &value) {
-                    tracing::warn!(name, value, %error, "a default of the database is not used");
-                }
             }
-            if let Some(e) = stale {
-                session.warn(
-                    SqlState::WARNING,
-                    &format!(
-                        "the defaults of the database could not be read, those read last are used: {}",
-                        e.message
-                    ),
-                );
+            let pid = *next;
+            *next = next.checked_add(1).unwrap_or(1);
+            pid
+        };
+        let cancel = Arc::new(CancelHandle::default());
+        let (clock, memory) = (self.env.clock.clone(), self.env.memory.clone());
+        let activity = Activity::new(pid, user, &database.name, clock, cancel.clone(), memory);
+        activity.set_role(role);
+        self.sessions.lock().expect("no panic while the lock is held").insert(pid, activity.clone());
+        Ok((pid, cancel, activity))
+    }
+
+    /// The gateway's background work: orphaned jobs, the log's retention and leftover temporary tables. It does not
+    /// keep the database alive.
+    pub fn background_tasks(self: &Arc<Database>) -> BoxFuture<'static, ()> {
+        let this = Arc::downgrade(self);
+        Box::pin(async move {
+            let mut tasks = tokio::task::JoinSet::new();
+            if let Some(db) = this.upgrade() {
+                db.jobs.supervise(&mut tasks);
+                tasks.spawn(db.log.sweeper());
+                tasks.spawn(super::temporary::keep_sweeping(this, db.timer().clone()));
             }
-            Ok(session)
+            while tasks.join_next().await.is_some() {}
         })
+    }
+
+    /// The cluster's jobs.
+    pub fn jobs(&self) -> &Arc<Jobs> {
+        &self.jobs
+    }
+
+    /// The global log.
+    pub fn log(&self) -> &Arc<Log> {
+        &self.log
     }
 
     /// The layers below.
@@ -275,10 +261,14 @@ impl Database {
         &self.advisory
     }
 
-    /// Tables made of what the node knows.
-    pub fn virtual_tables(&self) -> &VirtualTables {
-        static ALL: std::sync::LazyLock<VirtualTables> = std::sync::LazyLock::new(VirtualTables::default);
-        &ALL
+    /// The system tables and functions.
+    pub fn registry(&self) -> &'static Registry {
+        (self.registry)()
+    }
+
+    /// What runs the bodies of routines.
+    pub fn interpreter(&self) -> &'static dyn Interpreter {
+        self.interpreter
     }
 
     /// What sessions compute on.
@@ -286,17 +276,8 @@ impl Database {
         &self.processors
     }
 
-    /// Indexes that this gateway builds.
-    pub fn builds(&self) -> &Builds {
-        &self.builds
-    }
-
     pub(crate) fn temporary_schemas(&self) -> &LiveSchemas {
         &self.temporary_schemas
-    }
-
-    pub(crate) fn plans(&self) -> &PlanCache {
-        &self.plans
     }
 
     /// A name for a transaction in the lock table, never given before.
@@ -322,6 +303,14 @@ impl Database {
     /// Asks a session to break off its statement; false: there is no such session.
     pub fn cancel(&self, pid: i32) -> bool {
         self.session(pid).map(|s| s.cancel().cancel()).is_some()
+    }
+
+    /// Has a database no session at this gateway? With `force`, those that it has are told to end.
+    pub(crate) fn vacate(&self, database: u32, force: bool) -> bool {
+        let (root, mut sessions) = (self.catalog().current(), self.sessions());
+        sessions.retain(|s| root.databases().any(|(name, oid)| oid == database && **name == *s.database));
+        sessions.iter().filter(|_| force).for_each(|s| s.cancel.terminate());
+        force || sessions.is_empty()
     }
 
     /// Ends a session; false: there is none of that number.
@@ -358,4 +347,18 @@ pub(crate) fn lost_contact(db: &Database) -> Error {
         "Are most of the cluster's nodes running, and can this one reach them? \"isochrone node ls\" shows who is there. It \
          serves again by itself.",
     )
+}
+
+/// A timestamp at or above all that any node has acknowledged. Waits out the uncertainty window (R5).
+/// Fails as [`Database::settle`] does.
+pub(crate) async fn settled_now(db: &Database) -> Result<Timestamp, Error> {
+    // H8: until other clocks have judged a leap, the window is as wide as the leap.
+    if db.store().time_may_be_behind() {
+        Box::pin(db.settle()).await?;
+    }
+    let end = db.store().begin(TxnOptions::default()).uncertain_to();
+    if let Some(ahead) = end.0.checked_sub(db.store().now().0) {
+        db.timer().sleep(Duration::from_micros(Timestamp(ahead).micros() + 1)).await;
+    }
+    Ok(end)
 }

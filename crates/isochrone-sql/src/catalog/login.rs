@@ -2,12 +2,58 @@
 
 use isochrone_pgwire::backend::LoginRole;
 use isochrone_pgwire::password::Verifier;
-use isochrone_types::Error;
+use isochrone_types::{Error, SqlState};
 
-use crate::catalog::database::Database;
+use crate::catalog::database::{CONNECT_WAIT_MAX, Database, lost_contact};
 use crate::catalog::roles::{MONITOR, NOBODY, Roles, SUPERUSER};
+use crate::catalog::session_state::InDatabase;
+
+/// What a new session starts with.
+pub struct Login {
+    /// The role that logs in.
+    pub role: u32,
+    /// The database that it connects to.
+    pub database: InDatabase,
+    /// The defaults of settings, from the weakest to the strongest.
+    pub defaults: Vec<(String, String)>,
+    /// Why the defaults may be out of date.
+    pub stale: Option<Error>,
+}
 
 impl Database {
+    /// Looks up a user and a database. Fails with 3D000 for an unknown database, and with 57P03 when the cluster
+    /// cannot be reached in time.
+    pub async fn login(&self, user: &str, database: &str) -> Result<Login, Error> {
+        let ready = async {
+            self.settle().await?;
+            self.defaults.now(self.store()).await
+        };
+        let (defaults, stale) = tokio::select! {
+            biased;
+            ready = ready => ready?,
+            () = self.timer().sleep(CONNECT_WAIT_MAX) => return Err(lost_contact(self)),
+        };
+        let root = self.catalog().current();
+        let oid = match database == self.name() {
+            true => Some(root.database),
+            false => root.databases().find(|(name, _)| ***name == *database).map(|(_, oid)| oid),
+        };
+        let oid = oid.ok_or_else(|| {
+            let message = format!("database \"{database}\" does not exist");
+            Error::new(SqlState::INVALID_CATALOG_NAME, message)
+                .with_hint(format!("The database of this server is named \"{}\".", self.name()))
+        })?;
+        let database = InDatabase { oid, name: database.into() };
+        // From the weakest to the strongest. Those of the first database are stored apart.
+        let (role, all) = (root.roles.at_login(user)?, crate::catalog::roles::PUBLIC);
+        let stronger =
+            [(all, oid), (role, 0), (role, oid)].map(|(role, database)| root.roles.settings(role, database));
+        let first = defaults.into_iter().filter(|_| oid == root.database);
+        let defaults: Vec<_> =
+            root.roles.settings(all, 0).chain(first).chain(stronger.into_iter().flatten()).collect();
+        Ok(Login { role, database, defaults, stale })
+    }
+
     /// By the current catalog; 57P03 when that cannot be had.
     pub async fn login_role(&self, user: &str) -> Result<LoginRole, Error> {
         tokio::select! {

@@ -8,18 +8,16 @@
 //!
 //! Names in stored expressions are not the session's: see [`crate::catalog::stored`].
 
-use std::fmt;
 use std::sync::Arc;
 
 use isochrone_syntax::name::Name;
-use isochrone_syntax::{fold, quote_ident};
+use isochrone_syntax::quote_ident;
 use isochrone_types::{Error, SqlState, Type};
-use sqlparser::ast::{ObjectName, ObjectNamePart};
 
 use super::snapshot::{CatalogSnapshot, Object, VIRTUAL_SCHEMAS, index_oid};
 use super::temporary::ALIAS;
 use crate::catalog::database::Database;
-use crate::catalog::registry::Computed;
+use crate::catalog::registry::SystemTable;
 use crate::descriptor::ViewSource;
 
 /// The schema of what is built in.
@@ -31,7 +29,7 @@ pub enum Found {
     /// Something that users made.
     Stored(Object),
     /// A table of the system.
-    Computed(Arc<Computed>),
+    Computed(Arc<SystemTable>),
 }
 
 impl Found {
@@ -112,7 +110,7 @@ impl Names {
     fn find_in(&self, schema: &str, name: &str) -> Option<Found> {
         match self.snapshot.object(schema, name) {
             Some(object) => Some(Found::Stored(object)).filter(|found| self.admits(schema, found.oid())),
-            None => self.db.virtual_tables().get(schema, name).map(Found::Computed),
+            None => self.db.registry().table(schema, name).map(Found::Computed),
         }
     }
 
@@ -192,7 +190,7 @@ impl Names {
     pub fn name_of(&self, oid: u32) -> Option<(String, String)> {
         let (schema, name) = match self.snapshot.name_of(oid) {
             Some(found) => found,
-            None => self.db.virtual_tables().all().find(|t| t.oid == oid).map(|t| (t.schema, t.name))?,
+            None => self.db.registry().tables().find(|t| t.oid == oid).map(|t| (t.schema, t.name))?,
         };
         Some((schema.to_string(), name.to_string()))
     }

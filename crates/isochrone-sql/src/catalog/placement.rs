@@ -6,7 +6,6 @@ use isochrone_base::{KeyRange, keyspace};
 use isochrone_placement::{Spans, TableRef, Target};
 
 use crate::catalog::CatalogSnapshot;
-use crate::session::placement::of;
 
 /// The keys that these have in a catalog. They change when a table is truncated or rewritten.
 pub(crate) fn spans(root: &CatalogSnapshot, of: Vec<Target>) -> Spans {

@@ -2,16 +2,15 @@
 //!
 //! A table's descriptor names the publications that list it, so that its filters follow its columns and go with it.
 
-use isochrone_types::array::Array;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isochrone_types::array::Array;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use crate::catalog::CatalogSnapshot;
 use crate::catalog::stored::node;
 use crate::descriptor::{Generated, IndexDescriptor, TableDescriptor};
-use crate::pg_catalog::source::array;
 
 /// The words of [`Publication::operations`].
 pub const OPERATIONS: [&str; 4] = ["insert", "update", "delete", "truncate"];

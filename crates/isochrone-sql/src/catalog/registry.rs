@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_kv::BoxFuture;
-use isochrone_types::{Error, Type};
+use isochrone_types::{Datum, Error, Type};
 
+use crate::catalog::Names;
+use crate::catalog::session_state::SessionShared;
 use crate::descriptor::ColumnDescriptor;
-use crate::pg_catalog::source::{self, Rows, Source};
-use crate::pg_catalog::{MakeRows, keys, session, tables};
 use crate::relation::{SessionFunction, VirtualContext, VirtualTable};
 
 /// The type of that name in `pg_type`, or what stands for it here.
@@ -38,18 +38,29 @@ pub(crate) fn columns(text: &str) -> Vec<ColumnDescriptor> {
 
 pub(crate) const FIRST_VIEW_OID: u32 = 10_000;
 
-/// A table of this module.
-pub struct Computed {
-    pub(crate) schema: &'static str,
-    pub(crate) name: &'static str,
-    pub(crate) oid: u32,
-    pub(crate) columns: Vec<ColumnDescriptor>,
-    /// Of a view.
-    pub(crate) query: Option<&'static str>,
-    pub(crate) parts: Vec<MakeRows>,
+/// Computes the rows of a system table.
+pub type ReadRows =
+    for<'a> fn(&'a SystemTable, VirtualContext<'a>) -> BoxFuture<'a, Result<Vec<Vec<Datum>>, Error>>;
+
+/// A table or view of `pg_catalog`, `information_schema` or `isochrone`.
+pub struct SystemTable {
+    /// Its schema.
+    pub schema: &'static str,
+    /// Its name.
+    pub name: &'static str,
+    /// Its oid.
+    pub oid: u32,
+    /// Its columns, system columns included.
+    pub columns: Vec<ColumnDescriptor>,
+    /// The names of the columns by which rows are found quickly.
+    pub keys: &'static [&'static str],
+    /// The query, if it is a view.
+    pub query: Option<&'static str>,
+    /// The source of its rows, if it is not a view.
+    pub read: ReadRows,
 }
 
-impl Computed {
+impl SystemTable {
     /// Is it a table in PostgreSQL, and not a view? Those have oids that never change.
     pub(crate) fn is_catalog(&self) -> bool {
         self.oid < FIRST_VIEW_OID
@@ -61,7 +72,7 @@ impl Computed {
     }
 }
 
-impl VirtualTable for Computed {
+impl VirtualTable for SystemTable {
     fn oid(&self) -> Option<u32> {
         Some(self.oid)
     }
@@ -83,46 +94,47 @@ impl VirtualTable for Computed {
     }
 
     fn is_key(&self, column: usize) -> bool {
-        source::RELATION_KEYS
-            .iter()
-            .any(|(table, keys)| *table == self.name && keys.contains(&&*self.columns[column].name))
+        self.keys.contains(&&*self.columns[column].name)
     }
 
-    fn rows<'a>(&'a self, context: VirtualContext<'a>) -> BoxFuture<'a, Rows> {
-        Box::pin(async move {
-            let names = context.catalog.names().ok_or_else(|| Error::internal("there is no session"))?;
-            if (self.schema, self.name) == (tables::OWN, "wal") {
-                let session =
-                    context.catalog.session().ok_or_else(|| Error::internal("there is no session"))?;
-                session.require_historical_reads(&names.snapshot)?;
-            }
-            let source = Source::new(self, context, names);
-            let mut rows = crate::pg_catalog::builtin_rows::rows(&source);
-            for part in &self.parts {
-                rows.append(&mut part(&source).await?);
-            }
-            if self.schema == tables::OWN {
-                rows = rows.into_iter().map(|row| source.whole(row)).collect();
-            }
-            // An interrupt cuts the rows short.
-            context.eval.settings.interrupt.check()?;
-            source.finish(rows)
-        })
+    fn rows<'a>(&'a self, context: VirtualContext<'a>) -> BoxFuture<'a, Result<Vec<Vec<Datum>>, Error>> {
+        (self.read)(self, context)
     }
 }
 
-/// All computed tables of a node.
-pub struct VirtualTables {
-    pub(crate) schemas: BTreeMap<&'static str, BTreeMap<&'static str, Arc<Computed>>>,
+/// Finds a function by its name and argument types.
+pub type FindFunction = fn(&str, &[Type], &Names, &Arc<SessionShared>) -> Option<Found>;
+
+/// All system tables and functions.
+pub struct Registry {
+    schemas: BTreeMap<&'static str, BTreeMap<&'static str, Arc<SystemTable>>>,
+    /// Finds a function that reads the catalog or the session.
+    pub function: FindFunction,
+    /// Finds, by name, a subquery that system views share.
+    pub query: fn(&str) -> Option<&'static str>,
 }
 
-impl VirtualTables {
+impl Registry {
+    /// A registry of these tables, functions and subqueries.
+    pub fn new(
+        tables: Vec<SystemTable>,
+        function: FindFunction,
+        query: fn(&str) -> Option<&'static str>,
+    ) -> Registry {
+        let mut schemas = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for table in tables {
+            schemas.entry(table.schema).or_default().insert(table.name, Arc::new(table));
+        }
+        Registry { schemas, function, query }
+    }
+
     /// A table by schema and name.
-    pub fn get(&self, schema: &str, name: &str) -> Option<Arc<Computed>> {
+    pub fn table(&self, schema: &str, name: &str) -> Option<Arc<SystemTable>> {
         self.schemas.get(schema)?.get(name).cloned()
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<Computed>> {
+    /// All tables, ordered by schema and name.
+    pub fn tables(&self) -> impl Iterator<Item = &Arc<SystemTable>> {
         self.schemas.values().flat_map(BTreeMap::values)
     }
 }

@@ -12,9 +12,9 @@ use isochrone_types::{Type, Volatility};
 
 use crate::catalog::names::SYSTEM;
 use crate::catalog::temporary::is_temporary;
+use crate::catalog::type_names::object_name;
 use crate::catalog::{Names, builtin};
 use crate::descriptor::ViewSource;
-use crate::pg_catalog::builtin_rows;
 
 /// The type of a parameter or a result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -341,12 +341,9 @@ impl Names {
 
     /// As `format_type` shows it.
     pub fn declared_name(&self, ty: Declared) -> String {
-        use isochrone_types::catalog::Catalog;
         match ty {
             Declared::Type(ty) if ty.is_user_defined() => {
-                crate::bind::session_names::SessionNames(self.clone())
-                    .name(Type::Regtype, ty.oid())
-                    .unwrap_or_default()
+                object_name(self, Type::Regtype, ty.oid()).unwrap_or_default()
             }
             Declared::Type(ty) => ty.base_sql_name(),
             _ => PSEUDO_TYPES.iter().find(|p| p.0 == ty).map_or("", |p| p.1).to_owned(),

@@ -6,7 +6,6 @@ use isochrone_kv::BoxFuture;
 use isochrone_types::{Datum, Error};
 
 use crate::descriptor::{ColumnDescriptor, SequenceDescriptor};
-use crate::pg_catalog::Rows;
 use crate::relation::{VirtualContext, VirtualTable};
 
 pub(crate) static COLUMNS: LazyLock<Vec<ColumnDescriptor>> =

@@ -3,18 +3,17 @@
 //! Only the session's running statement takes these locks, and never across a wait.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use isochrone_types::{Datum, Error, SqlState};
+use isochrone_types::{Datum, Error, SqlState, Type};
 
 use crate::catalog::session_state::SessionShared;
 use crate::notify::channels::Channels;
-use crate::session::prepared::Statements;
-use crate::session::utility::Copy;
 
 #[derive(Default)]
 pub(crate) struct Objects {
-    statements: Mutex<Statements>,
+    statements: Mutex<BTreeMap<String, Arc<StatementEntry>>>,
     cursors: Mutex<BTreeMap<u64, CursorEntry>>,
     channels: Mutex<Channels>,
     positions: Mutex<BTreeMap<String, Option<Datum>>>,
@@ -27,7 +26,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Objects {
-    pub fn statements(&self) -> MutexGuard<'_, Statements> {
+    pub fn statements(&self) -> MutexGuard<'_, BTreeMap<String, Arc<StatementEntry>>> {
         lock(&self.statements)
     }
 
@@ -53,8 +52,8 @@ pub(crate) struct Position {
 }
 
 impl Position {
-    pub fn new(session: &crate::session::Session, cursor: &str) -> Position {
-        let position = Position { shared: session.shared.clone(), cursor: cursor.to_owned() };
+    pub fn new(shared: &Arc<SessionShared>, cursor: &str) -> Position {
+        let position = Position { shared: shared.clone(), cursor: cursor.to_owned() };
         position.set(None);
         position
     }
@@ -99,4 +98,18 @@ pub struct CursorOptions {
     pub binary: bool,
     /// SCROLL or NO SCROLL.
     pub scroll: Option<bool>,
+}
+
+/// A row of `pg_prepared_statements`.
+pub struct StatementEntry {
+    /// The text of the PREPARE or the Parse message.
+    pub text: Arc<str>,
+    /// The types of its parameters.
+    pub params: Vec<Type>,
+    /// Whether PREPARE made it.
+    pub from_sql: bool,
+    /// When it was made, in microseconds since 2000.
+    pub created: i64,
+    /// How often it was given parameters.
+    pub runs: AtomicI64,
 }

@@ -8,7 +8,7 @@ use isochrone_kv::Isolation;
 use isochrone_types::Error;
 
 use crate::catalog::{CatalogSnapshot, Names};
-use crate::pg_catalog::objects;
+use crate::log::slots::SessionSlots;
 use crate::settings::{Settings, isolation_name};
 
 /// What a transaction is like: the settings `transaction_isolation`, `transaction_read_only`, `transaction_deferrable`.
@@ -43,7 +43,7 @@ pub struct SessionShared {
     /// `pg_backend_pid()`.
     pub pid: i32,
     pub(crate) objects: crate::catalog::session_objects::Objects,
-    pub(crate) log: crate::log::SessionLog,
+    pub(crate) slots: SessionSlots,
     settings: Mutex<Settings>,
     /// Generation of `settings`.
     generation: AtomicU64,
@@ -62,7 +62,7 @@ impl SessionShared {
         SessionShared {
             pid,
             objects: Default::default(),
-            log: Default::default(),
+            slots: Default::default(),
             settings: Mutex::new(settings.clone()),
             generation: AtomicU64::new(settings.generation()),
             changes: Mutex::default(),
@@ -102,7 +102,7 @@ impl SessionShared {
 
     /// `max_slot_retention`, and `max_slot_retention_size` in bytes unless it is -1.
     pub(crate) fn slot_retention(&self) -> (std::time::Duration, Option<u64>) {
-        let settings = crate::log::lock(&self.settings);
+        let settings = isochrone_base::sync::lock(&self.settings);
         let kib = settings.get_opt("max_slot_retention_size").and_then(|kib| kib.parse::<u64>().ok());
         (settings.duration_or_default("max_slot_retention").unwrap_or_default(), kib.map(|kib| kib << 10))
     }
@@ -134,17 +134,17 @@ impl SessionShared {
 
     /// See [`Settings::require_historical_reads`].
     pub(crate) fn require_historical_reads(&self, catalog: &CatalogSnapshot) -> Result<(), Error> {
-        crate::log::lock(&self.settings).require_historical_reads(catalog)
+        isochrone_base::sync::lock(&self.settings).require_historical_reads(catalog)
     }
 
     /// The current role, after the statement's calls of `set_config` so far.
     pub(crate) fn role(&self) -> u32 {
-        crate::log::lock(&self.settings).role()
+        isochrone_base::sync::lock(&self.settings).role()
     }
 
     /// See [`Settings::user_name`].
     pub(crate) fn user_name(&self, of_session: bool) -> Result<String, Error> {
-        crate::log::lock(&self.settings).user_name(of_session)
+        isochrone_base::sync::lock(&self.settings).user_name(of_session)
     }
 
     /// `set_config`. It is checked at once, because the rest of the statement can read the value.

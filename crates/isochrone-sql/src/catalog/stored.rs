@@ -325,6 +325,17 @@ pub(crate) fn map_calls(
     })
 }
 
+/// Oids of the routines that a stored expression may call (NS2).
+pub(crate) fn named_in(text: &str, names: &Names) -> BTreeSet<u32> {
+    let mut oids = split(text).0;
+    oids.retain(|oid| names.snapshot.routines.get(*oid).is_some());
+    map_calls(text, names, |found| {
+        oids.extend(found.iter().map(|r| r.oid));
+        None
+    });
+    oids
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,8 +8,8 @@ use isochrone_kv::KvStore;
 use isochrone_types::{Error, SqlState};
 
 use crate::catalog::database::Database;
-use crate::log::claims;
-use crate::log::state::{self, Space};
+use crate::jobs::claims;
+use crate::jobs::state::{self, Space};
 
 /// In place of a table's LSN: it is still to be copied.
 pub(crate) const UNCOPIED: u64 = u64::MAX;
@@ -120,6 +120,6 @@ impl Subscription {
 
     /// Node and session of its worker.
     pub async fn holder(&self, db: &Database) -> Result<Option<(u32, i32)>, Error> {
-        claims::holder(db, &self.key()).await
+        claims::holder(db.jobs(), &self.key()).await
     }
 }

@@ -13,10 +13,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Duration;
 
 use isochrone_base::keyspace::{index_prefix, table_range};
 use isochrone_base::memory::Account;
 use isochrone_base::{Key, KeyRange};
+use isochrone_env::Timer;
 use isochrone_kv::{Isolation, KvStore, ScanOptions, TxnOptions};
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
@@ -154,7 +156,19 @@ impl TemporarySchema {
     }
 }
 
-/// TM3, for the markers of all nodes.
+/// Removes the temporary relations that sessions of any node have left behind (TM3), until the database is gone.
+pub(crate) async fn keep_sweeping(db: Weak<Database>, timer: Arc<dyn Timer>) {
+    const RETRY: Duration = Duration::from_secs(2);
+    const EVERY: Duration = Duration::from_secs(300);
+    let mut wait = RETRY;
+    loop {
+        timer.sleep(wait).await;
+        let Some(db) = db.upgrade() else { return };
+        wait = sweep_all(&db).await.map_or(RETRY, |()| EVERY);
+    }
+}
+
+/// Sweeps the markers of all nodes once.
 pub async fn sweep_all(db: &Database) -> Result<(), Error> {
     sweep(db, table_range(MARKERS)).await
 }

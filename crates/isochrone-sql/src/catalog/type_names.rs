@@ -1,5 +1,6 @@
-//! The names of types as clients are shown them.
+//! The names of types and other objects as clients are shown them.
 
+use isochrone_syntax::quote_ident;
 use isochrone_types::Type;
 
 use crate::catalog::{Names, builtin};
@@ -46,5 +47,56 @@ pub(crate) fn format_builtin(oid: u32, typmod: Option<i32>) -> String {
         Some(ty) => ty.sql_name().to_string(),
         None if oid == 0 => "-".to_string(),
         None => "???".to_string(),
+    }
+}
+
+/// Name and argument types of a built-in function (for `regprocedure`) or operator.
+pub(crate) fn signature(ty: Type, oid: u32) -> Option<(&'static str, Vec<u32>)> {
+    match ty {
+        Type::Regprocedure => {
+            builtin::entry("pg_proc", oid).map(|f| (f.text("proname"), f.oids("proargtypes").collect()))
+        }
+        _ => builtin::entry("pg_operator", oid)
+            .map(|o| (o.text("oprname"), vec![o.oid("oprleft"), o.oid("oprright")])),
+    }
+}
+
+/// The text of a value of a `reg` type, such as `regclass`; `None` if no object has that oid.
+pub fn object_name(names: &Names, ty: Type, oid: u32) -> Option<String> {
+    match ty {
+        Type::Regclass => names.shown(oid),
+        Type::Regcollation => {
+            crate::catalog::collations::listed(&names.snapshot).get(&oid).map(|name| quote_ident(name))
+        }
+        Type::Regconfig | Type::Regdictionary => None,
+        Type::Regnamespace => names.schema_name(oid).map(quote_ident),
+        Type::Regrole => names.role_name(oid).map(quote_ident),
+        Type::Regproc if let Some(routine) = names.snapshot.routines.get(oid) => {
+            Some(names.routine_name(routine))
+        }
+        Type::Regproc => builtin::entry("pg_proc", oid).map(|f| f.text("proname").to_owned()),
+        Type::Regoper => signature(ty, oid).map(|(name, _)| name.to_owned()),
+        Type::Regprocedure if let Some(routine) = names.snapshot.routines.get(oid) => {
+            Some(names.signature(routine))
+        }
+        Type::Regprocedure | Type::Regoperator => {
+            let (name, args) = signature(ty, oid)?;
+            let shown = |oid| {
+                object_name(names, Type::Regtype, oid)
+                    .or_else(|| Type::from_oid(oid).map(Type::base_sql_name))
+                    .unwrap_or("NONE".to_owned())
+            };
+            Some(format!("{name}({})", args.into_iter().map(shown).collect::<Vec<_>>().join(",")))
+        }
+        _ if let Some(name) = crate::catalog::type_names::shown(names, oid) => Some(name),
+        _ => {
+            let ty = Type::from_oid(oid)?;
+            let name = quote_ident(names.type_place(ty)?.1) + ty.element().map_or("", |_| "[]");
+            Some(if names.is_type_visible(ty) {
+                name
+            } else {
+                format!("{}.{name}", quote_ident(names.type_name(ty).0))
+            })
+        }
     }
 }

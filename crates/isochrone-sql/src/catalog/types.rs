@@ -3,16 +3,11 @@
 use std::sync::Arc;
 
 use isochrone_syntax::name::Name;
-use isochrone_syntax::quote_ident;
-use isochrone_types::catalog::{Catalog, DomainCheck, Label};
-use isochrone_types::record::Fields;
+use isochrone_types::catalog::Label;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::Names;
-use super::names::no_schema;
-use crate::catalog::builtin;
 use crate::descriptor::{ColumnDescriptor, TableDescriptor};
-use crate::pg_catalog::builtin_rows;
 
 /// An enum.
 #[derive(Clone, PartialEq, Debug)]

@@ -103,7 +103,7 @@ impl Variables {
 }
 
 /// OLD TABLE or NEW TABLE.
-pub(crate) struct Transition {
+pub struct Transition {
     pub name: String,
     pub columns: Vec<ColumnDescriptor>,
     pub rows: Arc<Vec<Vec<Datum>>>,

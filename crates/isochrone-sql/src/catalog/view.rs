@@ -12,7 +12,6 @@ use crate::catalog::sequence_table::SequenceTable;
 use crate::catalog::session_state::SessionShared;
 use crate::catalog::variables::Variables;
 use crate::descriptor::SequenceDescriptor;
-use crate::pg_catalog;
 use crate::relation::{CatalogView, Relation, SessionFunction};
 
 /// See the file's head.
@@ -122,9 +121,7 @@ impl CatalogView for SessionView {
     }
 
     fn function(&self, name: &str, args: &[Type]) -> Option<Arc<SessionFunction>> {
-        let found = pg_catalog::routines::find(name, args.len(), &self.names, || {
-            pg_catalog::functions::find(name, args, &self.names, &self.shared)
-        })?;
+        let found = (self.names.db.registry().function)(name, args, &self.names, &self.shared)?;
         if found.session_bound {
             self.bound.store(true, Ordering::Relaxed);
         }

@@ -158,16 +158,6 @@ pub(crate) fn named(ctx: &DdlContext<'_>, name: &str) -> Result<u32, Error> {
     find(ctx, name).ok_or_else(|| missing(name))
 }
 
-impl crate::catalog::database::Database {
-    /// Has a database no session at this gateway? With `force`, those that it has are told to end.
-    pub(crate) fn vacate(&self, database: u32, force: bool) -> bool {
-        let (root, mut sessions) = (self.catalog().current(), self.sessions());
-        sessions.retain(|s| root.databases().any(|(name, oid)| oid == database && **name == *s.database));
-        sessions.iter().filter(|_| force).for_each(|s| s.cancel.terminate());
-        force || sessions.is_empty()
-    }
-}
-
 /// 55006 while a session of any gateway is connected to the database.
 async fn vacate(ctx: &mut DdlContext<'_>, database: u32, name: &str, force: bool) -> Result<(), Error> {
     for _ in 0..LEAVING.0 {

@@ -17,8 +17,7 @@ use super::drop::{depended_on, described};
 use super::rewrite::Reader;
 use crate::catalog::store;
 use crate::descriptor::{ForeignKeyDescriptor, Generated, IndexState, ReferentialAction, TableDescriptor};
-use crate::exec::checks::Side;
-use crate::references::{Link, alike};
+use crate::references::{Link, Side, alike};
 
 fn action(action: Option<ast::ReferentialAction>) -> ReferentialAction {
     match action {

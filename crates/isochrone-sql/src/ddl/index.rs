@@ -25,12 +25,12 @@ use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast::CreateIndex;
 
-use super::builds::{self, Build};
 use super::drop::remove_index;
 use super::rewrite::fill_index;
-use super::{Action, DdlContext, bare_name, index_keys};
+use super::{Action, DdlContext, bare_name, builds, index_keys};
 use crate::catalog::store;
 use crate::descriptor::{IndexDescriptor, IndexState, TableDescriptor};
+use crate::jobs::assignment::Assignment;
 
 /// An index that is being built.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -109,7 +109,7 @@ async fn build_at_once(ctx: &mut DdlContext<'_>, create: &CreateIndex) -> Result
 pub async fn start_index(
     ctx: &mut DdlContext<'_>,
     create: &CreateIndex,
-) -> Result<Option<(OnlineIndex, Build)>, Error> {
+) -> Result<Option<(OnlineIndex, Assignment)>, Error> {
     if ctx.named(&Name::of(&create.table_name)?).is_ok_and(|t| ctx.is_temporary(t.oid)) {
         return build_at_once(ctx, create).await.map(|_| None);
     }

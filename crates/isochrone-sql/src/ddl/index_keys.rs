@@ -11,7 +11,6 @@ use super::DdlContext;
 use super::create_table::{check_key_count, check_ordered};
 use crate::bind::formula::Yields;
 use crate::descriptor::{IndexDescriptor, KeyOptions, TableDescriptor};
-use crate::pg_catalog::opclass;
 use crate::references::alike;
 
 /// The index, with the name that it gets if the statement gives none. Its id is not set.

@@ -59,7 +59,6 @@ use isochrone_base::Timestamp;
 use isochrone_base::version::TIME_PRECISION;
 use isochrone_kv::{Isolation, KvStore, KvTxn};
 use isochrone_pgwire::face::Notice;
-use isochrone_syntax::IDENTIFIER_BYTES_MAX;
 use isochrone_syntax::name::Name;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState, Type};
@@ -78,7 +77,7 @@ use crate::exec::checks::{Deferred, DeferredMark};
 
 pub use alter::TableChange;
 pub use backfill::build_index_online;
-pub use builds::{Build, Builds};
+pub use builds::building;
 pub use column::ColumnChange;
 pub use comment::{Comment, CommentOn, run as comment};
 pub use create_table::create_as;

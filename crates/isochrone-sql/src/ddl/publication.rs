@@ -12,9 +12,9 @@ use super::access::Role;
 use crate::bind::formula::Yields;
 use crate::catalog::names::no_schema;
 use crate::catalog::publication::{Identity, Listing, OPERATIONS, Publication};
-use crate::catalog::{CatalogSnapshot, codec, store};
+use crate::catalog::{codec, store};
+use crate::changes::plugin::flag;
 use crate::descriptor::{Generated, TableDescriptor};
-use crate::log::plugin::flag;
 
 /// What a publication lists.
 #[derive(Clone, Debug)]

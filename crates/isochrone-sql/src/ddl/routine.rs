@@ -10,10 +10,8 @@ use std::sync::Arc;
 
 use isochrone_base::version;
 use isochrone_kv::BoxFuture;
-use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::Depth;
-use isochrone_types::function::function_exists;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::drop::{depended_on, described, drop_relations};
@@ -21,11 +19,10 @@ use super::{DdlContext, schema, trigger};
 use crate::bind::formula::Yields;
 use crate::bind::routine::{called, check_default};
 use crate::bind::signature::{Reference, bare_type, find};
-use crate::bind::types::type_from_text;
 use crate::bind::{Binder, body};
 use crate::catalog::oids::PG_PROC;
-use crate::catalog::routines::{BodyNames, Declared, Mode, PSEUDO_TYPES, Parameter, Routine};
-use crate::catalog::stored::{self, map_calls};
+use crate::catalog::routines::{BodyNames, Declared, Mode, Parameter, Routine};
+use crate::catalog::stored::{self, map_calls, named_in};
 use crate::catalog::{Names, codec, store};
 use crate::ddl::routine_statement::{Action, Clause, RoutineStatement, is_plpgsql};
 use crate::descriptor::{CommentDescriptor, Generated, TableDescriptor};
@@ -381,17 +378,6 @@ pub(super) fn put(ctx: &mut DdlContext<'_>, mut routine: Routine) -> Result<(), 
         return Err(Error::unsupported("a permanent routine that uses a temporary type"));
     }
     ctx.put_row(ctx.key(routine.oid), Some(bytes), temporary, |c| c.routines.put(routine.oid, Some(routine)))
-}
-
-/// Oids of the routines that a stored expression may call (NS2).
-pub(crate) fn named_in(text: &str, names: &Names) -> BTreeSet<u32> {
-    let mut oids = stored::split(text).0;
-    oids.retain(|oid| names.snapshot.routines.get(*oid).is_some());
-    map_calls(text, names, |found| {
-        oids.extend(found.iter().map(|r| r.oid));
-        None
-    });
-    oids
 }
 
 /// Does a stored expression call the routine? Among overloads the binder decides, where it can.

@@ -5,7 +5,6 @@ use isochrone_types::{Error, SqlState, Volatility};
 
 use crate::bind::signature::Reference;
 use crate::catalog::routines::Trigger;
-use crate::routine::syntax::options;
 
 /// Such a statement.
 #[derive(Clone, Debug)]

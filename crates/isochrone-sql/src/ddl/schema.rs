@@ -14,14 +14,11 @@ use sqlparser::ast::{
 use super::access::{self, Role};
 use super::relation::relocate;
 use super::{DdlContext, drop};
+use crate::catalog::builtin::EXTENSIONS;
 use crate::catalog::names::no_schema;
 use crate::catalog::snapshot::VIRTUAL_SCHEMAS;
 use crate::catalog::store;
 use crate::descriptor::{ExtensionDescriptor, SchemaDescriptor};
-
-/// Extensions whose functions are built in, and their versions in PostgreSQL 15.
-pub(crate) const EXTENSIONS: [(&str, &str); 5] =
-    [("citext", "1.6"), ("hstore", "1.8"), ("pg_trgm", "1.6"), ("pgcrypto", "1.3"), ("uuid-ossp", "1.1")];
 
 /// V1: older releases do not read what these statements write.
 pub(super) fn check_version(ctx: &DdlContext<'_>, what: &str) -> Result<(), Error> {

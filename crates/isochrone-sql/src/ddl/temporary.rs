@@ -124,7 +124,7 @@ pub(super) fn check_uses(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Resul
     let named = copy.texts_mut().flat_map(|text| {
         stored::relations(text, &table.schema, &names)
             .into_iter()
-            .chain(super::routine::named_in(text, &names))
+            .chain(crate::catalog::stored::named_in(text, &names))
     });
     let named = named.chain(table.triggers.list.iter().map(|t| t.function));
     let types = table

@@ -19,12 +19,12 @@ use super::triggers::Change;
 use super::{Exec, row_by_row};
 use crate::catalog::routines::Event;
 use crate::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
-use crate::exec::checks::{Checker, Checks, Side};
+use crate::exec::checks::{Checker, Checks};
 use crate::exec::unique::UniqueKey;
 use crate::plan::Cascade;
 use crate::plan::batch::ROW_BYTES;
 use crate::plan::table::TableWriter;
-use crate::references::{Link, Values, guard, weight};
+use crate::references::{Link, Side, Values, guard, weight};
 
 /// A key that the parent has lost, and the one that took its place; `None`: the row was deleted.
 type Loss = (Values, Option<Values>);

@@ -79,7 +79,7 @@ async fn with_triggers(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<B
         && let Some(after) = x.state.after.take()
     {
         let session = x.txn.session()?;
-        if let Some((_, reading)) = session.nesting.plans.last_mut() {
+        if let Some((_, reading)) = session.running().plans.last_mut() {
             *reading = false;
         }
         after.fire(session).await?;
@@ -156,11 +156,11 @@ impl Exec<'_> {
     pub(super) fn before_call(&mut self) -> Result<BTreeSet<u32>, Error> {
         self.state.changes.iter_mut().flat_map(|c| &mut c.reading).for_each(|hidden| *hidden = false);
         self.txn.show();
-        Ok(std::mem::take(&mut self.txn.session()?.nesting.written))
+        Ok(std::mem::take(&mut self.txn.session()?.running().written))
     }
 
     pub(super) fn after_call(&mut self, written_before: BTreeSet<u32>) -> Result<(), Error> {
-        let written = &mut self.txn.session()?.nesting.written;
+        let written = &mut self.txn.session()?.running().written;
         self.state.changes.iter_mut().for_each(|c| c.tables.extend(&*written));
         self.state.written_by_routines.extend(&*written);
         written.extend(written_before);

@@ -21,7 +21,7 @@ use crate::catalog::CatalogSnapshot;
 use crate::catalog::snapshot::index_oid;
 use crate::descriptor::{ForeignKeyDescriptor, IndexDescriptor, TableDescriptor};
 use crate::exec::unique::UniqueKey;
-use crate::references::{Link, Values, guard, weight};
+use crate::references::{Link, Side, Values, guard, weight};
 use crate::rows::{BATCH_ROWS, index_range};
 
 /// Reads between two turns for other sessions.
@@ -32,15 +32,6 @@ const EARLY_KEYS: usize = if cfg!(test) { 100 } else { 32_768 };
 const LOCK_KEYS: usize = 1_024;
 /// What a list of deferred keys costs beside them, in bytes, about.
 const LIST_BYTES: usize = 400;
-
-/// Which table's change asks for a check.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Side {
-    /// A key was taken away.
-    Parent,
-    /// A row was given a key.
-    Child,
-}
 
 /// Keys to check, by side and oid of the foreign key.
 pub type Checks = BTreeMap<(Side, u32), (Arc<Link>, BTreeSet<Values>)>;

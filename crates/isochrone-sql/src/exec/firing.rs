@@ -7,22 +7,18 @@ use isochrone_sched::Activity;
 use isochrone_types::array::Array;
 use isochrone_types::{Datum, Error, Settings, Type, record};
 
-use crate::catalog::Names;
-use crate::catalog::routines::call::Call;
 use crate::catalog::routines::{Event, Trigger};
 use crate::catalog::variables::Transition;
-use crate::descriptor::TableDescriptor;
+use crate::exec::HostSession;
 use crate::plan::batch::ROW_BYTES;
 use crate::plan::triggers::BoundTrigger;
-use crate::routine::invoke;
-use crate::session::Session;
 
 /// The old and the new row, with all of the table's columns; neither for a statement.
 pub(crate) type Rows<'r> = [Option<&'r [Datum]>; 2];
 
 /// One firing.
 #[derive(Clone)]
-pub(crate) struct Firing {
+pub struct Firing {
     pub bound: Arc<BoundTrigger>,
     pub event: Event,
     /// OLD and NEW.
@@ -52,7 +48,11 @@ impl Firing {
     }
 
     /// What the function returns: a row of the table, or NULL.
-    pub async fn run(self, session: &mut Session, tables: Vec<Arc<Transition>>) -> Result<Datum, Error> {
+    pub async fn run(
+        self,
+        session: &mut dyn HostSession,
+        tables: Vec<Arc<Transition>>,
+    ) -> Result<Datum, Error> {
         let (BoundTrigger { trigger, table, call }, [old, new]) = (&*self.bound, self.rows);
         let mut arguments = vec![new, old];
         arguments.extend(
@@ -73,9 +73,9 @@ impl Firing {
                 Array::new(Type::Text, trigger.arguments.iter().map(Datum::text).collect()).to_vector()?,
             );
         }
-        session.nesting.triggers += 1;
-        let result = invoke(session, call, arguments, tables).await;
-        session.nesting.triggers -= 1;
+        session.running().triggers += 1;
+        let result = session.invoke(call, arguments, tables).await;
+        session.running().triggers -= 1;
         result
     }
 }

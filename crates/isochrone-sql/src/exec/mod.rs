@@ -33,7 +33,7 @@ mod fast;
 pub mod firing;
 mod function;
 mod group;
-mod host;
+pub(crate) mod host;
 mod join;
 pub mod sample;
 pub mod unique;
@@ -76,7 +76,7 @@ use crate::plan::{NodeStats, Plan, PlanKind};
 use crate::relation::{CatalogView, Sequences};
 use ops::Op;
 
-pub use host::Host;
+pub use host::{Host, HostSession, Running};
 pub(crate) use triggers::AfterTriggers;
 
 /// What an execution works on.

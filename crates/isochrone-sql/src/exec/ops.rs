@@ -510,7 +510,7 @@ pub(crate) async fn apply_item(item: &ApplyItem, row: RowRef<'_>, x: &mut Exec<'
                 return Ok(Datum::Null);
             }
             let outer = x.before_call()?;
-            let value = crate::routine::invoke(x.txn.session()?, call, args, Vec::new()).await;
+            let value = x.txn.session()?.invoke(call, args, Vec::new()).await;
             x.after_call(outer).and(value)
         }
         ApplyItem::SetVal { sequence, value, called } => {

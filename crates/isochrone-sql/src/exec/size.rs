@@ -15,7 +15,6 @@ use crate::catalog::grants::Kind;
 use crate::catalog::roles::READ_ALL_STATS;
 use crate::catalog::{CatalogSnapshot, Names, builtin};
 use crate::descriptor::TableDescriptor;
-use crate::pg_catalog::builtin_rows;
 use crate::plan::batch::BATCH_ROWS;
 use crate::rows::index_range;
 

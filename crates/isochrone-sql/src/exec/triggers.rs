@@ -12,10 +12,10 @@ use isochrone_types::{Datum, Error};
 use super::Exec;
 use crate::catalog::routines::{Event, Timing, Trigger};
 use crate::catalog::variables::Transition;
+use crate::exec::HostSession;
 use crate::exec::firing::{Firing, Rows};
 use crate::plan::batch::ROW_BYTES;
 use crate::plan::table::TableWriter;
-use crate::session::Session;
 
 type TransitionRows = [Arc<Vec<Vec<Datum>>>; 2];
 
@@ -34,7 +34,7 @@ impl AfterTriggers {
     }
 
     /// The statement has ended.
-    pub async fn fire(self, session: &mut Session) -> Result<(), Error> {
+    pub async fn fire(self, session: &mut dyn HostSession) -> Result<(), Error> {
         for firing in self.rows.into_iter().chain(self.statements.into_iter().rev()) {
             let Some(firing) = session.unless_deferred(firing)? else { continue };
             let (table, trigger) = (&firing.bound.table, &firing.bound.trigger);
@@ -90,7 +90,7 @@ impl Change<'_> {
         x: &mut Exec<'_>,
     ) -> Result<Option<Firing>, Error> {
         let (plan, table) = (x.plan, &self.writer.table);
-        while !x.txn.session()?.nesting.dry_run
+        while !x.txn.session()?.running().dry_run
             && let Some((bound, when)) = plan.triggers.get(&table.oid).and_then(|list| list.get(*at))
         {
             *at += 1;

@@ -21,12 +21,12 @@ pub(super) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
             return x.catalog.session().ok_or_else(no_session)?.user_name(of_session).map(Datum::from);
         }
         WaitingCall::TriggerDepth => {
-            return Ok(Datum::Int4(x.txn.session().map_or(0, |s| s.nesting.triggers)));
+            return Ok(Datum::Int4(x.txn.session().map_or(0, |s| s.running().triggers)));
         }
         WaitingCall::Log(name) => {
             let (names, shared) = x.catalog.names().zip(x.catalog.session()).ok_or_else(no_session)?;
             let call: isochrone_kv::BoxFuture<'_, _> =
-                Box::pin(crate::log::functions::call(name, &args, names, shared.clone(), x.eval));
+                Box::pin(crate::changes::functions::call(name, &args, names, shared.clone(), x.eval));
             return call.await;
         }
         WaitingCall::Sequence(name) => return sequence(name, &args, x).await,

@@ -15,13 +15,10 @@ use isochrone_kv::{self as kv, KvStore, Lock};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
-use super::claims;
 use super::slots::Slot;
-use super::state::{self, Space};
-use crate::catalog::CatalogSnapshot;
-use crate::catalog::database::Database;
-use crate::ddl::Action;
-use crate::rows::index_range;
+use crate::jobs::claims;
+use crate::jobs::state::{self, Space};
+use crate::log::Log;
 
 /// History that was asked for is gone.
 pub(crate) const TOO_OLD: SqlState = SqlState("72000");
@@ -42,18 +39,16 @@ pub async fn protected(store: &dyn KvStore) -> Result<Timestamp, Error> {
 }
 
 /// Is the catalog of that moment gone? Then no reader can begin there.
-pub(super) async fn is_collected(store: &dyn KvStore, ts: Timestamp) -> Result<bool, Error> {
-    is_below_threshold(store, &crate::catalog::store::version_key(), ts).await
+pub(crate) async fn is_collected(log: &Log, ts: Timestamp) -> Result<bool, Error> {
+    is_below_threshold(log.jobs.store(), &log.catalog_key, ts).await
 }
 
-/// Are the rows of that moment gone in some shard of these tables? Each shard has a threshold of its own.
-pub(super) async fn rows_are_collected(
+/// Are the rows of that moment gone in some shard of these spans? Each shard has a threshold of its own.
+pub(crate) async fn rows_are_collected(
     store: &dyn KvStore,
-    catalog: &CatalogSnapshot,
+    spans: &[KeyRange],
     ts: Timestamp,
 ) -> Result<bool, Error> {
-    let spans =
-        Vec::from_iter(catalog.tables().filter(|t| t.is_logged()).map(|t| index_range(t.table_id, 0)));
     for shard in store.shards(KeyRange::all()).await.map_err(kv_error)? {
         if let Some(span) = spans.iter().find(|span| span.overlaps(&shard.range))
             && is_below_threshold(store, &span.intersect(&shard.range).start, ts).await?
@@ -72,17 +67,13 @@ async fn is_below_threshold(store: &dyn KvStore, key: &[u8], ts: Timestamp) -> R
 }
 
 /// Leaves the rows of table ids that the commit at `ts` has retired to a later sweep.
-pub(crate) fn defer_clear(db: &Arc<Database>, ts: Timestamp, actions: &mut Vec<Action>) {
-    let (db, mut rows) = (db.clone(), Vec::new());
-    actions.retain(|action| {
-        let Action::ClearTable(id) = action else { return true };
-        rows.push((Space::Dropped.key([&ts.0.to_be_bytes()[..], &id.to_be_bytes()].concat()), Bytes::new()));
-        false
-    });
+pub fn defer_clear(log: &Log, ts: Timestamp, table_ids: impl Iterator<Item = u32>) {
+    let key = |id: u32| Space::Dropped.key([&ts.0.to_be_bytes()[..], &id.to_be_bytes()].concat());
+    let (jobs, rows) = (log.jobs.clone(), Vec::from_iter(table_ids.map(|id| (key(id), Bytes::new()))));
     if !rows.is_empty() {
         tokio::spawn(async move {
-            match db.store().bulk_write(rows).await {
-                Ok(()) => db.log.work.notify_one(),
+            match jobs.store().bulk_write(rows).await {
+                Ok(()) => jobs.wake(),
                 Err(error) => tracing::warn!(%error, "rows of a dropped table were not removed"),
             }
         });
@@ -101,12 +92,15 @@ pub(crate) async fn gone_since(store: &dyn KvStore, ts: Timestamp) -> Result<BTr
 }
 
 /// True: there is something to look after.
-pub(super) async fn sweep(db: &Arc<Database>) -> Result<bool, Error> {
-    let store = &**db.store();
-    claims::sweep(db).await?;
+pub(crate) async fn sweep(log: Arc<Log>) -> Result<bool, Error> {
+    let store = log.jobs.store();
+    if !store.has_log() {
+        return Ok(false);
+    }
+    claims::sweep(&log.jobs).await?;
     let (slots, mut total) = (Slot::all(store).await?, None);
     for slot in &slots {
-        if slot.temporary && slot.holder(db).await?.is_none() {
+        if slot.temporary && slot.holder(&log.jobs).await?.is_none() {
             slot.remove(store).await?;
         } else if slot.position.plus_micros(LAGGING_US) < store.now() && slot.is_reserved(store.now()) {
             let bytes = match total {
@@ -134,7 +128,7 @@ pub(super) async fn sweep(db: &Arc<Database>) -> Result<bool, Error> {
         }
     }
     for (name, _) in Space::Gone.rows(store, &[]).await? {
-        if !is_collected(store, retired(&name)?.0).await? {
+        if !is_collected(&log, retired(&name)?.0).await? {
             break;
         }
         state::update(store, &Space::Gone.key(name), |_| Ok(None)).await?;

@@ -18,7 +18,7 @@ pub(super) fn pg_extension(s: &Source) -> Rows {
 }
 
 pub(super) fn available_extensions(s: &Source) -> Rows {
-    let rows = crate::ddl::schema::EXTENSIONS.iter().chain(&[("plpgsql", "1.0")]).map(|&(name, version)| {
+    let rows = crate::catalog::builtin::EXTENSIONS.iter().chain(&[("plpgsql", "1.0")]).map(|&(name, version)| {
         row!(s; name: name, version: version, installed: s.names.snapshot.extensions().any(|e| e.name == name),
             superuser: true, trusted: true, relocatable: name != "plpgsql")
     });

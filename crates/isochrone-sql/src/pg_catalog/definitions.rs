@@ -11,7 +11,6 @@ use super::constraints::{Kind, constraints};
 use super::functions::{found, oid};
 use crate::catalog::registry::Found;
 use crate::catalog::session_state::SessionShared;
-use crate::catalog::stored::node;
 use crate::catalog::{Names, SessionView};
 use crate::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
 use crate::plan::deparse::shown;

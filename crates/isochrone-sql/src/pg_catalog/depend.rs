@@ -47,7 +47,7 @@ pub(super) fn named_in(s: &Source, table: &Arc<TableDescriptor>, text: &str) -> 
 
 /// The routines that a stored expression calls.
 pub(super) fn called_in(s: &Source, text: &str) -> impl Iterator<Item = Address> + use<> {
-    crate::ddl::routine::named_in(text, s.names)
+    crate::catalog::stored::named_in(text, s.names)
         .into_iter()
         .map(|oid| (crate::catalog::oids::PG_PROC, oid, 0))
 }

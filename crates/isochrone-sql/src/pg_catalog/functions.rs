@@ -84,7 +84,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                 Type::Text,
                 false,
                 true,
-                Arc::new(move |_, _| Ok(crate::log::snapshot_name(shared.snapshot()).into())),
+                Arc::new(move |_, _| Ok(crate::log::lsn::snapshot_name(shared.snapshot()).into())),
             )
         }
         ("cluster_logical_timestamp", 0) => {

@@ -39,33 +39,28 @@ pub(crate) mod tables;
 pub(crate) mod types;
 mod views;
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock};
 
-use isochrone_base::Timestamp;
-use isochrone_kv::{BoxFuture, Isolation};
-use isochrone_types::{Error, Type};
+use isochrone_kv::BoxFuture;
+use isochrone_types::Type;
 
-use crate::catalog::registry::{Computed, VirtualTables};
-use crate::catalog::{CatalogSnapshot, Names};
-use crate::descriptor::ColumnDescriptor;
-use crate::relation::{VirtualContext, VirtualTable};
-use crate::settings::{Settings, isolation_name};
+use crate::catalog::Names;
+use crate::catalog::registry::{Found, Registry};
+use crate::catalog::session_state::SessionShared;
 
 pub(crate) use self::source::{Row, Rows, Source};
 
 pub(crate) type MakeRows = for<'a> fn(&'a Source<'a>) -> BoxFuture<'a, Rows>;
 
-impl Default for VirtualTables {
-    /// All there are.
-    fn default() -> VirtualTables {
-        let mut schemas: BTreeMap<&'static str, BTreeMap<&'static str, Arc<Computed>>> = BTreeMap::new();
-        for table in tables::all() {
-            schemas.entry(table.schema).or_default().insert(table.name, Arc::new(table));
-        }
-        VirtualTables { schemas }
-    }
+/// The tables and functions of this crate, for name resolution.
+pub fn registry() -> &'static Registry {
+    static REGISTRY: LazyLock<Registry> =
+        LazyLock::new(|| Registry::new(tables::all(), function, tables::query));
+    &REGISTRY
+}
+
+fn function(name: &str, args: &[Type], names: &Names, session: &Arc<SessionShared>) -> Option<Found> {
+    routines::find(name, args.len(), names, || functions::find(name, args, names, session))
 }
 
 /// The owner of what is built in.

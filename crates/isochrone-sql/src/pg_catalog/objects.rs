@@ -9,7 +9,6 @@ use super::constraints::{constraints, descriptions};
 use super::functions::oid;
 use super::relations::default_oid;
 use super::standard::simple;
-use super::types;
 use crate::catalog::registry::Found;
 use crate::catalog::{Names, builtin};
 use crate::pg_catalog::builtin_rows;
@@ -37,7 +36,7 @@ fn relation(names: &Names, oid: u32) -> Option<String> {
         Some(entry) => entry.table.kind(),
         None if names.snapshot.sequence_by_oid(oid).is_some() => "sequence",
         None if names.snapshot.index_by_oid(oid).is_some() => "index",
-        None if names.db.virtual_tables().all().any(|t| t.oid == oid && t.is_catalog()) => "table",
+        None if names.db.registry().tables().any(|t| t.oid == oid && t.is_catalog()) => "table",
         None => "view",
     };
     Some(format!("{kind} {}", names.shown(oid)?))

@@ -230,7 +230,7 @@ fn has_column(oid: u32, relation: &str, column: &Datum, names: &Names) -> Result
     let columns: Vec<(&str, u32)> = match names.snapshot.table_by_oid(oid) {
         Some(e) => e.table.columns.iter().filter(|c| !c.hidden).map(|c| (c.name.as_str(), c.id)).collect(),
         None => {
-            let system = names.db.virtual_tables().all().filter(|t| t.oid == oid);
+            let system = names.db.registry().tables().filter(|t| t.oid == oid);
             system.flat_map(|t| t.columns.iter().map(|c| (c.name.as_str(), c.id))).collect()
         }
     };

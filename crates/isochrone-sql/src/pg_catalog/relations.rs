@@ -4,7 +4,7 @@ use isochrone_types::Type;
 
 use super::source::array;
 use super::types::{collation, layout, row_type_oid};
-use super::{Row, Rows, Source, opclass, sequence};
+use super::{Row, Rows, Source, opclass};
 use crate::catalog::collations;
 use crate::catalog::snapshot::index_oid;
 use crate::catalog::stored::node;

@@ -1,17 +1,16 @@
 //! Publications, replication slots, subscriptions, and the jobs of the log.
 
 use isochrone_base::Timestamp;
-use isochrone_types::{Datum, Error, Type};
+use isochrone_types::{Datum, Type};
 
 use super::source::{Cell, array};
 use super::{Rows, Source};
-use crate::backup::Job;
-use crate::catalog::publication::{Listing, listed};
-use crate::catalog::stored::node;
+use crate::catalog::publication::listed;
 use crate::catalog::subscription::{Subscription, UNCOPIED};
-use crate::descriptor::TableDescriptor;
+use crate::jobs::JobStatus;
+use crate::log::lsn::{lsn_datum, time_of};
 use crate::log::slots::Slot;
-use crate::log::{lsn_datum, time_of};
+use crate::rows::index_range;
 
 pub(super) fn pg_publication(s: &Source) -> Rows {
     let rows = s.names.snapshot.publications.values().map(|p| {
@@ -58,8 +57,11 @@ pub(super) fn pg_publication_tables(s: &Source) -> Rows {
 pub(super) async fn slots(s: &Source<'_>) -> Rows {
     let (store, databases, mut rows) = (&**s.context.store, s.names.databases(), Vec::new());
     for slot in Slot::all(store).await? {
+        let catalog = s.names.catalog_of(slot.database);
+        let spans =
+            Vec::from_iter(catalog.tables().filter(|t| t.is_logged()).map(|t| index_range(t.table_id, 0)));
         let (holder, status) =
-            (slot.holder(&s.names.db).await?, slot.status(store, &s.names.catalog_of(slot.database)).await?);
+            (slot.holder(s.names.db.jobs()).await?, slot.status(s.names.db.log(), &spans).await?);
         if slot.temporary && holder.is_none() {
             continue;
         }
@@ -125,49 +127,17 @@ pub(super) async fn pg_subscription_rel(s: &Source<'_>) -> Rows {
 
 /// Rows of `isochrone.jobs`.
 pub(super) async fn jobs(s: &Source<'_>) -> Rows {
-    let mut rows = Vec::new();
-    let mut add = |id: u64, kind: &str, what: String, state: &str, fraction: f64, started, error: String| {
-        let (started, error) =
-            (Datum::Timestamptz(time_of(started)), Some(secret(s, error)).filter(|e| !e.is_empty()));
-        rows.push(vec![
-            id.to_string().datum(),
-            kind.datum(),
-            what.datum(),
-            state.datum(),
-            Datum::Float8(fraction),
-            started,
-            error.datum(),
-        ]);
+    let row = |job: JobStatus| {
+        let description = if job.is_private { secret(s, job.description) } else { job.description };
+        vec![
+            job.id.to_string().datum(),
+            job.kind.datum(),
+            description.datum(),
+            job.state.datum(),
+            Datum::Float8(job.fraction),
+            Datum::Timestamptz(time_of(job.started)),
+            Some(secret(s, job.error)).filter(|e| !e.is_empty()).datum(),
+        ]
     };
-    for job in Job::all(&**s.context.store).await? {
-        let fraction = if job.total == 0 { 0.0 } else { (job.done as f64 / job.total as f64).min(0.99) };
-        let (state, fraction) = match (job.runs(), job.error.is_empty()) {
-            (true, _) => ("running", fraction),
-            (false, true) => ("succeeded", 1.0),
-            (false, false) if job.sqlstate == isochrone_types::SqlState::QUERY_CANCELED.code() => {
-                ("canceled", fraction)
-            }
-            (false, false) => ("failed", fraction),
-        };
-        let (kind, what) = if job.target.is_empty() {
-            ("backup", format!("into {}", job.location))
-        } else {
-            ("restore", format!("{} from {}", job.target, job.location))
-        };
-        add(job.id, kind, secret(s, what), state, fraction, job.started, job.error);
-    }
-    for x in Subscription::all(&**s.context.store).await? {
-        let uncopied =
-            x.tables.values().filter(|lsn| **lsn == UNCOPIED).count() as f64 / x.tables.len().max(1) as f64;
-        add(
-            x.oid.into(),
-            "subscription",
-            x.name,
-            if x.enabled { "running" } else { "paused" },
-            1.0 - uncopied,
-            x.created,
-            x.error,
-        );
-    }
-    Ok(rows)
+    Ok(s.names.db.jobs().list().await?.into_iter().map(row).collect())
 }

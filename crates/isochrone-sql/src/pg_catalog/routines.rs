@@ -17,8 +17,7 @@ use crate::catalog::oids::{PG_CLASS, PG_LANGUAGE, PG_NAMESPACE, PG_PROC, PG_TYPE
 use crate::catalog::registry::Found;
 use crate::catalog::routines::body::{RETURN_PREFIX, STATEMENT_END};
 use crate::catalog::routines::{BodyNames, Event, Mode, Parameter, Routine, Trigger};
-use crate::catalog::stored::{split, to_shown};
-use crate::ddl::routine::named_in;
+use crate::catalog::stored::{named_in, split, to_shown};
 use crate::descriptor::{TableDescriptor, ViewDescriptor};
 use crate::pg_catalog::builtin_rows::{PLPGSQL, SQL};
 

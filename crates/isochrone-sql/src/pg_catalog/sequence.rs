@@ -1,13 +1,9 @@
 //! Sequences in the system catalogs.
 
-use std::sync::{Arc, LazyLock};
+use isochrone_types::Type;
 
-use isochrone_kv::BoxFuture;
-use isochrone_types::{Datum, Error, Type};
-
-use super::{Rows, Source, tables};
-use crate::descriptor::{ColumnDescriptor, SequenceDescriptor};
-use crate::relation::{VirtualContext, VirtualTable};
+use super::{Rows, Source};
+use crate::descriptor::SequenceDescriptor;
 
 fn sequence_type(q: &SequenceDescriptor) -> Type {
     match q.max {

@@ -29,11 +29,11 @@ pub(super) fn pg_cursors(s: &Source) -> Rows {
 pub(super) fn pg_prepared_statements(s: &Source) -> Rows {
     let Some(session) = s.context.catalog.session() else { return Ok(Vec::new()) };
     let statements = session.objects.statements();
-    let rows = statements.by_name.iter().map(|(name, n)| {
-        let text = Datum::Text(n.source.as_ref().unwrap_or(&n.prepared.text).clone());
-        let types = array(Type::Regtype, n.prepared.params.iter().map(|t| t.oid()));
+    let rows = statements.iter().map(|(name, n)| {
+        let text = Datum::Text(n.text.clone());
+        let types = array(Type::Regtype, n.params.iter().map(|t| t.oid()));
         row!(s; name: name, statement: text, prepare_time: Datum::Timestamptz(n.created), parameter_types: types,
-            from_sql: n.source.is_some(), generic_plans: n.runs, custom_plans: 0i64)
+            from_sql: n.from_sql, generic_plans: n.runs.load(Relaxed), custom_plans: 0i64)
     });
     Ok(rows.collect())
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use isochrone_types::{Datum, Error, Type};
 
 use crate::catalog::Names;
-use crate::catalog::registry::Computed;
+use crate::catalog::registry::SystemTable;
 use crate::descriptor::{ColumnDescriptor, SequenceDescriptor, TableDescriptor};
 use crate::relation::{VirtualContext, VirtualTable};
 
@@ -80,7 +80,7 @@ pub(crate) const RELATION_KEYS: &[(&str, &[&str])] = &[
 pub(crate) struct Source<'a> {
     pub context: VirtualContext<'a>,
     pub names: &'a Names,
-    pub(super) table: &'a Computed,
+    pub(super) table: &'a SystemTable,
     read: Vec<&'a ColumnDescriptor>,
     blank: Row,
     /// Rows of built-in types that those of others are copied from, by oid.
@@ -90,7 +90,7 @@ pub(crate) struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    pub(crate) fn new(table: &'a Computed, context: VirtualContext<'a>, names: &'a Names) -> Source<'a> {
+    pub(crate) fn new(table: &'a SystemTable, context: VirtualContext<'a>, names: &'a Names) -> Source<'a> {
         let read: Vec<_> = context.columns.iter().map(|at| &table.columns[*at]).collect();
         let blank = |c: &&ColumnDescriptor| match c.ty {
             Type::Oid if c.hidden => Datum::Oid(table.oid),
@@ -116,7 +116,7 @@ impl<'a> Source<'a> {
                     .filter_map(|(schema, _)| {
                         let stored =
                             catalog.object(schema, name).map(|o| crate::catalog::Found::Stored(o).oid());
-                        stored.or_else(|| names.db.virtual_tables().get(schema, name).map(|v| v.oid))
+                        stored.or_else(|| names.db.registry().table(schema, name).map(|v| v.oid))
                     })
                     .collect(),
                 None => vec![super::functions::oid(value)],
@@ -206,11 +206,11 @@ impl<'a> Source<'a> {
     }
 
     /// Likewise the system's relations.
-    pub fn system(&self) -> impl Iterator<Item = &'a Arc<Computed>> {
+    pub fn system(&self) -> impl Iterator<Item = &'a Arc<SystemTable>> {
         self.names
             .db
-            .virtual_tables()
-            .all()
+            .registry()
+            .tables()
             .filter(|v| self.only.as_ref().is_none_or(|only| only.contains(&v.oid)))
     }
 

@@ -9,10 +9,8 @@ use isochrone_types::{Datum, EvalContext, Type};
 
 use super::functions::{found, oid};
 use super::source::Cell;
-use super::types;
 use crate::catalog::registry::Found;
 use crate::catalog::{Names, builtin};
-use crate::pg_catalog::builtin_rows;
 
 /// A stable, strict function that cannot fail.
 pub(super) fn simple<T: Cell>(

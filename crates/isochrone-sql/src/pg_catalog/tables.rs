@@ -6,15 +6,17 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use isochrone_types::Type;
+use isochrone_kv::BoxFuture;
+use isochrone_types::Error;
 
 use super::{
     MakeRows, Rows, Source, activity, cluster, constraints, databases, depend, relations, sequence, types,
     views,
 };
-use crate::catalog::registry::{Computed, columns};
+use crate::catalog::registry::{SystemTable, columns};
 use crate::descriptor::ColumnDescriptor;
 use crate::pg_catalog::builtin_rows;
+use crate::relation::VirtualContext;
 
 macro_rules! now {
     ($f:path) => {{
@@ -198,8 +200,8 @@ pub(crate) fn query(name: &str) -> Option<&'static str> {
 }
 
 /// Every system relation.
-pub(super) fn all() -> Vec<Computed> {
-    let relation = |schema, name, oid, text, query: Option<&'static str>, parts| {
+pub(super) fn all() -> Vec<SystemTable> {
+    let relation = |schema, name, oid, text, query: Option<&'static str>| {
         let mut columns = columns(text);
         if oid < crate::catalog::registry::FIRST_VIEW_OID {
             columns.extend(
@@ -208,14 +210,47 @@ pub(super) fn all() -> Vec<Computed> {
                     .map(|c| ColumnDescriptor { hidden: true, ..c }),
             );
         }
-        Computed { schema, name, oid, columns, query, parts }
+        let keys = super::source::RELATION_KEYS
+            .iter()
+            .find(|(table, _)| *table == name)
+            .map_or(&[][..], |(_, keys)| keys);
+        SystemTable { schema, name, oid, columns, keys, query, read }
     };
     let listed = include_str!("data/relations.txt").lines().skip(1).map(|line| {
         let [schema, name, oid, text] =
             line.splitn(4, ' ').collect::<Vec<_>>().try_into().expect("a line has four parts");
-        let parts = PARTS.iter().filter(|part| part.0 == name).map(|part| part.1).collect();
-        relation(schema, name, oid.parse().expect("the third is an oid"), text, query(name), parts)
+        relation(schema, name, oid.parse().expect("the third is an oid"), text, query(name))
     });
-    let own = OWN_TABLES.iter().zip(OWN_OIDS..).map(|(t, oid)| relation(OWN, t.0, oid, t.1, None, vec![t.2]));
+    let own = OWN_TABLES.iter().zip(OWN_OIDS..).map(|(t, oid)| relation(OWN, t.0, oid, t.1, None));
     listed.chain(own).collect()
+}
+
+fn read<'a>(table: &'a SystemTable, context: VirtualContext<'a>) -> BoxFuture<'a, Rows> {
+    Box::pin(async move {
+        let names = context.catalog.names().ok_or_else(|| Error::internal("there is no session"))?;
+        if (table.schema, table.name) == (OWN, "wal") {
+            let session = context.catalog.session().ok_or_else(|| Error::internal("there is no session"))?;
+            session.require_historical_reads(&names.snapshot)?;
+        }
+        let source = Source::new(table, context, names);
+        let mut rows = crate::pg_catalog::builtin_rows::rows(&source);
+        for part in parts(table) {
+            rows.append(&mut part(&source).await?);
+        }
+        if table.schema == OWN {
+            rows = rows.into_iter().map(|row| source.whole(row)).collect();
+        }
+        // An interrupt cuts the rows short.
+        context.eval.settings.interrupt.check()?;
+        source.finish(rows)
+    })
+}
+
+/// The functions that make the rows of a table.
+fn parts(table: &SystemTable) -> Vec<MakeRows> {
+    if table.schema == OWN {
+        OWN_TABLES.iter().filter(|own| own.0 == table.name).map(|own| own.2).collect()
+    } else {
+        PARTS.iter().filter(|part| part.0 == table.name).map(|part| part.1).collect()
+    }
 }

@@ -3,11 +3,8 @@
 use isochrone_types::{Category, Type};
 
 use super::{Row, Rows, SYSTEM_OID, Source};
-use crate::catalog::Names;
 use crate::catalog::builtin::{self, Entry};
 use crate::catalog::type_names::extension_of;
-use crate::descriptor::ExtensionDescriptor;
-use crate::pg_catalog::builtin_rows;
 
 pub(super) fn row_type_oid(table: u32) -> u32 {
     Type::row_of(table).oid()

@@ -32,7 +32,6 @@ use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, cast,
 
 use crate::catalog::CatalogSnapshot;
 use crate::descriptor::{ForeignKeyDescriptor, IndexDescriptor, IndexState, TableDescriptor};
-use crate::exec::checks::Side;
 use crate::rows::{RowCodec, narrow};
 
 /// In place of an index id, in the keys of marks (FK3).
@@ -235,4 +234,13 @@ impl Link {
             .with_table(self.child.schema.clone(), child.clone())
             .with_constraint(name.clone())
     }
+}
+
+/// Which table's change asks for a check.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Side {
+    /// A key was taken away.
+    Parent,
+    /// A row was given a key.
+    Child,
 }

@@ -3,22 +3,19 @@
 //! They have the same interpreter and executor, polled once. Whatever would wait, read a table or ask the session is 0A000.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use isochrone_kv::TxnOptions;
 use isochrone_sched::Activity;
-use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::stack::{Depth, Tree, with_room};
-use isochrone_types::{Datum, Error, EvalContext, Volatility};
+use isochrone_types::{Datum, Error, EvalContext};
 
 use super::frame::Frame;
 use super::statements::{Answer, Runner};
 use super::{DEPTH_MAX, Programs, too_deep};
 use crate::bind::formula::NoSequences;
 use crate::catalog::routines::call::Call;
-use crate::catalog::routines::{Routine, Routines};
 use crate::catalog::variables::Variables;
 use crate::catalog::{Names, SessionView};
 use crate::exec::{Cursor, ExecContext, Host};
@@ -48,36 +45,39 @@ pub(super) struct Detached<'a> {
     names: Names,
 }
 
-impl Call {
-    /// Runs it here and now.
-    pub fn compute(&self, arguments: &[Datum], eval: &EvalContext<'_>) -> Result<Datum, Error> {
-        if self.routine.strict && arguments.iter().any(Datum::is_null) {
-            return Ok(Datum::Null);
-        }
-        let mut detached = Detached { eval, names: Names::clone(&self.names) };
-        for (name, value) in &self.routine.config {
-            if name != "search_path" {
-                return Err(needs_session());
-            }
-            detached.names.path = crate::settings::split_path(value).into();
-        }
-        let (programs, depth) = RUNNING.with_borrow_mut(|running| {
-            running.push(running.first().unwrap_or(&*self.programs).clone());
-            (running[0].clone(), running.len())
-        });
-        let _leave = Leave;
-        if depth > DEPTH_MAX {
-            return Err(too_deep());
-        }
-        with_room(|| {
-            let program = programs.get(self, &detached.names, eval.settings)?;
-            let run = Frame::new(Runner::Detached(&detached), self, &program, arguments.to_vec())?.run();
-            match std::pin::pin!(run).poll(&mut Context::from_waker(Waker::noop())) {
-                Poll::Ready(result) => result,
-                Poll::Pending => Err(needs_session()),
-            }
-        })
+/// Runs a call to its end without waiting.
+pub(super) fn compute(
+    call: &Call,
+    programs: &Arc<Programs>,
+    arguments: &[Datum],
+    eval: &EvalContext<'_>,
+) -> Result<Datum, Error> {
+    if call.routine.strict && arguments.iter().any(Datum::is_null) {
+        return Ok(Datum::Null);
     }
+    let mut detached = Detached { eval, names: Names::clone(&call.names) };
+    for (name, value) in &call.routine.config {
+        if name != "search_path" {
+            return Err(needs_session());
+        }
+        detached.names.path = crate::settings::split_path(value).into();
+    }
+    let (programs, depth) = RUNNING.with_borrow_mut(|running| {
+        running.push(running.first().unwrap_or(programs).clone());
+        (running[0].clone(), running.len())
+    });
+    let _leave = Leave;
+    if depth > DEPTH_MAX {
+        return Err(too_deep());
+    }
+    with_room(|| {
+        let program = programs.get(call, &detached.names, eval.settings)?;
+        let run = Frame::new(Runner::Detached(&detached), call, &program, arguments.to_vec())?.run();
+        match std::pin::pin!(run).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(result) => result,
+            Poll::Pending => Err(needs_session()),
+        }
+    })
 }
 
 impl Detached<'_> {

@@ -353,7 +353,7 @@ impl<'a> Frame<'a> {
                     self.rows(query, if cursor.is_some() { CURSOR_ROWS } else { usize::MAX }).await?;
                 let position = cursor.and_then(|name| {
                     Some(crate::catalog::session_objects::Position::new(
-                        self.runner.session().ok()?,
+                        &self.runner.session().ok()?.shared,
                         name.as_str()?,
                     ))
                 });

@@ -22,12 +22,10 @@ pub mod syntax;
 
 use std::sync::Arc;
 
-use isochrone_types::record::Fields;
-use isochrone_types::{Error, SqlState, Type};
+use isochrone_types::{Datum, Error, Settings, SqlState};
 
-use crate::catalog::Names;
-use crate::catalog::routines::{Declared, Routine};
-use crate::opaque::Opaque;
+use crate::catalog::routines::call::{Call, Compute, Interpreter};
+use crate::catalog::variables::{Variable, Variables};
 
 pub(crate) use interpret::{invoke, validate};
 pub(crate) use program::Programs;
@@ -41,4 +39,26 @@ pub(crate) const DEEP_PLANS_MAX: usize = 4;
 pub(crate) fn too_deep() -> Error {
     Error::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
         .with_detail(format!("Routines can be nested {DEPTH_MAX} deep."))
+}
+
+/// The interpreter of SQL and PL/pgSQL routines.
+pub(crate) struct Languages;
+
+impl Interpreter for Languages {
+    fn detached(&self) -> Compute {
+        let programs = Arc::default();
+        Box::new(move |call, arguments, eval| detached::compute(call, &programs, arguments, eval))
+    }
+
+    fn variables(&self, call: &Call, settings: &Settings) -> Result<Variables, Error> {
+        let program = plpgsql::compile(call, &call.names, settings)?;
+        let mut visible = Vec::new();
+        for binding in program.bindings.iter().rev() {
+            let value = (Datum::Null, settings.catalog.plain(program.slots[binding.slot].ty)?);
+            let (label, name) = (binding.label.clone(), binding.name.clone());
+            visible.push(Variable { label, name, slot: binding.slot, value });
+        }
+        let (conflict, routine) = (program.conflict, Some(call.routine.clone()));
+        Ok(Variables { visible, conflict, routine, ..Variables::default() })
+    }
 }

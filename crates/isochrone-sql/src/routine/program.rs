@@ -15,7 +15,7 @@ use crate::catalog::variables::Conflict;
 const CACHE_BYTES_MAX: usize = 4 << 20;
 
 /// A statement, or an expression with SELECT in front.
-pub(super) struct Sql {
+pub(crate) struct Sql {
     pub text: String,
     /// The innermost name in sight.
     pub scope: Option<usize>,
@@ -44,7 +44,7 @@ pub(crate) struct Slot {
 }
 
 /// What is assigned to.
-pub(super) struct Target {
+pub(crate) struct Target {
     pub slot: usize,
     pub path: Vec<Part<Sql>>,
 }
@@ -55,12 +55,12 @@ impl From<usize> for Target {
     }
 }
 
-pub(super) enum Part<T> {
+pub(crate) enum Part<T> {
     Field(String),
     Subscripts(Vec<T>),
 }
 
-pub(super) enum Query {
+pub(crate) enum Query {
     Static(Sql),
     /// EXECUTE and USING.
     Dynamic(Sql, Vec<Sql>),
@@ -69,7 +69,7 @@ pub(super) enum Query {
 }
 
 /// What a loop goes over.
-pub(super) enum Source {
+pub(crate) enum Source {
     Range {
         from: Sql,
         to: Sql,
@@ -81,13 +81,13 @@ pub(super) enum Source {
     Array(Sql, usize),
 }
 
-pub(super) struct Handler {
+pub(crate) struct Handler {
     /// `None`: OTHERS.
     pub conditions: Vec<Option<SqlState>>,
     pub start: usize,
 }
 
-pub(super) struct Raise {
+pub(crate) struct Raise {
     pub severity: &'static str,
     pub code: Option<SqlState>,
     /// The text before, between and after the arguments; empty without a format.
@@ -98,7 +98,7 @@ pub(super) struct Raise {
 
 /// Places are positions in [`Program::steps`]. A loop is known by the place of its `Begin`, an error that was caught by the
 /// slot of its SQLSTATE.
-pub(super) enum Op {
+pub(crate) enum Op {
     /// `None` assigns NULL.
     Assign(Target, Option<Sql>),
     /// A bound cursor gets its own name.

@@ -64,7 +64,7 @@ impl Runner<'_> {
 }
 
 /// The plan of an [`Sql`].
-pub(super) struct Compiled {
+pub(crate) struct Compiled {
     planned: Arc<Planned>,
     version: (u64, u128),
     uses: Vec<Use>,

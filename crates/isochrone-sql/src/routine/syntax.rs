@@ -1,10 +1,9 @@
 //! Statements on routines and triggers, and DO, from their text. Names and types are resolved when they run.
 
 use isochrone_syntax::lexer::Lexer;
-use isochrone_syntax::name::Name;
-use isochrone_types::{Error, SqlState, Volatility};
+use isochrone_types::{Error, Volatility};
 
-use crate::bind::signature::{Reference, reference};
+use crate::bind::signature::reference;
 use crate::catalog::routines::body::{RETURN_PREFIX, STATEMENT_END};
 use crate::catalog::routines::{Event, Mode, Parameter, Timing, Trigger};
 use crate::ddl::routine_statement::{Action, Clause, RoutineStatement, TriggerChange, Which, is_plpgsql};

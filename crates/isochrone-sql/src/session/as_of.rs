@@ -16,10 +16,8 @@
 //!
 //! How it fails: 22023 for what is no moment in the past, 0A000 for placeholders and other expressions.
 
-use isochrone_base::Timestamp;
-use isochrone_base::timestamp::LOGICAL_BITS;
 use isochrone_syntax::moment::{FOLLOWER_READ_LAG_US, Moment, invalid, length, number, parse_moment};
-use isochrone_types::{Datum, EPOCH_2000_US, Error, Settings, Type, text};
+use isochrone_types::Error;
 use sqlparser::tokenizer::Token;
 
 use super::utility::Tokens;
@@ -149,6 +147,8 @@ pub(super) fn find(text: &str) -> Result<Option<(AsOf, String)>, Error> {
 
 #[cfg(test)]
 mod tests {
+    use isochrone_base::Timestamp;
+
     use super::*;
 
     fn asked(expression: &str) -> Result<AsOf, String> {

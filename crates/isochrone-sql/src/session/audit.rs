@@ -9,7 +9,6 @@ use isochrone_types::{Error, SqlState};
 
 use super::Session;
 use super::redact::redacted;
-use crate::catalog::database::Database;
 
 /// Of a statement in one event. The rest follows in further ones.
 const PART_BYTES_MAX: usize = 8 << 10;
@@ -50,7 +49,8 @@ impl Session {
     pub(super) fn audit_failure(&self, error: &Error) {
         if error.sqlstate == SqlState::INSUFFICIENT_PRIVILEGE {
             self.audit("denied", &[("reason", &error.message)]);
-        } else if self.current.audited || self.shared.log.acted.load(std::sync::atomic::Ordering::Relaxed) {
+        } else if self.current.audited || self.shared.slots.changed.load(std::sync::atomic::Ordering::Relaxed)
+        {
             self.audit("failed", &[("sqlstate", error.sqlstate.code())]);
         }
     }

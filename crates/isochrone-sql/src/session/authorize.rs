@@ -13,10 +13,9 @@ use super::Session;
 use super::run::Job;
 use super::utility::Statement;
 use crate::catalog::grants::Kind;
-use crate::catalog::roles::{NOBODY, SUPERUSER};
+use crate::catalog::roles::SUPERUSER;
 use crate::ddl::access::Access;
 use crate::ddl::{RelationChange, TableChange};
-use crate::settings::Definer;
 
 /// It concerns the session alone, or runs queries.
 fn is_ordinary(statement: &Statement) -> bool {
@@ -157,33 +156,10 @@ impl Session {
         }
     }
 
-    pub(crate) fn set_definer(&mut self, definer: Definer) {
-        if *self.settings.definer() != definer {
-            self.settings.set_definer(definer);
-            self.settings_changed();
-            self.view();
-        }
-    }
-
-    /// AU2: the owner of this table is the current role, until [`Session::set_definer`], a rollback to a savepoint, or the
-    /// client's next statement. Gives what to set then.
-    pub(crate) fn act_as_owner(&mut self, oid: u32) -> Definer {
-        let (outer, catalog) = (*self.settings.definer(), self.snapshot());
-        // A dropped object has no recorded owner, and would count as the superuser's.
-        self.set_definer(Some(catalog.table_by_oid(oid).map_or(NOBODY, |_| catalog.owner(oid))));
-        outer
-    }
-
     /// Changes when code leaves something that would run later, as the session's own role.
     pub(super) fn leftovers(&self) -> impl PartialEq + Send + use<> {
-        let prepared: Vec<_> = self
-            .shared
-            .objects
-            .statements()
-            .by_name
-            .iter()
-            .map(|(name, n)| (name.clone(), n.prepared.text.clone()))
-            .collect();
+        let prepared: Vec<_> =
+            self.statements.by_name.iter().map(|(name, n)| (name.clone(), n.prepared.text.clone())).collect();
         let temporary = self.temporary().as_ref().map(|t| t.objects.keys().cloned().collect::<Vec<_>>());
         (
             self.txn.as_ref().map(|t| t.ddl.triggers.mark()),

@@ -241,7 +241,7 @@ impl Session {
         self.shared.objects.cursors().insert(self.declared, entry);
         let width = portal.columns().map_or(0, <[_]>::len);
         Ok(Box::new(Cursor {
-            shown: crate::catalog::session_objects::Position::new(self, name),
+            shown: crate::catalog::session_objects::Position::new(&self.shared, name),
             portal,
             options,
             formats: Formats::All(false),

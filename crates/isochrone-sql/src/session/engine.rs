@@ -7,7 +7,7 @@ use isochrone_kv::Isolation;
 use isochrone_pgwire::face::{Outcome, RowSink};
 use isochrone_sched::Wait;
 use isochrone_syntax::stack::Tree;
-use isochrone_types::{Datum, Error, EvalContext, SessionInfo, Settings, SqlState, Type};
+use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type};
 use sqlparser::ast;
 
 use super::as_of::{self, AsOf};
@@ -15,10 +15,7 @@ use super::plans::{self, PlanRef, Prepared};
 use super::portal::{Portal, PortalState};
 use super::utility::{Explain, Statement};
 use super::{Session, run};
-use crate::catalog::database::Database;
-use crate::catalog::sequences::SessionSequences;
-use crate::catalog::session_state::SessionShared;
-use crate::catalog::{self, Names, SessionView};
+use crate::catalog::{self, SessionView};
 use crate::exec::{Cursor, ExecContext, run_to_sink};
 use crate::plan;
 use crate::plan::{Plan, PlanKind};
@@ -106,7 +103,7 @@ impl Session {
         {
             return Ok(p.clone());
         }
-        let found = self.db.plans().get(&prepared.text, &prepared.declared, stamp, fingerprint);
+        let found = self.frontend.plans().get(&prepared.text, &prepared.declared, stamp, fingerprint);
         if let Some(found) = found
             && let Some(p) = &found.plan
         {
@@ -132,7 +129,7 @@ impl Session {
             && declared == prepared.declared
             && self.txn.as_ref().is_none_or(|t| t.ddl.overlay.is_none())
         {
-            self.db.plans().put(&Arc::new(Prepared {
+            self.frontend.plans().put(&Arc::new(Prepared {
                 text: prepared.text.clone(),
                 statement: prepared.statement.clone(),
                 declared,
@@ -187,7 +184,7 @@ impl Session {
             self.choose_snapshot(planned)?;
         }
         if nested {
-            self.nesting.written.extend(
+            self.nesting.running.written.extend(
                 planned
                     .changes
                     .iter()
@@ -333,9 +330,9 @@ impl Session {
             return Ok(());
         }
         txn.kv.restart(Isolation::ReadCommitted);
-        self.nesting.dry_run = true;
+        self.nesting.running.dry_run = true;
         let dry_run = self.run_whole(&planned, portal.params.to_vec(), &mut Nothing).await;
-        self.nesting.dry_run = false;
+        self.nesting.running.dry_run = false;
         self.transaction().kv.restart(level);
         self.shared.objects.channels().rollback();
         self.claims.undo_statement().await;

@@ -1,17 +1,13 @@
 //! LISTEN, UNLISTEN and NOTIFY in a session. They take effect at COMMIT; [`crate::notify`] has the queue and its invariants.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_base::memory::Account;
-use isochrone_base::{Timestamp, version};
+use isochrone_base::Timestamp;
 use isochrone_kv::{BoxFuture, TxnOptions};
 use isochrone_pgwire::face::{Notification, TxnStatus};
-use isochrone_types::{Error, SqlState};
+use isochrone_types::Error;
 
 use super::Session;
-use crate::catalog::database::Database;
-use crate::catalog::session_state::NAMED_MAX;
 use crate::notify;
 use crate::notify::channels::Change;
 

@@ -2,8 +2,6 @@
 
 mod syntax;
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use isochrone_base::Timestamp;
 use isochrone_kv::{BoxFuture, Isolation, KvTxn};
 use isochrone_pgwire::face::{OutputColumn, TxnStatus};
@@ -13,14 +11,23 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 use super::run::Job;
 use super::utility::Modes;
 use super::{AsOf, Session};
-use crate::backup;
-use crate::catalog::database::Database;
+use crate::backup::{self, JobSession};
+use crate::changes::plugin::{Options, flag};
+use crate::changes::{Consumer, Sender};
 use crate::ddl::publication::PublicationStep;
-use crate::log::plugin::{Options, flag};
-use crate::log::{Consumer, Sender, lock, lsn_text};
-use crate::subscription::Definition;
+use crate::log::lsn::lsn_text;
+use crate::subscription::{self, Definition};
 
 pub(super) use syntax::{parse, parse_command};
+
+/// The state of a replication connection.
+#[derive(Default)]
+pub(super) struct Replication {
+    /// The client connected with `replication=database`.
+    allowed: bool,
+    /// What START_REPLICATION has begun, until the connection takes it.
+    sender: Option<Box<Sender>>,
+}
 
 /// A statement of this module.
 #[derive(Clone, Debug)]
@@ -88,37 +95,9 @@ fn reading_at(ts: Timestamp) -> Modes {
 
 /// SET TRANSACTION SNAPSHOT. A snapshot's name is its timestamp.
 pub(super) fn import_snapshot(name: &str) -> Result<Modes, Error> {
-    let ts = crate::log::parse_lsn(&name.replace('-', "/"));
+    let ts = crate::log::lsn::parse_lsn(&name.replace('-', "/"));
     ts.map(reading_at)
         .ok_or_else(|| Error::invalid_parameter(format!("invalid snapshot identifier: \"{name}\"")))
-}
-
-impl Database {
-    /// A superuser's session for a job, on which the defaults of the database's owner have no bearing.
-    pub(crate) async fn own_session(
-        self: &std::sync::Arc<Database>,
-        database: u32,
-    ) -> Result<Session, Error> {
-        self.settle().await?;
-        let root = self.catalog().current();
-        let name = root.databases().find(|(_, oid)| *oid == database).map(|(name, _)| name.to_string());
-        let name = name.unwrap_or_else(|| {
-            if database == root.database { self.name().to_owned() } else { format!("with oid {database}") }
-        });
-        let mut session = self.connect("root", &name).await?;
-        for (name, value) in [
-            ("session_authorization", "root"),
-            ("role", "none"),
-            ("search_path", "pg_catalog"),
-            ("client_encoding", "UTF8"),
-            ("statement_timeout", "0"),
-            ("default_transaction_isolation", "read committed"),
-            ("default_transaction_read_only", "off"),
-        ] {
-            session.set_initial(name, value)?;
-        }
-        Ok(session)
-    }
 }
 
 impl Session {
@@ -129,16 +108,16 @@ impl Session {
 
     /// `replication=database`: scripts may have the commands of the replication protocol.
     pub fn allow_replication(&mut self) -> Result<(), Error> {
-        self.consumer().map(|_| self.shared.log.replication.store(true, Relaxed))
+        self.consumer().map(|_| self.replication.allowed = true)
     }
 
     pub(super) fn is_replication(&self) -> bool {
-        self.shared.log.replication.load(Relaxed)
+        self.replication.allowed
     }
 
     /// The stream, if the last statement was START_REPLICATION.
     pub fn take_sender(&mut self) -> Option<Sender> {
-        lock(&self.shared.log.sender).take()
+        self.replication.sender.take().map(|sender| *sender)
     }
 
     /// Gives the statement's rows.
@@ -161,7 +140,8 @@ impl Session {
                 if snapshot == "use" {
                     self.set_modes(reading_at(position.prev()))?;
                 }
-                let exported = (snapshot == "export").then(|| crate::log::snapshot_name(position.prev()));
+                let exported =
+                    (snapshot == "export").then(|| crate::log::lsn::snapshot_name(position.prev()));
                 return Ok(vec![vec![
                     Datum::text(name),
                     lsn_text(position).into(),
@@ -171,8 +151,7 @@ impl Session {
             }
             Action::Backup(request) => {
                 self.check_administration(&statement.tag)?;
-                let work: BoxFuture<'_, _> = Box::pin(request.run(&consumer));
-                let job = work.await?;
+                let job = request.run(&self.frontend.backups, &consumer).await?;
                 job.warnings.iter().flatten().for_each(|text| self.warn(SqlState::WARNING, text));
                 return Ok(vec![vec![
                     job.id.to_string().into(),
@@ -182,7 +161,7 @@ impl Session {
             }
             Action::CancelJob(id) => {
                 self.check_administration(&statement.tag)?;
-                backup::Job::fail(
+                crate::backup::job::Job::fail(
                     &**self.db.store(),
                     *id,
                     &Error::new(SqlState::QUERY_CANCELED, "the job was canceled"),
@@ -191,17 +170,17 @@ impl Session {
             }
             Action::Subscription(definition) => {
                 self.check_administration(&statement.tag)?;
-                consumer.define_subscription(definition).await?;
+                subscription::define(&self.frontend, &consumer.names, definition).await?;
             }
             Action::DropSubscription { if_exists, name } => {
                 self.check_administration(&statement.tag)?;
-                consumer.drop_subscription(name, *if_exists).await?;
+                subscription::remove(&self.frontend, &consumer.names, name, *if_exists).await?;
             }
             Action::DropSlot { name, wait } => consumer.drop_slot(name, *wait).await?,
             Action::ReadChanges(after) => {
                 self.refuse_block(&statement.tag)?;
                 let sender = Sender::without_slot(&consumer, after).await?;
-                *lock(&self.shared.log.sender) = Some(sender);
+                self.replication.sender = Some(Box::new(sender));
             }
             Action::StartReplication { slot, from, options } => {
                 self.refuse_block(&statement.tag)?;
@@ -213,7 +192,7 @@ impl Session {
                     self.settings.duration_or_default("wal_sender_timeout"),
                 )
                 .await?;
-                *lock(&self.shared.log.sender) = Some(sender);
+                self.replication.sender = Some(Box::new(sender));
             }
         }
         Ok(Vec::new())
@@ -223,14 +202,6 @@ impl Session {
     fn check_administration(&self, what: &str) -> Result<(), Error> {
         self.names().require_attribute("superuser", &format!("run {what}"))?;
         self.refuse_block(what)
-    }
-
-    /// The last step of RESTORE.
-    pub(crate) fn show_restored<'a>(
-        &'a mut self,
-        restored: &'a backup::Restored,
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { self.ddl_step(Job::Restore(restored)).await.map(drop) })
     }
 
     /// Runs a statement without rows, whose parameters are in text form.
@@ -293,5 +264,15 @@ impl Session {
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
         Ok(snapshot)
+    }
+}
+
+impl JobSession for Session {
+    fn consumer(&self) -> Result<Consumer, Error> {
+        Session::consumer(self)
+    }
+
+    fn install<'a>(&'a mut self, restored: &'a backup::Restored) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { self.ddl_step(Job::Restore(restored)).await.map(drop) })
     }
 }

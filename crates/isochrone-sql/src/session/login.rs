@@ -1,13 +1,9 @@
 //! The checks that a session makes after its client has authenticated.
 
-use isochrone_pgwire::backend::LoginRole;
-use isochrone_pgwire::password::Verifier;
 use isochrone_types::{Error, SqlState};
 
 use super::Session;
-use crate::catalog::database::Database;
 use crate::catalog::grants::Kind;
-use crate::catalog::roles::{MONITOR, NOBODY, Roles, SUPERUSER};
 
 impl Session {
     /// Its client has TLS: for `pg_stat_ssl` and the setting `ssl`.

@@ -24,6 +24,8 @@ mod copy_out;
 mod cursor;
 mod definitions;
 mod engine;
+pub(crate) mod frontend;
+pub mod host;
 mod listen;
 mod log;
 mod login;
@@ -73,6 +75,7 @@ pub use as_of::AsOf;
 pub use copy_in::CopyIn;
 pub use cursor::PORTALS_MAX;
 pub(crate) use engine::{Planned, make_plan};
+pub use frontend::{Frontend, FrontendOptions};
 pub(crate) use plans::statement_bytes;
 pub use plans::{PLANS_MAX, PlanCache, Prepared};
 pub use portal::{Portal, Step};
@@ -83,6 +86,7 @@ const NOTICES_MAX: usize = 1_000;
 
 /// One client's session. Not shared: one call at a time.
 pub struct Session {
+    frontend: Arc<Frontend>,
     db: Arc<Database>,
     database: InDatabase,
     pid: i32,
@@ -116,6 +120,8 @@ pub struct Session {
     seen: isochrone_base::Timestamp,
     /// While it listens on any channel.
     listener: Option<crate::notify::Listener>,
+    statements: prepared::Statements,
+    replication: log::Replication,
     cursors: BTreeMap<String, Box<cursor::Cursor>>,
     /// Cursors that were ever declared.
     declared: u64,
@@ -128,13 +134,14 @@ pub struct Session {
 
 impl Session {
     pub(super) fn new(
-        db: Arc<Database>,
+        frontend: Arc<Frontend>,
         pid: i32,
         (user, login): (&str, u32),
         database: InDatabase,
         cancel: Arc<CancelHandle>,
         activity: Arc<Activity>,
     ) -> Session {
+        let db = frontend.database().clone();
         let mut settings = Settings::default();
         settings.log_in(user, login);
         settings.set_interrupt(cancel.interrupt());
@@ -154,6 +161,7 @@ impl Session {
             advisory,
             admitted: Admitted::default(),
             scheduler: SchedulerEntry::new(db.processors(), &activity),
+            frontend,
             db,
             database,
             pid,
@@ -174,6 +182,8 @@ impl Session {
             block: Default::default(),
             seen: isochrone_base::Timestamp::MIN,
             listener: None,
+            statements: Default::default(),
+            replication: Default::default(),
             cursors: BTreeMap::new(),
             declared: 0,
             copy: None,
@@ -356,8 +366,6 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         self.abandon();
-        // Their plans may hold what holds them.
-        self.close_statements();
         self.claims.end();
         self.db.forget_session(self.pid);
     }

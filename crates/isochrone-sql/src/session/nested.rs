@@ -5,10 +5,9 @@
 //!   NE2  At READ COMMITTED an inner statement takes a new snapshot, unless an outer one may still read tables.
 //!   NE3  A statement that has committed in a routine is not run again.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_kv::{BoxFuture, KvTxn};
+use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Notice, Outcome, RowSink, TxnStatus};
 use isochrone_sched::Wait;
 use isochrone_syntax::script;
@@ -23,8 +22,8 @@ use super::utility::Statement;
 use crate::catalog::Names;
 use crate::catalog::routines::call::Call;
 use crate::catalog::variables::Variables;
-use crate::exec::checks::Deferred;
-use crate::exec::{Cursor, ExecContext, Host, RunOutcome};
+use crate::exec::host::Running;
+use crate::exec::{Cursor, ExecContext, Host, HostSession, RunOutcome};
 use crate::plan::Plan;
 use crate::plan::eval::{EvalCx, RowRef, eval};
 use crate::plan::expr::Expr;
@@ -41,14 +40,7 @@ const PAUSE_STEPS: u32 = 1_024;
 #[derive(Default)]
 pub(crate) struct Nesting {
     pub programs: Programs,
-    /// Oids of the tables that inner statements have written, since an outer one last asked.
-    pub written: BTreeSet<u32>,
-    /// Triggers that are running.
-    pub triggers: i32,
-    /// The statement only locks its rows: no trigger fires, and a call ends it.
-    pub dry_run: bool,
-    /// Whether each of the plans that run may still read tables, outermost first.
-    pub plans: Vec<(Arc<Plan>, bool)>,
+    pub running: Running,
     /// Of the statement that is being planned.
     pub(super) variables: Option<Arc<Variables>>,
     /// The next plan is a cursor's.
@@ -78,7 +70,7 @@ impl Nesting {
 
     /// NE2.
     pub(super) fn keeps_snapshot(&self) -> bool {
-        self.plans.iter().any(|(_, reading)| *reading)
+        self.running.plans.iter().any(|(_, reading)| *reading)
     }
 }
 
@@ -91,15 +83,6 @@ pub(crate) struct Entered {
 }
 
 impl Session {
-    pub(crate) fn lent(&self) -> &(dyn KvTxn + 'static) {
-        &*self.txn.as_ref().expect("no transaction ends while a plan runs").kv
-    }
-
-    pub(crate) fn lent_mut(&mut self) -> (&mut (dyn KvTxn + 'static), &mut Deferred) {
-        let txn = self.transaction();
-        (&mut *txn.kv, &mut txn.ddl.deferred)
-    }
-
     pub(crate) fn eval_settings(&self) -> &Settings {
         self.settings.eval()
     }
@@ -124,7 +107,7 @@ impl Session {
 
     pub(crate) fn enter_routine(&mut self, call: &Call) -> Result<Entered, Error> {
         let routine = &call.routine;
-        if self.nesting.depth == DEPTH_MAX || self.nesting.dry_run {
+        if self.nesting.depth == DEPTH_MAX || self.nesting.running.dry_run {
             return Err(too_deep());
         }
         self.settings.eval().interrupt.check()?;
@@ -195,7 +178,7 @@ impl Session {
     /// COMMIT, or else ROLLBACK; the next transaction begins.
     pub(crate) fn finish_in_routine(&mut self, commit: bool) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            if self.nesting.atomic > 0 || !self.nesting.plans.is_empty() {
+            if self.nesting.atomic > 0 || !self.nesting.running.plans.is_empty() {
                 return Err(Error::new(
                     SqlState::INVALID_TRANSACTION_TERMINATION,
                     "invalid transaction termination",
@@ -302,7 +285,8 @@ impl Session {
         Box::pin(async move {
             let (plan, view, statement_time) = (cursor.plan().clone(), self.view(), self.statement_time());
             if plan.depth() == Depth::Deep
-                && self.nesting.plans.iter().filter(|p| p.0.depth() == Depth::Deep).count() == DEEP_PLANS_MAX
+                && self.nesting.running.plans.iter().filter(|p| p.0.depth() == Depth::Deep).count()
+                    == DEEP_PLANS_MAX
             {
                 return Err(too_deep());
             }
@@ -316,7 +300,7 @@ impl Session {
                 clock: &clock,
                 random: &random,
             };
-            self.nesting.plans.push((plan.clone(), !plan.tables().is_empty()));
+            self.nesting.running.plans.push((plan.clone(), !plan.tables().is_empty()));
             let mut context = ExecContext {
                 txn: Host::Session(self),
                 store: db.store(),
@@ -331,7 +315,7 @@ impl Session {
                 Some(_) => cursor.run_to_sink(&mut context, &mut arguments, 0).await,
                 None => cursor.run_to_sink(&mut context, sink, rows_max).await,
             };
-            self.nesting.plans.pop();
+            self.nesting.running.plans.pop();
             let outcome = outcome?;
             self.after_query()?;
             if let (Some(procedure), Some(arguments)) = (&plan.procedure, arguments.rows.pop()) {
@@ -411,6 +395,7 @@ impl Session {
             let view = self.view();
             let mut used = self
                 .nesting
+                .running
                 .plans
                 .iter()
                 .flat_map(|p| p.0.tables())

@@ -1,18 +1,21 @@
 //! CREATE INDEX outside of a transaction block: the steps of [`crate::ddl`]'s online build, each a transaction of its own.
 //!
 //! However it ends early (an error, cancel, a client that leaves, a crash), what was begun is removed by
-//! [`Database::clean_up`]: at the end of the statement if that is quick, else behind its answer.
+//! [`Frontend::clean_up`]: at the end of the statement if that is quick, else behind its answer.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use isochrone_kv::BoxFuture;
 use isochrone_types::Error;
 use sqlparser::ast;
 
 use super::Session;
 use super::run::{Job, Made};
-use crate::catalog::database::Database;
 use crate::ddl;
+use crate::jobs::schedule::Schedule;
+use crate::jobs::{JobKind, Ownership, Unfinished};
+use crate::session::frontend::{Frontend, WeakFrontend};
 
 /// How long the answer to a statement that failed waits until what it left behind is gone.
 const CLEANING_MAX: Duration = Duration::from_secs(5);
@@ -36,16 +39,11 @@ impl Session {
         built.map(|_| tag)
     }
 
-    /// Removes an index that nobody builds any more.
-    pub(crate) async fn abandon_index(&mut self, online: &ddl::OnlineIndex) -> Result<(), Error> {
-        self.ddl_step(Job::AbandonIndex(online)).await.map(|_| ())
-    }
-
     /// After DDL has failed: what it left behind goes.
     pub(super) async fn clean_up(&mut self) {
-        let db: Arc<Database> = self.db.clone();
+        let (db, frontend) = (self.db.clone(), self.frontend.clone());
         let cleaned = async {
-            if let Err(error) = db.clean_up().await {
+            if let Err(error) = frontend.clean_up().await {
                 tracing::debug!(%error, "what a schema change left behind is removed later");
             }
         };
@@ -60,4 +58,31 @@ impl Session {
             () = patience => {}
         }
     }
+}
+
+/// Online index builds as a kind of job. An orphaned build is removed, not continued (BU1).
+pub(crate) struct IndexBuilds(pub WeakFrontend);
+
+impl JobKind for IndexBuilds {
+    /// A poll reads only the cached catalog, so it can be frequent.
+    fn schedule(&self) -> Schedule {
+        Schedule { least: Duration::ZERO, busy: Duration::from_secs(2), idle: Duration::from_secs(2) }
+    }
+
+    fn unfinished(self: Arc<Self>) -> BoxFuture<'static, Result<Vec<Unfinished>, Error>> {
+        Box::pin(async move {
+            let frontend = self.0.upgrade()?;
+            let job = |(database, online): (_, ddl::OnlineIndex)| Unfinished {
+                ownership: Ownership::Assignment(online.assignment_key()),
+                resume: Box::pin(abandon(frontend.clone(), database, online)),
+            };
+            Ok(ddl::building(frontend.database()).into_iter().map(job).collect())
+        })
+    }
+}
+
+async fn abandon(frontend: Arc<Frontend>, database: Arc<str>, online: ddl::OnlineIndex) -> Result<(), Error> {
+    frontend.connect("root", &database).await?.ddl_step(Job::AbandonIndex(&online)).await?;
+    tracing::info!(table = online.table_oid, index = online.index_id, "removed an index that nobody builds");
+    Ok(())
 }

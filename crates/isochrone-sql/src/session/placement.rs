@@ -2,12 +2,12 @@
 //!
 //! Like SPLIT AT they are not part of the transaction. They return when what is wanted is stored; the shards follow.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use isochrone_base::{Key, KeyRange, keyspace, version};
 use isochrone_kv::KvStore;
 use isochrone_kv::placement::Placement;
-use isochrone_placement::{CLUSTER_SETTINGS, Constraints, Settings, Spans, TableRef, Target, ZONE_SETTINGS};
+use isochrone_placement::{CLUSTER_SETTINGS, Constraints, Settings, TableRef, Target, ZONE_SETTINGS};
 use isochrone_syntax::name::Name;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
@@ -15,7 +15,7 @@ use sqlparser::tokenizer::Token;
 
 use super::Session;
 use super::utility::{Tokens, has_word};
-use crate::catalog::{CatalogSnapshot, Found, Object};
+use crate::catalog::{Found, Object};
 use crate::descriptor::TableDescriptor;
 
 /// What has a zone.

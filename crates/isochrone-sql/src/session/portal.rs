@@ -19,6 +19,7 @@ use super::engine::Running;
 use super::plans::{self, Prepared};
 use super::shapes::Shape;
 use super::utility::{self, Statement};
+use crate::exec::HostSession;
 
 /// How often a query of a script is prepared again because its columns changed while it waited for its tables; then the
 /// client hears that they did (0A000).
@@ -137,7 +138,7 @@ impl Session {
         let is_query = script::is_query(text);
         if is_query {
             self.settle().await?;
-            let found = self.db.plans().get(text, declared, self.stamp(), self.settings.fingerprint());
+            let found = self.frontend.plans().get(text, declared, self.stamp(), self.settings.fingerprint());
             if let Some(found) = found {
                 if self.status == TxnStatus::Failed {
                     return Err(Session::in_failed_block());
@@ -175,7 +176,7 @@ impl Session {
     ) -> Result<Arc<Prepared>, Error> {
         let (prepared, shareable) = self.prepare_uncached(text, statement, declared)?;
         if shareable {
-            self.db.plans().put(&prepared);
+            self.frontend.plans().put(&prepared);
         }
         Ok(prepared)
     }
@@ -412,7 +413,7 @@ impl Session {
             offset += sql[std::mem::replace(&mut counted, range.start)..range.start].chars().count() as u32;
             let text = &sql[range];
             let cached = script::is_query(text)
-                && self.db.plans().get(text, &[], self.stamp(), self.settings.fingerprint()).is_some();
+                && self.frontend.plans().get(text, &[], self.stamp(), self.settings.fingerprint()).is_some();
             // A long script does not keep the shapes of all its statements.
             let shape = if cached || steps.len() >= SCRIPT_SHAPES_MAX { None } else { Shape::of(text) };
             let cached = cached || shape.as_ref().is_some_and(|shape| self.cached_shape(shape).is_some());
@@ -496,7 +497,8 @@ impl Session {
             }
             None => {
                 self.settle().await?;
-                let found = self.db.plans().get(&step.text, &[], self.stamp(), self.settings.fingerprint());
+                let found =
+                    self.frontend.plans().get(&step.text, &[], self.stamp(), self.settings.fingerprint());
                 if let (Some(prepared), true) = (found, self.status != TxnStatus::Failed) {
                     return self.run_prepared(prepared, last, sink).await;
                 }

@@ -4,11 +4,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_types::{Error, SqlState};
 
 use super::utility::Statement;
 use super::{Prepared, Session};
+use crate::catalog::session_objects::StatementEntry;
 use crate::catalog::session_state::NAMED_MAX;
 
 /// Parse fails in a session that has so many statements.
@@ -20,12 +22,7 @@ const _: () = assert!(STATEMENTS_BYTES_MAX > isochrone_base::limits::STATEMENT_B
 
 pub(crate) struct NamedStatement {
     pub prepared: Arc<Prepared>,
-    /// The PREPARE that made it.
-    pub source: Option<Arc<str>>,
-    /// In microseconds since 2000.
-    pub created: i64,
-    /// How often it was given parameters.
-    pub runs: i64,
+    entry: Arc<StatementEntry>,
 }
 
 #[derive(Default)]
@@ -38,14 +35,13 @@ pub(crate) struct Statements {
 impl Session {
     /// The statement of this name. `runs`: it is about to be run, which `pg_prepared_statements` counts.
     pub fn statement(&self, name: &str, runs: bool) -> Result<Arc<Prepared>, Error> {
-        let mut statements = self.shared.objects.statements();
-        let found = statements.by_name.get_mut(name).ok_or_else(|| {
+        let found = self.statements.by_name.get(name).ok_or_else(|| {
             Error::new(
                 SqlState::INVALID_SQL_STATEMENT_NAME,
                 format!("prepared statement \"{name}\" does not exist"),
             )
         })?;
-        found.runs += i64::from(runs);
+        found.entry.runs.fetch_add(runs.into(), Relaxed);
         Ok(found.prepared.clone())
     }
 
@@ -56,14 +52,16 @@ impl Session {
 
     /// Forgets a statement, if there is one of this name.
     pub fn close_statement(&mut self, name: &str) {
-        let mut statements = self.shared.objects.statements();
+        let statements = &mut self.statements;
         if let Some(closed) = statements.by_name.remove(name) {
             statements.bytes -= closed.prepared.text.len();
+            self.shared.objects.statements().remove(name);
         }
     }
 
     pub(super) fn close_statements(&mut self) {
-        *self.shared.objects.statements() = Statements::default();
+        self.statements = Statements::default();
+        self.shared.objects.statements().clear();
     }
 
     /// PREPARE, whose whole text is `source`.
@@ -96,7 +94,7 @@ impl Session {
         prepared: Arc<Prepared>,
         source: Option<Arc<str>>,
     ) -> Result<(), Error> {
-        let mut statements = self.shared.objects.statements();
+        let statements = &mut self.statements;
         let (count, bytes) = (statements.by_name.len(), statements.bytes + prepared.text.len());
         if statements.by_name.contains_key(name) {
             let text = format!("prepared statement \"{name}\" already exists");
@@ -113,9 +111,15 @@ impl Session {
         }
         self.db.env().memory.admit_another(count)?;
         statements.bytes = bytes;
-        statements
-            .by_name
-            .insert(name.to_string(), NamedStatement { prepared, source, created: self.db.now(), runs: 0 });
+        let entry = Arc::new(StatementEntry {
+            from_sql: source.is_some(),
+            text: source.unwrap_or_else(|| prepared.text.clone()),
+            params: prepared.params.to_vec(),
+            created: self.db.now(),
+            runs: 0.into(),
+        });
+        self.shared.objects.statements().insert(name.to_string(), entry.clone());
+        statements.by_name.insert(name.to_string(), NamedStatement { prepared, entry });
         Ok(())
     }
 }

@@ -94,16 +94,6 @@ impl Session {
         })
     }
 
-    /// Gives it back, or keeps it for later.
-    pub(crate) fn unless_deferred(&mut self, firing: Firing) -> Result<Option<Firing>, Error> {
-        match &mut self.txn {
-            Some(txn) if txn.ddl.deferred.defers_trigger(&firing.bound.trigger) => {
-                txn.ddl.triggers.push(firing, &self.activity).map(|()| None)
-            }
-            _ => Ok(Some(firing)),
-        }
-    }
-
     /// Fires the triggers that need not wait any more, or `all`.
     pub(super) fn fire_deferred(&mut self, all: bool) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {

@@ -12,7 +12,7 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 use sqlparser::ast;
 
 use super::Session;
-use super::engine::{self, Ran};
+use super::engine::Ran;
 use super::plans::Prepared;
 use super::portal::{Portal, PortalState};
 use super::utility::{Discard, Explain, Modes, Statement};
@@ -20,6 +20,7 @@ use crate::catalog::{Found, Object};
 use crate::ddl::access::Need;
 use crate::ddl::{self, DdlContext};
 use crate::descriptor::TableDescriptor;
+use crate::jobs::assignment::Assignment;
 use crate::settings::isolation_name;
 
 /// Rows that SHOW, EXPLAIN and their like may have.
@@ -967,7 +968,7 @@ pub(super) enum Made {
     Tag(String),
     Routine(Option<Arc<crate::catalog::routines::Routine>>),
     Table(Option<TableDescriptor>),
-    Index(Option<(ddl::OnlineIndex, ddl::Build)>),
+    Index(Option<(ddl::OnlineIndex, Assignment)>),
     Nothing,
 }
 

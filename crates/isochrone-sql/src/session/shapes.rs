@@ -140,7 +140,7 @@ impl Shape {
 impl Session {
     /// The plan of a shape, if the node has it.
     pub(super) fn cached_shape(&self, shape: &Shape) -> Option<Arc<Prepared>> {
-        self.db.plans().get(&shape.text, &shape.types, self.stamp(), self.settings.fingerprint())
+        self.frontend.plans().get(&shape.text, &shape.types, self.stamp(), self.settings.fingerprint())
     }
 
     /// The statement by the plan of its shape, with its tables locked. `None`: see SH1.

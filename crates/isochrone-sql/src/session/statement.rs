@@ -17,6 +17,7 @@ use isochrone_kv::BoxFuture;
 use isochrone_types::Error;
 
 use super::Session;
+use crate::exec::HostSession;
 
 /// How much longer than its statement may last a COMMIT is waited for.
 pub(super) const COMMIT_PATIENCE: Duration = Duration::from_millis(200);
@@ -51,7 +52,7 @@ impl Session {
         // The last one may have been dropped inside a routine.
         self.set_definer(None);
         self.current.arrived = self.db.now();
-        self.shared.log.acted.store(false, Ordering::Relaxed);
+        self.shared.slots.changed.store(false, Ordering::Relaxed);
         let number = self.cancel.begin();
         // In a task of its own, so that it reaches work that never waits.
         self.current.deadline = self.settings.statement_timeout().map(|limit| {

@@ -6,7 +6,6 @@
 //!
 //! Failure: ANALYZE reports the errors of its scans. An automatic sample never fails its statement.
 
-use crate::exec::sample::sample;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ use super::plans::Prepared;
 use super::run::Job;
 use super::utility::Statement;
 use crate::descriptor::TableDescriptor;
-use crate::exec::sample::Effort;
+use crate::exec::sample::{Effort, sample};
 use crate::plan::Plan;
 
 /// How long a statement waits for the samples of its tables. Then it runs without those that are missing.
@@ -94,12 +93,12 @@ impl Session {
         first: Arc<Planned>,
         stamp: u64,
     ) -> Result<Arc<Planned>, Error> {
-        let latest = crate::log::lock(&first.successor).clone().unwrap_or_else(|| first.clone());
+        let latest = isochrone_base::sync::lock(&first.successor).clone().unwrap_or_else(|| first.clone());
         if !self.has_newer_statistics(&latest).await {
             return Ok(latest);
         }
         let Some(next) = self.plan_again(prepared, &first, stamp)? else { return Ok(latest) };
-        *crate::log::lock(&first.successor) = Some(next.clone());
+        *isochrone_base::sync::lock(&first.successor) = Some(next.clone());
         Ok(next)
     }
 

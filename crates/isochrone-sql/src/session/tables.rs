@@ -7,17 +7,14 @@ use std::time::Duration;
 
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
-use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState};
+use isochrone_types::{Error, SqlState};
 use sqlparser::tokenizer::Token;
 
 use super::Session;
 use super::run::Job;
 use super::utility::{Statement, Tokens};
-use crate::bind::formula::Formula;
 use crate::catalog::Names;
-use crate::ddl::evaluator::Internal;
 use crate::exec::checks::Checker;
-use crate::relation::Sequences;
 
 /// LOCK TABLE.
 #[derive(Clone, Debug)]

@@ -760,7 +760,7 @@ impl Session {
         first
             && !sent
             && !self.nesting.committed
-            && !self.shared.log.acted.load(std::sync::atomic::Ordering::Relaxed)
+            && !self.shared.slots.changed.load(std::sync::atomic::Ordering::Relaxed)
             && e.is_retryable()
             && attempt < RETRIES_MAX
             && !self.cancel.is_asked()
@@ -941,7 +941,13 @@ fn finish(
                 }
                 db.locks().release(owner, locked);
                 if overlay.is_some() && db.store().has_log() {
-                    crate::log::retention::defer_clear(&db, *ts, &mut ddl.on_commit);
+                    let mut retired = Vec::new();
+                    ddl.on_commit.retain(|action| {
+                        let Action::ClearTable(id) = action else { return true };
+                        retired.push(*id);
+                        false
+                    });
+                    crate::log::retention::defer_clear(db.log(), *ts, retired.into_iter());
                 }
                 run_actions(&db, ddl.on_commit);
             }

@@ -19,6 +19,7 @@ use crate::catalog::{Names, SessionView};
 use crate::ddl::view::{ViewAction, ViewStatement};
 use crate::ddl::{AlterRelation, RelationChange, TableChange};
 use crate::descriptor::{TableDescriptor, ViewDescriptor};
+use crate::exec::HostSession;
 
 /// `None`: it is no statement on a view.
 pub(super) fn parse(text: &str) -> Result<Option<Statement>, Error> {

@@ -18,9 +18,9 @@ use isochrone_types::{Error, SqlState, Type};
 use crate::catalog::CatalogSnapshot;
 use crate::catalog::database::Database;
 use crate::catalog::subscription::{Subscription, UNCOPIED};
+use crate::changes::publisher::{Dial, Fields, Publisher, literal, malformed};
 use crate::descriptor::{Generated, TableDescriptor};
-use crate::log::publisher::{Fields, Publisher, literal, malformed};
-use crate::log::{lsn_text, parse_lsn};
+use crate::log::lsn::{lsn_text, parse_lsn};
 use crate::session::Session;
 
 /// Between two status updates, and two commits at most while transactions keep arriving.
@@ -161,11 +161,15 @@ struct Worker {
     open: bool,
 }
 
-pub(super) async fn run(mut session: Session, subscription: Subscription) -> Result<Infallible, Error> {
+pub(super) async fn run(
+    mut session: Session,
+    dial: Option<&Dial>,
+    subscription: Subscription,
+) -> Result<Infallible, Error> {
     session.set_initial("session_replication_role", "replica")?;
     let db = session.database().clone();
     let (publisher, applied) =
-        (Publisher::connect(&db, &subscription.connection).await?, subscription.position);
+        (Publisher::connect(dial, &subscription.connection).await?, subscription.position);
     let mut worker = Worker {
         db,
         session,

@@ -8,23 +8,21 @@
 
 mod apply;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::codec::{Reader, put_bytes, put_u64};
-use isochrone_base::{Bytes, Key, Timestamp};
-use isochrone_kv::KvStore;
+use isochrone_base::Key;
+use isochrone_kv::BoxFuture;
 use isochrone_syntax::quoted;
 use isochrone_types::{Error, SqlState};
 
-use crate::catalog::database::Database;
+use crate::catalog::Names;
 use crate::catalog::subscription::{Subscription, UNCOPIED, key};
-use crate::log::Consumer;
-use crate::log::claims::{self, Claim};
-use crate::log::plugin::{Options, flag};
-use crate::log::publisher::Publisher;
-use crate::log::state::{self, Space};
+use crate::changes::plugin::{Options, flag};
+use crate::changes::publisher::Publisher;
+use crate::jobs::claims::Claim;
+use crate::jobs::{JobKind, JobStatus, Ownership, Unfinished, state};
+use crate::session::frontend::{Frontend, WeakFrontend};
 
 /// How often a worker looks whether its subscription was changed.
 const WATCH_EVERY: Duration = Duration::from_millis(500);
@@ -50,124 +48,118 @@ fn missing(name: &str) -> Error {
     Error::new(SqlState::UNDEFINED_OBJECT, format!("subscription \"{name}\" does not exist"))
 }
 
-impl Consumer {
-    /// CREATE and ALTER SUBSCRIPTION.
-    pub(crate) async fn define_subscription(&self, d: &Definition) -> Result<(), Error> {
-        let (db, store, database) = (&self.names.db, &**self.names.db.store(), self.names.snapshot.database);
-        let exists =
-            || Error::new(SqlState::DUPLICATE_OBJECT, format!("subscription \"{}\" already exists", d.name));
-        let old = match (Subscription::get(store, &key(database, &d.name)).await?, d.create) {
-            (Some(old), false) => old,
-            (Some(_), true) => return Err(exists()),
-            (None, false) => return Err(missing(&d.name)),
-            (None, true) => {
-                let (oid, name) = (crate::catalog::store::new_oid(db.store()).await?, d.name.clone());
-                Subscription {
-                    oid,
-                    database,
-                    slot: name.clone(),
-                    name,
-                    enabled: true,
-                    created: store.now(),
-                    ..Default::default()
-                }
+/// CREATE and ALTER SUBSCRIPTION.
+pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definition) -> Result<(), Error> {
+    let (db, store, database) = (&names.db, &**names.db.store(), names.snapshot.database);
+    let exists =
+        || Error::new(SqlState::DUPLICATE_OBJECT, format!("subscription \"{}\" already exists", d.name));
+    let old = match (Subscription::get(store, &key(database, &d.name)).await?, d.create) {
+        (Some(old), false) => old,
+        (Some(_), true) => return Err(exists()),
+        (None, false) => return Err(missing(&d.name)),
+        (None, true) => {
+            let (oid, name) = (crate::catalog::store::new_oid(db.store()).await?, d.name.clone());
+            Subscription {
+                oid,
+                database,
+                slot: name.clone(),
+                name,
+                enabled: true,
+                created: store.now(),
+                ..Default::default()
             }
+        }
+    };
+    let mut new = Subscription { altered: store.now(), error: String::new(), ..old.clone() };
+    new.connection = d.connection.clone().unwrap_or(new.connection);
+    new.publications = d.publications.clone().unwrap_or(new.publications);
+    let (mut refresh, mut create_slot, mut copy, mut connect) = (d.refresh, d.create, true, true);
+    for (name, value) in &d.options {
+        match name.as_str() {
+            "enabled" => new.enabled = flag(name, value)?,
+            "slot_name" => new.slot = if value == "none" { String::new() } else { value.clone() },
+            "copy_data" if d.refresh => copy = flag(name, value)?,
+            "refresh" if d.refresh && !d.create => refresh = flag(name, value)?,
+            "create_slot" if d.create => create_slot = flag(name, value)?,
+            "connect" if d.create => connect = flag(name, value)?,
+            // Every commit is synchronous.
+            "synchronous_commit" => {}
+            "binary" | "streaming" | "two_phase" | "disable_on_error" if !flag(name, value)? => {}
+            _ => return Err(Error::unsupported(format!("the subscription parameter {name}"))),
+        }
+    }
+    new.enabled &= connect;
+    if new.slot.is_empty() && (new.enabled || create_slot && connect) {
+        return Err(Error::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "a subscription without a slot can neither be enabled nor make one",
+        ));
+    }
+    if refresh && connect {
+        let mut publisher = Publisher::connect(frontend.dial.as_ref(), &new.connection).await?;
+        let local = |(schema, name): (String, String)| {
+            Ok((apply::target(&names.snapshot, &schema, &name)?.oid, if copy { UNCOPIED } else { 0 }))
         };
-        let mut new = Subscription { altered: store.now(), error: String::new(), ..old.clone() };
-        new.connection = d.connection.clone().unwrap_or(new.connection);
-        new.publications = d.publications.clone().unwrap_or(new.publications);
-        let (mut refresh, mut create_slot, mut copy, mut connect) = (d.refresh, d.create, true, true);
-        for (name, value) in &d.options {
-            match name.as_str() {
-                "enabled" => new.enabled = flag(name, value)?,
-                "slot_name" => new.slot = if value == "none" { String::new() } else { value.clone() },
-                "copy_data" if d.refresh => copy = flag(name, value)?,
-                "refresh" if d.refresh && !d.create => refresh = flag(name, value)?,
-                "create_slot" if d.create => create_slot = flag(name, value)?,
-                "connect" if d.create => connect = flag(name, value)?,
-                // Every commit is synchronous.
-                "synchronous_commit" => {}
-                "binary" | "streaming" | "two_phase" | "disable_on_error" if !flag(name, value)? => {}
-                _ => return Err(Error::unsupported(format!("the subscription parameter {name}"))),
-            }
-        }
-        new.enabled &= connect;
-        if new.slot.is_empty() && (new.enabled || create_slot && connect) {
-            return Err(Error::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "a subscription without a slot can neither be enabled nor make one",
-            ));
-        }
-        if refresh && connect {
-            let mut publisher = Publisher::connect(db, &new.connection).await?;
-            let local = |(schema, name): (String, String)| {
-                Ok((
-                    apply::target(&self.names.snapshot, &schema, &name)?.oid,
-                    if copy { UNCOPIED } else { 0 },
+        new.tables = publisher
+            .tables(&new.publications)
+            .await?
+            .into_keys()
+            .map(local)
+            .collect::<Result<_, Error>>()?;
+        if create_slot {
+            publisher
+                .query(&format!(
+                    "CREATE_REPLICATION_SLOT {} LOGICAL pgoutput NOEXPORT_SNAPSHOT",
+                    quoted(&new.slot)
                 ))
-            };
-            new.tables = publisher
-                .tables(&new.publications)
-                .await?
-                .into_keys()
-                .map(local)
-                .collect::<Result<_, Error>>()?;
-            if create_slot {
-                publisher
-                    .query(&format!(
-                        "CREATE_REPLICATION_SLOT {} LOGICAL pgoutput NOEXPORT_SNAPSHOT",
-                        quoted(&new.slot)
-                    ))
-                    .await?;
-            }
-        }
-        if d.create {
-            state::update(store, &new.key(), |row| row.map_or(Ok(Some(new.encode())), |_| Err(exists())))
                 .await?;
-        } else {
-            // The worker has gone on meanwhile.
-            let tables = |now: &Subscription| {
-                new.tables.iter().map(|(oid, lsn)| (*oid, *now.tables.get(oid).unwrap_or(lsn))).collect()
-            };
-            old.change(store, |now| Subscription {
-                position: now.position,
-                tables: tables(&now),
-                ..new.clone()
-            })
-            .await?;
         }
-        tokio::spawn(work(db.clone(), database, new.key()));
-        db.log.started.notify_one();
-        Ok(())
     }
-
-    /// DROP SUBSCRIPTION, with its slot.
-    pub(crate) async fn drop_subscription(&self, name: &str, if_exists: bool) -> Result<(), Error> {
-        let (db, store) = (&self.names.db, &**self.names.db.store());
-        let Some(old) = Subscription::get(store, &key(self.names.snapshot.database, name)).await? else {
-            return if if_exists { Ok(()) } else { Err(missing(name)) };
+    if d.create {
+        state::update(store, &new.key(), |row| row.map_or(Ok(Some(new.encode())), |_| Err(exists()))).await?;
+    } else {
+        // The worker has gone on meanwhile.
+        let tables = |now: &Subscription| {
+            new.tables.iter().map(|(oid, lsn)| (*oid, *now.tables.get(oid).unwrap_or(lsn))).collect()
         };
-        if !old.slot.is_empty() {
-            let hint =
-                "To leave the slot behind: ALTER SUBSCRIPTION .. DISABLE, then SET (slot_name = NONE).";
-            let mut publisher =
-                Publisher::connect(db, &old.connection).await.map_err(|e| e.with_hint(hint))?;
-            old.change(store, |now| Subscription { enabled: false, altered: store.now(), ..now }).await?;
-            match publisher.query(&format!("DROP_REPLICATION_SLOT {} WAIT", quoted(&old.slot))).await {
-                Err(e) if e.sqlstate != SqlState::UNDEFINED_OBJECT => return Err(e.with_hint(hint)),
-                _ => {}
-            }
-        }
-        state::update(store, &old.key(), |_| Ok(None)).await
+        old.change(store, |now| Subscription { position: now.position, tables: tables(&now), ..new.clone() })
+            .await?;
     }
+    db.jobs().start(Box::pin(work(frontend.clone(), database, new.key())));
+    Ok(())
+}
+
+/// DROP SUBSCRIPTION, with its slot.
+pub(crate) async fn remove(
+    frontend: &Arc<Frontend>,
+    names: &Names,
+    name: &str,
+    if_exists: bool,
+) -> Result<(), Error> {
+    let store = &**names.db.store();
+    let Some(old) = Subscription::get(store, &key(names.snapshot.database, name)).await? else {
+        return if if_exists { Ok(()) } else { Err(missing(name)) };
+    };
+    if !old.slot.is_empty() {
+        let hint = "To leave the slot behind: ALTER SUBSCRIPTION .. DISABLE, then SET (slot_name = NONE).";
+        let mut publisher = Publisher::connect(frontend.dial.as_ref(), &old.connection)
+            .await
+            .map_err(|e| e.with_hint(hint))?;
+        old.change(store, |now| Subscription { enabled: false, altered: store.now(), ..now }).await?;
+        match publisher.query(&format!("DROP_REPLICATION_SLOT {} WAIT", quoted(&old.slot))).await {
+            Err(e) if e.sqlstate != SqlState::UNDEFINED_OBJECT => return Err(e.with_hint(hint)),
+            _ => {}
+        }
+    }
+    state::update(store, &old.key(), |_| Ok(None)).await
 }
 
 /// Applies a subscription for as long as it is enabled and nothing fails, unless somebody does.
-async fn work(db: Arc<Database>, database: u32, key: Key) -> Result<(), Error> {
-    let store = &**db.store();
+async fn work(frontend: Arc<Frontend>, database: u32, key: Key) -> Result<(), Error> {
+    let (db, store) = (frontend.database(), &**frontend.database().store());
     loop {
-        let session = db.own_session(database).await?;
-        let _claim = Claim::take(&db, &key, session.pid(), "the subscription").await?;
+        let session = frontend.own_session(database).await?;
+        let _claim = Claim::take(db.jobs(), &key, session.pid(), "the subscription").await?;
         let Some(subscription) = Subscription::get(store, &key).await?.filter(|s| s.enabled) else {
             return Ok(());
         };
@@ -184,7 +176,7 @@ async fn work(db: Arc<Database>, database: u32, key: Key) -> Result<(), Error> {
             biased;
             () = altered => continue,
             e = terminated => e,
-            Err(e) = Box::pin(apply::run(session, subscription.clone())) => e,
+            Err(e) = Box::pin(apply::run(session, frontend.dial.as_ref(), subscription.clone())) => e,
         };
         // The message may quote rows.
         tracing::warn!(
@@ -196,14 +188,46 @@ async fn work(db: Arc<Database>, database: u32, key: Key) -> Result<(), Error> {
     }
 }
 
-/// Takes up the subscriptions that nobody applies. True: some are enabled.
-pub(crate) async fn adopt(db: &Arc<Database>) -> Result<bool, Error> {
-    let mut all = Subscription::all(&**db.store()).await?;
-    all.retain(|subscription| subscription.enabled);
-    for subscription in &all {
-        if subscription.holder(db).await?.is_none() {
-            tokio::spawn(work(db.clone(), subscription.database, subscription.key()));
-        }
+/// Subscriptions as a kind of job. One is unfinished for as long as it is enabled.
+pub(crate) struct Subscriptions(pub WeakFrontend);
+
+impl JobKind for Subscriptions {
+    fn unfinished(self: Arc<Self>) -> BoxFuture<'static, Result<Vec<Unfinished>, Error>> {
+        Box::pin(async move {
+            let frontend = self.0.upgrade()?;
+            let store = &**frontend.database().store();
+            if !store.has_log() {
+                return Ok(Vec::new());
+            }
+            let job = |s: &Subscription| Unfinished {
+                ownership: Ownership::Claim(s.key()),
+                resume: Box::pin(work(frontend.clone(), s.database, s.key())),
+            };
+            Ok(Subscription::all(store).await?.iter().filter(|s| s.enabled).map(job).collect())
+        })
     }
-    Ok(!all.is_empty())
+
+    fn list(&self) -> BoxFuture<'_, Result<Vec<JobStatus>, Error>> {
+        Box::pin(async {
+            Ok(Subscription::all(&**self.0.upgrade()?.database().store())
+                .await?
+                .into_iter()
+                .map(status)
+                .collect())
+        })
+    }
+}
+
+fn status(s: Subscription) -> JobStatus {
+    let uncopied = s.tables.values().filter(|lsn| **lsn == UNCOPIED).count();
+    JobStatus {
+        id: s.oid.into(),
+        kind: "subscription",
+        description: s.name,
+        is_private: false,
+        state: if s.enabled { "running" } else { "paused" },
+        fraction: 1.0 - uncopied as f64 / s.tables.len().max(1) as f64,
+        started: s.created,
+        error: s.error,
+    }
 }

@@ -12,7 +12,7 @@ use crate::descriptor::{SequenceDescriptor, TableDescriptor};
 
 /// Schema and name of a table in the backup, and of the one to make.
 #[derive(Clone, Debug)]
-pub(crate) struct TableCopy {
+pub struct TableCopy {
     pub from: (String, String),
     pub to: (String, String),
 }

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use isochrone_types::record::Fields;
-use isochrone_types::{Error, Type};
+use isochrone_types::{Datum, Error, EvalContext, Type};
 
 use crate::catalog::Names;
 use crate::catalog::routines::{Declared, Routine};
+use crate::catalog::variables::Variables;
 use crate::opaque::Opaque;
-use crate::routine::detached;
-use crate::routine::program::Programs;
 
 /// A routine with the types of one call. It takes the values of the input parameters. A set comes back as an array of rows.
 pub struct Call {
@@ -26,8 +25,7 @@ pub struct Call {
     /// It is evaluated inside its expression, without a session (RT2).
     pub detached: bool,
     pub(crate) names: Opaque<Names>,
-    /// Of detached runs that begin here.
-    pub(crate) programs: Opaque<Arc<Programs>>,
+    compute: Compute,
 }
 
 impl std::fmt::Debug for Call {
@@ -55,17 +53,21 @@ impl Call {
             row @ Type::Composite(_) => Some(settings.catalog.fields(row)?),
             _ => None,
         };
-        let (name, programs) = (names.routine_name(routine), Opaque::from(Arc::new(Programs::default())));
         Ok(Call {
             routine: routine.clone(),
-            name,
+            name: names.routine_name(routine),
             types,
             result,
             fields,
             detached: false,
             names: names.clone().into(),
-            programs,
+            compute: names.db.interpreter().detached(),
         })
+    }
+
+    /// Runs the routine without a session.
+    pub fn compute(&self, arguments: &[Datum], eval: &EvalContext<'_>) -> Result<Datum, Error> {
+        (self.compute)(self, arguments, eval)
     }
 
     /// The routine's owner in the catalog that its body comes from. It may have been dropped since.
@@ -77,4 +79,15 @@ impl Call {
     pub fn gives_rows(&self) -> bool {
         self.fields.is_some() || self.result == Type::Record
     }
+}
+
+/// The code behind [`Call::compute`].
+pub type Compute = Box<dyn Fn(&Call, &[Datum], &EvalContext<'_>) -> Result<Datum, Error> + Send + Sync>;
+
+/// Compiles and runs the bodies of routines.
+pub trait Interpreter: Send + Sync {
+    /// Makes a function that runs calls without a session. It caches the programs that it compiles.
+    fn detached(&self) -> Compute;
+    /// The variables that the statements of a SQL routine can name.
+    fn variables(&self, call: &Call, settings: &isochrone_types::Settings) -> Result<Variables, Error>;
 }

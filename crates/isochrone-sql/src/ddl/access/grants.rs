@@ -115,8 +115,7 @@ pub(super) async fn grant(ctx: &mut DdlContext<'_>, grant: &Grant, objects: &Obj
             {
                 return Err(Error::unsupported("revoking privileges on built-in functions"));
             }
-            let system =
-                ctx.db.virtual_tables().all().filter(|table| schemas.iter().any(|s| s == table.schema));
+            let system = ctx.db.registry().tables().filter(|table| schemas.iter().any(|s| s == table.schema));
             let (schemas, catalog) = (oids(ctx, schemas)?, ctx.catalog());
             let is_meant = |&(oid, kind): &(u32, Kind)| match kind {
                 Kind::Table => *word == "table",

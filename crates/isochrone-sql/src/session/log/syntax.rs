@@ -5,8 +5,8 @@ use sqlparser::tokenizer::Token;
 
 use super::{Action, LogStatement};
 use crate::backup::{Request, Task};
+use crate::changes::plugin::Options;
 use crate::ddl::publication::{Member, PublicationStep};
-use crate::log::plugin::Options;
 use crate::session::utility::{Statement, Tokens};
 use crate::session::{AsOf, as_of};
 use crate::subscription::Definition;
@@ -224,7 +224,7 @@ pub(in crate::session) fn parse_command(text: &str) -> Result<Option<Statement>,
     // An LSN is no token of SQL.
     let lsn = text
         .split(|c: char| !c.is_ascii_hexdigit() && c != '/')
-        .find_map(|word| Some(word).zip(crate::log::parse_lsn(word)));
+        .find_map(|word| Some(word).zip(crate::log::lsn::parse_lsn(word)));
     let text = lsn.map_or_else(
         || text.to_owned(),
         |(word, _)| text.replacen(word, &format!("{:1$}", "lsn", word.len()), 1),

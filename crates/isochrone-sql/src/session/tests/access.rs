@@ -2,7 +2,7 @@
 
 use super::*;
 
-async fn login(db: &Arc<Database>, user: &str) -> Client {
+async fn login(db: &Arc<Frontend>, user: &str) -> Client {
     Client { session: db.connect(user, "isochrone").await.unwrap() }
 }
 

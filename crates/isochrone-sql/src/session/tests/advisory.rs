@@ -8,7 +8,7 @@ async fn pause(d: Duration) {
     tokio::time::sleep(d).await;
 }
 
-fn two_gateways() -> (Vec<FakeStore>, Vec<Arc<Database>>) {
+fn two_gateways() -> (Vec<FakeStore>, Vec<Arc<Frontend>>) {
     let clock = Arc::new(TokioClock::new(1_700_000_000_000_000));
     let stores = FakeStore::cluster(2, clock, Arc::new(TokioTimer));
     let gateways = stores.iter().map(|s| database_on(s.clone())).collect();

@@ -2,7 +2,7 @@
 
 use super::*;
 
-async fn client(db: &Arc<Database>, database: &str) -> Client {
+async fn client(db: &Arc<Frontend>, database: &str) -> Client {
     Client { session: db.connect("root", database).await.expect("the database is there") }
 }
 

@@ -13,7 +13,7 @@ use crate::catalog::gateways::{FREEZE_FOR, TELL_WAIT_MAX};
 
 struct Cluster {
     stores: Vec<FakeStore>,
-    gateways: Vec<Arc<Database>>,
+    gateways: Vec<Arc<Frontend>>,
 }
 
 impl Cluster {
@@ -333,7 +333,7 @@ async fn statements_and_readers_of_the_log_wait_while_time_may_be_behind() {
             a.ok("select * from t").await;
             now() - began
         },
-        async { crate::log::settled_now(db).await.map(|_| now() - began).unwrap() },
+        async { crate::catalog::database::settled_now(db).await.map(|_| now() - began).unwrap() },
         async {
             pause(UNCERTAIN_FOR).await;
             store.set_time_may_be_behind(false);
@@ -344,7 +344,7 @@ async fn statements_and_readers_of_the_log_wait_while_time_may_be_behind() {
         "{statement:?} {reader:?}"
     );
     store.set_time_may_be_behind(true);
-    assert!(crate::log::settled_now(db).await.is_err(), "the wait has a bound");
+    assert!(crate::catalog::database::settled_now(db).await.is_err(), "the wait has a bound");
 }
 
 /// COMMIT was sent in good time and arrives late: what was promised of its timestamp holds without looking again.

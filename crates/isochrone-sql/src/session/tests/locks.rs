@@ -1,7 +1,8 @@
 //! Row locks as statements take them: modes, NOWAIT, SKIP LOCKED, what is judged again after a wait, and time limits.
 
-use super::*;
 use std::time::Duration;
+
+use super::*;
 
 async fn two() -> (Client, Client) {
     // One node of a cluster: it knows the time.
@@ -74,7 +75,7 @@ async fn skip_locked_takes_what_is_free() {
         assert_eq!(a.rows("select id from q order by id desc for update skip locked limit 1").await, ["9"]);
         // What others do to rows that were passed, and new rows between, is no conflict.
         b.ok("delete from q where id = 3; commit").await;
-        let mut c = Client::new(a.session.database()).await;
+        let mut c = Client::new(&a.session.frontend).await;
         c.ok("insert into q values (0, 0, 'new'); delete from q where id = 8").await;
         a.ok("update q set state = 'done' where id = 1").await;
         assert!(a.run("commit").await.contains("COMMIT"), "{level}");

@@ -4,7 +4,7 @@ use super::*;
 
 const SHARE: usize = 24 << 20;
 
-fn small() -> (Arc<Database>, Arc<Budget>) {
+fn small() -> (Arc<Frontend>, Arc<Budget>) {
     let memory = Budget::new(2 * SHARE, SHARE);
     (database_with(Arc::new(FakeStore::default()), memory.clone()), memory)
 }

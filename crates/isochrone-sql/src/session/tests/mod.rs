@@ -112,19 +112,19 @@ impl ScriptSink for Printer {
     }
 }
 
-pub fn database() -> Arc<Database> {
+pub fn database() -> Arc<Frontend> {
     database_on(FakeStore::default())
 }
 
-pub fn database_on(store: FakeStore) -> Arc<Database> {
+pub fn database_on(store: FakeStore) -> Arc<Frontend> {
     database_over(Arc::new(store))
 }
 
-pub fn database_over(store: Arc<dyn KvStore>) -> Arc<Database> {
+pub fn database_over(store: Arc<dyn KvStore>) -> Arc<Frontend> {
     database_with(store, Budget::new(1 << 30, 256 << 20))
 }
 
-pub fn database_with(store: Arc<dyn KvStore>, memory: Arc<Budget>) -> Arc<Database> {
+pub fn database_with(store: Arc<dyn KvStore>, memory: Arc<Budget>) -> Arc<Frontend> {
     let env = Env {
         disk: Arc::new(MemDisk::new()),
         clock: Arc::new(TokioClock::new(1_700_000_000_000_000)),
@@ -132,7 +132,7 @@ pub fn database_with(store: Arc<dyn KvStore>, memory: Arc<Budget>) -> Arc<Databa
         timer: Arc::new(TokioTimer),
         memory,
     };
-    Database::new(store, env, "isochrone")
+    Frontend::new(store, env, "isochrone")
 }
 
 pub struct Client {
@@ -140,7 +140,7 @@ pub struct Client {
 }
 
 impl Client {
-    pub async fn new(db: &Arc<Database>) -> Client {
+    pub async fn new(db: &Arc<Frontend>) -> Client {
         Client { session: db.connect("root", "isochrone").await.expect("the database is there") }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::*;
 
 /// Runs a script, whose last statement is to be broken off by a timeout of one second, and says what came.
-async fn within_a_second(db: &Arc<Database>, c: &mut Client, sql: &str) -> String {
+async fn within_a_second(db: &Arc<Frontend>, c: &mut Client, sql: &str) -> String {
     c.ok("set statement_timeout = '1s'").await;
     let began = db.now();
     let out = c.run(sql).await;
@@ -155,7 +155,7 @@ async fn an_index_whose_builder_has_died_is_removed_by_anybody() {
     let (mut a, mut b) = (Client::new(&first).await, Client::new(&second).await);
     a.ok("create table t (id int primary key, n int)").await;
     a.ok("insert into t select i, i from generate_series(1, 5000) i").await;
-    let has_index = |db: &Arc<Database>| db.catalog().current().tables().any(|t| !t.indexes.is_empty());
+    let has_index = |db: &Arc<Frontend>| db.catalog().current().tables().any(|t| !t.indexes.is_empty());
     for dies in [false, true] {
         {
             let mut builder = Client::new(&first).await;

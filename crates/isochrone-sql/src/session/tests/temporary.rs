@@ -11,7 +11,7 @@ use crate::catalog::temporary::sweep_all;
 const FILL: &str = "create temp table t (k serial, u int unique); insert into t (u) values (1), (2)";
 
 /// How many keys of tables and markers the store has, once background work is done.
-async fn stored_keys(db: &Database) -> usize {
+async fn stored_keys(db: &Frontend) -> usize {
     tokio::time::sleep(Duration::from_secs(1)).await;
     let (range, options) = (KeyRange::prefix(&[1]), ScanOptions { reverse: false, rows_max: 1_000 });
     db.store().begin(Default::default()).scan(&range, options).await.unwrap().rows.len()

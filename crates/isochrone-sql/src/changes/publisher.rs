@@ -9,8 +9,6 @@ use isochrone_kv::BoxFuture;
 use isochrone_syntax::quoted;
 use isochrone_types::{Error, SqlState};
 
-use crate::catalog::database::Database;
-
 /// A replication connection that is ready for a query.
 pub trait Wire: Send {
     /// Sends a message.
@@ -76,9 +74,8 @@ pub(crate) struct Published {
 pub(crate) struct Publisher(pub Box<dyn Wire>);
 
 impl Publisher {
-    pub async fn connect(db: &Database, connection: &str) -> Result<Publisher, Error> {
-        let dial =
-            db.log.dial.get().ok_or_else(|| Error::unsupported("a subscription in the embedded library"))?;
+    pub async fn connect(dial: Option<&Dial>, connection: &str) -> Result<Publisher, Error> {
+        let dial = dial.ok_or_else(|| Error::unsupported("a subscription in the embedded library"))?;
         dial(connection.to_owned()).await.map(Publisher)
     }
 

@@ -4,15 +4,17 @@ use std::sync::Arc;
 
 use isochrone_base::Timestamp;
 use isochrone_base::memory::Account;
-use isochrone_types::Type::{Bool, Bytea, Int4, Int8, Jsonb, Name, Oid, Text, Void};
 use isochrone_types::record::{self, Fields};
 use isochrone_types::{Datum, Error, EvalContext, Packed, Settings, SqlState, Type};
 
 use super::plugin::Decoding;
-use super::{Consumer, Event, Reader, lsn_datum, settled_now};
+use super::{Event, Reader};
 use crate::bind::log_functions::find;
 use crate::catalog::Names;
+use crate::catalog::database::settled_now;
 use crate::catalog::session_state::SessionShared;
+use crate::changes::Consumer;
+use crate::log::lsn::lsn_datum;
 
 /// The result of a call, as records.
 struct Rows<'a> {
@@ -90,7 +92,7 @@ pub(crate) async fn call(
                 lsn_or_end(names, &args[1]).await?,
             );
             if to < slot.position {
-                let [to, least] = [to, slot.position].map(super::lsn_text);
+                let [to, least] = [to, slot.position].map(crate::log::lsn::lsn_text);
                 let message = format!("cannot advance replication slot to {to}, minimum is {least}");
                 return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
             }

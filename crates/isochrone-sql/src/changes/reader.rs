@@ -18,13 +18,15 @@ use isochrone_kv::changes::WindowRequest;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, Settings, SqlState};
 
-use super::shared::{SharedWindow, SharedWindows};
-use super::{Consumer, retention, state};
 use crate::bind::session_names::SessionNames;
 use crate::catalog::codec::{self, Descriptor};
 use crate::catalog::publication::Identity;
 use crate::catalog::{CatalogSnapshot, Names, SessionView, store};
+use crate::changes::Consumer;
 use crate::descriptor::TableDescriptor;
+use crate::jobs::state;
+use crate::log::retention;
+use crate::log::windows::{SharedWindow, SharedWindows};
 use crate::plan::index_codec::IndexCodec;
 use crate::rows::{RowCodec, index_range};
 
@@ -249,7 +251,7 @@ impl Reader {
             position: Position::at(after.next()),
             aim: after,
             schema: Schema { catalog: catalog.clone(), tables: BTreeMap::new() },
-            shared: SharedWindows::of(&db.log.windows),
+            shared: db.log().windows(),
             window: None,
             queue: VecDeque::new(),
             lost: BTreeSet::new(),

@@ -1,4 +1,4 @@
-//! The rows that the log keeps among the system's keys. Their layout: `docs/formats/log.md`.
+//! The records of jobs and of the log, among the system's keys. Their layout: `docs/formats/log.md`.
 
 use isochrone_base::codec::{DecodeError, Reader};
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace};

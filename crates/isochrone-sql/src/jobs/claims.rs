@@ -6,30 +6,30 @@
 use std::sync::Arc;
 
 use isochrone_base::codec::{Reader, put_u64};
+use isochrone_base::sync::lock;
 use isochrone_base::{Bytes, Key};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
-use super::lock;
+use super::Jobs;
 use super::state::{self, Space};
-use crate::catalog::database::Database;
 
 /// Given back when it is dropped.
-pub(crate) struct Claim {
-    db: Arc<Database>,
+pub struct Claim {
+    jobs: Arc<Jobs>,
     key: Key,
     token: u64,
     row: Bytes,
 }
 
 /// Node and session of who holds the claim in this row, if it counts.
-async fn holder_in(db: &Database, row: Option<Bytes>) -> Result<Option<(u32, i32)>, Error> {
+async fn holder_in(jobs: &Jobs, row: Option<Bytes>) -> Result<Option<(u32, i32)>, Error> {
     let Some(mut r) = row.map(Reader::new) else { return Ok(None) };
     let (node, epoch, pid, token) = (r.u32()?, r.u64()?, r.u32()?, r.u64()?);
-    let counts = if node == db.store().node().0 {
-        lock(&db.log.claims).contains(&token)
+    let counts = if node == jobs.store().node().0 {
+        lock(&jobs.claims).contains(&token)
     } else {
-        db.store()
+        jobs.store()
             .nodes()
             .await
             .map_err(kv_error)?
@@ -40,19 +40,19 @@ async fn holder_in(db: &Database, row: Option<Bytes>) -> Result<Option<(u32, i32
 }
 
 /// Node and session of who uses the row with this key.
-pub(crate) async fn holder(db: &Database, of: &[u8]) -> Result<Option<(u32, i32)>, Error> {
-    holder_in(db, state::get(&**db.store(), &Space::Claim.key(of)).await?).await
+pub(crate) async fn holder(jobs: &Jobs, of: &[u8]) -> Result<Option<(u32, i32)>, Error> {
+    holder_in(jobs, state::get(jobs.store(), &Space::Claim.key(of)).await?).await
 }
 
-async fn remove(db: &Database, key: &[u8], row: &Bytes) -> Result<(), Error> {
-    state::update(&**db.store(), key, |now| Ok(now.filter(|now| now != row))).await
+async fn remove(jobs: &Jobs, key: &[u8], row: &Bytes) -> Result<(), Error> {
+    state::update(jobs.store(), key, |now| Ok(now.filter(|now| now != row))).await
 }
 
 /// Removes the claims that do not count. Other nodes cannot tell that of this node's.
-pub(super) async fn sweep(db: &Database) -> Result<(), Error> {
-    for (of, row) in Space::Claim.rows(&**db.store(), &[]).await? {
-        if holder_in(db, Some(row.clone())).await?.is_none() {
-            remove(db, &Space::Claim.key(of), &row).await?;
+pub(crate) async fn sweep(jobs: &Jobs) -> Result<(), Error> {
+    for (of, row) in Space::Claim.rows(jobs.store(), &[]).await? {
+        if holder_in(jobs, Some(row.clone())).await?.is_none() {
+            remove(jobs, &Space::Claim.key(of), &row).await?;
         }
     }
     Ok(())
@@ -60,19 +60,19 @@ pub(super) async fn sweep(db: &Database) -> Result<(), Error> {
 
 impl Claim {
     /// Claims the row with this key for a session. 55006, with `what` in the message, if another has it.
-    pub(crate) async fn take(db: &Arc<Database>, of: &[u8], pid: i32, what: &str) -> Result<Claim, Error> {
-        let (store, key, token) = (&**db.store(), Space::Claim.key(of), db.env().random.next_u64());
+    pub(crate) async fn take(jobs: &Arc<Jobs>, of: &[u8], pid: i32, what: &str) -> Result<Claim, Error> {
+        let (store, key, token) = (jobs.store(), Space::Claim.key(of), jobs.env.random.next_u64());
         let in_use = |by: &str| Error::new(SqlState::OBJECT_IN_USE, format!("{what} is active{by}"));
         let seen = state::get(store, &key).await?;
-        if let Some((node, pid)) = holder_in(db, seen.clone()).await? {
+        if let Some((node, pid)) = holder_in(jobs, seen.clone()).await? {
             return Err(in_use(&format!(" for PID {pid} on node {node}")));
         }
         let mut row = Vec::new();
         [store.node().0.into(), store.lease_epoch(), pid as u64, token]
             .into_iter()
             .for_each(|n| put_u64(&mut row, n));
-        lock(&db.log.claims).insert(token);
-        let claim = Claim { db: db.clone(), key, token, row: row.into() };
+        lock(&jobs.claims).insert(token);
+        let claim = Claim { jobs: jobs.clone(), key, token, row: row.into() };
         let take = |now: Option<Bytes>| {
             if now.is_none() || now == seen { Ok(Some(claim.row.clone())) } else { Err(in_use("")) }
         };
@@ -83,12 +83,12 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        lock(&self.db.log.claims).remove(&self.token);
-        let (db, key, row) = (self.db.clone(), self.key.clone(), self.row.clone());
+        lock(&self.jobs.claims).remove(&self.token);
+        let (jobs, key, row) = (self.jobs.clone(), self.key.clone(), self.row.clone());
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
-                if remove(&db, &key, &row).await.is_err() {
-                    db.log.work.notify_one();
+                if remove(&jobs, &key, &row).await.is_err() {
+                    jobs.wake();
                 }
             });
         }

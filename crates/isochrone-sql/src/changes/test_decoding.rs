@@ -8,9 +8,10 @@ use isochrone_types::text::{to_text, try_to_text};
 use isochrone_types::{Datum, Error, Settings, Type};
 
 use super::plugin::{Options, Plugin, flag};
-use super::{Change, Op, Table, time_of};
+use super::{Change, Op, Table};
 use crate::catalog::publication::Identity;
 use crate::catalog::type_names::format_type;
+use crate::log::lsn::time_of;
 use crate::relation::CatalogView;
 
 pub(super) struct TestDecoding {

@@ -8,11 +8,13 @@ use std::sync::Arc;
 use isochrone_base::Timestamp;
 use isochrone_types::{Error, SqlState};
 
-use super::claims::Claim;
 use super::pgoutput::Pgoutput;
-use super::slots::Slot;
 use super::test_decoding::TestDecoding;
-use super::{Change, Consumer, Event, Op, Reader, retention};
+use super::{Change, Event, Op, Reader};
+use crate::changes::Consumer;
+use crate::jobs::claims::Claim;
+use crate::log::retention;
+use crate::log::slots::Slot;
 
 /// Names and values.
 pub(crate) type Options = Vec<(String, String)>;
@@ -71,7 +73,7 @@ impl Decoding {
         let (slot, claim) = consumer.acquire_slot(slot, "read").await?;
         let position = slot.position.max(from);
         if from > consumer.names.db.store().now()
-            && from.prev() > super::settled_now(&consumer.names.db).await?
+            && from.prev() > crate::catalog::database::settled_now(&consumer.names.db).await?
         {
             return Err(Error::new(
                 SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,

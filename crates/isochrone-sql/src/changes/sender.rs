@@ -12,11 +12,13 @@ use isochrone_types::{Error, SqlState};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::claims::Claim;
 use super::plugin::{Decoding, Message, Options};
-use super::slots::Slot;
-use super::{Consumer, Event, Reader, Table, remote, state};
+use super::{Event, Reader, Table, remote};
 use crate::catalog::database::Database;
+use crate::changes::Consumer;
+use crate::jobs::claims::Claim;
+use crate::jobs::state;
+use crate::log::slots::Slot;
 
 const BATCH_BYTES: usize = 64 << 10;
 /// Between two keepalives, and two writes of the slot.

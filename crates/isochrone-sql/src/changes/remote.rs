@@ -8,8 +8,9 @@ use isochrone_base::codec::{Reader, put_bytes, put_u64};
 use isochrone_pgwire::face::OutputColumn;
 use isochrone_types::{Datum, Error, Settings, Type, text};
 
-use super::{Event, Op, Table, state};
-use crate::log::publisher::{Publisher, Wire, literal, malformed};
+use super::{Event, Op, Table};
+use crate::changes::publisher::{Publisher, Wire, literal, malformed};
+use crate::jobs::state;
 
 /// The tag, the two LSNs and the time of an XLogData message.
 const HEADER_BYTES: usize = 25;

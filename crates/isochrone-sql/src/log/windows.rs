@@ -10,25 +10,28 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, Weak};
 
 use isochrone_base::changes::{Change, Position};
-use isochrone_base::{KeyRange, ShardId, Timestamp};
+use isochrone_base::memory::Account;
+use isochrone_base::sync::lock;
+use isochrone_base::{Bytes, KeyRange, ShardId, Timestamp};
 use isochrone_kv::KvStore;
 use isochrone_kv::changes::{Window, WindowRequest};
 use isochrone_types::Error;
+use isochrone_types::settings::{ByteaOutput, DateOrder, DateStyle, IntervalStyle};
 use isochrone_types::store_error::kv_error;
 use tokio::sync::OnceCell;
 
-use super::{json, lock, retention};
+use super::retention;
 
 /// A follower reads twenty windows a second, half of them of the catalog.
 const KEPT_MAX: usize = 128;
 
 /// A window that was read, or is being read.
-pub(super) struct SharedWindow {
+pub struct SharedWindow {
     request: WindowRequest,
     window: OnceCell<Window>,
     gone: OnceCell<BTreeSet<u32>>,
     /// Its changes as lines of JSON, and as server-sent events; `None`: they take too much memory.
-    pub json: [OnceCell<Option<json::Text>>; 2],
+    pub json: [OnceCell<Option<Text>>; 2],
 }
 
 impl SharedWindow {
@@ -49,7 +52,7 @@ impl SharedWindow {
 
 /// See the module. Each reader holds it.
 #[derive(Default)]
-pub(super) struct SharedWindows(Mutex<State>);
+pub struct SharedWindows(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -66,7 +69,7 @@ impl State {
 
 impl SharedWindows {
     /// Those of the gateway's other readers, if it has any.
-    pub fn of(gateway: &Mutex<Weak<SharedWindows>>) -> Arc<SharedWindows> {
+    pub(crate) fn of(gateway: &Mutex<Weak<SharedWindows>>) -> Arc<SharedWindows> {
         let mut gateway = lock(gateway);
         let windows = gateway.upgrade().unwrap_or_default();
         *gateway = Arc::downgrade(&windows);
@@ -119,4 +122,14 @@ impl SharedWindows {
             .filter(|w| w.request.interval.start == *start && w.request.spans == std::slice::from_ref(span));
         here.map(|w| w.request.interval.end.ts.prev()).filter(|last| *last <= upto).max()
     }
+}
+
+/// The settings that the text of a value depends on.
+pub(crate) type Styles = (String, DateStyle, DateOrder, IntervalStyle, ByteaOutput, i32);
+
+/// The changes of a plain window, each commit timestamp with its mark.
+pub struct Text {
+    pub(crate) bytes: Bytes,
+    pub(crate) styles: Styles,
+    pub(crate) _memory: Account,
 }

@@ -2,16 +2,14 @@
 
 use std::fmt::Write;
 
-use isochrone_base::memory::Account;
 use isochrone_base::{Bytes, Timestamp};
 use isochrone_syntax::quote_ident;
 use isochrone_types::json::object::ObjectShape;
-use isochrone_types::settings::{ByteaOutput, DateOrder, DateStyle, IntervalStyle};
 use isochrone_types::{Datum, Error, Settings, Type};
 
 use super::reader::Step;
-use super::shared::SharedWindow;
 use super::{Change, Event, Reader, Table};
+use crate::log::windows::{SharedWindow, Styles, Text};
 
 /// Text that a follower collects for itself at most, but for its last line.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -78,17 +76,7 @@ impl Change {
     }
 }
 
-/// The changes of a plain window, each commit timestamp with its mark.
-pub(super) struct Text {
-    bytes: Bytes,
-    styles: Styles,
-    _memory: Account,
-}
-
-/// The settings that the text of a value depends on.
-type Styles = (String, DateStyle, DateOrder, IntervalStyle, ByteaOutput, i32);
-
-fn styles(s: &Settings) -> Styles {
+pub(crate) fn styles(s: &Settings) -> Styles {
     let zone = s.time_zone.name().to_owned();
     (zone, s.date_style, s.date_order, s.interval_style, s.bytea_output, s.extra_float_digits)
 }

@@ -12,9 +12,10 @@ use isochrone_types::{Datum, Error, SqlState, binary, text};
 
 use super::plugin::{Options, Plugin, flag};
 use super::reader::Wanted;
-use super::{Change, Op, Table, time_of};
+use super::{Change, Op, Table};
 use crate::bind::formula::{Formula, Yields};
 use crate::catalog::CatalogSnapshot;
+use crate::log::lsn::time_of;
 use crate::relation::CatalogView;
 
 pub(super) struct Pgoutput {

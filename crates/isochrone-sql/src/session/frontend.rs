@@ -1,0 +1,161 @@
+//! The SQL front end of a gateway: it opens sessions, and holds the plan cache and the jobs that need sessions.
+
+use std::sync::{Arc, Weak};
+
+use isochrone_env::Env;
+use isochrone_kv::{BoxFuture, KvStore};
+use isochrone_types::{Error, SqlState};
+
+use super::online_index::IndexBuilds;
+use crate::backup::{BackupOptions, Backups, OpenSession};
+use crate::catalog::database::Database;
+use crate::catalog::login::Login;
+use crate::changes::publisher::Dial;
+use crate::routine::Languages;
+use crate::session::Session;
+use crate::session::plans::PlanCache;
+use crate::subscription::Subscriptions;
+
+/// How the front end reaches other servers. The embedded library uses the default, which reaches none.
+#[derive(Default)]
+pub struct FrontendOptions {
+    /// How subscriptions reach their publishers.
+    pub dial: Option<Dial>,
+    /// Where backups may go.
+    pub backups: BackupOptions,
+}
+
+/// What the SQL sessions of a gateway share. It dereferences to the state that all front ends share.
+pub struct Frontend {
+    db: Arc<Database>,
+    plans: PlanCache,
+    pub(crate) dial: Option<Dial>,
+    pub(super) backups: Arc<Backups>,
+    subscriptions: Arc<Subscriptions>,
+    index_builds: Arc<IndexBuilds>,
+}
+
+/// A job's reference to the front end that owns it.
+#[derive(Clone)]
+pub(crate) struct WeakFrontend(Weak<Frontend>);
+
+impl WeakFrontend {
+    /// Fails with 57P03, so that the job is left to another node.
+    pub fn upgrade(&self) -> Result<Arc<Frontend>, Error> {
+        self.0.upgrade().ok_or_else(|| Error::new(SqlState::CANNOT_CONNECT_NOW, "the node is shutting down"))
+    }
+
+    fn session_opener(self) -> OpenSession {
+        Box::new(move |database| {
+            let frontend = self.upgrade();
+            Box::pin(async move { Ok(Box::new(frontend?.own_session(database).await?) as _) })
+        })
+    }
+}
+
+impl std::ops::Deref for Frontend {
+    type Target = Arc<Database>;
+
+    fn deref(&self) -> &Arc<Database> {
+        &self.db
+    }
+}
+
+impl Frontend {
+    /// A front end with default options. `name` is the name of the first database.
+    pub fn new(store: Arc<dyn KvStore>, env: Env, name: &str) -> Arc<Frontend> {
+        Frontend::with_options(store, env, name, FrontendOptions::default())
+    }
+
+    /// A front end that can reach other servers.
+    pub fn with_options(
+        store: Arc<dyn KvStore>,
+        env: Env,
+        name: &str,
+        options: FrontendOptions,
+    ) -> Arc<Frontend> {
+        let db = Database::new(store, env, name, crate::pg_catalog::registry, &Languages);
+        let frontend = Arc::new_cyclic(|this| {
+            let this = WeakFrontend(this.clone());
+            Frontend {
+                db: db.clone(),
+                plans: PlanCache::default(),
+                dial: options.dial,
+                backups: Arc::new(Backups::new(db.clone(), this.clone().session_opener(), options.backups)),
+                subscriptions: Arc::new(Subscriptions(this.clone())),
+                index_builds: Arc::new(IndexBuilds(this)),
+            }
+        });
+        db.jobs().register(&frontend.backups);
+        db.jobs().register(&frontend.subscriptions);
+        db.jobs().register(&frontend.index_builds);
+        frontend
+    }
+
+    /// The state that all front ends share.
+    pub fn database(&self) -> &Arc<Database> {
+        &self.db
+    }
+
+    pub(super) fn plans(&self) -> &PlanCache {
+        &self.plans
+    }
+
+    /// Removes the indexes whose builders are gone, without waiting for the next poll.
+    pub(super) async fn clean_up(&self) -> Result<(), Error> {
+        self.db.jobs().finish_orphans(self.index_builds.clone()).await
+    }
+
+    /// Opens a session. Fails as [`Database::login`] and [`Database::add_session`] do.
+    pub fn connect<'a>(
+        self: &'a Arc<Frontend>,
+        user: &'a str,
+        database: &'a str,
+    ) -> BoxFuture<'a, Result<Session, Error>> {
+        Box::pin(async move {
+            let Login { role, database, defaults, stale } = self.db.login(user, database).await?;
+            let (pid, cancel, activity) = self.db.add_session(user, role, &database)?;
+            let mut session = Session::new(self.clone(), pid, (user, role), database, cancel, activity);
+            session.settings_changed();
+            for (name, value) in defaults {
+                // A newer version may have set what this one does not know.
+                if let Err(error) = session.set_initial(&name, &value) {
+                    tracing::warn!(name, value, %error, "a default of the database is not used");
+                }
+            }
+            if let Some(e) = stale {
+                session.warn(
+                    SqlState::WARNING,
+                    &format!(
+                        "the defaults of the database could not be read, those read last are used: {}",
+                        e.message
+                    ),
+                );
+            }
+            Ok(session)
+        })
+    }
+
+    /// A superuser's session for a job, on which the defaults of the database's owner have no bearing.
+    pub(crate) async fn own_session(self: &Arc<Frontend>, database: u32) -> Result<Session, Error> {
+        self.db.settle().await?;
+        let root = self.db.catalog().current();
+        let name = root.databases().find(|(_, oid)| *oid == database).map(|(name, _)| name.to_string());
+        let name = name.unwrap_or_else(|| {
+            if database == root.database { self.db.name().to_owned() } else { format!("with oid {database}") }
+        });
+        let mut session = self.connect("root", &name).await?;
+        for (name, value) in [
+            ("session_authorization", "root"),
+            ("role", "none"),
+            ("search_path", "pg_catalog"),
+            ("client_encoding", "UTF8"),
+            ("statement_timeout", "0"),
+            ("default_transaction_isolation", "read committed"),
+            ("default_transaction_read_only", "off"),
+        ] {
+            session.set_initial(name, value)?;
+        }
+        Ok(session)
+    }
+}

@@ -1,0 +1,64 @@
+//! Lends a session to the executor.
+
+use std::sync::Arc;
+
+use isochrone_kv::{BoxFuture, KvTxn};
+use isochrone_types::{Datum, Error};
+
+use crate::catalog::roles::NOBODY;
+use crate::catalog::routines::call::Call;
+use crate::catalog::variables::Transition;
+use crate::exec::HostSession;
+use crate::exec::checks::Deferred;
+use crate::exec::firing::Firing;
+use crate::exec::host::Running;
+use crate::session::Session;
+use crate::settings::users::Definer;
+
+impl HostSession for Session {
+    fn lent(&self) -> &(dyn KvTxn + 'static) {
+        &*self.txn.as_ref().expect("no transaction ends while a plan runs").kv
+    }
+
+    fn lent_mut(&mut self) -> (&mut (dyn KvTxn + 'static), &mut Deferred) {
+        let txn = self.transaction();
+        (&mut *txn.kv, &mut txn.ddl.deferred)
+    }
+
+    fn running(&mut self) -> &mut Running {
+        &mut self.nesting.running
+    }
+
+    fn invoke<'a>(
+        &'a mut self,
+        call: &'a Call,
+        arguments: Vec<Datum>,
+        tables: Vec<Arc<Transition>>,
+    ) -> BoxFuture<'a, Result<Datum, Error>> {
+        crate::routine::invoke(self, call, arguments, tables)
+    }
+
+    fn unless_deferred(&mut self, firing: Firing) -> Result<Option<Firing>, Error> {
+        match &mut self.txn {
+            Some(txn) if txn.ddl.deferred.defers_trigger(&firing.bound.trigger) => {
+                txn.ddl.triggers.push(firing, &self.activity).map(|()| None)
+            }
+            _ => Ok(Some(firing)),
+        }
+    }
+
+    fn act_as_owner(&mut self, oid: u32) -> Definer {
+        let (outer, catalog) = (*self.settings.definer(), self.snapshot());
+        // A dropped object has no recorded owner, and would count as the superuser's.
+        self.set_definer(Some(catalog.table_by_oid(oid).map_or(NOBODY, |_| catalog.owner(oid))));
+        outer
+    }
+
+    fn set_definer(&mut self, definer: Definer) {
+        if *self.settings.definer() != definer {
+            self.settings.set_definer(definer);
+            self.settings_changed();
+            self.view();
+        }
+    }
+}
