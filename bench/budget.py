@@ -53,9 +53,9 @@ STAGES = {
     "evaluate": r"isochrone_shard::",
     "coordinate and route": r"isochrone_txn::|isochrone_kv::",
     "parse": r"isochrone_syntax::parse|sqlparser::",
-    "plan": r"isochrone_sql::(bind|plan)|isochrone_syntax::compile",
-    "execute": r"isochrone_sql::exec",
-    "session": r"isochrone_(sql|sched|syntax)::",
+    "plan": r"isochrone_plan::(bind|prepare)|isochrone_syntax::compile",
+    "execute": r"isochrone_exec::",
+    "session": r"isochrone_(sql|sched|syntax|catalog|plan)::",
     "protocol": r"isochrone_pgwire::",
     "runtime": r"",
 }

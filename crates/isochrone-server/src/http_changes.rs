@@ -13,7 +13,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use isochrone_sql::changes::JsonLines;
+use isochrone_changes::JsonLines;
 use isochrone_types::{Error, SqlState};
 
 use crate::http_access::HttpAccess;

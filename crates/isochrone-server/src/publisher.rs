@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use isochrone_base::memory::{Account, Budget};
+use isochrone_changes::publisher::{Dial, Wire};
 use isochrone_kv::BoxFuture;
 use isochrone_net::tls::{self, Connector, Socket};
-use isochrone_sql::changes::publisher::{Dial, Wire};
 use isochrone_types::{Error, SqlState};
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};

@@ -548,7 +548,7 @@ async fn keep_ticking(
 async fn collect_garbage(node: Arc<Node>, ttl: Duration, stopping: watch::Receiver<bool>) {
     every(GC_EVERY, stopping, || async {
         if let Err(error) =
-            node.collect_garbage(ttl, |store| Box::pin(isochrone_sql::log::retention::protected(store))).await
+            node.collect_garbage(ttl, |store| Box::pin(isochrone_log::retention::protected(store))).await
         {
             tracing::warn!(%error, "old versions could not be collected; tried again");
         }

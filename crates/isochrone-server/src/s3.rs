@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use hyper::header::HOST;
 use hyper_util::rt::TokioIo;
+use isochrone_backup::Storage;
 use isochrone_kv::BoxFuture;
 use isochrone_net::tls::{self, Connector};
-use isochrone_sql::backup::Storage;
 use isochrone_types::Error;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::client::{
@@ -126,7 +126,7 @@ impl Storage for Bucket {
     }
 }
 
-/// See [`isochrone_sql::backup::OpenBucket`].
+/// See [`isochrone_backup::OpenBucket`].
 pub(crate) fn open(location: &str, query: &str, bytes_max: usize) -> Result<Box<dyn Storage>, Error> {
     let invalid = |why: &str| Error::invalid_parameter(format!("invalid S3 URL: {why}"));
     let is_name = |text: &str| {

@@ -332,9 +332,7 @@ fn start_serving_tasks(world: &World, node: &Arc<Node>, life: u64) {
                 sleep(TICK).await;
                 if draw.below(100) == 0 {
                     let _tried_again = node
-                        .collect_garbage(ttl, |store| {
-                            Box::pin(isochrone_sql::log::retention::protected(store))
-                        })
+                        .collect_garbage(ttl, |store| Box::pin(isochrone_log::retention::protected(store)))
                         .await;
                 }
             }

@@ -4,7 +4,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use isochrone_base::memory::Account;
-use isochrone_kv::BoxFuture;
 use isochrone_pgwire::backend::{
     Backend, Canceller, ClientInfo, IdleEnd, LoginRole, ReplicationStream, Session,
 };
@@ -14,7 +13,6 @@ use isochrone_pgwire::face::{
 use isochrone_types::settings::Settings;
 use isochrone_types::{Datum, Encoding, Error, SqlState, Type};
 
-use crate::changes::Sender;
 use crate::session::{Frontend, Portal, Prepared, Session as SqlSession, Step};
 
 /// A database as the backend of a PostgreSQL listener.
@@ -189,23 +187,5 @@ impl Session for SqlSession {
     async fn copy_fail(&mut self, reason: &Error) {
         // It words an error of its own, for callers that have none.
         let _same = SqlSession::copy_fail(self, &reason.message);
-    }
-}
-
-impl ReplicationStream for Sender {
-    fn next(&mut self) -> BoxFuture<'_, Result<Vec<Vec<u8>>, Error>> {
-        Box::pin(Sender::next(self))
-    }
-    fn timed_out(&self) -> IdleEnd {
-        Box::pin(Sender::timed_out(self))
-    }
-    fn receive(&mut self, message: &[u8]) -> Result<(), Error> {
-        Sender::receive(self, message)
-    }
-    fn store(&mut self) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(Sender::store(self))
-    }
-    fn finish(self: Box<Self>) -> BoxFuture<'static, Result<(), Error>> {
-        Box::pin(Sender::finish(*self))
     }
 }

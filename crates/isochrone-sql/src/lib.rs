@@ -7,27 +7,8 @@
 #![forbid(unsafe_code)]
 
 mod backend;
-pub mod backup;
-pub mod bind;
-pub mod catalog;
-pub mod changes;
-pub mod copy;
-pub mod ddl;
-pub mod descriptor;
-pub mod exec;
-pub mod jobs;
-pub mod log;
-mod notify;
-pub mod opaque;
-pub mod pg_catalog;
-pub mod plan;
-pub mod references;
-pub mod relation;
-pub mod routine;
-pub mod rows;
+mod routine;
 pub mod session;
-pub mod settings;
-mod statistics;
-pub mod subscription;
+mod subscription;
 
 pub use backend::SqlBackend;

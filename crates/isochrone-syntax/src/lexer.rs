@@ -18,6 +18,7 @@ pub struct Lexer<'a> {
 }
 
 impl<'a> Lexer<'a> {
+    /// Splits a text into tokens, without blanks and comments.
     pub fn new(text: &'a str) -> Lexer<'a> {
         let (mut tokens, mut at): (Vec<Range<usize>>, _) = (Vec::new(), 0);
         let in_word = |c: u8| c.is_ascii_alphanumeric() || c == b'_' || c >= 0x80;
@@ -62,45 +63,55 @@ impl<'a> Lexer<'a> {
         tokens.first().zip(tokens.last()).map_or("", |(first, last)| &self.text[first.start..last.end])
     }
 
+    /// Whether all tokens are consumed.
     pub fn is_done(&self) -> bool {
         self.at >= self.tokens.len()
     }
 
+    /// Whether the tokens from `at` on match the pattern.
     pub fn is_at(&self, at: usize, pattern: &str) -> bool {
         crate::compile::step();
         pattern.split(' ').enumerate().all(|(n, word)| self.token(at + n).eq_ignore_ascii_case(word))
     }
 
+    /// Whether the pattern comes next.
     pub fn is(&self, pattern: &str) -> bool {
         self.is_at(self.at, pattern)
     }
 
+    /// Whether one of the patterns comes next.
     pub fn is_any(&self, patterns: &[&str]) -> bool {
         patterns.iter().any(|p| self.is(p))
     }
 
+    /// Consumes the pattern if it comes next.
     pub fn eat(&mut self, pattern: &str) -> bool {
         let is = self.is(pattern);
         self.at += if is { pattern.split(' ').count() } else { 0 };
         is
     }
 
+    /// Consumes and returns the first pattern that comes next.
     pub fn eat_any(&mut self, patterns: &[&'static str]) -> Option<&'static str> {
         patterns.iter().copied().find(|p| self.eat(p))
     }
 
+    /// Consumes the pattern, or fails.
     pub fn expect(&mut self, pattern: &str) -> Result<(), Error> {
         if self.eat(pattern) { Ok(()) } else { Err(self.unexpected()) }
     }
 
+    /// Consumes and returns one of the patterns, or fails.
     pub fn expect_any(&mut self, patterns: &[&'static str]) -> Result<&'static str, Error> {
         self.eat_any(patterns).ok_or_else(|| self.unexpected())
     }
 
+    /// Fails unless all tokens are consumed.
     pub fn end(&self) -> Result<(), Error> {
         if self.is_done() { Ok(()) } else { Err(self.unexpected()) }
     }
 
+    /// A syntax error at the next token.
     pub fn unexpected(&self) -> Error {
         let error = match self.token(self.at) {
             "" => Error::syntax("syntax error at end of input"),
@@ -121,6 +132,7 @@ impl<'a> Lexer<'a> {
         Some(crate::fold(&ident))
     }
 
+    /// Reads an identifier, folded unless it is quoted.
     pub fn ident(&mut self) -> Result<String, Error> {
         self.ident_at(self.at).ok_or_else(|| self.unexpected()).inspect(|_| self.at += 1)
     }
@@ -146,6 +158,7 @@ impl<'a> Lexer<'a> {
         self.expect(")").map(|()| items)
     }
 
+    /// Reads a possibly qualified name.
     pub fn name(&mut self) -> Result<Name, Error> {
         Name::from_parts(self.list(".", Self::ident)?)
     }
@@ -169,6 +182,7 @@ impl<'a> Lexer<'a> {
         whole
     }
 
+    /// Reads a string constant.
     pub fn expect_string(&mut self) -> Result<String, Error> {
         self.string().ok_or_else(|| self.unexpected())
     }

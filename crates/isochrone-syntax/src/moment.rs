@@ -34,6 +34,7 @@ impl Moment {
     }
 }
 
+/// The error 22023 for a moment that cannot be used.
 pub fn invalid(what: String) -> Error {
     Error::invalid_parameter(format!("AS OF SYSTEM TIME: {what}"))
 }

@@ -38,7 +38,6 @@ use isochrone_pgwire::face::{self, Outcome, RowSink};
 use isochrone_server::Running;
 use isochrone_sql::session::utility::Statement;
 use isochrone_sql::session::{Portal, Session};
-use isochrone_types as engine;
 
 pub use changes::{Change, ChangeStream, LogEvent, Op};
 pub use convert::{Converted, FromDatum, IntoDatum};
@@ -118,7 +117,7 @@ impl Row {
 /// Converts the engine's rows of one result or table.
 struct RowLayout {
     columns: Arc<[OutputColumn]>,
-    types: Vec<engine::Type>,
+    types: Vec<isochrone_types::Type>,
 }
 
 impl RowLayout {
@@ -131,8 +130,8 @@ impl RowLayout {
 
     fn row(
         &self,
-        values: impl IntoIterator<Item = engine::Datum>,
-        settings: &engine::Settings,
+        values: impl IntoIterator<Item = isochrone_types::Datum>,
+        settings: &isochrone_types::Settings,
     ) -> Result<Row, Error> {
         let values = values.into_iter().enumerate().map(|(at, value)| {
             let ty = self.types.get(at).copied().unwrap_or_else(|| value.natural_type());
@@ -262,13 +261,13 @@ impl Transaction {
 
 /// Collects rows in memory, which counts as the statement's.
 struct Collect {
-    rows: Vec<Vec<engine::Datum>>,
+    rows: Vec<Vec<isochrone_types::Datum>>,
     memory: Account,
 }
 
 impl RowSink for Collect {
-    fn row(&mut self, row: &[engine::Datum]) -> Result<(), Error> {
-        let bytes = row.iter().map(engine::Datum::memory_bytes).sum::<usize>();
+    fn row(&mut self, row: &[isochrone_types::Datum]) -> Result<(), Error> {
+        let bytes = row.iter().map(isochrone_types::Datum::memory_bytes).sum::<usize>();
         self.memory.grow(bytes + size_of::<Vec<Datum>>())?;
         self.rows.push(row.to_vec());
         Ok(())

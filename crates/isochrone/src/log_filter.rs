@@ -14,6 +14,14 @@ const ALIASES: &[(&str, &str)] = &[
     ("isochrone_server::node", "isochrone_node::node"),
     ("isochrone_server::quarantine", "isochrone_node::quarantine"),
     ("isochrone_server::services", "isochrone_node::services"),
+    ("isochrone_sql::catalog", "isochrone_catalog"),
+    ("isochrone_sql::ddl", "isochrone_ddl"),
+    ("isochrone_sql::ddl::builds", "isochrone_sql::session::online_index"),
+    ("isochrone_sql::log", "isochrone_jobs"),
+    ("isochrone_sql::log", "isochrone_log"),
+    ("isochrone_sql::log::subscription", "isochrone_sql::subscription"),
+    ("isochrone_sql::notify", "isochrone_catalog::notify"),
+    ("isochrone_sql::session::database", "isochrone_sql::session::frontend"),
 ];
 
 /// The filter, if the variable is set and valid.

@@ -12,7 +12,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use isochrone_api as api;
 use isochrone_base::version::Speaks;
 use isochrone_base::{ClusterVersion, NodeId, bank};
 use isochrone_kv::Error;
@@ -85,7 +84,7 @@ impl Cluster {
     }
 
     /// Who speaks the next version, and with `finish` that one from now on, if everybody does.
-    pub fn upgrade_step(&self, finish: bool) -> BoxFuture<'_, api::Response> {
+    pub fn upgrade_step(&self, finish: bool) -> BoxFuture<'_, isochrone_api::Response> {
         Box::pin(async move {
             let step = async {
                 let newest = self.version().newest();
@@ -105,12 +104,12 @@ impl Cluster {
                 Ok::<_, Error>(behind)
             };
             match step.await {
-                Ok(behind) => api::Response::Upgrade {
+                Ok(behind) => isochrone_api::Response::Upgrade {
                     now: self.version().now(),
                     newest: self.version().newest(),
                     behind,
                 },
-                Err(error) => api::Response::Error { message: error.to_string() },
+                Err(error) => isochrone_api::Response::Error { message: error.to_string() },
             }
         })
     }

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use isochrone_base::{NodeId, Timestamp};
+use isochrone_changes::{Change, Consumer, Event, Op};
 use isochrone_env::SplitMix64;
-use isochrone_sql::changes::{Change, Consumer, Event, Op};
 use isochrone_types::{Datum, Error};
 
 use super::sql::{Client, heard, insist};

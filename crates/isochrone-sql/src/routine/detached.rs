@@ -6,7 +6,14 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::variables::Variables;
+use isochrone_catalog::{Names, SessionView};
+use isochrone_exec::{Cursor, ExecContext, Host};
 use isochrone_kv::TxnOptions;
+use isochrone_plan::bind::formula::NoSequences;
+use isochrone_plan::eval::{EvalCx, RowRef, eval};
+use isochrone_plan::expr::Expr;
 use isochrone_sched::Activity;
 use isochrone_syntax::stack::{Depth, Tree, with_room};
 use isochrone_types::{Datum, Error, EvalContext};
@@ -14,13 +21,6 @@ use isochrone_types::{Datum, Error, EvalContext};
 use super::frame::Frame;
 use super::statements::{Answer, Runner};
 use super::{DEPTH_MAX, Programs, too_deep};
-use crate::bind::formula::NoSequences;
-use crate::catalog::routines::call::Call;
-use crate::catalog::variables::Variables;
-use crate::catalog::{Names, SessionView};
-use crate::exec::{Cursor, ExecContext, Host};
-use crate::plan::eval::{EvalCx, RowRef, eval};
-use crate::plan::expr::Expr;
 use crate::session::{Planned, make_plan};
 
 thread_local! {
@@ -60,7 +60,7 @@ pub(super) fn compute(
         if name != "search_path" {
             return Err(needs_session());
         }
-        detached.names.path = crate::settings::split_path(value).into();
+        detached.names.path = isochrone_catalog::settings::split_path(value).into();
     }
     let (programs, depth) = RUNNING.with_borrow_mut(|running| {
         running.push(running.first().unwrap_or(programs).clone());

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use isochrone_base::memory::Account;
+use isochrone_catalog::routines::Declared;
+use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::variables::{Transition, Value, fields_of, position, unassigned};
 use isochrone_types::assign::{Step, assign};
 use isochrone_types::record::{self, Fields};
 use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, can_cast, cast, text};
 
 use super::program::{Part, Program, Target};
 use super::statements::Runner;
-use crate::catalog::routines::Declared;
-use crate::catalog::routines::call::Call;
-use crate::catalog::variables::{Transition, Value, fields_of, position, unassigned};
 
 /// What a run takes beside its values, its stack above all; in bytes, about.
 const FRAME_BYTES: usize = 32 << 10;

@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isochrone_catalog::routines::Declared;
+use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::variables::Transition;
 use isochrone_kv::BoxFuture;
+use isochrone_plan::batch::ROW_BYTES;
 use isochrone_syntax::quoted;
 use isochrone_syntax::stack::Roomy;
 use isochrone_types::array::Array;
@@ -15,10 +19,6 @@ use super::frame::{Frame, members, mismatch, null};
 use super::program::{Handler, Op, Part, Query, Source, Target};
 use super::statements::{Answer, CURSOR_ROWS, Runner};
 use super::{plpgsql, raise};
-use crate::catalog::routines::Declared;
-use crate::catalog::routines::call::Call;
-use crate::catalog::variables::Transition;
-use crate::plan::batch::ROW_BYTES;
 use crate::session::Session;
 
 /// Runs a routine in a session's transaction.
@@ -67,7 +67,7 @@ enum Sequence {
         step: i64,
     },
     /// With a position if they are those of a cursor.
-    Rows(Answer, Fields, Option<crate::catalog::session_objects::Position>),
+    Rows(Answer, Fields, Option<isochrone_catalog::session_objects::Position>),
     /// With the dimensions of SLICE, and what pays for it.
     Array {
         array: Arc<Array>,
@@ -352,7 +352,7 @@ impl<'a> Frame<'a> {
                 let (answer, columns) =
                     self.rows(query, if cursor.is_some() { CURSOR_ROWS } else { usize::MAX }).await?;
                 let position = cursor.and_then(|name| {
-                    Some(crate::catalog::session_objects::Position::new(
+                    Some(isochrone_catalog::session_objects::Position::new(
                         &self.runner.session().ok()?.shared,
                         name.as_str()?,
                     ))

@@ -18,14 +18,13 @@ pub(crate) mod plpgsql;
 pub(crate) mod program;
 mod raise;
 mod statements;
-pub mod syntax;
+pub(crate) mod syntax;
 
 use std::sync::Arc;
 
+use isochrone_catalog::routines::call::{Call, Compute, Interpreter};
+use isochrone_catalog::variables::{Variable, Variables};
 use isochrone_types::{Datum, Error, Settings, SqlState};
-
-use crate::catalog::routines::call::{Call, Compute, Interpreter};
-use crate::catalog::variables::{Variable, Variables};
 
 pub(crate) use interpret::{invoke, validate};
 pub(crate) use program::Programs;

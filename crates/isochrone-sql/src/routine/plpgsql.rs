@@ -4,6 +4,10 @@
 
 mod simple;
 
+use isochrone_catalog::Names;
+use isochrone_catalog::routines::Declared;
+use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::variables::Conflict;
 use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::script;
 use isochrone_syntax::stack::with_room;
@@ -11,10 +15,6 @@ use isochrone_types::{Error, Settings, SqlState, Type};
 
 use super::program::{Binding, Handler, Op, Program, Query, Slot, Source, Sql, Step};
 use super::raise;
-use crate::catalog::Names;
-use crate::catalog::routines::Declared;
-use crate::catalog::routines::call::Call;
-use crate::catalog::variables::Conflict;
 use crate::session::{statement_bytes, utility};
 
 /// Most statements inside each other.
@@ -311,7 +311,8 @@ impl Compiler<'_> {
             return Ok(self.program.slots[slot].ty);
         }
         let text = self.t.until(&[",", "not", "default", ":", "=", "collate"])?;
-        match crate::bind::signature::declared_type(text, self.names, self.settings)?.or(Type::Void) {
+        match isochrone_plan::bind::signature::declared_type(text, self.names, self.settings)?.or(Type::Void)
+        {
             Type::Void => Err(Error::unsupported(format!("a variable of pseudo-type {text}"))),
             ty => Ok(ty),
         }
@@ -357,7 +358,9 @@ impl Compiler<'_> {
     fn statements(&mut self, ends: &[&str]) -> Result<(), Error> {
         self.depth += 1;
         if self.depth > NESTING_MAX {
-            return Err(crate::bind::too_many(format!("statements are nested more than {NESTING_MAX} deep")));
+            return Err(isochrone_plan::bind::too_many(format!(
+                "statements are nested more than {NESTING_MAX} deep"
+            )));
         }
         while !self.t.is("end") && !self.t.is_any(ends) {
             with_room(|| self.statement())?;

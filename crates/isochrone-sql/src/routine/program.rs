@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use isochrone_base::memory::Account;
+use isochrone_catalog::Names;
+use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::variables::Conflict;
 use isochrone_types::{Error, Settings, SqlState, Type};
 
 use super::statements::Compiled;
-use crate::catalog::Names;
-use crate::catalog::routines::call::Call;
-use crate::catalog::variables::Conflict;
 
 /// What a cache keeps, in bytes; past it, it begins anew.
 const CACHE_BYTES_MAX: usize = 4 << 20;

@@ -5,8 +5,13 @@
 use std::sync::{Arc, PoisonError};
 
 use isochrone_base::memory::Account;
+use isochrone_catalog::variables::{Use, Value, Variable, Variables};
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{OutputColumn, RowSink};
+use isochrone_plan::PlanKind;
+use isochrone_plan::batch::ROW_BYTES;
+use isochrone_plan::expr::Expr;
+use isochrone_plan::node::NodeOp;
 use isochrone_syntax::script;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::record::Fields;
@@ -15,15 +20,10 @@ use isochrone_types::{Datum, Error, Settings, SqlState, Type, Volatility, text};
 use super::detached::{self, Detached};
 use super::frame::{Frame, convert, null};
 use super::program::{Query, Sql};
-use crate::catalog::variables::{Use, Value, Variable, Variables};
-use crate::plan::PlanKind;
-use crate::plan::batch::ROW_BYTES;
-use crate::plan::expr::Expr;
-use crate::plan::node::NodeOp;
 use crate::session::utility::{Statement, parse_statement};
 use crate::session::{Planned, Session, statement_bytes};
 
-/// As [`Answer::wanted`]: all rows, planned for a cursor ([`crate::relation::CatalogView::is_for_cursor`]).
+/// As [`Answer::wanted`]: all rows, planned for a cursor ([`isochrone_catalog::relation::CatalogView::is_for_cursor`]).
 pub(super) const CURSOR_ROWS: usize = usize::MAX - 1;
 
 /// Who runs the statements of a routine.

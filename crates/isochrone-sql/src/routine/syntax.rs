@@ -1,12 +1,12 @@
 //! Statements on routines and triggers, and DO, from their text. Names and types are resolved when they run.
 
+use isochrone_catalog::routines::body::{RETURN_PREFIX, STATEMENT_END};
+use isochrone_catalog::routines::{Event, Mode, Parameter, Timing, Trigger};
+use isochrone_ddl::routine_statement::{Action, Clause, RoutineStatement, TriggerChange, Which, is_plpgsql};
+use isochrone_plan::bind::signature::reference;
 use isochrone_syntax::lexer::Lexer;
 use isochrone_types::{Error, Volatility};
 
-use crate::bind::signature::reference;
-use crate::catalog::routines::body::{RETURN_PREFIX, STATEMENT_END};
-use crate::catalog::routines::{Event, Mode, Parameter, Timing, Trigger};
-use crate::ddl::routine_statement::{Action, Clause, RoutineStatement, TriggerChange, Which, is_plpgsql};
 use crate::session::utility;
 
 /// The words that an option begins with.

@@ -6,16 +6,16 @@
 //!
 //! Queries are checked by their plans (`bind::permissions`), DDL where it finds its objects (`ddl::access::checks`).
 
+use isochrone_catalog::grants::Kind;
+use isochrone_catalog::roles::SUPERUSER;
+use isochrone_ddl::access::Access;
+use isochrone_ddl::{RelationChange, TableChange};
 use isochrone_types::Error;
 use sqlparser::ast;
 
 use super::Session;
 use super::run::Job;
 use super::utility::Statement;
-use crate::catalog::grants::Kind;
-use crate::catalog::roles::SUPERUSER;
-use crate::ddl::access::Access;
-use crate::ddl::{RelationChange, TableChange};
 
 /// It concerns the session alone, or runs queries.
 fn is_ordinary(statement: &Statement) -> bool {
@@ -97,8 +97,8 @@ impl Job<'_> {
             Job::AlterRelation(alter) if let RelationChange::Table(changes) = &alter.change => changes.iter().any(|change| {
                 matches!(change, TableChange::ForParser(text) if text.to_lowercase().ends_with(" cascade") && isochrone_syntax::script::first_word(text) == "drop")
             }),
-            Job::Type(s) => matches!(s.action, crate::ddl::types::TypeAction::Drop { cascade: true, .. }),
-            Job::Routine(s, _) => matches!(s.action, crate::ddl::routine_statement::Action::Drop { cascade: true, .. }),
+            Job::Type(s) => matches!(s.action, isochrone_ddl::types::TypeAction::Drop { cascade: true, .. }),
+            Job::Routine(s, _) => matches!(s.action, isochrone_ddl::routine_statement::Action::Drop { cascade: true, .. }),
             Job::Access(s) => matches!(s.access, Access::DropOwned(_, true)),
             // ON COMMIT DROP.
             Job::BeforeCommit => true,

@@ -9,8 +9,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::memory::Account;
+use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use isochrone_catalog::relation::{CatalogView, Sequences};
+use isochrone_ddl::{Loader, Target};
+use isochrone_exec::checks::Checker;
+use isochrone_exec::copy::{CopyReader, Fields, check_count, check_header};
+use isochrone_exec::{ExecContext, run_to_sink};
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, TxnStatus};
+use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_sched::CopyProgress;
 use isochrone_syntax::quoted;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
@@ -18,13 +25,6 @@ use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 use super::engine::Planned;
 use super::utility::{Copy, CopySource};
 use super::{Session, cursor};
-use crate::bind::formula::{Formula, Yields};
-use crate::copy::{CopyReader, Fields, check_count, check_header};
-use crate::ddl::{Loader, Target};
-use crate::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
-use crate::exec::checks::Checker;
-use crate::exec::{ExecContext, run_to_sink};
-use crate::relation::{CatalogView, Sequences};
 
 /// Lines from here on are counted against the session's memory.
 const LONG_LINE_BYTES: usize = 256 << 10;
@@ -50,7 +50,7 @@ pub struct CopyIn {
     header: Option<bool>,
     way: Way,
     /// Of its rows so far.
-    after: Option<Box<crate::exec::AfterTriggers>>,
+    after: Option<Box<isochrone_exec::AfterTriggers>>,
     /// Rows that triggers have left out.
     skipped: u64,
     /// WHERE.
@@ -95,7 +95,7 @@ impl Session {
         if table.view.is_some()
             && !table
                 .triggers
-                .has(crate::catalog::routines::Timing::Instead, crate::catalog::routines::Event::Insert)
+                .has(isochrone_catalog::routines::Timing::Instead, isochrone_catalog::routines::Event::Insert)
         {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
@@ -141,7 +141,7 @@ impl Session {
         let filter = copy
             .filter
             .as_ref()
-            .map(|text| crate::catalog::stored::to_stored(text, &table.schema, &self.names()))
+            .map(|text| isochrone_catalog::stored::to_stored(text, &table.schema, &self.names()))
             .map(|text| Formula::new(&*view, &settings, &table, &text?, Yields::Condition))
             .transpose()?;
         let is_known = |at: &usize| columns.contains(at) || table.columns[*at].default.is_none();
@@ -223,7 +223,7 @@ impl Session {
                     let (view, table) = (self.view(), Arc::new(TableDescriptor::clone(table)));
                     let bound =
                         Formula::new(&*view, self.settings.eval(), &table, default, Yields::Column(column))?;
-                    let crate::plan::expr::Kind::Const(value) = &bound.expr.kind else { return Ok(None) };
+                    let isochrone_plan::expr::Kind::Const(value) = &bound.expr.kind else { return Ok(None) };
                     fill.push((at, Fill::Constant(value.clone())));
                 }
                 _ => {
@@ -409,8 +409,11 @@ impl Session {
     async fn take_row(&mut self, copy: &mut CopyIn, values: Vec<Datum>) -> Result<(), Error> {
         match &mut copy.way {
             Way::Insert(planned) if planned.calls => {
-                let mut row =
-                    Box::new(crate::exec::Cursor::new(planned.plan.clone(), values, self.activity.account()));
+                let mut row = Box::new(isochrone_exec::Cursor::new(
+                    planned.plan.clone(),
+                    values,
+                    self.activity.account(),
+                ));
                 row.swap_triggers(&mut copy.after);
                 copy.skipped += 1 - self.run_lent(&mut row, &mut cursor::Rows::default(), 0).await?.rows;
                 row.swap_triggers(&mut copy.after);
@@ -440,7 +443,7 @@ impl Session {
                 if let Some((column, _)) = wrong {
                     return Err(not_null(&copy.table, column, copy.reader.line()));
                 }
-                crate::rows::check_forms(&row, &**self.db.store())?;
+                isochrone_catalog::rows::check_forms(&row, &**self.db.store())?;
                 if loader.push(&row)? {
                     self.flush(loader, false).await?;
                 }
@@ -464,7 +467,7 @@ impl Session {
         let txn = self.txn.as_mut().ok_or_else(|| Error::internal("COPY has a transaction"))?;
         let catalog: &dyn CatalogView = &*view;
         let mut context = ExecContext {
-            txn: crate::exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred),
+            txn: isochrone_exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred),
             store: db.store(),
             catalog,
             eval: &eval,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use isochrone_exec::copy::CopyWriter;
 use isochrone_pgwire::face::{Outcome, RowSink};
 use isochrone_sched::CopyProgress;
 use isochrone_syntax::quoted;
@@ -11,7 +12,6 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 use super::Session;
 use super::portal::{Portal, PortalState};
 use super::utility::{Copy, CopySource, Statement};
-use crate::copy::CopyWriter;
 
 impl Session {
     /// COPY TO STDOUT.

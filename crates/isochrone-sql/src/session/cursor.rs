@@ -17,16 +17,16 @@ use std::sync::Arc;
 
 use isochrone_base::Timestamp;
 use isochrone_base::memory::Account;
+use isochrone_catalog::session_objects::{CursorEntry, CursorOptions};
+use isochrone_catalog::session_state::{NAMED_MAX, SessionShared};
 use isochrone_kv::{BoxFuture, Savepoint};
 use isochrone_pgwire::face::{Formats, Outcome, RowSink};
+use isochrone_plan::batch::ROW_BYTES;
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::portal::{Portal, PortalState};
 use super::utility::Fetch;
 use super::{Prepared, Session};
-use crate::catalog::session_objects::{CursorEntry, CursorOptions};
-use crate::catalog::session_state::{NAMED_MAX, SessionShared};
-use crate::plan::batch::ROW_BYTES;
 
 /// Bind fails with 54000 in a session that has so many cursors.
 pub const PORTALS_MAX: usize = 1_024;
@@ -47,7 +47,7 @@ pub(super) struct Cursor {
     window: Window,
     /// The current row: 0 is before the first, and one more than there are is behind the last.
     position: i64,
-    shown: crate::catalog::session_objects::Position,
+    shown: isochrone_catalog::session_objects::Position,
     /// The command tag, once all rows are computed.
     tag: Option<String>,
     failed: bool,
@@ -102,7 +102,7 @@ impl Window {
         self.dropped_key = row.get(self.width).cloned().unwrap_or_default();
     }
 
-    /// For [`crate::catalog::session_objects::Position::set`].
+    /// For [`isochrone_catalog::session_objects::Position::set`].
     fn key(&self, number: i64) -> Option<Datum> {
         if number == self.dropped {
             return (number > 0).then(|| self.dropped_key.clone());
@@ -241,7 +241,7 @@ impl Session {
         self.shared.objects.cursors().insert(self.declared, entry);
         let width = portal.columns().map_or(0, <[_]>::len);
         Ok(Box::new(Cursor {
-            shown: crate::catalog::session_objects::Position::new(&self.shared, name),
+            shown: isochrone_catalog::session_objects::Position::new(&self.shared, name),
             portal,
             options,
             formats: Formats::All(false),

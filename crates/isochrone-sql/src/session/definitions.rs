@@ -1,17 +1,17 @@
 //! DDL that the parser does not know, from its tokens: databases, COMMENT, ALTER SEQUENCE, ALTER INDEX and some forms of
 //! ALTER TABLE.
 
+use isochrone_catalog::descriptor::Generated;
+use isochrone_ddl::access::Role;
+use isochrone_ddl::{
+    AlterRelation, ColumnChange, Comment, CommentOn, DatabaseStatement, Parameters, PartitionBy,
+    RelationChange, SequenceChange, TableChange,
+};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::tokenizer::Token;
 
 use super::utility::{Tokens, type_named};
-use crate::ddl::access::Role;
-use crate::ddl::{
-    AlterRelation, ColumnChange, Comment, CommentOn, DatabaseStatement, Parameters, PartitionBy,
-    RelationChange, SequenceChange, TableChange,
-};
-use crate::descriptor::Generated;
 
 /// Actions of an ALTER TABLE in which the parser does not know all; more are 54000.
 const ACTIONS_MAX: usize = 200;
@@ -38,7 +38,7 @@ pub(super) fn create_database(t: &mut Tokens) -> Result<DatabaseStatement, Error
                 return Err(Error::unsupported(format!("database encoding {value}")));
             }
             "connection" if !minus => return Err(Error::unsupported("CONNECTION LIMIT")),
-            "allow_connections" if crate::settings::parse_bool(&lower) != Some(true) => {
+            "allow_connections" if isochrone_catalog::settings::parse_bool(&lower) != Some(true) => {
                 return Err(Error::unsupported("ALLOW_CONNECTIONS false"));
             }
             "lc_collate" | "locale" | "lc_ctype" | "icu_locale" | "locale_provider" | "strategy" => {}

@@ -3,8 +3,11 @@
 
 use std::sync::Arc;
 
+use isochrone_catalog::SessionView;
+use isochrone_exec::{Cursor, ExecContext, run_to_sink};
 use isochrone_kv::Isolation;
 use isochrone_pgwire::face::{Outcome, RowSink};
+use isochrone_plan::{Plan, PlanKind};
 use isochrone_sched::Wait;
 use isochrone_syntax::stack::Tree;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type};
@@ -15,10 +18,6 @@ use super::plans::{self, PlanRef, Prepared};
 use super::portal::{Portal, PortalState};
 use super::utility::{Explain, Statement};
 use super::{Session, run};
-use crate::catalog::{self, SessionView};
-use crate::exec::{Cursor, ExecContext, run_to_sink};
-use crate::plan;
-use crate::plan::{Plan, PlanKind};
 
 /// How often a statement is planned again because the catalog changed while it waited for its tables.
 const REPLANS_MAX: usize = 100;
@@ -63,7 +62,7 @@ pub fn make_plan(
     declared: &[Option<Type>],
     settings: &Settings,
 ) -> Result<Arc<Planned>, Error> {
-    let plan = plan::prepare(tree, text, view, declared, settings)?;
+    let plan = isochrone_plan::prepare(tree, text, view, declared, settings)?;
     let writes = plan.kind.target().or_else(|| plan.changes.first()?.1.target());
     // The parser's tree comes from the text without the clause.
     let as_of = as_of::find(text)?.map(|(as_of, _)| as_of);
@@ -83,7 +82,7 @@ impl Session {
         let view = SessionView::new(self.names(), self.shared.clone())
             .within(self.nesting.variables.clone(), self.settings.is_replica())
             .for_cursor(std::mem::take(&mut self.nesting.cursor));
-        let stamp = crate::relation::CatalogView::version(&view);
+        let stamp = isochrone_catalog::relation::CatalogView::version(&view);
         if self.txn.is_none() && self.status == isochrone_pgwire::face::TxnStatus::Idle {
             // Literals such as 'now' are read while binding.
             self.settings.set_transaction_time(self.current.arrived);
@@ -154,7 +153,7 @@ impl Session {
             let owner = self.owner();
             // The transaction begins, and takes its snapshot, only when the tables are locked.
             for oid in reference.plan.tables() {
-                let id = catalog::locks::lock_id(self.database.oid, *oid);
+                let id = isochrone_catalog::locks::lock_id(self.database.oid, *oid);
                 if !self.holds(id) {
                     let waiting = self.activity.waits_for(Wait::Table);
                     db.locks().shared(id, owner, wait, db.timer()).await?;
@@ -221,7 +220,9 @@ impl Session {
             let Some(entry) = snapshot.table_by_oid(*oid) else { continue };
             if read_ts < entry.valid_from && txn.fixed {
                 // Rows of then may have other columns. The descriptor of then says whether they have.
-                if !catalog::store::was_the_same(&mut *txn.kv, snapshot.database, &entry.table).await? {
+                if !isochrone_catalog::store::was_the_same(&mut *txn.kv, snapshot.database, &entry.table)
+                    .await?
+                {
                     return Err(Error::unsupported(format!(
                         "reading table \"{}\" as of before its last change by DDL",
                         entry.table.name
@@ -288,7 +289,8 @@ impl Session {
             }
             PortalState::Running(running) => {
                 // A rollback to a savepoint may have released its locks.
-                let is_locked = |oid: &u32| self.holds(catalog::locks::lock_id(self.database.oid, *oid));
+                let is_locked =
+                    |oid: &u32| self.holds(isochrone_catalog::locks::lock_id(self.database.oid, *oid));
                 if !running.planned.tables().iter().all(is_locked) {
                     return Err(Error::new(
                         SqlState::INVALID_CURSOR_STATE,
@@ -372,7 +374,7 @@ impl Session {
         };
         let txn = self.txn.as_mut().ok_or_else(|| Error::internal("a query runs in a transaction"))?;
         let mut context = ExecContext {
-            txn: crate::exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred),
+            txn: isochrone_exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred),
             store: db.store(),
             catalog: &*view,
             eval: &eval,
@@ -417,7 +419,7 @@ impl Session {
             Error::new(SqlState::INVALID_CURSOR_STATE, "the portal's transaction has ended")
         })?;
         let mut context = ExecContext {
-            txn: crate::exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred),
+            txn: isochrone_exec::Host::Txn(&mut *txn.kv, &mut txn.ddl.deferred),
             store: db.store(),
             catalog: &*view,
             eval: &eval,
@@ -448,10 +450,10 @@ impl Session {
         explain: &Explain,
         params: Vec<Datum>,
         planning_ns: u64,
-    ) -> Result<plan::Explained, Error> {
+    ) -> Result<isochrone_plan::Explained, Error> {
         let planned = self.lock_plan(prepared).await?;
         if !explain.analyze {
-            return Ok(plan::explained(&planned.plan, None));
+            return Ok(isochrone_plan::explained(&planned.plan, None));
         }
         self.admit(&planned, false).await?;
         let (began, waited) = (self.db.env().clock.monotonic_ns(), self.activity.waited_ns());
@@ -462,7 +464,7 @@ impl Session {
         self.resume(&mut running, 0, &mut nothing).await?;
         let elapsed = self.db.env().clock.monotonic_ns().saturating_sub(began);
         let stats = running.cursor.stats().unwrap_or_default();
-        let mut text = plan::explained(&planned.plan, Some(stats));
+        let mut text = isochrone_plan::explained(&planned.plan, Some(stats));
         if let Some(waits) = self.txn.as_ref().and_then(|t| t.waits.as_ref()) {
             text.time("Read Wait", waits.reads_us() as f64 / 1e3);
         }

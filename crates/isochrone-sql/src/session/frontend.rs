@@ -2,15 +2,15 @@
 
 use std::sync::{Arc, Weak};
 
+use isochrone_backup::{BackupOptions, Backups, OpenSession};
+use isochrone_catalog::database::Database;
+use isochrone_catalog::login::Login;
+use isochrone_changes::publisher::Dial;
 use isochrone_env::Env;
 use isochrone_kv::{BoxFuture, KvStore};
 use isochrone_types::{Error, SqlState};
 
 use super::online_index::IndexBuilds;
-use crate::backup::{BackupOptions, Backups, OpenSession};
-use crate::catalog::database::Database;
-use crate::catalog::login::Login;
-use crate::changes::publisher::Dial;
 use crate::routine::Languages;
 use crate::session::Session;
 use crate::session::plans::PlanCache;
@@ -74,7 +74,7 @@ impl Frontend {
         name: &str,
         options: FrontendOptions,
     ) -> Arc<Frontend> {
-        let db = Database::new(store, env, name, crate::pg_catalog::registry, &Languages);
+        let db = Database::new(store, env, name, isochrone_pg_catalog::registry, &Languages);
         let frontend = Arc::new_cyclic(|this| {
             let this = WeakFrontend(this.clone());
             Frontend {

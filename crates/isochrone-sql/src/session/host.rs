@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
+use isochrone_catalog::roles::NOBODY;
+use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::settings::users::Definer;
+use isochrone_catalog::variables::Transition;
+use isochrone_exec::HostSession;
+use isochrone_exec::checks::Deferred;
+use isochrone_exec::firing::Firing;
+use isochrone_exec::host::Running;
 use isochrone_kv::{BoxFuture, KvTxn};
 use isochrone_types::{Datum, Error};
 
-use crate::catalog::roles::NOBODY;
-use crate::catalog::routines::call::Call;
-use crate::catalog::variables::Transition;
-use crate::exec::HostSession;
-use crate::exec::checks::Deferred;
-use crate::exec::firing::Firing;
-use crate::exec::host::Running;
 use crate::session::Session;
-use crate::settings::users::Definer;
 
 impl HostSession for Session {
     fn lent(&self) -> &(dyn KvTxn + 'static) {

@@ -1,15 +1,15 @@
-//! LISTEN, UNLISTEN and NOTIFY in a session. They take effect at COMMIT; [`crate::notify`] has the queue and its invariants.
+//! LISTEN, UNLISTEN and NOTIFY in a session. They take effect at COMMIT; [`isochrone_catalog::notify`] has the queue and its invariants.
 
 use std::sync::Arc;
 
 use isochrone_base::Timestamp;
+use isochrone_catalog::notify;
+use isochrone_catalog::notify::channels::Change;
 use isochrone_kv::{BoxFuture, TxnOptions};
 use isochrone_pgwire::face::{Notification, TxnStatus};
 use isochrone_types::Error;
 
 use super::Session;
-use crate::notify;
-use crate::notify::channels::Change;
 
 impl Session {
     pub(super) fn listen(&mut self, channel: &str) -> Result<(), Error> {

@@ -2,8 +2,14 @@
 
 mod syntax;
 
+use isochrone_backup::JobSession;
 use isochrone_base::Timestamp;
+use isochrone_catalog::publication::flag;
+use isochrone_changes::plugin::Options;
+use isochrone_changes::{Consumer, Sender};
+use isochrone_ddl::publication::PublicationStep;
 use isochrone_kv::{BoxFuture, Isolation, KvTxn};
+use isochrone_log::lsn::lsn_text;
 use isochrone_pgwire::face::{OutputColumn, TxnStatus};
 use isochrone_syntax::moment::Moment;
 use isochrone_types::{Datum, Error, SqlState, Type};
@@ -11,11 +17,6 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 use super::run::Job;
 use super::utility::Modes;
 use super::{AsOf, Session};
-use crate::backup::{self, JobSession};
-use crate::changes::plugin::{Options, flag};
-use crate::changes::{Consumer, Sender};
-use crate::ddl::publication::PublicationStep;
-use crate::log::lsn::lsn_text;
 use crate::subscription::{self, Definition};
 
 pub(super) use syntax::{parse, parse_command};
@@ -39,7 +40,7 @@ pub struct LogStatement {
 #[derive(Clone, Debug)]
 enum Action {
     Publication(Vec<(String, PublicationStep)>),
-    Backup(Box<backup::Request>),
+    Backup(Box<isochrone_backup::Request>),
     CancelJob(u64),
     Subscription(Definition),
     DropSubscription { if_exists: bool, name: String },
@@ -95,7 +96,7 @@ fn reading_at(ts: Timestamp) -> Modes {
 
 /// SET TRANSACTION SNAPSHOT. A snapshot's name is its timestamp.
 pub(super) fn import_snapshot(name: &str) -> Result<Modes, Error> {
-    let ts = crate::log::lsn::parse_lsn(&name.replace('-', "/"));
+    let ts = isochrone_log::lsn::parse_lsn(&name.replace('-', "/"));
     ts.map(reading_at)
         .ok_or_else(|| Error::invalid_parameter(format!("invalid snapshot identifier: \"{name}\"")))
 }
@@ -141,7 +142,7 @@ impl Session {
                     self.set_modes(reading_at(position.prev()))?;
                 }
                 let exported =
-                    (snapshot == "export").then(|| crate::log::lsn::snapshot_name(position.prev()));
+                    (snapshot == "export").then(|| isochrone_log::lsn::snapshot_name(position.prev()));
                 return Ok(vec![vec![
                     Datum::text(name),
                     lsn_text(position).into(),
@@ -161,7 +162,7 @@ impl Session {
             }
             Action::CancelJob(id) => {
                 self.check_administration(&statement.tag)?;
-                crate::backup::job::Job::fail(
+                isochrone_backup::job::Job::fail(
                     &**self.db.store(),
                     *id,
                     &Error::new(SqlState::QUERY_CANCELED, "the job was canceled"),
@@ -272,7 +273,10 @@ impl JobSession for Session {
         Session::consumer(self)
     }
 
-    fn install<'a>(&'a mut self, restored: &'a backup::Restored) -> BoxFuture<'a, Result<(), Error>> {
+    fn install<'a>(
+        &'a mut self,
+        restored: &'a isochrone_backup::Restored,
+    ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move { self.ddl_step(Job::Restore(restored)).await.map(drop) })
     }
 }

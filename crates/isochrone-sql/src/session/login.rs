@@ -1,9 +1,9 @@
 //! The checks that a session makes after its client has authenticated.
 
+use isochrone_catalog::grants::Kind;
 use isochrone_types::{Error, SqlState};
 
 use super::Session;
-use crate::catalog::grants::Kind;
 
 impl Session {
     /// Its client has TLS: for `pg_stat_ssl` and the setting `ssl`.

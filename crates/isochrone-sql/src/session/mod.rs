@@ -6,8 +6,8 @@
 //!
 //! Invariants
 //!   SE1  A transaction holds a shared lock on every table it used until it has ended, and its plans were made under
-//!        a catalog that still holds when the lock was got ([`crate::catalog::locks`]), under a schema lease that is
-//!        unbroken from before those plans to the transaction's commit timestamp ([`crate::catalog::gateways`]).
+//!        a catalog that still holds when the lock was got ([`isochrone_catalog::locks`]), under a schema lease that is
+//!        unbroken from before those plans to the transaction's commit timestamp ([`isochrone_catalog::gateways`]).
 //!   SE2  A statement is run again by the session only while nothing of it can have reached the client, and nothing
 //!        ran before it in its transaction.
 //!   SE3  Whatever fails in a block leaves the session in [`TxnStatus::Failed`] until ROLLBACK (or to a savepoint).
@@ -25,14 +25,14 @@ mod cursor;
 mod definitions;
 mod engine;
 pub(crate) mod frontend;
-pub mod host;
+pub(crate) mod host;
 mod listen;
 mod log;
 mod login;
 mod nested;
 mod next_txn;
 mod online_index;
-pub mod placement;
+pub(crate) mod placement;
 pub(crate) mod plans;
 mod policies;
 mod portal;
@@ -57,18 +57,18 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isochrone_catalog::advisory::{Claims, SessionAdvisory};
+use isochrone_catalog::database::Database;
+use isochrone_catalog::sequences::SessionSequences;
+use isochrone_catalog::session_state::{InDatabase, SessionShared};
+use isochrone_catalog::settings::Settings;
+use isochrone_catalog::snapshot::FIRST_DATABASE;
+use isochrone_catalog::temporary::TemporarySchema;
+use isochrone_catalog::{CatalogSnapshot, Names, SessionView};
 use isochrone_pgwire::face::{Notice, TxnStatus};
 use isochrone_sched::{Activity, Admitted, CancelHandle, SchedulerEntry};
 use isochrone_types::{Error, SessionInfo, SqlState};
 
-use crate::catalog::advisory::{Claims, SessionAdvisory};
-use crate::catalog::database::Database;
-use crate::catalog::sequences::SessionSequences;
-use crate::catalog::session_state::{InDatabase, SessionShared};
-use crate::catalog::snapshot::FIRST_DATABASE;
-use crate::catalog::temporary::TemporarySchema;
-use crate::catalog::{CatalogSnapshot, Names, SessionView};
-use crate::settings::Settings;
 use transaction::Txn;
 
 pub use as_of::AsOf;
@@ -119,7 +119,7 @@ pub struct Session {
     /// The highest timestamp of what this session has committed or read (R25, and for reads of replicas).
     seen: isochrone_base::Timestamp,
     /// While it listens on any channel.
-    listener: Option<crate::notify::Listener>,
+    listener: Option<isochrone_catalog::notify::Listener>,
     statements: prepared::Statements,
     replication: log::Replication,
     cursors: BTreeMap<String, Box<cursor::Cursor>>,
@@ -150,7 +150,7 @@ impl Session {
             current_user: user.to_string(),
             session_user: user.to_string(),
             current_database: database.name.to_string(),
-            current_schema: crate::catalog::snapshot::PUBLIC.to_string(),
+            current_schema: isochrone_catalog::snapshot::PUBLIC.to_string(),
         };
         let shared = Arc::new(SessionShared::new(pid, &settings));
         let claims = db.advisory().session(cancel.clone());
@@ -338,7 +338,7 @@ impl Session {
 
     /// Lets text forms (`regclass`, enums) see the catalog as the session has it now.
     fn share_names(&self) {
-        let names = || crate::bind::session_names::SessionNames(self.names());
+        let names = || isochrone_plan::bind::session_names::SessionNames(self.names());
         self.settings.eval().catalog.set((self.stamp(), self.settings.fingerprint()), names);
     }
 
@@ -346,7 +346,7 @@ impl Session {
     fn view(&mut self) -> Arc<SessionView> {
         self.share_names();
         let stamp = self.stamp();
-        use crate::relation::CatalogView;
+        use isochrone_catalog::relation::CatalogView;
         match &self.view {
             Some(view) if view.version() == stamp => view.clone(),
             _ => {

@@ -7,8 +7,16 @@
 
 use std::sync::Arc;
 
+use isochrone_catalog::Names;
+use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::variables::Variables;
+use isochrone_exec::host::Running;
+use isochrone_exec::{Cursor, ExecContext, Host, HostSession, RunOutcome};
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Notice, Outcome, RowSink, TxnStatus};
+use isochrone_plan::Plan;
+use isochrone_plan::eval::{EvalCx, RowRef, eval};
+use isochrone_plan::expr::Expr;
 use isochrone_sched::Wait;
 use isochrone_syntax::script;
 use isochrone_syntax::stack::{Depth, Tree};
@@ -19,14 +27,6 @@ use super::Session;
 use super::engine::Planned;
 use super::portal::{Portal, PortalState};
 use super::utility::Statement;
-use crate::catalog::Names;
-use crate::catalog::routines::call::Call;
-use crate::catalog::variables::Variables;
-use crate::exec::host::Running;
-use crate::exec::{Cursor, ExecContext, Host, HostSession, RunOutcome};
-use crate::plan::Plan;
-use crate::plan::eval::{EvalCx, RowRef, eval};
-use crate::plan::expr::Expr;
 use crate::routine::{Answer, DEEP_PLANS_MAX, DEPTH_MAX, Programs, invoke, too_deep};
 
 /// The savepoint of a block with handlers. No user's has this name.
@@ -76,7 +76,7 @@ impl Nesting {
 
 /// What to put back when a routine ends.
 pub(crate) struct Entered {
-    definer: crate::settings::Definer,
+    definer: isochrone_catalog::settings::Definer,
     atomic: usize,
     settings: Vec<(String, Option<String>)>,
     variables: Option<Arc<Variables>>,
@@ -96,7 +96,8 @@ impl Session {
     }
 
     pub(crate) fn is_off(&self, setting: &str) -> bool {
-        self.settings.get_opt(setting).and_then(|value| crate::settings::parse_bool(&value)) == Some(false)
+        self.settings.get_opt(setting).and_then(|value| isochrone_catalog::settings::parse_bool(&value))
+            == Some(false)
     }
 
     /// After each step of a routine.
@@ -241,7 +242,7 @@ impl Session {
         plan.permitted()?;
         let (db, activity, mut locked) = (self.db.clone(), self.activity.clone(), false);
         for oid in plan.tables() {
-            let id = crate::catalog::locks::lock_id(self.database.oid, *oid);
+            let id = isochrone_catalog::locks::lock_id(self.database.oid, *oid);
             if !self.holds(id) {
                 let _waiting = activity.waits_for(Wait::Table);
                 db.locks().shared(id, self.owner(), self.table_lock_wait(), db.timer()).await?;

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use isochrone_catalog::locks::Owner;
 use isochrone_kv::Snapshot;
 
 use super::AsOf;
-use crate::catalog::locks::Owner;
 
 /// The next transaction takes these over when it begins.
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! CREATE INDEX outside of a transaction block: the steps of [`crate::ddl`]'s online build, each a transaction of its own.
+//! CREATE INDEX outside of a transaction block: the steps of [`isochrone_ddl`]'s online build, each a transaction of its own.
 //!
 //! However it ends early (an error, cancel, a client that leaves, a crash), what was begun is removed by
 //! [`Frontend::clean_up`]: at the end of the statement if that is quick, else behind its answer.
@@ -6,15 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use isochrone_jobs::schedule::Schedule;
+use isochrone_jobs::{JobKind, Ownership, Unfinished};
 use isochrone_kv::BoxFuture;
 use isochrone_types::Error;
 use sqlparser::ast;
 
 use super::Session;
 use super::run::{Job, Made};
-use crate::ddl;
-use crate::jobs::schedule::Schedule;
-use crate::jobs::{JobKind, Ownership, Unfinished};
 use crate::session::frontend::{Frontend, WeakFrontend};
 
 /// How long the answer to a statement that failed waits until what it left behind is gone.
@@ -28,13 +27,18 @@ impl Session {
         let made = self.ddl_step(Job::StartIndex(create)).await?;
         let Made::Index(Some((online, build))) = made else { return Ok(tag) };
         let eval = self.settings.eval().clone();
-        let built =
-            match ddl::build_index_online(&self.db.clone(), &online, &*self.view(), &eval, &self.activity)
-                .await
-            {
-                Ok(()) => self.ddl_step(Job::FinishIndex(&online)).await,
-                Err(e) => Err(e),
-            };
+        let built = match isochrone_ddl::build_index_online(
+            &self.db.clone(),
+            &online,
+            &*self.view(),
+            &eval,
+            &self.activity,
+        )
+        .await
+        {
+            Ok(()) => self.ddl_step(Job::FinishIndex(&online)).await,
+            Err(e) => Err(e),
+        };
         drop(build);
         built.map(|_| tag)
     }
@@ -72,16 +76,20 @@ impl JobKind for IndexBuilds {
     fn unfinished(self: Arc<Self>) -> BoxFuture<'static, Result<Vec<Unfinished>, Error>> {
         Box::pin(async move {
             let frontend = self.0.upgrade()?;
-            let job = |(database, online): (_, ddl::OnlineIndex)| Unfinished {
+            let job = |(database, online): (_, isochrone_ddl::OnlineIndex)| Unfinished {
                 ownership: Ownership::Assignment(online.assignment_key()),
                 resume: Box::pin(abandon(frontend.clone(), database, online)),
             };
-            Ok(ddl::building(frontend.database()).into_iter().map(job).collect())
+            Ok(isochrone_ddl::building(frontend.database()).into_iter().map(job).collect())
         })
     }
 }
 
-async fn abandon(frontend: Arc<Frontend>, database: Arc<str>, online: ddl::OnlineIndex) -> Result<(), Error> {
+async fn abandon(
+    frontend: Arc<Frontend>,
+    database: Arc<str>,
+    online: isochrone_ddl::OnlineIndex,
+) -> Result<(), Error> {
     frontend.connect("root", &database).await?.ddl_step(Job::AbandonIndex(&online)).await?;
     tracing::info!(table = online.table_oid, index = online.index_id, "removed an index that nobody builds");
     Ok(())

@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 
 use isochrone_base::{Key, KeyRange, keyspace, version};
+use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::{Found, Object};
 use isochrone_kv::KvStore;
 use isochrone_kv::placement::Placement;
 use isochrone_placement::{CLUSTER_SETTINGS, Constraints, Settings, TableRef, Target, ZONE_SETTINGS};
@@ -15,8 +17,6 @@ use sqlparser::tokenizer::Token;
 
 use super::Session;
 use super::utility::{Tokens, has_word};
-use crate::catalog::{Found, Object};
-use crate::descriptor::TableDescriptor;
 
 /// What has a zone.
 #[derive(Clone, PartialEq, Debug)]

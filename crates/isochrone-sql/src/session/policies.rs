@@ -1,11 +1,11 @@
 //! CREATE, ALTER and DROP POLICY, from their tokens.
 
+use isochrone_ddl::access::Access;
+use isochrone_ddl::access::policies::{PolicyAction, PolicyStatement};
 use isochrone_types::Error;
 
 use super::roles::{cascade, list, role};
 use super::utility::Tokens;
-use crate::ddl::access::Access;
-use crate::ddl::access::policies::{PolicyAction, PolicyStatement};
 
 const COMMANDS: [(&str, char); 5] =
     [("all", '*'), ("select", 'r'), ("insert", 'a'), ("update", 'w'), ("delete", 'd')];

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::memory::Account;
+use isochrone_exec::HostSession;
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, ScriptSink, TxnStatus};
 use isochrone_sched::Wait;
@@ -19,7 +20,6 @@ use super::engine::Running;
 use super::plans::{self, Prepared};
 use super::shapes::Shape;
 use super::utility::{self, Statement};
-use crate::exec::HostSession;
 
 /// How often a query of a script is prepared again because its columns changed while it waited for its tables; then the
 /// client hears that they did (0A000).

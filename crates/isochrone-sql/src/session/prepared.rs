@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use isochrone_catalog::session_objects::StatementEntry;
+use isochrone_catalog::session_state::NAMED_MAX;
 use isochrone_types::{Error, SqlState};
 
 use super::utility::Statement;
 use super::{Prepared, Session};
-use crate::catalog::session_objects::StatementEntry;
-use crate::catalog::session_state::NAMED_MAX;
 
 /// Parse fails in a session that has so many statements.
 pub const STATEMENTS_MAX: usize = 8_192;
@@ -79,7 +79,7 @@ impl Session {
         let names = self.names();
         let resolve = |ty: &String| match ty.eq_ignore_ascii_case("unknown") {
             true => Ok(None),
-            false => crate::bind::types::type_from_text(ty, &names).map(|ty| Some(ty.base())),
+            false => isochrone_plan::bind::types::type_from_text(ty, &names).map(|ty| Some(ty.base())),
         };
         let declared = types.iter().map(resolve).collect::<Result<_, Error>>()?;
         let prepared = self.prepare_statement(body.into(), Some(Arc::new(statement)), declared)?;

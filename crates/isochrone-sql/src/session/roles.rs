@@ -2,13 +2,13 @@
 
 use std::mem::discriminant;
 
+use isochrone_catalog::grants::Kind;
+use isochrone_catalog::roles::ATTRIBUTES;
+use isochrone_ddl::access::{Access, AccessStatement, Grant, Objects, Role, RoleOption, Target};
 use isochrone_types::Error;
 use sqlparser::tokenizer::{Span, Token};
 
 use super::utility::{Statement, Tokens, default_change};
-use crate::catalog::grants::Kind;
-use crate::catalog::roles::ATTRIBUTES;
-use crate::ddl::access::{Access, AccessStatement, Grant, Objects, Role, RoleOption, Target};
 
 /// Words for what has an owner.
 const KINDS: [&str; 11] = [

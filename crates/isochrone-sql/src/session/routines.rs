@@ -3,18 +3,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::routines::{Event, Routine, Timing};
+use isochrone_ddl::routine_statement::{Action, RoutineStatement};
+use isochrone_exec::firing::Firing;
 use isochrone_kv::BoxFuture;
+use isochrone_plan::triggers::BoundTrigger;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, Type};
 use sqlparser::ast;
 
 use super::Session;
 use super::run::{Job, Made};
-use crate::catalog::routines::call::Call;
-use crate::catalog::routines::{Event, Routine, Timing};
-use crate::ddl::routine_statement::{Action, RoutineStatement};
-use crate::exec::firing::Firing;
-use crate::plan::triggers::BoundTrigger;
 use crate::routine;
 
 impl Session {

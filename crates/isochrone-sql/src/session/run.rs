@@ -4,6 +4,12 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use isochrone_base::{NodeId, ShardId};
+use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::settings::isolation_name;
+use isochrone_catalog::{Found, Object};
+use isochrone_ddl::DdlContext;
+use isochrone_ddl::access::Need;
+use isochrone_jobs::assignment::Assignment;
 use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_sched::State;
 use isochrone_syntax::name::Name;
@@ -16,12 +22,6 @@ use super::engine::Ran;
 use super::plans::Prepared;
 use super::portal::{Portal, PortalState};
 use super::utility::{Discard, Explain, Modes, Statement};
-use crate::catalog::{Found, Object};
-use crate::ddl::access::Need;
-use crate::ddl::{self, DdlContext};
-use crate::descriptor::TableDescriptor;
-use crate::jobs::assignment::Assignment;
-use crate::settings::isolation_name;
 
 /// Rows that SHOW, EXPLAIN and their like may have.
 const SMALL_ROWS_MAX: usize = 100_000;
@@ -52,7 +52,7 @@ impl Session {
     pub(super) fn describe(&self, statement: &Statement) -> Result<Option<Vec<OutputColumn>>, Error> {
         Ok(match statement {
             Statement::Show(name) => {
-                let name = crate::settings::Settings::canonical_name(name).unwrap_or(name);
+                let name = isochrone_catalog::settings::Settings::canonical_name(name).unwrap_or(name);
                 Some(vec![text_column(name)])
             }
             Statement::ShowAll => {
@@ -226,7 +226,10 @@ impl Session {
     }
 
     /// Undoes what the routines of an attempt did beside their transaction: notices, settings, cursors.
-    fn forget_attempt(&mut self, (notices, settings, cursors): &(usize, crate::settings::Mark, u64)) {
+    fn forget_attempt(
+        &mut self,
+        (notices, settings, cursors): &(usize, isochrone_catalog::settings::Mark, u64),
+    ) {
         if self.nesting.has_called {
             self.notices.truncate(*notices);
             self.settings.restore(settings);
@@ -304,8 +307,11 @@ impl Session {
             }
             Statement::SetCharacteristics(modes) => {
                 if let Some(level) = modes.isolation {
-                    let name =
-                        if modes.uncommitted { crate::settings::UNCOMMITTED } else { isolation_name(level) };
+                    let name = if modes.uncommitted {
+                        isochrone_catalog::settings::UNCOMMITTED
+                    } else {
+                        isolation_name(level)
+                    };
                     self.settings.set("default_transaction_isolation", Some(name), false)?;
                 }
                 if modes.as_of.is_some() {
@@ -574,11 +580,11 @@ impl Session {
             return Ok(());
         }
         let value = value.unwrap_or(before);
-        let on = crate::settings::parse_bool(value);
-        let uncommitted = value.eq_ignore_ascii_case(crate::settings::UNCOMMITTED);
+        let on = isochrone_catalog::settings::parse_bool(value);
+        let uncommitted = value.eq_ignore_ascii_case(isochrone_catalog::settings::UNCOMMITTED);
         let mut modes = Modes { uncommitted, ..Modes::default() };
         match name.to_ascii_lowercase().as_str() {
-            "transaction_isolation" => modes.isolation = crate::settings::parse_isolation(value),
+            "transaction_isolation" => modes.isolation = isochrone_catalog::settings::parse_isolation(value),
             "transaction_read_only" => modes.read_only = on,
             _ => modes.deferrable = on,
         }
@@ -719,7 +725,7 @@ impl Session {
         self.transaction();
         let mut notices = Vec::new();
         let (db, shared, eval) = (self.db.clone(), self.shared.clone(), self.settings.eval().clone());
-        let query = crate::ddl::evaluator::Internal {
+        let query = isochrone_ddl::evaluator::Internal {
             db: db.clone(),
             shared,
             info: self.info.clone(),
@@ -757,10 +763,10 @@ impl Session {
         // Boxed, so that the future of every other statement stays small.
         let work: isochrone_kv::BoxFuture<'_, _> = Box::pin(async {
             let made = job.run(&mut ctx).await?;
-            ddl::dependents::settle(&mut ctx, cascades).await.map(|()| made)
+            isochrone_ddl::dependents::settle(&mut ctx, cascades).await.map(|()| made)
         });
         let result = work.await.and_then(|made| {
-            ddl::access::settle(&mut ctx)?;
+            isochrone_ddl::access::settle(&mut ctx)?;
             if is_step {
                 ctx.keep_overlay();
             }
@@ -888,7 +894,7 @@ impl Session {
         let range = isochrone_base::keyspace::table_range(table.table_id);
         let shards = self.db.store().shards(range).await.map_err(isochrone_types::store_error::kv_error)?;
         let snapshot = self.snapshot();
-        let show = |key: &[u8]| crate::pg_catalog::keys::show(key, &snapshot, self.settings.eval());
+        let show = |key: &[u8]| isochrone_pg_catalog::keys::show(key, &snapshot, self.settings.eval());
         Ok(shards
             .iter()
             .map(|s| {
@@ -944,31 +950,34 @@ pub(super) enum Job<'a> {
     Statement(&'a ast::Statement),
     CreateAs(&'a ast::CreateTable, Vec<(String, Type)>),
     StartIndex(&'a ast::CreateIndex),
-    FinishIndex(&'a ddl::OnlineIndex),
-    AbandonIndex(&'a ddl::OnlineIndex),
+    FinishIndex(&'a isochrone_ddl::OnlineIndex),
+    AbandonIndex(&'a isochrone_ddl::OnlineIndex),
     RowEstimate(u32, u64),
-    Restore(&'a crate::backup::Restored),
-    Publication(&'a str, &'a [(String, ddl::publication::PublicationStep)]),
-    Access(&'a ddl::access::AccessStatement),
+    Restore(&'a isochrone_backup::Restored),
+    Publication(&'a str, &'a [(String, isochrone_ddl::publication::PublicationStep)]),
+    Access(&'a isochrone_ddl::access::AccessStatement),
     BeforeCommit,
     LockCatalog,
-    Comment(&'a ddl::Comment),
+    Comment(&'a isochrone_ddl::Comment),
     Lock(&'a Name),
     BeforeTruncate(&'a Name),
-    Routine(&'a crate::ddl::routine_statement::RoutineStatement, &'a crate::settings::Settings),
-    Database(&'a ddl::DatabaseStatement),
-    Type(&'a ddl::types::TypeStatement),
-    AlterRelation(&'a ddl::AlterRelation),
-    View(&'a ddl::view::ViewStatement),
+    Routine(
+        &'a isochrone_ddl::routine_statement::RoutineStatement,
+        &'a isochrone_catalog::settings::Settings,
+    ),
+    Database(&'a isochrone_ddl::DatabaseStatement),
+    Type(&'a isochrone_ddl::types::TypeStatement),
+    AlterRelation(&'a isochrone_ddl::AlterRelation),
+    View(&'a isochrone_ddl::view::ViewStatement),
 }
 
 /// What a [`Job`] gives.
 #[expect(clippy::large_enum_variant, reason = "one at a time, and taken apart at once")]
 pub(super) enum Made {
     Tag(String),
-    Routine(Option<Arc<crate::catalog::routines::Routine>>),
+    Routine(Option<Arc<isochrone_catalog::routines::Routine>>),
     Table(Option<TableDescriptor>),
-    Index(Option<(ddl::OnlineIndex, Assignment)>),
+    Index(Option<(isochrone_ddl::OnlineIndex, Assignment)>),
     Nothing,
 }
 
@@ -981,7 +990,7 @@ impl Job<'_> {
     /// The statement's first words.
     fn word(&self) -> String {
         match self {
-            Job::Statement(tree) => ddl::first_words(tree),
+            Job::Statement(tree) => isochrone_ddl::first_words(tree),
             Job::CreateAs(..) => "CREATE TABLE AS".to_string(),
             Job::StartIndex(_) | Job::FinishIndex(_) | Job::AbandonIndex(_) => "CREATE INDEX".to_string(),
             Job::Publication(tag, _) => tag.to_string(),
@@ -1002,41 +1011,45 @@ impl Job<'_> {
 
     async fn run(self, ctx: &mut DdlContext<'_>) -> Result<Made, Error> {
         Ok(match self {
-            Job::Statement(tree) => Made::Tag(ddl::run(ctx, tree).await?),
-            Job::CreateAs(create, columns) => Made::Table(ddl::create_as(ctx, create, columns).await?),
-            Job::StartIndex(create) => Made::Index(ddl::start_index(ctx, create).await?),
+            Job::Statement(tree) => Made::Tag(isochrone_ddl::run(ctx, tree).await?),
+            Job::CreateAs(create, columns) => {
+                Made::Table(isochrone_ddl::create_as(ctx, create, columns).await?)
+            }
+            Job::StartIndex(create) => Made::Index(isochrone_ddl::start_index(ctx, create).await?),
             Job::FinishIndex(online) => {
-                ddl::finish_index(ctx, online).await?;
+                isochrone_ddl::finish_index(ctx, online).await?;
                 Made::Nothing
             }
             Job::AbandonIndex(online) => {
-                ddl::abandon_index(ctx, online).await?;
+                isochrone_ddl::abandon_index(ctx, online).await?;
                 Made::Nothing
             }
-            Job::View(view) => Made::Table(ddl::view::run(ctx, view).await?),
-            Job::Type(statement) => Made::Tag(Box::pin(ddl::types::run(ctx, statement)).await?),
-            Job::AlterRelation(alter) => Made::Tag(ddl::alter_relation(ctx, alter).await?),
-            Job::Database(statement) => Made::Tag(ddl::run_database(ctx, statement).await?),
-            Job::Publication(_, steps) => ddl::publication::run(ctx, steps).await.map(|()| Made::Nothing)?,
-            Job::Restore(restored) => {
-                crate::backup::install::run(ctx, restored).await.map(|()| Made::Nothing)?
+            Job::View(view) => Made::Table(isochrone_ddl::view::run(ctx, view).await?),
+            Job::Type(statement) => Made::Tag(Box::pin(isochrone_ddl::types::run(ctx, statement)).await?),
+            Job::AlterRelation(alter) => Made::Tag(isochrone_ddl::alter_relation(ctx, alter).await?),
+            Job::Database(statement) => Made::Tag(isochrone_ddl::run_database(ctx, statement).await?),
+            Job::Publication(_, steps) => {
+                isochrone_ddl::publication::run(ctx, steps).await.map(|()| Made::Nothing)?
             }
-            Job::Comment(comment) => ddl::comment(ctx, comment).await.map(|()| Made::Nothing)?,
+            Job::Restore(restored) => {
+                isochrone_backup::install::run(ctx, restored).await.map(|()| Made::Nothing)?
+            }
+            Job::Comment(comment) => isochrone_ddl::comment(ctx, comment).await.map(|()| Made::Nothing)?,
             Job::LockCatalog => ctx.lock_catalog().await.map(|()| Made::Nothing)?,
-            Job::BeforeCommit => ddl::temporary::on_commit(ctx).await.map(|()| Made::Nothing)?,
-            Job::Access(access) => ddl::access::run(ctx, access).await.map(|()| Made::Nothing)?,
+            Job::BeforeCommit => isochrone_ddl::temporary::on_commit(ctx).await.map(|()| Made::Nothing)?,
+            Job::Access(access) => isochrone_ddl::access::run(ctx, access).await.map(|()| Made::Nothing)?,
             Job::BeforeTruncate(name) => {
                 ctx.begin_with(name, Need::Privilege("D")).await.map(|()| Made::Nothing)?
             }
             Job::Routine(statement, settings) => {
-                Made::Routine(ddl::routine::run(ctx, statement, settings).await?)
+                Made::Routine(isochrone_ddl::routine::run(ctx, statement, settings).await?)
             }
             Job::Lock(name) => {
                 ctx.begin_with(name, Need::Privilege("wdD")).await?;
                 ctx.lock_named(name).await.map(|_| Made::Nothing)?
             }
             Job::RowEstimate(oid, rows) => {
-                ddl::set_row_estimate(ctx, oid, rows).await?;
+                isochrone_ddl::set_row_estimate(ctx, oid, rows).await?;
                 Made::Nothing
             }
         })

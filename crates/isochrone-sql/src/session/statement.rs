@@ -13,11 +13,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use isochrone_base::Timestamp;
+use isochrone_exec::HostSession;
 use isochrone_kv::BoxFuture;
 use isochrone_types::Error;
 
 use super::Session;
-use crate::exec::HostSession;
 
 /// How much longer than its statement may last a COMMIT is waited for.
 pub(super) const COMMIT_PATIENCE: Duration = Duration::from_millis(200);

@@ -9,6 +9,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_exec::sample::{Effort, sample};
+use isochrone_plan::Plan;
 use isochrone_types::{Error, SqlState, Type};
 
 use super::Session;
@@ -16,9 +19,6 @@ use super::engine::Planned;
 use super::plans::Prepared;
 use super::run::Job;
 use super::utility::Statement;
-use crate::descriptor::TableDescriptor;
-use crate::exec::sample::{Effort, sample};
-use crate::plan::Plan;
 
 /// How long a statement waits for the samples of its tables. Then it runs without those that are missing.
 const SAMPLE_WAIT_MAX: Duration = Duration::from_secs(2);

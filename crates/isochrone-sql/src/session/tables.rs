@@ -1,10 +1,12 @@
 //! What a transaction says about its tables: SET CONSTRAINTS with the checks that it defers, and LOCK TABLE.
 //!
-//! Tables have two lock modes ([`crate::catalog::locks`]). ACCESS SHARE, ROW SHARE and ROW EXCLUSIVE are the shared one; all
+//! Tables have two lock modes ([`isochrone_catalog::locks`]). ACCESS SHARE, ROW SHARE and ROW EXCLUSIVE are the shared one; all
 //! others are ACCESS EXCLUSIVE, and wait for schema changes as a schema change does.
 
 use std::time::Duration;
 
+use isochrone_catalog::Names;
+use isochrone_exec::checks::Checker;
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
@@ -13,8 +15,6 @@ use sqlparser::tokenizer::Token;
 use super::Session;
 use super::run::Job;
 use super::utility::{Statement, Tokens};
-use crate::catalog::Names;
-use crate::exec::checks::Checker;
 
 /// LOCK TABLE.
 #[derive(Clone, Debug)]
@@ -94,7 +94,7 @@ fn constraints(names: &Names, name: &Name, deferred: bool) -> Result<Vec<u32>, E
             .map(|t| {
                 let index = t.indexes.iter().find(|i| i.name == *name && i.deferrable);
                 let key = t.foreign_keys.iter().find(|k| k.name == *name && k.deferrable);
-                key.map(|k| k.oid).or(index.map(|i| crate::catalog::snapshot::index_oid(t.oid, i.id)))
+                key.map(|k| k.oid).or(index.map(|i| isochrone_catalog::snapshot::index_oid(t.oid, i.id)))
             })
             .collect();
         if deferred && found.contains(&None) {
@@ -155,7 +155,7 @@ impl Session {
     /// What waits for the end of the transaction: deferred checks, then ON COMMIT.
     pub(super) async fn before_commit(&mut self) -> Result<(), Error> {
         self.check_deferred(true).await?;
-        if self.txn.as_ref().is_some_and(|txn| !crate::ddl::temporary::due(&txn.ddl).is_empty()) {
+        if self.txn.as_ref().is_some_and(|txn| !isochrone_ddl::temporary::due(&txn.ddl).is_empty()) {
             let cancel = self.cancel.clone();
             let work: BoxFuture<'_, _> = Box::pin(self.with_ddl(Job::BeforeCommit));
             cancel.guard_always(work).await?;
@@ -168,7 +168,7 @@ impl Session {
         if self.temporary().is_none() {
             return Ok(());
         }
-        crate::ddl::temporary::discard(&mut self.transaction().ddl)
+        isochrone_ddl::temporary::discard(&mut self.transaction().ddl)
     }
 
     pub(super) async fn lock_tables(&mut self, lock: &LockTables, last: bool) -> Result<(), Error> {
@@ -187,9 +187,9 @@ impl Session {
             }
             let names = self.names();
             names.require_usage(name)?;
-            names.require(names.get(name)?.oid(), crate::catalog::grants::Kind::Table, lock.privileges)?;
+            names.require(names.get(name)?.oid(), isochrone_catalog::grants::Kind::Table, lock.privileges)?;
             let (oid, owner) = (
-                crate::catalog::locks::lock_id(self.database.oid, self.names().get(name)?.oid()),
+                isochrone_catalog::locks::lock_id(self.database.oid, self.names().get(name)?.oid()),
                 self.owner(),
             );
             self.db.locks().shared(oid, owner, wait, self.db.timer()).await?;

@@ -12,6 +12,12 @@ use std::time::Duration;
 
 use isochrone_base::keyspace::{index_prefix, table_range};
 use isochrone_base::{KeyRange, Timestamp};
+use isochrone_catalog::database::Database;
+use isochrone_catalog::gateways::{self, FREEZE_FOR};
+use isochrone_catalog::locks::{Owner, TABLE_LOCK_WAIT_MAX};
+use isochrone_catalog::session_state::Characteristics;
+use isochrone_catalog::settings::{Freshness, Mark};
+use isochrone_ddl::{Action, DdlMark, DdlState};
 use isochrone_kv::{self as kv, BoxFuture, ClockWaits, Isolation, KvTxn, Savepoint, Snapshot, TxnOptions};
 use isochrone_pgwire::face::TxnStatus;
 use isochrone_sched::{CancelHandle, Wait};
@@ -23,13 +29,7 @@ use super::nested::BLOCK;
 use super::run::Job;
 use super::statement::COMMIT_PATIENCE;
 use super::{AsOf, Session};
-use crate::catalog::database::Database;
-use crate::catalog::gateways::{self, FREEZE_FOR};
-use crate::catalog::locks::{Owner, TABLE_LOCK_WAIT_MAX};
-use crate::catalog::session_state::Characteristics;
-use crate::ddl::{Action, DdlMark, DdlState};
 use crate::session::utility::Modes;
-use crate::settings::{Freshness, Mark};
 
 /// How often a statement is run again after a conflict, before the client hears of it: with the waits below about
 /// two seconds. With 12, 14 of about 420 updates of the same eleven rows by six clients failed.
@@ -66,7 +66,7 @@ struct Save {
     claims: usize,
     /// Cursors that had been declared.
     declared: u64,
-    channels: crate::notify::channels::Mark,
+    channels: isochrone_catalog::notify::channels::Mark,
     /// The table locks that were held.
     locked: BTreeSet<u32>,
     catalog_locked: bool,
@@ -118,7 +118,7 @@ impl Txn {
         let is_newer = |lock: &u32| !save.locked.contains(lock) && !self.ddl.frozen.contains(lock);
         db.locks().release(self.owner, self.locked.extract_if(.., is_newer));
         if !save.catalog_locked && std::mem::take(&mut self.ddl.catalog_locked) {
-            self.kv.release(&crate::catalog::store::version_key());
+            self.kv.release(&isochrone_catalog::store::version_key());
         }
         save
     }
@@ -821,7 +821,7 @@ pub(super) fn run_actions(db: &Arc<Database>, actions: Vec<Action>) {
                     continue;
                 }
                 Action::RemoveSequence(oid) => {
-                    if let Err(error) = crate::catalog::temporary::remove_sequence(&db, oid).await {
+                    if let Err(error) = isochrone_catalog::temporary::remove_sequence(&db, oid).await {
                         tracing::debug!(%error, "the counter of a temporary sequence was not removed");
                     }
                     continue;
@@ -947,7 +947,7 @@ fn finish(
                         retired.push(*id);
                         false
                     });
-                    crate::log::retention::defer_clear(db.log(), *ts, retired.into_iter());
+                    isochrone_log::retention::defer_clear(db.log(), *ts, retired.into_iter());
                 }
                 run_actions(&db, ddl.on_commit);
             }
@@ -997,7 +997,7 @@ async fn release_after(
 /// CAT3, here: the overlay becomes the gateway's catalog.
 fn publish(
     db: &Arc<Database>,
-    overlay: &Arc<crate::catalog::CatalogSnapshot>,
+    overlay: &Arc<isochrone_catalog::CatalogSnapshot>,
     ddl: &DdlState,
     ts: Timestamp,
 ) {

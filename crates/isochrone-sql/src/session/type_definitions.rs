@@ -1,10 +1,10 @@
 //! The grammar of domains, composite types and ranges. Type names and expressions are kept as text, for the parser.
 
+use isochrone_ddl::types::{AttributeChange, DomainChange, TypeAction, TypeStatement};
 use isochrone_types::{Error, SqlState};
 use sqlparser::tokenizer::Token;
 
 use super::utility::{Statement, Tokens};
-use crate::ddl::types::{AttributeChange, DomainChange, TypeAction, TypeStatement};
 
 /// Attributes, constraints or names in one statement; more are 54011.
 const ITEMS_MAX: usize = 1_600;
@@ -136,7 +136,7 @@ fn phrase(t: &mut Tokens) -> Result<String, Error> {
 }
 
 fn collation(t: &mut Tokens) -> Result<(), Error> {
-    if t.eat(&["collate"]) { crate::ddl::types::check_collation(&t.name()?) } else { Ok(()) }
+    if t.eat(&["collate"]) { isochrone_ddl::types::check_collation(&t.name()?) } else { Ok(()) }
 }
 
 fn type_name(t: &mut Tokens) -> Result<String, Error> {

@@ -12,6 +12,12 @@ mod settings;
 mod tokens;
 
 use isochrone_base::{NodeId, ShardId};
+use isochrone_catalog::defaults::Change;
+use isochrone_catalog::opaque::Opaque;
+use isochrone_catalog::session_objects::CursorOptions;
+use isochrone_ddl::access::{Access, AccessStatement};
+use isochrone_ddl::{AlterRelation, DatabaseStatement};
+use isochrone_exec::copy::CopyOptions;
 use isochrone_kv::Isolation;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::Tree;
@@ -26,12 +32,6 @@ use self::maintenance::{explain, split_at, table_list, transfer_leader, vacuum};
 use self::settings::{chain, modes, reset, set, show};
 use super::as_of::{self, AsOf};
 use super::definitions;
-use crate::catalog::defaults::Change;
-use crate::catalog::session_objects::CursorOptions;
-use crate::copy::CopyOptions;
-use crate::ddl::access::{Access, AccessStatement};
-use crate::ddl::{AlterRelation, DatabaseStatement};
-use crate::opaque::Opaque;
 
 pub(crate) use self::tokens::Tokens;
 
@@ -82,7 +82,7 @@ pub struct Explain {
     /// Show times.
     pub timing: bool,
     /// `None`: lines of text.
-    pub format: Option<crate::plan::Format>,
+    pub format: Option<isochrone_plan::Format>,
     /// The statement's text.
     pub body: String,
 }
@@ -91,7 +91,7 @@ impl Explain {
     /// The type of its one column.
     pub fn ty(&self) -> isochrone_types::Type {
         use isochrone_types::Type::{Json, Text};
-        if self.format == Some(crate::plan::Format::Json) { Json } else { Text }
+        if self.format == Some(isochrone_plan::Format::Json) { Json } else { Text }
     }
 }
 
@@ -124,7 +124,7 @@ pub enum Discard {
 pub enum Statement {
     /// For the planner.
     Query(Opaque<Tree<ast::Statement>>),
-    /// For `crate::ddl`.
+    /// For `isochrone_ddl`.
     Ddl(Opaque<Tree<ast::Statement>>),
     /// BEGIN, START TRANSACTION.
     Begin(Modes, &'static str),
@@ -164,21 +164,21 @@ pub enum Statement {
     /// ALTER of a relation that the parser does not know.
     AlterRelation(Box<AlterRelation>),
     /// A domain, a composite type or a range; DROP of any type.
-    Type(Box<crate::ddl::types::TypeStatement>),
+    Type(Box<isochrone_ddl::types::TypeStatement>),
     /// One that holds others.
     Compound(Box<super::compound::Compound>),
     /// COMMENT ON.
-    Comment(Box<crate::ddl::Comment>),
+    Comment(Box<isochrone_ddl::Comment>),
     /// SET CONSTRAINTS: which (empty: ALL), and whether DEFERRED.
     SetConstraints(Vec<Name>, bool),
     /// DO, and DDL of routines and triggers.
-    Routine(Box<crate::ddl::routine_statement::RoutineStatement>),
+    Routine(Box<isochrone_ddl::routine_statement::RoutineStatement>),
     /// One of the global log.
     Log(Box<super::log::LogStatement>),
     /// LOCK TABLE.
     Lock(super::tables::LockTables),
     /// CREATE, ALTER and REFRESH of views.
-    View(Box<crate::ddl::view::ViewStatement>),
+    View(Box<isochrone_ddl::view::ViewStatement>),
     /// Roles, owners, privileges, and defaults of settings.
     Access(Box<AccessStatement>),
     /// SHOW name.

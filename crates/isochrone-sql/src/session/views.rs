@@ -6,6 +6,11 @@
 use std::sync::Arc;
 
 use isochrone_base::Timestamp;
+use isochrone_catalog::descriptor::{TableDescriptor, ViewDescriptor};
+use isochrone_catalog::{Names, SessionView};
+use isochrone_ddl::view::{ViewAction, ViewStatement};
+use isochrone_ddl::{AlterRelation, RelationChange, TableChange};
+use isochrone_exec::HostSession;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::{IDENTIFIER_BYTES_MAX, quoted};
 use isochrone_types::Error;
@@ -15,11 +20,6 @@ use super::engine::{Ran, make_plan};
 use super::run::{Job, Made};
 use super::utility::{self, Statement, Tokens};
 use super::{Session, cursor};
-use crate::catalog::{Names, SessionView};
-use crate::ddl::view::{ViewAction, ViewStatement};
-use crate::ddl::{AlterRelation, RelationChange, TableChange};
-use crate::descriptor::{TableDescriptor, ViewDescriptor};
-use crate::exec::HostSession;
 
 /// `None`: it is no statement on a view.
 pub(super) fn parse(text: &str) -> Result<Option<Statement>, Error> {
@@ -93,7 +93,7 @@ fn checked(options: Vec<(String, String)>) -> Result<Vec<(String, String)>, Erro
             }
             "check_option" => Some(value).filter(|v| v == "local" || v == "cascaded"),
             "security_barrier" | "security_invoker" => {
-                crate::settings::parse_bool(&value).map(|on| on.to_string())
+                isochrone_catalog::settings::parse_bool(&value).map(|on| on.to_string())
             }
             _ => return Err(Error::invalid_parameter(format!("unrecognized parameter \"{name}\""))),
         };
@@ -199,7 +199,7 @@ impl Session {
         self.settings_changed();
         if is_other && self.leftovers() != before {
             self.close_statements();
-            return Err(crate::catalog::permissions::denied(
+            return Err(isochrone_catalog::permissions::denied(
                 "the query of another role's materialized view cannot leave anything in the session",
             ));
         }

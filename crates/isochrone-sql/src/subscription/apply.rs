@@ -10,17 +10,17 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use isochrone_base::Timestamp;
+use isochrone_catalog::CatalogSnapshot;
+use isochrone_catalog::database::Database;
+use isochrone_catalog::descriptor::{Generated, TableDescriptor};
+use isochrone_catalog::subscription::{Subscription, UNCOPIED};
+use isochrone_changes::publisher::{Dial, Fields, Publisher, literal, malformed};
 use isochrone_kv::Lock;
+use isochrone_log::lsn::{lsn_text, parse_lsn};
 use isochrone_syntax::quoted;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState, Type};
 
-use crate::catalog::CatalogSnapshot;
-use crate::catalog::database::Database;
-use crate::catalog::subscription::{Subscription, UNCOPIED};
-use crate::changes::publisher::{Dial, Fields, Publisher, literal, malformed};
-use crate::descriptor::{Generated, TableDescriptor};
-use crate::log::lsn::{lsn_text, parse_lsn};
 use crate::session::Session;
 
 /// Between two status updates, and two commits at most while transactions keep arriving.

@@ -12,16 +12,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::Key;
+use isochrone_catalog::Names;
+use isochrone_catalog::publication::flag;
+use isochrone_catalog::subscription::{Subscription, UNCOPIED, key};
+use isochrone_changes::plugin::Options;
+use isochrone_changes::publisher::Publisher;
+use isochrone_jobs::claims::Claim;
+use isochrone_jobs::{JobKind, JobStatus, Ownership, Unfinished, state};
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::quoted;
 use isochrone_types::{Error, SqlState};
 
-use crate::catalog::Names;
-use crate::catalog::subscription::{Subscription, UNCOPIED, key};
-use crate::changes::plugin::{Options, flag};
-use crate::changes::publisher::Publisher;
-use crate::jobs::claims::Claim;
-use crate::jobs::{JobKind, JobStatus, Ownership, Unfinished, state};
 use crate::session::frontend::{Frontend, WeakFrontend};
 
 /// How often a worker looks whether its subscription was changed.
@@ -58,7 +59,7 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
         (Some(_), true) => return Err(exists()),
         (None, false) => return Err(missing(&d.name)),
         (None, true) => {
-            let (oid, name) = (crate::catalog::store::new_oid(db.store()).await?, d.name.clone());
+            let (oid, name) = (isochrone_catalog::store::new_oid(db.store()).await?, d.name.clone());
             Subscription {
                 oid,
                 database,

@@ -1,7 +1,5 @@
 //! The frozen copy of the list of types whose values are kept in their binary form.
 
-use isochrone_types as engine;
-
 use super::Datum;
 
 macro_rules! packed {
@@ -13,14 +11,14 @@ macro_rules! packed {
         }
 
         impl Packed {
-            pub(super) fn to_engine(self) -> engine::Packed {
+            pub(super) fn to_engine(self) -> isochrone_types::Packed {
                 match self {
-                    $(Packed::$kind => engine::Packed::$kind),*
+                    $(Packed::$kind => isochrone_types::Packed::$kind),*
                 }
             }
 
             /// `None` for a later kind.
-            pub(super) fn from_engine(kind: engine::Packed) -> Option<Packed> {
+            pub(super) fn from_engine(kind: isochrone_types::Packed) -> Option<Packed> {
                 [$(Packed::$kind),*].into_iter().find(|known| known.to_engine() == kind)
             }
         }

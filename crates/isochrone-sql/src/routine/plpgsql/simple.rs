@@ -102,7 +102,7 @@ impl Compiler<'_> {
             }
             target.path.push(Part::Field(self.t.ident()?));
         }
-        Err(crate::bind::too_many("the target of an assignment is nested too deep".to_owned()))
+        Err(isochrone_plan::bind::too_many("the target of an assignment is nested too deep".to_owned()))
     }
 
     pub(super) fn targets(&mut self) -> Result<Vec<Target>, Error> {

@@ -1,12 +1,12 @@
 //! The statements of the global log, from their tokens. Errors are 42601.
 
+use isochrone_backup::{Request, Task};
+use isochrone_changes::plugin::Options;
+use isochrone_ddl::publication::{Member, PublicationStep};
 use isochrone_types::{Error, SqlState};
 use sqlparser::tokenizer::Token;
 
 use super::{Action, LogStatement};
-use crate::backup::{Request, Task};
-use crate::changes::plugin::Options;
-use crate::ddl::publication::{Member, PublicationStep};
 use crate::session::utility::{Statement, Tokens};
 use crate::session::{AsOf, as_of};
 use crate::subscription::Definition;
@@ -224,7 +224,7 @@ pub(in crate::session) fn parse_command(text: &str) -> Result<Option<Statement>,
     // An LSN is no token of SQL.
     let lsn = text
         .split(|c: char| !c.is_ascii_hexdigit() && c != '/')
-        .find_map(|word| Some(word).zip(crate::log::lsn::parse_lsn(word)));
+        .find_map(|word| Some(word).zip(isochrone_log::lsn::parse_lsn(word)));
     let text = lsn.map_or_else(
         || text.to_owned(),
         |(word, _)| text.replacen(word, &format!("{:1$}", "lsn", word.len()), 1),

@@ -1,8 +1,9 @@
 //! Constraints, indexes, columns and the catalog, against what PostgreSQL 15 answered: in the scripts, each `> statement` is
 //! followed by its rows or its SQLSTATE.
 
+use isochrone_catalog::store;
+
 use super::*;
-use crate::catalog::store;
 
 pub(super) async fn replay(script: &str, level: &str) {
     let db = database();

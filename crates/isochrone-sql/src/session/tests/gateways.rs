@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use isochrone_base::Bytes;
+use isochrone_catalog::database::LEASE_WAIT_MAX;
+use isochrone_catalog::gateways::{FREEZE_FOR, TELL_WAIT_MAX};
 use isochrone_kv::fake::LEASE;
 
 use super::*;
-use crate::catalog::database::LEASE_WAIT_MAX;
-use crate::catalog::gateways::{FREEZE_FOR, TELL_WAIT_MAX};
 
 struct Cluster {
     stores: Vec<FakeStore>,
@@ -333,7 +333,7 @@ async fn statements_and_readers_of_the_log_wait_while_time_may_be_behind() {
             a.ok("select * from t").await;
             now() - began
         },
-        async { crate::catalog::database::settled_now(db).await.map(|_| now() - began).unwrap() },
+        async { isochrone_catalog::database::settled_now(db).await.map(|_| now() - began).unwrap() },
         async {
             pause(UNCERTAIN_FOR).await;
             store.set_time_may_be_behind(false);
@@ -344,7 +344,7 @@ async fn statements_and_readers_of_the_log_wait_while_time_may_be_behind() {
         "{statement:?} {reader:?}"
     );
     store.set_time_may_be_behind(true);
-    assert!(crate::catalog::database::settled_now(db).await.is_err(), "the wait has a bound");
+    assert!(isochrone_catalog::database::settled_now(db).await.is_err(), "the wait has a bound");
 }
 
 /// COMMIT was sent in good time and arrives late: what was promised of its timestamp holds without looking again.
@@ -622,7 +622,7 @@ async fn bad_messages_are_refused_and_harm_nobody() {
     let oid: u32 = a.rows("select 't'::regclass::oid").await[0].parse().unwrap();
     let freeze = |held: Vec<u32>, until| {
         let more = if held.is_empty() { vec![oid] } else { Vec::new() };
-        crate::catalog::messages::Message::Freeze { id, held, more, until, wait_ms: 5 }.encode()
+        isochrone_catalog::messages::Message::Freeze { id, held, more, until, wait_ms: 5 }.encode()
     };
     let cases = [
         (Bytes::from_static(b""), Err(())),
@@ -646,7 +646,7 @@ async fn bad_messages_are_refused_and_harm_nobody() {
         let answers = cluster.stores[0].tell_gateways(message, TELL_WAIT_MAX).await.unwrap();
         assert_eq!(answers[0].1.as_ref().unwrap()[..], [1, 1]);
     }
-    let release = crate::catalog::messages::Message::Release { id }.encode();
+    let release = isochrone_catalog::messages::Message::Release { id }.encode();
     let answers = cluster.stores[0].tell_gateways(release, TELL_WAIT_MAX).await.unwrap();
     assert_eq!(answers[0].1.as_ref().map(|b| b[..].to_vec()), Ok(vec![1, 4]));
     let late = cluster.stores[0].tell_gateways(freeze(Vec::new(), now.plus_micros(9_000_000)), TELL_WAIT_MAX);

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use isochrone_base::KeyRange;
+use isochrone_catalog::temporary::sweep_all;
 use isochrone_kv::ScanOptions;
 
 use super::*;
-use crate::catalog::temporary::sweep_all;
 
 const FILL: &str = "create temp table t (k serial, u int unique); insert into t (u) values (1), (2)";
 

@@ -1,10 +1,10 @@
 //! Every value that is stored is one of its column's type, whatever way it came; and those of older versions are found.
 
+use isochrone_catalog::rows::RowCodec;
 use isochrone_kv::TxnOptions;
 use isochrone_types::row::encode_row;
 
 use super::*;
-use crate::rows::RowCodec;
 
 /// Runs a statement with parameters as a program gives them: of types that the statement may not expect.
 async fn with(client: &mut Client, sql: &str, params: Vec<Datum>) -> Result<String, Error> {

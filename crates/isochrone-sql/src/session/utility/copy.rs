@@ -1,11 +1,11 @@
 //! The grammar of COPY.
 
+use isochrone_exec::copy::CopyOptions;
 use isochrone_types::Error;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::Token;
 
 use super::{Copy, CopySource, Statement, Tokens};
-use crate::copy::CopyOptions;
 
 pub(super) fn copy(t: &mut Tokens) -> Result<Statement, Error> {
     let mut given = Vec::new();

@@ -1,10 +1,10 @@
 //! The grammar of DECLARE, FETCH and MOVE.
 
+use isochrone_catalog::session_objects::CursorOptions;
 use isochrone_types::{Error, SqlState};
 use sqlparser::tokenizer::Token;
 
 use super::{Fetch, Statement, Tokens};
-use crate::catalog::session_objects::CursorOptions;
 
 pub(super) fn declare(t: &mut Tokens) -> Result<Statement, Error> {
     let name = t.ident()?;

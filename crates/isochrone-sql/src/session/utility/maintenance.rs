@@ -1,12 +1,12 @@
 //! The grammar of EXPLAIN, VACUUM, ANALYZE and of the statements about shards.
 
 use isochrone_base::{NodeId, ShardId};
+use isochrone_plan::Format;
 use isochrone_syntax::name::Name;
 use isochrone_types::Error;
 use sqlparser::tokenizer::Token;
 
 use super::{Explain, Statement, Tokens};
-use crate::plan::Format;
 
 pub(super) fn explain(t: &mut Tokens) -> Result<Statement, Error> {
     let mut e = Explain { analyze: false, costs: true, timing: true, format: None, body: String::new() };
@@ -21,7 +21,7 @@ pub(super) fn explain(t: &mut Tokens) -> Result<Statement, Error> {
             let name = words.next().unwrap_or_default().to_lowercase();
             let value = words.next().unwrap_or("on").trim_matches('\'').to_lowercase();
             let on = || {
-                crate::settings::parse_bool(&value)
+                isochrone_catalog::settings::parse_bool(&value)
                     .ok_or_else(|| Error::syntax(format!("{name} requires a Boolean value")))
             };
             match name.as_str() {

@@ -1,0 +1,117 @@
+//! One attempt at a job: its claim, its pace, its progress and its end.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use isochrone_base::{KeyRange, keyspace};
+use isochrone_catalog::database::Database;
+use isochrone_jobs::claims::Claim;
+use isochrone_jobs::state;
+use isochrone_kv::KvStore;
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Error, SqlState};
+
+use crate::Backups;
+use crate::archive::{Archive, Manifest};
+use crate::job::{Job, key};
+
+/// Between two writes of a job's progress.
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+
+pub(crate) fn taken_away() -> Error {
+    Error::new(SqlState::OBJECT_IN_USE, "the job was taken away")
+}
+
+/// One attempt at a job.
+pub(crate) struct Attempt {
+    pub(crate) db: Arc<Database>,
+    pub(crate) backups: Arc<Backups>,
+    pub(crate) job: Job,
+    pub(crate) archive: Archive,
+    began_ns: u64,
+    pub(crate) done: AtomicU64,
+    pub(crate) total: AtomicU64,
+}
+
+impl Attempt {
+    /// Counts bytes, and waits for as long as the job's rate asks.
+    pub(crate) async fn pace(&self, bytes: u64) {
+        let mib = (self.done.fetch_add(bytes, Relaxed) + bytes) as f64 / f64::from(1 << 20);
+        let spent = Duration::from_nanos(self.db.env().clock.monotonic_ns() - self.began_ns);
+        self.db
+            .timer()
+            .sleep(Duration::from_secs_f64(mib / self.job.rate as f64).saturating_sub(spent))
+            .await;
+    }
+
+    pub(crate) async fn manifest(&self) -> Result<Manifest, Error> {
+        let other = || {
+            Error::invalid_parameter(format!(
+                "\"{}\" is not the same directory on every node",
+                self.job.location
+            ))
+        };
+        Some(self.archive.manifest().await?)
+            .filter(|manifest| manifest.id == self.job.archive)
+            .ok_or_else(other)
+    }
+
+    /// Stores the progress until the job is canceled.
+    async fn report(&self) {
+        let (store, id) = (&**self.db.store(), self.job.id);
+        while !Job::get(store, id).await.is_ok_and(|job| !job.error.is_empty()) {
+            self.db.timer().sleep(REPORT_EVERY).await;
+            let _again_soon = Job::change(store, id, |job| Job {
+                done: self.done.load(Relaxed),
+                total: self.total.load(Relaxed),
+                ..job
+            })
+            .await;
+        }
+    }
+}
+
+/// Removes what an attempt has written that can no longer show it.
+pub(crate) async fn clear(store: &dyn KvStore, ids: &Range<u32>) -> Result<(), Error> {
+    if ids.is_empty() {
+        return Ok(());
+    }
+    store
+        .clear_range(KeyRange::new(keyspace::table_prefix(ids.start), keyspace::table_prefix(ids.end)))
+        .await
+        .map_err(kv_error)
+}
+
+/// Does what is left of a job, unless somebody is at it. After an error the next look tries again.
+pub(crate) async fn take_up(backups: Arc<Backups>, id: u64) -> Result<(), Error> {
+    let db = backups.db.clone();
+    let (_claim, store) = (Claim::take(db.jobs(), &key(id), 0, "the job").await?, &**db.store());
+    let job = Job::get(store, id).await?;
+    if job.runs() {
+        let (archive, began_ns) = (Archive::new(&backups, &job)?, db.env().clock.monotonic_ns());
+        let attempt =
+            Attempt { db: db.clone(), backups, job, archive, began_ns, done: 0.into(), total: 0.into() };
+        let work = async {
+            if attempt.job.target.is_empty() { attempt.back_up().await } else { attempt.restore().await }
+        };
+        let result = tokio::select! {
+            biased;
+            result = work => result,
+            () = attempt.report() => Ok(()),
+        };
+        match result {
+            Err(e) if state::is_transient(&e) || e.sqlstate == SqlState::OBJECT_IN_USE => return Err(e),
+            Err(e) => Job::fail(store, id, &e).await?,
+            Ok(()) => {}
+        }
+    }
+    let job = Job::get(store, id).await?;
+    if job.runs() {
+        return Ok(());
+    }
+    clear(store, &job.table_ids).await?;
+    state::update(store, &key(id), |_| Ok(Some(Job { table_ids: 0..0, ..job.clone() }.encode()))).await
+}

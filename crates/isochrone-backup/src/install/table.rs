@@ -1,0 +1,126 @@
+//! RESTORE TABLE: a table of a backup becomes a new one, with its own indexes and sequences. Nothing ties it to other tables or roles.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::{SequenceDescriptor, TableDescriptor};
+use isochrone_catalog::{Names, store, stored};
+use isochrone_ddl::{DdlContext, expressions, index_keys};
+use isochrone_syntax::name::{Name, made_name};
+use isochrone_types::{Error, SqlState, Type};
+
+/// Schema and name of a table in the backup, and of the one to make.
+#[derive(Clone, Debug)]
+pub struct TableCopy {
+    pub from: (String, String),
+    pub to: (String, String),
+}
+
+/// Do the stored values of a type mean the same in both catalogs, given that those of its parts do?
+fn is_same_type(ty: Type, then: &Names, now: &Names) -> bool {
+    if let Some(old) = then.snapshot.enums.get(&ty.oid()) {
+        let new = now.snapshot.enums.get(&ty.oid());
+        return new.is_some_and(|new| old.labels.iter().all(|label| new.labels.contains(label)));
+    }
+    let [old, new] =
+        [then, now].map(|names| (names.type_place(ty), names.parts_of(ty).map(|p| (&p.columns, &p.checks))));
+    old == new
+}
+
+impl TableCopy {
+    /// The backup's table is in the session's first schema unless one is named, and the new one beside it.
+    pub fn new(names: &Names, from: &Name, to: &Name) -> Result<TableCopy, Error> {
+        let schema = from.schema.clone().map_or_else(|| names.schema_for(from), Ok)?;
+        let to = Name { schema: to.schema.clone().or(Some(schema.clone())), ..to.clone() };
+        if from.database.is_some() || names.creates_temporary(&to) {
+            return Err(Error::unsupported("RESTORE TABLE with a database's name or a temporary schema"));
+        }
+        let to = (names.schema_for(&to)?, to.name);
+        names.snapshot.check_free(&to.0, &to.1)?;
+        Ok(TableCopy { from: (schema, from.name.clone()), to })
+    }
+
+    /// The table in the backup's catalog. 42P01 if there is none, 42804 if `now` lacks one of its types.
+    pub fn source(&self, then: &Names, now: &Names) -> Result<Arc<TableDescriptor>, Error> {
+        let (schema, name) = &self.from;
+        let Some(table) =
+            then.snapshot.table(schema, name).map(|e| &e.table).filter(|table| table.is_logged())
+        else {
+            let message = format!("the backup has no table \"{schema}.{name}\" at that time");
+            return Err(Error::new(SqlState::UNDEFINED_TABLE, message));
+        };
+        let (mut columns, mut seen) = (Vec::from_iter(&table.columns), BTreeSet::new());
+        while let Some(ty) = columns.pop().map(|c| c.declared().element().unwrap_or(c.declared())) {
+            if !ty.is_user_defined() || !seen.insert(ty.oid()) {
+                continue;
+            }
+            if !is_same_type(ty, then, now) {
+                let message = format!(
+                    "type \"{}\" is not what it is in the backup: restore the whole database",
+                    then.type_name(ty).1
+                );
+                return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+            }
+            columns.extend(then.parts_of(ty).into_iter().flat_map(|parts| &parts.columns));
+        }
+        Ok(table.clone())
+    }
+
+    /// Writes the descriptors. Those in `then` have their new table ids and counters.
+    pub(super) async fn create(&self, ctx: &mut DdlContext<'_>, then: &Names) -> Result<(), Error> {
+        let (old, (schema, name)) = (self.source(then, &ctx.names())?, self.to.clone());
+        ctx.names().schema_for(&Name { schema: Some(schema.clone()), ..Name::default() })?;
+        let mut table = TableDescriptor {
+            oid: store::new_oid(ctx.store()).await?,
+            schema: schema.clone(),
+            foreign_keys: Vec::new(),
+            triggers: Default::default(),
+            ..TableDescriptor::clone(&old)
+        };
+        table.replication.listings.clear();
+        table.row_security.policies.clear();
+
+        let mut moved = BTreeMap::new();
+        for sequence in Vec::from_iter(then.snapshot.sequences()) {
+            let Some(column) = sequence.owned_by.filter(|by| by.0 == old.oid).and_then(|by| old.column(by.1))
+            else {
+                continue;
+            };
+            let name = ctx.catalog().free_name(&schema, &made_name(&name, &column.name, "seq"), &[]);
+            moved.insert(sequence.oid, (schema.clone(), name.clone()));
+            let (oid, owned_by) = (sequence.counter, Some((table.oid, column.id)));
+            ctx.put_sequence(SequenceDescriptor {
+                oid,
+                schema: schema.clone(),
+                name,
+                owned_by,
+                ..**sequence
+            })?;
+        }
+        for text in table.texts_mut() {
+            let named = stored::with_present_oids(text, then, &ctx.names());
+            *text = stored::relocated(&named, (&old.schema, &schema), then, &moved)?;
+        }
+        // This binds each expression, so it fails if a function or a sequence is gone.
+        expressions::follow_names(ctx, &Arc::new(table.clone()), &mut table)?;
+
+        ctx.catalog().check_free(&schema, &name)?;
+        table.name = name;
+        let mut taken = vec![table.name.clone()];
+        for index in std::iter::once(&table.primary).chain(&table.indexes) {
+            let name = match index.id {
+                _ if self.from.1 == table.name => index.name.clone(),
+                0 => made_name(&table.name, "", "pkey"),
+                _ => index_keys::made_index_name(ctx, &table, index)?,
+            };
+            taken.push(ctx.catalog().free_name(&schema, &name, &taken));
+        }
+        for (index, name) in
+            std::iter::once(&mut table.primary).chain(&mut table.indexes).zip(taken.drain(1..))
+        {
+            index.name = name;
+        }
+        ctx.state.made.insert(table.oid);
+        ctx.write_table(table)
+    }
+}

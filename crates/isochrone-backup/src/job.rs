@@ -1,0 +1,179 @@
+//! The stored record of a backup or a restore.
+
+use std::ops::Range;
+
+use isochrone_base::codec::{Reader, put_bytes, put_u64};
+use isochrone_base::{Bytes, Key, Timestamp};
+use isochrone_jobs::JobStatus;
+use isochrone_jobs::state::{self, Space};
+use isochrone_kv::KvStore;
+use isochrone_types::{Error, SqlState};
+
+use crate::cipher::Cipher;
+use crate::install::TableCopy;
+
+/// A backup or a restore.
+#[derive(Clone, Default)]
+pub struct Job {
+    /// The id that `isochrone.jobs` shows.
+    pub id: u64,
+    /// A path, or a URL without its query.
+    pub location: String,
+    /// The secrets that another node needs to take it up: that query, and the key. They leave the row when the job ends.
+    pub(crate) query: String,
+    pub(crate) cipher: Option<Cipher>,
+    /// The name of the database, or the names of the tables, that a restore makes; empty for a backup.
+    pub target: String,
+    /// Of RESTORE TABLE: the tables, and the database that they go into.
+    pub tables: Vec<TableCopy>,
+    pub(crate) database: u32,
+    /// Drawn by the attempt of a restore that may end it.
+    pub(crate) attempt: u64,
+    /// Whether a backup holds only the changes since the last one.
+    pub incremental: bool,
+    /// MiB a second.
+    pub rate: u64,
+    /// When the statement began.
+    pub started: Timestamp,
+    /// The moment that is restored, or was backed up.
+    pub as_of: Timestamp,
+    /// The id in the manifest.
+    pub archive: u64,
+    /// The bytes that are done.
+    pub done: u64,
+    /// The bytes that are expected.
+    pub total: u64,
+    /// Table ids that the present attempt of a restore fills.
+    pub table_ids: Range<u32>,
+    /// Empty while it runs; then 00000 or the error.
+    pub sqlstate: String,
+    /// The error's message, if the job failed.
+    pub error: String,
+    /// Of a successful RESTORE DATABASE: what differs from the backup. An older release leaves `None`.
+    pub warnings: Option<Vec<String>>,
+}
+
+pub(crate) const SUCCEEDED: &str = "00000";
+
+pub(crate) fn key(id: u64) -> Key {
+    Space::Job.key(id.to_be_bytes())
+}
+
+impl Job {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        [&self.location, &self.target, &self.sqlstate, &self.error]
+            .into_iter()
+            .for_each(|text| put_bytes(&mut out, text.as_bytes()));
+        let head = [self.id, self.incremental.into(), self.rate, self.started.0, self.as_of.0, self.archive];
+        head.into_iter()
+            .chain([self.done, self.total, self.table_ids.start.into(), self.table_ids.end.into()])
+            .for_each(|n| put_u64(&mut out, n));
+        if self.runs() {
+            put_bytes(&mut out, self.query.as_bytes());
+            put_bytes(&mut out, &self.cipher.map(Cipher::encode).unwrap_or_default());
+            put_u64(&mut out, self.attempt);
+            put_u64(&mut out, self.database.into());
+            for TableCopy { from, to } in &self.tables {
+                [&from.0, &from.1, &to.0, &to.1]
+                    .into_iter()
+                    .for_each(|name| put_bytes(&mut out, name.as_bytes()));
+            }
+        } else if let Some(warnings) = &self.warnings {
+            // In the place of the query, with the other three fields empty: older releases can read that.
+            put_bytes(&mut out, warnings.join("\0").as_bytes());
+            out.extend([0; 3]);
+        }
+        out.into()
+    }
+
+    pub(crate) fn decode(row: Option<Bytes>) -> Result<Job, Error> {
+        let r = &mut Reader::new(
+            row.ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, "the job does not exist"))?,
+        );
+        let mut job = Job {
+            location: state::text(r)?,
+            target: state::text(r)?,
+            sqlstate: state::text(r)?,
+            error: state::text(r)?,
+            id: r.u64()?,
+            incremental: r.u64()? == 1,
+            rate: r.u64()?,
+            started: Timestamp(r.u64()?),
+            as_of: Timestamp(r.u64()?),
+            archive: r.u64()?,
+            done: r.u64()?,
+            total: r.u64()?,
+            table_ids: r.u32()?..r.u32()?,
+            ..Job::default()
+        };
+        if r.remaining() > 0 {
+            (job.query, job.cipher) = (state::text(r)?, Cipher::decode(&r.bytes()?));
+            (job.attempt, job.database) = (r.u64()?, r.u32()?);
+            if !job.runs() {
+                let text = std::mem::take(&mut job.query);
+                job.warnings = Some(text.split_terminator('\0').map(String::from).collect());
+            }
+        }
+        while r.remaining() > 0 {
+            job.tables.push(TableCopy {
+                from: (state::text(r)?, state::text(r)?),
+                to: (state::text(r)?, state::text(r)?),
+            });
+        }
+        Ok(job)
+    }
+
+    /// All stored jobs, including those that ended recently.
+    pub async fn all(store: &dyn KvStore) -> Result<Vec<Job>, Error> {
+        Space::Job.rows(store, &[]).await?.into_iter().map(|(_, row)| Job::decode(Some(row))).collect()
+    }
+
+    pub(crate) async fn get(store: &dyn KvStore, id: u64) -> Result<Job, Error> {
+        Job::decode(state::get(store, &key(id)).await?)
+    }
+
+    /// Changes a job that still runs.
+    pub(crate) async fn change(
+        store: &dyn KvStore,
+        id: u64,
+        change: impl Fn(Job) -> Job + Sync,
+    ) -> Result<(), Error> {
+        state::update(store, &key(id), |row| {
+            Job::decode(row).map(|job| Some(if job.runs() { change(job) } else { job }.encode()))
+        })
+        .await
+    }
+
+    /// Whether it has yet to succeed or fail.
+    pub fn runs(&self) -> bool {
+        self.sqlstate.is_empty()
+    }
+
+    pub(crate) fn status(self) -> JobStatus {
+        let fraction = if self.total == 0 { 0.0 } else { (self.done as f64 / self.total as f64).min(0.99) };
+        let (state, fraction) = match (self.runs(), self.error.is_empty()) {
+            (true, _) => ("running", fraction),
+            (false, true) => ("succeeded", 1.0),
+            (false, false) if self.sqlstate == SqlState::QUERY_CANCELED.code() => ("canceled", fraction),
+            (false, false) => ("failed", fraction),
+        };
+        let (kind, description) = if self.target.is_empty() {
+            ("backup", format!("into {}", self.location))
+        } else {
+            ("restore", format!("{} from {}", self.target, self.location))
+        };
+        let Job { id, started, error, .. } = self;
+        JobStatus { id, kind, description, is_private: true, state, fraction, started, error }
+    }
+
+    /// Ends a job, unless it has ended.
+    pub async fn fail(store: &dyn KvStore, id: u64, e: &Error) -> Result<(), Error> {
+        Job::change(store, id, |job| Job {
+            sqlstate: e.sqlstate.code().into(),
+            error: e.message.to_string(),
+            ..job
+        })
+        .await
+    }
+}

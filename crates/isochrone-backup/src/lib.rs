@@ -1,0 +1,94 @@
+//! BACKUP and RESTORE, as jobs that any gateway can resume.
+//!
+//! Invariant
+//!   GL8  A job has its effect in one step, the manifest or the transaction that shows the database, and has it once. An attempt
+//!        that is broken off is made again from its beginning.
+
+mod archive;
+mod attempt;
+mod cipher;
+pub mod install;
+pub mod job;
+mod request;
+mod restore;
+mod settings;
+mod storage;
+mod write;
+
+use std::sync::Arc;
+
+use isochrone_catalog::database::Database;
+use isochrone_changes::Consumer;
+use isochrone_jobs::{JobKind, JobStatus, Ownership, Unfinished, state};
+use isochrone_kv::BoxFuture;
+use isochrone_types::Error;
+
+use crate::attempt::take_up;
+use crate::job::{Job, key};
+
+pub use request::{Request, Task};
+pub use restore::Restored;
+pub use storage::{OpenBucket, Storage};
+
+/// How long a job that has ended is shown: a day from its start.
+const SHOWN_US: u64 = 86_400_000_000;
+
+/// Runs the backups and restores of a gateway.
+pub struct Backups {
+    db: Arc<Database>,
+    open_session: OpenSession,
+    options: BackupOptions,
+}
+
+/// What the server configures for backups.
+#[derive(Default)]
+pub struct BackupOptions {
+    /// The node's data is encrypted, so BACKUP needs a passphrase or the option `unencrypted`.
+    pub encrypted_at_rest: bool,
+    /// How object storage is reached; `None` in the embedded library.
+    pub buckets: Option<OpenBucket>,
+}
+
+/// Opens a superuser's session in the database with this oid.
+pub type OpenSession =
+    Box<dyn Fn(u32) -> BoxFuture<'static, Result<Box<dyn JobSession>, Error>> + Send + Sync>;
+
+/// What a backup or a restore needs of a session.
+pub trait JobSession: Send {
+    /// Its access to the global log.
+    fn consumer(&self) -> Result<Consumer, Error>;
+    /// Runs [`install::run`] in a DDL transaction and commits it.
+    fn install<'a>(&'a mut self, restored: &'a Restored) -> BoxFuture<'a, Result<(), Error>>;
+}
+
+impl Backups {
+    /// The caller registers the result as a kind of job.
+    pub fn new(db: Arc<Database>, open_session: OpenSession, options: BackupOptions) -> Backups {
+        Backups { db, open_session, options }
+    }
+}
+
+impl JobKind for Backups {
+    /// Also deletes the records of old jobs.
+    fn unfinished(self: Arc<Self>) -> BoxFuture<'static, Result<Vec<Unfinished>, Error>> {
+        Box::pin(async move {
+            let (store, mut unfinished) = (&**self.db.store(), Vec::new());
+            if !store.has_log() {
+                return Ok(unfinished);
+            }
+            for job in Job::all(store).await? {
+                if job.runs() || !job.table_ids.is_empty() {
+                    let resume = Box::pin(take_up(self.clone(), job.id));
+                    unfinished.push(Unfinished { ownership: Ownership::Claim(key(job.id)), resume });
+                } else if job.started.plus_micros(SHOWN_US) < store.now() {
+                    state::update(store, &key(job.id), |_| Ok(None)).await?;
+                }
+            }
+            Ok(unfinished)
+        })
+    }
+
+    fn list(&self) -> BoxFuture<'_, Result<Vec<JobStatus>, Error>> {
+        Box::pin(async { Ok(Job::all(&**self.db.store()).await?.into_iter().map(Job::status).collect()) })
+    }
+}

@@ -1,0 +1,273 @@
+//! RESTORE: checks every file, replays rows under new table ids, builds the indexes, and shows all in one transaction.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use isochrone_base::{Bytes, Key, Timestamp, keyspace};
+use isochrone_catalog::codec::{self, Descriptor};
+use isochrone_catalog::descriptor::{IndexState, TableDescriptor};
+use isochrone_catalog::grants::Grants;
+use isochrone_catalog::rows::{RowCodec, index_range};
+use isochrone_catalog::snapshot::FIRST_DATABASE;
+use isochrone_catalog::{CatalogSnapshot, Names, SessionView, sequences, store};
+use isochrone_jobs::state;
+use isochrone_kv::{KvTxn, Lock, Sorter, TxnOptions, counter_value};
+use isochrone_plan::bind::formula::fixed_settings;
+use isochrone_plan::index_codec::IndexCodec;
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Error, SqlState};
+
+use crate::archive::{File, Layer};
+use crate::attempt::{Attempt, clear, taken_away};
+use crate::job::{Job, SUCCEEDED, key};
+use crate::settings::{self, DatabaseSettings};
+
+/// What the last transaction of a restore writes.
+pub struct Restored {
+    /// The job as it is when it has succeeded.
+    pub job: Job,
+    /// Roles are known by their oids in the cluster that the backup is from.
+    pub same_cluster: bool,
+    /// Keys without the prefix of their database, and rows.
+    pub descriptors: Vec<(Key, Bytes)>,
+    /// The same as a catalog.
+    pub names: Names,
+    /// The owner of the database and the privileges on it, unless they are the usual ones.
+    pub grants: Option<Grants>,
+    /// `None` if the backup is too old to have them.
+    pub settings: Option<DatabaseSettings>,
+    /// The states of sequences.
+    pub counters: Vec<(Key, Bytes)>,
+}
+
+impl Restored {
+    /// Fails if the job was canceled or another attempt has begun.
+    pub async fn lock_job(&self, txn: &mut dyn KvTxn) -> Result<(), Error> {
+        let stored = Job::decode(txn.get(&key(self.job.id), Lock::Exclusive).await.map_err(kv_error)?)?;
+        if !stored.runs() || stored.attempt != self.job.attempt {
+            return Err(taken_away());
+        }
+        Ok(())
+    }
+
+    /// Ends the job in the transaction that has locked it, so that it has its effect once (GL8).
+    pub fn end_job(&self, txn: &mut dyn KvTxn, warnings: Option<Vec<String>>) -> Result<(), Error> {
+        txn.put(key(self.job.id), Some(Job { warnings, ..self.job.clone() }.encode())).map_err(kv_error)
+    }
+}
+
+/// The layers that give the state at a moment; 22023 if there are none.
+fn layers_for(layers: &[Layer], ts: Timestamp) -> Result<&[Layer], Error> {
+    let chains = || {
+        layers.chunk_by(|_, next| !next.full).map(|chain| (chain[0].upto, chain[chain.len() - 1].upto, chain))
+    };
+    let Some((.., chain)) = chains().rfind(|(from, to, _)| (*from..=*to).contains(&ts)) else {
+        let covered = Vec::from_iter(chains().map(|(from, to, _)| format!("{from} to {to}"))).join(", ");
+        return Err(Error::invalid_parameter(format!("the backups do not cover {ts}, but: {covered}")));
+    };
+    Ok(&chain[..=chain.partition_point(|layer| layer.upto < ts)])
+}
+
+impl Attempt {
+    /// What a file says of each key up to a moment.
+    async fn replay(&self, file: &File, upto: Timestamp) -> Result<BTreeMap<Bytes, Option<Bytes>>, Error> {
+        self.db.env().memory.admit(file.bytes as usize)?;
+        self.pace(file.bytes).await;
+        Ok(self
+            .archive
+            .read(file)
+            .await?
+            .into_iter()
+            .filter(|(ts, ..)| *ts <= upto)
+            .map(|(_, key, value)| (key, value))
+            .collect())
+    }
+
+    /// Writes the rows of a file under their new table ids.
+    async fn load(
+        &self,
+        rows: BTreeMap<Bytes, Option<Bytes>>,
+        ids: &BTreeMap<u32, u32>,
+    ) -> Result<(), Error> {
+        let (mut written, mut deleting) = (Vec::new(), self.db.store().begin(TxnOptions::default()));
+        for (key, value) in rows {
+            let Some(id) = keyspace::table_of(&key).and_then(|id| ids.get(&id)) else { continue };
+            let mut new = keyspace::table_prefix(*id);
+            new.extend_from_slice(&key[new.len()..]);
+            match value {
+                Some(value) => written.push((new, value)),
+                None => deleting.put(new, None).map_err(kv_error)?,
+            }
+        }
+        deleting.commit().await.map_err(kv_error)?;
+        self.db.store().bulk_write(written).await.map_err(kv_error)
+    }
+
+    async fn write_sorted(&self, sorter: &mut Sorter) -> Result<(), Error> {
+        let mut sorted = sorter.drain().map_err(kv_error)?;
+        while let Some(entries) = sorted.next_batch().map_err(kv_error)? {
+            self.db.store().bulk_write(entries).await.map_err(kv_error)?;
+        }
+        Ok(())
+    }
+
+    async fn build_indexes(&self, tables: &[Arc<TableDescriptor>], view: &SessionView) -> Result<(), Error> {
+        let (kv, settings) = (&**self.db.store(), fixed_settings(view));
+        for table in tables {
+            let indexes: Vec<_> = (0..table.indexes.len())
+                .map(|at| IndexCodec::new(table, at, view))
+                .collect::<Result<_, _>>()?;
+            let mut rest = (!indexes.is_empty()).then(|| index_range(table.table_id, 0));
+            let (codec, mut sorter) =
+                (RowCodec::new(table)?, Sorter::new(kv.temp_space(), &self.db.env().memory));
+            while let Some(range) = rest {
+                let page =
+                    kv.begin(TxnOptions::default()).peek_scan(&range, state::PAGE).await.map_err(kv_error)?;
+                for (key, value) in &page.rows {
+                    let row = codec.decode(key, value)?;
+                    indexes
+                        .iter()
+                        .try_for_each(|index| index.push_entries(&codec, &row, &settings, &mut sorter))?;
+                    if sorter.is_full() {
+                        self.write_sorted(&mut sorter).await?;
+                    }
+                }
+                tokio::task::yield_now().await;
+                rest = page.rest;
+            }
+            self.write_sorted(&mut sorter).await?;
+        }
+        Ok(())
+    }
+
+    /// Shuts out earlier attempts, clears what they wrote, and only then forgets their table ids. Gives the new ones.
+    async fn take_table_ids(&self, attempt: u64, count: u32) -> Result<Range<u32>, Error> {
+        let (kv, id) = (&**self.db.store(), self.job.id);
+        let own = || async move {
+            Some(Job::get(kv, id).await?)
+                .filter(|job| job.runs() && job.attempt == attempt)
+                .ok_or_else(taken_away)
+        };
+        Job::change(kv, id, |job| Job { attempt, ..job }).await?;
+        clear(kv, &own().await?.table_ids).await?;
+        let first = store::new_table_ids(self.db.store(), count).await?;
+        Job::change(kv, id, |job| {
+            if job.attempt == attempt { Job { table_ids: first..first + count, ..job } } else { job }
+        })
+        .await?;
+        Ok(own().await?.table_ids)
+    }
+
+    /// The oids of the tables that RESTORE TABLE names.
+    fn chosen(&self, descriptors: impl Iterator<Item = Bytes>, now: &Names) -> Result<BTreeSet<u32>, Error> {
+        let (mut catalog, mut oids) = (CatalogSnapshot::default(), BTreeSet::new());
+        for row in descriptors {
+            store::add(&mut catalog, codec::decode(row)?);
+        }
+        let then = Names { snapshot: Arc::new(catalog), ..now.clone() };
+        for copy in &self.job.tables {
+            if !oids.insert(copy.source(&then, now)?.oid) {
+                return Err(Error::new(
+                    SqlState::DUPLICATE_TABLE,
+                    format!("table \"{}\" is named twice", copy.from.1),
+                ));
+            }
+        }
+        Ok(oids)
+    }
+
+    pub(crate) async fn restore(&self) -> Result<(), Error> {
+        let (kv, manifest) = (self.db.store(), self.manifest().await?);
+        let newest =
+            manifest.layers.last().map(|layer| layer.upto).filter(|_| self.job.as_of == Timestamp::MIN);
+        let as_of = newest.unwrap_or(self.job.as_of);
+        let files =
+            Vec::from_iter(layers_for(&manifest.layers, as_of)?.iter().flat_map(|layer| &layer.files));
+        let done: u64 = files.iter().map(|file| file.bytes).sum();
+        self.total.store(2 * done, Relaxed);
+        let (mut system, user) = (BTreeMap::new(), keyspace::first_user_key());
+        let mut contents = Vec::new();
+        for file in &files {
+            let records = self.replay(file, as_of).await?;
+            contents.push(BTreeSet::from_iter(records.keys().filter_map(|key| keyspace::table_of(key))));
+            for (key, value) in records.into_iter().take_while(|(key, _)| *key < user) {
+                system.remove(&key[..]);
+                system.extend(value.map(|value| (key.to_vec(), Bytes::copy_from_slice(&value))));
+            }
+        }
+        let whole = self.job.tables.is_empty();
+        if whole {
+            // Objects keep their oids, which rows hold too.
+            store::skip_oids(kv, counter_value(system.get(&store::oid_counter())).map_err(kv_error)?).await?;
+        }
+
+        let mut session =
+            (self.backups.open_session)(if whole { FIRST_DATABASE } else { self.job.database }).await?;
+        let (consumer, prefix) = (session.consumer()?, store::descriptors_of(manifest.database).start);
+        let rows = system.iter().filter(|(key, _)| keyspace::table_of(key) == keyspace::table_of(&prefix));
+        let rows: Vec<_> = rows
+            .map(|(key, row)| Ok((key, row.clone(), codec::decode(row.clone())?)))
+            .collect::<Result<_, Error>>()?;
+        let chosen = self.chosen(rows.iter().map(|row| row.1.clone()), &consumer.names)?;
+        let is_wanted = |table: u32| whole || chosen.contains(&table);
+        let count = rows
+            .iter()
+            .filter(|row| matches!(&row.2, Descriptor::Table(table) if is_wanted(table.oid)))
+            .count();
+        let attempt = self.db.env().random.next_u64();
+        let first = self.take_table_ids(attempt, count as u32).await?.start;
+
+        let (mut descriptors, mut counters, mut ids, mut catalog) =
+            (Vec::new(), Vec::new(), BTreeMap::new(), CatalogSnapshot::default());
+        let mut grants = None;
+        for (key, mut row, mut descriptor) in rows {
+            match &mut descriptor {
+                Descriptor::Database(_) => continue,
+                Descriptor::Grants(own) if own.oid == manifest.database => {
+                    grants = Some(own.clone());
+                    continue;
+                }
+                Descriptor::Table(table) if is_wanted(table.oid) => {
+                    let id = first + ids.len() as u32;
+                    ids.insert(std::mem::replace(&mut table.table_id, id), id);
+                    table.indexes.retain(|index| index.state == IndexState::Public);
+                    row = codec::encode_table(table).into();
+                }
+                Descriptor::Sequence(sequence) if is_wanted(sequence.owned_by.unwrap_or_default().0) => {
+                    let old = std::mem::replace(&mut sequence.counter, store::new_oid(kv).await?);
+                    for key_of in [store::sequence_key, sequences::counters_prefix] {
+                        let (old, new) = (key_of(old), key_of(sequence.counter));
+                        let moved = system.range(old.clone()..).map_while(|(key, value)| {
+                            Some(([&new[..], key.strip_prefix(&old[..])?].concat(), value.clone()))
+                        });
+                        counters.extend(moved);
+                    }
+                    row = codec::encode_sequence(sequence).into();
+                }
+                _ => {}
+            }
+            descriptors.push((key.get(prefix.len()..).unwrap_or_default().to_vec(), row));
+            store::add(&mut catalog, descriptor);
+        }
+        for (file, table_ids) in files.into_iter().zip(contents) {
+            if table_ids.iter().any(|id| ids.contains_key(id)) {
+                self.load(self.replay(file, as_of).await?, &ids).await?;
+            } else {
+                self.total.fetch_sub(file.bytes, Relaxed);
+            }
+        }
+        let tables = Vec::from_iter(catalog.tables().filter(|table| is_wanted(table.oid)).cloned());
+        let names = Names { snapshot: Arc::new(catalog), ..consumer.names.clone() };
+        // Entries are computed with the functions that the tables will live with.
+        let view =
+            SessionView::new(if whole { &names } else { &consumer.names }.clone(), consumer.shared.clone());
+        self.build_indexes(&tables, &view).await?;
+        let job =
+            Job { sqlstate: SUCCEEDED.into(), as_of, done, attempt, table_ids: 0..0, ..self.job.clone() };
+        let same_cluster = consumer.system_id().await? == manifest.cluster;
+        let settings = settings::read(&system, &names.snapshot.roles, manifest.database);
+        session.install(&Restored { job, same_cluster, descriptors, names, grants, settings, counters }).await
+    }
+}

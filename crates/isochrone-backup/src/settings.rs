@@ -1,0 +1,36 @@
+//! Where a backup has the defaults of settings for its database, since cluster version 3.
+//!
+//! They lie where the cluster keeps them: in the descriptors of roles, and for the first database in the
+//! system keys. A marker tells a database without settings from a backup without them.
+
+use std::collections::BTreeMap;
+
+use isochrone_base::{Bytes, Key, KeyRange, keyspace};
+use isochrone_catalog::roles::{PUBLIC, Roles};
+use isochrone_catalog::snapshot::FIRST_DATABASE;
+
+/// The key of the marker. It is in backups only.
+pub(crate) const MARKER: &[u8] = &[keyspace::SYSTEM, b'P', b'b'];
+
+/// Values by role and name. [`PUBLIC`] has those of `ALTER DATABASE .. SET`.
+pub(crate) type DatabaseSettings = BTreeMap<u32, BTreeMap<String, String>>;
+
+/// The system keys that hold settings of a database.
+pub(crate) fn span(database: u32) -> Option<KeyRange> {
+    (database == FIRST_DATABASE).then(|| KeyRange::prefix(&keyspace::DEFAULT))
+}
+
+/// Collects the settings from a backup's system keys and roles; `None` if it is too old to have them.
+pub(crate) fn read(system: &BTreeMap<Key, Bytes>, roles: &Roles, database: u32) -> Option<DatabaseSettings> {
+    system.get(MARKER)?;
+    let mut all: DatabaseSettings =
+        roles.0.keys().map(|role| (*role, roles.settings(*role, database).collect())).collect();
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    for (key, value) in system {
+        if let Some(name) = key.strip_prefix(&keyspace::DEFAULT) {
+            all.entry(PUBLIC).or_default().insert(text(name), text(value));
+        }
+    }
+    all.retain(|_, values| !values.is_empty());
+    Some(all)
+}

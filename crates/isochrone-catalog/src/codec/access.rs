@@ -1,0 +1,117 @@
+//! Roles and grants as bytes, since cluster version [`isochrone_base::version::CATALOG`]. The layout: `docs/formats/catalog.md`.
+
+use isochrone_base::codec::{DecodeError, Reader, put_u64};
+
+use super::records::{
+    get_choice, get_flags, get_ids, get_list, get_view, put_choice, put_flags, put_ids, put_list, put_view,
+};
+use super::{VERSION, get_i64, get_opt_str, get_str, put_i64, put_opt_str, put_str};
+use crate::descriptor::{Policy, RowSecurity};
+use crate::grants::{Acl, Grants, Kind, OWNER};
+use crate::roles::RoleDescriptor;
+
+pub(super) const ROLE: u8 = 6;
+pub(super) const GRANTS: u8 = 7;
+/// By their stored numbers.
+const KINDS: [Kind; 6] =
+    [Kind::Table, Kind::Sequence, Kind::Schema, Kind::Database, Kind::Routine, Kind::Type];
+
+/// The bytes of a role.
+pub fn encode_role(role: &RoleDescriptor) -> Vec<u8> {
+    let mut out = vec![VERSION, ROLE];
+    put_u64(&mut out, role.oid.into());
+    put_str(&mut out, &role.name);
+    put_flags(&mut out, role.attributes);
+    put_i64(&mut out, role.connections.into());
+    put_opt_str(&mut out, role.verifier.as_deref());
+    put_list(&mut out, role.valid_until.as_slice(), |out, until| put_i64(out, *until));
+    put_list(&mut out, &Vec::from_iter(&role.member_of), |out, &(oid, admin)| {
+        put_u64(out, (*oid).into());
+        put_flags(out, [*admin]);
+    });
+    put_list(&mut out, &Vec::from_iter(&role.settings), |out, ((database, name), value)| {
+        put_u64(out, (*database).into());
+        put_str(out, name);
+        put_str(out, value);
+    });
+    out
+}
+
+pub(super) fn get_role(r: &mut Reader) -> Result<RoleDescriptor, DecodeError> {
+    Ok(RoleDescriptor {
+        oid: r.u32()?,
+        name: get_str(r)?,
+        attributes: get_flags(r)?,
+        connections: get_i64(r)? as i32,
+        verifier: get_opt_str(r)?,
+        valid_until: get_list(r, get_i64)?.pop(),
+        member_of: get_list(r, |r| Ok((r.u32()?, get_flags(r)? == [true])))?.into_iter().collect(),
+        settings: get_list(r, |r| Ok(((r.u32()?, get_str(r)?), get_str(r)?)))?.into_iter().collect(),
+    })
+}
+
+/// The bytes of an object's owner and privileges.
+pub fn encode_grants(grants: &Grants) -> Vec<u8> {
+    let mut out = vec![VERSION, GRANTS];
+    put_u64(&mut out, grants.oid.into());
+    put_choice(&mut out, &KINDS, grants.kind);
+    put_u64(&mut out, grants.owner.into());
+    put_list(&mut out, grants.defaults_in.as_slice(), |out, schema| put_u64(out, (*schema).into()));
+    put_list(&mut out, &Vec::from_iter(&grants.acls), |out, &(column, acl)| {
+        put_u64(out, (*column).into());
+        put_list(out, &acl.0, |out, item| item[..3].iter().for_each(|n| put_u64(out, (*n).into())));
+    });
+    let grantors = || grants.acls.values().flat_map(|acl| &acl.0).map(|item| item[3]);
+    if grantors().any(|grantor| grantor != OWNER) {
+        grantors().for_each(|grantor| put_u64(&mut out, grantor.into()));
+    }
+    out
+}
+
+pub(super) fn get_grants(r: &mut Reader) -> Result<Grants, DecodeError> {
+    let acl = |r: &mut Reader| get_list(r, |r| Ok([r.u32()?, r.u32()?, r.u32()?, OWNER])).map(Acl);
+    let mut grants = Grants {
+        oid: r.u32()?,
+        kind: get_choice(r, &KINDS)?,
+        owner: r.u32()?,
+        defaults_in: get_list(r, Reader::u32)?.pop(),
+        acls: get_list(r, |r| Ok((r.u32()?, acl(r)?)))?.into_iter().collect(),
+    };
+    if r.remaining() > 0 {
+        for item in grants.acls.values_mut().flat_map(|acl| &mut acl.0) {
+            item[3] = r.u32()?;
+        }
+    }
+    Ok(grants)
+}
+
+pub(super) fn put_row_security(out: &mut Vec<u8>, security: &RowSecurity) {
+    put_flags(out, [security.enabled, security.forced]);
+    put_list(out, &security.policies, |out, policy| {
+        put_u64(out, policy.oid.into());
+        put_str(out, &policy.name);
+        out.push(policy.command as u8);
+        put_flags(out, [policy.restrictive]);
+        put_ids(out, &policy.roles);
+        policy
+            .conditions
+            .iter()
+            .for_each(|condition| put_list(out, condition.as_slice(), |out, c| put_view(out, c)));
+    });
+}
+
+pub(super) fn get_row_security(r: &mut Reader) -> Result<RowSecurity, DecodeError> {
+    let [enabled, forced] = get_flags(r)?;
+    let condition = |r: &mut Reader| get_list(r, get_view).map(|mut one| one.pop().map(Into::into));
+    let policies = get_list(r, |r| {
+        Ok(Policy {
+            oid: r.u32()?,
+            name: get_str(r)?,
+            command: r.u8()?.into(),
+            restrictive: get_flags(r)? == [true],
+            roles: get_ids(r)?,
+            conditions: [condition(r)?, condition(r)?],
+        })
+    })?;
+    Ok(RowSecurity { enabled, forced, policies })
+}

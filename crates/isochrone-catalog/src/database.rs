@@ -1,0 +1,369 @@
+//! What all sessions of a gateway share: the store, the cached catalog, table locks, sequences, jobs, and the list of
+//! sessions (for cancel requests and `pg_stat_activity`); and whether it may serve at all ([`Database::settle`]).
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use isochrone_base::Timestamp;
+use isochrone_env::{Env, Timer};
+use isochrone_jobs::Jobs;
+use isochrone_kv::{BoxFuture, KvStore, TxnOptions};
+use isochrone_log::Log;
+use isochrone_sched::{Activity, CancelHandle, Processors, SessionEntry};
+use isochrone_types::{EPOCH_2000_US, Error, SqlState};
+
+use crate::advisory::NodeAdvisory;
+use crate::defaults::Defaults;
+use crate::gateways::{DatabaseGateway, Freezes};
+use crate::locks::{Owner, TableLocks};
+use crate::registry::Registry;
+use crate::routines::call::Interpreter;
+use crate::sequences::NodeSequences;
+use crate::session_state::InDatabase;
+use crate::store::CatalogCache;
+use crate::temporary::LiveSchemas;
+
+/// How long a statement waits for a schema lease before it fails with 57P03.
+pub const LEASE_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Between two looks at the lease meanwhile: the store can only be asked.
+const LEASE_POLL: Duration = Duration::from_millis(20);
+/// Longest wait of a login for what it needs of other nodes.
+pub(crate) const CONNECT_WAIT_MAX: Duration = Duration::from_secs(4);
+/// Sessions of one node; one more is refused with 53300.
+pub const SESSIONS_MAX: usize = 10_000;
+
+/// The database as one gateway has it. See the file's head.
+pub struct Database {
+    store: Arc<dyn KvStore>,
+    env: Env,
+    name: String,
+    /// It is built at its first use.
+    registry: fn() -> &'static Registry,
+    interpreter: &'static dyn Interpreter,
+    catalog: CatalogCache,
+    pub(crate) defaults: Defaults,
+    locks: TableLocks,
+    freezes: Freezes,
+    sequences: Arc<NodeSequences>,
+    advisory: Arc<NodeAdvisory>,
+    /// The samples of tables that the planner uses.
+    pub statistics: crate::statistics::Statistics,
+    processors: Arc<Processors>,
+    jobs: Arc<Jobs>,
+    /// The audit log, if there is one.
+    pub audit: std::sync::OnceLock<crate::audit::Audit>,
+    temporary_schemas: LiveSchemas,
+    log: Arc<Log>,
+    /// Delivers notifications to this gateway's listeners.
+    pub notifier: Arc<crate::notify::Notifier>,
+    sessions: Mutex<BTreeMap<i32, Arc<Activity>>>,
+    /// [`Database::statement_times`] of sessions that have ended. Locked after `sessions`.
+    past_times: Mutex<BTreeMap<&'static str, u64>>,
+    next_owner: AtomicU64,
+    next_pid: Mutex<i32>,
+    started: i64,
+}
+
+impl Database {
+    /// A database over a store. `name` is what `current_database()` says.
+    pub fn new(
+        store: Arc<dyn KvStore>,
+        env: Env,
+        name: &str,
+        registry: fn() -> &'static Registry,
+        interpreter: &'static dyn Interpreter,
+    ) -> Arc<Database> {
+        let started = env.clock.wall().now_us as i64 - EPOCH_2000_US;
+        let jobs = Jobs::new(store.clone(), env.clone());
+        let db = Arc::new(Database {
+            sequences: Arc::new(NodeSequences::new(store.clone())),
+            advisory: Arc::new(NodeAdvisory::new(store.clone(), env.timer.clone(), env.random.clone())),
+            notifier: crate::notify::Notifier::new(store.clone(), env.timer.clone()),
+            statistics: crate::statistics::Statistics::new(env.memory.limit()),
+            store,
+            env,
+            name: name.to_string(),
+            registry,
+            interpreter,
+            catalog: CatalogCache::default(),
+            defaults: Defaults::default(),
+            locks: TableLocks::default(),
+            freezes: Freezes::default(),
+            processors: Arc::default(),
+            log: Log::new(jobs.clone(), crate::store::version_key()),
+            jobs,
+            audit: Default::default(),
+            temporary_schemas: LiveSchemas::default(),
+            sessions: Mutex::default(),
+            past_times: Mutex::default(),
+            next_owner: AtomicU64::new(1),
+            next_pid: Mutex::new(1),
+            started,
+        });
+        db.store.set_gateway(Arc::new(DatabaseGateway(Arc::downgrade(&db))));
+        db
+    }
+
+    fn lease_holds(&self) -> bool {
+        let lease = self.store.schema_lease();
+        lease == Timestamp::MAX || (!self.store.time_may_be_behind() && lease > self.store.now())
+    }
+
+    fn in_service(&self) -> Result<(), Error> {
+        let Some(why) = self.store.out_of_service() else { return Ok(()) };
+        Err(Error::new(SqlState::CANNOT_CONNECT_NOW, format!("this node is out of service: {why}"))
+            .with_hint("Use another node, or put this node's clock right: it comes back by itself."))
+    }
+
+    /// Before the catalog is used: this gateway has a schema lease, its time is not behind (H8), and the
+    /// catalog is fresh. Usually that costs some atomic loads, and in a cluster a few clock reads.
+    ///
+    /// 57P03 while this node is out of service.
+    pub async fn settle(&self) -> Result<(), Error> {
+        self.in_service()?;
+        if !self.catalog.is_stale() && self.lease_holds() {
+            return Ok(());
+        }
+        let mut timeout = self.env.timer.sleep(LEASE_WAIT_MAX);
+        loop {
+            self.in_service()?;
+            if self.lease_holds() && self.catalog.refresh(&self.store).await? {
+                return Ok(());
+            }
+            tokio::select! {
+                biased;
+                () = self.env.timer.sleep(LEASE_POLL) => {}
+                () = &mut timeout => return Err(lost_contact(self)),
+            }
+        }
+    }
+
+    /// The schema lease that a transaction may commit under which began when the lease had been lost `losses` times:
+    /// waits for it to be prolonged; 40001 when it was lost since.
+    pub async fn lease_of(&self, losses: u64) -> Result<Timestamp, Error> {
+        let mut timeout = None;
+        loop {
+            // In this order: what the store shows after a loss, it shows after it has told us of the loss.
+            let lease = self.store.schema_lease();
+            if self.catalog.losses() != losses {
+                return Err(Error::new(
+                    SqlState::SERIALIZATION_FAILURE,
+                    "could not serialize access: the node lost contact with the cluster, and tables may have changed",
+                )
+                .with_hint("The transaction might succeed if retried."));
+            }
+            if lease == Timestamp::MAX || lease > self.store.now() {
+                return Ok(lease);
+            }
+            let timeout = timeout.get_or_insert_with(|| self.env.timer.sleep(LEASE_WAIT_MAX));
+            tokio::select! {
+                biased;
+                () = self.env.timer.sleep(LEASE_POLL) => {}
+                () = timeout => return Err(lost_contact(self)),
+            }
+        }
+    }
+
+    /// Lists a new session until [`Database::forget_session`]. Fails with 53300 when there are too many.
+    pub fn add_session(
+        &self,
+        user: &str,
+        role: u32,
+        database: &InDatabase,
+    ) -> Result<(i32, Arc<CancelHandle>, Arc<Activity>), Error> {
+        let pid = {
+            let sessions = self.sessions.lock().expect("no panic while the lock is held");
+            if sessions.len() >= SESSIONS_MAX {
+                return Err(Error::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already"));
+            }
+            let mut next = self.next_pid.lock().expect("no panic while the lock is held");
+            while sessions.contains_key(&next) {
+                *next = next.checked_add(1).unwrap_or(1);
+            }
+            let pid = *next;
+            *next = next.checked_add(1).unwrap_or(1);
+            pid
+        };
+        let cancel = Arc::new(CancelHandle::default());
+        let (clock, memory) = (self.env.clock.clone(), self.env.memory.clone());
+        let activity = Activity::new(pid, user, &database.name, clock, cancel.clone(), memory);
+        activity.set_role(role);
+        self.sessions.lock().expect("no panic while the lock is held").insert(pid, activity.clone());
+        Ok((pid, cancel, activity))
+    }
+
+    /// The gateway's background work: orphaned jobs, the log's retention and leftover temporary tables. It does not
+    /// keep the database alive.
+    pub fn background_tasks(self: &Arc<Database>) -> BoxFuture<'static, ()> {
+        let this = Arc::downgrade(self);
+        Box::pin(async move {
+            let mut tasks = tokio::task::JoinSet::new();
+            if let Some(db) = this.upgrade() {
+                db.jobs.supervise(&mut tasks);
+                tasks.spawn(db.log.sweeper());
+                tasks.spawn(crate::temporary::keep_sweeping(this, db.timer().clone()));
+            }
+            while tasks.join_next().await.is_some() {}
+        })
+    }
+
+    /// The cluster's jobs.
+    pub fn jobs(&self) -> &Arc<Jobs> {
+        &self.jobs
+    }
+
+    /// The global log.
+    pub fn log(&self) -> &Arc<Log> {
+        &self.log
+    }
+
+    /// The layers below.
+    pub fn store(&self) -> &Arc<dyn KvStore> {
+        &self.store
+    }
+
+    /// The outside world.
+    pub fn env(&self) -> &Env {
+        &self.env
+    }
+
+    /// Waits.
+    pub fn timer(&self) -> &Arc<dyn Timer> {
+        &self.env.timer
+    }
+
+    /// The database's name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The cached catalog.
+    pub fn catalog(&self) -> &CatalogCache {
+        &self.catalog
+    }
+
+    /// Table locks.
+    pub fn locks(&self) -> &TableLocks {
+        &self.locks
+    }
+
+    /// What other gateways have frozen here.
+    pub fn freezes(&self) -> &Freezes {
+        &self.freezes
+    }
+
+    /// Sequences.
+    pub fn sequences(&self) -> &Arc<NodeSequences> {
+        &self.sequences
+    }
+
+    /// Advisory locks.
+    pub fn advisory(&self) -> &Arc<NodeAdvisory> {
+        &self.advisory
+    }
+
+    /// The system tables and functions.
+    pub fn registry(&self) -> &'static Registry {
+        (self.registry)()
+    }
+
+    /// What runs the bodies of routines.
+    pub fn interpreter(&self) -> &'static dyn Interpreter {
+        self.interpreter
+    }
+
+    /// What sessions compute on.
+    pub fn processors(&self) -> &Arc<Processors> {
+        &self.processors
+    }
+
+    pub(crate) fn temporary_schemas(&self) -> &LiveSchemas {
+        &self.temporary_schemas
+    }
+
+    /// A name for a transaction in the lock table, never given before.
+    pub fn next_owner(&self) -> Owner {
+        self.next_owner.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// The clock, in microseconds since 2000.
+    pub fn now(&self) -> i64 {
+        self.env.clock.wall().now_us as i64 - EPOCH_2000_US
+    }
+
+    /// When the node began to serve, in microseconds since 2000.
+    pub fn started(&self) -> i64 {
+        self.started
+    }
+
+    /// The sessions there are, by number.
+    pub fn sessions(&self) -> Vec<SessionEntry> {
+        self.sessions.lock().expect("no panic while the lock is held").values().map(|a| a.entry()).collect()
+    }
+
+    /// Asks a session to break off its statement; false: there is no such session.
+    pub fn cancel(&self, pid: i32) -> bool {
+        self.session(pid).map(|s| s.cancel().cancel()).is_some()
+    }
+
+    /// Has a database no session at this gateway? With `force`, those that it has are told to end.
+    pub fn vacate(&self, database: u32, force: bool) -> bool {
+        let (root, mut sessions) = (self.catalog().current(), self.sessions());
+        sessions.retain(|s| root.databases().any(|(name, oid)| oid == database && **name == *s.database));
+        sessions.iter().filter(|_| force).for_each(|s| s.cancel.terminate());
+        force || sessions.is_empty()
+    }
+
+    /// Ends a session; false: there is none of that number.
+    pub fn terminate(&self, pid: i32) -> bool {
+        self.session(pid).map(|s| s.cancel().terminate()).is_some()
+    }
+
+    /// The session with this process id.
+    pub fn session(&self, pid: i32) -> Option<Arc<Activity>> {
+        self.sessions.lock().expect("no panic while the lock is held").get(&pid).cloned()
+    }
+
+    /// Removes a session that has ended from the list.
+    pub fn forget_session(&self, pid: i32) {
+        let mut sessions = self.sessions.lock().expect("no panic while the lock is held");
+        if let Some(activity) = sessions.remove(&pid) {
+            activity.add_times(&mut self.past_times.lock().expect("no panic while the lock is held"));
+        }
+    }
+
+    /// Where the statements of all sessions have spent their time since the start, in microseconds: `CPU`, and each wait event.
+    pub fn statement_times(&self) -> BTreeMap<&'static str, u64> {
+        let sessions = self.sessions.lock().expect("no panic while the lock is held");
+        let mut times = self.past_times.lock().expect("no panic while the lock is held").clone();
+        sessions.values().for_each(|activity| activity.add_times(&mut times));
+        times
+    }
+}
+
+/// 57P03.
+pub(crate) fn lost_contact(db: &Database) -> Error {
+    if let Some(why) = db.store.stalled_shards() {
+        return Error::new(SqlState::CANNOT_CONNECT_NOW, why);
+    }
+    Error::new(SqlState::CANNOT_CONNECT_NOW, "this node has lost contact with the cluster").with_hint(
+        "Are most of the cluster's nodes running, and can this one reach them? \"isochrone node ls\" shows who is there. It \
+         serves again by itself.",
+    )
+}
+
+/// A timestamp at or above all that any node has acknowledged. Waits out the uncertainty window (R5).
+/// Fails as [`Database::settle`] does.
+pub async fn settled_now(db: &Database) -> Result<Timestamp, Error> {
+    // H8: until other clocks have judged a leap, the window is as wide as the leap.
+    if db.store().time_may_be_behind() {
+        Box::pin(db.settle()).await?;
+    }
+    let end = db.store().begin(TxnOptions::default()).uncertain_to();
+    if let Some(ahead) = end.0.checked_sub(db.store().now().0) {
+        db.timer().sleep(Duration::from_micros(Timestamp(ahead).micros() + 1)).await;
+    }
+    Ok(end)
+}

@@ -1,0 +1,471 @@
+//! What the catalog knows of a table: plain data, stored in the catalog, cached by sessions, read by the planner.
+//!
+//! Keys of a row: `index_prefix(table id, 0)` and the primary key columns in key encoding (or the hidden row id, an
+//! int8 column named [`ROW_ID`]). Value: the row encoding of every column that is not in the primary key, and of key
+//! columns whose key encoding loses something (numeric scale, blank padding).
+//! Keys of an index entry: `index_prefix(table id, index id)`, the index columns, then, unless the index is unique
+//! and no column is NULL, the primary key columns. Value: the primary key columns in key encoding.
+
+mod partition;
+mod policy;
+mod view;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use isochrone_syntax::quoted;
+use isochrone_types::{Datum, Type};
+
+pub use partition::{Partition, Partitions};
+pub use policy::{Policy, RowSecurity};
+pub use view::{SourceColumn, ViewDescriptor, ViewSource};
+
+/// Name of the hidden row id of tables without a primary key. The column has a DEFAULT as others have:
+/// `nextval('..')` of a sequence that the table owns.
+pub const ROW_ID: &str = "_rowid";
+
+/// A column. `id` is its place in row encodings and is never reused.
+#[derive(Clone, PartialEq, Debug)]
+pub struct ColumnDescriptor {
+    /// Never reused within the table; also pg_attribute.attnum.
+    pub id: u32,
+    /// Name.
+    pub name: String,
+    /// The type of its values, with its modifier: never a domain.
+    pub ty: Type,
+    /// The domain, or array of one, that it was declared with.
+    pub domain: Option<Type>,
+    /// NOT NULL.
+    pub not_null: bool,
+    /// DEFAULT, or what [`Generated`] says, as SQL text, parsed and bound when a plan is made.
+    pub default: Option<String>,
+    /// What rows written before the column existed read as (ADD COLUMN .. DEFAULT constant).
+    pub missing: Option<Datum>,
+    /// Not shown by `*` and not insertable (the row id).
+    pub hidden: bool,
+    /// GENERATED.
+    pub generated: Generated,
+    /// COLLATE, unless it is the default.
+    pub collation: Option<String>,
+    /// COMMENT ON COLUMN.
+    pub comment: Option<String>,
+}
+
+/// How a column gets its values by itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Generated {
+    /// By its DEFAULT, if it has one.
+    Never,
+    /// BY DEFAULT AS IDENTITY: its default draws from a sequence that it owns.
+    ByDefault,
+    /// ALWAYS AS IDENTITY: the same, and other values are refused.
+    Always,
+    /// ALWAYS AS (..) STORED: its default is an expression over the other columns.
+    Stored,
+}
+
+impl ColumnDescriptor {
+    /// A visible column without constraints or a default.
+    pub fn new(id: u32, name: String, ty: Type) -> ColumnDescriptor {
+        ColumnDescriptor {
+            id,
+            name,
+            ty,
+            domain: None,
+            not_null: false,
+            default: None,
+            missing: None,
+            hidden: false,
+            generated: Generated::Never,
+            collation: None,
+            comment: None,
+        }
+    }
+
+    /// The type that it was declared with, which values are converted to when they are assigned.
+    pub fn declared(&self) -> Type {
+        self.domain.unwrap_or(self.ty)
+    }
+
+    /// Gives it a type, which may be a domain.
+    pub fn declare(&mut self, ty: Type, names: &crate::Names) -> Result<(), isochrone_types::Error> {
+        (self.ty, self.domain) = (names.plain(ty)?, ty.has_domain().then_some(ty));
+        Ok(())
+    }
+
+    /// Is it GENERATED .. AS IDENTITY?
+    pub fn is_identity(&self) -> bool {
+        matches!(self.generated, Generated::ByDefault | Generated::Always)
+    }
+
+    /// The query for the value of a DEFAULT, but for the type's modifier: that is for the assignment to apply, which
+    /// refuses what is too long and cuts nothing.
+    pub fn default_query(&self, default: &str) -> String {
+        format!("SELECT CAST(({default}) AS {})", self.ty.base().sql_name())
+    }
+}
+
+/// How far an index is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum IndexState {
+    /// Written by DML, not read yet: being filled.
+    Building,
+    /// Written and read.
+    #[default]
+    Public,
+}
+
+/// A secondary index, or the primary key (id 0).
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct IndexDescriptor {
+    /// Within the table; 0 is the primary key.
+    pub id: u32,
+    /// Name, unique in the schema.
+    pub name: String,
+    /// No two rows with equal columns (NULLs are not equal).
+    pub unique: bool,
+    /// Column ids and direction (true: descending), in order. Id 0 is an expression: see [`IndexDescriptor::expression`].
+    pub columns: Vec<(u32, bool)>,
+    /// See [`IndexState`].
+    pub state: IndexState,
+    /// Made by a UNIQUE or PRIMARY KEY constraint rather than CREATE INDEX.
+    pub constraint: bool,
+    /// What else was said of the keys, by their position in `columns`.
+    pub keys: BTreeMap<usize, KeyOptions>,
+    /// WHERE, as SQL text: other rows have no entry.
+    pub predicate: Option<String>,
+    /// Column ids of INCLUDE. Entries do not hold them: they are read from the row.
+    pub include: Vec<u32>,
+    /// NULLS NOT DISTINCT.
+    pub nulls_equal: bool,
+    /// USING hash. It is ordered like the others.
+    pub hash: bool,
+    /// USING gin: a row has an entry for each term of each key ([`isochrone_types::inverted`]).
+    pub inverted: bool,
+    /// DEFERRABLE: entries are those of an index that is not unique.
+    pub deferrable: bool,
+    /// INITIALLY DEFERRED.
+    pub deferred: bool,
+    /// A deferrable PRIMARY KEY. Rows cannot be stored by it, so the table has row ids.
+    pub primary: bool,
+    /// Storage parameters, which are only kept and shown.
+    pub parameters: Vec<(String, String)>,
+    /// PARTITION BY.
+    pub partitions: Partitions,
+    /// COMMENT ON INDEX.
+    pub comment: Option<String>,
+    /// COMMENT ON CONSTRAINT.
+    pub constraint_comment: Option<String>,
+}
+
+/// A key of an index, beside its column and direction.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct KeyOptions {
+    /// SQL text and type of an expression.
+    pub expression: Option<(String, Type)>,
+    /// An operator class that is not the type's default. All of them order alike, since text sorts by code points.
+    pub class: Option<String>,
+    /// COLLATE. Entries are in the order of code points all the same.
+    pub collation: Option<String>,
+    /// ASC NULLS FIRST or DESC NULLS LAST. Entries keep the default order, so the index does not give this one.
+    pub nulls_flipped: bool,
+}
+
+impl IndexDescriptor {
+    /// Is it the PRIMARY KEY, as users see it?
+    pub fn is_primary(&self) -> bool {
+        self.constraint && self.id == 0 || self.primary
+    }
+
+    /// Has a key without NULLs one entry at most, at any moment?
+    pub fn is_always_unique(&self) -> bool {
+        self.unique && !self.deferrable
+    }
+
+    /// The name of its access method.
+    pub fn method(&self) -> &'static str {
+        if self.inverted {
+            "gin"
+        } else if self.hash {
+            "hash"
+        } else {
+            "btree"
+        }
+    }
+
+    /// The operator class of the n-th key, unless it is the default.
+    pub fn class(&self, n: usize) -> Option<&str> {
+        self.keys.get(&n)?.class.as_deref()
+    }
+
+    /// Text and type of the n-th key, if it is an expression.
+    pub fn expression(&self, n: usize) -> Option<&(String, Type)> {
+        self.keys.get(&n)?.expression.as_ref()
+    }
+
+    /// The texts of its expressions and its predicate.
+    pub fn texts(&self) -> impl Iterator<Item = &String> {
+        self.keys.values().filter_map(|k| k.expression.as_ref().map(|(text, _)| text)).chain(&self.predicate)
+    }
+
+    /// Ids of its keys (0: an expression), then of the included columns.
+    pub fn column_ids(&self) -> impl Iterator<Item = u32> {
+        self.columns.iter().map(|c| c.0).chain(self.include.iter().copied())
+    }
+
+    /// Has every row an entry, made of columns only?
+    pub fn is_plain(&self) -> bool {
+        self.texts().next().is_none()
+    }
+}
+
+/// What becomes of the rows that refer to a key when that key goes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReferentialAction {
+    /// An error, unless the key is back or the rows are gone when the constraint is checked.
+    NoAction,
+    /// An error, at the end of the statement.
+    Restrict,
+    /// They are deleted, or get the new key.
+    Cascade,
+    /// Their columns become NULL.
+    SetNull,
+    /// Their columns get their defaults.
+    SetDefault,
+}
+
+/// A foreign key, kept by the referencing table (the child).
+#[derive(Clone, PartialEq, Debug)]
+pub struct ForeignKeyDescriptor {
+    /// Its oid.
+    pub oid: u32,
+    /// Name.
+    pub name: String,
+    /// Oid of the referenced table.
+    pub parent: u32,
+    /// Id of the unique index there.
+    pub parent_index: u32,
+    /// Column ids in child and parent, in the order of the definition.
+    pub columns: Vec<(u32, u32)>,
+    /// ON DELETE.
+    pub on_delete: ReferentialAction,
+    /// The child's columns that ON DELETE SET .. names; empty: all.
+    pub delete_sets: Vec<u32>,
+    /// ON UPDATE.
+    pub on_update: ReferentialAction,
+    /// MATCH FULL.
+    pub match_full: bool,
+    /// DEFERRABLE.
+    pub deferrable: bool,
+    /// INITIALLY DEFERRED.
+    pub deferred: bool,
+    /// Rows older than the constraint were not checked.
+    pub not_valid: bool,
+    /// COMMENT ON CONSTRAINT.
+    pub comment: Option<String>,
+}
+
+impl ForeignKeyDescriptor {
+    /// ON DELETE or ON UPDATE.
+    pub fn action(&self, deleted: bool) -> ReferentialAction {
+        if deleted { self.on_delete } else { self.on_update }
+    }
+}
+
+/// The comment on an object that has a descriptor of its own.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CommentDescriptor {
+    /// Oid of the object.
+    pub oid: u32,
+    /// Oid of the system catalog that lists it.
+    pub class: u32,
+    /// The comment.
+    pub text: String,
+}
+
+/// A CHECK constraint.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct CheckDescriptor {
+    /// Name.
+    pub name: String,
+    /// The condition as SQL text.
+    pub expr: String,
+    /// Rows older than the constraint were not checked.
+    pub not_valid: bool,
+    /// COMMENT ON CONSTRAINT.
+    pub comment: Option<String>,
+}
+
+/// A table.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct TableDescriptor {
+    /// Its oid; stays the same over TRUNCATE.
+    pub oid: u32,
+    /// The id in its keys; TRUNCATE and rewrites give a new one.
+    pub table_id: u32,
+    /// Schema (`public`).
+    pub schema: String,
+    /// Name.
+    pub name: String,
+    /// Raised by every change.
+    pub version: u64,
+    /// In the order of `SELECT *`.
+    pub columns: Vec<ColumnDescriptor>,
+    /// The primary key, id 0.
+    pub primary: IndexDescriptor,
+    /// Secondary indexes.
+    pub indexes: Vec<IndexDescriptor>,
+    /// CHECK constraints.
+    pub checks: Vec<CheckDescriptor>,
+    /// Its foreign keys.
+    pub foreign_keys: Vec<ForeignKeyDescriptor>,
+    /// Storage parameters, which are only kept and shown.
+    pub parameters: Vec<(String, String)>,
+    /// Next column id.
+    pub next_column_id: u32,
+    /// Next index id.
+    pub next_index_id: u32,
+    /// Rows, as ANALYZE or a load last counted them; 0: unknown. For the planner only.
+    pub row_estimate: u64,
+    /// Of a view: its definition.
+    pub view: Option<Arc<ViewDescriptor>>,
+    /// Its replica identity and publications.
+    pub replication: crate::publication::Replication,
+    /// Its triggers.
+    pub triggers: crate::routines::Triggers,
+    /// Its policies.
+    pub row_security: RowSecurity,
+}
+
+impl TableDescriptor {
+    /// The position in `columns` of a column id.
+    pub fn position(&self, id: u32) -> Option<usize> {
+        self.columns.iter().position(|c| c.id == id)
+    }
+
+    /// The position in `columns` of a name.
+    pub fn position_of(&self, name: &str) -> Option<usize> {
+        self.columns.iter().position(|c| c.name == name)
+    }
+
+    /// The column with this id.
+    pub fn column(&self, id: u32) -> Option<&ColumnDescriptor> {
+        self.columns.iter().find(|c| c.id == id)
+    }
+
+    /// The indexes that users see: the primary key, if it has one, and the secondary ones.
+    pub fn named_indexes(&self) -> impl Iterator<Item = &IndexDescriptor> {
+        (!self.has_row_id()).then_some(&self.primary).into_iter().chain(&self.indexes)
+    }
+
+    /// The same, to change them.
+    pub fn named_indexes_mut(&mut self) -> impl Iterator<Item = &mut IndexDescriptor> {
+        (!self.has_row_id()).then_some(&mut self.primary).into_iter().chain(&mut self.indexes)
+    }
+
+    /// The types of the keys of one of its indexes.
+    pub fn key_types(&self, index: &IndexDescriptor) -> impl Iterator<Item = Type> {
+        index
+            .columns
+            .iter()
+            .enumerate()
+            .filter_map(|(n, (id, _))| index.expression(n).map(|e| e.1).or(self.column(*id).map(|c| c.ty)))
+    }
+
+    /// Name and comment of a constraint.
+    pub fn constraint_mut(&mut self, name: &str) -> Option<(&mut String, &mut Option<String>)> {
+        let keys = std::iter::once(&mut self.primary)
+            .chain(&mut self.indexes)
+            .filter(|i| i.constraint)
+            .map(|i| (&mut i.name, &mut i.constraint_comment));
+        let checks = self.checks.iter_mut().map(|c| (&mut c.name, &mut c.comment));
+        keys.chain(checks)
+            .chain(self.foreign_keys.iter_mut().map(|k| (&mut k.name, &mut k.comment)))
+            .find(|(n, _)| *n == name)
+    }
+
+    /// The names of its constraints.
+    pub fn constraint_names(&self) -> impl Iterator<Item = &String> {
+        let keys = self.named_indexes().filter(|i| i.constraint).map(|i| &i.name);
+        keys.chain(self.checks.iter().map(|c| &c.name)).chain(self.foreign_keys.iter().map(|k| &k.name))
+    }
+
+    /// The texts of all its stored expressions.
+    pub fn texts_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        let defaults = self.columns.iter_mut().filter_map(|c| c.default.as_mut());
+        let indexes = self.indexes.iter_mut().flat_map(|i| {
+            let keys = i.keys.values_mut().filter_map(|k| k.expression.as_mut().map(|(text, _)| text));
+            keys.chain(&mut i.predicate)
+        });
+        let filters = self.replication.listings.values_mut().filter_map(|l| l.filter.as_mut());
+        defaults.chain(filters).chain(self.checks.iter_mut().map(|c| &mut c.expr)).chain(indexes)
+    }
+
+    /// Schema and name, as SQL takes them anywhere.
+    pub fn sql_name(&self) -> String {
+        format!("{}.{}", quoted(&self.schema), quoted(&self.name))
+    }
+
+    /// Has no primary key of its own.
+    pub fn has_row_id(&self) -> bool {
+        self.view.is_some() || self.columns.iter().any(|c| c.hidden && c.name == ROW_ID)
+    }
+}
+
+/// A database beside the first one, which has no row.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DatabaseDescriptor {
+    /// Its oid.
+    pub oid: u32,
+    /// Name.
+    pub name: String,
+}
+
+/// A schema.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SchemaDescriptor {
+    /// Its oid.
+    pub oid: u32,
+    /// Its name; `None`: `public` was dropped.
+    pub name: Option<String>,
+}
+
+/// An extension.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ExtensionDescriptor {
+    /// Its oid.
+    pub oid: u32,
+    /// Name.
+    pub name: String,
+    /// The schema that it was made in.
+    pub schema: String,
+    /// Version.
+    pub version: String,
+}
+
+/// A sequence: a counter outside transactions, cached per node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SequenceDescriptor {
+    /// Its oid.
+    pub oid: u32,
+    /// Schema.
+    pub schema: String,
+    /// Name.
+    pub name: String,
+    /// What its state and its counters are stored under: its oid at first, and a new one when ALTER changes its values.
+    pub counter: u32,
+    /// First value.
+    pub start: i64,
+    /// Step.
+    pub increment: i64,
+    /// Smallest value.
+    pub min: i64,
+    /// Largest value.
+    pub max: i64,
+    /// Begins anew at its other end, instead of an error.
+    pub cycle: bool,
+    /// Values a node takes at once.
+    pub cache: u32,
+    /// Table oid and column id it belongs to, if it goes with them.
+    pub owned_by: Option<(u32, u32)>,
+}

@@ -1,0 +1,275 @@
+//! Owners of objects and privileges on them. [`crate::permissions`] asks them.
+//!
+//! An object without a [`Grants`] belongs to the superuser and has the usual privileges of its kind.
+
+use std::collections::BTreeMap;
+
+use isochrone_types::{Datum, Type};
+
+use crate::CatalogSnapshot;
+use crate::permissions::is_restricted;
+use crate::roles::{PUBLIC, READ_ALL, SUPERUSER, WRITE_ALL};
+use crate::snapshot::PUBLIC_OID;
+
+/// Letters and names of privileges, by their stored bits.
+const PRIVILEGES: [(char, &str); 12] = [
+    ('a', "insert"),
+    ('r', "select"),
+    ('w', "update"),
+    ('d', "delete"),
+    ('D', "truncate"),
+    ('x', "references"),
+    ('t', "trigger"),
+    ('X', "execute"),
+    ('U', "usage"),
+    ('C', "create"),
+    ('T', "temporary"),
+    ('c', "connect"),
+];
+
+/// The bits of these letters.
+pub fn bits(letters: &str) -> u32 {
+    PRIVILEGES
+        .iter()
+        .enumerate()
+        .filter(|(_, (letter, _))| letters.contains(*letter))
+        .map(|(n, _)| 1 << n)
+        .sum()
+}
+
+/// The bit of a privilege, by its name in lower case.
+pub fn privilege(name: &str) -> Option<u32> {
+    let name = if name == "temp" { "temporary" } else { name };
+    PRIVILEGES.iter().position(|(_, known)| *known == name).map(|n| 1 << n)
+}
+
+/// What has an owner.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    /// A table or view.
+    Table,
+    /// A sequence.
+    Sequence,
+    /// A schema.
+    Schema,
+    /// A database.
+    Database,
+    /// A function or procedure.
+    Routine,
+    /// A type or domain.
+    Type,
+}
+
+impl Kind {
+    /// Its letter in `pg_default_acl`, all its privileges, and those that everybody has at first.
+    fn letters(self) -> [&'static str; 3] {
+        match self {
+            Kind::Table => ["r", "arwdDxt", ""],
+            Kind::Sequence => ["S", "rwU", ""],
+            Kind::Schema => ["n", "UC", ""],
+            Kind::Database => ["d", "CTc", "Tc"],
+            Kind::Routine => ["f", "X", "X"],
+            Kind::Type => ["T", "U", "U"],
+        }
+    }
+
+    /// Its letter in `pg_default_acl`.
+    pub fn letter(self) -> &'static str {
+        self.letters()[0]
+    }
+
+    /// ALL PRIVILEGES.
+    pub fn all(self) -> u32 {
+        bits(self.letters()[1])
+    }
+
+    /// What a new object has.
+    pub fn usual(self, owner: u32) -> Acl {
+        let mut acl = Acl::default();
+        acl.grant(PUBLIC, bits(self.letters()[2]), 0);
+        acl.grant(owner, self.all(), 0);
+        acl
+    }
+}
+
+/// As a grantor: whoever owns the object.
+pub const OWNER: u32 = 0;
+
+/// In the order of the first grant: grantee, privileges, those of them that it may grant, grantor.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Acl(pub Vec<[u32; 4]>);
+
+impl Acl {
+    /// Adds privileges and grant options, as the owner.
+    pub fn grant(&mut self, role: u32, privileges: u32, options: u32) {
+        self.add([role, privileges, options, OWNER]);
+    }
+
+    /// Adds an item.
+    pub fn add(&mut self, new @ [role, privileges, options, grantor]: [u32; 4]) {
+        match self.0.iter_mut().find(|item| item[0] == role && item[3] == grantor) {
+            Some(item) => *item = [role, item[1] | privileges, item[2] | options, grantor],
+            None => self.0.extend((privileges != 0).then_some(new)),
+        }
+    }
+
+    /// Takes away what an item has.
+    pub fn revoke(&mut self, [role, privileges, options, grantor]: [u32; 4]) {
+        for item in self.0.iter_mut().filter(|item| item[0] == role && item[3] == grantor) {
+            *item = [role, item[1] & !privileges, item[2] & !options, grantor];
+        }
+        self.0.retain(|item| item[1] != 0);
+    }
+}
+
+/// The owner of an object and the privileges on it; or what ALTER DEFAULT PRIVILEGES said.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Grants {
+    /// Oid of the object. Default privileges have one of their own.
+    pub oid: u32,
+    /// What the object is.
+    pub kind: Kind,
+    /// Its owner.
+    pub owner: u32,
+    /// These are the default privileges of the owner's new objects in this schema, or in all (0).
+    pub defaults_in: Option<u32>,
+    /// By column id; 0 is the object itself. Without an entry, nothing was granted or revoked.
+    pub acls: BTreeMap<u32, Acl>,
+}
+
+impl Grants {
+    /// The privileges on the object (0) or on one of its columns.
+    pub fn acl(&self, column: u32) -> Acl {
+        let usual = || {
+            if column == 0 && self.defaults_in.unwrap_or(0) == 0 {
+                self.kind.usual(self.owner)
+            } else {
+                Acl::default()
+            }
+        };
+        self.acls.get(&column).cloned().unwrap_or_else(usual)
+    }
+
+    /// Takes away what no chain of grant options leads to from the owner. False: there was nothing.
+    pub fn revoke_abandoned(&mut self) -> bool {
+        let (before, whole) = (self.acls.clone(), self.acl(0));
+        for acl in self.acls.values_mut() {
+            let (mut options, mut todo) = (BTreeMap::from([(OWNER, u32::MAX)]), vec![OWNER]);
+            while let Some(grantor) = todo.pop() {
+                for item in acl.0.iter().chain(&whole.0).filter(|item| item[3] == grantor) {
+                    let given = item[2] & options[&grantor];
+                    let held = options.entry(item[0]).or_default();
+                    todo.extend((given & !*held != 0).then_some(item[0]));
+                    *held |= given;
+                }
+            }
+            acl.0.retain_mut(|item| {
+                let allowed = options.get(&item[3]).unwrap_or(&0);
+                (item[1], item[2]) = (item[1] & allowed, item[2] & allowed);
+                item[1] != 0
+            });
+        }
+        self.acls != before
+    }
+
+    /// Is the role its owner, or one of its grantees?
+    pub fn mentions(&self, role: u32) -> bool {
+        self.owner == role || self.acls.values().flat_map(|acl| &acl.0).any(|item| item[0] == role)
+    }
+}
+
+impl CatalogSnapshot {
+    /// Everything in the database that has an owner, by oid: its kind and the oid of its schema, or 0.
+    pub fn owned_objects(&self) -> BTreeMap<u32, (Kind, u32)> {
+        let schemas: BTreeMap<&str, u32> = self.schemas().collect();
+        let schema = |name: &str| schemas.get(name).copied().unwrap_or(0);
+        let mut all = BTreeMap::from([(self.database, (Kind::Database, 0))]);
+        all.extend(schemas.values().map(|oid| (*oid, (Kind::Schema, 0))));
+        all.extend(self.routines.all().map(|r| (r.oid, (Kind::Routine, r.schema))));
+        all.extend(self.tables().map(|t| (t.oid, (Kind::Table, schema(&t.schema)))));
+        all.extend(
+            self.sequences()
+                .filter(|s| !self.is_row_id(s.oid))
+                .map(|s| (s.oid, (Kind::Sequence, schema(&s.schema)))),
+        );
+        all.extend(self.enums.values().map(|e| (e.oid, (Kind::Type, e.schema))));
+        all.extend(self.types.values().map(|t| (t.ty.oid(), (Kind::Type, t.schema))));
+        all
+    }
+
+    /// What holds for an object.
+    pub fn grants_on(&self, oid: u32, kind: Kind) -> Grants {
+        if let Some(grants) = self.grants.get(&oid) {
+            return Grants::clone(grants);
+        }
+        let mut grants =
+            Grants { oid, kind, owner: self.owner(oid), defaults_in: None, acls: BTreeMap::new() };
+        if oid < crate::store::FIRST_USER_OID
+            && matches!(kind, Kind::Schema | Kind::Table)
+            && !is_restricted(oid)
+        {
+            grants.acls.entry(0).or_insert(kind.usual(SUPERUSER)).grant(PUBLIC, kind.all() & bits("rU"), 0);
+        }
+        grants
+    }
+
+    /// The owner of an object. That of an index is its table's, and so is that of a column's new sequence.
+    pub fn owner(&self, oid: u32) -> u32 {
+        let oid = self.index_by_oid(oid).map_or(oid, |(table, _)| table.oid);
+        let table = || self.grants.get(&self.sequence_by_oid(oid)?.owned_by?.0);
+        self.grants.get(&oid).or_else(table).map_or(SUPERUSER, |grants| grants.owner)
+    }
+
+    /// The privileges that a role has on an object or on any of these columns, and those that it may grant.
+    pub fn privileges(&self, role: u32, grants: &Grants, columns: impl Fn(u32) -> bool) -> (u32, u32) {
+        if self.roles.is_superuser(role) {
+            return (u32::MAX, u32::MAX);
+        }
+        let mut roles = self.effective_roles(role);
+        roles.extend((grants.oid == PUBLIC_OID && self.owns(role, PUBLIC_OID)).then_some(grants.owner));
+        let mut acl = grants.acl(0);
+        acl.0.extend(grants.acls.iter().filter(|(id, _)| columns(**id)).flat_map(|(_, acl)| &acl.0));
+        let usage = if grants.kind == Kind::Schema { bits("U") } else { 0 };
+        acl.0.push([grants.owner, 0, u32::MAX, OWNER]);
+        if !is_restricted(grants.oid) {
+            acl.0.extend([
+                [READ_ALL, bits("r") | usage, 0, OWNER],
+                [WRITE_ALL, bits("awd") | usage, 0, OWNER],
+            ]);
+        }
+        acl.0
+            .iter()
+            .filter(|item| item[0] == PUBLIC || roles.contains(&item[0]))
+            .fold((0, 0), |sum, item| (sum.0 | item[1], sum.1 | item[2]))
+    }
+
+    /// The value of a column such as `relacl`, in a session with this alias.
+    pub fn shown_acl(&self, oid: u32, column: u32, alias: Option<&str>) -> Option<Datum> {
+        // Where `public` lacks its usual privileges, pg_dump writes a REVOKE.
+        let grants =
+            if oid == PUBLIC_OID { &self.grants_on(oid, Kind::Schema) } else { &**self.grants.get(&oid)? };
+        let name = |role| acl_name(self.roles.name(role, alias).unwrap_or_default());
+        let item = |&[role, privileges, options, grantor]: &[u32; 4]| {
+            let held = PRIVILEGES.iter().enumerate().filter(|(n, _)| (privileges >> n) & 1 == 1);
+            let letters: String = held
+                .flat_map(|(n, (letter, _))| [Some(*letter), ((options >> n) & 1 == 1).then_some('*')])
+                .flatten()
+                .collect();
+            Datum::from(format!(
+                "{}={letters}/{}",
+                name(role),
+                name(if grantor == OWNER { grants.owner } else { grantor })
+            ))
+        };
+        Some(Datum::array(Type::Text, grants.acls.get(&column)?.0.iter().map(item).collect()))
+    }
+}
+
+/// The name of a role as an item of an ACL has it.
+pub fn acl_name(name: &str) -> String {
+    if name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
+        name.to_owned()
+    } else {
+        isochrone_syntax::quoted(name)
+    }
+}

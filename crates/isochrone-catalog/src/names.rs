@@ -1,0 +1,230 @@
+//! Names: what a possibly qualified name stands for, as PostgreSQL resolves it. Whatever a statement names (in FROM, as a
+//! target, in DDL, COPY, `regclass`), it is looked up here.
+//!
+//! Invariants
+//!   NA1  Without a schema, a name is looked up in `pg_temp` and `pg_catalog`, unless the path says where they stand, and then in the
+//!        schemas of the path that exist, in their order. The first relation of that name is meant, of whatever kind it is.
+//!   NA2  Without a schema, an object is made in the first schema of the path that exists; without one there it is 3F000.
+//!
+//! Names in stored expressions are not the session's: see [`crate::stored`].
+
+use std::sync::Arc;
+
+use isochrone_syntax::name::Name;
+use isochrone_syntax::quote_ident;
+use isochrone_types::{Error, SqlState, Type};
+
+use crate::database::Database;
+use crate::descriptor::ViewSource;
+use crate::registry::SystemTable;
+use crate::snapshot::{CatalogSnapshot, Object, VIRTUAL_SCHEMAS, index_oid};
+use crate::temporary::ALIAS;
+
+/// The schema of what is built in.
+pub const SYSTEM: &str = "pg_catalog";
+
+/// What a name stands for.
+#[derive(Clone)]
+pub enum Found {
+    /// Something that users made.
+    Stored(Object),
+    /// A table of the system.
+    Computed(Arc<SystemTable>),
+}
+
+impl Found {
+    /// Its oid.
+    pub fn oid(&self) -> u32 {
+        match self {
+            Found::Stored(Object::Table(oid) | Object::Sequence(oid)) => *oid,
+            Found::Stored(Object::Index(table, index)) => index_oid(*table, *index),
+            Found::Computed(t) => t.oid,
+        }
+    }
+}
+
+/// The names of one catalog under one search path.
+#[derive(Clone)]
+pub struct Names {
+    /// The node's database.
+    pub db: Arc<Database>,
+    /// The catalog of the session's database.
+    pub snapshot: Arc<CatalogSnapshot>,
+    /// The name of that database.
+    pub database: Arc<str>,
+    /// The search path.
+    pub path: Arc<[String]>,
+    /// The current role. Schemas that it may not use are left out of the path.
+    pub role: u32,
+    /// The stored definition that names are looked up for; `None` for a session.
+    pub origin: Option<crate::origin::Origin>,
+    /// The session's name for the first superuser, if it logged in under an unknown name.
+    pub alias: Option<Arc<str>>,
+}
+
+impl Names {
+    /// All databases that one can connect to: name and oid.
+    pub fn databases(&self) -> Vec<(Arc<str>, u32)> {
+        let root = self.db.catalog().current();
+        let others = root.databases().filter(|(name, _)| ***name != *self.db.name());
+        std::iter::once((self.db.name().into(), root.database))
+            .chain(others.map(|(name, oid)| (name.clone(), oid)))
+            .collect()
+    }
+
+    /// The catalog of a database: the session's own, or the committed one of another.
+    pub fn catalog_of(&self, database: u32) -> Arc<CatalogSnapshot> {
+        if database == self.snapshot.database {
+            self.snapshot.clone()
+        } else {
+            self.db.catalog().current().of(database)
+        }
+    }
+
+    /// The oid of a database.
+    pub fn database_oid(&self, name: &str) -> Option<u32> {
+        self.databases().into_iter().find(|(n, _)| **n == *name).map(|(_, oid)| oid)
+    }
+
+    /// Is there such a schema?
+    pub fn has_schema(&self, schema: &str) -> bool {
+        self.snapshot.schema_oid(schema).is_some()
+    }
+
+    /// The schemas that a bare name is looked up in (NA1). `implicit`: with `pg_catalog` where the path does not name it.
+    pub fn schemas(&self, implicit: bool) -> Vec<&str> {
+        let mut found = Vec::with_capacity(self.path.len() + 1);
+        let path = || self.path.iter().map(|s| self.snapshot.resolve(s));
+        if implicit {
+            let first = self.snapshot.temporary.as_deref().into_iter().chain([SYSTEM]);
+            found.extend(first.filter(|schema| !path().any(|s| s == *schema)));
+        }
+        for schema in path().filter(|s| self.has_schema(s) && self.require_on_schema(s, "U").is_ok()) {
+            if !found.contains(&schema) {
+                found.push(schema);
+            }
+        }
+        found
+    }
+
+    fn find_in(&self, schema: &str, name: &str) -> Option<Found> {
+        match self.snapshot.object(schema, name) {
+            Some(object) => Some(Found::Stored(object)).filter(|found| self.admits(schema, found.oid())),
+            None => self.db.registry().table(schema, name).map(Found::Computed),
+        }
+    }
+
+    /// What the name stands for, if anything. 0A000 when it names another database.
+    pub fn find(&self, name: &Name) -> Result<Option<Found>, Error> {
+        if name.database.as_ref().is_some_and(|d| **d != *self.database) {
+            let message = format!("cross-database references are not implemented: \"{name}\"");
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        Ok(match &name.schema {
+            Some(schema) => self.find_in(schema, &name.name),
+            None => self.schemas(true).into_iter().find_map(|s| self.find_in(s, &name.name)),
+        })
+    }
+
+    /// What the name stands for; 42P01 or 3F000 when there is no such thing.
+    pub fn get(&self, name: &Name) -> Result<Found, Error> {
+        self.find(name)?.ok_or_else(|| self.missing(name))
+    }
+
+    /// The error for a relation that is not there.
+    pub fn missing(&self, name: &Name) -> Error {
+        match &name.schema {
+            Some(schema) if !self.has_schema(schema) => no_schema(schema),
+            _ => Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")),
+        }
+    }
+
+    /// Is an object of that name made in the temporary schema, which need not be there yet?
+    pub fn creates_temporary(&self, name: &Name) -> bool {
+        let schema =
+            name.schema.as_ref().or_else(|| self.path.iter().find(|s| *s == ALIAS || self.has_schema(s)));
+        schema.is_some_and(|s| s == ALIAS || self.snapshot.temporary.as_ref() == Some(s))
+    }
+
+    /// The schema that a permanent object of that name is made in (NA2).
+    pub fn schema_for(&self, name: &Name) -> Result<String, Error> {
+        if self.creates_temporary(name) {
+            return Err(Error::unsupported("putting this object into the temporary schema"));
+        }
+        let schema = match &name.schema {
+            Some(schema) if !self.has_schema(schema) => return Err(no_schema(schema)),
+            Some(schema) => schema.as_str(),
+            None => self.schemas(false).first().copied().ok_or_else(|| {
+                Error::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected to create in")
+            })?,
+        };
+        if VIRTUAL_SCHEMAS.contains(&schema) {
+            let message = format!("permission denied to create \"{schema}.{}\"", name.name);
+            return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+                .with_detail("System catalog modifications are currently disallowed."));
+        }
+        self.require_on_schema(schema, "C")?;
+        Ok(schema.to_string())
+    }
+
+    /// Does the object that a definition has recorded exist, with the columns that the definition uses?
+    pub fn has_source(&self, source: &ViewSource) -> bool {
+        let (catalog, oid) = (&self.snapshot, source.oid);
+        match catalog.table_by_oid(oid) {
+            Some(entry) => source.columns.iter().all(|c| !c.used || entry.table.column(c.id).is_some()),
+            None => {
+                oid == 0
+                    || catalog.name_of(oid).is_some()
+                    || catalog.routines.get(oid).is_some()
+                    || Type::from_oid(oid).is_some_and(|ty| self.type_place(ty).is_some())
+            }
+        }
+    }
+
+    /// Does the bare name stand for this object?
+    pub fn is_visible(&self, name: &str, oid: u32) -> bool {
+        self.schemas(true).into_iter().find_map(|s| self.find_in(s, name)).is_some_and(|f| f.oid() == oid)
+    }
+
+    /// Schema and name of a relation.
+    pub fn name_of(&self, oid: u32) -> Option<(String, String)> {
+        let (schema, name) = match self.snapshot.name_of(oid) {
+            Some(found) => found,
+            None => self.db.registry().tables().find(|t| t.oid == oid).map(|t| (t.schema, t.name))?,
+        };
+        Some((schema.to_string(), name.to_string()))
+    }
+
+    /// A relation as `regclass` shows it: quoted where need be, and qualified when the bare name does not stand for it.
+    pub fn shown(&self, oid: u32) -> Option<String> {
+        let (schema, name) = self.name_of(oid)?;
+        let bare = quote_ident(&name);
+        Some(if self.is_visible(&name, oid) { bare } else { format!("{}.{bare}", quote_ident(&schema)) })
+    }
+}
+
+/// 3F000.
+pub fn no_schema(schema: &str) -> Error {
+    Error::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_in_texts() {
+        let parts = |text: &str| {
+            let n = Name::parse(text).unwrap();
+            [n.database, n.schema, Some(n.name)].into_iter().flatten().collect::<Vec<_>>()
+        };
+        assert_eq!(parts(" Orders "), ["orders"]);
+        assert_eq!(parts("App . \"Order \"\"x\"\".y\""), ["app", "Order \"x\".y"]);
+        assert_eq!(parts("db.app.t"), ["db", "app", "t"]);
+        for (text, code) in
+            [("", "42602"), ("a..b", "42602"), ("\"a", "42602"), ("a b", "42602"), ("a.b.c.d", "42601")]
+        {
+            assert_eq!(Name::parse(text).unwrap_err().sqlstate.code(), code, "{text}");
+        }
+    }
+}

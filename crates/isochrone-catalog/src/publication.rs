@@ -1,0 +1,152 @@
+//! What the catalog knows of publications and replica identities: plain data.
+//!
+//! A table's descriptor names the publications that list it, so that its filters follow its columns and go with it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use isochrone_types::array::Array;
+use isochrone_types::{Datum, Error, SqlState, Type};
+
+use crate::CatalogSnapshot;
+use crate::descriptor::{Generated, IndexDescriptor, TableDescriptor};
+use crate::stored::node;
+
+/// The words of [`Publication::operations`].
+pub const OPERATIONS: [&str; 4] = ["insert", "update", "delete", "truncate"];
+
+/// A publication.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Publication {
+    /// Its oid.
+    pub oid: u32,
+    /// Its name.
+    pub name: String,
+    /// The role that is shown as its owner.
+    pub owner: u32,
+    /// FOR ALL TABLES.
+    pub all_tables: bool,
+    /// Which of [`OPERATIONS`] it publishes.
+    pub operations: [bool; 4],
+    /// `publish_via_partition_root`. There are no partitions.
+    pub via_root: bool,
+    /// Oids of TABLES IN SCHEMA.
+    pub schemas: BTreeSet<u32>,
+}
+
+/// How a publication lists a table.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Listing {
+    /// Of its row in `pg_publication_rel`.
+    pub oid: u32,
+    /// Column ids; empty: all.
+    pub columns: Vec<u32>,
+    /// WHERE, as SQL text.
+    pub filter: Option<String>,
+}
+
+/// REPLICA IDENTITY.
+#[derive(Clone, Copy, PartialEq, Debug, Default)]
+pub enum Identity {
+    /// The primary key.
+    #[default]
+    Default,
+    /// No column.
+    Nothing,
+    /// All columns.
+    Full,
+    /// Those of the index with this id.
+    Index(u32),
+}
+
+impl Identity {
+    /// `relreplident`.
+    pub fn letter(self) -> &'static str {
+        match self {
+            Identity::Default => "d",
+            Identity::Nothing => "n",
+            Identity::Full => "f",
+            Identity::Index(_) => "i",
+        }
+    }
+}
+
+/// A table's part in logical replication.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Replication {
+    /// What names a row that was updated or deleted.
+    pub identity: Identity,
+    /// By the oid of the publication.
+    pub listings: BTreeMap<u32, Listing>,
+}
+
+impl Publication {
+    /// What it publishes of a table, if anything.
+    pub fn listing<'a>(&self, catalog: &CatalogSnapshot, table: &'a TableDescriptor) -> Option<&'a Listing> {
+        static WHOLE: Listing = Listing { oid: 0, columns: Vec::new(), filter: None };
+        let whole = self.all_tables
+            || catalog.schema_oid(&table.schema).is_some_and(|oid| self.schemas.contains(&oid));
+        if whole && table.is_logged() { Some(&WHOLE) } else { table.replication.listings.get(&self.oid) }
+    }
+}
+
+impl Listing {
+    /// Positions of the columns that are sent. A subscriber computes generated ones itself.
+    pub fn positions(&self, table: &TableDescriptor) -> Vec<usize> {
+        let listed = |at: &usize| self.columns.is_empty() || self.columns.contains(&table.columns[*at].id);
+        table
+            .visible_positions()
+            .filter(listed)
+            .filter(|at| table.columns[*at].generated != Generated::Stored)
+            .collect()
+    }
+}
+
+impl TableDescriptor {
+    /// Are its changes in the log?
+    pub fn is_logged(&self) -> bool {
+        self.view.is_none() && !crate::temporary::is_temporary(&self.schema)
+    }
+
+    /// Positions of the columns of `*`.
+    pub fn visible_positions(&self) -> impl Iterator<Item = usize> {
+        (0..self.columns.len()).filter(|at| !self.columns[*at].hidden)
+    }
+
+    /// Positions of the key columns of one of its indexes.
+    pub fn key_positions(&self, index: &IndexDescriptor) -> Vec<usize> {
+        index.columns.iter().filter_map(|(id, _)| self.position(*id)).collect()
+    }
+
+    /// The index that is its replica identity.
+    pub fn identity_index(&self) -> Option<&IndexDescriptor> {
+        match self.replication.identity {
+            Identity::Default => (!self.has_row_id()).then_some(&self.primary),
+            Identity::Index(id) => self.named_indexes().find(|index| index.id == id),
+            Identity::Nothing | Identity::Full => None,
+        }
+    }
+}
+
+/// `prattrs` and `prqual`.
+pub fn listed(table: &TableDescriptor, publication: u32, listing: &Listing) -> Result<[Datum; 2], Error> {
+    let ids = Vec::from_iter(listing.columns.iter().map(|id| Datum::Int2(*id as i16)));
+    let columns = if ids.is_empty() { Datum::Null } else { Array::new(Type::Int2, ids).to_vector()? };
+    Ok([columns, listing.filter.as_ref().map_or(Datum::Null, |_| node("FILTER", table.oid, publication))])
+}
+
+impl CatalogSnapshot {
+    /// The publication of that name; 42704 if there is none.
+    pub fn publication(&self, name: &str) -> Result<&Arc<Publication>, Error> {
+        let missing =
+            || Error::new(SqlState::UNDEFINED_OBJECT, format!("publication \"{name}\" does not exist"));
+        self.publications.values().find(|p| p.name == name).ok_or_else(missing)
+    }
+}
+
+/// The value of an option that is on or off.
+pub fn flag(name: &str, value: &str) -> Result<bool, Error> {
+    crate::settings::parse_bool(value).ok_or_else(|| {
+        Error::invalid_parameter(format!("could not parse value \"{value}\" for parameter \"{name}\""))
+    })
+}

@@ -1,0 +1,205 @@
+//! The catalog as binder and planner see it: names in, descriptors out. The session layer implements [`CatalogView`]
+//! over a snapshot of the catalog; a test implements it over a map.
+
+use std::sync::Arc;
+
+use isochrone_kv::{BoxFuture, KvStore};
+use isochrone_syntax::name::Name;
+use isochrone_types::{Datum, Error, EvalContext, Type};
+
+use crate::Names;
+use crate::descriptor::{ColumnDescriptor, SequenceDescriptor, TableDescriptor};
+
+/// What a name in FROM can stand for.
+#[derive(Clone)]
+pub enum Relation {
+    /// A stored table.
+    Table(Arc<TableDescriptor>),
+    /// A table made of what the node knows: `pg_catalog`, `information_schema`, `isochrone`.
+    Virtual(Arc<dyn VirtualTable>),
+}
+
+/// A table whose rows are computed when it is read.
+pub trait VirtualTable: Send + Sync {
+    /// Schema name.
+    fn schema(&self) -> &str;
+    /// Name.
+    fn name(&self) -> &str;
+    /// Its oid, if privileges can be needed to read it.
+    fn oid(&self) -> Option<u32> {
+        None
+    }
+    /// Columns, in order.
+    fn columns(&self) -> &[ColumnDescriptor];
+    /// Of a view: the query that is bound in its place. Bare names in it are those of `pg_catalog`.
+    fn query(&self) -> Option<&'static str> {
+        None
+    }
+    /// Is it quick to read where [`VirtualContext::among`] has this column?
+    fn is_key(&self, _column: usize) -> bool {
+        false
+    }
+    /// The rows, with the columns that `context` names.
+    fn rows<'a>(&'a self, context: VirtualContext<'a>) -> BoxFuture<'a, Result<Vec<Vec<Datum>>, Error>>;
+}
+
+/// What a virtual table may look at.
+#[derive(Clone, Copy)]
+pub struct VirtualContext<'a> {
+    /// The layers below.
+    pub store: &'a Arc<dyn KvStore>,
+    /// The catalog the statement was planned with.
+    pub catalog: &'a dyn CatalogView,
+    /// Settings and session names.
+    pub eval: &'a EvalContext<'a>,
+    /// Positions of the columns that are read.
+    pub columns: &'a [usize],
+    /// Positions of columns, each with the only values that the reader keeps. Other rows may be left out.
+    pub among: &'a [(usize, Vec<Datum>)],
+}
+
+/// A function that needs to know the session or the catalog (`current_user`, `pg_table_is_visible`, `format_type`).
+pub struct SessionFunction {
+    /// Argument types to cast to.
+    pub args: Vec<Type>,
+    /// Result type.
+    pub result: Type,
+    /// NULL in, NULL out.
+    pub strict: bool,
+    /// Its value does not change within a statement.
+    pub stable: bool,
+    /// The function.
+    pub call: SessionCall,
+}
+
+/// The code of a [`SessionFunction`].
+pub type SessionCall = Arc<dyn Fn(&[Datum], &EvalContext) -> Result<Datum, Error> + Send + Sync>;
+
+/// Names of the catalog, at one version of it.
+pub trait CatalogView: Send + Sync {
+    /// The version; plans are cached under it.
+    fn version(&self) -> u64;
+    /// The table of that name, as [`Names::find`](crate::Names::find) has it.
+    fn relation(&self, name: &Name) -> Result<Option<Relation>, Error>;
+    /// The oid of the relation of that name, of whatever kind it is; 42P01 or 3F000 when there is none.
+    fn oid(&self, name: &Name) -> Result<u32, Error>;
+    /// A sequence by oid.
+    fn sequence(&self, oid: u32) -> Option<Arc<SequenceDescriptor>>;
+    /// Is there such a schema?
+    fn has_schema(&self, schema: &str) -> bool;
+    /// A function that `isochrone_types` does not have. Name in lower case, without schema. `nextval`, `currval`,
+    /// `setval` and `lastval` are the executor's, through [`Sequences`].
+    fn function(&self, name: &str, args: &[Type]) -> Option<Arc<SessionFunction>>;
+    /// The names behind the view, for virtual tables that list what there is; `None` in a test's fake.
+    fn names(&self) -> Option<&Names> {
+        None
+    }
+    /// The session; `None` in a test's fake.
+    fn session(&self) -> Option<&Arc<crate::session_state::SessionShared>> {
+        None
+    }
+    /// Of the routine that the statement stands in.
+    fn variables(&self) -> Option<&crate::variables::Variables> {
+        None
+    }
+    /// Is the `session_replication_role` that of a replica? Then ordinary triggers and foreign keys are off.
+    fn is_replica(&self) -> bool {
+        false
+    }
+    /// Is a cursor's query being planned? Its rows may then end with a value for WHERE CURRENT OF that is no column.
+    fn is_for_cursor(&self) -> bool {
+        false
+    }
+    /// The settings of the session: name, value.
+    fn settings(&self) -> Vec<(String, String)> {
+        Vec::new()
+    }
+}
+
+/// A function that may wait, and so is called by an operator rather than inside an expression.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum WaitingCall {
+    /// One on advisory locks.
+    Advisory(AdvisoryCall),
+    /// `pg_sleep`, `pg_sleep_for` or `pg_sleep_until`, by the type of the argument.
+    Sleep,
+    /// `pg_terminate_backend` with a timeout.
+    Terminate,
+    /// `pg_relation_size` or one of its kin, by its name.
+    Size(&'static str),
+    /// A function of the global log, by its name.
+    Log(&'static str),
+    /// Gives its argument, which is thus evaluated in order with the other calls that wait.
+    InOrder,
+    /// The name of a role, after the statement's calls of `set_config` so far.
+    UserName {
+        /// `session_user` rather than `current_user`.
+        of_session: bool,
+    },
+    /// `pg_trigger_depth`.
+    TriggerDepth,
+    /// `nextval`, `currval` or `setval`, by its name, of a sequence that is known only when it runs.
+    Sequence(&'static str),
+}
+
+/// A call of a function on advisory locks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AdvisoryCall {
+    /// `pg_advisory_lock` and its like.
+    Lock {
+        /// How.
+        mode: crate::advisory::Mode,
+        /// Until the end of the transaction, not of the session.
+        transaction: bool,
+        /// Wait for it; otherwise say whether it was got.
+        wait: bool,
+    },
+    /// `pg_advisory_unlock`.
+    Unlock {
+        /// How it is held.
+        mode: crate::advisory::Mode,
+    },
+    /// `pg_advisory_unlock_all`.
+    UnlockAll,
+}
+
+/// The advisory locks of one session.
+pub trait AdvisoryLocks: Send + Sync {
+    /// Does it; the arguments are the numbers that the lock is on.
+    fn call<'a>(&'a self, call: AdvisoryCall, args: Vec<Datum>) -> BoxFuture<'a, Result<Datum, Error>>;
+}
+
+/// Sequence values for one session. Values come from a cache of the node; the executor calls `reserve` before it
+/// evaluates a batch, so that `take` never has to wait.
+pub trait Sequences: Send + Sync {
+    /// Makes sure that `n` calls of `take` succeed.
+    fn reserve<'a>(&'a self, sequence: u32, n: usize) -> BoxFuture<'a, Result<(), Error>>;
+    /// The next value (nextval). Never repeats; gaps are normal.
+    fn take(&self, sequence: u32) -> Result<i64, Error>;
+    /// The last value this session took (currval); 55000 if none.
+    fn current(&self, sequence: u32) -> Result<i64, Error>;
+    /// The last value of any sequence this session took (lastval).
+    fn last(&self) -> Result<i64, Error>;
+    /// setval.
+    fn set<'a>(&'a self, sequence: u32, value: i64, called: bool) -> BoxFuture<'a, Result<(), Error>>;
+    /// The session's advisory locks, which travel the same way; `None` where there is no session.
+    fn advisory(&self) -> Option<&dyn AdvisoryLocks> {
+        None
+    }
+}
+
+impl WaitingCall {
+    /// For EXPLAIN and errors.
+    pub fn name(self) -> &'static str {
+        match self {
+            WaitingCall::Advisory(_) => "pg_advisory",
+            WaitingCall::Sleep => "pg_sleep",
+            WaitingCall::InOrder => "",
+            WaitingCall::UserName { of_session: true } => "session_user",
+            WaitingCall::UserName { of_session: false } => "current_user",
+            WaitingCall::TriggerDepth => "pg_trigger_depth",
+            WaitingCall::Sequence(name) | WaitingCall::Log(name) | WaitingCall::Size(name) => name,
+            WaitingCall::Terminate => "pg_terminate_backend",
+        }
+    }
+}

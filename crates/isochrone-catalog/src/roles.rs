@@ -1,0 +1,200 @@
+//! Roles, which all databases share. What they may do: [`crate::permissions`].
+//!
+//! A trusted client that logs in under a name that no role has is the first superuser, and sees it under that
+//! name, its *alias*. To all others it is `root`. Only [`Roles::at_login`] treats an unknown name so.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use isochrone_syntax::IDENTIFIER_BYTES_MAX;
+use isochrone_types::{Error, SqlState};
+
+/// The oid of the superuser.
+pub const SUPERUSER: u32 = 10;
+/// Its name, which cannot be changed.
+pub const SUPERUSER_NAME: &str = "root";
+/// In place of a role: everybody. It has a descriptor for the defaults of settings that are no role's.
+pub const PUBLIC: u32 = 0;
+/// The oid of no role: it has what [`PUBLIC`] has.
+pub const NOBODY: u32 = isochrone_sched::NO_ROLE;
+/// `pg_read_all_stats`.
+pub const READ_ALL_STATS: u32 = 3375;
+/// `pg_signal_backend`.
+pub const SIGNAL_BACKEND: u32 = 4200;
+/// `pg_database_owner`.
+pub const DATABASE_OWNER: u32 = 6171;
+/// `pg_monitor`.
+pub const MONITOR: u32 = 3373;
+/// `pg_read_all_data`.
+pub const READ_ALL: u32 = 6181;
+/// `pg_write_all_data`.
+pub const WRITE_ALL: u32 = 6182;
+/// Roles that every cluster has.
+const PREDEFINED: [(u32, &str); 12] = [
+    (MONITOR, "pg_monitor"),
+    (3374, "pg_read_all_settings"),
+    (READ_ALL_STATS, "pg_read_all_stats"),
+    (3377, "pg_stat_scan_tables"),
+    (SIGNAL_BACKEND, "pg_signal_backend"),
+    (4544, "pg_checkpoint"),
+    (4569, "pg_read_server_files"),
+    (4570, "pg_write_server_files"),
+    (4571, "pg_execute_server_program"),
+    (DATABASE_OWNER, "pg_database_owner"),
+    (READ_ALL, "pg_read_all_data"),
+    (WRITE_ALL, "pg_write_all_data"),
+];
+/// The roles that `pg_monitor` is a member of.
+const MONITOR_GROUPS: [u32; 3] = [3374, READ_ALL_STATS, 3377];
+/// The words of [`RoleDescriptor::attributes`], in their stored order.
+pub const ATTRIBUTES: [&str; 7] =
+    ["superuser", "inherit", "createrole", "createdb", "login", "replication", "bypassrls"];
+
+/// A role.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct RoleDescriptor {
+    /// Its oid.
+    pub oid: u32,
+    /// Its name.
+    pub name: String,
+    /// See [`ATTRIBUTES`].
+    pub attributes: [bool; 7],
+    /// CONNECTION LIMIT; -1: none.
+    pub connections: i32,
+    /// A SCRAM verifier, or an MD5 hash that a client gave. Never the password.
+    pub verifier: Option<String>,
+    /// VALID UNTIL, in microseconds since 2000.
+    pub valid_until: Option<i64>,
+    /// The roles that it is a member of; true: WITH ADMIN OPTION.
+    pub member_of: BTreeMap<u32, bool>,
+    /// Defaults of settings, by database (0: all) and name.
+    pub settings: BTreeMap<(u32, String), String>,
+}
+
+impl RoleDescriptor {
+    /// As CREATE ROLE makes it without options.
+    pub fn new(oid: u32, name: &str) -> RoleDescriptor {
+        RoleDescriptor {
+            oid,
+            name: name.to_owned(),
+            attributes: ATTRIBUTES.map(|a| a == "inherit" || oid == SUPERUSER),
+            connections: -1,
+            member_of: MONITOR_GROUPS
+                .iter()
+                .filter(|_| oid == MONITOR)
+                .map(|group| (*group, false))
+                .collect(),
+            ..RoleDescriptor::default()
+        }
+    }
+
+    /// Has it this one of [`ATTRIBUTES`]?
+    pub fn has(&self, attribute: &str) -> bool {
+        ATTRIBUTES.iter().zip(self.attributes).any(|(a, on)| on && *a == attribute)
+    }
+}
+
+/// All roles by oid, [`PUBLIC`] among them.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Roles(pub BTreeMap<u32, Arc<RoleDescriptor>>);
+
+impl Default for Roles {
+    fn default() -> Roles {
+        let all = PREDEFINED.into_iter().chain([(PUBLIC, "public"), (SUPERUSER, SUPERUSER_NAME)]);
+        Roles(all.map(|(oid, name)| (oid, Arc::new(RoleDescriptor::new(oid, name)))).collect())
+    }
+}
+
+impl Roles {
+    /// All but [`PUBLIC`].
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<RoleDescriptor>> {
+        self.0.values().filter(|role| role.oid != PUBLIC)
+    }
+
+    /// The role of exactly this name.
+    pub fn named(&self, name: &str) -> Option<u32> {
+        self.iter().find(|role| role.name == name).map(|role| role.oid)
+    }
+
+    /// The role that a login name stands for. 28000 for an unknown name that was probably meant as a role's:
+    /// it differs only in case, in surrounding spaces, or beyond the length at which SQL truncates names.
+    pub fn at_login(&self, user: &str) -> Result<u32, Error> {
+        if let Some(oid) = self.named(user) {
+            return Ok(oid);
+        }
+        let truncated =
+            |name: &str| name[..name.floor_char_boundary(IDENTIFIER_BYTES_MAX)].trim().to_lowercase();
+        let meant = [truncated(user.trim()), truncated(&user.trim().to_lowercase())];
+        match self.iter().find(|role| meant.contains(&truncated(&role.name))) {
+            None => Ok(SUPERUSER),
+            Some(similar) => Err(Error::new(
+                SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+                format!("role \"{user}\" does not exist"),
+            )
+            .with_hint(format!("Perhaps you meant the role \"{}\".", similar.name))),
+        }
+    }
+
+    /// The role of that name, in a session with this alias; 42704 if there is none.
+    pub fn oid(&self, name: &str, alias: Option<&str>) -> Result<u32, Error> {
+        self.named(name)
+            .or((alias == Some(name)).then_some(SUPERUSER))
+            .ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist")))
+    }
+
+    /// The name of a role, in a session with this alias. An alias counts only while no role has that name.
+    pub fn name<'a>(&'a self, oid: u32, alias: Option<&'a str>) -> Option<&'a str> {
+        match oid {
+            PUBLIC => None,
+            SUPERUSER if alias.is_some_and(|alias| self.named(alias).is_none()) => alias,
+            _ => self.0.get(&oid).map(|role| role.name.as_str()),
+        }
+    }
+
+    /// Has the role the attribute SUPERUSER?
+    pub fn is_superuser(&self, oid: u32) -> bool {
+        self.0.get(&oid).is_some_and(|role| role.has("superuser"))
+    }
+
+    /// Is the role a superuser, or has it this one of [`ATTRIBUTES`]?
+    pub fn has(&self, oid: u32, attribute: &str) -> bool {
+        self.0.get(&oid).is_some_and(|role| role.has("superuser") || role.has(attribute))
+    }
+
+    /// May `role` take on `other`?
+    pub fn is_member(&self, role: u32, other: u32) -> bool {
+        self.is_superuser(role) || self.memberships(role, false).contains(&other)
+    }
+
+    /// Has `role` the ADMIN OPTION on `group`?
+    pub fn is_admin(&self, role: u32, group: u32) -> bool {
+        self.memberships(role, false)
+            .iter()
+            .filter_map(|r| self.0.get(r))
+            .any(|r| r.member_of.get(&group) == Some(&true))
+    }
+
+    /// Is `role` a superuser, `other` itself, or a member that inherits from it?
+    pub fn has_privileges_of(&self, role: u32, other: u32) -> bool {
+        role == other || self.is_superuser(role) || self.memberships(role, true).contains(&other)
+    }
+
+    /// The role and those that it is a member of, at any distance. `inherited`: only those whose privileges it has.
+    pub fn memberships(&self, oid: u32, inherited: bool) -> BTreeSet<u32> {
+        let (mut found, mut todo) = (BTreeSet::from([oid]), vec![oid]);
+        while let Some(oid) = todo.pop() {
+            let role = self.0.get(&oid).filter(|role| !inherited || role.has("inherit"));
+            todo.extend(
+                role.into_iter().flat_map(|role| role.member_of.keys()).filter(|oid| found.insert(**oid)),
+            );
+        }
+        found
+    }
+
+    /// Names and values of the defaults of settings that a role has in one database, or in all (0).
+    pub fn settings(&self, role: u32, database: u32) -> impl Iterator<Item = (String, String)> {
+        let all = self.0.get(&role).into_iter().flat_map(|role| &role.settings);
+        all.filter(move |((of, _), _)| *of == database)
+            .map(|((_, name), value)| (name.clone(), value.clone()))
+    }
+}

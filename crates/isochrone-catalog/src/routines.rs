@@ -1,0 +1,469 @@
+//! What the catalog knows of routines and triggers: plain data, and its lookup by name.
+
+pub mod body;
+pub mod call;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use isochrone_syntax::name::Name;
+use isochrone_syntax::quote_ident;
+use isochrone_types::{Type, Volatility};
+
+use crate::descriptor::ViewSource;
+use crate::names::SYSTEM;
+use crate::temporary::is_temporary;
+use crate::type_names::object_name;
+use crate::{Names, builtin};
+
+/// The type of a parameter or a result.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Declared {
+    /// One of values.
+    Type(Type),
+    /// `trigger`.
+    Trigger,
+    /// `refcursor`; its values are texts.
+    Cursor,
+    /// Decided by each call. True: by the common type of the arguments (`anycompatible`); false: they must agree.
+    Any(Shape, bool),
+}
+
+/// What a polymorphic type stands for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Shape {
+    /// Any type.
+    Element,
+    /// Any but an array.
+    NonArray,
+    /// An enum.
+    Enum,
+    /// An array of the element type.
+    Array,
+}
+
+/// With PostgreSQL's names and oids.
+pub const PSEUDO_TYPES: [(Declared, &str, u32); 9] = [
+    (Declared::Trigger, "trigger", 2279),
+    (Declared::Cursor, "refcursor", 1790),
+    (Declared::Any(Shape::Element, false), "anyelement", 2283),
+    (Declared::Any(Shape::NonArray, false), "anynonarray", 2776),
+    (Declared::Any(Shape::Enum, false), "anyenum", 3500),
+    (Declared::Any(Shape::Array, false), "anyarray", 2277),
+    (Declared::Any(Shape::Element, true), "anycompatible", 5077),
+    (Declared::Any(Shape::NonArray, true), "anycompatiblenonarray", 5079),
+    (Declared::Any(Shape::Array, true), "anycompatiblearray", 5078),
+];
+
+impl Declared {
+    /// Its oid.
+    pub fn oid(self) -> u32 {
+        PSEUDO_TYPES.iter().find(|p| p.0 == self).map_or(self.or(Type::Void).oid(), |p| p.2)
+    }
+
+    /// The one with this oid.
+    pub fn from_oid(oid: u32) -> Option<Declared> {
+        PSEUDO_TYPES
+            .iter()
+            .find(|p| p.2 == oid)
+            .map(|p| p.0)
+            .or_else(|| Type::from_oid(oid).map(Declared::Type))
+    }
+
+    /// The type of its values, or `open` where each call decides that.
+    pub fn or(self, open: Type) -> Type {
+        match self {
+            Declared::Type(ty) => ty,
+            Declared::Cursor => Type::Text,
+            Declared::Trigger | Declared::Any(..) => open,
+        }
+    }
+
+    /// The type of its elements, if it is an array.
+    pub fn element(self) -> Option<Declared> {
+        match self {
+            Declared::Type(ty) => ty.element().map(Declared::Type),
+            Declared::Any(Shape::Array, common) => Some(Declared::Any(Shape::Element, common)),
+            _ => None,
+        }
+    }
+}
+
+/// Which way a parameter's value goes. The numbers are the letters of `pg_proc.proargmodes`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u8)]
+pub enum Mode {
+    /// IN.
+    In = b'i',
+    /// OUT.
+    Out = b'o',
+    /// INOUT.
+    InOut = b'b',
+    /// VARIADIC.
+    Variadic = b'v',
+    /// A column of RETURNS TABLE.
+    Table = b't',
+}
+
+impl Mode {
+    /// Does the caller give its value?
+    pub fn is_input(self) -> bool {
+        !matches!(self, Mode::Out | Mode::Table)
+    }
+
+    /// Is it part of the result?
+    pub fn is_output(self) -> bool {
+        !matches!(self, Mode::In | Mode::Variadic)
+    }
+}
+
+/// A parameter; until it is resolved, its type is a text.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Parameter<T = Declared> {
+    /// Empty: it has none.
+    pub name: String,
+    /// See [`Mode`].
+    pub mode: Mode,
+    /// Without a modifier.
+    pub ty: T,
+    /// DEFAULT, as SQL text.
+    pub default: Option<String>,
+}
+
+/// How the names in the body of a routine are resolved.
+#[derive(Clone, PartialEq, Debug)]
+pub enum BodyNames {
+    /// The body is a string. Its names are looked up when it runs, by the search path of that moment.
+    Quoted,
+    /// A SQL-standard body, with what its names stood for at its creation.
+    Recorded(Arc<[ViewSource]>),
+    /// A SQL-standard body without that record. Its names are looked up by its own search path, as
+    /// [`crate::origin`] describes.
+    Restricted,
+}
+
+/// A function or a procedure.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Routine {
+    /// Its oid; 0 for the block of a DO.
+    pub oid: u32,
+    /// The oid of its schema.
+    pub schema: u32,
+    /// Its name there.
+    pub name: String,
+    /// It is run by CALL.
+    pub procedure: bool,
+    /// In order.
+    pub parameters: Vec<Parameter>,
+    /// `record` for several output parameters.
+    pub result: Declared,
+    /// SETOF or TABLE.
+    pub set: bool,
+    /// Its language: PL/pgSQL, or else SQL.
+    pub plpgsql: bool,
+    /// Its text.
+    pub body: String,
+    /// What the names in that text stand for.
+    pub names: BodyNames,
+    /// As declared.
+    pub volatility: Volatility,
+    /// NULL in, NULL out.
+    pub strict: bool,
+    /// SECURITY DEFINER.
+    pub definer: bool,
+    /// LEAKPROOF.
+    pub leakproof: bool,
+    /// The first letter of the word after PARALLEL.
+    pub parallel: u8,
+    /// COST.
+    pub cost: f32,
+    /// ROWS.
+    pub rows: f32,
+    /// Settings that hold while it runs: name and value.
+    pub config: Vec<(String, String)>,
+}
+
+impl Routine {
+    /// A PL/pgSQL procedure without parameters or options.
+    pub fn block(body: String) -> Routine {
+        Routine {
+            oid: 0,
+            schema: 0,
+            name: "inline_code_block".to_owned(),
+            procedure: true,
+            parameters: Vec::new(),
+            result: Declared::Type(Type::Void),
+            set: false,
+            plpgsql: true,
+            body,
+            names: BodyNames::Quoted,
+            volatility: Volatility::Volatile,
+            strict: false,
+            definer: false,
+            leakproof: false,
+            parallel: b'u',
+            cost: 100.0,
+            rows: 0.0,
+            config: Vec::new(),
+        }
+    }
+
+    /// `function` or `procedure`.
+    pub fn kind(&self) -> &'static str {
+        if self.procedure { "procedure" } else { "function" }
+    }
+
+    /// The objects that its body has recorded.
+    pub fn sources(&self) -> &[ViewSource] {
+        if let BodyNames::Recorded(sources) = &self.names { sources } else { &[] }
+    }
+
+    /// The types that tell it from others of its name.
+    pub fn inputs(&self) -> impl Iterator<Item = Declared> {
+        self.parameters.iter().filter(|p| p.mode.is_input()).map(|p| p.ty)
+    }
+
+    /// Positions of the output parameters.
+    pub fn outputs(&self) -> impl Iterator<Item = usize> {
+        (0..self.parameters.len()).filter(|at| self.parameters[*at].mode.is_output())
+    }
+
+    /// Is its result a row of its output parameters?
+    pub fn returns_outputs(&self) -> bool {
+        self.outputs().count() > usize::from(!self.procedure)
+    }
+
+    /// The types of its parameters and its result.
+    pub fn types(&self) -> impl Iterator<Item = Declared> {
+        self.parameters.iter().map(|p| p.ty).chain([self.result])
+    }
+}
+
+/// The routines of a database.
+#[derive(Clone, Debug, Default)]
+pub struct Routines {
+    by_oid: BTreeMap<u32, Arc<Routine>>,
+    by_name: BTreeMap<Arc<str>, BTreeSet<u32>>,
+}
+
+impl Routines {
+    /// Adds, replaces or removes one.
+    pub fn put(self: &mut Arc<Self>, oid: u32, routine: Option<Routine>) {
+        let this = Arc::make_mut(self);
+        if let Some(old) = this.by_oid.remove(&oid)
+            && this.by_name.get_mut(&*old.name).is_some_and(|oids| oids.remove(&oid) && oids.is_empty())
+        {
+            this.by_name.remove(&*old.name);
+        }
+        if let Some(routine) = routine {
+            this.by_name.entry(routine.name.as_str().into()).or_default().insert(oid);
+            this.by_oid.insert(oid, Arc::new(routine));
+        }
+    }
+
+    /// By oid.
+    pub fn get(&self, oid: u32) -> Option<&Arc<Routine>> {
+        self.by_oid.get(&oid)
+    }
+
+    /// All, by oid.
+    pub fn all(&self) -> impl Iterator<Item = &Arc<Routine>> {
+        self.by_oid.values()
+    }
+
+    /// Those of this name in any schema.
+    pub fn named(&self, name: &str) -> impl Iterator<Item = &Arc<Routine>> + use<'_> {
+        self.by_name.get(name).into_iter().flatten().map(|oid| &self.by_oid[oid])
+    }
+}
+
+impl Names {
+    /// The routines that a name may stand for. One hides those with its input types in later schemas of the path, and so
+    /// does a built-in function.
+    pub fn routines(&self, name: &Name) -> Vec<Arc<Routine>> {
+        let mut found: Vec<Arc<Routine>> = Vec::new();
+        if self.snapshot.routines.named(&name.name).next().is_none() {
+            return found;
+        }
+        let schemas = name.schema.as_deref().map_or_else(|| self.schemas(true), |s| vec![s]);
+        let mut after_builtins = false;
+        for schema in schemas {
+            after_builtins |= schema == SYSTEM;
+            // A bare name never means a temporary routine.
+            if name.schema.is_none() && is_temporary(schema) {
+                continue;
+            }
+            let (earlier, oid) = (found.len(), self.snapshot.schema_oid(schema));
+            let named = self.snapshot.routines.named(&name.name);
+            for routine in named.filter(|r| Some(r.schema) == oid && self.admits(schema, r.oid)) {
+                let is_hidden = after_builtins
+                    && builtin::has_function(&routine.name, routine.inputs().map(|ty| ty.oid()))
+                    || found[..earlier].iter().any(|r| r.inputs().eq(routine.inputs()));
+                if !is_hidden {
+                    found.push(routine.clone());
+                }
+            }
+        }
+        found
+    }
+
+    /// Does its bare name find it?
+    pub fn is_routine_visible(&self, routine: &Routine) -> bool {
+        self.routines(&Name { name: routine.name.clone(), ..Name::default() })
+            .iter()
+            .any(|r| r.oid == routine.oid)
+    }
+
+    /// The name of its schema.
+    pub fn routine_schema(&self, routine: &Routine) -> &str {
+        self.snapshot.schemas().find(|s| s.1 == routine.schema).map_or("", |s| s.0)
+    }
+
+    /// Schema and name, quoted where need be.
+    pub fn qualified_routine(&self, routine: &Routine) -> String {
+        format!("{}.{}", quote_ident(self.routine_schema(routine)), quote_ident(&routine.name))
+    }
+
+    /// As `regproc` shows it.
+    pub fn routine_name(&self, routine: &Routine) -> String {
+        if routine.oid == 0 || self.is_routine_visible(routine) {
+            quote_ident(&routine.name)
+        } else {
+            self.qualified_routine(routine)
+        }
+    }
+
+    /// As `regprocedure` shows it.
+    pub fn signature(&self, routine: &Routine) -> String {
+        let types: Vec<String> = routine.inputs().map(|ty| self.declared_name(ty)).collect();
+        format!("{}({})", self.routine_name(routine), types.join(","))
+    }
+
+    /// As `format_type` shows it.
+    pub fn declared_name(&self, ty: Declared) -> String {
+        match ty {
+            Declared::Type(ty) if ty.is_user_defined() => {
+                object_name(self, Type::Regtype, ty.oid()).unwrap_or_default()
+            }
+            Declared::Type(ty) => ty.base_sql_name(),
+            _ => PSEUDO_TYPES.iter().find(|p| p.0 == ty).map_or("", |p| p.1).to_owned(),
+        }
+    }
+}
+
+/// When a trigger fires. The numbers are bits of `pg_trigger.tgtype`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Timing {
+    /// BEFORE.
+    Before = 2,
+    /// AFTER.
+    #[default]
+    After = 0,
+    /// INSTEAD OF.
+    Instead = 64,
+}
+
+impl Timing {
+    /// All there are.
+    pub const ALL: [Timing; 3] = [Timing::Before, Timing::After, Timing::Instead];
+
+    /// As SQL says it.
+    pub fn word(self) -> &'static str {
+        match self {
+            Timing::Before => "BEFORE",
+            Timing::After => "AFTER",
+            Timing::Instead => "INSTEAD OF",
+        }
+    }
+}
+
+/// What a trigger fires on. The numbers are bits of `pg_trigger.tgtype`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Event {
+    /// INSERT.
+    Insert = 4,
+    /// DELETE.
+    Delete = 8,
+    /// UPDATE.
+    Update = 16,
+    /// TRUNCATE.
+    Truncate = 32,
+}
+
+impl Event {
+    /// All there are.
+    pub const ALL: [Event; 4] = [Event::Insert, Event::Delete, Event::Update, Event::Truncate];
+
+    /// As SQL says it.
+    pub fn word(self) -> &'static str {
+        match self {
+            Event::Insert => "INSERT",
+            Event::Delete => "DELETE",
+            Event::Update => "UPDATE",
+            Event::Truncate => "TRUNCATE",
+        }
+    }
+}
+
+/// A trigger, kept by its table.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Trigger {
+    /// Its oid.
+    pub oid: u32,
+    /// Unique in the table.
+    pub name: String,
+    /// Oid of its function.
+    pub function: u32,
+    /// TG_ARGV.
+    pub arguments: Vec<String>,
+    /// See [`Timing`].
+    pub timing: Timing,
+    /// The bits of its [`Event`]s.
+    pub events: u8,
+    /// FOR EACH ROW.
+    pub row: bool,
+    /// Column ids of UPDATE OF.
+    pub columns: Vec<u32>,
+    /// WHEN, as SQL text.
+    pub when: Option<String>,
+    /// Names of OLD TABLE and NEW TABLE.
+    pub transitions: [Option<String>; 2],
+    /// As `pg_trigger.tgenabled`: at the origin (`O`), in replicas (`R`), always (`A`), or disabled (`D`).
+    pub enabled: u8,
+    /// CREATE CONSTRAINT TRIGGER.
+    pub constraint: bool,
+    /// DEFERRABLE.
+    pub deferrable: bool,
+    /// INITIALLY DEFERRED.
+    pub deferred: bool,
+    /// COMMENT ON TRIGGER.
+    pub comment: Option<String>,
+}
+
+impl Trigger {
+    /// Is that one of its events?
+    pub fn is_on(&self, event: Event) -> bool {
+        self.events & event as u8 != 0
+    }
+
+    /// `replica`: that is the `session_replication_role`.
+    pub fn is_enabled(&self, replica: bool) -> bool {
+        self.enabled == b'A' || self.enabled == if replica { b'R' } else { b'O' }
+    }
+}
+
+/// The triggers of a table.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Triggers {
+    /// By name, the order in which they fire.
+    pub list: Vec<Trigger>,
+    /// DISABLE TRIGGER ALL: changes of the table neither check foreign keys nor act on them.
+    pub foreign_keys_disabled: bool,
+}
+
+impl Triggers {
+    /// Is there one for this moment, enabled or not?
+    pub fn has(&self, timing: Timing, event: Event) -> bool {
+        self.list.iter().any(|t| t.timing == timing && t.is_on(event))
+    }
+}

@@ -1,0 +1,114 @@
+//! What a routine's stored text says about how it is bound and run.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isochrone_syntax::lexer::Lexer;
+use isochrone_syntax::script;
+use isochrone_types::Volatility;
+
+use crate::routines::{BodyNames, Declared, Routine, Routines};
+use crate::settings::split_path;
+
+/// What the stored text of `RETURN expression` begins with.
+pub const RETURN_PREFIX: &str = "SELECT ";
+
+/// What follows each statement in the stored text of `BEGIN ATOMIC`.
+pub const STATEMENT_END: &str = ";\n";
+
+/// Is the text after SELECT a single expression, without an alias or a further clause?
+fn is_expression(text: &str) -> bool {
+    const ENDS: [&str; 10] =
+        ["distinct from", ",", "as", "from", "where", "order", "limit", "union", "intersect", "except"];
+    let mut tokens = Lexer::new(text);
+    loop {
+        tokens.skip(&ENDS);
+        if !tokens.eat(ENDS[0]) {
+            return tokens.is_done();
+        }
+    }
+}
+
+impl Routine {
+    /// The schemas of its `SET search_path`.
+    pub fn search_path(&self) -> Option<Vec<String>> {
+        self.config.iter().find(|(name, _)| name == "search_path").map(|(_, path)| split_path(path))
+    }
+
+    /// How the body is bound if its stored form does not say.
+    ///
+    /// Cluster version 2 stores a SQL-standard body as a quoted one with a search path and a fixed layout. A quoted
+    /// body that looks the same is restricted too, and so is a definer whose path may have been reset.
+    /// A body that creates objects must be able to find them.
+    pub fn implied_names(&self) -> BodyNames {
+        if self.plpgsql || self.search_path().is_none() && !self.definer {
+            return BodyNames::Quoted;
+        }
+        let statements = Vec::from_iter(script::statements(&self.body).map(|range| &self.body[range]));
+        let is_return =
+            statements == [&self.body] && self.body.strip_prefix(RETURN_PREFIX).is_some_and(is_expression);
+        // An empty statement has left an end of its own.
+        let is_atomic = self.body.ends_with(STATEMENT_END)
+            && self.body.replace(STATEMENT_END, "") == statements.concat().replace(STATEMENT_END, "");
+        let creates = statements.iter().any(|text| script::first_word(text) == "create");
+        if (is_return || is_atomic) && !creates { BodyNames::Restricted } else { BodyNames::Quoted }
+    }
+
+    /// Can the body be bound before a call? PostgreSQL takes no other SQL-standard body.
+    pub fn can_bind_ahead(&self) -> bool {
+        !self.types().any(|ty| matches!(ty, Declared::Any(..)))
+            && script::statements(&self.body).all(|range| script::is_query(&self.body[range]))
+    }
+}
+
+impl Routines {
+    /// Is it immutable, and has neither its text nor that of a routine it may call a word that could need a session?
+    pub fn is_self_contained(&self, routine: &Arc<Routine>) -> bool {
+        const WORDS: &[&str] = &[
+            "from",
+            "table",
+            "execute",
+            "call",
+            "open",
+            "fetch",
+            "move",
+            "close",
+            "assert",
+            "debug",
+            "log",
+            "info",
+            "notice",
+            "warning",
+            "nextval",
+            "currval",
+            "lastval",
+            "setval",
+            "current_setting",
+            "set_config",
+        ];
+        let (mut todo, mut seen) = (vec![routine], BTreeSet::from([routine.oid]));
+        while let Some(routine) = todo.pop() {
+            if routine.volatility != Volatility::Immutable
+                || routine.definer
+                || routine.config.iter().any(|c| c.0 != "search_path")
+            {
+                return false;
+            }
+            // A routine that it calls may have been renamed.
+            todo.extend(
+                routine.sources().iter().filter_map(|s| self.get(s.oid)).filter(|r| seen.insert(r.oid)),
+            );
+            let mut t = Lexer::new(&routine.body);
+            while !t.is_done() {
+                isochrone_syntax::compile::step();
+                let word = t.ident_at(t.at).unwrap_or_default();
+                if WORDS.contains(&&*word) || word.starts_with("pg_") {
+                    return false;
+                }
+                todo.extend(self.named(&word).filter(|r| seen.insert(r.oid)));
+                t.at += 1;
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,186 @@
+//! The part of a session's state that functions and system tables can read.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use isochrone_base::Timestamp;
+use isochrone_kv::Isolation;
+use isochrone_log::slots::SessionSlots;
+use isochrone_types::Error;
+
+use crate::settings::{Settings, isolation_name};
+use crate::{CatalogSnapshot, Names};
+
+/// What a transaction is like: the settings `transaction_isolation`, `transaction_read_only`, `transaction_deferrable`.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Characteristics {
+    /// The level.
+    pub isolation: Isolation,
+    /// It was named READ UNCOMMITTED.
+    pub uncommitted: bool,
+    /// READ ONLY.
+    pub read_only: bool,
+    /// DEFERRABLE.
+    pub deferrable: bool,
+}
+
+impl Characteristics {
+    /// The setting of that name, if it is one of these.
+    pub fn get(&self, name: &str) -> Option<&'static str> {
+        let word = |on: bool| if on { "on" } else { "off" };
+        match name.to_ascii_lowercase().as_str() {
+            "transaction_isolation" if self.uncommitted => Some(crate::settings::UNCOMMITTED),
+            "transaction_isolation" => Some(isolation_name(self.isolation)),
+            "transaction_read_only" => Some(word(self.read_only)),
+            "transaction_deferrable" => Some(word(self.deferrable)),
+            _ => None,
+        }
+    }
+}
+
+/// What functions may know of their session.
+pub struct SessionShared {
+    /// `pg_backend_pid()`.
+    pub pid: i32,
+    /// Its prepared statements, cursors and channels.
+    pub objects: crate::session_objects::Objects,
+    /// Its use of replication slots.
+    pub slots: SessionSlots,
+    settings: Mutex<Settings>,
+    /// Generation of `settings`.
+    generation: AtomicU64,
+    /// What set_config set: name, value, local.
+    changes: Mutex<Vec<(String, Option<String>, bool)>>,
+    transaction: Mutex<Characteristics>,
+    /// The timestamp at which the running statement reads.
+    snapshot: AtomicU64,
+    /// The last one that a function has told.
+    told: AtomicU64,
+}
+
+impl SessionShared {
+    /// For a new session.
+    pub fn new(pid: i32, settings: &Settings) -> SessionShared {
+        SessionShared {
+            pid,
+            objects: Default::default(),
+            slots: Default::default(),
+            settings: Mutex::new(settings.clone()),
+            generation: AtomicU64::new(settings.generation()),
+            changes: Mutex::default(),
+            transaction: Mutex::default(),
+            snapshot: AtomicU64::new(0),
+            told: AtomicU64::new(0),
+        }
+    }
+
+    /// The settings have changed.
+    pub fn set_settings(&self, settings: &Settings) {
+        *self.settings.lock().expect("no panic while the lock is held") = settings.clone();
+        self.generation.store(settings.generation(), Ordering::Relaxed);
+    }
+
+    /// Are these other settings than the ones known here?
+    pub fn is_stale(&self, settings: &Settings) -> bool {
+        self.generation.load(Ordering::Relaxed) != settings.generation()
+    }
+
+    /// What the running transaction is like.
+    pub fn set_transaction(&self, transaction: Characteristics) {
+        *self.transaction.lock().expect("no panic while the lock is held") = transaction;
+    }
+
+    /// All settings of the session: name, value.
+    pub fn settings(&self) -> Vec<(String, String)> {
+        let transaction = *self.transaction.lock().expect("no panic while the lock is held");
+        let mut all = self.settings.lock().expect("no panic while the lock is held").all();
+        for (name, value) in &mut all {
+            if let Some(now) = transaction.get(name) {
+                *value = now.to_string();
+            }
+        }
+        all
+    }
+
+    /// `max_slot_retention`, and `max_slot_retention_size` in bytes unless it is -1.
+    pub fn slot_retention(&self) -> (std::time::Duration, Option<u64>) {
+        let settings = isochrone_base::sync::lock(&self.settings);
+        let kib = settings.get_opt("max_slot_retention_size").and_then(|kib| kib.parse::<u64>().ok());
+        (settings.duration_or_default("max_slot_retention").unwrap_or_default(), kib.map(|kib| kib << 10))
+    }
+
+    /// A statement reads at this timestamp.
+    pub fn set_snapshot(&self, ts: Timestamp) {
+        self.snapshot.store(ts.0, Ordering::Relaxed);
+    }
+
+    /// The timestamp at which the running statement reads.
+    pub fn snapshot(&self) -> Timestamp {
+        let snapshot = self.snapshot.load(Ordering::Relaxed);
+        self.told.store(snapshot, Ordering::Relaxed);
+        Timestamp(snapshot)
+    }
+
+    /// Was this the last answer of [`SessionShared::snapshot`]? Then the client may count on it.
+    pub fn has_told(&self, snapshot: Timestamp) -> bool {
+        self.told.load(Ordering::Relaxed) == snapshot.0
+    }
+
+    /// The value of a setting, if there is one of that name.
+    pub fn get(&self, name: &str) -> Result<Option<String>, Error> {
+        let transaction = *self.transaction.lock().expect("no panic while the lock is held");
+        if let Some(value) = transaction.get(name) {
+            return Ok(Some(value.to_string()));
+        }
+        Ok(self.settings.lock().expect("no panic while the lock is held").get_opt(name))
+    }
+
+    /// See [`Settings::require_historical_reads`].
+    pub fn require_historical_reads(&self, catalog: &CatalogSnapshot) -> Result<(), Error> {
+        isochrone_base::sync::lock(&self.settings).require_historical_reads(catalog)
+    }
+
+    /// The current role, after the statement's calls of `set_config` so far.
+    pub fn role(&self) -> u32 {
+        isochrone_base::sync::lock(&self.settings).role()
+    }
+
+    /// See [`Settings::user_name`].
+    pub fn user_name(&self, of_session: bool) -> Result<String, Error> {
+        isochrone_base::sync::lock(&self.settings).user_name(of_session)
+    }
+
+    /// `set_config`. It is checked at once, because the rest of the statement can read the value.
+    pub fn set(&self, names: &Names, name: &str, value: Option<&str>, local: bool) -> Result<String, Error> {
+        let mut settings = self.settings.lock().expect("no panic while the lock is held");
+        settings.follow_roles(&names.snapshot.roles);
+        settings.set_checked(&names.snapshot.roles, name, value, local)?;
+        // If the statement fails, the session must overwrite this copy.
+        self.generation.store(u64::MAX, Ordering::Relaxed);
+        let shown = settings.get(name)?;
+        self.changes.lock().expect("no panic while the lock is held").push((
+            name.to_string(),
+            value.map(str::to_owned),
+            local,
+        ));
+        Ok(shown)
+    }
+
+    /// What set_config did since the last call.
+    pub fn take_changes(&self) -> Vec<(String, Option<String>, bool)> {
+        let mut changes = self.changes.lock().expect("no panic while the lock is held");
+        if changes.is_empty() { Vec::new() } else { std::mem::take(&mut *changes) }
+    }
+}
+
+/// Statements a session may PREPARE, and cursors it may DECLARE; one more is refused with 53000.
+pub const NAMED_MAX: usize = 10_000;
+
+/// The database that a session is in.
+#[derive(Clone, Debug)]
+pub struct InDatabase {
+    /// Its oid.
+    pub oid: u32,
+    /// Its name when the session began.
+    pub name: Arc<str>,
+}

@@ -1,0 +1,512 @@
+//! The catalog at one moment: immutable, shared, cheap to hold on to.
+//!
+//! The catalog of the first database is the root, and holds those of the others ([`CatalogSnapshot::of`]).
+//!
+//! A DDL transaction works on a copy of its own (the overlay) whose `stamp` no other snapshot has, so that a plan made
+//! under an overlay is never taken for one made under the committed catalog.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
+
+use isochrone_base::Timestamp;
+use isochrone_types::{Error, SqlState};
+
+use crate::descriptor::{
+    CommentDescriptor, DatabaseDescriptor, ExtensionDescriptor, ForeignKeyDescriptor, IndexDescriptor,
+    SchemaDescriptor, SequenceDescriptor, TableDescriptor,
+};
+use crate::shared_map::SharedMap;
+
+/// The schema that user objects live in.
+pub const PUBLIC: &str = "public";
+/// Its oid, as in PostgreSQL.
+pub const PUBLIC_OID: u32 = 2_200;
+/// Schemas made of virtual tables.
+pub const VIRTUAL_SCHEMAS: [&str; 3] = ["pg_catalog", "information_schema", "isochrone"];
+/// Their oids.
+const VIRTUAL_SCHEMA_OIDS: [u32; 3] = [11, 13_000, 13_001];
+/// The oid of the extension that is built in.
+pub const PLPGSQL_OID: u32 = 13_500;
+/// The oid of the database that bears the cluster's name.
+pub const FIRST_DATABASE: u32 = 5;
+/// Databases that clients look for.
+const OTHER_DATABASES: [(&str, u32); 2] = [("postgres", 6), ("template1", 1)];
+
+static NEXT_STAMP: AtomicU64 = AtomicU64::new(1);
+
+/// A number no other snapshot of this process has.
+pub fn next_stamp() -> u64 {
+    NEXT_STAMP.fetch_add(1, Ordering::Relaxed)
+}
+
+/// What a name in a schema stands for: tables, indexes and sequences share one name space.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Object {
+    /// A table, by oid.
+    Table(u32),
+    /// A sequence, by oid.
+    Sequence(u32),
+    /// An index, by its table's oid and its id.
+    Index(u32, u32),
+}
+
+/// A table and since when its descriptor is true.
+#[derive(Clone, Debug)]
+pub struct TableEntry {
+    /// The descriptor.
+    pub table: Arc<TableDescriptor>,
+    /// Commit timestamp of the change that made it: a snapshot below must not use it.
+    pub valid_from: Timestamp,
+}
+
+/// See the file's head.
+#[derive(Clone, Debug)]
+pub struct CatalogSnapshot {
+    /// Unique in this process: what plans are cached under.
+    pub stamp: u64,
+    /// The stored version, raised by every DDL transaction; the root's.
+    pub version: u64,
+    /// The database that it is of.
+    pub database: u32,
+    /// The same in all databases: see [`CatalogSnapshot::share_roles`].
+    pub roles: Arc<crate::roles::Roles>,
+    /// Owners and privileges, by the oids of their objects.
+    pub grants: SharedMap<u32, Arc<crate::grants::Grants>>,
+    /// In the catalog of a session that has a temporary schema: its name.
+    pub temporary: Option<String>,
+    /// In the root: the other databases, by oid.
+    others: BTreeMap<u32, (Arc<str>, Arc<CatalogSnapshot>)>,
+    tables: SharedMap<u32, TableEntry>,
+    sequences: SharedMap<u32, Arc<SequenceDescriptor>>,
+    /// By schema and name.
+    names: BTreeMap<String, SharedMap<Arc<str>, Object>>,
+    /// Those that users have made, and `public`: names and oids.
+    schemas: BTreeMap<String, u32>,
+    /// Domains, composite types, ranges and multiranges by oid.
+    pub types: BTreeMap<u32, Arc<crate::types::TypeDescriptor>>,
+    /// Publications by oid.
+    pub publications: BTreeMap<u32, Arc<crate::publication::Publication>>,
+    /// Enums by oid.
+    pub enums: BTreeMap<u32, Arc<crate::types::EnumDescriptor>>,
+    /// Functions and procedures.
+    pub routines: Arc<crate::routines::Routines>,
+    extensions: BTreeMap<u32, ExtensionDescriptor>,
+    comments: SharedMap<u32, Arc<CommentDescriptor>>,
+    /// Oids of parent and child of every foreign key.
+    references: SharedMap<(u32, u32), ()>,
+}
+
+impl Default for CatalogSnapshot {
+    fn default() -> CatalogSnapshot {
+        let mut root = CatalogSnapshot::empty(FIRST_DATABASE);
+        for (name, oid) in OTHER_DATABASES {
+            root.put_database(DatabaseDescriptor { oid, name: name.to_string() });
+        }
+        root
+    }
+}
+
+impl CatalogSnapshot {
+    /// A database without anything.
+    fn empty(database: u32) -> CatalogSnapshot {
+        CatalogSnapshot {
+            stamp: next_stamp(),
+            version: 0,
+            database,
+            roles: Arc::default(),
+            grants: SharedMap::default(),
+            temporary: None,
+            others: BTreeMap::new(),
+            types: BTreeMap::new(),
+            enums: BTreeMap::new(),
+            publications: BTreeMap::new(),
+            tables: SharedMap::default(),
+            sequences: SharedMap::default(),
+            names: BTreeMap::new(),
+            comments: SharedMap::default(),
+            routines: Arc::default(),
+            references: SharedMap::default(),
+            schemas: BTreeMap::from([(PUBLIC.to_string(), PUBLIC_OID)]),
+            extensions: BTreeMap::from([(PLPGSQL_OID, plpgsql())]),
+        }
+    }
+}
+
+/// It is there from the start, as in PostgreSQL.
+fn plpgsql() -> ExtensionDescriptor {
+    ExtensionDescriptor {
+        oid: PLPGSQL_OID,
+        name: "plpgsql".to_string(),
+        schema: VIRTUAL_SCHEMAS[0].to_string(),
+        version: "1.0".to_string(),
+    }
+}
+
+/// The oid of an index: derived, so that descriptors need not store it.
+pub fn index_oid(table_oid: u32, index_id: u32) -> u32 {
+    (1 << 30) | ((table_oid.wrapping_sub(16_384) & 0x3f_ffff) << 8) | (index_id & 0xff)
+}
+
+/// The names that a table takes in its schema: its own and those of its indexes.
+fn names_of(table: &TableDescriptor) -> impl Iterator<Item = (&str, Object)> {
+    let indexes = table.named_indexes();
+    let own = [(table.name.as_str(), Object::Table(table.oid))];
+    own.into_iter().chain(indexes.map(|i| (i.name.as_str(), Object::Index(table.oid, i.id))))
+}
+
+impl CatalogSnapshot {
+    /// In the root: the catalog of a database. One that is gone has nothing in it.
+    pub fn of(self: &Arc<CatalogSnapshot>, database: u32) -> Arc<CatalogSnapshot> {
+        static GONE: LazyLock<Arc<CatalogSnapshot>> = LazyLock::new(|| Arc::new(CatalogSnapshot::empty(0)));
+        match self.others.get(&database) {
+            _ if database == self.database => self.clone(),
+            Some((_, catalog)) => catalog.clone(),
+            None => GONE.clone(),
+        }
+    }
+
+    /// In the root: the catalogs of all databases.
+    pub fn everywhere(&self) -> impl Iterator<Item = &CatalogSnapshot> {
+        std::iter::once(self).chain(self.others.values().map(|(_, catalog)| &**catalog))
+    }
+
+    /// In the root: a new root with this catalog in place of that of its database.
+    pub fn with(&self, catalog: CatalogSnapshot) -> CatalogSnapshot {
+        if catalog.database == self.database {
+            return catalog;
+        }
+        let mut root = self.edit();
+        if let Some((_, there)) = root.others.get_mut(&catalog.database) {
+            *there = Arc::new(catalog);
+        }
+        root
+    }
+
+    /// In the root: names and oids of the other databases.
+    pub fn databases(&self) -> impl Iterator<Item = (&Arc<str>, u32)> {
+        self.others.iter().map(|(oid, (name, _))| (name, *oid))
+    }
+
+    /// In the root: adds or renames a database.
+    pub fn put_database(&mut self, database: DatabaseDescriptor) {
+        let name: Arc<str> = database.name.into();
+        match self.others.get_mut(&database.oid) {
+            // Plans know the name: they need another stamp.
+            Some(there) => *there = (name, Arc::new(there.1.edit())),
+            None => {
+                let catalog = Arc::new(CatalogSnapshot {
+                    roles: self.roles.clone(),
+                    ..CatalogSnapshot::empty(database.oid)
+                });
+                self.others.insert(database.oid, (name, catalog));
+            }
+        }
+    }
+
+    /// In the root: gives its roles to the other databases.
+    pub fn share_roles(&mut self) {
+        for (_, catalog) in self.others.values_mut() {
+            let catalog = Arc::make_mut(catalog);
+            (catalog.stamp, catalog.roles) = (next_stamp(), self.roles.clone());
+        }
+    }
+
+    /// In the root: takes out a database.
+    pub fn remove_database(&mut self, oid: u32) {
+        self.others.remove(&oid);
+    }
+
+    /// In the root: the catalog of a database, to be filled; `None` for one that is gone.
+    pub fn part(&mut self, database: u32) -> Option<&mut CatalogSnapshot> {
+        if database == self.database {
+            return Some(self);
+        }
+        self.others.get_mut(&database).map(|(_, catalog)| Arc::make_mut(catalog))
+    }
+
+    /// A copy to change, with a stamp of its own.
+    pub fn edit(&self) -> CatalogSnapshot {
+        CatalogSnapshot { stamp: next_stamp(), ..self.clone() }
+    }
+
+    /// All schemas: name and oid.
+    pub fn schemas(&self) -> impl Iterator<Item = (&str, u32)> {
+        let made = self.schemas.iter().map(|(name, oid)| (name.as_str(), *oid));
+        VIRTUAL_SCHEMAS.into_iter().zip(VIRTUAL_SCHEMA_OIDS).chain(made)
+    }
+
+    /// Adds, renames or removes a schema. What is in it is changed by itself.
+    pub fn put_schema(&mut self, schema: SchemaDescriptor) {
+        self.schemas.retain(|_, oid| *oid != schema.oid);
+        if let Some(name) = schema.name {
+            self.schemas.insert(name, schema.oid);
+        }
+    }
+
+    /// Oids of the tables of a schema, and of the sequences that do not go with one of them.
+    pub fn relations_in(&self, schema: &str) -> Vec<u32> {
+        let tables = self.tables().filter(|t| t.schema == schema).map(|t| t.oid);
+        let owned = |s: &SequenceDescriptor| {
+            s.owned_by.is_some_and(|(t, _)| self.tables.get(&t).is_some_and(|e| e.table.schema == schema))
+        };
+        let sequences = self.sequences().filter(|s| s.schema == schema && !owned(s)).map(|s| s.oid);
+        tables.chain(sequences).collect()
+    }
+
+    /// Does the sequence give the hidden row ids of a table?
+    pub fn is_row_id(&self, sequence: u32) -> bool {
+        let owner = self.sequences.get(&sequence).and_then(|s| s.owned_by);
+        owner.is_some_and(|(table, column)| {
+            let table = self.tables.get(&table).map(|e| &e.table);
+            table.is_some_and(|t| t.position(column).is_some_and(|at| t.columns[at].hidden))
+        })
+    }
+
+    /// Does the sequence give the values of an identity column?
+    pub fn is_identity(&self, sequence: &SequenceDescriptor) -> bool {
+        sequence
+            .owned_by
+            .and_then(|(table, column)| self.tables.get(&table)?.table.column(column))
+            .is_some_and(|c| c.is_identity())
+    }
+
+    /// The foreign keys that refer to a table, each with its own table.
+    pub fn referring(
+        &self,
+        parent: u32,
+    ) -> impl Iterator<Item = (&Arc<TableDescriptor>, &ForeignKeyDescriptor)> {
+        let children = self
+            .references
+            .keys_from((parent, 0))
+            .take_while(move |(of, _)| *of == parent)
+            .filter_map(|(_, child)| self.tables.get(child));
+        children.flat_map(move |e| {
+            e.table.foreign_keys.iter().filter(move |k| k.parent == parent).map(|k| (&e.table, k))
+        })
+    }
+
+    /// The comments on whole objects, by their oids.
+    pub fn comments(&self) -> &SharedMap<u32, Arc<CommentDescriptor>> {
+        &self.comments
+    }
+
+    /// Sets or removes the comment on an object.
+    pub fn put_comment(&mut self, oid: u32, comment: Option<CommentDescriptor>) {
+        match comment {
+            Some(comment) => self.comments.insert(oid, Arc::new(comment)),
+            None => _ = self.comments.remove(&oid),
+        }
+    }
+
+    /// All extensions.
+    pub fn extensions(&self) -> impl Iterator<Item = &ExtensionDescriptor> {
+        self.extensions.values()
+    }
+
+    /// Adds an extension.
+    pub fn put_extension(&mut self, extension: ExtensionDescriptor) {
+        self.extensions.insert(extension.oid, extension);
+    }
+
+    /// Takes out an extension.
+    pub fn remove_extension(&mut self, oid: u32) {
+        self.extensions.remove(&oid);
+    }
+
+    /// The oid of a schema, if there is one of that name.
+    pub fn schema_oid(&self, schema: &str) -> Option<u32> {
+        let schema = self.resolve(schema);
+        let system = || {
+            self.schemas().take(VIRTUAL_SCHEMAS.len()).find(|(name, _)| *name == schema).map(|(_, oid)| oid)
+        };
+        self.schemas.get(schema).copied().or_else(system)
+    }
+
+    /// What a name in a schema stands for.
+    pub fn object(&self, schema: &str, name: &str) -> Option<Object> {
+        self.names.get(self.resolve(schema))?.get(name).copied()
+    }
+
+    /// The name of the temporary schema for its alias; any other as it is.
+    pub fn resolve<'a>(&'a self, schema: &'a str) -> &'a str {
+        self.temporary.as_deref().filter(|_| schema == crate::temporary::ALIAS).unwrap_or(schema)
+    }
+
+    /// A table by schema and name.
+    pub fn table(&self, schema: &str, name: &str) -> Option<&TableEntry> {
+        match self.object(schema, name)? {
+            Object::Table(oid) => self.tables.get(&oid),
+            _ => None,
+        }
+    }
+
+    /// Schema and name of a table, an index or a sequence.
+    pub fn name_of(&self, oid: u32) -> Option<(&str, &str)> {
+        if let Some(entry) = self.tables.get(&oid) {
+            return Some((&entry.table.schema, &entry.table.name));
+        }
+        if let Some(s) = self.sequences.get(&oid) {
+            return Some((&s.schema, &s.name));
+        }
+        self.index_by_oid(oid).map(|(t, i)| (t.schema.as_str(), i.name.as_str()))
+    }
+
+    /// A table by oid.
+    pub fn table_by_oid(&self, oid: u32) -> Option<&TableEntry> {
+        self.tables.get(&oid)
+    }
+
+    /// The table whose keys carry this id.
+    pub fn table_by_key_id(&self, table_id: u32) -> Option<&TableEntry> {
+        self.tables.values().find(|t| t.table.table_id == table_id)
+    }
+
+    /// An index by its (derived) oid.
+    pub fn index_by_oid(&self, oid: u32) -> Option<(&Arc<TableDescriptor>, &IndexDescriptor)> {
+        if oid >> 30 != 1 {
+            return None;
+        }
+        fn find(t: &Arc<TableDescriptor>, oid: u32) -> Option<(&Arc<TableDescriptor>, &IndexDescriptor)> {
+            let primary = (!t.has_row_id()).then_some(&t.primary);
+            primary.into_iter().chain(&t.indexes).find(|i| index_oid(t.oid, i.id) == oid).map(|i| (t, i))
+        }
+        // The table that it most likely belongs to, by its number.
+        let likely = self.tables.get(&(16_384 + ((oid >> 8) & 0x3f_ffff)));
+        likely.and_then(|e| find(&e.table, oid)).or_else(|| self.tables().find_map(|t| find(t, oid)))
+    }
+
+    /// A sequence by oid.
+    pub fn sequence_by_oid(&self, oid: u32) -> Option<&Arc<SequenceDescriptor>> {
+        self.sequences.get(&oid)
+    }
+
+    /// All tables, by oid.
+    pub fn tables(&self) -> impl Iterator<Item = &Arc<TableDescriptor>> {
+        self.tables.values().map(|t| &t.table)
+    }
+
+    /// All sequences, by oid.
+    pub fn sequences(&self) -> impl Iterator<Item = &Arc<SequenceDescriptor>> {
+        self.sequences.values()
+    }
+
+    /// A copy without the tables and sequences that `other` has too, and without those of row ids.
+    pub fn apart_from(&self, other: &CatalogSnapshot) -> CatalogSnapshot {
+        let mut part =
+            CatalogSnapshot { tables: SharedMap::default(), sequences: SharedMap::default(), ..self.clone() };
+        for entry in self.tables.unshared(&other.tables).filter(|e| other.tables.get(&e.table.oid).is_none())
+        {
+            part.tables.insert(entry.table.oid, entry.clone());
+        }
+        for s in self
+            .sequences
+            .unshared(&other.sequences)
+            .filter(|s| other.sequences.get(&s.oid).is_none() && !self.is_row_id(s.oid))
+        {
+            part.sequences.insert(s.oid, s.clone());
+        }
+        part
+    }
+
+    /// The oids of the tables and sequences that may be different, or missing, in `other`.
+    pub fn relations_unlike<'a>(&'a self, other: &'a CatalogSnapshot) -> impl Iterator<Item = u32> {
+        let tables = self.tables.unshared(&other.tables).map(|entry| entry.table.oid);
+        tables.chain(self.sequences.unshared(&other.sequences).map(|sequence| sequence.oid))
+    }
+
+    /// 42P07 if the name is taken in the schema.
+    pub fn check_free(&self, schema: &str, name: &str) -> Result<(), Error> {
+        match self.object(schema, name) {
+            None => Ok(()),
+            Some(_) => {
+                Err(Error::new(SqlState::DUPLICATE_TABLE, format!("relation \"{name}\" already exists")))
+            }
+        }
+    }
+
+    /// A name like `base` that is free in the schema: `base`, `base1`, `base2`, ...
+    pub fn free_name(&self, schema: &str, base: &str, also_taken: &[String]) -> String {
+        let free = |n: &str| self.object(schema, n).is_none() && !also_taken.iter().any(|t| t == n);
+        if free(base) {
+            return base.to_string();
+        }
+        (1u64..)
+            .map(|i| isochrone_syntax::name::numbered(base, i))
+            .find(|n| free(n))
+            .expect("some number is not taken")
+    }
+
+    fn forget_names(&mut self, schema: &str, names: impl Iterator<Item = impl AsRef<str>>) {
+        if let Some(known) = self.names.get_mut(schema) {
+            for name in names {
+                known.remove(name.as_ref());
+            }
+        }
+    }
+
+    /// Adds or replaces a table, and the names of its indexes.
+    pub fn put_table(&mut self, table: TableDescriptor, valid_from: Timestamp) {
+        self.remove_table(table.oid);
+        let names = self.names.entry(table.schema.clone()).or_default();
+        for (name, object) in names_of(&table) {
+            names.insert(name.into(), object);
+        }
+        self.references.extend(table.foreign_keys.iter().map(|k| ((k.parent, table.oid), ())));
+        self.tables.insert(table.oid, TableEntry { table: Arc::new(table), valid_from });
+    }
+
+    /// Adds or replaces a sequence.
+    pub fn put_sequence(&mut self, sequence: SequenceDescriptor) {
+        self.remove_sequence(sequence.oid);
+        let names = self.names.entry(sequence.schema.clone()).or_default();
+        names.insert(sequence.name.as_str().into(), Object::Sequence(sequence.oid));
+        self.sequences.insert(sequence.oid, Arc::new(sequence));
+    }
+
+    /// Takes out a table and its indexes' names.
+    pub fn remove_table(&mut self, oid: u32) {
+        if let Some(TableEntry { table, .. }) = self.tables.remove(&oid) {
+            for key in &table.foreign_keys {
+                self.references.remove(&(key.parent, oid));
+            }
+            self.forget_names(&table.schema, names_of(&table).map(|(name, _)| name));
+        }
+    }
+
+    /// Takes out a sequence.
+    pub fn remove_sequence(&mut self, oid: u32) {
+        if let Some(sequence) = self.sequences.remove(&oid) {
+            self.forget_names(&sequence.schema, [&sequence.name].into_iter());
+        }
+    }
+
+    /// Tables that are as they were in an earlier reading of the same catalog are true since then, and not only since
+    /// they were read again.
+    pub fn keep_valid_from(&mut self, earlier: &CatalogSnapshot) {
+        for entry in self.tables.values_mut(|_| true) {
+            if let Some(before) = earlier.tables.get(&entry.table.oid)
+                && before.table.version == entry.table.version
+            {
+                entry.valid_from = before.valid_from;
+            }
+        }
+        for (oid, (_, catalog)) in &mut self.others {
+            if let Some((_, before)) = earlier.others.get(oid) {
+                Arc::make_mut(catalog).keep_valid_from(before);
+            }
+        }
+    }
+
+    /// Marks the given tables as true from `ts` on: called when their DDL transaction has committed.
+    pub fn set_valid_from(&mut self, changed: &dyn Fn(&TableDescriptor) -> bool, ts: Timestamp) {
+        self.tables.values_mut(|entry| changed(&entry.table)).for_each(|entry| entry.valid_from = ts);
+        for (_, catalog) in self.others.values_mut() {
+            if catalog.tables().any(|table| changed(table)) {
+                let catalog = Arc::make_mut(catalog);
+                catalog.stamp = next_stamp();
+                catalog.set_valid_from(changed, ts);
+            }
+        }
+    }
+}

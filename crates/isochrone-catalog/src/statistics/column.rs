@@ -1,0 +1,168 @@
+//! The distribution of one column, in PostgreSQL's terms, and the parts of the rows that it predicts.
+//!
+//! All parts are of the whole table, NULLs included. Nothing here fails: a value of another type gives a poor estimate.
+
+use std::cmp::{Ordering, Reverse};
+
+use isochrone_types::{Datum, Type, compare};
+
+/// Most common values that are kept.
+const COMMON_MAX: usize = 100;
+/// Buckets of a histogram.
+const BUCKETS_MAX: usize = 100;
+/// Longer values are not kept, and each counts as distinct.
+const VALUE_BYTES_MAX: usize = 256;
+/// Where not all values are listed, a common one is so many times as frequent as the average, and was seen in so many blocks.
+const COMMON_FACTOR: f64 = 2.0;
+const COMMON_BLOCKS_MIN: usize = 8;
+const DAY_US: f64 = 86_400e6;
+
+/// See the file's head.
+#[derive(Debug, PartialEq)]
+pub struct ColumnStatistics {
+    /// The column's type when it was sampled.
+    pub ty: Type,
+    /// The fraction of rows in which it is NULL.
+    pub null_fraction: f64,
+    /// Average bytes of a value.
+    pub width: usize,
+    /// Distinct values other than NULL.
+    pub distinct: f64,
+    /// The most common values with their parts, the most common first.
+    pub common: Vec<(Datum, f64)>,
+    /// Bounds that cut the other values into buckets of equal size.
+    pub histogram: Vec<Datum>,
+}
+
+/// Where a number or a time lies on a line.
+fn position(d: &Datum) -> Option<f64> {
+    match d {
+        Datum::Numeric(n) => n.small_parts().map(|(m, scale)| m as f64 / 10f64.powi(scale.into())),
+        Datum::Date(days) => Some(f64::from(*days) * DAY_US),
+        Datum::Time(us) | Datum::Timestamp(us) | Datum::Timestamptz(us) => Some(*us as f64),
+        _ => d.as_i64().map(|n| n as f64).or(d.as_f64()).filter(|n| n.is_finite()),
+    }
+}
+
+/// The order of two values, also where a comparison casts one of them.
+fn order(a: &Datum, b: &Datum) -> Ordering {
+    if std::mem::discriminant(a) == std::mem::discriminant(b) {
+        return compare(a, b);
+    }
+    match (position(a), position(b), a.as_str(), b.as_str()) {
+        (Some(a), Some(b), ..) => a.total_cmp(&b),
+        (.., Some(a), Some(b)) => a.trim_end().cmp(b.trim_end()),
+        _ => Ordering::Less,
+    }
+}
+
+impl ColumnStatistics {
+    /// From some values, each with the number of its block, of a table with so many rows.
+    pub fn of(ty: Type, mut values: Vec<(Datum, usize)>, rows: f64) -> ColumnStatistics {
+        let sampled = values.len() as f64;
+        let rate = (sampled / rows).min(1.0);
+        values.retain(|(d, _)| !d.is_null());
+        let present = values.len();
+        let bytes = |d: &Datum| match d {
+            Datum::Bool(_) => 1,
+            Datum::Int2(_) => 2,
+            Datum::Int4(_) | Datum::Float4(_) | Datum::Date(_) | Datum::Oid(_) | Datum::Enum(..) => 4,
+            Datum::Uuid(_) | Datum::Interval(_) => 16,
+            d if d.extent() > 0 => d.extent() + 1,
+            _ => 8,
+        };
+        let width = values.iter().map(|(d, _)| bytes(d)).sum::<usize>() / present.max(1);
+        values.retain(|(d, _)| d.extent() <= VALUE_BYTES_MAX && !matches!(d, Datum::Json(_)));
+        values.sort_unstable_by(|a, b| compare(&a.0, &b.0).then(a.1.cmp(&b.1)));
+        // Each value with its rows and its blocks.
+        let mut runs: Vec<(&Datum, usize, usize)> = values
+            .chunk_by(|a, b| a.0 == b.0)
+            .map(|run| (&run[0].0, run.len(), run.chunk_by(|a, b| a.1 == b.1).count()))
+            .collect();
+
+        // Haas and Stokes' estimate. A value counts once for each block: neighbours are often equal.
+        let long = present - values.len();
+        let seen = (runs.len() + long) as f64;
+        let once = (runs.iter().filter(|run| run.2 == 1).count() + long) as f64;
+        let sightings = (runs.iter().map(|run| run.2).sum::<usize>() + long).max(1) as f64;
+        let distinct = (seen / (1.0 - (1.0 - rate) * once / sightings)).round();
+
+        let lists_all = distinct <= seen && runs.len() <= COMMON_MAX && runs.len() < values.len();
+        let stands_out = |(_, count, blocks): &(&Datum, usize, usize)| {
+            *count as f64 > COMMON_FACTOR * present as f64 / seen
+                && (rate == 1.0 || *blocks >= COMMON_BLOCKS_MIN)
+        };
+        let mut chosen: Vec<usize> = (0..runs.len()).filter(|n| lists_all || stands_out(&runs[*n])).collect();
+        chosen.sort_by_key(|n| Reverse(runs[*n].1));
+        chosen.truncate(COMMON_MAX);
+        let common = chosen
+            .iter()
+            .map(|n| (runs[*n].0.clone(), std::mem::take(&mut runs[*n].1) as f64 / sampled))
+            .collect();
+
+        let others: Vec<&Datum> =
+            runs.iter().flat_map(|(d, count, _)| std::iter::repeat_n(*d, *count)).collect();
+        let buckets = BUCKETS_MAX.min((runs.len() - chosen.len()).saturating_sub(1));
+        let bound = |n: usize| others[n * (others.len() - 1) / buckets].clone();
+        let histogram = if buckets == 0 { Vec::new() } else { (0..=buckets).map(bound).collect() };
+        ColumnStatistics {
+            ty,
+            null_fraction: 1.0 - present as f64 / sampled,
+            width,
+            distinct,
+            common,
+            histogram,
+        }
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        let values = self.common.iter().map(|(d, _)| d).chain(&self.histogram);
+        size_of::<Self>() + values.map(|d| d.memory_bytes() + size_of::<f64>()).sum::<usize>()
+    }
+
+    /// The part that is neither NULL nor a common value.
+    fn others(&self) -> f64 {
+        (1.0 - self.null_fraction - self.common.iter().map(|(_, part)| part).sum::<f64>()).max(0.0)
+    }
+
+    fn common_where(&self, holds: impl Fn(&Datum) -> bool) -> f64 {
+        self.common.iter().filter(|(d, _)| holds(d)).map(|(_, part)| part).sum()
+    }
+
+    /// The part that equals a value. `None`: one that is not known yet.
+    pub fn equal(&self, value: Option<&Datum>) -> f64 {
+        let Some(value) = value else { return (1.0 - self.null_fraction) / self.distinct.max(1.0) };
+        match self.common.iter().find(|(d, _)| order(d, value).is_eq()) {
+            Some((_, part)) => *part,
+            None => self.others() / (self.distinct - self.common.len() as f64).max(1.0),
+        }
+    }
+
+    /// The part below a value.
+    pub fn below(&self, value: &Datum, inclusive: bool) -> f64 {
+        let is_below =
+            |d: &Datum| order(d, value) < if inclusive { Ordering::Greater } else { Ordering::Equal };
+        let bounds = &self.histogram;
+        let within = match bounds.partition_point(is_below) {
+            _ if bounds.is_empty() => 0.5,
+            0 => 0.0,
+            n if n == bounds.len() => 1.0,
+            n => {
+                let inside = match [&bounds[n - 1], value, &bounds[n]].map(position) {
+                    [Some(low), Some(at), Some(high)] if low < high => {
+                        ((at - low) / (high - low)).clamp(0.0, 1.0)
+                    }
+                    _ => 0.5,
+                };
+                ((n - 1) as f64 + inside) / (bounds.len() - 1) as f64
+            }
+        };
+        self.common_where(is_below) + self.others() * within
+    }
+
+    /// The part for which a test holds, with the histogram's bounds as a sample.
+    pub fn matching(&self, holds: impl Fn(&Datum) -> bool) -> f64 {
+        let hits = self.histogram.iter().filter(|d| holds(d)).count() as f64;
+        self.common_where(holds) + self.others() * (hits + 0.5) / (self.histogram.len() + 1) as f64
+    }
+}

@@ -1,0 +1,137 @@
+//! The stored record of a subscription.
+
+use std::collections::BTreeMap;
+
+use isochrone_base::codec::{Reader, put_bytes, put_u64};
+use isochrone_base::{Bytes, Key, Timestamp};
+use isochrone_jobs::claims;
+use isochrone_jobs::state::{self, Space};
+use isochrone_kv::KvStore;
+use isochrone_types::{Error, SqlState};
+
+use crate::database::Database;
+
+/// In place of a table's LSN: it is still to be copied.
+pub const UNCOPIED: u64 = u64::MAX;
+
+/// A subscription and its progress.
+#[derive(Clone, Default, PartialEq)]
+pub struct Subscription {
+    /// Its name, which is unique in its database.
+    pub name: String,
+    /// A secret.
+    pub connection: String,
+    /// On the publisher; empty: none.
+    pub slot: String,
+    /// Why its last worker ended.
+    pub error: String,
+    /// Its oid.
+    pub oid: u32,
+    /// The oid of its database.
+    pub database: u32,
+    /// Whether a worker should apply it.
+    pub enabled: bool,
+    /// When it was made.
+    pub created: Timestamp,
+    /// When it was last altered.
+    pub altered: Timestamp,
+    /// The publisher's LSN below which all is applied.
+    pub position: u64,
+    /// The names of the publications that it follows.
+    pub publications: Vec<String>,
+    /// By oid: the LSN below which the table's copy has all commits.
+    pub tables: BTreeMap<u32, u64>,
+}
+
+/// The key of a subscription's record.
+pub fn key(database: u32, name: &str) -> Key {
+    Space::Subscription.key([&database.to_be_bytes(), name.as_bytes()].concat())
+}
+
+impl Subscription {
+    /// The key of its record.
+    pub fn key(&self) -> Key {
+        key(self.database, &self.name)
+    }
+
+    /// Its stored form.
+    pub fn encode(&self) -> Bytes {
+        let mut out = Vec::new();
+        let head = [
+            self.oid.into(),
+            self.database.into(),
+            self.enabled.into(),
+            self.created.0,
+            self.altered.0,
+            self.position,
+            self.tables.len() as u64,
+        ];
+        let tables = self.tables.iter().flat_map(|(oid, lsn)| [u64::from(*oid), *lsn]);
+        head.into_iter()
+            .chain(tables)
+            .chain([self.publications.len() as u64])
+            .for_each(|n| put_u64(&mut out, n));
+        self.publications
+            .iter()
+            .chain([&self.name, &self.connection, &self.slot, &self.error])
+            .for_each(|text| put_bytes(&mut out, text.as_bytes()));
+        out.into()
+    }
+
+    fn decode(row: Bytes) -> Result<Subscription, Error> {
+        let r = &mut Reader::new(row);
+        Ok(Subscription {
+            oid: r.u32()?,
+            database: r.u32()?,
+            enabled: r.u64()? == 1,
+            created: Timestamp(r.u64()?),
+            altered: Timestamp(r.u64()?),
+            position: r.u64()?,
+            tables: (0..r.count(2)?).map(|_| Ok((r.u32()?, r.u64()?))).collect::<Result<_, Error>>()?,
+            publications: (0..r.count(1)?).map(|_| state::text(r)).collect::<Result<_, _>>()?,
+            name: state::text(r)?,
+            connection: state::text(r)?,
+            slot: state::text(r)?,
+            error: state::text(r)?,
+        })
+    }
+
+    /// The subscriptions of all databases.
+    pub async fn all(store: &dyn KvStore) -> Result<Vec<Subscription>, Error> {
+        Space::Subscription
+            .rows(store, &[])
+            .await?
+            .into_iter()
+            .map(|(_, row)| Subscription::decode(row))
+            .collect()
+    }
+
+    /// The subscription that is stored under this key.
+    pub async fn get(store: &dyn KvStore, key: &[u8]) -> Result<Option<Subscription>, Error> {
+        state::get(store, key).await?.map(Subscription::decode).transpose()
+    }
+
+    /// Changes the stored one, unless it was altered since this was read.
+    pub async fn change(
+        &self,
+        store: &dyn KvStore,
+        change: impl Fn(Subscription) -> Subscription + Sync,
+    ) -> Result<(), Error> {
+        state::update(store, &self.key(), |row| {
+            let stored =
+                row.map(Subscription::decode).transpose()?.filter(|stored| stored.altered == self.altered);
+            Ok(Some(
+                change(stored.ok_or_else(|| {
+                    Error::new(SqlState::OBJECT_IN_USE, "the subscription was changed meanwhile")
+                })?)
+                .encode(),
+            ))
+        })
+        .await
+    }
+
+    /// Node and session of its worker.
+    pub async fn holder(&self, db: &Database) -> Result<Option<(u32, i32)>, Error> {
+        claims::holder(db.jobs(), &self.key()).await
+    }
+}

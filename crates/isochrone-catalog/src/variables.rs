@@ -1,0 +1,151 @@
+//! What a statement inside a routine can name beside the catalog: variables, and the transition tables of a trigger.
+//!
+//! The binder makes a parameter of each variable or field that it meets. The plan holds while these keep their types.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use isochrone_kv::BoxFuture;
+use isochrone_types::record::Fields;
+use isochrone_types::{Datum, Error, Settings, SqlState, Type};
+
+use crate::descriptor::ColumnDescriptor;
+use crate::relation::{VirtualContext, VirtualTable};
+
+/// What a name means that is both a column and a variable.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub enum Conflict {
+    /// The name is ambiguous.
+    #[default]
+    Error,
+    /// The variable wins.
+    Variable,
+    /// The column wins.
+    Column,
+}
+
+/// A value and its type, which is no domain.
+pub type Value = (Datum, Type);
+
+/// The fields of a row value, with their declared types; `None` for other values, and for a NULL of type `record`.
+pub fn fields_of(value: &Value, settings: &Settings) -> Result<Option<Fields>, Error> {
+    match value {
+        (Datum::Record(row), _) => row.fields(settings).map(Some),
+        (_, ty @ Type::Composite(_)) => settings.catalog.fields(*ty).map(Some),
+        _ => Ok(None),
+    }
+}
+
+/// 55000.
+pub fn unassigned(name: &str) -> Error {
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("record \"{name}\" is not assigned yet"))
+}
+
+/// The position of a field of a variable; 42703.
+pub fn position(fields: &Fields, variable: &str, field: &str) -> Result<usize, Error> {
+    fields.iter().position(|f| *f.0 == *field).ok_or_else(|| {
+        Error::new(SqlState::UNDEFINED_COLUMN, format!("record \"{variable}\" has no field \"{field}\""))
+    })
+}
+
+/// A variable that a statement can name.
+pub struct Variable {
+    /// The label of its block, which can qualify its name.
+    pub label: String,
+    /// Its name.
+    pub name: String,
+    /// Its position in the routine's frame.
+    pub slot: usize,
+    /// Its value when the statement is bound.
+    pub value: Value,
+}
+
+/// A variable, or a field of it, that a plan takes as a parameter.
+#[derive(Clone, PartialEq)]
+pub struct Use {
+    /// The variable's position in the routine's frame.
+    pub slot: usize,
+    /// The variable's.
+    pub ty: Type,
+    /// The field's position, and all fields when the plan was made.
+    pub field: Option<(usize, Fields)>,
+}
+
+impl Use {
+    /// Is the variable as it was when the plan was made?
+    pub fn holds(&self, value: &Value, settings: &Settings) -> bool {
+        let same = |then: &Fields| matches!(fields_of(value, settings), Ok(Some(now)) if Arc::ptr_eq(then, &now) || *then == now);
+        value.1 == self.ty && (self.ty != Type::Record || self.field.as_ref().is_none_or(|f| same(&f.1)))
+    }
+
+    /// The parameter's value, given the variable's.
+    pub fn read(&self, value: &Datum) -> Datum {
+        match (&self.field, value) {
+            (Some((at, _)), Datum::Record(row)) => row.get(*at).clone(),
+            _ => value.clone(),
+        }
+    }
+}
+
+/// Those of one statement, while it is bound.
+#[derive(Default)]
+pub struct Variables {
+    /// Innermost first.
+    pub visible: Vec<Variable>,
+    /// How to resolve a name that is also a column's.
+    pub conflict: Conflict,
+    /// The routine that the statement is part of.
+    pub routine: Option<Arc<crate::routines::Routine>>,
+    /// The transition tables of the trigger.
+    pub tables: Vec<Arc<Transition>>,
+    /// Their values become constants: the statement takes no parameters.
+    pub constant: bool,
+    /// There is no session (RT2).
+    pub detached: bool,
+    /// The variables that have become parameters so far.
+    pub uses: Mutex<Vec<Use>>,
+}
+
+impl Variables {
+    /// The number of the parameter, from 0.
+    pub fn parameter(&self, used: Use) -> usize {
+        let mut uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
+        uses.iter().position(|u| *u == used).unwrap_or_else(|| {
+            uses.push(used);
+            uses.len() - 1
+        })
+    }
+}
+
+/// OLD TABLE or NEW TABLE.
+pub struct Transition {
+    /// The name that REFERENCING gives it.
+    pub name: String,
+    /// The columns of the trigger's table.
+    pub columns: Vec<ColumnDescriptor>,
+    /// The rows that the statement changed.
+    pub rows: Arc<Vec<Vec<Datum>>>,
+}
+
+impl VirtualTable for Transition {
+    fn schema(&self) -> &str {
+        ""
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn columns(&self) -> &[ColumnDescriptor] {
+        &self.columns
+    }
+
+    fn rows<'a>(&'a self, context: VirtualContext<'a>) -> BoxFuture<'a, Result<Vec<Vec<Datum>>, Error>> {
+        Box::pin(async move {
+            Ok(self
+                .rows
+                .iter()
+                .map(|row| context.columns.iter().map(|at| row[*at].clone()).collect())
+                .collect())
+        })
+    }
+}

@@ -1,0 +1,147 @@
+//! `READ_CHANGES 'moment'`: the events of a reader over a replication connection, without a slot. Both ends are here; the messages are
+//! in `docs/formats/log.md`. A message that cannot be read is an error, and ends the stream.
+
+use std::sync::Arc;
+
+use isochrone_base::Timestamp;
+use isochrone_base::codec::{Reader, put_bytes, put_u64};
+use isochrone_jobs::state;
+use isochrone_pgwire::face::OutputColumn;
+use isochrone_types::{Datum, Error, Settings, Type, text};
+
+use crate::publisher::{Publisher, Wire, literal, malformed};
+use crate::{Event, Op, Table};
+
+/// The tag, the two LSNs and the time of an XLogData message.
+const HEADER_BYTES: usize = 25;
+
+impl Table {
+    /// Its visible columns.
+    pub fn columns(&self) -> Vec<OutputColumn> {
+        let (columns, table_oid) =
+            (self.descriptor.columns.iter().filter(|c| !c.hidden), self.descriptor.oid);
+        columns
+            .map(|c| OutputColumn { name: c.name.clone(), ty: c.ty, table_oid, attnum: c.id as i16 })
+            .collect()
+    }
+}
+
+/// The message for an event. `described`: the table of the change before.
+pub(crate) fn encode(event: &Event, described: &mut Option<Arc<Table>>) -> Result<Vec<u8>, Error> {
+    let mut out = Vec::new();
+    let change = match event {
+        Event::Change(change) => change,
+        Event::Resolved(ts) => {
+            put_u64(&mut out, ts.0);
+            return Ok(out);
+        }
+    };
+    let table = &change.table;
+    let is_new = !described.replace(table.clone()).is_some_and(|before| Arc::ptr_eq(&before, table));
+    [change.ts.0, change.txn, change.op as u64, is_new.into()].into_iter().for_each(|n| put_u64(&mut out, n));
+    if is_new {
+        let columns = table.columns();
+        put_bytes(&mut out, table.name().as_bytes());
+        put_u64(&mut out, columns.len() as u64);
+        for c in columns {
+            // The other end has no catalog.
+            let ty = if c.ty.is_user_defined() || c.ty.element().unwrap_or(c.ty).is_reg() {
+                Type::Text
+            } else {
+                c.ty
+            };
+            put_bytes(&mut out, c.name.as_bytes());
+            [ty.oid(), ty.typmod() as u32, c.table_oid, c.attnum as u32]
+                .into_iter()
+                .for_each(|n| put_u64(&mut out, n.into()));
+        }
+    }
+    for row in [&change.old_identity(), &change.new] {
+        out.push(row.is_some().into());
+        for (value, column) in row.iter().flatten().zip(&table.descriptor.columns).filter(|(_, c)| !c.hidden)
+        {
+            out.push((!value.is_null()).into());
+            if !value.is_null() {
+                put_bytes(&mut out, text::try_to_text(value, &column.ty, &table.settings)?.as_bytes());
+            }
+        }
+    }
+    Ok(out)
+}
+
+/// What a [`RemoteReader`] hears.
+pub enum RemoteEvent {
+    /// Commit timestamp, transaction, operation, and the old and the new row of the reader's `table`.
+    Change(Timestamp, u64, Op, [Option<Vec<Datum>>; 2]),
+    /// See [`Event::Resolved`].
+    Resolved(Timestamp),
+    /// The server is there. It says so every second.
+    Keepalive,
+}
+
+/// The client's end.
+pub struct RemoteReader {
+    /// The table of the last change, with its schema.
+    pub table: String,
+    /// Its columns.
+    pub columns: Arc<[OutputColumn]>,
+    server: Publisher,
+    settings: Settings,
+}
+
+impl RemoteReader {
+    /// Asks for what was committed after a moment.
+    pub async fn open(wire: Box<dyn Wire>, after: &str) -> Result<RemoteReader, Error> {
+        let mut server = Publisher(wire);
+        server.query(&format!("READ_CHANGES {}", literal(after))).await?;
+        Ok(RemoteReader {
+            table: String::new(),
+            columns: Arc::default(),
+            server,
+            settings: Settings::default(),
+        })
+    }
+
+    /// Waits for the next event.
+    pub async fn next(&mut self) -> Result<RemoteEvent, Error> {
+        let r = &mut match self.server.0.receive().await? {
+            (b'd', body) if body.starts_with(b"w") => Reader::new(body),
+            (b'd' | b'N' | b'S', _) => return Ok(RemoteEvent::Keepalive),
+            _ => return Err(malformed()),
+        };
+        r.take(HEADER_BYTES)?;
+        let ts = Timestamp(r.u64()?);
+        if r.remaining() == 0 {
+            return Ok(RemoteEvent::Resolved(ts));
+        }
+        let (txn, op) = (
+            r.u64()?,
+            [Op::Insert, Op::Update, Op::Delete, Op::Truncate, Op::Lost].get(usize::from(r.u8()?)),
+        );
+        if r.u8()? == 1 {
+            self.table = state::text(r)?;
+            let columns = (0..r.count(5)?).map(|_| {
+                let (name, ty) = (state::text(r)?, Type::from_oid_typmod(r.u32()?, r.u32()? as i32));
+                Ok(OutputColumn {
+                    name,
+                    ty: ty.unwrap_or(Type::Text),
+                    table_oid: r.u32()?,
+                    attnum: r.u32()? as i16,
+                })
+            });
+            self.columns = columns.collect::<Result<_, Error>>()?;
+        }
+        Ok(RemoteEvent::Change(ts, txn, *op.ok_or_else(malformed)?, [self.row(r)?, self.row(r)?]))
+    }
+
+    fn row(&self, r: &mut Reader) -> Result<Option<Vec<Datum>>, Error> {
+        if r.u8()? == 0 {
+            return Ok(None);
+        }
+        let value = |c: &OutputColumn| match r.u8()? {
+            0 => Ok(Datum::Null),
+            _ => text::parse_text(&c.ty, &state::text(r)?, &self.settings),
+        };
+        self.columns.iter().map(value).collect::<Result<_, _>>().map(Some)
+    }
+}

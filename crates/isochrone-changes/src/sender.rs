@@ -1,0 +1,219 @@
+//! START_REPLICATION and READ_CHANGES: what goes to and fro in the CopyData messages of a replication connection.
+//!
+//! A task decodes one batch ahead, so that a long read does not hold up keepalives. What the client has flushed is stored once a
+//! second and at the end: after a crash, a client that does not say where to begin may get that second again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use isochrone_base::Timestamp;
+use isochrone_base::memory::Account;
+use isochrone_catalog::database::Database;
+use isochrone_jobs::claims::Claim;
+use isochrone_jobs::state;
+use isochrone_kv::BoxFuture;
+use isochrone_log::slots::Slot;
+use isochrone_pgwire::backend::{IdleEnd, ReplicationStream};
+use isochrone_types::{Error, SqlState};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use crate::plugin::{Decoding, Message, Options};
+use crate::{Consumer, Event, Reader, Table, remote};
+
+const BATCH_BYTES: usize = 64 << 10;
+/// Between two keepalives, and two writes of the slot.
+const KEEPALIVE: Duration = Duration::from_secs(1);
+
+/// Messages, the position behind them, and what pays for them.
+type Batch = (Vec<Message>, Timestamp, Account);
+
+/// See the module.
+pub struct Sender {
+    db: Arc<Database>,
+    slot: Option<(Slot, Arc<Claim>)>,
+    task: JoinSet<()>,
+    batches: mpsc::Receiver<Result<Batch, Error>>,
+    sent: Timestamp,
+    flushed: Timestamp,
+    /// `wal_sender_timeout`.
+    timeout: Option<Duration>,
+    /// By the monotonic clock: when the client was heard, and when a keepalive and a write of the slot are due.
+    heard: Duration,
+    keepalive_due: Duration,
+    store_due: Duration,
+}
+
+enum Source {
+    Slot(Decoding),
+    /// With the position behind its last mark, and the table that was described last.
+    Reader(Reader, Timestamp, Option<Arc<Table>>),
+}
+
+async fn batch(source: &mut Source, mut memory: Account) -> Result<Batch, Error> {
+    let mut messages = Vec::new();
+    loop {
+        let before = messages.len();
+        let (has_more, position) = match source {
+            Source::Slot(decoding) => {
+                let event = decoding.reader.follow().await;
+                decoding.decode(event, &mut messages)?;
+                (decoding.reader.has_more(), decoding.position)
+            }
+            Source::Reader(reader, position, described) => {
+                let event = reader.follow().await?;
+                if let Event::Resolved(ts) = event {
+                    *position = ts.next();
+                }
+                messages.push(Message { lsn: *position, xid: 0, data: remote::encode(&event, described)? });
+                (reader.has_more(), *position)
+            }
+        };
+        memory.grow(messages[before..].iter().map(|m| m.data.len() + size_of::<Message>()).sum())?;
+        if memory.held() >= BATCH_BYTES || !has_more {
+            return Ok((messages, position, memory));
+        }
+    }
+}
+
+fn now(db: &Database) -> Duration {
+    Duration::from_nanos(db.env().clock.monotonic_ns())
+}
+
+impl Sender {
+    /// Acquires a slot and begins to stream its changes.
+    pub async fn start(
+        consumer: &Consumer,
+        slot: &str,
+        from: Timestamp,
+        options: &Options,
+        timeout: Option<Duration>,
+    ) -> Result<Sender, Error> {
+        let decoding = Decoding::open(consumer, slot, from, options).await?;
+        let slot = Some((decoding.slot.clone(), decoding.claim.clone()));
+        Ok(Sender { slot, timeout, ..Sender::new(consumer, decoding.position, Source::Slot(decoding)) })
+    }
+
+    /// READ_CHANGES. Its client need not answer.
+    pub async fn without_slot(consumer: &Consumer, after: &str) -> Result<Sender, Error> {
+        let after = consumer.moment(after).await?;
+        Ok(Sender::new(
+            consumer,
+            after.next(),
+            Source::Reader(consumer.read(after, &[]).await?, after.next(), None),
+        ))
+    }
+
+    fn new(consumer: &Consumer, sent: Timestamp, mut source: Source) -> Sender {
+        let (db, (queue, batches)) = (consumer.names.db.clone(), mpsc::channel(1));
+        let memory = db.env().memory.clone();
+        let mut sender = Sender {
+            slot: None,
+            task: JoinSet::new(),
+            batches,
+            sent,
+            flushed: Timestamp::MIN,
+            timeout: None,
+            heard: now(&db),
+            keepalive_due: Duration::ZERO,
+            store_due: Duration::ZERO,
+            db,
+        };
+        let consumer = consumer.clone();
+        sender.task.spawn(async move {
+            while let Ok(place) = queue.reserve().await {
+                let batch = batch(&mut source, memory.account()).await;
+                place.send(consumer.check_access().await.and(batch));
+            }
+        });
+        sender
+    }
+
+    /// The next messages for the client; within a second there is one. May be dropped. An error ends the stream.
+    pub async fn next(&mut self) -> Result<Vec<Vec<u8>>, Error> {
+        let (now, time) = (now(&self.db), self.db.now().to_be_bytes());
+        if now >= self.keepalive_due {
+            self.keepalive_due = now + KEEPALIVE;
+            let reply = self.timeout.is_some_and(|timeout| now > self.heard + timeout / 2);
+            return Ok(vec![[&b"k"[..], &self.sent.0.to_be_bytes(), &time, &[reply.into()]].concat()]);
+        }
+        let batch = tokio::select! {
+            biased;
+            batch = self.batches.recv() => batch,
+            () = self.db.timer().sleep(self.keepalive_due - now) => return Ok(Vec::new()),
+        };
+        let (messages, position, _memory) = batch.ok_or_else(|| Error::internal("decoding has ended"))??;
+        self.sent = position;
+        let wrap =
+            |m: Message| [&b"w"[..], &m.lsn.0.to_be_bytes(), &m.lsn.0.to_be_bytes(), &time, &m.data].concat();
+        Ok(messages.into_iter().map(wrap).collect())
+    }
+
+    /// Resolves when the client has been silent for too long, unless it is heard before.
+    pub fn timed_out(&self) -> impl Future<Output = Error> + use<> {
+        let sleep = self
+            .timeout
+            .map(|timeout| self.db.timer().sleep((self.heard + timeout).saturating_sub(now(&self.db))));
+        async move {
+            sleep.unwrap_or_else(|| Box::pin(std::future::pending())).await;
+            Error::new(
+                SqlState::CONNECTION_FAILURE,
+                "terminating walsender process due to replication timeout",
+            )
+        }
+    }
+
+    /// A message of the client; 08P01 for what is none.
+    pub fn receive(&mut self, message: &[u8]) -> Result<(), Error> {
+        self.heard = now(&self.db);
+        match message.split_first().map(|(tag, rest)| (tag, rest.as_chunks::<8>())) {
+            Some((b'r', ([_written, flushed, _applied, _time], [reply]))) => {
+                // GL6: it cannot have what was not sent.
+                self.flushed = self.flushed.max(Timestamp(u64::from_be_bytes(*flushed)).min(self.sent));
+                if *reply != 0 {
+                    self.keepalive_due = Duration::ZERO;
+                }
+                Ok(())
+            }
+            // The feedback of a hot standby means nothing to a logical slot.
+            Some((b'h', _)) => Ok(()),
+            _ => Err(Error::new(SqlState::PROTOCOL_VIOLATION, "invalid standby message")),
+        }
+    }
+
+    /// Stores what the client has flushed, if that is due.
+    pub async fn store(&mut self) -> Result<(), Error> {
+        let Some((slot, _)) = &mut self.slot else { return Ok(()) };
+        if self.flushed <= slot.position || now(&self.db) < self.store_due {
+            return Ok(());
+        }
+        let stored = slot.confirm(&**self.db.store(), self.flushed).await;
+        self.store_due = now(&self.db) + KEEPALIVE;
+        stored.or_else(|e| if state::is_transient(&e) { Ok(()) } else { Err(e) })
+    }
+
+    /// Stores what the client has flushed, and frees the slot.
+    pub async fn finish(mut self) -> Result<(), Error> {
+        self.task.shutdown().await;
+        let Some((slot, _)) = &mut self.slot else { return Ok(()) };
+        slot.confirm(&**self.db.store(), self.flushed).await
+    }
+}
+
+impl ReplicationStream for Sender {
+    fn next(&mut self) -> BoxFuture<'_, Result<Vec<Vec<u8>>, Error>> {
+        Box::pin(Sender::next(self))
+    }
+    fn timed_out(&self) -> IdleEnd {
+        Box::pin(Sender::timed_out(self))
+    }
+    fn receive(&mut self, message: &[u8]) -> Result<(), Error> {
+        Sender::receive(self, message)
+    }
+    fn store(&mut self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(Sender::store(self))
+    }
+    fn finish(self: Box<Self>) -> BoxFuture<'static, Result<(), Error>> {
+        Box::pin(Sender::finish(*self))
+    }
+}

@@ -1,0 +1,252 @@
+//! CREATE, ALTER and DROP ROLE, memberships, and defaults of settings for roles and databases.
+
+use std::sync::Arc;
+
+use isochrone_catalog::codec;
+use isochrone_catalog::defaults::{self, Change};
+use isochrone_catalog::roles::{PUBLIC, RoleDescriptor, SUPERUSER};
+use isochrone_catalog::settings::HISTORICAL_READS;
+use isochrone_catalog::snapshot::FIRST_DATABASE;
+use isochrone_catalog::store::{self, FIRST_USER_OID};
+use isochrone_pgwire::password;
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Datum, Error, SqlState, Type, text};
+
+use super::{Grant, Role, RoleOption, check_version};
+use crate::DdlContext;
+
+/// Every gateway keeps all roles in memory. More of them, or more bytes in one, are 54000.
+const ROLES_MAX: usize = 10_000;
+const ROLE_BYTES_MAX: usize = 64 << 10;
+
+fn get(ctx: &DdlContext<'_>, oid: u32) -> Result<RoleDescriptor, Error> {
+    ctx.root()
+        .roles
+        .0
+        .get(&oid)
+        .map(|role| RoleDescriptor::clone(role))
+        .ok_or_else(|| Error::internal("a role is missing"))
+}
+
+/// Stores a role, or deletes it if `role` is `None`.
+pub fn put(ctx: &mut DdlContext<'_>, oid: u32, role: Option<RoleDescriptor>) -> Result<(), Error> {
+    check_version(ctx)?;
+    ctx.settings.interrupt.check()?;
+    let row = role.as_ref().map(codec::encode_role);
+    if row.as_ref().is_some_and(|row| row.len() > ROLE_BYTES_MAX) {
+        return Err(Error::new(
+            SqlState::PROGRAM_LIMIT_EXCEEDED,
+            format!("memberships and settings of a role can take at most {ROLE_BYTES_MAX} bytes"),
+        ));
+    }
+    ctx.txn.put(store::descriptor_key(FIRST_DATABASE, oid), row.map(Into::into)).map_err(kv_error)?;
+    ctx.edit_root(|root| {
+        let roles = &mut Arc::make_mut(&mut root.roles).0;
+        roles.remove(&oid);
+        roles.extend(role.map(|role| (oid, Arc::new(role))));
+        root.share_roles();
+    });
+    Ok(())
+}
+
+/// Changes all roles, and writes those that differ.
+fn change_all(ctx: &mut DdlContext<'_>, change: impl Fn(&mut RoleDescriptor)) -> Result<(), Error> {
+    ctx.root().roles.0.values().try_for_each(|old| {
+        let mut new = RoleDescriptor::clone(old);
+        change(&mut new);
+        if new == **old { Ok(()) } else { put(ctx, old.oid, Some(new)) }
+    })
+}
+
+fn check_unreserved(name: &str) -> Result<(), Error> {
+    if name.starts_with("pg_") || name == "public" || name == "none" {
+        return Err(Error::new(SqlState::RESERVED_NAME, format!("role name \"{name}\" is reserved")));
+    }
+    Ok(())
+}
+
+fn check_free(ctx: &DdlContext<'_>, name: &str) -> Result<(), Error> {
+    check_unreserved(name)?;
+    if ctx.names().role_oid(name).is_ok() {
+        return Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("role \"{name}\" already exists")));
+    }
+    Ok(())
+}
+
+fn is_in_use(ctx: &DdlContext<'_>, oid: u32) -> Result<bool, Error> {
+    Ok(oid == ctx.role(&Role::Current)? || oid == ctx.role(&Role::Session)?)
+}
+
+pub(super) async fn create(
+    ctx: &mut DdlContext<'_>,
+    name: &str,
+    options: &[RoleOption],
+) -> Result<(), Error> {
+    ctx.names().require_attribute("createrole", "create role")?;
+    check_free(ctx, name)?;
+    if ctx.root().roles.0.len() >= ROLES_MAX {
+        return Err(Error::new(
+            SqlState::PROGRAM_LIMIT_EXCEEDED,
+            format!("a cluster can have at most {ROLES_MAX} roles"),
+        ));
+    }
+    let oid = store::new_oid(ctx.store()).await?;
+    put(ctx, oid, Some(RoleDescriptor::new(oid, name)))?;
+    alter(ctx, oid, options)
+}
+
+pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) -> Result<(), Error> {
+    let (mut role, mut memberships) = (get(ctx, oid)?, Vec::new());
+    check_unreserved(&role.name)?;
+    ctx.require_role_options(oid, options)?;
+    for option in options {
+        match option {
+            RoleOption::Attribute(at, on) => role.attributes[*at] = *on,
+            RoleOption::Connections(limit) => role.connections = *limit,
+            RoleOption::Password(password) => {
+                let salt = [(); 2].map(|()| ctx.db.env().random.next_u64().to_be_bytes());
+                role.verifier = password
+                    .as_ref()
+                    .filter(|p| !p.is_empty())
+                    .map(|p| password::verifier(p, salt.as_flattened()))
+                    .transpose()?;
+            }
+            RoleOption::ValidUntil(until) => {
+                if let Datum::Timestamptz(until) =
+                    text::parse_text(&Type::Timestamptz(None), until, ctx.settings)?
+                {
+                    role.valid_until = Some(until);
+                }
+            }
+            RoleOption::MemberOf(groups) => {
+                for group in groups {
+                    memberships.push((ctx.role(group)?, oid, false));
+                }
+            }
+            RoleOption::Members(members, admin) => {
+                for member in members {
+                    memberships.push((oid, ctx.role(member)?, *admin));
+                }
+            }
+            RoleOption::Name(_) if oid == SUPERUSER || is_in_use(ctx, oid)? => {
+                return Err(Error::unsupported("renaming the first superuser or a role of this session"));
+            }
+            RoleOption::Name(name) => {
+                check_free(ctx, name)?;
+                role.name.clone_from(name);
+                // The name is its salt.
+                role.verifier.take_if(|verifier| verifier.starts_with("md5"));
+            }
+        }
+    }
+    put(ctx, oid, Some(role))?;
+    memberships.into_iter().try_for_each(|(group, member, admin)| join(ctx, group, member, admin))
+}
+
+fn join(ctx: &mut DdlContext<'_>, group: u32, member: u32, admin: bool) -> Result<(), Error> {
+    ctx.require_group_admin(group)?;
+    if [group, member].contains(&isochrone_catalog::roles::DATABASE_OWNER) {
+        return Err(Error::unsupported("a membership of or in pg_database_owner"));
+    }
+    let mut role = get(ctx, member)?;
+    if ctx.root().roles.memberships(group, false).contains(&member) {
+        return Err(Error::new(
+            SqlState::INVALID_GRANT_OPERATION,
+            format!("role \"{}\" is a member of role \"{}\"", get(ctx, group)?.name, role.name),
+        ));
+    }
+    *role.member_of.entry(group).or_default() |= admin;
+    put(ctx, member, Some(role))
+}
+
+pub(super) fn grant(ctx: &mut DdlContext<'_>, grant: &Grant) -> Result<(), Error> {
+    if let Some(grantor) = grant.by.as_ref().filter(|_| !grant.revoke && !ctx.names().is_superuser())
+        && ctx.role(grantor)? != ctx.role(&Role::Current)?
+    {
+        ctx.names().require_attribute("superuser", "name another grantor")?;
+    }
+    for (group, _) in &grant.what {
+        let group = ctx.role(&Role::Named(group.clone()))?;
+        ctx.require_group_admin(group)?;
+        for member in &grant.grantees {
+            let mut role = get(ctx, ctx.role(member)?)?;
+            if !grant.revoke {
+                join(ctx, group, role.oid, grant.option)?;
+            } else if role.member_of.remove(&group).is_some() {
+                role.member_of.extend(grant.option.then_some((group, false)));
+                put(ctx, role.oid, Some(role))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn remove(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
+    ctx.require_role_admin(oid)?;
+    if is_in_use(ctx, oid)? {
+        return Err(Error::new(SqlState::OBJECT_IN_USE, "current user cannot be dropped"));
+    }
+    if oid < FIRST_USER_OID
+        || ctx
+            .root()
+            .everywhere()
+            .chain([&*ctx.catalog()])
+            .flat_map(|c| c.grants.values())
+            .any(|grants| grants.mentions(oid))
+        || ctx.root().everywhere().flat_map(|c| c.tables()).any(|t| super::policies::mentions(t, oid))
+    {
+        let message =
+            format!("role \"{}\" cannot be dropped because some objects depend on it", get(ctx, oid)?.name);
+        return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
+            .with_hint("Use REASSIGN OWNED and DROP OWNED in each database."));
+    }
+    put(ctx, oid, None)?;
+    change_all(ctx, |role| _ = role.member_of.remove(&oid))
+}
+
+pub(super) async fn set(
+    ctx: &mut DdlContext<'_>,
+    oid: u32,
+    database: u32,
+    change: &Change,
+) -> Result<(), Error> {
+    let names = ctx.names();
+    match (oid, database) {
+        (PUBLIC, 0) => names.require_attribute("superuser", "alter settings globally")?,
+        (PUBLIC, _) => names.require_owner(database, isochrone_catalog::grants::Kind::Database)?,
+        _ if oid == names.role => {}
+        _ => ctx.require_role_admin(oid)?,
+    }
+    match change {
+        Change::Set(name, _) | Change::Reset(name) => names.require_setting(name)?,
+        Change::ResetAll if (oid, database) == (PUBLIC, FIRST_DATABASE) => {
+            names.require_attribute("superuser", "reset all settings")?
+        }
+        Change::ResetAll => {}
+    }
+    // Nodes of an older release would ignore the setting, and let the role reset it.
+    if matches!(change, Change::Set(name, _) if name.eq_ignore_ascii_case(HISTORICAL_READS))
+        && !ctx.store().has_version(isochrone_base::version::GUARDS)
+    {
+        let message = format!("{HISTORICAL_READS} has to wait until the upgrade of the cluster is finished");
+        return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+    }
+    if (oid, database) == (PUBLIC, FIRST_DATABASE) {
+        ctx.keep_overlay();
+        return defaults::change(ctx.txn, change).await;
+    }
+    let mut role = get(ctx, oid)?;
+    match change.checked()? {
+        Change::Set(name, value) => _ = role.settings.insert((database, name), value),
+        Change::Reset(name) => _ = role.settings.remove(&(database, name)),
+        Change::ResetAll => {
+            role.settings.retain(|(of, name), _| *of != database || names.require_setting(name).is_err())
+        }
+    }
+    put(ctx, oid, Some(role))
+}
+
+/// Removes the defaults of settings for a database that is dropped.
+pub fn forget_database(ctx: &mut DdlContext<'_>, database: u32) -> Result<(), Error> {
+    change_all(ctx, |role| role.settings.retain(|(of, _), _| *of != database))
+}

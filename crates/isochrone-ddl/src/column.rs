@@ -1,0 +1,428 @@
+//! ALTER TABLE on columns: added, dropped, renamed, given another type, default or identity.
+//!
+//! Whatever uses a column (checks, indexes, generated columns, foreign keys on either side) follows it or is checked again.
+//! The table is rewritten where its rows get values of their own.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use isochrone_catalog::stored;
+use isochrone_plan::bind::formula::{Formula, Yields};
+use isochrone_plan::bind::types::resolve_declared;
+use isochrone_syntax::name::Name;
+use isochrone_syntax::{fold, quoted};
+use isochrone_types::{CastContext, Datum, Error, SqlState, Type, can_cast};
+use sqlparser::ast::{AlterColumnOperation, ColumnDef, Expr};
+
+use crate::alter::{add_constraints, drop_primary_key, fresh_copy, verify_check};
+use crate::create_table::{
+    Parts, add_owned_sequence, check_column_name, check_columns, check_expressions, check_identity_type,
+};
+use crate::expressions::{follow_names, settle_generated};
+use crate::rewrite::{check_not_null, contains_null, find_row, rewrite_table};
+use crate::{Action, DdlContext, SequenceChange, drop, foreign_key, index_keys, sequence};
+
+/// ALTER COLUMN, in the forms that the parser does not know.
+#[derive(Clone, PartialEq, Debug)]
+pub enum ColumnChange {
+    /// SET STATISTICS, SET STORAGE and their like, which have nothing to tune here.
+    Tuning,
+    /// The COLLATE of a new type.
+    Collation(String),
+    /// ADD GENERATED .. AS IDENTITY, with the name and options of its sequence.
+    AddIdentity(Generated, Option<Name>, SequenceChange),
+    /// SET GENERATED, RESTART, and SET of the sequence's options.
+    SetIdentity(Option<Generated>, SequenceChange),
+    /// DROP IDENTITY; true: IF EXISTS.
+    DropIdentity(bool),
+    /// DROP EXPRESSION; true: IF EXISTS.
+    DropExpression(bool),
+}
+
+fn about(state: SqlState, table: &TableDescriptor, column: &str, what: &str) -> Error {
+    Error::new(state, format!("column \"{column}\" of relation \"{}\" {what}", table.name))
+}
+
+pub(crate) fn column_at(table: &TableDescriptor, name: &str) -> Result<usize, Error> {
+    table
+        .columns
+        .iter()
+        .position(|c| c.name == name && !c.hidden)
+        .ok_or_else(|| about(SqlState::UNDEFINED_COLUMN, table, name, "does not exist"))
+}
+
+/// Rewrites a table as `next`, whose column at `at` is new or replaced, and computed from the old row.
+async fn fill(
+    ctx: &mut DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    next: &TableDescriptor,
+    at: usize,
+    value: &Formula,
+) -> Result<(), Error> {
+    let mut next = fresh_copy(ctx, next).await?;
+    next.columns[at].missing = None;
+    let next = Arc::new(next);
+    let map = |mut row: Vec<Datum>| {
+        let value = row.pop().unwrap_or_default();
+        if value.is_null() && next.columns[at].not_null {
+            return Err(contains_null(&next, at));
+        }
+        if row.len() < next.columns.len() {
+            row.insert(at, value);
+        } else {
+            row[at] = value;
+        }
+        Ok(row)
+    };
+    rewrite_table(ctx, table, &next, Some(value), &map).await?;
+    ctx.put_table(TableDescriptor::clone(&next))
+}
+
+/// ADD COLUMN.
+pub(crate) async fn add(
+    ctx: &mut DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    if_not_exists: bool,
+    def: &ColumnDef,
+) -> Result<(), Error> {
+    let name = fold(&def.name);
+    if table.position_of(&name).is_some() {
+        return ctx.skip_if(if_not_exists, about(SqlState::DUPLICATE_COLUMN, table, &name, "already exists"));
+    }
+    let mut parts = Parts::default();
+    parts.column(def, &ctx.names())?;
+    parts.store_names(&table.schema, &ctx.names())?;
+    let column = parts.columns.pop().ok_or_else(|| Error::internal("no column was made"))?;
+    let mut next = TableDescriptor::clone(table);
+    // The row id stays last, so that positions of visible columns match what clients count.
+    let at = next.columns.iter().position(|c| c.hidden).unwrap_or(next.columns.len());
+    check_columns(at + 1)?;
+    next.columns.insert(at, ColumnDescriptor { id: next.next_column_id, ..column });
+    next.next_column_id += 1;
+    for (column, options) in &parts.sequences {
+        add_owned_sequence(ctx, &mut next, column, parts.sequence_names.get(column), options).await?;
+    }
+    settle_generated(ctx, &mut next, at..at + 1)?;
+    check_expressions(ctx, &mut next)?;
+    let column = &next.columns[at];
+    let default = ctx.names().default_of(column).cloned();
+    if (default.is_some() || column.not_null || column.domain.is_some())
+        && find_row(ctx, table, &|_| true).await?
+    {
+        let value = ctx.formula(table, default.as_deref().unwrap_or("NULL"), Yields::Column(column))?;
+        if !value.references.is_empty() || value.expr.depth().run(|| value.expr.is_volatile()) {
+            fill(ctx, table, &next, at, &value).await?;
+            return add_constraints(ctx, table.oid, parts, false).await;
+        }
+        let value = ctx.query.eval(&value, &[], &ctx.names(), ctx.settings).await?;
+        if value.is_null() && column.not_null {
+            return Err(contains_null(&next, at));
+        }
+        next.columns[at].missing = Some(value).filter(|v| !v.is_null());
+    }
+    ctx.put_table(next)?;
+    add_constraints(ctx, table.oid, parts, false).await
+}
+
+/// The generated columns that are computed from a column.
+fn generated_from(
+    ctx: &DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    at: usize,
+) -> Result<Vec<String>, Error> {
+    let mut found = Vec::new();
+    for column in &table.columns {
+        if let (Generated::Stored, Some(text)) = (column.generated, &column.default)
+            && ctx.uses(table, text, at)?
+        {
+            found.push(column.name.clone());
+        }
+    }
+    Ok(found)
+}
+
+/// DROP COLUMN.
+pub(crate) async fn remove(
+    ctx: &mut DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    name: &str,
+    if_exists: bool,
+    cascade: bool,
+) -> Result<(), Error> {
+    let at = match column_at(table, name) {
+        Ok(at) => at,
+        Err(e) => return ctx.skip_if(if_exists, e),
+    };
+    let of = drop::described(ctx, table.oid);
+    for other in generated_from(ctx, table, at)? {
+        drop::depended_on(
+            ctx,
+            &format!("column {name} of {of}"),
+            &format!("column {other} of {of}"),
+            cascade,
+        )?;
+        remove_one(ctx, table.oid, &other, cascade).await?;
+    }
+    remove_one(ctx, table.oid, name, cascade).await
+}
+
+async fn remove_one(ctx: &mut DdlContext<'_>, oid: u32, name: &str, cascade: bool) -> Result<(), Error> {
+    let table = ctx.table(oid)?;
+    let at = column_at(&table, name)?;
+    let id = table.columns[at].id;
+    let mut indexes = BTreeSet::new();
+    for index in table.named_indexes() {
+        let mut used = index.columns.iter().any(|(c, _)| *c == id) || index.include.contains(&id);
+        for text in index.texts() {
+            used |= ctx.uses(&table, text, at)?;
+        }
+        indexes.extend(used.then_some(index.id));
+    }
+    let mut next = TableDescriptor::clone(&table);
+    crate::trigger::drop_using(ctx, &mut next, at, cascade)?;
+    next.foreign_keys.retain(|k| k.columns.iter().all(|(c, _)| *c != id));
+    for check in std::mem::take(&mut next.checks) {
+        if !ctx.uses(&table, &check.expr, at)? {
+            next.checks.push(check);
+        }
+    }
+    for index in next.indexes.extract_if(.., |i| indexes.contains(&i.id)) {
+        ctx.state.on_commit.push(Action::ClearIndex(table.table_id, index.id));
+    }
+    next.columns[at].default = None;
+    ctx.put_table(next)?;
+    let what = format!("column {name} of {}", drop::described(ctx, oid));
+    foreign_key::drop_referring(ctx, oid, &what, cascade, |_, key| indexes.contains(&key.parent_index))
+        .await?;
+    drop::drop_relations(ctx, &drop::owned_sequences(ctx, &table, Some(id)), cascade).await?;
+    if indexes.contains(&0) {
+        drop_primary_key(ctx, oid).await?;
+    }
+    // What rows still store under the id is never read: ids are not used again.
+    let mut next = TableDescriptor::clone(&*ctx.table(oid)?);
+    next.columns.remove(at);
+    ctx.put_table(next)
+}
+
+/// RENAME COLUMN.
+pub(crate) fn rename(
+    ctx: &mut DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    old: &str,
+    new: String,
+) -> Result<(), Error> {
+    let at = column_at(table, old)?;
+    check_column_name(&new)?;
+    if table.position_of(&new).is_some() {
+        return Err(about(SqlState::DUPLICATE_COLUMN, table, &new, "already exists"));
+    }
+    let mut next = TableDescriptor::clone(table);
+    next.columns[at].name = new;
+    follow_names(ctx, table, &mut next)?;
+    ctx.put_table(next)
+}
+
+/// ALTER COLUMN.
+pub(crate) async fn alter(
+    ctx: &mut DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    name: &str,
+    op: &AlterColumnOperation,
+) -> Result<(), Error> {
+    use AlterColumnOperation::{AddGenerated, DropDefault, DropNotNull, SetDataType, SetDefault, SetNotNull};
+    let at = column_at(table, name)?;
+    let mut next = TableDescriptor::clone(table);
+    let column = &mut next.columns[at];
+    match op {
+        SetDefault { .. } | DropDefault | DropNotNull if column.is_identity() => {
+            return Err(about(SqlState::SYNTAX_ERROR, table, name, "is an identity column"));
+        }
+        SetDefault { .. } | DropDefault if column.generated == Generated::Stored => {
+            return Err(about(SqlState::SYNTAX_ERROR, table, name, "is a generated column"));
+        }
+        SetDefault { value } => {
+            column.default = Some(stored::to_stored(&value.to_string(), &table.schema, &ctx.names())?)
+                .filter(|text| text != "NULL" || column.domain.is_some());
+            check_expressions(ctx, &mut next)?;
+        }
+        DropDefault => column.default = None,
+        SetNotNull => {
+            check_not_null(ctx, table, &BTreeSet::from([at])).await?;
+            column.not_null = true;
+        }
+        DropNotNull
+            if table
+                .named_indexes()
+                .any(|i| i.is_primary() && i.columns.iter().any(|c| c.0 == column.id)) =>
+        {
+            return Err(Error::new(
+                SqlState::INVALID_TABLE_DEFINITION,
+                format!("column \"{name}\" is in a primary key"),
+            ));
+        }
+        DropNotNull => column.not_null = false,
+        SetDataType { data_type: ty, using, .. } => {
+            return set_type(ctx, table, at, resolve_declared(ty, &ctx.names())?, using.as_ref()).await;
+        }
+        AddGenerated { .. } => return Err(Error::unsupported("this form of ADD GENERATED")),
+    }
+    ctx.put_table(next)
+}
+
+/// ALTER COLUMN TYPE: a rewrite that assigns the old value, or what USING makes of the row.
+async fn set_type(
+    ctx: &mut DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    at: usize,
+    declared: Type,
+    using: Option<&Expr>,
+) -> Result<(), Error> {
+    let to = ctx.names().plain(declared)?;
+    let column = &table.columns[at];
+    if using.is_none() && !can_cast(&column.ty, &to, CastContext::Assignment) {
+        return Err(Error::new(
+            SqlState::DATATYPE_MISMATCH,
+            format!("column \"{}\" cannot be cast automatically to type {to}", column.name),
+        )
+        .with_hint(format!("You might need to specify \"USING {}::{to}\".", column.name)));
+    }
+    if !generated_from(ctx, table, at)?.is_empty() {
+        return Err(Error::new(
+            SqlState::FEATURE_NOT_SUPPORTED,
+            "cannot alter type of a column used by a generated column",
+        ));
+    }
+    if column.is_identity() {
+        check_identity_type(to)?;
+        alter_identity(ctx, table, column.id, &SequenceChange { ty: Some(to), ..SequenceChange::default() })
+            .await?;
+    }
+    let mut next = TableDescriptor::clone(table);
+    next.columns[at].declare(declared, &ctx.names())?;
+    next.columns[at].collation = None;
+    index_keys::retype(ctx, &mut next)?;
+    settle_generated(ctx, &mut next, at..at + 1)?;
+    check_expressions(ctx, &mut next)?;
+    let widens = match (column.ty, to) {
+        (Type::Varchar(_) | Type::Text, Type::Text | Type::Varchar(None)) => true,
+        (Type::Varchar(Some(a)), Type::Varchar(Some(b))) => a <= b,
+        (a, b) => a == b,
+    };
+    let text = match (&column.default, using) {
+        (Some(_), Some(_)) if column.generated == Generated::Stored => {
+            return Err(about(
+                SqlState::INVALID_COLUMN_DEFINITION,
+                table,
+                &column.name,
+                "is generated and takes no USING",
+            ));
+        }
+        (Some(text), None) if column.generated == Generated::Stored => text.clone(),
+        (_, Some(using)) => stored::to_stored(&using.to_string(), &table.schema, &ctx.names())?,
+        (_, None) => quoted(&column.name),
+    };
+    let plain = match using {
+        Some(Expr::Cast { expr, data_type: ty, .. }) => {
+            matches!(&**expr, Expr::Identifier(i) if fold(i) == column.name)
+                && resolve_declared(ty, &ctx.names())? == to
+        }
+        other => other.is_none(),
+    };
+    if widens && plain && !declared.has_domain() {
+        return ctx.put_table(next);
+    }
+    let value = ctx.formula(table, &text, Yields::Column(&next.columns[at]))?;
+    fill(ctx, table, &next, at, &value).await?;
+    let table = ctx.table(table.oid)?;
+    for check in &table.checks {
+        if ctx.uses(&table, &check.expr, at)? {
+            verify_check(ctx, &table, check).await?;
+        }
+    }
+    let mut keys: Vec<_> = ctx
+        .catalog()
+        .referring(table.oid)
+        .filter(|(_, k)| k.columns.iter().any(|c| c.1 == column.id))
+        .map(|(child, k)| (child.oid, k.clone()))
+        .collect();
+    keys.extend(
+        table
+            .foreign_keys
+            .iter()
+            .filter(|k| k.columns.iter().any(|c| c.0 == column.id))
+            .map(|k| (table.oid, k.clone())),
+    );
+    for (child, key) in keys {
+        foreign_key::verify(ctx, child, &key).await?;
+    }
+    Ok(())
+}
+
+async fn alter_identity(
+    ctx: &mut DdlContext<'_>,
+    table: &TableDescriptor,
+    column: u32,
+    options: &SequenceChange,
+) -> Result<(), Error> {
+    for oid in drop::owned_sequences(ctx, table, Some(column)) {
+        sequence::alter(ctx, oid, options).await?;
+    }
+    Ok(())
+}
+
+/// Runs a [`ColumnChange`].
+pub(crate) async fn change(
+    ctx: &mut DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    name: &str,
+    change: &ColumnChange,
+) -> Result<(), Error> {
+    let at = column_at(table, name)?;
+    let mut next = TableDescriptor::clone(table);
+    let column = &mut next.columns[at];
+    let unfit = |what| about(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, table, name, what);
+    match change {
+        ColumnChange::Tuning => return Ok(()),
+        ColumnChange::Collation(name) => {
+            column.collation = isochrone_catalog::collations::declared(name, column.ty)?;
+            index_keys::retype(ctx, &mut next)?;
+            settle_generated(ctx, &mut next, 0..table.columns.len())?;
+            check_expressions(ctx, &mut next)?;
+        }
+        ColumnChange::AddIdentity(kind, sequence, options) => {
+            check_identity_type(column.ty)?;
+            if !column.not_null {
+                return Err(unfit("must be declared NOT NULL before identity can be added"));
+            }
+            if column.default.is_some() {
+                return Err(unfit(if column.is_identity() {
+                    "is already an identity column"
+                } else {
+                    "already has a default value"
+                }));
+            }
+            column.generated = *kind;
+            add_owned_sequence(ctx, &mut next, name, sequence.as_ref(), options).await?;
+        }
+        ColumnChange::SetIdentity(..) | ColumnChange::DropIdentity(_) if !column.is_identity() => {
+            return ctx
+                .skip_if(*change == ColumnChange::DropIdentity(true), unfit("is not an identity column"));
+        }
+        ColumnChange::DropExpression(if_exists) if column.generated != Generated::Stored => {
+            return ctx.skip_if(*if_exists, unfit("is not a stored generated column"));
+        }
+        ColumnChange::SetIdentity(kind, options) => {
+            column.generated = kind.unwrap_or(column.generated);
+            alter_identity(ctx, table, column.id, options).await?;
+        }
+        ColumnChange::DropExpression(_) => (column.generated, column.default) = (Generated::Never, None),
+        ColumnChange::DropIdentity(_) => {
+            (column.generated, column.default) = (Generated::Never, None);
+            let owned = drop::owned_sequences(ctx, table, Some(column.id));
+            ctx.put_table(next)?;
+            return drop::drop_relations(ctx, &owned, false).await;
+        }
+    }
+    ctx.put_table(next)
+}

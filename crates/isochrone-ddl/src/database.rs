@@ -1,0 +1,316 @@
+//! Databases: catalogs beside each other in one cluster, which share their roles.
+//!
+//! The first one bears the cluster's name. `postgres` and `template1` are there from the start, for clients that look for
+//! them. A new one is a copy of its template: the same oids, with new table ids and counters.
+
+use std::time::Duration;
+
+use isochrone_base::keyspace::{table_prefix, table_range};
+use isochrone_base::{Bytes, version};
+use isochrone_catalog::codec::{self, Descriptor};
+use isochrone_catalog::descriptor::{DatabaseDescriptor, IndexState};
+use isochrone_catalog::gateways::tell;
+use isochrone_catalog::grants::Kind;
+use isochrone_catalog::messages::{Answer, Message};
+use isochrone_catalog::snapshot::FIRST_DATABASE;
+use isochrone_catalog::store;
+use isochrone_kv::ScanOptions;
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Error, SqlState};
+
+use crate::access::{self, Role};
+use crate::schema::check_version;
+use crate::{Action, DdlContext};
+
+/// A client that has just left may still have its session: so often, and so far apart, sessions are looked for.
+const LEAVING: (usize, Duration) = (50, Duration::from_millis(20));
+const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: isochrone_catalog::rows::BATCH_ROWS };
+
+/// CREATE, ALTER and DROP DATABASE.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum DatabaseStatement {
+    /// CREATE DATABASE.
+    Create {
+        /// Name.
+        name: String,
+        /// TEMPLATE.
+        template: Option<String>,
+        /// OWNER.
+        owner: Role,
+    },
+    /// ALTER DATABASE .. RENAME TO.
+    Rename {
+        /// Old name.
+        name: String,
+        /// New name.
+        to: String,
+    },
+    /// ALTER DATABASE in forms that change nothing here (REFRESH COLLATION VERSION).
+    Keep {
+        /// Name.
+        name: String,
+    },
+    /// DROP DATABASE.
+    Drop {
+        /// Name.
+        name: String,
+        /// IF EXISTS.
+        if_exists: bool,
+        /// WITH (FORCE).
+        force: bool,
+    },
+}
+
+impl DatabaseStatement {
+    /// Its command tag.
+    pub fn tag(&self) -> &'static str {
+        match self {
+            DatabaseStatement::Create { .. } => "CREATE DATABASE",
+            DatabaseStatement::Rename { .. } | DatabaseStatement::Keep { .. } => "ALTER DATABASE",
+            DatabaseStatement::Drop { .. } => "DROP DATABASE",
+        }
+    }
+}
+
+pub(crate) fn missing(name: &str) -> Error {
+    Error::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"))
+}
+
+fn in_use(message: String) -> Error {
+    Error::new(SqlState::OBJECT_IN_USE, message)
+}
+
+/// Runs one of them.
+pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Result<String, Error> {
+    let tag = statement.tag();
+    ctx.begin().await?;
+    match statement {
+        DatabaseStatement::Create { name, template, owner } => {
+            ctx.names().require_attribute("createdb", "create database")?;
+            check_free(ctx, name)?;
+            check_version(ctx, tag)?;
+            let template = template.as_deref().unwrap_or("template1");
+            let source = find(ctx, template);
+            if let Some(source) = source.filter(|_| template != "template1") {
+                ctx.names().require_owner(source, Kind::Database)?;
+            }
+            if source.is_none() && template != "template0" {
+                return Err(Error::new(
+                    SqlState::INVALID_CATALOG_NAME,
+                    format!("template database \"{template}\" does not exist"),
+                ));
+            }
+            let oid = store::new_oid(ctx.store()).await?;
+            put(ctx, DatabaseDescriptor { oid, name: name.clone() })?;
+            access::first_owner(ctx, oid, Kind::Database, owner)?;
+            if let Some(source) = source {
+                let own = std::mem::replace(&mut ctx.database.oid, source);
+                let copied = copy_content(ctx, oid).await;
+                ctx.database.oid = own;
+                copied?;
+            }
+        }
+        DatabaseStatement::Keep { name } => ctx.names().require_owner(named(ctx, name)?, Kind::Database)?,
+        DatabaseStatement::Rename { name, to } => {
+            let oid = named(ctx, name)?;
+            ctx.names().require_attribute("createdb", "rename database")?;
+            check_free(ctx, to)?;
+            check_made(ctx, oid, name, "rename")?;
+            vacate(ctx, oid, name, false).await?;
+            put(ctx, DatabaseDescriptor { oid, name: to.clone() })?;
+        }
+        DatabaseStatement::Drop { name, if_exists, force } => {
+            let Some(oid) = find(ctx, name) else {
+                if !*if_exists {
+                    return Err(missing(name));
+                }
+                ctx.notice("00000", format!("database \"{name}\" does not exist, skipping"));
+                return Ok(tag.to_string());
+            };
+            check_made(ctx, oid, name, "drop")?;
+            if isochrone_catalog::subscription::Subscription::all(&**ctx.db.store())
+                .await?
+                .iter()
+                .any(|s| s.database == oid)
+            {
+                return Err(in_use(format!("database \"{name}\" is being used by a subscription")));
+            }
+            for session in ctx.db.sessions().iter().filter(|session| *force && session.database == *name) {
+                ctx.names().require_signal(session.pid)?;
+            }
+            vacate(ctx, oid, name, *force).await?;
+            drop_database(ctx, oid).await?;
+        }
+    }
+    Ok(tag.to_string())
+}
+
+/// In the transaction's catalog: the gateway's may not have heard of the last change yet.
+fn find(ctx: &DdlContext<'_>, name: &str) -> Option<u32> {
+    if name == ctx.db.name() {
+        return Some(FIRST_DATABASE);
+    }
+    ctx.root().databases().find(|(n, _)| ***n == *name).map(|(_, oid)| oid)
+}
+
+/// The oid of a database; 3D000 if there is none.
+pub fn named(ctx: &DdlContext<'_>, name: &str) -> Result<u32, Error> {
+    find(ctx, name).ok_or_else(|| missing(name))
+}
+
+/// 55006 while a session of any gateway is connected to the database.
+async fn vacate(ctx: &mut DdlContext<'_>, database: u32, name: &str, force: bool) -> Result<(), Error> {
+    for _ in 0..LEAVING.0 {
+        let answers = tell(ctx.store(), &Message::Vacate { database, force }).await.map_err(kv_error)?;
+        if ctx.db.vacate(database, force) && answers.iter().all(|(_, answer)| *answer == Ok(Answer::Done)) {
+            return Ok(());
+        }
+        ctx.db.timer().sleep(LEAVING.1).await;
+    }
+    Err(in_use(format!("database \"{name}\" is being accessed by other users")))
+}
+
+/// Fails with 42P04 if a database has this name.
+pub fn check_free(ctx: &DdlContext<'_>, name: &str) -> Result<(), Error> {
+    if name == "template0" || find(ctx, name).is_some() {
+        let message = format!("database \"{name}\" already exists");
+        return Err(Error::new(SqlState::DUPLICATE_DATABASE, message));
+    }
+    Ok(())
+}
+
+/// Only what CREATE DATABASE made can be renamed and dropped, from another database.
+fn check_made(ctx: &DdlContext<'_>, oid: u32, name: &str, verb: &str) -> Result<(), Error> {
+    ctx.names().require_owner(oid, Kind::Database)?;
+    if oid == ctx.database.oid && verb == "rename" {
+        let message = "current database cannot be renamed";
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    if oid == ctx.database.oid {
+        return Err(in_use("cannot drop the currently open database".to_string()));
+    }
+    if oid < store::FIRST_USER_OID {
+        let message = format!("cannot {verb} database {name}, which every cluster has");
+        return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+    }
+    Ok(())
+}
+
+/// Stores the descriptor of a database.
+pub fn put(ctx: &mut DdlContext<'_>, database: DatabaseDescriptor) -> Result<(), Error> {
+    let row = codec::encode_database(&database);
+    let key = store::descriptor_key(FIRST_DATABASE, database.oid);
+    ctx.txn.put(key, Some(row.into())).map_err(kv_error)?;
+    ctx.edit_root(|root| root.put_database(database));
+    Ok(())
+}
+
+async fn drop_database(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
+    let own = std::mem::replace(&mut ctx.database.oid, oid);
+    let dropped = drop_content(ctx).await;
+    ctx.database.oid = own;
+    dropped?;
+    ctx.txn.put(store::descriptor_key(FIRST_DATABASE, oid), None).map_err(kv_error)?;
+    ctx.edit_root(|root| root.remove_database(oid));
+    access::forget_database(ctx, oid)
+}
+
+/// Copies the context's database into a new one. Its tables are locked meanwhile.
+async fn copy_content(ctx: &mut DdlContext<'_>, target: u32) -> Result<(), Error> {
+    let (source, mut copies) = (ctx.catalog(), Vec::new());
+    for table in source.tables() {
+        ctx.lock(table.oid).await?;
+    }
+    ctx.txn.refresh().await.map_err(kv_error)?;
+    let prefix = store::descriptors_of(target).start;
+    for (key, mut row) in catalog_rows(ctx, source.database).await? {
+        let mut descriptor = codec::decode(row.clone())?;
+        match &mut descriptor {
+            Descriptor::Database(_) | Descriptor::Role(_) => continue,
+            Descriptor::Grants(grants) if grants.oid == source.database => continue,
+            Descriptor::Comment(comment) if comment.oid == source.database => continue,
+            Descriptor::Table(table) => {
+                table.table_id = copy_rows(ctx, table.table_id).await?;
+                table.indexes.retain(|index| index.state == IndexState::Public);
+                ctx.state.changed.insert(table.table_id);
+                row = codec::encode_table(table).into();
+            }
+            Descriptor::Sequence(sequence) => {
+                let (at, called) = ctx
+                    .db
+                    .sequences()
+                    .positions(&[&*sequence])
+                    .await?
+                    .pop()
+                    .unwrap_or((sequence.start, false));
+                sequence.counter = store::new_oid(ctx.store()).await?;
+                if (at, called) != (sequence.start, false) {
+                    ctx.db.sequences().set(sequence, at, called).await?;
+                }
+                row = codec::encode_sequence(sequence).into();
+            }
+            _ => {}
+        }
+        ctx.txn.put([&prefix[..], &key[prefix.len()..]].concat(), Some(row)).map_err(kv_error)?;
+        copies.push(descriptor);
+    }
+    ctx.edit_root(|root| {
+        if let Some(catalog) = root.part(target) {
+            copies.into_iter().for_each(|descriptor| store::add(catalog, descriptor));
+        }
+    });
+    // The commit comes above the rows.
+    ctx.txn.refresh().await.map_err(kv_error)
+}
+
+/// Copies the rows and index entries of a locked table. Gives the table id of the copy.
+async fn copy_rows(ctx: &mut DdlContext<'_>, from: u32) -> Result<u32, Error> {
+    let to = ctx.fresh_table_id().await?;
+    let (prefix, mut rest) = (table_prefix(to), Some(table_range(from)));
+    while let Some(range) = rest {
+        ctx.check_hold()?;
+        let page = ctx.txn.peek_scan(&range, PAGE).await.map_err(kv_error)?;
+        let rows: Vec<_> = page
+            .rows
+            .into_iter()
+            .map(|(key, value)| ([&prefix[..], &key[prefix.len()..]].concat(), value))
+            .collect();
+        if !rows.is_empty() {
+            ctx.db.store().bulk_write(rows).await.map_err(kv_error)?;
+        }
+        rest = page.rest;
+    }
+    Ok(to)
+}
+
+/// The rows of the catalog of a database.
+async fn catalog_rows(ctx: &mut DdlContext<'_>, database: u32) -> Result<Vec<(Bytes, Bytes)>, Error> {
+    let (mut rows, mut rest) = (Vec::new(), Some(store::descriptors_of(database)));
+    while let Some(range) = rest {
+        let page = ctx.txn.scan(&range, PAGE).await.map_err(kv_error)?;
+        rows.extend(page.rows);
+        rest = page.rest;
+    }
+    Ok(rows)
+}
+
+async fn drop_content(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
+    let catalog = ctx.catalog();
+    for table in catalog.tables() {
+        ctx.lock(table.oid).await?;
+        ctx.state.on_commit.push(Action::ClearTable(table.table_id));
+    }
+    catalog.sequences().try_for_each(|s| ctx.remove_counter(s.oid))?;
+    catalog_rows(ctx, ctx.database.oid)
+        .await?
+        .into_iter()
+        .try_for_each(|(key, _)| ctx.txn.put(key.to_vec(), None).map_err(kv_error))
+}
+
+/// V1, for everything that is stored for a database beside the first.
+pub(crate) fn check_place(ctx: &DdlContext<'_>) -> Result<(), Error> {
+    if ctx.database.oid == FIRST_DATABASE || ctx.store().has_version(version::CATALOG) {
+        return Ok(());
+    }
+    check_version(ctx, "a change of this database")
+}

@@ -1,0 +1,318 @@
+//! DROP and TRUNCATE. The rows of what is dropped are removed after COMMIT, in the background, in bounded steps.
+//!
+//! What depends on what: a default on the sequence that it draws from, a sequence on the column that owns it, a foreign key
+//! on the parent's index, everything on its schema.
+//! RESTRICT, the default, refuses while anything depends on what goes; CASCADE drops that, too.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::names::no_schema;
+use isochrone_catalog::{Object, stored};
+use isochrone_syntax::name::Name;
+use isochrone_types::{Error, SqlState};
+use sqlparser::ast::{CascadeOption, ObjectName, ObjectType, Truncate, TruncateIdentityOption};
+
+use crate::access::Need;
+use crate::{Action, DdlContext, foreign_key, schema};
+
+fn missing(ctx: &DdlContext<'_>, kind: &str, name: &Name) -> Error {
+    if let Some(schema) = name.schema.as_ref().filter(|s| !ctx.names().has_schema(s)) {
+        return no_schema(schema);
+    }
+    let name = &name.name;
+    let (code, what) = match kind {
+        "index" => (SqlState::UNDEFINED_OBJECT, format!("index \"{name}\" does not exist")),
+        kind => (SqlState::UNDEFINED_TABLE, format!("{kind} \"{name}\" does not exist")),
+    };
+    Error::new(code, what)
+}
+
+/// DROP TABLE, INDEX, SEQUENCE, SCHEMA.
+pub(crate) async fn run(
+    ctx: &mut DdlContext<'_>,
+    kind: ObjectType,
+    if_exists: bool,
+    names: &[ObjectName],
+    cascade: bool,
+) -> Result<String, Error> {
+    let word = match kind {
+        ObjectType::Table => "table",
+        ObjectType::View => "view",
+        ObjectType::MaterializedView => "materialized view",
+        ObjectType::Index => "index",
+        ObjectType::Sequence => "sequence",
+        ObjectType::Schema => return schema::drop(ctx, if_exists, names, cascade).await,
+
+        other => return Err(Error::unsupported(format!("DROP {other}"))),
+    };
+    let mut relations = Vec::new();
+    for name in names {
+        let name = Name::of(name)?;
+        // What is not there needs no lock: scripts say this before they make a temporary table.
+        let absent = if_exists && ctx.find(&name)?.is_none();
+        if !absent {
+            ctx.begin_with(&name, Need::Drop).await?;
+        }
+        let Some(object) = ctx.find(&name)?.filter(|_| !absent) else {
+            let error = missing(ctx, word, &name);
+            if if_exists {
+                ctx.notice("00000", format!("{}, skipping", error.message));
+                continue;
+            }
+            return Err(error);
+        };
+        match (kind, object) {
+            (_, Object::Table(oid)) if ctx.table(oid)?.kind() == word => relations.push(oid),
+            (ObjectType::Index, Object::Index(oid, id)) => drop_index(ctx, oid, id, cascade).await?,
+            (ObjectType::Sequence, Object::Sequence(oid)) => relations.push(oid),
+            _ => {
+                return Err(Error::new(
+                    SqlState::WRONG_OBJECT_TYPE,
+                    format!("\"{}\" is not {} {word}", name.name, if word == "index" { "an" } else { "a" }),
+                ));
+            }
+        }
+    }
+    drop_relations(ctx, &relations, cascade).await?;
+    Ok(format!("DROP {}", word.to_uppercase()))
+}
+
+/// Which defaults draw from which sequences: by the sequence, table and column.
+fn sequence_users(
+    ctx: &DdlContext<'_>,
+    sequences: impl Iterator<Item = u32>,
+) -> BTreeMap<u32, Vec<(u32, u32)>> {
+    let names = ctx.names();
+    let concerned = stored::may_name(sequences, &names);
+    let mut users: BTreeMap<u32, Vec<(u32, u32)>> = BTreeMap::new();
+    for table in names.snapshot.tables() {
+        for column in &table.columns {
+            let Some(default) = column.default.as_ref().filter(|text| concerned(text)) else { continue };
+            for oid in stored::relations(default, &table.schema, &names) {
+                users.entry(oid).or_default().push((table.oid, column.id));
+            }
+        }
+    }
+    users
+}
+
+pub(crate) fn described(ctx: &DdlContext<'_>, oid: u32) -> String {
+    let kind = ctx.table(oid).map_or("sequence", |t| t.kind());
+    format!("{kind} {}", ctx.names().shown(oid).unwrap_or_default())
+}
+
+/// Drops tables and sequences (oids), with what depends on them if `cascade`.
+pub(crate) async fn drop_relations(
+    ctx: &mut DdlContext<'_>,
+    relations: &[u32],
+    cascade: bool,
+) -> Result<(), Error> {
+    let mut going: BTreeSet<u32> = crate::view::with_dependents(ctx, relations, cascade)?;
+    for &oid in &going {
+        crate::routine::before_drop_type(
+            ctx,
+            &described(ctx, oid),
+            isochrone_types::Type::row_of(oid),
+            cascade,
+        )
+        .await?;
+    }
+    // Views may have gone with these routines.
+    going.retain(|oid| ctx.catalog().name_of(*oid).is_some());
+    Box::pin(crate::types::before_drop_tables(ctx, &going, cascade)).await?;
+    let mut sequences: Vec<(u32, u32)> = Vec::new();
+    for &oid in &going {
+        if ctx.catalog().sequence_by_oid(oid).is_some() {
+            sequences.push((oid, oid));
+            continue;
+        }
+        let table = ctx.lock_table(oid).await?;
+        ctx.state.deferred.refuse("DROP TABLE", &table, false)?;
+        crate::trigger::refuse_pending(ctx, oid)?;
+        foreign_key::drop_referring(ctx, oid, &described(ctx, oid), cascade, |child, _| {
+            !going.contains(&child)
+        })
+        .await?;
+        let owned = owned_sequences(ctx, &table, None);
+        sequences.extend(owned.into_iter().map(|s| (s, oid)));
+    }
+    // The row ids of a table are nobody else's.
+    let users = match sequences.iter().all(|(s, _)| ctx.catalog().is_row_id(*s)) {
+        true => BTreeMap::new(),
+        false => sequence_users(ctx, sequences.iter().map(|s| s.0)),
+    };
+    for (sequence, dropped) in &sequences {
+        for &(table, column) in users.get(sequence).into_iter().flatten() {
+            if going.contains(&table) {
+                continue;
+            }
+            let found = ctx.lock_table(table).await?;
+            let Some(at) = found.position(column) else { continue };
+            if !cascade || found.columns[at].hidden || found.columns[at].is_identity() {
+                return Err(Error::new(
+                    SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
+                    format!("cannot drop {} because other objects depend on it", described(ctx, *dropped)),
+                )
+                .with_detail(format!(
+                    "default value for column {} of {} depends on {}",
+                    found.columns[at].name,
+                    described(ctx, table),
+                    described(ctx, *sequence)
+                ))
+                .with_hint("Use DROP ... CASCADE to drop the dependent objects too."));
+            }
+            let mut next = TableDescriptor::clone(&found);
+            next.columns[at].default = None;
+            ctx.put_table(next)?;
+        }
+    }
+    for (sequence, _) in sequences {
+        ctx.remove_sequence_row(sequence)?;
+    }
+    for oid in going {
+        let table = ctx.catalog().table_by_oid(oid).map(|e| e.table.table_id);
+        if let Some(table_id) = table {
+            ctx.remove_table_row(oid)?;
+            ctx.state.on_commit.push(Action::ClearTable(table_id));
+        }
+    }
+    Ok(())
+}
+
+/// 2BP01: `what` cannot go without `dependent`.
+pub(crate) fn restricted(what: &str, dependent: &str) -> Error {
+    Error::new(
+        SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
+        format!("cannot drop {what} because other objects depend on it"),
+    )
+    .with_detail(format!("{dependent} depends on {what}"))
+    .with_hint("Use DROP ... CASCADE to drop the dependent objects too.")
+}
+
+/// 2BP01, or with `cascade` a notice that `dependent` goes with `what`.
+pub(crate) fn depended_on(
+    ctx: &mut DdlContext<'_>,
+    what: &str,
+    dependent: &str,
+    cascade: bool,
+) -> Result<(), Error> {
+    if !cascade {
+        return Err(restricted(what, dependent));
+    }
+    ctx.notice("00000", format!("drop cascades to {dependent}"));
+    Ok(())
+}
+
+pub(crate) fn owned_sequences(
+    ctx: &DdlContext<'_>,
+    table: &TableDescriptor,
+    column: Option<u32>,
+) -> Vec<u32> {
+    ctx.catalog()
+        .sequences()
+        .filter(|s| s.owned_by.is_some_and(|(t, c)| t == table.oid && column.is_none_or(|id| id == c)))
+        .map(|s| s.oid)
+        .collect()
+}
+
+/// Drops the sequences of a table, or of one of its columns.
+pub(crate) fn drop_owned(
+    ctx: &mut DdlContext<'_>,
+    table: &TableDescriptor,
+    column: Option<u32>,
+) -> Result<(), Error> {
+    for oid in owned_sequences(ctx, table, column) {
+        ctx.remove_sequence_row(oid)?;
+    }
+    Ok(())
+}
+
+async fn drop_index(ctx: &mut DdlContext<'_>, oid: u32, id: u32, cascade: bool) -> Result<(), Error> {
+    let table = ctx.lock_table(oid).await?;
+    let name = &table.name;
+    let index = table.indexes.iter().find(|i| i.id == id);
+    let constraint = match index {
+        None => Some(table.primary.name.clone()),
+        Some(i) if i.constraint => Some(i.name.clone()),
+        Some(_) => None,
+    };
+    if let Some(constraint) = constraint {
+        return Err(Error::new(
+            SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
+            format!(
+                "cannot drop index {constraint} because constraint {constraint} on table {name} requires it"
+            ),
+        )
+        .with_hint(format!("You can drop constraint {constraint} on table {name} instead.")));
+    }
+    let what = format!("index {}", index.map_or("", |i| &i.name));
+    foreign_key::drop_referring(ctx, oid, &what, cascade, |_, key| key.parent_index == id).await?;
+    remove_index(ctx, &ctx.table(oid)?, id)
+}
+
+/// Takes an index out of a locked table.
+pub(crate) fn remove_index(
+    ctx: &mut DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    id: u32,
+) -> Result<(), Error> {
+    let mut next = TableDescriptor::clone(table);
+    next.indexes.retain(|i| i.id != id);
+    ctx.put_table(next)?;
+    ctx.state.on_commit.push(Action::ClearIndex(table.table_id, id));
+    Ok(())
+}
+
+/// TRUNCATE: the table gets a new id; the old rows go after COMMIT.
+pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> Result<String, Error> {
+    let mut going = BTreeSet::new();
+    for target in &truncate.table_names {
+        let name = Name::of(&target.name)?;
+        ctx.begin_with(&name, Need::Privilege("D")).await?;
+        if truncate.if_exists && ctx.find(&name)?.is_none() {
+            continue;
+        }
+        going.insert(ctx.named(&name)?.oid);
+    }
+    let mut todo = going.clone();
+    while let Some(oid) = todo.pop_first() {
+        ctx.names().require(oid, isochrone_catalog::grants::Kind::Table, "D")?;
+        let table = ctx.lock_table(oid).await?;
+        ctx.state.deferred.refuse("TRUNCATE", &table, false)?;
+        for (child, _) in ctx.catalog().referring(oid).filter(|(child, _)| going.insert(child.oid)) {
+            if truncate.cascade != Some(CascadeOption::Cascade) {
+                return Err(Error::new(
+                    SqlState::FEATURE_NOT_SUPPORTED,
+                    "cannot truncate a table referenced in a foreign key constraint",
+                )
+                .with_detail(format!("Table \"{}\" references \"{}\".", child.name, table.name))
+                .with_hint("Truncate both in one statement, or use CASCADE."));
+            }
+            ctx.notice("00000", format!("truncate cascades to table \"{}\"", child.name));
+            todo.insert(child.oid);
+        }
+        let mut next = TableDescriptor::clone(&table);
+        next.table_id = ctx.fresh_table_id().await?;
+        next.row_estimate = 0;
+        // Nothing is left that a building index would have to be filled with, but its builder decides that.
+        ctx.put_table(next)?;
+        ctx.state.on_commit.push(Action::ClearTable(table.table_id));
+        if truncate.identity == Some(TruncateIdentityOption::Restart) {
+            for oid in owned_sequences(ctx, &table, None) {
+                if !ctx.catalog().is_row_id(oid) {
+                    ctx.names().require_owner(oid, isochrone_catalog::grants::Kind::Sequence)?;
+                    let restart = crate::SequenceChange { restart: Some(None), ..Default::default() };
+                    if ctx.is_temporary(oid) {
+                        crate::sequence::alter(ctx, oid, &restart).await?;
+                    } else {
+                        let counter = ctx.catalog().sequence_by_oid(oid).map(|s| s.counter);
+                        ctx.state.on_commit.extend(counter.map(Action::RestartSequence));
+                    }
+                }
+            }
+        }
+    }
+    Ok("TRUNCATE TABLE".to_string())
+}

@@ -1,0 +1,140 @@
+//! CREATE and ALTER TYPE of enums.
+//!
+//! A value holds its label's place in the order, which never changes: adding or renaming a label rewrites no row. A change
+//! locks the tables that use the type, so that no running statement meets a label that it does not know.
+//!
+//! Failure: 54000 when no place is left between two labels; 0A000 for a new name while a stored definition has the old
+//! one ([`crate::dependents`]).
+
+use std::sync::Arc;
+
+use isochrone_catalog::types::EnumDescriptor;
+use isochrone_catalog::{codec, store};
+use isochrone_syntax::name::Name;
+use isochrone_syntax::{IDENTIFIER_BYTES_MAX, fold};
+use isochrone_types::catalog::Label;
+use isochrone_types::types::ENUM_OIDS;
+use isochrone_types::{Error, SqlState, Type};
+use sqlparser::ast::{
+    self, AlterTypeAddValuePosition as Position, AlterTypeOperation, Ident, ObjectName,
+    UserDefinedTypeRepresentation,
+};
+
+use crate::schema::check_version;
+use crate::types::{check_free, lock_users, relocate, schema_for};
+use crate::{DdlContext, RelationChange};
+
+/// Most labels of an enum; more are 54000.
+const LABELS_MAX: usize = 10_000;
+
+pub(crate) fn put(ctx: &mut DdlContext<'_>, e: EnumDescriptor) -> Result<(), Error> {
+    check_free(ctx, Type::Enum(e.oid), e.schema, &e.name)?;
+    ctx.put_row(ctx.key(e.oid), Some(codec::encode_enum(&e)), ctx.is_temporary(e.schema), |c| {
+        _ = c.enums.insert(e.oid, Arc::new(e))
+    })
+}
+
+fn named(ctx: &DdlContext<'_>, name: &Name) -> Result<EnumDescriptor, Error> {
+    let found = ctx
+        .catalog()
+        .enums
+        .get(&crate::types::named(ctx, name, false)?.oid())
+        .map(|e| EnumDescriptor::clone(e));
+    found.ok_or_else(|| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("{name} is not an enum")))
+}
+
+fn new_name(labels: &[Label], label: &Ident) -> Result<String, Error> {
+    let name = &label.value;
+    if label.quote_style != Some('\'') {
+        return Err(Error::syntax(format!("syntax error at or near \"{name}\"")));
+    }
+    if name.len() > IDENTIFIER_BYTES_MAX {
+        return Err(Error::new(SqlState::INVALID_NAME, format!("invalid enum label \"{name}\"")));
+    }
+    if labels.iter().any(|l| l.name == *name) {
+        return Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("enum label \"{name}\" already exists")));
+    }
+    Ok(name.clone())
+}
+
+fn position(labels: &[Label], label: &Ident) -> Result<usize, Error> {
+    labels
+        .iter()
+        .position(|l| l.name == label.value)
+        .ok_or_else(|| Error::invalid_parameter(format!("\"{}\" is not an existing enum label", label.value)))
+}
+
+async fn add(
+    ctx: &mut DdlContext<'_>,
+    labels: &mut Vec<Label>,
+    at: usize,
+    label: &Ident,
+) -> Result<(), Error> {
+    ctx.settings.interrupt.check()?;
+    let name = new_name(labels, label)?;
+    let order = match (labels[..at].last(), labels.get(at)) {
+        (Some(before), Some(after)) => before.order.midpoint(after.order),
+        (None, Some(after)) => after.order - 1.0,
+        (before, None) => before.map_or(1.0, |l| l.order + 1.0),
+    };
+    if labels.len() == LABELS_MAX || labels.iter().any(|l| l.order == order) {
+        return Err(Error::new(
+            SqlState::PROGRAM_LIMIT_EXCEEDED,
+            format!("the enum has no place left for label \"{name}\""),
+        ));
+    }
+    labels.insert(at, Label { oid: store::new_oid(ctx.store()).await?, order, name });
+    Ok(())
+}
+
+/// CREATE TYPE.
+pub(crate) async fn create(
+    ctx: &mut DdlContext<'_>,
+    name: &ObjectName,
+    form: &Option<UserDefinedTypeRepresentation>,
+) -> Result<String, Error> {
+    let Some(UserDefinedTypeRepresentation::Enum { labels: given }) = form else {
+        return Err(Error::unsupported("CREATE TYPE other than AS ENUM"));
+    };
+    let (tag, name) = ("CREATE TYPE".to_owned(), Name::of(name)?);
+    ctx.begin_create(&name, false).await?;
+    check_version(ctx, &tag)?;
+    let (schema, mut labels) = (schema_for(ctx, &name)?, Vec::new());
+    let oid = ENUM_OIDS.step_by(2).nth(store::new_oid(ctx.store()).await? as usize);
+    let oid = oid.ok_or_else(|| Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "no oid is left for a type"))?;
+    for (at, label) in given.iter().enumerate() {
+        add(ctx, &mut labels, at, label).await?;
+    }
+    put(ctx, EnumDescriptor { oid, schema, name: name.name, labels: labels.into() }).map(|()| tag)
+}
+
+/// ALTER TYPE .. ADD VALUE, RENAME VALUE, RENAME TO.
+pub(crate) async fn alter(ctx: &mut DdlContext<'_>, alter: &ast::AlterType) -> Result<String, Error> {
+    let (tag, name) = ("ALTER TYPE".to_owned(), Name::of(&alter.name)?);
+    ctx.begin().await?;
+    let e = named(ctx, &name)?;
+    let mut labels = e.labels.to_vec();
+    match &alter.operation {
+        AlterTypeOperation::Rename(to) => {
+            return relocate(ctx, Type::Enum(e.oid), &RelationChange::Name(fold(&to.new_name))).map(|()| tag);
+        }
+        AlterTypeOperation::AddValue(new) if new.if_not_exists && position(&labels, &new.value).is_ok() => {
+            ctx.notice("42710", format!("enum label \"{}\" already exists, skipping", new.value.value));
+            return Ok(tag);
+        }
+        AlterTypeOperation::AddValue(new) => {
+            let at = match &new.position {
+                None => labels.len(),
+                Some(Position::Before(l)) => position(&labels, l)?,
+                Some(Position::After(l)) => position(&labels, l)? + 1,
+            };
+            add(ctx, &mut labels, at, &new.value).await?;
+        }
+        AlterTypeOperation::RenameValue(rename) => {
+            let at = position(&labels, &rename.from)?;
+            labels[at].name = new_name(&labels, &rename.to)?;
+        }
+    }
+    lock_users(ctx, Type::Enum(e.oid)).await?;
+    put(ctx, EnumDescriptor { labels: labels.into(), ..e }).map(|()| tag)
+}

@@ -1,0 +1,267 @@
+//! Foreign keys in DDL: made, validated, and dropped with what they depend on.
+//!
+//! Child and parent are both locked while a foreign key is added or validated, so no row changes meanwhile, and every later
+//! transaction knows of it (FK4 of [`isochrone_plan::references`]).
+
+use std::collections::BTreeSet;
+
+use isochrone_catalog::descriptor::{
+    ForeignKeyDescriptor, Generated, IndexState, ReferentialAction, TableDescriptor,
+};
+use isochrone_catalog::store;
+use isochrone_plan::references::{Link, Side, alike};
+use isochrone_syntax::fold;
+use isochrone_syntax::name::{Name, made_name};
+use isochrone_syntax::parse::marks::SETS;
+use isochrone_types::{CastContext, Error, SqlState, cast};
+use sqlparser::ast::{self, ConstraintReferenceMatchKind, DeferrableInitial, ForeignKeyConstraint};
+
+use crate::DdlContext;
+use crate::create_table::{KEYS_MAX, constraint_name};
+use crate::drop::{depended_on, described};
+use crate::rewrite::Reader;
+
+fn action(action: Option<ast::ReferentialAction>) -> ReferentialAction {
+    match action {
+        None | Some(ast::ReferentialAction::NoAction) => ReferentialAction::NoAction,
+        Some(ast::ReferentialAction::Restrict) => ReferentialAction::Restrict,
+        Some(ast::ReferentialAction::Cascade) => ReferentialAction::Cascade,
+        Some(ast::ReferentialAction::SetNull) => ReferentialAction::SetNull,
+        Some(ast::ReferentialAction::SetDefault) => ReferentialAction::SetDefault,
+    }
+}
+
+/// Is a constraint deferrable, given what it says of that and whether it is INITIALLY DEFERRED?
+pub(crate) fn deferrable(said: Option<bool>, deferred: bool) -> Result<bool, Error> {
+    if deferred && said == Some(false) {
+        return Err(Error::syntax("constraint declared INITIALLY DEFERRED must be DEFERRABLE"));
+    }
+    Ok(said.unwrap_or(deferred))
+}
+
+fn column_ids(table: &TableDescriptor, names: impl Iterator<Item = String>) -> Result<Vec<u32>, Error> {
+    let id = |name: String| {
+        table.columns.iter().find(|c| c.name == name && !c.hidden).map(|c| c.id).ok_or_else(|| {
+            Error::new(
+                SqlState::UNDEFINED_COLUMN,
+                format!("column \"{name}\" referenced in foreign key constraint does not exist"),
+            )
+        })
+    };
+    names.map(id).collect()
+}
+
+/// The unique index on these columns (none: the primary key), and their ids.
+fn referenced(parent: &TableDescriptor, columns: &[ast::Ident]) -> Result<(u32, Vec<u32>), Error> {
+    let put_off = || {
+        Error::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            format!("cannot use a deferrable constraint for referenced table \"{}\"", parent.name),
+        )
+    };
+    if columns.is_empty() {
+        if parent.indexes.iter().any(|i| i.primary) {
+            return Err(put_off());
+        }
+        if parent.has_row_id() {
+            return Err(Error::new(
+                SqlState::UNDEFINED_OBJECT,
+                format!("there is no primary key for referenced table \"{}\"", parent.name),
+            ));
+        }
+        return Ok((0, parent.primary.columns.iter().map(|(id, _)| *id).collect()));
+    }
+    let ids = column_ids(parent, columns.iter().map(fold))?;
+    let wanted: BTreeSet<u32> = ids.iter().copied().collect();
+    let fitting = parent.named_indexes().filter(|i| {
+        i.unique
+            && i.is_plain()
+            && i.state == IndexState::Public
+            && wanted.len() == ids.len()
+            && i.columns.len() == ids.len()
+            && wanted == i.columns.iter().map(|(id, _)| *id).collect()
+    });
+    let index = fitting.min_by_key(|i| i.deferrable);
+    if index.is_some_and(|i| i.deferrable) {
+        return Err(put_off());
+    }
+    index.map(|i| (i.id, ids)).ok_or_else(|| {
+        Error::new(
+            SqlState::INVALID_FOREIGN_KEY,
+            format!(
+                "there is no unique constraint matching given keys for referenced table \"{}\"",
+                parent.name
+            ),
+        )
+    })
+}
+
+/// Adds a foreign key to a locked table, and unless `not_valid` checks its rows.
+pub(crate) async fn add(
+    ctx: &mut DdlContext<'_>,
+    table: u32,
+    wanted: &ForeignKeyConstraint,
+    not_valid: bool,
+) -> Result<(), Error> {
+    if wanted.match_kind == Some(ConstraintReferenceMatchKind::Partial) {
+        return Err(Error::unsupported("MATCH PARTIAL"));
+    }
+    let timing = wanted.characteristics.unwrap_or_default();
+    if timing.enforced.is_some() {
+        return Err(Error::syntax("syntax error at or near \"ENFORCED\""));
+    }
+    let mut child = TableDescriptor::clone(&*ctx.table(table)?);
+    if child.foreign_keys.len() >= KEYS_MAX {
+        return Err(Error::new(
+            SqlState::PROGRAM_LIMIT_EXCEEDED,
+            format!("tables can have at most {KEYS_MAX} foreign keys"),
+        ));
+    }
+    let (sets, name): (Vec<_>, Vec<_>) =
+        wanted.foreign_table.0.iter().filter_map(|p| p.as_ident()).partition(|i| i.value.starts_with(SETS));
+    let parent = ctx.named(&Name::from_parts(name.into_iter().map(fold).collect())?)?;
+    if ctx.is_temporary(table) != ctx.is_temporary(parent.oid) {
+        let kind = if ctx.is_temporary(table) { "temporary" } else { "permanent" };
+        return Err(Error::new(
+            SqlState::INVALID_TABLE_DEFINITION,
+            format!("constraints on {kind} tables may reference only {kind} tables"),
+        ));
+    }
+    let ids = column_ids(&child, wanted.columns.iter().map(fold))?;
+    let (parent_index, parent_ids) = referenced(&parent, &wanted.referred_columns)?;
+    if parent.oid != table && !ctx.catalog().allows_columns(ctx.names().role, parent.oid, "x", &parent_ids) {
+        return Err(ctx.names().no_privilege(parent.oid, isochrone_catalog::grants::Kind::Table));
+    }
+    if ids.len() != parent_ids.len() {
+        return Err(Error::new(
+            SqlState::INVALID_FOREIGN_KEY,
+            "number of referencing and referenced columns for foreign key disagree",
+        ));
+    }
+    let delete_sets = column_ids(&child, sets.iter().map(|i| i.value[SETS.len()..].to_string()))?;
+    if !delete_sets.iter().all(|id| ids.contains(id)) {
+        return Err(Error::new(
+            SqlState::INVALID_COLUMN_REFERENCE,
+            "the columns of ON DELETE SET must be part of the foreign key",
+        ));
+    }
+    let made = made_name(&child.name, &wanted.columns.iter().map(fold).collect::<Vec<_>>().join("_"), "fkey");
+    let deferred = timing.initially == Some(DeferrableInitial::Deferred);
+    let key = ForeignKeyDescriptor {
+        oid: store::new_oid(ctx.store()).await?,
+        name: constraint_name(&child, wanted.name.as_ref().map(fold), &made)?,
+        parent: parent.oid,
+        parent_index,
+        columns: ids.into_iter().zip(parent_ids).collect(),
+        on_delete: action(wanted.on_delete),
+        delete_sets,
+        on_update: action(wanted.on_update),
+        match_full: wanted.match_kind == Some(ConstraintReferenceMatchKind::Full),
+        deferrable: deferrable(timing.deferrable, deferred)?,
+        deferred,
+        not_valid,
+        comment: None,
+    };
+    child.foreign_keys.push(key.clone());
+    ctx.put_table(child)?;
+    verify(ctx, table, &key).await
+}
+
+/// Can the columns be compared, and changed as the actions say?
+fn check_columns(link: &Link) -> Result<(), Error> {
+    use ReferentialAction::{Cascade, SetDefault, SetNull};
+    let sets = matches!(link.key.on_update, Cascade | SetNull | SetDefault)
+        || matches!(link.key.on_delete, SetNull | SetDefault);
+    for (child, parent) in link.child_at.iter().zip(&link.parent_at) {
+        let (child, parent) = (&link.child.columns[*child], &link.parent.columns[*parent]);
+        if sets && child.generated == Generated::Stored {
+            return Err(Error::syntax(
+                "invalid action for foreign key constraint containing generated column",
+            ));
+        }
+        if sets && child.generated == Generated::Always {
+            return Err(Error::unsupported("a referential action that sets a GENERATED ALWAYS identity"));
+        }
+        if !(alike(child.ty, parent.ty)
+            || cast::can_cast(&child.ty, &parent.ty, CastContext::Implicit)
+                && cast::is_immutable(&child.ty, &parent.ty))
+        {
+            let detail = format!(
+                "Key columns \"{}\" and \"{}\" are of incompatible types: {} and {}.",
+                child.name,
+                parent.name,
+                child.ty.base(),
+                parent.ty.base()
+            );
+            return Err(Error::new(
+                SqlState::DATATYPE_MISMATCH,
+                format!("foreign key constraint \"{}\" cannot be implemented", link.key.name),
+            )
+            .with_detail(detail));
+        }
+    }
+    Ok(())
+}
+
+/// Locks both tables and checks the columns of a foreign key; unless it is NOT VALID, also all rows (23503).
+pub(crate) async fn verify(
+    ctx: &mut DdlContext<'_>,
+    table: u32,
+    key: &ForeignKeyDescriptor,
+) -> Result<(), Error> {
+    let (child, parent) = (ctx.lock_table(table).await?, ctx.lock_table(key.parent).await?);
+    let link = Link::new(&ctx.catalog(), &child, key)?;
+    check_columns(&link)?;
+    if key.not_valid {
+        return Ok(());
+    }
+    let (mut children, mut parents) = (Reader::new(ctx, &child).await?, None);
+    while let Some(rows) = children.next(ctx).await? {
+        let keys: BTreeSet<_> = rows
+            .iter()
+            .filter_map(|row| link.of_child(row, ctx.settings).transpose())
+            .collect::<Result<_, _>>()?;
+        if parents.is_none() {
+            // Moves the snapshot behind the parent's lock.
+            parents = Some(Reader::new(ctx, &parent).await?);
+        }
+        for values in keys {
+            ctx.check_hold()?;
+            match link.parent_key(&values)? {
+                Some(entry)
+                    if ctx
+                        .txn
+                        .peek(&entry)
+                        .await
+                        .map_err(isochrone_types::store_error::kv_error)?
+                        .is_some() => {}
+                _ => return Err(link.violation(Side::Child, &values, ctx.settings)),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// `what`, a table or a part of it, is dropped: the foreign keys that `needs` picks go too, or without `cascade` it is 2BP01.
+pub(crate) async fn drop_referring(
+    ctx: &mut DdlContext<'_>,
+    parent: u32,
+    what: &str,
+    cascade: bool,
+    needs: impl Fn(u32, &ForeignKeyDescriptor) -> bool,
+) -> Result<(), Error> {
+    let keys: Vec<(u32, String)> = ctx
+        .catalog()
+        .referring(parent)
+        .filter(|(child, key)| needs(child.oid, key))
+        .map(|(child, key)| (child.oid, key.name.clone()))
+        .collect();
+    for (child, name) in keys {
+        let dependent = format!("constraint {name} on {}", described(ctx, child));
+        depended_on(ctx, what, &dependent, cascade)?;
+        let mut child = TableDescriptor::clone(&*ctx.lock_table(child).await?);
+        child.foreign_keys.retain(|k| k.name != name);
+        ctx.put_table(child)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,159 @@
+//! CREATE INDEX.
+//!
+//! Outside of a transaction block it is built online, so that the table can be used meanwhile:
+//!
+//!     1. a transaction adds the index in state Building; when it has committed, every transaction maintains it
+//!        (the table's exclusive lock waited for those that did not know of it)
+//!     2. the entries of the rows that are there are written, in batches ([`crate::backfill`])
+//!     3. a transaction makes it Public
+//!
+//! Over several gateways: step 1 has frozen the table on all of them ([`isochrone_catalog::gateways`]), and returns when
+//! each has read the catalog with the new index, or has lost its schema lease, so no writer misses it. The batches take
+//! the shared lock of their own gateway only. That is enough: writers elsewhere may go on, because they maintain the
+//! index, and a batch is validated against their writes like any transaction; and who wants to *change* the table, on any
+//! gateway, must freeze it on this one first, which waits for the running batch and holds back the next. That one
+//! looks at the catalog after it got the lock and when it is fresh. If this gateway is cut off instead, the
+//! change waits for the end of its schema lease, and a batch never commits above the lease it began under.
+//!
+//! Whatever ends the build early leaves an index that is maintained and never read: it is removed within seconds, by
+//! any gateway ([`crate::builds`]). Inside a block, or on a table of the same transaction, the table stays locked and the
+//! index is filled at once.
+
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::{IndexDescriptor, IndexState, TableDescriptor};
+use isochrone_catalog::store;
+use isochrone_jobs::assignment::Assignment;
+use isochrone_syntax::name::Name;
+use isochrone_types::{Error, SqlState};
+use sqlparser::ast::CreateIndex;
+
+use crate::drop::remove_index;
+use crate::rewrite::fill_index;
+use crate::{Action, DdlContext, bare_name, builds, index_keys};
+
+/// An index that is being built.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OnlineIndex {
+    /// Oid of its table.
+    pub table_oid: u32,
+    /// Its id in the table.
+    pub index_id: u32,
+}
+
+/// What CREATE INDEX asks for, checked. `None`: it exists and that is fine.
+async fn prepare(
+    ctx: &mut DdlContext<'_>,
+    create: &CreateIndex,
+    state: IndexState,
+) -> Result<Option<(Arc<TableDescriptor>, u32)>, Error> {
+    let name = Name::of(&create.table_name)?;
+    ctx.begin_on(&name).await?;
+    let table = ctx.named(&name)?;
+    let schema = &table.schema;
+    ctx.names().require_on_schema(schema, "C")?;
+    let index = index_keys::describe(ctx, &table, create)?;
+    let name = match &create.name {
+        Some(name) => {
+            let name = bare_name(name, schema)?;
+            if let Err(e) = ctx.catalog().check_free(schema, &name) {
+                if create.if_not_exists {
+                    ctx.notice("42P07", format!("relation \"{name}\" already exists, skipping"));
+                    return Ok(None);
+                }
+                return Err(e);
+            }
+            name
+        }
+        None => index.name.clone(),
+    };
+    let table = ctx.lock_table(table.oid).await?;
+    ctx.state.deferred.refuse("CREATE INDEX", &table, false)?;
+    add(ctx, &table, IndexDescriptor { name, state, ..index }).await.map(Some)
+}
+
+/// Gives an index its id and adds it to a locked table, empty.
+pub(crate) async fn add(
+    ctx: &mut DdlContext<'_>,
+    table: &TableDescriptor,
+    index: IndexDescriptor,
+) -> Result<(Arc<TableDescriptor>, u32), Error> {
+    let mut next = table.clone();
+    let id = store::new_index_id(ctx.store(), table.oid, next.next_index_id).await?;
+    next.next_index_id = id + 1;
+    next.indexes.push(IndexDescriptor { id, ..index });
+    ctx.state.on_rollback.push(Action::ClearIndex(table.table_id, id));
+    ctx.put_table(next)?;
+    Ok((ctx.table(table.oid)?, id))
+}
+
+/// CREATE INDEX inside of a transaction block.
+pub(crate) async fn run(ctx: &mut DdlContext<'_>, create: &CreateIndex) -> Result<String, Error> {
+    if create.concurrently {
+        return Err(Error::new(
+            SqlState::ACTIVE_SQL_TRANSACTION,
+            "CREATE INDEX CONCURRENTLY cannot run inside a transaction block",
+        ));
+    }
+    build_at_once(ctx, create).await
+}
+
+async fn build_at_once(ctx: &mut DdlContext<'_>, create: &CreateIndex) -> Result<String, Error> {
+    if let Some((table, id)) = prepare(ctx, create, IndexState::Public).await? {
+        fill_index(ctx, &table, id).await?;
+    }
+    Ok("CREATE INDEX".to_string())
+}
+
+/// Step 1.
+pub async fn start_index(
+    ctx: &mut DdlContext<'_>,
+    create: &CreateIndex,
+) -> Result<Option<(OnlineIndex, Assignment)>, Error> {
+    if ctx.named(&Name::of(&create.table_name)?).is_ok_and(|t| ctx.is_temporary(t.oid)) {
+        return build_at_once(ctx, create).await.map(|_| None);
+    }
+    let Some((table, index_id)) = prepare(ctx, create, IndexState::Building).await? else { return Ok(None) };
+    let online = OnlineIndex { table_oid: table.oid, index_id };
+    let build = builds::begin(ctx, &online)?;
+    Ok(Some((online, build)))
+}
+
+pub(crate) fn gone() -> Error {
+    Error::new(SqlState::UNDEFINED_OBJECT, "the index was dropped while it was being built")
+}
+
+/// The table and index that is being built, locked; `None` when it is gone.
+async fn locked(
+    ctx: &mut DdlContext<'_>,
+    online: &OnlineIndex,
+) -> Result<Option<Arc<TableDescriptor>>, Error> {
+    ctx.begin().await?;
+    if ctx.catalog().table_by_oid(online.table_oid).is_none() {
+        return Ok(None);
+    }
+    let table = ctx.lock_table(online.table_oid).await?;
+    Ok(table.indexes.iter().any(|i| i.id == online.index_id).then_some(table))
+}
+
+/// Step 3.
+pub async fn finish_index(ctx: &mut DdlContext<'_>, online: &OnlineIndex) -> Result<(), Error> {
+    let table = locked(ctx, online).await?.ok_or_else(gone)?;
+    let mut next = TableDescriptor::clone(&table);
+    for index in next.indexes.iter_mut().filter(|i| i.id == online.index_id) {
+        index.state = IndexState::Public;
+    }
+    builds::end(ctx, online)?;
+    ctx.put_table(next)
+}
+
+/// Instead of step 3, when nobody goes on. An index that was finished stays.
+pub async fn abandon_index(ctx: &mut DdlContext<'_>, online: &OnlineIndex) -> Result<(), Error> {
+    let building = |t: &Arc<TableDescriptor>| {
+        t.indexes.iter().any(|i| i.id == online.index_id && i.state == IndexState::Building)
+    };
+    if let Some(table) = locked(ctx, online).await?.filter(building) {
+        remove_index(ctx, &table, online.index_id)?;
+    }
+    builds::end(ctx, online)
+}

@@ -1,0 +1,219 @@
+//! From what CREATE INDEX says to the descriptor of an index, and the name that PostgreSQL would give it.
+
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::{IndexDescriptor, KeyOptions, TableDescriptor};
+use isochrone_plan::bind::formula::Yields;
+use isochrone_plan::references::alike;
+use isochrone_syntax::fold;
+use isochrone_syntax::name::{Name, made_name};
+use isochrone_types::{Error, SqlState, Type};
+use sqlparser::ast::{CreateIndex, Expr, IndexColumn, IndexType, OrderBySort};
+
+use crate::DdlContext;
+use crate::create_table::{check_key_count, check_ordered};
+
+/// The index, with the name that it gets if the statement gives none. Its id is not set.
+pub(crate) fn describe(
+    ctx: &DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    create: &CreateIndex,
+) -> Result<IndexDescriptor, Error> {
+    check_key_count(create.columns.len() + create.include.len())?;
+    let hash = match &create.using {
+        None | Some(IndexType::BTree) => false,
+        Some(IndexType::GIN) if !create.unique && create.include.is_empty() => false,
+        Some(IndexType::Hash) if !create.unique && create.columns.len() + create.include.len() == 1 => true,
+        Some(other) => return Err(Error::unsupported(format!("this index with access method {other}"))),
+    };
+    let mut index = IndexDescriptor {
+        unique: create.unique,
+        nulls_equal: create.nulls_distinct == Some(false),
+        hash,
+        inverted: create.using == Some(IndexType::GIN),
+        ..IndexDescriptor::default()
+    };
+    crate::Parameters::set(&create.with)?.apply(index.method(), &mut index.parameters)?;
+    for key in &create.columns {
+        add_key(ctx, table, key, &mut index)?;
+    }
+    for name in create.include.iter().map(fold) {
+        index.include.push(column(table, &name)?.0);
+    }
+    if let Some(predicate) = &create.predicate {
+        index.predicate =
+            Some(ctx.immutable(table, &predicate.to_string(), Yields::Condition, "index predicate")?.0);
+    }
+    index.name = made_index_name(ctx, table, &index)?;
+    Ok(index)
+}
+
+/// An expression's part in the name of its index.
+fn word(text: &str) -> Result<String, Error> {
+    let tree = isochrone_syntax::parse::parse_expression(text)?;
+    let mut expr = &*tree;
+    while let Expr::Cast { expr: inner, .. } | Expr::Nested(inner) = expr {
+        expr = inner;
+    }
+    Ok(match expr {
+        Expr::Identifier(name) => fold(name),
+        Expr::Function(f) => Name::of(&f.name)?.name,
+        _ => "expr".to_string(),
+    })
+}
+
+/// The name that an index gets when none is given.
+pub fn made_index_name(
+    ctx: &DdlContext<'_>,
+    table: &TableDescriptor,
+    index: &IndexDescriptor,
+) -> Result<String, Error> {
+    let mut words = Vec::new();
+    for (n, id) in index.column_ids().enumerate() {
+        words.extend(table.column(id).map(|c| c.name.clone()));
+        words.extend(index.expression(n).map(|(text, _)| word(text)).transpose()?);
+    }
+    let numbered = |(n, word): (usize, &String)| match words[..n].iter().filter(|w| *w == word).count() {
+        0 => word.clone(),
+        before => format!("{word}{before}"),
+    };
+    let joined = words.iter().enumerate().map(numbered).collect::<Vec<_>>().join("_");
+    Ok(ctx.catalog().free_name(&table.schema, &made_name(&table.name, &joined, "idx"), &[]))
+}
+
+/// Id and type of a column.
+pub(crate) fn column(table: &TableDescriptor, name: &str) -> Result<(u32, Type), Error> {
+    table
+        .columns
+        .iter()
+        .find(|c| c.name == name && !c.hidden)
+        .map(|c| (c.id, c.ty))
+        .ok_or_else(|| Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
+}
+
+fn add_key(
+    ctx: &DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    key: &IndexColumn,
+    index: &mut IndexDescriptor,
+) -> Result<(), Error> {
+    let order = &key.column.options;
+    if index.inverted && (order.sort.is_some() || order.nulls_first.is_some()) {
+        return Err(Error::unsupported("an order in a GIN index"));
+    }
+    if let Some(OrderBySort::Using(_)) = order.sort {
+        return Err(Error::syntax("an index has no USING in its columns"));
+    }
+    let descending = order.sort == Some(OrderBySort::Desc);
+    let mut options = KeyOptions {
+        nulls_flipped: order.nulls_first.is_some_and(|first| first != descending),
+        ..KeyOptions::default()
+    };
+    let (mut expr, mut named) = (&key.column.expr, None);
+    loop {
+        expr = match expr {
+            Expr::Nested(inner) => inner,
+            Expr::Collate { expr, collation } => {
+                named.get_or_insert(collation);
+                expr
+            }
+            _ => break,
+        };
+    }
+    let (id, ty) = match expr {
+        Expr::Identifier(name) => column(table, &fold(name))?,
+        _ => (
+            0,
+            options
+                .expression
+                .insert(ctx.immutable(
+                    table,
+                    &expr.to_string(),
+                    Yields::Any(Type::Text),
+                    "index expression",
+                )?)
+                .1,
+        ),
+    };
+    if let Some(name) = named {
+        options.collation = isochrone_catalog::collations::declared(&Name::of(name)?.name, ty)?;
+    }
+    let class = key.operator_class.as_ref().map(Name::of).transpose()?.map(|class| class.name);
+    let default = check_key(index, class.as_deref(), ty)?;
+    options.class = class.filter(|class| *class != default);
+    if options != KeyOptions::default() {
+        index.keys.insert(index.columns.len(), options);
+    }
+    index.columns.push((id, descending));
+    Ok(())
+}
+
+/// Can the index have a key of this class and type? Gives the default class.
+fn check_key(index: &IndexDescriptor, class: Option<&str>, ty: Type) -> Result<String, Error> {
+    if !index.inverted {
+        check_ordered(ty)?;
+        class.map_or(Ok(()), |class| check_class(class, ty))?;
+        return Ok(isochrone_catalog::opclass::default_of(ty).name.to_string());
+    }
+    let (state, message) = match class {
+        None | Some("jsonb_ops" | "jsonb_path_ops") if ty == Type::Jsonb => return Ok("jsonb_ops".to_owned()),
+        None | Some("array_ops") if ty.element().is_some_and(|e| e.is_ordered()) => {
+            return Ok("array_ops".to_owned());
+        }
+        Some(isochrone_catalog::opclass::TRIGRAMS)
+            if matches!(ty, Type::Text | Type::Varchar(_) | Type::Citext) =>
+        {
+            return Ok(String::new());
+        }
+        None => (
+            SqlState::UNDEFINED_OBJECT,
+            format!("data type {ty} has no default operator class for access method \"gin\""),
+        ),
+        Some(
+            class @ ("jsonb_ops" | "jsonb_path_ops" | "array_ops" | isochrone_catalog::opclass::TRIGRAMS),
+        ) => (
+            SqlState::DATATYPE_MISMATCH,
+            format!("operator class \"{class}\" does not accept data type {ty}"),
+        ),
+        Some(class) => (
+            SqlState::UNDEFINED_OBJECT,
+            format!("operator class \"{class}\" does not exist for access method \"gin\""),
+        ),
+    };
+    Err(Error::new(state, message))
+}
+
+fn check_class(name: &str, ty: Type) -> Result<(), Error> {
+    match isochrone_catalog::opclass::all().into_iter().find(|c| c.name == name) {
+        _ if name == isochrone_catalog::opclass::default_of(ty).name => Ok(()),
+        Some(class) if ty.is_string() && (alike(class.ty, ty) || class.ty == Type::Char(None)) => Ok(()),
+        Some(_) => Err(Error::new(
+            SqlState::DATATYPE_MISMATCH,
+            format!("operator class \"{name}\" does not accept data type {}", ty.base()),
+        )),
+        None => Err(Error::new(
+            SqlState::UNDEFINED_OBJECT,
+            format!("operator class \"{name}\" does not exist for access method \"btree\""),
+        )),
+    }
+}
+
+/// A column has another type: the indexes are checked as if they were new.
+pub(crate) fn retype(ctx: &DdlContext<'_>, table: &mut TableDescriptor) -> Result<(), Error> {
+    let shared = Arc::new(table.clone());
+    for index in table.named_indexes_mut() {
+        if let Some(text) = &mut index.predicate {
+            *text = ctx.immutable(&shared, text, Yields::Condition, "index predicate")?.0;
+        }
+        for key in index.keys.values_mut().filter_map(|k| k.expression.as_mut()) {
+            *key = ctx.immutable(&shared, &key.0, Yields::Any(Type::Text), "index expression")?;
+        }
+        for (n, ty) in shared.key_types(index).enumerate() {
+            check_key(index, index.class(n), ty)?;
+            if let Some(name) = index.keys.get(&n).and_then(|key| key.collation.as_ref()) {
+                isochrone_catalog::collations::declared(name, ty)?;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,571 @@
+//! Statements that change the catalog.
+//!
+//! Every one of them runs in the session's transaction: it writes descriptors as rows and works on the session's own
+//! copy of the catalog (the overlay), which becomes the node's at COMMIT; so DDL rolls back as everything else does.
+//! What cannot roll back (new ids, rows written in bulk under an id nobody can see yet) is put on the list of things
+//! to undo.
+//!
+//! * `create_table` CREATE TABLE; `alter` ALTER TABLE; `drop` DROP and TRUNCATE; `schema` schemas and extensions;
+//!   `database`; `sequence`; `index` CREATE INDEX
+//! * `column` ALTER TABLE on columns; `foreign_key`; `index_keys` what an index is on; `comment`
+//! * `stored` relations that expressions name; `expressions` the columns that they use
+//! * `rewrite` moves a table's rows to a new id or fills an index, in bounded batches
+//!
+//! Invariants
+//!   DDL1  A descriptor is changed only while its table's exclusive lock is held, on this gateway and on all others
+//!         ([`isochrone_catalog::gateways`]), or in a table made by the same transaction. Row estimates and comments are exceptions.
+//!   DDL2  The overlay and the rows written say the same.
+//!
+//! Not supported, and refused by name (0A000): inheritance, PostgreSQL's partitioned tables, exclusion constraints.
+
+pub mod access;
+mod alter;
+mod backfill;
+mod builds;
+mod catalog_lock;
+mod column;
+pub mod comment;
+mod create_table;
+pub mod database;
+pub mod dependents;
+mod drop;
+mod enums;
+pub mod evaluator;
+pub mod expressions;
+mod foreign_key;
+mod index;
+pub mod index_keys;
+mod like;
+mod loader;
+mod parameters;
+mod partition;
+pub mod publication;
+mod relation;
+mod rewrite;
+pub mod routine;
+pub mod routine_statement;
+mod schema;
+mod sequence;
+pub mod temporary;
+mod trigger;
+pub mod types;
+pub mod view;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use isochrone_base::Timestamp;
+use isochrone_base::version::TIME_PRECISION;
+use isochrone_catalog::database::Database;
+use isochrone_catalog::descriptor::{
+    ExtensionDescriptor, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
+};
+use isochrone_catalog::gateways::Hold;
+use isochrone_catalog::locks::Owner;
+use isochrone_catalog::session_state::InDatabase;
+use isochrone_catalog::snapshot::PUBLIC_OID;
+use isochrone_catalog::temporary::{TemporarySchema, is_temporary};
+use isochrone_catalog::{CatalogSnapshot, Found, Names, Object, codec, store};
+use isochrone_exec::checks::{Deferred, DeferredMark};
+use isochrone_kv::{Isolation, KvStore, KvTxn};
+use isochrone_pgwire::face::Notice;
+use isochrone_syntax::name::Name;
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Error, SqlState, Type};
+use sqlparser::ast::{self, ObjectName};
+
+use crate::evaluator::Internal;
+
+pub use alter::TableChange;
+pub use backfill::build_index_online;
+pub use builds::building;
+pub use column::ColumnChange;
+pub use comment::{Comment, CommentOn, run as comment};
+pub use create_table::create_as;
+pub use database::{DatabaseStatement, run as run_database};
+pub use index::{OnlineIndex, abandon_index, finish_index, start_index};
+pub use loader::{Loader, Target};
+pub use parameters::Parameters;
+pub use partition::PartitionBy;
+pub use relation::{AlterRelation, RelationChange, alter as alter_relation};
+pub use sequence::SequenceChange;
+
+/// Something to do when a transaction has ended.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Action {
+    /// Remove the rows of a table id nobody can see any more.
+    ClearTable(u32),
+    /// Remove the entries of an index nobody can see any more: table id, index id.
+    ClearIndex(u32, u32),
+    /// Set a sequence back to its start, by its counter.
+    RestartSequence(u32),
+    /// A sequence is gone.
+    ForgetSequence(u32),
+    /// A temporary sequence is gone.
+    RemoveSequence(u32),
+}
+
+/// What a transaction did to the catalog.
+#[derive(Default, Debug)]
+pub struct DdlState {
+    /// The transaction's own catalog, once it changed something.
+    pub overlay: Option<Arc<CatalogSnapshot>>,
+    /// The overlay as the running statement made it, before any change.
+    pub unchanged: Option<Arc<CatalogSnapshot>>,
+    /// It holds the catalog lock, or has asked for it.
+    pub catalog_locked: bool,
+    /// The table locks that it holds in exclusive mode and that `hold` covers at other gateways.
+    pub frozen: BTreeSet<u32>,
+    /// A rollback to a savepoint has released an earlier `hold`.
+    pub hold_released: bool,
+    /// The session's temporary schema, as the transaction has it.
+    pub temporary: Option<Arc<TemporarySchema>>,
+    /// Temporary schemas that it discarded: their rows are removed after its end.
+    pub discarded: Vec<Arc<TemporarySchema>>,
+    /// The catalog before the running statement changed it, until [`access::settle`] has looked at the difference.
+    pub settled: Option<Arc<CatalogSnapshot>>,
+    /// Table ids of the tables that were made or changed.
+    pub changed: BTreeSet<u32>,
+    /// Table ids that can be loaded in bulk: made since the last savepoint, and not read since.
+    pub fresh: BTreeSet<u32>,
+    /// Of those, the ones that have rows written in bulk.
+    pub loaded: BTreeSet<u32>,
+
+    /// Tables (oids) made by this transaction: no other gateway can use them.
+    pub made: BTreeSet<u32>,
+    /// What other gateways keep for this transaction, once it locked a table.
+    pub hold: Option<Hold>,
+    /// Tables (oids) that DML of this transaction wrote through its buffer.
+    pub dirty: BTreeSet<u32>,
+    /// Checks of foreign keys that wait for COMMIT.
+    pub deferred: Deferred,
+    /// Triggers that do.
+    pub triggers: isochrone_exec::firing::DeferredTriggers,
+    /// The transaction's level.
+    pub isolation: Isolation,
+    /// After COMMIT.
+    pub on_commit: Vec<Action>,
+    /// After ROLLBACK.
+    pub on_rollback: Vec<Action>,
+}
+
+/// A mark in a [`DdlState`], for savepoints.
+#[derive(Clone, Debug)]
+pub struct DdlMark {
+    temporary: Option<Arc<TemporarySchema>>,
+    overlay: Option<Arc<CatalogSnapshot>>,
+    changed: BTreeSet<u32>,
+    deferred: DeferredMark,
+    triggers: [usize; 2],
+    on_commit: usize,
+    on_rollback: usize,
+}
+
+impl DdlState {
+    /// A mark to come back to.
+    pub fn mark(&mut self) -> DdlMark {
+        self.fresh.clear();
+        DdlMark {
+            overlay: self.overlay.clone(),
+            temporary: self.temporary.clone(),
+            changed: self.changed.clone(),
+
+            deferred: self.deferred.mark(),
+            triggers: self.triggers.mark(),
+            on_commit: self.on_commit.len(),
+            on_rollback: self.on_rollback.len(),
+        }
+    }
+
+    /// ROLLBACK TO: what was to be undone by a rollback must now be undone by a commit, too.
+    pub fn restore(&mut self, mark: DdlMark) {
+        self.on_commit.truncate(mark.on_commit);
+        self.on_commit.extend(self.on_rollback.drain(mark.on_rollback..));
+        let undone = &self.on_commit[mark.on_commit..];
+        self.on_rollback.extend_from_slice(undone);
+        self.overlay = mark.overlay;
+        self.temporary = mark.temporary;
+        self.changed = mark.changed;
+
+        self.deferred.restore(mark.deferred);
+        self.triggers.restore(mark.triggers);
+    }
+}
+
+/// What a DDL statement works with: the session's transaction and what belongs to it.
+pub struct DdlContext<'a> {
+    /// The node.
+    pub db: &'a Arc<Database>,
+    /// The transaction.
+    pub txn: &'a mut dyn KvTxn,
+    /// See [`DdlState`].
+    pub state: &'a mut DdlState,
+    /// The owner of table locks.
+    pub owner: Owner,
+    /// Tables locked by this transaction.
+    pub locked: &'a mut BTreeSet<u32>,
+    /// What others see of the session.
+    pub activity: &'a isochrone_sched::Activity,
+    /// Longest wait for a table lock.
+    pub lock_wait: Duration,
+    /// For the client.
+    pub notices: &'a mut Vec<Notice>,
+    /// The search path of the session.
+    pub path: &'a Arc<[String]>,
+    /// The session's database.
+    pub database: InDatabase,
+    /// The settings of the session.
+    pub settings: &'a isochrone_types::Settings,
+    /// Runs queries of our own.
+    pub query: &'a Internal,
+}
+
+impl DdlContext<'_> {
+    /// The store, for work outside the transaction.
+    pub fn store(&self) -> &Arc<dyn KvStore> {
+        self.db.store()
+    }
+
+    /// The catalogs of all databases as the transaction has them now.
+    pub fn root(&self) -> Arc<CatalogSnapshot> {
+        self.state.overlay.clone().unwrap_or_else(|| self.db.catalog().current())
+    }
+
+    /// The catalog of its database.
+    pub fn catalog(&self) -> Arc<CatalogSnapshot> {
+        TemporarySchema::over(self.state.temporary.as_deref(), self.root().of(self.database.oid))
+    }
+
+    fn edit(&mut self, f: impl FnOnce(&mut CatalogSnapshot)) {
+        let mut next = self.root().of(self.database.oid).edit();
+        f(&mut next);
+        self.state.overlay = Some(Arc::new(self.root().with(next)));
+    }
+
+    /// Changes the transaction's catalog of all databases.
+    pub fn edit_root(&mut self, f: impl FnOnce(&mut CatalogSnapshot)) {
+        let mut next = self.root().edit();
+        f(&mut next);
+        self.state.overlay = Some(Arc::new(next));
+    }
+
+    /// Writes a table's descriptor (DDL2).
+    pub(crate) fn put_table(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
+        trigger::follow_change(self, &mut table)?;
+        view::check_change(self, &table)?;
+        publication::check_change(self, &table)?;
+        partition::check_change(self, &table)?;
+        access::policies::check_change(self, &table)?;
+        dependents::check_change(self, &table)?;
+        self.write_table(table)
+    }
+
+    /// Stores a table's descriptor, and shows it in the transaction's catalog.
+    pub fn write_table(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
+        types::check_table(self, &table)?;
+        self.require_types(&table)?;
+        let precise = |t: Type| {
+            matches!(
+                t,
+                Type::Time(Some(_))
+                    | Type::Timestamp(Some(_))
+                    | Type::Timestamptz(Some(_))
+                    | Type::Interval(Some(_))
+            )
+        };
+        if let Some(c) = table.columns.iter().find(|c| precise(c.ty))
+            && !self.store().has_version(TIME_PRECISION)
+        {
+            return Err(Error::unsupported(format!(
+                "a column of type {} before the upgrade is finished",
+                c.ty
+            )));
+        }
+        table
+            .columns
+            .iter()
+            .try_for_each(|c| isochrone_catalog::rows::check_forms(c.missing.as_slice(), &**self.store()))?;
+        if !self.store().has_version(isochrone_base::version::CATALOG) {
+            parameters::forget(&mut table);
+        }
+        if codec::has_records(&table) {
+            schema::check_version(self, "this definition of a table")?;
+        }
+        temporary::check_uses(self, &table)?;
+        table.version += 1;
+        self.state.changed.insert(table.table_id);
+        self.put_table_row(table, Timestamp::MIN)
+    }
+
+    fn put_table_row(&mut self, table: TableDescriptor, valid_from: Timestamp) -> Result<(), Error> {
+        let row = Some(codec::encode_table(&table));
+        self.put_row(self.key(table.oid), row, is_temporary(&table.schema), |c| {
+            c.put_table(table, valid_from)
+        })
+    }
+
+    /// The key of the descriptor of an object in this database.
+    pub(crate) fn key(&self, oid: u32) -> isochrone_base::Key {
+        store::descriptor_key(self.database.oid, oid)
+    }
+
+    /// Writes a sequence's descriptor (DDL2).
+    pub fn put_sequence(&mut self, sequence: SequenceDescriptor) -> Result<(), Error> {
+        if sequence.cycle {
+            schema::check_version(self, "a sequence with CYCLE")?;
+        }
+        let (row, temporary) = (Some(codec::encode_sequence(&sequence)), is_temporary(&sequence.schema));
+        if sequence.owned_by.is_some_and(|(t, _)| self.table(t).is_ok() && self.is_temporary(t) != temporary)
+        {
+            return Err(Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "sequence must be in same schema as table it is linked to",
+            ));
+        }
+        self.put_row(self.key(sequence.oid), row, temporary, |c| c.put_sequence(sequence))
+    }
+
+    /// Writes a schema's descriptor (DDL2). Only `public` leaves a row when it is dropped.
+    pub(crate) fn put_schema(&mut self, schema: SchemaDescriptor) -> Result<(), Error> {
+        if self.is_temporary(schema.oid) {
+            return Err(Error::unsupported("changing the temporary schema"));
+        }
+        if schema.name.is_none() {
+            self.put_comment(schema.oid, None)?;
+        }
+        let gone = schema.name.is_none() && schema.oid != PUBLIC_OID;
+        let row = (!gone).then(|| codec::encode_schema(&schema));
+        self.put_row(self.key(schema.oid), row, false, |c| c.put_schema(schema))
+    }
+
+    /// Writes an extension's descriptor (DDL2).
+    pub(crate) fn put_extension(&mut self, extension: ExtensionDescriptor) -> Result<(), Error> {
+        let row = Some(codec::encode_extension(&extension));
+        self.put_row(self.key(extension.oid), row, false, |c| c.put_extension(extension))
+    }
+
+    /// Removes the descriptor of an object, and what is kept beside it.
+    pub(crate) fn remove_row(
+        &mut self,
+        oid: u32,
+        edit: impl FnOnce(&mut CatalogSnapshot),
+    ) -> Result<(), Error> {
+        self.put_comment(oid, None)?;
+        self.put_row(self.key(oid), None, false, edit)
+    }
+
+    pub(crate) fn remove_extension_row(&mut self, oid: u32) -> Result<(), Error> {
+        self.remove_row(oid, |c| c.remove_extension(oid))
+    }
+
+    pub(crate) fn remove_table_row(&mut self, oid: u32) -> Result<(), Error> {
+        self.edit_temporary(|schema| _ = schema.on_commit.remove(&oid));
+        self.remove_row(oid, |c| c.remove_table(oid))
+    }
+
+    /// The state of a sequence goes at COMMIT. That of a temporary one follows its descriptor.
+    fn remove_counter(&mut self, oid: u32) -> Result<(), Error> {
+        if let Some(sequence) = self.catalog().sequence_by_oid(oid).filter(|_| !self.is_temporary(oid)) {
+            self.txn.put(store::sequence_key(sequence.counter), None).map_err(kv_error)?;
+            self.state.on_commit.push(Action::ForgetSequence(sequence.counter));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn remove_sequence_row(&mut self, oid: u32) -> Result<(), Error> {
+        self.remove_counter(oid)?;
+        self.remove_row(oid, |c| c.remove_sequence(oid))
+    }
+
+    /// What names stand for now, in the session.
+    pub fn names(&self) -> Names {
+        Names {
+            db: self.db.clone(),
+            snapshot: self.catalog(),
+            database: self.database.name.clone(),
+            path: self.path.clone(),
+            role: self.query.roles[1],
+            origin: None,
+            alias: self.query.alias.clone(),
+        }
+    }
+
+    /// What users made under that name, if anything; 42501 for what belongs to the system.
+    pub(crate) fn find(&self, name: &Name) -> Result<Option<Object>, Error> {
+        self.names().require_usage(name)?;
+        match self.names().find(name)? {
+            None => Ok(None),
+            Some(Found::Stored(object)) => Ok(Some(object)),
+            Some(Found::Computed(_)) => Err(Error::new(
+                SqlState::INSUFFICIENT_PRIVILEGE,
+                format!("permission denied: \"{}\" is a system catalog", name.name),
+            )),
+        }
+    }
+
+    /// The table of that name; 42P01 or 3F000 when there is none, 42809 when it is something else.
+    pub(crate) fn named(&self, name: &Name) -> Result<Arc<TableDescriptor>, Error> {
+        match self.find(name)? {
+            Some(Object::Table(oid)) => self.table(oid),
+            Some(_) => {
+                Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", name.name)))
+            }
+            None => Err(self.names().missing(name)),
+        }
+    }
+
+    /// DDL1: the table of that name, locked against everybody else.
+    pub async fn lock_named(&mut self, name: &Name) -> Result<Arc<TableDescriptor>, Error> {
+        let table = self.named(name)?;
+        self.lock_table(table.oid).await
+    }
+
+    /// DDL1: the table, locked against everybody else.
+    pub(crate) async fn lock_table(&mut self, oid: u32) -> Result<Arc<TableDescriptor>, Error> {
+        self.lock(oid).await?;
+        // CAT1 keeps other DDL away since `begin`, so the descriptor cannot have changed while we waited.
+        self.table(oid)
+    }
+
+    /// Waits for the transactions that use a relation, on all gateways, and keeps new ones away.
+    pub(crate) async fn lock(&mut self, oid: u32) -> Result<(), Error> {
+        if self.is_temporary(oid) {
+            return Ok(());
+        }
+        if self.state.is_optimistic() {
+            Box::pin(self.lock_catalog()).await?;
+        }
+        self.keep_overlay();
+        let lock = isochrone_catalog::locks::lock_id(self.database.oid, oid);
+        self.locked.insert(lock);
+        let _wait = self.activity.waits_for(isochrone_sched::Wait::Table);
+        self.db.locks().exclusive(lock, self.owner, self.lock_wait, self.db.timer()).await?;
+        if !self.state.made.contains(&oid) {
+            self.state.frozen.insert(lock);
+            let hold = self.state.hold.get_or_insert_with(|| {
+                // Other gateways refuse the id of a hold that has ended (GW5).
+                let id = match self.state.hold_released {
+                    true => self.db.store().begin(Default::default()).id(),
+                    false => self.txn.id(),
+                };
+                Hold::new(self.db, id)
+            });
+            hold.add(lock, self.lock_wait).await?;
+        }
+        Ok(())
+    }
+
+    /// In long work on locked tables, now and then: do other gateways still keep them, and is the statement to go on?
+    pub(crate) fn check_hold(&self) -> Result<(), Error> {
+        self.settings.interrupt.check()?;
+        self.state.hold.as_ref().map_or(Ok(()), Hold::check)
+    }
+
+    /// A table as it is now.
+    pub(crate) fn table(&self, oid: u32) -> Result<Arc<TableDescriptor>, Error> {
+        let catalog = self.catalog();
+        let entry = catalog.table_by_oid(oid);
+        entry.map(|e| e.table.clone()).ok_or_else(|| Error::internal("a table is missing in the catalog"))
+    }
+
+    /// Writes a change that means nothing to transactions that run: no lock, and no new moment from which the table holds.
+    fn annotate(&mut self, table: TableDescriptor) -> Result<(), Error> {
+        let valid_from = self.catalog().table_by_oid(table.oid).map_or(Timestamp::MIN, |e| e.valid_from);
+        self.put_table_row(table, valid_from)
+    }
+
+    /// IF EXISTS and IF NOT EXISTS: the error becomes a notice.
+    fn skip_if(&mut self, skip: bool, error: Error) -> Result<(), Error> {
+        if !skip || error.sqlstate == SqlState::INSUFFICIENT_PRIVILEGE {
+            return Err(error);
+        }
+        let code = if error.sqlstate == SqlState::DUPLICATE_COLUMN { "42701" } else { "00000" };
+        self.notice(code, format!("{}, skipping", error.message));
+        Ok(())
+    }
+
+    pub(crate) fn notice(&mut self, sqlstate: &'static str, message: String) {
+        self.notices.push(Notice::new("NOTICE", sqlstate, message));
+    }
+
+    /// A new id for a table's keys; what is written under it is removed when the transaction does not commit.
+    pub(crate) async fn fresh_table_id(&mut self) -> Result<u32, Error> {
+        let id = store::new_table_id(self.store()).await?;
+        self.state.fresh.insert(id);
+        self.state.on_rollback.push(Action::ClearTable(id));
+        Ok(id)
+    }
+}
+
+/// The name for something that lives in the schema of its table: PostgreSQL takes it without a schema.
+pub(crate) fn bare_name(name: &ObjectName, schema: &str) -> Result<String, Error> {
+    let name = Name::of(name)?;
+    match &name.schema {
+        Some(given) if given != schema => Err(Error::syntax("syntax error at or near \".\"")),
+        _ => Ok(name.name),
+    }
+}
+
+/// Runs one DDL statement in the session's transaction; gives its command tag.
+pub async fn run(ctx: &mut DdlContext<'_>, statement: &ast::Statement) -> Result<String, Error> {
+    match statement {
+        ast::Statement::CreateTable(create) => create_table::run(ctx, create).await,
+        ast::Statement::CreateIndex(create) => index::run(ctx, create).await,
+        ast::Statement::AlterTable(alter) => alter::run(ctx, alter).await,
+
+        ast::Statement::Drop { object_type, if_exists, names, cascade, .. } => {
+            drop::run(ctx, *object_type, *if_exists, names, *cascade).await
+        }
+        ast::Statement::CreateSchema { schema_name, if_not_exists, .. } => {
+            schema::create(ctx, schema_name, *if_not_exists).await
+        }
+        ast::Statement::AlterSchema(alter) => schema::alter(ctx, alter).await,
+        ast::Statement::CreateType { name, representation } => enums::create(ctx, name, representation).await,
+        ast::Statement::AlterType(alter) => enums::alter(ctx, alter).await,
+        ast::Statement::CreateExtension(create) => schema::create_extension(ctx, create).await,
+        ast::Statement::DropExtension(drop) => schema::drop_extension(ctx, drop).await,
+        ast::Statement::Truncate(truncate) => drop::truncate(ctx, truncate).await,
+        ast::Statement::CreateSequence {
+            temporary,
+            if_not_exists,
+            name,
+            data_type,
+            sequence_options,
+            owned_by,
+            ..
+        } => {
+            let name = Name::of(name)?;
+            let schema = ctx.begin_create(&name, *temporary).await?;
+            sequence::create(ctx, *if_not_exists, (schema, name.name), data_type, sequence_options, owned_by)
+                .await
+        }
+        other => Err(unsupported(other)),
+    }
+}
+
+/// ANALYZE: keeps what was counted.
+pub async fn set_row_estimate(ctx: &mut DdlContext<'_>, oid: u32, rows: u64) -> Result<(), Error> {
+    if !ctx.is_temporary(oid) {
+        ctx.begin().await?;
+    }
+    let catalog = ctx.catalog();
+    let Some(entry) = catalog.table_by_oid(oid) else { return Ok(()) };
+    ctx.annotate(TableDescriptor { row_estimate: rows, ..TableDescriptor::clone(&entry.table) })
+}
+
+/// 0A000 with the statement's first words.
+pub fn unsupported(statement: &ast::Statement) -> Error {
+    Error::unsupported(first_words(statement))
+}
+
+/// What kind of statement it is.
+pub fn first_words(statement: &ast::Statement) -> String {
+    let text = statement.to_string();
+    let words: Vec<&str> = text
+        .split_whitespace()
+        .take_while(|w| w.chars().all(|c| c.is_ascii_uppercase() || c == '_'))
+        .take(3)
+        .collect();
+    if words.is_empty() { "this statement".to_string() } else { words.join(" ") }
+}

@@ -1,0 +1,138 @@
+//! `LIKE source [INCLUDING ..]` in CREATE TABLE. Columns and checks join the new table's own; indexes follow when it is
+//! there, under new names. Foreign keys and triggers are never copied.
+
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::{
+    ColumnDescriptor, Generated, IndexDescriptor, IndexState, TableDescriptor,
+};
+use isochrone_catalog::stored;
+use isochrone_syntax::name::Name;
+use isochrone_types::Error;
+
+use crate::create_table::{Parts, WantedKey, check_columns, duplicate_column};
+use crate::{DdlContext, SequenceChange, drop, expressions, index, index_keys};
+
+const OPTIONS: [&str; 10] = [
+    "all",
+    "comments",
+    "compression",
+    "constraints",
+    "defaults",
+    "generated",
+    "identity",
+    "indexes",
+    "statistics",
+    "storage",
+];
+
+/// One such clause.
+pub(crate) struct Like {
+    /// With its expressions as the session would write them.
+    source: TableDescriptor,
+    /// Each option, and whether it is included; the last one first.
+    options: Vec<(&'static str, bool)>,
+}
+
+impl Like {
+    /// From the words behind LIKE, with one blank between each two of its options.
+    pub fn new(ctx: &DdlContext<'_>, mut text: &str) -> Result<Like, Error> {
+        let mut options = Vec::new();
+        while let [option, verb, rest] = text.rsplitn(3, ' ').collect::<Vec<_>>()[..]
+            && let Some(option) = OPTIONS.into_iter().find(|o| o.eq_ignore_ascii_case(option))
+            && let Some(included) =
+                ["excluding", "including"].iter().position(|v| v.eq_ignore_ascii_case(verb))
+        {
+            options.push((option, included == 1));
+            text = rest;
+        }
+        let name = Name::parse(text).map_err(|_| Error::syntax("syntax error in the LIKE clause"))?;
+        let table = ctx.named(&name)?;
+        ctx.names().require(table.oid, isochrone_catalog::grants::Kind::Table, "r")?;
+        let mut source = TableDescriptor::clone(&table);
+        expressions::follow_names(ctx, &table, &mut source)?;
+        for text in source.texts_mut() {
+            *text =
+                stored::join(&stored::split(text).0, &stored::to_shown(text, &table.schema, &ctx.names()));
+        }
+        Ok(Like { source, options })
+    }
+
+    fn includes(&self, option: &str) -> bool {
+        self.options.iter().find(|(o, _)| *o == option || *o == "all").is_some_and(|(_, included)| *included)
+    }
+
+    fn comment(&self, comment: &Option<String>) -> Option<String> {
+        comment.clone().filter(|_| self.includes("comments"))
+    }
+
+    fn indexes(&self) -> impl Iterator<Item = &IndexDescriptor> {
+        self.source.named_indexes().filter(|i| i.state == IndexState::Public && self.includes("indexes"))
+    }
+
+    /// Adds columns and constraints.
+    pub fn add_parts(&self, ctx: &DdlContext<'_>, parts: &mut Parts) -> Result<(), Error> {
+        for old in self.source.columns.iter().filter(|c| !c.hidden) {
+            if parts.columns.iter().any(|c| c.name == old.name) {
+                return Err(duplicate_column(&old.name));
+            }
+            let mut new =
+                ColumnDescriptor { missing: None, comment: self.comment(&old.comment), ..old.clone() };
+            let option = match old.generated {
+                Generated::Never => "defaults",
+                Generated::Stored => "generated",
+                Generated::ByDefault | Generated::Always => "identity",
+            };
+            if !self.includes(option) {
+                (new.default, new.generated) = (None, Generated::Never);
+            } else if old.is_identity()
+                && let Some(oid) = drop::owned_sequences(ctx, &self.source, Some(old.id)).pop()
+                && let Some(s) = ctx.catalog().sequence_by_oid(oid)
+            {
+                let options = SequenceChange {
+                    increment: Some(s.increment),
+                    min: Some(Some(s.min)),
+                    max: Some(Some(s.max)),
+                    start: Some(s.start),
+                    cache: Some(s.cache.into()),
+                    cycle: Some(s.cycle),
+                    ..SequenceChange::default()
+                };
+                parts.sequences.push((old.name.clone(), options));
+            }
+            parts.columns.push(new);
+        }
+        let checks = self.source.checks.iter().filter(|_| self.includes("constraints"));
+        parts.checks.extend(checks.map(|c| (Some(c.name.clone()), c.expr.clone())));
+        parts.keys.extend(self.indexes().filter(|i| i.constraint).map(|i| WantedKey::of(&self.source, i)));
+        check_columns(parts.columns.len())
+    }
+
+    /// Adds the other indexes, and the comments on checks, to the new table.
+    pub async fn finish(&self, ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
+        for old in self.indexes().filter(|i| !i.constraint) {
+            let table = ctx.table(oid)?;
+            let mut new = IndexDescriptor {
+                comment: self.comment(&old.comment),
+                partitions: Default::default(),
+                ..old.clone()
+            };
+            for id in new.columns.iter_mut().map(|c| &mut c.0).chain(&mut new.include) {
+                if let Some(column) = self.source.column(*id) {
+                    *id = index_keys::column(&table, &column.name)?.0;
+                }
+            }
+            new.name = index_keys::made_index_name(ctx, &table, &new)?;
+            index::add(ctx, &table, new).await?;
+        }
+        let mut table = Arc::unwrap_or_clone(ctx.table(oid)?);
+        for check in self.source.checks.iter().filter(|_| self.includes("constraints")) {
+            table
+                .constraint_mut(&check.name)
+                .into_iter()
+                .for_each(|(_, comment)| *comment = self.comment(&check.comment));
+        }
+        index_keys::retype(ctx, &mut table)?;
+        ctx.put_table(table)
+    }
+}

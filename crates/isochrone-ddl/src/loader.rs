@@ -1,0 +1,239 @@
+//! Many rows into a table: COPY, rewrites under a new id, and the filling of indexes.
+//!
+//! A [`Loader`] sorts rows and their index entries by key, and writes them in that order (ADR 30). Into a table that others can see,
+//! they go through the transaction's buffer. Into an id that nobody else can see yet, a few go there, too; more than
+//! [`STAGED_ROWS_MAX`] go straight to the store (`bulk_write`), and become visible when COMMIT publishes the id.
+//!
+//! Invariants
+//!   LD1  No two rows with the same unique key are written: batches are checked within themselves, and against what
+//!        was written before, unless their keys lie beyond everything written so far.
+//!   LD2  `bulk_write` is only used on keys that no committed descriptor leads to.
+//!   LD3  After a load in bulk the transaction's snapshot moves above it, so that it reads those rows like any others.
+//!
+//! Failure: 23505 names the key; 54000 when the transaction's buffer is full. Missing: rows written in bulk survive a
+//! crash before COMMIT as garbage under an id that nothing leads to.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use isochrone_base::keyspace::index_prefix;
+use isochrone_base::limits::INDEX_PREFIX_BYTES;
+use isochrone_base::{Key, Value};
+use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::relation::CatalogView;
+use isochrone_catalog::rows::RowCodec;
+use isochrone_kv::{KvStore, KvTxn, Lock, Sorter, TxnOptions};
+use isochrone_plan::index_codec::IndexCodec;
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Datum, Error, Settings};
+
+/// Rows that a load into a fresh table keeps for the transaction's buffer before it goes on in bulk.
+const STAGED_ROWS_MAX: usize = 5_000;
+/// And bytes of them.
+const STAGED_BYTES_MAX: usize = 4 << 20;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Mode {
+    /// Through the transaction's buffer.
+    Buffer,
+    /// Not decided yet: few rows so far.
+    Staged,
+    /// Straight to the store.
+    Bulk,
+}
+
+/// What a [`Loader`] writes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Target {
+    /// Rows and all index entries, into a table others see.
+    Visible,
+    /// The same, into an id nobody else sees. `empty`: nothing was written under it yet.
+    Fresh {
+        /// See above.
+        empty: bool,
+    },
+    /// Only the entries of one index, whose id nobody else sees.
+    Index(u32),
+}
+
+/// See the module.
+pub struct Loader {
+    store: Arc<dyn KvStore>,
+    rows_codec: RowCodec,
+    indexes: Vec<IndexCodec>,
+    with_rows: bool,
+    mode: Mode,
+    creating: bool,
+    sorter: Sorter,
+    /// Per key prefix, the largest key written in bulk, if everything written is known.
+    largest: Option<BTreeMap<Key, Key>>,
+    settings: Settings,
+    rows: usize,
+    staged_bytes: usize,
+}
+
+impl Loader {
+    /// For a table.
+    pub fn new(
+        store: &Arc<dyn KvStore>,
+        table: &Arc<TableDescriptor>,
+        target: Target,
+        catalog: &dyn CatalogView,
+        settings: &Settings,
+    ) -> Result<Loader, Error> {
+        let wanted = |id: u32| match target {
+            Target::Index(only) => only == id,
+            _ => true,
+        };
+        let mut indexes = Vec::new();
+        for (i, _) in table.indexes.iter().enumerate().filter(|(_, x)| wanted(x.id)) {
+            indexes.push(IndexCodec::new(table, i, catalog)?);
+        }
+        Ok(Loader {
+            store: store.clone(),
+            rows_codec: RowCodec::new(table)?,
+            indexes,
+            with_rows: !matches!(target, Target::Index(_)),
+            mode: if target == Target::Visible { Mode::Buffer } else { Mode::Staged },
+            creating: matches!(target, Target::Index(_)),
+            sorter: Sorter::new(store.temp_space(), &settings.memory),
+            largest: matches!(target, Target::Fresh { empty: true } | Target::Index(_)).then(BTreeMap::new),
+            settings: settings.clone(),
+            rows: 0,
+            staged_bytes: 0,
+        })
+    }
+
+    /// The wording of 23505: an index could not be made, rather than a row not be inserted.
+    pub fn creating(mut self) -> Loader {
+        self.creating = true;
+        self
+    }
+
+    /// Everything goes straight to the store: some rows of the table are there already.
+    pub fn go_bulk(&mut self) {
+        self.mode = Mode::Bulk;
+    }
+
+    /// Were rows written outside the transaction's buffer?
+    pub fn is_bulk(&self) -> bool {
+        self.mode == Mode::Bulk
+    }
+
+    /// Everything goes through the transaction's buffer.
+    pub(crate) fn never_bulk(&mut self) {
+        self.mode = Mode::Buffer;
+    }
+
+    /// Rows taken.
+    pub fn rows(&self) -> u64 {
+        self.rows as u64
+    }
+
+    /// Takes a row; true: call [`Loader::flush`] before the next. Errors are those of encoding it, and 53200.
+    pub fn push(&mut self, row: &[Datum]) -> Result<bool, Error> {
+        if self.with_rows {
+            self.sorter.push(self.rows_codec.key(row)?, self.rows_codec.value(row)?).map_err(kv_error)?;
+        }
+        for codec in &self.indexes {
+            codec.push_entries(&self.rows_codec, row, &self.settings, &mut self.sorter)?;
+        }
+        self.rows += 1;
+        if self.mode == Mode::Staged {
+            self.staged_bytes += row.iter().map(Datum::memory_bytes).sum::<usize>();
+            if self.rows >= STAGED_ROWS_MAX || self.staged_bytes >= STAGED_BYTES_MAX || self.sorter.is_full()
+            {
+                self.mode = Mode::Bulk;
+            }
+        }
+        Ok(self.sorter.is_full())
+    }
+
+    /// Writes what was taken. `last`: nothing more comes.
+    pub async fn flush(&mut self, txn: &mut dyn KvTxn, last: bool) -> Result<(), Error> {
+        let mut sorted = self.sorter.drain().map_err(kv_error)?;
+        while let Some(mut entries) = sorted.next_batch().map_err(kv_error)? {
+            // One index at a time.
+            while let Some((first, _)) = entries.first() {
+                let rest =
+                    entries.split_off(entries.partition_point(|(key, _)| prefix(key) == prefix(first)));
+                match self.is_bulk() {
+                    true => self.write_bulk(entries, txn).await?,
+                    false => self.write_buffer(entries, txn).await?,
+                }
+                entries = rest;
+            }
+            self.settings.interrupt.check()?;
+            if self.rows >= STAGED_ROWS_MAX {
+                tokio::task::yield_now().await;
+            }
+        }
+        if last && self.is_bulk() {
+            txn.refresh().await.map_err(kv_error)?; // LD3
+        }
+        Ok(())
+    }
+
+    /// `None`: it is the key of a row.
+    fn index_of(&self, key: &[u8]) -> Option<&IndexCodec> {
+        let table_id = self.rows_codec.table().table_id;
+        self.indexes.iter().find(|codec| prefix(key) == index_prefix(table_id, codec.index().id))
+    }
+
+    /// Can two rows have one key in this key's index?
+    fn may_collide(&self, key: &[u8]) -> bool {
+        self.index_of(key)
+            .map_or(!self.rows_codec.table().has_row_id(), |codec| codec.index().is_always_unique())
+    }
+
+    async fn write_buffer(&self, entries: Vec<(Key, Value)>, txn: &mut dyn KvTxn) -> Result<(), Error> {
+        let may_collide = self.may_collide(&entries[0].0);
+        for (key, value) in entries {
+            self.settings.interrupt.check()?;
+            if may_collide && txn.get(&key, Lock::None).await.map_err(kv_error)?.is_some() {
+                return Err(self.violation(&key, &value, txn).await?);
+            }
+            txn.put(key, Some(value)).map_err(kv_error)?;
+        }
+        Ok(())
+    }
+
+    async fn write_bulk(&mut self, entries: Vec<(Key, Value)>, txn: &mut dyn KvTxn) -> Result<(), Error> {
+        let (first, last) = (&entries[0].0, &entries[entries.len() - 1].0);
+        if self.may_collide(first) {
+            // LD1. Nothing of this index is in the transaction's buffer: whoever loads in bulk has seen to that.
+            let mut stored = self.store.begin(TxnOptions { read_only: true, ..TxnOptions::default() });
+            let largest = self.largest.as_mut().map(|all| {
+                let largest = all.entry(prefix(first).to_vec()).or_default();
+                std::mem::replace(largest, last.max(largest).clone())
+            });
+            for (at, (key, value)) in entries.iter().enumerate() {
+                let may_be_stored = largest.as_ref().is_none_or(|largest| key <= largest);
+                if at > 0 && entries[at - 1].0 == *key
+                    || may_be_stored && stored.peek(key).await.map_err(kv_error)?.is_some()
+                {
+                    return Err(self
+                        .violation(key, value, if self.with_rows { &mut *stored } else { txn })
+                        .await?);
+                }
+            }
+        }
+        self.store.bulk_write(entries).await.map_err(kv_error)
+    }
+
+    /// 23505 for an entry. Its row can be read already, since rows sort before the entries of their table.
+    async fn violation(&self, key: &[u8], value: &[u8], rows: &mut dyn KvTxn) -> Result<Error, Error> {
+        let (codec, settings) = (&self.rows_codec, &self.settings);
+        let Some(index) = self.index_of(key) else {
+            return Ok(codec.violation(&codec.decode(key, value)?, settings, self.creating));
+        };
+        let key = codec.key_of_entry(value);
+        let value = rows.peek(&key).await.map_err(kv_error)?;
+        let value = value.ok_or_else(|| Error::internal("a loaded index entry has no row"))?;
+        Ok(index.violation(&codec.decode(&key, &value)?, settings, self.creating))
+    }
+}
+
+fn prefix(key: &[u8]) -> &[u8] {
+    &key[..INDEX_PREFIX_BYTES]
+}

@@ -1,0 +1,278 @@
+//! Schemas and extensions.
+//!
+//! `public` is there without a row in the catalog, until it is renamed or dropped. An extension is a name: what it brings is
+//! built in, and can be called with or without it.
+
+use isochrone_base::version;
+use isochrone_catalog::builtin::EXTENSIONS;
+use isochrone_catalog::descriptor::{ExtensionDescriptor, SchemaDescriptor};
+use isochrone_catalog::names::no_schema;
+use isochrone_catalog::snapshot::VIRTUAL_SCHEMAS;
+use isochrone_catalog::store;
+use isochrone_syntax::fold;
+use isochrone_syntax::name::Name;
+use isochrone_types::{Error, SqlState};
+use sqlparser::ast::{
+    AlterSchema, AlterSchemaOperation, CreateExtension, DropExtension, Ident, ObjectName, SchemaName,
+};
+
+use crate::access::{self, Role};
+use crate::relation::relocate;
+use crate::{DdlContext, drop};
+
+/// V1: older releases do not read what these statements write.
+pub(crate) fn check_version(ctx: &DdlContext<'_>, what: &str) -> Result<(), Error> {
+    if ctx.store().has_version(version::CATALOG) { Ok(()) } else { Err(awaits_upgrade(what)) }
+}
+
+/// The error for a change that the present cluster version cannot store.
+pub(crate) fn awaits_upgrade(what: &str) -> Error {
+    let message = format!("{what} has to wait until the upgrade of the cluster is finished");
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_hint("Once all nodes run the new release: isochrone upgrade finish.")
+}
+
+fn schema_name(name: &ObjectName) -> Result<String, Error> {
+    let name = Name::of(name)?;
+    match name.schema {
+        None => Ok(name.name),
+        Some(_) => Err(Error::syntax("syntax error at or near \".\"")),
+    }
+}
+
+fn check_new(ctx: &DdlContext<'_>, name: &str) -> Result<(), Error> {
+    if name.starts_with("pg_") {
+        return Err(Error::new(SqlState::RESERVED_NAME, format!("unacceptable schema name \"{name}\""))
+            .with_detail("The prefix \"pg_\" is reserved for system schemas."));
+    }
+    if ctx.names().has_schema(name) {
+        return Err(Error::new(SqlState::DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists")));
+    }
+    Ok(())
+}
+
+/// CREATE SCHEMA.
+pub(crate) async fn create(
+    ctx: &mut DdlContext<'_>,
+    name: &SchemaName,
+    if_not_exists: bool,
+) -> Result<String, Error> {
+    let tag = "CREATE SCHEMA".to_string();
+    let owner = match name {
+        SchemaName::NamedAuthorization(_, role) | SchemaName::UnnamedAuthorization(role) => {
+            Some(Role::of(role))
+        }
+        SchemaName::Simple(_) => None,
+    };
+    let name = match name {
+        SchemaName::Simple(name) | SchemaName::NamedAuthorization(name, _) => schema_name(name)?,
+        SchemaName::UnnamedAuthorization(role) => match Role::of(role) {
+            Role::Named(name) => name,
+            Role::Current => ctx.query.session().current_user.clone(),
+            Role::Session => ctx.query.session().session_user.clone(),
+        },
+    };
+    ctx.begin().await?;
+    ctx.require_on_database("C")?;
+    match check_new(ctx, &name) {
+        Err(e) if if_not_exists && e.sqlstate == SqlState::DUPLICATE_SCHEMA => {
+            ctx.notice("42P06", format!("{}, skipping", e.message));
+            return Ok(tag);
+        }
+        other => other?,
+    }
+    check_version(ctx, &tag)?;
+    let oid = store::new_oid(ctx.store()).await?;
+    ctx.put_schema(SchemaDescriptor { oid, name: Some(name) })?;
+    owner
+        .iter()
+        .try_for_each(|role| access::first_owner(ctx, oid, isochrone_catalog::grants::Kind::Schema, role))?;
+    Ok(tag)
+}
+
+/// DROP SCHEMA.
+pub(crate) async fn drop(
+    ctx: &mut DdlContext<'_>,
+    if_exists: bool,
+    names: &[ObjectName],
+    cascade: bool,
+) -> Result<String, Error> {
+    let tag = "DROP SCHEMA".to_string();
+    ctx.begin().await?;
+    let (mut schemas, mut relations) = (Vec::new(), Vec::new());
+    for name in names {
+        let name = schema_name(name)?;
+        let Some(oid) = ctx.catalog().schema_oid(&name) else {
+            let error = no_schema(&name);
+            if if_exists {
+                ctx.notice("00000", format!("{}, skipping", error.message));
+                continue;
+            }
+            return Err(error);
+        };
+        ctx.names().require_owner(oid, isochrone_catalog::grants::Kind::Schema)?;
+        if VIRTUAL_SCHEMAS.contains(&name.as_str()) {
+            return Err(Error::new(
+                SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
+                format!("cannot drop schema {name} because it is required by the database system"),
+            ));
+        }
+        let within = ctx.catalog().relations_in(&name);
+        if let (false, Some(first)) = (cascade, within.first()) {
+            return Err(drop::restricted(&format!("schema {name}"), &drop::described(ctx, *first)));
+        }
+        relations.extend(within);
+        schemas.push(oid);
+    }
+    if schemas.is_empty() {
+        return Ok(tag);
+    }
+    check_version(ctx, &tag)?;
+    match relations.as_slice() {
+        [] => {}
+        [one] => ctx.notice("00000", format!("drop cascades to {}", drop::described(ctx, *one))),
+        many => ctx.notice("00000", format!("drop cascades to {} other objects", many.len())),
+    }
+    drop::drop_relations(ctx, &relations, cascade).await?;
+    for oid in schemas {
+        crate::routine::drop_dependents(ctx, "the schema", |r| r.schema == oid, cascade).await?;
+        crate::types::drop_in_schema(ctx, oid, cascade).await?;
+        ctx.put_schema(SchemaDescriptor { oid, name: None })?;
+    }
+    Ok(tag)
+}
+
+/// ALTER SCHEMA.
+pub(crate) async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterSchema) -> Result<String, Error> {
+    let tag = "ALTER SCHEMA".to_string();
+    let old = schema_name(&alter.name)?;
+    ctx.begin().await?;
+    let oid = ctx.catalog().schema_oid(&old).ok_or_else(|| no_schema(&old))?;
+    ctx.names().require_owner(oid, isochrone_catalog::grants::Kind::Schema)?;
+    ctx.require_on_database("C")?;
+    for operation in &alter.operations {
+        match operation {
+            AlterSchemaOperation::Rename { name } => {
+                let new = schema_name(name)?;
+                check_new(ctx, &new)?;
+                if VIRTUAL_SCHEMAS.contains(&old.as_str()) {
+                    let message = format!("permission denied for schema {old}");
+                    return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+                }
+                check_version(ctx, &tag)?;
+                for routine in
+                    ctx.catalog().routines.all().filter(|r| r.schema == oid).cloned().collect::<Vec<_>>()
+                {
+                    crate::routine::follow(
+                        ctx,
+                        &routine,
+                        &[&new, &routine.name].map(|n| isochrone_syntax::quote_ident(n)).join("."),
+                    )
+                    .await?;
+                }
+                rename(ctx, oid, &old, new).await?;
+            }
+            other => return Err(Error::unsupported(format!("ALTER SCHEMA .. {other}"))),
+        }
+    }
+    Ok(tag)
+}
+
+/// Everything in the schema says so, and so do the names in defaults.
+async fn rename(ctx: &mut DdlContext<'_>, oid: u32, old: &str, new: String) -> Result<(), Error> {
+    let catalog = ctx.catalog();
+    let tables = catalog.tables().filter(|t| t.schema == old).map(|t| (t.oid, t.name.clone()));
+    let sequences = catalog.sequences().filter(|s| s.schema == old).map(|s| (s.oid, s.name.clone()));
+    let moved = tables.chain(sequences).map(|(oid, name)| (oid, (new.clone(), name))).collect();
+    relocate(ctx, moved).await?;
+    let names = ctx.names();
+    ctx.put_schema(SchemaDescriptor { oid, name: Some(new.clone()) })?;
+    let follow =
+        |text: &mut String| *text = isochrone_catalog::stored::with_schema_renamed(text, old, &new, &names);
+    for table in names.snapshot.tables_and_parts() {
+        let mut next = isochrone_catalog::descriptor::TableDescriptor::clone(table);
+        next.texts_mut().for_each(follow);
+        next.triggers.list.iter_mut().flat_map(|t| &mut t.when).for_each(follow);
+        if next != **table {
+            crate::types::put_table_or_parts(ctx, next).await?;
+        }
+    }
+    for routine in names.snapshot.routines.all() {
+        let mut next = isochrone_catalog::routines::Routine::clone(routine);
+        next.parameters.iter_mut().flat_map(|p| &mut p.default).for_each(follow);
+        if next != **routine {
+            crate::routine::put(ctx, next)?;
+        }
+    }
+    Ok(())
+}
+
+/// CREATE EXTENSION.
+pub(crate) async fn create_extension(
+    ctx: &mut DdlContext<'_>,
+    create: &CreateExtension,
+) -> Result<String, Error> {
+    let (tag, name) = ("CREATE EXTENSION".to_string(), fold(&create.name));
+    ctx.begin().await?;
+    if ctx.catalog().extensions().any(|e| e.name == name) {
+        let message = format!("extension \"{name}\" already exists");
+        if create.if_not_exists {
+            ctx.notice("42710", format!("{message}, skipping"));
+            return Ok(tag);
+        }
+        return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
+    }
+    let Some((_, known)) = EXTENSIONS.iter().find(|(n, _)| *n == name) else {
+        return Err(Error::new(
+            SqlState::FEATURE_NOT_SUPPORTED,
+            format!("extension \"{name}\" is not available"),
+        )
+        .with_hint("The extensions that there are: citext, hstore, pg_trgm, pgcrypto, plpgsql, uuid-ossp."));
+    };
+    ctx.require_on_database("C")?;
+    let wanted = create.schema.as_ref().map(fold);
+    let schema = match wanted {
+        Some(schema) if ctx.names().has_schema(&schema) => schema,
+        Some(schema) => return Err(no_schema(&schema)),
+        None => ctx.names().schema_for(&Name { name: name.clone(), ..Name::default() })?,
+    };
+    check_version(ctx, &tag)?;
+    let version = create.version.as_ref().map_or_else(|| known.to_string(), |v| v.value.clone());
+    let oid = store::new_oid(ctx.store()).await?;
+    ctx.put_extension(ExtensionDescriptor { oid, name, schema, version })?;
+    Ok(tag)
+}
+
+/// DROP EXTENSION.
+pub(crate) async fn drop_extension(ctx: &mut DdlContext<'_>, drop: &DropExtension) -> Result<String, Error> {
+    ctx.begin().await?;
+    for name in drop.names.iter().map(|n: &Ident| fold(n)) {
+        let found = ctx.catalog().extensions().find(|e| e.name == name).map(|e| e.oid);
+        match found {
+            Some(oid) if oid < store::FIRST_USER_OID => {
+                return Err(Error::new(
+                    SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
+                    format!("cannot drop extension {name} because it is required by the database system"),
+                ));
+            }
+            Some(oid) => {
+                let cascade = drop.cascade_or_restrict == Some(sqlparser::ast::ReferentialAction::Cascade);
+                crate::types::remove(
+                    ctx,
+                    isochrone_types::Type::from_sql_name(&name).into_iter().collect(),
+                    cascade,
+                )
+                .await?;
+                ctx.remove_extension_row(oid)?
+            }
+            None => {
+                let message = format!("extension \"{name}\" does not exist");
+                if !drop.if_exists {
+                    return Err(Error::new(SqlState::UNDEFINED_OBJECT, message));
+                }
+                ctx.notice("00000", format!("{message}, skipping"));
+            }
+        }
+    }
+    Ok("DROP EXTENSION".to_string())
+}

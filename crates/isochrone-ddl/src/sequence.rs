@@ -1,0 +1,261 @@
+//! CREATE SEQUENCE, and the sequences of SERIAL and identity columns.
+
+use isochrone_catalog::descriptor::SequenceDescriptor;
+use isochrone_catalog::store;
+use isochrone_plan::bind::types::data_type;
+use isochrone_syntax::fold;
+use isochrone_syntax::name::Name;
+use isochrone_types::{Error, SqlState, Type};
+use sqlparser::ast::{DataType, Expr, ObjectName, SequenceOptions, UnaryOperator, Value};
+
+use crate::relation::limits;
+use crate::{Action, DdlContext};
+
+/// The DEFAULT that draws from a sequence.
+pub(crate) fn nextval_of(name: &str) -> String {
+    let plain = !name.is_empty()
+        && !name.starts_with(|c: char| c.is_ascii_digit())
+        && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_');
+    let shown = if plain { name.to_string() } else { format!("\"{}\"", name.replace('"', "\"\"")) };
+    format!("nextval('{}'::regclass)", shown.replace('\'', "''"))
+}
+
+fn number(expr: &Expr) -> Result<i64, Error> {
+    let text = match expr {
+        Expr::Value(v) => match &v.value {
+            Value::Number(n, _) => n.to_string(),
+            _ => return Err(Error::syntax(format!("{expr} is not a number"))),
+        },
+        Expr::UnaryOp { op: UnaryOperator::Minus, expr } => match expr.as_ref() {
+            Expr::Value(v) => match &v.value {
+                Value::Number(n, _) => format!("-{n}"),
+                _ => return Err(Error::syntax(format!("{expr} is not a number"))),
+            },
+            _ => return Err(Error::syntax(format!("{expr} is not a number"))),
+        },
+        _ => return Err(Error::syntax(format!("{expr} is not a number"))),
+    };
+    text.parse().map_err(|_| {
+        Error::new(
+            SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
+            format!("value \"{text}\" is out of range for type bigint"),
+        )
+    })
+}
+
+/// What the parser has read.
+pub(crate) fn options(parsed: &[SequenceOptions]) -> Result<SequenceChange, Error> {
+    let mut options = SequenceChange::default();
+    for option in parsed {
+        match option {
+            SequenceOptions::IncrementBy(e, _) => options.increment = Some(number(e)?),
+            SequenceOptions::MinValue(e) => options.min = Some(e.as_ref().map(number).transpose()?),
+            SequenceOptions::MaxValue(e) => options.max = Some(e.as_ref().map(number).transpose()?),
+            SequenceOptions::StartWith(e, _) => options.start = Some(number(e)?),
+            SequenceOptions::Cache(e) => options.cache = Some(number(e)?),
+            // The parser says whether there is a NO.
+            SequenceOptions::Cycle(no) => options.cycle = Some(!no),
+        }
+    }
+    Ok(options)
+}
+
+fn cache_size(n: i64) -> Result<u32, Error> {
+    if n < 1 {
+        return Err(Error::invalid_parameter(format!("CACHE ({n}) must be greater than zero")));
+    }
+    Ok(u32::try_from(n).unwrap_or(u32::MAX))
+}
+
+/// A sequence with these options.
+pub(crate) fn descriptor(
+    oid: u32,
+    schema: &str,
+    name: &str,
+    ty: Type,
+    options: &SequenceChange,
+) -> Result<SequenceDescriptor, Error> {
+    let (low, high) = limits(ty)?;
+    let (min, max, start) =
+        (options.min.flatten(), options.max.flatten(), options.restart.flatten().or(options.start));
+    let (increment, cycle, cache) = (
+        options.increment.unwrap_or(1),
+        options.cycle == Some(true),
+        cache_size(options.cache.unwrap_or(1))?,
+    );
+    if increment == 0 {
+        return Err(Error::invalid_parameter("INCREMENT must not be zero"));
+    }
+    let min = min.unwrap_or(if increment > 0 { 1 } else { low });
+    let max = max.unwrap_or(if increment > 0 { high } else { -1 });
+    if min < low || max > high || min > max {
+        return Err(Error::invalid_parameter(format!("MINVALUE ({min}) must be less than MAXVALUE ({max})")));
+    }
+    let start = start.unwrap_or(if increment > 0 { min } else { max });
+    if start < min || start > max {
+        return Err(Error::invalid_parameter(format!(
+            "START value ({start}) cannot be outside MINVALUE ({min}) and MAXVALUE ({max})"
+        )));
+    }
+    Ok(SequenceDescriptor {
+        oid,
+        counter: oid,
+        schema: schema.to_string(),
+        name: name.to_string(),
+        start,
+        increment,
+        min,
+        max,
+        cycle,
+        cache,
+        owned_by: None,
+    })
+}
+
+/// CREATE SEQUENCE.
+pub(crate) async fn create(
+    ctx: &mut DdlContext<'_>,
+    if_not_exists: bool,
+    (schema, name): (String, String),
+    ty: &Option<DataType>,
+    options: &[SequenceOptions],
+    owned_by: &Option<ObjectName>,
+) -> Result<String, Error> {
+    let tag = "CREATE SEQUENCE".to_string();
+    if let Err(e) = ctx.catalog().check_free(&schema, &name) {
+        if if_not_exists {
+            ctx.notice("42P07", format!("relation \"{name}\" already exists, skipping"));
+            return Ok(tag);
+        }
+        return Err(e);
+    }
+    let ty = ty.as_ref().map(data_type).transpose()?.unwrap_or(Type::Int8);
+    let mut sequence =
+        descriptor(store::new_oid(ctx.store()).await?, &schema, &name, ty, &self::options(options)?)?;
+    if let Some(owner) = owned_by {
+        let parts = owner.0.iter().filter_map(|p| p.as_ident()).map(fold).collect();
+        sequence.owned_by = owner_of(ctx, parts)?;
+    }
+    ctx.put_sequence(sequence)?;
+    Ok(tag)
+}
+
+/// The column that OWNED BY names; `None`: NONE.
+fn owner_of(ctx: &DdlContext<'_>, mut parts: Vec<String>) -> Result<Option<(u32, u32)>, Error> {
+    match parts.pop() {
+        Some(none) if none == "none" && parts.is_empty() => Ok(None),
+        Some(column) if !parts.is_empty() => {
+            let table = ctx.named(&Name::from_parts(parts)?)?;
+            ctx.names().require_owner(table.oid, isochrone_catalog::grants::Kind::Table)?;
+            let at = table.position_of(&column).ok_or_else(|| {
+                let message = format!("column \"{column}\" of relation \"{}\" does not exist", table.name);
+                Error::new(SqlState::UNDEFINED_COLUMN, message)
+            })?;
+            Ok(Some((table.oid, table.columns[at].id)))
+        }
+        _ => Err(Error::syntax("invalid OWNED BY option")),
+    }
+}
+
+/// What ALTER SEQUENCE says; what it does not stays.
+#[derive(Clone, PartialEq, Default, Debug)]
+pub struct SequenceChange {
+    /// AS.
+    pub ty: Option<Type>,
+    /// INCREMENT BY.
+    pub increment: Option<i64>,
+    /// MINVALUE; `Some(None)`: NO MINVALUE.
+    pub min: Option<Option<i64>>,
+    /// MAXVALUE.
+    pub max: Option<Option<i64>>,
+    /// START WITH.
+    pub start: Option<i64>,
+    /// RESTART; `Some(None)`: at its start.
+    pub restart: Option<Option<i64>>,
+    /// CACHE.
+    pub cache: Option<i64>,
+    /// CYCLE.
+    pub cycle: Option<bool>,
+    /// OWNED BY: the parts of the column's name.
+    pub owned_by: Option<Vec<String>>,
+}
+
+/// ALTER SEQUENCE.
+pub(crate) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceChange) -> Result<(), Error> {
+    let Some(old) = ctx.catalog().sequence_by_oid(oid).cloned() else {
+        return Err(Error::internal("a sequence is missing"));
+    };
+    let mut new = SequenceDescriptor::clone(&old);
+    new.increment = change.increment.unwrap_or(old.increment);
+    if new.increment == 0 {
+        return Err(Error::invalid_parameter("INCREMENT must not be zero"));
+    }
+    let up = new.increment > 0;
+    if let Some(ty) = change.ty {
+        // Bounds that were those of the old type become those of the new one.
+        let (low, high) = limits(ty)?;
+        let of_a_type = |bound: i64| {
+            [Type::Int2, Type::Int4, Type::Int8]
+                .into_iter()
+                .filter_map(|t| limits(t).ok())
+                .any(|l| l.0 == bound || l.1 == bound)
+        };
+        new.max = if up && of_a_type(old.max) { high } else { old.max };
+        new.min = if !up && of_a_type(old.min) { low } else { old.min };
+        if new.min < low || new.max > high {
+            return Err(Error::invalid_parameter(format!(
+                "the bounds of the sequence are out of range for type {ty}"
+            )));
+        }
+    }
+    if let Some(min) = change.min {
+        new.min = min.unwrap_or(if up { 1 } else { i64::MIN });
+    }
+    if let Some(max) = change.max {
+        new.max = max.unwrap_or(if up { i64::MAX } else { -1 });
+    }
+    new.start = change.start.unwrap_or(old.start);
+    if new.min > new.max || !(new.min..=new.max).contains(&new.start) {
+        let (start, min, max) = (new.start, new.min, new.max);
+        return Err(Error::invalid_parameter(format!(
+            "START value ({start}) must be within MINVALUE ({min}) and MAXVALUE ({max})"
+        )));
+    }
+    new.cache = change.cache.map_or(Ok(old.cache), cache_size)?;
+    new.cycle = change.cycle.unwrap_or(old.cycle);
+    if let Some(parts) = &change.owned_by {
+        if ctx.catalog().is_identity(&old) {
+            return Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "cannot change ownership of identity sequence",
+            ));
+        }
+        new.owned_by = owner_of(ctx, parts.clone())?;
+    }
+    // Where it stands is counted in steps from a base: with other steps or bounds it needs a new base.
+    let course = |s: &SequenceDescriptor| (s.start, s.increment, s.min, s.max, s.cycle);
+    if change.restart.is_some() || course(&old) != course(&new) {
+        // Nobody draws from it until the transaction ends.
+        ctx.lock(oid).await?;
+        let (at, called) = match change.restart {
+            Some(at) => (at.unwrap_or(new.start), false),
+            None => ctx.db.sequences().positions(&[&old]).await?.pop().unwrap_or((old.start, false)),
+        };
+        if !(new.min..=new.max).contains(&at) {
+            let (min, max) = (new.min, new.max);
+            return Err(Error::invalid_parameter(format!(
+                "RESTART value ({at}) must be within MINVALUE ({min}) and MAXVALUE ({max})"
+            )));
+        }
+        // Under a new counter, so that it goes back with the transaction. Older releases know one only by a new oid.
+        new.counter = store::new_oid(ctx.store()).await?;
+        ctx.db.sequences().set(&new, at, called).await?;
+        ctx.state.on_rollback.push(Action::ForgetSequence(new.counter));
+        ctx.remove_counter(oid)?;
+        if !ctx.store().has_version(isochrone_base::version::CATALOG) {
+            ctx.remove_sequence_row(oid)?;
+            new.oid = new.counter;
+        }
+    }
+    ctx.put_sequence(new)
+}

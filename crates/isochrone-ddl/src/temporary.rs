@@ -1,0 +1,178 @@
+//! DDL on temporary objects ([`isochrone_catalog::temporary`]): which statements go without the catalog's lock, where a
+//! descriptor is written, ON COMMIT and DISCARD TEMP.
+
+use std::sync::Arc;
+
+use isochrone_base::{Bytes, Key};
+use isochrone_catalog::codec::{self, Descriptor};
+use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::temporary::{Stored, TemporarySchema, is_temporary};
+use isochrone_catalog::{CatalogSnapshot, store, stored};
+use isochrone_syntax::name::Name;
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Error, SqlState};
+
+use crate::{Action, DdlContext, DdlState, drop, schema};
+
+/// Memory that a byte of an encoded descriptor takes, in the temporary schema and in the session's catalog, about.
+const DECODED_BYTES: usize = 24;
+
+fn stored_of(descriptor: &Descriptor) -> Option<Stored> {
+    match descriptor {
+        Descriptor::Table(table) if table.plain_view().is_none() => Some(Stored::Rows(table.table_id)),
+        Descriptor::Sequence(sequence) => Some(Stored::Sequence(sequence.counter)),
+        _ => None,
+    }
+}
+
+impl DdlContext<'_> {
+    /// Is the object with this oid a temporary one, or the temporary schema?
+    pub(crate) fn is_temporary(&self, oid: u32) -> bool {
+        self.state.temporary.as_ref().is_some_and(|t| {
+            t.oid() == oid || t.objects.contains_key(&store::descriptor_key(self.database.oid, oid))
+        })
+    }
+
+    /// [`DdlContext::begin`], for a statement that needs to own this relation.
+    pub(crate) async fn begin_on(&mut self, name: &Name) -> Result<(), Error> {
+        self.begin_with(name, crate::access::Need::Owner).await
+    }
+
+    /// [`DdlContext::begin`], for a statement that makes an object which may be temporary. Gives its schema.
+    pub(crate) async fn begin_create(&mut self, name: &Name, temporary: bool) -> Result<String, Error> {
+        if !self.names().creates_temporary(name) {
+            if !temporary {
+                self.begin().await?;
+                return self.names().schema_for(name);
+            }
+            if name.schema.is_some() {
+                self.names().schema_for(name)?;
+                return Err(Error::new(
+                    SqlState::INVALID_TABLE_DEFINITION,
+                    "cannot create temporary relation in non-temporary schema",
+                ));
+            }
+        }
+        self.require_on_database("T")?;
+        if let Some(schema) = &self.state.temporary {
+            return Ok(schema.name());
+        }
+        schema::check_version(self, "a temporary object")?;
+        let schema = TemporarySchema::new(self.db, self.database.oid).await?;
+        Ok(self.state.temporary.insert(Arc::new(schema)).name())
+    }
+
+    pub(crate) fn edit_temporary(&mut self, change: impl FnOnce(&mut TemporarySchema)) {
+        if let Some(schema) = &mut self.state.temporary {
+            let mut next = TemporarySchema::clone(schema);
+            change(&mut next);
+            *schema = Arc::new(next);
+        }
+    }
+
+    /// Writes or removes a row of the catalog (DDL2): in the temporary schema, or in the store and with `edit` in the overlay.
+    pub(crate) fn put_row(
+        &mut self,
+        key: Key,
+        row: Option<Vec<u8>>,
+        temporary: bool,
+        edit: impl FnOnce(&mut CatalogSnapshot),
+    ) -> Result<(), Error> {
+        let schema = self.state.temporary.clone().filter(|t| temporary || t.objects.contains_key(&key));
+        let Some(schema) = schema else {
+            if self.state.overlay.is_none() {
+                return Err(Error::unsupported(
+                    "changing a permanent object by a statement on a temporary one",
+                ));
+            }
+            self.txn.put(key, row.map(Bytes::from)).map_err(kv_error)?;
+            self.edit(edit);
+            return Ok(());
+        };
+        if row.is_some() && !temporary {
+            return Err(Error::unsupported("moving an object out of the temporary schema"));
+        }
+        let mut memory = self.db.env().memory.account();
+        memory.grow(row.as_ref().map_or(0, Vec::len) * DECODED_BYTES)?;
+        let new = row.map(|row| codec::decode(row.into())).transpose()?;
+        // TM2.
+        let (before, after) =
+            (schema.objects.get(&key).and_then(|o| stored_of(&o.0)), new.as_ref().and_then(stored_of));
+        for (stored, value) in [(before, None), (after, Some(Bytes::new()))] {
+            let Some(stored) = stored.filter(|_| before != after) else { continue };
+            if let Stored::Sequence(oid) = stored {
+                let actions =
+                    if value.is_none() { &mut self.state.on_commit } else { &mut self.state.on_rollback };
+                actions.push(Action::RemoveSequence(oid));
+            }
+            self.txn.put(schema.marker(stored), value).map_err(kv_error)?;
+        }
+        self.edit_temporary(|schema| match new {
+            Some(new) => _ = schema.objects.insert(key, Arc::new((new, memory))),
+            None => _ = schema.objects.remove(&key),
+        });
+        Ok(())
+    }
+}
+
+/// TM1 for a table or view.
+pub(crate) fn check_uses(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Result<(), Error> {
+    if ctx.state.temporary.is_none() || is_temporary(&table.schema) {
+        return Ok(());
+    }
+    let (names, mut copy) = (ctx.names(), table.clone());
+    let named = copy.texts_mut().flat_map(|text| {
+        stored::relations(text, &table.schema, &names)
+            .into_iter()
+            .chain(isochrone_catalog::stored::named_in(text, &names))
+    });
+    let named = named.chain(table.triggers.list.iter().map(|t| t.function));
+    let types = table
+        .columns
+        .iter()
+        .map(|c| c.declared().element().unwrap_or(c.declared()))
+        .flat_map(|ty| [ty.oid()].into_iter().chain(ty.relation()));
+    if named.chain(types).chain(table.sources().iter().map(|s| s.oid)).any(|oid| ctx.is_temporary(oid)) {
+        return Err(Error::unsupported(format!("a permanent {} that uses a temporary object", table.kind())));
+    }
+    Ok(())
+}
+
+/// The tables (oids) that COMMIT has to drop (true) or to empty.
+pub fn due(state: &DdlState) -> Vec<(u32, bool)> {
+    let all = state.temporary.iter().flat_map(|t| &t.on_commit).map(|(oid, drops)| (*oid, *drops));
+    all.filter(|(oid, drops)| *drops || state.dirty.contains(oid) || !state.loaded.is_empty()).collect()
+}
+
+/// ON COMMIT.
+pub async fn on_commit(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
+    let (notices, mut due) = (ctx.notices.len(), due(ctx.state));
+    due.sort_by_key(|(_, drops)| !drops);
+    for (oid, drops) in due {
+        let table = ctx.table(oid)?;
+        let emptied = |child| ctx.state.temporary.as_ref().is_some_and(|t| t.on_commit.contains_key(&child));
+        if drops {
+            drop::drop_relations(ctx, &[oid], true).await?;
+        } else if ctx.catalog().referring(oid).all(|(child, _)| emptied(child.oid)) {
+            let empty = crate::alter::fresh_copy(ctx, &table).await?;
+            ctx.put_table(empty)?;
+        } else {
+            return Err(Error::unsupported(
+                "ON COMMIT DELETE ROWS for a table whose children keep their rows",
+            ));
+        }
+    }
+    ctx.notices.truncate(notices);
+    Ok(())
+}
+
+/// DISCARD TEMP. By TM1 nothing else has to go, and by TM3 the rows go when no transaction can come back to them.
+pub fn discard(state: &mut DdlState) -> Result<(), Error> {
+    for object in state.temporary.iter().flat_map(|t| t.objects.values()) {
+        if let Descriptor::Table(table) = &object.0 {
+            state.deferred.refuse("DISCARD TEMP", table, false)?;
+        }
+    }
+    state.discarded.extend(state.temporary.take());
+    Ok(())
+}

@@ -1,0 +1,488 @@
+//! CREATE and ALTER of domains, composite types and ranges; names of all types. What depends on a type: [`users`].
+//!
+//! No change rewrites a row. One that concerns stored values locks the tables that hold them first.
+//!
+//! Failure: 0A000 for dropping or retyping an attribute of a type whose values are stored, for a new constraint on a domain
+//! whose values are stored inside arrays or rows, and for a range with a canonical function.
+
+pub(crate) mod users;
+
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
+use isochrone_catalog::names::no_schema;
+use isochrone_catalog::types::{EnumDescriptor, TypeDescriptor, no_type};
+use isochrone_catalog::{codec, store, stored};
+use isochrone_plan::bind::formula::Yields;
+use isochrone_plan::bind::types::type_from_text;
+use isochrone_syntax::name::Name;
+use isochrone_types::{Error, SqlState, Type};
+
+use crate::schema::check_version;
+use crate::{DdlContext, RelationChange};
+
+pub(crate) use users::{
+    before_drop_tables, check_table, drop_in_schema, lock_users, put_table_or_parts, remove,
+};
+
+/// A statement on types.
+#[derive(Clone, Debug)]
+pub struct TypeStatement {
+    /// Its command tag.
+    pub tag: String,
+    /// It says DOMAIN, not TYPE.
+    pub is_domain: bool,
+    /// What it does.
+    pub action: TypeAction,
+}
+
+/// See [`TypeStatement`]. Type names and expressions are SQL text.
+#[derive(Clone, Debug)]
+pub enum TypeAction {
+    /// With its base type and clauses.
+    CreateDomain(Name, String, Vec<DomainChange>),
+    /// With its attributes.
+    CreateComposite(Name, Vec<AttributeChange>),
+    /// With names and values of its options.
+    CreateRange(Name, Vec<(String, String)>),
+    /// ALTER DOMAIN.
+    AlterDomain(Name, DomainChange),
+    /// ALTER TYPE .. ATTRIBUTE.
+    AlterComposite(Name, Vec<AttributeChange>),
+    /// DROP.
+    Drop {
+        /// IF EXISTS.
+        if_exists: bool,
+        /// Which.
+        names: Vec<Name>,
+        /// CASCADE.
+        cascade: bool,
+    },
+}
+
+/// A clause of CREATE DOMAIN, or what ALTER DOMAIN does.
+#[derive(Clone, PartialEq, Debug)]
+pub enum DomainChange {
+    /// Sets or drops the default.
+    Default(Option<String>),
+    /// Sets or drops NOT NULL.
+    NotNull(bool),
+    /// Adds a constraint.
+    Check {
+        /// Its name, if one is given.
+        name: Option<String>,
+        /// Over `VALUE`.
+        condition: String,
+        /// Stored values are not tested.
+        not_valid: bool,
+    },
+    /// Drops a constraint; true: IF EXISTS.
+    Drop(String, bool),
+    /// Renames one.
+    Rename(String, String),
+    /// Tests stored values against one.
+    Validate(String),
+}
+
+/// What happens to the attribute of this name.
+#[derive(Clone, Debug)]
+pub enum AttributeChange {
+    /// It is added, with this type.
+    Add(String, String),
+    /// It is dropped; true: IF EXISTS.
+    Drop(String, bool),
+    /// It gets this name.
+    Rename(String, String),
+    /// It gets this type.
+    Retype(String, String),
+}
+
+/// Runs it; gives the command tag.
+pub async fn run(ctx: &mut DdlContext<'_>, statement: &TypeStatement) -> Result<String, Error> {
+    match &statement.action {
+        TypeAction::CreateDomain(name, ..)
+        | TypeAction::CreateComposite(name, _)
+        | TypeAction::CreateRange(name, _) => drop(ctx.begin_create(name, false).await?),
+        _ => ctx.begin().await?,
+    }
+    match &statement.action {
+        TypeAction::CreateDomain(name, base, clauses) => create_domain(ctx, name, base, clauses).await?,
+        TypeAction::CreateRange(name, options) => create_range(ctx, name, options).await?,
+        TypeAction::CreateComposite(name, attributes) => {
+            let new = new_type(ctx, name, |n| Ok(Type::row_of(n))).await?;
+            change_attributes(ctx, new, attributes)?;
+        }
+        TypeAction::AlterDomain(name, change) => {
+            let mut domain = descriptor(ctx, named(ctx, name, true)?)?;
+            lock_users(ctx, domain.ty).await?;
+            change_domain(ctx, &mut domain, change).await?;
+            put(ctx, domain)?;
+        }
+        TypeAction::AlterComposite(name, changes) => {
+            let old = composite(ctx, name)?;
+            lock_users(ctx, old.ty).await?;
+            change_attributes(ctx, old, changes)?;
+        }
+        TypeAction::Drop { if_exists, names, cascade } => {
+            let mut going = Vec::new();
+            for name in names {
+                match find(ctx, name, statement.is_domain) {
+                    Ok(ty) if ctx.owns_schema_of(ty.oid()) => going.push(ty),
+                    Ok(ty) => going.push(ctx.require_type_owner(ty)?),
+                    Err(e) => ctx.skip_if(
+                        *if_exists
+                            && ![SqlState::WRONG_OBJECT_TYPE, SqlState::INSUFFICIENT_PRIVILEGE]
+                                .contains(&e.sqlstate),
+                        e,
+                    )?,
+                }
+            }
+            users::drop_named(ctx, going, *cascade).await?;
+        }
+    }
+    Ok(statement.tag.clone())
+}
+
+/// Takes the collations that sort by code points; others are 0A000.
+pub fn check_collation(name: &Name) -> Result<(), Error> {
+    if isochrone_catalog::collations::is_linguistic(&name.name) {
+        return Err(Error::unsupported(format!("collation \"{}\" in a type", name.name)));
+    }
+    isochrone_catalog::collations::check(&name.name)
+}
+
+/// [`find`], for a statement that needs to own the type.
+pub(crate) fn named(ctx: &DdlContext<'_>, name: &Name, is_domain: bool) -> Result<Type, Error> {
+    ctx.require_type_owner(find(ctx, name, is_domain)?)
+}
+
+/// The user-defined type of this name. 42704 or 3F000 without one, 42809 when it should be a domain and is none.
+pub(crate) fn find(ctx: &DdlContext<'_>, name: &Name, is_domain: bool) -> Result<Type, Error> {
+    ctx.names().require_usage(name)?;
+    match (ctx.names().find_type(name), &name.schema) {
+        (Some(ty), _) if !is_domain || matches!(ty, Type::Domain(_)) => Ok(ty),
+        (Some(_), _) => Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a domain"))),
+        (None, Some(schema)) if !ctx.names().has_schema(schema) => Err(no_schema(schema)),
+        (None, _) => Err(no_type(&name.to_string())),
+    }
+}
+
+fn descriptor(ctx: &DdlContext<'_>, ty: Type) -> Result<TypeDescriptor, Error> {
+    let found = ctx.catalog().types.get(&ty.oid()).map(|t| TypeDescriptor::clone(t));
+    found.ok_or_else(|| {
+        Error::new(
+            SqlState::WRONG_OBJECT_TYPE,
+            format!("type {} cannot be altered by itself", ctx.names().type_name(ty).1),
+        )
+    })
+}
+
+fn composite(ctx: &DdlContext<'_>, name: &Name) -> Result<TypeDescriptor, Error> {
+    descriptor(
+        ctx,
+        ctx.require_type_owner(
+            ctx.names().find_type(name).filter(|ty| ty.is_row()).ok_or_else(|| ctx.names().missing(name))?,
+        )?,
+    )
+}
+
+pub(crate) fn schema_for(ctx: &DdlContext<'_>, name: &Name) -> Result<u32, Error> {
+    let names = ctx.names();
+    let temporary = names.snapshot.temporary.clone().filter(|_| names.creates_temporary(name));
+    let schema = temporary.map_or_else(|| names.schema_for(name), Ok)?;
+    ctx.catalog().schema_oid(&schema).ok_or_else(|| no_schema(&schema))
+}
+
+/// 42710 when another type has the name.
+pub(crate) fn check_free(ctx: &DdlContext<'_>, ty: Type, schema: u32, name: &str) -> Result<(), Error> {
+    let names = ctx.names();
+    match names.schema_name(schema).and_then(|schema| names.type_in(schema, name)) {
+        Some(other) if other != ty => {
+            Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("type \"{name}\" already exists")))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn put(ctx: &mut DdlContext<'_>, t: TypeDescriptor) -> Result<(), Error> {
+    check_free(ctx, t.ty, t.schema, &t.name)?;
+    let temporary = ctx.is_temporary(t.schema);
+    if !temporary {
+        crate::temporary::check_uses(ctx, &t.parts)?;
+    }
+    ctx.put_row(ctx.key(t.ty.oid()), Some(codec::encode_type(&t)), temporary, |c| {
+        _ = c.types.insert(t.ty.oid(), Arc::new(t))
+    })
+}
+
+/// A type without parts; `nth` makes its oid of a serial number.
+async fn new_type(
+    ctx: &mut DdlContext<'_>,
+    name: &Name,
+    nth: impl Fn(u32) -> Result<Type, Error>,
+) -> Result<TypeDescriptor, Error> {
+    check_version(ctx, "a user-defined type")?;
+    let schema = schema_for(ctx, name)?;
+    loop {
+        let oid = store::new_oid(ctx.store()).await?;
+        let ty = nth(oid)?;
+        if ctx.names().parts_of(ty).is_none() {
+            let parts = Arc::new(TableDescriptor { oid, next_column_id: 1, ..Default::default() });
+            return Ok(TypeDescriptor { ty, schema, name: name.name.clone(), difference: None, parts });
+        }
+        ctx.check_hold()?;
+    }
+}
+
+/// ALTER .. RENAME TO, SET SCHEMA, OWNER TO.
+pub(crate) fn relocate(ctx: &mut DdlContext<'_>, ty: Type, change: &RelationChange) -> Result<(), Error> {
+    let names = ctx.names();
+    let (schema, name) = match (change, names.type_name(ty)) {
+        (RelationChange::Name(new), (schema, _)) => (schema, new.clone()),
+        (RelationChange::Schema(new), (_, name)) => (&**new, name),
+        _ => return Ok(()),
+    };
+    let schema = schema_for(ctx, &Name { schema: Some(schema.to_owned()), ..Name::default() })?;
+    if ctx.is_temporary(schema) && !ctx.is_temporary(ty.oid()) {
+        return Err(Error::unsupported("moving a type into the temporary schema"));
+    }
+    users::check_unnamed(ctx, ty)?;
+    match names.snapshot.enums.get(&ty.oid()) {
+        Some(e) => crate::enums::put(ctx, EnumDescriptor { schema, name, ..EnumDescriptor::clone(e) }),
+        None => put(ctx, TypeDescriptor { schema, name, ..descriptor(ctx, ty)? }),
+    }
+}
+
+fn column(ctx: &DdlContext<'_>, id: u32, name: &str, ty: &str) -> Result<ColumnDescriptor, Error> {
+    let (names, mut column) = (ctx.names(), ColumnDescriptor::new(id, name.to_owned(), Type::Unknown));
+    column.declare(type_from_text(ty, &names)?, &names)?;
+    names.require_type(column.declared()).map(|()| column)
+}
+
+async fn create_domain(
+    ctx: &mut DdlContext<'_>,
+    name: &Name,
+    base: &str,
+    clauses: &[DomainChange],
+) -> Result<(), Error> {
+    if clauses.iter().filter(|c| matches!(c, DomainChange::Default(_))).count() > 1 {
+        return Err(Error::syntax("multiple default expressions"));
+    }
+    if [true, false].iter().all(|set| clauses.contains(&DomainChange::NotNull(*set))) {
+        return Err(Error::syntax("conflicting NULL/NOT NULL constraints"));
+    }
+
+    let mut value = column(ctx, 1, "value", base)?;
+    if users::is_pseudo(value.ty) {
+        return Err(Error::new(
+            SqlState::DATATYPE_MISMATCH,
+            format!("\"{base}\" is not a valid base type for a domain"),
+        ));
+    }
+    value.default = ctx.names().default_of(&value).cloned();
+    let mut domain = new_type(ctx, name, |n| Ok(Type::nth_domain(n))).await?;
+    Arc::make_mut(&mut domain.parts).columns.push(value);
+    for clause in clauses {
+        change_domain(ctx, &mut domain, clause).await?;
+    }
+    put(ctx, domain)
+}
+
+fn constraint_at(domain: &TypeDescriptor, name: &str) -> Result<usize, Error> {
+    domain.parts.checks.iter().position(|c| c.name == name).ok_or_else(|| {
+        Error::new(
+            SqlState::UNDEFINED_OBJECT,
+            format!("constraint \"{name}\" of domain \"{}\" does not exist", domain.name),
+        )
+    })
+}
+
+async fn change_domain(
+    ctx: &mut DdlContext<'_>,
+    domain: &mut TypeDescriptor,
+    change: &DomainChange,
+) -> Result<(), Error> {
+    let (names, mut parts) = (ctx.names(), TableDescriptor::clone(&domain.parts));
+    let unused = |name: &String| match constraint_at(domain, name) {
+        Ok(_) => Err(Error::new(
+            SqlState::DUPLICATE_OBJECT,
+            format!("constraint \"{name}\" for domain \"{}\" already exists", domain.name),
+        )),
+        Err(_) => Ok(name.clone()),
+    };
+    match change {
+        DomainChange::Default(text) => {
+            let text = text.as_ref().filter(|text| !text.eq_ignore_ascii_case("null"));
+            parts.columns[0].default = text.map(|text| stored::to_stored(text, "", &names)).transpose()?;
+            crate::create_table::check_expressions(ctx, &mut parts)?;
+        }
+        DomainChange::NotNull(set) => {
+            if !std::mem::replace(&mut parts.columns[0].not_null, *set) && *set {
+                users::verify(ctx, domain.ty, None).await?;
+            }
+        }
+        DomainChange::Check { name, condition, not_valid } => {
+            let made = isochrone_syntax::name::made_name(&domain.name, "", "check");
+            let mut candidates =
+                [made.clone()].into_iter().chain((1..).map(|n| isochrone_syntax::name::numbered(&made, n)));
+            let name = unused(
+                &name.clone().or_else(|| candidates.find(|name| unused(name).is_ok())).unwrap_or_default(),
+            )?;
+            let expr = stored::to_stored(condition, "", &names)?;
+            let expr = isochrone_plan::bind::fix_literals(
+                &ctx.query.view(names),
+                ctx.settings,
+                &domain.parts,
+                &expr,
+                Type::Bool,
+            )?;
+            let formula = ctx.formula(&domain.parts, &expr, Yields::Condition)?;
+            if !formula.draws.is_empty() {
+                return Err(Error::unsupported("nextval in the constraint of a domain"));
+            }
+            if !not_valid {
+                users::verify(ctx, domain.ty, Some(&formula)).await?;
+            }
+            parts.checks.push(CheckDescriptor { name, expr, not_valid: *not_valid, ..Default::default() });
+        }
+        DomainChange::Drop(name, if_exists) => match constraint_at(domain, name) {
+            Ok(at) => drop(parts.checks.remove(at)),
+            Err(e) => ctx.skip_if(*if_exists, e)?,
+        },
+        DomainChange::Rename(old, new) => parts.checks[constraint_at(domain, old)?].name = unused(new)?,
+        DomainChange::Validate(name) => {
+            let check = &mut parts.checks[constraint_at(domain, name)?];
+            let formula = ctx.formula(&domain.parts, &check.expr, Yields::Condition)?;
+            users::verify(ctx, domain.ty, Some(&formula)).await?;
+            check.not_valid = false;
+        }
+    }
+    domain.parts = Arc::new(parts);
+    Ok(())
+}
+
+pub(crate) fn comment_on_constraint(
+    ctx: &mut DdlContext<'_>,
+    of: &Name,
+    name: &str,
+    text: Option<String>,
+) -> Result<(), Error> {
+    let mut domain = descriptor(ctx, named(ctx, of, true)?)?;
+    let at = constraint_at(&domain, name)?;
+    Arc::make_mut(&mut domain.parts).checks[at].comment = text;
+    put(ctx, domain)
+}
+
+pub(crate) fn comment_on_attribute(
+    ctx: &mut DdlContext<'_>,
+    of: &Name,
+    name: &str,
+    text: Option<String>,
+) -> Result<(), Error> {
+    let mut t = composite(ctx, of)?;
+    let at = attribute_at(&t.parts, &t.name, name)?;
+    Arc::make_mut(&mut t.parts).columns[at].comment = text;
+    put(ctx, t)
+}
+
+fn attribute_at(parts: &TableDescriptor, of: &str, name: &str) -> Result<usize, Error> {
+    parts.position_of(name).ok_or_else(|| {
+        Error::new(
+            SqlState::UNDEFINED_COLUMN,
+            format!("column \"{name}\" of relation \"{of}\" does not exist"),
+        )
+    })
+}
+
+fn change_attributes(
+    ctx: &mut DdlContext<'_>,
+    mut t: TypeDescriptor,
+    changes: &[AttributeChange],
+) -> Result<(), Error> {
+    let parts = Arc::make_mut(&mut t.parts);
+    for change in changes {
+        ctx.check_hold()?;
+        match change {
+            AttributeChange::Add(new, _) | AttributeChange::Rename(_, new)
+                if parts.position_of(new).is_some() =>
+            {
+                return Err(Error::new(
+                    SqlState::DUPLICATE_COLUMN,
+                    format!("column \"{new}\" of relation \"{}\" already exists", t.name),
+                ));
+            }
+            AttributeChange::Add(name, ty) => {
+                crate::create_table::check_columns(parts.next_column_id as usize)?;
+                parts.columns.push(column(ctx, parts.next_column_id, name, ty)?);
+                parts.next_column_id += 1;
+            }
+            AttributeChange::Drop(name, if_exists) => match attribute_at(parts, &t.name, name) {
+                Ok(at) => drop(parts.columns.remove(at)),
+                Err(e) => ctx.skip_if(*if_exists, e)?,
+            },
+            AttributeChange::Rename(old, new) => {
+                let at = attribute_at(parts, &t.name, old)?;
+                parts.columns[at].name.clone_from(new);
+            }
+            AttributeChange::Retype(name, ty) => {
+                let at = attribute_at(parts, &t.name, name)?;
+                parts.columns[at].declare(type_from_text(ty, &ctx.names())?, &ctx.names())?;
+            }
+        }
+    }
+    users::check_fields(ctx, parts)?;
+    let ty = t.ty;
+    put(ctx, t)?;
+    users::rebind(ctx, ty)
+}
+
+async fn create_range(
+    ctx: &mut DdlContext<'_>,
+    name: &Name,
+    options: &[(String, String)],
+) -> Result<(), Error> {
+    let option = |wanted| options.iter().find(|o| o.0 == wanted).map(|o| o.1.trim_matches('\''));
+    let written = option("subtype").ok_or_else(|| Error::syntax("type attribute \"subtype\" is required"))?;
+
+    let subtype = type_from_text(written, &ctx.names())?;
+    let nth = |n| {
+        Type::nth_range(n, subtype).ok_or_else(|| Error::unsupported(format!("a range over type {written}")))
+    };
+    let mut range = new_type(ctx, name, nth).await?;
+    let made = if name.name.contains("range") {
+        name.name.replacen("range", "multirange", 1)
+    } else {
+        isochrone_syntax::name::made_name(&name.name, "", "multirange")
+    };
+    let mut multirange = TypeDescriptor {
+        ty: range.ty.range_family().map_or(range.ty, |family| family.1),
+        name: made[..made.floor_char_boundary(isochrone_syntax::IDENTIFIER_BYTES_MAX)].to_owned(),
+        ..range.clone()
+    };
+    for (option, value) in options.iter().filter(|o| o.0 != "subtype") {
+        let value = Name::parse(value.trim_matches('\''))?;
+        match option.as_str() {
+            "collation" if subtype.is_string() => check_collation(&value)?,
+            "collation" => {
+                return Err(Error::new(
+                    SqlState::WRONG_OBJECT_TYPE,
+                    "range collation specified but subtype does not support collation",
+                ));
+            }
+            "multirange_type_name" => {
+                (multirange.schema, multirange.name) = (schema_for(ctx, &value)?, value.name)
+            }
+            "subtype_diff" => range.difference = Some(value.name),
+            "subtype_opclass" if isochrone_catalog::opclass::default_of(subtype).name == value.name => {}
+            "subtype_opclass" | "canonical" => {
+                return Err(Error::unsupported(format!("a range with {option} = {value}")));
+            }
+            _ => return Err(Error::syntax(format!("type attribute \"{option}\" not recognized"))),
+        }
+    }
+    if ctx.is_temporary(range.schema) != ctx.is_temporary(multirange.schema) {
+        return Err(Error::unsupported("a range and its multirange of which only one is temporary"));
+    }
+    put(ctx, range)?;
+    put(ctx, multirange)
+}

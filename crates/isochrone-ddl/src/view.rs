@@ -1,0 +1,379 @@
+//! Views and materialized views, and what depends on what among them.
+//!
+//! Invariants
+//!   VW1  What a view uses is there, with the type that it had: relations, columns, a primary key. To drop one is 2BP01
+//!        without CASCADE; to change such a column's type is 0A000.
+//!   VW2  Only this module changes the shape or the rows of a view. Other DDL may rename it, give a plain view defaults and a
+//!        materialized one indexes; anything else is 42809.
+//!
+//! [`check_change`] sees every descriptor that is written, and [`with_dependents`] every relation that goes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor, ViewDescriptor, ViewSource};
+use isochrone_catalog::store;
+use isochrone_plan::bind;
+use isochrone_syntax::fold;
+use isochrone_syntax::name::Name;
+use isochrone_types::{Error, SqlState};
+use sqlparser::ast::{AlterColumnOperation, AlterTableOperation, DropBehavior};
+
+use crate::create_table::{Parts, create_from_parts};
+use crate::drop::{described, drop_relations};
+use crate::{Action, DdlContext, schema};
+
+/// Every gateway keeps the queries of all views in memory; a longer one is 54000.
+const QUERY_BYTES_MAX: usize = 256 << 10;
+
+/// A statement on a view that other relations have no form of.
+#[derive(Clone, Debug)]
+pub struct ViewStatement {
+    /// Its first words.
+    pub tag: &'static str,
+    /// The view.
+    pub name: Name,
+    /// IF EXISTS, or IF NOT EXISTS.
+    pub conditional: bool,
+    /// What it does.
+    pub action: ViewAction,
+}
+
+/// See [`ViewStatement`].
+#[derive(Clone, Debug)]
+pub enum ViewAction {
+    /// CREATE.
+    Create {
+        /// OR REPLACE.
+        replace: bool,
+        /// TEMPORARY.
+        temporary: bool,
+        /// Names of the first columns.
+        columns: Vec<String>,
+        /// Without sources and outputs.
+        view: ViewDescriptor,
+    },
+    /// SET (..), or RESET (..) if true.
+    Options(Vec<(String, String)>, bool),
+    /// REFRESH.
+    Refresh {
+        /// The old rows are deleted, so that readers need not wait.
+        concurrently: bool,
+        /// WITH NO DATA.
+        unpopulated: bool,
+    },
+}
+
+/// Runs it. Gives the materialized view that is to be filled next, if there is one.
+pub async fn run(
+    ctx: &mut DdlContext<'_>,
+    statement: &ViewStatement,
+) -> Result<Option<TableDescriptor>, Error> {
+    schema::check_version(ctx, statement.tag)?;
+    let name = &statement.name;
+    if !matches!(statement.action, ViewAction::Create { .. }) {
+        ctx.begin_on(name).await?;
+    }
+    let (mut table, view) = match &statement.action {
+        ViewAction::Create { replace, temporary, columns, view } => {
+            let implied = !temporary
+                && ctx.state.temporary.is_some()
+                && !view.materialized
+                && define(ctx, columns, view)?.1.sources.iter().any(|s| ctx.is_temporary(s.oid));
+            if implied {
+                ctx.notice("00000", format!("view \"{}\" will be a temporary view", name.name));
+            }
+            let schema = ctx.begin_create(name, *temporary || implied).await?;
+            let (columns, view) = define(ctx, columns, view)?;
+            let table = match view.materialized {
+                true => {
+                    let mut parts = Parts::default();
+                    parts.columns.extend(columns);
+                    create_from_parts(ctx, (schema, name.name.clone()), parts, statement.conditional).await?
+                }
+                false => Some(create(ctx, schema, name, columns, *replace).await?),
+            };
+            let Some(table) = table else { return Ok(None) };
+            (table, view)
+        }
+        ViewAction::Options(..) if ctx.find(name)?.is_none() => {
+            return ctx.skip_if(statement.conditional, ctx.names().missing(name)).map(|()| None);
+        }
+        ViewAction::Options(options, reset) => {
+            let (table, mut view) = named(ctx, name, "view")?;
+            view.options.retain(|(name, _)| !options.iter().any(|(n, _)| n == name));
+            view.options.extend(options.iter().filter(|_| !reset).cloned());
+            (table, view)
+        }
+        ViewAction::Refresh { concurrently, unpopulated } => {
+            let (mut table, view) = named(ctx, name, "materialized view")?;
+            if *concurrently {
+                return check_concurrent(&table, &view).map(|()| Some(table));
+            }
+            ctx.state.on_commit.push(Action::ClearTable(table.table_id));
+            table.table_id = ctx.fresh_table_id().await?;
+            (table, ViewDescriptor { unpopulated: *unpopulated, ..view })
+        }
+    };
+    let (oid, checked, filled) =
+        (table.oid, view.option("check_option").is_some(), view.materialized && !view.unpopulated);
+    table.view = Some(Arc::new(view));
+    ctx.lock(oid).await?;
+    ctx.write_table(table)?;
+    let table = ctx.table(oid)?;
+    if checked && !bind::view_target::is_updatable(&ctx.query.view(ctx.names()), ctx.settings, &table, None) {
+        return Err(Error::unsupported("WITH CHECK OPTION on a view that is not automatically updatable"));
+    }
+    Ok(filled.then(|| TableDescriptor::clone(&table)))
+}
+
+fn named(ctx: &DdlContext<'_>, name: &Name, kind: &str) -> Result<(TableDescriptor, ViewDescriptor), Error> {
+    let table = ctx.named(name)?;
+    ctx.names().require_owner(table.oid, isochrone_catalog::grants::Kind::Table)?;
+    match table.view.as_deref() {
+        Some(view) if table.kind() == kind => Ok((TableDescriptor::clone(&table), view.clone())),
+        _ => Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a {kind}", name.name))),
+    }
+}
+
+fn check_concurrent(table: &TableDescriptor, view: &ViewDescriptor) -> Result<(), Error> {
+    if view.unpopulated {
+        return Err(Error::unsupported("CONCURRENTLY for a materialized view that is not populated"));
+    }
+    if !table.indexes.iter().any(|i| i.unique && i.is_plain()) {
+        let message = format!("cannot refresh materialized view \"{}\" concurrently", table.name);
+        return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint("It needs a unique index of columns, without WHERE."));
+    }
+    Ok(())
+}
+
+/// Binds the query: the view's columns and its whole definition.
+fn define(
+    ctx: &DdlContext<'_>,
+    given: &[String],
+    view: &ViewDescriptor,
+) -> Result<(Vec<ColumnDescriptor>, ViewDescriptor), Error> {
+    if view.query.len() > QUERY_BYTES_MAX {
+        return Err(Error::new(
+            SqlState::PROGRAM_LIMIT_EXCEEDED,
+            format!("the query of a view can have at most {QUERY_BYTES_MAX} bytes"),
+        ));
+    }
+    let catalog = ctx.query.view(ctx.names());
+    let bound = bind::view::stored_text(&catalog, ctx.settings, &view.query)
+        .and_then(|query| Ok((bind::view::define(&catalog, ctx.settings, &query)?, query)));
+    // A position would be one in the query, not in the statement.
+    let ((out, sources), query) = bound.map_err(|mut e| {
+        e.position = None;
+        e
+    })?;
+    if given.len() > out.len() {
+        return Err(Error::syntax("too many column names were specified"));
+    }
+    let mut columns: Vec<_> = out
+        .iter()
+        .enumerate()
+        .map(|(n, o)| ColumnDescriptor::new(n as u32 + 1, given.get(n).unwrap_or(&o.name).clone(), o.ty))
+        .collect();
+    columns.iter_mut().try_for_each(|c| c.declare(c.ty, &ctx.names()))?;
+    let mut seen = BTreeSet::new();
+    if let Some(c) = columns.iter().find(|c| !seen.insert(&c.name)) {
+        return Err(Error::new(
+            SqlState::DUPLICATE_COLUMN,
+            format!("column \"{}\" specified more than once", c.name),
+        ));
+    }
+    Ok((
+        columns,
+        ViewDescriptor { query, sources, outputs: out.into_iter().map(|o| o.name).collect(), ..view.clone() },
+    ))
+}
+
+/// The descriptor of a plain view, but for its definition.
+async fn create(
+    ctx: &mut DdlContext<'_>,
+    schema: String,
+    name: &Name,
+    columns: Vec<ColumnDescriptor>,
+    replace: bool,
+) -> Result<TableDescriptor, Error> {
+    let mut table = match ctx.catalog().check_free(&schema, &name.name) {
+        Err(_) if replace => named(ctx, &Name { schema: Some(schema), ..name.clone() }, "view")?.0,
+        Err(taken) => return Err(taken),
+        Ok(()) => {
+            // Nothing is ever written under its table id.
+            let (oid, table_id) =
+                (store::new_oid(ctx.store()).await?, store::new_table_id(ctx.store()).await?);
+            ctx.state.made.insert(oid);
+            TableDescriptor {
+                oid,
+                table_id,
+                schema,
+                name: name.name.clone(),
+                next_index_id: 1,
+                ..TableDescriptor::default()
+            }
+        }
+    };
+    let mut columns = columns.into_iter();
+    for ColumnDescriptor { name, ty, .. } in &table.columns {
+        let message = match columns.next() {
+            None => "cannot drop columns from view".to_owned(),
+            Some(new) if new.name != *name => {
+                format!("cannot change name of view column \"{name}\" to \"{}\"", new.name)
+            }
+            Some(new) if new.ty != *ty => {
+                format!("cannot change data type of view column \"{name}\" from {ty} to {}", new.ty)
+            }
+            Some(_) => continue,
+        };
+        return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+    }
+    table.columns.extend(columns);
+    table.next_column_id = table.columns.len() as u32 + 1;
+    Ok(table)
+}
+
+/// Oids of the views that have such a source.
+fn dependents(ctx: &DdlContext<'_>, on: impl Fn(&ViewSource) -> bool) -> Vec<u32> {
+    ctx.catalog().tables().filter(|t| t.sources().iter().any(&on)).map(|t| t.oid).collect()
+}
+
+fn depended_on(ctx: &DdlContext<'_>, what: &str, view: u32) -> Error {
+    crate::drop::restricted(what, &described(ctx, view))
+}
+
+fn not_a_table(view: &TableDescriptor) -> Error {
+    Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", view.name))
+        .with_detail(format!("This operation is not supported for {}s.", view.kind()))
+}
+
+/// VW1: the relations (oids) and, with `cascade`, the views that go with them.
+pub(crate) fn with_dependents(
+    ctx: &mut DdlContext<'_>,
+    relations: &[u32],
+    cascade: bool,
+) -> Result<BTreeSet<u32>, Error> {
+    let catalog = ctx.catalog();
+    let mut readers: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
+    for view in catalog.tables() {
+        for source in view.sources() {
+            let owner = catalog.sequence_by_oid(source.oid).and_then(|s| s.owned_by).map(|(table, _)| table);
+            for oid in
+                owner.or(catalog.index_by_oid(source.oid).map(|(t, _)| t.oid)).into_iter().chain([source.oid])
+            {
+                readers.entry(oid).or_default().push(view.oid);
+            }
+        }
+    }
+    let (mut going, mut next): (BTreeSet<u32>, _) = (relations.iter().copied().collect(), relations.to_vec());
+    while let Some(oid) = next.pop() {
+        for view in readers.remove(&oid).into_iter().flatten().filter(|view| going.insert(*view)) {
+            if !cascade {
+                return Err(depended_on(ctx, &described(ctx, oid), view));
+            }
+            ctx.notice("00000", format!("drop cascades to {}", described(ctx, view)));
+            next.push(view);
+        }
+    }
+    Ok(going)
+}
+
+/// Before an action of ALTER TABLE: refuses what a view cannot take, and drops the views that CASCADE reaches.
+pub(crate) async fn before_alter(
+    ctx: &mut DdlContext<'_>,
+    table: &TableDescriptor,
+    operation: &AlterTableOperation,
+) -> Result<(), Error> {
+    use AlterTableOperation::{AddColumn, AddConstraint, AlterColumn, DropColumn, DropConstraint};
+    let views = match operation {
+        AddColumn { .. }
+        | AddConstraint { .. }
+        | DropColumn { .. }
+        | AlterColumn { op: AlterColumnOperation::SetDataType { .. }, .. }
+            if table.view.is_some() =>
+        {
+            return Err(not_a_table(table));
+        }
+        DropColumn { column_names, drop_behavior: Some(DropBehavior::Cascade), .. } => {
+            let ids: Vec<u32> = column_names
+                .iter()
+                .filter_map(|n| table.position_of(&fold(n)))
+                .map(|at| table.columns[at].id)
+                .collect();
+            dependents(ctx, |s| s.oid == table.oid && ids.iter().any(|id| s.uses(*id)))
+        }
+        DropConstraint { name, drop_behavior: Some(DropBehavior::Cascade), .. }
+            if fold(name) == table.primary.name =>
+        {
+            dependents(ctx, |s| s.oid == table.oid && s.needs_key)
+        }
+        _ => return Ok(()),
+    };
+    for view in &views {
+        ctx.notice("00000", format!("drop cascades to {}", described(ctx, *view)));
+    }
+    drop_relations(ctx, &views, true).await
+}
+
+/// Oids of the views that name a type, or use a column of it.
+pub(crate) fn users_of_type(ctx: &DdlContext<'_>, oid: u32) -> Vec<u32> {
+    let is_it = |c: &ColumnDescriptor| c.declared().element().unwrap_or(c.declared()).oid() == oid;
+    dependents(ctx, |s| {
+        s.oid == oid || ctx.table(s.oid).is_ok_and(|t| t.columns.iter().any(|c| is_it(c) && s.uses(c.id)))
+    })
+}
+
+/// VW1: a type is about to go.
+pub(crate) async fn before_drop_type(
+    ctx: &mut DdlContext<'_>,
+    oid: u32,
+    name: &str,
+    cascade: bool,
+) -> Result<(), Error> {
+    match &users_of_type(ctx, oid)[..] {
+        [view, ..] if !cascade => Err(depended_on(ctx, &format!("type {name}"), *view)),
+        views => drop_relations(ctx, views, true).await,
+    }
+}
+
+/// VW1 and VW2: may this descriptor take the place of the present one?
+pub(crate) fn check_change(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Result<(), Error> {
+    if let Some(parent) =
+        new.foreign_keys.iter().filter_map(|k| ctx.table(k.parent).ok()).find(|t| t.view.is_some())
+    {
+        return Err(not_a_table(&parent));
+    }
+    let Ok(old) = ctx.table(new.oid) else { return Ok(()) };
+    if let Some(view) = &old.view {
+        let shape = |c: &ColumnDescriptor| {
+            (c.id, c.ty, c.not_null, c.generated, view.materialized && c.default.is_some())
+        };
+        let same =
+            old.table_id == new.table_id && old.columns.iter().map(shape).eq(new.columns.iter().map(shape));
+        return if same && (view.materialized || new.indexes.is_empty()) {
+            Ok(())
+        } else {
+            Err(not_a_table(&old))
+        };
+    }
+    for column in old.columns.iter().filter(|c| new.column(c.id).is_none_or(|n| n.ty != c.ty)) {
+        let Some(view) = dependents(ctx, |s| s.oid == old.oid && s.uses(column.id)).pop() else { continue };
+        let what = format!("column {} of {}", column.name, described(ctx, old.oid));
+        return Err(match new.column(column.id) {
+            None => depended_on(ctx, &what, view),
+            Some(_) => Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "cannot alter type of a column used by a view or rule",
+            )
+            .with_detail(format!("{} depends on {what}", described(ctx, view))),
+        });
+    }
+    if old.primary.columns != new.primary.columns
+        && let Some(view) = dependents(ctx, |s| s.oid == old.oid && s.needs_key).pop()
+    {
+        return Err(depended_on(ctx, &format!("constraint {}", old.primary.name), view));
+    }
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! Expressions whose operands run only when they are reached ([`isochrone_plan::branches`]).
+
+use isochrone_kv::BoxFuture;
+use isochrone_plan::branches::{Branch, Branching};
+use isochrone_plan::eval::{RowRef, eval};
+use isochrone_types::{Datum, Error};
+
+use crate::Exec;
+
+async fn value(branch: &Branch, row: RowRef<'_>, x: &mut Exec<'_>) -> Result<Datum, Error> {
+    for (n, kind) in &branch.subs {
+        x.ensure_sub(*n, kind).await?;
+    }
+    if branch.value.items.is_empty() && branch.value.reserve.is_empty() {
+        return eval(&branch.value.exprs[0], row, &x.cx());
+    }
+    let width = match row {
+        RowRef::Slice(values) => values.len(),
+        RowRef::Batch(a, _) => a.width(),
+        RowRef::Pair(a, _, b, _) => a.width() + b.width(),
+        RowRef::Mixed(a, _, values) => a.width() + values.len(),
+    };
+    let row = (0..width).map(|slot| row.get(slot).clone()).collect();
+    Ok(x.with_items(&branch.value.items, &branch.value.exprs, &branch.value.reserve, row)
+        .await?
+        .swap_remove(0))
+}
+
+pub(crate) fn run<'a>(
+    branching: Branching,
+    branches: &'a [Branch],
+    row: RowRef<'a>,
+    x: &'a mut Exec<'_>,
+) -> BoxFuture<'a, Result<Datum, Error>> {
+    Box::pin(async move {
+        let (mut at, mut unknown) = (0, false);
+        while let Some(branch) = branches.get(at) {
+            let value = value(branch, row, x).await?;
+            match branching {
+                Branching::Case if at % 2 == 1 || at + 1 == branches.len() => return Ok(value),
+                Branching::Case => at += usize::from(!value.is_true()),
+                Branching::Coalesce if !value.is_null() => return Ok(value),
+                Branching::Until(last) if value.as_bool() == Some(last) => return Ok(value),
+                _ => unknown |= value.is_null(),
+            }
+            at += 1;
+        }
+        Ok(match branching {
+            Branching::Until(last) if !unknown => Datum::Bool(!last),
+            _ => Datum::Null,
+        })
+    })
+}

@@ -1,0 +1,290 @@
+//! What foreign keys ask of a statement ([`isochrone_plan::references`]): every written row is noted, and at the end the actions
+//! run, and then the checks.
+//!
+//! Actions run in waves, without recursion: the rows that one wave changes are noted for the next. What is noted is
+//! charged to the statement (53200).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use isochrone_base::Key;
+use isochrone_catalog::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
+use isochrone_catalog::routines::Event;
+use isochrone_kv::{BoxFuture, Lock};
+use isochrone_plan::Cascade;
+use isochrone_plan::batch::ROW_BYTES;
+use isochrone_plan::references::{Link, Side, Values, guard, weight};
+use isochrone_plan::table::TableWriter;
+use isochrone_sched::Wait;
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Datum, Error, fit};
+
+use crate::checks::{Checker, Checks};
+use crate::dml::{check_row, refresh_entries, remove_row, replace_row};
+use crate::triggers::Change;
+use crate::unique::UniqueKey;
+use crate::{Exec, row_by_row};
+
+/// A key that the parent has lost, and the one that took its place; `None`: the row was deleted.
+type Loss = (Values, Option<Values>);
+
+/// What a statement has noted.
+#[derive(Default)]
+pub(crate) struct Noted {
+    /// By oid of the foreign key, and whether they are deletions.
+    losses: BTreeMap<(u32, bool), (Arc<Link>, Vec<Loss>)>,
+    checks: Checks,
+    /// Keys that the last early check has left in `checks`.
+    kept: usize,
+    /// Keys of deferrable constraints that several rows had, by the oid of the index.
+    shared: BTreeMap<u32, (Arc<TableDescriptor>, IndexDescriptor, BTreeSet<Values>)>,
+}
+
+fn note_check(link: &Arc<Link>, side: Side, values: Values, x: &mut Exec<'_>) -> Result<(), Error> {
+    if x.txn.deferred().is_copying() {
+        return x.txn.deferred().add(link, side, [values], x.activity);
+    }
+    let bytes = weight(&values);
+    let (_, keys) =
+        x.state.noted.checks.entry((side, link.key.oid)).or_insert_with(|| (link.clone(), BTreeSet::new()));
+    if keys.insert(values) { x.state.charge(bytes) } else { Ok(()) }
+}
+
+/// Notes the keys that a row refers to from now on. `old`: what it was, and whether its primary key changes.
+pub(crate) fn note_child(
+    writer: &TableWriter,
+    old: Option<(&[Datum], bool)>,
+    new: &[Datum],
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    for link in &writer.parents {
+        // A scan for children could miss a row that moves: it leaves a mark like a new one (FK3).
+        let same = old.is_some_and(|(old, moves)| {
+            !(moves && link.is_unindexed()) && link.child_at.iter().all(|at| old[*at] == new[*at])
+        });
+        if !same && let Some(values) = link.of_child(new, x.eval.settings)? {
+            note_check(link, Side::Child, values, x)?;
+        }
+    }
+    Ok(())
+}
+
+/// Notes the key that a row was just given in a deferrable constraint, if another row has it too.
+pub(crate) async fn note_unique(
+    table: &Arc<TableDescriptor>,
+    index: &IndexDescriptor,
+    row: &[Datum],
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    let key = UniqueKey(table, index);
+    if let Some(values) = key.of_row(row)
+        && key.is_shared(&mut *x.txn, &values, true).await?
+    {
+        x.state.charge(weight(&values))?;
+        let noted = x.state.noted.shared.entry(isochrone_catalog::snapshot::index_oid(table.oid, index.id));
+        noted.or_insert_with(|| (table.clone(), index.clone(), BTreeSet::new())).2.insert(values);
+    }
+    Ok(())
+}
+
+/// Notes the referenced keys that a row loses, before it is written.
+pub(crate) async fn note_parent(
+    writer: &TableWriter,
+    row: &[u8],
+    old: &[Datum],
+    new: Option<&[Datum]>,
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    for link in &writer.children {
+        let (old, new) = (link.of_parent(old), new.map(|row| link.of_parent(row)));
+        if new.as_ref() == Some(&old) {
+            continue;
+        }
+        let Some(key) = link.parent_key(&old)? else { continue };
+        if new.is_some() {
+            let _wait = x.activity.waits_for(Wait::Row);
+            x.txn.queue_for(row, Lock::Exclusive).await.map_err(kv_error)?;
+        }
+        x.txn.put(guard(&key), None).map_err(kv_error)?; // FK2
+        if link.key.action(new.is_none()) == ReferentialAction::NoAction {
+            note_check(link, Side::Parent, old, x)?;
+            continue;
+        }
+        x.state.charge(2 * weight(&old) + new.as_deref().map_or(0, weight))?;
+        let (_, losses) = x
+            .state
+            .noted
+            .losses
+            .entry((link.key.oid, new.is_none()))
+            .or_insert_with(|| (link.clone(), Vec::new()));
+        losses.push((old, new));
+    }
+    Ok(())
+}
+
+/// Between two batches, while no write is hidden: [`Checker::check_early`], if it is time.
+pub(crate) async fn check_early(x: &mut Exec<'_>) -> Result<(), Error> {
+    let keys = |checks: &Checks| checks.values().map(|(_, keys)| keys.len()).sum();
+    if Checker::is_early_due(keys(&x.state.noted.checks), x.state.noted.kept) {
+        let mut checks = std::mem::take(&mut x.state.noted.checks);
+        for (_, (link, keys)) in checks.range_mut((Side::Child, 0)..) {
+            let bytes = Box::pin(checker(x).check_early(link, keys)).await?;
+            x.state.release(bytes);
+        }
+        (x.state.noted.kept, x.state.noted.checks) = (keys(&checks), checks);
+    }
+    Ok(())
+}
+
+/// The end of a statement that wrote with `writer`.
+pub(crate) async fn finish(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
+    // A statement of several changes comes here again after the last one.
+    if x.state.changes.as_ref().is_some_and(|c| c.several)
+        || x.state.noted.losses.is_empty()
+            && x.state.noted.checks.is_empty()
+            && x.state.noted.shared.is_empty()
+    {
+        return Ok(());
+    }
+    let work: BoxFuture<'_, _> = Box::pin(settle(writer, x));
+    work.await
+}
+
+async fn settle(writer: &TableWriter, x: &mut Exec<'_>) -> Result<(), Error> {
+    let mut acted = Vec::new();
+    while !x.state.noted.losses.is_empty() {
+        for ((_, deleted), (link, losses)) in std::mem::take(&mut x.state.noted.losses) {
+            let keys = losses.iter().map(|(old, _)| old.clone()).collect();
+            if link.key.action(deleted) == ReferentialAction::Restrict {
+                checker(x).refuse_children(&link, Side::Parent, &keys).await?;
+                continue;
+            }
+            let child = writer
+                .cascades
+                .get(&link.child.oid)
+                .ok_or_else(|| Error::internal("an action was not planned"))?;
+            // The child's routines are its owner's code, whoever changes the parent.
+            let outer = if x.plan.calls { Some(x.txn.session()?.act_as_owner(link.child.oid)) } else { None };
+            let done = act(&link, child, &keys, losses, x).await;
+            if let Some(outer) = outer {
+                x.txn.session()?.set_definer(outer);
+            }
+            done?;
+            acted.push((link, keys));
+        }
+    }
+    // FK3, after all waits for rows; and a default may be the key that went.
+    for (link, keys) in acted {
+        checker(x).check(&link, Side::Parent, keys).await?;
+    }
+    for (oid, (table, index, keys)) in std::mem::take(&mut x.state.noted.shared) {
+        if x.txn.deferred().defers_unique(oid, &index) {
+            x.txn.deferred().add_keys([oid, table.oid, table.oid], Side::Child, keys, x.activity)?;
+        } else {
+            checker(x).check_unique(UniqueKey(&table, &index), keys).await?;
+        }
+    }
+    for ((side, _), (link, keys)) in std::mem::take(&mut x.state.noted.checks) {
+        if x.txn.deferred().defers(&link.key) {
+            x.txn.deferred().add(&link, side, keys, x.activity)?;
+        } else {
+            checker(x).check(&link, side, keys).await?;
+        }
+    }
+    Ok(())
+}
+
+fn checker<'x>(x: &'x mut Exec<'_>) -> Checker<'x> {
+    Checker::new(&mut *x.txn, x.eval.settings, x.activity)
+}
+
+/// Deletes or changes the children of lost keys, in the order of the losses.
+async fn act(
+    link: &Link,
+    child: &Cascade,
+    keys: &BTreeSet<Values>,
+    losses: Vec<Loss>,
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    let (writer, settings) = (&child.writer, x.eval.settings);
+    let indexes: Vec<usize> = (1..=writer.indexes.len()).collect();
+    let mut rows: BTreeMap<Values, Vec<Key>> = BTreeMap::new();
+    let mut keep = |values: &Values, row: Key| {
+        x.state.charge(row.len() + ROW_BYTES)?;
+        rows.entry(values.clone()).or_default().push(row);
+        Ok(ControlFlow::Continue(()))
+    };
+    Checker::new(&mut *x.txn, settings, x.activity).children(link, keys, false, &mut keep).await?;
+    for (lost, successor) in losses {
+        let deletes = successor.is_none() && link.key.on_delete == ReferentialAction::Cascade;
+        let change = Change {
+            writer,
+            event: if deletes { Event::Delete } else { Event::Update },
+            set: &link.child_at,
+        };
+        change.begin(x).await?;
+        for key in rows.remove(&lost).unwrap_or_default() {
+            x.pause(1).await?;
+            let found = x.txn.peek(&key).await.map_err(kv_error)?;
+            let Some(value) =
+                x.get_locked(&key, if deletes { Lock::Exclusive } else { Lock::NoKeyUpdate }).await?
+            else {
+                continue;
+            };
+            let old = writer.rows.decode(&key, &value)?;
+            if link.of_child(&old, settings)?.as_ref() != Some(&lost) {
+                continue;
+            }
+            if found != Some(value) {
+                refresh_entries(writer, 1..=indexes.len(), &old, x).await?;
+            }
+            if deletes {
+                if x.plan.calls {
+                    row_by_row::write(change, &[], &key, &old, None, x).await?;
+                } else {
+                    remove_row(writer, key, &old, x).await?;
+                }
+                continue;
+            }
+            let mut new = changed(link, child, old.clone(), successor.as_deref(), x).await?;
+            if x.plan.calls {
+                row_by_row::write(change, &child.checks, &key, &old, Some(&mut new), x).await?;
+            } else {
+                check_row(writer, &child.checks, &mut new, x)?;
+                replace_row(writer, &indexes, true, &key, &old, &new, x).await?;
+            }
+            // Its new key may be one that is lost later in this wave.
+            if let Some(values) = link.of_child(&new, settings)?.filter(|v| keys.contains(v)) {
+                rows.entry(values).or_default().push(writer.rows.key(&new)?);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A child row after an action that keeps it.
+async fn changed(
+    link: &Link,
+    child: &Cascade,
+    mut row: Vec<Datum>,
+    successor: Option<&[Datum]>,
+    x: &mut Exec<'_>,
+) -> Result<Vec<Datum>, Error> {
+    let only = &link.key.delete_sets;
+    for (n, at) in link.child_at.iter().enumerate() {
+        let column = &link.child.columns[*at];
+        row[*at] = match (link.key.action(successor.is_none()), successor) {
+            (_, None) if !only.is_empty() && !only.contains(&column.id) => continue,
+            (ReferentialAction::Cascade, Some(values)) => {
+                fit::to_type(values[n].clone(), &column.ty, x.eval.settings)?
+            }
+            (ReferentialAction::SetDefault, _) => {
+                x.exprs(&child.defaults[at], &[]).await?.pop().unwrap_or_default()
+            }
+            _ => Datum::Null,
+        };
+        x.eval.settings.catalog.check(&row[*at], column.declared(), x.eval.settings)?;
+    }
+    Ok(row)
+}

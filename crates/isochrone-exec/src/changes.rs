@@ -1,0 +1,202 @@
+//! Statements of several changes: those of WITH run in their order, then the main statement, all in the first call.
+//!
+//! Invariants
+//!   XC1  Scans see the tables as they were before the statement. Checks of keys see what it has written.
+//!   XC2  A row is updated or deleted once. A later change of WITH passes it by; in MERGE that is 21000.
+//!   XC3  Foreign keys act and are checked after the last change.
+//!
+//! XC1 holds for a statement that calls routines too; these see all that was written.
+//!
+//! A row that MERGE has waited for, and that its clause no longer applies to, is 40001.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use isochrone_base::Key;
+use isochrone_kv::{BoxFuture, KvTxn, Savepoint};
+use isochrone_plan::batch::{Batch, ROW_BYTES};
+use isochrone_plan::{Plan, PlanKind};
+use isochrone_types::{Error, SqlState};
+use rustc_hash::FxHashSet;
+
+use crate::triggers::Change;
+use crate::{Exec, cascade, collect, dml, spool};
+
+/// What such a statement has done so far.
+pub(crate) struct Changes {
+    before: Savepoint,
+    /// Oids of the tables whose scans could meet its writes.
+    tables: BTreeSet<u32>,
+    /// Keys of the rows that it has updated or deleted.
+    rows: FxHashSet<Key>,
+    /// An operator is running, and whether the writes are hidden from it.
+    reading: Option<bool>,
+    /// Several changes are under way.
+    pub several: bool,
+}
+
+impl Changes {
+    fn new(txn: &mut dyn KvTxn, tables: &[u32]) -> Box<Changes> {
+        Box::new(Changes {
+            before: txn.savepoint(),
+            tables: tables.iter().copied().collect(),
+            rows: FxHashSet::default(),
+            reading: None,
+            several: false,
+        })
+    }
+}
+
+impl crate::State {
+    /// XC1 from now on, if the plan calls routines: for these tables, and those that the routines write.
+    pub(crate) fn mark_for_calls(&mut self, plan: &Plan, txn: &mut dyn KvTxn, tables: &[u32]) {
+        if plan.calls {
+            self.changes.get_or_insert_with(|| Changes::new(txn, tables));
+        }
+    }
+}
+
+/// Runs any changing statement: the count of its command tag, and its rows.
+pub(crate) fn run<'a>(
+    plan: &'a Plan,
+    x: &'a mut Exec<'_>,
+) -> BoxFuture<'a, Result<(u64, VecDeque<Batch>), Error>> {
+    if plan.calls {
+        return Box::pin(with_triggers(plan, x));
+    }
+    if plan.changes.is_empty() { Box::pin(dml::run(&plan.kind, x)) } else { Box::pin(several(plan, x)) }
+}
+
+async fn with_triggers(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+    for kind in std::iter::once(&plan.kind).chain(plan.changes.iter().map(|c| &c.1)) {
+        let Some(writer) = kind.writer() else { continue };
+        for (event, set) in kind.events() {
+            Change { writer, event, set }.begin(x).await?;
+        }
+    }
+    let result =
+        if plan.changes.is_empty() { dml::run(&plan.kind, x).await? } else { several(plan, x).await? };
+    if !x.state.copying
+        && let Some(after) = x.state.after.take()
+    {
+        let session = x.txn.session()?;
+        if let Some((_, reading)) = session.running().plans.last_mut() {
+            *reading = false;
+        }
+        after.fire(session).await?;
+    }
+    Ok(result)
+}
+
+async fn several(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+    x.state.changes.get_or_insert_with(|| Changes::new(&mut *x.txn, &[])).several = true;
+    let (mut changed, mut noted) = (0, Vec::new());
+    for (id, kind) in &plan.changes {
+        let (count, rows) = Box::pin(part(kind, x)).await?;
+        changed += if noted.len() < plan.first_clause { 0 } else { count };
+        noted.push((kind, std::mem::take(&mut x.state.noted)));
+        spool::fill(
+            plan.ctes[*id].as_ref().ok_or_else(|| Error::internal("a WITH query has no plan"))?,
+            rows,
+            x,
+        );
+    }
+    let (count, rows) = Box::pin(part(&plan.kind, x)).await?;
+    x.state.changes = None;
+    noted.push((&plan.kind, std::mem::take(&mut x.state.noted)));
+    for (kind, noted) in noted {
+        let Some(writer) = kind.writer() else { continue };
+        x.state.noted = noted;
+        cascade::finish(writer, x).await?;
+    }
+    Ok((if plan.is_merge { changed } else { count }, rows))
+}
+
+async fn part(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+    let written = |x: &mut Exec<'_>| x.state.changes.iter_mut().for_each(|c| c.tables.extend(kind.target()));
+    match kind {
+        PlanKind::Query { node, slots } => {
+            let rows: VecDeque<Batch> =
+                collect(node, x).await?.into_iter().map(|b| b.select(slots)).collect();
+            return Ok((rows.iter().map(|b| b.len() as u64).sum(), rows));
+        }
+        // Its own hiding of rows would end with ours.
+        PlanKind::Insert(_) => written(x),
+        _ if x.plan.calls => written(x),
+        _ => {}
+    }
+    let result = dml::run(kind, x).await;
+    written(x);
+    result
+}
+
+impl Exec<'_> {
+    /// True if this is the outermost operator of such a statement: [`Exec::end_reading`] follows its call.
+    pub(crate) fn begin_reading(&mut self) -> bool {
+        self.state.changes.as_mut().filter(|c| c.reading.is_none()).map(|c| c.reading = Some(false)).is_some()
+    }
+
+    /// XC1, until the end of the batch.
+    pub(crate) fn before_scan(&mut self, table: u32) {
+        if let Some(c) = &mut self.state.changes
+            && c.reading == Some(false)
+            && c.tables.contains(&table)
+        {
+            c.reading = Some(true);
+            self.txn.hide(c.before);
+        }
+    }
+
+    pub(crate) fn end_reading(&mut self) {
+        if self.state.changes.as_mut().and_then(|c| c.reading.take()) == Some(true) {
+            self.txn.show();
+        }
+    }
+
+    /// A routine is about to run. Gives what [`Exec::after_call`] takes.
+    pub(crate) fn before_call(&mut self) -> Result<BTreeSet<u32>, Error> {
+        self.state.changes.iter_mut().flat_map(|c| &mut c.reading).for_each(|hidden| *hidden = false);
+        self.txn.show();
+        Ok(std::mem::take(&mut self.txn.session()?.running().written))
+    }
+
+    pub(crate) fn after_call(&mut self, written_before: BTreeSet<u32>) -> Result<(), Error> {
+        let written = &mut self.txn.session()?.running().written;
+        self.state.changes.iter_mut().for_each(|c| c.tables.extend(&*written));
+        self.state.written_by_routines.extend(&*written);
+        written.extend(written_before);
+        Ok(())
+    }
+
+    /// Has the row another value than it had before the statement, by a write of this transaction?
+    pub(crate) async fn has_written(&mut self, key: &[u8]) -> Result<bool, Error> {
+        let now = self.txn.peek(key).await.map_err(isochrone_types::store_error::kv_error)?;
+        self.state.changes.iter().for_each(|c| self.txn.hide(c.before));
+        let then = self.txn.peek(key).await;
+        self.txn.show();
+        Ok(then.map_err(isochrone_types::store_error::kv_error)? != now)
+    }
+
+    /// XC2: is the statement about to change this row for the first time?
+    pub(crate) fn first_change(&mut self, key: &[u8]) -> Result<bool, Error> {
+        let Some(changes) = self.state.changes.as_mut().filter(|c| c.several) else { return Ok(true) };
+        match changes.rows.insert(key.to_vec()) {
+            true => self.state.charge(key.len() + ROW_BYTES).map(|()| true),
+            false if self.plan.is_merge => Err(Error::new(
+                SqlState::CARDINALITY_VIOLATION,
+                "MERGE command cannot affect row a second time",
+            )),
+            false => Ok(false),
+        }
+    }
+
+    /// A row no longer qualifies after the wait for its lock.
+    pub(crate) fn lost_row(&self) -> Result<(), Error> {
+        if self.plan.is_merge {
+            return Err(Error::new(
+                SqlState::SERIALIZATION_FAILURE,
+                "could not serialize access: a row changed while MERGE waited for it",
+            ));
+        }
+        Ok(())
+    }
+}

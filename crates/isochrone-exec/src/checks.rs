@@ -1,0 +1,477 @@
+//! The checks of foreign keys. Whichever side was changed, a key is in order if the parent has it or no child does; so a
+//! check needs only the key, and can wait while rows come and go.
+//!
+//! At READ COMMITTED checks move the snapshot to the present; they run when the statement has read all it needs.
+//!
+//! A statement that gives children very many keys looks for their parents on the way, and forgets the keys that it finds: whoever
+//! takes such a parent away later, in this transaction too, has a check of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use isochrone_base::memory::Account;
+use isochrone_base::{Key, KeyRange};
+use isochrone_catalog::CatalogSnapshot;
+use isochrone_catalog::descriptor::{ForeignKeyDescriptor, IndexDescriptor, TableDescriptor};
+use isochrone_catalog::rows::{BATCH_ROWS, index_range};
+use isochrone_catalog::snapshot::index_oid;
+use isochrone_kv::{KvTxn, Lock, ScanOptions};
+use isochrone_plan::references::{Link, Side, Values, guard, weight};
+use isochrone_sched::{Activity, Wait};
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Error, Settings, SqlState};
+
+use crate::unique::UniqueKey;
+
+/// Reads between two turns for other sessions.
+const PAUSE_READS: usize = 256;
+/// New keys of children at which a statement looks for their parents before its end.
+const EARLY_KEYS: usize = if cfg!(test) { 100 } else { 32_768 };
+/// Parents that are locked together.
+const LOCK_KEYS: usize = 1_024;
+/// What a list of deferred keys costs beside them, in bytes, about.
+const LIST_BYTES: usize = 400;
+
+/// Keys to check, by side and oid of the foreign key.
+pub type Checks = BTreeMap<(Side, u32), (Arc<Link>, BTreeSet<Values>)>;
+
+/// Takes a key and the key of a child row that has it.
+type Visit<'v> = dyn FnMut(&Values, Key) -> Result<ControlFlow<()>, Error> + Send + 'v;
+
+/// Reads for foreign keys in a transaction that holds the locks of their tables.
+pub struct Checker<'a> {
+    txn: &'a mut dyn KvTxn,
+    settings: &'a Settings,
+    activity: &'a Activity,
+    reads: usize,
+}
+
+impl<'a> Checker<'a> {
+    /// In this transaction.
+    pub fn new(txn: &'a mut dyn KvTxn, settings: &'a Settings, activity: &'a Activity) -> Checker<'a> {
+        Checker { txn, settings, activity, reads: 0 }
+    }
+
+    async fn pause(&mut self, reads: usize) -> Result<(), Error> {
+        self.reads += reads;
+        if self.reads >= PAUSE_READS || self.settings.interrupt.is_due() {
+            self.reads = 0;
+            tokio::task::yield_now().await;
+        }
+        self.settings.interrupt.check()
+    }
+
+    /// 23503 unless each key has a parent or no child.
+    pub async fn check(&mut self, link: &Link, side: Side, keys: BTreeSet<Values>) -> Result<(), Error> {
+        let missing = self.hold_parents(link, keys).await?;
+        self.refuse_children(link, side, &missing).await
+    }
+
+    /// Is it time for [`Checker::check_early`] with so many keys, of which the last call left `kept`?
+    pub fn is_early_due(keys: usize, kept: usize) -> bool {
+        keys >= EARLY_KEYS + 2 * kept
+    }
+
+    /// In the middle of a statement: removes the keys of children that have their parent. Gives their [`weight`].
+    pub async fn check_early(&mut self, link: &Link, keys: &mut BTreeSet<Values>) -> Result<usize, Error> {
+        let bytes = |keys: &BTreeSet<Values>| keys.iter().map(|values| weight(values)).sum::<usize>();
+        let (before, read_ts, uncertain_to) = (bytes(keys), self.txn.read_ts(), self.txn.uncertain_to());
+        *keys = self.hold_parents(link, std::mem::take(keys)).await?;
+        self.txn.resume_statement(read_ts, uncertain_to);
+        Ok(before - bytes(keys))
+    }
+
+    /// 23505 if several rows have one of the keys.
+    pub async fn check_unique(&mut self, key: UniqueKey<'_>, keys: BTreeSet<Values>) -> Result<(), Error> {
+        self.txn.begin_statement();
+        for values in keys {
+            self.pause(1).await?;
+            key.check(self.txn, values, self.settings, false).await?;
+        }
+        Ok(())
+    }
+
+    /// The keys that the parent lacks. It has the others at commit (FK2).
+    async fn hold_parents(&mut self, link: &Link, keys: BTreeSet<Values>) -> Result<BTreeSet<Values>, Error> {
+        let (mut keys, mut missing) = (keys.into_iter(), BTreeSet::new());
+        while keys.len() > 0 {
+            let (mut some, mut rows) = (Vec::new(), Vec::new());
+            for values in keys.by_ref().take(LOCK_KEYS) {
+                self.pause(1).await?;
+                let Some(key) = link.parent_key(&values)? else {
+                    missing.insert(values);
+                    continue;
+                };
+                rows.extend(match link.parents.index_id {
+                    0 => Some(key.clone()),
+                    _ => self
+                        .txn
+                        .peek(&key)
+                        .await
+                        .map_err(kv_error)?
+                        .map(|value| link.parents.row(&key, &value)),
+                });
+                some.push((values, key));
+            }
+            if rows.len() > 1 {
+                self.txn.announce_locks(rows.clone(), Lock::KeyShare);
+            }
+            for row in rows {
+                let _wait = self.activity.waits_for(Wait::Row);
+                self.txn.queue_for(&row, Lock::KeyShare).await.map_err(kv_error)?;
+            }
+            self.txn.begin_statement();
+            for (values, key) in some {
+                self.pause(1).await?;
+                if !self.pin_parent(link, key).await? {
+                    missing.insert(values);
+                }
+            }
+        }
+        Ok(missing)
+    }
+
+    /// False: the parent has no such key.
+    async fn pin_parent(&mut self, link: &Link, key: Key) -> Result<bool, Error> {
+        // The client may hear that it is absent: that is an ordinary read.
+        if self.txn.peek(&key).await.map_err(kv_error)?.is_none()
+            && self.txn.get(&key, Lock::None).await.map_err(kv_error)?.is_none()
+        {
+            return Ok(false);
+        }
+        self.txn.pin(KeyRange::point(&guard(&key))).map_err(kv_error)?;
+        if link.is_unindexed() {
+            let mut mark = link.marks(&key).start;
+            mark.extend(self.txn.id().0.to_be_bytes());
+            self.txn.put(mark, None).map_err(kv_error)?;
+        }
+        Ok(true)
+    }
+
+    /// 23503 if a child has one of the keys. Otherwise none has at commit (FK3).
+    pub async fn refuse_children(
+        &mut self,
+        link: &Link,
+        side: Side,
+        keys: &BTreeSet<Values>,
+    ) -> Result<(), Error> {
+        while !keys.is_empty() {
+            let mut found = None;
+            self.children(link, keys, side == Side::Parent, &mut |values, row| {
+                found = Some((values.clone(), row));
+                Ok(ControlFlow::Break(()))
+            })
+            .await?;
+            let Some((values, row)) = found else { break };
+            // Somebody may be deleting it.
+            let _wait = self.activity.waits_for(Wait::Row);
+            self.txn.queue_for(&row, Lock::KeyShare).await.map_err(kv_error)?;
+            self.txn.begin_statement();
+            if let Some(value) = self.txn.get(&row, Lock::None).await.map_err(kv_error)?
+                && link.of_child(&link.child_rows.decode(&row, &value)?, self.settings)?.as_ref()
+                    == Some(&values)
+            {
+                return Err(link.violation(side, &values, self.settings));
+            }
+        }
+        Ok(())
+    }
+
+    /// Visits the children of the keys. `pin`: where the visit went to its end, no other child is there at commit.
+    pub async fn children(
+        &mut self,
+        link: &Link,
+        keys: &BTreeSet<Values>,
+        pin: bool,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), Error> {
+        let Some(index) = &link.children else { return self.scan_children(link, keys, pin, visit).await };
+        for values in keys {
+            let Some(span) = index.prefix(values)?.map(|p| KeyRange::prefix(&p)) else { continue };
+            self.txn.begin_statement();
+            let mut rest = Some(span.clone());
+            while let Some(range) = rest {
+                // If the snapshot moves between two pages, the earlier ones are validated up to it.
+                let page = self
+                    .txn
+                    .scan(&range, ScanOptions { reverse: false, rows_max: if pin { 1 } else { BATCH_ROWS } })
+                    .await
+                    .map_err(kv_error)?;
+                self.pause(1 + page.rows.len()).await?;
+                for (key, value) in &page.rows {
+                    if visit(values, index.row(key, value))?.is_break() {
+                        return Ok(());
+                    }
+                }
+                rest = page.rest;
+            }
+            if pin {
+                self.txn.pin(span).map_err(kv_error)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Without an index: one pass over the table for all keys. It is not validated; the marks are, from before it began.
+    async fn scan_children(
+        &mut self,
+        link: &Link,
+        keys: &BTreeSet<Values>,
+        pin: bool,
+        visit: &mut Visit<'_>,
+    ) -> Result<(), Error> {
+        let options = ScanOptions { reverse: false, rows_max: BATCH_ROWS };
+        self.txn.begin_statement();
+        for values in keys.iter().filter(|_| pin) {
+            let Some(marks) = link.parent_key(values)?.map(|key| link.marks(&key)) else { continue };
+            // Finds nothing, but moves the snapshot above marks that may have been acknowledged (R5).
+            self.txn.peek_scan(&marks, options).await.map_err(kv_error)?;
+            self.txn.pin(marks).map_err(kv_error)?;
+            self.pause(1).await?;
+        }
+        let mut rest = Some(index_range(link.child.table_id, 0));
+        while let Some(range) = rest {
+            let page = self.txn.peek_scan(&range, options).await.map_err(kv_error)?;
+            self.pause(1 + page.rows.len()).await?;
+            for (key, value) in &page.rows {
+                if let Some(values) = link.of_child(&link.child_rows.decode(key, value)?, self.settings)?
+                    && keys.contains(&values)
+                    && visit(&values, key.to_vec())?.is_break()
+                {
+                    return Ok(());
+                }
+            }
+            rest = page.rest;
+        }
+        Ok(())
+    }
+}
+
+/// What SET CONSTRAINTS said: deferred or not.
+#[derive(Clone, Default, Debug)]
+struct Modes {
+    all: Option<bool>,
+    named: BTreeMap<u32, bool>,
+}
+
+impl Modes {
+    fn defer(&self, key: &ForeignKeyDescriptor) -> bool {
+        key.deferrable && self.says(key.oid, key.deferred)
+    }
+
+    fn says(&self, oid: u32, initially: bool) -> bool {
+        self.named.get(&oid).copied().or(self.all).unwrap_or(initially)
+    }
+}
+
+/// The keys that one statement left for one foreign key, or for one unique constraint (the oid of its index).
+#[derive(Debug)]
+struct Waiting {
+    oid: u32,
+    child: u32,
+    parent: u32,
+    side: Side,
+    keys: BTreeSet<Values>,
+    /// The round that checked them. They are kept, since a savepoint may undo what made them right.
+    checked: Option<u64>,
+}
+
+/// The checks that a transaction has put off. They are charged to its session's memory until it ends.
+#[derive(Default)]
+pub struct Deferred {
+    modes: Modes,
+    waiting: Vec<Waiting>,
+    rounds: u64,
+    memory: Option<Account>,
+    /// COPY runs: all checks wait for its end, and join the lists from this one on.
+    copying: Option<usize>,
+    /// Keys of that COPY that the last early check has left.
+    kept: usize,
+}
+
+impl std::fmt::Debug for Deferred {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.waiting.fmt(f)
+    }
+}
+
+/// A state of [`Deferred`], for savepoints.
+#[derive(Clone, Debug)]
+pub struct DeferredMark {
+    modes: Modes,
+    waiting: usize,
+    rounds: u64,
+    bytes: usize,
+}
+
+impl Deferred {
+    /// Must checks of this foreign key wait?
+    pub fn defers(&self, key: &ForeignKeyDescriptor) -> bool {
+        self.copying.is_some() || self.modes.defer(key)
+    }
+
+    /// The same for a deferrable unique constraint and the oid of its index.
+    pub fn defers_unique(&self, oid: u32, index: &IndexDescriptor) -> bool {
+        self.modes.says(oid, index.deferred)
+    }
+
+    /// Must this trigger wait?
+    pub fn defers_trigger(&self, trigger: &isochrone_catalog::routines::Trigger) -> bool {
+        trigger.deferrable && self.modes.says(trigger.oid, trigger.deferred)
+    }
+
+    /// Was nothing put off?
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.copying.is_none()
+    }
+
+    /// Is a COPY running?
+    pub fn is_copying(&self) -> bool {
+        self.copying.is_some()
+    }
+
+    /// The statements until the next [`Deferred::check`] are the rows of one COPY.
+    pub fn begin_copy(&mut self) {
+        (self.copying, self.kept) = (Some(self.waiting.len()), 0);
+    }
+
+    /// Between two rows of a COPY into the child of these links: [`Checker::check_early`], if it is time.
+    pub async fn check_early(&mut self, checker: &mut Checker<'_>, links: &[Arc<Link>]) -> Result<(), Error> {
+        let (Some(first), Some(memory)) = (self.copying, &mut self.memory) else { return Ok(()) };
+        let lists = &mut self.waiting[first..];
+        let keys = |lists: &[Waiting]| lists.iter().map(|list| list.keys.len()).sum();
+        if Checker::is_early_due(keys(lists), self.kept) {
+            for list in lists.iter_mut().filter(|list| list.side == Side::Child) {
+                if let Some(link) = links.iter().find(|link| link.key.oid == list.oid) {
+                    memory.shrink(2 * Box::pin(checker.check_early(link, &mut list.keys)).await?);
+                }
+            }
+            self.kept = keys(lists);
+        }
+        Ok(())
+    }
+
+    /// SET CONSTRAINTS, by oids; `None`: ALL.
+    pub fn set(&mut self, oids: Option<Vec<u32>>, deferred: bool) {
+        match oids {
+            None => self.modes = Modes { all: Some(deferred), named: BTreeMap::new() },
+            Some(oids) => self.modes.named.extend(oids.into_iter().map(|oid| (oid, deferred))),
+        }
+    }
+
+    /// Keeps keys for later; 53200 when they do not fit.
+    pub fn add(
+        &mut self,
+        link: &Link,
+        side: Side,
+        keys: impl IntoIterator<Item = Values>,
+        activity: &Activity,
+    ) -> Result<(), Error> {
+        self.add_keys([link.key.oid, link.child.oid, link.parent.oid], side, keys, activity)
+    }
+
+    /// The same, by the oids of a constraint and its tables.
+    pub fn add_keys(
+        &mut self,
+        [oid, child, parent]: [u32; 3],
+        side: Side,
+        keys: impl IntoIterator<Item = Values>,
+        activity: &Activity,
+    ) -> Result<(), Error> {
+        let memory = self.memory.get_or_insert_with(|| activity.account());
+        let end = self.waiting.len();
+        let at = (self.copying.unwrap_or(end)..end).find(|at| self.waiting[*at].oid == oid).unwrap_or(end);
+        if at == end {
+            memory.grow(LIST_BYTES)?;
+            self.waiting.push(Waiting { oid, child, parent, side, keys: BTreeSet::new(), checked: None });
+        }
+        for values in keys {
+            // They are copied when they are checked.
+            let bytes = 2 * weight(&values);
+            if self.waiting[at].keys.insert(values) {
+                memory.grow(bytes)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the checks that need not wait any more, or `all`.
+    pub async fn check(
+        &mut self,
+        checker: &mut Checker<'_>,
+        catalog: &CatalogSnapshot,
+        all: bool,
+    ) -> Result<(), Error> {
+        self.copying = None;
+        self.rounds += 1;
+        let mut due = BTreeMap::new();
+        for waiting in self.waiting.iter_mut().filter(|w| w.checked.is_none()) {
+            checker.pause(1).await?;
+            // The constraint may have been dropped.
+            if let Some(child) = catalog.table_by_oid(waiting.child).map(|e| &e.table)
+                && let Some(key) = child.foreign_keys.iter().find(|k| k.oid == waiting.oid)
+            {
+                if !all && self.modes.defer(key) {
+                    continue;
+                }
+                due.entry((waiting.side, key.oid))
+                    .or_insert((child, key, BTreeSet::new()))
+                    .2
+                    .extend(waiting.keys.iter().cloned());
+            }
+            if let Some(table) = catalog.table_by_oid(waiting.child).map(|e| &e.table)
+                && let Some(index) =
+                    table.indexes.iter().find(|i| i.deferrable && index_oid(table.oid, i.id) == waiting.oid)
+            {
+                if !all && self.modes.says(waiting.oid, index.deferred) {
+                    continue;
+                }
+                checker.check_unique(UniqueKey(table, index), waiting.keys.clone()).await?;
+            }
+            waiting.checked = Some(self.rounds);
+        }
+        for ((side, _), (child, key, keys)) in due {
+            checker.check(&*Link::new(catalog, child, key)?, side, keys).await?;
+        }
+        Ok(())
+    }
+
+    /// 55006 if checks wait because of changes to the table; with `either`, also if they will only read it.
+    pub fn refuse(&self, command: &str, table: &TableDescriptor, either: bool) -> Result<(), Error> {
+        let concerns = |w: &Waiting| {
+            w.child == table.oid && (either || w.side == Side::Child)
+                || w.parent == table.oid && (either || w.side == Side::Parent)
+        };
+        if self.waiting.iter().any(|w| w.checked.is_none() && concerns(w)) {
+            let message =
+                format!("cannot {command} \"{}\" because it has pending trigger events", table.name);
+            return Err(Error::new(SqlState::OBJECT_IN_USE, message));
+        }
+        Ok(())
+    }
+
+    /// A mark to come back to.
+    pub fn mark(&self) -> DeferredMark {
+        DeferredMark {
+            modes: self.modes.clone(),
+            waiting: self.waiting.len(),
+            rounds: self.rounds,
+            bytes: self.memory.as_ref().map_or(0, Account::held),
+        }
+    }
+
+    /// ROLLBACK TO: what was checked since is to be checked again.
+    pub fn restore(&mut self, mark: DeferredMark) {
+        (self.modes, self.copying) = (mark.modes, None);
+        self.waiting.truncate(mark.waiting);
+        if self.rounds != mark.rounds {
+            for waiting in &mut self.waiting {
+                waiting.checked = waiting.checked.filter(|round| *round <= mark.rounds);
+            }
+        }
+        if let Some(memory) = &mut self.memory {
+            memory.shrink(memory.held().saturating_sub(mark.bytes));
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The transaction of an execution. A plan that calls routines is lent its whole session, which runs their statements.
+
+use std::collections::BTreeSet;
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
+use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::settings::users::Definer;
+use isochrone_catalog::variables::Transition;
+use isochrone_kv::{BoxFuture, KvTxn};
+use isochrone_plan::Plan;
+use isochrone_types::{Datum, Error};
+
+use crate::checks::Deferred;
+use crate::firing::Firing;
+
+/// What the plans that run inside each other know of one another.
+#[derive(Default)]
+pub struct Running {
+    /// Oids of the tables that inner statements have written, since an outer one last asked.
+    pub written: BTreeSet<u32>,
+    /// Triggers that are running.
+    pub triggers: i32,
+    /// The statement only locks its rows: no trigger fires, and a call ends it.
+    pub dry_run: bool,
+    /// Whether each of the plans that run may still read tables, outermost first.
+    pub plans: Vec<(Arc<Plan>, bool)>,
+}
+
+/// What a plan that calls routines or fires triggers needs of its session.
+pub trait HostSession: Send {
+    /// The session's transaction.
+    fn lent(&self) -> &(dyn KvTxn + 'static);
+    /// The session's transaction and its deferred checks.
+    fn lent_mut(&mut self) -> (&mut (dyn KvTxn + 'static), &mut Deferred);
+    /// The plans that are running.
+    fn running(&mut self) -> &mut Running;
+    /// Runs a routine in the session's transaction. `tables` are the transition tables of a trigger.
+    fn invoke<'a>(
+        &'a mut self,
+        call: &'a Call,
+        arguments: Vec<Datum>,
+        tables: Vec<Arc<Transition>>,
+    ) -> BoxFuture<'a, Result<Datum, Error>>;
+    /// Queues the firing if its trigger is deferred, and otherwise returns it.
+    fn unless_deferred(&mut self, firing: Firing) -> Result<Option<Firing>, Error>;
+    /// Makes the owner of a table the current role (AU2). Returns what to give [`HostSession::set_definer`]
+    /// afterwards. A rollback to a savepoint, or the client's next statement, also restores the role.
+    fn act_as_owner(&mut self, oid: u32) -> Definer;
+    /// Sets the role that overrides the session's own.
+    fn set_definer(&mut self, definer: Definer);
+}
+
+/// Dereferences to the transaction.
+pub enum Host<'a> {
+    /// A transaction and its deferred checks.
+    Txn(&'a mut (dyn KvTxn + 'static), &'a mut Deferred),
+    /// The same, for a routine that cannot wait, not even for its next turn.
+    Detached(&'a mut (dyn KvTxn + 'static), &'a mut Deferred),
+    /// A session that has a transaction.
+    Session(&'a mut (dyn HostSession + 'static)),
+}
+
+impl Host<'_> {
+    pub(crate) fn lend(&mut self) -> Host<'_> {
+        match self {
+            Host::Txn(txn, deferred) => Host::Txn(*txn, deferred),
+            Host::Detached(txn, deferred) => Host::Detached(*txn, deferred),
+            Host::Session(session) => Host::Session(*session),
+        }
+    }
+
+    pub(crate) fn session(&mut self) -> Result<&mut (dyn HostSession + 'static), Error> {
+        match self {
+            Host::Session(session) => Ok(*session),
+            _ => Err(Error::unsupported("a routine or a trigger in this place")),
+        }
+    }
+
+    /// The transaction's deferred checks.
+    pub(crate) fn deferred(&mut self) -> &mut Deferred {
+        match self {
+            Host::Txn(_, deferred) | Host::Detached(_, deferred) => deferred,
+            Host::Session(session) => session.lent_mut().1,
+        }
+    }
+}
+
+impl Deref for Host<'_> {
+    type Target = dyn KvTxn;
+
+    fn deref(&self) -> &Self::Target {
+        match self {
+            Host::Txn(txn, _) | Host::Detached(txn, _) => *txn,
+            Host::Session(session) => session.lent(),
+        }
+    }
+}
+
+impl DerefMut for Host<'_> {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        match self {
+            Host::Txn(txn, _) | Host::Detached(txn, _) => *txn,
+            Host::Session(session) => session.lent_mut().0,
+        }
+    }
+}

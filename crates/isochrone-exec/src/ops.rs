@@ -1,0 +1,593 @@
+//! The operators. Each keeps its state here; what it is to do it reads from its node at every call.
+
+use isochrone_kv::{self as kv, BoxFuture};
+use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
+use isochrone_plan::eval::{RowRef, eval, eval_filter, eval_some, sub_value};
+use isochrone_plan::expr::Expr;
+use isochrone_plan::node::{ApplyItem, LockTarget, Node, NodeOp, Scan};
+use isochrone_plan::rel::JoinKind;
+use isochrone_syntax::parse::locks::RowWait;
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Datum, Error, SqlState};
+
+use crate::distinct::{Seen, SetOpRun};
+use crate::function::FunctionRun;
+use crate::group::AggregateRun;
+use crate::join::{JoinRun, LookupRun};
+use crate::repeat::{LateralRun, RecursiveRun};
+use crate::scan::ScanRun;
+use crate::sorter::SortRun;
+use crate::spool::{self, HashLookupRun};
+use crate::window::WindowRun;
+use crate::{BATCH_WORK, Exec, memo};
+
+/// An operator in progress.
+pub(crate) struct Op {
+    run: Run,
+    loops: bool,
+}
+
+enum Run {
+    One(bool),
+    Scan(ScanRun),
+    Virtual(crate::computed::VirtualRun),
+    Values(usize),
+    Function(Option<FunctionRun>),
+    Input(Box<Op>),
+    /// With rows of the input that did not fit the last batch.
+    Compute(Box<Op>, Option<Batch>),
+    Lock(Box<Op>, Option<Batch>, usize),
+    Join(Box<JoinRun>),
+    Lookup(Box<LookupRun>),
+    Aggregate(Box<AggregateRun>),
+    Distinct(Box<Op>, Box<Seen>),
+    Sort(Box<SortRun>),
+    /// Rows still to give and to skip; for WITH TIES the keys of the last row within the limit.
+    Limit(Box<Op>, Option<(Option<u64>, u64)>, Option<Vec<Datum>>),
+    OneTimeFilter(Box<Op>, Option<bool>),
+    HashLookup(Option<Box<HashLookupRun>>),
+    Lateral(Box<LateralRun>),
+    Recursive(Box<RecursiveRun>),
+    WorkTable(usize),
+    Window(Box<WindowRun>),
+    SetOp(Box<SetOpRun>),
+    Cte(usize),
+}
+
+impl Op {
+    /// A fresh operator for a node.
+    pub fn new(node: &Node) -> Op {
+        let run = match &node.op {
+            NodeOp::One => Run::One(false),
+            NodeOp::Scan(_) => Run::Scan(ScanRun::default()),
+            NodeOp::Virtual { .. } => Run::Virtual(Default::default()),
+            NodeOp::Values { .. } => Run::Values(0),
+            NodeOp::Function { .. } => Run::Function(None),
+            NodeOp::Filter { input, .. } => Run::Input(Box::new(Op::new(input))),
+            NodeOp::Project { input, .. } | NodeOp::Apply { input, .. } => {
+                Run::Compute(Box::new(Op::new(input)), None)
+            }
+            NodeOp::Lock { input, .. } => Run::Lock(Box::new(Op::new(input)), None, 0),
+            NodeOp::HashJoin { left, .. } | NodeOp::LoopJoin { left, .. } => {
+                Run::Join(Box::new(JoinRun::new(Op::new(left))))
+            }
+            NodeOp::LookupJoin { left, .. } => Run::Lookup(Box::new(LookupRun::new(Op::new(left)))),
+            NodeOp::Aggregate { .. } => Run::Aggregate(Box::default()),
+            NodeOp::Distinct { input, .. } => Run::Distinct(Box::new(Op::new(input)), Box::default()),
+            NodeOp::Sort { .. } => Run::Sort(Box::default()),
+            NodeOp::Limit { input, .. } => Run::Limit(Box::new(Op::new(input)), None, None),
+            NodeOp::OneTimeFilter { input, .. } => Run::OneTimeFilter(Box::new(Op::new(input)), None),
+            NodeOp::HashLookup { .. } => Run::HashLookup(None),
+            NodeOp::Lateral { left, .. } => Run::Lateral(Box::new(LateralRun::new(left))),
+            NodeOp::Recursive { left, .. } => Run::Recursive(Box::new(RecursiveRun::new(left))),
+            NodeOp::WorkTable(_) => Run::WorkTable(0),
+            NodeOp::Window { input, .. } => Run::Window(WindowRun::new(input)),
+            NodeOp::SetOp { left, right, .. } => {
+                Run::SetOp(Box::new(SetOpRun::new(Op::new(left), Op::new(right))))
+            }
+            NodeOp::Cte { .. } => Run::Cte(0),
+        };
+        Op { run, loops: false }
+    }
+
+    /// Before the first batch: rows whose `key` is none of `values` may be left out.
+    pub fn narrow(&mut self, node: &Node, key: &isochrone_plan::expr::Expr, values: Vec<Datum>) {
+        let Some(slot) = crate::computed::slot(key) else { return };
+        match (&mut self.run, &node.op) {
+            (Run::Virtual(run), NodeOp::Virtual { columns, .. }) => run.among.push((columns[slot], values)),
+            (Run::Input(op), NodeOp::Filter { input, .. }) => op.narrow(input, key, values),
+            (Run::Compute(op, _), NodeOp::Project { input, exprs, .. }) => {
+                op.narrow(input, &exprs[slot], values)
+            }
+            _ => {}
+        }
+    }
+
+    /// Before the first batch: probably only so many rows will be read.
+    fn want(&mut self, node: &Node, rows: u64) {
+        match (&mut self.run, &node.op) {
+            (Run::Scan(run), NodeOp::Scan(scan)) if scan.filter.is_none() => run.wanted = Some(rows),
+            (Run::Compute(op, _), NodeOp::Project { input, .. }) => op.want(input, rows),
+            _ => {}
+        }
+    }
+
+    /// The long scan that a slot comes from, through the probe sides of joins.
+    pub(crate) fn source_of<'n>(&mut self, node: &'n Node, slot: usize) -> Option<(&mut ScanRun, &'n Scan)> {
+        match (&mut self.run, &node.op) {
+            (Run::Scan(run), NodeOp::Scan(scan)) if node.rows > BATCH_ROWS as f64 => Some((run, scan)),
+            (Run::Join(run), NodeOp::HashJoin { kind: JoinKind::Inner, left, .. })
+                if slot < left.cols.len() =>
+            {
+                run.left.source_of(left, slot)
+            }
+            (Run::Lookup(run), NodeOp::LookupJoin { left, .. }) if slot < left.cols.len() => {
+                run.left.source_of(left, slot)
+            }
+            _ => None,
+        }
+    }
+
+    /// Of a scan that has turned out to be long.
+    pub(crate) fn pushdown(&mut self) -> Option<&mut crate::pushdown::Pushdown> {
+        if let Run::Scan(run) = &mut self.run { run.pushdown.as_deref_mut() } else { None }
+    }
+
+    /// The next batch, never an empty one; `None` at the end, and ever after.
+    pub fn next<'a, 'b: 'a>(
+        &'a mut self,
+        node: &'a Node,
+        x: &'a mut Exec<'b>,
+    ) -> BoxFuture<'a, Result<Option<Batch>, Error>> {
+        Box::pin(async move {
+            if x.begin_reading() {
+                let batch = self.next(node, x).await;
+                x.end_reading();
+                return batch;
+            }
+            x.pause(BATCH_WORK).await?;
+            x.ensure_subs(&|f| node.exprs(f)).await?;
+            let began =
+                x.state.stats.is_some().then(|| ((x.eval.clock)(), std::mem::take(&mut x.state.spilled)));
+            let result = self.step(node, x).await;
+            let Some((started, outer)) = began else { return result };
+            let elapsed = (x.eval.clock)() - started;
+            let spilled = std::mem::replace(&mut x.state.spilled, outer);
+            if let Some(s) = x.state.stats.as_mut().and_then(|s| s.get_mut(node.id)) {
+                s.spilled += spilled;
+                s.micros += elapsed.max(0) as u64;
+                if let Run::Scan(scan) = &mut self.run {
+                    scan.count(s);
+                }
+                if !self.loops {
+                    s.loops += 1;
+                }
+                if let Ok(Some(b)) = &result {
+                    s.rows += b.len() as u64;
+                }
+            }
+            self.loops = true;
+            result
+        })
+    }
+
+    async fn step(&mut self, node: &Node, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
+        match (&mut self.run, &node.op) {
+            (Run::One(done), NodeOp::One) => {
+                if std::mem::replace(done, true) {
+                    return Ok(None);
+                }
+                Ok(Some(Batch::from_columns(Vec::new(), 1)))
+            }
+            (Run::Scan(run), NodeOp::Scan(scan)) => run.next(scan, RowRef::NONE, x).await,
+            (Run::Virtual(run), NodeOp::Virtual { table, columns, filter, .. }) => {
+                run.next(&*table.0, columns, filter.as_ref(), x).await
+            }
+            (Run::Values(at), NodeOp::Values { rows, reserve, items, ranges }) => {
+                if *at >= rows.len() {
+                    return Ok(None);
+                }
+                let mut batch = Batch::empty(node.cols.len());
+                if !items.is_empty() {
+                    batch.push_row(
+                        x.with_items(&items[ranges[*at].clone()], &rows[*at], reserve, Vec::new()).await?,
+                    );
+                    *at += 1;
+                    return Ok(Some(batch));
+                }
+                let end = (*at + BATCH_ROWS).min(rows.len());
+                x.reserve(reserve, end - *at).await?;
+                let cx = x.cx();
+                let mut bytes = 0;
+                for row in &rows[*at..end] {
+                    let values =
+                        row.iter().map(|e| eval(e, RowRef::NONE, &cx)).collect::<Result<Vec<_>, _>>()?;
+                    bytes += values.iter().map(Datum::extent).sum::<usize>();
+                    batch.push_row(values);
+                    *at += 1;
+                    if bytes >= BATCH_BYTES {
+                        break;
+                    }
+                }
+                Ok(Some(batch))
+            }
+            (Run::Function(run), NodeOp::Function { calls, reserve, items }) => {
+                let run = match run {
+                    Some(r) => r,
+                    None => run.insert(FunctionRun::open(calls, reserve, items, x).await?),
+                };
+                run.next(calls, node.cols.len(), x)
+            }
+            (Run::OneTimeFilter(input, holds), NodeOp::OneTimeFilter { input: source, condition }) => {
+                if holds.is_none() {
+                    *holds = Some(x.exprs(condition, &[]).await?.iter().all(Datum::is_true));
+                }
+                if *holds == Some(true) { input.next(source, x).await } else { Ok(None) }
+            }
+            (Run::HashLookup(run), NodeOp::HashLookup { input, keys, values }) => {
+                let run = match run {
+                    Some(r) => r,
+                    None => run.insert(Box::new(HashLookupRun::open(input, values, x)?)),
+                };
+                run.next(input, keys, x).await
+            }
+            (Run::Lateral(run), NodeOp::Lateral { kind, left, right, binds }) => {
+                run.next(*kind, left, right, binds, x).await
+            }
+            (Run::Recursive(run), NodeOp::Recursive { all, left, right, work }) => {
+                run.next(*all, left, right, *work, x).await
+            }
+            (Run::WorkTable(at), NodeOp::WorkTable(work)) => {
+                *at += 1;
+                Ok(x.state.work_tables.get(work).and_then(|batches| batches.get(*at - 1)).cloned())
+            }
+            (Run::Window(run), NodeOp::Window { input, window }) => run.next(input, window, x).await,
+            (Run::Input(input), NodeOp::Filter { input: source, predicate, reserve }) => {
+                while let Some(mut b) = input.next(source, x).await? {
+                    x.reserve(reserve, b.len()).await?;
+                    let keep = eval_filter(predicate, &b, &x.cx())?;
+                    b.retain(&keep);
+                    if !b.is_empty() {
+                        return Ok(Some(b));
+                    }
+                }
+                Ok(None)
+            }
+            (Run::Compute(input, rest), NodeOp::Project { input: source, exprs, reserve }) => {
+                let next = match rest.take() {
+                    Some(b) => Some(b),
+                    None => input.next(source, x).await?,
+                };
+                let Some(mut b) = next else { return Ok(None) };
+                let is_root = matches!(&x.plan.kind, isochrone_plan::PlanKind::Query { node: root, .. } if std::ptr::eq(&**root, node));
+                let wanted = if is_root { b.len().min(x.state.demand) } else { b.len() };
+                x.reserve(reserve, wanted).await?;
+                let cx = x.cx();
+                let (out, done) = if reserve.is_empty() {
+                    let mut columns: Vec<Vec<Datum>> = Vec::with_capacity(exprs.len());
+                    let mut done = wanted;
+                    for e in exprs {
+                        let column = eval_some(e, &b, 0..done, &cx)?;
+                        done = column.len();
+                        columns.push(column);
+                    }
+                    for c in &mut columns {
+                        c.truncate(done);
+                    }
+                    (Batch::from_columns(columns, done), done)
+                } else {
+                    // Sequences are taken from row by row, from left to right.
+                    let mut out = Batch::empty(exprs.len());
+                    let mut bytes = 0;
+                    while out.len() < wanted && bytes < BATCH_BYTES {
+                        let row = RowRef::Batch(&b, out.len());
+                        let values =
+                            exprs.iter().map(|e| eval(e, row, &cx)).collect::<Result<Vec<_>, _>>()?;
+                        bytes += values.iter().map(Datum::extent).sum::<usize>();
+                        out.push_row(values);
+                    }
+                    let done = out.len();
+                    (out, done)
+                };
+                if done < b.len() {
+                    *rest = Some(b.split_off(done));
+                }
+                Ok(Some(out))
+            }
+            (Run::Compute(input, rest), NodeOp::Apply { input: source, items }) => {
+                let next = match rest.take() {
+                    Some(b) => Some(b),
+                    None => input.next(source, x).await?,
+                };
+                let Some(mut b) = next else { return Ok(None) };
+                let mut columns: Vec<Vec<Datum>> = vec![Vec::new(); items.len()];
+                let (mut done, mut bytes) = (0, 0);
+                // A routine with effects is called only for the rows that are asked for.
+                let mut rows = b.len();
+                for item in items.iter().filter(|_| x.plan.calls) {
+                    item.leaves(&mut |leaf| if matches!(leaf, ApplyItem::Routine(call, ..) if call.routine.volatility == isochrone_types::Volatility::Volatile) { rows = 1; });
+                }
+                while done < rows && bytes < BATCH_BYTES {
+                    let mut values = Vec::with_capacity(items.len());
+                    for item in items {
+                        // An item may use those before it.
+                        let value = apply_item(item, RowRef::Mixed(&b, done, &values), x).await?;
+                        bytes += value.extent();
+                        values.push(value);
+                    }
+                    for (c, v) in columns.iter_mut().zip(values) {
+                        c.push(v);
+                    }
+                    done += 1;
+                }
+                if done < b.len() {
+                    *rest = Some(b.split_off(done));
+                }
+                for c in columns {
+                    b.push_column(c);
+                }
+                Ok(Some(b))
+            }
+            (Run::Lock(input, batch, at), NodeOp::Lock { input: source, target }) => {
+                if target.wait != RowWait::Wait {
+                    // Nor does its scan wait in a queue for hot rows.
+                    x.txn.hold_snapshot();
+                }
+                let mut out = Batch::empty(node.cols.len());
+                loop {
+                    if batch.as_ref().is_none_or(|b| *at >= b.len()) {
+                        if !out.is_empty() {
+                            return Ok(Some(out));
+                        }
+                        *at = 0;
+                        *batch = input.next(source, x).await?;
+                    }
+                    let Some(b) = batch else { return Ok(None) };
+                    x.pause(1).await?;
+                    *at += 1;
+                    if let Some(row) = lock_row(target, b.row(*at - 1), x).await? {
+                        out.push_row(row);
+                        if target.one_by_one {
+                            return Ok(Some(out));
+                        }
+                    }
+                }
+            }
+            (Run::Join(run), NodeOp::HashJoin { .. } | NodeOp::LoopJoin { .. }) => run.next(node, x).await,
+            (Run::Lookup(run), NodeOp::LookupJoin { .. }) => run.next(node, x).await,
+            (Run::Aggregate(run), NodeOp::Aggregate { input, keys, aggregates, sets }) => {
+                run.next(input, keys, aggregates, sets, x).await
+            }
+            (Run::Distinct(input, seen), NodeOp::Distinct { input: source, on }) => {
+                while let Some(b) = input.next(source, x).await? {
+                    if let Some(new) = seen.sift(b, on, x)? {
+                        return Ok(Some(new));
+                    }
+                }
+                seen.rest(source.cols.len(), on, x).await
+            }
+            (Run::Sort(run), NodeOp::Sort { input, keys, top }) => {
+                run.next(input, keys, top.as_ref(), x).await
+            }
+            (Run::Limit(input, left, last), NodeOp::Limit { input: source, limit, offset, ties }) => {
+                let (rest, skip) = match left {
+                    Some(l) => l,
+                    None => {
+                        let (limit, offset) = limit_values(limit.as_ref(), offset.as_ref(), x)?;
+                        if let Some(limit) = limit {
+                            input.want(source, limit.saturating_add(offset));
+                        }
+                        left.insert((limit, offset))
+                    }
+                };
+                loop {
+                    if *rest == Some(0) && last.is_none() {
+                        return Ok(None);
+                    }
+                    let Some(mut b) = input.next(source, x).await? else { return Ok(None) };
+                    let from = (*skip).min(b.len() as u64);
+                    *skip -= from;
+                    let mut to = match rest {
+                        Some(n) => (from + *n).min(b.len() as u64),
+                        None => b.len() as u64,
+                    };
+                    if let Some(n) = rest {
+                        *n -= to - from;
+                    }
+                    if *rest == Some(0) && !ties.is_empty() {
+                        to = end_of_ties(&b, to as usize, ties, last, x)? as u64;
+                    }
+                    if to > from {
+                        if from > 0 || to < b.len() as u64 {
+                            b.slice(from as usize, to as usize);
+                        }
+                        return Ok(Some(b));
+                    }
+                }
+            }
+            (Run::SetOp(run), NodeOp::SetOp { op, all, left, right }) => {
+                run.next(*op, *all, left, right, x).await
+            }
+            (Run::Cte(at), NodeOp::Cte { id, slots, .. }) => {
+                let source =
+                    x.plan.ctes[*id].as_ref().ok_or_else(|| Error::internal("a WITH query has no plan"))?;
+                spool::read(source, slots, at, x).await
+            }
+            _ => Err(Error::internal("an operator's state does not fit its node")),
+        }
+    }
+}
+
+/// Where the rows end that tie with `last`, or else with the row before `end`. `last` is set while more may follow.
+fn end_of_ties(
+    b: &Batch,
+    mut end: usize,
+    ties: &[Expr],
+    last: &mut Option<Vec<Datum>>,
+    x: &Exec<'_>,
+) -> Result<usize, Error> {
+    let keys = |r| eval_all(ties, RowRef::Batch(b, r), x);
+    let wanted = last.take().map_or_else(|| keys(end - 1), Ok)?;
+    while end < b.len() && keys(end)? == wanted {
+        end += 1;
+    }
+    *last = (end == b.len()).then_some(wanted);
+    Ok(end)
+}
+
+/// The values of expressions for a row.
+pub(crate) fn eval_all(exprs: &[Expr], row: RowRef<'_>, x: &Exec<'_>) -> Result<Vec<Datum>, Error> {
+    let cx = x.cx();
+    exprs.iter().map(|e| eval(e, row, &cx)).collect()
+}
+
+/// LIMIT and OFFSET as numbers.
+pub(crate) fn limit_values(
+    limit: Option<&Expr>,
+    offset: Option<&Expr>,
+    x: &Exec<'_>,
+) -> Result<(Option<u64>, u64), Error> {
+    let cx = x.cx();
+    let limit = match limit.map(|e| eval(e, RowRef::NONE, &cx)).transpose()?.and_then(|d| d.as_i64()) {
+        None => None,
+        Some(n) if n < 0 => {
+            return Err(Error::new(
+                SqlState::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE,
+                "LIMIT must not be negative",
+            ));
+        }
+        Some(n) => Some(n as u64),
+    };
+    let offset = match offset.map(|e| eval(e, RowRef::NONE, &cx)).transpose()?.and_then(|d| d.as_i64()) {
+        None => 0,
+        Some(n) if n < 0 => {
+            return Err(Error::new(
+                SqlState::INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE,
+                "OFFSET must not be negative",
+            ));
+        }
+        Some(n) => n as u64,
+    };
+    Ok((limit, offset))
+}
+
+/// The value of an Apply's item for a row.
+pub(crate) async fn apply_item(item: &ApplyItem, row: RowRef<'_>, x: &mut Exec<'_>) -> Result<Datum, Error> {
+    x.pause(1).await?;
+    match item {
+        ApplyItem::Sub { sub, kind, left, binds } => {
+            let mut values = Vec::with_capacity(binds.len());
+            let left_values = {
+                let cx = x.cx();
+                for (_, e) in binds {
+                    values.push(eval(e, row, &cx)?);
+                }
+                left.iter().map(|e| eval(e, row, &cx)).collect::<Result<Vec<_>, _>>()?
+            };
+            for ((k, _), v) in binds.iter().zip(values) {
+                x.state.outers[*k] = v;
+            }
+            let key = memo::key(*sub, x);
+            if let Some(answer) = key.as_ref().and_then(|key| x.state.memo.answers.get(key)) {
+                return sub_value(kind, &left_values, answer, &x.cx());
+            }
+            let before = x.state.transient();
+            let answer = x.run_sub(*sub, kind).await?;
+            let value = sub_value(kind, &left_values, &answer, &x.cx())?;
+            // What the subquery held is gone with it.
+            let held = x.state.transient().saturating_sub(before);
+            x.state.release_since(before);
+            if let Some(key) = key {
+                memo::remember(key, answer, held, x);
+            }
+            Ok(value)
+        }
+        ApplyItem::Branches(branching, branches) => crate::branches::run(*branching, branches, row, x).await,
+        ApplyItem::Routine(call, args, reserve) => {
+            x.reserve(reserve, 1).await?;
+            let args = eval_all(args, row, x)?;
+            if call.routine.strict && args.iter().any(Datum::is_null) {
+                return Ok(Datum::Null);
+            }
+            let outer = x.before_call()?;
+            let value = x.txn.session()?.invoke(call, args, Vec::new()).await;
+            x.after_call(outer).and(value)
+        }
+        ApplyItem::SetVal { sequence, value, called } => {
+            let (value, called) = {
+                let cx = x.cx();
+                (eval(value, row, &cx)?, eval(called, row, &cx)?)
+            };
+            let (Some(v), Some(called)) = (value.as_i64(), called.as_bool()) else {
+                return Ok(Datum::Null);
+            };
+            x.sequences.set(*sequence, v, called).await?;
+            Ok(Datum::Int8(v))
+        }
+        ApplyItem::Waiting { call, args } => {
+            let args = {
+                let cx = x.cx();
+                args.iter().map(|e| eval(e, row, &cx)).collect::<Result<Vec<_>, _>>()?
+            };
+            crate::waiting::run(*call, args, x).await
+        }
+    }
+}
+
+/// Locks a row that qualified. If it has changed, what it is now must qualify too; `None`: it does not, or is gone, or
+/// somebody else holds it and it is skipped.
+pub(crate) async fn lock_row(
+    target: &LockTarget,
+    mut row: Vec<Datum>,
+    x: &mut Exec<'_>,
+) -> Result<Option<Vec<Datum>>, Error> {
+    let table = &target.table;
+    let mut full = vec![Datum::Null; table.columns.len()];
+    for (p, s) in target.slots.iter().enumerate() {
+        if let Some(s) = s {
+            full[p] = row[*s].clone();
+        }
+    }
+    let codec = isochrone_catalog::rows::RowCodec::new(table)?;
+    let key = codec.key(&full)?;
+    let found = match target.wait {
+        RowWait::Wait => Ok(x.get_locked(&key, target.lock).await?),
+        RowWait::Skip | RowWait::Fail => x.txn.try_get(&key, target.lock).await,
+    };
+    let value = match found {
+        Ok(Some(value)) => value,
+        Ok(None) => return Ok(None),
+        Err(kv::Error::LockTimeout(_)) if target.wait == RowWait::Skip => return Ok(None),
+        Err(kv::Error::LockTimeout(_)) if target.wait == RowWait::Fail => {
+            return Err(Error::new(
+                SqlState::LOCK_NOT_AVAILABLE,
+                format!("could not obtain lock on row in relation \"{}\"", table.name),
+            ));
+        }
+        Err(e) => return Err(kv_error(e)),
+    };
+    let now = codec.decode(&key, &value)?;
+    let mut changed = false;
+    for (p, s) in target.slots.iter().enumerate() {
+        if let Some(s) = s
+            && row[*s] != now[p]
+        {
+            changed = true;
+            row[*s] = now[p].clone();
+        }
+    }
+    if changed && target.outer {
+        return Err(Error::new(
+            SqlState::SERIALIZATION_FAILURE,
+            "could not serialize access: a row of an outer join changed while its lock was waited for",
+        ));
+    }
+    // For SKIP LOCKED an index's entry and the row may have been read at different moments.
+    if changed || target.wait == RowWait::Skip {
+        let values = x.exprs(&target.recheck, &row).await?;
+        if !values.iter().all(Datum::is_true) {
+            return Ok(None);
+        }
+    }
+    Ok(Some(row))
+}

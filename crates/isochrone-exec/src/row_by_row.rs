@@ -1,0 +1,206 @@
+//! Changes that call routines or fire triggers. A round of their input is read first; then each row is written before the next
+//! one's routines run, which see it.
+//!
+//! Failure: 27000 when a routine changes a row that the statement has yet to write.
+
+use std::collections::VecDeque;
+
+use isochrone_base::Key;
+use isochrone_catalog::routines::Event;
+use isochrone_kv::{BoxFuture, Lock};
+use isochrone_plan::PlanKind;
+use isochrone_plan::batch::{Batch, ROW_BYTES};
+use isochrone_plan::node::{Exprs, Node};
+use isochrone_types::{Datum, Error, SqlState};
+use rustc_hash::FxHashSet;
+
+use crate::dml::{self, Returned};
+use crate::ops::Op;
+use crate::triggers::Change;
+use crate::{Exec, cascade};
+
+type Checks = [(String, Exprs)];
+
+impl Change<'_> {
+    pub fn is_of_view(self) -> bool {
+        self.writer.table.plain_view().is_some()
+    }
+
+    /// [`dml::check_row`], and the checks that it leaves out.
+    pub async fn check(self, checks: &Checks, row: &mut [Datum], x: &mut Exec<'_>) -> Result<(), Error> {
+        dml::check_row(self.writer, checks, row, x)?;
+        for (name, check) in checks.iter().filter(|c| !c.1.items.is_empty()) {
+            if x.exprs(check, row).await?[0].as_bool() == Some(false) {
+                return Err(dml::check_violation(name, row, &self.writer.table, x));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Updates a locked row, or without `new` deletes it. False: a trigger has said no.
+pub(crate) fn write<'a>(
+    change: Change<'a>,
+    checks: &'a Checks,
+    key: &'a [u8],
+    old: &'a [Datum],
+    mut new: Option<&'a mut [Datum]>,
+    x: &'a mut Exec<'_>,
+) -> BoxFuture<'a, Result<bool, Error>> {
+    Box::pin(async move {
+        let (writer, go_on) = (change.writer, change.before(Some(old), new.as_deref_mut(), x).await?);
+        if !go_on || change.is_of_view() {
+            return Ok(go_on);
+        }
+        if let Some(new) = &mut new {
+            change.check(checks, new, x).await?;
+        }
+        if x.state.written_by_routines.contains(&writer.table.oid) {
+            let now = x
+                .get_locked(key, Lock::NoKeyUpdate)
+                .await?
+                .map(|value| writer.rows.decode(key, &value))
+                .transpose()?;
+            if now.as_deref() != Some(old) {
+                return Err(already_modified());
+            }
+        }
+        match &new {
+            Some(new) => {
+                dml::replace_row(writer, &Vec::from_iter(1..=writer.indexes.len()), true, key, old, new, x)
+                    .await?
+            }
+            None => dml::remove_row(writer, key.to_vec(), old, x).await?,
+        }
+        change.after([Some(old), new.as_deref()], x).await.map(|()| true)
+    })
+}
+
+/// Replaces the batches by the next ones, from which the statement's writes are hidden (XC1). With subqueries, by all that are left.
+async fn next_round(
+    op: &mut Option<Op>,
+    source: &Node,
+    batches: &mut Vec<Batch>,
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    x.state.release(batches.drain(..).map(|batch| batch.memory_bytes()).sum());
+    cascade::check_early(x).await?;
+    let mut bytes = 0;
+    while let Some(input) = op
+        && (bytes < dml::ROUND_BYTES || !x.plan.subs.is_empty())
+    {
+        match input.next(source, x).await? {
+            Some(batch) => {
+                let more = batch.memory_bytes();
+                x.state.charge(more)?;
+                bytes += more;
+                batches.push(batch);
+            }
+            None => *op = None,
+        }
+    }
+    Ok(())
+}
+
+/// UPDATE or DELETE.
+pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+    let (writer, source, slots, recheck, returning, update) = match kind {
+        PlanKind::Update(p) => (&p.writer, &p.input, &p.slots, &p.recheck, p.returning.as_ref(), Some(p)),
+        PlanKind::Delete(p) => (&p.writer, &p.input, &p.slots, &p.recheck, p.returning.as_ref(), None),
+        _ => return Err(Error::internal("it is neither UPDATE nor DELETE")),
+    };
+    let (event, set, checks, lock) = update.map_or((Event::Delete, &[][..], &[][..], Lock::Exclusive), |p| {
+        (Event::Update, &p.set, &p.checks, p.lock)
+    });
+    let (change, mut returned, mut changed) = (Change { writer, event, set }, Returned::new(returning), 0);
+    let (mut seen, mut ready) = (FxHashSet::default(), Vec::new());
+    let distinct =
+        matches!(kind, PlanKind::Delete(p) if p.distinct_rows) || update.is_some_and(|p| p.distinct_rows);
+    let (mut op, mut batches) = (Some(Op::new(source)), Vec::new());
+    let (mut batch, mut row, mut keys) = (0, 0, Vec::new().into_iter());
+    let mut snapshot = (x.txn.read_ts(), x.txn.uncertain_to());
+    while batch < batches.len() || op.is_some() {
+        if batch == batches.len() {
+            batch = 0;
+            // Routines may have moved the snapshot of READ COMMITTED.
+            let moved = snapshot.0 != x.txn.read_ts();
+            if moved {
+                x.txn.resume_statement(snapshot.0, snapshot.1);
+            }
+            next_round(&mut op, source, &mut batches, x).await?;
+            snapshot = (x.txn.read_ts(), x.txn.uncertain_to());
+            if moved {
+                x.txn.begin_statement();
+            }
+        }
+        while let Some(rows) = batches.get(batch) {
+            x.pause(1).await?;
+            if row == 0 && !change.is_of_view() {
+                keys = dml::target_keys(writer, slots, rows, Some(lock), x)?.into_iter();
+            }
+            let mut input = rows.row(row);
+            (batch, row) = if row + 1 < rows.len() { (batch, row + 1) } else { (batch + 1, 0) };
+            let (mut key, mut old, mut moved) =
+                (Key::new(), Vec::from_iter(slots.iter().map(|s| input[*s].clone())), false);
+            if let Some(target) = keys.next() {
+                key = target;
+                if !x.first_change(&key)? || !distinct && !seen.insert(key.clone()) {
+                    continue;
+                }
+                x.state.charge(if distinct { 0 } else { key.len() + ROW_BYTES })?;
+                let now = dml::lock_target(writer, slots, recheck, (&key, lock), &mut input, x).await?;
+                if now.as_ref().is_none_or(|now| now.1)
+                    && x.state.written_by_routines.contains(&writer.table.oid)
+                    && x.has_written(&key).await?
+                {
+                    return Err(already_modified());
+                }
+                let Some(now) = now else {
+                    x.lost_row()?;
+                    continue;
+                };
+                (old, moved) = now;
+            }
+            let mut new = None;
+            if let Some(p) = update {
+                let row = new.insert(old.clone());
+                x.exprs(&p.values, &input)
+                    .await?
+                    .into_iter()
+                    .zip(set)
+                    .for_each(|(value, at)| row[*at] = value);
+            }
+            if moved {
+                for row in new.iter().chain([&old]) {
+                    dml::refresh_entries(writer, 1..=writer.indexes.len(), row, x).await?;
+                }
+            }
+            let bytes =
+                3 * ROW_BYTES + new.iter().flatten().chain(&old).map(Datum::memory_bytes).sum::<usize>();
+            x.state.charge(bytes)?;
+            ready.push((key, old, new, input, bytes));
+            // Subqueries run before the first write: each would pass over the hidden ones, in quadratic time.
+            if x.plan.subs.is_empty() {
+                break;
+            }
+        }
+        for (key, old, mut new, mut input, bytes) in ready.drain(..) {
+            x.pause(1).await?;
+            if write(change, checks, &key, &old, new.as_deref_mut(), x).await? {
+                new.into_iter().flatten().zip(slots).for_each(|(value, s)| input[*s] = value);
+                returned.add(returning, &input, x).await?;
+                changed += 1;
+            }
+            x.state.release(bytes);
+        }
+    }
+    cascade::finish(writer, x).await?;
+    Ok((changed, returned.finish()))
+}
+
+fn already_modified() -> Error {
+    Error::new(
+        SqlState::TRIGGERED_DATA_CHANGE_VIOLATION,
+        "the row was already modified by an operation triggered by the current command",
+    )
+}

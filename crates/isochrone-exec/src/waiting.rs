@@ -1,0 +1,88 @@
+//! Functions that wait. They hold no thread meanwhile, and end with their statement (cancel, timeout).
+
+use std::time::Duration;
+
+use isochrone_catalog::relation::WaitingCall;
+use isochrone_sched::Wait;
+use isochrone_types::{Datum, Error, SqlState};
+
+use crate::Exec;
+
+/// Longest sleep, in microseconds: a year. It also stands for infinity.
+const SLEEP_US_MAX: i128 = 365 * 86_400 * 1_000_000;
+/// How often `pg_terminate_backend` looks whether the session is gone, in milliseconds.
+const TERMINATE_POLL_MS: u64 = 10;
+
+pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -> Result<Datum, Error> {
+    let no_session = || Error::unsupported(format!("{} in this place", call.name()));
+    match call {
+        WaitingCall::InOrder => return Ok(args.into_iter().next().unwrap_or_default()),
+        WaitingCall::UserName { of_session } => {
+            return x.catalog.session().ok_or_else(no_session)?.user_name(of_session).map(Datum::from);
+        }
+        WaitingCall::TriggerDepth => {
+            return Ok(Datum::Int4(x.txn.session().map_or(0, |s| s.running().triggers)));
+        }
+        WaitingCall::Log(name) => {
+            let (names, shared) = x.catalog.names().zip(x.catalog.session()).ok_or_else(no_session)?;
+            let call: isochrone_kv::BoxFuture<'_, _> =
+                Box::pin(isochrone_changes::functions::call(name, &args, names, shared.clone(), x.eval));
+            return call.await;
+        }
+        WaitingCall::Sequence(name) => return sequence(name, &args, x).await,
+        WaitingCall::Size(name) => return Box::pin(crate::size::call(name, &args, x)).await,
+        _ => {}
+    }
+    if let WaitingCall::Advisory(call) = call {
+        let _wait = x.activity.waits_for(Wait::Advisory);
+        return x.sequences.advisory().ok_or_else(no_session)?.call(call, args).await;
+    }
+    let db = &x.catalog.names().ok_or_else(no_session)?.db;
+    let _wait = x.activity.waits_for(Wait::Sleep);
+    let micros = match args[..] {
+        [Datum::Float8(seconds)] => (seconds * 1e6).ceil() as i128,
+        [Datum::Interval(interval)] => interval.span(),
+        [Datum::Timestamptz(until)] => i128::from(until) - i128::from(db.now()),
+        [Datum::Int4(pid), Datum::Int8(timeout_ms)] => {
+            let negative =
+                |_| Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "\"timeout\" must not be negative");
+            let polls = u64::try_from(timeout_ms).map_err(negative)?.div_ceil(TERMINATE_POLL_MS);
+            if !x.catalog.names().ok_or_else(no_session)?.require_signal(pid)? || !db.terminate(pid) {
+                return Ok(Datum::Bool(false));
+            }
+            for _ in 0..polls {
+                db.timer().sleep(Duration::from_millis(TERMINATE_POLL_MS)).await;
+                if db.session(pid).is_none() {
+                    return Ok(Datum::Bool(true));
+                }
+            }
+            return Ok(Datum::Bool(polls == 0));
+        }
+        _ => return Ok(Datum::Null),
+    };
+    if micros > 0 {
+        db.timer().sleep(Duration::from_micros(micros.min(SLEEP_US_MAX) as u64)).await;
+    }
+    Ok(Datum::text(""))
+}
+
+async fn sequence(function: &str, args: &[Datum], x: &mut Exec<'_>) -> Result<Datum, Error> {
+    let (&Datum::Oid(oid), false) = (&args[0], args.iter().any(Datum::is_null)) else {
+        return Ok(Datum::Null);
+    };
+    if x.catalog.sequence(oid).is_none() {
+        let name = x.eval.settings.catalog.name(isochrone_types::Type::Regclass, oid);
+        return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence")));
+    }
+    if let (Some(names), Some(session)) = (x.catalog.names(), x.catalog.session()) {
+        isochrone_catalog::Names { role: session.role(), ..names.clone() }.require_sequence(oid, function)?;
+    }
+    let value = match args.get(1).and_then(Datum::as_i64) {
+        Some(value) => {
+            x.sequences.set(oid, value, args.get(2).is_none_or(Datum::is_true)).await.map(|()| value)
+        }
+        None if function == "currval" => x.sequences.current(oid),
+        None => x.sequences.reserve(oid, 1).await.and_then(|()| x.sequences.take(oid)),
+    };
+    value.map(Datum::Int8)
+}

@@ -1,0 +1,96 @@
+//! A claim gives a row of `state` one user in the cluster at a time.
+//!
+//! It counts while its node holds the token and keeps the lease under which it was taken. A node that is cut off may still
+//! believe in a claim that another has taken: what must not be done twice is checked in the transaction that does it.
+
+use std::sync::Arc;
+
+use isochrone_base::codec::{Reader, put_u64};
+use isochrone_base::sync::lock;
+use isochrone_base::{Bytes, Key};
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Error, SqlState};
+
+use crate::Jobs;
+use crate::state::{self, Space};
+
+/// Given back when it is dropped.
+pub struct Claim {
+    jobs: Arc<Jobs>,
+    key: Key,
+    token: u64,
+    row: Bytes,
+}
+
+/// Node and session of who holds the claim in this row, if it counts.
+async fn holder_in(jobs: &Jobs, row: Option<Bytes>) -> Result<Option<(u32, i32)>, Error> {
+    let Some(mut r) = row.map(Reader::new) else { return Ok(None) };
+    let (node, epoch, pid, token) = (r.u32()?, r.u64()?, r.u32()?, r.u64()?);
+    let counts = if node == jobs.store().node().0 {
+        lock(&jobs.claims).contains(&token)
+    } else {
+        jobs.store()
+            .nodes()
+            .await
+            .map_err(kv_error)?
+            .iter()
+            .any(|n| n.node.0 == node && n.live && n.epoch == epoch)
+    };
+    Ok(counts.then_some((node, pid as i32)))
+}
+
+/// Node and session of who uses the row with this key.
+pub async fn holder(jobs: &Jobs, of: &[u8]) -> Result<Option<(u32, i32)>, Error> {
+    holder_in(jobs, state::get(jobs.store(), &Space::Claim.key(of)).await?).await
+}
+
+async fn remove(jobs: &Jobs, key: &[u8], row: &Bytes) -> Result<(), Error> {
+    state::update(jobs.store(), key, |now| Ok(now.filter(|now| now != row))).await
+}
+
+/// Removes the claims that do not count. Other nodes cannot tell that of this node's.
+pub async fn sweep(jobs: &Jobs) -> Result<(), Error> {
+    for (of, row) in Space::Claim.rows(jobs.store(), &[]).await? {
+        if holder_in(jobs, Some(row.clone())).await?.is_none() {
+            remove(jobs, &Space::Claim.key(of), &row).await?;
+        }
+    }
+    Ok(())
+}
+
+impl Claim {
+    /// Claims the row with this key for a session. 55006, with `what` in the message, if another has it.
+    pub async fn take(jobs: &Arc<Jobs>, of: &[u8], pid: i32, what: &str) -> Result<Claim, Error> {
+        let (store, key, token) = (jobs.store(), Space::Claim.key(of), jobs.env.random.next_u64());
+        let in_use = |by: &str| Error::new(SqlState::OBJECT_IN_USE, format!("{what} is active{by}"));
+        let seen = state::get(store, &key).await?;
+        if let Some((node, pid)) = holder_in(jobs, seen.clone()).await? {
+            return Err(in_use(&format!(" for PID {pid} on node {node}")));
+        }
+        let mut row = Vec::new();
+        [store.node().0.into(), store.lease_epoch(), pid as u64, token]
+            .into_iter()
+            .for_each(|n| put_u64(&mut row, n));
+        lock(&jobs.claims).insert(token);
+        let claim = Claim { jobs: jobs.clone(), key, token, row: row.into() };
+        let take = |now: Option<Bytes>| {
+            if now.is_none() || now == seen { Ok(Some(claim.row.clone())) } else { Err(in_use("")) }
+        };
+        state::update(store, &claim.key, take).await?;
+        Ok(claim)
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        lock(&self.jobs.claims).remove(&self.token);
+        let (jobs, key, row) = (self.jobs.clone(), self.key.clone(), self.row.clone());
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(async move {
+                if remove(&jobs, &key, &row).await.is_err() {
+                    jobs.wake();
+                }
+            });
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Log sequence numbers. An LSN is a timestamp, and names the place before the commits at it.
+
+use isochrone_base::Timestamp;
+use isochrone_types::{Datum, Packed};
+
+/// An LSN as a value of type `pg_lsn`.
+pub fn lsn_datum(lsn: Timestamp) -> Datum {
+    Packed::PgLsn.numbered(lsn.0)
+}
+
+/// An LSN in PostgreSQL's text form.
+pub fn lsn_text(lsn: Timestamp) -> String {
+    format!("{:X}/{:X}", lsn.0 >> 32, lsn.0 as u32)
+}
+
+/// What SET TRANSACTION SNAPSHOT takes.
+pub fn snapshot_name(ts: Timestamp) -> String {
+    lsn_text(ts).replace('/', "-")
+}
+
+/// The inverse of [`lsn_text`].
+pub fn parse_lsn(text: &str) -> Option<Timestamp> {
+    let (high, low) = text.split_once('/')?;
+    let half = |digits| u32::from_str_radix(digits, 16).ok().map(u64::from);
+    Some(Timestamp(half(high)? << 32 | half(low)?))
+}
+
+/// Microseconds since 2000, as PostgreSQL counts.
+pub fn time_of(ts: Timestamp) -> i64 {
+    ts.micros() as i64 - isochrone_types::EPOCH_2000_US
+}

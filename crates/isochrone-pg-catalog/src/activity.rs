@@ -1,0 +1,75 @@
+//! Sessions, settings and statistics as PostgreSQL's views show them. A counter that is not kept is NULL.
+
+use isochrone_catalog::settings::Settings;
+use isochrone_catalog::snapshot::index_oid;
+use isochrone_sched::SessionEntry;
+use isochrone_types::{Datum, Type, text};
+
+use crate::{Rows, Source};
+
+pub(crate) fn pg_settings(s: &Source) -> Rows {
+    let row = |(name, value): (String, String)| {
+        let (kind, default) = (Settings::listed(&name)?, Settings::default_of(&name)?);
+        Some(row!(s; name: name, setting: kind.in_unit(&value), unit: kind.unit, vartype: kind.ty,
+            category: "Isochrone", short_desc: "", context: if kind.fixed { "internal" } else { "user" },
+            source: if kind.fixed || value == default { "default" } else { "session" },
+            min_val: kind.range.map(|r| r.0.to_string()), max_val: kind.range.map(|r| r.1.to_string()),
+            enumvals: kind.choices.map(|all| crate::source::array(Type::Text, all.iter().copied())),
+            boot_val: kind.in_unit(default), reset_val: kind.in_unit(default), pending_restart: false))
+    };
+    Ok(s.context.catalog.settings().into_iter().filter_map(row).collect())
+}
+
+pub(crate) fn pg_stat_activity(s: &Source) -> Rows {
+    let row = |e: SessionEntry| {
+        let user = s.names.snapshot.roles.name(e.role, Some(&e.user));
+        if !s.names.sees_sessions_of(e.role) {
+            return row!(s; datid: s.names.database_oid(&e.database), datname: &*e.database, pid: e.pid, usename: user,
+                usesysid: e.role, application_name: &*e.application, query: "<insufficient privilege>");
+        }
+        let (wait, at) = (e.wait.map(|(wait, _)| wait.names()), Datum::Timestamptz);
+        let address = e
+            .client
+            .and_then(|c| text::parse_text(&Type::Inet, &c.ip().to_string(), s.context.eval.settings).ok());
+        row!(s; datid: s.names.database_oid(&e.database), datname: &*e.database, pid: e.pid, 
+            usesysid: e.role,
+            usename: user, application_name: &*e.application, client_addr: address,
+            client_port: e.client.map(|c| i32::from(c.port())), backend_start: at(e.started),
+            xact_start: e.transaction_started.map(at), query_start: e.query_started.map(at),
+            state_change: at(e.state_changed), wait_event_type: wait.map(|w| w.0), wait_event: wait.map(|w| w.1),
+            state: e.state, query: &*e.query, backend_type: "client backend")
+    };
+    Ok(s.names.db.sessions().into_iter().map(row).collect())
+}
+
+pub(crate) fn pg_stat_ssl(s: &Source) -> Rows {
+    let encrypted =
+        |pid| s.names.db.session(pid).map(|a| a.encrypted.load(std::sync::atomic::Ordering::Relaxed));
+    Ok(s.names.db.sessions().into_iter().map(|e| row!(s; pid: e.pid, ssl: encrypted(e.pid))).collect())
+}
+
+pub(crate) fn table_statistics(s: &Source) -> Rows {
+    let tables = s.tables().filter(|t| t.plain_view().is_none());
+    Ok(tables.map(|t| row!(s; relid: t.oid, schemaname: &t.schema, relname: &t.name, n_live_tup: s.names.db.statistics.rows(t).unwrap_or(0.0) as i64)).collect())
+}
+
+pub(crate) fn index_statistics(s: &Source) -> Rows {
+    let indexes = s.tables().flat_map(|t| t.named_indexes().map(move |i| (t, i)));
+    let rows = indexes.map(|(t, i)| {
+        row!(s; relid: t.oid, indexrelid: index_oid(t.oid, i.id), schemaname: &t.schema, relname: &t.name,
+            indexrelname: &i.name)
+    });
+    Ok(rows.collect())
+}
+
+pub(crate) fn sequence_statistics(s: &Source) -> Rows {
+    Ok(s.sequences().map(|q| row!(s; relid: q.oid, schemaname: &q.schema, relname: &q.name)).collect())
+}
+
+pub(crate) fn database_statistics(s: &Source) -> Rows {
+    let sessions = s.names.db.sessions();
+    let rows = s.names.databases().into_iter().map(|(name, oid)| {
+        row!(s; datid: oid, datname: &*name, numbackends: sessions.iter().filter(|e| *e.database == *name).count() as i32)
+    });
+    Ok(rows.collect())
+}

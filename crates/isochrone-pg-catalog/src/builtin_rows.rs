@@ -1,0 +1,143 @@
+//! The rows of built-in objects in the system catalogs.
+//!
+//! The catalogs show those of PostgreSQL's that resolve here, and the support functions that their
+//! rows name: drivers choose codecs by `typinput` and `typreceive`. Support functions cannot be called.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{LazyLock, OnceLock};
+
+use isochrone_catalog::builtin::{Entry, catalogs, entries, entry};
+use isochrone_types::function::{self, sets};
+use isochrone_types::{Datum, Type, aggregate, text};
+
+use crate::{ROLE_OID, Rows, SYSTEM_OID, Source};
+
+/// Oids of languages.
+pub(crate) const INTERNAL: u32 = 12;
+pub(crate) const SQL: u32 = 14;
+pub(crate) const PLPGSQL: u32 = 13_504;
+pub(crate) const LANGUAGES: [(u32, &str); 4] =
+    [(INTERNAL, "internal"), (13, "c"), (SQL, "sql"), (PLPGSQL, "plpgsql")];
+
+/// A type that a parameter of this type, which may be polymorphic, takes.
+fn example(oid: u32) -> Option<Type> {
+    Type::from_oid(oid).or_else(|| {
+        match entry("pg_type", oid)?.text("typname").strip_prefix("any")?.trim_start_matches("compatible") {
+            "array" => Type::Int4.array_of(),
+            "enum" => Type::from_oid(isochrone_types::types::ENUM_OIDS.start),
+            kind @ ("range" | "multirange") => Type::from_sql_name(&format!("int4{kind}")),
+            _ => Some(Type::Int4),
+        }
+    })
+}
+
+fn is_callable(s: &Source, f: Entry) -> bool {
+    let name = f.text("proname");
+    f.oids("proargtypes").map(example).collect::<Option<Vec<_>>>().is_some_and(|args| {
+        f.text("prokind") == "w"
+            || ["nextval", "currval", "setval", "lastval"].contains(&name)
+            || ["pg_advisory", "pg_try_advisory", "pg_sleep"].iter().any(|waits| name.starts_with(waits))
+            || function::resolve_function(name, &args).is_ok()
+            || sets::resolve_set_function(name, &args).is_ok()
+            || matches!(aggregate::aggregate(name, &args), Ok(Some(_)))
+            || s.context.catalog.function(name, &args).is_some()
+    })
+}
+
+fn support_functions(s: &Source) -> BTreeSet<u32> {
+    let naming = [
+        ("pg_type", "typinput typoutput typreceive typsend typmodin typmodout typanalyze typsubscript"),
+        ("pg_operator", "oprcode"),
+        ("pg_cast", "castfunc"),
+        ("pg_range", "rngcanonical rngsubdiff"),
+        ("pg_am", "amhandler"),
+    ];
+    let named = naming.into_iter().flat_map(|(catalog, columns)| {
+        offered(s, catalog).iter().flat_map(move |e| columns.split(' ').map(|c| e.oid(c)))
+    });
+    let of_made_types = entries("pg_proc").filter(|f| {
+        ["enum", "domain"].iter().any(|kind| {
+            matches!(f.text("proname").strip_prefix(kind), Some("_in" | "_out" | "_recv" | "_send"))
+        })
+    });
+    named.chain(of_made_types.map(|f| f.oid("oid"))).collect()
+}
+
+/// For each catalog, the entries that resolve here.
+static OFFERED: LazyLock<BTreeMap<&str, OnceLock<Vec<Entry>>>> =
+    LazyLock::new(|| catalogs().map(|name| (name, OnceLock::new())).collect());
+
+fn offered(s: &Source, catalog: &str) -> &'static [Entry] {
+    OFFERED[catalog].get_or_init(|| {
+        let support = if catalog == "pg_proc" { support_functions(s) } else { BTreeSet::new() };
+        let is_there = |e: &Entry| {
+            let ty = |column| example(e.oid(column));
+            match catalog {
+                "pg_type" => {
+                    ty("oid").is_some() || e.text("typtype") == "p" || e.text("typname") == "_cstring"
+                }
+                "pg_proc" => support.contains(&e.oid("oid")) || is_callable(s, *e),
+                "pg_operator" => {
+                    (e.oid("oprleft") == 0 || ty("oprleft").is_some())
+                        && ty("oprright").is_some_and(|right| {
+                            function::resolve_operator(e.text("oprname"), ty("oprleft").as_ref(), &right)
+                                .is_ok()
+                        })
+                }
+                "pg_cast" => ty("castsource").and(ty("casttarget")).is_some(),
+                "pg_range" => ty("rngtypid").is_some(),
+                "pg_opclass" => ty("opcintype").is_some(),
+                "pg_opfamily" => offered(s, "pg_opclass").iter().any(|c| c.oid("opcfamily") == e.oid("oid")),
+                _ => true,
+            }
+        };
+        entries(catalog).filter(is_there).collect()
+    })
+}
+
+/// The built-in rows of the catalog that is read, if it has any.
+pub(crate) fn rows(s: &Source) -> Vec<Vec<Datum>> {
+    let listed = if s.table.is_catalog() && OFFERED.contains_key(s.table.name) {
+        offered(s, s.table.name)
+    } else {
+        &[]
+    };
+    let asked = s.among("oid");
+    listed
+        .iter()
+        .filter(|e| asked.as_ref().is_none_or(|oids| oids.contains(&e.oid("oid"))))
+        .map(|e| row(*e, s))
+        .collect()
+}
+
+pub(crate) fn pg_aggregate(s: &Source) -> Rows {
+    let aggregates = offered(s, "pg_proc").iter().filter(|f| f.text("prokind") == "a");
+    Ok(aggregates
+        .map(|f| row!(s; aggfnoid: f.oid("oid"), aggkind: "n", aggfinalmodify: "r", aggmfinalmodify: "r"))
+        .collect())
+}
+
+pub(crate) fn pg_language(s: &Source) -> Rows {
+    let row = |(oid, name)| row!(s; oid: oid, lanname: name, lanowner: ROLE_OID, lanispl: oid == PLPGSQL, lanpltrusted: oid >= SQL);
+    Ok(LANGUAGES.map(row).into())
+}
+
+/// An entry as a row of its catalog.
+pub(crate) fn row(entry: Entry, s: &Source) -> Vec<Datum> {
+    let mut row = s.blank();
+    for (cell, at) in row.iter_mut().zip(s.context.columns) {
+        let column = &s.table.columns[*at];
+        *cell = match entry.get(&column.name) {
+            Some("\\N") => Datum::Null,
+            Some(value) => text::parse_text(&column.ty, value, s.context.eval.settings).unwrap_or_default(),
+            None if column.name.ends_with("namespace") => Datum::Oid(SYSTEM_OID),
+            None if column.name.ends_with("owner") => Datum::Oid(ROLE_OID),
+            None => continue,
+        };
+    }
+    set!(s, row; typisdefined: true,
+            typdelim: char::from(Type::from_oid(entry.oid("oid")).map_or(b',', Type::delimiter)).to_string(), typtypmod: -1);
+    set!(s, row; prolang: INTERNAL, procost: 1.0, proparallel: "s", prosrc: entry.text("proname"),
+            pronargs: entry.oids("proargtypes").count() as i16);
+    row
+}

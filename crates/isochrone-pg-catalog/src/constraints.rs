@@ -1,0 +1,165 @@
+//! Constraints and comments: `pg_constraint` and `pg_description`.
+
+use std::sync::Arc;
+
+use isochrone_catalog::builtin;
+use isochrone_catalog::descriptor::{
+    CheckDescriptor, ForeignKeyDescriptor, IndexDescriptor, TableDescriptor,
+};
+use isochrone_catalog::oids::{PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE};
+use isochrone_catalog::relation::CatalogView;
+use isochrone_catalog::snapshot::{PUBLIC, PUBLIC_OID, index_oid};
+use isochrone_catalog::stored::node;
+use isochrone_plan::bind::formula::{Formula, Yields};
+use isochrone_types::{Datum, Type};
+
+use crate::definitions::action_names;
+use crate::source::array;
+use crate::{Rows, Source};
+
+#[derive(Clone, Copy)]
+pub(crate) enum Kind<'a> {
+    Key(&'a IndexDescriptor),
+    /// With its position in the table.
+    Check(u32, &'a CheckDescriptor),
+    Foreign(&'a ForeignKeyDescriptor),
+}
+
+pub(crate) struct Constraint<'a> {
+    pub table: &'a Arc<TableDescriptor>,
+    pub oid: u32,
+    pub kind: Kind<'a>,
+    pub name: &'a String,
+    comment: &'a Option<String>,
+}
+
+/// Those of a table. The oids of keys and checks are derived, as those of indexes are.
+pub(crate) fn constraints(table: &Arc<TableDescriptor>) -> impl Iterator<Item = Constraint<'_>> {
+    let keys = table
+        .named_indexes()
+        .filter(|i| i.constraint)
+        .map(|i| (index_oid(table.oid, i.id) | (1 << 31), Kind::Key(i), &i.name, &i.constraint_comment));
+    let checks = (0..).zip(&table.checks).map(|(n, c)| {
+        ((7 << 29) | ((table.oid & 0x3_ffff) << 11) | n, Kind::Check(n, c), &c.name, &c.comment)
+    });
+    let foreign = table.foreign_keys.iter().map(|k| (k.oid, Kind::Foreign(k), &k.name, &k.comment));
+    keys.chain(checks).chain(foreign).map(|(oid, kind, name, comment)| Constraint {
+        table,
+        oid,
+        kind,
+        name,
+        comment,
+    })
+}
+
+impl Constraint<'_> {
+    /// Its letter in `pg_constraint`, and its words.
+    pub fn type_names(&self) -> (&'static str, &'static str) {
+        match self.kind {
+            Kind::Key(index) if index.is_primary() => ("p", "PRIMARY KEY"),
+            Kind::Key(_) => ("u", "UNIQUE"),
+            Kind::Check(..) => ("c", "CHECK"),
+            Kind::Foreign(_) => ("f", "FOREIGN KEY"),
+        }
+    }
+
+    pub fn not_valid(&self) -> bool {
+        match self.kind {
+            Kind::Key(_) => false,
+            Kind::Check(_, check) => check.not_valid,
+            Kind::Foreign(key) => key.not_valid,
+        }
+    }
+
+    /// Ids of its columns in its own table.
+    pub fn columns(&self, view: &dyn CatalogView) -> Vec<u32> {
+        match self.kind {
+            Kind::Key(index) => index.columns.iter().map(|c| c.0).collect(),
+            Kind::Foreign(key) => key.columns.iter().map(|c| c.0).collect(),
+            Kind::Check(_, check) => {
+                let mut ids = Vec::new();
+                for (_, at) in Formula::fixed(view, self.table, &check.expr, Yields::Condition)
+                    .map(|f| f.references)
+                    .unwrap_or_default()
+                {
+                    let id = self.table.columns[at].id;
+                    if !ids.contains(&id) {
+                        ids.push(id);
+                    }
+                }
+                ids
+            }
+        }
+    }
+}
+
+fn numbers(ids: &[u32]) -> Option<Datum> {
+    (!ids.is_empty()).then(|| array(Type::Int2, ids.iter().map(|id| *id as i16)))
+}
+
+/// The equality operators between the columns of a foreign key. Side 0 is the parent, 1 the child.
+fn operators(s: &Source, child: &TableDescriptor, key: &ForeignKeyDescriptor, sides: [usize; 2]) -> Datum {
+    let operator = |(own, referred): &(u32, u32)| {
+        let types =
+            [s.names.snapshot.table_by_oid(key.parent)?.table.column(*referred)?.ty, child.column(*own)?.ty];
+        builtin::equality(sides.map(|side| isochrone_catalog::opclass::default_of(types[side]).ty.oid()))
+    };
+    array(Type::Oid, key.columns.iter().map(|pair| operator(pair).unwrap_or(0)))
+}
+
+pub(crate) fn pg_constraint(s: &Source) -> Rows {
+    let row = |c: Constraint| {
+        let mut row = row!(s; oid: c.oid, conname: c.name, connamespace: s.schema_oid(&c.table.schema),
+            contype: c.type_names().0, convalidated: !c.not_valid(), conrelid: c.table.oid, conislocal: true,
+            connoinherit: true, conkey: numbers(&c.columns(s.context.catalog)),
+            confupdtype: " ", confdeltype: " ", confmatchtype: " ");
+        match c.kind {
+            Kind::Key(index) => set!(s, row; conindid: index_oid(c.table.oid, index.id),
+                condeferrable: index.deferrable, condeferred: index.deferred),
+            Kind::Check(n, _) => set!(s, row; conbin: node("CHECK", c.table.oid, n), connoinherit: false),
+            Kind::Foreign(key) => set!(s, row; condeferrable: key.deferrable, condeferred: key.deferred,
+                conindid: index_oid(key.parent, key.parent_index), confrelid: key.parent,
+                confupdtype: action_names(key.on_update).0, confdeltype: action_names(key.on_delete).0,
+                confmatchtype: if key.match_full { "f" } else { "s" }, confdelsetcols: numbers(&key.delete_sets),
+                conpfeqop: operators(s, c.table, key, [0, 1]), conppeqop: operators(s, c.table, key, [0, 0]),
+                conffeqop: operators(s, c.table, key, [1, 1]),
+                confkey: array(Type::Int2, key.columns.iter().map(|c| c.1 as i16))),
+        }
+        row
+    };
+    Ok(s.tables().flat_map(constraints).map(row).collect())
+}
+
+/// The comments on the parts of a table: oid, system catalog, column, text.
+pub(crate) fn comments(table: &Arc<TableDescriptor>) -> impl Iterator<Item = (u32, u32, u32, &str)> {
+    let columns = table.columns.iter().map(|c| (table.oid, PG_CLASS, c.id, &c.comment));
+    let indexes = table.named_indexes().map(|i| (index_oid(table.oid, i.id), PG_CLASS, 0, &i.comment));
+    columns
+        .chain(indexes)
+        .chain(table.triggers.list.iter().map(|t| (t.oid, crate::routines::PG_TRIGGER, 0, &t.comment)))
+        .chain(constraints(table).map(|c| (c.oid, PG_CONSTRAINT, 0, c.comment)))
+        .filter_map(|(oid, class, column, text)| Some((oid, class, column, text.as_deref()?)))
+}
+
+/// All comments, in the same form.
+pub(crate) fn descriptions(
+    catalog: &isochrone_catalog::CatalogSnapshot,
+) -> impl Iterator<Item = (u32, u32, u32, &str)> {
+    let whole = catalog
+        .comments()
+        .values()
+        .filter(|c| c.class != isochrone_catalog::oids::PG_DATABASE)
+        .map(|c| (c.oid, c.class, 0, &*c.text));
+    // Where `public` lacks its usual comment, pg_dump writes a statement that removes it.
+    let usual = "standard public schema";
+    let untouched =
+        catalog.schema_oid(PUBLIC) == Some(PUBLIC_OID) && catalog.comments().get(&PUBLIC_OID).is_none();
+    let whole = whole.chain(untouched.then_some((PUBLIC_OID, PG_NAMESPACE, 0, usual)));
+    whole.chain(catalog.tables_and_parts().flat_map(comments))
+}
+
+pub(crate) fn pg_description(s: &Source) -> Rows {
+    Ok(descriptions(&s.names.snapshot)
+        .map(|(oid, class, column, text)| row!(s; objoid: oid, classoid: class, objsubid: column as i32, description: text))
+        .collect())
+}

@@ -1,0 +1,67 @@
+//! Databases, schemas and extensions.
+
+use isochrone_catalog::builtin;
+use isochrone_catalog::snapshot::PLPGSQL_OID;
+
+use crate::{ROLE_OID, Rows, Source};
+
+pub(crate) fn pg_namespace(s: &Source) -> Rows {
+    let row = |(name, oid)| row!(s; oid: oid, nspname: name, nspowner: s.owner(oid), nspacl: s.acl(oid, 0));
+    Ok(s.names.snapshot.schemas().map(row).collect())
+}
+
+pub(crate) fn pg_extension(s: &Source) -> Rows {
+    let rows = s.names.snapshot.extensions().map(|e| {
+        row!(s; oid: e.oid, extname: &e.name, extowner: ROLE_OID, extnamespace: s.schema_oid(&e.schema),
+            extrelocatable: e.oid != PLPGSQL_OID, extversion: &e.version)
+    });
+    Ok(rows.collect())
+}
+
+pub(crate) fn available_extensions(s: &Source) -> Rows {
+    let rows = isochrone_catalog::builtin::EXTENSIONS.iter().chain(&[("plpgsql", "1.0")]).map(|&(name, version)| {
+        row!(s; name: name, version: version, installed: s.names.snapshot.extensions().any(|e| e.name == name),
+            superuser: true, trusted: true, relocatable: name != "plpgsql")
+    });
+    Ok(rows.collect())
+}
+
+pub(crate) fn pg_database(s: &Source) -> Rows {
+    const UTF8: i32 = 6;
+    const PG_DEFAULT: u32 = 1663;
+    let rows = s.names.databases().into_iter().chain([("template0".into(), 4)]).map(|(name, oid)| {
+        let catalog = s.names.catalog_of(oid);
+        row!(s; oid: oid, datname: &*name, datdba: catalog.owner(oid),
+            datacl: catalog.shown_acl(oid, 0, s.names.alias.as_deref()),
+            encoding: UTF8, datlocprovider: "c", datcollate: "C",
+            datctype: "C", datistemplate: matches!(&*name, "template0" | "template1"),
+            datallowconn: &*name != "template0", datconnlimit: -1, dattablespace: PG_DEFAULT)
+    });
+    Ok(rows.collect())
+}
+
+/// The comment on a database is kept in that database.
+pub(crate) fn comment(names: &isochrone_catalog::Names, database: u32) -> Option<String> {
+    names.catalog_of(database).comments().get(&database).map(|c| c.text.clone())
+}
+
+pub(crate) fn pg_shdescription(s: &Source) -> Rows {
+    let row = |(_, oid)| {
+        comment(s.names, oid).map(
+            |text| row!(s; objoid: oid, classoid: isochrone_catalog::oids::PG_DATABASE, description: text),
+        )
+    };
+    Ok(s.names.databases().into_iter().filter_map(row).collect())
+}
+
+pub(crate) fn pg_collation(s: &Source) -> Rows {
+    let listed = isochrone_catalog::collations::listed(&s.names.snapshot).into_iter();
+    let rows = listed.filter(|(oid, _)| builtin::entry("pg_collation", *oid).is_none()).map(|(oid, name)| {
+        let icu = name.strip_suffix("-x-icu");
+        let libc = icu.is_none().then_some(name);
+        row!(s; oid: oid, collname: name, collnamespace: s.schema_oid("pg_catalog"), collowner: ROLE_OID,
+                collprovider: icu.map_or("c", |_| "i"), collisdeterministic: true, collencoding: -1,
+                collcollate: libc, collctype: libc, colliculocale: icu)
+    });
+    Ok(rows.collect())
+}

@@ -1,0 +1,189 @@
+//! `pg_depend`: what a dump is ordered by. As in PostgreSQL, nothing is listed as depending on what is built in.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::{TableDescriptor, ViewSource};
+use isochrone_catalog::oids::{
+    PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_REWRITE, PG_TYPE,
+};
+use isochrone_catalog::snapshot::{PLPGSQL_OID, index_oid};
+use isochrone_catalog::type_names::extension_of;
+use isochrone_catalog::{builtin, stored};
+use isochrone_plan::bind::formula::{Formula, Yields};
+use isochrone_types::Type;
+
+use crate::constraints::{Kind, constraints};
+use crate::relations::default_oid;
+use crate::types::row_type_oid;
+use crate::{Row, Rows, Source, builtin_rows};
+
+/// The oid of a catalog, of an object in it, and a column's number or 0.
+pub(crate) type Address = (u32, u32, u32);
+
+/// A row of `pg_depend`.
+pub(crate) fn dependency(s: &Source, this: Address, on: Address, kind: &str) -> Row {
+    row!(s; classid: this.0, objid: this.1, objsubid: this.2 as i32,
+        refclassid: on.0, refobjid: on.1, refobjsubid: on.2 as i32, deptype: kind)
+}
+
+fn schema(s: &Source, name: &str) -> Address {
+    (PG_NAMESPACE, s.schema_oid(name), 0)
+}
+
+pub(crate) fn made_type(ty: Type) -> Option<Address> {
+    builtin::entry("pg_type", ty.oid()).is_none().then_some((PG_TYPE, ty.oid(), 0))
+}
+
+/// The columns and relations that a stored expression names.
+pub(crate) fn named_in(s: &Source, table: &Arc<TableDescriptor>, text: &str) -> Vec<Address> {
+    let columns = Formula::fixed(s.context.catalog, table, text, Yields::Any(Type::Text))
+        .map(|f| f.references)
+        .unwrap_or_default();
+    let relations = stored::relations(text, &table.schema, s.names).into_iter().map(|oid| (PG_CLASS, oid, 0));
+    columns.iter().map(|(_, at)| (PG_CLASS, table.oid, table.columns[*at].id)).chain(relations).collect()
+}
+
+/// The routines that a stored expression calls.
+pub(crate) fn called_in(s: &Source, text: &str) -> impl Iterator<Item = Address> + use<> {
+    isochrone_catalog::stored::named_in(text, s.names)
+        .into_iter()
+        .map(|oid| (isochrone_catalog::oids::PG_PROC, oid, 0))
+}
+
+fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Address, &'static str)> {
+    let column = |id| (PG_CLASS, table.oid, id);
+    let index = |id| (PG_CLASS, index_oid(table.oid, id), 0);
+    let calls = |this, text| called_in(s, text).map(move |on| (this, on, "n"));
+    let row_type = (PG_TYPE, row_type_oid(table.oid), 0);
+    let mut out = BTreeSet::from([
+        (column(0), schema(s, &table.schema), "n"),
+        (row_type, column(0), "i"),
+        ((PG_TYPE, row_type.1 + 1, 0), row_type, "i"),
+    ]);
+    for c in table.columns.iter().filter(|c| !c.hidden) {
+        out.extend(made_type(c.declared()).map(|ty| (column(c.id), ty, "n")));
+        let Some(text) = c.default.as_ref().filter(|_| !c.is_identity()) else { continue };
+        let this = (PG_ATTRDEF, default_oid(table.oid, c.id), 0);
+        out.extend(calls(this, text));
+        if c.generated == isochrone_catalog::descriptor::Generated::Stored {
+            out.insert((this, column(c.id), "i"));
+            out.extend(named_in(s, table, text).into_iter().map(|on| (this, on, "n")));
+        } else {
+            out.insert((this, column(c.id), "a"));
+            out.extend(
+                stored::relations(text, &table.schema, s.names)
+                    .into_iter()
+                    .map(|oid| (this, (PG_CLASS, oid, 0), "n")),
+            );
+        }
+    }
+    for i in table.indexes.iter().filter(|i| !i.constraint) {
+        out.extend(i.texts().flat_map(|text| calls(index(i.id), text)));
+        let plain = i.column_ids().filter(|id| *id != 0 || i.column_ids().all(|id| id == 0)).map(column);
+        out.extend(
+            plain.chain(i.texts().flat_map(|text| named_in(s, table, text))).map(|on| (index(i.id), on, "a")),
+        );
+    }
+    for c in constraints(table) {
+        let (this, columns) = ((PG_CONSTRAINT, c.oid, 0), c.columns(s.context.catalog));
+        out.extend(columns.iter().map(|id| (this, column(*id), "a")));
+        match c.kind {
+            Kind::Key(i) => {
+                out.insert((index(i.id), this, "i"));
+                out.extend(i.include.iter().map(|id| (this, column(*id), "a")));
+            }
+            Kind::Check(_, check) => {
+                out.extend(columns.iter().map(|id| (this, column(*id), "n")).chain(calls(this, &check.expr)))
+            }
+            Kind::Foreign(key) => {
+                out.insert((this, (PG_CLASS, index_oid(key.parent, key.parent_index), 0), "n"));
+                out.extend(key.columns.iter().map(|c| (this, (PG_CLASS, key.parent, c.1), "n")));
+            }
+        }
+    }
+    let rule = (PG_REWRITE, table.oid, 0);
+    out.extend(table.view.iter().flat_map(|_| ["i", "n"].map(|kind| (rule, column(0), kind))));
+    out.extend(of_sources(s, table.sources()).into_iter().map(|on| (rule, on, "n")));
+    out
+}
+
+/// What a view or a SQL-standard body with these sources depends on.
+pub(crate) fn of_sources(s: &Source, sources: &[ViewSource]) -> BTreeSet<Address> {
+    let mut out = BTreeSet::new();
+    for source in sources.iter().filter(|source| source.oid != 0) {
+        let class = if s.names.snapshot.routines.get(source.oid).is_some() {
+            isochrone_catalog::oids::PG_PROC
+        } else if Type::from_oid(source.oid).is_some() {
+            PG_TYPE
+        } else {
+            PG_CLASS
+        };
+        // With it, pg_dump makes a view that groups by a key after that key.
+        if source.needs_key
+            && let Some(entry) = s.names.snapshot.table_by_oid(source.oid)
+        {
+            let keys = constraints(&entry.table).filter(|c| matches!(c.kind, Kind::Key(i) if i.is_primary()));
+            out.extend(keys.map(|c| (PG_CONSTRAINT, c.oid, 0)));
+        }
+        let used: Vec<u32> = source.columns.iter().filter(|c| c.used).map(|c| c.id).collect();
+        out.extend(used.is_empty().then_some(0).into_iter().chain(used).map(|id| (class, source.oid, id)));
+    }
+    out
+}
+
+/// The tables whose parts may have rows that the query asks for. Most ask who owns a sequence, or what depends on a table.
+fn concerned<'a>(s: &'a Source) -> impl Iterator<Item = &'a Arc<TableDescriptor>> {
+    let catalog = &s.names.snapshot;
+    let of_sequences =
+        s.among("objid").is_some_and(|all| all.iter().all(|oid| catalog.sequence_by_oid(*oid).is_some()));
+    let on = s
+        .among("refobjid")
+        .filter(|all| all.len() == 1)
+        .and_then(|all| Some(&catalog.table_by_oid(*all.first()?)?.table));
+    s.tables().take_while(move |_| !of_sequences).filter(move |t| {
+        on.is_none_or(|on| {
+            let mut texts =
+                t.columns.iter().flat_map(|c| &c.default).chain(t.indexes.iter().flat_map(|i| i.texts()));
+            // A stored expression has the name, with its quotes doubled.
+            let name = on.name.split(['"', '\'']).next().unwrap_or_default();
+            t.oid == on.oid
+                || t.view.is_some()
+                || t.foreign_keys.iter().any(|k| k.parent == on.oid)
+                || texts.any(|text| text.contains(name))
+        })
+    })
+}
+
+pub(crate) fn pg_depend(s: &Source) -> Rows {
+    let (catalog, mut out) = (&s.names.snapshot, Vec::new());
+    let mut add = |this, on, kind| out.push(dependency(s, this, on, kind));
+    // pg_dump leaves out what belongs to a built-in extension, and it must leave out our own schema.
+    let own = s.system().filter(|v| v.schema == "isochrone").map(|v| (PG_CLASS, v.oid, 0));
+    for member in own.chain([schema(s, "isochrone"), (PG_LANGUAGE, builtin_rows::PLPGSQL, 0)]) {
+        add(member, (PG_EXTENSION, PLPGSQL_OID, 0), "e");
+    }
+    for e in catalog.extensions().filter(|e| e.oid != PLPGSQL_OID) {
+        add((PG_EXTENSION, e.oid, 0), schema(s, &e.schema), "n");
+    }
+    for (ty, e) in Type::all_scalar().filter_map(|ty| Some((ty, extension_of(s.names, ty)?))) {
+        add((PG_TYPE, ty.oid(), 0), (PG_EXTENSION, e.oid, 0), "e");
+        add((PG_TYPE, ty.array_oid(), 0), (PG_TYPE, ty.oid(), 0), "i");
+    }
+    for e in catalog.enums.values() {
+        add((PG_TYPE, e.oid, 0), (PG_NAMESPACE, e.schema, 0), "n");
+        add((PG_TYPE, e.oid + 1, 0), (PG_TYPE, e.oid, 0), "i");
+    }
+    for q in s.sequences() {
+        add((PG_CLASS, q.oid, 0), schema(s, &q.schema), "n");
+        if let Some((table, column)) = q.owned_by {
+            add(
+                (PG_CLASS, q.oid, 0),
+                (PG_CLASS, table, column),
+                if catalog.is_identity(q) { "i" } else { "a" },
+            );
+        }
+    }
+    concerned(s).flat_map(|table| of_table(s, table)).for_each(|(this, on, kind)| add(this, on, kind));
+    Ok(out)
+}

@@ -1,0 +1,148 @@
+//! `isochrone.index_faults`: where the secondary indexes of the database differ from their tables, at one snapshot.
+//!
+//! Each index is read beside its table, a page at a time, and their entries are compared by a sum of hashes. Only where the
+//! sums differ is every entry looked up. At most [`FAULTS_MAX`] are listed. Temporary tables and unfinished indexes are left out.
+//!
+//! Failure: 40001 if a table that seems to have faults was changed by DDL meanwhile; XX001 for a row that cannot be read.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use isochrone_base::keyspace::index_prefix;
+use isochrone_base::{Bytes, Key, KeyRange, Value};
+use isochrone_catalog::SessionView;
+use isochrone_catalog::descriptor::IndexState;
+use isochrone_catalog::rows::{BATCH_ROWS, RowCodec, index_range};
+use isochrone_kv::{Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
+use isochrone_plan::index_codec::IndexCodec;
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Datum, Error, SqlState};
+
+use crate::{Rows, Source, keys};
+
+/// Faults that are listed at once.
+const FAULTS_MAX: usize = 1_000;
+
+pub(crate) async fn index_faults(s: &Source<'_>) -> Rows {
+    let committed = || s.names.db.catalog().current().of(s.names.snapshot.database);
+    let view = SessionView::detached(&isochrone_catalog::Names { snapshot: committed(), ..s.names.clone() });
+    let options =
+        TxnOptions { isolation: Isolation::RepeatableRead, read_only: true, ..TxnOptions::default() };
+    let (mut txn, mut out) = (s.context.store.begin(options), Vec::new());
+    for table in Vec::from_iter(view.snapshot().tables()) {
+        let before = out.len();
+        for at in 0..table.indexes.len() {
+            let (rows, index) = (RowCodec::new(table)?, IndexCodec::new(table, at, &view)?);
+            let check = Check { s, rows, index };
+            if table.indexes[at].state == IndexState::Public && !check.is_balanced(&mut *txn).await? {
+                check.list(&mut *txn, &mut out).await?;
+            }
+        }
+        if out.len() > before
+            && committed().table_by_oid(table.oid).is_none_or(|now| now.table.version != table.version)
+        {
+            return Err(Error::new(
+                SqlState::SERIALIZATION_FAILURE,
+                format!("table \"{}\" was changed while it was checked", table.name),
+            ));
+        }
+    }
+    Ok(out)
+}
+
+/// Of one index.
+struct Check<'a> {
+    s: &'a Source<'a>,
+    rows: RowCodec,
+    index: IndexCodec,
+}
+
+fn hash(key: &[u8], value: &[u8]) -> u128 {
+    let mut hasher = DefaultHasher::new();
+    (key, value).hash(&mut hasher);
+    hasher.finish().into()
+}
+
+impl Check<'_> {
+    /// Those of the table and of the index.
+    fn ranges(&self) -> [Option<KeyRange>; 2] {
+        [0, self.index.index().id].map(|id| Some(index_range(self.rows.table().table_id, id)))
+    }
+
+    async fn page(
+        &self,
+        txn: &mut dyn KvTxn,
+        rest: &mut Option<KeyRange>,
+    ) -> Result<Option<Vec<(Bytes, Value)>>, Error> {
+        let Some(range) = rest.take() else { return Ok(None) };
+        tokio::task::yield_now().await;
+        let page =
+            txn.scan(&range, ScanOptions { reverse: false, rows_max: BATCH_ROWS }).await.map_err(kv_error)?;
+        *rest = page.rest;
+        Ok(Some(page.rows))
+    }
+
+    /// The entries that a stored row should have.
+    fn entries(
+        &self,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<impl Iterator<Item = (Key, Value, bool)> + use<'_>, Error> {
+        let settings = self.s.context.eval.settings;
+        settings.interrupt.check()?;
+        self.index.entries(&self.rows, &self.rows.decode(key, value)?, settings)
+    }
+
+    async fn is_balanced(&self, txn: &mut dyn KvTxn) -> Result<bool, Error> {
+        let ([mut table, mut index], mut wanted, mut found) = (self.ranges(), 0, 0);
+        while let Some(rows) = self.page(txn, &mut table).await? {
+            for (key, value) in rows {
+                wanted += self.entries(&key, &value)?.map(|e| hash(&e.0, &e.1)).sum::<u128>();
+            }
+        }
+        while let Some(entries) = self.page(txn, &mut index).await? {
+            found += entries.iter().map(|e| hash(&e.0, &e.1)).sum::<u128>();
+        }
+        Ok(wanted == found)
+    }
+
+    async fn list(&self, txn: &mut dyn KvTxn, out: &mut Vec<Vec<Datum>>) -> Result<(), Error> {
+        let [mut table, mut index] = self.ranges();
+        while out.len() < FAULTS_MAX
+            && let Some(rows) = self.page(txn, &mut table).await?
+        {
+            for (key, value) in rows {
+                for (entry, primary, _) in self.entries(&key, &value)? {
+                    if txn.get(&entry, Lock::None).await.map_err(kv_error)? != Some(primary) {
+                        self.report("row without its entry", &key, &entry, out);
+                    }
+                }
+            }
+        }
+        while out.len() < FAULTS_MAX
+            && let Some(entries) = self.page(txn, &mut index).await?
+        {
+            for (entry, primary) in entries {
+                let key = [&index_prefix(self.rows.table().table_id, 0), &primary[..]].concat();
+                match txn.get(&key, Lock::None).await.map_err(kv_error)? {
+                    None => self.report("entry without a row", &key, &entry, out),
+                    Some(row) if self.entries(&key, &row)?.any(|e| e.0[..] == entry[..]) => {}
+                    Some(_) => self.report("entry that differs from its row", &key, &entry, out),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn report(&self, problem: &str, row: &[u8], entry: &[u8], out: &mut Vec<Vec<Datum>>) {
+        let [row, entry] =
+            [row, entry].map(|key| keys::show(key, &self.s.names.snapshot, self.s.context.eval.settings));
+        let table = self.rows.table();
+        if out.len() < FAULTS_MAX {
+            out.push(
+                [&*table.schema, &table.name, &self.index.index().name, problem, &row, &entry]
+                    .map(Datum::text)
+                    .into(),
+            );
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Tables that are computed when they are read: `pg_catalog` and `information_schema` as psql and drivers look at
+//! them, `isochrone` for what is our own; and the functions that know the catalog or the session.
+//!
+//! The catalogs proper are made from the transaction's descriptors ([`tables`] lists them, [`source`] says how rows are
+//! written). `information_schema` and most views of `pg_catalog` are queries over those, so they cannot disagree. Tables
+//! for things we do not have are there, with PostgreSQL's columns, and empty.
+//!
+//! Not here: the counters of statistics views.
+
+#[macro_use]
+mod source;
+
+mod activity;
+mod builtin_rows;
+mod cluster;
+mod constraints;
+mod damage;
+mod databases;
+mod defined_types;
+mod definitions;
+mod depend;
+mod functions;
+mod index_faults;
+pub mod keys;
+mod objects;
+mod opclass;
+mod placement;
+mod policies;
+mod privileges;
+mod relations;
+mod replication;
+mod roles;
+mod routines;
+mod sequence;
+mod session;
+mod standard;
+mod statistics;
+mod tables;
+mod types;
+mod views;
+
+use std::sync::{Arc, LazyLock};
+
+use isochrone_catalog::Names;
+use isochrone_catalog::registry::{Found, Registry};
+use isochrone_catalog::session_state::SessionShared;
+use isochrone_kv::BoxFuture;
+use isochrone_types::Type;
+
+pub(crate) use self::source::{Row, Rows, Source};
+
+pub(crate) type MakeRows = for<'a> fn(&'a Source<'a>) -> BoxFuture<'a, Rows>;
+
+/// The tables and functions of this crate, for name resolution.
+pub fn registry() -> &'static Registry {
+    static REGISTRY: LazyLock<Registry> =
+        LazyLock::new(|| Registry::new(tables::all(), function, tables::query));
+    &REGISTRY
+}
+
+fn function(name: &str, args: &[Type], names: &Names, session: &Arc<SessionShared>) -> Option<Found> {
+    routines::find(name, args.len(), names, || functions::find(name, args, names, session))
+}
+
+/// The owner of what is built in.
+pub(crate) const ROLE_OID: u32 = isochrone_catalog::roles::SUPERUSER;
+/// Oid of `pg_catalog`.
+pub(crate) const SYSTEM_OID: u32 = 11;

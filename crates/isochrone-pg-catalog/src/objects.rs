@@ -1,0 +1,174 @@
+//! Functions that tell about an object given by its oid. An unknown oid gives NULL.
+
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+
+use isochrone_catalog::registry::Found;
+use isochrone_catalog::{Names, builtin};
+use isochrone_types::{Datum, Settings, Type};
+
+use crate::builtin_rows;
+use crate::constraints::{constraints, descriptions};
+use crate::functions::oid;
+use crate::relations::default_oid;
+use crate::standard::simple;
+
+/// The tables of constraints and defaults, with a constraint's name or a default's column.
+type Parts = BTreeMap<u32, (u32, String)>;
+
+fn parts(names: &Names) -> Parts {
+    let of_table = |t| {
+        let named = constraints(t).map(|c| (c.oid, c.name));
+        named
+            .chain(
+                t.columns
+                    .iter()
+                    .filter(|c| c.default.is_some())
+                    .map(move |c| (default_oid(t.oid, c.id), &c.name)),
+            )
+            .map(move |(oid, name)| (oid, (t.oid, name.clone())))
+    };
+    names.snapshot.tables().flat_map(of_table).collect()
+}
+
+fn relation(names: &Names, oid: u32) -> Option<String> {
+    let kind = match names.snapshot.table_by_oid(oid) {
+        Some(entry) => entry.table.kind(),
+        None if names.snapshot.sequence_by_oid(oid).is_some() => "sequence",
+        None if names.snapshot.index_by_oid(oid).is_some() => "index",
+        None if names.db.registry().tables().any(|t| t.oid == oid && t.is_catalog()) => "table",
+        None => "view",
+    };
+    Some(format!("{kind} {}", names.shown(oid)?))
+}
+
+/// `pg_describe_object`.
+fn describe(names: &Names, settings: &Settings, known: &OnceLock<Parts>, a: &[Datum]) -> Option<String> {
+    let (catalog, object, column) = (&names.snapshot, oid(&a[1]), oid(&a[2]));
+    let part = || {
+        known
+            .get_or_init(|| parts(names))
+            .get(&object)
+            .and_then(|(table, name)| Some(name).zip(relation(names, *table)))
+    };
+    Some(match &*names.name_of(oid(&a[0]))?.1 {
+        "pg_class" if column == 0 => relation(names, object)?,
+        "pg_class" => format!(
+            "column {} of {}",
+            catalog.table_by_oid(object)?.table.column(column)?.name,
+            relation(names, object)?
+        ),
+        "pg_constraint" => part().map(|(name, table)| format!("constraint {name} on {table}"))?,
+        "pg_attrdef" => part().map(|(name, table)| format!("default value for column {name} of {table}"))?,
+        "pg_rewrite" => format!("rule _RETURN on {}", relation(names, object)?),
+        "pg_type" => {
+            format!("type {}", isochrone_catalog::type_names::format_type(names, settings, object, None))
+        }
+        "pg_namespace" => format!("schema {}", catalog.schemas().find(|s| s.1 == object)?.0),
+        "pg_extension" => format!("extension {}", catalog.extensions().find(|e| e.oid == object)?.name),
+        "pg_language" => format!("language {}", builtin_rows::LANGUAGES.iter().find(|l| l.0 == object)?.1),
+        _ => return None,
+    })
+}
+
+/// `pg_index_column_has_property`.
+fn column_property(names: &Names, a: &[Datum]) -> Option<bool> {
+    let ((_, index), n) = (names.snapshot.index_by_oid(oid(&a[0]))?, (oid(&a[1]) as usize).checked_sub(1)?);
+    let descending = index.columns.get(n)?.1;
+    let nulls_first = descending != index.keys.get(&n).is_some_and(|k| k.nulls_flipped);
+    let of_btree = match &*a[2].as_str()?.to_lowercase() {
+        "asc" => !descending,
+        "desc" => descending,
+        "nulls_first" => nulls_first,
+        "nulls_last" => !nulls_first,
+        "orderable" | "returnable" | "search_array" | "search_nulls" => true,
+        "distance_orderable" => false,
+        _ => return None,
+    };
+    Some(of_btree && crate::relations::access_method(index) == crate::relations::BTREE_AM)
+}
+
+/// Catalogs whose rows are all built in, by the word in `pg_.._is_visible`.
+const BUILT_IN: [&str; 10] = [
+    "operator",
+    "collation",
+    "opclass",
+    "opfamily",
+    "conversion",
+    "statistics_obj",
+    "ts_config",
+    "ts_dict",
+    "ts_parser",
+    "ts_template",
+];
+
+/// The function of that name with so many arguments, if it is one of these.
+pub(crate) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
+    use Type::{Bool, Int4, Name, Oid, Regclass, Text};
+    let names = names.clone();
+    match (name, n) {
+        ("pg_describe_object", 3) => {
+            let parts = OnceLock::new();
+            simple(&[Oid, Oid, Int4], Text, move |a, cx| describe(&names, cx.settings, &parts, a))
+        }
+        ("obj_description", 1 | 2) => {
+            let all = OnceLock::<BTreeMap<u32, (u32, Datum)>>::new();
+            simple(&[Oid, Name][..n], Text, move |a, _| {
+                let of_whole = || {
+                    descriptions(&names.snapshot)
+                        .filter(|d| d.2 == 0)
+                        .map(|d| (d.0, (d.1, d.3.into())))
+                        .collect()
+                };
+                let (class, text) = all.get_or_init(of_whole).get(&oid(&a[0]))?;
+                let listed_in = names.name_of(*class)?.1;
+                a.get(1).is_none_or(|given| given.as_str() == Some(&listed_in)).then(|| text.clone())
+            })
+        }
+        ("pg_index_column_has_property", 3) => {
+            simple(&[Regclass, Int4, Text], Bool, move |a, _| column_property(&names, a))
+        }
+        // Of built-in functions.
+        ("pg_get_function_result", 1) => simple(&[Oid], Text, move |a, cx| {
+            let f = builtin::entry("pg_proc", oid(&a[0]))?;
+            let set = if f.text("proretset") == "t" { "SETOF " } else { "" };
+            Some(format!(
+                "{set}{}",
+                isochrone_catalog::type_names::format_type(&names, cx.settings, f.oid("prorettype"), None)
+            ))
+        }),
+        ("pg_get_function_arguments" | "pg_get_function_identity_arguments", 1) => {
+            simple(&[Oid], Text, move |a, cx| {
+                let f = builtin::entry("pg_proc", oid(&a[0]))?;
+                let mut all: Vec<_> = f
+                    .oids("proargtypes")
+                    .map(|ty| isochrone_catalog::type_names::format_type(&names, cx.settings, ty, None))
+                    .collect();
+                if f.oid("provariadic") != 0 {
+                    all.last_mut()?.insert_str(0, "VARIADIC ");
+                }
+                Some(all.join(", "))
+            })
+        }
+        ("pg_relation_is_publishable", 1) => simple(&[Regclass], Bool, move |a, _| {
+            names.snapshot.table_by_oid(oid(&a[0])).is_some_and(|e| e.table.is_logged())
+        }),
+        ("pg_get_replica_identity_index", 1) => simple(&[Regclass], Regclass, move |a, _| {
+            let table = &names.snapshot.table_by_oid(oid(&a[0]))?.table;
+            Some(isochrone_catalog::snapshot::index_oid(table.oid, table.identity_index()?.id))
+        }),
+        ("pg_relation_filenode", 1) => simple(&[Regclass], Oid, move |a, _| {
+            let is_view =
+                names.snapshot.table_by_oid(oid(&a[0])).is_some_and(|e| e.table.plain_view().is_some());
+            names.name_of(oid(&a[0])).filter(|_| !is_view).map(|_| oid(&a[0]))
+        }),
+        (_, 1) => {
+            let catalog = name
+                .strip_suffix("_is_visible")
+                .filter(|c| c.strip_prefix("pg_").is_some_and(|kind| BUILT_IN.contains(&kind)))?
+                .to_owned();
+            simple(&[Oid], Bool, move |a, _| builtin::entry(&catalog, oid(&a[0])).map(|_| true))
+        }
+        _ => None,
+    }
+}

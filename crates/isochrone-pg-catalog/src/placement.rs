@@ -1,0 +1,122 @@
+//! The tables of the schema `isochrone` about placement and healing. They list the shards whose leaders answer.
+
+use isochrone_base::{NodeId, keyspace};
+use isochrone_placement::{Intent, Shard, Survey, explain};
+use isochrone_types::Datum::{Bool, Float8, Int4, Null};
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Datum, Error};
+
+use crate::cluster::{count, moment};
+use crate::{Rows, Source, keys};
+
+/// Rows of `isochrone.hot_shards`.
+const HOT_MAX: usize = 100;
+
+/// `None` in a store without nodes.
+pub(crate) async fn survey(s: &Source<'_>) -> Result<Option<Survey>, Error> {
+    let Some(placement) = s.context.store.placement() else { return Ok(None) };
+    placement.survey().await.map(Some).map_err(kv_error)
+}
+
+fn list(nodes: &[NodeId]) -> String {
+    format!("{{{}}}", nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(","))
+}
+
+/// Shard, table, start key, leader, bytes, requests a second.
+fn head(s: &Source, shard: &Shard) -> Vec<Datum> {
+    let start = &shard.at.range.start;
+    let table = keyspace::table_of(start).and_then(|id| s.names.snapshot.table_by_key_id(id));
+    vec![
+        count(shard.at.shard.0),
+        table.map_or(Null, |e| Datum::text(&e.table.name)),
+        Datum::text(keys::show(start, &s.names.snapshot, s.context.eval.settings)),
+        shard.at.leader.map_or(Null, |n| Int4(n.0 as i32)),
+        shard.bytes.map_or(Null, count),
+        count(shard.load),
+    ]
+}
+
+pub(crate) async fn placement(s: &Source<'_>) -> Rows {
+    let Some(survey) = survey(s).await? else { return Ok(Vec::new()) };
+    let row = |(shard, state): (&Shard, String)| {
+        let wanted = survey.policy.zone(&shard.at.range.start).replicas;
+        let mut row = head(s, shard);
+        row.extend([
+            Datum::text(list(&shard.at.members.voters)),
+            Int4(wanted as i32),
+            Bool(shard.sticky),
+            Datum::text(state),
+        ]);
+        row
+    };
+    Ok(survey.shards.iter().zip(explain(&survey)).map(row).collect())
+}
+
+pub(crate) async fn hot_shards(s: &Source<'_>) -> Rows {
+    Ok(survey(s)
+        .await?
+        .iter()
+        .flat_map(|survey| survey.hottest(HOT_MAX))
+        .map(|shard| head(s, shard))
+        .collect())
+}
+
+/// What is under way.
+pub(crate) async fn jobs(s: &Source<'_>) -> Rows {
+    let mut rows = crate::replication::jobs(s).await?;
+    let Some(survey) = survey(s).await? else { return Ok(rows) };
+    let mut job = |kind: &str, of: u64, what: String, fraction: Datum, started: Datum| {
+        rows.push(vec![
+            Datum::text(format!("{kind}-{of}")),
+            Datum::text(kind),
+            Datum::text(what),
+            Datum::text("running"),
+            fraction,
+            started,
+            Null,
+        ]);
+    };
+    for Shard { at, merging, .. } in &survey.shards {
+        if let Some(target) = survey.targets.get(&at.shard) {
+            let steps =
+                [target.voters.iter().all(|n| at.members.contains(*n)), at.members.voters == target.voters];
+            let fraction = steps.iter().filter(|done| **done).count() as f64 / 3.0;
+            job(
+                "move",
+                at.shard.0,
+                format!("shard {} to {}: {}", at.shard, list(&target.voters), target.reason.words()),
+                Float8(fraction),
+                moment(target.since),
+            );
+        }
+        if *merging {
+            job("merge", at.shard.0, format!("shard {} with its neighbour", at.shard), Null, Null);
+        }
+    }
+    for (id, node) in &survey.nodes {
+        let (kind, left) = match (node.intent, survey.held_by(*id).count()) {
+            (Some(Intent::Decommissioning), left) => ("decommission", left),
+            (Some(Intent::ReplacedBy(_)), left @ 1..) => ("replace", left),
+            _ => continue,
+        };
+        job(kind, id.0.into(), format!("node {id}: {left} replicas left"), Null, Null);
+    }
+    Ok(rows)
+}
+
+/// Reads all data of the cluster.
+pub(crate) async fn checksums(s: &Source<'_>) -> Rows {
+    let Some(placement) = s.context.store.placement() else { return Ok(Vec::new()) };
+    let compared = placement.compare_replicas().await.map_err(kv_error)?.into_iter();
+    let sum = |sum: u64| Datum::text(format!("{sum:016x}"));
+    Ok(compared
+        .map(|c| {
+            vec![
+                count(c.shard.0),
+                Int4(c.node.0 as i32),
+                c.checksum.map_or(Null, sum),
+                c.agrees.map_or(Null, Bool),
+            ]
+        })
+        .collect())
+}

@@ -1,0 +1,201 @@
+//! Tables, views, indexes and sequences, and their columns: `pg_class`, `pg_attribute`, `pg_attrdef`, `pg_index`.
+
+use isochrone_catalog::collations;
+use isochrone_catalog::descriptor::{Generated, IndexDescriptor, IndexState, TableDescriptor};
+use isochrone_catalog::snapshot::index_oid;
+use isochrone_catalog::stored::node;
+use isochrone_types::Type;
+
+use crate::source::array;
+use crate::types::{collation, layout, row_type_oid};
+use crate::{Row, Rows, Source, opclass};
+
+const HEAP_AM: u32 = 2;
+pub(crate) const BTREE_AM: u32 = 403;
+const HASH_AM: u32 = 405;
+pub(crate) const GIN_AM: u32 = 2742;
+
+pub(crate) fn access_method(index: &IndexDescriptor) -> u32 {
+    if index.inverted {
+        GIN_AM
+    } else if index.hash {
+        HASH_AM
+    } else {
+        BTREE_AM
+    }
+}
+
+/// A row of `pg_class`.
+pub(crate) fn class(s: &Source, oid: u32, schema: &str, name: &str, kind: &str, columns: usize) -> Row {
+    let heap = matches!(kind, "r" | "m");
+    row!(s; oid: oid, relname: name, relnamespace: s.schema_oid(schema), relkind: kind, relnatts: columns as i16,
+        relpersistence: if isochrone_catalog::temporary::is_temporary(schema) { "t" } else { "p" },
+        relowner: s.owner(oid), relacl: s.acl(oid, 0), relispopulated: true, reltuples: -1.0,
+        relam: if heap { HEAP_AM } else { 0 }, relreplident: if heap { "d" } else { "n" },
+        relfilenode: if matches!(kind, "v" | "c") { 0 } else { oid }, relhasrules: matches!(kind, "v" | "m"))
+}
+
+fn table_class(s: &Source, table: &TableDescriptor) -> Row {
+    let kind = table.view.as_ref().map_or("r", |v| if v.materialized { "m" } else { "v" });
+    let mut row = class(s, table.oid, &table.schema, &table.name, kind, last_attnum(table) as usize);
+    set!(s, row; reltype: row_type_oid(table.oid), relchecks: table.checks.len() as i16,
+        relhasindex: table.named_indexes().next().is_some(),
+        relreplident: if kind == "v" { "n" } else { table.replication.identity.letter() },
+        reltuples: s.names.db.statistics.rows(table).unwrap_or(-1.0) as f32,
+        // Tools look for foreign keys only where there are triggers, as PostgreSQL makes them of those.
+        relrowsecurity: table.row_security.enabled, relforcerowsecurity: table.row_security.forced,
+        relhastriggers: !table.triggers.list.is_empty()
+            || !table.foreign_keys.is_empty() || s.names.snapshot.referring(table.oid).next().is_some());
+    set!(s, row; relispopulated: table.view.as_ref().is_none_or(|view| !view.unpopulated),
+        reloptions: options(table.view.as_ref().map_or(&table.parameters, |view| &view.options)));
+    row
+}
+
+fn options(all: &[(String, String)]) -> Option<isochrone_types::Datum> {
+    (!all.is_empty()).then(|| array(Type::Text, all.iter().map(|(name, value)| format!("{name}={value}"))))
+}
+
+/// The oid of the collation of an index's n-th column, which has this type.
+fn key_collation(table: &TableDescriptor, index: &IndexDescriptor, n: usize, ty: Type) -> u32 {
+    let Some((id, _)) = index.columns.get(n) else { return 0 };
+    let own = index.keys.get(&n).and_then(|key| key.collation.as_deref());
+    own.or_else(|| table.column(*id)?.collation.as_deref()).map_or(collation(ty), collations::oid)
+}
+
+pub(crate) fn pg_class(s: &Source) -> Rows {
+    let mut out = Vec::new();
+    for table in s.tables() {
+        out.push(table_class(s, table));
+        for i in table.named_indexes() {
+            let mut row =
+                class(s, index_oid(table.oid, i.id), &table.schema, &i.name, "i", i.column_ids().count());
+            set!(s, row; relam: access_method(i), reloptions: options(&i.parameters), reltuples: s.names.db.statistics.rows(table).unwrap_or(0.0) as f32);
+            out.push(row);
+        }
+    }
+    for q in s.sequences() {
+        let mut row =
+            class(s, q.oid, &q.schema, &q.name, "S", isochrone_catalog::sequence_table::COLUMNS.len());
+        set!(s, row; reltuples: 1.0);
+        out.push(row);
+    }
+    out.extend(s.system().map(|v| {
+        class(s, v.oid, v.schema, v.name, if v.is_catalog() { "r" } else { "v" }, v.visible().count())
+    }));
+    Ok(out)
+}
+
+/// A row of `pg_attribute`.
+pub(crate) fn attribute(s: &Source, relation: u32, number: u32, name: &str, ty: Type, not_null: bool) -> Row {
+    row!(s; attrelid: relation, attnum: number as i16, attname: name, attnotnull: not_null,
+        atttypid: ty.oid(), atttypmod: ty.typmod(), attlen: ty.typlen(), attndims: i32::from(ty.element().is_some()),
+        attbyval: layout(ty).text("typbyval") == "t", attalign: layout(ty).text("typalign"),
+        attstorage: layout(ty).text("typstorage"), attcollation: collation(ty),
+        attstattarget: -1, attcacheoff: -1, attislocal: true, attacl: s.acl(relation, number))
+}
+
+/// A column's number is its id.
+fn last_attnum(table: &TableDescriptor) -> u32 {
+    table.columns.iter().rfind(|c| !c.hidden).map_or(0, |c| c.id)
+}
+
+/// Column numbers have no gaps: those of dropped columns, and of the hidden row id, are shown as dropped.
+pub(crate) fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> Row {
+    let Some(c) = table.column(id).filter(|c| !c.hidden) else {
+        let mut row =
+            attribute(s, table.oid, id, &format!("........pg.dropped.{id}........"), Type::Int4, false);
+        set!(s, row; atttypid: 0_u32, attisdropped: true, attstattarget: 0);
+        return row;
+    };
+    let (identity, generated) = match c.generated {
+        Generated::Never => ("", ""),
+        Generated::ByDefault => ("d", ""),
+        Generated::Always => ("a", ""),
+        Generated::Stored => ("", "s"),
+    };
+    let mut row = attribute(s, table.oid, id, &c.name, c.ty, c.not_null);
+    if let Some(name) = &c.collation {
+        set!(s, row; attcollation: collations::oid(name));
+    }
+    if let Some(domain) = c.domain {
+        set!(s, row; atttypid: domain.oid(), atttypmod: -1, attndims: i32::from(domain.element().is_some()));
+    }
+    set!(s, row; atthasdef: c.default.is_some() && !c.is_identity(), attidentity: identity, attgenerated: generated);
+    row
+}
+
+/// The name of an index's column that is an expression: that of the function, if it is a call.
+fn expression_name(text: &str) -> String {
+    let call = isochrone_syntax::parse::parse_expression(text).ok().and_then(|e| match &*e {
+        sqlparser::ast::Expr::Function(f) => isochrone_syntax::name::Name::of(&f.name).ok(),
+        _ => None,
+    });
+    call.map_or("expr".to_owned(), |f| f.name)
+}
+
+pub(crate) fn pg_attribute(s: &Source) -> Rows {
+    let mut out = Vec::new();
+    for table in s.tables() {
+        out.extend((1..=last_attnum(table)).map(|id| table_attribute(s, table, id)));
+        for i in table.named_indexes() {
+            for (n, id) in i.column_ids().enumerate() {
+                let row = |name: &str, ty| {
+                    let mut row = attribute(s, index_oid(table.oid, i.id), n as u32 + 1, name, ty, false);
+                    set!(s, row; attcollation: key_collation(table, i, n, ty));
+                    row
+                };
+                out.extend(table.column(id).map(|c| row(&c.name, c.ty)));
+                out.extend(i.expression(n).map(|(text, ty)| row(&expression_name(text), *ty)));
+            }
+        }
+    }
+    for q in s.sequences() {
+        out.extend(
+            isochrone_catalog::sequence_table::COLUMNS
+                .iter()
+                .map(|c| attribute(s, q.oid, c.id, &c.name, c.ty, true)),
+        );
+    }
+    for v in s.system() {
+        out.extend(v.visible().map(|c| attribute(s, v.oid, c.id, &c.name, c.ty, c.not_null)));
+    }
+    Ok(out)
+}
+
+pub(crate) fn default_oid(table: u32, column: u32) -> u32 {
+    (1 << 31) | ((table.wrapping_sub(16_384) & 0xf_ffff) << 11) | (column & 0x7ff)
+}
+
+pub(crate) fn pg_attrdef(s: &Source) -> Rows {
+    let mut out = Vec::new();
+    for table in s.tables() {
+        for c in table.columns.iter().filter(|c| !c.hidden && c.default.is_some() && !c.is_identity()) {
+            out.push(row!(s; oid: default_oid(table.oid, c.id), adrelid: table.oid, adnum: c.id as i16,
+                adbin: node("DEFAULT", table.oid, c.id)));
+        }
+    }
+    Ok(out)
+}
+
+pub(crate) fn pg_index(s: &Source) -> Rows {
+    let row = |table: &TableDescriptor, i: &IndexDescriptor| {
+        let class =
+            |(n, ty)| opclass::oid(access_method(i), i.keys.get(&n).and_then(|k| k.class.as_deref()), ty);
+        let option = |(n, (_, descending)): (usize, &(u32, bool))| {
+            let nulls_first = *descending != i.keys.get(&n).is_some_and(|k| k.nulls_flipped);
+            i16::from(*descending) + 2 * i16::from(nulls_first)
+        };
+        row!(s; indexrelid: index_oid(table.oid, i.id), indrelid: table.oid,
+            indnatts: i.column_ids().count() as i16, indnkeyatts: i.columns.len() as i16,
+            indisunique: i.unique, indnullsnotdistinct: i.nulls_equal, indisprimary: i.is_primary(),
+            indisreplident: table.replication.identity == isochrone_catalog::publication::Identity::Index(i.id),
+            indimmediate: !i.deferrable, indisvalid: i.state == IndexState::Public, indisready: true, indislive: true,
+            indkey: array(Type::Int2, i.column_ids().map(|id| id as i16)),
+            indcollation: array(Type::Oid, table.key_types(i).enumerate().map(|(n, ty)| key_collation(table, i, n, ty))),
+            indclass: array(Type::Oid, table.key_types(i).enumerate().map(class)),
+            indoption: array(Type::Int2, i.columns.iter().enumerate().map(option)),
+            indexprs: i.column_ids().any(|id| id == 0).then(|| node("KEYS", table.oid, i.id)),
+            indpred: i.predicate.as_ref().map(|_| node("PREDICATE", table.oid, i.id)))
+    };
+    Ok(s.tables().flat_map(|table| table.named_indexes().map(|i| row(table, i))).collect())
+}

@@ -1,0 +1,143 @@
+//! Publications, replication slots, subscriptions, and the jobs of the log.
+
+use isochrone_base::Timestamp;
+use isochrone_catalog::publication::listed;
+use isochrone_catalog::rows::index_range;
+use isochrone_catalog::subscription::{Subscription, UNCOPIED};
+use isochrone_jobs::JobStatus;
+use isochrone_log::lsn::{lsn_datum, time_of};
+use isochrone_log::slots::Slot;
+use isochrone_types::{Datum, Type};
+
+use crate::source::{Cell, array};
+use crate::{Rows, Source};
+
+pub(crate) fn pg_publication(s: &Source) -> Rows {
+    let rows = s.names.snapshot.publications.values().map(|p| {
+        let [insert, update, delete, truncate] = p.operations;
+        let owner = if s.names.snapshot.roles.0.contains_key(&p.owner) { p.owner } else { crate::ROLE_OID };
+        row!(s; oid: p.oid, pubname: &p.name, pubowner: owner, puballtables: p.all_tables, pubinsert: insert,
+            pubupdate: update, pubdelete: delete, pubtruncate: truncate, pubviaroot: p.via_root)
+    });
+    Ok(rows.collect())
+}
+
+pub(crate) fn pg_publication_namespace(s: &Source) -> Rows {
+    let pairs =
+        s.names.snapshot.publications.values().flat_map(|p| p.schemas.iter().map(|schema| (p.oid, *schema)));
+    let pairs = pairs.filter(|(_, schema)| s.names.schema_name(*schema).is_some()).zip(1_u32..);
+    Ok(pairs
+        .map(|((publication, schema), oid)| row!(s; oid: oid, pnpubid: publication, pnnspid: schema))
+        .collect())
+}
+
+pub(crate) fn pg_publication_rel(s: &Source) -> Rows {
+    let listings =
+        s.tables().flat_map(|table| table.replication.listings.iter().map(move |listing| (table, listing)));
+    let rows = listings.map(|(table, (publication, listing))| {
+        let [columns, filter] = listed(table, *publication, listing)?;
+        Ok(row!(s; oid: listing.oid, prpubid: *publication, prrelid: table.oid, prqual: filter, prattrs: columns))
+    });
+    rows.collect()
+}
+
+pub(crate) fn pg_publication_tables(s: &Source) -> Rows {
+    let pairs = s.names.snapshot.publications.values().flat_map(|p| s.tables().map(move |table| (p, table)));
+    let rows = pairs.filter_map(|(p, table)| {
+        let listing = p.listing(&s.names.snapshot, table)?;
+        let shown = |text| isochrone_plan::deparse::shown(s.context.catalog, table, text, Type::Bool, false);
+        Some(row!(s; pubname: &p.name, schemaname: &table.schema, tablename: &table.name,
+            attnames: array(Type::Name, listing.positions(table).into_iter().map(|at| &table.columns[at].name)),
+            rowfilter: listing.filter.as_deref().map(shown)))
+    });
+    Ok(rows.collect())
+}
+
+/// `pg_replication_slots`, and `isochrone.slots`, whose rows have all columns in order.
+pub(crate) async fn slots(s: &Source<'_>) -> Rows {
+    let (store, databases, mut rows) = (&**s.context.store, s.names.databases(), Vec::new());
+    for slot in Slot::all(store).await? {
+        let catalog = s.names.catalog_of(slot.database);
+        let spans =
+            Vec::from_iter(catalog.tables().filter(|t| t.is_logged()).map(|t| index_range(t.table_id, 0)));
+        let (holder, status) =
+            (slot.holder(s.names.db.jobs()).await?, slot.status(s.names.db.log(), &spans).await?);
+        if slot.temporary && holder.is_none() {
+            continue;
+        }
+        let database = databases.iter().find(|(_, oid)| *oid == slot.database).map(|(name, _)| &**name);
+        let (node, pid) = holder.map(|(node, pid)| (node as i32, pid)).unzip();
+        let (lag_bytes, bytes_max) = (slot.lag_bytes() as i64, slot.retention_bytes as i64);
+        let seconds = |us: u64| Datum::Float8(us as f64 / 1e6);
+        rows.push(if s.table.schema == crate::tables::OWN {
+            vec![
+                slot.name.datum(),
+                slot.plugin.datum(),
+                database.datum(),
+                status.datum(),
+                node.datum(),
+                pid.datum(),
+                slot.position.prev().to_string().datum(),
+                seconds(store.now().micros().saturating_sub(slot.position.micros())),
+                lag_bytes.datum(),
+                seconds(slot.retention_us),
+                bytes_max.datum(),
+            ]
+        } else {
+            row!(s; slot_name: slot.name, plugin: slot.plugin, slot_type: "logical", datoid: slot.database,
+                database: database, temporary: slot.temporary, active: holder.is_some(), active_pid: pid,
+                restart_lsn: lsn_datum(slot.position), confirmed_flush_lsn: lsn_datum(slot.position),
+                wal_status: status, safe_wal_size: bytes_max - lag_bytes, two_phase: false)
+        });
+    }
+    Ok(rows)
+}
+
+/// Connection strings, paths and errors are for superusers' eyes.
+fn secret(s: &Source, text: String) -> String {
+    if s.names.snapshot.roles.is_superuser(s.names.role) { text } else { String::new() }
+}
+
+/// `pg_subscription` and `pg_stat_subscription`.
+pub(crate) async fn subscriptions(s: &Source<'_>) -> Rows {
+    let mut rows = Vec::new();
+    for x in Subscription::all(&**s.context.store).await? {
+        let (holder, lsn) = (x.holder(&s.names.db).await?, lsn_datum(Timestamp(x.position)));
+        rows.push(row!(s; oid: x.oid, subid: x.oid, subdbid: x.database, subname: x.name, subowner: crate::ROLE_OID,
+            subenabled: x.enabled, subskiplsn: lsn_datum(Timestamp::MIN), subtwophasestate: "d", subsynccommit: "on",
+            subconninfo: secret(s, x.connection), subslotname: Some(x.slot).filter(|slot| !slot.is_empty()),
+            subpublications: array(Type::Text, x.publications), pid: holder.map(|(_, pid)| pid),
+            received_lsn: lsn.clone(), latest_end_lsn: lsn));
+    }
+    Ok(rows)
+}
+
+pub(crate) async fn pg_subscription_rel(s: &Source<'_>) -> Rows {
+    let all = Subscription::all(&**s.context.store).await?;
+    let tables = all
+        .iter()
+        .filter(|x| x.database == s.names.snapshot.database)
+        .flat_map(|x| x.tables.iter().map(|(table, lsn)| (x.oid, *table, *lsn)));
+    let rows = tables.map(|(oid, table, lsn)| {
+        row!(s; srsubid: oid, srrelid: table, srsubstate: if lsn == UNCOPIED { "i" } else { "r" },
+            srsublsn: (lsn != UNCOPIED).then(|| lsn_datum(Timestamp(lsn))))
+    });
+    Ok(rows.collect())
+}
+
+/// Rows of `isochrone.jobs`.
+pub(crate) async fn jobs(s: &Source<'_>) -> Rows {
+    let row = |job: JobStatus| {
+        let description = if job.is_private { secret(s, job.description) } else { job.description };
+        vec![
+            job.id.to_string().datum(),
+            job.kind.datum(),
+            description.datum(),
+            job.state.datum(),
+            Datum::Float8(job.fraction),
+            Datum::Timestamptz(time_of(job.started)),
+            Some(secret(s, job.error)).filter(|e| !e.is_empty()).datum(),
+        ]
+    };
+    Ok(s.names.db.jobs().list().await?.into_iter().map(row).collect())
+}

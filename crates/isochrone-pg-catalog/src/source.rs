@@ -1,0 +1,219 @@
+//! What rows are made from, and how they are written: by the names of their columns, with [`row!`].
+//!
+//! A row has only the columns that the query reads, and the values of the others are not computed. A column that a row
+//! does not name is NULL, or zero, false or empty where it is NOT NULL.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isochrone_catalog::Names;
+use isochrone_catalog::descriptor::{ColumnDescriptor, SequenceDescriptor, TableDescriptor};
+use isochrone_catalog::registry::SystemTable;
+use isochrone_catalog::relation::{VirtualContext, VirtualTable};
+use isochrone_types::{Datum, Error, Type};
+
+pub(crate) type Row = Vec<Datum>;
+pub(crate) type Rows = Result<Vec<Row>, Error>;
+
+/// `row!(s; oid: 1_u32, relname: "t")`. A value's Rust type gives its SQL type: see [`Cell`].
+macro_rules! row {
+    ($s:expr; $($column:ident: $value:expr),* $(,)?) => {{
+        let mut row = $s.blank();
+        set!($s, row; $($column: $value),*);
+        row
+    }};
+}
+
+/// `set!(s, row; relkind: "v")` changes a row.
+macro_rules! set {
+    ($s:expr, $row:expr; $($column:ident: $value:expr),* $(,)?) => {{
+        $(if let Some(at) = $s.place(stringify!($column)) {
+            $row[at] = $crate::source::Cell::datum($value);
+        })*
+    }};
+}
+
+/// A value of a column.
+pub(crate) trait Cell {
+    fn datum(self) -> Datum;
+}
+
+macro_rules! cells {
+    ($($rust:ty => $make:expr),*) => {
+        $(impl Cell for $rust {
+            fn datum(self) -> Datum {
+                $make(self)
+            }
+        })*
+    };
+}
+
+cells!(u32 => Datum::Oid, i16 => Datum::Int2, i32 => Datum::Int4, i64 => Datum::Int8, f32 => Datum::Float4);
+cells!(bool => Datum::Bool, &str => Datum::text, &String => Datum::text, String => Datum::from, Datum => Datum::from);
+
+impl<T: Cell> Cell for Option<T> {
+    fn datum(self) -> Datum {
+        self.map_or(Datum::Null, T::datum)
+    }
+}
+
+/// An array, or an `int2vector` or `oidvector`.
+pub(crate) fn array(element: Type, items: impl IntoIterator<Item = impl Cell>) -> Datum {
+    Datum::array(element, items.into_iter().map(Cell::datum).collect())
+}
+
+/// Columns that say which relation a row belongs to, by its oid or name.
+pub(crate) const RELATION_KEYS: &[(&str, &[&str])] = &[
+    ("pg_type", &["oid"]),
+    ("pg_class", &["oid", "relname"]),
+    ("pg_attribute", &["attrelid"]),
+    ("pg_attrdef", &["adrelid"]),
+    ("pg_index", &["indrelid", "indexrelid"]),
+    ("pg_constraint", &["conrelid"]),
+    ("pg_trigger", &["tgrelid"]),
+    ("pg_sequence", &["seqrelid"]),
+    ("pg_rewrite", &["ev_class"]),
+];
+
+/// One reading of a computed table.
+pub(crate) struct Source<'a> {
+    pub context: VirtualContext<'a>,
+    pub names: &'a Names,
+    pub(crate) table: &'a SystemTable,
+    read: Vec<&'a ColumnDescriptor>,
+    blank: Row,
+    /// Rows of built-in types that those of others are copied from, by oid.
+    pub(crate) patterns: std::sync::Mutex<std::collections::BTreeMap<u32, Row>>,
+    /// The relations that the query asks about, if it names them. An index or a row type counts as its table.
+    only: Option<BTreeSet<u32>>,
+}
+
+impl<'a> Source<'a> {
+    pub(crate) fn new(table: &'a SystemTable, context: VirtualContext<'a>, names: &'a Names) -> Source<'a> {
+        let read: Vec<_> = context.columns.iter().map(|at| &table.columns[*at]).collect();
+        let blank = |c: &&ColumnDescriptor| match c.ty {
+            Type::Oid if c.hidden => Datum::Oid(table.oid),
+            _ if !c.not_null => Datum::Null,
+            Type::Bool => Datum::Bool(false),
+            Type::Int2 => Datum::Int2(0),
+            Type::Int4 => Datum::Int4(0),
+            Type::Float4 => Datum::Float4(0.0),
+            Type::Oid | Type::Regproc => Datum::Oid(0),
+            Type::InternalChar | Type::Text => Datum::text(""),
+            ty => isochrone_types::text::parse_text(
+                &ty,
+                if ty.element().is_some() { "" } else { "0" },
+                context.eval.settings,
+            )
+            .unwrap_or_default(),
+        };
+        let catalog = &names.snapshot;
+        let relations = |value: &Datum| -> Vec<u32> {
+            match value.as_str() {
+                Some(name) => catalog
+                    .schemas()
+                    .filter_map(|(schema, _)| {
+                        let stored =
+                            catalog.object(schema, name).map(|o| isochrone_catalog::Found::Stored(o).oid());
+                        stored.or_else(|| names.db.registry().table(schema, name).map(|v| v.oid))
+                    })
+                    .collect(),
+                None => vec![crate::functions::oid(value)],
+            }
+        };
+        let only = context
+            .among
+            .iter()
+            .filter(|(at, _)| table.is_key(*at))
+            .min_by_key(|(_, values)| values.len())
+            .map(|(_, values)| {
+                values
+                    .iter()
+                    .flat_map(relations)
+                    .map(|oid| {
+                        catalog
+                            .index_by_oid(oid)
+                            .map(|(t, _)| t.oid)
+                            .or_else(|| Type::from_oid(oid & !1)?.relation())
+                            .unwrap_or(oid)
+                    })
+                    .collect()
+            });
+        Source {
+            context,
+            names,
+            table,
+            blank: read.iter().map(blank).collect(),
+            read,
+            only,
+            patterns: Default::default(),
+        }
+    }
+
+    /// The oids that the query keeps of a column, if it names them.
+    pub fn among(&self, column: &str) -> Option<BTreeSet<u32>> {
+        let (_, values) = self.context.among.iter().find(|(at, _)| self.table.columns[*at].name == column)?;
+        Some(values.iter().map(crate::functions::oid).collect())
+    }
+
+    pub fn blank(&self) -> Row {
+        self.blank.clone()
+    }
+
+    /// Where a column stands in a row; `None` if the query does not read it.
+    pub fn place(&self, column: &str) -> Option<usize> {
+        self.read.iter().position(|c| c.name == column)
+    }
+
+    /// A row from the values of all columns, in order.
+    pub fn whole(&self, mut values: Row) -> Row {
+        let value =
+            |(at, blank): (&usize, &Datum)| values.get_mut(*at).map_or_else(|| blank.clone(), std::mem::take);
+        self.context.columns.iter().zip(&self.blank).map(value).collect()
+    }
+
+    /// Makes the arrays in columns of `int2vector` and `oidvector` count from 0.
+    pub(crate) fn finish(&self, mut rows: Vec<Row>) -> Rows {
+        for (at, _) in
+            self.read.iter().enumerate().filter(|(_, c)| matches!(c.ty, Type::Int2Vector | Type::OidVector))
+        {
+            for row in &mut rows {
+                if let Datum::Array(a) = &row[at] {
+                    row[at] = a.to_vector()?;
+                }
+            }
+        }
+        Ok(rows)
+    }
+
+    /// The tables and views that the query can see rows of. It ends early when the statement is interrupted.
+    pub fn tables(&self) -> impl Iterator<Item = &'a Arc<TableDescriptor>> {
+        let catalog = &self.names.snapshot;
+        let named = self.only.iter().flatten().filter_map(|oid| Some(&catalog.table_by_oid(*oid)?.table));
+        named
+            .chain(catalog.tables().take_while(|_| self.only.is_none()))
+            .take_while(|_| self.context.eval.settings.interrupt.check().is_ok())
+    }
+
+    /// Likewise the sequences, without those of hidden row ids.
+    pub fn sequences(&self) -> impl Iterator<Item = &'a Arc<SequenceDescriptor>> {
+        let catalog = &self.names.snapshot;
+        let named = self.only.iter().flatten().filter_map(|oid| catalog.sequence_by_oid(*oid));
+        named
+            .chain(catalog.sequences().take_while(|_| self.only.is_none()))
+            .filter(|q| !catalog.is_row_id(q.oid))
+    }
+
+    /// Likewise the system's relations.
+    pub fn system(&self) -> impl Iterator<Item = &'a Arc<SystemTable>> {
+        self.names
+            .db
+            .registry()
+            .tables()
+            .filter(|v| self.only.as_ref().is_none_or(|only| only.contains(&v.oid)))
+    }
+
+    pub fn schema_oid(&self, schema: &str) -> u32 {
+        self.names.snapshot.schema_oid(schema).unwrap_or(0)
+    }
+}

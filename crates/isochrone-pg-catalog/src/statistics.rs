@@ -1,0 +1,44 @@
+//! `pg_stats`: this gateway's statistics of columns.
+//!
+//! They hold values of rows. So a role sees only the columns that it may read, and none of a table whose policies bind it.
+
+use isochrone_types::{Datum, Type, text};
+
+use crate::source::array;
+use crate::{Rows, Source};
+
+/// Distinct values are shown as a negative part of the rows from this part on, as in PostgreSQL.
+const SCALING_PART: f64 = 0.1;
+
+pub(crate) fn pg_stats(s: &Source) -> Rows {
+    let (catalog, role) = (&s.names.snapshot, s.names.role);
+    let mut rows = Vec::new();
+    for table in s.tables().filter(|table| !catalog.policies_apply(role, table)) {
+        let Some((statistics, _)) = s.names.db.statistics.get(table) else { continue };
+        for column in &table.columns {
+            let Some(c) = statistics.column(column) else { continue };
+            if column.hidden || !catalog.allows_columns(role, table.oid, "r", &[column.id]) {
+                continue;
+            }
+            let list = |values: Vec<&Datum>| {
+                let texts = values.iter().map(|d| text::to_text(d, &c.ty, s.context.eval.settings));
+                // An `anyarray` is shown as text.
+                (!values.is_empty()).then(|| {
+                    text::to_text(
+                        &array(Type::Text, texts),
+                        &Type::Array(&Type::Text),
+                        s.context.eval.settings,
+                    )
+                })
+            };
+            let part = c.distinct / statistics.rows;
+            rows.push(row!(s; schemaname: &table.schema, tablename: &table.name, attname: &column.name, inherited: false,
+                null_frac: c.null_fraction as f32, avg_width: c.width as i32,
+                n_distinct: (if part > SCALING_PART { -part } else { c.distinct }) as f32,
+                most_common_vals: list(c.common.iter().map(|(value, _)| value).collect()),
+                most_common_freqs: (!c.common.is_empty()).then(|| array(Type::Float4, c.common.iter().map(|(_, part)| *part as f32))),
+                histogram_bounds: list(c.histogram.iter().collect())));
+        }
+    }
+    Ok(rows)
+}

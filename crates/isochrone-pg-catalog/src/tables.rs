@@ -1,0 +1,255 @@
+//! The list of system relations, and where the rows of each come from.
+//!
+//! `data/relations.txt` has the oids and columns of all that PostgreSQL 15 has. One is either a view with a query in
+//! `*.sql`, or has the rows of [`builtin`] and of all its lines in [`PARTS`]. With none of these it is empty.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use isochrone_catalog::descriptor::ColumnDescriptor;
+use isochrone_catalog::registry::{SystemTable, columns};
+use isochrone_catalog::relation::VirtualContext;
+use isochrone_kv::BoxFuture;
+use isochrone_types::Error;
+
+use crate::{
+    MakeRows, Rows, Source, activity, builtin_rows, cluster, constraints, databases, depend, relations,
+    sequence, types, views,
+};
+
+macro_rules! now {
+    ($f:path) => {{
+        fn make<'a>(s: &'a Source<'a>) -> isochrone_kv::BoxFuture<'a, Rows> {
+            Box::pin(async move { $f(s) })
+        }
+        make
+    }};
+}
+
+macro_rules! later {
+    ($f:path) => {{
+        fn make<'a>(s: &'a Source<'a>) -> isochrone_kv::BoxFuture<'a, Rows> {
+            Box::pin($f(s))
+        }
+        make
+    }};
+}
+
+/// Relations of `pg_catalog`, and functions that make rows of them.
+const PARTS: &[(&str, MakeRows)] = &[
+    ("pg_aggregate", now!(builtin_rows::pg_aggregate)),
+    ("pg_attrdef", now!(relations::pg_attrdef)),
+    ("pg_attribute", now!(relations::pg_attribute)),
+    ("pg_available_extension_versions", now!(databases::available_extensions)),
+    ("pg_authid", now!(crate::roles::pg_authid)),
+    ("pg_auth_members", now!(crate::roles::pg_auth_members)),
+    ("pg_db_role_setting", later!(crate::roles::pg_db_role_setting)),
+    ("pg_default_acl", now!(crate::roles::pg_default_acl)),
+    ("pg_class", now!(relations::pg_class)),
+    ("pg_constraint", now!(constraints::pg_constraint)),
+    ("pg_database", now!(databases::pg_database)),
+    ("pg_depend", now!(depend::pg_depend)),
+    ("pg_depend", now!(crate::routines::pg_depend)),
+    ("pg_proc", now!(crate::routines::pg_proc)),
+    ("pg_trigger", now!(crate::routines::pg_trigger)),
+    ("pg_description", now!(constraints::pg_description)),
+    ("pg_enum", now!(types::pg_enum)),
+    ("pg_extension", now!(databases::pg_extension)),
+    ("pg_index", now!(relations::pg_index)),
+    ("pg_language", now!(builtin_rows::pg_language)),
+    ("pg_locks", later!(cluster::pg_locks)),
+    ("pg_namespace", now!(databases::pg_namespace)),
+    ("pg_opclass", now!(crate::opclass::pg_opclass)),
+    ("pg_depend", now!(crate::opclass::pg_depend)),
+    ("pg_collation", now!(databases::pg_collation)),
+    ("pg_shdescription", now!(databases::pg_shdescription)),
+    ("pg_publication", now!(crate::replication::pg_publication)),
+    ("pg_publication_namespace", now!(crate::replication::pg_publication_namespace)),
+    ("pg_publication_rel", now!(crate::replication::pg_publication_rel)),
+    ("pg_publication_tables", now!(crate::replication::pg_publication_tables)),
+    ("pg_replication_slots", later!(crate::replication::slots)),
+    ("pg_subscription", later!(crate::replication::subscriptions)),
+    ("pg_stat_subscription", later!(crate::replication::subscriptions)),
+    ("pg_subscription_rel", later!(crate::replication::pg_subscription_rel)),
+    ("pg_policy", now!(crate::policies::pg_policy)),
+    ("pg_stats", now!(crate::statistics::pg_stats)),
+    ("pg_stat_ssl", now!(activity::pg_stat_ssl)),
+    ("pg_rewrite", now!(views::pg_rewrite)),
+    ("pg_sequence", now!(sequence::pg_sequence)),
+    ("pg_sequences", later!(sequence::pg_sequences)),
+    ("pg_settings", now!(activity::pg_settings)),
+    ("pg_cursors", now!(crate::session::pg_cursors)),
+    ("pg_prepared_statements", now!(crate::session::pg_prepared_statements)),
+    ("pg_stat_progress_copy", now!(crate::session::pg_stat_progress_copy)),
+    ("pg_stat_progress_create_index", now!(crate::session::pg_stat_progress_create_index)),
+    ("pg_stat_activity", now!(activity::pg_stat_activity)),
+    ("pg_stat_all_indexes", now!(activity::index_statistics)),
+    ("pg_stat_all_tables", now!(activity::table_statistics)),
+    ("pg_stat_database", now!(activity::database_statistics)),
+    ("pg_stat_user_indexes", now!(activity::index_statistics)),
+    ("pg_stat_user_tables", now!(activity::table_statistics)),
+    ("pg_stat_xact_all_tables", now!(activity::table_statistics)),
+    ("pg_stat_xact_user_tables", now!(activity::table_statistics)),
+    ("pg_statio_all_indexes", now!(activity::index_statistics)),
+    ("pg_statio_all_sequences", now!(activity::sequence_statistics)),
+    ("pg_statio_all_tables", now!(activity::table_statistics)),
+    ("pg_statio_user_indexes", now!(activity::index_statistics)),
+    ("pg_statio_user_sequences", now!(activity::sequence_statistics)),
+    ("pg_statio_user_tables", now!(activity::table_statistics)),
+    ("pg_type", now!(types::pg_type)),
+    ("pg_type", now!(crate::defined_types::pg_type)),
+    ("pg_class", now!(crate::defined_types::pg_class)),
+    ("pg_attribute", now!(crate::defined_types::pg_attribute)),
+    ("pg_constraint", now!(crate::defined_types::pg_constraint)),
+    ("pg_range", now!(crate::defined_types::pg_range)),
+    ("pg_depend", now!(crate::defined_types::pg_depend)),
+];
+
+/// The schema of our own tables, and the first of their oids.
+pub(crate) const OWN: &str = "isochrone";
+const OWN_OIDS: u32 = 15_000;
+
+/// Their names, columns and rows.
+const OWN_TABLES: &[(&str, &str, MakeRows)] = &[
+    (
+        "wal",
+        "node int4, shard int8, log_index int8, term int8, file text, offset int8, kind text, txn text, commit_ts text, keys int4, bytes int8",
+        later!(cluster::wal),
+    ),
+    (
+        "shards",
+        "shard int8, table text, start_key text, end_key text, leader int4, replicas text, first_index int8, last_index int8, bytes int8",
+        later!(cluster::shards),
+    ),
+    (
+        "transactions",
+        "txn text, state text, pieces int4, anchor int8, started timestamptz, age interval",
+        later!(cluster::transactions),
+    ),
+    (
+        "sessions",
+        "node int4, pid int4, usename name, application_name text, client text, state text, memory int8, processor_time interval, wait_event_type text, wait_event text, waited interval, transaction_age interval, query text",
+        now!(cluster::sessions),
+    ),
+    (
+        "locks",
+        "shard int8, node int4, table text, key text, txn text, gateway int4, mode text, granted bool, waiting_since timestamptz, waited interval",
+        later!(cluster::locks),
+    ),
+    (
+        "replicas",
+        "shard int8, node int4, role text, applied int8, lag int8, last_index int8",
+        later!(cluster::replicas),
+    ),
+    (
+        "nodes",
+        "node int4, address text, sql_address text, live bool, epoch int8, expires timestamptz, leaders int4, replicas int4, draining bool, uptime interval, locality text, state text",
+        later!(cluster::nodes),
+    ),
+    (
+        "slots",
+        "name text, plugin text, database text, status text, node int4, pid int4, confirmed text, lag_seconds float8, lag_bytes int8, retention_seconds float8, retention_bytes int8",
+        later!(crate::replication::slots),
+    ),
+    (
+        "clocks",
+        "node int4, source text, error interval, peer int4, clock_offset interval, offset_error interval, in_service bool, reason text",
+        later!(cluster::clocks),
+    ),
+    (
+        "damaged_rows",
+        "schema_name text, table_name text, key text, column_name text, problem text, value text, fix text",
+        later!(crate::damage::damaged_rows),
+    ),
+    (
+        "index_faults",
+        "schema_name text, table_name text, index_name text, problem text, row_key text, entry_key text",
+        later!(crate::index_faults::index_faults),
+    ),
+    (
+        "placement",
+        "shard int8, table text, start_key text, leader int4, bytes int8, requests_per_second int8, voters text, num_replicas int4, sticky bool, state text",
+        later!(crate::placement::placement),
+    ),
+    (
+        "hot_shards",
+        "shard int8, table text, start_key text, leader int4, bytes int8, requests_per_second int8",
+        later!(crate::placement::hot_shards),
+    ),
+    (
+        "jobs",
+        "id text, kind text, description text, state text, fraction float8, started_at timestamptz, error text",
+        later!(crate::placement::jobs),
+    ),
+    ("checksums", "shard int8, node int4, checksum text, agrees bool", later!(crate::placement::checksums)),
+];
+
+/// The query of a view, or of a part of views.
+pub(crate) fn query(name: &str) -> Option<&'static str> {
+    static ALL: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
+        let view = |text: &'static str| text.split_once(";\n")?.0.split_once(" AS\n");
+        let files = concat!(include_str!("pg_catalog.sql"), include_str!("information_schema.sql"));
+        files
+            .split("CREATE VIEW ")
+            .skip(1)
+            .map(|text| view(text).expect("a view has a name and a query"))
+            .collect()
+    });
+    ALL.get(name).copied()
+}
+
+/// Every system relation.
+pub(crate) fn all() -> Vec<SystemTable> {
+    let relation = |schema, name, oid, text, query: Option<&'static str>| {
+        let mut columns = columns(text);
+        if oid < isochrone_catalog::registry::FIRST_VIEW_OID {
+            columns.extend(
+                isochrone_catalog::registry::columns("tableoid oid!, xmin xid!")
+                    .into_iter()
+                    .map(|c| ColumnDescriptor { hidden: true, ..c }),
+            );
+        }
+        let keys = crate::source::RELATION_KEYS
+            .iter()
+            .find(|(table, _)| *table == name)
+            .map_or(&[][..], |(_, keys)| keys);
+        SystemTable { schema, name, oid, columns, keys, query, read }
+    };
+    let listed = include_str!("data/relations.txt").lines().skip(1).map(|line| {
+        let [schema, name, oid, text] =
+            line.splitn(4, ' ').collect::<Vec<_>>().try_into().expect("a line has four parts");
+        relation(schema, name, oid.parse().expect("the third is an oid"), text, query(name))
+    });
+    let own = OWN_TABLES.iter().zip(OWN_OIDS..).map(|(t, oid)| relation(OWN, t.0, oid, t.1, None));
+    listed.chain(own).collect()
+}
+
+fn read<'a>(table: &'a SystemTable, context: VirtualContext<'a>) -> BoxFuture<'a, Rows> {
+    Box::pin(async move {
+        let names = context.catalog.names().ok_or_else(|| Error::internal("there is no session"))?;
+        if (table.schema, table.name) == (OWN, "wal") {
+            let session = context.catalog.session().ok_or_else(|| Error::internal("there is no session"))?;
+            session.require_historical_reads(&names.snapshot)?;
+        }
+        let source = Source::new(table, context, names);
+        let mut rows = crate::builtin_rows::rows(&source);
+        for part in parts(table) {
+            rows.append(&mut part(&source).await?);
+        }
+        if table.schema == OWN {
+            rows = rows.into_iter().map(|row| source.whole(row)).collect();
+        }
+        // An interrupt cuts the rows short.
+        context.eval.settings.interrupt.check()?;
+        source.finish(rows)
+    })
+}
+
+/// The functions that make the rows of a table.
+fn parts(table: &SystemTable) -> Vec<MakeRows> {
+    if table.schema == OWN {
+        OWN_TABLES.iter().filter(|own| own.0 == table.name).map(|own| own.2).collect()
+    } else {
+        PARTS.iter().filter(|part| part.0 == table.name).map(|part| part.1).collect()
+    }
+}

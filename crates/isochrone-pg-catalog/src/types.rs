@@ -1,0 +1,82 @@
+//! Rows of `pg_type` for what is not built in: enums, the types of extensions, the row types of tables.
+
+use isochrone_catalog::builtin::{self, Entry};
+use isochrone_catalog::type_names::extension_of;
+use isochrone_types::{Category, Type};
+
+use crate::{Row, Rows, SYSTEM_OID, Source};
+
+pub(crate) fn row_type_oid(table: u32) -> u32 {
+    Type::row_of(table).oid()
+}
+
+/// The built-in type that has the length, alignment and storage of this one.
+pub(crate) fn layout(ty: Type) -> Entry {
+    let like = || match ty.category() {
+        Category::Array => Type::Int4.array_oid(),
+        Category::Enum => Type::Int4.oid(),
+        Category::String => Type::Text.oid(),
+        _ => Type::Record.oid(),
+    };
+    builtin::entry("pg_type", ty.oid())
+        .or_else(|| builtin::entry("pg_type", like()))
+        .expect("these types are listed")
+}
+
+pub(crate) fn collation(ty: Type) -> u32 {
+    layout(ty.element().unwrap_or(ty)).oid("typcollation")
+}
+
+/// The rows of a type and of its array, which has the next oid. But for their names they are those of `like`.
+pub(crate) fn type_rows(s: &Source, oid: u32, name: &str, schema: u32, like: Type) -> [Row; 2] {
+    let mut patterns = s.patterns.lock().expect("no panic while the lock is held");
+    let [mut own, mut array] = [like, like.array_of().unwrap_or(like)].map(|ty| {
+        patterns.entry(ty.oid()).or_insert_with(|| crate::builtin_rows::row(layout(ty), s)).clone()
+    });
+    set!(s, own; oid: oid, typname: name, typnamespace: schema, typarray: oid + 1, typispreferred: false, typelem: 0_u32);
+    set!(s, array; oid: oid + 1, typname: format!("_{}", &name[..name.floor_char_boundary(62)]), typnamespace: schema,
+        typelem: oid, typtype: "b", typcategory: "A", typmodin: 0_u32, typmodout: 0_u32);
+    let owner = s.owner(Type::from_oid(oid).and_then(|ty| ty.relation()).unwrap_or(oid));
+    set!(s, own; typowner: owner, typacl: s.acl(oid, 0));
+    set!(s, array; typowner: owner);
+    [own, array]
+}
+
+/// The oid of a built-in function that has no namesake.
+pub(crate) fn function(name: &str) -> u32 {
+    builtin::functions_named(name).first().copied().unwrap_or(0)
+}
+
+pub(crate) fn pg_type(s: &Source) -> Rows {
+    let mut out = Vec::new();
+    for ty in Type::all_scalar().filter(|ty| builtin::entry("pg_type", ty.oid()).is_none()) {
+        let schema = extension_of(s.names, ty).map_or(SYSTEM_OID, |e| s.schema_oid(&e.schema));
+        out.extend(type_rows(
+            s,
+            ty.oid(),
+            ty.name(),
+            schema,
+            if ty.is_string() { Type::Text } else { Type::Bytea },
+        ));
+    }
+    for e in s.names.snapshot.enums.values() {
+        let mut rows = type_rows(s, e.oid, &e.name, e.schema, Type::Int4);
+        set!(s, rows[0]; typtype: "e", typcategory: "E", typinput: function("enum_in"), typoutput: function("enum_out"),
+            typreceive: function("enum_recv"), typsend: function("enum_send"));
+        out.extend(rows);
+    }
+    for table in s.tables() {
+        let mut rows =
+            type_rows(s, row_type_oid(table.oid), &table.name, s.schema_oid(&table.schema), Type::Record);
+        set!(s, rows[0]; typtype: "c", typcategory: "C", typrelid: table.oid);
+        out.extend(rows);
+    }
+    Ok(out)
+}
+
+pub(crate) fn pg_enum(s: &Source) -> Rows {
+    let labels = s.names.snapshot.enums.values().flat_map(|e| e.labels.iter().map(|l| (e.oid, l)));
+    Ok(labels
+        .map(|(ty, l)| row!(s; oid: l.oid, enumtypid: ty, enumsortorder: l.order, enumlabel: &*l.name))
+        .collect())
+}

@@ -1,0 +1,97 @@
+//! Security barriers: of policies, and of views with `security_barrier`.
+//!
+//! A barrier is a limit without a count, so no predicate moves below it, except a leakproof one: one that can neither fail
+//! nor have an effect, whatever the row holds. Those still reach indexes and joins.
+
+use isochrone_types::Type;
+
+use crate::expr::{Expr, Function, Kind, QuantOp};
+use crate::rel::Rel;
+
+pub(crate) fn over(rel: Rel) -> Rel {
+    Rel::Limit { input: Box::new(rel), limit: None, offset: None, ties: Vec::new() }
+}
+
+pub(crate) fn is_leakproof(e: &Expr) -> bool {
+    use Kind::{
+        And, Call, Cast, Col, Compare, Const, Distinct, InList, InSet, Is, IsNull, Not, Or, Outer, Param,
+        Quantified,
+    };
+    !e.is_volatile()
+        && !e.any(&|e| match &e.kind {
+            // Comparisons of rows can fail.
+            _ if e.ty.element().unwrap_or(e.ty).is_row() => true,
+            Const(_)
+            | Col(_)
+            | Outer(_)
+            | Param(_)
+            | Compare(..)
+            | And(_)
+            | Or(_)
+            | Not(_)
+            | IsNull(_)
+            | Is(..)
+            | Distinct(_)
+            | InList(..)
+            | InSet(..)
+            | Quantified(QuantOp::Compare(_), ..) => false,
+            Cast(from, _) => {
+                !(matches!((from.ty, e.ty), (Type::Int2, Type::Int4) | (Type::Int2 | Type::Int4, Type::Int8))
+                    || from.ty.is_string() && e.ty == Type::Text)
+            }
+            Call(f, args) => !(args.is_empty() && matches!(**f, Function::Builtin(_))),
+            _ => true,
+        })
+}
+
+/// A barrier within one list: puts the conditions in front, and lets each predicate that could leak ask them first.
+pub(crate) fn guard(conditions: Vec<Expr>, predicates: &mut Vec<Expr>) {
+    for p in predicates.iter_mut().filter(|p| !conditions.is_empty() && !is_leakproof(p)) {
+        let branch = (Expr::and(conditions.clone()), std::mem::replace(p, Expr::bool(false)));
+        *p = Expr::new(Kind::Case(vec![branch], None), Type::Bool);
+    }
+    predicates.splice(..0, conditions);
+}
+
+/// Narrows the rows of an UPDATE or DELETE to those of its target that meet the conditions, before anything can tell of others.
+pub(crate) fn narrow(rel: &mut Rel, predicates: &mut Vec<Expr>, conditions: Vec<Expr>) {
+    let mut input = match std::mem::replace(rel, Rel::One) {
+        Rel::Filter { input, .. } => input,
+        other => Box::new(other),
+    };
+    // What is looked up for a row tells of it too.
+    if let Rel::Join { left, .. } = &mut *input
+        && !conditions.is_empty()
+    {
+        // Policies come before the barrier of a view, which is there already.
+        if let Rel::Limit { input, .. } = &mut **left
+            && let Rel::Filter { predicates, .. } = &mut **input
+        {
+            guard(conditions.clone(), predicates);
+        }
+        **left = over(Rel::Filter {
+            input: Box::new(std::mem::replace(left, Rel::One)),
+            predicates: conditions.clone(),
+        });
+    }
+    guard(conditions, predicates);
+    *rel = Rel::Filter { input, predicates: predicates.clone() };
+}
+
+/// Takes the barriers off the tables of a join whose conditions are all leakproof, so that rows can be looked up.
+pub(crate) fn remove_needless(leaves: &mut [Rel], conditions: &mut Vec<Expr>) {
+    if !leaves.iter().any(|leaf| matches!(leaf, Rel::Limit { .. })) || !conditions.iter().all(is_leakproof) {
+        return;
+    }
+    for leaf in leaves {
+        // Its own conditions stay with the scan: they must not run for each hidden row of another table.
+        if let Rel::Limit { input, limit: None, offset: None, .. } = leaf
+            && let Rel::Filter { input, predicates } = &mut **input
+            && let Rel::Table { cols, .. } = &**input
+            && predicates.iter().all(|p| p.refers_to(cols) && !p.has_subquery() && !p.is_volatile())
+        {
+            conditions.splice(..0, std::mem::take(predicates));
+            *leaf = std::mem::replace(input, Rel::One);
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Domains in expressions. An expression has the base type of its domain, so operators, indexes and clients see only that.
+//! A conversion to a domain is one to its base type, and a call that tests the value (23502, 23514).
+
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::{Names, SessionView};
+use isochrone_types::catalog::DomainCheck;
+use isochrone_types::{CastContext, Datum, Error, ResolvedFunction, SqlState, Type, Volatility};
+
+use super::Binder;
+use super::formula::{Formula, Yields};
+use crate::expr::{ColId, Expr, Function, Kind};
+
+/// The name of that call. Its arguments are the value and the domain's oid.
+const CHECK: &str = "domain check";
+
+fn type_of(oid: &Datum) -> Option<Type> {
+    Type::from_oid(oid.as_i64()? as u32)
+}
+
+/// The operand and the type of a conversion to a domain.
+pub(crate) fn conversion(e: &Expr) -> Option<(&Expr, Type)> {
+    match &e.kind {
+        Kind::Call(f, args)
+            if f.name() == CHECK
+                && let [value, Expr { kind: Kind::Const(oid), .. }] = &args[..] =>
+        {
+            Some((value, type_of(oid)?))
+        }
+        _ => None,
+    }
+}
+
+/// Binds the constraints of a domain. They mean the same in every session, and are tested in the order of their names.
+pub(crate) fn compile(names: &Names, domain: Type) -> Result<DomainCheck, Error> {
+    let parts = names.parts_of(domain).ok_or_else(|| Error::internal("a domain is gone"))?;
+    let view = SessionView::detached(names);
+    let mut checks = std::collections::BTreeMap::new();
+    for check in &parts.checks {
+        checks.insert(check.name.clone(), Formula::fixed(&view, parts, &check.expr, Yields::Condition)?);
+    }
+    let (not_null, schema) = (parts.columns[0].not_null, names.type_name(domain).0.to_owned());
+    Ok(Arc::new(move |value, named, settings| {
+        let shown = || settings.catalog.type_name(named);
+        let fail = |mut error: Error| {
+            error.schema = Some(schema.clone());
+            Err(error)
+        };
+        if not_null && value.is_null() {
+            return fail(Error::new(
+                SqlState::NOT_NULL_VIOLATION,
+                format!("domain {} does not allow null values", shown()),
+            ));
+        }
+        for (name, check) in &checks {
+            // The statement's stack was not measured for this expression.
+            let result = check.expr.depth().run(|| check.compute(std::slice::from_ref(value), settings))?;
+            if result.as_bool() == Some(false) {
+                let message = format!("value for domain {} violates check constraint \"{name}\"", shown());
+                return fail(Error::new(SqlState::CHECK_VIOLATION, message).with_constraint(name));
+            }
+        }
+        Ok(())
+    }))
+}
+
+impl Binder<'_> {
+    /// The type that the values of a declared type have.
+    pub(crate) fn plain(&self, ty: Type) -> Result<Type, Error> {
+        self.settings.catalog.plain(ty)
+    }
+
+    /// A type as messages name it.
+    pub(crate) fn type_name(&self, ty: Type) -> String {
+        self.settings.catalog.name(Type::Regtype, ty.oid())
+    }
+
+    /// Converts to a domain, or an array of one.
+    pub(super) fn cast_to_domain(&mut self, e: Expr, ty: Type, context: CastContext) -> Result<Expr, Error> {
+        if let Kind::Param(n) = e.kind
+            && let Some(undecided @ None) = self.params.get_mut(n)
+        {
+            *undecided = Some(ty);
+        }
+        let result = self.plain(ty)?;
+        let check = ResolvedFunction {
+            name: CHECK,
+            arg_types: vec![result, Type::Regtype],
+            result: result.base(),
+            strict: false,
+            volatility: Volatility::Immutable,
+            func: |a, c| {
+                c.settings
+                    .catalog
+                    .check(&a[0], type_of(&a[1]).unwrap_or(Type::Unknown), c.settings)
+                    .map(|()| a[0].clone())
+            },
+        };
+        let args =
+            vec![self.cast_to(e, result, context)?, Expr::constant(Datum::Oid(ty.oid()), Type::Regtype)];
+        Ok(Expr::new(Kind::Call(Arc::new(Function::Builtin(check)), args), result))
+    }
+
+    /// The type of an expression with its domain, where it is a column, a parameter or a cast.
+    pub(crate) fn declared(&self, e: &Expr) -> Type {
+        let domain = match &e.kind {
+            Kind::Col(col) => self.domains.get(col).copied(),
+            Kind::Param(n) => self.params.get(*n).copied().flatten().filter(|ty| ty.has_domain()),
+            Kind::Subscript(two) => self.declared(&two[0]).element(),
+            _ => conversion(e).map(|(_, domain)| domain),
+        };
+        domain.unwrap_or(e.ty)
+    }
+
+    pub(super) fn note_domains(&mut self, table: &TableDescriptor, cols: &[ColId]) {
+        self.domains.extend(cols.iter().zip(&table.columns).filter_map(|(col, c)| Some((*col, c.domain?))));
+    }
+}

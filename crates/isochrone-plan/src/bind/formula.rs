@@ -1,0 +1,245 @@
+//! Stored expressions over the row of one table, bound apart from any statement: keys and predicates of indexes, generated
+//! columns, and what ALTER TABLE computes for every row.
+//!
+//! The binder gives them their meaning and the executor's evaluator runs them; they fail as those do.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
+use isochrone_catalog::relation::{CatalogView, Sequences};
+use isochrone_kv::BoxFuture;
+use isochrone_syntax::stack::{Depth, Tree};
+use isochrone_types::{Datum, Error, EvalContext, Settings, Type, Volatility};
+use sqlparser::tokenizer::Location;
+
+use super::{Binder, Stored};
+use crate::eval::{EvalCx, RowRef, eval};
+use crate::expr::{ColId, Expr, Kind, QuantOp};
+
+/// What a [`Formula`] must give.
+#[derive(Clone, Copy)]
+pub enum Yields<'a> {
+    /// Anything; a bare literal is of this type.
+    Any(Type),
+    /// A boolean.
+    Condition,
+    /// A value that is assigned to the column.
+    Column(&'a ColumnDescriptor),
+}
+
+/// A bound expression whose slots are the positions of a table's columns.
+#[derive(Clone, Debug)]
+pub struct Formula {
+    /// The expression.
+    pub expr: Tree<Expr>,
+    /// Where its text names a column, and that column's position.
+    pub references: Vec<(Location, usize)>,
+    /// The sequence of every `nextval` in it.
+    pub draws: Vec<u32>,
+    /// Its value depends on the row alone.
+    pub immutable: bool,
+    /// A literal in it was read with the time zone, the date order or the time.
+    pub settings_dependent: bool,
+    /// Why the current role may not evaluate it.
+    refusal: Option<Error>,
+}
+
+impl Formula {
+    /// Binds a text.
+    pub fn new(
+        catalog: &dyn CatalogView,
+        settings: &Settings,
+        table: &Arc<TableDescriptor>,
+        text: &str,
+        yields: Yields,
+    ) -> Result<Formula, Error> {
+        Binder::run(catalog, settings, text, &[], Depth::Shallow, |binder| {
+            binder.formula(table, text, yields)
+        })
+    }
+
+    /// Binds the text of an index or a generated column, which means the same in every session.
+    pub fn fixed(
+        catalog: &dyn CatalogView,
+        table: &Arc<TableDescriptor>,
+        text: &str,
+        yields: Yields,
+    ) -> Result<Formula, Error> {
+        Formula::new(catalog, &fixed_settings(catalog), table, text, yields)
+    }
+
+    /// The same with nothing computed ahead, to be printed. A bare literal is of type `ty`.
+    pub fn unfolded(
+        catalog: &dyn CatalogView,
+        table: &Arc<TableDescriptor>,
+        text: &str,
+        ty: Type,
+    ) -> Result<Formula, Error> {
+        Binder::run(catalog, &fixed_settings(catalog), text, &[], Depth::Shallow, |binder| {
+            binder.folds = false;
+            binder.formula(table, text, Yields::Any(ty))
+        })
+    }
+
+    /// Positions of the columns that it names.
+    pub fn reads(&self) -> BTreeSet<usize> {
+        self.references.iter().map(|(_, at)| *at).collect()
+    }
+
+    /// Its value for a row. Values of [`Formula::draws`] must have been reserved.
+    pub fn eval(
+        &self,
+        row: &[Datum],
+        context: &EvalContext<'_>,
+        sequences: &dyn Sequences,
+    ) -> Result<Datum, Error> {
+        self.refusal.clone().map_or(Ok(()), Err)?;
+        let cx = EvalCx { params: &[], outers: &[], subs: &[], eval: context, sequences };
+        let run = || eval(&self.expr, RowRef::Slice(row), &cx);
+        match self.expr.depth() {
+            Depth::Shallow => run(),
+            deep => deep.run(run),
+        }
+    }
+
+    /// The value of an immutable one. The settings carry the statement's interrupt and memory.
+    pub fn compute(&self, row: &[Datum], settings: &Settings) -> Result<Datum, Error> {
+        EvalContext::with_settings(settings, |context| self.eval(row, context, &NoSequences))
+    }
+
+    /// The expression over a statement's column ids; `None` if it is too deep for an ordinary stack.
+    pub fn over(&self, cols: &[ColId]) -> Option<Expr> {
+        let mut expr = (self.expr.depth() == Depth::Shallow).then(|| Expr::clone(&self.expr))?;
+        expr.rewrite(&mut |e| {
+            if let Kind::Slot(at) = e.kind {
+                e.kind = Kind::Col(cols[at]);
+            }
+        });
+        Some(expr)
+    }
+}
+
+/// The default settings, with the catalog's names and labels.
+pub fn fixed_settings(catalog: &dyn CatalogView) -> Settings {
+    let settings = Settings::default();
+    if let Some(names) = catalog.names() {
+        settings
+            .catalog
+            .set((catalog.version(), 0), || crate::bind::session_names::SessionNames(names.clone()));
+    }
+    settings
+}
+
+fn is_mutable(e: &Expr) -> bool {
+    // Their text forms follow settings.
+    let styled = |ty: Type| matches!(ty.element().unwrap_or(ty), Type::Interval(_) | Type::Bytea);
+    match &e.kind {
+        Kind::Call(f, _) | Kind::Quantified(QuantOp::Call(f), ..) => f.volatility() != Volatility::Immutable,
+        Kind::Cast(from, _) => {
+            !isochrone_types::cast::is_immutable(&from.ty, &e.ty) || styled(from.ty) && e.ty.is_string()
+        }
+        _ => false,
+    }
+}
+
+impl Binder<'_> {
+    /// In a fresh binder, where column ids are positions.
+    pub fn formula(
+        &mut self,
+        table: &Arc<TableDescriptor>,
+        text: &str,
+        yields: Yields,
+    ) -> Result<Formula, Error> {
+        let cols = self.table_cols(table);
+        let mut entries = Self::table_entries(table, &cols, &table.name.as_str().into());
+        entries.retain(|e| e.visible);
+        let wanted = match yields {
+            Yields::Any(ty) => ty,
+            Yields::Condition => Type::Bool,
+            Yields::Column(column) => column.ty,
+        };
+        let expr = self.stored_expr(text, Stored::of(table, false).yielding(wanted), entries)?;
+        let mut expr = match yields {
+            Yields::Any(ty) if expr.ty == Type::Unknown => self.coerce(expr, ty)?,
+            Yields::Any(_) => expr,
+            Yields::Condition => self.boolean(expr, "WHERE")?,
+            Yields::Column(column) => self.assign(expr, column.declared(), &column.name)?,
+        };
+        if expr.any(&|e| matches!(e.kind, Kind::SetVal(..) | Kind::Waiting(..))) {
+            return Err(Error::unsupported("setval or an advisory lock in the definition of a table"));
+        }
+        let mut draws = Vec::new();
+        expr.rewrite(&mut |e| match e.kind {
+            Kind::Col(col) => e.kind = Kind::Slot(col as usize),
+            Kind::NextVal(sequence) => draws.push(sequence),
+            _ => {}
+        });
+        Ok(Formula {
+            references: self.references.iter().map(|(span, col)| (span.start, *col as usize)).collect(),
+            draws,
+            immutable: !expr.is_volatile() && !expr.any(&is_mutable),
+            settings_dependent: self.settings_dependent,
+            refusal: self.refusal(),
+            expr: Tree::new(self.depth, || expr),
+        })
+    }
+
+    /// The sequence that a call of a catalog function with constant arguments names, such as `pg_get_serial_sequence`.
+    pub(super) fn computed_sequence(&mut self, e: &sqlparser::ast::Expr) -> Result<u32, Error> {
+        let e = self.expr(e)?;
+        let name = match &e.kind {
+            Kind::Const(name) => name.clone(),
+            Kind::Call(f, args)
+                if matches!(f.name(), "pg_get_serial_sequence" | "to_regclass")
+                    && self.stored.is_none()
+                    && args.iter().all(|a| matches!(a.kind, Kind::Const(_))) =>
+            {
+                self.fold(|context| {
+                    eval(
+                        &e,
+                        RowRef::NONE,
+                        &EvalCx {
+                            params: &[],
+                            outers: &[],
+                            subs: &[],
+                            eval: context,
+                            sequences: &NoSequences,
+                        },
+                    )
+                })?
+            }
+            _ => Datum::Null,
+        };
+        match (&name, name.as_str()) {
+            (Datum::Oid(oid), _) => Ok(*oid),
+            (_, Some(name)) => self.relation_oid(name),
+            _ => Err(Error::unsupported("a sequence named by this expression")),
+        }
+    }
+}
+
+/// For expressions that are known to use no sequence.
+pub struct NoSequences;
+
+fn no_sequence<T>() -> Result<T, Error> {
+    Err(Error::internal("an immutable expression uses a sequence"))
+}
+
+impl Sequences for NoSequences {
+    fn reserve(&self, _: u32, _: usize) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async { no_sequence() })
+    }
+    fn take(&self, _: u32) -> Result<i64, Error> {
+        no_sequence()
+    }
+    fn current(&self, _: u32) -> Result<i64, Error> {
+        no_sequence()
+    }
+    fn last(&self) -> Result<i64, Error> {
+        no_sequence()
+    }
+    fn set(&self, _: u32, _: i64, _: bool) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async { no_sequence() })
+    }
+}

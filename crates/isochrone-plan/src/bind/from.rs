@@ -1,0 +1,381 @@
+//! Binding of FROM: tables, derived tables, WITH queries, functions, joins.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isochrone_catalog::relation::Relation;
+use isochrone_syntax::name::Name;
+use isochrone_syntax::parse::tables::JOIN_ALIAS;
+use isochrone_types::{Error, SqlState, common_type};
+use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
+
+use super::function::argument;
+use super::{Binder, Entry, ident, qualified_name, too_many};
+use crate::expr::{Expr, Kind};
+use crate::rel::{JoinKind, Rel};
+
+/// Joins of a query and those around it; more are 54001.
+const JOINS_MAX: usize = 2_000;
+
+/// A relation and the names it brings.
+pub(crate) type Item = (Rel, Vec<Entry>);
+
+impl Binder<'_> {
+    /// Binds a list of FROM items, cross joined.
+    pub(crate) fn bind_from(&mut self, from: &[ast::TableWithJoins]) -> Result<Item, Error> {
+        let Some((first, others)) = from.split_first() else { return Ok((Rel::One, Vec::new())) };
+        let (mut rel, mut entries) = self.table_with_joins(first)?;
+        for t in others {
+            let (right, more) = self.right_of(&mut entries, |b| b.table_with_joins(t))?;
+            self.one_more_join()?;
+            check_aliases(&entries, &more)?;
+            let lateral = refers_to(&right, &entries);
+            entries.extend(more);
+            rel = joined(JoinKind::Inner, lateral, rel, right, Vec::new());
+        }
+        Ok((rel, entries))
+    }
+
+    /// Binds an item to whose lateral parts these names are visible.
+    fn right_of(
+        &mut self,
+        left: &mut Vec<Entry>,
+        bind: impl FnOnce(&mut Self) -> Result<Item, Error>,
+    ) -> Result<Item, Error> {
+        self.scope().lateral.push(std::mem::take(left));
+        let item = bind(self);
+        *left = self.scope().lateral.pop().unwrap_or_default();
+        item
+    }
+
+    /// Binds something with the names of the items to its left in sight.
+    pub(super) fn laterally<R>(
+        &mut self,
+        bind: impl FnOnce(&mut Self) -> Result<R, Error>,
+    ) -> Result<R, Error> {
+        let entries = self.scope().lateral.concat();
+        self.with_entries(entries, "FROM clause of their own query level", bind)
+    }
+
+    /// Each join stands on those before it, and a subquery's on those around it.
+    pub(super) fn one_more_join(&mut self) -> Result<(), Error> {
+        self.joins += 1;
+        if self.joins > JOINS_MAX {
+            return Err(too_many(format!("more than {JOINS_MAX} joins in a query")));
+        }
+        self.stands_on(self.joins)
+    }
+
+    pub(crate) fn table_with_joins(&mut self, t: &ast::TableWithJoins) -> Result<Item, Error> {
+        let mut item = self.table_factor(&t.relation)?;
+        for j in &t.joins {
+            let right = self.right_of(&mut item.1, |b| b.table_factor(&j.relation))?;
+            item = self.join(item, right, &j.join_operator)?;
+        }
+        Ok(item)
+    }
+
+    fn join(&mut self, left: Item, right: Item, op: &JoinOperator) -> Result<Item, Error> {
+        let (kind, swap, constraint) = match op {
+            JoinOperator::Join(c) | JoinOperator::Inner(c) => (JoinKind::Inner, false, c),
+            JoinOperator::CrossJoin(c) => (JoinKind::Inner, false, c),
+            JoinOperator::Left(c) | JoinOperator::LeftOuter(c) => (JoinKind::Left, false, c),
+            JoinOperator::Right(c) | JoinOperator::RightOuter(c) => (JoinKind::Left, true, c),
+            JoinOperator::FullOuter(c) => (JoinKind::Full, false, c),
+            _ => return Err(Error::unsupported("this kind of join")),
+        };
+        let (left_rel, left_entries) = left;
+        let (right_rel, right_entries) = right;
+        self.one_more_join()?;
+        check_aliases(&left_entries, &right_entries)?;
+        let lateral = refers_to(&right_rel, &left_entries);
+        if lateral && (swap || kind == JoinKind::Full) {
+            return Err(Error::new(
+                SqlState::INVALID_COLUMN_REFERENCE,
+                "a LATERAL reference needs an INNER or LEFT join",
+            ));
+        }
+        for (entries, inner) in [(&left_entries, swap), (&right_entries, !swap)] {
+            if kind == JoinKind::Full || (kind == JoinKind::Left && inner) {
+                self.outer_joined.extend(entries.iter().map(|e| e.col));
+            }
+        }
+        let mut merged = Vec::new();
+        let mut on = Vec::new();
+        let mut projected = Vec::new();
+        let mut hidden: BTreeSet<Arc<str>> = BTreeSet::new();
+        match constraint {
+            JoinConstraint::None if matches!(op, JoinOperator::CrossJoin(_)) => {}
+            JoinConstraint::None => return Err(Error::syntax("a JOIN needs ON or USING")),
+            JoinConstraint::On(e) => {
+                let mut entries = left_entries.clone();
+                entries.extend(right_entries.iter().cloned());
+                let pred = self.with_entries(entries, "JOIN conditions", |b| b.condition(e, "JOIN/ON"))?;
+                pred.into_conjuncts(&mut on);
+            }
+            JoinConstraint::Using(_) | JoinConstraint::Natural => {
+                let mut alias = None;
+                let names: Vec<String> = match constraint {
+                    JoinConstraint::Using(names) => {
+                        let mut names = names.iter().map(qualified_name).collect::<Result<Vec<_>, _>>()?;
+                        alias = names
+                            .pop_if(|(mark, _)| mark.as_deref() == Some(JOIN_ALIAS))
+                            .map(|(_, name)| Arc::from(name));
+                        names.into_iter().map(|(_, name)| name).collect()
+                    }
+                    _ => left_entries
+                        .iter()
+                        .filter(|l| l.bare && l.visible)
+                        .filter(|l| right_entries.iter().any(|r| r.bare && r.visible && r.name == l.name))
+                        .map(|l| l.name.to_string())
+                        .collect(),
+                };
+                for name in names {
+                    let find = |entries: &[Entry], side: &str| {
+                        let mut found = entries.iter().filter(|e| e.bare && e.visible && *e.name == *name);
+                        match (found.next(), found.next()) {
+                            (Some(e), None) => Ok(e.col),
+                            (Some(_), Some(_)) => Err(Error::new(
+                                SqlState::AMBIGUOUS_COLUMN,
+                                format!(
+                                    "common column name \"{name}\" appears more than once in {side} table"
+                                ),
+                            )),
+                            (None, _) => Err(Error::new(
+                                SqlState::UNDEFINED_COLUMN,
+                                format!(
+                                    "column \"{name}\" specified in USING clause does not exist in {side} table"
+                                ),
+                            )),
+                        }
+                    };
+                    let (l, r) = (find(&left_entries, "left")?, find(&right_entries, "right")?);
+                    let (le, re) = (self.col_expr(l), self.col_expr(r));
+                    let (lt, rt) = (le.ty, re.ty);
+                    on.push(self.operator("=", le.clone(), re.clone(), None)?);
+                    let col = if kind != JoinKind::Full && lt == rt {
+                        if swap { r } else { l }
+                    } else {
+                        let ty = common_type(&[lt, rt], "JOIN/USING")?;
+                        let (le, re) = (self.coerce(le, ty)?, self.coerce(re, ty)?);
+                        let value = match kind {
+                            JoinKind::Full => Expr::new(Kind::Coalesce(vec![le, re]), ty),
+                            _ if swap => re,
+                            _ => le,
+                        };
+                        let col = self.new_col(&name, ty);
+                        projected.push((col, value));
+                        col
+                    };
+                    if !hidden.insert(name.as_str().into()) {
+                        return Err(Error::new(
+                            SqlState::DUPLICATE_COLUMN,
+                            format!("column name \"{name}\" appears more than once in USING clause"),
+                        ));
+                    }
+                    merged.push(Entry::derived(alias.as_ref(), &name, col));
+                }
+                check_aliases(&merged, &left_entries).and(check_aliases(&merged, &right_entries))?;
+            }
+        }
+        let outputs: Vec<_> = left_entries.iter().chain(&right_entries).map(|e| e.col).collect();
+        let mut entries = merged;
+        entries.extend(left_entries.into_iter().chain(right_entries).map(|mut e| {
+            if hidden.contains(&e.name) {
+                e.bare = false;
+            }
+            e
+        }));
+        let (l, r) = if swap { (right_rel, left_rel) } else { (left_rel, right_rel) };
+        let mut rel = joined(kind, lateral, l, r, on);
+        if !projected.is_empty() {
+            let mut seen = BTreeSet::new();
+            let mut exprs: Vec<_> = outputs
+                .into_iter()
+                .filter(|c| seen.insert(*c))
+                .map(|c| (c, Expr::col(c, self.cols[c as usize].ty)))
+                .collect();
+            exprs.extend(projected);
+            rel = Rel::Project { input: Box::new(rel), exprs };
+        }
+        Ok((rel, entries))
+    }
+
+    /// Binds something with these names in sight, besides those of enclosing queries.
+    pub(crate) fn with_entries<R>(
+        &mut self,
+        entries: Vec<Entry>,
+        clause: &'static str,
+        f: impl FnOnce(&mut Self) -> Result<R, Error>,
+    ) -> Result<R, Error> {
+        let scope = self.scope();
+        let saved = std::mem::replace(&mut scope.entries, entries);
+        let saved_clause = scope.no_aggregates.replace(clause);
+        let result = f(self);
+        let scope = self.scope();
+        scope.entries = saved;
+        scope.no_aggregates = saved_clause;
+        result
+    }
+
+    fn table_factor(&mut self, t: &TableFactor) -> Result<Item, Error> {
+        if let Some(item) = self.routine_item(t)? {
+            return Ok(item);
+        }
+        match t {
+            TableFactor::Table { name, alias, args, with_ordinality, sample, version, .. } => {
+                if version.is_some() {
+                    return Err(Error::unsupported("a table version"));
+                }
+                let (rel, entries) = match args {
+                    Some(args) => {
+                        let name = self.function_name(name)?;
+                        let args = args.args.iter().map(argument).collect::<Result<Vec<_>, _>>()?;
+                        self.function_item(&name, &args, *with_ordinality, alias.as_ref())
+                    }
+                    None => self.named_table(name, alias.as_ref()),
+                }?;
+                Ok((if let Some(sample) = sample { self.sampled(rel, sample)? } else { rel }, entries))
+            }
+            TableFactor::Function { lateral: _, name, args, with_ordinality, alias } => {
+                let name = self.function_name(name)?;
+                let args = args.iter().map(argument).collect::<Result<Vec<_>, _>>()?;
+                self.function_item(&name, &args, *with_ordinality, alias.as_ref())
+            }
+            TableFactor::UNNEST { alias, array_exprs, with_ordinality, .. } => {
+                let args: Vec<&ast::Expr> = array_exprs.iter().collect();
+                self.function_item("unnest", &args, *with_ordinality, alias.as_ref())
+            }
+            TableFactor::Derived { lateral, subquery, alias, sample: None } => {
+                let query = match lateral {
+                    true => self.laterally(|b| b.query(subquery, false))?,
+                    false => self.query(subquery, false)?,
+                };
+                let qualifier = alias.as_ref().map(|a| Arc::from(ident(&a.name)));
+                let mut entries: Vec<Entry> =
+                    query.out.iter().map(|o| Entry::derived(qualifier.as_ref(), &o.name, o.col)).collect();
+                rename(&mut entries, alias.as_ref())?;
+                Ok((query.rel, entries))
+            }
+            TableFactor::NestedJoin { table_with_joins, alias } => {
+                let (rel, mut entries) = self.table_with_joins(table_with_joins)?;
+                if let Some(a) = alias {
+                    let q: Arc<str> = ident(&a.name).into();
+                    entries.retain(|e| e.bare && e.visible);
+                    entries.iter_mut().for_each(|e| e.qualifier = Some(q.clone()));
+                    rename(&mut entries, Some(a))?;
+                }
+                Ok((rel, entries))
+            }
+            _ => Err(Error::unsupported("this form of FROM item")),
+        }
+    }
+
+    fn named_table(
+        &mut self,
+        name: &ast::ObjectName,
+        alias: Option<&ast::TableAlias>,
+    ) -> Result<Item, Error> {
+        let table = Name::of(name)?;
+        let shown: Arc<str> = alias.map_or_else(|| table.name.as_str().into(), |a| ident(&a.name).into());
+        if table.schema.is_none()
+            && let Some(query) = self.with_query(&table.name, &shown)?.or(self.system_part(&table.name)?)
+        {
+            let mut entries: Vec<Entry> =
+                query.out.iter().map(|o| Entry::derived(Some(&shown), &o.name, o.col)).collect();
+            super::search::hide(&mut entries);
+            rename(&mut entries, alias)?;
+            return Ok((query.rel, entries));
+        }
+        let (table, source) = self.present_name(table)?;
+        self.note_place(name, alias.is_some())?;
+        match self.catalog.relation(&table)? {
+            Some(Relation::Table(t)) => {
+                let (rel, cols) = self.read(&t, &shown)?;
+                let rel = self.visible_rows(rel, &t, &cols)?;
+                let mut entries = match source {
+                    Some(source) => self.source_entries(&source, &t, &cols, &shown),
+                    None => Self::table_entries(&t, &cols, &shown),
+                };
+                rename(&mut entries, alias)?;
+                Ok((rel, entries))
+            }
+            Some(Relation::Virtual(t)) => {
+                let schema: Option<Arc<str>> = alias.is_none().then(|| t.schema().into());
+                let columns: Vec<_> = t.columns().iter().map(|c| (c.name.clone(), c.ty, c.hidden)).collect();
+                let (rel, cols) = self.read_virtual(t, &shown)?;
+                let mut entries: Vec<Entry> = columns
+                    .iter()
+                    .zip(&cols)
+                    .map(|((n, _, hidden), &col)| Entry {
+                        schema: schema.clone(),
+                        qualifier: Some(shown.clone()),
+                        name: n.as_str().into(),
+                        col,
+                        bare: true,
+                        visible: !hidden,
+                        stored: false,
+                    })
+                    .collect();
+                rename(&mut entries, alias)?;
+                Ok((rel, entries))
+            }
+            None => {
+                let error =
+                    Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{table}\" does not exist"));
+                Err(self.at(error, sqlparser::ast::Spanned::span(name)))
+            }
+        }
+    }
+}
+
+fn refers_to(rel: &Rel, entries: &[Entry]) -> bool {
+    if matches!(rel, Rel::Table { .. }) {
+        return false;
+    }
+    let free = rel.free();
+    !free.is_empty() && entries.iter().any(|e| free.contains(&e.col))
+}
+
+pub(super) fn joined(kind: JoinKind, lateral: bool, left: Rel, right: Rel, on: Vec<Expr>) -> Rel {
+    let (left, right) = (Box::new(left), Box::new(right));
+    if lateral { Rel::Lateral { kind, left, right, on } } else { Rel::Join { kind, left, right, on } }
+}
+
+/// `AS t (a, b)`.
+pub(super) fn rename(entries: &mut [Entry], alias: Option<&ast::TableAlias>) -> Result<(), Error> {
+    let Some(alias) = alias else { return Ok(()) };
+    let count = entries.iter().filter(|e| e.visible).count();
+    if alias.columns.len() > count {
+        return Err(Error::new(
+            SqlState::INVALID_COLUMN_REFERENCE,
+            format!(
+                "table \"{}\" has {count} columns available but {} columns specified",
+                ident(&alias.name),
+                alias.columns.len()
+            ),
+        ));
+    }
+    for (e, c) in entries.iter_mut().filter(|e| e.visible).zip(&alias.columns) {
+        e.name = ident(&c.name).into();
+    }
+    Ok(())
+}
+
+/// No two items of one name in one FROM, but for tables of different schemas.
+pub(crate) fn check_aliases(left: &[Entry], right: &[Entry]) -> Result<(), Error> {
+    fn names(entries: &[Entry]) -> BTreeSet<(&str, Option<&str>)> {
+        entries.iter().filter_map(|e| Some((e.qualifier.as_deref()?, e.schema.as_deref()))).collect()
+    }
+    let (left, right) = (names(left), names(right));
+    let taken = right.into_iter().find(|(q, schema)| {
+        let same = left.range((*q, None)..).take_while(|(other, _)| other == q);
+        same.map(|(_, other)| other).any(|other| schema.is_none() || other.is_none() || other == schema)
+    });
+    match taken {
+        None => Ok(()),
+        Some((q, _)) => {
+            Err(Error::new(SqlState::DUPLICATE_ALIAS, format!("table name \"{q}\" specified more than once")))
+        }
+    }
+}

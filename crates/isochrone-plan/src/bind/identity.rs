@@ -1,0 +1,153 @@
+//! What tells rows apart beside their columns: `tableoid`, `ctid`, and the position of a cursor (`WHERE CURRENT OF`).
+//!
+//! A row has no address but its key. So `ctid` is that key where it is one integer, such as the hidden row id, and a cursor's
+//! query has the key as a further column, which clients do not see.
+//!
+//! Failure: 0A000 for other keys and for the system columns of transactions; 24000 for a cursor that is on no row of the table.
+
+use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_syntax::parse::tables::CURRENT_OF;
+use isochrone_types::row::{decode_row, encode_row};
+use isochrone_types::{Datum, Error, Packed, SqlState, Type};
+use sqlparser::ast;
+
+use super::rows::computed;
+use super::{Binder, BoundQuery, Entry, ident};
+use crate::expr::{ColId, Expr, Kind};
+use crate::rel::Rel;
+
+/// A `tid` has 48 bits.
+const TID_KEYS: std::ops::Range<i64> = -(1 << 47)..1 << 47;
+
+fn key_of(table: &TableDescriptor, cols: &[ColId]) -> Vec<Expr> {
+    let positions = table.primary.columns.iter().filter_map(|(id, _)| table.position(*id));
+    positions.map(|at| Expr::col(cols[at], table.columns[at].ty)).collect()
+}
+
+impl Binder<'_> {
+    /// The system column of that name, if a stored table in sight has it.
+    pub(super) fn system_column(&self, qualifier: Option<&str>, name: &str) -> Result<Option<Expr>, Error> {
+        if self.stored.is_some() || !["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"].contains(&name) {
+            return Ok(None);
+        }
+        let is_meant =
+            |e: &&Entry| e.stored && qualifier.map_or(e.bare, |q| e.qualifier.as_deref() == Some(q));
+        let Some(scope) = self.scopes.iter().rfind(|s| s.entries.iter().any(|e| is_meant(&e))) else {
+            return Ok(None);
+        };
+        let mut instances =
+            scope.entries.iter().filter(is_meant).filter_map(|e| self.cols[e.col as usize].instance);
+        let Some(instance) = instances.next() else { return Ok(None) };
+        if instances.any(|other| other != instance) {
+            return Err(Error::new(
+                SqlState::AMBIGUOUS_COLUMN,
+                format!("column reference \"{name}\" is ambiguous"),
+            ));
+        }
+        let (table, cols) = &self.instances[instance];
+        let (key, oid) = (key_of(table, cols), Expr::constant(Datum::Oid(table.oid), Type::Oid));
+        // `ctid` shows the key, and so reads it.
+        for (column, col) in table.columns.iter().zip(cols) {
+            if name == "ctid" && !column.hidden && key.iter().any(|part| part.refers_to(&[*col])) {
+                self.col_expr(*col);
+            }
+        }
+        Ok(Some(match (name, &key[..]) {
+            ("tableoid", [first, ..]) if cols.iter().any(|col| self.outer_joined.contains(col)) => {
+                let found = Expr::new(Kind::IsNull(Box::new(first.clone())), Type::Bool).negated(true);
+                Expr::new(Kind::Case(vec![(found, oid)], None), Type::Oid)
+            }
+            ("tableoid", _) => oid,
+            ("ctid", [only]) if only.ty.is_integer() => {
+                computed("ctid", key, Type::Packed(Packed::Tid), |a, _| match a[0].as_i64() {
+                    None => Ok(Datum::Null),
+                    Some(n) if TID_KEYS.contains(&n) => Ok(Packed::Tid.numbered(n as u64)),
+                    Some(_) => Err(Error::unsupported("ctid of a row whose key has more than 48 bits")),
+                })
+            }
+            ("ctid", _) => {
+                return Err(Error::unsupported("ctid of a table whose primary key is not one integer")
+                    .with_hint("Use the primary key."));
+            }
+            _ => return Err(Error::unsupported(format!("system column {name}"))),
+        }))
+    }
+
+    /// If each row of the query is a row of one table, it gets a last column with that table's id and the row's key.
+    pub(crate) fn add_position(&mut self, query: &mut BoundQuery) -> bool {
+        let mut below = if let Rel::Project { input, .. } = &query.rel { &**input } else { &query.rel };
+        while let Rel::Filter { input, .. }
+        | Rel::Sort { input, .. }
+        | Rel::Limit { input, .. }
+        | Rel::Lock { input, .. } = below
+        {
+            below = input;
+        }
+        let Rel::Table { table, cols, .. } = below else { return false };
+        let parts =
+            [vec![Expr::constant(Datum::Oid(table.table_id), Type::Oid)], key_of(table, cols)].concat();
+        let position = computed("position", parts, Type::Bytea, |a, _| {
+            let mut out = Vec::new();
+            encode_row(&(1..).zip(a).collect::<Vec<_>>(), &mut out);
+            Ok(Datum::bytes(out))
+        });
+        let col = self.new_col("position", Type::Bytea);
+        if let Rel::Project { exprs, .. } = &mut query.rel {
+            exprs.push((col, position));
+        } else {
+            let shown: std::collections::BTreeMap<_, _> =
+                query.out.iter().map(|o| (o.col, Expr::col(o.col, o.ty))).collect();
+            let input = Box::new(std::mem::replace(&mut query.rel, Rel::One));
+            query.rel = Rel::Project { input, exprs: shown.into_iter().chain([(col, position)]).collect() };
+        }
+        query.out.push(crate::rel::OutCol { name: String::new(), col, ty: Type::Bytea });
+        true
+    }
+
+    /// The WHERE of an UPDATE or DELETE of the table.
+    pub(super) fn changed_where(
+        &mut self,
+        e: &ast::Expr,
+        table: &TableDescriptor,
+        cols: &[ColId],
+    ) -> Result<Expr, Error> {
+        let cursor = match e {
+            ast::Expr::CompoundIdentifier(parts)
+                if let [mark, cursor] = &parts[..]
+                    && mark.value == CURRENT_OF =>
+            {
+                cursor
+            }
+            _ => return self.condition(e, "WHERE"),
+        };
+        if table.view.is_some() || self.through(table).is_some() {
+            return Err(Error::unsupported("WHERE CURRENT OF on a view"));
+        }
+        let name = self
+            .variable(None, None, &ident(cursor))?
+            .unwrap_or_else(|| Expr::constant(ident(cursor).into(), Type::Text));
+        let position = self.call(CURRENT_OF, vec![name], cursor.span)?;
+        let mut equal = Vec::new();
+        for (id, column) in (2..).zip(key_of(table, cols)) {
+            let table_id = table.table_id;
+            let other = format!(
+                "cursor \"{}\" is not a simply updatable scan of table \"{}\"",
+                ident(cursor),
+                table.name
+            );
+            let value =
+                computed(&format!("key {}", id - 1), vec![position.clone()], column.ty, move |a, _| {
+                    let mut found = [Datum::Null, Datum::Null];
+                    if let Datum::Bytes(position) = &a[0] {
+                        decode_row(position, &[(1, 0), (id, 1)], &mut found)?;
+                    }
+                    match found {
+                        [Datum::Oid(of), value] if of == table_id => Ok(value),
+                        _ => Err(Error::new(SqlState::INVALID_CURSOR_STATE, other.clone())),
+                    }
+                });
+            equal.push(self.operator("=", column, value, None)?);
+        }
+        Ok(Expr::and(equal))
+    }
+}

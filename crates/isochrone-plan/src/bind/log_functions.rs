@@ -1,0 +1,86 @@
+//! The signatures of the SQL functions that read the global log.
+
+use isochrone_types::Type::{Bool, Bytea, Int4, Int8, Jsonb, Name, Oid, Text, Void};
+use isochrone_types::{Packed, Type};
+
+const LSN: Type = Type::Packed(Packed::PgLsn);
+
+const XID: Type = Type::Packed(Packed::Xid);
+
+/// A function of this module.
+#[derive(Clone, Copy)]
+pub struct Function {
+    /// Its name in SQL.
+    pub name: &'static str,
+    /// How many arguments it takes.
+    pub arity: (usize, usize),
+    /// Their types; further ones are text.
+    pub args: &'static [Type],
+    /// The columns of its rows; one without a name: it gives a value.
+    pub columns: &'static [(&'static str, Type)],
+}
+
+const fn function(
+    name: &'static str,
+    arity: (usize, usize),
+    args: &'static [Type],
+    columns: &'static [(&'static str, Type)],
+) -> Function {
+    Function { name, arity, args, columns }
+}
+
+const DECODE: Function =
+    function("", (3, 100), &[Name, LSN, Int4], &[("lsn", LSN), ("xid", XID), ("data", Text)]);
+
+const DECODE_BINARY: Function =
+    Function { columns: &[("lsn", LSN), ("xid", XID), ("data", Bytea)], ..DECODE };
+
+const FUNCTIONS: &[Function] = &[
+    function(
+        "isochrone.changes",
+        (1, 100),
+        &[Text, Text, Int8],
+        &[
+            ("commit_ts", Text),
+            ("txn", Text),
+            ("seq", Int8),
+            ("table", Text),
+            ("op", Text),
+            ("key", Jsonb),
+            ("old", Jsonb),
+            ("new", Jsonb),
+            ("shard", Int8),
+        ],
+    ),
+    function(
+        "pg_create_logical_replication_slot",
+        (2, 4),
+        &[Name, Name, Bool, Bool],
+        &[("slot_name", Name), ("lsn", LSN)],
+    ),
+    function("pg_drop_replication_slot", (1, 1), &[Name], &[("", Void)]),
+    function("pg_replication_slot_advance", (2, 2), &[Name, LSN], &[("slot_name", Name), ("end_lsn", LSN)]),
+    Function { name: "pg_logical_slot_get_changes", ..DECODE },
+    Function { name: "pg_logical_slot_peek_changes", ..DECODE },
+    Function { name: "pg_logical_slot_get_binary_changes", ..DECODE_BINARY },
+    Function { name: "pg_logical_slot_peek_binary_changes", ..DECODE_BINARY },
+    function("pg_current_wal_lsn", (0, 0), &[], &[("", LSN)]),
+    function("pg_current_wal_flush_lsn", (0, 0), &[], &[("", LSN)]),
+    function("pg_current_wal_insert_lsn", (0, 0), &[], &[("", LSN)]),
+    function(
+        "pg_get_publication_tables",
+        (1, 1),
+        &[Text],
+        &[("relid", Oid), ("attrs", Type::Int2Vector), ("qual", Text)],
+    ),
+];
+
+/// The function of this name.
+pub fn find(name: &str) -> Option<&'static Function> {
+    FUNCTIONS.iter().find(|f| f.name == name)
+}
+
+/// Is it one that gives rows?
+pub(crate) fn gives_rows(name: &str) -> bool {
+    find(name).is_some_and(|f| f.columns.len() > 1)
+}

@@ -1,0 +1,255 @@
+//! What the name of a relation, a type or a routine stands for. That depends on the text that has the name.
+//!
+//! | Text | Its names mean |
+//! |---|---|
+//! | a client's statement, a quoted body | what the session's search path finds |
+//! | a view, a policy, a SQL-standard body | the objects that were recorded with it ([`ViewSource`]) |
+//! | a default, a check, an index, a trigger condition | the oids that it lists ([`isochrone_catalog::stored`]) |
+//!
+//! Invariant
+//!   LK1  No name in a stored definition is looked up by the session's search path. What the definition has not
+//!        recorded is found by its origin ([`isochrone_catalog::origin`]).
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::ViewSource;
+use isochrone_catalog::names::SYSTEM;
+use isochrone_catalog::origin::Origin;
+use isochrone_catalog::routines::{BodyNames, Routine};
+use isochrone_catalog::{Names, SessionView, builtin};
+use isochrone_syntax::name::Name;
+use isochrone_types::{Datum, Error, Settings, SqlState, Type, text};
+use sqlparser::ast::{self, ArrayElemTypeDef, DataType};
+
+use super::Binder;
+use super::formula::fixed_settings;
+use super::types::{array_of, data_type, resolve_declared};
+
+/// Does the search path decide what a literal of this type means?
+pub(super) fn follows_path(ty: Type) -> bool {
+    matches!(ty.element().unwrap_or(ty), Type::Regclass | Type::Regtype | Type::Regproc | Type::Regprocedure)
+}
+
+/// Can a call of this name do without a user's routine?
+pub(super) fn is_built_in(Name { schema, name, .. }: &Name) -> bool {
+    isochrone_types::function::is_of_extension(name)
+        || schema.is_none()
+            && (builtin::is_function_name(name)
+                || ["coalesce", "nullif", "greatest", "least"].contains(&name.as_str()))
+}
+
+/// Settings under which the `reg` types are read and written with these names.
+pub(super) fn settings_with(names: &Names) -> Settings {
+    fixed_settings(&SessionView::detached(names))
+}
+
+impl<'a> Binder<'a> {
+    /// The routine whose SQL-standard body is the text at hand.
+    pub(super) fn standard_body(&self) -> Option<&'a Routine> {
+        self.variables()?.routine.as_deref().filter(|r| !self.views.system && r.names != BodyNames::Quoted)
+    }
+
+    /// The name and the recorded sources of the view, policy or body that is the text at hand.
+    pub(super) fn recorded_sources(&self) -> Option<(&str, &[ViewSource])> {
+        match (self.innermost_view(), self.standard_body()) {
+            (Some(view), _) => Some((&view.name, view.sources())),
+            (_, Some(Routine { name, names: BodyNames::Recorded(sources), .. })) => Some((name, sources)),
+            _ => None,
+        }
+    }
+
+    /// Binds a stored definition on trial. Adds to `objects` what its names were found to stand for, unless the
+    /// definition has recorded that. An array stands for its element type, and a row type for its table.
+    pub fn trial(
+        &mut self,
+        objects: &RefCell<BTreeSet<u32>>,
+        bind: impl FnOnce(&mut Self) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        self.views.trial = Some(RefCell::default());
+        let result = bind(self);
+        let is_table =
+            |oid: &u32| self.catalog.names().is_some_and(|n| n.snapshot.table_by_oid(*oid).is_some());
+        for oid in self.views.trial.iter().flat_map(RefCell::take) {
+            let ty = Type::from_oid(oid).map(|ty| ty.element().unwrap_or(ty));
+            objects
+                .borrow_mut()
+                .insert(ty.map_or(oid, |ty| ty.relation().filter(is_table).unwrap_or(ty.oid())));
+        }
+        result
+    }
+
+    /// Notes an object for [`Binder::trial`], and gives its oid back.
+    pub(super) fn note_object(&self, oid: u32) -> u32 {
+        if let Some(objects) = &self.views.trial {
+            objects.borrow_mut().insert(oid);
+        }
+        oid
+    }
+
+    /// Looks up a name that the text at hand has not recorded (LK1).
+    fn look_up<T>(&self, names: &Names, find: impl Fn(&Names) -> Result<T, Error>) -> Result<T, Error> {
+        let catalog = &names.snapshot;
+        if let Some(stored) = &self.stored {
+            return names.search_for(catalog.origin(stored.holder), &stored.schema, find);
+        }
+        match (self.innermost_view(), self.standard_body()) {
+            // The query of a materialized view is refreshed without an oid, by its owner.
+            (Some(view), _) if view.oid == 0 => names.search_for(Origin::of_role(names.role), "", find),
+            (Some(view), _) => names.search_for(catalog.origin(view.oid), &view.schema, find),
+            (_, Some(routine))
+                if let (BodyNames::Restricted, Some(path)) = (&routine.names, routine.search_path()) =>
+            {
+                names.search_on(catalog.origin(routine.oid), path, find)
+            }
+            (_, Some(routine)) => {
+                names.search_for(catalog.origin(routine.oid), names.routine_schema(routine), find)
+            }
+            (None, None) => find(names),
+        }
+    }
+
+    /// The present name of the relation that the text calls `name`, and what the text has recorded of it.
+    pub(super) fn present_name(&self, name: Name) -> Result<(Name, Option<ViewSource>), Error> {
+        self.require_usage(&name)?;
+        if self.views.system {
+            return Ok((Name { schema: name.schema.or(Some(SYSTEM.into())), ..name }, None));
+        }
+        let Some(names) = self.catalog.names() else { return Ok((name, None)) };
+        let qualified = |(schema, name)| Name { database: None, schema: Some(schema), name };
+        let Some((holder, sources)) = self.recorded_sources() else {
+            if self.standard_body().is_some() {
+                let find = |names: &Names| {
+                    names.get(&name).and_then(|found| self.note_relation(&name, names).map(|_| found))
+                };
+                let oid = self.note_object(self.look_up(names, find)?.oid());
+                return Ok((qualified(names.name_of(oid).ok_or_else(|| names.missing(&name))?), None));
+            }
+            return self.note_relation(&name, names).map(|source| (name, source));
+        };
+        let lost =
+            || Error::new(SqlState::UNDEFINED_TABLE, format!("\"{holder}\" has lost relation \"{name}\""));
+        let source =
+            sources.iter().find(|s| s.is_written(name.schema.as_deref(), &name.name)).ok_or_else(lost)?;
+        // Other sessions can drop what a temporary definition uses.
+        if let Some(entry) = names.snapshot.table_by_oid(source.oid)
+            && let Some(c) = (sources.iter().filter(|s| s.oid == source.oid).flat_map(|s| &s.columns))
+                .find(|c| c.used && entry.table.column(c.id).is_none())
+        {
+            let message = format!("\"{holder}\" has lost column \"{}\"", c.name);
+            return Err(Error::new(SqlState::UNDEFINED_COLUMN, message));
+        }
+        let place = match source.oid {
+            0 => (source.schema.clone(), source.name.clone()),
+            oid => names.name_of(oid).ok_or_else(lost)?,
+        };
+        Ok((qualified(place), Some(source.clone())))
+    }
+
+    /// The oid of the relation that a `regclass` literal names.
+    pub(crate) fn relation_oid(&mut self, literal: &str) -> Result<u32, Error> {
+        let name = Name::parse(literal)?;
+        let Some(stored) = &self.stored else { return self.catalog.oid(&self.present_name(name)?.0) };
+        if name.schema.is_none()
+            && let Ok(oid) = self.catalog.oid(&Name { schema: Some(stored.schema.clone()), ..name.clone() })
+        {
+            return Ok(self.note_object(oid));
+        }
+        match self.catalog.names() {
+            Some(names) if !self.is_new_text() => {
+                self.look_up(names, |names| Ok(self.note_object(names.get(&name)?.oid())))
+            }
+            _ => self.catalog.oid(&name).inspect(|oid| {
+                self.note_literal(literal, &Datum::Oid(*oid), Type::Regclass);
+            }),
+        }
+    }
+
+    /// The value of a literal whose type [`follows_path`].
+    pub(super) fn named_value(&self, literal: &str, ty: Type) -> Result<Datum, Error> {
+        let is_stored = self.standard_body().is_some()
+            || (self.stored.is_some() || self.is_in_view()) && !self.is_new_text();
+        match self.catalog.names().filter(|_| is_stored) {
+            Some(names) => self.look_up(names, |names| {
+                let settings = Settings { catalog: settings_with(names).catalog, ..self.settings.clone() };
+                let value = text::parse_text(&ty, literal, &settings)?;
+                let items = if let Datum::Array(array) = &value {
+                    &array.items[..]
+                } else {
+                    std::slice::from_ref(&value)
+                };
+                items.iter().filter_map(Datum::as_i64).for_each(|oid| _ = self.note_object(oid as u32));
+                Ok(value)
+            }),
+            None => text::parse_text(&ty, literal, self.settings),
+        }
+    }
+
+    /// The type that the text names. A domain stays one.
+    pub(crate) fn declared_type(&self, t: &DataType) -> Result<Type, Error> {
+        use ArrayElemTypeDef::{Qualified, SquareBracket};
+        if let DataType::Array(SquareBracket(element, _) | Qualified(element, _)) = t {
+            return array_of(self.declared_type(element)?);
+        }
+        let (error, names) = match (data_type(t), self.catalog.names()) {
+            (Err(error), Some(names)) => (error, names),
+            (builtin, _) => return builtin,
+        };
+        // The parser takes some names, such as `datetime`, for the built-in types of other dialects.
+        let written: Option<&ast::ObjectName> =
+            if let DataType::Custom(name, _) = t { Some(name) } else { None };
+        let Ok(name) = written.map_or_else(|| Name::parse(&t.to_string()), Name::of) else {
+            return Err(error);
+        };
+        if let Some(stored) = &self.stored {
+            let is_bare = name.schema.is_none() && !matches!(t, DataType::Custom(_, m) if !m.is_empty());
+            if let Some(ty) =
+                isochrone_catalog::stored::listed_type(&stored.oids, &name.name, names).filter(|_| is_bare)
+            {
+                self.note_object(ty.oid());
+                return Ok(ty);
+            }
+        } else if let Some((_, sources)) = self.recorded_sources() {
+            match sources.iter().find(|s| s.is_written(name.schema.as_deref(), &name.name)) {
+                Some(source) => return Ok(Type::from_oid(source.oid).unwrap_or(Type::row_of(source.oid))),
+                None if written.is_some() => return Err(error),
+                // Earlier releases did not record the names that the parser takes for built-in types.
+                None => {}
+            }
+        }
+        self.look_up(names, |names| {
+            let ty = resolve_declared(t, names)?;
+            self.note_object(ty.oid());
+            self.note_type(&name, written, ty, names).map(|()| ty)
+        })
+    }
+
+    /// The routines that the text may mean. A routine is recorded as a source whose name ends in `()`.
+    pub(super) fn present_routines(&self, name: &Name, names: &Names) -> Vec<Arc<Routine>> {
+        if self.views.system {
+            Vec::new()
+        } else if let Some(stored) = &self.stored {
+            isochrone_catalog::stored::routines(&stored.oids, name, names)
+        } else if let Some((_, sources)) = self.recorded_sources() {
+            let call = format!("{}()", name.name);
+            let meant = sources.iter().filter(|s| s.is_written(name.schema.as_deref(), &call));
+            let oids = BTreeSet::from_iter(meant.map(|s| s.oid));
+            oids.into_iter().filter_map(|oid| names.snapshot.routines.get(oid).cloned()).collect()
+        } else if self.standard_body().is_some() {
+            // A name that is built in needs no routine, so there is no reason to take a younger one.
+            let find = |names: &Names| {
+                let found = names.routines(name);
+                let is_constructor = || names.find_type(name).is_some_and(|ty| ty.subtype().is_some());
+                if !found.is_empty() || is_built_in(name) || is_constructor() {
+                    Ok(found)
+                } else {
+                    Err(names.missing(name))
+                }
+            };
+            self.look_up(names, find).unwrap_or_default()
+        } else {
+            names.routines(name)
+        }
+    }
+}

@@ -1,0 +1,657 @@
+//! The binder: from the parser's tree to typed expressions and relational trees. Every name, type and meaning is
+//! settled here, once; nothing later looks at names or infers types.
+//!
+//! * [`expr`](self) operands and operators, coercion, functions, subqueries
+//! * `query` SELECT and ordering; `select_list`; `set_operations`; `locking`; `from` the FROM clause; `with`; `grouping`
+//! * `window` window functions; `sets` set-returning functions; `ordered_set` WITHIN GROUP
+//! * `dml` INSERT, UPDATE, DELETE
+//! * [`view`] reading views; [`view_target`] writing through them
+//! * `types` type names; `lookup` what names mean in stored definitions
+//!
+//! Invariants
+//!   BI1  What leaves the binder has no `unknown` type: literals and parameters got one from their context, or text.
+//!   BI2  A column id is unique in the statement ([`crate::rel`] REL1).
+//!
+//! What is not supported is 0A000 with its name.
+
+pub(crate) mod assign;
+pub mod body;
+mod changes;
+mod collation;
+mod conflict;
+mod containers;
+mod dml;
+pub(crate) mod domains;
+mod expr;
+pub mod formula;
+mod from;
+mod function;
+mod grouping;
+mod identity;
+mod json;
+mod locking;
+pub mod log_functions;
+mod lookup;
+mod moments;
+mod ordered_set;
+mod overloads;
+mod permissions;
+pub mod policies;
+mod predicates;
+mod query;
+pub mod routine;
+mod rows;
+mod sample;
+mod search;
+mod select_list;
+pub mod session_names;
+mod set_operations;
+mod sets;
+pub mod signature;
+mod support;
+mod system;
+pub mod types;
+pub(crate) mod users;
+mod variables;
+pub mod view;
+pub mod view_target;
+mod waiting;
+mod window;
+mod with;
+
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::names::{SYSTEM, no_schema};
+use isochrone_catalog::relation::CatalogView;
+use isochrone_syntax::parse::Places;
+use isochrone_syntax::stack::Depth;
+use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type};
+use sqlparser::ast;
+use sqlparser::tokenizer::Span;
+
+use crate::expr::{ColId, Expr};
+use crate::rel::{Aggregate, OutCol, Rel, SetCall};
+
+pub use dml::{BoundConflict, BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
+pub use moments::fix_literals;
+pub(crate) use rows::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
+
+/// An identifier as PostgreSQL folds it.
+pub use isochrone_syntax::fold as ident;
+
+/// Joins or WITH queries in a row that [`Depth::Shallow`] holds.
+const SHALLOW_ROW_MAX: usize = 12;
+
+/// A bound statement.
+pub enum Bound {
+    /// SELECT, VALUES, TABLE.
+    Query(BoundQuery),
+    /// INSERT.
+    Insert(Box<BoundInsert>),
+    /// UPDATE.
+    Update(Box<BoundUpdate>),
+    /// DELETE.
+    Delete(Box<BoundDelete>),
+}
+
+/// A query and its columns.
+pub struct BoundQuery {
+    /// What to compute.
+    pub rel: Rel,
+    /// The columns, in order.
+    pub out: Vec<OutCol>,
+}
+
+/// Where a column comes from.
+#[derive(Clone, Debug)]
+pub struct ColInfo {
+    /// Name.
+    pub name: Arc<str>,
+    /// Type.
+    pub ty: Type,
+    /// Oid of its table, or 0.
+    pub table_oid: u32,
+    /// Its number there, or 0.
+    pub attnum: i16,
+    /// Which occurrence of a table in the statement.
+    pub instance: Option<usize>,
+}
+
+/// A WITH query.
+pub struct CteDef {
+    /// The query.
+    pub rel: Rel,
+    /// Its columns.
+    pub out: Vec<OutCol>,
+}
+
+/// A name that expressions may use.
+#[derive(Clone)]
+pub(crate) struct Entry {
+    /// Of a table that has no alias.
+    pub schema: Option<Arc<str>>,
+    pub qualifier: Option<Arc<str>>,
+    pub name: Arc<str>,
+    pub col: ColId,
+    /// Found without a qualifier, and part of `*`.
+    pub bare: bool,
+    /// Part of `t.*` and `*`.
+    pub visible: bool,
+    /// Of a stored table, which has system columns too.
+    pub stored: bool,
+}
+
+impl Entry {
+    /// Is it the alias of a function, which stands for its value where no column has that name?
+    fn is_alias(&self) -> bool {
+        self.qualifier.is_none() && !self.visible
+    }
+
+    /// A column of something that is no table.
+    pub fn derived(qualifier: Option<&Arc<str>>, name: &str, col: ColId) -> Entry {
+        Entry {
+            schema: None,
+            qualifier: qualifier.cloned(),
+            name: name.into(),
+            col,
+            bare: true,
+            visible: true,
+            stored: false,
+        }
+    }
+}
+
+/// The names and aggregates of one query level.
+#[derive(Default)]
+pub(crate) struct Scope {
+    pub entries: Vec<Entry>,
+    pub aggregates: Vec<(ColId, Aggregate)>,
+    /// Why aggregates are not allowed here.
+    pub no_aggregates: Option<&'static str>,
+    pub in_aggregate: bool,
+    /// It has a FROM clause, if only of tables without columns.
+    pub has_from: bool,
+    /// Names of the FROM items to the left of the one that is being bound.
+    pub lateral: Vec<Vec<Entry>>,
+    /// Calls of GROUPING, and their arguments.
+    pub groupings: Vec<(ColId, Vec<Expr>)>,
+    /// Functions returning sets that the select list called, inner ones first.
+    pub set_functions: Vec<(Vec<ColId>, SetCall)>,
+    pub set_functions_allowed: bool,
+    pub windows: window::Windows,
+}
+
+/// Binds one statement.
+pub struct Binder<'a> {
+    pub(crate) catalog: &'a dyn CatalogView,
+    pub(crate) settings: &'a Settings,
+    pub(crate) places: Places<'a>,
+    pub(crate) params: Vec<Option<Type>>,
+    /// Each time that a parameter without a type got one: its number, and that type with its modifier.
+    pub(crate) inferred: Vec<(usize, Type)>,
+    /// By column id.
+    pub cols: Vec<ColInfo>,
+    pub(crate) scopes: Vec<Scope>,
+    /// Columns that an outer join fills with NULL where it finds no row.
+    outer_joined: std::collections::BTreeSet<ColId>,
+    /// The declared types of columns that have a domain.
+    domains: std::collections::BTreeMap<ColId, Type>,
+    /// The fields of columns that hold row values.
+    row_fields: std::collections::BTreeMap<ColId, isochrone_types::record::Fields>,
+    /// All WITH queries, by number.
+    pub ctes: Vec<CteDef>,
+    /// Changes beside the main statement, each with its number as a WITH query.
+    pub(crate) changes: Vec<(usize, Bound)>,
+    /// They are the clauses of a MERGE.
+    pub(crate) is_merge: bool,
+    /// From this one on; those before it are of its WITH.
+    pub(crate) first_clause: usize,
+    /// The next WITH clause is that of the whole statement.
+    at_top: bool,
+    /// Those in sight, innermost last.
+    cte_scope: Vec<(String, with::Source)>,
+    /// WITH queries so far, shared or not.
+    cte_count: usize,
+    /// The first collation of a language that a value has had.
+    language: std::cell::OnceCell<String>,
+    /// While a new definition is bound.
+    moments: Option<moments::Moments>,
+    views: view::Views,
+    permissions: permissions::Permissions,
+    /// Constants are computed; not so for an expression that is only printed.
+    folds: bool,
+    pub(crate) calls: routine::Calls,
+    pub(crate) optional: system::Optional,
+    /// The view that the statement changes a table through.
+    through: Option<view_target::Through>,
+    /// Tables by instance: descriptor and column ids.
+    pub(crate) instances: Vec<(Arc<TableDescriptor>, Vec<ColId>)>,
+    /// Oids of the sequences that it uses.
+    pub(crate) sequences: Vec<u32>,
+    /// Oids of the tables that referential actions may change.
+    pub(crate) cascades: Vec<u32>,
+    /// Where stored expressions name columns.
+    pub(crate) references: Vec<(Span, ColId)>,
+    /// A literal was read whose meaning depends on settings or the time.
+    pub settings_dependent: bool,
+    /// Joins of the queries that are being bound.
+    pub(crate) joins: usize,
+    /// The stored expression that is being bound, if one is.
+    pub(crate) stored: Option<Stored>,
+    /// The stack that this runs on.
+    /// The stack that it runs on.
+    pub(crate) depth: Depth,
+    /// It is not enough: nothing was bound.
+    pub(crate) needs_depth: bool,
+}
+
+impl<'a> Binder<'a> {
+    /// Calls `bind` with a binder for a tree whose locations are those of `source`: on a stack for that depth, and within the
+    /// bounds of `isochrone_syntax::compile`. Calls it again on a larger stack if a stored expression is deeper than the statement.
+    pub fn run<R>(
+        catalog: &'a dyn CatalogView,
+        settings: &'a Settings,
+        source: &'a str,
+        param_types: &[Option<Type>],
+        depth: Depth,
+        bind: impl Fn(&mut Binder<'a>) -> Result<R, Error>,
+    ) -> Result<R, Error> {
+        let on = |depth: Depth| {
+            depth.run(|| {
+                let mut binder = Binder::new(catalog, settings, source, param_types, depth);
+                (
+                    isochrone_syntax::compile::bounded(source, settings, || bind(&mut binder)),
+                    binder.needs_depth,
+                )
+            })
+        };
+        match on(depth) {
+            (Err(_), true) => on(Depth::Deep).0,
+            (result, _) => result,
+        }
+    }
+
+    fn new(
+        catalog: &'a dyn CatalogView,
+        settings: &'a Settings,
+        source: &'a str,
+        param_types: &[Option<Type>],
+        depth: Depth,
+    ) -> Binder<'a> {
+        // Settings that are no session's know no labels of enums yet.
+        if let Some(names) = catalog.names().filter(|_| !settings.catalog.is_set()) {
+            settings.catalog.set((0, 0), || crate::bind::session_names::SessionNames(names.clone()));
+        }
+        Binder {
+            catalog,
+            settings,
+            places: Places::new(source),
+            params: param_types.iter().map(|t| t.filter(|t| *t != Type::Unknown)).collect(),
+            inferred: Vec::new(),
+            cols: Vec::new(),
+            scopes: Vec::new(),
+            outer_joined: Default::default(),
+            domains: Default::default(),
+            row_fields: Default::default(),
+            ctes: Vec::new(),
+            changes: Vec::new(),
+            is_merge: false,
+            first_clause: 0,
+            at_top: false,
+            cte_scope: Vec::new(),
+            cte_count: 0,
+            moments: None,
+            language: Default::default(),
+            views: view::Views::default(),
+            permissions: Default::default(),
+            folds: true,
+            calls: routine::Calls::default(),
+            optional: Default::default(),
+            through: None,
+            instances: Vec::new(),
+            sequences: Vec::new(),
+            cascades: Vec::new(),
+            references: Vec::new(),
+            settings_dependent: false,
+            joins: 0,
+            stored: None,
+            depth,
+            needs_depth: false,
+        }
+    }
+
+    /// Binds a statement: a query or INSERT, UPDATE, DELETE. Others belong to the session.
+    pub fn statement(&mut self, statement: &ast::Statement) -> Result<Bound, Error> {
+        self.at_top = matches!(statement, ast::Statement::Query(_));
+        match statement {
+            ast::Statement::Query(q) => match q.body.as_ref() {
+                ast::SetExpr::Insert(s)
+                | ast::SetExpr::Update(s)
+                | ast::SetExpr::Delete(s)
+                | ast::SetExpr::Merge(s) => {
+                    self.with_clause(q.with.as_ref())?;
+                    self.statement(s)
+                }
+                _ => Ok(Bound::Query(self.query(q, false)?)),
+            },
+            ast::Statement::Insert(i) => self.change(|b| Ok(Bound::Insert(Box::new(b.insert(i)?)))),
+            ast::Statement::Update(u) => self.change(|b| Ok(Bound::Update(Box::new(b.update(u)?)))),
+            ast::Statement::Delete(d) => self.change(|b| Ok(Bound::Delete(Box::new(b.delete(d)?)))),
+            ast::Statement::Merge(m) => self.merge(m),
+            ast::Statement::Call(f) => self.call_statement(f).map(Bound::Query),
+            _ => Err(Error::unsupported("this statement")),
+        }
+    }
+
+    /// The parameters' types: those nothing decided are text.
+    pub fn param_types(&self) -> Vec<Type> {
+        self.params.iter().map(|t| t.unwrap_or(Type::Text)).collect()
+    }
+
+    pub(crate) fn new_col(&mut self, name: &str, ty: Type) -> ColId {
+        isochrone_syntax::compile::build(1);
+        self.cols.push(ColInfo { name: name.into(), ty, table_oid: 0, attnum: 0, instance: None });
+        (self.cols.len() - 1) as ColId
+    }
+
+    pub(crate) fn col_expr(&self, col: ColId) -> Expr {
+        self.note_column(col);
+        self.note_use(col);
+        self.note_collation(col);
+        Expr::col(col, self.cols[col as usize].ty)
+    }
+
+    /// Column ids for a table's columns.
+    pub(crate) fn table_cols(&mut self, table: &Arc<TableDescriptor>) -> Vec<ColId> {
+        isochrone_syntax::compile::build(table.columns.len());
+        let instance = self.instances.len();
+        let cols: Vec<ColId> = table
+            .columns
+            .iter()
+            .map(|c| {
+                self.cols.push(ColInfo {
+                    name: c.name.as_str().into(),
+                    ty: c.ty,
+                    table_oid: table.oid,
+                    attnum: c.id as i16,
+                    instance: Some(instance),
+                });
+                (self.cols.len() - 1) as ColId
+            })
+            .collect();
+        self.note_domains(table, &cols);
+        self.instances.push((table.clone(), cols.clone()));
+        cols
+    }
+
+    /// Entries for a table's columns under a name.
+    pub(crate) fn table_entries(table: &TableDescriptor, cols: &[ColId], alias: &Arc<str>) -> Vec<Entry> {
+        let schema: Option<Arc<str>> = (**alias == *table.name).then(|| table.schema.as_str().into());
+        table
+            .columns
+            .iter()
+            .zip(cols)
+            .map(|(c, &col)| Entry {
+                schema: schema.clone(),
+                qualifier: Some(alias.clone()),
+                name: c.name.as_str().into(),
+                col,
+                bare: true,
+                visible: !c.hidden,
+                stored: table.plain_view().is_none(),
+            })
+            .collect()
+    }
+
+    pub(crate) fn at(&self, error: Error, span: Span) -> Error {
+        match self.places.position(span.start) {
+            Some(p) => error.with_position(p),
+            None => error,
+        }
+    }
+
+    pub(crate) fn scope(&mut self) -> &mut Scope {
+        self.scopes.last_mut().expect("a scope is open while expressions are bound")
+    }
+
+    /// Finds a column by name, from the innermost query outwards.
+    pub(crate) fn resolve(
+        &self,
+        schema: Option<&str>,
+        qualifier: Option<&str>,
+        name: &str,
+        span: Span,
+    ) -> Result<ColId, Error> {
+        isochrone_syntax::compile::step();
+        let mut qualifier_seen = false;
+        for scope in self.scopes.iter().rev() {
+            let mut found: Option<ColId> = None;
+            for e in &scope.entries {
+                let fits = match qualifier {
+                    None => e.bare && !e.is_alias(),
+                    Some(q) => {
+                        let same = e.qualifier.as_deref() == Some(q)
+                            && schema.is_none_or(|s| e.schema.as_deref() == Some(s));
+                        qualifier_seen |= same;
+                        same
+                    }
+                };
+                if fits && &*e.name == name {
+                    if found.is_some_and(|f| f != e.col) {
+                        let error = Error::new(
+                            SqlState::AMBIGUOUS_COLUMN,
+                            format!("column reference \"{name}\" is ambiguous"),
+                        );
+                        return Err(self.at(error, span));
+                    }
+                    found = Some(e.col);
+                }
+            }
+            if let Some(col) = found {
+                return Ok(col);
+            }
+        }
+        let mut entries = self.scopes.iter().rev().flat_map(|s| &s.entries);
+        if qualifier.is_none()
+            && let Some(e) = entries.find(|e| e.is_alias() && *e.name == *name)
+        {
+            return Ok(e.col);
+        }
+        let error = match qualifier {
+            Some(q) if !qualifier_seen => {
+                Error::new(SqlState::UNDEFINED_TABLE, format!("missing FROM-clause entry for table \"{q}\""))
+            }
+            Some(q) => Error::new(SqlState::UNDEFINED_COLUMN, format!("column {q}.{name} does not exist")),
+            None => Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")),
+        };
+        Err(self.at(error, span))
+    }
+
+    /// Runs `f` with a context for folding.
+    pub(crate) fn fold<R>(&self, f: impl FnOnce(&EvalContext<'_>) -> R) -> R {
+        EvalContext::with_settings(self.settings, f)
+    }
+
+    /// An error that ends the binding if it must begin anew on another stack ([`Binder::needs_depth`]).
+    fn needs(&mut self, depth: Depth) -> Result<(), Error> {
+        if depth <= self.depth {
+            return Ok(());
+        }
+        self.needs_depth = true;
+        Err(Error::internal("the statement is deeper than its text tells"))
+    }
+
+    /// What is bound stands on so many joins or WITH queries, which a comma may part in the text.
+    pub(crate) fn stands_on(&mut self, others: usize) -> Result<(), Error> {
+        if others > SHALLOW_ROW_MAX { self.needs(Depth::Deep) } else { Ok(()) }
+    }
+
+    /// The name of a function. All of them are built in; those of extensions may be called by the schema of the extension.
+    pub(crate) fn function_name(&self, name: &ast::ObjectName) -> Result<String, Error> {
+        let mut parts = name_parts(name)?;
+        let function = parts.pop().unwrap_or_default();
+        let error = match parts.last() {
+            None => return Ok(function),
+            Some(schema) if schema == "information_schema" && function.starts_with("_pg_") => {
+                return Ok(function);
+            }
+            Some(schema) if schema == SYSTEM || isochrone_types::function::is_of_extension(&function) => {
+                return Ok(function);
+            }
+            Some(schema)
+                if let Some(f) = crate::bind::log_functions::find(&format!("{schema}.{function}")) =>
+            {
+                return Ok(f.name.to_owned());
+            }
+            Some(schema) if !self.catalog.has_schema(schema) => no_schema(schema),
+            Some(schema) => {
+                let message = format!("function {schema}.{function} does not exist");
+                Error::new(SqlState::UNDEFINED_FUNCTION, message)
+            }
+        };
+        Err(self.at(error, sqlparser::ast::Spanned::span(name)))
+    }
+
+    /// Binds the text of a stored expression over a table's columns.
+    pub(crate) fn stored_expr(
+        &mut self,
+        text: &str,
+        stored: Stored,
+        entries: Vec<Entry>,
+    ) -> Result<Expr, Error> {
+        let ast = isochrone_syntax::parse::parse_expression(text)?;
+        self.needs(ast.depth())?;
+        let scopes = std::mem::take(&mut self.scopes);
+        let places = std::mem::replace(&mut self.places, Places::new(""));
+        self.scopes.push(Scope { entries, no_aggregates: Some(stored.plural()), ..Scope::default() });
+        let wanted = self.plain(stored.yields).ok().filter(|ty| lookup::follows_path(*ty));
+        let outer = self.stored.replace(Stored { oids: isochrone_catalog::stored::split(text).0, ..stored });
+        // A bare literal that names an object is read here, where the session's search path does not count.
+        let bound = self.expr(&ast).and_then(|e| match wanted {
+            Some(ty) if e.ty == Type::Unknown => self.coerce(e, ty),
+            _ => Ok(e),
+        });
+        self.scopes = scopes;
+        self.places = places;
+        self.stored = outer;
+        bound
+    }
+
+    fn check_table(&mut self, table: &Arc<TableDescriptor>) -> Result<(), Error> {
+        for position in 0..table.columns.len() {
+            match self.default_of(table, position) {
+                // What a column's type is too narrow for is refused when it is used, as in PostgreSQL.
+                Err(e)
+                    if e.sqlstate == SqlState::STRING_DATA_RIGHT_TRUNCATION
+                        || e.sqlstate == SqlState::NUMERIC_VALUE_OUT_OF_RANGE => {}
+                other => drop(other?),
+            }
+        }
+        let cols = self.table_cols(table);
+        self.checks(table, &cols).map(drop)
+    }
+
+    /// The default of a column, as an expression of its type; NULL without one.
+    pub(crate) fn default_of(&mut self, table: &TableDescriptor, position: usize) -> Result<Expr, Error> {
+        if let Some((view, position)) = self.through(table).and_then(|t| t.default_of(position)) {
+            return self.default_of(&view, position);
+        }
+        let column = &table.columns[position];
+        // A generated column is computed when its row is whole.
+        let default = self.catalog.names().map_or(column.default.as_ref(), |names| names.default_of(column));
+        match default.filter(|_| column.generated != isochrone_catalog::descriptor::Generated::Stored) {
+            None if column.domain.is_some() && default.is_none() => {
+                self.coerce(Expr::constant(Datum::Null, column.ty), column.declared())
+            }
+            None => Ok(Expr::constant(Datum::Null, column.ty)),
+            Some(text) => {
+                let allowed = self.permissions.denied.is_none();
+                let e = self.stored_expr(text, Stored::of(table, true).yielding(column.ty), Vec::new())?;
+                // These sequences are part of the table.
+                self.permissions.denied.take_if(|_| allowed && (column.hidden || column.is_identity()));
+                self.assign(e, column.declared(), &column.name)
+            }
+        }
+    }
+}
+
+/// A DEFAULT or a CHECK of a table.
+pub(crate) struct Stored {
+    /// The schema of the table: where names are looked up.
+    schema: String,
+    /// The oid of the table or routine that it belongs to.
+    holder: u32,
+    pub is_default: bool,
+    /// The type that its value is assigned to, if that is known.
+    yields: Type,
+    /// The routines and types that its text names (NS2), while that is bound.
+    oids: std::collections::BTreeSet<u32>,
+}
+
+impl Stored {
+    pub fn of(table: &TableDescriptor, is_default: bool) -> Stored {
+        Stored::in_schema(&table.schema, table.oid, is_default)
+    }
+
+    fn in_schema(schema: &str, holder: u32, is_default: bool) -> Stored {
+        Stored {
+            schema: schema.to_owned(),
+            holder,
+            is_default,
+            yields: Type::Unknown,
+            oids: Default::default(),
+        }
+    }
+
+    fn yielding(self, yields: Type) -> Stored {
+        Stored { yields, ..self }
+    }
+
+    pub fn singular(&self) -> &'static str {
+        if self.is_default { "DEFAULT expression" } else { "check constraint, index or generated column" }
+    }
+
+    pub fn plural(&self) -> &'static str {
+        if self.is_default {
+            "DEFAULT expressions"
+        } else {
+            "check constraints, indexes or generated columns"
+        }
+    }
+}
+
+/// Do the defaults and checks of the table mean something? Each is bound once, as INSERT will.
+pub fn check_stored(
+    catalog: &dyn CatalogView,
+    settings: &Settings,
+    table: &Arc<TableDescriptor>,
+) -> Result<(), Error> {
+    Binder::run(catalog, settings, "", &[], Depth::Shallow, |binder| binder.check_table(table))
+}
+
+/// 54001.
+pub fn too_many(message: String) -> Error {
+    Error::new(SqlState::STATEMENT_TOO_COMPLEX, message)
+}
+
+/// A name's parts, folded. 0A000 for what is no plain name.
+pub fn name_parts(name: &ast::ObjectName) -> Result<Vec<String>, Error> {
+    name.0
+        .iter()
+        .map(|p| match p {
+            ast::ObjectNamePart::Identifier(i) => Ok(ident(i)),
+            ast::ObjectNamePart::Function(_) => Err(Error::unsupported("a function as a name")),
+        })
+        .collect()
+}
+
+/// Schema and name; a database name in front is dropped.
+pub fn qualified_name(name: &ast::ObjectName) -> Result<(Option<String>, String), Error> {
+    let mut parts = name_parts(name)?;
+    let last = parts.pop().ok_or_else(|| Error::syntax("empty name"))?;
+    if parts.len() > 2 {
+        return Err(Error::syntax(format!("improper qualified name (too many dotted names): {name}")));
+    }
+    Ok((parts.pop(), last))
+}

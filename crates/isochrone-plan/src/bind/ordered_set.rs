@@ -1,0 +1,225 @@
+//! Aggregates WITHIN GROUP. Each is an ordinary aggregate and a final function, which also takes the direct arguments:
+//! percentiles and `mode` collect the sorted values, hypothetical ranks count the rows before the given one.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use isochrone_catalog::relation::SessionFunction;
+use isochrone_types::{
+    CastContext, Datum, Error, EvalContext, SqlState, Type, aggregate, can_cast, common_type, compare,
+    resolve_operator,
+};
+use sqlparser::ast::{self, FunctionArg};
+use sqlparser::tokenizer::Span;
+
+use super::Binder;
+use super::function::{argument, no_function};
+use crate::expr::{Expr, Function, Kind};
+use crate::rel::{Aggregate, SortKey};
+
+/// A call of a function that is made for it. Calls with equal names and arguments must be equal.
+fn call(
+    name: &str,
+    args: Vec<Expr>,
+    result: Type,
+    code: impl Fn(&[Datum], &EvalContext) -> Result<Datum, Error> + Send + Sync + 'static,
+) -> Expr {
+    let function = SessionFunction {
+        args: args.iter().map(|a| a.ty).collect(),
+        result,
+        strict: false,
+        stable: true,
+        call: Arc::new(code),
+    };
+    Expr::new(Kind::Call(Arc::new(Function::Session(name.to_owned(), Arc::new(function))), args), result)
+}
+
+fn plain(name: &str, types: &[Type], filter: Vec<Expr>) -> Result<Aggregate, Error> {
+    let spec =
+        aggregate::aggregate(name, types)?.ok_or_else(|| Error::internal("an aggregate is missing"))?;
+    Ok(Aggregate {
+        spec,
+        args: Vec::new(),
+        distinct: false,
+        filter: Some(Expr::and(filter)),
+        order: Vec::new(),
+    })
+}
+
+impl Binder<'_> {
+    pub(super) fn ordered_set_call(
+        &mut self,
+        name: &str,
+        f: &ast::Function,
+        direct: &[FunctionArg],
+        span: Span,
+    ) -> Result<Expr, Error> {
+        if aggregate::is_aggregate(name) {
+            return Err(Error::new(
+                SqlState::WRONG_OBJECT_TYPE,
+                format!("{name} is not an ordered-set aggregate, so it cannot have WITHIN GROUP"),
+            ));
+        }
+        if f.over.is_some() {
+            return Err(Error::unsupported(format!("OVER for ordered-set aggregate {name}")));
+        }
+        let nested = std::mem::replace(&mut self.scope().in_aggregate, true);
+        let direct = direct.iter().map(|a| self.expr(argument(a)?)).collect::<Result<Vec<_>, _>>()?;
+        let keys = self.sort_keys(&f.within_group)?;
+        let filter = f.filter.iter().map(|e| self.condition(e, "FILTER")).collect::<Result<Vec<_>, _>>()?;
+        self.scope().in_aggregate = nested;
+        let missing = no_function(name, direct.iter().chain(keys.iter().map(|k| &k.expr)));
+        let value = match (name, direct.len(), keys.len()) {
+            ("mode", 0, 1) | ("percentile_disc" | "percentile_cont", 1, 1) => {
+                self.of_sorted_values(name, direct, keys, filter, span)?
+            }
+            ("rank" | "dense_rank" | "percent_rank" | "cume_dist", n, m) if n == m => {
+                Some(self.hypothetical(name, direct, keys, filter, span)?)
+            }
+            _ => None,
+        };
+        value.ok_or_else(|| self.at(missing, span))
+    }
+
+    /// `None` if the types do not fit.
+    fn of_sorted_values(
+        &mut self,
+        name: &str,
+        mut direct: Vec<Expr>,
+        mut order: Vec<SortKey>,
+        mut filter: Vec<Expr>,
+        span: Span,
+    ) -> Result<Option<Expr>, Error> {
+        let fitting = |e: &Expr, types: [Type; 2]| {
+            types.into_iter().find(|ty| can_cast(&e.ty, ty, CastContext::Implicit))
+        };
+        let continuous = name == "percentile_cont";
+        if continuous {
+            let Some(ty) = fitting(&order[0].expr, [Type::Float8, Type::Interval(None)]) else {
+                return Ok(None);
+            };
+            order[0].expr = self.coerce(order[0].expr.clone(), ty)?;
+        }
+        let (value, ty) = (order[0].expr.clone(), order[0].expr.ty.base());
+        if ty.element().is_some() {
+            return Err(Error::unsupported(format!("{name} of arrays")));
+        }
+        filter.push(Expr::new(Kind::IsNull(Box::new(value.clone())), Type::Bool).negated(true));
+        let values = self.aggregate_call(span, |_| {
+            Ok(Aggregate { args: vec![value], order, ..plain("array_agg", &[ty], filter)? })
+        })?;
+        let Some(fraction) = direct.pop() else {
+            return Ok(Some(call(name, vec![values], ty, |a, _| {
+                // Of equally long runs, the first.
+                let longest = items(&a[0]).chunk_by(|a, b| a == b).rev().max_by_key(|run| run.len());
+                Ok(longest.map_or(Datum::Null, |run| run[0].clone()))
+            })));
+        };
+        let Some(wanted) = fitting(&fraction, [Type::Float8, Type::Array(&Type::Float8)]) else {
+            return Ok(None);
+        };
+        let result = if wanted == Type::Float8 { ty } else { values.ty };
+        Ok(Some(call(name, vec![values, self.coerce(fraction, wanted)?], result, move |a, cx| {
+            let one = |fraction| percentile(items(&a[0]), fraction, continuous.then_some(ty), cx);
+            match &a[1] {
+                Datum::Array(fractions) if !a[0].is_null() => {
+                    let mut out = (**fractions).clone();
+                    (out.element, out.items) =
+                        (ty, fractions.items.iter().map(one).collect::<Result<_, _>>()?);
+                    Ok(Datum::Array(Arc::new(out)))
+                }
+                fraction => one(fraction),
+            }
+        })))
+    }
+
+    fn hypothetical(
+        &mut self,
+        name: &str,
+        direct: Vec<Expr>,
+        keys: Vec<SortKey>,
+        filter: Vec<Expr>,
+        span: Span,
+    ) -> Result<Expr, Error> {
+        let (mut values, mut given, mut directions) = (Vec::new(), Vec::new(), Vec::new());
+        for (e, key) in direct.into_iter().zip(keys) {
+            let ty = common_type(&[key.expr.ty, e.ty], "WITHIN GROUP")?.base();
+            values.push(self.coerce(key.expr, ty)?);
+            given.push(self.coerce(e, ty)?);
+            directions.push((key.desc, key.nulls_first));
+        }
+        let with_peers = name == "cume_dist";
+        let precedes = call(
+            &format!("{name} {directions:?}"),
+            [&values[..], &given].concat(),
+            Type::Bool,
+            move |a, _| {
+                let differing =
+                    a.iter().zip(&a[directions.len()..]).zip(&directions).find(|((a, b), _)| a != b);
+                Ok(Datum::Bool(match differing {
+                    None => with_peers,
+                    Some(((a, b), (_, nulls_first))) if a.is_null() || b.is_null() => {
+                        a.is_null() == *nulls_first
+                    }
+                    Some(((a, b), (desc, _))) => (compare(a, b) == Ordering::Less) != *desc,
+                }))
+            },
+        );
+        let before = Aggregate {
+            args: values.clone(),
+            distinct: name == "dense_rank",
+            ..plain("count", &[], [filter.clone(), vec![precedes]].concat())?
+        };
+        let all = Aggregate { args: values, ..plain("count", &[], filter)? };
+        // The direct arguments go along, to be checked against GROUP BY.
+        let args = [
+            vec![self.aggregate_call(span, |_| Ok(before))?, self.aggregate_call(span, |_| Ok(all))?],
+            given,
+        ]
+        .concat();
+        let n = |d: &Datum| d.as_i64().unwrap_or(0);
+        Ok(match name {
+            "percent_rank" => call(name, args, Type::Float8, move |a, _| {
+                Ok(Datum::Float8(n(&a[0]) as f64 / n(&a[1]).max(1) as f64))
+            }),
+            "cume_dist" => call(name, args, Type::Float8, move |a, _| {
+                Ok(Datum::Float8((n(&a[0]) + 1) as f64 / (n(&a[1]) + 1) as f64))
+            }),
+            _ => call(name, args, Type::Int8, move |a, _| Ok(Datum::Int8(n(&a[0]) + 1))),
+        })
+    }
+}
+
+fn items(array: &Datum) -> &[Datum] {
+    if let Datum::Array(a) = array { &a.items } else { &[] }
+}
+
+/// With a type in `interpolated`, the result may lie between two values.
+fn percentile(
+    sorted: &[Datum],
+    fraction: &Datum,
+    interpolated: Option<Type>,
+    cx: &EvalContext,
+) -> Result<Datum, Error> {
+    let Datum::Float8(fraction) = *fraction else { return Ok(Datum::Null) };
+    if !(0.0..=1.0).contains(&fraction) {
+        return Err(Error::new(
+            SqlState::NUMERIC_VALUE_OUT_OF_RANGE,
+            format!("percentile value {fraction} is not between 0 and 1"),
+        ));
+    }
+    if sorted.is_empty() {
+        return Ok(Datum::Null);
+    }
+    let Some(ty) = interpolated else {
+        return Ok(sorted[((fraction * sorted.len() as f64).ceil() as usize).max(1) - 1].clone());
+    };
+    let place = fraction * (sorted.len() - 1) as f64;
+    let (low, high) = (sorted[place as usize].clone(), sorted[place.ceil() as usize].clone());
+    if place.fract() == 0.0 {
+        return Ok(low);
+    }
+    let apply = |op, right: Type, args: [Datum; 2]| resolve_operator(op, Some(&ty), &right)?.call(&args, cx);
+    let distance = apply("-", ty, [high, low.clone()])?;
+    apply("+", ty, [low, apply("*", Type::Float8, [distance, Datum::Float8(place.fract())])?])
+}

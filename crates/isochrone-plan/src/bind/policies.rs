@@ -1,0 +1,219 @@
+//! Row-level security: policies become conditions on the rows that a statement finds, and checks of those that it writes (42501).
+//!
+//! Invariant
+//!   RL1  Nothing that can tell a value is evaluated for a row that the policies hide ([`crate::barrier`]).
+//!
+//! Missing (0A000): MERGE into, COPY into and TABLESAMPLE of a table whose policies bind the role.
+
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::{TableDescriptor, ViewDescriptor, ViewSource};
+use isochrone_catalog::permissions::denied;
+use isochrone_catalog::roles::PUBLIC;
+use isochrone_types::{Error, Type};
+
+use super::{Binder, Bound, BoundConflictAction, Scope};
+use crate::barrier;
+use crate::expr::{ColId, Expr, Kind};
+use crate::rel::Rel;
+
+/// The name of the check that stands for a table's policies. No constraint's name has this character.
+pub const POLICY_CHECK: &str = "\0\0";
+
+/// A row of a table, and who wants it.
+#[derive(Clone, Copy)]
+struct Subject<'t> {
+    table: &'t TableDescriptor,
+    cols: &'t [ColId],
+    role: u32,
+}
+
+impl Binder<'_> {
+    /// Do the table's policies bind the role? With `row_security` off, the statement is refused then.
+    pub(super) fn has_policies(&mut self, table: &TableDescriptor, role: u32) -> bool {
+        let apply = self.catalog.names().is_some_and(|n| n.snapshot.policies_apply(role, table))
+            && !self.is_defining();
+        if apply
+            && self.catalog.settings().iter().any(|(name, value)| name == "row_security" && value == "off")
+        {
+            self.require(|_| {
+                Err(denied(format!(
+                    "query would be affected by row-level security policy for table \"{}\"",
+                    table.name
+                )))
+            });
+        }
+        apply
+    }
+
+    /// Binds the text of a policy over a row.
+    pub(super) fn policy_text(
+        &mut self,
+        text: &str,
+        source: &ViewSource,
+        table: &TableDescriptor,
+        cols: &[ColId],
+    ) -> Result<Expr, Error> {
+        let tree = isochrone_syntax::parse::parse_expression(text)?;
+        self.needs(tree.depth())?;
+        let entries = self.source_entries(source, table, cols, &source.name.as_str().into());
+        self.scopes.push(Scope { entries, no_aggregates: Some("policy expressions"), ..Scope::default() });
+        self.condition(&tree, "POLICY")
+    }
+
+    /// Binds the condition of a policy, only to see that it can be bound.
+    pub fn check_policy(
+        &mut self,
+        table: &Arc<TableDescriptor>,
+        condition: &Arc<ViewDescriptor>,
+    ) -> Result<(), Error> {
+        let cols = &self.table_cols(table);
+        self.policy(Subject { table, cols, role: self.reader() }, condition).map(drop)
+    }
+
+    fn policy(
+        &mut self,
+        Subject { table, cols, role }: Subject,
+        condition: &Arc<ViewDescriptor>,
+    ) -> Result<Expr, Error> {
+        let holder = TableDescriptor {
+            oid: table.oid,
+            schema: table.schema.clone(),
+            name: table.name.clone(),
+            view: Some(condition.clone()),
+            ..Default::default()
+        };
+        let source =
+            condition.sources.first().ok_or_else(|| Error::corrupted("a policy without its table"))?;
+        self.within(&Arc::new(holder), condition, role, |b| {
+            b.policy_text(&condition.query, source, table, cols)
+        })
+    }
+
+    /// What must hold for each of these commands, by their letters: one permissive policy and all restrictive ones.
+    /// `written`: of a new row.
+    fn policies(&mut self, subject: Subject, commands: &str, written: bool) -> Result<Vec<Expr>, Error> {
+        let roles = self
+            .catalog
+            .names()
+            .map(|names| names.snapshot.effective_roles(subject.role))
+            .unwrap_or_default();
+        let mut all = Vec::new();
+        for command in commands.chars() {
+            let mut permissive = Vec::new();
+            for policy in &subject.table.row_security.policies {
+                let [using, check] = &policy.conditions;
+                if [command, '*'].contains(&policy.command)
+                    && policy.roles.iter().any(|role| *role == PUBLIC || roles.contains(role))
+                    && let Some(condition) =
+                        check.as_ref().filter(|_| written && command != 'r').or(using.as_ref())
+                {
+                    let condition = self.policy(subject, condition)?;
+                    if policy.restrictive {
+                        condition.into_conjuncts(&mut all)
+                    } else {
+                        permissive.push(condition)
+                    }
+                }
+            }
+            match permissive.len() {
+                0 | 1 => permissive.pop().unwrap_or(Expr::bool(false)).into_conjuncts(&mut all),
+                _ => all.push(Expr::new(Kind::Or(permissive), Type::Bool)),
+            }
+        }
+        Ok(all)
+    }
+
+    fn policy_check(
+        &mut self,
+        subject: Subject,
+        commands: &str,
+        written: bool,
+    ) -> Result<(String, Expr), Error> {
+        let holds = Expr::new(
+            Kind::Is(Box::new(Expr::and(self.policies(subject, commands, written)?)), Some(true)),
+            Type::Bool,
+        );
+        // Subqueries of checks run only as branches, and only where rows are written one by one.
+        self.calls.need_session |= holds.has_subquery();
+        Ok((
+            POLICY_CHECK.to_owned(),
+            Expr::new(Kind::Case(vec![(Expr::bool(true), holds)], None), Type::Bool),
+        ))
+    }
+
+    /// The rows of a relation in FROM that its reader may see.
+    pub(super) fn visible_rows(
+        &mut self,
+        rel: Rel,
+        table: &TableDescriptor,
+        cols: &[ColId],
+    ) -> Result<Rel, Error> {
+        self.note_read(table.oid, &table.columns, cols, false);
+        let (role, is_target) = (self.reader(), std::mem::take(&mut self.permissions.expects_target));
+        if !self.has_policies(table, role) {
+            return Ok(rel);
+        } else if is_target {
+            self.permissions.unrestricted = Some(cols.to_vec());
+            return Ok(rel);
+        }
+        let predicates = self.policies(Subject { table, cols, role }, "r", false)?;
+        Ok(barrier::over(Rel::Filter { input: Box::new(rel), predicates }))
+    }
+
+    /// The locks at the top of a tree are for rows that could be updated.
+    pub(super) fn restrict_locks(&mut self, mut rel: &mut Rel) -> Result<(), Error> {
+        let mut updatable = Vec::new();
+        while let Rel::Lock { input, table, cols, predicates, .. } = rel {
+            let role = self.require_lock(cols);
+            if self.has_policies(table, role) {
+                updatable.extend(self.policies(Subject { table, cols, role }, "w", false)?);
+                predicates.extend(self.policies(Subject { table, cols, role }, "w", false)?);
+            }
+            rel = input;
+        }
+        if !updatable.is_empty() {
+            *rel = Rel::Filter { input: Box::new(std::mem::replace(rel, Rel::One)), predicates: updatable };
+        }
+        Ok(())
+    }
+
+    /// Adds the policies to a change that `role` makes. One that reads its target needs those of SELECT too.
+    pub(super) fn restrict_change(&mut self, change: &mut Bound, role: u32) -> Result<(), Error> {
+        let (table, cols) = match change {
+            Bound::Query(_) => return Ok(()),
+            Bound::Insert(i) => (&i.table, &i.cols),
+            Bound::Update(u) => (&u.table, &u.cols),
+            Bound::Delete(d) => (&d.table, &d.cols),
+        };
+        if !self.has_policies(table, role) {
+            return Ok(());
+        }
+        let subject = Subject { table: &table.clone(), cols: &cols.clone(), role };
+        let [insert, update, delete] =
+            if self.reads_target(subject.cols[0]) { ["ar", "wr", "dr"] } else { ["a", "w", "d"] };
+        match change {
+            Bound::Query(_) => {}
+            Bound::Insert(i) => {
+                if let Some(conflict) =
+                    i.conflict.as_mut().filter(|c| matches!(c.action, BoundConflictAction::Update { .. }))
+                {
+                    conflict.checks = vec![
+                        self.policy_check(subject, update, false)?,
+                        self.policy_check(subject, update, true)?,
+                    ];
+                    conflict.checks.extend(i.checks.iter().cloned());
+                }
+                i.checks.insert(0, self.policy_check(subject, insert, true)?);
+            }
+            Bound::Update(u) => {
+                barrier::narrow(&mut u.rel, &mut u.predicates, self.policies(subject, update, false)?);
+                u.checks.insert(0, self.policy_check(subject, update, true)?);
+            }
+            Bound::Delete(d) => {
+                barrier::narrow(&mut d.rel, &mut d.predicates, self.policies(subject, delete, false)?);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,144 @@
+//! Binding of BETWEEN, OVERLAPS, pg_trgm's operators, and subqueries that stand for a row of several values.
+//!
+//! Missing (0A000): volatile functions where these would evaluate them more than once.
+
+use isochrone_syntax::parse::forms::SYMMETRIC_BOUND;
+use isochrone_types::{CastContext, Category, Datum, Error, Type};
+use sqlparser::ast::{self, BinaryOperator};
+use sqlparser::tokenizer::Span;
+
+use super::expr::strip;
+use super::rows::{construct, constructed};
+use super::{Binder, BoundQuery};
+use crate::expr::{Comparison, Expr, Kind, QuantOp, Sub, SubKind};
+use crate::rel::Rel;
+
+impl Binder<'_> {
+    pub(super) fn between(
+        &mut self,
+        x: &ast::Expr,
+        low: &ast::Expr,
+        high: &ast::Expr,
+    ) -> Result<Expr, Error> {
+        let (low, symmetric) = match low {
+            ast::Expr::Prefixed { prefix, value } if prefix.value == SYMMETRIC_BOUND => (&**value, true),
+            _ => (low, false),
+        };
+        let (x, low, high) = (self.expr(x)?, self.expr(low)?, self.expr(high)?);
+        let mut within = |x: Expr, low, high| {
+            Ok(Expr::and(vec![
+                self.operator(">=", x.clone(), low, None)?,
+                self.operator("<=", x, high, None)?,
+            ]))
+        };
+        if !symmetric {
+            return within(x, low, high);
+        }
+        Ok(Expr::new(
+            Kind::Or(vec![within(x.clone(), low.clone(), high.clone())?, within(x, high, low)?]),
+            Type::Bool,
+        ))
+    }
+
+    pub(super) fn is_trigram_operation(op: &str, types: [Type; 2]) -> bool {
+        matches!(op, "%" | "<->")
+            && types != [Type::Unknown; 2]
+            && types.iter().all(|t| *t == Type::Unknown || t.category() == Category::String)
+    }
+
+    /// The distance of two texts, or whether they are as similar as the session's threshold.
+    pub(super) fn trigram_operation(&mut self, op: &str, texts: Vec<Expr>) -> Result<Expr, Error> {
+        if op == "<->" {
+            return self.call("similarity_dist", texts, Span::empty());
+        }
+        let name = Expr::constant("pg_trgm.similarity_threshold".into(), Type::Text);
+        let setting = self.call("current_setting", vec![name, Expr::bool(true)], Span::empty())?;
+        let threshold = super::rows::computed("threshold", vec![setting], Type::Text, |a, _| {
+            Ok(Datum::text(a[0].as_str().filter(|s| !s.is_empty()).unwrap_or("0.3")))
+        });
+        let threshold = self.cast_to(threshold, Type::Float8, CastContext::Explicit)?;
+        let similarity = self.call("similarity", texts, Span::empty())?;
+        self.operator(">=", similarity, threshold, None)
+    }
+
+    /// Is it an operation for [`Binder::row_operation`]?
+    pub(super) fn is_row_operation(left: &Expr, op: &BinaryOperator, right: &ast::Expr) -> bool {
+        *op == BinaryOperator::Overlaps
+            || constructed(left).is_some() && matches!(strip(right), ast::Expr::Subquery(_))
+    }
+
+    /// OVERLAPS, or a row compared with the rows of a subquery: with its only one, or with `all` or any of them.
+    pub(super) fn row_operation(
+        &mut self,
+        left: Expr,
+        op: &BinaryOperator,
+        right: &ast::Expr,
+        all: Option<bool>,
+    ) -> Result<Expr, Error> {
+        let (ast::Expr::Subquery(query), false) = (strip(right), *op == BinaryOperator::Overlaps) else {
+            return match (constructed(&left), constructed(&self.expr(right)?)) {
+                (Some(a @ [_, _]), Some(b @ [_, _])) => self.call("overlaps", [a, b].concat(), Span::empty()),
+                _ => Err(Error::syntax("OVERLAPS takes two pairs of values")),
+            };
+        };
+        if left.is_volatile() {
+            return Err(Error::unsupported("comparing a volatile row with a subquery"));
+        }
+        let BoundQuery { rel, out } = self.query(query, false)?;
+        let row = construct(out.iter().map(|o| Expr::col(o.col, o.ty)).collect())?;
+        let holds = self.operator(&super::expr::operator_symbol(op)?, left, row, None)?;
+        let col = self.new_col("?column?", Type::Bool);
+        let rel = Rel::Project { input: Box::new(rel), exprs: vec![(col, holds)] };
+        let kind =
+            all.map_or(SubKind::Scalar, |all| SubKind::Quantified(QuantOp::Compare(Comparison::Eq), all));
+        let left = all.map(|_| Expr::bool(true)).into_iter().collect();
+        Ok(Expr::new(Kind::Sub(Box::new(Sub { kind, left, rel, cols: vec![col] })), Type::Bool))
+    }
+
+    /// The values of `SET (a, b) = (SELECT ..)`. The query runs once for each.
+    pub(super) fn subquery_values(&mut self, query: &ast::Query) -> Result<Vec<Expr>, Error> {
+        let BoundQuery { rel, out } = self.query(query, false)?;
+        let (mut nodes, mut varies) = (0, false);
+        rel.visit_rels(&mut |r| {
+            nodes += 1;
+            varies |= matches!(r, Rel::Lock { wait: isochrone_syntax::parse::locks::RowWait::Skip, .. });
+            r.exprs(&mut |e| varies |= e.is_volatile());
+        });
+        if varies && out.len() > 1 {
+            return Err(Error::unsupported("a volatile subquery as the source of several columns"));
+        }
+        isochrone_syntax::compile::build(nodes * out.len());
+        let of = |col| Sub { kind: SubKind::Scalar, left: Vec::new(), rel: rel.clone(), cols: vec![col] };
+        Ok(out.iter().map(|o| Expr::new(Kind::Sub(Box::new(of(o.col))), o.ty)).collect())
+    }
+}
+
+/// `CASE x WHEN ..` as one call, so that `x` is evaluated once. All else is evaluated too, so it must be constants or columns.
+pub(super) fn volatile_case(
+    branches: Vec<(Expr, Expr)>,
+    other: Option<Expr>,
+    ty: Type,
+) -> Result<Expr, Error> {
+    let missing = || Error::unsupported("CASE of a volatile expression with computed branches");
+    let (mut operand, mut args) = (None::<Expr>, vec![other.unwrap_or(Expr::constant(Datum::Null, ty))]);
+    for (test, result) in branches {
+        let Kind::Compare(_, pair) = test.kind else { return Err(missing()) };
+        let [x, value] = *pair;
+        let compared = x.ty;
+        if compared != operand.get_or_insert(x).ty {
+            return Err(missing());
+        }
+        args.extend([value, result]);
+    }
+    if !args.iter().all(|a| matches!(a.kind, Kind::Const(_) | Kind::Col(_) | Kind::Param(_))) {
+        return Err(missing());
+    }
+    args.splice(..0, operand);
+    Ok(super::rows::computed("case", args, ty, |a, _| {
+        Ok(a[2..]
+            .chunks(2)
+            .find(|when| !a[0].is_null() && when[0] == a[0])
+            .map_or(&a[1], |when| &when[1])
+            .clone())
+    }))
+}

@@ -1,0 +1,474 @@
+//! Binding of row values, and of calls that need more of their arguments than values.
+//!
+//! The fields of a `record` are known where it is made, and in the columns that pass it on. Elsewhere a field is 0A000.
+
+use std::sync::Arc;
+
+use isochrone_catalog::builtin;
+use isochrone_catalog::relation::SessionFunction;
+use isochrone_syntax::parse::targets::ALL_FIELDS;
+use isochrone_types::record::{self, Fields};
+use isochrone_types::{
+    CastContext, Datum, Error, EvalContext, ResolvedFunction, ScalarFn, SqlState, Type, Volatility, aggregate,
+};
+use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
+use sqlparser::tokenizer::Span;
+
+use super::from::Item;
+use super::{Binder, Entry, ident, name_parts};
+use crate::expr::{ColId, Expr, Function, Kind};
+use crate::rel::Rel;
+
+/// Names of the calls that make rows.
+const ROW: &str = "ROW";
+const WHOLE_ROW: &str = "row";
+/// Of those that make a value of a user-defined type: they take its oid, then the parts.
+pub(crate) const COMPOSITE_VALUE: &str = "composite value";
+pub(crate) const RANGE_VALUE: &str = "range value";
+/// Of the call that takes a composite value and the position of a field.
+pub(crate) const FIELD_OF: &str = "field of";
+
+/// A call of code that sees NULLs too.
+pub(super) fn computed(
+    name: &str,
+    args: Vec<Expr>,
+    result: Type,
+    code: impl Fn(&[Datum], &EvalContext) -> Result<Datum, Error> + Send + Sync + 'static,
+) -> Expr {
+    let f = SessionFunction {
+        args: args.iter().map(|a| a.ty).collect(),
+        result,
+        strict: false,
+        stable: true,
+        call: Arc::new(code),
+    };
+    Expr::new(Kind::Call(Arc::new(Function::Session(name.to_owned(), Arc::new(f))), args), result)
+}
+
+/// `ROW(..)`. Literals keep no type, so that a comparison can give them one.
+pub(super) fn construct(items: Vec<Expr>) -> Result<Expr, Error> {
+    isochrone_syntax::compile::check_list(items.len())?;
+    let fields: Fields = items.iter().zip(1..).map(|(e, n)| (format!("f{n}").into(), e.ty)).collect();
+    Ok(computed(ROW, items, Type::Record, move |a, c| {
+        record::construct(fields.clone(), a.to_vec(), c.settings)
+    }))
+}
+
+/// The items of a `ROW(..)`: two of them compare item by item, where NULL is unknown.
+pub(super) fn constructed(e: &Expr) -> Option<&[Expr]> {
+    match &e.kind {
+        Kind::Call(f, items) if f.name() == ROW => Some(items),
+        _ => None,
+    }
+}
+
+/// The same value, but not [`constructed`].
+pub(super) fn opaque(e: Expr) -> Expr {
+    if constructed(&e).is_some() { Expr::new(Kind::Coalesce(vec![e]), Type::Record) } else { e }
+}
+
+/// The type whose oid is the first argument.
+fn type_argument(args: &[Datum]) -> Type {
+    args[0].as_i64().and_then(|oid| Type::from_oid(oid as u32)).unwrap_or(Type::Unknown)
+}
+
+fn is_wildcard(a: &FunctionArg) -> bool {
+    matches!(a, FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(_)))
+}
+
+impl Binder<'_> {
+    /// The columns of the innermost FROM item of this name, the hidden ones last.
+    fn entries_of(&self, name: &str) -> Option<Vec<&Entry>> {
+        let named = |e: &&Entry| e.qualifier.as_deref() == Some(name);
+        let mut entries: Vec<_> = self
+            .scopes
+            .iter()
+            .rev()
+            .map(|s| s.entries.iter().filter(named).collect::<Vec<_>>())
+            .find(|e| !e.is_empty())?;
+        entries.sort_by_key(|e| !e.visible);
+        Some(entries)
+    }
+
+    /// The row of a FROM item. Where an outer join found none, which leaves even a table's key NULL, it is NULL.
+    pub(super) fn whole_row(&self, name: &str) -> Option<Expr> {
+        let entries = self.entries_of(name)?;
+        let present = self.present_columns(&entries, name);
+        let entries = present.as_ref().map_or(entries, |present| present.iter().collect());
+        let optional = self.outer_joined.contains(&entries[0].col);
+        let fields: Fields =
+            entries.iter().filter(|e| e.visible).map(|e| (e.name.clone(), self.col_expr(e.col).ty)).collect();
+        let columns =
+            entries.iter().filter(|e| e.visible || optional).map(|e| self.col_expr(e.col)).collect();
+        // A table's own columns, under their own names, make a value of its type.
+        let own = |(e, c): (&&Entry, &ColId)| e.col == *c && e.name == self.cols[*c as usize].name;
+        let ty = match self.cols[entries[0].col as usize].instance.map(|i| &self.instances[i]) {
+            Some((table, cols)) => {
+                let whole = table.columns.iter().filter(|c| !c.hidden).count() == fields.len()
+                    && entries.iter().zip(cols).take(fields.len()).all(own);
+                Some(Type::row_of(table.oid)).filter(|ty| {
+                    whole && self.settings.catalog.fields(*ty).is_ok_and(|f| f.len() == fields.len())
+                })
+            }
+            _ => None,
+        };
+        Some(computed(WHOLE_ROW, columns, ty.unwrap_or(Type::Record), move |a, c| {
+            if optional && a.iter().all(Datum::is_null) {
+                return Ok(Datum::Null);
+            }
+            let values = a[..fields.len()].to_vec();
+            match ty {
+                Some(ty) => record::of_type(ty, values, c.settings),
+                None => record::construct(fields.clone(), values, c.settings),
+            }
+        }))
+    }
+
+    /// A view or a body knows the columns that a table had at its creation, but a whole row has those of today.
+    fn present_columns(&self, known: &[&Entry], alias: &str) -> Option<Vec<Entry>> {
+        self.recorded_sources()?;
+        let instance = |e: &Entry| self.cols[e.col as usize].instance.filter(|_| e.stored);
+        let only = instance(known[0]).filter(|first| known.iter().all(|e| instance(e) == Some(*first)))?;
+        let (table, cols) = &self.instances[only];
+        Some(Self::table_entries(table, cols, &alias.into()))
+    }
+
+    /// `t.*` as one value.
+    pub(super) fn wildcard_row(&mut self, name: &ast::ObjectName) -> Result<Expr, Error> {
+        let name = name_parts(name)?.pop().unwrap_or_default();
+        self.whole_row(&name)
+            .map_or_else(|| self.variable(None, None, &name), |row| Ok(Some(row)))?
+            .ok_or_else(|| {
+                Error::new(
+                    SqlState::UNDEFINED_TABLE,
+                    format!("missing FROM-clause entry for table \"{name}\""),
+                )
+            })
+    }
+
+    /// An argument of a call, which may be `t.*`.
+    pub(super) fn argument(&mut self, a: &FunctionArg) -> Result<Expr, Error> {
+        match a {
+            FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(name)) => self.wildcard_row(name),
+            a => self.expr(super::function::argument(a)?),
+        }
+    }
+
+    /// The fields of a row, where they are known.
+    pub(super) fn fields(&self, row: &Expr) -> Option<Fields> {
+        match &row.kind {
+            _ if matches!(row.ty, Type::Composite(_)) => self.settings.catalog.fields(row.ty).ok(),
+            Kind::Col(col) => self.row_fields.get(col).cloned(),
+            _ if let Some(call) = super::routine::called(row) => call.fields.clone(),
+            // The call knows the fields: it puts them on any values.
+            Kind::Call(f, items)
+                if let Function::Session(name, f) = &**f
+                    && [ROW, WHOLE_ROW].contains(&name.as_str()) =>
+            {
+                match self.fold(|c| (f.call)(&vec![Datum::Bool(true); items.len()], c)) {
+                    Ok(Datum::Record(r)) => r.fields(self.settings).ok(),
+                    _ => None,
+                }
+            }
+            _ => None,
+        }
+    }
+
+    /// A new column for the value of an expression.
+    pub(super) fn col_for(&mut self, name: &str, e: &Expr) -> ColId {
+        let col = self.new_col(name, e.ty);
+        self.domains.extend(Some((col, self.declared(e))).filter(|(_, ty)| ty.has_domain()));
+        if let Some(fields) = self.fields(e) {
+            self.row_fields.insert(col, fields);
+        }
+        col
+    }
+
+    /// `ROW(..)` as a value of a composite type.
+    pub(super) fn cast_row(
+        &mut self,
+        items: Vec<Expr>,
+        ty: Type,
+        context: CastContext,
+    ) -> Result<Expr, Error> {
+        let fields = self.settings.catalog.fields(ty)?;
+        record::check_width(items.len(), fields.len(), ty, self.settings)?;
+        let mut args = vec![Expr::constant(Datum::Oid(ty.oid()), Type::Regtype)];
+        for (item, field) in items.into_iter().zip(&*fields) {
+            args.push(self.cast_to(item, field.1, context)?);
+        }
+        Ok(self.immutable(COMPOSITE_VALUE, args, ty, |a, c| {
+            record::of_type(type_argument(a), a[1..].to_vec(), c.settings)
+        }))
+    }
+
+    /// A call of code that sees NULLs too, and may stand in an index.
+    fn immutable(&mut self, name: &'static str, args: Vec<Expr>, result: Type, func: ScalarFn) -> Expr {
+        let arg_types = args.iter().map(|a| a.ty).collect();
+        let f = ResolvedFunction {
+            name,
+            arg_types,
+            result: result.base(),
+            strict: false,
+            volatility: Volatility::Immutable,
+            func,
+        };
+        self.make_call(Function::Builtin(f), args, result)
+    }
+
+    fn known_fields(&self, row: &Expr) -> Result<Fields, Error> {
+        if !row.ty.is_row() {
+            return Err(Error::new(
+                SqlState::WRONG_OBJECT_TYPE,
+                format!("type {} is not a composite type", self.type_name(row.ty)),
+            ));
+        }
+        self.fields(row).ok_or_else(|| Error::unsupported("a field of a computed row value"))
+    }
+
+    /// `(row).name`
+    pub(super) fn field(&mut self, row: Expr, name: &str) -> Result<Expr, Error> {
+        let fields = self.known_fields(&row)?;
+        let at = fields.iter().position(|f| *f.0 == *name).ok_or_else(|| {
+            Error::new(
+                SqlState::UNDEFINED_COLUMN,
+                format!("column \"{name}\" not found in data type {}", self.type_name(row.ty)),
+            )
+        })?;
+        self.field_at(row, &fields, at)
+    }
+
+    pub(super) fn field_at(&mut self, mut row: Expr, fields: &Fields, at: usize) -> Result<Expr, Error> {
+        if let Kind::Call(f, items) = &mut row.kind
+            && [ROW, WHOLE_ROW].contains(&f.name())
+        {
+            return Ok(items.swap_remove(at));
+        }
+        let (field, ty) = (fields[at].clone(), self.plain(fields[at].1)?);
+        if row.ty != Type::Record {
+            let args = vec![row, Expr::constant(Datum::Int4(at as i32), Type::Int4)];
+            return Ok(self.immutable(FIELD_OF, args, ty, |a, _| match a {
+                [Datum::Record(r), Datum::Int4(at)] => Ok(r.get(*at as usize).clone()),
+                _ => Ok(Datum::Null),
+            }));
+        }
+        Ok(computed(&format!("field_{at}"), vec![row], ty, move |a, c| match &a[0] {
+            Datum::Record(r) if r.fields(c.settings)?.get(at) == Some(&field) => Ok(r.get(at).clone()),
+            Datum::Null => Ok(Datum::Null),
+            _ => Err(Error::new(SqlState::DATATYPE_MISMATCH, "the rows of one column have different fields")),
+        }))
+    }
+
+    /// Names and values of all fields.
+    pub(super) fn all_fields(&mut self, row: &Expr) -> Result<Vec<(String, Expr)>, Error> {
+        let fields = self.known_fields(row)?;
+        (0..fields.len())
+            .map(|at| {
+                Ok((
+                    fields[at].0.to_string(),
+                    self.field_at(row.clone(), &fields, at).and_then(|e| self.known(e))?,
+                ))
+            })
+            .collect()
+    }
+
+    /// The same of `(row).*`; `None` for any other expression.
+    pub(super) fn expanded(&mut self, e: &ast::Expr) -> Result<Option<Vec<(String, Expr)>>, Error> {
+        match e {
+            ast::Expr::QualifiedWildcard(name, _) => self.variable_fields(name),
+            ast::Expr::CompoundFieldAccess { root, access_chain }
+                if let [chain @ .., ast::AccessExpr::Dot(ast::Expr::Identifier(last))] =
+                    &access_chain[..]
+                    && last.value == ALL_FIELDS =>
+            {
+                let row = self.access(root, chain)?;
+                self.all_fields(&row).map(Some)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Where a function in FROM gives values of a composite type, their fields are the columns.
+    pub(super) fn spread_rows(&mut self, (rel, entries): Item) -> Result<Item, Error> {
+        if !entries.iter().any(|e| self.fields(&self.col_expr(e.col)).is_some()) {
+            return Ok((rel, entries));
+        }
+        let (mut exprs, mut spread) = (Vec::new(), Vec::new());
+        for entry in entries {
+            let value = self.col_expr(entry.col);
+            for (name, e) in if self.fields(&value).is_some() {
+                self.all_fields(&value)?
+            } else {
+                vec![(entry.name.to_string(), value)]
+            } {
+                let col = self.new_col(&name, e.ty);
+                exprs.push((col, e));
+                spread.push(Entry::derived(entry.qualifier.as_ref(), &name, col));
+            }
+            isochrone_syntax::compile::check_list(spread.len())?;
+        }
+        Ok((Rel::Project { input: Box::new(rel), exprs }, spread))
+    }
+
+    /// The constructor of a user-defined range or multirange. It does not hide a built-in function.
+    fn type_call(&mut self, f: &ast::Function) -> Result<Option<Expr>, Error> {
+        if self.catalog.names().is_none_or(|names| names.snapshot.types.is_empty()) {
+            return Ok(None);
+        }
+        let isochrone_syntax::name::Name { schema, name, .. } = isochrone_syntax::name::Name::of(&f.name)?;
+        let is_named = |names: &isochrone_catalog::Names| {
+            names.snapshot.types.values().any(|t| t.name == name && t.ty.subtype().is_some())
+        };
+        if !self.catalog.names().is_some_and(is_named)
+            || schema.is_none() && builtin::is_function_name(&name)
+            || self.stored.is_some()
+                && super::lookup::is_built_in(&isochrone_syntax::name::Name::of(&f.name)?)
+        {
+            return Ok(None);
+        }
+        let ty =
+            self.declared_type(&ast::DataType::Custom(f.name.clone(), Vec::new())).unwrap_or(Type::Unknown);
+        let Some((range, _, subtype)) = ty.range_family() else { return Ok(None) };
+        let given = super::sets::plain_arguments(f)?
+            .into_iter()
+            .map(|a| self.expr(a))
+            .collect::<Result<Vec<_>, _>>()?;
+        let wanted = if ty == range { vec![subtype, subtype, Type::Text] } else { vec![range; given.len()] };
+        let fit = given
+            .iter()
+            .zip(&wanted)
+            .all(|(e, ty)| isochrone_types::can_cast(&e.ty, ty, CastContext::Implicit));
+        if !fit || ty == range && !matches!(given.len(), 2 | 3) {
+            return Err(super::function::no_function(&name, &given));
+        }
+        let mut args = vec![Expr::constant(Datum::Oid(ty.oid()), Type::Regtype)];
+        for (e, ty) in given.into_iter().zip(wanted) {
+            args.push(self.coerce(e, ty)?);
+        }
+        Ok(Some(self.immutable(RANGE_VALUE, args, ty, |a, c| {
+            isochrone_types::range::construct(type_argument(a), &a[1..], c.settings)
+        })))
+    }
+
+    /// IS [NOT] NULL: of a row, that all its fields are so.
+    pub(super) fn null_test(&mut self, e: &ast::Expr, negated: bool) -> Result<Expr, Error> {
+        let e = self.expr(e)?;
+        if !e.ty.is_row() {
+            return Ok(Expr::new(Kind::IsNull(Box::new(e)), Type::Bool).negated(negated));
+        }
+        let args = vec![e, Expr::bool(!negated)];
+        Ok(self.immutable("fields are null", args, Type::Bool, |a, c| {
+            Ok(Datum::Bool(match &a[0] {
+                Datum::Record(r) => {
+                    (0..r.fields(c.settings)?.len()).all(|at| r.get(at).is_null() == a[1].is_true())
+                }
+                _ => a[1].is_true(),
+            }))
+        }))
+    }
+
+    /// `ROW(..)`, the functions of enums, and calls with `t.*` or named arguments; `None` for any other call.
+    pub(super) fn special_call(&mut self, f: &ast::Function) -> Result<Option<Expr>, Error> {
+        if let Some(call) = self.type_call(f)? {
+            return Ok(Some(call));
+        }
+        let (FunctionArguments::List(list), None, None, Ok(name)) =
+            (&f.args, &f.over, &f.filter, self.function_name(&f.name))
+        else {
+            return Ok(None);
+        };
+        if let Some(function) = super::json::record_function(&name) {
+            return self.json_record(function, &super::sets::plain_arguments(f)?).map(Some);
+        }
+        let special = matches!(&*name, "row" | "enum_range" | "enum_first" | "enum_last" | "make_interval")
+            || (list.args.iter().any(is_wildcard) && !aggregate::is_aggregate(&name));
+        if !special || list.duplicate_treatment.is_some() || !list.clauses.is_empty() {
+            return Ok(None);
+        }
+        if name == "make_interval" {
+            return self.make_interval(&list.args).map(Some);
+        }
+        let mut args = Vec::new();
+        for a in &list.args {
+            isochrone_syntax::compile::check_list(args.len())?;
+            if name == "row"
+                && let FunctionArg::Unnamed(FunctionArgExpr::Expr(e)) = a
+                && let Some(fields) = self.expanded(e)?
+            {
+                args.extend(fields.into_iter().map(|f| f.1));
+                continue;
+            }
+            if let ("row", FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(of))) = (&*name, a)
+                && let Some(fields) = self.variable_fields(of)?
+            {
+                args.extend(fields.into_iter().map(|f| f.1));
+                continue;
+            }
+            let e = self.argument(a)?;
+            if name == "row"
+                && is_wildcard(a)
+                && let (Some(fields), Kind::Call(_, items)) = (self.fields(&e), &e.kind)
+            {
+                args.extend_from_slice(&items[..fields.len()]);
+            } else {
+                args.push(e);
+            }
+        }
+        match (&*name, args.len(), args.iter().map(|a| a.ty).find(|t| matches!(t, Type::Enum(_)))) {
+            ("row", ..) => construct(args),
+            ("enum_range", 1 | 2, Some(ty)) | ("enum_first" | "enum_last", 1, Some(ty)) => {
+                self.enum_function(&name, args, ty)
+            }
+            _ => self.call(&name, args, Span::empty()),
+        }
+        .map(Some)
+    }
+
+    fn enum_function(&mut self, name: &str, args: Vec<Expr>, ty: Type) -> Result<Expr, Error> {
+        let all: Vec<_> =
+            self.settings.catalog.labels(ty.oid())?.iter().map(|l| Datum::Enum(ty.oid(), l.order)).collect();
+        if name != "enum_range" {
+            let end = if name == "enum_first" { all.first() } else { all.last() };
+            let empty =
+                || Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "the enum contains no values");
+            return Ok(Expr::constant(end.ok_or_else(empty)?.clone(), ty));
+        }
+        let args = args.into_iter().map(|a| self.coerce(a, ty)).collect::<Result<_, _>>()?;
+        Ok(computed(name, args, Type::UserArray(ty.oid()), move |a, _| {
+            // NULL is larger than every value.
+            let within = |v: &&Datum| a.len() == 1 || ((a[0].is_null() || a[0] <= **v) && **v <= a[1]);
+            Ok(Datum::array(ty, all.iter().filter(within).cloned().collect()))
+        }))
+    }
+
+    /// Its arguments come by position or by name, and are 0 where they are left out.
+    fn make_interval(&mut self, given: &[FunctionArg]) -> Result<Expr, Error> {
+        use ast::Expr::{BinaryOp, Identifier};
+        const NAMES: [&str; 7] = ["years", "months", "weeks", "days", "hours", "mins", "secs"];
+        let mut args = vec![None; NAMES.len()];
+        for (at, a) in given.iter().enumerate() {
+            let (name, value) = match a {
+                FunctionArg::ExprNamed { name, arg: FunctionArgExpr::Expr(value), .. } => (Some(name), value),
+                a => match super::function::argument(a)? {
+                    BinaryOp { left, op: ast::BinaryOperator::Assignment, right } => {
+                        (Some(&**left), &**right)
+                    }
+                    value => (None, value),
+                },
+            };
+            let at = name.map_or(Some(at), |name| {
+                NAMES.iter().position(|n| matches!(name, Identifier(i) if ident(i) == *n))
+            });
+            let Some(place @ None) = at.and_then(|at| args.get_mut(at)) else {
+                return Err(Error::new(
+                    SqlState::UNDEFINED_FUNCTION,
+                    "function make_interval does not exist with these arguments",
+                ));
+            };
+            *place = Some(self.expr(value)?);
+        }
+        let args =
+            args.into_iter().map(|a| a.unwrap_or(Expr::constant(Datum::Int4(0), Type::Int4))).collect();
+        self.call("make_interval", args, Span::empty())
+    }
+}

@@ -1,0 +1,126 @@
+//! Gives the type system the definitions of user types and the names behind the `reg` types.
+
+use std::sync::Arc;
+
+use isochrone_catalog::names::no_schema;
+use isochrone_catalog::type_names::{object_name, signature};
+use isochrone_catalog::{Names, builtin};
+use isochrone_syntax::name::Name;
+use isochrone_types::catalog::{Catalog, DomainCheck, Label};
+use isochrone_types::record::Fields;
+use isochrone_types::{Error, SqlState, Type};
+
+/// The oid of `name(type, ..)`; for `regoper`, of a name alone.
+fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
+    let (name, list) = match ty {
+        Type::Regoper => (text, ""),
+        _ => text
+            .strip_suffix(')')
+            .and_then(|t| t.split_once('('))
+            .ok_or_else(|| Error::invalid_input(ty.name(), text))?,
+    };
+    let argument = |text: &str| match builtin::entries("pg_type")
+        .find(|t| t.text("typtype") == "p" && t.text("typname") == text.trim_matches('"'))
+    {
+        Some(pseudo) => Ok(pseudo.oid("oid")),
+        None if text.eq_ignore_ascii_case("none") => Ok(0),
+        None => crate::bind::types::type_from_text(text, names).map(Type::oid),
+    };
+    let (name, args) = (
+        Name::parse(name)?.name,
+        list.trim()
+            .split_terminator(',')
+            .map(|text| argument(text.trim()))
+            .collect::<Result<Vec<u32>, Error>>()?,
+    );
+    let (what, mut found) = match ty {
+        Type::Regprocedure => ("function", builtin::functions_named(&name).to_vec()),
+        _ => ("operator", builtin::entries("pg_operator").map(|o| o.oid("oid")).collect()),
+    };
+    found.retain(|oid| {
+        signature(ty, *oid).is_some_and(|s| s.0 == name && (ty == Type::Regoper || s.1 == args))
+    });
+    match found[..] {
+        [oid] => Ok(oid),
+        [] => Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("{what} \"{text}\" does not exist"))),
+        _ => Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, format!("more than one {what} named {text}"))),
+    }
+}
+
+/// A session's names.
+pub struct SessionNames(pub Names);
+
+impl Catalog for SessionNames {
+    fn hides_rows(&self, table: u32) -> bool {
+        let Names { snapshot, role, .. } = &self.0;
+        !snapshot.allows(*role, table, isochrone_catalog::grants::Kind::Table, "r")
+            || snapshot.table_by_oid(table).is_some_and(|e| snapshot.policies_apply(*role, &e.table))
+    }
+
+    fn name(&self, ty: Type, oid: u32) -> Option<String> {
+        object_name(&self.0, ty, oid)
+    }
+
+    fn oid(&self, ty: Type, text: &str) -> Result<u32, Error> {
+        let SessionNames(names) = self;
+        if ty == Type::Regtype {
+            return crate::bind::types::type_from_text(text, names).map(Type::oid);
+        }
+        if ty == Type::Regprocedure
+            && text.contains('(')
+            && let Ok(routine) =
+                crate::bind::signature::find_written("routine", text, names, &Default::default())
+        {
+            return Ok(routine.oid);
+        }
+        if matches!(ty, Type::Regprocedure | Type::Regoper | Type::Regoperator) {
+            return by_signature(ty, text, names);
+        }
+        let name = Name::parse(text)?;
+        let missing = |state, what| Error::new(state, format!("{what} \"{}\" does not exist", name.name));
+        match ty {
+            Type::Regcollation => isochrone_catalog::collations::check(&name.name)
+                .map(|()| isochrone_catalog::collations::oid(&name.name)),
+            Type::Regconfig | Type::Regdictionary => Err(Error::unsupported("text search")),
+            Type::Regclass => names.get(&name).map(|found| found.oid()),
+            Type::Regnamespace => names.snapshot.schema_oid(&name.name).ok_or_else(|| no_schema(&name.name)),
+            Type::Regrole => names.role_oid(&name.name),
+            _ => {
+                match &names
+                    .routines(&name)
+                    .iter()
+                    .map(|r| &r.oid)
+                    .chain(builtin::functions_named(&name.name).iter().filter(|_| {
+                        name.schema.as_ref().is_none_or(|s| s == isochrone_catalog::names::SYSTEM)
+                    }))
+                    .copied()
+                    .collect::<Vec<_>>()[..]
+                {
+                    [] => Err(missing(SqlState::UNDEFINED_FUNCTION, "function")),
+                    [oid] => Ok(*oid),
+                    _ => Err(Error::new(
+                        SqlState::AMBIGUOUS_FUNCTION,
+                        format!("more than one function named \"{text}\""),
+                    )),
+                }
+            }
+        }
+    }
+
+    fn fields(&self, ty: Type) -> Option<Fields> {
+        let columns = self.0.parts_of(ty)?.columns.iter().filter(|c| !c.hidden);
+        Some(columns.map(|c| (c.name.as_str().into(), c.declared())).collect())
+    }
+
+    fn domain_base(&self, domain: u32) -> Option<Type> {
+        Some(self.0.domain_value(Type::Domain(domain))?.declared())
+    }
+
+    fn domain_check(&self, domain: u32) -> Result<DomainCheck, Error> {
+        crate::bind::domains::compile(&self.0, Type::Domain(domain))
+    }
+
+    fn labels(&self, ty: u32) -> Option<Arc<[Label]>> {
+        self.0.snapshot.enums.get(&ty).map(|e| e.labels.clone())
+    }
+}

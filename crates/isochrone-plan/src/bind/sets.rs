@@ -1,0 +1,219 @@
+//! Binding of set-returning functions: in FROM, where they see the items to their left, and in select lists, where all
+//! those of one nesting level advance together.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isochrone_syntax::compile::check_list;
+use isochrone_syntax::parse::clauses::ROWS_FROM;
+use isochrone_types::function::sets::{is_set_function, resolve_set_function};
+use isochrone_types::{Error, SqlState, Type};
+use sqlparser::ast::{self, FunctionArguments};
+
+use super::from::{Item, joined, rename};
+use super::function::argument;
+use super::{Binder, Entry, ident};
+use crate::expr::{ColId, Expr, Kind};
+use crate::rel::{JoinKind, Rel, SetCall};
+
+/// The arguments of a call that has nothing else.
+pub(super) fn plain_arguments(f: &ast::Function) -> Result<Vec<&ast::Expr>, Error> {
+    let bare = f.over.is_none() && f.filter.is_none() && f.within_group.is_empty();
+    match &f.args {
+        FunctionArguments::List(l) if bare && l.clauses.is_empty() && l.duplicate_treatment.is_none() => {
+            l.args.iter().map(argument).collect()
+        }
+        _ => Err(Error::syntax("a plain function call was expected")),
+    }
+}
+
+/// Takes out the calls whose values the expressions need, directly or not.
+pub(super) fn take_needed<'e>(
+    calls: &mut Vec<(Vec<ColId>, SetCall)>,
+    exprs: impl Iterator<Item = &'e Expr>,
+) -> Vec<(Vec<ColId>, SetCall)> {
+    let mut needed = BTreeSet::new();
+    exprs.for_each(|e| e.columns(&mut needed));
+    for (cols, call) in calls.iter().rev() {
+        if cols.iter().any(|c| needed.contains(c)) {
+            call.args.iter().for_each(|e| e.columns(&mut needed));
+        }
+    }
+    calls.extract_if(.., |(cols, _)| cols.iter().any(|c| needed.contains(c))).collect()
+}
+
+/// A set is computed before the select list, so no CASE can keep it from being.
+pub(super) fn refuse_conditional<'e>(
+    calls: &[(Vec<ColId>, SetCall)],
+    items: impl IntoIterator<Item = &'e Expr>,
+) -> Result<(), Error> {
+    let cols: Vec<ColId> = calls.iter().flat_map(|(cols, _)| cols).copied().collect();
+    let conditional = |e: &Expr| match &e.kind {
+        // NULLIF is a CASE whose test has all its operands.
+        Kind::Case(whens, _)
+            if whens.len() == 1
+                && matches!(&whens[0].1.kind, Kind::Const(d) if d.is_null())
+                && whens[0].0.refers_to(&cols) =>
+        {
+            false
+        }
+        kind => matches!(kind, Kind::Case(..) | Kind::Coalesce(_)) && e.refers_to(&cols),
+    };
+    if !cols.is_empty() && items.into_iter().any(|e| e.any(&conditional)) {
+        return Err(not_allowed("in CASE or COALESCE"));
+    }
+    Ok(())
+}
+
+fn not_allowed(place: &str) -> Error {
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("set-returning functions are not allowed {place}"))
+}
+
+/// Names and types of a call's columns; the name is empty where the function gives none.
+pub(super) fn columns(call: &SetCall) -> Vec<(&'static str, Type)> {
+    call.function.as_ref().map_or_else(|| vec![("", call.args[0].ty)], |f| f.columns.clone())
+}
+
+impl Binder<'_> {
+    pub(super) fn set_call(&mut self, name: &str, args: Vec<Expr>) -> Result<SetCall, Error> {
+        if name == "pg_listening_channels" {
+            let channels = self.call(name, args, sqlparser::tokenizer::Span::empty())?;
+            return self.set_call("unnest", vec![channels]);
+        }
+        if let Some(f) = crate::bind::log_functions::find(name) {
+            let function =
+                isochrone_types::function::sets::SetFunction::of_records(f.name, f.columns.to_vec());
+            return Ok(SetCall { function: Some(function), args: vec![self.log_rows(f, args)?] });
+        }
+        let function = resolve_set_function(name, &args.iter().map(|a| a.ty).collect::<Vec<_>>())?;
+        let args = args
+            .into_iter()
+            .zip(&function.arg_types)
+            .map(|(a, ty)| self.coerce(a, *ty))
+            .collect::<Result<_, _>>()?;
+        Ok(SetCall { function: Some(function), args })
+    }
+
+    /// A call in an expression.
+    pub(super) fn set_function_value(&mut self, name: &str, args: Vec<Expr>) -> Result<Expr, Error> {
+        if !self.scopes.last().is_some_and(|s| s.set_functions_allowed && !s.in_aggregate) {
+            return Err(not_allowed("here"));
+        }
+        let mut call = self.set_call(name, args)?;
+        let fields = call.function.as_mut().and_then(|f| f.pack());
+        let ty = columns(&call)[0].1;
+        let same = |other: &SetCall| {
+            other.function.as_ref().is_some_and(|f| f.name == name) && other.args == call.args
+        };
+        if let Some((cols, _)) = self.scope().set_functions.iter().find(|(_, other)| same(other)) {
+            return Ok(Expr::col(cols[0], ty));
+        }
+        let col = self.new_col(name, ty);
+        self.row_fields.extend(fields.map(|fields| (col, fields)));
+        self.scope().set_functions.push((vec![col], call));
+        check_list(self.scope().set_functions.len())?;
+        Ok(Expr::col(col, ty))
+    }
+
+    /// Joins each row with the sets that calls of the select list make of it.
+    pub(super) fn expand_sets(
+        &mut self,
+        mut rel: Rel,
+        calls: Vec<(Vec<ColId>, SetCall)>,
+    ) -> Result<Rel, Error> {
+        let mut levels: Vec<(Vec<ColId>, Vec<SetCall>)> = Vec::new();
+        for (cols, call) in calls {
+            let level = levels
+                .iter()
+                .rposition(|(cols, _)| call.args.iter().any(|a| a.refers_to(cols)))
+                .map_or(0, |l| l + 1);
+            levels.resize_with(levels.len().max(level + 1), Default::default);
+            levels[level].0.extend(cols);
+            levels[level].1.push(call);
+        }
+        for (cols, calls) in levels {
+            self.one_more_join()?;
+            rel = match (rel, Rel::Function { calls, cols }) {
+                (Rel::One, sets) => sets,
+                (rows, sets) => joined(JoinKind::Inner, true, rows, sets, Vec::new()),
+            };
+        }
+        Ok(rel)
+    }
+
+    /// A function, or ROWS FROM, as an item of FROM.
+    pub(super) fn function_item(
+        &mut self,
+        name: &str,
+        args: &[&ast::Expr],
+        ordinality: bool,
+        alias: Option<&ast::TableAlias>,
+    ) -> Result<Item, Error> {
+        if let Some(function) = super::json::record_function(name) {
+            return self.json_records(name, function, args, ordinality, alias);
+        }
+        let calls = self.laterally(|b| b.item_calls(name, args))?;
+        let Some((first, _)) = calls.first() else { return Err(Error::syntax("ROWS FROM needs a function")) };
+        if alias.is_some_and(|a| a.columns.iter().any(|c| c.data_type.is_some())) {
+            return Err(Error::syntax(
+                "a column definition list is only allowed for functions returning \"record\"",
+            ));
+        }
+        let shown: Arc<str> =
+            alias.map_or_else(|| first.trim_start_matches("isochrone.").into(), |a| ident(&a.name).into());
+        let mut entries = Vec::new();
+        for (function, call) in &calls {
+            for (name, ty) in columns(call) {
+                let name = match name {
+                    "" if calls.len() == 1 => &*shown,
+                    "" => function,
+                    name => name,
+                };
+                entries.push(Entry::derived(Some(&shown), name, self.new_col(name, ty)));
+            }
+        }
+        if ordinality {
+            entries.push(Entry::derived(Some(&shown), "ordinality", self.new_col("ordinality", Type::Int8)));
+        }
+        check_list(entries.len())?;
+        let cols = entries.iter().map(|e| e.col).collect();
+        let calls = calls.into_iter().map(|(_, call)| call).collect();
+        let (rel, mut entries) = self.spread_rows((Rel::Function { calls, cols }, entries))?;
+        rename(&mut entries, alias)?;
+        // The alias of a function of one column stands for its value, whatever the column is called.
+        if let [only] = &entries[..]
+            && only.name != shown
+        {
+            entries.push(Entry { visible: false, ..Entry::derived(None, &shown, only.col) });
+        }
+        Ok((rel, entries))
+    }
+
+    pub(super) fn item_calls(
+        &mut self,
+        name: &str,
+        args: &[&ast::Expr],
+    ) -> Result<Vec<(String, SetCall)>, Error> {
+        let mut calls = Vec::new();
+        if name == ROWS_FROM {
+            for e in args {
+                let ast::Expr::Function(f) = e else {
+                    return Err(Error::syntax("ROWS FROM takes function calls"));
+                };
+                calls.extend(self.item_calls(&self.function_name(&f.name)?, &plain_arguments(f)?)?);
+            }
+        } else if name == "unnest" && args.len() > 1 {
+            for array in args {
+                calls.extend(self.item_calls(name, &[array])?);
+            }
+        } else if is_set_function(name) || crate::bind::log_functions::gives_rows(name) {
+            let args = args.iter().map(|a| self.expr(a)).collect::<Result<_, _>>()?;
+            calls.push((name.to_owned(), self.set_call(name, args)?));
+        } else {
+            let value =
+                self.plain_call(name.to_owned(), args.to_vec(), sqlparser::tokenizer::Span::empty())?;
+            calls.push((name.to_owned(), SetCall { function: None, args: vec![self.known(value)?] }));
+        }
+        Ok(calls)
+    }
+}

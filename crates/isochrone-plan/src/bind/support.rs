@@ -1,0 +1,70 @@
+//! Calls of PostgreSQL's functions that are in no registry here. Those behind operators and binary output run as these do;
+//! any other is 0A000, so that it is not taken for a misspelt name.
+
+use isochrone_catalog::builtin::{entries, entry, functions_named};
+use isochrone_types::cast::can_cast;
+use isochrone_types::{CastContext, Datum, Error, Type, binary, resolve_operator};
+
+use super::Binder;
+use crate::expr::{Expr, Function};
+
+/// Of the extensions that can be created.
+const MISSING: &[&str] = &[
+    "armor",
+    "crypt",
+    "dearmor",
+    "decrypt",
+    "decrypt_iv",
+    "encrypt",
+    "encrypt_iv",
+    "gen_salt",
+    "pgp_pub_decrypt",
+    "pgp_pub_encrypt",
+    "pgp_sym_decrypt",
+    "pgp_sym_encrypt",
+    "set_limit",
+    "show_limit",
+    "show_trgm",
+    "strict_word_similarity",
+    "word_similarity",
+];
+
+impl Binder<'_> {
+    /// `None` if PostgreSQL has no such function either.
+    pub(super) fn support_call(&mut self, name: &str, args: &[Expr]) -> Result<Option<Expr>, Error> {
+        let missing = || Error::unsupported(format!("function {name}"));
+        let fitting = functions_named(name).iter().find_map(|oid| {
+            let types: Vec<_> = entry("pg_proc", *oid)?.oids("proargtypes").map(Type::from_oid).collect();
+            let fits = |(a, ty): (&Expr, &Option<Type>)| {
+                ty.is_none_or(|ty| can_cast(&a.ty, &ty, CastContext::Implicit))
+            };
+            (types.len() == args.len() && args.iter().zip(&types).all(fits)).then_some((*oid, types))
+        });
+        let Some((oid, types)) = fitting else {
+            return if MISSING.contains(&name) { Err(missing()) } else { Ok(None) };
+        };
+        let args = args
+            .iter()
+            .zip(types)
+            .map(|(a, ty)| self.coerce(a.clone(), ty.ok_or_else(missing)?))
+            .collect::<Result<Vec<_>, _>>()?;
+        let operator = entries("pg_operator").find(|o| o.oid("oprcode") == oid).map(|o| o.text("oprname"));
+        Ok(Some(match (operator, &args[..]) {
+            (Some(op), [l, r]) => self.operator(op, l.clone(), r.clone(), None).map_err(|_| missing())?,
+            (Some(op), [x]) if let Ok(f) = resolve_operator(op, None, &x.ty) => {
+                let (x, ty) = (self.coerce(x.clone(), f.arg_types[0])?, f.result);
+                self.make_call(Function::Builtin(f), vec![x], ty)
+            }
+            (None, &[Expr { ty, .. }]) if name.ends_with("send") => {
+                super::rows::computed(name, args, Type::Bytea, move |a, c| {
+                    let mut out = Vec::new();
+                    if a[0].is_null() {
+                        return Ok(Datum::Null);
+                    }
+                    binary::write_binary(&a[0], &ty, c.settings, &mut out).map(|()| Datum::bytes(out))
+                })
+            }
+            _ => return Err(missing()),
+        }))
+    }
+}

@@ -1,0 +1,114 @@
+//! Relations of the system in queries. The query of a view is bound in place of its name, and sees nothing of the statement
+//! or its search path. `pg_catalog/information_schema.sql` says how its columns are found.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::ColumnDescriptor;
+use isochrone_catalog::relation::VirtualTable;
+use isochrone_syntax::parse::Places;
+use isochrone_syntax::stack::Depth;
+use isochrone_types::{CastContext, Datum, Error, Type};
+
+use super::{Binder, BoundQuery};
+use crate::expr::{ColId, Expr, Kind};
+use crate::rel::Rel;
+
+/// Columns inside the system's views that only select lists use. The views are wide, and a statement reads little of them.
+#[derive(Default)]
+pub(crate) struct Optional {
+    cols: BTreeSet<ColId>,
+    /// What each item of a select list is computed from.
+    inputs: BTreeMap<ColId, BTreeSet<ColId>>,
+}
+
+impl Optional {
+    fn add(&mut self, view: &Rel, inside: std::ops::Range<ColId>) {
+        let mut needed = BTreeSet::new();
+        view.visit_rels(&mut |rel| match rel {
+            Rel::Project { exprs, .. } => {
+                exprs.iter().for_each(|(col, e)| e.columns(self.inputs.entry(*col).or_default()))
+            }
+            Rel::Distinct { on, .. } => needed.extend(on),
+            Rel::SetOp { left_cols, right_cols, cols, .. } => {
+                needed.extend([left_cols, right_cols, cols].into_iter().flatten())
+            }
+            _ => rel.exprs(&mut |e| e.columns(&mut needed)),
+        });
+        view.visit(&mut |e| {
+            if let Kind::Sub(sub) = &e.kind {
+                needed.extend(&sub.cols);
+            }
+        });
+        self.cols.extend(inside.filter(|col| !needed.contains(col)));
+    }
+
+    /// Takes those out of `used` that none of the rest is computed from.
+    pub fn prune(&self, used: &mut BTreeSet<ColId>) {
+        if self.cols.is_empty() {
+            return;
+        }
+        let mut open: Vec<ColId> =
+            std::mem::take(used).into_iter().filter(|col| !self.cols.contains(col)).collect();
+        while let Some(col) = open.pop() {
+            if used.insert(col) {
+                open.extend(self.inputs.get(&col).into_iter().flatten());
+            }
+        }
+    }
+}
+
+impl Binder<'_> {
+    /// The rows of a relation of the system, and a column id for each of its columns.
+    pub(super) fn read_virtual(
+        &mut self,
+        table: Arc<dyn VirtualTable>,
+        alias: &Arc<str>,
+    ) -> Result<(Rel, Vec<ColId>), Error> {
+        let cols: Vec<_> = table.columns().iter().map(|c| self.new_col(&c.name, c.ty)).collect();
+        self.note_virtual_read(&*table, &cols);
+        let Some(text) = table.query() else {
+            return Ok((Rel::Virtual { table, cols: cols.clone(), alias: alias.clone() }, cols));
+        };
+        isochrone_syntax::compile::build(text.len());
+        self.needs(Depth::Deep)?;
+        let outside = (
+            std::mem::take(&mut self.scopes),
+            std::mem::take(&mut self.cte_scope),
+            std::mem::replace(&mut self.places, Places::new("")),
+            std::mem::take(&mut self.views),
+        );
+        self.views.system = true;
+        let first = self.cols.len() as ColId;
+        let query = self.query_text(text);
+        (self.scopes, self.cte_scope, self.places, self.views) = outside;
+        let query = query?;
+        let output = |name: &str| query.out.iter().find(|o| *o.name == *name);
+        let database = Datum::from(self.catalog.names().map(|names| &*names.database));
+        let value = |c: &ColumnDescriptor| match output(&c.name) {
+            None if let Some(o) =
+                c.name.strip_suffix("_catalog").and_then(|x| output(&format!("{x}_schema"))) =>
+            {
+                let named =
+                    Expr::new(Kind::IsNull(Box::new(Expr::col(o.col, o.ty))), Type::Bool).negated(true);
+                Expr::new(Kind::Case(vec![(named, Expr::constant(database.clone(), c.ty))], None), c.ty)
+            }
+            Some(o) if o.ty == c.ty => Expr::col(o.col, o.ty),
+            Some(o) => Expr::new(Kind::Cast(Box::new(Expr::col(o.col, o.ty)), CastContext::Explicit), c.ty),
+            None => Expr::constant(Datum::Null, c.ty),
+        };
+        let exprs = cols.iter().copied().zip(table.columns().iter().map(value)).collect();
+        let rel = Rel::Project { input: Box::new(query.rel), exprs };
+        self.optional.add(&rel, first..self.cols.len() as ColId);
+        Ok((rel, cols))
+    }
+
+    /// In a view of the system: the part of views that a name stands for.
+    pub(super) fn system_part(&mut self, name: &str) -> Result<Option<BoundQuery>, Error> {
+        let names = self.catalog.names().filter(|_| self.views.system && name.starts_with('_'));
+        names
+            .and_then(|names| (names.db.registry().query)(name))
+            .map(|text| self.query_text(text))
+            .transpose()
+    }
+}

@@ -1,0 +1,430 @@
+//! Views in queries: the definition is bound in place of the name, with the names that it had when it was made
+//! ([`ViewDescriptor`]). [`define`] records those.
+//!
+//! Failure: the texts of a statement and of the views inside each other count together against the limits of depth and
+//! size (54001). A view that reads itself is 42P17.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::{SourceColumn, TableDescriptor, ViewDescriptor, ViewSource};
+use isochrone_catalog::relation::CatalogView;
+use isochrone_catalog::{Found, Names};
+use isochrone_syntax::name::Name;
+use isochrone_syntax::parse::{self, Places};
+use isochrone_syntax::stack::{Depth, SHALLOW_BYTES, TEXT_BYTES_MAX};
+use isochrone_types::{Error, Settings, SqlState, Type};
+use sqlparser::ast::{self, Spanned};
+
+use super::{Binder, BoundQuery, Entry, too_many};
+use crate::expr::ColId;
+use crate::rel::{OutCol, Rel};
+
+/// Views inside each other; more are 54001.
+const NESTING_MAX: usize = 200;
+
+/// What a binder knows of views.
+#[derive(Default)]
+pub(super) struct Views {
+    /// Those that are being bound, innermost last.
+    open: Vec<Arc<TableDescriptor>>,
+    /// A view of the system is being bound.
+    pub system: bool,
+    /// Stack that their texts and the statement's need, in bytes; 0 before the first view.
+    stack_bytes: usize,
+    /// The columns of those that were bound.
+    pub columns: BTreeSet<ColId>,
+    /// While the query of a new view is bound.
+    recording: Option<RefCell<Recording>>,
+    /// During [`Binder::trial`]: the objects so far.
+    pub trial: Option<RefCell<BTreeSet<u32>>>,
+    /// What a SQL-standard body has recorded of the relations that it changes.
+    pub targets: Vec<ViewSource>,
+    /// While the target of a change is bound: the views so far that show rows of one table.
+    pub layers: Option<Vec<super::view_target::Layer>>,
+}
+
+#[derive(Default)]
+struct Recording {
+    sources: Vec<ViewSource>,
+    /// Oids and ids of the columns that are used.
+    used: BTreeSet<(u32, u32)>,
+    /// Columns of the views that it reads, each with the oid and id that it has there.
+    of_views: BTreeSet<(ColId, u32, u32)>,
+}
+
+/// The columns of a query, and what its names stand for.
+pub fn define(
+    catalog: &dyn CatalogView,
+    settings: &Settings,
+    text: &str,
+) -> Result<(Vec<OutCol>, Vec<ViewSource>), Error> {
+    Binder::run(catalog, settings, text, &[], Depth::Shallow, |binder| {
+        binder.views.recording = Some(RefCell::default());
+        let query = binder.query_text(text)?;
+        let sources = binder.recorded()?;
+        let declared = |o: OutCol| OutCol { ty: binder.declared(&crate::expr::Expr::col(o.col, o.ty)), ..o };
+        Ok((query.out.into_iter().map(declared).collect(), sources))
+    })
+}
+
+/// The text of a query as a view keeps it ([`super::moments`]).
+pub fn stored_text(catalog: &dyn CatalogView, settings: &Settings, text: &str) -> Result<String, Error> {
+    Binder::run(catalog, settings, text, &[], Depth::Shallow, |binder| {
+        (binder.views.recording, binder.moments) = (Some(RefCell::default()), Some(Default::default()));
+        binder.query_text(text)?;
+        Ok(binder.moments.take().unwrap_or_default().fix(text))
+    })
+}
+
+/// The condition of a policy on a table, as it is stored.
+pub fn define_policy(
+    catalog: &dyn CatalogView,
+    settings: &Settings,
+    table: &Arc<TableDescriptor>,
+    text: &str,
+) -> Result<ViewDescriptor, Error> {
+    record(catalog, settings, text, |binder, text| {
+        let name = Name { database: None, schema: Some(table.schema.clone()), name: table.name.clone() };
+        let (source, cols) = (binder.present_name(name)?.1.unwrap_or_default(), binder.table_cols(table));
+        binder.policy_text(text, &source, table, &cols).map(drop)
+    })
+}
+
+/// A statement of a SQL-standard body, as it is stored.
+pub fn define_statement(
+    catalog: &dyn CatalogView,
+    settings: &Settings,
+    text: &str,
+) -> Result<ViewDescriptor, Error> {
+    record(catalog, settings, text, |binder, text| binder.statement_text(text))
+}
+
+/// Binds a text twice: to fix its literals, and then to record its names with their places in the fixed text.
+fn record(
+    catalog: &dyn CatalogView,
+    settings: &Settings,
+    text: &str,
+    bind: impl Fn(&mut Binder<'_>, &str) -> Result<(), Error>,
+) -> Result<ViewDescriptor, Error> {
+    let pass = |text: &str| {
+        Binder::run(catalog, settings, text, &[], Depth::Shallow, |binder| {
+            (binder.views.recording, binder.moments) = (Some(RefCell::default()), Some(Default::default()));
+            bind(binder, text)?;
+            Ok((binder.moments.take().unwrap_or_default().fix(text), binder.recorded()?))
+        })
+    };
+    let query = pass(text)?.0;
+    Ok(ViewDescriptor { sources: pass(&query)?.1, query, ..ViewDescriptor::default() })
+}
+
+impl Binder<'_> {
+    /// Ends a recording.
+    fn recorded(&mut self) -> Result<Vec<ViewSource>, Error> {
+        if !self.params.is_empty() && self.catalog.variables().is_none() {
+            return Err(Error::new(
+                SqlState::UNDEFINED_PARAMETER,
+                format!("there is no parameter ${}", self.params.len()),
+            ));
+        }
+        let Recording { mut sources, used, .. } =
+            self.views.recording.take().unwrap_or_default().into_inner();
+        for source in &mut sources {
+            source.columns.iter_mut().for_each(|c| c.used = used.contains(&(source.oid, c.id)));
+        }
+        Ok(sources)
+    }
+
+    /// Binds a statement of a SQL-standard body.
+    pub fn statement_text(&mut self, text: &str) -> Result<(), Error> {
+        parse::parse(text)?.iter().try_for_each(|parsed| {
+            self.needs(parsed.statement.depth())?;
+            self.statement(&parsed.statement).map(drop)
+        })
+    }
+
+    pub(super) fn query_text(&mut self, text: &str) -> Result<BoundQuery, Error> {
+        if let [parsed] = &parse::parse(text)?[..]
+            && let ast::Statement::Query(query) = &*parsed.statement
+        {
+            self.needs(parsed.statement.depth())?;
+            return self.query(query, false);
+        }
+        Err(Error::syntax("a view is defined by a query"))
+    }
+
+    /// The rows of a table or view, and a column id for each of its columns.
+    pub(super) fn read(
+        &mut self,
+        table: &Arc<TableDescriptor>,
+        alias: &Arc<str>,
+    ) -> Result<(Rel, Vec<ColId>), Error> {
+        // A view is among the statement's tables too, and locked with them.
+        let cols = self.table_cols(table);
+        if !self.views.open.is_empty() {
+            isochrone_syntax::compile::build(cols.len());
+        }
+        match table.view.as_deref() {
+            Some(view) if !view.materialized => self.expand(table, view),
+            Some(view) if view.unpopulated && !self.is_defining() => {
+                let message = format!("materialized view \"{}\" has not been populated", table.name);
+                Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .with_hint("Use the REFRESH MATERIALIZED VIEW command."))
+            }
+            _ => Ok((Rel::Table { table: table.clone(), cols: cols.clone(), alias: alias.clone() }, cols)),
+        }
+    }
+
+    /// Binds the text of a view or a policy, whose relations `role` reads.
+    pub(super) fn within<R>(
+        &mut self,
+        table: &Arc<TableDescriptor>,
+        view: &ViewDescriptor,
+        role: u32,
+        bind: impl FnOnce(&mut Self) -> Result<R, Error>,
+    ) -> Result<R, Error> {
+        if self.views.open.iter().flat_map(|open| open.view.as_deref()).any(|open| std::ptr::eq(open, view)) {
+            let message = format!("infinite recursion detected in rules for relation \"{}\"", table.name);
+            return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
+        }
+        isochrone_syntax::compile::build(view.query.len());
+        let around = match self.views.stack_bytes {
+            0 => parse::stack_bytes(self.places.text),
+            known => known,
+        };
+        self.views.stack_bytes = around + parse::stack_bytes(&view.query);
+        if self.views.stack_bytes > TEXT_BYTES_MAX || self.views.open.len() == NESTING_MAX {
+            return Err(too_many("views are nested too deep".to_owned()));
+        }
+        if self.views.stack_bytes > SHALLOW_BYTES {
+            self.needs(Depth::Deep)?;
+        }
+        // It sees nothing of the statement.
+        let outside = (
+            std::mem::take(&mut self.scopes),
+            std::mem::take(&mut self.cte_scope),
+            std::mem::replace(&mut self.places, Places::new("")),
+        );
+        self.views.open.push(table.clone());
+        self.permissions.owners.push((table.oid, role));
+        let bound = bind(self);
+        self.permissions.owners.pop();
+        self.views.open.pop();
+        (self.scopes, self.cte_scope, self.places) = outside;
+        self.views.stack_bytes = around;
+        bound.map_err(|mut e| {
+            e.position = None;
+            e
+        })
+    }
+
+    fn expand(
+        &mut self,
+        table: &Arc<TableDescriptor>,
+        view: &ViewDescriptor,
+    ) -> Result<(Rel, Vec<ColId>), Error> {
+        let query = self.within(table, view, self.reader_in(table), |b| b.query_text(&view.query))?;
+        let types: Vec<Type> = table.columns.iter().filter(|c| !c.hidden).map(|c| c.ty).collect();
+        if query.out.len() != types.len() {
+            return Err(Error::new(
+                SqlState::INVALID_OBJECT_DEFINITION,
+                format!("the query of view \"{}\" has other columns than the view", table.name),
+            ));
+        }
+        let (mut rel, cols) = self.cast_columns(query, &types)?;
+        // A view has no key that GROUP BY could rely on.
+        self.views.columns.extend(&cols);
+        self.note_domains(table, &cols);
+        if let Some(mut recording) = self.recording() {
+            recording
+                .of_views
+                .extend(cols.iter().zip(&table.columns).map(|(col, c)| (*col, table.oid, c.id)));
+        }
+        // The planner makes one join of the view's and the statement's.
+        for _ in 1..crate::relations(&rel) {
+            self.one_more_join()?;
+        }
+        if let Some(layers) = &mut self.views.layers {
+            layers.extend(super::view_target::Layer::of(table, &rel, &cols));
+        }
+        if view.option("security_barrier") == Some("true") {
+            rel = crate::barrier::over(rel);
+        }
+        Ok((rel, cols))
+    }
+
+    /// Records a relation that a new definition names.
+    pub(super) fn note_relation(&self, name: &Name, names: &Names) -> Result<Option<ViewSource>, Error> {
+        let is_meant = |s: &ViewSource| s.is_written(name.schema.as_deref(), &name.name);
+        if let Some(mut recording) = self.recording()
+            && !recording.sources.iter().any(is_meant)
+            && let Some(found) = names.find(name)?
+        {
+            let columns = names
+                .snapshot
+                .table_by_oid(found.oid())
+                .into_iter()
+                .flat_map(|e| &e.table.columns)
+                .filter(|c| !c.hidden);
+            recording.sources.push(ViewSource {
+                schema: names.name_of(found.oid()).unwrap_or_default().0,
+                qualified: name.schema.is_some(),
+                name: name.name.clone(),
+                oid: if matches!(found, Found::Stored(_)) { found.oid() } else { 0 },
+                columns: columns
+                    .map(|c| SourceColumn { id: c.id, name: c.name.clone(), used: false })
+                    .collect(),
+                ..ViewSource::default()
+            });
+        }
+        // The first binding sees what later ones will.
+        Ok(self.recording().and_then(|r| r.sources.iter().find(|s| is_meant(s)).cloned()))
+    }
+
+    /// Records a type that a new definition names, as a source without columns.
+    pub(super) fn note_type(
+        &self,
+        name: &Name,
+        written: Option<&ast::ObjectName>,
+        ty: Type,
+        names: &Names,
+    ) -> Result<(), Error> {
+        let is_meant = |s: &ViewSource| s.is_written(name.schema.as_deref(), &name.name);
+        // The type of a table's rows is known as that table.
+        let of_table = ty.relation().filter(|oid| names.snapshot.table_by_oid(*oid).is_some());
+        if of_table.is_some() {
+            self.note_relation(name, names)?;
+        }
+        let oid = of_table.unwrap_or(ty.oid());
+        if let Some(mut recording) = self.recording() {
+            match recording.sources.iter().find(|s| is_meant(s)) {
+                Some(source) if source.oid != oid => {
+                    return Err(Error::unsupported("a view with a type and a relation of one name"));
+                }
+                Some(_) => {}
+                None => recording.sources.push(ViewSource {
+                    schema: name.schema.clone().unwrap_or_default(),
+                    qualified: name.schema.is_some(),
+                    name: name.name.clone(),
+                    oid,
+                    ..ViewSource::default()
+                }),
+            }
+        }
+        written.map_or(Ok(()), |written| self.note_place(written, true))
+    }
+
+    /// Is a definition bound only to learn or to check its names?
+    pub(super) fn is_defining(&self) -> bool {
+        self.views.recording.is_some() || self.views.trial.is_some()
+    }
+
+    pub(super) fn is_in_view(&self) -> bool {
+        !self.views.open.is_empty()
+    }
+
+    /// The view or policy whose text is being bound.
+    pub(super) fn innermost_view(&self) -> Option<&TableDescriptor> {
+        self.views.open.last().map(|view| &**view)
+    }
+
+    /// Binds the query of a view, materialized or not, only to see that it can be bound.
+    pub fn check_view(&mut self, table: &Arc<TableDescriptor>) -> Result<(), Error> {
+        table.view.as_deref().map_or(Ok(()), |view| self.expand(table, view).map(drop))
+    }
+
+    /// Records that a new body changes the relation of this name.
+    pub(super) fn note_target(&self, written: &ast::ObjectName) {
+        if let Some(mut recording) = self.recording()
+            && let Ok(name) = Name::of(written)
+        {
+            for source in &mut recording.sources {
+                source.is_target |= source.is_written(name.schema.as_deref(), &name.name);
+            }
+        }
+    }
+
+    /// Records that a new body assigns the columns at these positions.
+    pub(super) fn note_assigned(&self, table: &TableDescriptor, positions: &[usize]) {
+        if let Some(mut recording) = self.recording() {
+            recording.used.extend(positions.iter().map(|at| (table.oid, table.columns[*at].id)));
+        }
+    }
+
+    pub(super) fn note_routine(&self, name: &Name, written: &ast::ObjectName, oid: u32) {
+        let Some(mut recording) = self.recording() else { return };
+        let (sources, schema, name) =
+            (&mut recording.sources, name.schema.as_deref(), format!("{}()", name.name));
+        let at =
+            sources.iter().position(|s| s.oid == oid && s.is_written(schema, &name)).unwrap_or(sources.len());
+        if at == sources.len() {
+            sources.push(ViewSource {
+                schema: schema.unwrap_or_default().to_owned(),
+                qualified: schema.is_some(),
+                name,
+                oid,
+                ..ViewSource::default()
+            });
+        }
+        let place = self.places.byte(written.span().start).zip(self.places.byte(written.span().end));
+        sources[at].places.extend(place.map(|(start, end)| (start as u32, end as u32, true)));
+    }
+
+    /// The columns that a view knows of a table. One that is gone was not used, and only keeps its place.
+    pub(super) fn source_entries(
+        &mut self,
+        source: &ViewSource,
+        table: &TableDescriptor,
+        cols: &[ColId],
+        alias: &Arc<str>,
+    ) -> Vec<Entry> {
+        let schema: Option<Arc<str>> = (**alias == *source.name).then(|| source.schema.as_str().into());
+        let entry = |c: &SourceColumn| {
+            let col = table.position(c.id).map_or_else(|| self.new_col(&c.name, Type::Text), |at| cols[at]);
+            Entry {
+                schema: schema.clone(),
+                stored: table.plain_view().is_none(),
+                ..Entry::derived(Some(alias), &c.name, col)
+            }
+        };
+        source.columns.iter().map(entry).collect()
+    }
+
+    /// Only the new view's own text is recorded.
+    fn recording(&self) -> Option<std::cell::RefMut<'_, Recording>> {
+        self.views
+            .recording
+            .as_ref()
+            .filter(|_| self.views.open.is_empty() && self.stored.is_none())
+            .map(RefCell::borrow_mut)
+    }
+
+    pub(super) fn note_place(&self, written: &ast::ObjectName, aliased: bool) -> Result<(), Error> {
+        let Some(mut recording) = self.recording() else { return Ok(()) };
+        let name = Name::of(written)?;
+        let source = recording.sources.iter_mut().find(|s| s.is_written(name.schema.as_deref(), &name.name));
+        let span = written.span();
+        if let (Some(source), Some(start), Some(end)) =
+            (source, self.places.byte(span.start), self.places.byte(span.end))
+        {
+            source.places.push((start as u32, end as u32, aliased));
+        }
+        self.settings.interrupt.check()
+    }
+
+    pub(super) fn note_column(&self, col: ColId) {
+        if let Some(mut recording) = self.recording() {
+            let info = &self.cols[col as usize];
+            let Recording { used, of_views, .. } = &mut *recording;
+            used.insert((info.table_oid, info.attnum as u32));
+            used.extend(of_views.range((col, 0, 0)..(col + 1, 0, 0)).map(|(_, oid, id)| (*oid, *id)));
+        }
+    }
+
+    pub(super) fn note_key(&self, table: u32) {
+        if let Some(mut recording) = self.recording() {
+            recording.sources.iter_mut().for_each(|s| s.needs_key |= s.oid == table);
+        }
+    }
+}

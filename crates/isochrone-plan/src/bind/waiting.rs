@@ -1,0 +1,110 @@
+//! Binding of the functions that may wait: advisory locks, `pg_sleep` and their like. 42883 for other argument types.
+
+use isochrone_catalog::advisory::Mode;
+use isochrone_catalog::relation::{AdvisoryCall, WaitingCall};
+use isochrone_types::{CastContext, Error, Type, can_cast};
+use sqlparser::ast;
+use sqlparser::tokenizer::Span;
+
+use super::Binder;
+use crate::bind::log_functions::Function;
+use crate::expr::{Expr, Kind};
+
+/// The call, its argument types and its result type.
+type Signature = (WaitingCall, &'static [Type], Type);
+
+/// The waiting function of this name with so many arguments.
+pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
+    let size = |name, types: &'static [Type]| (WaitingCall::Size(name), types, Type::Int8);
+    Some(match (name, args) {
+        ("pg_trigger_depth", 0) => (WaitingCall::TriggerDepth, &[], Type::Int4),
+        ("nextval", 1) => (WaitingCall::Sequence("nextval"), &[Type::Regclass], Type::Int8),
+        ("currval", 1) => (WaitingCall::Sequence("currval"), &[Type::Regclass], Type::Int8),
+        ("setval", 2 | 3) => {
+            (WaitingCall::Sequence("setval"), &[Type::Regclass, Type::Int8, Type::Bool][..args], Type::Int8)
+        }
+        ("pg_relation_size", 1 | 2) => size("pg_relation_size", &[Type::Regclass, Type::Text][..args]),
+        ("pg_table_size", 1) => size("pg_table_size", &[Type::Regclass]),
+        ("pg_indexes_size", 1) => size("pg_indexes_size", &[Type::Regclass]),
+        ("pg_total_relation_size", 1) => size("pg_total_relation_size", &[Type::Regclass]),
+        ("pg_database_size", 1) => size("pg_database_size", &[Type::Name]),
+        ("pg_tablespace_size", 1) => size("pg_tablespace_size", &[Type::Name]),
+        ("pg_sleep", 1) => (WaitingCall::Sleep, &[Type::Float8], Type::Void),
+        ("pg_sleep_for", 1) => (WaitingCall::Sleep, &[Type::Interval(None)], Type::Void),
+        ("pg_sleep_until", 1) => (WaitingCall::Sleep, &[Type::Timestamptz(None)], Type::Void),
+        ("pg_terminate_backend", 2) => (WaitingCall::Terminate, &[Type::Int4, Type::Int8], Type::Bool),
+        _ if let Some(f) = crate::bind::log_functions::find(name)
+            .filter(|f| f.columns.len() == 1 && f.args.len() == args) =>
+        {
+            (WaitingCall::Log(f.name), f.args, f.columns[0].1)
+        }
+        _ => {
+            let call = advisory_call(name, args)?;
+            let result = match call {
+                AdvisoryCall::Lock { wait: true, .. } | AdvisoryCall::UnlockAll => Type::Void,
+                _ => Type::Bool,
+            };
+            (
+                WaitingCall::Advisory(call),
+                if args == 1 { &[Type::Int8] } else { &[Type::Int4; 2][..args] },
+                result,
+            )
+        }
+    })
+}
+
+impl Binder<'_> {
+    /// A function of the log that gives rows: they are waited for as an array of records.
+    pub(super) fn log_rows(&mut self, f: &Function, args: Vec<Expr>) -> Result<Expr, Error> {
+        let types = || f.args.iter().chain(std::iter::repeat(&Type::Text));
+        let fit = args.iter().zip(types()).all(|(a, ty)| can_cast(&a.ty, ty, CastContext::Implicit));
+        if !fit || !(f.arity.0..=f.arity.1).contains(&args.len()) {
+            let message = format!("function {} does not exist for these arguments", f.name);
+            return Err(Error::new(isochrone_types::SqlState::UNDEFINED_FUNCTION, message));
+        }
+        let args =
+            args.into_iter().zip(types()).map(|(a, ty)| self.coerce(a, *ty)).collect::<Result<_, _>>()?;
+        Ok(Expr::new(Kind::Waiting(WaitingCall::Log(f.name), args), Type::Array(&Type::Record)))
+    }
+
+    pub(super) fn waiting_call(
+        &mut self,
+        (call, types, result): Signature,
+        name: &str,
+        exprs: &[&ast::Expr],
+        span: Span,
+    ) -> Result<Expr, Error> {
+        let args = exprs.iter().map(|e| self.expr(e)).collect::<Result<Vec<_>, _>>()?;
+        // A database or a tablespace is given by its name or its oid.
+        let by_oid = types == [Type::Name] && !can_cast(&args[0].ty, &Type::Name, CastContext::Implicit);
+        let types = if by_oid { &[Type::Oid] } else { types };
+        if !args.iter().zip(types).all(|(a, ty)| can_cast(&a.ty, ty, CastContext::Implicit)) {
+            return self.call(name, args, span); // there is no such function, in PostgreSQL's words
+        }
+        let args =
+            args.into_iter().zip(types).map(|(a, ty)| self.coerce(a, *ty)).collect::<Result<_, _>>()?;
+        Ok(Expr::new(Kind::Waiting(call, args), result))
+    }
+}
+
+/// The function on advisory locks of this name, with so many arguments.
+fn advisory_call(name: &str, args: usize) -> Option<AdvisoryCall> {
+    if name == "pg_advisory_unlock_all" {
+        return (args == 0).then_some(AdvisoryCall::UnlockAll);
+    }
+    if !(1..=2).contains(&args) {
+        return None;
+    }
+    let (name, mode) = match name.strip_suffix("_shared") {
+        Some(name) => (name, Mode::Shared),
+        None => (name, Mode::Exclusive),
+    };
+    Some(match name {
+        "pg_advisory_lock" => AdvisoryCall::Lock { mode, transaction: false, wait: true },
+        "pg_advisory_xact_lock" => AdvisoryCall::Lock { mode, transaction: true, wait: true },
+        "pg_try_advisory_lock" => AdvisoryCall::Lock { mode, transaction: false, wait: false },
+        "pg_try_advisory_xact_lock" => AdvisoryCall::Lock { mode, transaction: true, wait: false },
+        "pg_advisory_unlock" => AdvisoryCall::Unlock { mode },
+        _ => return None,
+    })
+}

@@ -1,0 +1,304 @@
+//! Binding of window functions, their windows and frames. What is misplaced or contradicts itself is 42P20.
+
+use isochrone_syntax::compile::check_list;
+use isochrone_syntax::parse::clauses::{Exclusion, window_name};
+use isochrone_types::{
+    CastContext, Datum, Error, SqlState, Type, aggregate, can_cast, common_type, function, resolve_operator,
+    text,
+};
+use sqlparser::ast::{self, FunctionArg, WindowFrameBound, WindowFrameUnits};
+
+use super::function::{argument, no_function};
+use super::{Binder, ident};
+use crate::expr::{ColId, Expr};
+use crate::rel::SortKey;
+use crate::window::{Frame, FrameBound, Window, WindowCall, WindowFunction};
+
+/// The windows of one query level.
+#[derive(Default)]
+pub(crate) struct Windows {
+    /// May a window function stand in what is being bound?
+    allowed: bool,
+    named: Vec<(String, Specification)>,
+    used: Vec<Window>,
+}
+
+#[derive(Clone, Default)]
+struct Specification {
+    partition: Vec<Expr>,
+    order: Vec<SortKey>,
+    frame: Option<Frame>,
+}
+
+impl Windows {
+    /// The columns of all calls.
+    pub fn cols(&self) -> Vec<ColId> {
+        self.used.iter().flat_map(Window::cols).collect()
+    }
+
+    /// The windows that have calls, those with more keys first: their order may serve the others.
+    pub fn take(&mut self) -> Vec<Window> {
+        self.used.sort_by_key(|w| std::cmp::Reverse(w.partition.len() + w.order.len()));
+        std::mem::take(self).used
+    }
+}
+
+/// A function that needs OVER, and how many arguments it takes.
+fn by_name(name: &str) -> Option<(WindowFunction, std::ops::RangeInclusive<usize>)> {
+    Some(match name {
+        "row_number" => (WindowFunction::RowNumber, 0..=0),
+        "rank" => (WindowFunction::Rank, 0..=0),
+        "dense_rank" => (WindowFunction::DenseRank, 0..=0),
+        "percent_rank" => (WindowFunction::PercentRank, 0..=0),
+        "cume_dist" => (WindowFunction::CumeDist, 0..=0),
+        "ntile" => (WindowFunction::Ntile, 1..=1),
+        "lag" => (WindowFunction::Shift(-1), 1..=3),
+        "lead" => (WindowFunction::Shift(1), 1..=3),
+        "first_value" => (WindowFunction::NthValue, 1..=1),
+        "nth_value" => (WindowFunction::NthValue, 2..=2),
+        "last_value" => (WindowFunction::LastValue, 1..=1),
+        _ => return None,
+    })
+}
+
+pub(super) fn is_window_function(name: &str) -> bool {
+    by_name(name).is_some()
+}
+
+fn windowing(message: impl Into<String>) -> Error {
+    Error::new(SqlState::WINDOWING_ERROR, message.into())
+}
+
+fn current_row() -> FrameBound {
+    FrameBound {
+        offset: Expr::constant(Datum::Int8(0), Type::Int8),
+        following: false,
+        zero: Datum::Int8(0),
+        step: None,
+    }
+}
+
+impl Binder<'_> {
+    /// Binds the WINDOW clause; window functions may be called from here on.
+    pub(super) fn window_clause(&mut self, definitions: &[ast::NamedWindowDefinition]) -> Result<(), Error> {
+        check_list(definitions.len())?;
+        for ast::NamedWindowDefinition(name, definition) in definitions {
+            let name = ident(name);
+            if self.scope().windows.named.iter().any(|(other, _)| *other == name) {
+                return Err(windowing(format!("window \"{name}\" is already defined")));
+            }
+            let window = match definition {
+                ast::NamedWindowExpr::WindowSpec(s) => self.specification(s)?,
+                ast::NamedWindowExpr::NamedWindow(other) => self.named_window(&ident(other))?,
+            };
+            self.scope().windows.named.push((name, window));
+        }
+        self.scope().windows.allowed = true;
+        Ok(())
+    }
+
+    pub(super) fn window_call(
+        &mut self,
+        name: &str,
+        args: &[FunctionArg],
+        filter: Option<&ast::Expr>,
+        over: &ast::WindowType,
+    ) -> Result<Expr, Error> {
+        let scope = self.scope();
+        if scope.in_aggregate {
+            return Err(Error::new(
+                SqlState::GROUPING_ERROR,
+                "aggregate function calls cannot contain window function calls",
+            ));
+        }
+        if !scope.windows.allowed || scope.no_aggregates.is_some() {
+            let place = scope.no_aggregates.unwrap_or("HAVING, window definitions or other window functions");
+            return Err(windowing(format!("window functions are not allowed in {place}")));
+        }
+        (scope.windows.allowed, scope.set_functions_allowed) = (false, false);
+        let (function, args, filter, ty) = if aggregate::is_aggregate(name) {
+            let a = self.aggregate_parts(name, args, false, Vec::new(), filter)?;
+            let ty = a.spec.result;
+            (WindowFunction::Aggregate(a.spec), a.args, a.filter, ty)
+        } else if filter.is_some() {
+            return Err(Error::unsupported("FILTER of a window function that is no aggregate"));
+        } else {
+            let (function, args, ty) = self.window_function(name, args)?;
+            (function, args, None, ty)
+        };
+        self.scope().set_functions_allowed = true;
+        let Specification { partition, order, frame } = match over {
+            ast::WindowType::WindowSpec(s) => self.specification(s)?,
+            ast::WindowType::NamedWindow(name) => self.named_window(&ident(name))?,
+        };
+        self.scope().windows.allowed = true;
+        let frame = frame.unwrap_or(Frame {
+            rows: false,
+            bounds: [None, Some(current_row())],
+            exclusion: Exclusion::NoOthers,
+        });
+
+        let mut used = std::mem::take(&mut self.scope().windows.used);
+        let at = used.iter().position(|w| w.partition == partition && w.order == order).unwrap_or(used.len());
+        if at == used.len() {
+            self.one_more_join()?;
+            used.push(Window { partition, order, calls: Vec::new() });
+        }
+        let calls = &mut used[at].calls;
+        let same = |c: &&WindowCall| {
+            *self.cols[c.col as usize].name == *name
+                && c.args == args
+                && c.filter == filter
+                && c.frame == frame
+        };
+        let col = calls.iter().find(same).map(|c| c.col).unwrap_or_else(|| {
+            let col = self.new_col(name, ty);
+            calls.push(WindowCall { col, function, args, filter, frame });
+            col
+        });
+        check_list(calls.len())?;
+        self.scope().windows.used = used;
+        Ok(Expr::col(col, ty))
+    }
+
+    fn window_function(
+        &mut self,
+        name: &str,
+        args: &[FunctionArg],
+    ) -> Result<(WindowFunction, Vec<Expr>, Type), Error> {
+        use WindowFunction::{CumeDist, DenseRank, Ntile, PercentRank, Rank, RowNumber, Shift};
+        let mut args = args.iter().map(|a| self.expr(argument(a)?)).collect::<Result<Vec<_>, _>>()?;
+        if function::function_exists(name) || function::sets::is_set_function(name) {
+            let message =
+                format!("OVER specified, but {name} is not a window function nor an aggregate function");
+            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
+        let Some((function, _)) = by_name(name).filter(|(_, takes)| takes.contains(&args.len())) else {
+            return Err(no_function(name, &args));
+        };
+        let ty = match function {
+            RowNumber | Rank | DenseRank => Type::Int8,
+            PercentRank | CumeDist => Type::Float8,
+            Ntile => Type::Int4,
+            _ => {
+                let values: Vec<Type> = args.iter().step_by(2).map(|a| a.ty).collect();
+                common_type(&values, name).map_err(|_| no_function(name, &args))?.base()
+            }
+        };
+        let types = [ty, Type::Int4, ty];
+        if !args.iter().zip(&types).all(|(a, ty)| can_cast(&a.ty, ty, CastContext::Implicit)) {
+            return Err(no_function(name, &args));
+        }
+        if let Shift(_) = function {
+            let defaults = [Expr::constant(Datum::Int4(1), Type::Int4), Expr::constant(Datum::Null, ty)];
+            args.extend(defaults.into_iter().skip(args.len() - 1));
+        }
+        let args = args.into_iter().zip(types).map(|(a, ty)| self.coerce(a, ty)).collect::<Result<_, _>>()?;
+        Ok((function, args, ty))
+    }
+
+    fn named_window(&mut self, name: &str) -> Result<Specification, Error> {
+        let Some((_, window)) = self.scope().windows.named.iter().find(|(n, _)| n == name).cloned() else {
+            return Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("window \"{name}\" does not exist")));
+        };
+        Ok(window)
+    }
+
+    fn specification(&mut self, s: &ast::WindowSpec) -> Result<Specification, Error> {
+        let (base, exclusion) = window_name(s.window_name.as_ref());
+        let mut window = Specification::default();
+        if let Some(name) = base {
+            window = self.named_window(&name)?;
+            let ordered_twice = !s.order_by.is_empty() && !window.order.is_empty();
+            for (overridden, clause) in [
+                (!s.partition_by.is_empty(), "PARTITION BY"),
+                (ordered_twice, "ORDER BY"),
+                (window.frame.is_some(), "frame"),
+            ] {
+                if overridden {
+                    return Err(windowing(format!("cannot override {clause} clause of window \"{name}\"")));
+                }
+            }
+        }
+        check_list(s.partition_by.len())?;
+        for e in &s.partition_by {
+            let e = self.expr(e)?;
+            window.partition.push(self.known(e)?);
+        }
+        window.order.extend(self.sort_keys(&s.order_by)?);
+        let Some(frame) = &s.window_frame else { return Ok(window) };
+        let (start, end) =
+            (&frame.start_bound, frame.end_bound.as_ref().unwrap_or(&WindowFrameBound::CurrentRow));
+        use WindowFrameBound::{CurrentRow, Following, Preceding};
+        match (start, end) {
+            (Following(None), _) => return Err(windowing("frame start cannot be UNBOUNDED FOLLOWING")),
+            (_, Preceding(None)) => return Err(windowing("frame end cannot be UNBOUNDED PRECEDING")),
+            (CurrentRow, Preceding(_)) | (Following(_), Preceding(_) | CurrentRow) => {
+                return Err(windowing("frame cannot end before its start"));
+            }
+            _ if frame.units == WindowFrameUnits::Groups && window.order.is_empty() => {
+                return Err(windowing("GROUPS mode requires an ORDER BY clause"));
+            }
+            _ => {}
+        }
+        let bounds = [
+            self.frame_bound(start, frame.units, &window.order)?,
+            self.frame_bound(end, frame.units, &window.order)?,
+        ];
+        window.frame = Some(Frame { rows: frame.units == WindowFrameUnits::Rows, bounds, exclusion });
+        Ok(window)
+    }
+
+    fn frame_bound(
+        &mut self,
+        bound: &WindowFrameBound,
+        units: WindowFrameUnits,
+        order: &[SortKey],
+    ) -> Result<Option<FrameBound>, Error> {
+        let (offset, following) = match bound {
+            WindowFrameBound::CurrentRow => return Ok(Some(current_row())),
+            WindowFrameBound::Preceding(offset) => (offset, false),
+            WindowFrameBound::Following(offset) => (offset, true),
+        };
+        let Some(offset) = offset else { return Ok(None) };
+        self.scopes.push(super::Scope { no_aggregates: Some("a window frame"), ..Default::default() });
+        let offset = self.expr(offset);
+        self.scopes.pop();
+        let (offset, scope) = (offset?, self.scope());
+        let own: Vec<ColId> =
+            scope.entries.iter().map(|e| e.col).chain(scope.aggregates.iter().map(|a| a.0)).collect();
+        if units != WindowFrameUnits::Range || offset.refers_to(&own) {
+            let offset = self.coerce_limit(offset, &units.to_string(), &own)?;
+            return Ok(Some(FrameBound { offset, following, ..current_row() }));
+        }
+        let [key] = order else {
+            return Err(windowing(
+                "RANGE with offset PRECEDING/FOLLOWING requires exactly one ORDER BY column",
+            ));
+        };
+        let unsupported = || {
+            Error::unsupported(format!(
+                "RANGE over type {} with an offset of type {}",
+                key.expr.ty, offset.ty
+            ))
+        };
+        // The type in which bounds are computed, and that of the offset.
+        let interval = Type::Interval(None);
+        let (ty, distance) = match key.expr.ty.base() {
+            ty if ty.is_integer() => (Type::Int8, Type::Int8),
+            Type::Float4 | Type::Float8 => (Type::Float8, Type::Float8),
+            ty @ Type::Numeric(_) => (ty, ty),
+            Type::Date | Type::Timestamp(_) => (Type::Timestamp(None), interval),
+            ty @ Type::Timestamptz(_) => (ty, interval),
+            Type::Time(_) | Type::Interval(_) => (interval, interval),
+            _ => return Err(unsupported()),
+        };
+        if !can_cast(&offset.ty, &distance, CastContext::Implicit) {
+            return Err(unsupported());
+        }
+        let step =
+            Some(resolve_operator(if following == key.desc { "-" } else { "+" }, Some(&ty), &distance)?);
+        let zero = text::parse_text(&distance, "0", self.settings)?;
+        Ok(Some(FrameBound { offset: self.coerce(offset, distance)?, following, zero, step }))
+    }
+}

@@ -1,0 +1,301 @@
+//! Binding of WITH, recursive or not.
+//!
+//! A WITH query is computed once and shared by its readers. One that depends on an enclosing query is copied to each
+//! of them instead. Recursion of a form that has no meaning is 42P19.
+//!
+//! Missing (0A000): queries that read each other, as in PostgreSQL.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isochrone_types::{Error, SqlState, Type, common_type};
+use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
+
+use super::{Binder, BoundQuery, CteDef, ident, search, too_many};
+use crate::expr::{ColId, Expr};
+use crate::rel::{JoinKind, OutCol, Rel, SetOpKind};
+
+/// WITH queries of a statement, each of which may read the one before it; more are 54001.
+const CTES_MAX: usize = 2_000;
+
+/// What the name of a WITH query stands for.
+pub(super) enum Source {
+    /// The query of this number.
+    Shared(usize),
+    /// A correlated query, and whether it was read.
+    Copied(Box<BoundQuery>, bool),
+    /// Inside its own recursive term: the column that stands for the work table, and that table's columns.
+    Work(ColId, Vec<OutCol>),
+    /// Inside itself, where it must not appear.
+    Misplaced(&'static str),
+    /// It comes later in a WITH RECURSIVE; and whether an earlier one has asked for it.
+    Later(bool),
+    /// A change without RETURNING.
+    Silent,
+}
+
+fn misplaced(name: &str, place: &str) -> Error {
+    Error::new(
+        SqlState::INVALID_RECURSION,
+        format!("recursive reference to query \"{name}\" must not appear {place}"),
+    )
+}
+
+fn name_columns(out: &mut [OutCol], alias: &ast::TableAlias) -> Result<(), Error> {
+    let (name, available, given) = (ident(&alias.name), out.len(), alias.columns.len());
+    if given > available {
+        let message =
+            format!("WITH query \"{name}\" has {available} columns available but {given} columns specified");
+        return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
+    }
+    out.iter_mut().zip(&alias.columns).for_each(|(o, c)| o.name = ident(&c.name));
+    Ok(())
+}
+
+/// Does the tree read the work table? The error says where it must not.
+fn reads_work(rel: &Rel, work: ColId) -> Result<bool, &'static str> {
+    let (mut here, mut inputs) = (false, Vec::new());
+    rel.exprs(&mut |e| here |= e.refers_to(&[work]));
+    rel.inputs(&mut |input| inputs.push(reads_work(input, work)));
+    let inputs = inputs.into_iter().collect::<Result<Vec<bool>, _>>()?;
+    match (rel, &inputs[..]) {
+        (Rel::WorkTable { .. }, _) => Ok(here),
+        _ if here => Err("within a subquery"),
+        _ if !inputs.contains(&true) => Ok(false),
+        (Rel::Join { kind: JoinKind::Full, .. }, _)
+        | (Rel::Join { kind: JoinKind::Left, .. } | Rel::Lateral { kind: JoinKind::Left, .. }, [_, true]) => {
+            Err("within an outer join")
+        }
+        (Rel::SetOp { op: SetOpKind::Except, all, .. }, [_, right]) if *all || *right => Err("within EXCEPT"),
+        (Rel::SetOp { op: SetOpKind::Intersect, all: true, .. }, _) => Err("within INTERSECT"),
+        (Rel::Aggregate { aggregates, .. }, _) if !aggregates.is_empty() => {
+            Err("below an aggregate function")
+        }
+        _ => Ok(true),
+    }
+}
+
+impl Binder<'_> {
+    /// Brings the WITH queries in sight.
+    pub(crate) fn with_clause(&mut self, with: Option<&ast::With>) -> Result<(), Error> {
+        let at_top = std::mem::take(&mut self.at_top);
+        let Some(with) = with else { return Ok(()) };
+        self.cte_count += with.cte_tables.len();
+        if self.cte_count > CTES_MAX {
+            return Err(too_many(format!("more than {CTES_MAX} WITH queries")));
+        }
+        self.stands_on(self.cte_count)?;
+        let (first, mut names) = (self.cte_scope.len(), BTreeSet::new());
+        // Each query with its SEARCH and CYCLE.
+        let queries: Vec<_> = with.cte_tables.chunk_by(|_, next| search::is_clause(next)).collect();
+        for name in queries.iter().map(|q| ident(&q[0].alias.name)) {
+            if !names.insert(name.clone()) {
+                return Err(Error::new(
+                    SqlState::DUPLICATE_ALIAS,
+                    format!("WITH query name \"{name}\" specified more than once"),
+                ));
+            }
+            if with.recursive {
+                self.cte_scope.push((name, Source::Later(false)));
+            }
+        }
+        // A query that reads a later one is bound again after it.
+        let (mut waiting, mut begun) = (Vec::from_iter((0..queries.len()).rev()), BTreeSet::new());
+        while let Some(n) = waiting.pop() {
+            let (cte, place) = (&queries[n][0], first + n);
+            if with.recursive {
+                if !matches!(self.cte_scope[place].1, Source::Later(_)) {
+                    continue;
+                }
+                self.cte_scope[place].1 = Source::Misplaced("outside the recursive term of a UNION");
+            }
+            begun.insert(n);
+            let scopes = self.scopes.len();
+            let source = match &*cte.query.body {
+                SetExpr::Insert(s) | SetExpr::Update(s) | SetExpr::Delete(s)
+                    if at_top && queries[n].len() == 1 =>
+                {
+                    self.with_change(cte, s)
+                }
+                _ => self.with_select(queries[n], with.recursive.then_some(place)),
+            };
+            if !with.recursive {
+                self.cte_scope.push((ident(&cte.alias.name), source?));
+                continue;
+            }
+            self.scopes.truncate(scopes);
+            self.cte_scope.truncate(first + queries.len());
+            let asked = self.cte_scope[first..].iter().position(|(_, s)| matches!(s, Source::Later(true)));
+            self.cte_scope[place].1 = match asked.filter(|later| !begun.contains(later)) {
+                Some(later) => {
+                    waiting.extend([n, later]);
+                    Source::Later(false)
+                }
+                None => source?,
+            };
+        }
+        Ok(())
+    }
+
+    fn with_change(&mut self, cte: &ast::Cte, statement: &ast::Statement) -> Result<Source, Error> {
+        let visible = self.cte_scope.len();
+        self.with_clause(cte.query.with.as_ref())?;
+        let change = self.statement(statement)?;
+        self.cte_scope.truncate(visible);
+        let Some(id) = self.add_change(change) else { return Ok(Source::Silent) };
+        name_columns(&mut self.ctes[id].out, &cte.alias).map(|()| Source::Shared(id))
+    }
+
+    /// `recursive`: its place among those in sight, if it may read itself.
+    fn with_select(&mut self, parts: &[ast::Cte], recursive: Option<usize>) -> Result<Source, Error> {
+        let cte = &parts[0];
+        let mut q = &*cte.query;
+        while let SetExpr::Query(inner) = &*q.body
+            && q.with.is_none()
+            && is_bare(q)
+        {
+            q = inner;
+        }
+        let union = matches!(*q.body, SetExpr::SetOperation { op: SetOperator::Union, .. });
+        let mut query = self.query_of(q, false, recursive.zip(union.then_some(parts)), None)?;
+        if parts.len() > 1 && !matches!(query.rel, Rel::Recursive { .. }) {
+            return Err(Error::syntax("WITH query is not recursive"));
+        }
+        name_columns(&mut query.out, &cte.alias)?;
+        let source = if query.rel.free().is_empty() {
+            self.ctes.push(CteDef { rel: query.rel, out: query.out });
+            Source::Shared(self.ctes.len() - 1)
+        } else {
+            Source::Copied(Box::new(query), false)
+        };
+        Ok(source)
+    }
+
+    /// The rows of the WITH query of this name, if one is in sight.
+    pub(super) fn with_query(&mut self, name: &str, alias: &Arc<str>) -> Result<Option<BoundQuery>, Error> {
+        let Some(place) = self.cte_scope.iter().rposition(|(n, _)| n == name) else { return Ok(None) };
+        let mut out = match &self.cte_scope[place].1 {
+            Source::Shared(id) => self.ctes[*id].out.clone(),
+            Source::Copied(query, _) => query.out.clone(),
+            Source::Work(_, out) => out.clone(),
+            Source::Silent => {
+                return Err(Error::unsupported(format!(
+                    "reading WITH query \"{name}\", which has no RETURNING,"
+                )));
+            }
+            Source::Misplaced(place) => return Err(misplaced(name, place)),
+            Source::Later(_) => {
+                self.cte_scope[place].1 = Source::Later(true);
+                return Err(Error::unsupported("mutual recursion between WITH items"));
+            }
+        };
+        let cols = self.renumber(&mut out);
+        let source = &mut self.cte_scope[place].1;
+        let rel = match source {
+            Source::Shared(id) => Rel::Cte { id: *id, cols, alias: alias.clone() },
+            Source::Work(work, _) => {
+                let work = Box::new(Expr::col(*work, Type::Bool));
+                *source = Source::Misplaced("more than once");
+                Rel::WorkTable { work, cols }
+            }
+            Source::Copied(query, read) => {
+                let (mut nodes, mut volatile) = (0, false);
+
+                query.rel.visit_rels(&mut |r| {
+                    nodes += 1;
+                    r.exprs(&mut |e| volatile = volatile || *read && e.is_volatile())
+                });
+                if volatile {
+                    return Err(Error::unsupported("reading a correlated, volatile WITH query twice"));
+                }
+                *read = true;
+                let exprs = cols.into_iter().zip(query.out.iter().map(|o| Expr::col(o.col, o.ty))).collect();
+                let input = Box::new(query.rel.clone());
+                isochrone_syntax::compile::build(nodes);
+                Rel::Project { input, exprs }
+            }
+            Source::Misplaced(_) | Source::Silent | Source::Later(_) => return Ok(None),
+        };
+        Ok(Some(BoundQuery { rel, out }))
+    }
+
+    /// Gives the columns new ids.
+    fn renumber(&mut self, out: &mut [OutCol]) -> Vec<ColId> {
+        out.iter_mut().for_each(|o| o.col = self.col_for(&o.name, &self.col_expr(o.col)));
+        out.iter().map(|o| o.col).collect()
+    }
+
+    /// A UNION whose right side may read the WITH query at `place`, which is the union itself.
+    pub(super) fn recursive_union(
+        &mut self,
+        q: &ast::Query,
+        place: usize,
+        parts: &[ast::Cte],
+    ) -> Result<BoundQuery, Error> {
+        let (alias, clauses) = (&parts[0].alias, &parts[1..]);
+        let SetExpr::SetOperation { left, right, set_quantifier, .. } = &*q.body else {
+            return Err(Error::internal("a recursive query is a UNION"));
+        };
+        let (name, all) = (ident(&alias.name), *set_quantifier == SetQuantifier::All);
+        let mut left = self.body(left, None, clauses.is_empty())?;
+        let mut out = left.out.clone();
+        name_columns(&mut out, alias)?;
+        out.iter_mut().filter(|o| o.ty == Type::Unknown).for_each(|o| o.ty = Type::Text);
+        let work = self.new_col(&name, Type::Bool);
+        let own = out.len();
+        if !clauses.is_empty() {
+            left = self.searched(left.rel, &out, &[], clauses)?;
+            out = left.out.clone();
+        }
+        let mut work_table = out.clone();
+        work_table[own..].iter_mut().for_each(|o| o.name.insert_str(0, search::CARRIED));
+        let carrying = clauses.first().map(|_| search::carrying(right, &work_table[own..])).transpose()?;
+        let outside = std::mem::replace(&mut self.cte_scope[place].1, Source::Work(work, work_table));
+        let right = self.body(carrying.as_ref().unwrap_or(right), None, true).map_err(|e| {
+            match e.message.contains(search::CARRIED) && carrying.is_some() {
+                true => Error::unsupported(
+                    "SEARCH or CYCLE without a recursive reference at the top level of the right SELECT",
+                ),
+                false => e,
+            }
+        })?;
+        self.cte_scope[place].1 = outside;
+        if !reads_work(&right.rel, work).map_err(|place| misplaced(&name, place))? {
+            return self.set_operation(SetOpKind::Union, all, vec![left, right]);
+        }
+        if !is_bare(q) {
+            return Err(Error::unsupported("ORDER BY, LIMIT, OFFSET or FOR UPDATE in a recursive query"));
+        }
+        if right.out.len() != out.len() {
+            return Err(Error::syntax("each UNION query must have the same number of columns"));
+        }
+        for ((first, later), n) in out.iter().zip(&right.out).zip(1..) {
+            let (ty, overall) = (first.ty, common_type(&[first.ty, later.ty], "UNION")?);
+            if ty != later.ty && ty != overall.base() {
+                let message = format!(
+                    "recursive query \"{name}\" column {n} has type {ty} in non-recursive term but type {overall} overall"
+                );
+                return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+            }
+        }
+        let types: Vec<Type> = out.iter().map(|o| o.ty).collect();
+        let (left, left_cols) = self.cast_columns(left, &types)?;
+        let (mut right, mut right_cols) = self.cast_columns(right, &types)?;
+        if !clauses.is_empty() {
+            let term: Vec<_> =
+                out.iter().zip(right_cols).map(|(o, col)| OutCol { col, ..o.clone() }).collect();
+            let term = self.searched(right, &term[..own], &term[own..], clauses)?;
+            (right, right_cols) = self.cast_columns(term, &types)?;
+        }
+        let (left, right, cols) = (Box::new(left), Box::new(right), self.renumber(&mut out));
+        Ok(BoundQuery {
+            rel: Rel::Recursive { all, left, right, sides: [left_cols, right_cols], work, cols },
+            out,
+        })
+    }
+}
+
+/// Has it no clauses behind its body?
+fn is_bare(q: &ast::Query) -> bool {
+    q.order_by.is_none() && q.limit_clause.is_none() && q.fetch.is_none() && q.locks.is_empty()
+}

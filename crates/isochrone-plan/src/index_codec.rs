@@ -1,0 +1,170 @@
+//! Encodes the entries of secondary indexes, whose keys and predicates may be expressions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isochrone_base::keyspace::index_prefix;
+use isochrone_base::{Key, Value};
+use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use isochrone_catalog::relation::CatalogView;
+use isochrone_catalog::rows::{RowCodec, check_length, damage, refused, unique_violation};
+use isochrone_types::fit::{Misfit, misfit};
+use isochrone_types::key::encode_key;
+use isochrone_types::{Datum, Error, Settings, Type};
+
+use crate::bind::formula::{Formula, Yields};
+
+/// What the entries of a term of the n-th key of an inverted index begin with.
+pub fn term_prefix(index: &[u8], n: usize, term: u64) -> Key {
+    [index, &[n as u8], &term.to_be_bytes()].concat()
+}
+
+/// Where a key of an index comes from.
+#[derive(Clone, Debug)]
+enum KeySource {
+    Column(usize),
+    Computed(Formula),
+}
+
+/// Encodes the entries of an index.
+#[derive(Clone, Debug)]
+pub struct IndexCodec {
+    table: Arc<TableDescriptor>,
+    /// Position in the table's indexes.
+    at: usize,
+    prefix: Key,
+    keys: Vec<(KeySource, Type, bool)>,
+    predicate: Option<Formula>,
+}
+
+impl IndexCodec {
+    /// For the secondary index at this position.
+    pub fn new(
+        table: &Arc<TableDescriptor>,
+        at: usize,
+        catalog: &dyn CatalogView,
+    ) -> Result<IndexCodec, Error> {
+        let index = &table.indexes[at];
+        let key =
+            |(n, (id, descending)): (usize, &(u32, bool))| match (index.expression(n), table.position(*id)) {
+                (Some((text, ty)), _) => Ok((
+                    KeySource::Computed(Formula::fixed(catalog, table, text, Yields::Any(*ty))?),
+                    *ty,
+                    *descending,
+                )),
+                (None, Some(at)) => Ok((KeySource::Column(at), table.columns[at].ty, *descending)),
+                (None, None) => Err(Error::internal("a key column is missing")),
+            };
+        Ok(IndexCodec {
+            table: table.clone(),
+            at,
+            prefix: index_prefix(table.table_id, index.id),
+            keys: index.columns.iter().enumerate().map(key).collect::<Result<_, _>>()?,
+            predicate: index
+                .predicate
+                .as_ref()
+                .map(|text| Formula::fixed(catalog, table, text, Yields::Condition))
+                .transpose()?,
+        })
+    }
+
+    /// Positions of the columns that decide an entry, beside the primary key.
+    pub fn reads(&self) -> BTreeSet<usize> {
+        let keys = self.keys.iter().flat_map(|(source, ..)| match source {
+            KeySource::Column(at) => BTreeSet::from([*at]),
+            KeySource::Computed(formula) => formula.reads(),
+        });
+        keys.chain(self.predicate.iter().flat_map(Formula::reads)).collect()
+    }
+
+    /// The index.
+    pub fn index(&self) -> &IndexDescriptor {
+        &self.table.indexes[self.at]
+    }
+
+    /// The entries of a row, by key; the third says whether another row with this key is a violation.
+    pub fn entries<'a>(
+        &'a self,
+        rows: &RowCodec,
+        row: &[Datum],
+        settings: &Settings,
+    ) -> Result<impl Iterator<Item = (Key, Value, bool)> + use<'a>, Error> {
+        let (mut entry, mut terms, mut primary) = (None, Vec::new(), Vec::new());
+        let listed =
+            self.predicate.as_ref().map_or(Ok(true), |p| p.compute(row, settings).map(|v| v.is_true()))?;
+        if listed && !self.index().inverted {
+            entry = Some(self.ordered_entry(rows, row, settings)?);
+        } else if listed {
+            rows.key_suffix(row, &mut primary)?;
+            check_length(&[&term_prefix(&self.prefix, 0, 0)[..], &primary].concat(), &self.index().name)?;
+            for (n, (source, ty, _)) in self.keys.iter().enumerate() {
+                let value = match source {
+                    KeySource::Column(at) => &row[*at],
+                    KeySource::Computed(formula) => &formula.compute(row, settings)?,
+                };
+                let own =
+                    isochrone_types::inverted::terms(value, *ty, self.index().class(n).is_none(), settings)?;
+                terms.extend(own.into_iter().map(|term| (n, term)));
+            }
+        }
+        let posting = move |(n, term)| {
+            ([&term_prefix(&self.prefix, n, term)[..], &primary].concat(), primary.clone().into(), false)
+        };
+        Ok(entry.into_iter().chain(terms.into_iter().map(posting)))
+    }
+
+    /// Gives [`IndexCodec::entries`] to a sorter; 53200 if it has no room.
+    pub fn push_entries(
+        &self,
+        rows: &RowCodec,
+        row: &[Datum],
+        settings: &Settings,
+        sorter: &mut isochrone_kv::Sorter,
+    ) -> Result<(), Error> {
+        self.entries(rows, row, settings)?.try_for_each(|(key, value, _)| {
+            settings.interrupt.check()?;
+            sorter.push(key, value).map_err(isochrone_types::store_error::kv_error)
+        })
+    }
+
+    fn ordered_entry(
+        &self,
+        rows: &RowCodec,
+        row: &[Datum],
+        settings: &Settings,
+    ) -> Result<(Key, Value, bool), Error> {
+        let index = &self.table.indexes[self.at];
+        let mut key = Vec::with_capacity(self.prefix.len() + 16 * (self.keys.len() + 1));
+        key.extend_from_slice(&self.prefix);
+        let mut unique = index.is_always_unique();
+        for (source, ty, descending) in &self.keys {
+            let value = match source {
+                KeySource::Column(at) if misfit(&row[*at], ty) == Some(Misfit::Type) => {
+                    let column = &rows.table().columns[*at];
+                    return Err(refused(rows.table(), column, damage(column, &row[*at]).unwrap_or_default()));
+                }
+                KeySource::Column(at) => &row[*at],
+                KeySource::Computed(formula) => &formula.compute(row, settings)?,
+            };
+            unique &= index.nulls_equal || !value.is_null();
+            encode_key(value, ty, *descending, &mut key)?;
+        }
+        let columns_end = key.len();
+        rows.key_suffix(row, &mut key)?;
+        let primary = Value::copy_from_slice(&key[columns_end..]);
+        if unique {
+            key.truncate(columns_end);
+        }
+        check_length(&key, &index.name)?;
+        Ok((key, primary, unique))
+    }
+
+    /// 23505 for a row whose entry another row has. `creating`: the index is being made.
+    pub fn violation(&self, row: &[Datum], settings: &Settings, creating: bool) -> Error {
+        let values = self.keys.iter().map(|(source, ty, _)| match source {
+            KeySource::Column(at) => (row[*at].clone(), *ty),
+            KeySource::Computed(formula) => (formula.compute(row, settings).unwrap_or_default(), *ty),
+        });
+        unique_violation(&self.table, &self.table.indexes[self.at], values, settings, creating)
+    }
+}

@@ -1,0 +1,349 @@
+//! Planning: from a bound statement to an immutable [`Plan`] that is shared by every execution.
+//!
+//! * [`expr`], [`rel`] what the binder makes
+//! * `build` relational trees to [`node`]s, predicates pushed down; `access` keys and ranges of indexes from predicates
+//! * `join` methods of joins; `order` their order; `semi` IN as a join; `nulls` outer joins that are inner ones
+//! * `estimate` rows and selectivities, from statistics
+//! * `simplify` conditions; `correlated` what runs once for each row of something else; [`window`] window functions
+//! * `dml` INSERT, UPDATE, DELETE
+//! * `explain` plans as text
+//!
+//! Missing: statistics of expressions and of several columns, merge joins, joins in parallel or at the shards.
+
+mod access;
+mod barrier;
+pub mod batch;
+pub mod bind;
+pub mod branches;
+mod build;
+mod cascade;
+mod correlated;
+mod decimal;
+pub mod deparse;
+mod dml;
+mod estimate;
+pub mod eval;
+pub mod explain;
+pub mod expr;
+mod hoist;
+pub mod implies;
+pub mod index_codec;
+mod join;
+pub mod node;
+mod nulls;
+mod order;
+pub mod references;
+pub mod rel;
+mod semi;
+mod set_config;
+mod simplify;
+pub mod table;
+pub mod triggers;
+pub mod window;
+
+use std::sync::Arc;
+
+use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::relation::CatalogView;
+use isochrone_pgwire::face::OutputColumn;
+use isochrone_syntax::stack::{Depth, Tree};
+use isochrone_types::{Error, Settings, Type};
+use sqlparser::ast;
+
+use crate::bind::{Binder, Bound};
+use node::{Node, SubPlan};
+
+pub use cascade::Cascade;
+pub use dml::{ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, UpdatePlan};
+pub use explain::{Explained, Format, NodeStats, explain, explain_analyze, explained};
+pub(crate) use join::relations;
+
+/// What a plan does at the top.
+#[derive(Debug)]
+pub enum PlanKind {
+    /// Returns rows: these slots of the node.
+    Query {
+        /// The query.
+        node: Box<Node>,
+        /// Output.
+        slots: Vec<usize>,
+    },
+    /// INSERT.
+    Insert(Box<InsertPlan>),
+    /// UPDATE.
+    Update(Box<UpdatePlan>),
+    /// DELETE.
+    Delete(Box<DeletePlan>),
+}
+
+impl PlanKind {
+    /// Oid of the table that it changes.
+    pub fn target(&self) -> Option<u32> {
+        self.writer().map(|w| w.table.oid)
+    }
+
+    /// How it writes that table.
+    pub fn writer(&self) -> Option<&crate::table::TableWriter> {
+        match self {
+            PlanKind::Query { .. } => None,
+            PlanKind::Insert(p) => Some(&p.writer),
+            PlanKind::Update(p) => Some(&p.writer),
+            PlanKind::Delete(p) => Some(&p.writer),
+        }
+    }
+}
+
+/// See [`Plan::is_short`]; reading a row costs 1.
+const SHORT_COST: f64 = 100.0;
+
+/// From this cost on, what statistics say of a statement's constants is worth a plan of its own.
+const OWN_PLAN_COST: f64 = 2000.0;
+
+/// The trees of a plan.
+#[derive(Debug)]
+pub struct PlanTree {
+    /// What it does.
+    pub kind: PlanKind,
+    /// WITH queries by number; `None` for those nobody reads.
+    pub ctes: Vec<Option<Node>>,
+    /// Subqueries of expressions by number.
+    pub subs: Vec<SubPlan>,
+    /// Changes that run first, each with its number as a WITH query.
+    pub changes: Vec<(usize, PlanKind)>,
+    /// They are the clauses of a MERGE, and all that it does.
+    pub is_merge: bool,
+    /// Those that it may fire.
+    pub triggers: triggers::Triggers,
+    /// The values of further parameters, behind the client's.
+    pub hoisted: Vec<node::Exprs>,
+}
+
+/// A prepared statement: immutable, shared by all its executions.
+#[derive(Debug)]
+pub struct Plan {
+    tree: Tree<PlanTree>,
+    params: Vec<Type>,
+    columns: Option<Vec<OutputColumn>>,
+    /// How many columns of enclosing queries subqueries refer to.
+    pub outers: usize,
+    /// How many nodes there are.
+    pub nodes: usize,
+    /// Bytes that it takes beyond the estimate from its text: copied expressions, folded constants.
+    pub extra_bytes: usize,
+    /// It calls routines or fires triggers, and must be lent its session.
+    pub calls: bool,
+    /// It is expected to read few rows, and calls no routine.
+    pub is_short: bool,
+    /// The tables whose statistics could give another plan, each with the version that it was made with.
+    pub statistics: Vec<(Arc<TableDescriptor>, u64)>,
+    /// It is expected to read so many rows that constants in place of its parameters would repay their planning.
+    pub wants_constants: bool,
+    /// See [`CatalogView::is_for_cursor`].
+    pub is_for_cursor: bool,
+    /// Of a MERGE: how many of the changes are those of its WITH.
+    pub first_clause: usize,
+    /// As what strings would be read that stood in place of its parameters. `None`: with constants it could be a better
+    /// plan, as a table has a partial or an expression index.
+    pub literal_types: Option<Vec<(usize, Type)>>,
+    /// Of a CALL.
+    pub procedure: Option<crate::bind::routine::Procedure>,
+    read_only: bool,
+    refusal: Option<Error>,
+    settings_dependent: bool,
+    tables: Vec<u32>,
+    /// Oids of the tables that referential actions may change.
+    pub cascades: Vec<u32>,
+    /// Names of columns by id, for EXPLAIN.
+    names: Vec<Arc<str>>,
+}
+
+impl std::ops::Deref for Plan {
+    type Target = PlanTree;
+    fn deref(&self) -> &PlanTree {
+        &self.tree
+    }
+}
+
+impl Plan {
+    /// The stack that walks over it need.
+    pub fn depth(&self) -> Depth {
+        self.tree.depth()
+    }
+
+    /// 42501 if the role that it was made for may not run it.
+    pub fn permitted(&self) -> Result<(), Error> {
+        self.refusal.clone().map_or(Ok(()), Err)
+    }
+
+    /// Types of the parameters.
+    pub fn params(&self) -> &[Type] {
+        &self.params
+    }
+
+    /// Columns of the result; `None` for statements that return none.
+    pub fn columns(&self) -> Option<&[OutputColumn]> {
+        self.columns.as_deref()
+    }
+
+    /// Neither writes nor locks (sequences do not count).
+    pub fn is_read_only(&self) -> bool {
+        self.read_only
+    }
+
+    /// A literal was read with the settings of the planning session (time zone, date order, or `now`): the plan must
+    /// not be used under others, nor kept for another statement where it could be.
+    pub fn depends_on_settings(&self) -> bool {
+        self.settings_dependent
+    }
+
+    /// Oids of the tables and sequences that it touches.
+    pub fn tables(&self) -> &[u32] {
+        &self.tables
+    }
+
+    /// The first word of the command tag.
+    pub fn tag(&self) -> &'static str {
+        match self.kind {
+            _ if self.is_merge => "MERGE",
+            _ if self.procedure.is_some() => "CALL",
+            PlanKind::Query { .. } => "SELECT",
+            PlanKind::Insert(_) => "INSERT",
+            PlanKind::Update(_) => "UPDATE",
+            PlanKind::Delete(_) => "DELETE",
+        }
+    }
+
+    /// The command tag after so many rows.
+    pub fn command_tag(&self, rows: u64) -> String {
+        match self.kind {
+            PlanKind::Insert(_) => format!("INSERT 0 {rows}"),
+            _ if self.procedure.is_some() => "CALL".to_owned(),
+            _ => format!("{} {rows}", self.tag()),
+        }
+    }
+}
+
+/// Binds and plans a query or INSERT, UPDATE, DELETE. `source` is the text that the tree's locations refer to (the
+/// whole script); `param_types` what the client said of its parameters.
+pub fn prepare(
+    statement: &Tree<ast::Statement>,
+    source: &str,
+    catalog: &dyn CatalogView,
+    param_types: &[Option<Type>],
+    settings: &Settings,
+) -> Result<Arc<Plan>, Error> {
+    Binder::run(catalog, settings, source, param_types, statement.depth(), |binder| {
+        let depth = binder.depth;
+        prepare_here(statement, binder, depth)
+    })
+}
+
+fn prepare_here(
+    statement: &ast::Statement,
+    binder: &mut Binder<'_>,
+    depth: Depth,
+) -> Result<Arc<Plan>, Error> {
+    let mut bound = binder.statement(statement)?;
+    let positioned = if let Bound::Query(query) = &mut bound {
+        query.rel.rewrite(&mut simplify::drop_selected_columns);
+        binder.catalog.is_for_cursor() && binder.add_position(query)
+    } else {
+        false
+    };
+    let mut planner = build::Planner::new(binder);
+    planner.collect_used(&bound);
+    let changes = std::mem::take(&mut planner.binder.changes);
+    planner.is_query = matches!(bound, Bound::Query(_)) && changes.is_empty() && !positioned;
+    changes.iter().for_each(|(_, change)| planner.collect_used(change));
+    for id in 0..planner.cte_count() {
+        planner.plan_cte(id)?;
+    }
+    let changes = changes
+        .into_iter()
+        .map(|(id, change)| Ok((id, plan_part(&mut planner, change)?.0)))
+        .collect::<Result<Vec<_>, Error>>()?;
+    let (kind, mut columns) = plan_part(&mut planner, bound)?;
+    if positioned {
+        columns.as_mut().and_then(Vec::pop);
+    }
+    let is_merge = planner.binder.is_merge;
+    let triggers = planner.triggers(changes.iter().map(|c| &c.1).chain([&kind]))?;
+    let (calls, procedure) = (planner.binder.calls.need_session, planner.binder.calls.procedure.take());
+    let columns = procedure.as_ref().map_or(columns.filter(|_| !is_merge), |p| p.columns.clone());
+    let read_only = kind.target().is_none() && changes.is_empty() && !planner.locks && !calls;
+    let is_short = planner.cost_max < SHORT_COST && !calls && procedure.is_none();
+    let statistics = planner.estimates.versions();
+    let wants_constants =
+        planner.estimates.informed && !statistics.is_empty() && planner.cost_max >= OWN_PLAN_COST;
+    let hoisted = std::mem::take(&mut planner.hoisted);
+    let build::Parts { ctes, subs, outers, nodes } = planner.finish();
+    let mut tables: Vec<u32> = binder.instances.iter().map(|(t, _)| t.oid).collect();
+    tables.extend(&binder.sequences);
+    tables.sort_unstable();
+    tables.dedup();
+    Ok(Arc::new(Plan {
+        tree: Tree::new(depth, || PlanTree { kind, ctes, subs, changes, is_merge, triggers, hoisted }),
+        calls,
+        is_short,
+        statistics,
+        wants_constants,
+        is_for_cursor: binder.catalog.is_for_cursor(),
+        procedure,
+        literal_types: binder
+            .instances
+            .iter()
+            .all(|(t, _)| t.indexes.iter().all(|i| i.is_plain()))
+            .then(|| std::mem::take(&mut binder.inferred)),
+        first_clause: binder.first_clause,
+        refusal: binder.refusal(),
+        params: binder.param_types(),
+        columns,
+        outers,
+        nodes,
+        extra_bytes: isochrone_syntax::compile::bytes(),
+        read_only,
+        settings_dependent: binder.settings_dependent,
+        cascades: std::mem::take(&mut binder.cascades),
+        tables,
+        names: binder.cols.iter().map(|c| c.name.clone()).collect(),
+    }))
+}
+
+/// The plan of a query or a change, and the columns that it returns.
+fn plan_part(
+    planner: &mut build::Planner,
+    bound: Bound,
+) -> Result<(PlanKind, Option<Vec<OutputColumn>>), Error> {
+    Ok(match bound {
+        Bound::Query(q) => {
+            let columns = q
+                .out
+                .iter()
+                .map(|o| {
+                    let info = &planner.binder.cols[o.col as usize];
+                    OutputColumn {
+                        name: o.name.clone(),
+                        ty: o.ty,
+                        table_oid: info.table_oid,
+                        attnum: info.attnum,
+                    }
+                })
+                .collect();
+            let node = planner.plan(q.rel, Vec::new(), &build::Hint::default())?;
+            let slots = q.out.iter().map(|o| build::slot(&node.cols, o.col)).collect::<Result<_, _>>()?;
+            (PlanKind::Query { node: Box::new(node), slots }, Some(columns))
+        }
+        Bound::Insert(i) => {
+            let columns = dml::returning_columns(planner, i.returning.as_deref());
+            (PlanKind::Insert(Box::new(planner.insert(*i)?)), columns)
+        }
+        Bound::Update(u) => {
+            let columns = dml::returning_columns(planner, u.returning.as_deref());
+            (PlanKind::Update(Box::new(planner.update(*u)?)), columns)
+        }
+        Bound::Delete(d) => {
+            let columns = dml::returning_columns(planner, d.returning.as_deref());
+            (PlanKind::Delete(Box::new(planner.delete(*d)?)), columns)
+        }
+    })
+}

@@ -1,0 +1,239 @@
+//! Rows of tables as the executor reads and writes them: only the wanted columns are decoded.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use isochrone_base::keyspace::index_prefix;
+use isochrone_catalog::descriptor::{Generated, IndexDescriptor, TableDescriptor};
+use isochrone_catalog::relation::CatalogView;
+use isochrone_catalog::rows::{RowCodec, key_loses};
+use isochrone_types::key::decode_key;
+use isochrone_types::pushdown::Column;
+use isochrone_types::row::{decode_row_or, is_storable};
+use isochrone_types::{Datum, Error, Type};
+
+use crate::Cascade;
+use crate::bind::formula::{Formula, Yields};
+use crate::expr::{Expr, Kind};
+use crate::index_codec::IndexCodec;
+use crate::references::Link;
+
+/// A key column and where it goes, if anywhere.
+type KeyColumn = (Type, bool, Option<usize>);
+
+/// Decodes some columns of a table's rows, or of the entries of an index that has them all.
+#[derive(Clone, Debug)]
+pub struct TableReader {
+    prefix_len: usize,
+    /// Prefix of the primary key.
+    pub primary_prefix: Vec<u8>,
+    /// Prefix of the index that is read.
+    pub index_prefix: Vec<u8>,
+    /// Types and directions of the read index's columns.
+    pub key_types: Vec<(Type, bool)>,
+    key: Vec<KeyColumn>,
+    /// Primary key columns in the value of a covering index's entry.
+    entry: Vec<KeyColumn>,
+    wanted: Vec<(u32, usize)>,
+    absent: Vec<Datum>,
+    covering: bool,
+}
+
+fn until_last(mut columns: Vec<KeyColumn>) -> Vec<KeyColumn> {
+    let n = columns.iter().rposition(|(_, _, to)| to.is_some()).map_or(0, |i| i + 1);
+    columns.truncate(n);
+    columns
+}
+
+impl TableReader {
+    /// For these columns (positions in the table), through an index (0: the primary key, n: the n-th secondary).
+    pub fn new(
+        table: &Arc<TableDescriptor>,
+        index: usize,
+        covering: bool,
+        columns: &[usize],
+    ) -> Result<TableReader, Error> {
+        let descriptor = match index {
+            0 => &table.primary,
+            n => table.indexes.get(n - 1).ok_or_else(|| Error::internal("an index is missing"))?,
+        };
+        let place = |id: u32| -> Result<(Type, Option<usize>), Error> {
+            let p = table.position(id).ok_or_else(|| Error::internal("a key column is missing"))?;
+            let ty = table.columns[p].ty;
+            let to = columns.iter().position(|c| *c == p).filter(|_| !key_loses(ty));
+            Ok((ty, to))
+        };
+        let list = |index: &IndexDescriptor| -> Result<Vec<KeyColumn>, Error> {
+            let key = |(n, (id, desc)): (usize, &(u32, bool))| match index.expression(n) {
+                Some((_, ty)) => Ok((*ty, *desc, None)),
+                None => place(*id).map(|(ty, to)| (ty, *desc, to)),
+            };
+            index.columns.iter().enumerate().map(key).collect()
+        };
+        let primary = list(&table.primary)?;
+        let own = list(descriptor)?;
+        let in_key = |p: usize| {
+            !key_loses(table.columns[p].ty)
+                && table.primary.columns.iter().any(|(id, _)| *id == table.columns[p].id)
+        };
+        let mut wanted: Vec<(u32, usize)> = Vec::new();
+        for (to, p) in columns.iter().enumerate() {
+            if !in_key(*p) {
+                wanted.push((table.columns[*p].id, to));
+            }
+        }
+        wanted.sort_unstable();
+        let primary_prefix = index_prefix(table.table_id, 0);
+        Ok(TableReader {
+            prefix_len: primary_prefix.len(),
+            index_prefix: index_prefix(table.table_id, descriptor.id),
+            primary_prefix,
+            key_types: own.iter().map(|(t, d, _)| (*t, *d)).collect(),
+            key: until_last(if covering { own } else { primary.clone() }),
+            entry: if covering { until_last(primary) } else { Vec::new() },
+            wanted,
+            absent: columns.iter().map(|p| table.columns[*p].missing.clone().unwrap_or_default()).collect(),
+            covering,
+        })
+    }
+
+    /// A row of the wanted columns, from a key and value of the primary key or of the covering index.
+    pub fn decode(&self, key: &[u8], value: &[u8]) -> Result<Vec<Datum>, Error> {
+        let mut row = self.absent.clone();
+        self.decode_into(key, value, &mut row)?;
+        Ok(row)
+    }
+
+    /// Two readers that fill one row: the first has the columns of a filter, and some `more`; the second has the others.
+    pub fn in_stages(
+        &self,
+        filter: Option<&Expr>,
+        more: impl IntoIterator<Item = usize>,
+    ) -> [TableReader; 2] {
+        let mut early = BTreeSet::from_iter(more);
+        if let Some(filter) = filter {
+            filter
+                .visit(&mut |e| early.extend(if let Kind::Slot(slot) = e.kind { Some(slot) } else { None }));
+        }
+        [true, false].map(|first| self.only(|slot| early.contains(&slot) == first))
+    }
+
+    /// Where its columns lie, for a program. `None`: it cannot be told.
+    pub fn places(&self) -> Option<Vec<Column>> {
+        let place = |(slot, absent): (usize, &Datum)| {
+            let parts = |key: &[KeyColumn]| {
+                let last = key.iter().position(|(.., to)| *to == Some(slot))?;
+                Some(key[..=last].iter().map(|(ty, desc, _)| (*ty, *desc)).collect())
+            };
+            match self.wanted.iter().find(|(_, to)| *to == slot && !self.covering) {
+                Some((id, _)) => is_storable(absent).then(|| Column::Stored(*id, absent.clone())),
+                None => parts(&self.key).map(Column::Key).or_else(|| parts(&self.entry).map(Column::Entry)),
+            }
+        };
+        self.absent.iter().enumerate().map(place).collect()
+    }
+
+    fn only(&self, wanted: impl Fn(usize) -> bool) -> TableReader {
+        let keys = |columns: &[KeyColumn]| {
+            until_last(
+                columns.iter().map(|(ty, desc, to)| (*ty, *desc, to.filter(|to| wanted(*to)))).collect(),
+            )
+        };
+        TableReader {
+            key: keys(&self.key),
+            entry: keys(&self.entry),
+            wanted: self.wanted.iter().copied().filter(|(_, to)| wanted(*to)).collect(),
+            ..self.clone()
+        }
+    }
+
+    /// As [`TableReader::decode`], into a row that is used again. Only the reader's own columns change.
+    pub fn decode_into(&self, key: &[u8], value: &[u8], row: &mut [Datum]) -> Result<(), Error> {
+        if !self.key.is_empty() {
+            let mut rest = key
+                .get(self.prefix_len..)
+                .ok_or_else(|| Error::corrupted("a key is shorter than its prefix"))?;
+            for (ty, desc, to) in &self.key {
+                let d = decode_key(ty, *desc, &mut rest)?;
+                if let Some(to) = to {
+                    row[*to] = d;
+                }
+            }
+        }
+        if self.covering {
+            let mut rest = value;
+            for (ty, desc, to) in &self.entry {
+                let d = decode_key(ty, *desc, &mut rest)?;
+                if let Some(to) = to {
+                    row[*to] = d;
+                }
+            }
+        } else if !self.wanted.is_empty() {
+            decode_row_or(value, &self.wanted, row, &self.absent)?;
+        }
+        Ok(())
+    }
+}
+
+/// The codecs that a changing statement needs.
+#[derive(Debug)]
+pub struct TableWriter {
+    /// The table.
+    pub table: Arc<TableDescriptor>,
+    /// Its rows.
+    pub rows: RowCodec,
+    /// Its secondary indexes, in order.
+    pub indexes: Vec<IndexCodec>,
+    /// Positions of columns that may not be NULL.
+    pub not_null: Vec<usize>,
+    /// Generated columns, by position.
+    pub generated: Vec<(usize, Formula)>,
+    /// Its own foreign keys that the statement concerns.
+    pub parents: Vec<Arc<Link>>,
+    /// Those that refer to it.
+    pub children: Vec<Arc<Link>>,
+    /// In the writer of a statement's own table: all tables that referential actions may change, by oid.
+    pub cascades: BTreeMap<u32, Cascade>,
+}
+
+impl TableWriter {
+    /// For a table. The planner adds its foreign keys.
+    pub fn new(table: &Arc<TableDescriptor>, catalog: &dyn CatalogView) -> Result<TableWriter, Error> {
+        let mut generated = Vec::new();
+        for (at, column) in table.columns.iter().enumerate() {
+            if let (Generated::Stored, Some(text)) = (column.generated, &column.default) {
+                generated.push((at, Formula::fixed(catalog, table, text, Yields::Column(column))?));
+            }
+        }
+        let primary: Vec<u32> = table.primary.columns.iter().map(|(id, _)| *id).collect();
+        Ok(TableWriter {
+            rows: RowCodec::new(table)?,
+            indexes: (0..table.indexes.len())
+                .map(|at| IndexCodec::new(table, at, catalog))
+                .collect::<Result<_, _>>()?,
+            not_null: (0..table.columns.len())
+                .filter(|p| table.columns[*p].not_null || primary.contains(&table.columns[*p].id))
+                .collect(),
+            table: table.clone(),
+            generated,
+            parents: Vec::new(),
+            children: Vec::new(),
+            cascades: BTreeMap::new(),
+        })
+    }
+
+    /// These positions, and those of the generated columns that change with them.
+    pub fn with_generated(&self, mut changed: BTreeSet<usize>) -> BTreeSet<usize> {
+        for (at, formula) in &self.generated {
+            if !formula.reads().is_disjoint(&changed) {
+                changed.insert(*at);
+            }
+        }
+        changed
+    }
+
+    /// Do foreign keys look at the rows that are changed?
+    pub fn is_linked(&self) -> bool {
+        !self.parents.is_empty() || !self.children.is_empty()
+    }
+}
