@@ -8,6 +8,7 @@ use isochrone_catalog::descriptor::DatabaseDescriptor;
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::{CatalogSnapshot, store};
 use isochrone_ddl::{DdlContext, database};
+use isochrone_kv::BoxFuture;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
@@ -32,20 +33,22 @@ pub(crate) fn check_empty(catalog: &CatalogSnapshot, name: &str) -> Result<(), E
 }
 
 /// Adds the restored objects to the catalog and ends the job, in the caller's transaction.
-pub async fn run(ctx: &mut DdlContext<'_>, restored: &Restored) -> Result<(), Error> {
-    ctx.begin().await?;
-    restored.lock_job(ctx.txn).await?;
-    for (key, row) in &restored.counters {
-        ctx.txn.put(key.clone(), Some(row.clone())).map_err(kv_error)?;
-    }
-    // A database brings its owners and privileges with it. A table gets none, not even default ones.
-    ctx.state.settled = None;
-    for copy in &restored.job.tables {
-        copy.create(ctx, &restored.names).await?;
-    }
-    let warnings =
-        if restored.job.tables.is_empty() { Some(whole_database(ctx, restored).await?) } else { None };
-    restored.end_job(ctx.txn, warnings)
+pub fn run<'a>(ctx: &'a mut DdlContext<'_>, restored: &'a Restored) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        ctx.begin().await?;
+        restored.lock_job(ctx.txn).await?;
+        for (key, row) in &restored.counters {
+            ctx.txn.put(key.clone(), Some(row.clone())).map_err(kv_error)?;
+        }
+        // A database brings its owners and privileges with it. A table gets none, not even default ones.
+        ctx.state.settled = None;
+        for copy in &restored.job.tables {
+            copy.create(ctx, &restored.names).await?;
+        }
+        let warnings =
+            if restored.job.tables.is_empty() { Some(whole_database(ctx, restored).await?) } else { None };
+        restored.end_job(ctx.txn, warnings)
+    })
 }
 
 /// Returns warnings about what differs from the backup.

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use isochrone_base::keyspace::{COUNTER, index_prefix, table_range};
 use isochrone_base::{Key, Timestamp, Value, ordered};
-use isochrone_kv::{self as kv, Isolation, KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
+use isochrone_kv::{self as kv, BoxFuture, Isolation, KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
 
@@ -338,42 +338,44 @@ impl CatalogCache {
 
     /// CAT4: reads the catalog from the store if it is stale, or waits for who does. False: the schema lease has ended
     /// or was lost meanwhile, or our clock is still behind a version that we were told of; to be tried again.
-    pub async fn refresh(&self, store: &Arc<dyn KvStore>) -> Result<bool, Error> {
-        if !self.is_stale() {
-            return Ok(true);
-        }
-        let _reading = self.reading.lock().await;
-        // This read does not cover an invalidation that arrives during it.
-        let invalidations = self.invalidations.load(Ordering::Acquire);
-        if self.settled.load(Ordering::Acquire) == invalidations {
-            return Ok(true);
-        }
-        let losses = self.losses();
-        let lease = store.schema_lease();
-        if lease != Timestamp::MAX && self.fenced.load(Ordering::Acquire) != losses {
-            // The fence must stand behind the lease: only who looks for leases after it will find us.
-            if lease <= store.now() || self.losses() != losses {
+    pub fn refresh<'a>(&'a self, store: &'a Arc<dyn KvStore>) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            if !self.is_stale() {
+                return Ok(true);
+            }
+            let _reading = self.reading.lock().await;
+            // This read does not cover an invalidation that arrives during it.
+            let invalidations = self.invalidations.load(Ordering::Acquire);
+            if self.settled.load(Ordering::Acquire) == invalidations {
+                return Ok(true);
+            }
+            let losses = self.losses();
+            let lease = store.schema_lease();
+            if lease != Timestamp::MAX && self.fenced.load(Ordering::Acquire) != losses {
+                // The fence must stand behind the lease: only who looks for leases after it will find us.
+                if lease <= store.now() || self.losses() != losses {
+                    return Ok(false);
+                }
+                fence(store).await?;
+            }
+            let told = self.version_told.load(Ordering::Acquire);
+            let options =
+                TxnOptions { isolation: Isolation::RepeatableRead, read_only: true, ..TxnOptions::default() };
+            let mut txn = store.begin(options);
+            let mut snapshot = load(&mut *txn).await?;
+            if snapshot.version < told {
                 return Ok(false);
             }
-            fence(store).await?;
-        }
-        let told = self.version_told.load(Ordering::Acquire);
-        let options =
-            TxnOptions { isolation: Isolation::RepeatableRead, read_only: true, ..TxnOptions::default() };
-        let mut txn = store.begin(options);
-        let mut snapshot = load(&mut *txn).await?;
-        if snapshot.version < told {
-            return Ok(false);
-        }
-        let mut current = self.current.write().expect("no panic while the lock is held");
-        // Every committed change raises the version (CAT1): at the same one the catalog is the same, and so plans stay.
-        if snapshot.version > current.version {
-            snapshot.keep_valid_from(&current);
-            self.stamp.store(snapshot.stamp, Ordering::Release);
-            *current = Arc::new(snapshot);
-        }
-        self.fenced.store(losses, Ordering::Release);
-        self.settled.store(invalidations, Ordering::Release);
-        Ok(true)
+            let mut current = self.current.write().expect("no panic while the lock is held");
+            // Every committed change raises the version (CAT1): at the same one the catalog is the same, and so plans stay.
+            if snapshot.version > current.version {
+                snapshot.keep_valid_from(&current);
+                self.stamp.store(snapshot.stamp, Ordering::Release);
+                *current = Arc::new(snapshot);
+            }
+            self.fenced.store(losses, Ordering::Release);
+            self.settled.store(invalidations, Ordering::Release);
+            Ok(true)
+        })
     }
 }

@@ -7,6 +7,7 @@ use isochrone_base::memory::Account;
 use isochrone_catalog::Names;
 use isochrone_catalog::database::settled_now;
 use isochrone_catalog::session_state::SessionShared;
+use isochrone_kv::BoxFuture;
 use isochrone_log::lsn::lsn_datum;
 use isochrone_plan::bind::log_functions::find;
 use isochrone_types::record::{self, Fields};
@@ -59,58 +60,65 @@ async fn lsn_or_end(names: &Names, arg: &Datum) -> Result<Timestamp, Error> {
 }
 
 /// Runs a call. Rows come as an array of records.
-pub async fn call(
-    name: &str,
-    args: &[Datum],
-    names: &Names,
+pub fn call<'a>(
+    name: &'a str,
+    args: &'a [Datum],
+    names: &'a Names,
     shared: Arc<SessionShared>,
-    eval: &EvalContext<'_>,
-) -> Result<Datum, Error> {
-    let fields = find(name).iter().flat_map(|f| f.columns).map(|(name, ty)| ((*name).into(), *ty)).collect();
-    let mut rows =
-        Rows { fields, rows: Vec::new(), settings: eval.settings, memory: eval.settings.memory.account() };
-    let consumer = Consumer::new(names.clone(), shared, eval.settings);
-    let is_true = |at: usize| args.get(at).is_some_and(Datum::is_true);
-    match name {
-        "isochrone.changes" => changes(&consumer?, args, &mut rows).await?,
-        _ if name.starts_with("pg_logical_slot") => decode(&consumer?, name, args, &mut rows).await?,
-        _ if args.iter().any(Datum::is_null) => return Ok(Datum::Null),
-        "pg_create_logical_replication_slot" => {
-            if is_true(3) {
-                return Err(Error::unsupported("decoding of prepared transactions"));
+    eval: &'a EvalContext<'_>,
+) -> BoxFuture<'a, Result<Datum, Error>> {
+    Box::pin(async move {
+        let fields =
+            find(name).iter().flat_map(|f| f.columns).map(|(name, ty)| ((*name).into(), *ty)).collect();
+        let mut rows = Rows {
+            fields,
+            rows: Vec::new(),
+            settings: eval.settings,
+            memory: eval.settings.memory.account(),
+        };
+        let consumer = Consumer::new(names.clone(), shared, eval.settings);
+        let is_true = |at: usize| args.get(at).is_some_and(Datum::is_true);
+        match name {
+            "isochrone.changes" => changes(&consumer?, args, &mut rows).await?,
+            _ if name.starts_with("pg_logical_slot") => decode(&consumer?, name, args, &mut rows).await?,
+            _ if args.iter().any(Datum::is_null) => return Ok(Datum::Null),
+            "pg_create_logical_replication_slot" => {
+                if is_true(3) {
+                    return Err(Error::unsupported("decoding of prepared transactions"));
+                }
+                let position = consumer?.create_slot(text(&args[0])?, text(&args[1])?, is_true(2)).await?;
+                rows.push(vec![args[0].clone(), lsn_datum(position)])?;
             }
-            let position = consumer?.create_slot(text(&args[0])?, text(&args[1])?, is_true(2)).await?;
-            rows.push(vec![args[0].clone(), lsn_datum(position)])?;
-        }
-        "pg_drop_replication_slot" => {
-            return consumer?.drop_slot(text(&args[0])?, false).await.map(|()| "".into());
-        }
-        "pg_replication_slot_advance" => {
-            let ((mut slot, _claim), to) = (
-                consumer?.acquire_slot(text(&args[0])?, "advance").await?,
-                lsn_or_end(names, &args[1]).await?,
-            );
-            if to < slot.position {
-                let [to, least] = [to, slot.position].map(isochrone_log::lsn::lsn_text);
-                let message = format!("cannot advance replication slot to {to}, minimum is {least}");
-                return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            "pg_drop_replication_slot" => {
+                return consumer?.drop_slot(text(&args[0])?, false).await.map(|()| "".into());
             }
-            slot.confirm(&**names.db.store(), to).await?;
-            rows.push(vec![args[0].clone(), lsn_datum(to)])?;
-        }
-        "pg_get_publication_tables" => {
-            let publication = names.snapshot.publication(text(&args[0])?)?;
-            for table in names.snapshot.tables() {
-                if let Some(listing) = publication.listing(&names.snapshot, table) {
-                    let [columns, filter] =
-                        isochrone_catalog::publication::listed(table, publication.oid, listing)?;
-                    rows.push(vec![Datum::Oid(table.oid), columns, filter])?;
+            "pg_replication_slot_advance" => {
+                let ((mut slot, _claim), to) = (
+                    consumer?.acquire_slot(text(&args[0])?, "advance").await?,
+                    lsn_or_end(names, &args[1]).await?,
+                );
+                if to < slot.position {
+                    let [to, least] = [to, slot.position].map(isochrone_log::lsn::lsn_text);
+                    let message = format!("cannot advance replication slot to {to}, minimum is {least}");
+                    return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+                }
+                slot.confirm(&**names.db.store(), to).await?;
+                rows.push(vec![args[0].clone(), lsn_datum(to)])?;
+            }
+            "pg_get_publication_tables" => {
+                let publication = names.snapshot.publication(text(&args[0])?)?;
+                for table in names.snapshot.tables() {
+                    if let Some(listing) = publication.listing(&names.snapshot, table) {
+                        let [columns, filter] =
+                            isochrone_catalog::publication::listed(table, publication.oid, listing)?;
+                        rows.push(vec![Datum::Oid(table.oid), columns, filter])?;
+                    }
                 }
             }
+            _ => return Ok(lsn_datum(lsn_or_end(names, &Datum::Null).await?)),
         }
-        _ => return Ok(lsn_datum(lsn_or_end(names, &Datum::Null).await?)),
-    }
-    Ok(Datum::array(Type::Record, rows.rows))
+        Ok(Datum::array(Type::Record, rows.rows))
+    })
 }
 
 /// `isochrone.changes(after [, upto [, limit [, table, ..]]])`

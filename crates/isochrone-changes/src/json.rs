@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use isochrone_base::{Bytes, Timestamp};
+use isochrone_kv::BoxFuture;
 use isochrone_log::windows::{SharedWindow, Styles, Text};
 use isochrone_syntax::quote_ident;
 use isochrone_types::json::object::ObjectShape;
@@ -181,15 +182,17 @@ impl JsonLines {
     }
 
     /// Some whole lines, in UTF-8. An error is the last one.
-    pub async fn next(&mut self) -> Option<Bytes> {
-        let e = match self.lines.collect(self.reader.as_mut()?).await {
-            Ok(text) => return Some(text),
-            Err(e) => e,
-        };
-        self.reader = None;
-        let message = to_jsonb(Datum::text(&e.message), &Default::default()).unwrap_or_default();
-        let json = format_args!(r#""error": {}, "sqlstate": "{}""#, text(&message), e.sqlstate.code());
-        self.lines.line(format_args!("error"), json);
-        Some(self.lines.take())
+    pub fn next(&mut self) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(async move {
+            let e = match self.lines.collect(self.reader.as_mut()?).await {
+                Ok(text) => return Some(text),
+                Err(e) => e,
+            };
+            self.reader = None;
+            let message = to_jsonb(Datum::text(&e.message), &Default::default()).unwrap_or_default();
+            let json = format_args!(r#""error": {}, "sqlstate": "{}""#, text(&message), e.sqlstate.code());
+            self.lines.line(format_args!("error"), json);
+            Some(self.lines.take())
+        })
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use isochrone_base::Timestamp;
 use isochrone_jobs::claims::Claim;
+use isochrone_kv::BoxFuture;
 use isochrone_log::retention;
 use isochrone_log::slots::Slot;
 use isochrone_types::{Error, SqlState};
@@ -56,30 +57,33 @@ pub(crate) struct Decoding {
 
 impl Decoding {
     /// Begins at `from`, or at the slot's position if that is later.
-    pub async fn open(
-        consumer: &Consumer,
-        slot: &str,
+    pub fn open<'a>(
+        consumer: &'a Consumer,
+        slot: &'a str,
         from: Timestamp,
-        options: &Options,
-    ) -> Result<Decoding, Error> {
-        let (slot, claim) = consumer.acquire_slot(slot, "read").await?;
-        let position = slot.position.max(from);
-        if from > consumer.names.db.store().now()
-            && from.prev() > isochrone_catalog::database::settled_now(&consumer.names.db).await?
-        {
-            return Err(Error::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "the requested starting point is in the future",
-            ));
-        }
-        let (wanted, plugin): (crate::reader::Wanted, Box<dyn Plugin>) = if slot.plugin == "pgoutput" {
-            let plugin = Pgoutput::new(options, &consumer.names.snapshot)?;
-            (plugin.wanted(), Box::new(plugin))
-        } else {
-            (Box::new(|_, _| true), Box::new(TestDecoding::new(options, &consumer.settings)?))
-        };
-        let reader = Reader::open(consumer, position.prev(), wanted).await.map_err(|e| slot.explain(e))?;
-        Ok(Decoding { slot, claim, reader, position, plugin, open: None, truncated: Vec::new() })
+        options: &'a Options,
+    ) -> BoxFuture<'a, Result<Decoding, Error>> {
+        Box::pin(async move {
+            let (slot, claim) = consumer.acquire_slot(slot, "read").await?;
+            let position = slot.position.max(from);
+            if from > consumer.names.db.store().now()
+                && from.prev() > isochrone_catalog::database::settled_now(&consumer.names.db).await?
+            {
+                return Err(Error::new(
+                    SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    "the requested starting point is in the future",
+                ));
+            }
+            let (wanted, plugin): (crate::reader::Wanted, Box<dyn Plugin>) = if slot.plugin == "pgoutput" {
+                let plugin = Pgoutput::new(options, &consumer.names.snapshot)?;
+                (plugin.wanted(), Box::new(plugin))
+            } else {
+                (Box::new(|_, _| true), Box::new(TestDecoding::new(options, &consumer.settings)?))
+            };
+            let reader =
+                Reader::open(consumer, position.prev(), wanted).await.map_err(|e| slot.explain(e))?;
+            Ok(Decoding { slot, claim, reader, position, plugin, open: None, truncated: Vec::new() })
+        })
     }
 
     /// Appends the messages of the reader's next event.

@@ -20,6 +20,7 @@ use isochrone_catalog::publication::Identity;
 use isochrone_catalog::rows::{RowCodec, index_range};
 use isochrone_catalog::{CatalogSnapshot, Names, SessionView, store};
 use isochrone_jobs::state;
+use isochrone_kv::BoxFuture;
 use isochrone_kv::changes::WindowRequest;
 use isochrone_log::retention;
 use isochrone_log::windows::{SharedWindow, SharedWindows};
@@ -240,26 +241,32 @@ impl Table {
 }
 
 impl Reader {
-    pub(crate) async fn open(consumer: &Consumer, after: Timestamp, wanted: Wanted) -> Result<Reader, Error> {
-        let db = &consumer.names.db;
-        let root = store::load(&mut *state::at(&**db.store(), after)).await.map_err(gone)?;
-        let catalog = Arc::new(root).of(consumer.names.snapshot.database);
-        let mut reader = Reader {
-            window_bytes: WINDOW_BYTES_MAX.min(db.env().memory.share() / 4),
-            consumer: consumer.clone(),
-            wanted,
-            position: Position::at(after.next()),
-            aim: after,
-            schema: Schema { catalog: catalog.clone(), tables: BTreeMap::new() },
-            shared: db.log().windows(),
-            window: None,
-            queue: VecDeque::new(),
-            lost: BTreeSet::new(),
-            last: Default::default(),
-            resolved: after,
-        };
-        reader.schema = reader.schema_of(catalog, &reader.schema, after)?;
-        Ok(reader)
+    pub(crate) fn open(
+        consumer: &Consumer,
+        after: Timestamp,
+        wanted: Wanted,
+    ) -> BoxFuture<'_, Result<Reader, Error>> {
+        Box::pin(async move {
+            let db = &consumer.names.db;
+            let root = store::load(&mut *state::at(&**db.store(), after)).await.map_err(gone)?;
+            let catalog = Arc::new(root).of(consumer.names.snapshot.database);
+            let mut reader = Reader {
+                window_bytes: WINDOW_BYTES_MAX.min(db.env().memory.share() / 4),
+                consumer: consumer.clone(),
+                wanted,
+                position: Position::at(after.next()),
+                aim: after,
+                schema: Schema { catalog: catalog.clone(), tables: BTreeMap::new() },
+                shared: db.log().windows(),
+                window: None,
+                queue: VecDeque::new(),
+                lost: BTreeSet::new(),
+                last: Default::default(),
+                resolved: after,
+            };
+            reader.schema = reader.schema_of(catalog, &reader.schema, after)?;
+            Ok(reader)
+        })
     }
 
     /// Makes a new reader begin with the rows that the tables had at its start, as insertions at that timestamp.

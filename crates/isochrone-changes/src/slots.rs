@@ -7,6 +7,7 @@ use isochrone_base::Timestamp;
 use isochrone_base::sync::lock;
 use isochrone_catalog::database::settled_now;
 use isochrone_jobs::claims::Claim;
+use isochrone_kv::BoxFuture;
 use isochrone_log::slots::{Slot, missing};
 use isochrone_types::{Error, SqlState};
 
@@ -38,26 +39,34 @@ impl Consumer {
     }
 
     /// Makes a slot with the session's limits, above all that is committed. Gives its position.
-    pub async fn create_slot(&self, name: &str, plugin: &str, temporary: bool) -> Result<Timestamp, Error> {
-        let (db, store) = (&self.names.db, &**self.names.db.store());
-        let exists =
-            || Error::new(SqlState::DUPLICATE_OBJECT, format!("replication slot \"{name}\" already exists"));
-        plugin::check_name(plugin)?;
-        let claim = self
-            .claim_slot(name, "create", false)
-            .await
-            .map_err(|e| if e.sqlstate == SqlState::OBJECT_IN_USE { exists() } else { e })?;
-        if self.claimed_slot(name).await?.is_some() {
-            return Err(exists());
-        }
-        let (database, limits) = (self.names.snapshot.database, self.shared.slot_retention());
-        let mut slot = Slot::create(db.log(), name, plugin, database, temporary, limits).await?;
-        // A collection that did not see the row has a threshold below this.
-        slot.confirm(store, settled_now(db).await?.next()).await?;
-        if temporary {
-            lock(&self.shared.slots.temporary).insert(slot.name, claim);
-        }
-        Ok(slot.position)
+    pub fn create_slot<'a>(
+        &'a self,
+        name: &'a str,
+        plugin: &'a str,
+        temporary: bool,
+    ) -> BoxFuture<'a, Result<Timestamp, Error>> {
+        Box::pin(async move {
+            let (db, store) = (&self.names.db, &**self.names.db.store());
+            let exists = || {
+                Error::new(SqlState::DUPLICATE_OBJECT, format!("replication slot \"{name}\" already exists"))
+            };
+            plugin::check_name(plugin)?;
+            let claim = self
+                .claim_slot(name, "create", false)
+                .await
+                .map_err(|e| if e.sqlstate == SqlState::OBJECT_IN_USE { exists() } else { e })?;
+            if self.claimed_slot(name).await?.is_some() {
+                return Err(exists());
+            }
+            let (database, limits) = (self.names.snapshot.database, self.shared.slot_retention());
+            let mut slot = Slot::create(db.log(), name, plugin, database, temporary, limits).await?;
+            // A collection that did not see the row has a threshold below this.
+            slot.confirm(store, settled_now(db).await?.next()).await?;
+            if temporary {
+                lock(&self.shared.slots.temporary).insert(slot.name, claim);
+            }
+            Ok(slot.position)
+        })
     }
 
     /// A slot of the session's database, and the claim to it.

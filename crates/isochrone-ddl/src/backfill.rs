@@ -21,7 +21,7 @@ use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::locks::{Owner, TABLE_LOCK_WAIT_MAX, lock_id};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::{BATCH_ROWS, RowCodec, index_range};
-use isochrone_kv::{self as kv, Backfill, Lock, ScanOptions, Snapshot, Sorter, TxnOptions};
+use isochrone_kv::{self as kv, Backfill, BoxFuture, Lock, ScanOptions, Snapshot, Sorter, TxnOptions};
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_sched::Activity;
 use isochrone_types::store_error::kv_error;
@@ -40,38 +40,40 @@ const PASSES_MAX: usize = 4;
 const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: BATCH_ROWS };
 
 /// Step 2. To be called again is harmless.
-pub async fn build_index_online(
-    db: &Arc<Database>,
-    online: &OnlineIndex,
-    catalog: &dyn CatalogView,
-    settings: &Settings,
-    activity: &Activity,
-) -> Result<(), Error> {
-    let progress = activity.begins_index(online.table_oid, online.index_id, true);
-    let (owner, database) = (db.next_owner(), catalog.names().ok_or_else(gone)?.snapshot.database);
-    let (table, at) = find(db, database, online)?;
-    let table_id = table.table_id;
-    let builder =
-        Builder { db, online, catalog, settings, rows_done: &progress.rows, owner, database, table_id };
-    let Some(rest) = builder.index_some(&index_range(table_id, 0), &mut { FIRST_ROWS }).await? else {
-        return Ok(());
-    };
-    if !builder.try_backfill(&rest).await? {
-        builder.index_all(rest).await?;
-    }
-    if !table.indexes[at].is_always_unique() || bank::has("unique-build-not-counted") {
-        return Ok(());
-    }
-    let mut passes = 1;
-    while !builder.is_complete().await? {
-        if passes == PASSES_MAX {
-            return Err(conflict("rows keep sharing keys while the unique index is built"));
+pub fn build_index_online<'a>(
+    db: &'a Arc<Database>,
+    online: &'a OnlineIndex,
+    catalog: &'a dyn CatalogView,
+    settings: &'a Settings,
+    activity: &'a Activity,
+) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        let progress = activity.begins_index(online.table_oid, online.index_id, true);
+        let (owner, database) = (db.next_owner(), catalog.names().ok_or_else(gone)?.snapshot.database);
+        let (table, at) = find(db, database, online)?;
+        let table_id = table.table_id;
+        let builder =
+            Builder { db, online, catalog, settings, rows_done: &progress.rows, owner, database, table_id };
+        let Some(rest) = builder.index_some(&index_range(table_id, 0), &mut { FIRST_ROWS }).await? else {
+            return Ok(());
+        };
+        if !builder.try_backfill(&rest).await? {
+            builder.index_all(rest).await?;
         }
-        passes += 1;
-        progress.rows.store(0, Relaxed);
-        builder.index_all(index_range(table_id, 0)).await?;
-    }
-    Ok(())
+        if !table.indexes[at].is_always_unique() || bank::has("unique-build-not-counted") {
+            return Ok(());
+        }
+        let mut passes = 1;
+        while !builder.is_complete().await? {
+            if passes == PASSES_MAX {
+                return Err(conflict("rows keep sharing keys while the unique index is built"));
+            }
+            passes += 1;
+            progress.rows.store(0, Relaxed);
+            builder.index_all(index_range(table_id, 0)).await?;
+        }
+        Ok(())
+    })
 }
 
 /// The table as it is now, and the index's position in it.

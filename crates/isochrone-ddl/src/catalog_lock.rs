@@ -14,7 +14,7 @@ use isochrone_catalog::database::Database;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::roles::SUPERUSER;
 use isochrone_catalog::{CatalogSnapshot, store};
-use isochrone_kv::{Isolation, Lock};
+use isochrone_kv::{BoxFuture, Isolation, Lock};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
@@ -46,15 +46,17 @@ impl DdlState {
 
 impl DdlContext<'_> {
     /// Gives the transaction its own copy of the catalog, under the lock if the role may hold it (CL2).
-    pub async fn begin(&mut self) -> Result<(), Error> {
-        if self.state.catalog_locked || self.may_hold_lock() {
-            self.lock_catalog().await
-        } else if self.state.overlay.is_none() {
-            database::check_place(self)?;
-            self.make_overlay(&self.db.catalog().current())
-        } else {
-            Ok(())
-        }
+    pub fn begin(&mut self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            if self.state.catalog_locked || self.may_hold_lock() {
+                self.lock_catalog().await
+            } else if self.state.overlay.is_none() {
+                database::check_place(self)?;
+                self.make_overlay(&self.db.catalog().current())
+            } else {
+                Ok(())
+            }
+        })
     }
 
     fn may_hold_lock(&self) -> bool {

@@ -5,6 +5,7 @@ use isochrone_catalog::descriptor::{CommentDescriptor, TableDescriptor};
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::oids::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE};
 use isochrone_catalog::{Object, codec, store};
+use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
@@ -46,95 +47,97 @@ pub enum CommentOn {
 }
 
 /// Runs it.
-pub async fn run(ctx: &mut DdlContext<'_>, comment: &Comment) -> Result<(), Error> {
-    let text = comment.text.clone();
-    if text.as_ref().is_some_and(|text| text.len() > COMMENT_BYTES_MAX) {
-        return Err(Error::new(
-            SqlState::PROGRAM_LIMIT_EXCEEDED,
-            format!("a comment can have at most {COMMENT_BYTES_MAX} bytes"),
-        ));
-    }
-    match &comment.on {
-        CommentOn::Relation(_, name) | CommentOn::Column(name, _) | CommentOn::Constraint(name, _) => {
-            ctx.begin_on(name).await?
+pub fn run<'a>(ctx: &'a mut DdlContext<'_>, comment: &'a Comment) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        let text = comment.text.clone();
+        if text.as_ref().is_some_and(|text| text.len() > COMMENT_BYTES_MAX) {
+            return Err(Error::new(
+                SqlState::PROGRAM_LIMIT_EXCEEDED,
+                format!("a comment can have at most {COMMENT_BYTES_MAX} bytes"),
+            ));
         }
-        _ => ctx.begin().await?,
-    }
-    schema::check_version(ctx, "COMMENT")?;
-    let (class, oid) = match &comment.on {
-        CommentOn::Type(name, is_domain) => {
-            (isochrone_catalog::oids::PG_TYPE, crate::types::named(ctx, name, *is_domain)?.oid())
+        match &comment.on {
+            CommentOn::Relation(_, name) | CommentOn::Column(name, _) | CommentOn::Constraint(name, _) => {
+                ctx.begin_on(name).await?
+            }
+            _ => ctx.begin().await?,
         }
-        CommentOn::DomainConstraint(domain, name) => {
-            return crate::types::comment_on_constraint(ctx, domain, name, text);
-        }
-        CommentOn::Column(of, name) if ctx.find(of)?.is_none() && ctx.names().find_type(of).is_some() => {
-            return crate::types::comment_on_attribute(ctx, of, name, text);
-        }
-        CommentOn::Schema(name) => {
-            (PG_NAMESPACE, ctx.catalog().schema_oid(name).ok_or_else(|| no_schema(name))?)
-        }
-        CommentOn::Database(name) if **name == *ctx.database.name => {
-            (isochrone_catalog::oids::PG_DATABASE, ctx.database.oid)
-        }
-        CommentOn::Database(name) => {
-            ctx.names().database_oid(name).ok_or_else(|| crate::database::missing(name))?;
-            return Err(Error::unsupported("COMMENT ON DATABASE from another database"));
-        }
-        CommentOn::Extension(name) => {
-            let oid = ctx.catalog().extensions().find(|e| e.name == *name).map(|e| e.oid);
-            (
-                PG_EXTENSION,
-                oid.ok_or_else(|| {
-                    Error::new(SqlState::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist"))
-                })?,
-            )
-        }
-        CommentOn::Relation(kind, name) => {
-            match (kind.as_str(), ctx.find(name)?.ok_or_else(|| ctx.names().missing(name))?) {
-                (kind, Object::Table(oid)) if ctx.table(oid)?.kind() == kind => (PG_CLASS, oid),
-                ("sequence", Object::Sequence(oid)) => (PG_CLASS, oid),
-                ("index", Object::Index(oid, id)) => {
-                    let mut table = TableDescriptor::clone(&*ctx.table(oid)?);
-                    table
-                        .named_indexes_mut()
-                        .filter(|i| i.id == id)
-                        .for_each(|i| i.comment.clone_from(&text));
-                    return ctx.annotate(table);
-                }
-                _ => {
-                    return Err(Error::new(
-                        SqlState::WRONG_OBJECT_TYPE,
-                        format!(
-                            "\"{}\" is not {} {kind}",
-                            name.name,
-                            if kind == "index" { "an" } else { "a" }
-                        ),
-                    ));
+        schema::check_version(ctx, "COMMENT")?;
+        let (class, oid) = match &comment.on {
+            CommentOn::Type(name, is_domain) => {
+                (isochrone_catalog::oids::PG_TYPE, crate::types::named(ctx, name, *is_domain)?.oid())
+            }
+            CommentOn::DomainConstraint(domain, name) => {
+                return crate::types::comment_on_constraint(ctx, domain, name, text);
+            }
+            CommentOn::Column(of, name) if ctx.find(of)?.is_none() && ctx.names().find_type(of).is_some() => {
+                return crate::types::comment_on_attribute(ctx, of, name, text);
+            }
+            CommentOn::Schema(name) => {
+                (PG_NAMESPACE, ctx.catalog().schema_oid(name).ok_or_else(|| no_schema(name))?)
+            }
+            CommentOn::Database(name) if **name == *ctx.database.name => {
+                (isochrone_catalog::oids::PG_DATABASE, ctx.database.oid)
+            }
+            CommentOn::Database(name) => {
+                ctx.names().database_oid(name).ok_or_else(|| crate::database::missing(name))?;
+                return Err(Error::unsupported("COMMENT ON DATABASE from another database"));
+            }
+            CommentOn::Extension(name) => {
+                let oid = ctx.catalog().extensions().find(|e| e.name == *name).map(|e| e.oid);
+                (
+                    PG_EXTENSION,
+                    oid.ok_or_else(|| {
+                        Error::new(SqlState::UNDEFINED_OBJECT, format!("extension \"{name}\" does not exist"))
+                    })?,
+                )
+            }
+            CommentOn::Relation(kind, name) => {
+                match (kind.as_str(), ctx.find(name)?.ok_or_else(|| ctx.names().missing(name))?) {
+                    (kind, Object::Table(oid)) if ctx.table(oid)?.kind() == kind => (PG_CLASS, oid),
+                    ("sequence", Object::Sequence(oid)) => (PG_CLASS, oid),
+                    ("index", Object::Index(oid, id)) => {
+                        let mut table = TableDescriptor::clone(&*ctx.table(oid)?);
+                        table
+                            .named_indexes_mut()
+                            .filter(|i| i.id == id)
+                            .for_each(|i| i.comment.clone_from(&text));
+                        return ctx.annotate(table);
+                    }
+                    _ => {
+                        return Err(Error::new(
+                            SqlState::WRONG_OBJECT_TYPE,
+                            format!(
+                                "\"{}\" is not {} {kind}",
+                                name.name,
+                                if kind == "index" { "an" } else { "a" }
+                            ),
+                        ));
+                    }
                 }
             }
+            CommentOn::Column(table, name) => {
+                let mut table = TableDescriptor::clone(&*ctx.named(table)?);
+                let at = column_at(&table, name)?;
+                table.columns[at].comment = text;
+                return ctx.annotate(table);
+            }
+            CommentOn::Constraint(table, name) => {
+                let mut table = TableDescriptor::clone(&*ctx.named(table)?);
+                let missing = no_constraint(&table, name);
+                *table.constraint_mut(name).ok_or(missing)?.1 = text;
+                return ctx.annotate(table);
+            }
+        };
+        match class {
+            PG_CLASS | isochrone_catalog::oids::PG_TYPE => {}
+            PG_NAMESPACE => ctx.names().require_owner(oid, isochrone_catalog::grants::Kind::Schema)?,
+            _ if ctx.catalog().owns(ctx.names().role, ctx.database.oid)
+                && matches!(class, PG_EXTENSION | isochrone_catalog::oids::PG_DATABASE) => {}
+            _ => ctx.names().require_attribute("superuser", "comment on this object")?,
         }
-        CommentOn::Column(table, name) => {
-            let mut table = TableDescriptor::clone(&*ctx.named(table)?);
-            let at = column_at(&table, name)?;
-            table.columns[at].comment = text;
-            return ctx.annotate(table);
-        }
-        CommentOn::Constraint(table, name) => {
-            let mut table = TableDescriptor::clone(&*ctx.named(table)?);
-            let missing = no_constraint(&table, name);
-            *table.constraint_mut(name).ok_or(missing)?.1 = text;
-            return ctx.annotate(table);
-        }
-    };
-    match class {
-        PG_CLASS | isochrone_catalog::oids::PG_TYPE => {}
-        PG_NAMESPACE => ctx.names().require_owner(oid, isochrone_catalog::grants::Kind::Schema)?,
-        _ if ctx.catalog().owns(ctx.names().role, ctx.database.oid)
-            && matches!(class, PG_EXTENSION | isochrone_catalog::oids::PG_DATABASE) => {}
-        _ => ctx.names().require_attribute("superuser", "comment on this object")?,
-    }
-    ctx.put_comment(oid, text.map(|text| CommentDescriptor { oid, class, text }))
+        ctx.put_comment(oid, text.map(|text| CommentDescriptor { oid, class, text }))
+    })
 }
 
 impl DdlContext<'_> {

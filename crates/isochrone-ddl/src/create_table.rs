@@ -9,6 +9,7 @@ use isochrone_catalog::descriptor::{
     TableDescriptor,
 };
 use isochrone_catalog::{Names, store, stored};
+use isochrone_kv::BoxFuture;
 use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::bind::types::resolve_declared;
 use isochrone_syntax::fold;
@@ -695,24 +696,26 @@ fn add_key(ctx: &DdlContext<'_>, table: &mut TableDescriptor, key: WantedKey) ->
 }
 
 /// The CREATE TABLE that CREATE TABLE AS means: columns with names and types. `None`: it exists already, and that is fine.
-pub async fn create_as(
-    ctx: &mut DdlContext<'_>,
-    create: &CreateTable,
+pub fn create_as<'a>(
+    ctx: &'a mut DdlContext<'_>,
+    create: &'a CreateTable,
     columns: Vec<(String, Type)>,
-) -> Result<Option<TableDescriptor>, Error> {
-    let name = begin(ctx, create).await?;
-    let given: Vec<&Ident> = create.columns.iter().map(|c| &c.name).collect();
-    if given.len() > columns.len() {
-        return Err(Error::syntax("too many column names were specified"));
-    }
-    let mut parts = Parts::default();
-    for (i, (name, ty)) in columns.into_iter().enumerate() {
-        let name = given.get(i).map_or(name, |g| fold(g));
-        if parts.columns.iter().any(|c| c.name == name) {
-            return Err(duplicate_column(&name));
+) -> BoxFuture<'a, Result<Option<TableDescriptor>, Error>> {
+    Box::pin(async move {
+        let name = begin(ctx, create).await?;
+        let given: Vec<&Ident> = create.columns.iter().map(|c| &c.name).collect();
+        if given.len() > columns.len() {
+            return Err(Error::syntax("too many column names were specified"));
         }
-        let ty = if ty == Type::Unknown { Type::Text } else { ty };
-        parts.columns.push(ColumnDescriptor::new(0, name, ty));
-    }
-    finish(ctx, create, name, parts).await
+        let mut parts = Parts::default();
+        for (i, (name, ty)) in columns.into_iter().enumerate() {
+            let name = given.get(i).map_or(name, |g| fold(g));
+            if parts.columns.iter().any(|c| c.name == name) {
+                return Err(duplicate_column(&name));
+            }
+            let ty = if ty == Type::Unknown { Type::Text } else { ty };
+            parts.columns.push(ColumnDescriptor::new(0, name, ty));
+        }
+        finish(ctx, create, name, parts).await
+    })
 }

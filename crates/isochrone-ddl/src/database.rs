@@ -14,7 +14,7 @@ use isochrone_catalog::grants::Kind;
 use isochrone_catalog::messages::{Answer, Message};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::store;
-use isochrone_kv::ScanOptions;
+use isochrone_kv::{BoxFuture, ScanOptions};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
@@ -81,68 +81,76 @@ fn in_use(message: String) -> Error {
 }
 
 /// Runs one of them.
-pub async fn run(ctx: &mut DdlContext<'_>, statement: &DatabaseStatement) -> Result<String, Error> {
-    let tag = statement.tag();
-    ctx.begin().await?;
-    match statement {
-        DatabaseStatement::Create { name, template, owner } => {
-            ctx.names().require_attribute("createdb", "create database")?;
-            check_free(ctx, name)?;
-            check_version(ctx, tag)?;
-            let template = template.as_deref().unwrap_or("template1");
-            let source = find(ctx, template);
-            if let Some(source) = source.filter(|_| template != "template1") {
-                ctx.names().require_owner(source, Kind::Database)?;
-            }
-            if source.is_none() && template != "template0" {
-                return Err(Error::new(
-                    SqlState::INVALID_CATALOG_NAME,
-                    format!("template database \"{template}\" does not exist"),
-                ));
-            }
-            let oid = store::new_oid(ctx.store()).await?;
-            put(ctx, DatabaseDescriptor { oid, name: name.clone() })?;
-            access::first_owner(ctx, oid, Kind::Database, owner)?;
-            if let Some(source) = source {
-                let own = std::mem::replace(&mut ctx.database.oid, source);
-                let copied = copy_content(ctx, oid).await;
-                ctx.database.oid = own;
-                copied?;
-            }
-        }
-        DatabaseStatement::Keep { name } => ctx.names().require_owner(named(ctx, name)?, Kind::Database)?,
-        DatabaseStatement::Rename { name, to } => {
-            let oid = named(ctx, name)?;
-            ctx.names().require_attribute("createdb", "rename database")?;
-            check_free(ctx, to)?;
-            check_made(ctx, oid, name, "rename")?;
-            vacate(ctx, oid, name, false).await?;
-            put(ctx, DatabaseDescriptor { oid, name: to.clone() })?;
-        }
-        DatabaseStatement::Drop { name, if_exists, force } => {
-            let Some(oid) = find(ctx, name) else {
-                if !*if_exists {
-                    return Err(missing(name));
+pub fn run<'a>(
+    ctx: &'a mut DdlContext<'_>,
+    statement: &'a DatabaseStatement,
+) -> BoxFuture<'a, Result<String, Error>> {
+    Box::pin(async move {
+        let tag = statement.tag();
+        ctx.begin().await?;
+        match statement {
+            DatabaseStatement::Create { name, template, owner } => {
+                ctx.names().require_attribute("createdb", "create database")?;
+                check_free(ctx, name)?;
+                check_version(ctx, tag)?;
+                let template = template.as_deref().unwrap_or("template1");
+                let source = find(ctx, template);
+                if let Some(source) = source.filter(|_| template != "template1") {
+                    ctx.names().require_owner(source, Kind::Database)?;
                 }
-                ctx.notice("00000", format!("database \"{name}\" does not exist, skipping"));
-                return Ok(tag.to_string());
-            };
-            check_made(ctx, oid, name, "drop")?;
-            if isochrone_catalog::subscription::Subscription::all(&**ctx.db.store())
-                .await?
-                .iter()
-                .any(|s| s.database == oid)
-            {
-                return Err(in_use(format!("database \"{name}\" is being used by a subscription")));
+                if source.is_none() && template != "template0" {
+                    return Err(Error::new(
+                        SqlState::INVALID_CATALOG_NAME,
+                        format!("template database \"{template}\" does not exist"),
+                    ));
+                }
+                let oid = store::new_oid(ctx.store()).await?;
+                put(ctx, DatabaseDescriptor { oid, name: name.clone() })?;
+                access::first_owner(ctx, oid, Kind::Database, owner)?;
+                if let Some(source) = source {
+                    let own = std::mem::replace(&mut ctx.database.oid, source);
+                    let copied = copy_content(ctx, oid).await;
+                    ctx.database.oid = own;
+                    copied?;
+                }
             }
-            for session in ctx.db.sessions().iter().filter(|session| *force && session.database == *name) {
-                ctx.names().require_signal(session.pid)?;
+            DatabaseStatement::Keep { name } => {
+                ctx.names().require_owner(named(ctx, name)?, Kind::Database)?
             }
-            vacate(ctx, oid, name, *force).await?;
-            drop_database(ctx, oid).await?;
+            DatabaseStatement::Rename { name, to } => {
+                let oid = named(ctx, name)?;
+                ctx.names().require_attribute("createdb", "rename database")?;
+                check_free(ctx, to)?;
+                check_made(ctx, oid, name, "rename")?;
+                vacate(ctx, oid, name, false).await?;
+                put(ctx, DatabaseDescriptor { oid, name: to.clone() })?;
+            }
+            DatabaseStatement::Drop { name, if_exists, force } => {
+                let Some(oid) = find(ctx, name) else {
+                    if !*if_exists {
+                        return Err(missing(name));
+                    }
+                    ctx.notice("00000", format!("database \"{name}\" does not exist, skipping"));
+                    return Ok(tag.to_string());
+                };
+                check_made(ctx, oid, name, "drop")?;
+                if isochrone_catalog::subscription::Subscription::all(&**ctx.db.store())
+                    .await?
+                    .iter()
+                    .any(|s| s.database == oid)
+                {
+                    return Err(in_use(format!("database \"{name}\" is being used by a subscription")));
+                }
+                for session in ctx.db.sessions().iter().filter(|session| *force && session.database == *name)
+                {
+                    ctx.names().require_signal(session.pid)?;
+                }
+                vacate(ctx, oid, name, *force).await?;
+                drop_database(ctx, oid).await?;
+            }
         }
-    }
-    Ok(tag.to_string())
+        Ok(tag.to_string())
+    })
 }
 
 /// In the transaction's catalog: the gateway's may not have heard of the last change yet.

@@ -21,6 +21,7 @@ use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::permissions::denied;
 use isochrone_catalog::routines::BodyNames;
 use isochrone_catalog::{CatalogSnapshot, Names, stored};
+use isochrone_kv::BoxFuture;
 use isochrone_syntax::lexer::Lexer;
 use isochrone_types::Error;
 
@@ -96,24 +97,26 @@ fn is_in_reach(ctx: &DdlContext<'_>, oid: u32) -> bool {
 }
 
 /// Holds the invariants of this file, and drops the policies that have lost what they use.
-pub async fn settle(ctx: &mut DdlContext<'_>, cascade: bool) -> Result<(), Error> {
-    let Some(snapshot) = ctx.state.settled.clone() else {
-        return policies::drop_dependent(ctx, cascade).await;
-    };
-    let before = Names { snapshot, ..ctx.names() };
-    // Each round but the last drops a definition, which others may depend on.
-    loop {
-        ctx.settings.interrupt.check()?;
-        if drop_bodies(ctx, &before, cascade).await? {
-            continue;
+pub fn settle<'a>(ctx: &'a mut DdlContext<'_>, cascade: bool) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        let Some(snapshot) = ctx.state.settled.clone() else {
+            return policies::drop_dependent(ctx, cascade).await;
+        };
+        let before = Names { snapshot, ..ctx.names() };
+        // Each round but the last drops a definition, which others may depend on.
+        loop {
+            ctx.settings.interrupt.check()?;
+            if drop_bodies(ctx, &before, cascade).await? {
+                continue;
+            }
+            policies::drop_dependent(ctx, cascade).await?;
+            let lost = lost_names(&before.snapshot, &ctx.catalog());
+            if lost.is_empty() || !drop_unbound(ctx, &before, &lost, cascade).await? {
+                // New objects need their owners first.
+                return access::settle(ctx).and_then(|()| check_captures(ctx, &before));
+            }
         }
-        policies::drop_dependent(ctx, cascade).await?;
-        let lost = lost_names(&before.snapshot, &ctx.catalog());
-        if lost.is_empty() || !drop_unbound(ctx, &before, &lost, cascade).await? {
-            // New objects need their owners first.
-            return access::settle(ctx).and_then(|()| check_captures(ctx, &before));
-        }
-    }
+    })
 }
 
 /// Drops the routines whose bodies have lost a source (DN1). True if there was one.

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::{IndexDescriptor, IndexState, TableDescriptor};
 use isochrone_catalog::store;
 use isochrone_jobs::assignment::Assignment;
+use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast::CreateIndex;
@@ -106,17 +107,21 @@ async fn build_at_once(ctx: &mut DdlContext<'_>, create: &CreateIndex) -> Result
 }
 
 /// Step 1.
-pub async fn start_index(
-    ctx: &mut DdlContext<'_>,
-    create: &CreateIndex,
-) -> Result<Option<(OnlineIndex, Assignment)>, Error> {
-    if ctx.named(&Name::of(&create.table_name)?).is_ok_and(|t| ctx.is_temporary(t.oid)) {
-        return build_at_once(ctx, create).await.map(|_| None);
-    }
-    let Some((table, index_id)) = prepare(ctx, create, IndexState::Building).await? else { return Ok(None) };
-    let online = OnlineIndex { table_oid: table.oid, index_id };
-    let build = builds::begin(ctx, &online)?;
-    Ok(Some((online, build)))
+pub fn start_index<'a>(
+    ctx: &'a mut DdlContext<'_>,
+    create: &'a CreateIndex,
+) -> BoxFuture<'a, Result<Option<(OnlineIndex, Assignment)>, Error>> {
+    Box::pin(async move {
+        if ctx.named(&Name::of(&create.table_name)?).is_ok_and(|t| ctx.is_temporary(t.oid)) {
+            return build_at_once(ctx, create).await.map(|_| None);
+        }
+        let Some((table, index_id)) = prepare(ctx, create, IndexState::Building).await? else {
+            return Ok(None);
+        };
+        let online = OnlineIndex { table_oid: table.oid, index_id };
+        let build = builds::begin(ctx, &online)?;
+        Ok(Some((online, build)))
+    })
 }
 
 pub(crate) fn gone() -> Error {
@@ -137,23 +142,33 @@ async fn locked(
 }
 
 /// Step 3.
-pub async fn finish_index(ctx: &mut DdlContext<'_>, online: &OnlineIndex) -> Result<(), Error> {
-    let table = locked(ctx, online).await?.ok_or_else(gone)?;
-    let mut next = TableDescriptor::clone(&table);
-    for index in next.indexes.iter_mut().filter(|i| i.id == online.index_id) {
-        index.state = IndexState::Public;
-    }
-    builds::end(ctx, online)?;
-    ctx.put_table(next)
+pub fn finish_index<'a>(
+    ctx: &'a mut DdlContext<'_>,
+    online: &'a OnlineIndex,
+) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        let table = locked(ctx, online).await?.ok_or_else(gone)?;
+        let mut next = TableDescriptor::clone(&table);
+        for index in next.indexes.iter_mut().filter(|i| i.id == online.index_id) {
+            index.state = IndexState::Public;
+        }
+        builds::end(ctx, online)?;
+        ctx.put_table(next)
+    })
 }
 
 /// Instead of step 3, when nobody goes on. An index that was finished stays.
-pub async fn abandon_index(ctx: &mut DdlContext<'_>, online: &OnlineIndex) -> Result<(), Error> {
-    let building = |t: &Arc<TableDescriptor>| {
-        t.indexes.iter().any(|i| i.id == online.index_id && i.state == IndexState::Building)
-    };
-    if let Some(table) = locked(ctx, online).await?.filter(building) {
-        remove_index(ctx, &table, online.index_id)?;
-    }
-    builds::end(ctx, online)
+pub fn abandon_index<'a>(
+    ctx: &'a mut DdlContext<'_>,
+    online: &'a OnlineIndex,
+) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        let building = |t: &Arc<TableDescriptor>| {
+            t.indexes.iter().any(|i| i.id == online.index_id && i.state == IndexState::Building)
+        };
+        if let Some(table) = locked(ctx, online).await?.filter(building) {
+            remove_index(ctx, &table, online.index_id)?;
+        }
+        builds::end(ctx, online)
+    })
 }

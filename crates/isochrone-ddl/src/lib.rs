@@ -68,7 +68,7 @@ use isochrone_catalog::snapshot::PUBLIC_OID;
 use isochrone_catalog::temporary::{TemporarySchema, is_temporary};
 use isochrone_catalog::{CatalogSnapshot, Found, Names, Object, codec, store};
 use isochrone_exec::checks::{Deferred, DeferredMark};
-use isochrone_kv::{Isolation, KvStore, KvTxn};
+use isochrone_kv::{BoxFuture, Isolation, KvStore, KvTxn};
 use isochrone_pgwire::face::Notice;
 use isochrone_syntax::name::Name;
 use isochrone_types::store_error::kv_error;
@@ -508,50 +508,70 @@ pub(crate) fn bare_name(name: &ObjectName, schema: &str) -> Result<String, Error
 }
 
 /// Runs one DDL statement in the session's transaction; gives its command tag.
-pub async fn run(ctx: &mut DdlContext<'_>, statement: &ast::Statement) -> Result<String, Error> {
-    match statement {
-        ast::Statement::CreateTable(create) => create_table::run(ctx, create).await,
-        ast::Statement::CreateIndex(create) => index::run(ctx, create).await,
-        ast::Statement::AlterTable(alter) => alter::run(ctx, alter).await,
+pub fn run<'a>(
+    ctx: &'a mut DdlContext<'_>,
+    statement: &'a ast::Statement,
+) -> BoxFuture<'a, Result<String, Error>> {
+    Box::pin(async move {
+        match statement {
+            ast::Statement::CreateTable(create) => create_table::run(ctx, create).await,
+            ast::Statement::CreateIndex(create) => index::run(ctx, create).await,
+            ast::Statement::AlterTable(alter) => alter::run(ctx, alter).await,
 
-        ast::Statement::Drop { object_type, if_exists, names, cascade, .. } => {
-            drop::run(ctx, *object_type, *if_exists, names, *cascade).await
-        }
-        ast::Statement::CreateSchema { schema_name, if_not_exists, .. } => {
-            schema::create(ctx, schema_name, *if_not_exists).await
-        }
-        ast::Statement::AlterSchema(alter) => schema::alter(ctx, alter).await,
-        ast::Statement::CreateType { name, representation } => enums::create(ctx, name, representation).await,
-        ast::Statement::AlterType(alter) => enums::alter(ctx, alter).await,
-        ast::Statement::CreateExtension(create) => schema::create_extension(ctx, create).await,
-        ast::Statement::DropExtension(drop) => schema::drop_extension(ctx, drop).await,
-        ast::Statement::Truncate(truncate) => drop::truncate(ctx, truncate).await,
-        ast::Statement::CreateSequence {
-            temporary,
-            if_not_exists,
-            name,
-            data_type,
-            sequence_options,
-            owned_by,
-            ..
-        } => {
-            let name = Name::of(name)?;
-            let schema = ctx.begin_create(&name, *temporary).await?;
-            sequence::create(ctx, *if_not_exists, (schema, name.name), data_type, sequence_options, owned_by)
+            ast::Statement::Drop { object_type, if_exists, names, cascade, .. } => {
+                drop::run(ctx, *object_type, *if_exists, names, *cascade).await
+            }
+            ast::Statement::CreateSchema { schema_name, if_not_exists, .. } => {
+                schema::create(ctx, schema_name, *if_not_exists).await
+            }
+            ast::Statement::AlterSchema(alter) => schema::alter(ctx, alter).await,
+            ast::Statement::CreateType { name, representation } => {
+                enums::create(ctx, name, representation).await
+            }
+            ast::Statement::AlterType(alter) => enums::alter(ctx, alter).await,
+            ast::Statement::CreateExtension(create) => schema::create_extension(ctx, create).await,
+            ast::Statement::DropExtension(drop) => schema::drop_extension(ctx, drop).await,
+            ast::Statement::Truncate(truncate) => drop::truncate(ctx, truncate).await,
+            ast::Statement::CreateSequence {
+                temporary,
+                if_not_exists,
+                name,
+                data_type,
+                sequence_options,
+                owned_by,
+                ..
+            } => {
+                let name = Name::of(name)?;
+                let schema = ctx.begin_create(&name, *temporary).await?;
+                sequence::create(
+                    ctx,
+                    *if_not_exists,
+                    (schema, name.name),
+                    data_type,
+                    sequence_options,
+                    owned_by,
+                )
                 .await
+            }
+            other => Err(unsupported(other)),
         }
-        other => Err(unsupported(other)),
-    }
+    })
 }
 
 /// ANALYZE: keeps what was counted.
-pub async fn set_row_estimate(ctx: &mut DdlContext<'_>, oid: u32, rows: u64) -> Result<(), Error> {
-    if !ctx.is_temporary(oid) {
-        ctx.begin().await?;
-    }
-    let catalog = ctx.catalog();
-    let Some(entry) = catalog.table_by_oid(oid) else { return Ok(()) };
-    ctx.annotate(TableDescriptor { row_estimate: rows, ..TableDescriptor::clone(&entry.table) })
+pub fn set_row_estimate<'a>(
+    ctx: &'a mut DdlContext<'_>,
+    oid: u32,
+    rows: u64,
+) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        if !ctx.is_temporary(oid) {
+            ctx.begin().await?;
+        }
+        let catalog = ctx.catalog();
+        let Some(entry) = catalog.table_by_oid(oid) else { return Ok(()) };
+        ctx.annotate(TableDescriptor { row_estimate: rows, ..TableDescriptor::clone(&entry.table) })
+    })
 }
 
 /// 0A000 with the statement's first words.

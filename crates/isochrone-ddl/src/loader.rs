@@ -22,7 +22,7 @@ use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::RowCodec;
-use isochrone_kv::{KvStore, KvTxn, Lock, Sorter, TxnOptions};
+use isochrone_kv::{BoxFuture, KvStore, KvTxn, Lock, Sorter, TxnOptions};
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, Settings};
@@ -150,28 +150,30 @@ impl Loader {
     }
 
     /// Writes what was taken. `last`: nothing more comes.
-    pub async fn flush(&mut self, txn: &mut dyn KvTxn, last: bool) -> Result<(), Error> {
-        let mut sorted = self.sorter.drain().map_err(kv_error)?;
-        while let Some(mut entries) = sorted.next_batch().map_err(kv_error)? {
-            // One index at a time.
-            while let Some((first, _)) = entries.first() {
-                let rest =
-                    entries.split_off(entries.partition_point(|(key, _)| prefix(key) == prefix(first)));
-                match self.is_bulk() {
-                    true => self.write_bulk(entries, txn).await?,
-                    false => self.write_buffer(entries, txn).await?,
+    pub fn flush<'a>(&'a mut self, txn: &'a mut dyn KvTxn, last: bool) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let mut sorted = self.sorter.drain().map_err(kv_error)?;
+            while let Some(mut entries) = sorted.next_batch().map_err(kv_error)? {
+                // One index at a time.
+                while let Some((first, _)) = entries.first() {
+                    let rest =
+                        entries.split_off(entries.partition_point(|(key, _)| prefix(key) == prefix(first)));
+                    match self.is_bulk() {
+                        true => self.write_bulk(entries, txn).await?,
+                        false => self.write_buffer(entries, txn).await?,
+                    }
+                    entries = rest;
                 }
-                entries = rest;
+                self.settings.interrupt.check()?;
+                if self.rows >= STAGED_ROWS_MAX {
+                    tokio::task::yield_now().await;
+                }
             }
-            self.settings.interrupt.check()?;
-            if self.rows >= STAGED_ROWS_MAX {
-                tokio::task::yield_now().await;
+            if last && self.is_bulk() {
+                txn.refresh().await.map_err(kv_error)?; // LD3
             }
-        }
-        if last && self.is_bulk() {
-            txn.refresh().await.map_err(kv_error)?; // LD3
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// `None`: it is the key of a row.

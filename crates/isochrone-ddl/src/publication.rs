@@ -6,6 +6,7 @@ use isochrone_catalog::descriptor::{Generated, TableDescriptor};
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::publication::{Identity, Listing, OPERATIONS, Publication, flag};
 use isochrone_catalog::{codec, store};
+use isochrone_kv::BoxFuture;
 use isochrone_plan::bind::formula::Yields;
 use isochrone_syntax::fold;
 use isochrone_syntax::name::Name;
@@ -46,55 +47,69 @@ pub enum PublicationStep {
 }
 
 /// Does each step to the publication that it names.
-pub async fn run(ctx: &mut DdlContext<'_>, steps: &[(String, PublicationStep)]) -> Result<(), Error> {
-    ctx.begin().await?;
-    for (name, step) in steps {
-        ctx.settings.interrupt.check()?;
-        let catalog = ctx.catalog();
-        let free = |name: &String| match catalog.publication(name) {
-            Ok(_) => {
-                Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("publication \"{name}\" already exists")))
-            }
-            Err(_) => Ok(name.clone()),
-        };
-        let mut p = match (step, catalog.publication(name)) {
-            (&PublicationStep::Create(all_tables), _) => {
-                let (name, oid, owner) =
-                    (free(name)?, store::new_oid(ctx.store()).await?, ctx.role(&Role::Current)?);
-                Publication { oid, name, owner, all_tables, operations: [true; 4], ..Publication::default() }
-            }
-            (PublicationStep::Drop(if_exists), Err(missing)) => {
-                ctx.skip_if(*if_exists, missing)?;
-                continue;
-            }
-            (_, found) => Publication::clone(found?),
-        };
-        match step {
-            PublicationStep::Create(_) => {}
-            PublicationStep::Add(member) => list(ctx, &mut p, member, true).await?,
-            PublicationStep::Remove(member) => list(ctx, &mut p, member, false).await?,
-            PublicationStep::Clear | PublicationStep::Drop(_) => {
-                p.schemas.clear();
-                for table in catalog.tables().filter(|table| table.replication.listings.contains_key(&p.oid))
-                {
-                    let mut table = TableDescriptor::clone(table);
-                    table.replication.listings.remove(&p.oid);
-                    ctx.annotate(table)?;
+pub fn run<'a>(
+    ctx: &'a mut DdlContext<'_>,
+    steps: &'a [(String, PublicationStep)],
+) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        ctx.begin().await?;
+        for (name, step) in steps {
+            ctx.settings.interrupt.check()?;
+            let catalog = ctx.catalog();
+            let free = |name: &String| match catalog.publication(name) {
+                Ok(_) => Err(Error::new(
+                    SqlState::DUPLICATE_OBJECT,
+                    format!("publication \"{name}\" already exists"),
+                )),
+                Err(_) => Ok(name.clone()),
+            };
+            let mut p = match (step, catalog.publication(name)) {
+                (&PublicationStep::Create(all_tables), _) => {
+                    let (name, oid, owner) =
+                        (free(name)?, store::new_oid(ctx.store()).await?, ctx.role(&Role::Current)?);
+                    Publication {
+                        oid,
+                        name,
+                        owner,
+                        all_tables,
+                        operations: [true; 4],
+                        ..Publication::default()
+                    }
                 }
+                (PublicationStep::Drop(if_exists), Err(missing)) => {
+                    ctx.skip_if(*if_exists, missing)?;
+                    continue;
+                }
+                (_, found) => Publication::clone(found?),
+            };
+            match step {
+                PublicationStep::Create(_) => {}
+                PublicationStep::Add(member) => list(ctx, &mut p, member, true).await?,
+                PublicationStep::Remove(member) => list(ctx, &mut p, member, false).await?,
+                PublicationStep::Clear | PublicationStep::Drop(_) => {
+                    p.schemas.clear();
+                    for table in
+                        catalog.tables().filter(|table| table.replication.listings.contains_key(&p.oid))
+                    {
+                        let mut table = TableDescriptor::clone(table);
+                        table.replication.listings.remove(&p.oid);
+                        ctx.annotate(table)?;
+                    }
+                }
+                PublicationStep::Set(name, value) => set(&mut p, name, value)?,
+                PublicationStep::Rename(to) => p.name = free(to)?,
+                PublicationStep::Owner(role) => p.owner = ctx.role(role)?,
             }
-            PublicationStep::Set(name, value) => set(&mut p, name, value)?,
-            PublicationStep::Rename(to) => p.name = free(to)?,
-            PublicationStep::Owner(role) => p.owner = ctx.role(role)?,
+            if let PublicationStep::Drop(_) = step {
+                ctx.remove_row(p.oid, |c| _ = c.publications.remove(&p.oid))?;
+            } else {
+                ctx.put_row(ctx.key(p.oid), Some(codec::encode_publication(&p)), false, |c| {
+                    _ = c.publications.insert(p.oid, p.into())
+                })?;
+            }
         }
-        if let PublicationStep::Drop(_) = step {
-            ctx.remove_row(p.oid, |c| _ = c.publications.remove(&p.oid))?;
-        } else {
-            ctx.put_row(ctx.key(p.oid), Some(codec::encode_publication(&p)), false, |c| {
-                _ = c.publications.insert(p.oid, p.into())
-            })?;
-        }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 fn set(p: &mut Publication, name: &str, value: &str) -> Result<(), Error> {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use isochrone_catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::{Object, stored};
+use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 
@@ -46,74 +47,79 @@ pub enum RelationChange {
 }
 
 /// Runs it.
-pub async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterRelation) -> Result<String, Error> {
-    let tag = format!("ALTER {}", alter.kind);
-    let name = &alter.name;
-    if matches!(alter.kind, "TYPE" | "DOMAIN") {
-        ctx.begin().await?;
-        return crate::types::relocate(
-            ctx,
-            crate::types::named(ctx, name, alter.kind == "DOMAIN")?,
-            &alter.change,
-        )
-        .map(|()| tag);
-    }
-    ctx.begin_on(name).await?;
-    let Some(object) = ctx.find(name)? else {
-        if alter.if_exists {
-            ctx.notice("00000", format!("relation \"{}\" does not exist, skipping", name.name));
-            return Ok(tag);
+pub fn alter<'a>(
+    ctx: &'a mut DdlContext<'_>,
+    alter: &'a AlterRelation,
+) -> BoxFuture<'a, Result<String, Error>> {
+    Box::pin(async move {
+        let tag = format!("ALTER {}", alter.kind);
+        let name = &alter.name;
+        if matches!(alter.kind, "TYPE" | "DOMAIN") {
+            ctx.begin().await?;
+            return crate::types::relocate(
+                ctx,
+                crate::types::named(ctx, name, alter.kind == "DOMAIN")?,
+                &alter.change,
+            )
+            .map(|()| tag);
         }
-        return Err(ctx.names().missing(name));
-    };
-    let oid = match object {
-        Object::Index(table, id) if alter.kind == "INDEX" => {
-            return match &alter.change {
-                RelationChange::Name(new) => {
-                    crate::alter::rename_index(ctx, table, id, new).await.map(|()| tag)
-                }
-                RelationChange::Nothing => Ok(tag),
-                RelationChange::Parameters(change) => {
-                    let mut next = TableDescriptor::clone(&*ctx.lock_table(table).await?);
-                    for index in next.named_indexes_mut().filter(|i| i.id == id) {
-                        change.apply(index.method(), &mut index.parameters)?;
+        ctx.begin_on(name).await?;
+        let Some(object) = ctx.find(name)? else {
+            if alter.if_exists {
+                ctx.notice("00000", format!("relation \"{}\" does not exist, skipping", name.name));
+                return Ok(tag);
+            }
+            return Err(ctx.names().missing(name));
+        };
+        let oid = match object {
+            Object::Index(table, id) if alter.kind == "INDEX" => {
+                return match &alter.change {
+                    RelationChange::Name(new) => {
+                        crate::alter::rename_index(ctx, table, id, new).await.map(|()| tag)
                     }
-                    ctx.put_table(next).map(|()| tag)
-                }
-                RelationChange::Partition(by) => {
-                    crate::partition::set(ctx, table, id, by).await.map(|()| tag)
-                }
-                RelationChange::Reindex => reindex(ctx, table).await,
-                _ => Err(Error::syntax("an index is in the schema of its table")),
-            };
+                    RelationChange::Nothing => Ok(tag),
+                    RelationChange::Parameters(change) => {
+                        let mut next = TableDescriptor::clone(&*ctx.lock_table(table).await?);
+                        for index in next.named_indexes_mut().filter(|i| i.id == id) {
+                            change.apply(index.method(), &mut index.parameters)?;
+                        }
+                        ctx.put_table(next).map(|()| tag)
+                    }
+                    RelationChange::Partition(by) => {
+                        crate::partition::set(ctx, table, id, by).await.map(|()| tag)
+                    }
+                    RelationChange::Reindex => reindex(ctx, table).await,
+                    _ => Err(Error::syntax("an index is in the schema of its table")),
+                };
+            }
+            Object::Sequence(oid) if !alter.kind.ends_with("VIEW") => oid,
+            Object::Table(oid)
+                if alter.kind == "TABLE" || alter.kind.eq_ignore_ascii_case(ctx.table(oid)?.kind()) =>
+            {
+                oid
+            }
+            _ => {
+                let message = format!("\"{}\" is not a {}", name.name, alter.kind.to_lowercase());
+                return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+            }
+        };
+        match &alter.change {
+            RelationChange::Nothing => {}
+            RelationChange::Parameters(_) => {
+                return Err(Error::new(
+                    SqlState::WRONG_OBJECT_TYPE,
+                    format!("\"{}\" is not an index", name.name),
+                ));
+            }
+            RelationChange::Reindex => return reindex(ctx, ctx.named(name)?.oid).await,
+            RelationChange::Partition(by) => crate::partition::set(ctx, ctx.named(name)?.oid, 0, by).await?,
+            RelationChange::Table(changes) => crate::alter::change(ctx, name, changes).await?,
+            RelationChange::Schema(schema) => set_schema(ctx, oid, schema).await?,
+            RelationChange::Name(new) => rename(ctx, oid, new).await?,
+            RelationChange::Sequence(change) => sequence::alter(ctx, oid, change).await?,
         }
-        Object::Sequence(oid) if !alter.kind.ends_with("VIEW") => oid,
-        Object::Table(oid)
-            if alter.kind == "TABLE" || alter.kind.eq_ignore_ascii_case(ctx.table(oid)?.kind()) =>
-        {
-            oid
-        }
-        _ => {
-            let message = format!("\"{}\" is not a {}", name.name, alter.kind.to_lowercase());
-            return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
-        }
-    };
-    match &alter.change {
-        RelationChange::Nothing => {}
-        RelationChange::Parameters(_) => {
-            return Err(Error::new(
-                SqlState::WRONG_OBJECT_TYPE,
-                format!("\"{}\" is not an index", name.name),
-            ));
-        }
-        RelationChange::Reindex => return reindex(ctx, ctx.named(name)?.oid).await,
-        RelationChange::Partition(by) => crate::partition::set(ctx, ctx.named(name)?.oid, 0, by).await?,
-        RelationChange::Table(changes) => crate::alter::change(ctx, name, changes).await?,
-        RelationChange::Schema(schema) => set_schema(ctx, oid, schema).await?,
-        RelationChange::Name(new) => rename(ctx, oid, new).await?,
-        RelationChange::Sequence(change) => sequence::alter(ctx, oid, change).await?,
-    }
-    Ok(tag)
+        Ok(tag)
+    })
 }
 
 /// REINDEX: the table is written anew, with all its indexes.

@@ -45,76 +45,83 @@ fn invalid<T>(message: impl Into<String>) -> Result<T, Error> {
 }
 
 /// Runs it. Gives the routine that CREATE has made.
-pub async fn run(
-    ctx: &mut DdlContext<'_>,
-    statement: &RoutineStatement,
-    settings: &Settings,
-) -> Result<Option<Arc<Routine>>, Error> {
-    match &statement.action {
-        Action::Create { head, .. } => drop(ctx.begin_create(&head.name, false).await?),
-        _ => ctx.begin().await?,
-    }
-    schema::check_version(ctx, &statement.tag)?;
-    match &statement.action {
-        Action::Do(_) => return Err(Error::internal("DO is no DDL")),
-        Action::Create { replace, head, result, set, options } => {
-            let mut routine = define(ctx, head, result.as_deref(), *set)?;
-            apply(ctx, &mut routine, options, settings)?;
-            check(&routine, options)?;
-            routine.types().try_for_each(|ty| ctx.names().require_type(ty.or(Type::Void)))?;
-            let oid = match twin(ctx, &routine).filter(|_| *replace) {
-                Some(old) => check_replacement(&*owned(ctx, old.clone())?, &routine).map(|()| old.oid)?,
-                None => store::new_oid(ctx.store()).await?,
-            };
-            let routine = Routine { oid, ..routine };
-            if options.iter().any(|clause| matches!(clause, Clause::Body(_, true))) {
-                put_standard(ctx, routine, settings)?;
-            } else {
-                put(ctx, routine)?;
-            }
-            return Ok(ctx.catalog().routines.get(oid).cloned());
+pub fn run<'a>(
+    ctx: &'a mut DdlContext<'_>,
+    statement: &'a RoutineStatement,
+    settings: &'a Settings,
+) -> BoxFuture<'a, Result<Option<Arc<Routine>>, Error>> {
+    Box::pin(async move {
+        match &statement.action {
+            Action::Create { head, .. } => drop(ctx.begin_create(&head.name, false).await?),
+            _ => ctx.begin().await?,
         }
-        Action::Alter(reference, clauses) => {
-            let old = owned(ctx, find(reference, &ctx.names(), ctx.settings)?)?;
-            let mut new = Routine::clone(&old);
-            apply(ctx, &mut new, clauses, settings)?;
-            let (from, to) = (ctx.names().qualified_routine(&old), ctx.names().qualified_routine(&new));
-            if from != to {
-                follow(ctx, &old, &to).await?;
+        schema::check_version(ctx, &statement.tag)?;
+        match &statement.action {
+            Action::Do(_) => return Err(Error::internal("DO is no DDL")),
+            Action::Create { replace, head, result, set, options } => {
+                let mut routine = define(ctx, head, result.as_deref(), *set)?;
+                apply(ctx, &mut routine, options, settings)?;
+                check(&routine, options)?;
+                routine.types().try_for_each(|ty| ctx.names().require_type(ty.or(Type::Void)))?;
+                let oid = match twin(ctx, &routine).filter(|_| *replace) {
+                    Some(old) => check_replacement(&*owned(ctx, old.clone())?, &routine).map(|()| old.oid)?,
+                    None => store::new_oid(ctx.store()).await?,
+                };
+                let routine = Routine { oid, ..routine };
+                if options.iter().any(|clause| matches!(clause, Clause::Body(_, true))) {
+                    put_standard(ctx, routine, settings)?;
+                } else {
+                    put(ctx, routine)?;
+                }
+                return Ok(ctx.catalog().routines.get(oid).cloned());
             }
-            put(ctx, new)?;
-        }
-        Action::Drop { routines, if_exists, cascade } => {
-            for reference in routines {
-                match find(reference, &ctx.names(), ctx.settings) {
-                    Ok(routine) if ctx.owns_schema_of(routine.oid) => remove(ctx, routine, *cascade).await?,
-                    Ok(routine) => remove(ctx, owned(ctx, routine)?, *cascade).await?,
-                    Err(e) => ctx.skip_if(
-                        *if_exists
-                            && [
-                                SqlState::UNDEFINED_FUNCTION,
-                                SqlState::UNDEFINED_OBJECT,
-                                SqlState::INVALID_SCHEMA_NAME,
-                            ]
-                            .contains(&e.sqlstate),
-                        e,
-                    )?,
+            Action::Alter(reference, clauses) => {
+                let old = owned(ctx, find(reference, &ctx.names(), ctx.settings)?)?;
+                let mut new = Routine::clone(&old);
+                apply(ctx, &mut new, clauses, settings)?;
+                let (from, to) = (ctx.names().qualified_routine(&old), ctx.names().qualified_routine(&new));
+                if from != to {
+                    follow(ctx, &old, &to).await?;
+                }
+                put(ctx, new)?;
+            }
+            Action::Drop { routines, if_exists, cascade } => {
+                for reference in routines {
+                    match find(reference, &ctx.names(), ctx.settings) {
+                        Ok(routine) if ctx.owns_schema_of(routine.oid) => {
+                            remove(ctx, routine, *cascade).await?
+                        }
+                        Ok(routine) => remove(ctx, owned(ctx, routine)?, *cascade).await?,
+                        Err(e) => ctx.skip_if(
+                            *if_exists
+                                && [
+                                    SqlState::UNDEFINED_FUNCTION,
+                                    SqlState::UNDEFINED_OBJECT,
+                                    SqlState::INVALID_SCHEMA_NAME,
+                                ]
+                                .contains(&e.sqlstate),
+                            e,
+                        )?,
+                    }
                 }
             }
+            Action::Comment(reference, text) => {
+                check_size(text.as_ref().map_or(0, String::len))?;
+                let oid = owned(ctx, find(reference, &ctx.names(), ctx.settings)?)?.oid;
+                ctx.put_comment(
+                    oid,
+                    text.clone().map(|text| CommentDescriptor { oid, class: PG_PROC, text }),
+                )?;
+            }
+            Action::CreateTrigger { replace, table, trigger, columns, function } => {
+                trigger::create(ctx, table, (**trigger).clone(), columns, function, *replace).await?
+            }
+            Action::ChangeTriggers { table, if_exists, changes } => {
+                trigger::change(ctx, table, changes, *if_exists).await?
+            }
         }
-        Action::Comment(reference, text) => {
-            check_size(text.as_ref().map_or(0, String::len))?;
-            let oid = owned(ctx, find(reference, &ctx.names(), ctx.settings)?)?.oid;
-            ctx.put_comment(oid, text.clone().map(|text| CommentDescriptor { oid, class: PG_PROC, text }))?;
-        }
-        Action::CreateTrigger { replace, table, trigger, columns, function } => {
-            trigger::create(ctx, table, (**trigger).clone(), columns, function, *replace).await?
-        }
-        Action::ChangeTriggers { table, if_exists, changes } => {
-            trigger::change(ctx, table, changes, *if_exists).await?
-        }
-    }
-    Ok(None)
+        Ok(None)
+    })
 }
 
 fn owned(ctx: &DdlContext<'_>, routine: Arc<Routine>) -> Result<Arc<Routine>, Error> {

@@ -8,6 +8,7 @@ use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::temporary::{Stored, TemporarySchema, is_temporary};
 use isochrone_catalog::{CatalogSnapshot, store, stored};
+use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
@@ -145,25 +146,28 @@ pub fn due(state: &DdlState) -> Vec<(u32, bool)> {
 }
 
 /// ON COMMIT.
-pub async fn on_commit(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
-    let (notices, mut due) = (ctx.notices.len(), due(ctx.state));
-    due.sort_by_key(|(_, drops)| !drops);
-    for (oid, drops) in due {
-        let table = ctx.table(oid)?;
-        let emptied = |child| ctx.state.temporary.as_ref().is_some_and(|t| t.on_commit.contains_key(&child));
-        if drops {
-            drop::drop_relations(ctx, &[oid], true).await?;
-        } else if ctx.catalog().referring(oid).all(|(child, _)| emptied(child.oid)) {
-            let empty = crate::alter::fresh_copy(ctx, &table).await?;
-            ctx.put_table(empty)?;
-        } else {
-            return Err(Error::unsupported(
-                "ON COMMIT DELETE ROWS for a table whose children keep their rows",
-            ));
+pub fn on_commit<'a>(ctx: &'a mut DdlContext<'_>) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        let (notices, mut due) = (ctx.notices.len(), due(ctx.state));
+        due.sort_by_key(|(_, drops)| !drops);
+        for (oid, drops) in due {
+            let table = ctx.table(oid)?;
+            let emptied =
+                |child| ctx.state.temporary.as_ref().is_some_and(|t| t.on_commit.contains_key(&child));
+            if drops {
+                drop::drop_relations(ctx, &[oid], true).await?;
+            } else if ctx.catalog().referring(oid).all(|(child, _)| emptied(child.oid)) {
+                let empty = crate::alter::fresh_copy(ctx, &table).await?;
+                ctx.put_table(empty)?;
+            } else {
+                return Err(Error::unsupported(
+                    "ON COMMIT DELETE ROWS for a table whose children keep their rows",
+                ));
+            }
         }
-    }
-    ctx.notices.truncate(notices);
-    Ok(())
+        ctx.notices.truncate(notices);
+        Ok(())
+    })
 }
 
 /// DISCARD TEMP. By TM1 nothing else has to go, and by TM3 the rows go when no transaction can come back to them.

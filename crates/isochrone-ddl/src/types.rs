@@ -13,6 +13,7 @@ use isochrone_catalog::descriptor::{CheckDescriptor, ColumnDescriptor, TableDesc
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::types::{EnumDescriptor, TypeDescriptor, no_type};
 use isochrone_catalog::{codec, store, stored};
+use isochrone_kv::BoxFuture;
 use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::bind::types::type_from_text;
 use isochrone_syntax::name::Name;
@@ -98,49 +99,54 @@ pub enum AttributeChange {
 }
 
 /// Runs it; gives the command tag.
-pub async fn run(ctx: &mut DdlContext<'_>, statement: &TypeStatement) -> Result<String, Error> {
-    match &statement.action {
-        TypeAction::CreateDomain(name, ..)
-        | TypeAction::CreateComposite(name, _)
-        | TypeAction::CreateRange(name, _) => drop(ctx.begin_create(name, false).await?),
-        _ => ctx.begin().await?,
-    }
-    match &statement.action {
-        TypeAction::CreateDomain(name, base, clauses) => create_domain(ctx, name, base, clauses).await?,
-        TypeAction::CreateRange(name, options) => create_range(ctx, name, options).await?,
-        TypeAction::CreateComposite(name, attributes) => {
-            let new = new_type(ctx, name, |n| Ok(Type::row_of(n))).await?;
-            change_attributes(ctx, new, attributes)?;
+pub fn run<'a>(
+    ctx: &'a mut DdlContext<'_>,
+    statement: &'a TypeStatement,
+) -> BoxFuture<'a, Result<String, Error>> {
+    Box::pin(async move {
+        match &statement.action {
+            TypeAction::CreateDomain(name, ..)
+            | TypeAction::CreateComposite(name, _)
+            | TypeAction::CreateRange(name, _) => drop(ctx.begin_create(name, false).await?),
+            _ => ctx.begin().await?,
         }
-        TypeAction::AlterDomain(name, change) => {
-            let mut domain = descriptor(ctx, named(ctx, name, true)?)?;
-            lock_users(ctx, domain.ty).await?;
-            change_domain(ctx, &mut domain, change).await?;
-            put(ctx, domain)?;
-        }
-        TypeAction::AlterComposite(name, changes) => {
-            let old = composite(ctx, name)?;
-            lock_users(ctx, old.ty).await?;
-            change_attributes(ctx, old, changes)?;
-        }
-        TypeAction::Drop { if_exists, names, cascade } => {
-            let mut going = Vec::new();
-            for name in names {
-                match find(ctx, name, statement.is_domain) {
-                    Ok(ty) if ctx.owns_schema_of(ty.oid()) => going.push(ty),
-                    Ok(ty) => going.push(ctx.require_type_owner(ty)?),
-                    Err(e) => ctx.skip_if(
-                        *if_exists
-                            && ![SqlState::WRONG_OBJECT_TYPE, SqlState::INSUFFICIENT_PRIVILEGE]
-                                .contains(&e.sqlstate),
-                        e,
-                    )?,
-                }
+        match &statement.action {
+            TypeAction::CreateDomain(name, base, clauses) => create_domain(ctx, name, base, clauses).await?,
+            TypeAction::CreateRange(name, options) => create_range(ctx, name, options).await?,
+            TypeAction::CreateComposite(name, attributes) => {
+                let new = new_type(ctx, name, |n| Ok(Type::row_of(n))).await?;
+                change_attributes(ctx, new, attributes)?;
             }
-            users::drop_named(ctx, going, *cascade).await?;
+            TypeAction::AlterDomain(name, change) => {
+                let mut domain = descriptor(ctx, named(ctx, name, true)?)?;
+                lock_users(ctx, domain.ty).await?;
+                change_domain(ctx, &mut domain, change).await?;
+                put(ctx, domain)?;
+            }
+            TypeAction::AlterComposite(name, changes) => {
+                let old = composite(ctx, name)?;
+                lock_users(ctx, old.ty).await?;
+                change_attributes(ctx, old, changes)?;
+            }
+            TypeAction::Drop { if_exists, names, cascade } => {
+                let mut going = Vec::new();
+                for name in names {
+                    match find(ctx, name, statement.is_domain) {
+                        Ok(ty) if ctx.owns_schema_of(ty.oid()) => going.push(ty),
+                        Ok(ty) => going.push(ctx.require_type_owner(ty)?),
+                        Err(e) => ctx.skip_if(
+                            *if_exists
+                                && ![SqlState::WRONG_OBJECT_TYPE, SqlState::INSUFFICIENT_PRIVILEGE]
+                                    .contains(&e.sqlstate),
+                            e,
+                        )?,
+                    }
+                }
+                users::drop_named(ctx, going, *cascade).await?;
+            }
         }
-    }
-    Ok(statement.tag.clone())
+        Ok(statement.tag.clone())
+    })
 }
 
 /// Takes the collations that sort by code points; others are 0A000.

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::store;
+use isochrone_kv::BoxFuture;
 use isochrone_plan::bind;
 use isochrone_syntax::fold;
 use isochrone_syntax::name::Name;
@@ -65,66 +66,73 @@ pub enum ViewAction {
 }
 
 /// Runs it. Gives the materialized view that is to be filled next, if there is one.
-pub async fn run(
-    ctx: &mut DdlContext<'_>,
-    statement: &ViewStatement,
-) -> Result<Option<TableDescriptor>, Error> {
-    schema::check_version(ctx, statement.tag)?;
-    let name = &statement.name;
-    if !matches!(statement.action, ViewAction::Create { .. }) {
-        ctx.begin_on(name).await?;
-    }
-    let (mut table, view) = match &statement.action {
-        ViewAction::Create { replace, temporary, columns, view } => {
-            let implied = !temporary
-                && ctx.state.temporary.is_some()
-                && !view.materialized
-                && define(ctx, columns, view)?.1.sources.iter().any(|s| ctx.is_temporary(s.oid));
-            if implied {
-                ctx.notice("00000", format!("view \"{}\" will be a temporary view", name.name));
-            }
-            let schema = ctx.begin_create(name, *temporary || implied).await?;
-            let (columns, view) = define(ctx, columns, view)?;
-            let table = match view.materialized {
-                true => {
-                    let mut parts = Parts::default();
-                    parts.columns.extend(columns);
-                    create_from_parts(ctx, (schema, name.name.clone()), parts, statement.conditional).await?
+pub fn run<'a>(
+    ctx: &'a mut DdlContext<'_>,
+    statement: &'a ViewStatement,
+) -> BoxFuture<'a, Result<Option<TableDescriptor>, Error>> {
+    Box::pin(async move {
+        schema::check_version(ctx, statement.tag)?;
+        let name = &statement.name;
+        if !matches!(statement.action, ViewAction::Create { .. }) {
+            ctx.begin_on(name).await?;
+        }
+        let (mut table, view) = match &statement.action {
+            ViewAction::Create { replace, temporary, columns, view } => {
+                let implied = !temporary
+                    && ctx.state.temporary.is_some()
+                    && !view.materialized
+                    && define(ctx, columns, view)?.1.sources.iter().any(|s| ctx.is_temporary(s.oid));
+                if implied {
+                    ctx.notice("00000", format!("view \"{}\" will be a temporary view", name.name));
                 }
-                false => Some(create(ctx, schema, name, columns, *replace).await?),
-            };
-            let Some(table) = table else { return Ok(None) };
-            (table, view)
-        }
-        ViewAction::Options(..) if ctx.find(name)?.is_none() => {
-            return ctx.skip_if(statement.conditional, ctx.names().missing(name)).map(|()| None);
-        }
-        ViewAction::Options(options, reset) => {
-            let (table, mut view) = named(ctx, name, "view")?;
-            view.options.retain(|(name, _)| !options.iter().any(|(n, _)| n == name));
-            view.options.extend(options.iter().filter(|_| !reset).cloned());
-            (table, view)
-        }
-        ViewAction::Refresh { concurrently, unpopulated } => {
-            let (mut table, view) = named(ctx, name, "materialized view")?;
-            if *concurrently {
-                return check_concurrent(&table, &view).map(|()| Some(table));
+                let schema = ctx.begin_create(name, *temporary || implied).await?;
+                let (columns, view) = define(ctx, columns, view)?;
+                let table = match view.materialized {
+                    true => {
+                        let mut parts = Parts::default();
+                        parts.columns.extend(columns);
+                        create_from_parts(ctx, (schema, name.name.clone()), parts, statement.conditional)
+                            .await?
+                    }
+                    false => Some(create(ctx, schema, name, columns, *replace).await?),
+                };
+                let Some(table) = table else { return Ok(None) };
+                (table, view)
             }
-            ctx.state.on_commit.push(Action::ClearTable(table.table_id));
-            table.table_id = ctx.fresh_table_id().await?;
-            (table, ViewDescriptor { unpopulated: *unpopulated, ..view })
+            ViewAction::Options(..) if ctx.find(name)?.is_none() => {
+                return ctx.skip_if(statement.conditional, ctx.names().missing(name)).map(|()| None);
+            }
+            ViewAction::Options(options, reset) => {
+                let (table, mut view) = named(ctx, name, "view")?;
+                view.options.retain(|(name, _)| !options.iter().any(|(n, _)| n == name));
+                view.options.extend(options.iter().filter(|_| !reset).cloned());
+                (table, view)
+            }
+            ViewAction::Refresh { concurrently, unpopulated } => {
+                let (mut table, view) = named(ctx, name, "materialized view")?;
+                if *concurrently {
+                    return check_concurrent(&table, &view).map(|()| Some(table));
+                }
+                ctx.state.on_commit.push(Action::ClearTable(table.table_id));
+                table.table_id = ctx.fresh_table_id().await?;
+                (table, ViewDescriptor { unpopulated: *unpopulated, ..view })
+            }
+        };
+        let (oid, checked, filled) =
+            (table.oid, view.option("check_option").is_some(), view.materialized && !view.unpopulated);
+        table.view = Some(Arc::new(view));
+        ctx.lock(oid).await?;
+        ctx.write_table(table)?;
+        let table = ctx.table(oid)?;
+        if checked
+            && !bind::view_target::is_updatable(&ctx.query.view(ctx.names()), ctx.settings, &table, None)
+        {
+            return Err(Error::unsupported(
+                "WITH CHECK OPTION on a view that is not automatically updatable",
+            ));
         }
-    };
-    let (oid, checked, filled) =
-        (table.oid, view.option("check_option").is_some(), view.materialized && !view.unpopulated);
-    table.view = Some(Arc::new(view));
-    ctx.lock(oid).await?;
-    ctx.write_table(table)?;
-    let table = ctx.table(oid)?;
-    if checked && !bind::view_target::is_updatable(&ctx.query.view(ctx.names()), ctx.settings, &table, None) {
-        return Err(Error::unsupported("WITH CHECK OPTION on a view that is not automatically updatable"));
-    }
-    Ok(filled.then(|| TableDescriptor::clone(&table)))
+        Ok(filled.then(|| TableDescriptor::clone(&table)))
+    })
 }
 
 fn named(ctx: &DdlContext<'_>, name: &Name, kind: &str) -> Result<(TableDescriptor, ViewDescriptor), Error> {

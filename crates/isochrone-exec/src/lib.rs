@@ -62,7 +62,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use isochrone_base::Value;
 use isochrone_base::memory::Account;
 use isochrone_catalog::relation::{CatalogView, Sequences};
-use isochrone_kv::{KvStore, Lock};
+use isochrone_kv::{BoxFuture, KvStore, Lock};
 use isochrone_pgwire::face::RowSink;
 use isochrone_plan::batch::{Batch, ROW_BYTES};
 use isochrone_plan::eval::{EvalCx, RowRef, SubAnswer, eval};
@@ -539,17 +539,19 @@ impl Cursor {
     }
 
     /// Gives rows to a sink, at most `rows_max` (0: all).
-    pub async fn run_to_sink(
-        &mut self,
-        context: &mut ExecContext<'_>,
-        sink: &mut dyn RowSink,
+    pub fn run_to_sink<'a>(
+        &'a mut self,
+        context: &'a mut ExecContext<'_>,
+        sink: &'a mut dyn RowSink,
         rows_max: u64,
-    ) -> Result<RunOutcome, Error> {
-        match self.plan.depth() {
-            Depth::Shallow => self.give(context, sink, rows_max).await,
-            // One stack for all batches.
-            Depth::Deep => Deep::new(self.give(context, sink, rows_max)).await,
-        }
+    ) -> BoxFuture<'a, Result<RunOutcome, Error>> {
+        Box::pin(async move {
+            match self.plan.depth() {
+                Depth::Shallow => self.give(context, sink, rows_max).await,
+                // One stack for all batches.
+                Depth::Deep => Deep::new(self.give(context, sink, rows_max)).await,
+            }
+        })
     }
 
     async fn give(

@@ -17,7 +17,7 @@ use isochrone_base::{Key, KeyRange};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::rows::index_range;
 use isochrone_catalog::statistics::{ColumnStatistics, TableStatistics};
-use isochrone_kv::{Isolation, KvStore, ScanOptions, TxnOptions};
+use isochrone_kv::{BoxFuture, Isolation, KvStore, ScanOptions, TxnOptions};
 use isochrone_plan::table::TableReader;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error};
@@ -85,79 +85,82 @@ fn block_bytes(block: &Block) -> usize {
 }
 
 /// Samples a table. `memory` holds the rows meanwhile.
-pub async fn sample(
-    store: &Arc<dyn KvStore>,
-    table: &Arc<TableDescriptor>,
+pub fn sample<'a>(
+    store: &'a Arc<dyn KvStore>,
+    table: &'a Arc<TableDescriptor>,
     effort: Effort,
     mut memory: Account,
-) -> Result<TableStatistics, Error> {
-    let options =
-        TxnOptions { isolation: Isolation::ReadCommitted, read_only: true, ..TxnOptions::default() };
-    let mut txn = store.begin(options);
-    let bytes_max = KEPT_BYTES_MAX.min(memory.budget().share() / KEPT_PART);
-    let mut coin = Coin(0x9e37_79b9_7f4a_7c15);
-    let mut ranges = vec![index_range(table.table_id, 0)];
-    let (mut blocks, mut bytes): (Vec<Block>, usize) = (Vec::new(), 0);
-    // Each row that is read stands for `weight` rows. Of the blocks that are read, one in 2^`skips` is kept.
-    let (mut rows, mut weight, mut skips) = (0.0, 1.0, 0);
-    for _ in 0..ROUNDS_MAX {
-        for range in std::mem::take(&mut ranges) {
-            let head = ScanOptions { reverse: false, rows_max: effort.block_rows };
-            let page = txn.scan(&range, head).await.map_err(kv_error)?;
-            rows += weight * page.rows.len() as f64;
-            if !page.rows.is_empty() && (0..skips).all(|_| coin.toss()) {
-                let block: Block =
-                    page.rows.iter().map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
-                bytes += block_bytes(&block);
-                blocks.push(block);
-                while bytes > bytes_max {
-                    coin.halve(&mut blocks);
-                    (bytes, skips) = (blocks.iter().map(block_bytes).sum(), skips + 1);
+) -> BoxFuture<'a, Result<TableStatistics, Error>> {
+    Box::pin(async move {
+        let options =
+            TxnOptions { isolation: Isolation::ReadCommitted, read_only: true, ..TxnOptions::default() };
+        let mut txn = store.begin(options);
+        let bytes_max = KEPT_BYTES_MAX.min(memory.budget().share() / KEPT_PART);
+        let mut coin = Coin(0x9e37_79b9_7f4a_7c15);
+        let mut ranges = vec![index_range(table.table_id, 0)];
+        let (mut blocks, mut bytes): (Vec<Block>, usize) = (Vec::new(), 0);
+        // Each row that is read stands for `weight` rows. Of the blocks that are read, one in 2^`skips` is kept.
+        let (mut rows, mut weight, mut skips) = (0.0, 1.0, 0);
+        for _ in 0..ROUNDS_MAX {
+            for range in std::mem::take(&mut ranges) {
+                let head = ScanOptions { reverse: false, rows_max: effort.block_rows };
+                let page = txn.scan(&range, head).await.map_err(kv_error)?;
+                rows += weight * page.rows.len() as f64;
+                if !page.rows.is_empty() && (0..skips).all(|_| coin.toss()) {
+                    let block: Block =
+                        page.rows.iter().map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
+                    bytes += block_bytes(&block);
+                    blocks.push(block);
+                    while bytes > bytes_max {
+                        coin.halve(&mut blocks);
+                        (bytes, skips) = (blocks.iter().map(block_bytes).sum(), skips + 1);
+                    }
+                    memory.set(bytes)?;
                 }
-                memory.set(bytes)?;
-            }
-            let Some(rest) = page.rest else { continue };
-            let tail = txn.scan(&rest, ScanOptions { reverse: true, rows_max: 1 }).await.map_err(kv_error)?;
-            match tail.rows.first() {
-                Some((last, _)) if rest.start[..] < last[..] => {
-                    let cut = middle(&rest.start, last);
-                    ranges.push(KeyRange { start: rest.start, end: cut.clone() });
-                    ranges.push(KeyRange { start: cut, end: rest.end });
+                let Some(rest) = page.rest else { continue };
+                let tail =
+                    txn.scan(&rest, ScanOptions { reverse: true, rows_max: 1 }).await.map_err(kv_error)?;
+                match tail.rows.first() {
+                    Some((last, _)) if rest.start[..] < last[..] => {
+                        let cut = middle(&rest.start, last);
+                        ranges.push(KeyRange { start: rest.start, end: cut.clone() });
+                        ranges.push(KeyRange { start: cut, end: rest.end });
+                    }
+                    Some(_) => ranges.push(rest),
+                    None => ranges.extend(tail.rest),
                 }
-                Some(_) => ranges.push(rest),
-                None => ranges.extend(tail.rest),
+                tokio::task::yield_now().await;
             }
-            tokio::task::yield_now().await;
-        }
-        if ranges.len() > effort.ranges_max {
-            blocks.sort_by(|a, b| a[0].0.cmp(&b[0].0));
-            coin.halve(&mut blocks);
-            coin.halve(&mut ranges);
-            (bytes, weight) = (blocks.iter().map(block_bytes).sum(), 2.0 * weight);
-        }
-    }
-    drop(txn);
-    blocks.sort_by(|a, b| a[0].0.cmp(&b[0].0));
-    let mut columns = BTreeMap::new();
-    for (at, column) in table.columns.iter().enumerate().filter(|_| !blocks.is_empty()) {
-        let reader = TableReader::new(table, 0, false, &[at])?;
-        let (mut values, mut row) = (Vec::<(Datum, usize)>::new(), [Datum::Null]);
-        for (number, block) in blocks.iter().enumerate() {
-            for (key, value) in block {
-                reader.decode_into(key, value, &mut row)?;
-                // A run of equal values that crosses into the next block is still seen once.
-                let run = values.last().filter(|(last, of)| of + 1 >= number && *last == row[0]);
-                let number = run.map_or(number, |(_, of)| *of);
-                values.push((std::mem::take(&mut row[0]), number));
+            if ranges.len() > effort.ranges_max {
+                blocks.sort_by(|a, b| a[0].0.cmp(&b[0].0));
+                coin.halve(&mut blocks);
+                coin.halve(&mut ranges);
+                (bytes, weight) = (blocks.iter().map(block_bytes).sum(), 2.0 * weight);
             }
         }
-        let is_long = values.len() > effort.block_rows;
-        columns.insert(column.id, Arc::new(ColumnStatistics::of(column.ty, values, rows)));
-        if is_long {
-            tokio::task::yield_now().await;
+        drop(txn);
+        blocks.sort_by(|a, b| a[0].0.cmp(&b[0].0));
+        let mut columns = BTreeMap::new();
+        for (at, column) in table.columns.iter().enumerate().filter(|_| !blocks.is_empty()) {
+            let reader = TableReader::new(table, 0, false, &[at])?;
+            let (mut values, mut row) = (Vec::<(Datum, usize)>::new(), [Datum::Null]);
+            for (number, block) in blocks.iter().enumerate() {
+                for (key, value) in block {
+                    reader.decode_into(key, value, &mut row)?;
+                    // A run of equal values that crosses into the next block is still seen once.
+                    let run = values.last().filter(|(last, of)| of + 1 >= number && *last == row[0]);
+                    let number = run.map_or(number, |(_, of)| *of);
+                    values.push((std::mem::take(&mut row[0]), number));
+                }
+            }
+            let is_long = values.len() > effort.block_rows;
+            columns.insert(column.id, Arc::new(ColumnStatistics::of(column.ty, values, rows)));
+            if is_long {
+                tokio::task::yield_now().await;
+            }
         }
-    }
-    Ok(TableStatistics { rows, columns })
+        Ok(TableStatistics { rows, columns })
+    })
 }
 
 #[cfg(test)]

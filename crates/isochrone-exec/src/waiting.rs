@@ -25,9 +25,7 @@ pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
         }
         WaitingCall::Log(name) => {
             let (names, shared) = x.catalog.names().zip(x.catalog.session()).ok_or_else(no_session)?;
-            let call: isochrone_kv::BoxFuture<'_, _> =
-                Box::pin(isochrone_changes::functions::call(name, &args, names, shared.clone(), x.eval));
-            return call.await;
+            return isochrone_changes::functions::call(name, &args, names, shared.clone(), x.eval).await;
         }
         WaitingCall::Sequence(name) => return sequence(name, &args, x).await,
         WaitingCall::Size(name) => return Box::pin(crate::size::call(name, &args, x)).await,

@@ -12,6 +12,7 @@ mod roles;
 use isochrone_catalog::defaults::Change;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::roles::PUBLIC;
+use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
 use isochrone_types::Error;
 
@@ -130,47 +131,54 @@ pub struct AccessStatement {
 }
 
 /// Runs it.
-pub async fn run(ctx: &mut DdlContext<'_>, statement: &AccessStatement) -> Result<(), Error> {
-    ctx.begin().await?;
-    match &statement.access {
-        Access::CreateRole(name, options) => roles::create(ctx, name, options).await,
-        Access::AlterRole(role, options) => roles::alter(ctx, ctx.role(role)?, options),
-        Access::DropRoles(roles, if_exists) => {
-            ctx.names().require_attribute("createrole", "drop role")?;
-            roles.iter().try_for_each(|role| match ctx.role(role) {
-                Ok(oid) => roles::remove(ctx, oid),
-                Err(missing) => ctx.skip_if(*if_exists, missing),
-            })
-        }
-        Access::Setting(role, database, change) => {
-            let role = role.as_ref().map_or(Ok(PUBLIC), |role| ctx.role(role))?;
-            roles::set(
-                ctx,
-                role,
-                database.as_deref().map_or(Ok(0), |name| crate::database::named(ctx, name))?,
-                change,
-            )
-            .await
-        }
-        Access::Policy(statement) => policies::run(ctx, statement).await,
-        Access::Membership(grant) => roles::grant(ctx, grant),
-        Access::Privileges(grant, objects) => grants::grant(ctx, grant, objects).await,
-        Access::Owner(target, role, if_exists) => match grants::resolve(ctx, target) {
-            Ok((oid, kind)) => owner_to(ctx, oid, kind, role),
-            Err(missing) => ctx.skip_if(*if_exists, missing),
-        },
-        Access::Reassign(from, to) => from.iter().try_for_each(|from| {
-            grants::reassign(ctx, ctx.require_privileges_of(from)?, ctx.require_privileges_of(to)?)
-        }),
-        Access::DropOwned(roles, cascade) => {
-            let roles =
-                roles.iter().map(|role| ctx.require_privileges_of(role)).collect::<Result<Vec<_>, _>>()?;
-            for role in &roles {
-                policies::forget_role(ctx, *role).await?;
+pub fn run<'a>(
+    ctx: &'a mut DdlContext<'_>,
+    statement: &'a AccessStatement,
+) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        ctx.begin().await?;
+        match &statement.access {
+            Access::CreateRole(name, options) => roles::create(ctx, name, options).await,
+            Access::AlterRole(role, options) => roles::alter(ctx, ctx.role(role)?, options),
+            Access::DropRoles(roles, if_exists) => {
+                ctx.names().require_attribute("createrole", "drop role")?;
+                roles.iter().try_for_each(|role| match ctx.role(role) {
+                    Ok(oid) => roles::remove(ctx, oid),
+                    Err(missing) => ctx.skip_if(*if_exists, missing),
+                })
             }
-            grants::drop_owned(ctx, &roles, *cascade).await
+            Access::Setting(role, database, change) => {
+                let role = role.as_ref().map_or(Ok(PUBLIC), |role| ctx.role(role))?;
+                roles::set(
+                    ctx,
+                    role,
+                    database.as_deref().map_or(Ok(0), |name| crate::database::named(ctx, name))?,
+                    change,
+                )
+                .await
+            }
+            Access::Policy(statement) => policies::run(ctx, statement).await,
+            Access::Membership(grant) => roles::grant(ctx, grant),
+            Access::Privileges(grant, objects) => grants::grant(ctx, grant, objects).await,
+            Access::Owner(target, role, if_exists) => match grants::resolve(ctx, target) {
+                Ok((oid, kind)) => owner_to(ctx, oid, kind, role),
+                Err(missing) => ctx.skip_if(*if_exists, missing),
+            },
+            Access::Reassign(from, to) => from.iter().try_for_each(|from| {
+                grants::reassign(ctx, ctx.require_privileges_of(from)?, ctx.require_privileges_of(to)?)
+            }),
+            Access::DropOwned(roles, cascade) => {
+                let roles = roles
+                    .iter()
+                    .map(|role| ctx.require_privileges_of(role))
+                    .collect::<Result<Vec<_>, _>>()?;
+                for role in &roles {
+                    policies::forget_role(ctx, *role).await?;
+                }
+                grants::drop_owned(ctx, &roles, *cascade).await
+            }
         }
-    }
+    })
 }
 
 impl DdlContext<'_> {

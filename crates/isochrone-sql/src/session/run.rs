@@ -1025,7 +1025,7 @@ impl Job<'_> {
                 Made::Nothing
             }
             Job::View(view) => Made::Table(isochrone_ddl::view::run(ctx, view).await?),
-            Job::Type(statement) => Made::Tag(Box::pin(isochrone_ddl::types::run(ctx, statement)).await?),
+            Job::Type(statement) => Made::Tag(isochrone_ddl::types::run(ctx, statement).await?),
             Job::AlterRelation(alter) => Made::Tag(isochrone_ddl::alter_relation(ctx, alter).await?),
             Job::Database(statement) => Made::Tag(isochrone_ddl::run_database(ctx, statement).await?),
             Job::Publication(_, steps) => {

@@ -67,7 +67,7 @@ impl Session {
             if !db.statistics.claim(table, began, planned.is_short) {
                 continue;
             }
-            let work = Box::pin(sample(db.store(), table, Effort::AUTOMATIC, self.activity.account()));
+            let work = sample(db.store(), table, Effort::AUTOMATIC, self.activity.account());
             let outcome = tokio::select! {
                 biased;
                 () = deadline.get_or_insert_with(|| db.timer().sleep(SAMPLE_WAIT_MAX)) => None,
