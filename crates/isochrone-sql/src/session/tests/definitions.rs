@@ -5,7 +5,8 @@ use isochrone_catalog::store;
 
 use super::*;
 
-pub(super) async fn replay(script: &str, level: &str) {
+pub(super) async fn replay(file: &str, level: &str) {
+    let script = read_script(file);
     let db = database();
     let mut c = Client::new(&db).await;
     c.ok(&format!("set default_transaction_isolation = '{level}'")).await;
@@ -43,29 +44,29 @@ pub(super) async fn replay(script: &str, level: &str) {
 #[tokio::test]
 async fn foreign_keys() {
     for level in ["serializable", "read committed"] {
-        replay(include_str!("definitions/foreign_keys.txt"), level).await;
+        replay("definitions/foreign_keys", level).await;
     }
 }
 
 #[tokio::test]
 async fn indexes() {
-    replay(include_str!("definitions/indexes.txt"), "serializable").await;
+    replay("definitions/indexes", "serializable").await;
 }
 
 /// PostgreSQL has no such partitions: the answers are our own.
 #[tokio::test]
 async fn partitions() {
-    replay(include_str!("definitions/partitions.txt"), "serializable").await;
+    replay("definitions/partitions", "serializable").await;
 }
 
 #[tokio::test]
 async fn columns() {
-    replay(include_str!("definitions/columns.txt"), "serializable").await;
+    replay("definitions/columns", "serializable").await;
 }
 
 #[tokio::test]
 async fn catalog() {
-    replay(include_str!("definitions/catalog.txt"), "serializable").await;
+    replay("definitions/catalog", "serializable").await;
 }
 
 #[tokio::test]
@@ -101,32 +102,32 @@ async fn copy_computes_columns_and_checks_keys_at_its_end() {
 
 #[tokio::test]
 async fn domains() {
-    replay(include_str!("types/domains.txt"), "serializable").await;
+    replay("types/domains", "serializable").await;
 }
 
 #[tokio::test]
 async fn composites() {
-    replay(include_str!("types/composites.txt"), "serializable").await;
+    replay("types/composites", "serializable").await;
 }
 
 #[tokio::test]
 async fn ranges() {
-    replay(include_str!("types/ranges.txt"), "serializable").await;
+    replay("types/ranges", "serializable").await;
 }
 
 #[tokio::test]
 async fn assignments() {
-    replay(include_str!("types/assignments.txt"), "serializable").await;
+    replay("types/assignments", "serializable").await;
 }
 
 #[tokio::test]
 async fn small_types() {
-    replay(include_str!("types/small_types.txt"), "serializable").await;
+    replay("types/small_types", "serializable").await;
 }
 
 #[tokio::test]
 async fn jsonpath() {
-    replay(include_str!("types/jsonpath.txt"), "serializable").await;
+    replay("types/jsonpath", "serializable").await;
 }
 
 #[tokio::test]

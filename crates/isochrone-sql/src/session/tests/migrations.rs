@@ -7,8 +7,8 @@ const LEVELS: [&str; 3] = ["serializable", "repeatable read", "read committed"];
 
 #[tokio::test]
 async fn as_in_postgresql() {
-    replay(include_str!("definitions/deferrable.txt"), LEVELS[2]).await;
-    replay(include_str!("definitions/tables.txt"), LEVELS[0]).await;
+    replay("definitions/deferrable", LEVELS[2]).await;
+    replay("definitions/tables", LEVELS[0]).await;
 }
 
 #[tokio::test]

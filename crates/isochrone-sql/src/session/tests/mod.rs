@@ -252,3 +252,9 @@ pub async fn golden(client: &mut Client, script: &str) {
         Client::check(&sql, &got, &want);
     }
 }
+
+/// Reads a script at run time, so that changing it needs no build.
+#[allow(clippy::disallowed_methods, reason = "a test reads its own cases")]
+fn read_script(name: &str) -> String {
+    std::fs::read_to_string(format!("{}/src/session/tests/{name}.txt", env!("CARGO_MANIFEST_DIR"))).unwrap()
+}

@@ -70,7 +70,7 @@ async fn functions_know_what_the_transaction_is_like() {
 
 #[tokio::test]
 async fn roles_and_grants_as_in_postgresql() {
-    definitions::replay(include_str!("definitions/roles.txt"), "serializable").await;
+    definitions::replay("definitions/roles", "serializable").await;
 }
 
 #[tokio::test]
@@ -92,5 +92,5 @@ async fn a_login_has_its_role_and_its_defaults() {
 
 #[tokio::test]
 async fn stored_expressions_and_types_need_usage_of_their_schema() {
-    definitions::replay(include_str!("definitions/usage.txt"), "serializable").await;
+    definitions::replay("definitions/usage", "serializable").await;
 }

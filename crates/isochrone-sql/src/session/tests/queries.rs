@@ -5,9 +5,7 @@
 use super::*;
 
 pub(super) async fn as_recorded(file: &str) {
-    let path = format!("{}/src/session/tests/queries/{file}.txt", env!("CARGO_MANIFEST_DIR"));
-    #[allow(clippy::disallowed_methods, reason = "a test reads its own cases")]
-    let script = std::fs::read_to_string(path).unwrap();
+    let script = read_script(&format!("queries/{file}"));
     let mut c = Client::new(&database()).await;
     let mut wrong = String::new();
     for case in script.split("\n> ").skip(1) {

@@ -7,7 +7,7 @@ use super::*;
 async fn as_postgresql() {
     let mut c = Client::new(&database()).await;
     let mut wrong = String::new();
-    for step in concat!("\n", include_str!("sessions.txt")).split("\n> ").skip(1) {
+    for step in format!("\n{}", read_script("sessions")).split("\n> ").skip(1) {
         let (sql, want) = step.split_once('\n').unwrap();
         let out = match sql.split_once(" << ") {
             Some((copy, data)) => c.copy(copy, data.replace(" << ", "\n").as_bytes(), 3).await,

@@ -53,5 +53,5 @@ async fn wrong_defaults_and_checks_are_refused_when_they_are_made() {
 
 #[tokio::test]
 async fn later_overloads_change_no_stored_expression() {
-    definitions::replay(include_str!("definitions/overloads.txt"), "serializable").await;
+    definitions::replay("definitions/overloads", "serializable").await;
 }

@@ -19,7 +19,7 @@ async fn stored_keys(db: &Frontend) -> usize {
 
 #[tokio::test]
 async fn as_in_postgresql() {
-    definitions::replay(include_str!("definitions/temporary.txt"), "serializable").await;
+    definitions::replay("definitions/temporary", "serializable").await;
 }
 
 #[tokio::test(start_paused = true)]
