@@ -182,7 +182,7 @@ impl JsonLines {
     }
 
     /// Some whole lines, in UTF-8. An error is the last one.
-    pub fn next(&mut self) -> BoxFuture<'_, Option<Bytes>> {
+    pub fn next_lines(&mut self) -> BoxFuture<'_, Option<Bytes>> {
         Box::pin(async move {
             let e = match self.lines.collect(self.reader.as_mut()?).await {
                 Ok(text) => return Some(text),

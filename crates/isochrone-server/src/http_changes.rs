@@ -46,7 +46,7 @@ async fn open(access: &HttpAccess, uri: &Uri, headers: &HeaderMap) -> Result<Res
         futures_util::stream::unfold((JsonLines::new(reader, events), session), |mut state| async move {
             // This runtime also keeps the node's leases.
             tokio::task::yield_now().await;
-            Some((Ok::<_, Infallible>(state.0.next().await?), state))
+            Some((Ok::<_, Infallible>(state.0.next_lines().await?), state))
         });
     let kind = if events { "text/event-stream" } else { "application/x-ndjson" };
     Ok(([(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, "no-store")], Body::from_stream(lines))

@@ -12,7 +12,7 @@
 //!
 //! Failure: windows are charged to the session's memory (53200). A cursor whose query has failed cannot be moved (55000).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use isochrone_base::Timestamp;
@@ -138,6 +138,30 @@ fn cannot_run(name: &str) -> Error {
     Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("portal \"{name}\" cannot be run"))
 }
 
+/// The cursors and named portals of a session.
+#[derive(Default)]
+pub(super) struct Cursors {
+    pub open: BTreeMap<String, Box<Cursor>>,
+    /// How many were ever declared.
+    pub declared: u64,
+}
+
+impl Cursors {
+    /// ROLLBACK TO: cursors that were made after that many others go.
+    pub(super) fn close_after(&mut self, declared: u64) {
+        self.open.retain(|_, c| c.number <= declared);
+    }
+
+    /// Keeps only the held cursors of committed transactions (CU3).
+    pub(super) fn end_transaction(&mut self, committed: bool) {
+        self.open.retain(|_, c| {
+            c.held |= committed && c.options.hold && !c.failed;
+            c.shown.set(None);
+            c.held
+        });
+    }
+}
+
 impl Session {
     pub(super) async fn declare(
         &mut self,
@@ -146,7 +170,7 @@ impl Session {
         body: &str,
         outer: &Portal,
     ) -> Result<(), Error> {
-        if self.cursors.len() >= NAMED_MAX {
+        if self.cursors.open.len() >= NAMED_MAX {
             return Err(Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many cursors"));
         }
         self.nesting.cursor = true;
@@ -166,7 +190,7 @@ impl Session {
         let mut cursor = self.new_cursor(name, portal, options, outer.prepared.text.clone())?;
         Box::pin(self.open_query(&mut cursor.portal)).await?;
         self.note_snapshot(&mut cursor);
-        self.cursors.insert(name.to_string(), cursor);
+        self.cursors.open.insert(name.to_string(), cursor);
         Ok(())
     }
 
@@ -176,10 +200,11 @@ impl Session {
         name: Option<&str>,
         answer: crate::routine::Answer,
     ) -> Result<String, Error> {
-        if self.cursors.len() >= NAMED_MAX {
+        if self.cursors.open.len() >= NAMED_MAX {
             return Err(Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many cursors"));
         }
-        let name = name.map_or_else(|| format!("<unnamed portal {}>", self.declared + 1), str::to_owned);
+        let name =
+            name.map_or_else(|| format!("<unnamed portal {}>", self.cursors.declared + 1), str::to_owned);
         let column = |(name, ty): &(Arc<str>, _)| isochrone_pgwire::face::OutputColumn {
             name: name.to_string(),
             ty: *ty,
@@ -205,13 +230,13 @@ impl Session {
         )?;
         (cursor.window.rows, cursor.window.memory, cursor.tag) =
             (answer.rows.into(), answer.memory, Some(format!("SELECT {}", answer.count)));
-        self.cursors.insert(name.clone(), cursor);
+        self.cursors.open.insert(name.clone(), cursor);
         Ok(name)
     }
 
     /// Keeps the result of [`Session::bind`] under a name. 42P03 for a name in use, 54000 past [`PORTALS_MAX`].
     pub fn name_portal(&mut self, name: &str, portal: Portal, formats: Formats) -> Result<(), Error> {
-        if self.cursors.len() >= PORTALS_MAX {
+        if self.cursors.open.len() >= PORTALS_MAX {
             let text = format!("too many portals: at most {PORTALS_MAX} are possible");
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, text));
         }
@@ -219,7 +244,7 @@ impl Session {
             (CursorOptions { scroll: Some(false), ..CursorOptions::default() }, portal.prepared.text.clone());
         let mut cursor = self.new_cursor(name, portal, options, source)?;
         cursor.formats = formats;
-        self.cursors.insert(name.to_string(), cursor);
+        self.cursors.open.insert(name.to_string(), cursor);
         Ok(())
     }
 
@@ -230,22 +255,22 @@ impl Session {
         options: CursorOptions,
         source: Arc<str>,
     ) -> Result<Box<Cursor>, Error> {
-        if self.cursors.contains_key(name) {
+        if self.cursors.open.contains_key(name) {
             return Err(Error::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
         }
         let mut memory = self.activity.account();
         memory.grow(2 * name.len() + source.len() + row_bytes(&portal.params))?;
         let bytes_max = options.scroll.map_or(WINDOW_BYTES, |scroll| if scroll { usize::MAX } else { 0 });
-        self.declared += 1;
+        self.cursors.declared += 1;
         let entry = CursorEntry { name: name.to_string(), source, options, created: self.db.now() };
-        self.shared.objects.cursors().insert(self.declared, entry);
+        self.shared.objects.cursors().insert(self.cursors.declared, entry);
         let width = portal.columns().map_or(0, <[_]>::len);
         Ok(Box::new(Cursor {
             shown: isochrone_catalog::session_objects::Position::new(&self.shared, name),
             portal,
             options,
             formats: Formats::All(false),
-            number: self.declared,
+            number: self.cursors.declared,
             snapshot: None,
             window: Window {
                 rows: VecDeque::new(),
@@ -266,7 +291,7 @@ impl Session {
 
     /// The statement of a cursor and the formats in which Execute gives its rows; 34000 when there is none.
     pub fn portal(&self, name: &str) -> Result<(Arc<Prepared>, Formats), Error> {
-        match self.cursors.get(name) {
+        match self.cursors.open.get(name) {
             Some(cursor) => Ok((cursor.portal.prepared.clone(), cursor.formats.clone())),
             None if self.status == isochrone_pgwire::face::TxnStatus::Failed => {
                 Err(Session::in_failed_block())
@@ -276,19 +301,19 @@ impl Session {
     }
 
     pub(super) fn is_binary_cursor(&self, name: &str) -> bool {
-        self.cursors.get(name).is_some_and(|c| c.options.binary)
+        self.cursors.open.get(name).is_some_and(|c| c.options.binary)
     }
 
     fn take_cursor(&mut self, name: &str) -> Result<Box<Cursor>, Error> {
-        if self.cursors.get(name).is_some_and(|c| c.failed) {
+        if self.cursors.open.get(name).is_some_and(|c| c.failed) {
             return Err(cannot_run(name));
         }
-        self.cursors.remove(name).ok_or_else(|| unknown("cursor", name))
+        self.cursors.open.remove(name).ok_or_else(|| unknown("cursor", name))
     }
 
     fn return_cursor(&mut self, name: &str, cursor: Box<Cursor>) {
         cursor.shown.set(cursor.window.key(cursor.position).filter(|_| !cursor.held));
-        self.cursors.insert(name.to_string(), cursor);
+        self.cursors.open.insert(name.to_string(), cursor);
     }
 
     /// The protocol's Execute.
@@ -340,7 +365,7 @@ impl Session {
         skip: bool,
         sink: &mut dyn RowSink,
     ) -> Result<i64, Error> {
-        if self.cursors.get(name).is_some_and(|c| c.portal.prepared.plan.is_none() && c.tag.is_none()) {
+        if self.cursors.open.get(name).is_some_and(|c| c.portal.prepared.plan.is_none() && c.tag.is_none()) {
             return Err(cannot_run(name));
         }
         let mut cursor = self.take_cursor(name)?;
@@ -448,35 +473,21 @@ impl Session {
     /// Closes the cursor of this name (34000 if there is none), or all.
     pub fn close(&mut self, name: Option<&str>) -> Result<(), Error> {
         match name {
-            None => self.cursors.clear(),
-            Some(name) => drop(self.cursors.remove(name).ok_or_else(|| unknown("cursor", name))?),
+            None => self.cursors.open.clear(),
+            Some(name) => drop(self.cursors.open.remove(name).ok_or_else(|| unknown("cursor", name))?),
         }
         Ok(())
-    }
-
-    /// ROLLBACK TO: cursors that were made after that many others go.
-    pub(super) fn close_cursors_after(&mut self, declared: u64) {
-        self.cursors.retain(|_, c| c.number <= declared);
     }
 
     /// CU3, before COMMIT.
     pub(super) async fn fill_held_cursors(&mut self) -> Result<(), Error> {
-        let open = self.cursors.iter().filter(|(_, c)| c.options.hold && c.tag.is_none() && !c.failed);
+        let open = self.cursors.open.iter().filter(|(_, c)| c.options.hold && c.tag.is_none() && !c.failed);
         for name in open.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             let mut cursor = self.take_cursor(&name)?;
             self.compute(&mut cursor, i64::MAX, 0, None).await?;
-            self.cursors.insert(name, cursor);
+            self.cursors.open.insert(name, cursor);
         }
         Ok(())
-    }
-
-    /// CU3, when the transaction has ended.
-    pub(super) fn end_cursors(&mut self, committed: bool) {
-        self.cursors.retain(|_, c| {
-            c.held |= committed && c.options.hold && !c.failed;
-            c.shown.set(None);
-            c.held
-        });
     }
 }
 

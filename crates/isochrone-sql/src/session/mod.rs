@@ -31,6 +31,7 @@ mod log;
 mod login;
 mod nested;
 mod next_txn;
+mod notices;
 mod online_index;
 pub(crate) mod placement;
 pub(crate) mod plans;
@@ -81,9 +82,6 @@ pub use plans::{PLANS_MAX, PlanCache, Prepared};
 pub use portal::{Portal, Step};
 pub use prepared::{STATEMENTS_BYTES_MAX, STATEMENTS_MAX};
 
-/// Notices kept for the client; later ones are dropped.
-const NOTICES_MAX: usize = 1_000;
-
 /// One client's session. Not shared: one call at a time.
 pub struct Session {
     frontend: Arc<Frontend>,
@@ -122,11 +120,9 @@ pub struct Session {
     listener: Option<isochrone_catalog::notify::Listener>,
     statements: prepared::Statements,
     replication: log::Replication,
-    cursors: BTreeMap<String, Box<cursor::Cursor>>,
-    /// Cursors that were ever declared.
-    declared: u64,
+    cursors: cursor::Cursors,
     copy: Option<Box<CopyIn>>,
-    notices: Vec<Notice>,
+    notices: notices::Notices,
     pub(crate) nesting: nested::Nesting,
     /// The view that plans are made with, while neither catalog nor path change.
     view: Option<Arc<SessionView>>,
@@ -184,10 +180,9 @@ impl Session {
             listener: None,
             statements: Default::default(),
             replication: Default::default(),
-            cursors: BTreeMap::new(),
-            declared: 0,
+            cursors: Default::default(),
             copy: None,
-            notices: Vec::new(),
+            notices: Default::default(),
             nesting: Default::default(),
             view: None,
         }
@@ -275,21 +270,15 @@ impl Session {
 
     /// Notices since the last call.
     pub fn take_notices(&mut self) -> Vec<Notice> {
-        // Lower levels come only from RAISE, which was judged under its routine's settings.
-        self.notices
-            .retain(|n| !matches!(n.severity, "NOTICE" | "WARNING") || self.settings.sends(n.severity));
-        std::mem::take(&mut self.notices)
+        self.notices.take(&self.settings)
     }
 
-    pub(crate) fn warn(&mut self, sqlstate: SqlState, message: &str) {
-        if self.notices.len() < NOTICES_MAX {
-            let notice = Notice::new("WARNING", sqlstate.code(), message.to_string());
-            self.notices.push(notice);
-        }
+    fn warn(&mut self, sqlstate: SqlState, message: &str) {
+        self.notices.push(Notice::new("WARNING", sqlstate.code(), message.to_string()));
     }
 
     /// After any change of settings: what depends on them.
-    pub(crate) fn settings_changed(&mut self) {
+    fn settings_changed(&mut self) {
         self.settings.follow_roles(&self.snapshot().roles);
         self.report_superuser();
         self.shared.set_settings(&self.settings);

@@ -31,8 +31,6 @@ use crate::routine::{Answer, DEEP_PLANS_MAX, DEPTH_MAX, Programs, invoke, too_de
 
 /// The savepoint of a block with handlers. No user's has this name.
 pub(super) const BLOCK: &str = "\0";
-/// Notices that wait for the client, in bytes; later ones are dropped, with a warning.
-const NOTICE_BYTES_MAX: usize = 4 << 20;
 /// Steps of routines between two turns for others, where nobody looks at the time.
 const PAUSE_STEPS: u32 = 1_024;
 
@@ -49,7 +47,6 @@ pub(crate) struct Nesting {
     pub(super) has_called: bool,
     /// NE3.
     pub(super) committed: bool,
-    pub(super) notice_bytes: usize,
     /// How many of the blocks and routines around forbid COMMIT.
     atomic: usize,
     steps: u32,
@@ -62,7 +59,6 @@ impl Nesting {
     pub(super) fn reset(&mut self, alone: bool) {
         *self = Nesting {
             programs: std::mem::take(&mut self.programs),
-            notice_bytes: self.notice_bytes,
             atomic: usize::from(!alone),
             ..Nesting::default()
         };
@@ -98,6 +94,13 @@ impl Session {
     pub(crate) fn is_off(&self, setting: &str) -> bool {
         self.settings.get_opt(setting).and_then(|value| isochrone_catalog::settings::parse_bool(&value))
             == Some(false)
+    }
+
+    /// RAISE below the level of an error.
+    pub(crate) fn raise_notice(&mut self, severity: &'static str, fields: Error) {
+        if self.settings.sends(severity) {
+            self.notices.raise(severity, fields);
+        }
     }
 
     /// After each step of a routine.
@@ -198,30 +201,6 @@ impl Session {
             self.view();
             Ok(())
         })
-    }
-
-    /// RAISE below the level of an error.
-    pub(crate) fn raise_notice(&mut self, severity: &'static str, fields: Error) {
-        if self.notices.is_empty() {
-            self.nesting.notice_bytes = 0;
-        }
-        if self.nesting.notice_bytes > NOTICE_BYTES_MAX || !self.settings.sends(severity) {
-            return;
-        }
-        self.nesting.notice_bytes += fields.bytes() + fields.message.len();
-        self.notices.push(match self.nesting.notice_bytes > NOTICE_BYTES_MAX {
-            true => Notice::new(
-                "WARNING",
-                SqlState::WARNING.code(),
-                "further notices of this statement are dropped".to_owned(),
-            ),
-            false => Notice {
-                severity,
-                sqlstate: fields.sqlstate.code(),
-                message: fields.message.clone(),
-                fields: Some(fields),
-            },
-        });
     }
 
     /// The plan, and whether it is for this session alone.

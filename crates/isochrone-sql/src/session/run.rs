@@ -160,7 +160,7 @@ impl Session {
         last: bool,
         sink: &mut dyn RowSink,
     ) -> Result<Outcome, Error> {
-        let start = (self.notices.len(), self.settings.mark(), self.declared);
+        let start = (self.notices.mark(), self.settings.mark(), self.cursors.declared);
         if let Statement::Query(_) = statement {
             let fresh = matches!(portal.state, PortalState::Start);
             let first = fresh && self.txn.as_ref().is_none_or(|t| t.statements == 0);
@@ -231,10 +231,10 @@ impl Session {
         (notices, settings, cursors): &(usize, isochrone_catalog::settings::Mark, u64),
     ) {
         if self.nesting.has_called {
-            self.notices.truncate(*notices);
+            self.notices.rollback_to(*notices);
             self.settings.restore(settings);
             self.settings_changed();
-            self.close_cursors_after(*cursors);
+            self.cursors.close_after(*cursors);
         }
     }
 
@@ -600,7 +600,7 @@ impl Session {
                         "DISCARD ALL cannot run inside a transaction block",
                     ));
                 }
-                self.cursors.clear();
+                self.cursors.open.clear();
                 self.unlisten(None)?;
                 self.close_statements();
                 self.sequences.discard();
@@ -776,7 +776,7 @@ impl Session {
             Ok(made)
         });
         notices.retain(|notice| self.settings.sends(notice.severity));
-        self.notices.extend(notices.into_iter().take(super::NOTICES_MAX.saturating_sub(self.notices.len())));
+        notices.into_iter().for_each(|notice| self.notices.push(notice));
         self.view = None;
         result
     }

@@ -494,7 +494,7 @@ impl Session {
     /// The work that a transaction has put off until COMMIT.
     async fn prepare_commit(&mut self) -> Result<(), Error> {
         let cancel = self.cancel.clone();
-        if !self.cursors.is_empty() {
+        if !self.cursors.open.is_empty() {
             cancel.guard_always(Box::pin(self.fill_held_cursors())).await?;
         }
         self.before_commit().await?;
@@ -519,7 +519,7 @@ impl Session {
         if self.status == TxnStatus::Idle && self.txn.is_none() {
             self.block = BlockModes::default();
             *self.shared.objects.transaction_number() = None;
-            self.end_cursors(true);
+            self.cursors.end_transaction(true);
             self.settings.commit();
             self.settings_changed_if_needed();
         }
@@ -569,7 +569,7 @@ impl Session {
             }
             Err(_) => {
                 *self.shared.objects.transaction_number() = None;
-                self.end_cursors(false);
+                self.cursors.end_transaction(false);
                 self.rollback_channels();
             }
         }
@@ -640,7 +640,7 @@ impl Session {
     pub(super) fn abandon(&mut self) {
         self.copy = None;
         *self.shared.objects.transaction_number() = None;
-        self.end_cursors(false);
+        self.cursors.end_transaction(false);
         self.rollback_channels();
         self.claims.back_to(0);
         self.drop_early_locks();
@@ -682,7 +682,7 @@ impl Session {
     pub(super) fn savepoint(&mut self, name: &str) -> Result<(), Error> {
         self.need_block("SAVEPOINT")?;
         let mark = self.settings.mark();
-        let (claims, declared) = (self.claims.mark(), self.declared);
+        let (claims, declared) = (self.claims.mark(), self.cursors.declared);
         let channels = self.shared.objects.channels().mark();
         let txn = self.transaction();
         if txn.saves.len() >= SAVEPOINTS_MAX {
@@ -738,7 +738,7 @@ impl Session {
         self.claims.back_to(save.claims);
         self.shared.objects.channels().rollback_to(save.channels);
         let (settings, declared) = (save.settings.clone(), save.declared);
-        self.close_cursors_after(declared);
+        self.cursors.close_after(declared);
         self.settings.restore(&settings);
         self.settings_changed();
         self.status = TxnStatus::InBlock;
