@@ -10,6 +10,8 @@ pub mod assignment;
 pub mod claims;
 pub mod schedule;
 pub mod state;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
