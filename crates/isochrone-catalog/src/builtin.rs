@@ -1,4 +1,6 @@
 //! PostgreSQL's built-in types, functions, operators, casts and operator classes, with their oids.
+//!
+//! `crates/isochrone-pg-catalog/src/data/generate.sql` writes the list.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

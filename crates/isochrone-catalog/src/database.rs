@@ -1,5 +1,5 @@
-//! What all sessions of a gateway share: the store, the cached catalog, table locks, sequences, jobs, and the list of
-//! sessions (for cancel requests and `pg_stat_activity`); and whether it may serve at all ([`Database::settle`]).
+//! What all sessions of a gateway share: the store, the cached catalog, table locks, sequences, jobs and the
+//! list of sessions. [`Database::settle`] decides whether the gateway may serve at all.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,7 +34,7 @@ pub(crate) const CONNECT_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Sessions of one node; one more is refused with 53300.
 pub const SESSIONS_MAX: usize = 10_000;
 
-/// The database as one gateway has it. See the file's head.
+/// The state that the front ends of one gateway share.
 pub struct Database {
     store: Arc<dyn KvStore>,
     env: Env,

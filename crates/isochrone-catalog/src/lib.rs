@@ -1,6 +1,12 @@
-//! The catalog: descriptors stored as rows below the first user table, a cached snapshot of them per node, the locks
-//! that keep transactions and DDL apart on a node (`locks`) and between nodes (`gateways`), sequences, advisory locks, and
-//! defaults of settings.
+//! The catalog, and the other state that all front ends of a gateway share.
+//!
+//! * [`descriptor`] defines objects, [`store`] keeps them as rows, and [`snapshot`] is one version of them all.
+//! * [`names`] resolves names. [`registry`] adds the system tables and functions that higher crates implement.
+//! * [`locks`] keeps transactions and DDL apart on one node, and [`gateways`] does so between nodes.
+//! * [`roles`], [`grants`] and [`login`] control access. [`rows`] encodes and decodes the rows of tables.
+//! * [`database::Database`] holds a gateway's caches, sequences, advisory locks and notifications.
+//!
+//! This crate knows no plans and runs no statement.
 
 pub mod advisory;
 mod audit;

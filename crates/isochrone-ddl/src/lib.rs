@@ -8,7 +8,7 @@
 //! * `create_table` CREATE TABLE; `alter` ALTER TABLE; `drop` DROP and TRUNCATE; `schema` schemas and extensions;
 //!   `database`; `sequence`; `index` CREATE INDEX
 //! * `column` ALTER TABLE on columns; `foreign_key`; `index_keys` what an index is on; `comment`
-//! * `stored` relations that expressions name; `expressions` the columns that they use
+//! * `expressions` the columns that stored expressions use
 //! * `rewrite` moves a table's rows to a new id or fills an index, in bounded batches
 //!
 //! Invariants

@@ -24,7 +24,7 @@ use isochrone_types::{Error, Settings, SqlState};
 
 use crate::unique::UniqueKey;
 
-/// Reads between two turns for other sessions.
+/// Reads between two yields to other sessions.
 const PAUSE_READS: usize = 256;
 /// New keys of children at which a statement looks for their parents before its end.
 const EARLY_KEYS: usize = if cfg!(test) { 100 } else { 32_768 };

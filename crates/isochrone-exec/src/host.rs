@@ -55,7 +55,7 @@ pub trait HostSession: Send {
 pub enum Host<'a> {
     /// A transaction and its deferred checks.
     Txn(&'a mut (dyn KvTxn + 'static), &'a mut Deferred),
-    /// The same, for a routine that cannot wait, not even for its next turn.
+    /// The same, for a routine that cannot wait, not even for its next time slice.
     Detached(&'a mut (dyn KvTxn + 'static), &'a mut Deferred),
     /// A session that has a transaction.
     Session(&'a mut (dyn HostSession + 'static)),

@@ -4,14 +4,14 @@
 //! subqueries, memory accounts) and is handed the rest ([`ExecContext`]) at each call, so that a portal can be
 //! suspended and resumed.
 //!
-//! * [`eval`] expressions; `ops` operators; `scan` reading tables; `join`; `group`; `distinct` (and set operations); `sorter`, with its `runs` on disk
+//! * `ops` operators; `scan` reading tables; `join`; `group`; `distinct` (and set operations); `sorter`, with its `runs` on disk
 //! * `function` set-returning functions; `window`; `repeat` lateral joins and recursion; `spool` rows that are read again
-//! * `memo` answers of correlated subqueries; `pushdown` long scans, at the shards; `decimal` quick arithmetic
+//! * `memo` answers of correlated subqueries; `pushdown` long scans, at the shards
 //! * `dml` INSERT, UPDATE, DELETE; `fast` the short way for statements on one row
 //!
 //! Invariants
 //!   OP1  Rows kept by sorts, hash tables and materialised results are charged to the statement's account before more
-//!        come; what does not fit fails with 53200. Batches under way hold [`batch::BATCH_BYTES`] at most, and one row.
+//!        come; what does not fit fails with 53200. Batches under way hold [`isochrone_plan::batch::BATCH_BYTES`] at most, and one row.
 //!   OP2  The cancel flag is looked at once per batch of every operator, and per row of loops without batches (57014).
 //!   OP3  A changing statement never meets its own changes: it writes only after it has read, unless what it reads
 //!        next cannot contain what it wrote, or that is hidden.
@@ -185,7 +185,7 @@ type Visit<'v> = dyn Fn(&mut dyn FnMut(&Expr)) + Sync + 'v;
 
 /// What a batch counts in [`Exec::pause`].
 pub(crate) const BATCH_WORK: u32 = 32;
-/// Work between two turns for others, where nobody looks at the time.
+/// Work between two yields, when no scheduler measures time slices.
 const PAUSE_WORK: u32 = 256;
 
 /// What operators see during one call.
@@ -249,7 +249,7 @@ impl Exec<'_> {
         self.check_cancel()?;
         self.state.work += work;
         if self.state.work >= PAUSE_WORK || self.eval.settings.interrupt.is_due() {
-            // Coming back maps a stack and polls every level again, which may take a whole turn by itself.
+            // Coming back maps a stack and polls every level again, which may take a whole time slice by itself.
             if self.plan.depth() == Depth::Deep
                 && self.state.work as usize / self.plan.nodes.max(1) < PAUSE_WORK as usize
             {

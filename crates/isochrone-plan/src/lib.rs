@@ -1,5 +1,6 @@
-//! Planning: from a bound statement to an immutable [`Plan`] that is shared by every execution.
+//! Planning: from a syntax tree to an immutable [`Plan`] that is shared by every execution.
 //!
+//! * [`bind`] resolves names and types; [`eval`] computes expressions; [`table`] and [`index_codec`] encode rows
 //! * [`expr`], [`rel`] what the binder makes
 //! * `build` relational trees to [`node`]s, predicates pushed down; `access` keys and ranges of indexes from predicates
 //! * `join` methods of joins; `order` their order; `semi` IN as a join; `nulls` outer joins that are inner ones

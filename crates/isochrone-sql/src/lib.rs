@@ -1,7 +1,7 @@
-//! The query layer: catalog, binding, planning, execution, sessions.
+//! The SQL front end: sessions, portals, the plan cache, PL/pgSQL and subscriptions.
 //!
-//! `session` splits and classifies a text. `bind` turns the parser's tree into typed expressions, `plan` chooses
-//! lookups, scans and joins, and `exec` runs the plan in an [`isochrone_kv::KvTxn`]. See `docs/query-journey.md`.
+//! [`session::Frontend`] opens sessions. A session has each statement parsed, planned and executed by the crates
+//! below, in an [`isochrone_kv::KvTxn`]. See `docs/query-journey.md`.
 //!
 //! This crate knows no shards, and the parser's tree goes no higher than here.
 #![forbid(unsafe_code)]

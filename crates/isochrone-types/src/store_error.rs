@@ -1,4 +1,4 @@
-//! One table: what the layers below say, and the SQLSTATE that the client hears.
+//! Gives each error of the key-value store its SQLSTATE.
 
 use isochrone_kv as kv;
 

@@ -9,7 +9,7 @@ FROM pg_class c JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 JOIN pg_typ
     JOIN pg_type t ON t.oid = coalesce(nullif(d.typbasetype, 0), d.oid)
 WHERE c.oid < 16384 AND relkind IN ('r', 'v') AND relname !~ '^_' GROUP BY c.oid ORDER BY relnamespace, relname;
 
-\o builtin.txt
+\o ../../../isochrone-catalog/src/data/builtin.txt
 \qecho '# Made by generate.sql. Oids and properties of built-in objects: a catalog, its columns, its rows.'
 \pset tuples_only off
 \pset footer off

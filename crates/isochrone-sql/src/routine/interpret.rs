@@ -104,7 +104,7 @@ impl<'a> Frame<'a> {
             let Some(step) = self.program.steps.get(c.next) else { break };
             (self.at, c.next) = (c.next, c.next + 1);
             if let Runner::Session(session) = &mut self.runner
-                && session.is_turn_over()
+                && session.should_yield()
             {
                 tokio::task::yield_now().await;
             }

@@ -55,7 +55,6 @@ mod views;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_catalog::advisory::{Claims, SessionAdvisory};

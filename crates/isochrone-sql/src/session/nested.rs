@@ -13,7 +13,7 @@ use isochrone_catalog::variables::Variables;
 use isochrone_exec::host::Running;
 use isochrone_exec::{Cursor, ExecContext, Host, HostSession, RunOutcome};
 use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::{Notice, Outcome, RowSink, TxnStatus};
+use isochrone_pgwire::face::{Outcome, RowSink, TxnStatus};
 use isochrone_plan::Plan;
 use isochrone_plan::eval::{EvalCx, RowRef, eval};
 use isochrone_plan::expr::Expr;
@@ -31,7 +31,7 @@ use crate::routine::{Answer, DEEP_PLANS_MAX, DEPTH_MAX, Programs, invoke, too_de
 
 /// The savepoint of a block with handlers. No user's has this name.
 pub(super) const BLOCK: &str = "\0";
-/// Steps of routines between two turns for others, where nobody looks at the time.
+/// Steps of routines between two yields, when no scheduler measures time slices.
 const PAUSE_STEPS: u32 = 1_024;
 
 /// What runs inside the client's statement.
@@ -104,7 +104,7 @@ impl Session {
     }
 
     /// After each step of a routine.
-    pub(crate) fn is_turn_over(&mut self) -> bool {
+    pub(crate) fn should_yield(&mut self) -> bool {
         self.nesting.steps = (self.nesting.steps + 1) % PAUSE_STEPS;
         self.nesting.steps == 0 || self.settings.eval().interrupt.is_due()
     }
