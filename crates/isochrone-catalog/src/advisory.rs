@@ -48,6 +48,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use crate::relation::{AdvisoryCall, AdvisoryLocks};
+use crate::snapshot::FIRST_DATABASE;
 
 /// Locks that one session may hold; one more is refused with 53200.
 pub const LOCKS_MAX: usize = 10_000;
@@ -89,7 +90,7 @@ impl Tag {
         };
         let (Tag::One(database, _) | Tag::Two(database, ..)) = self;
         let mut key = keyspace::advisory_key(class, number);
-        if database != crate::snapshot::FIRST_DATABASE {
+        if database != FIRST_DATABASE {
             key.extend(database.to_be_bytes());
         }
         key

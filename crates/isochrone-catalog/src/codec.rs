@@ -11,12 +11,16 @@ mod routines;
 
 use isochrone_base::Bytes;
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
+use isochrone_types::catalog::Label;
+use isochrone_types::row::{decode_row, encode_row};
 use isochrone_types::{Error, Type};
 
 use crate::descriptor::{
     CheckDescriptor, ColumnDescriptor, CommentDescriptor, DatabaseDescriptor, ExtensionDescriptor,
     IndexDescriptor, IndexState, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
+use crate::roles::RoleDescriptor;
+use crate::types::{EnumDescriptor, TypeDescriptor};
 
 pub use access::{encode_grants, encode_role};
 pub use replication::encode_publication;
@@ -48,9 +52,9 @@ pub enum Descriptor {
     /// An extension.
     Extension(ExtensionDescriptor),
     /// An enum.
-    Enum(crate::types::EnumDescriptor),
+    Enum(EnumDescriptor),
     /// A domain, a composite type or a range.
-    Type(crate::types::TypeDescriptor),
+    Type(TypeDescriptor),
     /// A database.
     Database(DatabaseDescriptor),
     /// A publication.
@@ -58,7 +62,7 @@ pub enum Descriptor {
     /// A comment.
     Comment(CommentDescriptor),
     /// A role.
-    Role(crate::roles::RoleDescriptor),
+    Role(RoleDescriptor),
     /// The owner of an object, and privileges on it.
     Grants(crate::grants::Grants),
     /// A function or a procedure.
@@ -119,7 +123,7 @@ pub fn encode_table(t: &TableDescriptor) -> Vec<u8> {
         put_opt_str(&mut out, c.default.as_deref());
         if let Some(missing) = &c.missing {
             let mut row = Vec::new();
-            isochrone_types::row::encode_row(&[(c.id, missing)], &mut row);
+            encode_row(&[(c.id, missing)], &mut row);
             put_bytes(&mut out, &row);
         }
     }
@@ -201,7 +205,7 @@ pub fn encode_database(d: &DatabaseDescriptor) -> Vec<u8> {
 }
 
 /// The bytes of an enum.
-pub fn encode_enum(e: &crate::types::EnumDescriptor) -> Vec<u8> {
+pub fn encode_enum(e: &EnumDescriptor) -> Vec<u8> {
     let mut out = vec![VERSION, ENUM];
     put_u64(&mut out, e.oid.into());
     put_u64(&mut out, e.schema.into());
@@ -216,7 +220,7 @@ pub fn encode_enum(e: &crate::types::EnumDescriptor) -> Vec<u8> {
 }
 
 /// The bytes of a domain, a composite type or a range.
-pub fn encode_type(t: &crate::types::TypeDescriptor) -> Vec<u8> {
+pub fn encode_type(t: &TypeDescriptor) -> Vec<u8> {
     let mut out = vec![VERSION, TYPE];
     put_type(&mut out, t.ty);
     put_u64(&mut out, t.schema.into());
@@ -226,21 +230,10 @@ pub fn encode_type(t: &crate::types::TypeDescriptor) -> Vec<u8> {
     out
 }
 
-fn get_enum(r: &mut Reader) -> Result<crate::types::EnumDescriptor, DecodeError> {
+fn get_enum(r: &mut Reader) -> Result<EnumDescriptor, DecodeError> {
     let (oid, schema, name, n) = (r.u32()?, r.u32()?, get_str(r)?, r.u32()?);
-    let label = |_| {
-        Ok(isochrone_types::catalog::Label {
-            oid: r.u32()?,
-            order: f32::from_bits(r.u32()?),
-            name: get_str(r)?,
-        })
-    };
-    Ok(crate::types::EnumDescriptor {
-        oid,
-        schema,
-        name,
-        labels: (0..n).map(label).collect::<Result<_, DecodeError>>()?,
-    })
+    let label = |_| Ok(Label { oid: r.u32()?, order: f32::from_bits(r.u32()?), name: get_str(r)? });
+    Ok(EnumDescriptor { oid, schema, name, labels: (0..n).map(label).collect::<Result<_, DecodeError>>()? })
 }
 /// The bytes of an extension.
 pub fn encode_extension(e: &ExtensionDescriptor) -> Vec<u8> {
@@ -306,7 +299,7 @@ fn get_column(r: &mut Reader) -> Result<ColumnDescriptor, Error> {
     let missing = if flags & 4 != 0 {
         let row = r.bytes()?;
         let mut into = [isochrone_types::Datum::Null];
-        isochrone_types::row::decode_row(&row, &[(id, 0)], &mut into)?;
+        decode_row(&row, &[(id, 0)], &mut into)?;
         let [value] = into;
         Some(value)
     } else {
@@ -399,7 +392,7 @@ pub fn decode(bytes: Bytes) -> Result<Descriptor, Error> {
         SEQUENCE => Descriptor::Sequence(get_sequence(&mut r)?),
         SCHEMA => Descriptor::Schema(SchemaDescriptor { oid: r.u32()?, name: get_opt_str(&mut r)? }),
         DATABASE => Descriptor::Database(DatabaseDescriptor { oid: r.u32()?, name: get_str(&mut r)? }),
-        TYPE => Descriptor::Type(crate::types::TypeDescriptor {
+        TYPE => Descriptor::Type(TypeDescriptor {
             ty: get_type(&mut r)?,
             schema: r.u32()?,
             name: get_str(&mut r)?,

@@ -22,8 +22,9 @@ use crate::registry::Registry;
 use crate::routines::call::Interpreter;
 use crate::sequences::NodeSequences;
 use crate::session_state::InDatabase;
-use crate::store::CatalogCache;
-use crate::temporary::LiveSchemas;
+use crate::statistics::Statistics;
+use crate::store::{CatalogCache, version_key};
+use crate::temporary::{LiveSchemas, keep_sweeping};
 
 /// How long a statement waits for a schema lease before it fails with 57P03.
 pub const LEASE_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -49,7 +50,7 @@ pub struct Database {
     sequences: Arc<NodeSequences>,
     advisory: Arc<NodeAdvisory>,
     /// The samples of tables that the planner uses.
-    pub statistics: crate::statistics::Statistics,
+    pub statistics: Statistics,
     processors: Arc<Processors>,
     jobs: Arc<Jobs>,
     /// The audit log, if there is one.
@@ -81,7 +82,7 @@ impl Database {
             sequences: Arc::new(NodeSequences::new(store.clone())),
             advisory: Arc::new(NodeAdvisory::new(store.clone(), env.timer.clone(), env.random.clone())),
             notifier: crate::notify::Notifier::new(store.clone(), env.timer.clone()),
-            statistics: crate::statistics::Statistics::new(env.memory.limit()),
+            statistics: Statistics::new(env.memory.limit()),
             store,
             env,
             name: name.to_string(),
@@ -92,7 +93,7 @@ impl Database {
             locks: TableLocks::default(),
             freezes: Freezes::default(),
             processors: Arc::default(),
-            log: Log::new(jobs.clone(), crate::store::version_key()),
+            log: Log::new(jobs.clone(), version_key()),
             jobs,
             audit: Default::default(),
             temporary_schemas: LiveSchemas::default(),
@@ -203,7 +204,7 @@ impl Database {
             if let Some(db) = this.upgrade() {
                 db.jobs.supervise(&mut tasks);
                 tasks.spawn(db.log.sweeper());
-                tasks.spawn(crate::temporary::keep_sweeping(this, db.timer().clone()));
+                tasks.spawn(keep_sweeping(this, db.timer().clone()));
             }
             while tasks.join_next().await.is_some() {}
         })

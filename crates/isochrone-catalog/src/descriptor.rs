@@ -16,6 +16,9 @@ use std::sync::Arc;
 use isochrone_syntax::quoted;
 use isochrone_types::{Datum, Type};
 
+use crate::publication::Replication;
+use crate::routines::Triggers;
+
 pub use partition::{Partition, Partitions};
 pub use policy::{Policy, RowSecurity};
 pub use view::{SourceColumn, ViewDescriptor, ViewSource};
@@ -330,9 +333,9 @@ pub struct TableDescriptor {
     /// Of a view: its definition.
     pub view: Option<Arc<ViewDescriptor>>,
     /// Its replica identity and publications.
-    pub replication: crate::publication::Replication,
+    pub replication: Replication,
     /// Its triggers.
-    pub triggers: crate::routines::Triggers,
+    pub triggers: Triggers,
     /// Its policies.
     pub row_security: RowSecurity,
 }

@@ -10,6 +10,7 @@ use crate::CatalogSnapshot;
 use crate::permissions::is_restricted;
 use crate::roles::{PUBLIC, READ_ALL, SUPERUSER, WRITE_ALL};
 use crate::snapshot::PUBLIC_OID;
+use crate::store::FIRST_USER_OID;
 
 /// Letters and names of privileges, by their stored bits.
 const PRIVILEGES: [(char, &str); 12] = [
@@ -204,10 +205,7 @@ impl CatalogSnapshot {
         }
         let mut grants =
             Grants { oid, kind, owner: self.owner(oid), defaults_in: None, acls: BTreeMap::new() };
-        if oid < crate::store::FIRST_USER_OID
-            && matches!(kind, Kind::Schema | Kind::Table)
-            && !is_restricted(oid)
-        {
+        if oid < FIRST_USER_OID && matches!(kind, Kind::Schema | Kind::Table) && !is_restricted(oid) {
             grants.acls.entry(0).or_insert(kind.usual(SUPERUSER)).grant(PUBLIC, kind.all() & bits("rU"), 0);
         }
         grants

@@ -20,6 +20,8 @@ use isochrone_env::Timer;
 use isochrone_types::{Error, SqlState};
 use tokio::sync::Notify;
 
+use crate::snapshot::FIRST_DATABASE;
+
 /// Longest wait for a table lock when `lock_timeout` says nothing.
 pub const TABLE_LOCK_WAIT_MAX: Duration = Duration::from_secs(30);
 
@@ -38,7 +40,7 @@ struct State {
 /// What a relation is locked under, here and in freezes. A copy of a database has the oids of its template; two relations
 /// that meet under one number by chance only wait for each other.
 pub fn lock_id(database: u32, oid: u32) -> u32 {
-    oid ^ (database ^ crate::snapshot::FIRST_DATABASE).wrapping_mul(0x9e37_79b1)
+    oid ^ (database ^ FIRST_DATABASE).wrapping_mul(0x9e37_79b1)
 }
 
 /// The lock table.

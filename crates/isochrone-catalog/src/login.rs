@@ -59,8 +59,8 @@ impl Database {
         tokio::select! {
             biased;
             settled = self.settle() => settled.map(|()| self.last_known_login_role(user)),
-            () = self.timer().sleep(crate::database::CONNECT_WAIT_MAX) => {
-                Err(crate::database::lost_contact(self))
+            () = self.timer().sleep(CONNECT_WAIT_MAX) => {
+                Err(lost_contact(self))
             }
         }
     }

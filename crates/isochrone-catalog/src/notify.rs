@@ -21,11 +21,12 @@
 pub mod channels;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put_u64};
 use isochrone_base::memory::Account;
+use isochrone_base::sync::lock;
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace};
 use isochrone_env::Timer;
 use isochrone_kv::{KvStore, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
@@ -52,10 +53,6 @@ const BODY: [u8; 3] = [keyspace::SYSTEM, b'q', b'b'];
 
 fn key(prefix: [u8; 3], deadline: Timestamp) -> Key {
     [&prefix[..], &deadline.0.to_be_bytes()].concat()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no panic while the lock is held")
 }
 
 /// About what a notification takes in memory.

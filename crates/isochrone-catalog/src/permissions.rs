@@ -10,12 +10,14 @@ use isochrone_types::{Error, SqlState, Type};
 use crate::descriptor::TableDescriptor;
 use crate::grants::{Kind, bits};
 use crate::roles::{DATABASE_OWNER, MONITOR, READ_ALL_STATS, Roles, SIGNAL_BACKEND, SUPERUSER};
+use crate::settings::HISTORICAL_READS;
 use crate::snapshot::PUBLIC_OID;
+use crate::store::FIRST_USER_OID;
+use crate::temporary::is_temporary;
 use crate::{CatalogSnapshot, Names};
 
 /// The settings that only a superuser may change.
-const SUPERUSER_SETTINGS: &[&str] =
-    &["session_replication_role", "log_statement", crate::settings::HISTORICAL_READS];
+const SUPERUSER_SETTINGS: &[&str] = &["session_replication_role", "log_statement", HISTORICAL_READS];
 
 /// 42501.
 pub fn denied(message: impl Into<String>) -> Error {
@@ -24,7 +26,7 @@ pub fn denied(message: impl Into<String>) -> Error {
 
 /// Is this relation of the system closed until it is granted? `pg_authid`, `pg_shadow`, and all of the schema `isochrone`.
 pub(crate) fn is_restricted(oid: u32) -> bool {
-    matches!(oid, 1_260 | 12_005 | 15_000..crate::store::FIRST_USER_OID)
+    matches!(oid, 1_260 | 12_005 | 15_000..FIRST_USER_OID)
 }
 
 impl CatalogSnapshot {
@@ -136,7 +138,7 @@ impl Names {
 
     /// The current role has a privilege on a schema, if there is one of that name. The temporary one is the session's own.
     pub fn require_on_schema(&self, schema: &str, letters: &str) -> Result<(), Error> {
-        if self.is_superuser() || crate::temporary::is_temporary(schema) {
+        if self.is_superuser() || is_temporary(schema) {
             return Ok(());
         }
         self.snapshot.schema_oid(schema).map_or(Ok(()), |oid| self.require(oid, Kind::Schema, letters))

@@ -10,7 +10,9 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 
 use crate::CatalogSnapshot;
 use crate::descriptor::{Generated, IndexDescriptor, TableDescriptor};
+use crate::settings::parse_bool;
 use crate::stored::node;
+use crate::temporary::is_temporary;
 
 /// The words of [`Publication::operations`].
 pub const OPERATIONS: [&str; 4] = ["insert", "update", "delete", "truncate"];
@@ -105,7 +107,7 @@ impl Listing {
 impl TableDescriptor {
     /// Are its changes in the log?
     pub fn is_logged(&self) -> bool {
-        self.view.is_none() && !crate::temporary::is_temporary(&self.schema)
+        self.view.is_none() && !is_temporary(&self.schema)
     }
 
     /// Positions of the columns of `*`.
@@ -146,7 +148,7 @@ impl CatalogSnapshot {
 
 /// The value of an option that is on or off.
 pub fn flag(name: &str, value: &str) -> Result<bool, Error> {
-    crate::settings::parse_bool(value).ok_or_else(|| {
+    parse_bool(value).ok_or_else(|| {
         Error::invalid_parameter(format!("could not parse value \"{value}\" for parameter \"{name}\""))
     })
 }

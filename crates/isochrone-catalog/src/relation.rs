@@ -9,6 +9,8 @@ use isochrone_types::{Datum, Error, EvalContext, Type};
 
 use crate::Names;
 use crate::descriptor::{ColumnDescriptor, SequenceDescriptor, TableDescriptor};
+use crate::session_state::SessionShared;
+use crate::variables::Variables;
 
 /// What a name in FROM can stand for.
 #[derive(Clone)]
@@ -95,11 +97,11 @@ pub trait CatalogView: Send + Sync {
         None
     }
     /// The session; `None` in a test's fake.
-    fn session(&self) -> Option<&Arc<crate::session_state::SessionShared>> {
+    fn session(&self) -> Option<&Arc<SessionShared>> {
         None
     }
     /// Of the routine that the statement stands in.
-    fn variables(&self) -> Option<&crate::variables::Variables> {
+    fn variables(&self) -> Option<&Variables> {
         None
     }
     /// Is the `session_replication_role` that of a replica? Then ordinary triggers and foreign keys are off.

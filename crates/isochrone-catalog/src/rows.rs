@@ -11,12 +11,14 @@ use std::sync::Arc;
 
 use isochrone_base::keyspace::index_prefix;
 use isochrone_base::limits::KEY_BYTES_MAX;
+use isochrone_base::version::CATALOG;
 use isochrone_base::{Key, KeyRange, Value};
 use isochrone_kv::KvStore;
 use isochrone_kv::placement::Placement;
 use isochrone_types::fit::{Misfit, misfit};
 use isochrone_types::key::{decode_key, encode_key};
 use isochrone_types::row::{decode_row, encode_row};
+use isochrone_types::text::to_text;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type};
 
 use crate::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
@@ -38,9 +40,7 @@ pub fn key_loses(ty: Type) -> bool {
 
 /// Older releases read arrays of one dimension from 1 only: 0A000 for others while one may be in the cluster.
 pub fn check_forms(row: &[Datum], store: &dyn isochrone_kv::KvStore) -> Result<(), Error> {
-    if row.iter().any(|d| matches!(d, Datum::Array(a) if !a.is_plain()))
-        && !store.has_version(isochrone_base::version::CATALOG)
-    {
+    if row.iter().any(|d| matches!(d, Datum::Array(a) if !a.is_plain())) && !store.has_version(CATALOG) {
         return Err(Error::unsupported(
             "storing an array of several dimensions or with bounds before the upgrade is finished",
         ));
@@ -197,13 +197,8 @@ pub fn unique_violation(
         index.expression(n).map(|(text, _)| text).or(table.column(index.columns[n].0).map(|c| &c.name))
     };
     let names: Vec<&str> = (0..index.columns.len()).filter_map(name).map(String::as_str).collect();
-    let values: Vec<String> = values
-        .map(
-            |(v, ty)| {
-                if v.is_null() { "null".into() } else { isochrone_types::text::to_text(&v, &ty, settings) }
-            },
-        )
-        .collect();
+    let values: Vec<String> =
+        values.map(|(v, ty)| if v.is_null() { "null".into() } else { to_text(&v, &ty, settings) }).collect();
     let (message, verb) = if creating {
         (format!("could not create unique index \"{}\"", index.name), "is duplicated")
     } else {

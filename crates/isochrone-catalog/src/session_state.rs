@@ -4,11 +4,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::Timestamp;
+use isochrone_base::sync::lock;
 use isochrone_kv::Isolation;
 use isochrone_log::slots::SessionSlots;
 use isochrone_types::Error;
 
-use crate::settings::{Settings, isolation_name};
+use crate::session_objects::Objects;
+use crate::settings::{Settings, UNCOMMITTED, isolation_name};
 use crate::{CatalogSnapshot, Names};
 
 /// What a transaction is like: the settings `transaction_isolation`, `transaction_read_only`, `transaction_deferrable`.
@@ -29,7 +31,7 @@ impl Characteristics {
     pub fn get(&self, name: &str) -> Option<&'static str> {
         let word = |on: bool| if on { "on" } else { "off" };
         match name.to_ascii_lowercase().as_str() {
-            "transaction_isolation" if self.uncommitted => Some(crate::settings::UNCOMMITTED),
+            "transaction_isolation" if self.uncommitted => Some(UNCOMMITTED),
             "transaction_isolation" => Some(isolation_name(self.isolation)),
             "transaction_read_only" => Some(word(self.read_only)),
             "transaction_deferrable" => Some(word(self.deferrable)),
@@ -43,7 +45,7 @@ pub struct SessionShared {
     /// `pg_backend_pid()`.
     pub pid: i32,
     /// Its prepared statements, cursors and channels.
-    pub objects: crate::session_objects::Objects,
+    pub objects: Objects,
     /// Its use of replication slots.
     pub slots: SessionSlots,
     settings: Mutex<Settings>,
@@ -104,7 +106,7 @@ impl SessionShared {
 
     /// `max_slot_retention`, and `max_slot_retention_size` in bytes unless it is -1.
     pub fn slot_retention(&self) -> (std::time::Duration, Option<u64>) {
-        let settings = isochrone_base::sync::lock(&self.settings);
+        let settings = lock(&self.settings);
         let kib = settings.get_opt("max_slot_retention_size").and_then(|kib| kib.parse::<u64>().ok());
         (settings.duration_or_default("max_slot_retention").unwrap_or_default(), kib.map(|kib| kib << 10))
     }
@@ -137,17 +139,17 @@ impl SessionShared {
 
     /// See [`Settings::require_historical_reads`].
     pub fn require_historical_reads(&self, catalog: &CatalogSnapshot) -> Result<(), Error> {
-        isochrone_base::sync::lock(&self.settings).require_historical_reads(catalog)
+        lock(&self.settings).require_historical_reads(catalog)
     }
 
     /// The current role, after the statement's calls of `set_config` so far.
     pub fn role(&self) -> u32 {
-        isochrone_base::sync::lock(&self.settings).role()
+        lock(&self.settings).role()
     }
 
     /// See [`Settings::user_name`].
     pub fn user_name(&self, of_session: bool) -> Result<String, Error> {
-        isochrone_base::sync::lock(&self.settings).user_name(of_session)
+        lock(&self.settings).user_name(of_session)
     }
 
     /// `set_config`. It is checked at once, because the rest of the statement can read the value.

@@ -16,7 +16,10 @@ use crate::descriptor::{
     CommentDescriptor, DatabaseDescriptor, ExtensionDescriptor, ForeignKeyDescriptor, IndexDescriptor,
     SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
+use crate::publication::Publication;
+use crate::routines::Routines;
 use crate::shared_map::SharedMap;
+use crate::types::{EnumDescriptor, TypeDescriptor};
 
 /// The schema that user objects live in.
 pub const PUBLIC: &str = "public";
@@ -84,13 +87,13 @@ pub struct CatalogSnapshot {
     /// Those that users have made, and `public`: names and oids.
     schemas: BTreeMap<String, u32>,
     /// Domains, composite types, ranges and multiranges by oid.
-    pub types: BTreeMap<u32, Arc<crate::types::TypeDescriptor>>,
+    pub types: BTreeMap<u32, Arc<TypeDescriptor>>,
     /// Publications by oid.
-    pub publications: BTreeMap<u32, Arc<crate::publication::Publication>>,
+    pub publications: BTreeMap<u32, Arc<Publication>>,
     /// Enums by oid.
-    pub enums: BTreeMap<u32, Arc<crate::types::EnumDescriptor>>,
+    pub enums: BTreeMap<u32, Arc<EnumDescriptor>>,
     /// Functions and procedures.
-    pub routines: Arc<crate::routines::Routines>,
+    pub routines: Arc<Routines>,
     extensions: BTreeMap<u32, ExtensionDescriptor>,
     comments: SharedMap<u32, Arc<CommentDescriptor>>,
     /// Oids of parent and child of every foreign key.

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use isochrone_base::keyspace::{COUNTER, index_prefix, table_range};
+use isochrone_base::keyspace::{COUNTER, FIRST_USER_TABLE, index_prefix, table_range};
 use isochrone_base::{Key, Timestamp, Value, ordered};
 use isochrone_kv::{self as kv, BoxFuture, Isolation, KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_types::Error;
@@ -128,7 +128,7 @@ pub async fn new_table_ids(store: &Arc<dyn KvStore>, count: u32) -> Result<u32, 
     let n = store.add_counter(table_id_counter(), count.into()).await.map_err(kv_error)?;
     u32::try_from(n)
         .ok()
-        .and_then(|n| n.checked_add(isochrone_base::keyspace::FIRST_USER_TABLE))
+        .and_then(|n| n.checked_add(FIRST_USER_TABLE))
         .ok_or_else(|| Error::internal("out of table ids"))
 }
 

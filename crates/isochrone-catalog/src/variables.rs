@@ -10,6 +10,7 @@ use isochrone_types::{Datum, Error, Settings, SqlState, Type};
 
 use crate::descriptor::ColumnDescriptor;
 use crate::relation::{VirtualContext, VirtualTable};
+use crate::routines::Routine;
 
 /// What a name means that is both a column and a variable.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -94,7 +95,7 @@ pub struct Variables {
     /// How to resolve a name that is also a column's.
     pub conflict: Conflict,
     /// The routine that the statement is part of.
-    pub routine: Option<Arc<crate::routines::Routine>>,
+    pub routine: Option<Arc<Routine>>,
     /// The transition tables of the trigger.
     pub tables: Vec<Arc<Transition>>,
     /// Their values become constants: the statement takes no parameters.

@@ -9,7 +9,10 @@ use isochrone_catalog::permissions::denied;
 use isochrone_catalog::roles::SUPERUSER;
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_catalog::{CatalogSnapshot, Found, Names, Object};
+use isochrone_jobs::state::Space;
+use isochrone_syntax::moment::parse_moment;
 use isochrone_syntax::name::Name;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, Settings, SqlState};
 
 use crate::reader::Reader;
@@ -61,7 +64,7 @@ impl Consumer {
         if text == "now" {
             return settled_now(&self.names.db).await;
         }
-        let moment = isochrone_syntax::moment::parse_moment(text)?;
+        let moment = parse_moment(text)?;
         match moment.resolve(self.names.db.store().now()) {
             // It may come from a node whose clock is ahead.
             Err(_) => moment.resolve(settled_now(&self.names.db).await?),
@@ -71,11 +74,10 @@ impl Consumer {
 
     /// A number that tells this cluster from others, drawn when it is first asked for.
     pub async fn system_id(&self) -> Result<u64, Error> {
-        let (store, key) = (&**self.names.db.store(), isochrone_jobs::state::Space::SystemId.key([]));
+        let (store, key) = (&**self.names.db.store(), Space::SystemId.key([]));
         let drawn = isochrone_kv::counter_bytes(self.names.db.env().random.next_u64() >> 1);
         isochrone_jobs::state::update(store, &key, |row| Ok(row.or(Some(drawn.clone())))).await?;
-        isochrone_kv::counter_value(isochrone_jobs::state::get(store, &key).await?.as_ref())
-            .map_err(isochrone_types::store_error::kv_error)
+        isochrone_kv::counter_value(isochrone_jobs::state::get(store, &key).await?.as_ref()).map_err(kv_error)
     }
 
     /// Reads what was committed above `after` in these tables, or in all if none is named.

@@ -8,7 +8,7 @@ use isochrone_catalog::Names;
 use isochrone_catalog::database::settled_now;
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_kv::BoxFuture;
-use isochrone_log::lsn::lsn_datum;
+use isochrone_log::lsn::{lsn_datum, lsn_text};
 use isochrone_plan::bind::log_functions::find;
 use isochrone_types::record::{self, Fields};
 use isochrone_types::{Datum, Error, EvalContext, Packed, Settings, SqlState, Type};
@@ -98,7 +98,7 @@ pub fn call<'a>(
                     lsn_or_end(names, &args[1]).await?,
                 );
                 if to < slot.position {
-                    let [to, least] = [to, slot.position].map(isochrone_log::lsn::lsn_text);
+                    let [to, least] = [to, slot.position].map(lsn_text);
                     let message = format!("cannot advance replication slot to {to}, minimum is {least}");
                     return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
                 }

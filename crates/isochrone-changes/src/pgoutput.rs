@@ -11,6 +11,7 @@ use isochrone_base::Timestamp;
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::publication::flag;
 use isochrone_catalog::relation::CatalogView;
+use isochrone_catalog::settings::split_path;
 use isochrone_log::lsn::time_of;
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_types::{Datum, Error, SqlState, binary, text};
@@ -44,7 +45,7 @@ impl Pgoutput {
         for (name, value) in options {
             match name.as_str() {
                 "proto_version" => version = value,
-                "publication_names" => plugin.publications = isochrone_catalog::settings::split_path(value),
+                "publication_names" => plugin.publications = split_path(value),
                 "binary" => plugin.binary = flag(name, value)?,
                 // They allow messages that never occur.
                 "messages" | "streaming" | "two_phase" => _ = flag(name, value)?,

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use isochrone_base::Timestamp;
+use isochrone_catalog::database::settled_now;
 use isochrone_jobs::claims::Claim;
 use isochrone_kv::BoxFuture;
 use isochrone_log::retention;
@@ -66,8 +67,7 @@ impl Decoding {
         Box::pin(async move {
             let (slot, claim) = consumer.acquire_slot(slot, "read").await?;
             let position = slot.position.max(from);
-            if from > consumer.names.db.store().now()
-                && from.prev() > isochrone_catalog::database::settled_now(&consumer.names.db).await?
+            if from > consumer.names.db.store().now() && from.prev() > settled_now(&consumer.names.db).await?
             {
                 return Err(Error::new(
                     SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,

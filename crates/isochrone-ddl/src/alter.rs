@@ -4,11 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_catalog::Object;
-use isochrone_catalog::descriptor::{CheckDescriptor, IndexState, ROW_ID, TableDescriptor};
+use isochrone_catalog::descriptor::{
+    CheckDescriptor, IndexState, ROW_ID, SequenceDescriptor, TableDescriptor,
+};
+use isochrone_catalog::grants::Kind;
+use isochrone_catalog::stored::to_stored;
 use isochrone_plan::bind::formula::Yields;
-use isochrone_syntax::fold;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::Deep;
+use isochrone_syntax::{compile, fold};
 use isochrone_types::{Datum, Error, SqlState};
 use sqlparser::ast::{
     self, AlterTable, AlterTableOperation, ConstraintUsingIndex, DropBehavior, RenameTableNameKind,
@@ -19,7 +23,10 @@ use crate::access::policies;
 use crate::create_table::{
     Parts, WantedKey, add_checks, add_row_id, check_expressions, constraint_name, make_index,
 };
-use crate::rewrite::{Reader, contains_null, fill_index, rewrite_table};
+use crate::partition::in_the_way;
+use crate::publication::set_identity;
+use crate::rewrite::{Reader, check_not_null, contains_null, fill_index, rewrite_table};
+use crate::view::before_alter;
 use crate::{Action, ColumnChange, DdlContext, bare_name, column, drop, foreign_key, index, relation};
 
 /// An action of an ALTER TABLE in which the parser does not know all.
@@ -99,9 +106,7 @@ pub(crate) async fn change(
                 change.apply("heap", &mut next.parameters)?;
                 ctx.put_table(next)?;
             }
-            TableChange::Owner(role) => {
-                crate::access::owner_to(ctx, oid, isochrone_catalog::grants::Kind::Table, role)?
-            }
+            TableChange::Owner(role) => crate::access::owner_to(ctx, oid, Kind::Table, role)?,
             TableChange::Column(name, change) => column::change(ctx, &table, name, change).await?,
             TableChange::Deferral(name, deferrable, deferred) => {
                 ctx.state.deferred.refuse("ALTER TABLE", &table, true)?;
@@ -117,13 +122,11 @@ pub(crate) async fn change(
             }
             TableChange::ForParser(text) => {
                 let sql = format!("ALTER TABLE {} {text}", table.sql_name());
-                let parsed = isochrone_syntax::compile::bounded(&sql, ctx.settings, || {
-                    isochrone_syntax::parse::parse(&sql)
-                })
-                .map_err(|mut e| {
-                    e.position = None;
-                    e
-                })?;
+                let parsed = compile::bounded(&sql, ctx.settings, || isochrone_syntax::parse::parse(&sql))
+                    .map_err(|mut e| {
+                        e.position = None;
+                        e
+                    })?;
                 let Some(ast::Statement::AlterTable(alter)) = parsed.first().map(|p| &*p.statement) else {
                     return Err(Error::syntax("an action of ALTER TABLE was expected"));
                 };
@@ -171,8 +174,7 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, alter: &AlterTable) -> Result<
         {
             // PostgreSQL would give it the old value.
             let formula = using.as_ref().and_then(|e| {
-                let text =
-                    isochrone_catalog::stored::to_stored(&e.to_string(), &table.schema, &ctx.names()).ok()?;
+                let text = to_stored(&e.to_string(), &table.schema, &ctx.names()).ok()?;
                 ctx.formula(&table, &text, Yields::Any(isochrone_types::Type::Text)).ok()
             });
             if formula.is_some_and(|f| !f.reads().is_disjoint(&retyped)) {
@@ -181,7 +183,7 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, alter: &AlterTable) -> Result<
             retyped.extend(table.position_of(&fold(column_name)));
         }
         let table = ctx.table(oid)?;
-        crate::view::before_alter(ctx, &table, operation).await?;
+        before_alter(ctx, &table, operation).await?;
         apply(ctx, &table, operation).await?;
     }
     Ok(tag)
@@ -268,9 +270,7 @@ async fn apply(
         AlterTableOperation::AlterColumn { column_name, op } => {
             column::alter(ctx, table, &fold(column_name), op).await
         }
-        AlterTableOperation::ReplicaIdentity { identity } => {
-            crate::publication::set_identity(ctx, table, identity)
-        }
+        AlterTableOperation::ReplicaIdentity { identity } => set_identity(ctx, table, identity),
         AlterTableOperation::EnableRowLevelSecurity => {
             policies::change(ctx, table.oid, |s| s.enabled = true).await
         }
@@ -377,7 +377,7 @@ async fn add_key(ctx: &mut DdlContext<'_>, oid: u32, key: WantedKey) -> Result<(
     let (index, mut next) = (make_index(ctx, &table, key)?, TableDescriptor::clone(&table));
     if index.primary {
         let columns = index.columns.iter().filter_map(|(id, _)| table.position(*id)).collect();
-        crate::rewrite::check_not_null(ctx, &table, &columns).await?;
+        check_not_null(ctx, &table, &columns).await?;
         columns.iter().for_each(|at| next.columns[*at].not_null = true);
     }
     let (table, id) = index::add(ctx, &next, index).await?;
@@ -476,7 +476,7 @@ async fn adopt_index(
         return ctx.put_table(next);
     }
     if index.partitions.columns > 0 {
-        return Err(crate::partition::in_the_way(format!("making partitioned index \"{old}\" anew")));
+        return Err(in_the_way(format!("making partitioned index \"{old}\" anew")));
     }
     let children: BTreeSet<u32> = ctx.catalog().referring(table.oid).map(|(child, _)| child.oid).collect();
     for child in children {
@@ -570,7 +570,7 @@ pub(crate) async fn drop_primary_key(ctx: &mut DdlContext<'_>, oid: u32) -> Resu
     let rows = rewrite_table(ctx, table, &next, None, &map).await?;
     let made = ctx.catalog().sequences().find(|s| s.owned_by == sequence).cloned();
     if let Some(made) = made {
-        let mut made = isochrone_catalog::descriptor::SequenceDescriptor::clone(&made);
+        let mut made = SequenceDescriptor::clone(&made);
         made.start = rows as i64 + 1;
         ctx.put_sequence(made)?;
     }

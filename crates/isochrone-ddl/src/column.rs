@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
-use isochrone_catalog::stored;
+use isochrone_catalog::{collations, stored};
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::bind::types::resolve_declared;
 use isochrone_syntax::name::Name;
@@ -21,6 +21,7 @@ use crate::create_table::{
 };
 use crate::expressions::{follow_names, settle_generated};
 use crate::rewrite::{check_not_null, contains_null, find_row, rewrite_table};
+use crate::trigger::drop_using;
 use crate::{Action, DdlContext, SequenceChange, drop, foreign_key, index_keys, sequence};
 
 /// ALTER COLUMN, in the forms that the parser does not know.
@@ -180,7 +181,7 @@ async fn remove_one(ctx: &mut DdlContext<'_>, oid: u32, name: &str, cascade: boo
         indexes.extend(used.then_some(index.id));
     }
     let mut next = TableDescriptor::clone(&table);
-    crate::trigger::drop_using(ctx, &mut next, at, cascade)?;
+    drop_using(ctx, &mut next, at, cascade)?;
     next.foreign_keys.retain(|k| k.columns.iter().all(|(c, _)| *c != id));
     for check in std::mem::take(&mut next.checks) {
         if !ctx.uses(&table, &check.expr, at)? {
@@ -385,7 +386,7 @@ pub(crate) async fn change(
     match change {
         ColumnChange::Tuning => return Ok(()),
         ColumnChange::Collation(name) => {
-            column.collation = isochrone_catalog::collations::declared(name, column.ty)?;
+            column.collation = collations::declared(name, column.ty)?;
             index_keys::retype(ctx, &mut next)?;
             settle_generated(ctx, &mut next, 0..table.columns.len())?;
             check_expressions(ctx, &mut next)?;

@@ -2,8 +2,9 @@
 //! follows its object through renames, and goes with it.
 
 use isochrone_catalog::descriptor::{CommentDescriptor, TableDescriptor};
+use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::no_schema;
-use isochrone_catalog::oids::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE};
+use isochrone_catalog::oids::{PG_CLASS, PG_DATABASE, PG_EXTENSION, PG_NAMESPACE, PG_TYPE};
 use isochrone_catalog::{Object, codec, store};
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
@@ -11,6 +12,7 @@ use isochrone_types::{Error, SqlState};
 
 use crate::alter::no_constraint;
 use crate::column::column_at;
+use crate::types::{comment_on_attribute, comment_on_constraint};
 use crate::{DdlContext, schema};
 
 /// Every gateway keeps all comments in memory; a longer one is 54000.
@@ -64,21 +66,17 @@ pub fn run<'a>(ctx: &'a mut DdlContext<'_>, comment: &'a Comment) -> BoxFuture<'
         }
         schema::check_version(ctx, "COMMENT")?;
         let (class, oid) = match &comment.on {
-            CommentOn::Type(name, is_domain) => {
-                (isochrone_catalog::oids::PG_TYPE, crate::types::named(ctx, name, *is_domain)?.oid())
-            }
+            CommentOn::Type(name, is_domain) => (PG_TYPE, crate::types::named(ctx, name, *is_domain)?.oid()),
             CommentOn::DomainConstraint(domain, name) => {
-                return crate::types::comment_on_constraint(ctx, domain, name, text);
+                return comment_on_constraint(ctx, domain, name, text);
             }
             CommentOn::Column(of, name) if ctx.find(of)?.is_none() && ctx.names().find_type(of).is_some() => {
-                return crate::types::comment_on_attribute(ctx, of, name, text);
+                return comment_on_attribute(ctx, of, name, text);
             }
             CommentOn::Schema(name) => {
                 (PG_NAMESPACE, ctx.catalog().schema_oid(name).ok_or_else(|| no_schema(name))?)
             }
-            CommentOn::Database(name) if **name == *ctx.database.name => {
-                (isochrone_catalog::oids::PG_DATABASE, ctx.database.oid)
-            }
+            CommentOn::Database(name) if **name == *ctx.database.name => (PG_DATABASE, ctx.database.oid),
             CommentOn::Database(name) => {
                 ctx.names().database_oid(name).ok_or_else(|| crate::database::missing(name))?;
                 return Err(Error::unsupported("COMMENT ON DATABASE from another database"));
@@ -130,10 +128,10 @@ pub fn run<'a>(ctx: &'a mut DdlContext<'_>, comment: &'a Comment) -> BoxFuture<'
             }
         };
         match class {
-            PG_CLASS | isochrone_catalog::oids::PG_TYPE => {}
-            PG_NAMESPACE => ctx.names().require_owner(oid, isochrone_catalog::grants::Kind::Schema)?,
+            PG_CLASS | PG_TYPE => {}
+            PG_NAMESPACE => ctx.names().require_owner(oid, Kind::Schema)?,
             _ if ctx.catalog().owns(ctx.names().role, ctx.database.oid)
-                && matches!(class, PG_EXTENSION | isochrone_catalog::oids::PG_DATABASE) => {}
+                && matches!(class, PG_EXTENSION | PG_DATABASE) => {}
             _ => ctx.names().require_attribute("superuser", "comment on this object")?,
         }
         ctx.put_comment(oid, text.map(|text| CommentDescriptor { oid, class, text }))

@@ -4,17 +4,21 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::limits::COLUMNS_MAX;
+use isochrone_base::version::CATALOG;
 use isochrone_catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, Generated, IndexDescriptor, IndexState, ROW_ID, SequenceDescriptor,
     TableDescriptor,
 };
-use isochrone_catalog::{Names, store, stored};
+use isochrone_catalog::temporary::is_temporary;
+use isochrone_catalog::{Names, collations, store, stored};
 use isochrone_kv::BoxFuture;
+use isochrone_pgwire::face::Notice;
 use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::bind::types::resolve_declared;
+use isochrone_plan::bind::{check_stored, fix_literals};
 use isochrone_syntax::fold;
 use isochrone_syntax::name::{Name, made_name, numbered};
-use isochrone_syntax::parse::marks::NULLS_EQUAL;
+use isochrone_syntax::parse::marks::{LIKE, NULLS_EQUAL, SEQUENCE};
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{
     self, ColumnDef, ColumnOption, CreateTable, CreateTableOptions, DataType, Expr, ForeignKeyConstraint,
@@ -233,18 +237,13 @@ impl Parts {
                     ));
                 }
                 ColumnOption::Collation(c)
-                    if let Some(given) = c.0[0]
-                        .as_ident()
-                        .and_then(|i| i.value.strip_prefix(isochrone_syntax::parse::marks::SEQUENCE)) =>
+                    if let Some(given) = c.0[0].as_ident().and_then(|i| i.value.strip_prefix(SEQUENCE)) =>
                 {
                     self.sequence_names.insert(name.clone(), Name::parse(given)?);
                 }
                 ColumnOption::Collation(c) => match self.keys.last_mut() {
                     Some(key) if Name::of(c)?.name == NULLS_EQUAL => key.nulls_equal = true,
-                    _ => {
-                        column.collation =
-                            isochrone_catalog::collations::declared(&Name::of(c)?.name, column.ty)?
-                    }
+                    _ => column.collation = collations::declared(&Name::of(c)?.name, column.ty)?,
                 },
                 other => return Err(Error::unsupported(format!("the column option {other}"))),
             }
@@ -461,7 +460,7 @@ pub(crate) async fn add_owned_sequence(
         options,
     )?;
     // Until an upgrade is finished, an identity is stored as the older release does it: as a serial column.
-    if !ctx.store().has_version(isochrone_base::version::CATALOG) {
+    if !ctx.store().has_version(CATALOG) {
         table.columns[at].generated = Generated::Never;
     }
     let verb = if ctx.table(table.oid).is_ok() { "ALTER" } else { "CREATE" };
@@ -469,7 +468,7 @@ pub(crate) async fn add_owned_sequence(
         "{verb} TABLE will create implicit sequence \"{name}\" for serial column \"{}.{column}\"",
         table.name
     );
-    ctx.notices.push(isochrone_pgwire::face::Notice::new("DEBUG", "00000", message));
+    ctx.notices.push(Notice::new("DEBUG", "00000", message));
     sequence.owned_by = Some((table.oid, table.columns[at].id));
     table.columns[at].default = Some(sequence::nextval_of(&name));
     table.columns[at].not_null = true;
@@ -503,7 +502,7 @@ pub(crate) fn add_checks(
 /// Their literals of dates and times keep the meaning that they have now.
 pub(crate) fn check_expressions(ctx: &DdlContext<'_>, table: &mut TableDescriptor) -> Result<(), Error> {
     let (view, shared) = (ctx.query.view(ctx.names()), Arc::new(table.clone()));
-    isochrone_plan::bind::check_stored(&view, ctx.settings, &shared).map_err(|mut e| {
+    check_stored(&view, ctx.settings, &shared).map_err(|mut e| {
         e.position = None;
         e
     })?;
@@ -516,7 +515,7 @@ pub(crate) fn check_expressions(ctx: &DdlContext<'_>, table: &mut TableDescripto
         .filter(|c| old.column(c.id) != Some(&**c))
         .filter_map(|c| Some((c.default.as_mut()?, c.ty)));
     for (text, ty) in defaults.chain(checks.map(|c| (&mut c.expr, Type::Bool))) {
-        *text = isochrone_plan::bind::fix_literals(&view, ctx.settings, &shared, text, ty)?;
+        *text = fix_literals(&view, ctx.settings, &shared, text, ty)?;
     }
     Ok(())
 }
@@ -552,7 +551,7 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Resul
     check_columns(create.columns.len())?;
     let mut likes = Vec::new();
     for def in &create.columns {
-        let Some(text) = def.name.value.strip_prefix(isochrone_syntax::parse::marks::LIKE) else {
+        let Some(text) = def.name.value.strip_prefix(LIKE) else {
             parts.column(def, &ctx.names())?;
             continue;
         };
@@ -576,7 +575,7 @@ async fn begin(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Result<(String
     refuse(create)?;
     let name = Name::of(&create.name)?;
     let schema = ctx.begin_create(&name, create.temporary).await?;
-    if create.on_commit.is_some() && !isochrone_catalog::temporary::is_temporary(&schema) {
+    if create.on_commit.is_some() && !is_temporary(&schema) {
         return Err(Error::new(
             SqlState::INVALID_TABLE_DEFINITION,
             "ON COMMIT can only be used on temporary tables",

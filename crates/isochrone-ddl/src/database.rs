@@ -12,8 +12,10 @@ use isochrone_catalog::descriptor::{DatabaseDescriptor, IndexState};
 use isochrone_catalog::gateways::tell;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::messages::{Answer, Message};
+use isochrone_catalog::rows::BATCH_ROWS;
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::store;
+use isochrone_catalog::subscription::Subscription;
 use isochrone_kv::{BoxFuture, ScanOptions};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
@@ -24,7 +26,7 @@ use crate::{Action, DdlContext};
 
 /// A client that has just left may still have its session: so often, and so far apart, sessions are looked for.
 const LEAVING: (usize, Duration) = (50, Duration::from_millis(20));
-const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: isochrone_catalog::rows::BATCH_ROWS };
+const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: BATCH_ROWS };
 
 /// CREATE, ALTER and DROP DATABASE.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -134,11 +136,7 @@ pub fn run<'a>(
                     return Ok(tag.to_string());
                 };
                 check_made(ctx, oid, name, "drop")?;
-                if isochrone_catalog::subscription::Subscription::all(&**ctx.db.store())
-                    .await?
-                    .iter()
-                    .any(|s| s.database == oid)
-                {
+                if Subscription::all(&**ctx.db.store()).await?.iter().any(|s| s.database == oid) {
                     return Err(in_use(format!("database \"{name}\" is being used by a subscription")));
                 }
                 for session in ctx.db.sessions().iter().filter(|session| *force && session.database == *name)

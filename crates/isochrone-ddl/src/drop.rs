@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::{Object, stored};
 use isochrone_syntax::name::Name;
@@ -15,6 +16,10 @@ use isochrone_types::{Error, SqlState};
 use sqlparser::ast::{CascadeOption, ObjectName, ObjectType, Truncate, TruncateIdentityOption};
 
 use crate::access::Need;
+use crate::routine::before_drop_type;
+use crate::trigger::refuse_pending;
+use crate::types::before_drop_tables;
+use crate::view::with_dependents;
 use crate::{Action, DdlContext, foreign_key, schema};
 
 fn missing(ctx: &DdlContext<'_>, kind: &str, name: &Name) -> Error {
@@ -109,19 +114,13 @@ pub(crate) async fn drop_relations(
     relations: &[u32],
     cascade: bool,
 ) -> Result<(), Error> {
-    let mut going: BTreeSet<u32> = crate::view::with_dependents(ctx, relations, cascade)?;
+    let mut going: BTreeSet<u32> = with_dependents(ctx, relations, cascade)?;
     for &oid in &going {
-        crate::routine::before_drop_type(
-            ctx,
-            &described(ctx, oid),
-            isochrone_types::Type::row_of(oid),
-            cascade,
-        )
-        .await?;
+        before_drop_type(ctx, &described(ctx, oid), isochrone_types::Type::row_of(oid), cascade).await?;
     }
     // Views may have gone with these routines.
     going.retain(|oid| ctx.catalog().name_of(*oid).is_some());
-    Box::pin(crate::types::before_drop_tables(ctx, &going, cascade)).await?;
+    Box::pin(before_drop_tables(ctx, &going, cascade)).await?;
     let mut sequences: Vec<(u32, u32)> = Vec::new();
     for &oid in &going {
         if ctx.catalog().sequence_by_oid(oid).is_some() {
@@ -130,7 +129,7 @@ pub(crate) async fn drop_relations(
         }
         let table = ctx.lock_table(oid).await?;
         ctx.state.deferred.refuse("DROP TABLE", &table, false)?;
-        crate::trigger::refuse_pending(ctx, oid)?;
+        refuse_pending(ctx, oid)?;
         foreign_key::drop_referring(ctx, oid, &described(ctx, oid), cascade, |child, _| {
             !going.contains(&child)
         })
@@ -278,7 +277,7 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
     }
     let mut todo = going.clone();
     while let Some(oid) = todo.pop_first() {
-        ctx.names().require(oid, isochrone_catalog::grants::Kind::Table, "D")?;
+        ctx.names().require(oid, Kind::Table, "D")?;
         let table = ctx.lock_table(oid).await?;
         ctx.state.deferred.refuse("TRUNCATE", &table, false)?;
         for (child, _) in ctx.catalog().referring(oid).filter(|(child, _)| going.insert(child.oid)) {
@@ -302,7 +301,7 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
         if truncate.identity == Some(TruncateIdentityOption::Restart) {
             for oid in owned_sequences(ctx, &table, None) {
                 if !ctx.catalog().is_row_id(oid) {
-                    ctx.names().require_owner(oid, isochrone_catalog::grants::Kind::Sequence)?;
+                    ctx.names().require_owner(oid, Kind::Sequence)?;
                     let restart = crate::SequenceChange { restart: Some(None), ..Default::default() };
                     if ctx.is_temporary(oid) {
                         crate::sequence::alter(ctx, oid, &restart).await?;

@@ -8,11 +8,13 @@ use std::collections::BTreeSet;
 use isochrone_catalog::descriptor::{
     ForeignKeyDescriptor, Generated, IndexState, ReferentialAction, TableDescriptor,
 };
+use isochrone_catalog::grants::Kind;
 use isochrone_catalog::store;
 use isochrone_plan::references::{Link, Side, alike};
 use isochrone_syntax::fold;
 use isochrone_syntax::name::{Name, made_name};
 use isochrone_syntax::parse::marks::SETS;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{CastContext, Error, SqlState, cast};
 use sqlparser::ast::{self, ConstraintReferenceMatchKind, DeferrableInitial, ForeignKeyConstraint};
 
@@ -130,7 +132,7 @@ pub(crate) async fn add(
     let ids = column_ids(&child, wanted.columns.iter().map(fold))?;
     let (parent_index, parent_ids) = referenced(&parent, &wanted.referred_columns)?;
     if parent.oid != table && !ctx.catalog().allows_columns(ctx.names().role, parent.oid, "x", &parent_ids) {
-        return Err(ctx.names().no_privilege(parent.oid, isochrone_catalog::grants::Kind::Table));
+        return Err(ctx.names().no_privilege(parent.oid, Kind::Table));
     }
     if ids.len() != parent_ids.len() {
         return Err(Error::new(
@@ -228,13 +230,7 @@ pub(crate) async fn verify(
         for values in keys {
             ctx.check_hold()?;
             match link.parent_key(&values)? {
-                Some(entry)
-                    if ctx
-                        .txn
-                        .peek(&entry)
-                        .await
-                        .map_err(isochrone_types::store_error::kv_error)?
-                        .is_some() => {}
+                Some(entry) if ctx.txn.peek(&entry).await.map_err(kv_error)?.is_some() => {}
                 _ => return Err(link.violation(Side::Child, &values, ctx.settings)),
             }
         }

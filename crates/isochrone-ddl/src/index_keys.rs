@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use isochrone_catalog::collations;
 use isochrone_catalog::descriptor::{IndexDescriptor, KeyOptions, TableDescriptor};
+use isochrone_catalog::opclass::{self, TRIGRAMS, default_of};
 use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::references::alike;
 use isochrone_syntax::fold;
 use isochrone_syntax::name::{Name, made_name};
+use isochrone_syntax::parse::parse_expression;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{CreateIndex, Expr, IndexColumn, IndexType, OrderBySort};
 
@@ -50,7 +53,7 @@ pub(crate) fn describe(
 
 /// An expression's part in the name of its index.
 fn word(text: &str) -> Result<String, Error> {
-    let tree = isochrone_syntax::parse::parse_expression(text)?;
+    let tree = parse_expression(text)?;
     let mut expr = &*tree;
     while let Expr::Cast { expr: inner, .. } | Expr::Nested(inner) = expr {
         expr = inner;
@@ -136,7 +139,7 @@ fn add_key(
         ),
     };
     if let Some(name) = named {
-        options.collation = isochrone_catalog::collations::declared(&Name::of(name)?.name, ty)?;
+        options.collation = collations::declared(&Name::of(name)?.name, ty)?;
     }
     let class = key.operator_class.as_ref().map(Name::of).transpose()?.map(|class| class.name);
     let default = check_key(index, class.as_deref(), ty)?;
@@ -153,25 +156,21 @@ fn check_key(index: &IndexDescriptor, class: Option<&str>, ty: Type) -> Result<S
     if !index.inverted {
         check_ordered(ty)?;
         class.map_or(Ok(()), |class| check_class(class, ty))?;
-        return Ok(isochrone_catalog::opclass::default_of(ty).name.to_string());
+        return Ok(default_of(ty).name.to_string());
     }
     let (state, message) = match class {
         None | Some("jsonb_ops" | "jsonb_path_ops") if ty == Type::Jsonb => return Ok("jsonb_ops".to_owned()),
         None | Some("array_ops") if ty.element().is_some_and(|e| e.is_ordered()) => {
             return Ok("array_ops".to_owned());
         }
-        Some(isochrone_catalog::opclass::TRIGRAMS)
-            if matches!(ty, Type::Text | Type::Varchar(_) | Type::Citext) =>
-        {
+        Some(TRIGRAMS) if matches!(ty, Type::Text | Type::Varchar(_) | Type::Citext) => {
             return Ok(String::new());
         }
         None => (
             SqlState::UNDEFINED_OBJECT,
             format!("data type {ty} has no default operator class for access method \"gin\""),
         ),
-        Some(
-            class @ ("jsonb_ops" | "jsonb_path_ops" | "array_ops" | isochrone_catalog::opclass::TRIGRAMS),
-        ) => (
+        Some(class @ ("jsonb_ops" | "jsonb_path_ops" | "array_ops" | TRIGRAMS)) => (
             SqlState::DATATYPE_MISMATCH,
             format!("operator class \"{class}\" does not accept data type {ty}"),
         ),
@@ -184,8 +183,8 @@ fn check_key(index: &IndexDescriptor, class: Option<&str>, ty: Type) -> Result<S
 }
 
 fn check_class(name: &str, ty: Type) -> Result<(), Error> {
-    match isochrone_catalog::opclass::all().into_iter().find(|c| c.name == name) {
-        _ if name == isochrone_catalog::opclass::default_of(ty).name => Ok(()),
+    match opclass::all().into_iter().find(|c| c.name == name) {
+        _ if name == default_of(ty).name => Ok(()),
         Some(class) if ty.is_string() && (alike(class.ty, ty) || class.ty == Type::Char(None)) => Ok(()),
         Some(_) => Err(Error::new(
             SqlState::DATATYPE_MISMATCH,
@@ -211,7 +210,7 @@ pub(crate) fn retype(ctx: &DdlContext<'_>, table: &mut TableDescriptor) -> Resul
         for (n, ty) in shared.key_types(index).enumerate() {
             check_key(index, index.class(n), ty)?;
             if let Some(name) = index.keys.get(&n).and_then(|key| key.collation.as_ref()) {
-                isochrone_catalog::collations::declared(name, ty)?;
+                collations::declared(name, ty)?;
             }
         }
     }

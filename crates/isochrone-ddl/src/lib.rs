@@ -56,18 +56,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::Timestamp;
-use isochrone_base::version::TIME_PRECISION;
+use isochrone_base::version::{CATALOG, TIME_PRECISION};
 use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::{
     ExtensionDescriptor, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
 use isochrone_catalog::gateways::Hold;
-use isochrone_catalog::locks::Owner;
+use isochrone_catalog::locks::{Owner, lock_id};
+use isochrone_catalog::rows::check_forms;
 use isochrone_catalog::session_state::InDatabase;
 use isochrone_catalog::snapshot::PUBLIC_OID;
 use isochrone_catalog::temporary::{TemporarySchema, is_temporary};
 use isochrone_catalog::{CatalogSnapshot, Found, Names, Object, codec, store};
 use isochrone_exec::checks::{Deferred, DeferredMark};
+use isochrone_exec::firing::DeferredTriggers;
 use isochrone_kv::{BoxFuture, Isolation, KvStore, KvTxn};
 use isochrone_pgwire::face::Notice;
 use isochrone_syntax::name::Name;
@@ -141,7 +143,7 @@ pub struct DdlState {
     /// Checks of foreign keys that wait for COMMIT.
     pub deferred: Deferred,
     /// Triggers that do.
-    pub triggers: isochrone_exec::firing::DeferredTriggers,
+    pub triggers: DeferredTriggers,
     /// The transaction's level.
     pub isolation: Isolation,
     /// After COMMIT.
@@ -282,11 +284,8 @@ impl DdlContext<'_> {
                 c.ty
             )));
         }
-        table
-            .columns
-            .iter()
-            .try_for_each(|c| isochrone_catalog::rows::check_forms(c.missing.as_slice(), &**self.store()))?;
-        if !self.store().has_version(isochrone_base::version::CATALOG) {
+        table.columns.iter().try_for_each(|c| check_forms(c.missing.as_slice(), &**self.store()))?;
+        if !self.store().has_version(CATALOG) {
             parameters::forget(&mut table);
         }
         if codec::has_records(&table) {
@@ -437,7 +436,7 @@ impl DdlContext<'_> {
             Box::pin(self.lock_catalog()).await?;
         }
         self.keep_overlay();
-        let lock = isochrone_catalog::locks::lock_id(self.database.oid, oid);
+        let lock = lock_id(self.database.oid, oid);
         self.locked.insert(lock);
         let _wait = self.activity.waits_for(isochrone_sched::Wait::Table);
         self.db.locks().exclusive(lock, self.owner, self.lock_wait, self.db.timer()).await?;

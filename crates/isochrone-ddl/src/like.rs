@@ -6,6 +6,7 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::{
     ColumnDescriptor, Generated, IndexDescriptor, IndexState, TableDescriptor,
 };
+use isochrone_catalog::grants::Kind;
 use isochrone_catalog::stored;
 use isochrone_syntax::name::Name;
 use isochrone_types::Error;
@@ -48,7 +49,7 @@ impl Like {
         }
         let name = Name::parse(text).map_err(|_| Error::syntax("syntax error in the LIKE clause"))?;
         let table = ctx.named(&name)?;
-        ctx.names().require(table.oid, isochrone_catalog::grants::Kind::Table, "r")?;
+        ctx.names().require(table.oid, Kind::Table, "r")?;
         let mut source = TableDescriptor::clone(&table);
         expressions::follow_names(ctx, &table, &mut source)?;
         for text in source.texts_mut() {

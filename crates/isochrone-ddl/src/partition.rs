@@ -13,6 +13,7 @@ use isochrone_catalog::descriptor::{
 };
 use isochrone_catalog::store;
 use isochrone_plan::bind::formula::Yields;
+use isochrone_types::key::encode_key;
 use isochrone_types::{Error, SqlState};
 
 use crate::DdlContext;
@@ -119,7 +120,7 @@ async fn key_of(
             return Err(invalid(format!("the value {text} of a partition names a column")));
         }
         let value = ctx.query.eval(&formula, &[], &ctx.names(), ctx.settings).await?;
-        isochrone_types::key::encode_key(&value, &column.ty, *descending, &mut key)?;
+        encode_key(&value, &column.ty, *descending, &mut key)?;
     }
     Ok(key)
 }

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::{Generated, TableDescriptor};
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::publication::{Identity, Listing, OPERATIONS, Publication, flag};
+use isochrone_catalog::settings::split_path;
+use isochrone_catalog::stored::with_oids;
 use isochrone_catalog::{codec, store};
 use isochrone_kv::BoxFuture;
-use isochrone_plan::bind::formula::Yields;
+use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_syntax::fold;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
@@ -115,7 +117,7 @@ pub fn run<'a>(
 fn set(p: &mut Publication, name: &str, value: &str) -> Result<(), Error> {
     match name {
         "publish" => {
-            let words = isochrone_catalog::settings::split_path(value);
+            let words = split_path(value);
             if let Some(word) = words.iter().find(|word| !OPERATIONS.contains(&word.as_str())) {
                 return Err(Error::syntax(format!(
                     "unrecognized value for publication option \"publish\": \"{word}\""
@@ -211,16 +213,8 @@ fn listing(
     if let Some(text) = filter {
         // Nothing that can be dropped, and no code of a user: the filter runs in the consumer's session.
         let names = isochrone_catalog::Names { snapshot: Arc::default(), ..ctx.names() };
-        let built_in = isochrone_plan::bind::formula::Formula::new(
-            &ctx.query.view(names),
-            ctx.settings,
-            table,
-            text,
-            Yields::Condition,
-        );
-        if !ctx
-            .formula(table, &isochrone_catalog::stored::with_oids(text, &ctx.names()), Yields::Condition)?
-            .immutable
+        let built_in = Formula::new(&ctx.query.view(names), ctx.settings, table, text, Yields::Condition);
+        if !ctx.formula(table, &with_oids(text, &ctx.names()), Yields::Condition)?.immutable
             || !built_in.is_ok_and(|f| f.reads().iter().all(|at| !table.columns[*at].ty.is_user_defined()))
         {
             return Err(Error::unsupported(

@@ -9,6 +9,8 @@ use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 
+use crate::alter::{fresh_copy, rename_index};
+use crate::rewrite::rewrite_table;
 use crate::sequence::{self, SequenceChange};
 use crate::{DdlContext, TableChange, expressions};
 
@@ -74,9 +76,7 @@ pub fn alter<'a>(
         let oid = match object {
             Object::Index(table, id) if alter.kind == "INDEX" => {
                 return match &alter.change {
-                    RelationChange::Name(new) => {
-                        crate::alter::rename_index(ctx, table, id, new).await.map(|()| tag)
-                    }
+                    RelationChange::Name(new) => rename_index(ctx, table, id, new).await.map(|()| tag),
                     RelationChange::Nothing => Ok(tag),
                     RelationChange::Parameters(change) => {
                         let mut next = TableDescriptor::clone(&*ctx.lock_table(table).await?);
@@ -128,8 +128,8 @@ async fn reindex(ctx: &mut DdlContext<'_>, oid: u32) -> Result<String, Error> {
     if table.plain_view().is_some() {
         return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", table.name)));
     }
-    let next = crate::alter::fresh_copy(ctx, &table).await?;
-    crate::rewrite::rewrite_table(ctx, &table, &next.clone().into(), None, &Ok).await?;
+    let next = fresh_copy(ctx, &table).await?;
+    rewrite_table(ctx, &table, &next.clone().into(), None, &Ok).await?;
     ctx.write_table(next).map(|()| "REINDEX".to_owned())
 }
 

@@ -9,10 +9,13 @@ use std::sync::Arc;
 
 use isochrone_base::version;
 use isochrone_catalog::descriptor::{CommentDescriptor, Generated, TableDescriptor};
+use isochrone_catalog::grants::Kind;
+use isochrone_catalog::names::no_schema;
 use isochrone_catalog::oids::PG_PROC;
 use isochrone_catalog::routines::{BodyNames, Declared, Mode, Parameter, Routine};
 use isochrone_catalog::settings::Settings;
 use isochrone_catalog::stored::{self, map_calls, named_in};
+use isochrone_catalog::temporary::ALIAS;
 use isochrone_catalog::{Names, codec, store};
 use isochrone_kv::BoxFuture;
 use isochrone_plan::bind::formula::Yields;
@@ -20,7 +23,7 @@ use isochrone_plan::bind::routine::{called, check_default};
 use isochrone_plan::bind::signature::{Reference, bare_type, find};
 use isochrone_plan::bind::{Binder, body};
 use isochrone_syntax::name::Name;
-use isochrone_syntax::stack::Depth;
+use isochrone_syntax::stack::{Depth, Roomy};
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::drop::{depended_on, described, drop_relations};
@@ -125,16 +128,16 @@ pub fn run<'a>(
 }
 
 fn owned(ctx: &DdlContext<'_>, routine: Arc<Routine>) -> Result<Arc<Routine>, Error> {
-    ctx.names().require_owner(routine.oid, isochrone_catalog::grants::Kind::Routine).map(|()| routine)
+    ctx.names().require_owner(routine.oid, Kind::Routine).map(|()| routine)
 }
 
 fn schema_for(ctx: &DdlContext<'_>, name: &Name, creating: bool) -> Result<u32, Error> {
     let schema = if creating && ctx.names().creates_temporary(name) {
-        isochrone_catalog::temporary::ALIAS.to_owned()
+        ALIAS.to_owned()
     } else {
         ctx.names().schema_for(name)?
     };
-    ctx.catalog().schema_oid(&schema).ok_or_else(|| isochrone_catalog::names::no_schema(&schema))
+    ctx.catalog().schema_oid(&schema).ok_or_else(|| no_schema(&schema))
 }
 
 /// A routine with its parameters and its result.
@@ -471,7 +474,7 @@ pub(crate) fn remove<'a>(
     routine: Arc<Routine>,
     cascade: bool,
 ) -> BoxFuture<'a, Result<(), Error>> {
-    Box::pin(isochrone_syntax::stack::Roomy::new(async move {
+    Box::pin(Roomy::new(async move {
         let (oid, names, mut views) = (routine.oid, ctx.names(), Vec::new());
         let what = format!("function {}", names.signature(&routine));
         if let Some(domain) = domain_using(ctx, oid) {

@@ -5,10 +5,13 @@
 
 use isochrone_base::version;
 use isochrone_catalog::builtin::EXTENSIONS;
-use isochrone_catalog::descriptor::{ExtensionDescriptor, SchemaDescriptor};
+use isochrone_catalog::descriptor::{ExtensionDescriptor, SchemaDescriptor, TableDescriptor};
+use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::no_schema;
+use isochrone_catalog::routines::Routine;
 use isochrone_catalog::snapshot::VIRTUAL_SCHEMAS;
 use isochrone_catalog::store;
+use isochrone_catalog::stored::with_schema_renamed;
 use isochrone_syntax::fold;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
@@ -18,6 +21,8 @@ use sqlparser::ast::{
 
 use crate::access::{self, Role};
 use crate::relation::relocate;
+use crate::routine::drop_dependents;
+use crate::types::{drop_in_schema, put_table_or_parts};
 use crate::{DdlContext, drop};
 
 /// V1: older releases do not read what these statements write.
@@ -84,9 +89,7 @@ pub(crate) async fn create(
     check_version(ctx, &tag)?;
     let oid = store::new_oid(ctx.store()).await?;
     ctx.put_schema(SchemaDescriptor { oid, name: Some(name) })?;
-    owner
-        .iter()
-        .try_for_each(|role| access::first_owner(ctx, oid, isochrone_catalog::grants::Kind::Schema, role))?;
+    owner.iter().try_for_each(|role| access::first_owner(ctx, oid, Kind::Schema, role))?;
     Ok(tag)
 }
 
@@ -110,7 +113,7 @@ pub(crate) async fn drop(
             }
             return Err(error);
         };
-        ctx.names().require_owner(oid, isochrone_catalog::grants::Kind::Schema)?;
+        ctx.names().require_owner(oid, Kind::Schema)?;
         if VIRTUAL_SCHEMAS.contains(&name.as_str()) {
             return Err(Error::new(
                 SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
@@ -135,8 +138,8 @@ pub(crate) async fn drop(
     }
     drop::drop_relations(ctx, &relations, cascade).await?;
     for oid in schemas {
-        crate::routine::drop_dependents(ctx, "the schema", |r| r.schema == oid, cascade).await?;
-        crate::types::drop_in_schema(ctx, oid, cascade).await?;
+        drop_dependents(ctx, "the schema", |r| r.schema == oid, cascade).await?;
+        drop_in_schema(ctx, oid, cascade).await?;
         ctx.put_schema(SchemaDescriptor { oid, name: None })?;
     }
     Ok(tag)
@@ -148,7 +151,7 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, alter: &AlterSchema) -> Resu
     let old = schema_name(&alter.name)?;
     ctx.begin().await?;
     let oid = ctx.catalog().schema_oid(&old).ok_or_else(|| no_schema(&old))?;
-    ctx.names().require_owner(oid, isochrone_catalog::grants::Kind::Schema)?;
+    ctx.names().require_owner(oid, Kind::Schema)?;
     ctx.require_on_database("C")?;
     for operation in &alter.operations {
         match operation {
@@ -187,18 +190,17 @@ async fn rename(ctx: &mut DdlContext<'_>, oid: u32, old: &str, new: String) -> R
     relocate(ctx, moved).await?;
     let names = ctx.names();
     ctx.put_schema(SchemaDescriptor { oid, name: Some(new.clone()) })?;
-    let follow =
-        |text: &mut String| *text = isochrone_catalog::stored::with_schema_renamed(text, old, &new, &names);
+    let follow = |text: &mut String| *text = with_schema_renamed(text, old, &new, &names);
     for table in names.snapshot.tables_and_parts() {
-        let mut next = isochrone_catalog::descriptor::TableDescriptor::clone(table);
+        let mut next = TableDescriptor::clone(table);
         next.texts_mut().for_each(follow);
         next.triggers.list.iter_mut().flat_map(|t| &mut t.when).for_each(follow);
         if next != **table {
-            crate::types::put_table_or_parts(ctx, next).await?;
+            put_table_or_parts(ctx, next).await?;
         }
     }
     for routine in names.snapshot.routines.all() {
-        let mut next = isochrone_catalog::routines::Routine::clone(routine);
+        let mut next = Routine::clone(routine);
         next.parameters.iter_mut().flat_map(|p| &mut p.default).for_each(follow);
         if next != **routine {
             crate::routine::put(ctx, next)?;

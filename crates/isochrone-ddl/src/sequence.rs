@@ -1,6 +1,8 @@
 //! CREATE SEQUENCE, and the sequences of SERIAL and identity columns.
 
+use isochrone_base::version::CATALOG;
 use isochrone_catalog::descriptor::SequenceDescriptor;
+use isochrone_catalog::grants::Kind;
 use isochrone_catalog::store;
 use isochrone_plan::bind::types::data_type;
 use isochrone_syntax::fold;
@@ -146,7 +148,7 @@ fn owner_of(ctx: &DdlContext<'_>, mut parts: Vec<String>) -> Result<Option<(u32,
         Some(none) if none == "none" && parts.is_empty() => Ok(None),
         Some(column) if !parts.is_empty() => {
             let table = ctx.named(&Name::from_parts(parts)?)?;
-            ctx.names().require_owner(table.oid, isochrone_catalog::grants::Kind::Table)?;
+            ctx.names().require_owner(table.oid, Kind::Table)?;
             let at = table.position_of(&column).ok_or_else(|| {
                 let message = format!("column \"{column}\" of relation \"{}\" does not exist", table.name);
                 Error::new(SqlState::UNDEFINED_COLUMN, message)
@@ -252,7 +254,7 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceC
         ctx.db.sequences().set(&new, at, called).await?;
         ctx.state.on_rollback.push(Action::ForgetSequence(new.counter));
         ctx.remove_counter(oid)?;
-        if !ctx.store().has_version(isochrone_base::version::CATALOG) {
+        if !ctx.store().has_version(CATALOG) {
             ctx.remove_sequence_row(oid)?;
             new.oid = new.counter;
         }

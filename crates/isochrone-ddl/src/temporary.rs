@@ -6,13 +6,15 @@ use std::sync::Arc;
 use isochrone_base::{Bytes, Key};
 use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::stored::{self, named_in};
 use isochrone_catalog::temporary::{Stored, TemporarySchema, is_temporary};
-use isochrone_catalog::{CatalogSnapshot, store, stored};
+use isochrone_catalog::{CatalogSnapshot, store};
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
+use crate::alter::fresh_copy;
 use crate::{Action, DdlContext, DdlState, drop, schema};
 
 /// Memory that a byte of an encoded descriptor takes, in the temporary schema and in the session's catalog, about.
@@ -123,9 +125,7 @@ pub(crate) fn check_uses(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Resul
     }
     let (names, mut copy) = (ctx.names(), table.clone());
     let named = copy.texts_mut().flat_map(|text| {
-        stored::relations(text, &table.schema, &names)
-            .into_iter()
-            .chain(isochrone_catalog::stored::named_in(text, &names))
+        stored::relations(text, &table.schema, &names).into_iter().chain(named_in(text, &names))
     });
     let named = named.chain(table.triggers.list.iter().map(|t| t.function));
     let types = table
@@ -157,7 +157,7 @@ pub fn on_commit<'a>(ctx: &'a mut DdlContext<'_>) -> BoxFuture<'a, Result<(), Er
             if drops {
                 drop::drop_relations(ctx, &[oid], true).await?;
             } else if ctx.catalog().referring(oid).all(|(child, _)| emptied(child.oid)) {
-                let empty = crate::alter::fresh_copy(ctx, &table).await?;
+                let empty = fresh_copy(ctx, &table).await?;
                 ctx.put_table(empty)?;
             } else {
                 return Err(Error::unsupported(

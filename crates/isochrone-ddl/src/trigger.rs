@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
+use isochrone_catalog::grants::Kind;
 use isochrone_catalog::routines::{Declared, Event, Timing, Trigger};
 use isochrone_catalog::{codec, store, stored};
 use isochrone_plan::bind::Binder;
-use isochrone_plan::bind::signature::Reference;
+use isochrone_plan::bind::signature::{self, Reference};
 use isochrone_plan::triggers::bind_when;
 use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::name::Name;
@@ -41,12 +42,12 @@ pub(crate) async fn create(
         .collect::<Result<_, Error>>()?;
     trigger.when = trigger.when.map(|text| stored::to_stored(&text, &table.schema, &names)).transpose()?;
     check(ctx, &table, &trigger)?;
-    let function = isochrone_plan::bind::signature::find(
+    let function = signature::find(
         &Reference { kind: "function", name: function.clone(), parameters: Some(Vec::new()) },
         &names,
         ctx.settings,
     )?;
-    names.require(function.oid, isochrone_catalog::grants::Kind::Routine, "X")?;
+    names.require(function.oid, Kind::Routine, "X")?;
     if function.result != Declared::Trigger {
         return Err(Error::new(
             SqlState::INVALID_OBJECT_DEFINITION,
@@ -176,7 +177,7 @@ fn renamed(when: &str, from: &str, to: &str) -> String {
     })
 }
 
-fn uses(trigger: &Trigger, column: &isochrone_catalog::descriptor::ColumnDescriptor) -> bool {
+fn uses(trigger: &Trigger, column: &ColumnDescriptor) -> bool {
     trigger.columns.contains(&column.id)
         || trigger.when.as_ref().is_some_and(|when| renamed(when, &column.name, "") != *when)
 }

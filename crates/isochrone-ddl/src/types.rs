@@ -9,17 +9,22 @@ pub(crate) mod users;
 
 use std::sync::Arc;
 
+use isochrone_catalog::collations::{self, is_linguistic};
 use isochrone_catalog::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::names::no_schema;
+use isochrone_catalog::opclass::default_of;
 use isochrone_catalog::types::{EnumDescriptor, TypeDescriptor, no_type};
 use isochrone_catalog::{codec, store, stored};
 use isochrone_kv::BoxFuture;
+use isochrone_plan::bind::fix_literals;
 use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::bind::types::type_from_text;
-use isochrone_syntax::name::Name;
+use isochrone_syntax::name::{Name, made_name};
 use isochrone_types::{Error, SqlState, Type};
 
+use crate::create_table::{check_columns, check_expressions};
 use crate::schema::check_version;
+use crate::temporary::check_uses;
 use crate::{DdlContext, RelationChange};
 
 pub(crate) use users::{
@@ -151,10 +156,10 @@ pub fn run<'a>(
 
 /// Takes the collations that sort by code points; others are 0A000.
 pub fn check_collation(name: &Name) -> Result<(), Error> {
-    if isochrone_catalog::collations::is_linguistic(&name.name) {
+    if is_linguistic(&name.name) {
         return Err(Error::unsupported(format!("collation \"{}\" in a type", name.name)));
     }
-    isochrone_catalog::collations::check(&name.name)
+    collations::check(&name.name)
 }
 
 /// [`find`], for a statement that needs to own the type.
@@ -214,7 +219,7 @@ fn put(ctx: &mut DdlContext<'_>, t: TypeDescriptor) -> Result<(), Error> {
     check_free(ctx, t.ty, t.schema, &t.name)?;
     let temporary = ctx.is_temporary(t.schema);
     if !temporary {
-        crate::temporary::check_uses(ctx, &t.parts)?;
+        check_uses(ctx, &t.parts)?;
     }
     ctx.put_row(ctx.key(t.ty.oid()), Some(codec::encode_type(&t)), temporary, |c| {
         _ = c.types.insert(t.ty.oid(), Arc::new(t))
@@ -320,7 +325,7 @@ async fn change_domain(
         DomainChange::Default(text) => {
             let text = text.as_ref().filter(|text| !text.eq_ignore_ascii_case("null"));
             parts.columns[0].default = text.map(|text| stored::to_stored(text, "", &names)).transpose()?;
-            crate::create_table::check_expressions(ctx, &mut parts)?;
+            check_expressions(ctx, &mut parts)?;
         }
         DomainChange::NotNull(set) => {
             if !std::mem::replace(&mut parts.columns[0].not_null, *set) && *set {
@@ -328,20 +333,14 @@ async fn change_domain(
             }
         }
         DomainChange::Check { name, condition, not_valid } => {
-            let made = isochrone_syntax::name::made_name(&domain.name, "", "check");
+            let made = made_name(&domain.name, "", "check");
             let mut candidates =
                 [made.clone()].into_iter().chain((1..).map(|n| isochrone_syntax::name::numbered(&made, n)));
             let name = unused(
                 &name.clone().or_else(|| candidates.find(|name| unused(name).is_ok())).unwrap_or_default(),
             )?;
             let expr = stored::to_stored(condition, "", &names)?;
-            let expr = isochrone_plan::bind::fix_literals(
-                &ctx.query.view(names),
-                ctx.settings,
-                &domain.parts,
-                &expr,
-                Type::Bool,
-            )?;
+            let expr = fix_literals(&ctx.query.view(names), ctx.settings, &domain.parts, &expr, Type::Bool)?;
             let formula = ctx.formula(&domain.parts, &expr, Yields::Condition)?;
             if !formula.draws.is_empty() {
                 return Err(Error::unsupported("nextval in the constraint of a domain"));
@@ -418,7 +417,7 @@ fn change_attributes(
                 ));
             }
             AttributeChange::Add(name, ty) => {
-                crate::create_table::check_columns(parts.next_column_id as usize)?;
+                check_columns(parts.next_column_id as usize)?;
                 parts.columns.push(column(ctx, parts.next_column_id, name, ty)?);
                 parts.next_column_id += 1;
             }
@@ -458,7 +457,7 @@ async fn create_range(
     let made = if name.name.contains("range") {
         name.name.replacen("range", "multirange", 1)
     } else {
-        isochrone_syntax::name::made_name(&name.name, "", "multirange")
+        made_name(&name.name, "", "multirange")
     };
     let mut multirange = TypeDescriptor {
         ty: range.ty.range_family().map_or(range.ty, |family| family.1),
@@ -479,7 +478,7 @@ async fn create_range(
                 (multirange.schema, multirange.name) = (schema_for(ctx, &value)?, value.name)
             }
             "subtype_diff" => range.difference = Some(value.name),
-            "subtype_opclass" if isochrone_catalog::opclass::default_of(subtype).name == value.name => {}
+            "subtype_opclass" if default_of(subtype).name == value.name => {}
             "subtype_opclass" | "canonical" => {
                 return Err(Error::unsupported(format!("a range with {option} = {value}")));
             }

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor, ViewDescriptor, ViewSource};
+use isochrone_catalog::grants::Kind;
 use isochrone_catalog::store;
 use isochrone_kv::BoxFuture;
 use isochrone_plan::bind;
@@ -137,7 +138,7 @@ pub fn run<'a>(
 
 fn named(ctx: &DdlContext<'_>, name: &Name, kind: &str) -> Result<(TableDescriptor, ViewDescriptor), Error> {
     let table = ctx.named(name)?;
-    ctx.names().require_owner(table.oid, isochrone_catalog::grants::Kind::Table)?;
+    ctx.names().require_owner(table.oid, Kind::Table)?;
     match table.view.as_deref() {
         Some(view) if table.kind() == kind => Ok((TableDescriptor::clone(&table), view.clone())),
         _ => Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a {kind}", name.name))),

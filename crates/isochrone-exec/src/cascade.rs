@@ -11,6 +11,7 @@ use std::sync::Arc;
 use isochrone_base::Key;
 use isochrone_catalog::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
 use isochrone_catalog::routines::Event;
+use isochrone_catalog::snapshot::index_oid;
 use isochrone_kv::{BoxFuture, Lock};
 use isochrone_plan::Cascade;
 use isochrone_plan::batch::ROW_BYTES;
@@ -82,7 +83,7 @@ pub(crate) async fn note_unique(
         && key.is_shared(&mut *x.txn, &values, true).await?
     {
         x.state.charge(weight(&values))?;
-        let noted = x.state.noted.shared.entry(isochrone_catalog::snapshot::index_oid(table.oid, index.id));
+        let noted = x.state.noted.shared.entry(index_oid(table.oid, index.id));
         noted.or_insert_with(|| (table.clone(), index.clone(), BTreeSet::new())).2.insert(values);
     }
     Ok(())

@@ -15,6 +15,7 @@ use isochrone_base::Key;
 use isochrone_kv::{BoxFuture, KvTxn, Savepoint};
 use isochrone_plan::batch::{Batch, ROW_BYTES};
 use isochrone_plan::{Plan, PlanKind};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 use rustc_hash::FxHashSet;
 
@@ -169,11 +170,11 @@ impl Exec<'_> {
 
     /// Has the row another value than it had before the statement, by a write of this transaction?
     pub(crate) async fn has_written(&mut self, key: &[u8]) -> Result<bool, Error> {
-        let now = self.txn.peek(key).await.map_err(isochrone_types::store_error::kv_error)?;
+        let now = self.txn.peek(key).await.map_err(kv_error)?;
         self.state.changes.iter().for_each(|c| self.txn.hide(c.before));
         let then = self.txn.peek(key).await;
         self.txn.show();
-        Ok(then.map_err(isochrone_types::store_error::kv_error)? != now)
+        Ok(then.map_err(kv_error)? != now)
     }
 
     /// XC2: is the statement about to change this row for the first time?

@@ -14,6 +14,7 @@ use isochrone_base::memory::Account;
 use isochrone_base::{Key, KeyRange};
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::descriptor::{ForeignKeyDescriptor, IndexDescriptor, TableDescriptor};
+use isochrone_catalog::routines::Trigger;
 use isochrone_catalog::rows::{BATCH_ROWS, index_range};
 use isochrone_catalog::snapshot::index_oid;
 use isochrone_kv::{KvTxn, Lock, ScanOptions};
@@ -317,7 +318,7 @@ impl Deferred {
     }
 
     /// Must this trigger wait?
-    pub fn defers_trigger(&self, trigger: &isochrone_catalog::routines::Trigger) -> bool {
+    pub fn defers_trigger(&self, trigger: &Trigger) -> bool {
         trigger.deferrable && self.modes.says(trigger.oid, trigger.deferred)
     }
 

@@ -4,6 +4,7 @@
 //! upserts of the same key wait for each other. Any other looks first, and locks only what it finds: a load of new rows takes no
 //! locks. That fails with 40001 if the row goes in between.
 
+use isochrone_base::keyspace::index_prefix;
 use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::routines::Event;
@@ -72,7 +73,7 @@ pub(crate) async fn find(
 }
 
 fn primary_key(table: &TableDescriptor, suffix: &Value) -> Key {
-    let mut key = isochrone_base::keyspace::index_prefix(table.table_id, 0);
+    let mut key = index_prefix(table.table_id, 0);
     key.extend_from_slice(suffix);
     key
 }

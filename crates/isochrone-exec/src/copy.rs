@@ -8,6 +8,8 @@
 
 mod binary;
 
+use isochrone_catalog::settings::parse_bool;
+use isochrone_types::text::write_text;
 use isochrone_types::{Datum, Encoding, Error, Settings, SqlState, Type};
 
 /// Longest line (csv: record) taken.
@@ -120,8 +122,7 @@ impl CopyOptions {
         let get = |name: &str| given.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str());
         let boolean = |name: &str| match get(name) {
             None => Ok(false),
-            Some(v) => isochrone_catalog::settings::parse_bool(v)
-                .ok_or_else(|| Error::syntax(format!("{name} requires a Boolean value"))),
+            Some(v) => parse_bool(v).ok_or_else(|| Error::syntax(format!("{name} requires a Boolean value"))),
         };
         match get("format") {
             None | Some("text") => {}
@@ -614,7 +615,7 @@ impl CopyWriter {
                 continue;
             }
             self.text.clear();
-            isochrone_types::text::write_text(datum, &self.types[i], settings, &mut self.text)?;
+            write_text(datum, &self.types[i], settings, &mut self.text)?;
             self.field(out, row.len() == 1, self.options.force_quote.has(i));
         }
         self.end_line(out, from)

@@ -15,9 +15,13 @@ use std::collections::VecDeque;
 
 use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::permissions;
 use isochrone_catalog::routines::Event;
+use isochrone_catalog::rows::{check_forms, check_room};
 use isochrone_kv::{Lock, Savepoint};
 use isochrone_plan::batch::{BATCH_ROWS, Batch, ROW_BYTES};
+use isochrone_plan::bind::policies::POLICY_CHECK;
+use isochrone_plan::bind::view_target::CHECK_OPTION;
 use isochrone_plan::eval::{RowRef, eval};
 use isochrone_plan::node::Exprs;
 use isochrone_plan::table::TableWriter;
@@ -143,7 +147,7 @@ pub(crate) fn check_row(
     for (at, formula) in &writer.generated {
         row[*at] = formula.eval(row, x.eval, x.sequences)?;
     }
-    isochrone_catalog::rows::check_forms(row, &**x.store)?;
+    check_forms(row, &**x.store)?;
     for p in &writer.not_null {
         if row[*p].is_null() {
             let column = &table.columns[*p].name;
@@ -168,13 +172,13 @@ pub(crate) fn check_row(
 }
 
 pub(crate) fn check_violation(name: &str, row: &[Datum], table: &TableDescriptor, x: &Exec<'_>) -> Error {
-    if name == isochrone_plan::bind::policies::POLICY_CHECK {
-        return isochrone_catalog::permissions::denied(format!(
+    if name == POLICY_CHECK {
+        return permissions::denied(format!(
             "new row violates row-level security policy for table \"{}\"",
             table.name
         ));
     }
-    if let Some(view) = name.strip_prefix(isochrone_plan::bind::view_target::CHECK_OPTION) {
+    if let Some(view) = name.strip_prefix(CHECK_OPTION) {
         let message = format!("new row violates check option for view \"{view}\"");
         return Error::new(SqlState::WITH_CHECK_OPTION_VIOLATION, message)
             .with_detail(failing_row(row, table, x));
@@ -190,7 +194,7 @@ pub(crate) fn check_violation(name: &str, row: &[Datum], table: &TableDescriptor
 
 /// Writes a new row and its index entries. The primary key was checked by the caller.
 async fn put_row(writer: &TableWriter, key: Key, row: &[Datum], x: &mut Exec<'_>) -> Result<(), Error> {
-    isochrone_catalog::rows::check_room(&**x.store)?;
+    check_room(&**x.store)?;
     cascade::note_child(writer, None, row, x)?;
     for codec in &writer.indexes {
         crate::entries::replace(writer, codec, None, Some(row), x).await?;
@@ -343,7 +347,7 @@ pub(crate) async fn replace_row(
     new: &[Datum],
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
-    isochrone_catalog::rows::check_room(&**x.store)?;
+    check_room(&**x.store)?;
     cascade::note_parent(writer, old_key, old, Some(new), x).await?;
     let mut new_key = None;
     if moves {

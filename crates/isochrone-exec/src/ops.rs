@@ -1,5 +1,6 @@
 //! The operators. Each keeps its state here; what it is to do it reads from its node at every call.
 
+use isochrone_catalog::rows::RowCodec;
 use isochrone_kv::{self as kv, BoxFuture};
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use isochrone_plan::eval::{RowRef, eval, eval_filter, eval_some, sub_value};
@@ -10,10 +11,12 @@ use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
+use crate::computed::VirtualRun;
 use crate::distinct::{Seen, SetOpRun};
 use crate::function::FunctionRun;
 use crate::group::AggregateRun;
 use crate::join::{JoinRun, LookupRun};
+use crate::pushdown::Pushdown;
 use crate::repeat::{LateralRun, RecursiveRun};
 use crate::scan::ScanRun;
 use crate::sorter::SortRun;
@@ -30,7 +33,7 @@ pub(crate) struct Op {
 enum Run {
     One(bool),
     Scan(ScanRun),
-    Virtual(crate::computed::VirtualRun),
+    Virtual(VirtualRun),
     Values(usize),
     Function(Option<FunctionRun>),
     Input(Box<Op>),
@@ -91,7 +94,7 @@ impl Op {
     }
 
     /// Before the first batch: rows whose `key` is none of `values` may be left out.
-    pub fn narrow(&mut self, node: &Node, key: &isochrone_plan::expr::Expr, values: Vec<Datum>) {
+    pub fn narrow(&mut self, node: &Node, key: &Expr, values: Vec<Datum>) {
         let Some(slot) = crate::computed::slot(key) else { return };
         match (&mut self.run, &node.op) {
             (Run::Virtual(run), NodeOp::Virtual { columns, .. }) => run.among.push((columns[slot], values)),
@@ -129,7 +132,7 @@ impl Op {
     }
 
     /// Of a scan that has turned out to be long.
-    pub(crate) fn pushdown(&mut self) -> Option<&mut crate::pushdown::Pushdown> {
+    pub(crate) fn pushdown(&mut self) -> Option<&mut Pushdown> {
         if let Run::Scan(run) = &mut self.run { run.pushdown.as_deref_mut() } else { None }
     }
 
@@ -548,7 +551,7 @@ pub(crate) async fn lock_row(
             full[p] = row[*s].clone();
         }
     }
-    let codec = isochrone_catalog::rows::RowCodec::new(table)?;
+    let codec = RowCodec::new(table)?;
     let key = codec.key(&full)?;
     let found = match target.wait {
         RowWait::Wait => Ok(x.get_locked(&key, target.lock).await?),

@@ -12,11 +12,13 @@ use isochrone_plan::eval::{EvalCx, RowRef, eval, eval_true};
 use isochrone_plan::expr::Expr;
 use isochrone_plan::node::{KeyPart, Scan};
 use isochrone_plan::table::TableReader;
+use isochrone_types::function::like_range;
 use isochrone_types::key::encode_key;
 use isochrone_types::pushdown::Bloom;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
+use crate::postings::Postings;
 use crate::pushdown::{Next, Pushdown};
 use crate::{BATCH_WORK, Exec, Host};
 
@@ -41,7 +43,7 @@ pub(crate) struct ScanRun {
     /// The rows that a LIMIT above it takes: its first page has no more.
     pub(crate) wanted: Option<u64>,
     /// Of an inverted index that rules out rows. Without them, its table is read.
-    postings: Option<Box<crate::postings::Postings>>,
+    postings: Option<Box<Postings>>,
     /// Rows that were decoded.
     taken: u64,
     /// Since it was opened: rows that were read, and those of them that passed the filter.
@@ -121,7 +123,7 @@ impl ScanRun {
         }
         self.row.resize(scan.columns.len(), Datum::Null);
         if !scan.searches.is_empty() {
-            self.postings = crate::postings::Postings::open(scan, row, x)?.map(Box::new);
+            self.postings = Postings::open(scan, row, x)?.map(Box::new);
             self.ranges
                 .extend(self.postings.is_none().then(|| KeyRange::prefix(&scan.reader.primary_prefix)));
             return Ok(());
@@ -190,7 +192,7 @@ impl ScanRun {
         for span in &scan.spans {
             bounds.push(match value(&span.low)? {
                 Some((Datum::Text(pattern), _)) if span.pattern => {
-                    let (low, high) = isochrone_types::function::like_range(&pattern);
+                    let (low, high) = like_range(&pattern);
                     (Some((low.into(), true)), high.map(|high| (high.into(), false)))
                 }
                 low => (low, value(&span.high)?),

@@ -15,6 +15,7 @@ use isochrone_types::{Datum, Error, Interrupt, compare, hash};
 use rustc_hash::FxHasher;
 
 use crate::ops::{Op, limit_values};
+use crate::pushdown::translate;
 use crate::runs::{self, Header, Merge};
 use crate::{BATCH_WORK, Exec};
 
@@ -224,7 +225,7 @@ async fn sort(input: &Node, keys: &[SortNodeKey], wanted: usize, x: &mut Exec<'_
         if let Some(scan) = op.pushdown()
             && std::mem::take(&mut may_push)
         {
-            scan.set_output(crate::pushdown::translate::first(keys, wanted, &x.cx()).unwrap_or_default());
+            scan.set_output(translate::first(keys, wanted, &x.cx()).unwrap_or_default());
         }
         for expr in &computed {
             batch.push_column(eval_batch(expr, &batch, &x.cx())?);

@@ -7,6 +7,7 @@
 
 use isochrone_base::KeyRange;
 use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use isochrone_catalog::rows::unique_violation;
 use isochrone_kv::{KvTxn, ScanOptions};
 use isochrone_plan::references::{Lookup, Values};
 use isochrone_types::store_error::kv_error;
@@ -60,7 +61,7 @@ impl UniqueKey<'_> {
         if !self.is_shared(txn, &values, !creating).await? {
             return Ok(());
         }
-        Err(isochrone_catalog::rows::unique_violation(
+        Err(unique_violation(
             self.0,
             self.1,
             values.into_iter().zip(self.0.key_types(self.1)),

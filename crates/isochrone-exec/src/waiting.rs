@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use isochrone_catalog::relation::WaitingCall;
+use isochrone_changes::functions;
 use isochrone_sched::Wait;
 use isochrone_types::{Datum, Error, SqlState};
 
@@ -25,7 +26,7 @@ pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
         }
         WaitingCall::Log(name) => {
             let (names, shared) = x.catalog.names().zip(x.catalog.session()).ok_or_else(no_session)?;
-            return isochrone_changes::functions::call(name, &args, names, shared.clone(), x.eval).await;
+            return functions::call(name, &args, names, shared.clone(), x.eval).await;
         }
         WaitingCall::Sequence(name) => return sequence(name, &args, x).await,
         WaitingCall::Size(name) => return Box::pin(crate::size::call(name, &args, x)).await,

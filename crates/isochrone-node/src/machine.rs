@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::{Bytes, LogIndex, ShardId, Term, bank};
+use isochrone_consensus as consensus;
 use isochrone_env::Disk;
 use isochrone_shard::api::BoxFuture;
 use isochrone_shard::snapshot::{ShardSnapshot, SnapshotError, StagedReader};
@@ -67,10 +68,10 @@ impl Machine {
     fn apply_all(
         &self,
         shard: ShardId,
-        entries: &[isochrone_consensus::CommittedEntry],
-    ) -> Result<Vec<isochrone_consensus::NewGroup>, isochrone_consensus::ApplyError> {
+        entries: &[consensus::CommittedEntry],
+    ) -> Result<Vec<consensus::NewGroup>, consensus::ApplyError> {
         let Some(last) = entries.last().map(|e| e.index) else { return Ok(Vec::new()) };
-        let fail = |e: isochrone_shard::ApplyError| isochrone_consensus::ApplyError {
+        let fail = |e: isochrone_shard::ApplyError| consensus::ApplyError {
             shard,
             index: e.index,
             reason: e.reason,
@@ -79,7 +80,7 @@ impl Machine {
         // Changes of members stand alone: they are no commands of the shard.
         for part in entries.chunk_by(|a, b| a.members.is_none() && b.members.is_none()) {
             match &part[0] {
-                isochrone_consensus::CommittedEntry { index, term, members: Some(members), .. } => {
+                consensus::CommittedEntry { index, term, members: Some(members), .. } => {
                     self.shards.apply_members(shard, *index, *term, members).map_err(fail)?;
                 }
                 _ => {
@@ -100,8 +101,8 @@ impl Machine {
 }
 
 /// The group of a shard.
-pub fn group(meta: ShardMeta) -> isochrone_consensus::NewGroup {
-    isochrone_consensus::NewGroup {
+pub fn group(meta: ShardMeta) -> consensus::NewGroup {
+    consensus::NewGroup {
         shard: meta.shard,
         members: meta.members,
         applied: meta.applied,
@@ -110,12 +111,12 @@ pub fn group(meta: ShardMeta) -> isochrone_consensus::NewGroup {
     }
 }
 
-impl isochrone_consensus::StateMachine for Machine {
+impl consensus::StateMachine for Machine {
     fn apply(
         &self,
         shard: ShardId,
-        entries: &[isochrone_consensus::CommittedEntry],
-    ) -> Result<Vec<isochrone_consensus::NewGroup>, isochrone_consensus::ApplyError> {
+        entries: &[consensus::CommittedEntry],
+    ) -> Result<Vec<consensus::NewGroup>, consensus::ApplyError> {
         match self.apply_all(shard, entries) {
             // Its group goes on for a moment.
             Err(_) if self.shards.is_absorbed(shard) => Ok(Vec::new()),
@@ -127,10 +128,10 @@ impl isochrone_consensus::StateMachine for Machine {
         isochrone_shard::merge::is_commit(payload) && !bank::has("former-member-merges")
     }
 
-    fn role(&self, shard: ShardId, role: isochrone_consensus::Role) {
+    fn role(&self, shard: ShardId, role: consensus::Role) {
         match role {
-            isochrone_consensus::Role::Leader(term) => self.shards.lead(shard, term),
-            isochrone_consensus::Role::Follower(_, leader) => self.shards.follow(shard, leader),
+            consensus::Role::Leader(term) => self.shards.lead(shard, term),
+            consensus::Role::Follower(_, leader) => self.shards.follow(shard, leader),
         }
     }
 
@@ -138,17 +139,12 @@ impl isochrone_consensus::StateMachine for Machine {
         self.shards.lease(shard, term, until_ns);
     }
 
-    fn snapshot(&self, shard: ShardId) -> Result<Box<dyn isochrone_consensus::SnapshotSource>, String> {
+    fn snapshot(&self, shard: ShardId) -> Result<Box<dyn consensus::SnapshotSource>, String> {
         let snapshot = self.shards.snapshot(shard).map_err(|e| e.to_string())?;
         Ok(Box::new(Source(snapshot)))
     }
 
-    fn install(
-        &self,
-        shard: ShardId,
-        snapshot: isochrone_consensus::SnapshotMeta,
-        done: isochrone_consensus::InstallDone,
-    ) {
+    fn install(&self, shard: ShardId, snapshot: consensus::SnapshotMeta, done: consensus::InstallDone) {
         let (shards, staging, written) = (self.shards.clone(), self.staging.clone(), self.written.clone());
         let _goes_on = self.runtime.spawn(async move {
             let path = isochrone_shard::snapshot::staged_path(&staging.dir, shard, snapshot.index);
@@ -161,7 +157,7 @@ impl isochrone_consensus::StateMachine for Machine {
         });
     }
 
-    fn remove(&self, shard: ShardId, done: isochrone_consensus::RemoveDone) {
+    fn remove(&self, shard: ShardId, done: consensus::RemoveDone) {
         let (shards, written) = (self.shards.clone(), self.written.clone());
         let is_blank = shards.get(shard).is_none() && !shards.interrupted().contains(&shard);
         let _goes_on = self.runtime.spawn(async move {
@@ -175,7 +171,7 @@ impl isochrone_consensus::StateMachine for Machine {
         });
     }
 
-    fn discard(&self, shard: ShardId, snapshot: isochrone_consensus::SnapshotMeta) {
+    fn discard(&self, shard: ShardId, snapshot: consensus::SnapshotMeta) {
         self.staging.discard(&isochrone_shard::snapshot::staged_path(
             &self.staging.dir,
             shard,
@@ -191,25 +187,25 @@ impl isochrone_consensus::StateMachine for Machine {
 /// A snapshot as consensus hands it on.
 struct Source(ShardSnapshot);
 
-impl isochrone_consensus::SnapshotSource for Source {
+impl consensus::SnapshotSource for Source {
     fn next_chunk(&mut self, bytes_max: usize) -> Result<Option<Bytes>, String> {
         self.0.next_chunk(bytes_max).map_err(|e| e.to_string())
     }
 }
 
 /// Hands shards' proposals to the store loop.
-pub struct ToConsensus(pub isochrone_consensus::Handle);
+pub struct ToConsensus(pub consensus::Handle);
 
 type Fate = BoxFuture<'static, Result<Applied, ProposeError>>;
 
-fn fate(answer: tokio::sync::oneshot::Receiver<Result<LogIndex, isochrone_consensus::ProposeError>>) -> Fate {
+fn fate(answer: tokio::sync::oneshot::Receiver<Result<LogIndex, consensus::ProposeError>>) -> Fate {
     Box::pin(async move {
         match answer.await {
             Ok(Ok(index)) => Ok(Applied { index }),
-            Ok(Err(isochrone_consensus::ProposeError::NotLeader(_))) => Err(ProposeError::NotLeader),
-            Ok(Err(isochrone_consensus::ProposeError::Overloaded)) => Err(ProposeError::Overloaded),
-            Ok(Err(isochrone_consensus::ProposeError::Ambiguous(why))) => Err(ProposeError::Ambiguous(why)),
-            Ok(Err(isochrone_consensus::ProposeError::Stopped(why))) => Err(ProposeError::Stopped(why)),
+            Ok(Err(consensus::ProposeError::NotLeader(_))) => Err(ProposeError::NotLeader),
+            Ok(Err(consensus::ProposeError::Overloaded)) => Err(ProposeError::Overloaded),
+            Ok(Err(consensus::ProposeError::Ambiguous(why))) => Err(ProposeError::Ambiguous(why)),
+            Ok(Err(consensus::ProposeError::Stopped(why))) => Err(ProposeError::Stopped(why)),
             Err(_) => Err(ProposeError::Ambiguous("the store loop has ended".into())),
         }
     })

@@ -8,6 +8,7 @@ use std::sync::{LazyLock, OnceLock};
 
 use isochrone_catalog::builtin::{Entry, catalogs, entries, entry};
 use isochrone_types::function::{self, sets};
+use isochrone_types::types::ENUM_OIDS;
 use isochrone_types::{Datum, Type, aggregate, text};
 
 use crate::{ROLE_OID, Rows, SYSTEM_OID, Source};
@@ -24,7 +25,7 @@ fn example(oid: u32) -> Option<Type> {
     Type::from_oid(oid).or_else(|| {
         match entry("pg_type", oid)?.text("typname").strip_prefix("any")?.trim_start_matches("compatible") {
             "array" => Type::Int4.array_of(),
-            "enum" => Type::from_oid(isochrone_types::types::ENUM_OIDS.start),
+            "enum" => Type::from_oid(ENUM_OIDS.start),
             kind @ ("range" | "multirange") => Type::from_sql_name(&format!("int4{kind}")),
             _ => Some(Type::Int4),
         }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use isochrone_base::keyspace::table_of;
 use isochrone_sched::SessionEntry;
 use isochrone_types::Datum::{Bool, Int4, Int8, Null};
 use isochrone_types::store_error::kv_error;
@@ -69,7 +70,7 @@ pub(crate) async fn shards(s: &Source<'_>) -> Rows {
     let mut out = Vec::with_capacity(shards.len());
     for x in shards {
         // Tables share shards: named is the one the shard begins in, if a table does.
-        let table = isochrone_base::keyspace::table_of(&x.range.start)
+        let table = table_of(&x.range.start)
             .and_then(|id| s.names.snapshot.table_by_key_id(id))
             .map_or(Null, |e| Datum::text(&e.table.name));
         let replicas: Vec<String> = x.replicas.iter().map(|n| n.to_string()).collect();
@@ -167,7 +168,7 @@ pub(crate) async fn transactions(s: &Source<'_>) -> Rows {
 }
 
 fn lock_table<'s>(s: &'s Source<'_>, key: &[u8]) -> Option<&'s isochrone_catalog::TableEntry> {
-    isochrone_base::keyspace::table_of(key).and_then(|id| s.names.snapshot.table_by_key_id(id))
+    table_of(key).and_then(|id| s.names.snapshot.table_by_key_id(id))
 }
 
 /// Row locks in the memory of all leaseholders, held and waited for.

@@ -6,7 +6,8 @@ use isochrone_catalog::builtin;
 use isochrone_catalog::descriptor::{
     CheckDescriptor, ForeignKeyDescriptor, IndexDescriptor, TableDescriptor,
 };
-use isochrone_catalog::oids::{PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE};
+use isochrone_catalog::oids::{PG_CLASS, PG_CONSTRAINT, PG_DATABASE, PG_NAMESPACE};
+use isochrone_catalog::opclass::default_of;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::snapshot::{PUBLIC, PUBLIC_OID, index_oid};
 use isochrone_catalog::stored::node;
@@ -14,6 +15,7 @@ use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_types::{Datum, Type};
 
 use crate::definitions::action_names;
+use crate::routines::PG_TRIGGER;
 use crate::source::array;
 use crate::{Rows, Source};
 
@@ -102,7 +104,7 @@ fn operators(s: &Source, child: &TableDescriptor, key: &ForeignKeyDescriptor, si
     let operator = |(own, referred): &(u32, u32)| {
         let types =
             [s.names.snapshot.table_by_oid(key.parent)?.table.column(*referred)?.ty, child.column(*own)?.ty];
-        builtin::equality(sides.map(|side| isochrone_catalog::opclass::default_of(types[side]).ty.oid()))
+        builtin::equality(sides.map(|side| default_of(types[side]).ty.oid()))
     };
     array(Type::Oid, key.columns.iter().map(|pair| operator(pair).unwrap_or(0)))
 }
@@ -136,7 +138,7 @@ pub(crate) fn comments(table: &Arc<TableDescriptor>) -> impl Iterator<Item = (u3
     let indexes = table.named_indexes().map(|i| (index_oid(table.oid, i.id), PG_CLASS, 0, &i.comment));
     columns
         .chain(indexes)
-        .chain(table.triggers.list.iter().map(|t| (t.oid, crate::routines::PG_TRIGGER, 0, &t.comment)))
+        .chain(table.triggers.list.iter().map(|t| (t.oid, PG_TRIGGER, 0, &t.comment)))
         .chain(constraints(table).map(|c| (c.oid, PG_CONSTRAINT, 0, c.comment)))
         .filter_map(|(oid, class, column, text)| Some((oid, class, column, text.as_deref()?)))
 }
@@ -145,11 +147,8 @@ pub(crate) fn comments(table: &Arc<TableDescriptor>) -> impl Iterator<Item = (u3
 pub(crate) fn descriptions(
     catalog: &isochrone_catalog::CatalogSnapshot,
 ) -> impl Iterator<Item = (u32, u32, u32, &str)> {
-    let whole = catalog
-        .comments()
-        .values()
-        .filter(|c| c.class != isochrone_catalog::oids::PG_DATABASE)
-        .map(|c| (c.oid, c.class, 0, &*c.text));
+    let whole =
+        catalog.comments().values().filter(|c| c.class != PG_DATABASE).map(|c| (c.oid, c.class, 0, &*c.text));
     // Where `public` lacks its usual comment, pg_dump writes a statement that removes it.
     let usual = "standard public schema";
     let untouched =

@@ -1,6 +1,8 @@
 //! Databases, schemas and extensions.
 
-use isochrone_catalog::builtin;
+use isochrone_catalog::builtin::{self, EXTENSIONS};
+use isochrone_catalog::collations;
+use isochrone_catalog::oids::PG_DATABASE;
 use isochrone_catalog::snapshot::PLPGSQL_OID;
 
 use crate::{ROLE_OID, Rows, Source};
@@ -19,7 +21,7 @@ pub(crate) fn pg_extension(s: &Source) -> Rows {
 }
 
 pub(crate) fn available_extensions(s: &Source) -> Rows {
-    let rows = isochrone_catalog::builtin::EXTENSIONS.iter().chain(&[("plpgsql", "1.0")]).map(|&(name, version)| {
+    let rows = EXTENSIONS.iter().chain(&[("plpgsql", "1.0")]).map(|&(name, version)| {
         row!(s; name: name, version: version, installed: s.names.snapshot.extensions().any(|e| e.name == name),
             superuser: true, trusted: true, relocatable: name != "plpgsql")
     });
@@ -47,15 +49,13 @@ pub(crate) fn comment(names: &isochrone_catalog::Names, database: u32) -> Option
 
 pub(crate) fn pg_shdescription(s: &Source) -> Rows {
     let row = |(_, oid)| {
-        comment(s.names, oid).map(
-            |text| row!(s; objoid: oid, classoid: isochrone_catalog::oids::PG_DATABASE, description: text),
-        )
+        comment(s.names, oid).map(|text| row!(s; objoid: oid, classoid: PG_DATABASE, description: text))
     };
     Ok(s.names.databases().into_iter().filter_map(row).collect())
 }
 
 pub(crate) fn pg_collation(s: &Source) -> Rows {
-    let listed = isochrone_catalog::collations::listed(&s.names.snapshot).into_iter();
+    let listed = collations::listed(&s.names.snapshot).into_iter();
     let rows = listed.filter(|(oid, _)| builtin::entry("pg_collation", *oid).is_none()).map(|(oid, name)| {
         let icu = name.strip_suffix("-x-icu");
         let libc = icu.is_none().then_some(name);

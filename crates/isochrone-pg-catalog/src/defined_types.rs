@@ -1,6 +1,7 @@
 //! What the catalogs say of domains, composite types and ranges.
 
 use isochrone_catalog::oids::{PG_CLASS, PG_CONSTRAINT, PG_NAMESPACE, PG_TYPE};
+use isochrone_catalog::opclass::default_of;
 use isochrone_catalog::stored::node;
 use isochrone_catalog::types::TypeDescriptor;
 use isochrone_plan::deparse;
@@ -8,7 +9,7 @@ use isochrone_types::Type;
 
 use crate::constraints::constraints;
 use crate::depend::{called_in, dependency, made_type, named_in};
-use crate::relations::{class, table_attribute};
+use crate::relations::{BTREE_AM, class, table_attribute};
 use crate::types::{collation, function, type_rows};
 use crate::{Rows, Source, opclass};
 
@@ -38,7 +39,7 @@ pub(crate) fn pg_type(s: &Source) -> Rows {
                 set!(s, rows[0]; typtype: "c", typcategory: "C", typrelid: t.parts.oid);
                 rows
             }
-            ty => like(isochrone_catalog::opclass::default_of(ty).ty),
+            ty => like(default_of(ty).ty),
         }
     };
     Ok(all(s).flat_map(rows).collect())
@@ -83,7 +84,7 @@ pub(crate) fn pg_range(s: &Source) -> Rows {
     let row = |t: &TypeDescriptor| {
         let (range, multirange, subtype) = t.ty.range_family().filter(|family| family.0 == t.ty)?;
         Some(row!(s; rngtypid: range.oid(), rngsubtype: subtype.oid(), rngmultitypid: multirange.oid(),
-            rngcollation: collation(subtype), rngsubopc: opclass::oid(crate::relations::BTREE_AM, None, subtype),
+            rngcollation: collation(subtype), rngsubopc: opclass::oid(BTREE_AM, None, subtype),
             rngsubdiff: t.difference.as_deref().map_or(0, function)))
     };
     Ok(all(s).filter_map(row).collect())

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_catalog::descriptor::{TableDescriptor, ViewSource};
+use isochrone_catalog::descriptor::{Generated, TableDescriptor, ViewSource};
 use isochrone_catalog::oids::{
-    PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_REWRITE, PG_TYPE,
+    PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_PROC, PG_REWRITE,
+    PG_TYPE,
 };
 use isochrone_catalog::snapshot::{PLPGSQL_OID, index_oid};
 use isochrone_catalog::type_names::extension_of;
@@ -46,9 +47,7 @@ pub(crate) fn named_in(s: &Source, table: &Arc<TableDescriptor>, text: &str) -> 
 
 /// The routines that a stored expression calls.
 pub(crate) fn called_in(s: &Source, text: &str) -> impl Iterator<Item = Address> + use<> {
-    isochrone_catalog::stored::named_in(text, s.names)
-        .into_iter()
-        .map(|oid| (isochrone_catalog::oids::PG_PROC, oid, 0))
+    isochrone_catalog::stored::named_in(text, s.names).into_iter().map(|oid| (PG_PROC, oid, 0))
 }
 
 fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Address, &'static str)> {
@@ -66,7 +65,7 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
         let Some(text) = c.default.as_ref().filter(|_| !c.is_identity()) else { continue };
         let this = (PG_ATTRDEF, default_oid(table.oid, c.id), 0);
         out.extend(calls(this, text));
-        if c.generated == isochrone_catalog::descriptor::Generated::Stored {
+        if c.generated == Generated::Stored {
             out.insert((this, column(c.id), "i"));
             out.extend(named_in(s, table, text).into_iter().map(|on| (this, on, "n")));
         } else {
@@ -113,7 +112,7 @@ pub(crate) fn of_sources(s: &Source, sources: &[ViewSource]) -> BTreeSet<Address
     let mut out = BTreeSet::new();
     for source in sources.iter().filter(|source| source.oid != 0) {
         let class = if s.names.snapshot.routines.get(source.oid).is_some() {
-            isochrone_catalog::oids::PG_PROC
+            PG_PROC
         } else if Type::from_oid(source.oid).is_some() {
             PG_TYPE
         } else {

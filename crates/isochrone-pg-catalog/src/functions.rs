@@ -3,14 +3,22 @@
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::SequenceDescriptor;
+use isochrone_catalog::grants::acl_name;
 use isochrone_catalog::registry::Found;
 use isochrone_catalog::relation::{SessionCall, SessionFunction};
 use isochrone_catalog::session_state::SessionShared;
+use isochrone_catalog::settings::SERVER_VERSION;
+use isochrone_catalog::type_names::format_type;
 use isochrone_catalog::{Names, builtin};
+use isochrone_log::lsn::snapshot_name;
 use isochrone_syntax::moment::FOLLOWER_READ_LAG_US;
 use isochrone_syntax::name::Name as NameOf;
 use isochrone_syntax::quote_ident;
+use isochrone_types::binary::write_binary;
+use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Error, EvalContext, Numeric, SqlState, Type};
+
+use crate::views::get_viewdef;
 
 pub(crate) fn found(
     args: Vec<Type>,
@@ -50,12 +58,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
         ("version", 0) => constant(
             vec![],
             Text,
-            format!(
-                "PostgreSQL {} on {}, 64-bit",
-                isochrone_catalog::settings::SERVER_VERSION,
-                std::env::consts::ARCH
-            )
-            .into(),
+            format!("PostgreSQL {} on {}, 64-bit", SERVER_VERSION, std::env::consts::ARCH).into(),
         ),
         ("current_schemas", 1) => {
             let names = names.clone();
@@ -87,7 +90,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
                 Type::Text,
                 false,
                 true,
-                Arc::new(move |_, _| Ok(isochrone_log::lsn::snapshot_name(shared.snapshot()).into())),
+                Arc::new(move |_, _| Ok(snapshot_name(shared.snapshot()).into())),
             )
         }
         ("cluster_logical_timestamp", 0) => {
@@ -190,11 +193,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             let names = names.clone();
             let call = move |a: &[Datum], c: &EvalContext| {
                 let typmod = a[1].as_i64().map(|v| v as i32);
-                Ok((!a[0].is_null())
-                    .then(|| {
-                        isochrone_catalog::type_names::format_type(&names, c.settings, oid(&a[0]), typmod)
-                    })
-                    .into())
+                Ok((!a[0].is_null()).then(|| format_type(&names, c.settings, oid(&a[0]), typmod)).into())
             };
             found(vec![Oid, Int4], Text, false, false, Arc::new(call))
         }
@@ -257,7 +256,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             let ty = if args[0] == Type::Unknown { Text } else { args[0] };
             let call = move |a: &[Datum], c: &EvalContext| {
                 let mut out = Vec::new();
-                isochrone_types::binary::write_binary(&a[0], &ty, c.settings, &mut out)?;
+                write_binary(&a[0], &ty, c.settings, &mut out)?;
                 Ok(Datum::Int4(if ty.typlen() > 0 { ty.typlen().into() } else { out.len() as i32 + 4 }))
             };
             found(vec![ty], Int4, true, false, Arc::new(call))
@@ -285,8 +284,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
         ) => {
             let ty = Type::from_sql_name(&name["to_".len()..])?;
             let call = move |a: &[Datum], c: &EvalContext| {
-                Ok(isochrone_types::text::parse_text(&ty, a[0].as_str().unwrap_or_default(), c.settings)
-                    .unwrap_or_default())
+                Ok(parse_text(&ty, a[0].as_str().unwrap_or_default(), c.settings).unwrap_or_default())
             };
             found(vec![Text], ty, true, false, Arc::new(call))
         }
@@ -325,7 +323,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             f.function.stable = false;
             Some(f)
         }
-        ("pg_get_viewdef", 1 | 2) => crate::views::get_viewdef(args, names),
+        ("pg_get_viewdef", 1 | 2) => get_viewdef(args, names),
         ("pg_relation_is_updatable", 2) | ("pg_column_is_updatable", 3) => crate::views::updatable(
             n == 3,
             isochrone_catalog::SessionView::new(names.clone(), shared.clone()),
@@ -360,7 +358,7 @@ fn default_acl(kind: &str, owner: &str) -> Result<Datum, Error> {
         "F" | "S" => ("", "U"),
         _ => return Err(Error::invalid_parameter(format!("\"{kind}\" stands for no kind of object"))),
     };
-    let owner = isochrone_catalog::grants::acl_name(owner);
+    let owner = acl_name(owner);
     let items = [("", public), (&owner, own)].into_iter().filter(|(_, rights)| !rights.is_empty());
     Ok(Datum::array(
         Type::Text,

@@ -1,6 +1,6 @@
 //! Keys as people read them: `/table/index/value/value`.
 
-use isochrone_base::keyspace::{COUNTER, META, SYSTEM, TABLE};
+use isochrone_base::keyspace::{COUNTER, FIRST_USER_TABLE, META, SYSTEM, TABLE};
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_types::key::decode_key;
 use isochrone_types::{Settings, text};
@@ -28,7 +28,7 @@ pub fn show(key: &[u8], catalog: &CatalogSnapshot, settings: &Settings) -> Strin
             let table = catalog.table_by_key_id(id).map(|e| e.table.clone());
             let mut out = match &table {
                 Some(t) => format!("/{}", t.name),
-                None if id < isochrone_base::keyspace::FIRST_USER_TABLE => format!("/catalog{id}"),
+                None if id < FIRST_USER_TABLE => format!("/catalog{id}"),
                 None => format!("/{id}"),
             };
             let Some((index, mut rest)) = rest.split_first_chunk::<4>() else {

@@ -43,6 +43,7 @@ use std::sync::{Arc, LazyLock};
 
 use isochrone_catalog::Names;
 use isochrone_catalog::registry::{Found, Registry};
+use isochrone_catalog::roles::SUPERUSER;
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_kv::BoxFuture;
 use isochrone_types::Type;
@@ -63,6 +64,6 @@ fn function(name: &str, args: &[Type], names: &Names, session: &Arc<SessionShare
 }
 
 /// The owner of what is built in.
-pub(crate) const ROLE_OID: u32 = isochrone_catalog::roles::SUPERUSER;
+pub(crate) const ROLE_OID: u32 = SUPERUSER;
 /// Oid of `pg_catalog`.
 pub(crate) const SYSTEM_OID: u32 = 11;

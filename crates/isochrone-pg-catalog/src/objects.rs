@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use isochrone_catalog::registry::Found;
+use isochrone_catalog::snapshot::index_oid;
+use isochrone_catalog::type_names::format_type;
 use isochrone_catalog::{Names, builtin};
 use isochrone_types::{Datum, Settings, Type};
 
 use crate::builtin_rows;
 use crate::constraints::{constraints, descriptions};
 use crate::functions::oid;
-use crate::relations::default_oid;
+use crate::relations::{BTREE_AM, access_method, default_oid};
 use crate::standard::simple;
 
 /// The tables of constraints and defaults, with a constraint's name or a default's column.
@@ -62,7 +64,7 @@ fn describe(names: &Names, settings: &Settings, known: &OnceLock<Parts>, a: &[Da
         "pg_attrdef" => part().map(|(name, table)| format!("default value for column {name} of {table}"))?,
         "pg_rewrite" => format!("rule _RETURN on {}", relation(names, object)?),
         "pg_type" => {
-            format!("type {}", isochrone_catalog::type_names::format_type(names, settings, object, None))
+            format!("type {}", format_type(names, settings, object, None))
         }
         "pg_namespace" => format!("schema {}", catalog.schemas().find(|s| s.1 == object)?.0),
         "pg_extension" => format!("extension {}", catalog.extensions().find(|e| e.oid == object)?.name),
@@ -85,7 +87,7 @@ fn column_property(names: &Names, a: &[Datum]) -> Option<bool> {
         "distance_orderable" => false,
         _ => return None,
     };
-    Some(of_btree && crate::relations::access_method(index) == crate::relations::BTREE_AM)
+    Some(of_btree && access_method(index) == BTREE_AM)
 }
 
 /// Catalogs whose rows are all built in, by the word in `pg_.._is_visible`.
@@ -132,18 +134,13 @@ pub(crate) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
         ("pg_get_function_result", 1) => simple(&[Oid], Text, move |a, cx| {
             let f = builtin::entry("pg_proc", oid(&a[0]))?;
             let set = if f.text("proretset") == "t" { "SETOF " } else { "" };
-            Some(format!(
-                "{set}{}",
-                isochrone_catalog::type_names::format_type(&names, cx.settings, f.oid("prorettype"), None)
-            ))
+            Some(format!("{set}{}", format_type(&names, cx.settings, f.oid("prorettype"), None)))
         }),
         ("pg_get_function_arguments" | "pg_get_function_identity_arguments", 1) => {
             simple(&[Oid], Text, move |a, cx| {
                 let f = builtin::entry("pg_proc", oid(&a[0]))?;
-                let mut all: Vec<_> = f
-                    .oids("proargtypes")
-                    .map(|ty| isochrone_catalog::type_names::format_type(&names, cx.settings, ty, None))
-                    .collect();
+                let mut all: Vec<_> =
+                    f.oids("proargtypes").map(|ty| format_type(&names, cx.settings, ty, None)).collect();
                 if f.oid("provariadic") != 0 {
                     all.last_mut()?.insert_str(0, "VARIADIC ");
                 }
@@ -155,7 +152,7 @@ pub(crate) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
         }),
         ("pg_get_replica_identity_index", 1) => simple(&[Regclass], Regclass, move |a, _| {
             let table = &names.snapshot.table_by_oid(oid(&a[0]))?.table;
-            Some(isochrone_catalog::snapshot::index_oid(table.oid, table.identity_index()?.id))
+            Some(index_oid(table.oid, table.identity_index()?.id))
         }),
         ("pg_relation_filenode", 1) => simple(&[Regclass], Oid, move |a, _| {
             let is_view =

@@ -1,9 +1,11 @@
 //! Operator classes in the system catalogs.
 
+use isochrone_catalog::oids::PG_EXTENSION;
 use isochrone_catalog::opclass::{TRIGRAMS, default_of};
 use isochrone_catalog::{Names, builtin};
 use isochrone_types::Type;
 
+use crate::relations::GIN_AM;
 use crate::{Rows, Source};
 
 const TRIGRAMS_OID: u32 = 13_590;
@@ -23,7 +25,7 @@ pub(crate) fn shown(class: &str, names: &Names) -> String {
 /// The classes of extensions.
 pub(crate) fn pg_opclass(s: &Source) -> Rows {
     let row = |schema| {
-        row!(s; oid: TRIGRAMS_OID, opcname: TRIGRAMS, opcmethod: crate::relations::GIN_AM,
+        row!(s; oid: TRIGRAMS_OID, opcname: TRIGRAMS, opcmethod: GIN_AM,
             opcnamespace: s.schema_oid(schema), opcowner: crate::ROLE_OID, opcintype: Type::Text.oid())
     };
     Ok(trigram_schema(s.names).map(row).into_iter().collect())
@@ -32,14 +34,7 @@ pub(crate) fn pg_opclass(s: &Source) -> Rows {
 /// They belong to their extensions, and so are not dumped.
 pub(crate) fn pg_depend(s: &Source) -> Rows {
     const PG_OPCLASS: u32 = 2616;
-    let member = |of| {
-        crate::depend::dependency(
-            s,
-            (PG_OPCLASS, TRIGRAMS_OID, 0),
-            (isochrone_catalog::oids::PG_EXTENSION, of, 0),
-            "e",
-        )
-    };
+    let member = |of| crate::depend::dependency(s, (PG_OPCLASS, TRIGRAMS_OID, 0), (PG_EXTENSION, of, 0), "e");
     Ok(s.names.snapshot.extensions().filter(|e| e.name == "pg_trgm").map(|e| member(e.oid)).collect())
 }
 
@@ -49,7 +44,7 @@ pub(crate) fn oid(method: u32, name: Option<&str>, ty: Type) -> u32 {
     static OIDS: LazyLock<BTreeMap<(u32, &str), u32>> = LazyLock::new(|| {
         builtin::entries("pg_opclass")
             .map(|c| ((c.oid("opcmethod"), c.text("opcname")), c.oid("oid")))
-            .chain([((crate::relations::GIN_AM, TRIGRAMS), TRIGRAMS_OID)])
+            .chain([((GIN_AM, TRIGRAMS), TRIGRAMS_OID)])
             .collect()
     });
     let default = default_of(if ty == Type::Citext { Type::Text } else { ty }).name;

@@ -5,6 +5,7 @@ use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_types::Type;
 
 use crate::source::array;
+use crate::views::present_text;
 use crate::{Rows, Source};
 
 /// How `pg_get_expr` is told of USING and of WITH CHECK.
@@ -21,9 +22,7 @@ pub(crate) fn pg_policy(s: &Source) -> Rows {
 
 pub(crate) fn condition(table: &TableDescriptor, policy: u32, clause: &str, names: &Names) -> Option<String> {
     let policy = table.row_security.policies.iter().find(|p| p.oid == policy)?;
-    let text =
-        crate::views::present_text(policy.conditions[usize::from(clause == CLAUSES[1])].as_ref()?, names)
-            .ok()?;
+    let text = present_text(policy.conditions[usize::from(clause == CLAUSES[1])].as_ref()?, names).ok()?;
     // Without the clause's own brackets, or each dump would add a pair.
     let inner = text
         .strip_prefix('(')

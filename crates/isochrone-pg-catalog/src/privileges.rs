@@ -9,6 +9,8 @@ use isochrone_catalog::relation::SessionFunction;
 use isochrone_catalog::roles::{DATABASE_OWNER, PUBLIC};
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_catalog::{Names, grants};
+use isochrone_plan::bind::signature::find_written;
+use isochrone_plan::bind::types::type_from_text;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, Type, aggregate, function};
 
@@ -196,12 +198,7 @@ fn target(
         }
         (Kind::Database, None) => known(names.databases().iter().any(|(_, o)| *o == oid)),
         (Kind::Function, Some(text))
-            if let Ok(routine) = isochrone_plan::bind::signature::find_written(
-                "routine",
-                text,
-                names,
-                &Default::default(),
-            ) =>
+            if let Ok(routine) = find_written("routine", text, names, &Default::default()) =>
         {
             Some((routine.oid, 0))
         }
@@ -213,9 +210,7 @@ fn target(
             }
             Some((0, 0))
         }
-        (Kind::Type, Some(name)) => {
-            Some((isochrone_plan::bind::types::type_from_text(name, names)?.oid(), 0))
-        }
+        (Kind::Type, Some(name)) => Some((type_from_text(name, names)?.oid(), 0)),
         (Kind::Type, None) => known(Type::from_oid_typmod(oid, -1).is_some()),
         (Kind::Language, Some("sql" | "plpgsql" | "c" | "internal")) => Some((0, 0)),
         (Kind::Language, Some(name)) => return Err(undefined("language", name)),

@@ -2,8 +2,13 @@
 
 use isochrone_catalog::collations;
 use isochrone_catalog::descriptor::{Generated, IndexDescriptor, IndexState, TableDescriptor};
+use isochrone_catalog::publication::Identity;
+use isochrone_catalog::sequence_table::COLUMNS;
 use isochrone_catalog::snapshot::index_oid;
 use isochrone_catalog::stored::node;
+use isochrone_catalog::temporary::is_temporary;
+use isochrone_syntax::name::Name;
+use isochrone_syntax::parse::parse_expression;
 use isochrone_types::Type;
 
 use crate::source::array;
@@ -29,7 +34,7 @@ pub(crate) fn access_method(index: &IndexDescriptor) -> u32 {
 pub(crate) fn class(s: &Source, oid: u32, schema: &str, name: &str, kind: &str, columns: usize) -> Row {
     let heap = matches!(kind, "r" | "m");
     row!(s; oid: oid, relname: name, relnamespace: s.schema_oid(schema), relkind: kind, relnatts: columns as i16,
-        relpersistence: if isochrone_catalog::temporary::is_temporary(schema) { "t" } else { "p" },
+        relpersistence: if is_temporary(schema) { "t" } else { "p" },
         relowner: s.owner(oid), relacl: s.acl(oid, 0), relispopulated: true, reltuples: -1.0,
         relam: if heap { HEAP_AM } else { 0 }, relreplident: if heap { "d" } else { "n" },
         relfilenode: if matches!(kind, "v" | "c") { 0 } else { oid }, relhasrules: matches!(kind, "v" | "m"))
@@ -74,8 +79,7 @@ pub(crate) fn pg_class(s: &Source) -> Rows {
         }
     }
     for q in s.sequences() {
-        let mut row =
-            class(s, q.oid, &q.schema, &q.name, "S", isochrone_catalog::sequence_table::COLUMNS.len());
+        let mut row = class(s, q.oid, &q.schema, &q.name, "S", COLUMNS.len());
         set!(s, row; reltuples: 1.0);
         out.push(row);
     }
@@ -126,8 +130,8 @@ pub(crate) fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> R
 
 /// The name of an index's column that is an expression: that of the function, if it is a call.
 fn expression_name(text: &str) -> String {
-    let call = isochrone_syntax::parse::parse_expression(text).ok().and_then(|e| match &*e {
-        sqlparser::ast::Expr::Function(f) => isochrone_syntax::name::Name::of(&f.name).ok(),
+    let call = parse_expression(text).ok().and_then(|e| match &*e {
+        sqlparser::ast::Expr::Function(f) => Name::of(&f.name).ok(),
         _ => None,
     });
     call.map_or("expr".to_owned(), |f| f.name)
@@ -150,11 +154,7 @@ pub(crate) fn pg_attribute(s: &Source) -> Rows {
         }
     }
     for q in s.sequences() {
-        out.extend(
-            isochrone_catalog::sequence_table::COLUMNS
-                .iter()
-                .map(|c| attribute(s, q.oid, c.id, &c.name, c.ty, true)),
-        );
+        out.extend(COLUMNS.iter().map(|c| attribute(s, q.oid, c.id, &c.name, c.ty, true)));
     }
     for v in s.system() {
         out.extend(v.visible().map(|c| attribute(s, v.oid, c.id, &c.name, c.ty, c.not_null)));
@@ -188,7 +188,7 @@ pub(crate) fn pg_index(s: &Source) -> Rows {
         row!(s; indexrelid: index_oid(table.oid, i.id), indrelid: table.oid,
             indnatts: i.column_ids().count() as i16, indnkeyatts: i.columns.len() as i16,
             indisunique: i.unique, indnullsnotdistinct: i.nulls_equal, indisprimary: i.is_primary(),
-            indisreplident: table.replication.identity == isochrone_catalog::publication::Identity::Index(i.id),
+            indisreplident: table.replication.identity == Identity::Index(i.id),
             indimmediate: !i.deferrable, indisvalid: i.state == IndexState::Public, indisready: true, indislive: true,
             indkey: array(Type::Int2, i.column_ids().map(|id| id as i16)),
             indcollation: array(Type::Oid, table.key_types(i).enumerate().map(|(n, ty)| key_collation(table, i, n, ty))),

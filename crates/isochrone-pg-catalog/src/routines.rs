@@ -10,6 +10,7 @@ use isochrone_catalog::oids::{PG_CLASS, PG_LANGUAGE, PG_NAMESPACE, PG_PROC, PG_T
 use isochrone_catalog::registry::Found;
 use isochrone_catalog::routines::body::{RETURN_PREFIX, STATEMENT_END};
 use isochrone_catalog::routines::{BodyNames, Event, Mode, Parameter, Routine, Trigger};
+use isochrone_catalog::settings::split_path;
 use isochrone_catalog::stored::{named_in, split, to_shown};
 use isochrone_plan::bind::body::as_recorded;
 use isochrone_syntax::quote_ident;
@@ -19,6 +20,7 @@ use crate::builtin_rows::{PLPGSQL, SQL};
 use crate::depend::{dependency, of_sources};
 use crate::functions::{found, oid};
 use crate::source::array;
+use crate::views::present_text;
 use crate::{Rows, Source};
 
 pub(crate) const PG_TRIGGER: u32 = 2620;
@@ -155,7 +157,7 @@ fn standard_body(r: &Routine, names: &Names) -> Result<Option<String>, Error> {
     let Some(r) = as_recorded(r, names) else { return Ok(None) };
     let stored =
         ViewDescriptor { query: r.body.clone(), sources: r.sources().to_vec(), ..Default::default() };
-    let text = crate::views::present_text(&stored, names)?;
+    let text = present_text(&stored, names)?;
     Ok(Some(match text.strip_prefix(RETURN_PREFIX).filter(|_| !text.ends_with(STATEMENT_END)) {
         Some(value) => format!("RETURN {value}"),
         None => format!("BEGIN ATOMIC\n{text}END"),
@@ -187,11 +189,7 @@ fn definition(r: &Routine, names: &Names) -> Result<String, Error> {
         Some(options.iter().filter(|o| o.0).map(|o| o.1).collect::<String>()).filter(|line| !line.is_empty()),
     );
     for (name, value) in &r.config {
-        let mut values = if name == "search_path" {
-            isochrone_catalog::settings::split_path(value)
-        } else {
-            vec![value.clone()]
-        };
+        let mut values = if name == "search_path" { split_path(value) } else { vec![value.clone()] };
         values.resize(values.len().max(1), String::new());
         lines.push(format!(" SET {} TO {}", quote_ident(name), list(values.iter().map(|v| literal(v)))));
     }

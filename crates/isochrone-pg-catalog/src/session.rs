@@ -8,7 +8,10 @@ use isochrone_catalog::Names;
 use isochrone_catalog::registry::Found;
 use isochrone_catalog::session_objects::Position;
 use isochrone_catalog::session_state::SessionShared;
+use isochrone_catalog::snapshot::index_oid;
 use isochrone_sched::SessionEntry;
+use isochrone_syntax::parse::tables::CURRENT_OF;
+use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Encoding, EvalContext, Type};
 
 use crate::functions::found;
@@ -53,7 +56,7 @@ pub(crate) fn pg_stat_progress_create_index(s: &Source) -> Rows {
     let rows = s.names.db.sessions().into_iter().filter_map(|e| {
         let build = e.index.filter(|_| s.names.sees_sessions_of(e.role))?;
         Some(row!(s; pid: e.pid, datid: s.names.database_oid(&e.database), datname: &e.database, relid: build.table,
-            index_relid: isochrone_catalog::snapshot::index_oid(build.table, build.index),
+            index_relid: index_oid(build.table, build.index),
             command: if build.online { "CREATE INDEX CONCURRENTLY" } else { "CREATE INDEX" }, phase: "building index",
             lockers_total: 0i64, lockers_done: 0i64, current_locker_pid: 0i64, blocks_total: 0i64, blocks_done: 0i64,
             tuples_total: 0i64, tuples_done: build.rows.load(Relaxed) as i64, partitions_total: 0i64, partitions_done: 0i64))
@@ -89,11 +92,11 @@ pub(crate) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
             };
             let call = move |_: &[Datum], c: &EvalContext| {
                 let text = db.session(shared.pid).and_then(|session| part(session.entry()));
-                text.map_or(Ok(Datum::Null), |text| isochrone_types::text::parse_text(&ty, &text, c.settings))
+                text.map_or(Ok(Datum::Null), |text| parse_text(&ty, &text, c.settings))
             };
             found(vec![], ty, true, true, Arc::new(call))
         }
-        (isochrone_syntax::parse::tables::CURRENT_OF, 1) => {
+        (CURRENT_OF, 1) => {
             let call =
                 move |a: &[Datum], _: &EvalContext| Position::of(&shared, a[0].as_str().unwrap_or_default());
             found(vec![Type::Text], Type::Bytea, false, true, Arc::new(call))

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use isochrone_catalog::registry::Found;
-use isochrone_catalog::{Names, builtin};
+use isochrone_catalog::type_names::format_type;
+use isochrone_catalog::{Names, builtin, stored};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Datum, EvalContext, Type};
 
@@ -110,13 +111,11 @@ pub(crate) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
         ("identity_sequence", 2) => simple(&[Oid, Int2], Oid, move |a, _| {
             let table = &names.snapshot.table_by_oid(oid(&a[0]))?.table;
             let column = table.column(oid(&a[1])).filter(|c| c.is_identity())?;
-            isochrone_catalog::stored::relations(column.default.as_ref()?, &table.schema, &names).pop()
+            stored::relations(column.default.as_ref()?, &table.schema, &names).pop()
         }),
         ("data_type", 1) => simple(&[Oid], Text, move |a, cx| match oid(&a[0]) {
             ty if Type::from_oid(ty).is_some_and(|ty| ty.element().is_some()) => "ARRAY".to_owned(),
-            ty if builtin::entry("pg_type", ty).is_some() => {
-                isochrone_catalog::type_names::format_type(&names, cx.settings, ty, None)
-            }
+            ty if builtin::entry("pg_type", ty).is_some() => format_type(&names, cx.settings, ty, None),
             _ => "USER-DEFINED".to_owned(),
         }),
         ("schema", 1) => {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use isochrone_catalog::calls::Casts;
-use isochrone_catalog::descriptor::{SourceColumn, TableDescriptor, ViewSource};
+use isochrone_catalog::descriptor::{SourceColumn, TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::registry::Found;
 use isochrone_catalog::stored::map_relations;
 use isochrone_catalog::{Names, SessionView};
@@ -68,10 +68,7 @@ fn from_item(source: &ViewSource, query: &str, names: &Names) -> (String, bool) 
 }
 
 /// The stored text, with the names of today.
-pub(crate) fn present_text(
-    view: &isochrone_catalog::descriptor::ViewDescriptor,
-    names: &Names,
-) -> Result<String, Error> {
+pub(crate) fn present_text(view: &ViewDescriptor, names: &Names) -> Result<String, Error> {
     let lower = view.query.to_lowercase();
     let items: Vec<_> = view.sources.iter().map(|s| (s, from_item(s, &lower, names))).collect();
     let mut places: Vec<_> =

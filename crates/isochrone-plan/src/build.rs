@@ -3,10 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use isochrone_kv::Lock;
+use isochrone_syntax::compile;
 use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::{Datum, Error, Type};
 
-use crate::bind::{Binder, Bound};
+use crate::barrier::is_leakproof;
+use crate::bind::{Binder, Bound, BoundConflict, BoundConflictAction};
+use crate::branches::Branching;
+use crate::correlated::{is_invariant, memo_key};
 use crate::estimate::{Estimates, ROWS_UNKNOWN, selectivity};
 use crate::expr::{ColId, Expr, Kind, SubKind};
 use crate::node::{
@@ -64,7 +68,7 @@ pub(crate) struct Planner<'p, 'a> {
 
 /// The slot of a column; XX000 when it is not there.
 pub(crate) fn slot(cols: &[ColId], col: ColId) -> Result<usize, Error> {
-    isochrone_syntax::compile::step();
+    compile::step();
     cols.iter()
         .position(|c| *c == col)
         .ok_or_else(|| Error::internal(format!("column {col} is missing in the input of an operator")))
@@ -139,9 +143,8 @@ impl<'p, 'a> Planner<'p, 'a> {
                 exprs
                     .extend(i.checks.iter().chain(i.conflict.iter().flat_map(|c| &c.checks)).map(|(_, e)| e));
                 exprs.extend(i.returning.iter().flatten().map(|(_, e)| e));
-                if let Some(crate::bind::BoundConflict {
-                    action: crate::bind::BoundConflictAction::Update { set, filter, .. },
-                    ..
+                if let Some(BoundConflict {
+                    action: BoundConflictAction::Update { set, filter, .. }, ..
                 }) = &i.conflict
                 {
                     exprs.extend(set.iter().map(|(_, e)| e));
@@ -181,7 +184,7 @@ impl<'p, 'a> Planner<'p, 'a> {
     }
 
     pub fn new_id(&mut self) -> usize {
-        isochrone_syntax::compile::step();
+        compile::step();
         self.nodes += 1;
         self.nodes - 1
     }
@@ -198,7 +201,7 @@ impl<'p, 'a> Planner<'p, 'a> {
             order: Vec::new(),
             invariant: false,
         };
-        node.invariant = self.repeated && crate::correlated::is_invariant(&node);
+        node.invariant = self.repeated && is_invariant(&node);
         node
     }
 
@@ -380,7 +383,7 @@ impl<'p, 'a> Planner<'p, 'a> {
                 Ok(node)
             }
             Rel::Limit { input, limit: None, offset: None, .. } => {
-                let (below, above) = predicates.into_iter().partition(crate::barrier::is_leakproof);
+                let (below, above) = predicates.into_iter().partition(is_leakproof);
                 let node = self.plan(*input, below, hint)?;
                 self.filter(node, above)
             }
@@ -768,7 +771,7 @@ impl<'p, 'a> Planner<'p, 'a> {
         items: &mut Vec<ApplyItem>,
         apply: bool,
     ) -> Result<(), Error> {
-        if let Some(branching) = crate::branches::Branching::of(e).filter(|_| apply) {
+        if let Some(branching) = Branching::of(e).filter(|_| apply) {
             return self.lift_branches(branching, e, cols, items);
         }
         let mut result = Ok(());
@@ -813,7 +816,7 @@ impl<'p, 'a> Planner<'p, 'a> {
                 outers.replace_in(&mut sub.rel);
                 let value = |(k, s): (usize, usize)| (k, Expr::new(Kind::Slot(s), self.col(cols[s]).ty));
                 let binds = outers.binds(cols)?.into_iter().map(value).collect();
-                let memo = if correlated { crate::correlated::memo_key(&sub) } else { None };
+                let memo = if correlated { memo_key(&sub) } else { None };
                 let rel = match sub.kind {
                     // One row decides EXISTS; two decide that a scalar has too many.
                     SubKind::Exists => limited(sub.rel, 1),

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
+use isochrone_catalog::routines::Mode;
 use isochrone_catalog::stored::{join, split, to_shown};
+use isochrone_catalog::type_names::format_builtin;
 use isochrone_syntax::quote_ident;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::catalog::Catalog;
@@ -86,7 +88,7 @@ impl Printer<'_> {
     fn type_name(&self, ty: Type) -> String {
         self.names
             .name(Type::Regtype, ty.oid())
-            .unwrap_or_else(|| isochrone_catalog::type_names::format_builtin(ty.oid(), Some(ty.typmod())))
+            .unwrap_or_else(|| format_builtin(ty.oid(), Some(ty.typmod())))
     }
 
     fn cast(&self, text: &str, ty: Type) -> String {
@@ -203,9 +205,7 @@ impl Printer<'_> {
             Kind::Call(_, args) if let Some(call) = crate::bind::routine::called(e) => {
                 // Else the arguments are not those of the text.
                 let plain =
-                    call.routine.parameters.iter().all(|p| {
-                        p.default.is_none() && p.mode != isochrone_catalog::routines::Mode::Variadic
-                    });
+                    call.routine.parameters.iter().all(|p| p.default.is_none() && p.mode != Mode::Variadic);
                 return plain.then_some(format!("{}({})", call.name, items(args)?));
             }
             _ if let Some((value, domain)) = crate::bind::domains::conversion(e) => {

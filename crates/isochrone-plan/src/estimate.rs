@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::statistics::{ColumnStatistics, TableStatistics};
+use isochrone_syntax::compile;
 use isochrone_types::Datum;
 
 use crate::bind::Binder;
@@ -176,7 +177,7 @@ impl Estimates {
         if self.columns.is_empty() {
             return selectivity(e);
         }
-        isochrone_syntax::compile::step();
+        compile::step();
         self.by_statistics(e, own).map_or_else(|| selectivity(e), |part| part.clamp(0.0, 1.0))
     }
 

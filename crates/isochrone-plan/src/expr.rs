@@ -10,7 +10,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_catalog::relation::SessionFunction;
+use isochrone_catalog::relation::{SessionFunction, WaitingCall};
+use isochrone_syntax::compile;
 use isochrone_types::{CastContext, Datum, ResolvedFunction, Type, Volatility};
 use rustc_hash::FxHashSet;
 
@@ -30,7 +31,7 @@ pub struct Expr {
 
 impl Clone for Expr {
     fn clone(&self) -> Expr {
-        isochrone_syntax::compile::build(1);
+        compile::build(1);
         Expr { kind: self.kind.clone(), ty: self.ty }
     }
 }
@@ -261,7 +262,7 @@ pub enum Kind {
     /// setval(sequence, value, is_called); evaluated by an Apply.
     SetVal(u32, Box<[Expr; 2]>),
     /// A function that may wait; evaluated by an Apply.
-    Waiting(isochrone_catalog::relation::WaitingCall, Vec<Expr>),
+    Waiting(WaitingCall, Vec<Expr>),
 }
 
 impl Expr {
@@ -310,7 +311,7 @@ impl Expr {
 
     /// Calls `f` on every direct operand, not on subqueries' relations.
     pub fn children_mut(&mut self, f: &mut dyn FnMut(&mut Expr)) {
-        isochrone_syntax::compile::step();
+        compile::step();
         match &mut self.kind {
             Kind::Const(_)
             | Kind::Col(_)
@@ -353,7 +354,7 @@ impl Expr {
 
     /// Calls `f` on every direct operand.
     pub fn children(&self, f: &mut dyn FnMut(&Expr)) {
-        isochrone_syntax::compile::step();
+        compile::step();
         match &self.kind {
             Kind::Const(_)
             | Kind::Col(_)
@@ -484,7 +485,7 @@ impl Expr {
 /// Structural equality: the same computation. A subquery equals only its copies.
 impl PartialEq for Expr {
     fn eq(&self, other: &Expr) -> bool {
-        isochrone_syntax::compile::step();
+        compile::step();
         if self.ty != other.ty {
             return false;
         }

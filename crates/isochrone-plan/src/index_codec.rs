@@ -10,7 +10,8 @@ use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::{RowCodec, check_length, damage, refused, unique_violation};
 use isochrone_types::fit::{Misfit, misfit};
 use isochrone_types::key::encode_key;
-use isochrone_types::{Datum, Error, Settings, Type};
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Datum, Error, Settings, Type, inverted};
 
 use crate::bind::formula::{Formula, Yields};
 
@@ -102,8 +103,7 @@ impl IndexCodec {
                     KeySource::Column(at) => &row[*at],
                     KeySource::Computed(formula) => &formula.compute(row, settings)?,
                 };
-                let own =
-                    isochrone_types::inverted::terms(value, *ty, self.index().class(n).is_none(), settings)?;
+                let own = inverted::terms(value, *ty, self.index().class(n).is_none(), settings)?;
                 terms.extend(own.into_iter().map(|term| (n, term)));
             }
         }
@@ -123,7 +123,7 @@ impl IndexCodec {
     ) -> Result<(), Error> {
         self.entries(rows, row, settings)?.try_for_each(|(key, value, _)| {
             settings.interrupt.check()?;
-            sorter.push(key, value).map_err(isochrone_types::store_error::kv_error)
+            sorter.push(key, value).map_err(kv_error)
         })
     }
 

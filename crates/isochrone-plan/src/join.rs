@@ -7,6 +7,7 @@ use isochrone_kv::Lock;
 use isochrone_types::Error;
 
 use crate::access::{Access, TableRef, WHOLE_COST_MIN, satisfies};
+use crate::barrier::remove_needless;
 use crate::batch::BATCH_ROWS;
 use crate::build::{Hint, Planner, split_subqueries};
 use crate::estimate::selectivity;
@@ -47,7 +48,7 @@ impl Planner<'_, '_> {
         let mut conditions = predicates;
         let rel = if relations(&rel) > LEAVES_MAX { self.cut(rel, LEAVES_MAX) } else { rel };
         flatten(rel, &mut leaves, &mut conditions);
-        crate::barrier::remove_needless(&mut leaves, &mut conditions);
+        remove_needless(&mut leaves, &mut conditions);
         debug_assert!(leaves.len() <= LEAVES_MAX);
         let mut conjuncts = Vec::new();
         conditions.into_iter().for_each(|c| c.into_conjuncts(&mut conjuncts));

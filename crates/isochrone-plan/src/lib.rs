@@ -47,11 +47,14 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_pgwire::face::OutputColumn;
+use isochrone_syntax::compile;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::{Error, Settings, Type};
 use sqlparser::ast;
 
+use crate::bind::routine::Procedure;
 use crate::bind::{Binder, Bound};
+use crate::table::TableWriter;
 use node::{Node, SubPlan};
 
 pub use cascade::Cascade;
@@ -84,7 +87,7 @@ impl PlanKind {
     }
 
     /// How it writes that table.
-    pub fn writer(&self) -> Option<&crate::table::TableWriter> {
+    pub fn writer(&self) -> Option<&TableWriter> {
         match self {
             PlanKind::Query { .. } => None,
             PlanKind::Insert(p) => Some(&p.writer),
@@ -147,7 +150,7 @@ pub struct Plan {
     /// plan, as a table has a partial or an expression index.
     pub literal_types: Option<Vec<(usize, Type)>>,
     /// Of a CALL.
-    pub procedure: Option<crate::bind::routine::Procedure>,
+    pub procedure: Option<Procedure>,
     read_only: bool,
     refusal: Option<Error>,
     settings_dependent: bool,
@@ -301,7 +304,7 @@ fn prepare_here(
         columns,
         outers,
         nodes,
-        extra_bytes: isochrone_syntax::compile::bytes(),
+        extra_bytes: compile::bytes(),
         read_only,
         settings_dependent: binder.settings_dependent,
         cascades: std::mem::take(&mut binder.cascades),

@@ -8,11 +8,14 @@
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::relation::VirtualTable;
+use isochrone_catalog::relation::{VirtualTable, WaitingCall};
+use isochrone_catalog::routines::call::Call;
 use isochrone_kv::Lock;
 use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::AggregateSpec;
+use isochrone_types::inverted::Strategy;
 
+use crate::branches::Branching;
 use crate::expr::{ColId, Expr, SubKind};
 use crate::rel::{GroupingSet, JoinKind, SetCall, SetOpKind};
 use crate::table::TableReader;
@@ -72,7 +75,7 @@ pub struct Search {
     /// Position of the key in the index.
     pub key: usize,
     /// The operator.
-    pub strategy: isochrone_types::inverted::Strategy,
+    pub strategy: Strategy,
     /// Its other side; constant as key parts are (PN3).
     pub operand: Expr,
 }
@@ -133,9 +136,9 @@ pub enum ApplyItem {
         binds: Vec<(usize, Expr)>,
     },
     /// CASE, COALESCE, AND or OR, with its operands.
-    Branches(crate::branches::Branching, Vec<crate::branches::Branch>),
+    Branches(Branching, Vec<crate::branches::Branch>),
     /// A user's function, its arguments, and the sequences that these take from.
-    Routine(Arc<isochrone_catalog::routines::call::Call>, Vec<Expr>, Reserve),
+    Routine(Arc<Call>, Vec<Expr>, Reserve),
     /// setval.
     SetVal {
         /// Sequence.
@@ -148,7 +151,7 @@ pub enum ApplyItem {
     /// A function that may wait.
     Waiting {
         /// Which.
-        call: isochrone_catalog::relation::WaitingCall,
+        call: WaitingCall,
         /// Its arguments.
         args: Vec<Expr>,
     },

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use isochrone_syntax::compile;
 use isochrone_types::Error;
 
 use crate::access::{Access, TableRef};
@@ -258,7 +259,7 @@ impl Planner<'_, '_> {
             for left in subsets.filter(|left| *left != 0 && *left != set) {
                 let right = set & !left;
                 let (Some(l), Some(r)) = (best[left as usize], best[right as usize]) else { continue };
-                isochrone_syntax::compile::step();
+                compile::step();
                 if !graph.conditions.iter().any(|c| c.connects(left, right)) {
                     continue;
                 }

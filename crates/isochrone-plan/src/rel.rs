@@ -12,6 +12,7 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::VirtualTable;
 use isochrone_kv::Lock;
+use isochrone_syntax::compile;
 use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::function::sets::SetFunction;
 use isochrone_types::{AggregateSpec, Datum, Type};
@@ -288,7 +289,7 @@ impl std::fmt::Debug for Rel {
 impl Rel {
     /// Calls `f` on each direct input.
     pub fn inputs_mut(&mut self, f: &mut dyn FnMut(&mut Rel)) {
-        isochrone_syntax::compile::step();
+        compile::step();
         match self {
             Rel::One
             | Rel::Table { .. }
@@ -317,7 +318,7 @@ impl Rel {
 
     /// Calls `f` on each direct input.
     pub fn inputs(&self, f: &mut dyn FnMut(&Rel)) {
-        isochrone_syntax::compile::step();
+        compile::step();
         match self {
             Rel::One
             | Rel::Table { .. }
@@ -423,7 +424,7 @@ impl Rel {
 
     /// The columns that come out.
     pub fn output(&self) -> Vec<ColId> {
-        isochrone_syntax::compile::step();
+        compile::step();
         match self {
             Rel::One => Vec::new(),
             Rel::Table { cols, .. }

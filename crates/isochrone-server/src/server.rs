@@ -21,8 +21,9 @@ use isochrone_node::cluster::admission::ConnectionAdmission;
 use isochrone_node::cluster::bootstrap::Bootstrap;
 use isochrone_node::cluster::{OFFSET_MAX, addresses};
 use isochrone_node::datadir;
+use isochrone_pgwire as pgwire;
 use isochrone_sql::SqlBackend;
-use isochrone_sql::session::{Frontend, Session};
+use isochrone_sql::session::{Frontend, FrontendOptions, Session};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -97,7 +98,7 @@ impl SessionThreads {
             .enable_all()
             .worker_threads(processors + SPARE_THREADS)
             // Each session may be in a function call that goes on for long, on a thread that was replaced.
-            .max_blocking_threads(isochrone_pgwire::Config::default().connections_max + SPARE_THREADS)
+            .max_blocking_threads(pgwire::Config::default().connections_max + SPARE_THREADS)
             .thread_name("session")
             .thread_stack_size(isochrone_syntax::parse::STACK_BYTES_MIN)
             .build()?;
@@ -227,12 +228,12 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     let more = crate::console::routes(readiness.clone());
     let access = crate::http_access::HttpAccess::new(security.clone(), files.http);
     let mut http = tokio::spawn(http::serve(http, access.clone(), health, recorder, more, http_end));
-    let wire = isochrone_pgwire::Config {
+    let wire = pgwire::Config {
         drain: config.drain,
         security: security.clone(),
         connections_max: files.sessions,
         logins_max: files.logins,
-        ..isochrone_pgwire::Config::default()
+        ..pgwire::Config::default()
     };
     let (serves, served) = tokio::sync::oneshot::channel::<()>();
     let turning_away = tokio::spawn({
@@ -240,15 +241,8 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         async move {
             let until = async { drop(served.await) };
             let why = move || readiness.refusal();
-            isochrone_pgwire::turn_away::<Session>(
-                sql,
-                wire,
-                Arc::new(TokioTimer),
-                isochrone_pgwire::os_secrets(),
-                why,
-                until,
-            )
-            .await
+            pgwire::turn_away::<Session>(sql, wire, Arc::new(TokioTimer), pgwire::os_secrets(), why, until)
+                .await
         }
     });
     certificates.try_to_obtain().await;
@@ -293,7 +287,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     };
     let node = running.node().clone();
     let requiring_tls = tokio::spawn(certificates.require_tls_when_possible(node.cluster.clone()));
-    let options = isochrone_sql::session::FrontendOptions {
+    let options = FrontendOptions {
         dial: Some(crate::publisher::dial(node.env.memory.clone())),
         backups: BackupOptions {
             encrypted_at_rest: config.security.encrypted,
@@ -314,11 +308,11 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     sessions.handle().spawn(crate::memory::trim_after_large_work(node.env.memory.clone()));
     sessions.handle().spawn(database.background_tasks());
     tokio::spawn(export_statement_times(Arc::downgrade(&database)));
-    let server = isochrone_pgwire::Server::new(
+    let server = pgwire::Server::new(
         wire,
         SqlBackend(database),
         std::sync::Arc::new(TokioTimer),
-        isochrone_pgwire::os_secrets(),
+        pgwire::os_secrets(),
     )?;
     drop(serves);
     let sql = turning_away.await.context("answering SQL clients panicked")??;

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use isochrone_base::memory::Account;
+use isochrone_env::tcp::Timeouts;
 use isochrone_pgwire::backend::{
     Backend, Canceller, ClientInfo, IdleEnd, LoginRole, ReplicationStream, Session,
 };
@@ -128,7 +129,7 @@ impl Session for SqlSession {
         let handle = self.cancel_handle();
         Arc::new(move || handle.terminate())
     }
-    fn tcp_timeouts(&self) -> tokio::sync::watch::Receiver<isochrone_env::tcp::Timeouts> {
+    fn tcp_timeouts(&self) -> tokio::sync::watch::Receiver<Timeouts> {
         SqlSession::tcp_timeouts(self)
     }
     async fn parse(&mut self, text: &str, parameter_types: &[u32]) -> Result<Arc<Prepared>, Error> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use isochrone_base::Timestamp;
 use isochrone_base::memory::Budget;
-use isochrone_changes::{RemoteEvent, RemoteReader};
+use isochrone_changes::{self as log, RemoteEvent, RemoteReader};
 use isochrone_types::{Datum, Settings};
 
 use crate::{Database, Error, Row, RowLayout, SqlState};
@@ -36,13 +36,13 @@ impl Op {
         ["insert", "update", "delete", "truncate", "lost"][self as usize]
     }
 
-    fn from_engine(op: isochrone_changes::Op) -> Op {
+    fn from_engine(op: log::Op) -> Op {
         match op {
-            isochrone_changes::Op::Insert => Op::Insert,
-            isochrone_changes::Op::Update => Op::Update,
-            isochrone_changes::Op::Delete => Op::Delete,
-            isochrone_changes::Op::Truncate => Op::Truncate,
-            isochrone_changes::Op::Lost => Op::Lost,
+            log::Op::Insert => Op::Insert,
+            log::Op::Update => Op::Update,
+            log::Op::Delete => Op::Delete,
+            log::Op::Truncate => Op::Truncate,
+            log::Op::Lost => Op::Lost,
         }
     }
 }
@@ -76,7 +76,7 @@ pub enum LogEvent {
 /// See [`Database::changes`] and [`ChangeStream::connect`]. Also a `futures::Stream`. It ends only after an error.
 pub struct ChangeStream(BoxStream<'static, Result<LogEvent, Error>>);
 
-fn row(table: &isochrone_changes::Table, values: Vec<Datum>) -> Result<Row, Error> {
+fn row(table: &log::Table, values: Vec<Datum>) -> Result<Row, Error> {
     let shown = table.descriptor.columns.iter().zip(values).filter(|(c, _)| !c.hidden);
     RowLayout::new(&table.columns()).row(shown.map(|(_, value)| value), &table.settings)
 }
@@ -89,8 +89,8 @@ impl Database {
         let reader = consumer.read(consumer.moment(from).await?, &[]).await?;
         let events = stream::try_unfold(reader, |mut reader| async move {
             let event = match reader.follow().await? {
-                isochrone_changes::Event::Resolved(ts) => LogEvent::Resolved(ts),
-                isochrone_changes::Event::Change(c) => {
+                log::Event::Resolved(ts) => LogEvent::Resolved(ts),
+                log::Event::Change(c) => {
                     let [old, new] = [c.old_identity(), c.new]
                         .map(|values| values.map(|values| row(&c.table, values)).transpose());
                     LogEvent::Change(Change {

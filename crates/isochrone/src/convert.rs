@@ -1,14 +1,14 @@
 //! Values of the database as Rust types, and back.
 
+use isochrone_types as engine;
+
 use crate::{Datum, Interval, Numeric, Type};
 
 /// The type a parameter is declared with. NULL and text get theirs from where they stand, as literals do: a text for a
 /// date is read as one.
-pub(crate) fn type_of(datum: &isochrone_types::Datum) -> Option<isochrone_types::Type> {
+pub(crate) fn type_of(datum: &engine::Datum) -> Option<engine::Type> {
     match datum {
-        isochrone_types::Datum::Null
-        | isochrone_types::Datum::Text(_)
-        | isochrone_types::Datum::Bpchar(_) => None,
+        engine::Datum::Null | engine::Datum::Text(_) | engine::Datum::Bpchar(_) => None,
         other => Some(other.natural_type()),
     }
 }
@@ -157,7 +157,7 @@ arrays!(&str => Type::Text, String => Type::Text);
 /// A text that is no value of the type stays a text, so that the statement says what is wrong with it.
 #[cfg(any(feature = "serde_json", feature = "rust_decimal"))]
 fn parsed(ty: Type, text: String) -> Datum {
-    isochrone_types::text::parse_text(&ty.to_engine(), &text, &Default::default())
+    engine::text::parse_text(&ty.to_engine(), &text, &Default::default())
         .map_or_else(|_| text.into(), Datum::from_known)
 }
 

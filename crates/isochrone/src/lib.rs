@@ -30,20 +30,20 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::stream;
-use futures_util::stream::{BoxStream, Stream, StreamExt};
-use isochrone_base::memory::Account;
-use isochrone_kv::BoxFuture;
-use isochrone_pgwire::face::{self, Outcome, RowSink};
-use isochrone_server::Running;
-use isochrone_sql::session::utility::Statement;
-use isochrone_sql::session::{Portal, Session};
-
 pub use changes::{Change, ChangeStream, LogEvent, Op};
 pub use convert::{Converted, FromDatum, IntoDatum};
 pub use frozen::{Datum, NodeConfig, OutputColumn, Storage, Type};
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 pub use isochrone_base::Timestamp;
+use isochrone_base::memory::Account;
+use isochrone_kv::BoxFuture;
+use isochrone_pgwire::face;
+use isochrone_pgwire::face::{Outcome, RowSink};
+use isochrone_server::Running;
+use isochrone_sql::session::utility::Statement;
+use isochrone_sql::session::{self, Portal, Session};
 pub use isochrone_syntax::parse::STACK_BYTES_MIN;
+use isochrone_types as engine;
 pub use isochrone_types::{Error, Interval, Numeric, SqlState};
 
 /// Parameters of a statement: `params![1, "ada", None::<i32>]`.
@@ -117,7 +117,7 @@ impl Row {
 /// Converts the engine's rows of one result or table.
 struct RowLayout {
     columns: Arc<[OutputColumn]>,
-    types: Vec<isochrone_types::Type>,
+    types: Vec<engine::Type>,
 }
 
 impl RowLayout {
@@ -130,8 +130,8 @@ impl RowLayout {
 
     fn row(
         &self,
-        values: impl IntoIterator<Item = isochrone_types::Datum>,
-        settings: &isochrone_types::Settings,
+        values: impl IntoIterator<Item = engine::Datum>,
+        settings: &engine::Settings,
     ) -> Result<Row, Error> {
         let values = values.into_iter().enumerate().map(|(at, value)| {
             let ty = self.types.get(at).copied().unwrap_or_else(|| value.natural_type());
@@ -144,7 +144,7 @@ impl RowLayout {
 /// A database in a directory, open in this process.
 pub struct Database {
     running: Running,
-    sql: Arc<isochrone_sql::session::Frontend>,
+    sql: Arc<session::Frontend>,
 }
 
 impl Database {
@@ -157,7 +157,7 @@ impl Database {
     pub async fn open_with(config: NodeConfig) -> anyhow::Result<Database> {
         let running = Running::open(&config.to_engine()).await?;
         let node = running.node();
-        let sql = isochrone_sql::session::Frontend::new(node.store.clone(), node.env.clone(), "isochrone");
+        let sql = session::Frontend::new(node.store.clone(), node.env.clone(), "isochrone");
         drop(tokio::spawn(sql.background_tasks()));
         Ok(Database { running, sql })
     }
@@ -261,13 +261,13 @@ impl Transaction {
 
 /// Collects rows in memory, which counts as the statement's.
 struct Collect {
-    rows: Vec<Vec<isochrone_types::Datum>>,
+    rows: Vec<Vec<engine::Datum>>,
     memory: Account,
 }
 
 impl RowSink for Collect {
-    fn row(&mut self, row: &[isochrone_types::Datum]) -> Result<(), Error> {
-        let bytes = row.iter().map(isochrone_types::Datum::memory_bytes).sum::<usize>();
+    fn row(&mut self, row: &[engine::Datum]) -> Result<(), Error> {
+        let bytes = row.iter().map(engine::Datum::memory_bytes).sum::<usize>();
         self.memory.grow(bytes + size_of::<Vec<Datum>>())?;
         self.rows.push(row.to_vec());
         Ok(())

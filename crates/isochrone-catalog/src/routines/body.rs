@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_syntax::lexer::Lexer;
-use isochrone_syntax::script;
+use isochrone_syntax::{compile, script};
 use isochrone_types::Volatility;
 
 use crate::routines::{BodyNames, Declared, Routine, Routines};
@@ -100,7 +100,7 @@ impl Routines {
             );
             let mut t = Lexer::new(&routine.body);
             while !t.is_done() {
-                isochrone_syntax::compile::step();
+                compile::step();
                 let word = t.ident_at(t.at).unwrap_or_default();
                 if WORDS.contains(&&*word) || word.starts_with("pg_") {
                     return false;

@@ -9,9 +9,11 @@ use isochrone_catalog::roles::{PUBLIC, SUPERUSER};
 use isochrone_catalog::snapshot::VIRTUAL_SCHEMAS;
 use isochrone_catalog::{Found, Object, builtin, codec, store};
 use isochrone_pgwire::face::Notice;
+use isochrone_plan::bind::signature::find_written;
 use isochrone_types::{Error, SqlState};
 
 use super::{Grant, Objects, Role, Target, check_version};
+use crate::types::users::drop_named;
 use crate::{DdlContext, column, database, drop, schema};
 
 fn get(ctx: &DdlContext<'_>, oid: u32, kind: Kind) -> Grants {
@@ -58,10 +60,7 @@ pub(super) fn resolve(ctx: &DdlContext<'_>, Target(word, name, text): &Target) -
             if ctx.names().routines(name).is_empty() && !builtin::functions_named(&name.name).is_empty() {
                 return Err(Error::unsupported(format!("privileges on {word} {text}")));
             }
-            (
-                isochrone_plan::bind::signature::find_written(word, text, &ctx.names(), ctx.settings)?.oid,
-                Kind::Routine,
-            )
+            (find_written(word, text, &ctx.names(), ctx.settings)?.oid, Kind::Routine)
         }
         _ => match ctx.names().get(name)? {
             Found::Computed(table) if *word == "table" => (table.oid, Kind::Table),
@@ -390,7 +389,7 @@ pub(super) async fn drop_owned(ctx: &mut DdlContext<'_>, roles: &[u32], cascade:
         .filter(|(_, kind)| **kind == Kind::Type)
         .filter_map(|(oid, _)| isochrone_types::Type::from_oid(*oid))
         .collect();
-    crate::types::users::drop_named(ctx, types, cascade).await?;
+    drop_named(ctx, types, cascade).await?;
     let schemas = catalog.schemas().filter(|(_, oid)| owned.contains_key(oid));
     let schemas: Vec<_> =
         schemas.map(|(name, _)| vec![sqlparser::ast::Ident::with_quote('"', name)].into()).collect();

@@ -11,6 +11,7 @@ mod roles;
 
 use isochrone_catalog::defaults::Change;
 use isochrone_catalog::grants::Kind;
+use isochrone_catalog::permissions;
 use isochrone_catalog::roles::PUBLIC;
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
@@ -195,7 +196,7 @@ impl DdlContext<'_> {
             .0
             .contains_key(&oid)
             .then_some(oid)
-            .ok_or_else(|| isochrone_catalog::permissions::denied("the role of this session was dropped"))
+            .ok_or_else(|| permissions::denied("the role of this session was dropped"))
     }
 
     /// The oids of roles, where PUBLIC may stand for one.

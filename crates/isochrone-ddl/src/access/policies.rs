@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{Policy, RowSecurity, TableDescriptor, ViewSource};
+use isochrone_catalog::grants::Kind;
 use isochrone_catalog::roles::PUBLIC;
 use isochrone_catalog::{codec, store};
 use isochrone_plan::bind::view::define_policy;
@@ -191,7 +192,7 @@ pub(super) async fn forget_role(ctx: &mut DdlContext<'_>, role: u32) -> Result<(
     let names = ctx.names();
     let tables: Vec<u32> = names.snapshot.tables().filter(|t| mentions(t, role)).map(|t| t.oid).collect();
     for oid in tables {
-        names.require_owner(oid, isochrone_catalog::grants::Kind::Table)?;
+        names.require_owner(oid, Kind::Table)?;
         change(ctx, oid, |security| {
             security.policies.retain_mut(|policy| {
                 policy.roles.retain(|r| *r != role);

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use isochrone_base::version::GUARDS;
 use isochrone_catalog::codec;
 use isochrone_catalog::defaults::{self, Change};
-use isochrone_catalog::roles::{PUBLIC, RoleDescriptor, SUPERUSER};
+use isochrone_catalog::grants::Kind;
+use isochrone_catalog::roles::{DATABASE_OWNER, PUBLIC, RoleDescriptor, SUPERUSER};
 use isochrone_catalog::settings::HISTORICAL_READS;
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::store::{self, FIRST_USER_OID};
@@ -145,7 +147,7 @@ pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) 
 
 fn join(ctx: &mut DdlContext<'_>, group: u32, member: u32, admin: bool) -> Result<(), Error> {
     ctx.require_group_admin(group)?;
-    if [group, member].contains(&isochrone_catalog::roles::DATABASE_OWNER) {
+    if [group, member].contains(&DATABASE_OWNER) {
         return Err(Error::unsupported("a membership of or in pg_database_owner"));
     }
     let mut role = get(ctx, member)?;
@@ -213,7 +215,7 @@ pub(super) async fn set(
     let names = ctx.names();
     match (oid, database) {
         (PUBLIC, 0) => names.require_attribute("superuser", "alter settings globally")?,
-        (PUBLIC, _) => names.require_owner(database, isochrone_catalog::grants::Kind::Database)?,
+        (PUBLIC, _) => names.require_owner(database, Kind::Database)?,
         _ if oid == names.role => {}
         _ => ctx.require_role_admin(oid)?,
     }
@@ -226,7 +228,7 @@ pub(super) async fn set(
     }
     // Nodes of an older release would ignore the setting, and let the role reset it.
     if matches!(change, Change::Set(name, _) if name.eq_ignore_ascii_case(HISTORICAL_READS))
-        && !ctx.store().has_version(isochrone_base::version::GUARDS)
+        && !ctx.store().has_version(GUARDS)
     {
         let message = format!("{HISTORICAL_READS} has to wait until the upgrade of the cluster is finished");
         return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));

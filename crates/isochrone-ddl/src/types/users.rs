@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use isochrone_catalog::types::is_of;
-use isochrone_catalog::{CatalogSnapshot, Names};
+use isochrone_catalog::{CatalogSnapshot, Names, stored};
 use isochrone_plan::bind::formula::{Formula, Yields, fixed_settings};
 use isochrone_syntax::fold;
 use isochrone_types::{Error, SqlState, Type};
@@ -19,6 +19,7 @@ use sqlparser::tokenizer::Token;
 use super::{AttributeChange, change_attributes, descriptor, put};
 use crate::drop::{depended_on, described};
 use crate::rewrite::Reader;
+use crate::routine::before_drop_type;
 use crate::schema::check_version;
 use crate::{Action, DdlContext, column, view};
 
@@ -169,7 +170,7 @@ fn texts(table: &TableDescriptor) -> impl Iterator<Item = &String> {
 fn would_break(names: &Names, holder: Type, text: &str) -> Error {
     Error::unsupported(format!(
         "changing what the expression {} of \"{}\" names",
-        isochrone_catalog::stored::split(text).1,
+        stored::split(text).1,
         names.type_name(holder).1
     ))
     .with_hint("Drop the default, check, index or view first, and make it anew afterwards.")
@@ -310,8 +311,7 @@ pub(crate) async fn remove(
         }
     }
     for &ty in &going {
-        crate::routine::before_drop_type(ctx, &format!("type {}", names.type_name(ty).1), ty, cascade)
-            .await?;
+        before_drop_type(ctx, &format!("type {}", names.type_name(ty).1), ty, cascade).await?;
         view::before_drop_type(ctx, ty.oid(), &names.type_name(ty).1, cascade).await?;
         for (holder, parts) in
             holders(&names.snapshot).filter(|(holder, parts)| !going.contains(holder) && parts.view.is_none())
@@ -365,11 +365,7 @@ async fn remove_expressions(
         depended_on(
             ctx,
             &format!("type {}", names.type_name(ty).1),
-            &format!(
-                "expression {} of {}",
-                isochrone_catalog::stored::split(text).1,
-                names.type_name(holder).1
-            ),
+            &format!("expression {} of {}", stored::split(text).1, names.type_name(holder).1),
             cascade,
         )?;
     }

@@ -8,6 +8,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use isochrone_api as api;
 use isochrone_base::{Bytes, NodeId};
 use isochrone_kv::Error;
 use isochrone_net::{BoxFuture, Hello, Service};
@@ -108,7 +109,7 @@ impl Service for ConnectionAdmission {
             let (kind, body) = Kind::split(&payload).map_err(|e| e.to_string())?;
             match kind {
                 Kind::Admin => {
-                    let request = isochrone_api::Request::decode(payload).map_err(|e| e.to_string())?;
+                    let request = api::Request::decode(payload).map_err(|e| e.to_string())?;
                     Ok(admin(&bootstrap, cluster.as_ref(), request, not_yet).await.encode())
                 }
                 Kind::Reserve => bootstrap.reserve(&from.address).map(|()| Bytes::new()),
@@ -155,54 +156,46 @@ impl Service for ConnectionAdmission {
 async fn admin(
     bootstrap: &Bootstrap,
     cluster: Option<&Arc<Cluster>>,
-    request: isochrone_api::Request,
+    request: api::Request,
     not_yet: String,
-) -> isochrone_api::Response {
-    if request == isochrone_api::Request::Init {
+) -> api::Response {
+    if request == api::Request::Init {
         return bootstrap.init().await;
     }
     let Some(cluster) = cluster else {
         return match request {
-            isochrone_api::Request::Recover { .. } => isochrone_api::Response::NotYet { why: not_yet },
-            _ => isochrone_api::Response::Error { message: not_yet },
+            api::Request::Recover { .. } => api::Response::NotYet { why: not_yet },
+            _ => api::Response::Error { message: not_yet },
         };
     };
     match request {
-        isochrone_api::Request::Init => unreachable!("answered above"),
-        isochrone_api::Request::NodeList => cluster.node_rows().await,
-        isochrone_api::Request::Remove { removal, force } => cluster.removal_step(removal, force).await,
-        isochrone_api::Request::Drain { node } => {
-            for_old_tool(cluster, isochrone_api::Removal::Drain(node)).await
-        }
-        isochrone_api::Request::Replace { old, new } => {
-            for_old_tool(cluster, isochrone_api::Removal::Replace { old, new }).await
-        }
-        isochrone_api::Request::Decommission { node } => {
-            for_old_tool(cluster, isochrone_api::Removal::Decommission(node)).await
-        }
-        isochrone_api::Request::Recommission { node } => {
-            lines(cluster.recommission(node).await.map(|()| Vec::new()))
-        }
-        isochrone_api::Request::Explain { shard } => lines(cluster.explain(shard).await),
-        isochrone_api::Request::Recover { lost, act } => lines(cluster.recover(&lost, act).await),
-        isochrone_api::Request::Upgrade { finish } => cluster.upgrade_step(finish).await,
+        api::Request::Init => unreachable!("answered above"),
+        api::Request::NodeList => cluster.node_rows().await,
+        api::Request::Remove { removal, force } => cluster.removal_step(removal, force).await,
+        api::Request::Drain { node } => for_old_tool(cluster, api::Removal::Drain(node)).await,
+        api::Request::Replace { old, new } => for_old_tool(cluster, api::Removal::Replace { old, new }).await,
+        api::Request::Decommission { node } => for_old_tool(cluster, api::Removal::Decommission(node)).await,
+        api::Request::Recommission { node } => lines(cluster.recommission(node).await.map(|()| Vec::new())),
+        api::Request::Explain { shard } => lines(cluster.explain(shard).await),
+        api::Request::Recover { lost, act } => lines(cluster.recover(&lost, act).await),
+        api::Request::Upgrade { finish } => cluster.upgrade_step(finish).await,
     }
 }
 
-/// A tool of an older release cannot read [`isochrone_api::Response::Unsafe`], and has no `--force`.
-async fn for_old_tool(cluster: &Cluster, removal: isochrone_api::Removal) -> isochrone_api::Response {
+/// A tool of an older release cannot read [`api::Response::Unsafe`], and has no `--force`.
+async fn for_old_tool(cluster: &Cluster, removal: api::Removal) -> api::Response {
     match cluster.removal_step(removal, false).await {
-        isochrone_api::Response::Unsafe { losses, .. } => isochrone_api::Response::Error {
+        api::Response::Unsafe { losses, .. } => api::Response::Error {
             message: format!("{}\nthe tool of this node's release has --force", removal.refusal(&losses)),
         },
         answer => answer,
     }
 }
 
-fn lines(lines: Result<Vec<String>, Error>) -> isochrone_api::Response {
+fn lines(lines: Result<Vec<String>, Error>) -> api::Response {
     match lines {
-        Ok(lines) => isochrone_api::Response::Lines(lines),
-        Err(Error::NoSuch(message) | Error::Internal(message)) => isochrone_api::Response::Error { message },
-        Err(error) => isochrone_api::Response::NotYet { why: error.to_string() },
+        Ok(lines) => api::Response::Lines(lines),
+        Err(Error::NoSuch(message) | Error::Internal(message)) => api::Response::Error { message },
+        Err(error) => api::Response::NotYet { why: error.to_string() },
     }
 }

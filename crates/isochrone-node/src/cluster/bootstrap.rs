@@ -27,6 +27,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use isochrone_api as api;
 use isochrone_base::version::Speaks;
 use isochrone_base::{Bytes, NodeId};
 use isochrone_env::Env;
@@ -241,7 +242,7 @@ impl Bootstrap {
     }
 
     /// One step of `isochrone init`: asked again and again until it is done.
-    pub async fn init(&self) -> isochrone_api::Response {
+    pub async fn init(&self) -> api::Response {
         let _one = self.initialising.lock().await;
         if let Some(identity) = self.identity() {
             return self.init_progress(&identity).await;
@@ -253,7 +254,7 @@ impl Bootstrap {
                 Ok(hello) if hello.cluster != 0 => {
                     // There is a cluster already, and this node is about to get its identity there ([`Bootstrap::wait`], B2).
                     let why = format!("it is joining the cluster of {}", answer.listed);
-                    return isochrone_api::Response::Waiting {
+                    return api::Response::Waiting {
                         answered: vec![answer.listed],
                         missing: vec![format!("{} ({why})", self.address)],
                     };
@@ -269,7 +270,7 @@ impl Bootstrap {
         }
         if chosen.len() < REPLICAS {
             if missing.is_empty() {
-                return isochrone_api::Response::Error {
+                return api::Response::Error {
                     message: format!(
                         "a cluster needs {REPLICAS} nodes, and --join of this one names only {}: restart it with the \
                          cluster addresses of {REPLICAS} nodes",
@@ -277,7 +278,7 @@ impl Bootstrap {
                     ),
                 };
             }
-            return isochrone_api::Response::Waiting { answered: chosen, missing };
+            return api::Response::Waiting { answered: chosen, missing };
         }
         for address in BTreeSet::from_iter(chosen.clone()) {
             let reserved = match address == self.address {
@@ -291,7 +292,7 @@ impl Bootstrap {
             };
             if let Err(why) = reserved {
                 chosen.retain(|other| *other != address);
-                return isochrone_api::Response::Waiting {
+                return api::Response::Waiting {
                     answered: chosen,
                     missing: vec![format!("{address} ({why})")],
                 };
@@ -304,15 +305,14 @@ impl Bootstrap {
         let identity = Identity { cluster: self.env.random.next_u128(), node: NodeId(1), voters };
         self.state().made_here = Some(false);
         if let Err(error) = self.become_member(&identity, &peers) {
-            return isochrone_api::Response::Error { message: error.to_string() };
+            return api::Response::Error { message: error.to_string() };
         }
         self.init_progress(&identity).await
     }
 
     /// What to say of an `init` when there is an identity.
-    async fn init_progress(&self, identity: &Identity) -> isochrone_api::Response {
-        let already =
-            isochrone_api::Response::AlreadyInitialised { cluster: identity.cluster, node: identity.node };
+    async fn init_progress(&self, identity: &Identity) -> api::Response {
+        let already = api::Response::AlreadyInitialised { cluster: identity.cluster, node: identity.node };
         if self.state().made_here != Some(false) {
             return already;
         }
@@ -326,10 +326,10 @@ impl Bootstrap {
         let missing: Vec<String> = others().filter(|n| !state.adopted.contains(n)).map(name).collect();
         if !missing.is_empty() {
             let answered = identity.voters.iter().map(name).filter(|a| !missing.contains(a)).collect();
-            return isochrone_api::Response::Waiting { answered, missing };
+            return api::Response::Waiting { answered, missing };
         }
         state.made_here = Some(true);
-        isochrone_api::Response::Initialised { cluster: identity.cluster, nodes }
+        api::Response::Initialised { cluster: identity.cluster, nodes }
     }
 
     /// B2: tells the voters that have no identity yet theirs.

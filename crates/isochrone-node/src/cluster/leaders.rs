@@ -11,6 +11,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use isochrone_api as api;
 use isochrone_base::{NodeId, ShardId, Term};
 use isochrone_consensus::GroupStatus;
 use isochrone_kv::Error;
@@ -203,14 +204,14 @@ impl Cluster {
     }
 
     /// `isochrone node ls`.
-    pub(crate) async fn node_rows(&self) -> isochrone_api::Response {
+    pub(crate) async fn node_rows(&self) -> api::Response {
         // Dead nodes are in the records only; without a quorum what was read last has to do.
         let records = tokio::select! {
             biased;
             read = self.liveness.records() => read.map_or_else(|_| self.liveness.known(), |(_, r)| r),
             () = self.env.timer.sleep(TRANSFER_WAIT_MAX) => self.liveness.known(),
         };
-        let mut rows: BTreeMap<NodeId, isochrone_api::NodeRow> = BTreeMap::new();
+        let mut rows: BTreeMap<NodeId, api::NodeRow> = BTreeMap::new();
         for r in records {
             rows.insert(r.node, row(r.node, r.address, r.sql));
         }
@@ -224,34 +225,23 @@ impl Cluster {
                 n.peers.iter().find(|p| p.node == n.node).map_or(String::new(), |p| p.address.clone());
             let row = rows.entry(n.node).or_insert_with(|| row(n.node, address, n.sql.clone()));
             if live.contains(&n.node) {
-                row.state = if n.draining {
-                    isochrone_api::NodeState::Draining
-                } else {
-                    isochrone_api::NodeState::Live
-                };
+                row.state = if n.draining { api::NodeState::Draining } else { api::NodeState::Live };
                 (row.leaders, row.replicas) = (n.leaders, n.replicas);
             }
         }
         for row in rows.values_mut() {
             row.state = match self.placing.known().and_then(|policy| policy.settings.intent(row.node)) {
-                Some(Intent::Decommissioning) => isochrone_api::NodeState::Decommissioning,
-                Some(Intent::Removed) => isochrone_api::NodeState::Removed,
+                Some(Intent::Decommissioning) => api::NodeState::Decommissioning,
+                Some(Intent::Removed) => api::NodeState::Removed,
                 _ => row.state,
             };
         }
-        isochrone_api::Response::Nodes(rows.into_values().collect())
+        api::Response::Nodes(rows.into_values().collect())
     }
 }
 
-fn row(node: NodeId, address: String, sql: String) -> isochrone_api::NodeRow {
-    isochrone_api::NodeRow {
-        node,
-        address,
-        sql,
-        state: isochrone_api::NodeState::Dead,
-        leaders: 0,
-        replicas: 0,
-    }
+fn row(node: NodeId, address: String, sql: String) -> api::NodeRow {
+    api::NodeRow { node, address, sql, state: api::NodeState::Dead, leaders: 0, replicas: 0 }
 }
 
 /// Renewals of this node's own lease go on while others are asked about theirs.

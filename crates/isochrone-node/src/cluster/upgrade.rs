@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use isochrone_api as api;
 use isochrone_base::version::Speaks;
 use isochrone_base::{ClusterVersion, NodeId, bank};
 use isochrone_kv::Error;
@@ -84,7 +85,7 @@ impl Cluster {
     }
 
     /// Who speaks the next version, and with `finish` that one from now on, if everybody does.
-    pub fn upgrade_step(&self, finish: bool) -> BoxFuture<'_, isochrone_api::Response> {
+    pub fn upgrade_step(&self, finish: bool) -> BoxFuture<'_, api::Response> {
         Box::pin(async move {
             let step = async {
                 let newest = self.version().newest();
@@ -104,12 +105,12 @@ impl Cluster {
                 Ok::<_, Error>(behind)
             };
             match step.await {
-                Ok(behind) => isochrone_api::Response::Upgrade {
+                Ok(behind) => api::Response::Upgrade {
                     now: self.version().now(),
                     newest: self.version().newest(),
                     behind,
                 },
-                Err(error) => isochrone_api::Response::Error { message: error.to_string() },
+                Err(error) => api::Response::Error { message: error.to_string() },
             }
         })
     }

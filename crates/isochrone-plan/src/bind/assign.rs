@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use isochrone_syntax::compile::check_list;
+use isochrone_syntax::parse::parse_expression;
 use isochrone_syntax::parse::targets::PART;
 use isochrone_types::assign::{STEPS_MAX, Step, assign};
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type};
@@ -55,7 +56,7 @@ impl Binder<'_> {
             _ => return Err(Error::syntax(format!("invalid target {name}"))),
         };
         check_list(parts.paths.len())?;
-        let tree = isochrone_syntax::parse::parse_expression(&format!("(a){text}"))?;
+        let tree = parse_expression(&format!("(a){text}"))?;
         self.needs(tree.depth())?;
         let ast::Expr::CompoundFieldAccess { access_chain, .. } = &*tree else {
             return Err(Error::syntax(format!("invalid target {text}")));

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use isochrone_syntax::compile::check_list;
 use isochrone_types::{Error, Type};
 use sqlparser::ast::{self, MergeAction, MergeClauseKind, SetExpr};
 
@@ -49,7 +50,7 @@ impl Binder<'_> {
         if m.output.is_some() || m.clauses.is_empty() {
             return Err(Error::syntax("MERGE ends with its WHEN clauses"));
         }
-        isochrone_syntax::compile::check_list(m.clauses.len())?;
+        check_list(m.clauses.len())?;
         let item = |relation: &ast::TableFactor| ast::TableWithJoins {
             relation: relation.clone(),
             joins: Vec::new(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::stored;
+use isochrone_syntax::compile::check_list;
 use isochrone_syntax::parse::marks::{KEY, PREDICATE};
 use isochrone_types::{Error, SqlState};
 use sqlparser::ast;
@@ -22,7 +23,7 @@ impl Binder<'_> {
         cols: &[ColId],
         alias: &Arc<str>,
     ) -> Result<usize, Error> {
-        isochrone_syntax::compile::check_list(target.len())?;
+        check_list(target.len())?;
         let bind = |binder: &mut Self, text: &str, alias: &Arc<str>| {
             binder
                 .stored_expr(text, Stored::of(table, false), Self::table_entries(table, cols, alias))

@@ -1,5 +1,6 @@
 //! Binding of values that hold others: constructors of arrays, subscripts and slices.
 
+use isochrone_syntax::parse::targets::ALL_FIELDS;
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type, array, common_type, function};
 use sqlparser::ast::{self, AccessExpr, Subscript};
 
@@ -54,11 +55,7 @@ impl Binder<'_> {
             chain.chunk_by(|a, b| matches!((a, b), (AccessExpr::Subscript(_), AccessExpr::Subscript(_))))
         {
             e = match &run[0] {
-                AccessExpr::Dot(ast::Expr::Identifier(name))
-                    if name.value == isochrone_syntax::parse::targets::ALL_FIELDS =>
-                {
-                    e
-                }
+                AccessExpr::Dot(ast::Expr::Identifier(name)) if name.value == ALL_FIELDS => e,
                 AccessExpr::Dot(ast::Expr::Identifier(name)) => self.field(e, &super::ident(name))?,
                 AccessExpr::Dot(other) => {
                     return Err(Error::unsupported(format!("field {other} of a row value")));

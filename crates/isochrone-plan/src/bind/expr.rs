@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use isochrone_base::limits::PARAMETERS_MAX;
+use isochrone_syntax::compile;
+use isochrone_types::cast::can_cast;
 use isochrone_types::{
     CastContext, Datum, Error, SqlState, Type, Volatility, cast, common_type, resolve_operator, text,
 };
@@ -36,7 +39,7 @@ fn comparable(a: Type, b: Type) -> bool {
 impl Binder<'_> {
     /// Binds an expression; literals and parameters may come out `unknown`.
     pub(crate) fn expr(&mut self, e: &ast::Expr) -> Result<Expr, Error> {
-        isochrone_syntax::compile::build(1);
+        compile::build(1);
         match e {
             ast::Expr::Identifier(i) => self.column_name(None, None, i),
             ast::Expr::CompoundIdentifier(parts) => match parts.as_slice() {
@@ -327,7 +330,7 @@ impl Binder<'_> {
             Value::Placeholder(p) if let Some(value) = self.numbered_variable(p) => value?,
             Value::Placeholder(p) => {
                 let number: usize = p.strip_prefix('$').and_then(|n| n.parse().ok()).unwrap_or(0);
-                if number == 0 || number > isochrone_base::limits::PARAMETERS_MAX || self.stored.is_some() {
+                if number == 0 || number > PARAMETERS_MAX || self.stored.is_some() {
                     let error =
                         Error::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter {p}"));
                     return Err(self.at(error, span));
@@ -578,10 +581,7 @@ impl Binder<'_> {
                 .collect();
             // An error is raised when, and only if, the expression is evaluated.
             if let Ok(v) = self.fold(|cx| f.call(&values, cx)) {
-                isochrone_syntax::compile::folded(
-                    values.iter().map(Datum::memory_bytes).sum(),
-                    v.memory_bytes(),
-                );
+                compile::folded(values.iter().map(Datum::memory_bytes).sum(), v.memory_bytes());
                 return Expr::constant(v, ty);
             }
         }
@@ -829,9 +829,7 @@ impl Binder<'_> {
 
     /// Converts as values are assigned to a column.
     pub(crate) fn assign(&mut self, e: Expr, ty: Type, column: &str) -> Result<Expr, Error> {
-        if e.ty != Type::Unknown
-            && !isochrone_types::cast::can_cast(&e.ty, &self.plain(ty)?, CastContext::Assignment)
-        {
+        if e.ty != Type::Unknown && !can_cast(&e.ty, &self.plain(ty)?, CastContext::Assignment) {
             return Err(Error::new(
                 SqlState::DATATYPE_MISMATCH,
                 format!(
@@ -905,7 +903,7 @@ impl Binder<'_> {
                 }
             }
         }
-        if !isochrone_types::cast::can_cast(&e.ty, &ty, context) {
+        if !can_cast(&e.ty, &ty, context) {
             return Err(Error::new(
                 SqlState::CANNOT_COERCE,
                 format!("cannot cast type {} to {}", self.type_name(e.ty), self.type_name(ty)),
@@ -921,7 +919,7 @@ impl Binder<'_> {
             if (d.is_null() || !(dated(e.ty) || dated(ty)))
                 && let Ok(v) = cast(d.clone(), &e.ty, &ty, context, self.settings)
             {
-                isochrone_syntax::compile::folded(d.memory_bytes(), v.memory_bytes());
+                compile::folded(d.memory_bytes(), v.memory_bytes());
                 return Ok(Expr::constant(v, ty));
             }
         }

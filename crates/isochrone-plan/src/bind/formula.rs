@@ -10,10 +10,12 @@ use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::relation::{CatalogView, Sequences};
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::stack::{Depth, Tree};
+use isochrone_types::cast::is_immutable;
 use isochrone_types::{Datum, Error, EvalContext, Settings, Type, Volatility};
 use sqlparser::tokenizer::Location;
 
 use super::{Binder, Stored};
+use crate::bind::session_names::SessionNames;
 use crate::eval::{EvalCx, RowRef, eval};
 use crate::expr::{ColId, Expr, Kind, QuantOp};
 
@@ -124,9 +126,7 @@ impl Formula {
 pub fn fixed_settings(catalog: &dyn CatalogView) -> Settings {
     let settings = Settings::default();
     if let Some(names) = catalog.names() {
-        settings
-            .catalog
-            .set((catalog.version(), 0), || crate::bind::session_names::SessionNames(names.clone()));
+        settings.catalog.set((catalog.version(), 0), || SessionNames(names.clone()));
     }
     settings
 }
@@ -136,9 +136,7 @@ fn is_mutable(e: &Expr) -> bool {
     let styled = |ty: Type| matches!(ty.element().unwrap_or(ty), Type::Interval(_) | Type::Bytea);
     match &e.kind {
         Kind::Call(f, _) | Kind::Quantified(QuantOp::Call(f), ..) => f.volatility() != Volatility::Immutable,
-        Kind::Cast(from, _) => {
-            !isochrone_types::cast::is_immutable(&from.ty, &e.ty) || styled(from.ty) && e.ty.is_string()
-        }
+        Kind::Cast(from, _) => !is_immutable(&from.ty, &e.ty) || styled(from.ty) && e.ty.is_string(),
         _ => false,
     }
 }

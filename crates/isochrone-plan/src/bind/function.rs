@@ -1,5 +1,6 @@
 //! Binding of function calls: special forms, aggregates, sequences, set-returning functions, the registries.
 
+use isochrone_syntax::compile::check_list;
 use isochrone_types::{
     CastContext, Datum, Error, SqlState, Type, aggregate, common_type, function, resolve_function,
 };
@@ -7,6 +8,7 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 use sqlparser::tokenizer::Span;
 
 use super::Binder;
+use crate::bind::log_functions::gives_rows;
 use crate::expr::{Expr, Function, Kind, Sub, SubKind};
 use crate::rel::{Aggregate, SortKey};
 
@@ -157,7 +159,7 @@ impl Binder<'_> {
         for e in exprs {
             bound.push(self.expr(e)?);
         }
-        if function::sets::is_set_function(&name) || crate::bind::log_functions::gives_rows(&name) {
+        if function::sets::is_set_function(&name) || gives_rows(&name) {
             return self.set_function_value(&name, bound);
         }
         self.call(&name, bound, span)
@@ -345,7 +347,7 @@ impl Binder<'_> {
             let (desc, nulls_first) = super::query::direction(&o.options)?;
             keys.push(SortKey { expr: e, desc, nulls_first });
         }
-        isochrone_syntax::compile::check_list(keys.len())?;
+        check_list(keys.len())?;
         Ok(keys)
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use isochrone_syntax::compile::check_list;
+use isochrone_syntax::compile::{self, check_list};
 use isochrone_syntax::parse::clauses;
 use isochrone_types::{Datum, Error, SqlState, Type};
 use sqlparser::ast::{self, GroupByExpr};
@@ -96,7 +96,7 @@ impl Binder<'_> {
             return Ok(left);
         }
         let unions = left.iter().flat_map(|l| right.iter().map(move |r| l | r));
-        Ok(unions.inspect(|set| isochrone_syntax::compile::build(set.len())).collect())
+        Ok(unions.inspect(|set| compile::build(set.len())).collect())
     }
 
     fn grouping_sets(
@@ -136,7 +136,7 @@ impl Binder<'_> {
                 sets = self.product(sets, &[more, BTreeSet::new()])?;
             } else {
                 sets.insert(0, &sets[0] | &more);
-                isochrone_syntax::compile::build(sets[0].len());
+                compile::build(sets[0].len());
                 check_sets(sets.len())?;
             }
         }
@@ -209,7 +209,7 @@ impl Binder<'_> {
         let groupings = std::mem::take(&mut self.scope().groupings);
         let mut sets: Vec<GroupingSet> = Vec::new();
         if by.sets.len() > 1 {
-            isochrone_syntax::compile::build(by.sets.len() * (keys.len() + groupings.len()));
+            compile::build(by.sets.len() * (keys.len() + groupings.len()));
             // Only a primary key that is in every set determines its table's columns.
             let common = (0..written).filter(|i| by.sets.iter().all(|set| set.contains(i)));
             let mut common = common.map(|i| keys[i].clone()).collect();

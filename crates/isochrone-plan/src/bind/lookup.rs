@@ -18,8 +18,10 @@ use isochrone_catalog::descriptor::ViewSource;
 use isochrone_catalog::names::SYSTEM;
 use isochrone_catalog::origin::Origin;
 use isochrone_catalog::routines::{BodyNames, Routine};
+use isochrone_catalog::stored::listed_type;
 use isochrone_catalog::{Names, SessionView, builtin};
 use isochrone_syntax::name::Name;
+use isochrone_types::function::is_of_extension;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, text};
 use sqlparser::ast::{self, ArrayElemTypeDef, DataType};
 
@@ -34,7 +36,7 @@ pub(super) fn follows_path(ty: Type) -> bool {
 
 /// Can a call of this name do without a user's routine?
 pub(super) fn is_built_in(Name { schema, name, .. }: &Name) -> bool {
-    isochrone_types::function::is_of_extension(name)
+    is_of_extension(name)
         || schema.is_none()
             && (builtin::is_function_name(name)
                 || ["coalesce", "nullif", "greatest", "least"].contains(&name.as_str()))
@@ -204,9 +206,7 @@ impl<'a> Binder<'a> {
         };
         if let Some(stored) = &self.stored {
             let is_bare = name.schema.is_none() && !matches!(t, DataType::Custom(_, m) if !m.is_empty());
-            if let Some(ty) =
-                isochrone_catalog::stored::listed_type(&stored.oids, &name.name, names).filter(|_| is_bare)
-            {
+            if let Some(ty) = listed_type(&stored.oids, &name.name, names).filter(|_| is_bare) {
                 self.note_object(ty.oid());
                 return Ok(ty);
             }

@@ -61,15 +61,19 @@ mod with;
 
 use std::sync::Arc;
 
-use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::descriptor::{Generated, TableDescriptor};
 use isochrone_catalog::names::{SYSTEM, no_schema};
 use isochrone_catalog::relation::CatalogView;
-use isochrone_syntax::parse::Places;
+use isochrone_syntax::compile;
+use isochrone_syntax::parse::{Places, parse_expression};
 use isochrone_syntax::stack::Depth;
+use isochrone_types::function::is_of_extension;
+use isochrone_types::record::Fields;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type};
 use sqlparser::ast;
 use sqlparser::tokenizer::Span;
 
+use crate::bind::session_names::SessionNames;
 use crate::expr::{ColId, Expr};
 use crate::rel::{Aggregate, OutCol, Rel, SetCall};
 
@@ -198,7 +202,7 @@ pub struct Binder<'a> {
     /// The declared types of columns that have a domain.
     domains: std::collections::BTreeMap<ColId, Type>,
     /// The fields of columns that hold row values.
-    row_fields: std::collections::BTreeMap<ColId, isochrone_types::record::Fields>,
+    row_fields: std::collections::BTreeMap<ColId, Fields>,
     /// All WITH queries, by number.
     pub ctes: Vec<CteDef>,
     /// Changes beside the main statement, each with its number as a WITH query.
@@ -260,10 +264,7 @@ impl<'a> Binder<'a> {
         let on = |depth: Depth| {
             depth.run(|| {
                 let mut binder = Binder::new(catalog, settings, source, param_types, depth);
-                (
-                    isochrone_syntax::compile::bounded(source, settings, || bind(&mut binder)),
-                    binder.needs_depth,
-                )
+                (compile::bounded(source, settings, || bind(&mut binder)), binder.needs_depth)
             })
         };
         match on(depth) {
@@ -281,7 +282,7 @@ impl<'a> Binder<'a> {
     ) -> Binder<'a> {
         // Settings that are no session's know no labels of enums yet.
         if let Some(names) = catalog.names().filter(|_| !settings.catalog.is_set()) {
-            settings.catalog.set((0, 0), || crate::bind::session_names::SessionNames(names.clone()));
+            settings.catalog.set((0, 0), || SessionNames(names.clone()));
         }
         Binder {
             catalog,
@@ -350,7 +351,7 @@ impl<'a> Binder<'a> {
     }
 
     pub(crate) fn new_col(&mut self, name: &str, ty: Type) -> ColId {
-        isochrone_syntax::compile::build(1);
+        compile::build(1);
         self.cols.push(ColInfo { name: name.into(), ty, table_oid: 0, attnum: 0, instance: None });
         (self.cols.len() - 1) as ColId
     }
@@ -364,7 +365,7 @@ impl<'a> Binder<'a> {
 
     /// Column ids for a table's columns.
     pub(crate) fn table_cols(&mut self, table: &Arc<TableDescriptor>) -> Vec<ColId> {
-        isochrone_syntax::compile::build(table.columns.len());
+        compile::build(table.columns.len());
         let instance = self.instances.len();
         let cols: Vec<ColId> = table
             .columns
@@ -423,7 +424,7 @@ impl<'a> Binder<'a> {
         name: &str,
         span: Span,
     ) -> Result<ColId, Error> {
-        isochrone_syntax::compile::step();
+        compile::step();
         let mut qualifier_seen = false;
         for scope in self.scopes.iter().rev() {
             let mut found: Option<ColId> = None;
@@ -496,7 +497,7 @@ impl<'a> Binder<'a> {
             Some(schema) if schema == "information_schema" && function.starts_with("_pg_") => {
                 return Ok(function);
             }
-            Some(schema) if schema == SYSTEM || isochrone_types::function::is_of_extension(&function) => {
+            Some(schema) if schema == SYSTEM || is_of_extension(&function) => {
                 return Ok(function);
             }
             Some(schema)
@@ -520,7 +521,7 @@ impl<'a> Binder<'a> {
         stored: Stored,
         entries: Vec<Entry>,
     ) -> Result<Expr, Error> {
-        let ast = isochrone_syntax::parse::parse_expression(text)?;
+        let ast = parse_expression(text)?;
         self.needs(ast.depth())?;
         let scopes = std::mem::take(&mut self.scopes);
         let places = std::mem::replace(&mut self.places, Places::new(""));
@@ -560,7 +561,7 @@ impl<'a> Binder<'a> {
         let column = &table.columns[position];
         // A generated column is computed when its row is whole.
         let default = self.catalog.names().map_or(column.default.as_ref(), |names| names.default_of(column));
-        match default.filter(|_| column.generated != isochrone_catalog::descriptor::Generated::Stored) {
+        match default.filter(|_| column.generated != Generated::Stored) {
             None if column.domain.is_some() && default.is_none() => {
                 self.coerce(Expr::constant(Datum::Null, column.ty), column.declared())
             }

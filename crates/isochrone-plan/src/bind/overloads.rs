@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use isochrone_catalog::routines::{Declared, Mode, Routine, Shape};
+use isochrone_syntax::compile;
 use isochrone_types::{CastContext, Category, Error, Settings, SqlState, Type, can_cast, common_type};
 
 use crate::expr::Expr;
@@ -116,7 +117,7 @@ pub(super) fn choose(
 ) -> Result<Option<Fit>, Error> {
     let mut left: Vec<Fit> = routines
         .into_iter()
-        .inspect(|_| isochrone_syntax::compile::step())
+        .inspect(|_| compile::step())
         .filter_map(|r| Fit::new(r, arguments, settings))
         .collect();
     let narrow = |left: &mut Vec<Fit>, score: &dyn Fn(&Fit) -> usize| {

@@ -15,6 +15,7 @@ use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::relation::VirtualTable;
 use isochrone_catalog::roles::{MONITOR, SUPERUSER};
+use isochrone_syntax::compile;
 use isochrone_syntax::name::Name;
 use isochrone_types::Error;
 
@@ -81,7 +82,7 @@ impl Binder<'_> {
     }
 
     fn require_columns(&mut self, role: u32, oid: u32, letters: &str, columns: &[u32]) {
-        isochrone_syntax::compile::step();
+        compile::step();
         self.require(|names| match names.snapshot.allows_columns(role, oid, letters, columns) {
             true => Ok(()),
             false => Err(names.no_privilege(oid, Kind::Table)),
@@ -109,7 +110,7 @@ impl Binder<'_> {
         // A target may be a view whose owner is bound by policies.
         let is_view = || names.snapshot.table_by_oid(oid).is_some_and(|e| e.table.view.is_some());
         if !self.views.system && (!names.is_superuser() || !owners.is_empty() || is_target && is_view()) {
-            isochrone_syntax::compile::build(owners.len());
+            compile::build(owners.len());
             let cols = cols.iter().copied().zip(columns.iter().map(|c| c.id)).collect();
             self.permissions.reads.push(Read { oid, within: owners.clone(), cols, is_target });
         }

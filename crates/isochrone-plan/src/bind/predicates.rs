@@ -2,7 +2,9 @@
 //!
 //! Missing (0A000): volatile functions where these would evaluate them more than once.
 
+use isochrone_syntax::compile;
 use isochrone_syntax::parse::forms::SYMMETRIC_BOUND;
+use isochrone_syntax::parse::locks::RowWait;
 use isochrone_types::{CastContext, Category, Datum, Error, Type};
 use sqlparser::ast::{self, BinaryOperator};
 use sqlparser::tokenizer::Span;
@@ -101,13 +103,13 @@ impl Binder<'_> {
         let (mut nodes, mut varies) = (0, false);
         rel.visit_rels(&mut |r| {
             nodes += 1;
-            varies |= matches!(r, Rel::Lock { wait: isochrone_syntax::parse::locks::RowWait::Skip, .. });
+            varies |= matches!(r, Rel::Lock { wait: RowWait::Skip, .. });
             r.exprs(&mut |e| varies |= e.is_volatile());
         });
         if varies && out.len() > 1 {
             return Err(Error::unsupported("a volatile subquery as the source of several columns"));
         }
-        isochrone_syntax::compile::build(nodes * out.len());
+        compile::build(nodes * out.len());
         let of = |col| Sub { kind: SubKind::Scalar, left: Vec::new(), rel: rel.clone(), cols: vec![col] };
         Ok(out.iter().map(|o| Expr::new(Kind::Sub(Box::new(of(o.col))), o.ty)).collect())
     }

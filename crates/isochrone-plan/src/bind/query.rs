@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use isochrone_syntax::compile::check_list;
 use isochrone_syntax::parse::locks::lock_clause;
+use isochrone_types::cast::can_cast;
 use isochrone_types::{Error, SqlState, Type, common_type};
 use sqlparser::ast::{self, Distinct, LimitClause, OrderByKind, SetExpr};
 
@@ -297,9 +298,7 @@ impl Binder<'_> {
                 format!("argument of {clause} must not contain variables"),
             ));
         }
-        if e.ty != Type::Unknown
-            && !isochrone_types::cast::can_cast(&e.ty, &Type::Int8, isochrone_types::CastContext::Assignment)
-        {
+        if e.ty != Type::Unknown && !can_cast(&e.ty, &Type::Int8, isochrone_types::CastContext::Assignment) {
             return Err(Error::new(
                 SqlState::DATATYPE_MISMATCH,
                 format!("argument of {clause} must be type bigint, not type {}", e.ty.base_sql_name()),

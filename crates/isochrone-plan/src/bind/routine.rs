@@ -13,6 +13,7 @@ use isochrone_syntax::compile::check_list;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::parse::calls::VARIADIC;
 use isochrone_syntax::parse::clauses::ROWS_FROM;
+use isochrone_syntax::parse::stack_bytes;
 use isochrone_syntax::stack::{Depth, SHALLOW_BYTES};
 use isochrone_types::function::sets::resolve_set_function;
 use isochrone_types::record::Fields;
@@ -114,7 +115,7 @@ impl Binder<'_> {
         text: &str,
         ty: Type,
     ) -> Result<Expr, Error> {
-        if self.calls.defaults == DEFAULTS_MAX || isochrone_syntax::parse::stack_bytes(text) > SHALLOW_BYTES {
+        if self.calls.defaults == DEFAULTS_MAX || stack_bytes(text) > SHALLOW_BYTES {
             return Err(too_many("the default of a parameter is nested too deep".to_owned()));
         }
         if self.calls.defaults > 0 {

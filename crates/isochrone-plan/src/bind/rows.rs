@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use isochrone_catalog::builtin;
 use isochrone_catalog::relation::SessionFunction;
+use isochrone_syntax::compile::check_list;
+use isochrone_syntax::name::Name;
 use isochrone_syntax::parse::targets::ALL_FIELDS;
 use isochrone_types::record::{self, Fields};
 use isochrone_types::{
@@ -47,7 +49,7 @@ pub(super) fn computed(
 
 /// `ROW(..)`. Literals keep no type, so that a comparison can give them one.
 pub(super) fn construct(items: Vec<Expr>) -> Result<Expr, Error> {
-    isochrone_syntax::compile::check_list(items.len())?;
+    check_list(items.len())?;
     let fields: Fields = items.iter().zip(1..).map(|(e, n)| (format!("f{n}").into(), e.ty)).collect();
     Ok(computed(ROW, items, Type::Record, move |a, c| {
         record::construct(fields.clone(), a.to_vec(), c.settings)
@@ -305,7 +307,7 @@ impl Binder<'_> {
                 exprs.push((col, e));
                 spread.push(Entry::derived(entry.qualifier.as_ref(), &name, col));
             }
-            isochrone_syntax::compile::check_list(spread.len())?;
+            check_list(spread.len())?;
         }
         Ok((Rel::Project { input: Box::new(rel), exprs }, spread))
     }
@@ -315,14 +317,13 @@ impl Binder<'_> {
         if self.catalog.names().is_none_or(|names| names.snapshot.types.is_empty()) {
             return Ok(None);
         }
-        let isochrone_syntax::name::Name { schema, name, .. } = isochrone_syntax::name::Name::of(&f.name)?;
+        let Name { schema, name, .. } = Name::of(&f.name)?;
         let is_named = |names: &isochrone_catalog::Names| {
             names.snapshot.types.values().any(|t| t.name == name && t.ty.subtype().is_some())
         };
         if !self.catalog.names().is_some_and(is_named)
             || schema.is_none() && builtin::is_function_name(&name)
-            || self.stored.is_some()
-                && super::lookup::is_built_in(&isochrone_syntax::name::Name::of(&f.name)?)
+            || self.stored.is_some() && super::lookup::is_built_in(&Name::of(&f.name)?)
         {
             return Ok(None);
         }
@@ -390,7 +391,7 @@ impl Binder<'_> {
         }
         let mut args = Vec::new();
         for a in &list.args {
-            isochrone_syntax::compile::check_list(args.len())?;
+            check_list(args.len())?;
             if name == "row"
                 && let FunctionArg::Unnamed(FunctionArgExpr::Expr(e)) = a
                 && let Some(fields) = self.expanded(e)?

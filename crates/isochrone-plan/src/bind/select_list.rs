@@ -1,6 +1,7 @@
 //! Binding of select lists and RETURNING: `*` is expanded, and columns are named as PostgreSQL names them.
 
 use isochrone_syntax::compile::check_list;
+use isochrone_syntax::parse::tables::NO_COLUMNS;
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{self, SelectItem, SetExpr};
 
@@ -19,8 +20,7 @@ impl Binder<'_> {
         for item in projection {
             match item {
                 SelectItem::UnnamedExpr(e) if let Some(fields) = self.expanded(e)? => items.extend(fields),
-                SelectItem::UnnamedExpr(ast::Expr::Identifier(i))
-                    if i.value == isochrone_syntax::parse::tables::NO_COLUMNS => {}
+                SelectItem::UnnamedExpr(ast::Expr::Identifier(i)) if i.value == NO_COLUMNS => {}
                 SelectItem::ExprWithAlias { alias, .. } if alias.quote_style == Some('\'') => {
                     return Err(Error::syntax(format!("syntax error at or near \"{alias}\"")));
                 }

@@ -2,13 +2,17 @@
 
 use std::sync::Arc;
 
-use isochrone_catalog::names::no_schema;
+use isochrone_catalog::grants::Kind;
+use isochrone_catalog::names::{SYSTEM, no_schema};
 use isochrone_catalog::type_names::{object_name, signature};
-use isochrone_catalog::{Names, builtin};
+use isochrone_catalog::{Names, builtin, collations};
 use isochrone_syntax::name::Name;
 use isochrone_types::catalog::{Catalog, DomainCheck, Label};
 use isochrone_types::record::Fields;
 use isochrone_types::{Error, SqlState, Type};
+
+use crate::bind::signature::find_written;
+use crate::bind::types::type_from_text;
 
 /// The oid of `name(type, ..)`; for `regoper`, of a name alone.
 fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
@@ -24,7 +28,7 @@ fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
     {
         Some(pseudo) => Ok(pseudo.oid("oid")),
         None if text.eq_ignore_ascii_case("none") => Ok(0),
-        None => crate::bind::types::type_from_text(text, names).map(Type::oid),
+        None => type_from_text(text, names).map(Type::oid),
     };
     let (name, args) = (
         Name::parse(name)?.name,
@@ -53,7 +57,7 @@ pub struct SessionNames(pub Names);
 impl Catalog for SessionNames {
     fn hides_rows(&self, table: u32) -> bool {
         let Names { snapshot, role, .. } = &self.0;
-        !snapshot.allows(*role, table, isochrone_catalog::grants::Kind::Table, "r")
+        !snapshot.allows(*role, table, Kind::Table, "r")
             || snapshot.table_by_oid(table).is_some_and(|e| snapshot.policies_apply(*role, &e.table))
     }
 
@@ -64,12 +68,11 @@ impl Catalog for SessionNames {
     fn oid(&self, ty: Type, text: &str) -> Result<u32, Error> {
         let SessionNames(names) = self;
         if ty == Type::Regtype {
-            return crate::bind::types::type_from_text(text, names).map(Type::oid);
+            return type_from_text(text, names).map(Type::oid);
         }
         if ty == Type::Regprocedure
             && text.contains('(')
-            && let Ok(routine) =
-                crate::bind::signature::find_written("routine", text, names, &Default::default())
+            && let Ok(routine) = find_written("routine", text, names, &Default::default())
         {
             return Ok(routine.oid);
         }
@@ -79,8 +82,7 @@ impl Catalog for SessionNames {
         let name = Name::parse(text)?;
         let missing = |state, what| Error::new(state, format!("{what} \"{}\" does not exist", name.name));
         match ty {
-            Type::Regcollation => isochrone_catalog::collations::check(&name.name)
-                .map(|()| isochrone_catalog::collations::oid(&name.name)),
+            Type::Regcollation => collations::check(&name.name).map(|()| collations::oid(&name.name)),
             Type::Regconfig | Type::Regdictionary => Err(Error::unsupported("text search")),
             Type::Regclass => names.get(&name).map(|found| found.oid()),
             Type::Regnamespace => names.snapshot.schema_oid(&name.name).ok_or_else(|| no_schema(&name.name)),
@@ -90,9 +92,11 @@ impl Catalog for SessionNames {
                     .routines(&name)
                     .iter()
                     .map(|r| &r.oid)
-                    .chain(builtin::functions_named(&name.name).iter().filter(|_| {
-                        name.schema.as_ref().is_none_or(|s| s == isochrone_catalog::names::SYSTEM)
-                    }))
+                    .chain(
+                        builtin::functions_named(&name.name)
+                            .iter()
+                            .filter(|_| name.schema.as_ref().is_none_or(|s| s == SYSTEM)),
+                    )
                     .copied()
                     .collect::<Vec<_>>()[..]
                 {

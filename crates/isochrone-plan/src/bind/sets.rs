@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use isochrone_syntax::compile::check_list;
 use isochrone_syntax::parse::clauses::ROWS_FROM;
-use isochrone_types::function::sets::{is_set_function, resolve_set_function};
+use isochrone_types::function::sets::{SetFunction, is_set_function, resolve_set_function};
 use isochrone_types::{Error, SqlState, Type};
 use sqlparser::ast::{self, FunctionArguments};
 
 use super::from::{Item, joined, rename};
 use super::function::argument;
 use super::{Binder, Entry, ident};
+use crate::bind::log_functions::{self, gives_rows};
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{JoinKind, Rel, SetCall};
 
@@ -80,9 +81,8 @@ impl Binder<'_> {
             let channels = self.call(name, args, sqlparser::tokenizer::Span::empty())?;
             return self.set_call("unnest", vec![channels]);
         }
-        if let Some(f) = crate::bind::log_functions::find(name) {
-            let function =
-                isochrone_types::function::sets::SetFunction::of_records(f.name, f.columns.to_vec());
+        if let Some(f) = log_functions::find(name) {
+            let function = SetFunction::of_records(f.name, f.columns.to_vec());
             return Ok(SetCall { function: Some(function), args: vec![self.log_rows(f, args)?] });
         }
         let function = resolve_set_function(name, &args.iter().map(|a| a.ty).collect::<Vec<_>>())?;
@@ -206,7 +206,7 @@ impl Binder<'_> {
             for array in args {
                 calls.extend(self.item_calls(name, &[array])?);
             }
-        } else if is_set_function(name) || crate::bind::log_functions::gives_rows(name) {
+        } else if is_set_function(name) || gives_rows(name) {
             let args = args.iter().map(|a| self.expr(a)).collect::<Result<_, _>>()?;
             calls.push((name.to_owned(), self.set_call(name, args)?));
         } else {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::ColumnDescriptor;
 use isochrone_catalog::relation::VirtualTable;
+use isochrone_syntax::compile;
 use isochrone_syntax::parse::Places;
 use isochrone_syntax::stack::Depth;
 use isochrone_types::{CastContext, Datum, Error, Type};
@@ -70,7 +71,7 @@ impl Binder<'_> {
         let Some(text) = table.query() else {
             return Ok((Rel::Virtual { table, cols: cols.clone(), alias: alias.clone() }, cols));
         };
-        isochrone_syntax::compile::build(text.len());
+        compile::build(text.len());
         self.needs(Depth::Deep)?;
         let outside = (
             std::mem::take(&mut self.scopes),

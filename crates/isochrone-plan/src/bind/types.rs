@@ -3,6 +3,7 @@
 use isochrone_catalog::Names;
 use isochrone_catalog::names::SYSTEM;
 use isochrone_syntax::name::Name;
+use isochrone_syntax::parse::parse_expression;
 use isochrone_types::types::SECOND_DIGITS_MAX;
 use isochrone_types::{Error, IntervalFields, IntervalModifier, SqlState, Type};
 use sqlparser::ast::{
@@ -142,7 +143,7 @@ pub fn type_from_text(text: &str, names: &Names) -> Result<Type, Error> {
     if text.trim().chars().filter(|c| !c.is_alphanumeric() && *c != '_').count() > SEPARATORS_MAX {
         return Err(invalid());
     }
-    match &*isochrone_syntax::parse::parse_expression(&format!("NULL::{text}"))? {
+    match &*parse_expression(&format!("NULL::{text}"))? {
         ast::Expr::Cast { expr, data_type, .. } if matches!(**expr, ast::Expr::Value(_)) => {
             resolve_declared(data_type, names)
         }

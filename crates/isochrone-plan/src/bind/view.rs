@@ -11,6 +11,7 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::{SourceColumn, TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::{Found, Names};
+use isochrone_syntax::compile;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::parse::{self, Places};
 use isochrone_syntax::stack::{Depth, SHALLOW_BYTES, TEXT_BYTES_MAX};
@@ -163,7 +164,7 @@ impl Binder<'_> {
         // A view is among the statement's tables too, and locked with them.
         let cols = self.table_cols(table);
         if !self.views.open.is_empty() {
-            isochrone_syntax::compile::build(cols.len());
+            compile::build(cols.len());
         }
         match table.view.as_deref() {
             Some(view) if !view.materialized => self.expand(table, view),
@@ -188,7 +189,7 @@ impl Binder<'_> {
             let message = format!("infinite recursion detected in rules for relation \"{}\"", table.name);
             return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
         }
-        isochrone_syntax::compile::build(view.query.len());
+        compile::build(view.query.len());
         let around = match self.views.stack_bytes {
             0 => parse::stack_bytes(self.places.text),
             known => known,

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::routines::{Event, Timing};
+use isochrone_syntax::stack::Depth;
 use isochrone_types::{Error, Settings, SqlState, Type};
 use sqlparser::ast;
 
@@ -210,7 +211,7 @@ pub fn is_updatable(
     };
     let bind =
         |b: &mut Binder<'_>| b.target_table(view.clone()).map(|_| b.through.as_ref().is_some_and(writable));
-    Binder::run(catalog, settings, "", &[], isochrone_syntax::stack::Depth::Shallow, bind).unwrap_or(false)
+    Binder::run(catalog, settings, "", &[], Depth::Shallow, bind).unwrap_or(false)
 }
 
 impl Binder<'_> {

@@ -7,7 +7,7 @@ use sqlparser::ast;
 use sqlparser::tokenizer::Span;
 
 use super::Binder;
-use crate::bind::log_functions::Function;
+use crate::bind::log_functions::{self, Function};
 use crate::expr::{Expr, Kind};
 
 /// The call, its argument types and its result type.
@@ -33,8 +33,8 @@ pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
         ("pg_sleep_for", 1) => (WaitingCall::Sleep, &[Type::Interval(None)], Type::Void),
         ("pg_sleep_until", 1) => (WaitingCall::Sleep, &[Type::Timestamptz(None)], Type::Void),
         ("pg_terminate_backend", 2) => (WaitingCall::Terminate, &[Type::Int4, Type::Int8], Type::Bool),
-        _ if let Some(f) = crate::bind::log_functions::find(name)
-            .filter(|f| f.columns.len() == 1 && f.args.len() == args) =>
+        _ if let Some(f) =
+            log_functions::find(name).filter(|f| f.columns.len() == 1 && f.args.len() == args) =>
         {
             (WaitingCall::Log(f.name), f.args, f.columns[0].1)
         }

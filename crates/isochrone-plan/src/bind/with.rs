@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_syntax::compile;
 use isochrone_types::{Error, SqlState, Type, common_type};
 use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
 
@@ -211,7 +212,7 @@ impl Binder<'_> {
                 *read = true;
                 let exprs = cols.into_iter().zip(query.out.iter().map(|o| Expr::col(o.col, o.ty))).collect();
                 let input = Box::new(query.rel.clone());
-                isochrone_syntax::compile::build(nodes);
+                compile::build(nodes);
                 Rel::Project { input, exprs }
             }
             Source::Misplaced(_) | Source::Silent | Source::Later(_) => return Ok(None),

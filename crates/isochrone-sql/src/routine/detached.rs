@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::settings::split_path;
 use isochrone_catalog::variables::Variables;
 use isochrone_catalog::{Names, SessionView};
 use isochrone_exec::{Cursor, ExecContext, Host};
@@ -60,7 +61,7 @@ pub(super) fn compute(
         if name != "search_path" {
             return Err(needs_session());
         }
-        detached.names.path = isochrone_catalog::settings::split_path(value).into();
+        detached.names.path = split_path(value).into();
     }
     let (programs, depth) = RUNNING.with_borrow_mut(|running| {
         running.push(running.first().unwrap_or(programs).clone());

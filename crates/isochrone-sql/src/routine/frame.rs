@@ -6,6 +6,7 @@ use isochrone_base::memory::Account;
 use isochrone_catalog::routines::Declared;
 use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::variables::{Transition, Value, fields_of, position, unassigned};
+use isochrone_types::array::check_dimensions;
 use isochrone_types::assign::{Step, assign};
 use isochrone_types::record::{self, Fields};
 use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, can_cast, cast, text};
@@ -131,7 +132,7 @@ fn replaced(
                 .iter()
                 .map(|s| convert(s.clone(), Type::Int4, settings))
                 .collect::<Result<Vec<_>, _>>()?;
-            isochrone_types::array::check_dimensions(subscripts.len())?;
+            check_dimensions(subscripts.len())?;
             let old = if let Datum::Array(array) = &whole { array.get(&subscripts).cloned() } else { None };
             let item = replaced(name, old.unwrap_or_default(), element, rest, new, settings)?;
             assign(&whole, ty, &[Step::Element(subscripts.len())], &subscripts, &item, settings)?

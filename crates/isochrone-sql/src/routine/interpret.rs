@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isochrone_base::memory::Account;
 use isochrone_catalog::routines::Declared;
 use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::session_objects::Position;
 use isochrone_catalog::variables::Transition;
 use isochrone_kv::BoxFuture;
 use isochrone_plan::batch::ROW_BYTES;
@@ -67,12 +69,12 @@ enum Sequence {
         step: i64,
     },
     /// With a position if they are those of a cursor.
-    Rows(Answer, Fields, Option<isochrone_catalog::session_objects::Position>),
+    Rows(Answer, Fields, Option<Position>),
     /// With the dimensions of SLICE, and what pays for it.
     Array {
         array: Arc<Array>,
         slice: usize,
-        _memory: isochrone_base::memory::Account,
+        _memory: Account,
     },
 }
 
@@ -89,7 +91,7 @@ struct Control<'a> {
     guarded: Vec<Guarded<'a>>,
     /// With the number of rounds so far.
     loops: BTreeMap<usize, (Sequence, usize)>,
-    caught: BTreeMap<usize, (Error, isochrone_base::memory::Account)>,
+    caught: BTreeMap<usize, (Error, Account)>,
     /// The members of the set, or the one result.
     results: Vec<Datum>,
 }
@@ -352,10 +354,7 @@ impl<'a> Frame<'a> {
                 let (answer, columns) =
                     self.rows(query, if cursor.is_some() { CURSOR_ROWS } else { usize::MAX }).await?;
                 let position = cursor.and_then(|name| {
-                    Some(isochrone_catalog::session_objects::Position::new(
-                        &self.runner.session().ok()?.shared,
-                        name.as_str()?,
-                    ))
+                    Some(Position::new(&self.runner.session().ok()?.shared, name.as_str()?))
                 });
                 Ok(Sequence::Rows(answer, columns, position))
             }

@@ -8,6 +8,8 @@ use isochrone_catalog::Names;
 use isochrone_catalog::routines::Declared;
 use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::variables::Conflict;
+use isochrone_plan::bind::signature::declared_type;
+use isochrone_plan::bind::too_many;
 use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::script;
 use isochrone_syntax::stack::with_room;
@@ -311,8 +313,7 @@ impl Compiler<'_> {
             return Ok(self.program.slots[slot].ty);
         }
         let text = self.t.until(&[",", "not", "default", ":", "=", "collate"])?;
-        match isochrone_plan::bind::signature::declared_type(text, self.names, self.settings)?.or(Type::Void)
-        {
+        match declared_type(text, self.names, self.settings)?.or(Type::Void) {
             Type::Void => Err(Error::unsupported(format!("a variable of pseudo-type {text}"))),
             ty => Ok(ty),
         }
@@ -358,9 +359,7 @@ impl Compiler<'_> {
     fn statements(&mut self, ends: &[&str]) -> Result<(), Error> {
         self.depth += 1;
         if self.depth > NESTING_MAX {
-            return Err(isochrone_plan::bind::too_many(format!(
-                "statements are nested more than {NESTING_MAX} deep"
-            )));
+            return Err(too_many(format!("statements are nested more than {NESTING_MAX} deep")));
         }
         while !self.t.is("end") && !self.t.is_any(ends) {
             with_room(|| self.statement())?;

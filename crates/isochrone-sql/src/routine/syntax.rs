@@ -4,6 +4,7 @@ use isochrone_catalog::routines::body::{RETURN_PREFIX, STATEMENT_END};
 use isochrone_catalog::routines::{Event, Mode, Parameter, Timing, Trigger};
 use isochrone_ddl::routine_statement::{Action, Clause, RoutineStatement, TriggerChange, Which, is_plpgsql};
 use isochrone_plan::bind::signature::reference;
+use isochrone_syntax::compile::check_list;
 use isochrone_syntax::lexer::Lexer;
 use isochrone_types::{Error, Volatility};
 
@@ -147,7 +148,7 @@ pub(crate) fn options(t: &mut Lexer, creating: bool) -> Result<Vec<Clause>, Erro
             return Err(Error::syntax("conflicting or redundant options"));
         }
         all.push(new);
-        isochrone_syntax::compile::check_list(all.len())?;
+        check_list(all.len())?;
     }
     Ok(all)
 }

@@ -9,7 +9,10 @@
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::roles::SUPERUSER;
 use isochrone_ddl::access::Access;
+use isochrone_ddl::routine_statement::Action;
+use isochrone_ddl::types::TypeAction;
 use isochrone_ddl::{RelationChange, TableChange};
+use isochrone_syntax::script::first_word;
 use isochrone_types::Error;
 use sqlparser::ast;
 
@@ -95,10 +98,10 @@ impl Job<'_> {
                 matches!(operation, ast::AlterTableOperation::DropColumn { drop_behavior: Some(ast::DropBehavior::Cascade), .. })
             }),
             Job::AlterRelation(alter) if let RelationChange::Table(changes) = &alter.change => changes.iter().any(|change| {
-                matches!(change, TableChange::ForParser(text) if text.to_lowercase().ends_with(" cascade") && isochrone_syntax::script::first_word(text) == "drop")
+                matches!(change, TableChange::ForParser(text) if text.to_lowercase().ends_with(" cascade") && first_word(text) == "drop")
             }),
-            Job::Type(s) => matches!(s.action, isochrone_ddl::types::TypeAction::Drop { cascade: true, .. }),
-            Job::Routine(s, _) => matches!(s.action, isochrone_ddl::routine_statement::Action::Drop { cascade: true, .. }),
+            Job::Type(s) => matches!(s.action, TypeAction::Drop { cascade: true, .. }),
+            Job::Routine(s, _) => matches!(s.action, Action::Drop { cascade: true, .. }),
             Job::Access(s) => matches!(s.access, Access::DropOwned(_, true)),
             // ON COMMIT DROP.
             Job::BeforeCommit => true,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, RowSink};
 use isochrone_syntax::name::Name;
-use isochrone_syntax::quoted;
+use isochrone_syntax::{compile, quoted};
 use isochrone_types::{Datum, Error, SqlState, Type};
 use sqlparser::tokenizer::Token;
 
@@ -84,7 +84,7 @@ fn partitioned(t: &mut Tokens) -> Result<Option<Compound>, Error> {
 /// Goes to the next CREATE or GRANT that begins a statement, or to the end.
 fn skip_element(t: &mut Tokens) {
     while !matches!(t.peek_word().as_deref(), Some("create" | "grant")) {
-        isochrone_syntax::compile::step();
+        compile::step();
         // Behind these the words are privileges or names.
         let _ =
             t.eat(&["with"]) || t.eat(&["as"]) || t.eat_token(&Token::Comma) || t.eat_token(&Token::Period);

@@ -11,6 +11,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use isochrone_base::memory::Account;
 use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
 use isochrone_catalog::relation::{CatalogView, Sequences};
+use isochrone_catalog::routines::{Event, Timing};
+use isochrone_catalog::rows::check_forms;
+use isochrone_catalog::stored::to_stored;
 use isochrone_ddl::{Loader, Target};
 use isochrone_exec::checks::Checker;
 use isochrone_exec::copy::{CopyReader, Fields, check_count, check_header};
@@ -18,8 +21,11 @@ use isochrone_exec::{ExecContext, run_to_sink};
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, TxnStatus};
 use isochrone_plan::bind::formula::{Formula, Yields};
+use isochrone_plan::expr::Kind;
 use isochrone_sched::CopyProgress;
 use isochrone_syntax::quoted;
+use isochrone_types::binary::parse_binary;
+use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 
 use super::engine::Planned;
@@ -92,11 +98,7 @@ impl Session {
             return Err(Error::syntax("a query cannot be copied into"));
         };
         let table = self.table_named(name)?;
-        if table.view.is_some()
-            && !table
-                .triggers
-                .has(isochrone_catalog::routines::Timing::Instead, isochrone_catalog::routines::Event::Insert)
-        {
+        if table.view.is_some() && !table.triggers.has(Timing::Instead, Event::Insert) {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
                 format!("cannot copy to {} \"{}\"", table.kind(), table.name),
@@ -141,7 +143,7 @@ impl Session {
         let filter = copy
             .filter
             .as_ref()
-            .map(|text| isochrone_catalog::stored::to_stored(text, &table.schema, &self.names()))
+            .map(|text| to_stored(text, &table.schema, &self.names()))
             .map(|text| Formula::new(&*view, &settings, &table, &text?, Yields::Condition))
             .transpose()?;
         let is_known = |at: &usize| columns.contains(at) || table.columns[*at].default.is_none();
@@ -223,7 +225,7 @@ impl Session {
                     let (view, table) = (self.view(), Arc::new(TableDescriptor::clone(table)));
                     let bound =
                         Formula::new(&*view, self.settings.eval(), &table, default, Yields::Column(column))?;
-                    let isochrone_plan::expr::Kind::Const(value) = &bound.expr.kind else { return Ok(None) };
+                    let Kind::Const(value) = &bound.expr.kind else { return Ok(None) };
                     fill.push((at, Fill::Constant(value.clone())));
                 }
                 _ => {
@@ -357,25 +359,21 @@ impl Session {
             for (i, at) in copy.columns.iter().enumerate() {
                 let column = &copy.table.columns[*at];
                 if copy.reader.is_binary() {
-                    let value = fields
-                        .bytes(i)
-                        .map(|b| isochrone_types::binary::parse_binary(&column.ty, b, &settings));
+                    let value = fields.bytes(i).map(|b| parse_binary(&column.ty, b, &settings));
                     values.push(value.transpose().map_err(|e| at_line(e, copy, 0))?.unwrap_or_default());
                     continue;
                 }
                 let value = match fields.get(i).map_err(|e| at_line(e, copy, 0))? {
                     None => Datum::Null,
-                    Some(text) => {
-                        isochrone_types::text::parse_text(&column.ty, text, &settings).map_err(|e| {
-                            let short: String = text.chars().take(100).collect();
-                            let line = copy.reader.line();
-                            let place = format!(
-                                "COPY {}, line {line}, column {}: \"{short}\"",
-                                copy.table.name, column.name
-                            );
-                            if e.detail.is_none() { e.with_detail(place) } else { e }
-                        })?
-                    }
+                    Some(text) => parse_text(&column.ty, text, &settings).map_err(|e| {
+                        let short: String = text.chars().take(100).collect();
+                        let line = copy.reader.line();
+                        let place = format!(
+                            "COPY {}, line {line}, column {}: \"{short}\"",
+                            copy.table.name, column.name
+                        );
+                        if e.detail.is_none() { e.with_detail(place) } else { e }
+                    })?,
                 };
                 values.push(value);
             }
@@ -443,7 +441,7 @@ impl Session {
                 if let Some((column, _)) = wrong {
                     return Err(not_null(&copy.table, column, copy.reader.line()));
                 }
-                isochrone_catalog::rows::check_forms(&row, &**self.db.store())?;
+                check_forms(&row, &**self.db.store())?;
                 if loader.push(&row)? {
                     self.flush(loader, false).await?;
                 }

@@ -17,10 +17,10 @@ use std::sync::Arc;
 
 use isochrone_base::Timestamp;
 use isochrone_base::memory::Account;
-use isochrone_catalog::session_objects::{CursorEntry, CursorOptions};
+use isochrone_catalog::session_objects::{CursorEntry, CursorOptions, Position};
 use isochrone_catalog::session_state::{NAMED_MAX, SessionShared};
 use isochrone_kv::{BoxFuture, Savepoint};
-use isochrone_pgwire::face::{Formats, Outcome, RowSink};
+use isochrone_pgwire::face::{Formats, Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_plan::batch::ROW_BYTES;
 use isochrone_types::{Datum, Error, SqlState};
 
@@ -47,7 +47,7 @@ pub(super) struct Cursor {
     window: Window,
     /// The current row: 0 is before the first, and one more than there are is behind the last.
     position: i64,
-    shown: isochrone_catalog::session_objects::Position,
+    shown: Position,
     /// The command tag, once all rows are computed.
     tag: Option<String>,
     failed: bool,
@@ -205,7 +205,7 @@ impl Session {
         }
         let name =
             name.map_or_else(|| format!("<unnamed portal {}>", self.cursors.declared + 1), str::to_owned);
-        let column = |(name, ty): &(Arc<str>, _)| isochrone_pgwire::face::OutputColumn {
+        let column = |(name, ty): &(Arc<str>, _)| OutputColumn {
             name: name.to_string(),
             ty: *ty,
             table_oid: 0,
@@ -266,7 +266,7 @@ impl Session {
         self.shared.objects.cursors().insert(self.cursors.declared, entry);
         let width = portal.columns().map_or(0, <[_]>::len);
         Ok(Box::new(Cursor {
-            shown: isochrone_catalog::session_objects::Position::new(&self.shared, name),
+            shown: Position::new(&self.shared, name),
             portal,
             options,
             formats: Formats::All(false),
@@ -293,9 +293,7 @@ impl Session {
     pub fn portal(&self, name: &str) -> Result<(Arc<Prepared>, Formats), Error> {
         match self.cursors.open.get(name) {
             Some(cursor) => Ok((cursor.portal.prepared.clone(), cursor.formats.clone())),
-            None if self.status == isochrone_pgwire::face::TxnStatus::Failed => {
-                Err(Session::in_failed_block())
-            }
+            None if self.status == TxnStatus::Failed => Err(Session::in_failed_block()),
             None => Err(unknown("portal", name)),
         }
     }

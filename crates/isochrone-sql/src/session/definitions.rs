@@ -2,6 +2,7 @@
 //! ALTER TABLE.
 
 use isochrone_catalog::descriptor::Generated;
+use isochrone_catalog::settings::parse_bool;
 use isochrone_ddl::access::Role;
 use isochrone_ddl::{
     AlterRelation, ColumnChange, Comment, CommentOn, DatabaseStatement, Parameters, PartitionBy,
@@ -38,7 +39,7 @@ pub(super) fn create_database(t: &mut Tokens) -> Result<DatabaseStatement, Error
                 return Err(Error::unsupported(format!("database encoding {value}")));
             }
             "connection" if !minus => return Err(Error::unsupported("CONNECTION LIMIT")),
-            "allow_connections" if isochrone_catalog::settings::parse_bool(&lower) != Some(true) => {
+            "allow_connections" if parse_bool(&lower) != Some(true) => {
                 return Err(Error::unsupported("ALLOW_CONNECTIONS false"));
             }
             "lc_collate" | "locale" | "lc_ctype" | "icu_locale" | "locale_provider" | "strategy" => {}

@@ -4,9 +4,12 @@
 use std::sync::Arc;
 
 use isochrone_catalog::SessionView;
+use isochrone_catalog::locks::lock_id;
+use isochrone_catalog::relation::CatalogView;
+use isochrone_catalog::store::was_the_same;
 use isochrone_exec::{Cursor, ExecContext, run_to_sink};
 use isochrone_kv::Isolation;
-use isochrone_pgwire::face::{Outcome, RowSink};
+use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_plan::{Plan, PlanKind};
 use isochrone_sched::Wait;
 use isochrone_syntax::stack::Tree;
@@ -82,8 +85,8 @@ impl Session {
         let view = SessionView::new(self.names(), self.shared.clone())
             .within(self.nesting.variables.clone(), self.settings.is_replica())
             .for_cursor(std::mem::take(&mut self.nesting.cursor));
-        let stamp = isochrone_catalog::relation::CatalogView::version(&view);
-        if self.txn.is_none() && self.status == isochrone_pgwire::face::TxnStatus::Idle {
+        let stamp = CatalogView::version(&view);
+        if self.txn.is_none() && self.status == TxnStatus::Idle {
             // Literals such as 'now' are read while binding.
             self.settings.set_transaction_time(self.current.arrived);
         }
@@ -153,7 +156,7 @@ impl Session {
             let owner = self.owner();
             // The transaction begins, and takes its snapshot, only when the tables are locked.
             for oid in reference.plan.tables() {
-                let id = isochrone_catalog::locks::lock_id(self.database.oid, *oid);
+                let id = lock_id(self.database.oid, *oid);
                 if !self.holds(id) {
                     let waiting = self.activity.waits_for(Wait::Table);
                     db.locks().shared(id, owner, wait, db.timer()).await?;
@@ -220,9 +223,7 @@ impl Session {
             let Some(entry) = snapshot.table_by_oid(*oid) else { continue };
             if read_ts < entry.valid_from && txn.fixed {
                 // Rows of then may have other columns. The descriptor of then says whether they have.
-                if !isochrone_catalog::store::was_the_same(&mut *txn.kv, snapshot.database, &entry.table)
-                    .await?
-                {
+                if !was_the_same(&mut *txn.kv, snapshot.database, &entry.table).await? {
                     return Err(Error::unsupported(format!(
                         "reading table \"{}\" as of before its last change by DDL",
                         entry.table.name
@@ -289,8 +290,7 @@ impl Session {
             }
             PortalState::Running(running) => {
                 // A rollback to a savepoint may have released its locks.
-                let is_locked =
-                    |oid: &u32| self.holds(isochrone_catalog::locks::lock_id(self.database.oid, *oid));
+                let is_locked = |oid: &u32| self.holds(lock_id(self.database.oid, *oid));
                 if !running.planned.tables().iter().all(is_locked) {
                     return Err(Error::new(
                         SqlState::INVALID_CURSOR_STATE,
@@ -483,9 +483,8 @@ impl Session {
 
 /// 0A000 when a new plan gives other columns than the client was told.
 fn check_same(prepared: &Prepared, plan: &Plan) -> Result<(), Error> {
-    let types = |c: Option<&[isochrone_pgwire::face::OutputColumn]>| -> Option<Vec<Type>> {
-        c.map(|c| c.iter().map(|c| c.ty).collect())
-    };
+    let types =
+        |c: Option<&[OutputColumn]>| -> Option<Vec<Type>> { c.map(|c| c.iter().map(|c| c.ty).collect()) };
     if types(prepared.columns()) != types(plan.columns()) {
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type")
             .with_routine("RevalidateCachedQuery"));

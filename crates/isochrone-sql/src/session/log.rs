@@ -9,9 +9,10 @@ use isochrone_changes::plugin::Options;
 use isochrone_changes::{Consumer, Sender};
 use isochrone_ddl::publication::PublicationStep;
 use isochrone_kv::{BoxFuture, Isolation, KvTxn};
-use isochrone_log::lsn::lsn_text;
+use isochrone_log::lsn::{lsn_text, parse_lsn, snapshot_name};
 use isochrone_pgwire::face::{OutputColumn, TxnStatus};
 use isochrone_syntax::moment::Moment;
+use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::run::Job;
@@ -96,7 +97,7 @@ fn reading_at(ts: Timestamp) -> Modes {
 
 /// SET TRANSACTION SNAPSHOT. A snapshot's name is its timestamp.
 pub(super) fn import_snapshot(name: &str) -> Result<Modes, Error> {
-    let ts = isochrone_log::lsn::parse_lsn(&name.replace('-', "/"));
+    let ts = parse_lsn(&name.replace('-', "/"));
     ts.map(reading_at)
         .ok_or_else(|| Error::invalid_parameter(format!("invalid snapshot identifier: \"{name}\"")))
 }
@@ -141,8 +142,7 @@ impl Session {
                 if snapshot == "use" {
                     self.set_modes(reading_at(position.prev()))?;
                 }
-                let exported =
-                    (snapshot == "export").then(|| isochrone_log::lsn::snapshot_name(position.prev()));
+                let exported = (snapshot == "export").then(|| snapshot_name(position.prev()));
                 return Ok(vec![vec![
                     Datum::text(name),
                     lsn_text(position).into(),
@@ -216,7 +216,7 @@ impl Session {
             for (ty, text) in parameters {
                 types.push(Some(ty.base()));
                 values.push(match text {
-                    Some(text) => isochrone_types::text::parse_text(&ty.base(), text, self.settings())?,
+                    Some(text) => parse_text(&ty.base(), text, self.settings())?,
                     None => Datum::Null,
                 });
             }

@@ -25,7 +25,7 @@ mod cursor;
 mod definitions;
 mod engine;
 pub(crate) mod frontend;
-pub(crate) mod host;
+mod host;
 mod listen;
 mod log;
 mod login;
@@ -33,11 +33,11 @@ mod nested;
 mod next_txn;
 mod notices;
 mod online_index;
-pub(crate) mod placement;
-pub(crate) mod plans;
+mod placement;
+mod plans;
 mod policies;
 mod portal;
-pub(crate) mod prepared;
+mod prepared;
 mod redact;
 mod roles;
 mod routines;
@@ -59,13 +59,16 @@ use std::sync::Arc;
 
 use isochrone_catalog::advisory::{Claims, SessionAdvisory};
 use isochrone_catalog::database::Database;
+use isochrone_catalog::notify::Listener;
 use isochrone_catalog::sequences::SessionSequences;
 use isochrone_catalog::session_state::{InDatabase, SessionShared};
 use isochrone_catalog::settings::Settings;
-use isochrone_catalog::snapshot::FIRST_DATABASE;
+use isochrone_catalog::snapshot::{FIRST_DATABASE, PUBLIC};
 use isochrone_catalog::temporary::TemporarySchema;
 use isochrone_catalog::{CatalogSnapshot, Names, SessionView};
+use isochrone_env::tcp::Timeouts;
 use isochrone_pgwire::face::{Notice, TxnStatus};
+use isochrone_plan::bind::session_names::SessionNames;
 use isochrone_sched::{Activity, Admitted, CancelHandle, SchedulerEntry};
 use isochrone_types::{Error, SessionInfo, SqlState};
 
@@ -88,7 +91,7 @@ pub struct Session {
     database: InDatabase,
     pid: i32,
     cancel: Arc<CancelHandle>,
-    tcp_timeouts: tokio::sync::watch::Sender<isochrone_env::tcp::Timeouts>,
+    tcp_timeouts: tokio::sync::watch::Sender<Timeouts>,
     activity: Arc<Activity>,
     scheduler: Arc<SchedulerEntry>,
     admitted: Admitted,
@@ -116,7 +119,7 @@ pub struct Session {
     /// The highest timestamp of what this session has committed or read (R25, and for reads of replicas).
     seen: isochrone_base::Timestamp,
     /// While it listens on any channel.
-    listener: Option<isochrone_catalog::notify::Listener>,
+    listener: Option<Listener>,
     statements: prepared::Statements,
     replication: log::Replication,
     cursors: cursor::Cursors,
@@ -145,7 +148,7 @@ impl Session {
             current_user: user.to_string(),
             session_user: user.to_string(),
             current_database: database.name.to_string(),
-            current_schema: isochrone_catalog::snapshot::PUBLIC.to_string(),
+            current_schema: PUBLIC.to_string(),
         };
         let shared = Arc::new(SessionShared::new(pid, &settings));
         let claims = db.advisory().session(cancel.clone());
@@ -203,7 +206,7 @@ impl Session {
     }
 
     /// The session's TCP settings, for whoever has its socket.
-    pub fn tcp_timeouts(&self) -> tokio::sync::watch::Receiver<isochrone_env::tcp::Timeouts> {
+    pub fn tcp_timeouts(&self) -> tokio::sync::watch::Receiver<Timeouts> {
         self.tcp_timeouts.subscribe()
     }
 
@@ -326,7 +329,7 @@ impl Session {
 
     /// Lets text forms (`regclass`, enums) see the catalog as the session has it now.
     fn share_names(&self) {
-        let names = || isochrone_plan::bind::session_names::SessionNames(self.names());
+        let names = || SessionNames(self.names());
         self.settings.eval().catalog.set((self.stamp(), self.settings.fingerprint()), names);
     }
 

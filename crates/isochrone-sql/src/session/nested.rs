@@ -8,7 +8,9 @@
 use std::sync::Arc;
 
 use isochrone_catalog::Names;
+use isochrone_catalog::locks::lock_id;
 use isochrone_catalog::routines::call::Call;
+use isochrone_catalog::settings::{Definer, parse_bool};
 use isochrone_catalog::variables::Variables;
 use isochrone_exec::host::Running;
 use isochrone_exec::{Cursor, ExecContext, Host, HostSession, RunOutcome};
@@ -72,7 +74,7 @@ impl Nesting {
 
 /// What to put back when a routine ends.
 pub(crate) struct Entered {
-    definer: isochrone_catalog::settings::Definer,
+    definer: Definer,
     atomic: usize,
     settings: Vec<(String, Option<String>)>,
     variables: Option<Arc<Variables>>,
@@ -92,8 +94,7 @@ impl Session {
     }
 
     pub(crate) fn is_off(&self, setting: &str) -> bool {
-        self.settings.get_opt(setting).and_then(|value| isochrone_catalog::settings::parse_bool(&value))
-            == Some(false)
+        self.settings.get_opt(setting).and_then(|value| parse_bool(&value)) == Some(false)
     }
 
     /// RAISE below the level of an error.
@@ -221,7 +222,7 @@ impl Session {
         plan.permitted()?;
         let (db, activity, mut locked) = (self.db.clone(), self.activity.clone(), false);
         for oid in plan.tables() {
-            let id = isochrone_catalog::locks::lock_id(self.database.oid, *oid);
+            let id = lock_id(self.database.oid, *oid);
             if !self.holds(id) {
                 let _waiting = activity.waits_for(Wait::Table);
                 db.locks().shared(id, self.owner(), self.table_lock_wait(), db.timer()).await?;

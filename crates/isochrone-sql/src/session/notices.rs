@@ -1,5 +1,6 @@
 //! The bounded queue of notices that wait for the client.
 
+use isochrone_catalog::settings::Settings;
 use isochrone_pgwire::face::Notice;
 use isochrone_types::{Error, SqlState};
 
@@ -58,7 +59,7 @@ impl Notices {
     }
 
     /// Empties the queue, and returns what `client_min_messages` lets through.
-    pub fn take(&mut self, settings: &isochrone_catalog::settings::Settings) -> Vec<Notice> {
+    pub fn take(&mut self, settings: &Settings) -> Vec<Notice> {
         // Lower levels come only from RAISE, which was judged under its routine's settings.
         self.queue.retain(|n| !matches!(n.severity, "NOTICE" | "WARNING") || settings.sends(n.severity));
         std::mem::take(&mut self.queue)

@@ -11,6 +11,7 @@ use isochrone_kv::KvStore;
 use isochrone_kv::placement::Placement;
 use isochrone_placement::{CLUSTER_SETTINGS, Constraints, Settings, TableRef, Target, ZONE_SETTINGS};
 use isochrone_syntax::name::Name;
+use isochrone_types::key::encode_key;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 use sqlparser::tokenizer::Token;
@@ -118,7 +119,7 @@ pub(super) fn parse(text: &str, word: &str) -> Result<Option<Statement>, Error> 
     Ok(Some(statement))
 }
 
-pub(crate) fn of(t: &mut Tokens) -> Result<Of, Error> {
+fn of(t: &mut Tokens) -> Result<Of, Error> {
     if t.eat(&["database"]) {
         return t.ident().map(Of::Database);
     }
@@ -155,7 +156,7 @@ fn assignment(t: &mut Tokens) -> Result<(String, Option<String>), Error> {
 }
 
 /// 0A000 for a store without nodes.
-pub(crate) fn placement(store: &dyn KvStore) -> Result<&dyn Placement, Error> {
+fn placement(store: &dyn KvStore) -> Result<&dyn Placement, Error> {
     store.placement().ok_or_else(|| Error::unsupported("placement in a store without nodes"))
 }
 
@@ -232,7 +233,7 @@ impl Session {
                 if value.is_null() {
                     return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SPLIT AT takes no NULL"));
                 }
-                isochrone_types::key::encode_key(value, &column.ty, *descending, &mut key)?;
+                encode_key(value, &column.ty, *descending, &mut key)?;
             }
             keys.push(key);
         }

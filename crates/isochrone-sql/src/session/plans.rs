@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex};
 
 use isochrone_base::memory::{Account, Budget, OutOfMemory};
 use isochrone_pgwire::face::OutputColumn;
+use isochrone_syntax::script;
 use isochrone_types::Type;
 use rustc_hash::{FxHashMap, FxHasher};
 
@@ -41,9 +42,7 @@ pub fn statement_bytes(text: &str) -> usize {
         word if word.eq_ignore_ascii_case(b"select") || word.eq_ignore_ascii_case(b"join") => BLOCK_BYTES,
         _ => TOKEN_BYTES,
     };
-    size_of::<sqlparser::ast::Statement>()
-        + 3 * text.len()
-        + isochrone_syntax::script::tokens(text).map(token).sum::<usize>()
+    size_of::<sqlparser::ast::Statement>() + 3 * text.len() + script::tokens(text).map(token).sum::<usize>()
 }
 
 /// An account that holds what a statement of this text takes, with its plan. It is no session's: others may use the statement.

@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use isochrone_base::limits::STATEMENT_BYTES_MAX;
 use isochrone_catalog::session_objects::StatementEntry;
 use isochrone_catalog::session_state::NAMED_MAX;
+use isochrone_plan::bind::types::type_from_text;
 use isochrone_types::{Error, SqlState};
 
 use super::utility::Statement;
@@ -18,15 +20,15 @@ pub const STATEMENTS_MAX: usize = 8_192;
 /// Parse fails when their texts would take more bytes.
 pub const STATEMENTS_BYTES_MAX: usize = 64 << 20;
 // The longest statement can be given a name.
-const _: () = assert!(STATEMENTS_BYTES_MAX > isochrone_base::limits::STATEMENT_BYTES_MAX);
+const _: () = assert!(STATEMENTS_BYTES_MAX > STATEMENT_BYTES_MAX);
 
-pub(crate) struct NamedStatement {
+pub(super) struct NamedStatement {
     pub prepared: Arc<Prepared>,
     entry: Arc<StatementEntry>,
 }
 
 #[derive(Default)]
-pub(crate) struct Statements {
+pub(super) struct Statements {
     pub by_name: BTreeMap<String, NamedStatement>,
     /// Of their texts.
     bytes: usize,
@@ -79,7 +81,7 @@ impl Session {
         let names = self.names();
         let resolve = |ty: &String| match ty.eq_ignore_ascii_case("unknown") {
             true => Ok(None),
-            false => isochrone_plan::bind::types::type_from_text(ty, &names).map(|ty| Some(ty.base())),
+            false => type_from_text(ty, &names).map(|ty| Some(ty.base())),
         };
         let declared = types.iter().map(resolve).collect::<Result<_, Error>>()?;
         let prepared = self.prepare_statement(body.into(), Some(Arc::new(statement)), declared)?;

@@ -5,6 +5,7 @@ use std::mem::discriminant;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::roles::ATTRIBUTES;
 use isochrone_ddl::access::{Access, AccessStatement, Grant, Objects, Role, RoleOption, Target};
+use isochrone_syntax::compile::check_list;
 use isochrone_types::Error;
 use sqlparser::tokenizer::{Span, Token};
 
@@ -85,7 +86,7 @@ pub(super) fn list<T>(
     let mut items = vec![item(t)?];
     while t.eat_token(&Token::Comma) {
         items.push(item(t)?);
-        isochrone_syntax::compile::check_list(items.len())?;
+        check_list(items.len())?;
     }
     Ok(items)
 }

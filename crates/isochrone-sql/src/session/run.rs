@@ -3,17 +3,28 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use isochrone_backup::install;
+use isochrone_base::keyspace::table_range;
 use isochrone_base::{NodeId, ShardId};
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::settings::isolation_name;
+use isochrone_catalog::settings::{Mark, Settings, UNCOMMITTED, isolation_name, parse_bool, parse_isolation};
 use isochrone_catalog::{Found, Object};
-use isochrone_ddl::DdlContext;
-use isochrone_ddl::access::Need;
+use isochrone_ddl::access::{AccessStatement, Need};
+use isochrone_ddl::evaluator::Internal;
+use isochrone_ddl::publication::{self, PublicationStep};
+use isochrone_ddl::routine_statement::RoutineStatement;
+use isochrone_ddl::temporary::on_commit;
+use isochrone_ddl::types::TypeStatement;
+use isochrone_ddl::view::ViewStatement;
+use isochrone_ddl::{DdlContext, dependents};
 use isochrone_jobs::assignment::Assignment;
 use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_sched::State;
 use isochrone_syntax::name::Name;
+use isochrone_syntax::script::first_word;
 use isochrone_syntax::stack::{Deep, Depth};
+use isochrone_types::store_error::kv_error;
+use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Error, SqlState, Type};
 use sqlparser::ast;
 
@@ -52,7 +63,7 @@ impl Session {
     pub(super) fn describe(&self, statement: &Statement) -> Result<Option<Vec<OutputColumn>>, Error> {
         Ok(match statement {
             Statement::Show(name) => {
-                let name = isochrone_catalog::settings::Settings::canonical_name(name).unwrap_or(name);
+                let name = Settings::canonical_name(name).unwrap_or(name);
                 Some(vec![text_column(name)])
             }
             Statement::ShowAll => {
@@ -226,10 +237,7 @@ impl Session {
     }
 
     /// Undoes what the routines of an attempt did beside their transaction: notices, settings, cursors.
-    fn forget_attempt(
-        &mut self,
-        (notices, settings, cursors): &(usize, isochrone_catalog::settings::Mark, u64),
-    ) {
+    fn forget_attempt(&mut self, (notices, settings, cursors): &(usize, Mark, u64)) {
         if self.nesting.has_called {
             self.notices.rollback_to(*notices);
             self.settings.restore(settings);
@@ -307,11 +315,7 @@ impl Session {
             }
             Statement::SetCharacteristics(modes) => {
                 if let Some(level) = modes.isolation {
-                    let name = if modes.uncommitted {
-                        isochrone_catalog::settings::UNCOMMITTED
-                    } else {
-                        isolation_name(level)
-                    };
+                    let name = if modes.uncommitted { UNCOMMITTED } else { isolation_name(level) };
                     self.settings.set("default_transaction_isolation", Some(name), false)?;
                 }
                 if modes.as_of.is_some() {
@@ -404,7 +408,7 @@ impl Session {
             },
             Statement::SplitAt(name, rows) => {
                 let keys = self.split_keys(name, rows).await?;
-                self.db.store().split_at(keys).await.map_err(isochrone_types::store_error::kv_error)?;
+                self.db.store().split_at(keys).await.map_err(kv_error)?;
                 tag("ALTER TABLE")
             }
             Statement::TransferLeader { shard, to } => {
@@ -580,11 +584,11 @@ impl Session {
             return Ok(());
         }
         let value = value.unwrap_or(before);
-        let on = isochrone_catalog::settings::parse_bool(value);
-        let uncommitted = value.eq_ignore_ascii_case(isochrone_catalog::settings::UNCOMMITTED);
+        let on = parse_bool(value);
+        let uncommitted = value.eq_ignore_ascii_case(UNCOMMITTED);
         let mut modes = Modes { uncommitted, ..Modes::default() };
         match name.to_ascii_lowercase().as_str() {
-            "transaction_isolation" => modes.isolation = isochrone_catalog::settings::parse_isolation(value),
+            "transaction_isolation" => modes.isolation = parse_isolation(value),
             "transaction_read_only" => modes.read_only = on,
             _ => modes.deferrable = on,
         }
@@ -725,7 +729,7 @@ impl Session {
         self.transaction();
         let mut notices = Vec::new();
         let (db, shared, eval) = (self.db.clone(), self.shared.clone(), self.settings.eval().clone());
-        let query = isochrone_ddl::evaluator::Internal {
+        let query = Internal {
             db: db.clone(),
             shared,
             info: self.info.clone(),
@@ -763,7 +767,7 @@ impl Session {
         // Boxed, so that the future of every other statement stays small.
         let work: isochrone_kv::BoxFuture<'_, _> = Box::pin(async {
             let made = job.run(&mut ctx).await?;
-            isochrone_ddl::dependents::settle(&mut ctx, cascades).await.map(|()| made)
+            dependents::settle(&mut ctx, cascades).await.map(|()| made)
         });
         let result = work.await.and_then(|made| {
             isochrone_ddl::access::settle(&mut ctx)?;
@@ -845,7 +849,7 @@ impl Session {
         last: bool,
     ) -> Result<Vec<Vec<Datum>>, Error> {
         let began_ns = self.db.env().clock.monotonic_ns();
-        let (prepared, params) = if isochrone_syntax::script::first_word(&explain.body) == "execute"
+        let (prepared, params) = if first_word(&explain.body) == "execute"
             && let Statement::Execute { name, args } = self.parse_text(&explain.body)?
         {
             let prepared = self.statement(&name, true)?;
@@ -881,18 +885,13 @@ impl Session {
             told.drop_estimates();
         }
         let texts = explain.format.map(|format| vec![told.document(format)]).unwrap_or(told.lines);
-        texts
-            .iter()
-            .map(|text| {
-                Ok(vec![isochrone_types::text::parse_text(&explain.ty(), text, self.settings.eval())?])
-            })
-            .collect()
+        texts.iter().map(|text| Ok(vec![parse_text(&explain.ty(), text, self.settings.eval())?])).collect()
     }
 
     async fn shards_of(&mut self, name: &Name) -> Result<Vec<Vec<Datum>>, Error> {
         let table = self.table_named(name)?;
-        let range = isochrone_base::keyspace::table_range(table.table_id);
-        let shards = self.db.store().shards(range).await.map_err(isochrone_types::store_error::kv_error)?;
+        let range = table_range(table.table_id);
+        let shards = self.db.store().shards(range).await.map_err(kv_error)?;
         let snapshot = self.snapshot();
         let show = |key: &[u8]| isochrone_pg_catalog::keys::show(key, &snapshot, self.settings.eval());
         Ok(shards
@@ -916,10 +915,7 @@ impl Session {
     /// Returns when the other node leads. Not part of the transaction, as SPLIT AT.
     async fn transfer_leader(&mut self, shard: ShardId, to: NodeId) -> Result<(), Error> {
         let store = self.db.store().clone();
-        let shards = store
-            .shards(isochrone_base::KeyRange::all())
-            .await
-            .map_err(isochrone_types::store_error::kv_error)?;
+        let shards = store.shards(isochrone_base::KeyRange::all()).await.map_err(kv_error)?;
         let Some(found) = shards.iter().find(|s| s.shard == shard) else {
             return Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("shard {shard} does not exist")));
         };
@@ -930,7 +926,7 @@ impl Session {
         if found.leader == Some(to) {
             return Ok(());
         }
-        store.transfer_leader(shard, to).await.map_err(isochrone_types::store_error::kv_error)
+        store.transfer_leader(shard, to).await.map_err(kv_error)
     }
 
     /// ANALYZE of the tables that are named, or of all.
@@ -954,21 +950,18 @@ pub(super) enum Job<'a> {
     AbandonIndex(&'a isochrone_ddl::OnlineIndex),
     RowEstimate(u32, u64),
     Restore(&'a isochrone_backup::Restored),
-    Publication(&'a str, &'a [(String, isochrone_ddl::publication::PublicationStep)]),
-    Access(&'a isochrone_ddl::access::AccessStatement),
+    Publication(&'a str, &'a [(String, PublicationStep)]),
+    Access(&'a AccessStatement),
     BeforeCommit,
     LockCatalog,
     Comment(&'a isochrone_ddl::Comment),
     Lock(&'a Name),
     BeforeTruncate(&'a Name),
-    Routine(
-        &'a isochrone_ddl::routine_statement::RoutineStatement,
-        &'a isochrone_catalog::settings::Settings,
-    ),
+    Routine(&'a RoutineStatement, &'a Settings),
     Database(&'a isochrone_ddl::DatabaseStatement),
-    Type(&'a isochrone_ddl::types::TypeStatement),
+    Type(&'a TypeStatement),
     AlterRelation(&'a isochrone_ddl::AlterRelation),
-    View(&'a isochrone_ddl::view::ViewStatement),
+    View(&'a ViewStatement),
 }
 
 /// What a [`Job`] gives.
@@ -1028,15 +1021,11 @@ impl Job<'_> {
             Job::Type(statement) => Made::Tag(isochrone_ddl::types::run(ctx, statement).await?),
             Job::AlterRelation(alter) => Made::Tag(isochrone_ddl::alter_relation(ctx, alter).await?),
             Job::Database(statement) => Made::Tag(isochrone_ddl::run_database(ctx, statement).await?),
-            Job::Publication(_, steps) => {
-                isochrone_ddl::publication::run(ctx, steps).await.map(|()| Made::Nothing)?
-            }
-            Job::Restore(restored) => {
-                isochrone_backup::install::run(ctx, restored).await.map(|()| Made::Nothing)?
-            }
+            Job::Publication(_, steps) => publication::run(ctx, steps).await.map(|()| Made::Nothing)?,
+            Job::Restore(restored) => install::run(ctx, restored).await.map(|()| Made::Nothing)?,
             Job::Comment(comment) => isochrone_ddl::comment(ctx, comment).await.map(|()| Made::Nothing)?,
             Job::LockCatalog => ctx.lock_catalog().await.map(|()| Made::Nothing)?,
-            Job::BeforeCommit => isochrone_ddl::temporary::on_commit(ctx).await.map(|()| Made::Nothing)?,
+            Job::BeforeCommit => on_commit(ctx).await.map(|()| Made::Nothing)?,
             Job::Access(access) => isochrone_ddl::access::run(ctx, access).await.map(|()| Made::Nothing)?,
             Job::BeforeTruncate(name) => {
                 ctx.begin_with(name, Need::Privilege("D")).await.map(|()| Made::Nothing)?

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use isochrone_base::sync::lock;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_exec::sample::{Effort, sample};
 use isochrone_plan::Plan;
@@ -93,12 +94,12 @@ impl Session {
         first: Arc<Planned>,
         stamp: u64,
     ) -> Result<Arc<Planned>, Error> {
-        let latest = isochrone_base::sync::lock(&first.successor).clone().unwrap_or_else(|| first.clone());
+        let latest = lock(&first.successor).clone().unwrap_or_else(|| first.clone());
         if !self.has_newer_statistics(&latest).await {
             return Ok(latest);
         }
         let Some(next) = self.plan_again(prepared, &first, stamp)? else { return Ok(latest) };
-        *isochrone_base::sync::lock(&first.successor) = Some(next.clone());
+        *lock(&first.successor) = Some(next.clone());
         Ok(next)
     }
 

@@ -6,6 +6,10 @@
 use std::time::Duration;
 
 use isochrone_catalog::Names;
+use isochrone_catalog::grants::Kind;
+use isochrone_catalog::locks::lock_id;
+use isochrone_catalog::snapshot::index_oid;
+use isochrone_ddl::temporary;
 use isochrone_exec::checks::Checker;
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
@@ -94,7 +98,7 @@ fn constraints(names: &Names, name: &Name, deferred: bool) -> Result<Vec<u32>, E
             .map(|t| {
                 let index = t.indexes.iter().find(|i| i.name == *name && i.deferrable);
                 let key = t.foreign_keys.iter().find(|k| k.name == *name && k.deferrable);
-                key.map(|k| k.oid).or(index.map(|i| isochrone_catalog::snapshot::index_oid(t.oid, i.id)))
+                key.map(|k| k.oid).or(index.map(|i| index_oid(t.oid, i.id)))
             })
             .collect();
         if deferred && found.contains(&None) {
@@ -155,7 +159,7 @@ impl Session {
     /// What waits for the end of the transaction: deferred checks, then ON COMMIT.
     pub(super) async fn before_commit(&mut self) -> Result<(), Error> {
         self.check_deferred(true).await?;
-        if self.txn.as_ref().is_some_and(|txn| !isochrone_ddl::temporary::due(&txn.ddl).is_empty()) {
+        if self.txn.as_ref().is_some_and(|txn| !temporary::due(&txn.ddl).is_empty()) {
             let cancel = self.cancel.clone();
             let work: BoxFuture<'_, _> = Box::pin(self.with_ddl(Job::BeforeCommit));
             cancel.guard_always(work).await?;
@@ -168,7 +172,7 @@ impl Session {
         if self.temporary().is_none() {
             return Ok(());
         }
-        isochrone_ddl::temporary::discard(&mut self.transaction().ddl)
+        temporary::discard(&mut self.transaction().ddl)
     }
 
     pub(super) async fn lock_tables(&mut self, lock: &LockTables, last: bool) -> Result<(), Error> {
@@ -187,11 +191,8 @@ impl Session {
             }
             let names = self.names();
             names.require_usage(name)?;
-            names.require(names.get(name)?.oid(), isochrone_catalog::grants::Kind::Table, lock.privileges)?;
-            let (oid, owner) = (
-                isochrone_catalog::locks::lock_id(self.database.oid, self.names().get(name)?.oid()),
-                self.owner(),
-            );
+            names.require(names.get(name)?.oid(), Kind::Table, lock.privileges)?;
+            let (oid, owner) = (lock_id(self.database.oid, self.names().get(name)?.oid()), self.owner());
             self.db.locks().shared(oid, owner, wait, self.db.timer()).await?;
             self.keep_locks(oid);
         }

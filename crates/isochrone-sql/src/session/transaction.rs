@@ -17,8 +17,11 @@ use isochrone_catalog::gateways::{self, FREEZE_FOR};
 use isochrone_catalog::locks::{Owner, TABLE_LOCK_WAIT_MAX};
 use isochrone_catalog::session_state::Characteristics;
 use isochrone_catalog::settings::{Freshness, Mark};
+use isochrone_catalog::store::version_key;
+use isochrone_catalog::temporary::remove_sequence;
 use isochrone_ddl::{Action, DdlMark, DdlState};
 use isochrone_kv::{self as kv, BoxFuture, ClockWaits, Isolation, KvTxn, Savepoint, Snapshot, TxnOptions};
+use isochrone_log::retention::defer_clear;
 use isochrone_pgwire::face::TxnStatus;
 use isochrone_sched::{CancelHandle, Wait};
 use isochrone_types::store_error::{kv_error, survives_savepoint};
@@ -118,7 +121,7 @@ impl Txn {
         let is_newer = |lock: &u32| !save.locked.contains(lock) && !self.ddl.frozen.contains(lock);
         db.locks().release(self.owner, self.locked.extract_if(.., is_newer));
         if !save.catalog_locked && std::mem::take(&mut self.ddl.catalog_locked) {
-            self.kv.release(&isochrone_catalog::store::version_key());
+            self.kv.release(&version_key());
         }
         save
     }
@@ -821,7 +824,7 @@ pub(super) fn run_actions(db: &Arc<Database>, actions: Vec<Action>) {
                     continue;
                 }
                 Action::RemoveSequence(oid) => {
-                    if let Err(error) = isochrone_catalog::temporary::remove_sequence(&db, oid).await {
+                    if let Err(error) = remove_sequence(&db, oid).await {
                         tracing::debug!(%error, "the counter of a temporary sequence was not removed");
                     }
                     continue;
@@ -947,7 +950,7 @@ fn finish(
                         retired.push(*id);
                         false
                     });
-                    isochrone_log::retention::defer_clear(db.log(), *ts, retired.into_iter());
+                    defer_clear(db.log(), *ts, retired.into_iter());
                 }
                 run_actions(&db, ddl.on_commit);
             }

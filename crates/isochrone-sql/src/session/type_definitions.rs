@@ -1,6 +1,7 @@
 //! The grammar of domains, composite types and ranges. Type names and expressions are kept as text, for the parser.
 
-use isochrone_ddl::types::{AttributeChange, DomainChange, TypeAction, TypeStatement};
+use isochrone_ddl::types::{AttributeChange, DomainChange, TypeAction, TypeStatement, check_collation};
+use isochrone_syntax::compile;
 use isochrone_types::{Error, SqlState};
 use sqlparser::tokenizer::Token;
 
@@ -85,7 +86,7 @@ fn check_length(items: usize) -> Result<(), Error> {
             format!("this list can have at most {ITEMS_MAX} entries"),
         ));
     }
-    isochrone_syntax::compile::step();
+    compile::step();
     Ok(())
 }
 
@@ -136,7 +137,7 @@ fn phrase(t: &mut Tokens) -> Result<String, Error> {
 }
 
 fn collation(t: &mut Tokens) -> Result<(), Error> {
-    if t.eat(&["collate"]) { isochrone_ddl::types::check_collation(&t.name()?) } else { Ok(()) }
+    if t.eat(&["collate"]) { check_collation(&t.name()?) } else { Ok(()) }
 }
 
 fn type_name(t: &mut Tokens) -> Result<String, Error> {

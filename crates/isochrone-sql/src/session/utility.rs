@@ -16,6 +16,9 @@ use isochrone_catalog::defaults::Change;
 use isochrone_catalog::opaque::Opaque;
 use isochrone_catalog::session_objects::CursorOptions;
 use isochrone_ddl::access::{Access, AccessStatement};
+use isochrone_ddl::routine_statement::RoutineStatement;
+use isochrone_ddl::types::TypeStatement;
+use isochrone_ddl::view::ViewStatement;
 use isochrone_ddl::{AlterRelation, DatabaseStatement};
 use isochrone_exec::copy::CopyOptions;
 use isochrone_kv::Isolation;
@@ -164,7 +167,7 @@ pub enum Statement {
     /// ALTER of a relation that the parser does not know.
     AlterRelation(Box<AlterRelation>),
     /// A domain, a composite type or a range; DROP of any type.
-    Type(Box<isochrone_ddl::types::TypeStatement>),
+    Type(Box<TypeStatement>),
     /// One that holds others.
     Compound(Box<super::compound::Compound>),
     /// COMMENT ON.
@@ -172,13 +175,13 @@ pub enum Statement {
     /// SET CONSTRAINTS: which (empty: ALL), and whether DEFERRED.
     SetConstraints(Vec<Name>, bool),
     /// DO, and DDL of routines and triggers.
-    Routine(Box<isochrone_ddl::routine_statement::RoutineStatement>),
+    Routine(Box<RoutineStatement>),
     /// One of the global log.
     Log(Box<super::log::LogStatement>),
     /// LOCK TABLE.
     Lock(super::tables::LockTables),
     /// CREATE, ALTER and REFRESH of views.
-    View(Box<isochrone_ddl::view::ViewStatement>),
+    View(Box<ViewStatement>),
     /// Roles, owners, privileges, and defaults of settings.
     Access(Box<AccessStatement>),
     /// SHOW name.

@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use isochrone_base::Timestamp;
 use isochrone_catalog::descriptor::{TableDescriptor, ViewDescriptor};
-use isochrone_catalog::{Names, SessionView};
+use isochrone_catalog::settings::parse_bool;
+use isochrone_catalog::{Names, SessionView, permissions};
 use isochrone_ddl::view::{ViewAction, ViewStatement};
 use isochrone_ddl::{AlterRelation, RelationChange, TableChange};
 use isochrone_exec::HostSession;
+use isochrone_syntax::compile::check_list;
 use isochrone_syntax::name::Name;
 use isochrone_syntax::{IDENTIFIER_BYTES_MAX, quoted};
 use isochrone_types::Error;
@@ -66,7 +68,7 @@ fn list<T>(t: &mut Tokens, item: impl Fn(&mut Tokens) -> Result<T, Error>) -> Re
     let mut items = vec![item(t)?];
     while t.eat_token(&Token::Comma) {
         items.push(item(t)?);
-        isochrone_syntax::compile::check_list(items.len())?;
+        check_list(items.len())?;
     }
     t.expect_token(&Token::RParen).map(|()| items)
 }
@@ -92,9 +94,7 @@ fn checked(options: Vec<(String, String)>) -> Result<Vec<(String, String)>, Erro
                 )));
             }
             "check_option" => Some(value).filter(|v| v == "local" || v == "cascaded"),
-            "security_barrier" | "security_invoker" => {
-                isochrone_catalog::settings::parse_bool(&value).map(|on| on.to_string())
-            }
+            "security_barrier" | "security_invoker" => parse_bool(&value).map(|on| on.to_string()),
             _ => return Err(Error::invalid_parameter(format!("unrecognized parameter \"{name}\""))),
         };
         let value =
@@ -199,7 +199,7 @@ impl Session {
         self.settings_changed();
         if is_other && self.leftovers() != before {
             self.close_statements();
-            return Err(isochrone_catalog::permissions::denied(
+            return Err(permissions::denied(
                 "the query of another role's materialized view cannot leave anything in the session",
             ));
         }

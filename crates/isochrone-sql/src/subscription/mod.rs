@@ -14,6 +14,7 @@ use std::time::Duration;
 use isochrone_base::Key;
 use isochrone_catalog::Names;
 use isochrone_catalog::publication::flag;
+use isochrone_catalog::store::new_oid;
 use isochrone_catalog::subscription::{Subscription, UNCOPIED, key};
 use isochrone_changes::plugin::Options;
 use isochrone_changes::publisher::Publisher;
@@ -59,7 +60,7 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
         (Some(_), true) => return Err(exists()),
         (None, false) => return Err(missing(&d.name)),
         (None, true) => {
-            let (oid, name) = (isochrone_catalog::store::new_oid(db.store()).await?, d.name.clone());
+            let (oid, name) = (new_oid(db.store()).await?, d.name.clone());
             Subscription {
                 oid,
                 database,

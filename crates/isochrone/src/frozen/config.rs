@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use isochrone_server as engine;
+
 /// Where rows live.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Storage {
@@ -45,7 +47,7 @@ pub struct NodeConfig {
 impl NodeConfig {
     /// The defaults for a directory.
     pub fn new(data_dir: impl Into<PathBuf>) -> NodeConfig {
-        let defaults = isochrone_server::NodeConfig::new(data_dir);
+        let defaults = engine::NodeConfig::new(data_dir);
         NodeConfig {
             data_dir: defaults.data_dir,
             storage: Storage::default(),
@@ -65,11 +67,11 @@ impl NodeConfig {
         self.to_engine().validate()
     }
 
-    pub(crate) fn to_engine(&self) -> isochrone_server::NodeConfig {
-        isochrone_server::NodeConfig {
+    pub(crate) fn to_engine(&self) -> engine::NodeConfig {
+        engine::NodeConfig {
             storage: match self.storage {
-                Storage::Lsm => isochrone_server::Storage::Lsm,
-                Storage::Memory => isochrone_server::Storage::Memory,
+                Storage::Lsm => engine::Storage::Lsm,
+                Storage::Memory => engine::Storage::Memory,
             },
             wal_segment_bytes: self.wal_segment_bytes,
             wal_bytes_max: self.wal_bytes_max,
@@ -79,7 +81,7 @@ impl NodeConfig {
             trust_cut_log: self.trust_cut_log,
             tick: self.tick,
             clock_error_max: self.clock_error_max,
-            ..isochrone_server::NodeConfig::new(&self.data_dir)
+            ..engine::NodeConfig::new(&self.data_dir)
         }
     }
 }

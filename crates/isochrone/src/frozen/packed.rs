@@ -1,5 +1,7 @@
 //! The frozen copy of the list of types whose values are kept in their binary form.
 
+use isochrone_types as engine;
+
 use super::Datum;
 
 macro_rules! packed {
@@ -11,14 +13,14 @@ macro_rules! packed {
         }
 
         impl Packed {
-            pub(super) fn to_engine(self) -> isochrone_types::Packed {
+            pub(super) fn to_engine(self) -> engine::Packed {
                 match self {
-                    $(Packed::$kind => isochrone_types::Packed::$kind),*
+                    $(Packed::$kind => engine::Packed::$kind),*
                 }
             }
 
             /// `None` for a later kind.
-            pub(super) fn from_engine(kind: isochrone_types::Packed) -> Option<Packed> {
+            pub(super) fn from_engine(kind: engine::Packed) -> Option<Packed> {
                 [$(Packed::$kind),*].into_iter().find(|known| known.to_engine() == kind)
             }
         }

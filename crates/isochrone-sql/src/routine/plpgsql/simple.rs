@@ -1,5 +1,6 @@
 //! The statements of PL/pgSQL that hold no others.
 
+use isochrone_plan::bind::too_many;
 use isochrone_types::{Error, SqlState};
 
 use super::Compiler;
@@ -102,7 +103,7 @@ impl Compiler<'_> {
             }
             target.path.push(Part::Field(self.t.ident()?));
         }
-        Err(isochrone_plan::bind::too_many("the target of an assignment is nested too deep".to_owned()))
+        Err(too_many("the target of an assignment is nested too deep".to_owned()))
     }
 
     pub(super) fn targets(&mut self) -> Result<Vec<Target>, Error> {

@@ -3,6 +3,8 @@
 use isochrone_backup::{Request, Task};
 use isochrone_changes::plugin::Options;
 use isochrone_ddl::publication::{Member, PublicationStep};
+use isochrone_log::lsn::parse_lsn;
+use isochrone_syntax::compile::check_list;
 use isochrone_types::{Error, SqlState};
 use sqlparser::tokenizer::Token;
 
@@ -19,7 +21,7 @@ fn list<T>(t: &mut Tokens, mut item: impl FnMut(&mut Tokens) -> Result<T, Error>
     let mut items = vec![item(t)?];
     while t.eat_token(&Token::Comma) {
         items.push(item(t)?);
-        isochrone_syntax::compile::check_list(items.len())?;
+        check_list(items.len())?;
     }
     Ok(items)
 }
@@ -224,7 +226,7 @@ pub(in crate::session) fn parse_command(text: &str) -> Result<Option<Statement>,
     // An LSN is no token of SQL.
     let lsn = text
         .split(|c: char| !c.is_ascii_hexdigit() && c != '/')
-        .find_map(|word| Some(word).zip(isochrone_log::lsn::parse_lsn(word)));
+        .find_map(|word| Some(word).zip(parse_lsn(word)));
     let text = lsn.map_or_else(
         || text.to_owned(),
         |(word, _)| text.replacen(word, &format!("{:1$}", "lsn", word.len()), 1),

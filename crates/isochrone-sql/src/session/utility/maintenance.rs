@@ -1,6 +1,7 @@
 //! The grammar of EXPLAIN, VACUUM, ANALYZE and of the statements about shards.
 
 use isochrone_base::{NodeId, ShardId};
+use isochrone_catalog::settings::parse_bool;
 use isochrone_plan::Format;
 use isochrone_syntax::name::Name;
 use isochrone_types::Error;
@@ -21,8 +22,7 @@ pub(super) fn explain(t: &mut Tokens) -> Result<Statement, Error> {
             let name = words.next().unwrap_or_default().to_lowercase();
             let value = words.next().unwrap_or("on").trim_matches('\'').to_lowercase();
             let on = || {
-                isochrone_catalog::settings::parse_bool(&value)
-                    .ok_or_else(|| Error::syntax(format!("{name} requires a Boolean value")))
+                parse_bool(&value).ok_or_else(|| Error::syntax(format!("{name} requires a Boolean value")))
             };
             match name.as_str() {
                 "analyze" => e.analyze = on()?,

@@ -2,10 +2,12 @@
 
 use isochrone_kv::Isolation;
 use isochrone_syntax::quote_ident;
+use isochrone_types::text::{parse_text, to_text};
 use isochrone_types::{Error, IntervalFields, IntervalModifier, Type};
 use sqlparser::tokenizer::Token;
 
 use super::{Modes, Statement, Tokens};
+use crate::session::log::import_snapshot;
 use crate::session::{as_of, tables};
 
 pub(super) fn modes(t: &mut Tokens) -> Result<Modes, Error> {
@@ -105,7 +107,7 @@ pub(super) fn set(t: &mut Tokens) -> Result<Statement, Error> {
     if t.eat(&["transaction"]) {
         if t.eat(&["snapshot"]) {
             let name = t.string().ok_or_else(|| t.unexpected())?;
-            return crate::session::log::import_snapshot(&name).map(Statement::SetTransaction);
+            return import_snapshot(&name).map(Statement::SetTransaction);
         }
         return Ok(Statement::SetTransaction(modes(t)?));
     }
@@ -166,8 +168,8 @@ fn interval_east(t: &mut Tokens) -> Result<String, Error> {
     };
     let ty = Type::Interval(IntervalModifier::new(fields, digits));
     let settings = isochrone_types::Settings::default();
-    let value = isochrone_types::text::parse_text(&ty, &text, &settings)?;
-    Ok(format!("INTERVAL '{}'", isochrone_types::text::to_text(&value, &ty, &settings)))
+    let value = parse_text(&ty, &text, &settings)?;
+    Ok(format!("INTERVAL '{}'", to_text(&value, &ty, &settings)))
 }
 
 pub(super) fn reset(t: &mut Tokens) -> Result<Statement, Error> {
