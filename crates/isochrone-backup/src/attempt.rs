@@ -85,7 +85,7 @@ pub(crate) async fn clear(store: &dyn KvStore, ids: &Range<u32>) -> Result<(), E
         .map_err(kv_error)
 }
 
-/// Does what is left of a job, unless somebody is at it. After an error the next look tries again.
+/// Does what is left of a job, unless somebody is at it. After an error the next poll tries again.
 pub(crate) async fn take_up(backups: Arc<Backups>, id: u64) -> Result<(), Error> {
     let db = backups.db.clone();
     let (_claim, store) = (Claim::take(db.jobs(), &key(id), 0, "the job").await?, &**db.store());

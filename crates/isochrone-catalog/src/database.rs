@@ -206,7 +206,8 @@ impl Database {
                 tasks.spawn(db.log.sweeper());
                 tasks.spawn(keep_sweeping(this, db.timer().clone()));
             }
-            while tasks.join_next().await.is_some() {}
+            // The first task that finds the database gone ends the others.
+            while let Some(Err(_)) = tasks.join_next().await {}
         })
     }
 

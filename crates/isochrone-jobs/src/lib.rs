@@ -1,8 +1,8 @@
 //! Background work that outlives the node that began it.
 //!
 //! A job is a stored record with at most one owner. Each gateway asks every [`JobKind`] for its unfinished jobs,
-//! and resumes those whose owner is gone. A failed attempt is thus retried at a later poll, on any node. Jobs keep
-//! their checkpoints in their records, which [`state`] reads and writes.
+//! and resumes those whose owner is gone. A failed attempt is thus retried at a later poll, on any node.
+//! [`state`] reads and writes the records.
 //!
 //! This crate does not know what a job does.
 
@@ -155,14 +155,19 @@ impl Jobs {
     async fn poll(self: Arc<Jobs>, kind: Arc<dyn JobKind>) -> Result<bool, Error> {
         let unfinished = kind.unfinished().await?;
         // Another node may start a job without waking this one.
-        let is_busy = !unfinished.is_empty() || self.store.schema_lease() != Timestamp::MAX;
+        let mut result = Ok(!unfinished.is_empty() || self.store.schema_lease() != Timestamp::MAX);
         lock(&self.resumed).retain(|_, attempt| !attempt.is_finished());
         for Unfinished { ownership, resume } in unfinished {
-            if !self.has_owner(&ownership).await? {
-                lock(&self.resumed).entry(ownership).or_insert_with(|| tokio::spawn(attempt(resume)));
+            match self.has_owner(&ownership).await {
+                Ok(true) => {}
+                Ok(false) => {
+                    lock(&self.resumed).entry(ownership).or_insert_with(|| tokio::spawn(attempt(resume)));
+                }
+                // One damaged record must not hold up the other jobs.
+                Err(error) => result = Err(error),
             }
         }
-        Ok(is_busy)
+        result
     }
 
     async fn has_owner(&self, ownership: &Ownership) -> Result<bool, Error> {

@@ -1,4 +1,4 @@
-//! Runs a background task again and again.
+//! Schedules recurring background tasks.
 
 use std::time::Duration;
 

@@ -13,11 +13,12 @@ use super::*;
 use crate::claims::Claim;
 
 const KEY: &[u8] = b"job";
+const OTHER: &[u8] = b"other";
 
 /// Ends an attempt with an error when it is dropped.
 type Attempt = oneshot::Sender<()>;
 
-/// One job that is never finished.
+/// A job that is never finished, listed behind another that does nothing.
 struct Endless {
     ownership: Ownership,
     attempts: mpsc::Sender<Attempt>,
@@ -31,7 +32,9 @@ impl JobKind for Endless {
             self.attempts.send(attempt).await.unwrap();
             end.await.map_err(|_| Error::internal("the attempt failed"))
         });
-        Box::pin(async { Ok(vec![Unfinished { ownership, resume }]) })
+        let other =
+            Unfinished { ownership: Ownership::Claim(OTHER.into()), resume: Box::pin(async { Ok(()) }) };
+        Box::pin(async { Ok(vec![other, Unfinished { ownership, resume }]) })
     }
 }
 
@@ -134,4 +137,12 @@ async fn waking_an_idle_task_shortens_its_wait_to_the_least() {
     assert_eq!(second - first, Schedule::STORED.idle);
     jobs.wake();
     assert_eq!(runs.recv().await.unwrap() - second, Schedule::STORED.least);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_claim_holds_up_no_other_job() {
+    let (_stores, [jobs, _]) = gateways();
+    state::update(jobs.store(), &state::Space::Claim.key(OTHER), |_| Ok(Some("x".into()))).await.unwrap();
+    assert!(claims::holder(&jobs, OTHER).await.is_err());
+    assert!(Supervisor::start(&jobs, Ownership::Claim(KEY.into())).next().await.is_some());
 }

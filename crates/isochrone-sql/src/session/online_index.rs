@@ -1,7 +1,7 @@
 //! CREATE INDEX outside of a transaction block: the steps of [`isochrone_ddl`]'s online build, each a transaction of its own.
 //!
 //! However it ends early (an error, cancel, a client that leaves, a crash), what was begun is removed by
-//! [`Frontend::clean_up`]: at the end of the statement if that is quick, else behind its answer.
+//! [`Frontend::clean_up`] if that is quick, and otherwise by a poll of [`IndexBuilds`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,7 +70,11 @@ pub(crate) struct IndexBuilds(pub WeakFrontend);
 impl JobKind for IndexBuilds {
     /// A poll reads only the cached catalog, so it can be frequent.
     fn schedule(&self) -> Schedule {
-        Schedule { least: Duration::ZERO, busy: Duration::from_secs(2), idle: Duration::from_secs(2) }
+        Schedule {
+            least: Duration::from_millis(250),
+            busy: Duration::from_secs(2),
+            idle: Duration::from_secs(2),
+        }
     }
 
     fn unfinished(self: Arc<Self>) -> BoxFuture<'static, Result<Vec<Unfinished>, Error>> {
@@ -90,7 +94,12 @@ async fn abandon(
     database: Arc<str>,
     online: isochrone_ddl::OnlineIndex,
 ) -> Result<(), Error> {
-    frontend.connect("root", &database).await?.ddl_step(Job::AbandonIndex(&online)).await?;
+    frontend
+        .connect("root", &database)
+        .await?
+        .ddl_step(Job::AbandonIndex(&online))
+        .await
+        .inspect_err(|error| tracing::debug!(%error, "an index that nobody builds was not removed yet"))?;
     tracing::info!(table = online.table_oid, index = online.index_id, "removed an index that nobody builds");
     Ok(())
 }
