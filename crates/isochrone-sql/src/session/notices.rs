@@ -4,9 +4,9 @@ use isochrone_catalog::settings::Settings;
 use isochrone_pgwire::face::Notice;
 use isochrone_types::{Error, SqlState};
 
-/// Notices kept for the client; later ones are dropped.
+/// The server's own notices are dropped once so many wait.
 const NOTICES_MAX: usize = 1_000;
-/// Notices that wait for the client, in bytes; later ones are dropped, with a warning.
+/// Bytes of waiting notices from RAISE; later ones are dropped, with a warning.
 const NOTICE_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Default)]
@@ -62,6 +62,7 @@ impl Notices {
     pub fn take(&mut self, settings: &Settings) -> Vec<Notice> {
         // Lower levels come only from RAISE, which was judged under its routine's settings.
         self.queue.retain(|n| !matches!(n.severity, "NOTICE" | "WARNING") || settings.sends(n.severity));
+        self.raised_bytes = 0;
         std::mem::take(&mut self.queue)
     }
 }
