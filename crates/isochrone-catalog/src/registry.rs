@@ -36,7 +36,7 @@ pub fn columns(text: &str) -> Vec<ColumnDescriptor> {
     text.split(", ").zip(1..).map(column).collect()
 }
 
-/// System relations from this oid on are views.
+/// PostgreSQL's catalog tables have oids below this.
 pub const FIRST_VIEW_OID: u32 = 10_000;
 
 /// Computes the rows of a system table.

@@ -243,5 +243,5 @@ pub fn narrow(d: Datum, ty: Type) -> Option<Datum> {
     }
 }
 
-/// Rows per batch.
+/// Rows per page when DDL or a check scans a whole table.
 pub const BATCH_ROWS: usize = 2_000;

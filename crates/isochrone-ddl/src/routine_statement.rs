@@ -5,7 +5,7 @@ use isochrone_plan::bind::signature::Reference;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Volatility};
 
-/// Such a statement.
+/// A parsed statement on routines or triggers.
 #[derive(Clone, Debug)]
 pub struct RoutineStatement {
     /// Its command tag.
