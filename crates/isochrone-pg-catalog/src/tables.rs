@@ -1,7 +1,7 @@
 //! The list of system relations, and where the rows of each come from.
 //!
 //! `data/relations.txt` has the oids and columns of all that PostgreSQL 15 has. One is either a view with a query in
-//! `*.sql`, or has the rows of [`builtin`] and of all its lines in [`PARTS`]. With none of these it is empty.
+//! `*.sql`, or has the rows of [`builtin_rows`] and of all its lines in [`PARTS`]. With none of these it is empty.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

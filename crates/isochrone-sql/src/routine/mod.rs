@@ -1,6 +1,6 @@
 //! Functions, procedures and triggers that users define.
 //!
-//! The catalog keeps a routine's text ([`Routine`]). The binder resolves a call to a [`Call`]. At its first use in a session
+//! The catalog keeps a routine's text. The binder resolves a call to a [`Call`]. At its first use in a session
 //! the text becomes a flat `program` (`plpgsql`), which `interpret` runs. Every expression and statement in it goes through
 //! the ordinary binder, planner and executor, with [`variables`] as parameters.
 //!

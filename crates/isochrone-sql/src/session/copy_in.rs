@@ -282,7 +282,7 @@ impl Session {
         let last = copy.last;
         let (scheduler, cancel) = (self.scheduler.clone(), self.cancel.clone());
         let mut result = scheduler.run(pin!(cancel.guard(self.finish_copy(&mut copy)))).await;
-        if result.is_ok() && last && self.status == TxnStatus::Idle {
+        if result.is_ok() && last && self.block.status == TxnStatus::Idle {
             result = scheduler.run(pin!(self.commit())).await.map(|_| copy.rows);
         }
         self.end_statement();

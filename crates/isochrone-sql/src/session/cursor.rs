@@ -293,7 +293,7 @@ impl Session {
     pub fn portal(&self, name: &str) -> Result<(Arc<Prepared>, Formats), Error> {
         match self.cursors.open.get(name) {
             Some(cursor) => Ok((cursor.portal.prepared.clone(), cursor.formats.clone())),
-            None if self.status == TxnStatus::Failed => Err(Session::in_failed_block()),
+            None if self.block.status == TxnStatus::Failed => Err(Session::in_failed_block()),
             None => Err(unknown("portal", name)),
         }
     }

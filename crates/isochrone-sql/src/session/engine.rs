@@ -86,7 +86,7 @@ impl Session {
             .within(self.nesting.variables.clone(), self.settings.is_replica())
             .for_cursor(std::mem::take(&mut self.nesting.cursor));
         let stamp = CatalogView::version(&view);
-        if self.txn.is_none() && self.status == TxnStatus::Idle {
+        if self.txn.is_none() && self.block.status == TxnStatus::Idle {
             // Literals such as 'now' are read while binding.
             self.settings.set_transaction_time(self.current.arrived);
         }
@@ -252,7 +252,7 @@ impl Session {
             self.transaction().kv.hold_snapshot();
         }
         self.shared.set_snapshot(read_ts);
-        self.shared.set_transaction(self.characteristics());
+        self.shared.set_transaction(self.block.characteristics(&self.settings));
         Ok(())
     }
 

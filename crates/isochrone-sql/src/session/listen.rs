@@ -80,7 +80,7 @@ impl Session {
     }
 
     fn idle_listener(&self) -> Option<&notify::Listener> {
-        self.listener.as_ref().filter(|_| self.status == TxnStatus::Idle && self.txn.is_none())
+        self.listener.as_ref().filter(|_| self.block.status == TxnStatus::Idle && self.txn.is_none())
     }
 
     /// The oldest notification that waits; none inside a transaction. An error: some were lost, and the session must end.

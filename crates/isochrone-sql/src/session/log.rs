@@ -257,9 +257,9 @@ impl Session {
                 _ => return Err(Error::syntax(format!("unrecognized option: {name} '{value}'"))),
             };
         }
-        let begins_block = self.status == TxnStatus::InBlock
+        let begins_block = self.block.status == TxnStatus::InBlock
             && self.txn.is_none()
-            && self.isolation() != Isolation::ReadCommitted;
+            && self.block.isolation(&self.settings) != Isolation::ReadCommitted;
         if snapshot == "use" && !begins_block {
             let message = "SNAPSHOT 'use' must come before any query in a REPEATABLE READ transaction";
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));

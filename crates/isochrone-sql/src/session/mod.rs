@@ -1,6 +1,6 @@
 //! Sessions: statements in, rows and outcomes out, transactions around them.
 //!
-//! A statement's way: [`script`] cuts the text; a cached plan is found by it, or [`utility`] and the parser say what
+//! A statement's way: [`isochrone_syntax::script`] cuts the text; a cached plan is found by it, or [`utility`] and the parser say what
 //! it is; `engine` plans and runs queries; `run` runs everything else; `transaction` begins, retries, commits.
 //! Clients drive a session through `portal`: parse, bind, execute, sync, or a script step by step.
 //!
@@ -18,6 +18,7 @@
 mod as_of;
 mod audit;
 mod authorize;
+mod block;
 mod compound;
 mod copy_in;
 mod copy_out;
@@ -110,12 +111,7 @@ pub struct Session {
     next_txn: next_txn::NextTxn,
     /// As the last commit left it.
     temporary: Option<Arc<TemporarySchema>>,
-    /// In a transaction block (BEGIN), and whether it failed.
-    status: TxnStatus,
-    /// The block's level, and whether it is read-only.
-    modes: (isochrone_kv::Isolation, bool),
-    /// What else the block asks for.
-    block: transaction::BlockModes,
+    block: block::Block,
     /// The highest timestamp of what this session has committed or read (R25, and for reads of replicas).
     seen: isochrone_base::Timestamp,
     /// While it listens on any channel.
@@ -175,9 +171,7 @@ impl Session {
             txn: None,
             next_txn: Default::default(),
             temporary: None,
-            status: TxnStatus::Idle,
-            modes: Default::default(),
-            block: Default::default(),
+            block: block::Block::new(),
             seen: isochrone_base::Timestamp::MIN,
             listener: None,
             statements: Default::default(),
@@ -217,7 +211,7 @@ impl Session {
 
     /// Where the session stands, for ReadyForQuery.
     pub fn status(&self) -> TxnStatus {
-        self.status
+        self.block.status
     }
 
     /// The settings that text forms depend on.

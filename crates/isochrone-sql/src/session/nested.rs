@@ -160,9 +160,9 @@ impl Session {
     /// Savepoints are for blocks; a routine has them in an implicit transaction too.
     fn as_block(&mut self, work: impl FnOnce(&mut Session) -> Result<(), Error>) -> Result<(), Error> {
         self.transaction();
-        let status = std::mem::replace(&mut self.status, TxnStatus::InBlock);
+        let status = std::mem::replace(&mut self.block.status, TxnStatus::InBlock);
         let result = work(self);
-        self.status = status;
+        self.block.status = status;
         result
     }
 

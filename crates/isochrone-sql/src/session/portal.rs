@@ -140,7 +140,7 @@ impl Session {
             self.settle().await?;
             let found = self.frontend.plans().get(text, declared, self.stamp(), self.settings.fingerprint());
             if let Some(found) = found {
-                if self.status == TxnStatus::Failed {
+                if self.block.status == TxnStatus::Failed {
                     return Err(Session::in_failed_block());
                 }
                 return Ok(found);
@@ -156,7 +156,7 @@ impl Session {
 
     /// Only statements that end the block may run in a failed one.
     pub(super) fn check_failed(&self, statement: Option<&Statement>) -> Result<(), Error> {
-        if self.status != TxnStatus::Failed {
+        if self.block.status != TxnStatus::Failed {
             return Ok(());
         }
         match statement {
@@ -370,7 +370,7 @@ impl Session {
 
     /// Sync: the implicit transaction of a pipeline ends.
     pub async fn sync(&mut self) -> Result<(), Error> {
-        if self.status == TxnStatus::Idle && self.txn.is_some() {
+        if self.block.status == TxnStatus::Idle && self.txn.is_some() {
             return self.commit_implicit().await;
         }
         self.end_implicit();
@@ -480,7 +480,7 @@ impl Session {
         last: bool,
         sink: &mut dyn ScriptSink,
     ) -> Result<Outcome, Error> {
-        if let Some(shape) = step.shape.filter(|_| self.status != TxnStatus::Failed) {
+        if let Some(shape) = step.shape.filter(|_| self.block.status != TxnStatus::Failed) {
             self.settle().await?;
             if let Some(mut portal) = self.bind_shape(shape).await? {
                 portal.columns().map_or(Ok(()), |columns| sink.columns(columns))?;
@@ -499,7 +499,7 @@ impl Session {
                 self.settle().await?;
                 let found =
                     self.frontend.plans().get(&step.text, &[], self.stamp(), self.settings.fingerprint());
-                if let (Some(prepared), true) = (found, self.status != TxnStatus::Failed) {
+                if let (Some(prepared), true) = (found, self.block.status != TxnStatus::Failed) {
                     return self.run_prepared(prepared, last, sink).await;
                 }
                 let s = Arc::new(self.parse_text(&step.text)?);

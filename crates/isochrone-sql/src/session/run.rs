@@ -134,7 +134,7 @@ impl Session {
             cancel.guard(pin!(self.run_attempts(portal, &prepared, statement, rows_max, last, sink))).await;
         if result.is_err()
             && matches!(statement, Statement::Ddl(_) | Statement::View(_))
-            && self.status == TxnStatus::Idle
+            && self.block.status == TxnStatus::Idle
         {
             self.abandon();
             self.clean_up().await;
@@ -152,7 +152,7 @@ impl Session {
         if self.txn.is_none() {
             self.admitted.end();
         }
-        self.activity.stands(match self.status {
+        self.activity.stands(match self.block.status {
             // The implicit transaction ends with the pipeline or script.
             TxnStatus::Idle if self.txn.is_some() => State::Active,
             TxnStatus::Idle => State::Idle,
@@ -185,7 +185,7 @@ impl Session {
                 let result = match result {
                     Ok(outcome)
                         if (last || self.ends_with_its_statement())
-                            && self.status == TxnStatus::Idle
+                            && self.block.status == TxnStatus::Idle
                             && outcome != Outcome::Suspended =>
                     {
                         self.commit().await.map(|_| outcome)
@@ -205,12 +205,12 @@ impl Session {
             }
         }
         let first = self.txn.as_ref().is_none_or(|t| t.statements == 0);
-        let alone = last && self.status == TxnStatus::Idle;
+        let alone = last && self.block.status == TxnStatus::Idle;
         let mut attempt = 0;
         loop {
             let result = self.run_utility(portal, prepared, statement, rows_max, last, sink).await;
             let ends_here = (last || self.ends_with_its_statement())
-                && self.status == TxnStatus::Idle
+                && self.block.status == TxnStatus::Idle
                 && !matches!(result, Ok(Outcome::CopyIn { .. }));
             let result = match result {
                 Ok(outcome) if ends_here && self.txn.is_some() => self.commit().await.map(|_| outcome),
@@ -272,7 +272,7 @@ impl Session {
             }
             Statement::Commit { chain } => {
                 let modes = self.chain_modes(*chain)?;
-                if self.status == TxnStatus::Idle {
+                if self.block.status == TxnStatus::Idle {
                     self.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
                 }
                 let word = self.commit().await?;
@@ -281,7 +281,7 @@ impl Session {
             }
             Statement::Rollback { chain } => {
                 let modes = self.chain_modes(*chain)?;
-                if self.status == TxnStatus::Idle {
+                if self.block.status == TxnStatus::Idle {
                     self.warn(SqlState::NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
                 }
                 self.rollback();
@@ -345,7 +345,7 @@ impl Session {
                 tag("RESET")
             }
             Statement::Database(statement) => {
-                let alone = self.status == TxnStatus::Idle && last && self.txn.is_none();
+                let alone = self.block.status == TxnStatus::Idle && last && self.txn.is_none();
                 if !alone && statement.tag() != "ALTER DATABASE" {
                     return Err(Error::new(
                         SqlState::ACTIVE_SQL_TRANSACTION,
@@ -388,7 +388,7 @@ impl Session {
                 self.start_rows(portal, rows, "SHOW", rows_max, sink).await
             }
             Statement::ShowAll => {
-                let transaction = self.characteristics();
+                let transaction = self.block.characteristics(&self.settings);
                 let row = |(name, value): (String, String)| {
                     let value = transaction.get(&name).map_or(value, str::to_string);
                     vec![name.into(), value.into(), "".into()]
@@ -458,7 +458,7 @@ impl Session {
                 self.start_rows(portal, rows, "EXPLAIN", rows_max, sink).await
             }
             Statement::Vacuum { analyze, tables } => {
-                if self.status != TxnStatus::Idle || !last {
+                if self.block.status != TxnStatus::Idle || !last {
                     return Err(Error::new(
                         SqlState::ACTIVE_SQL_TRANSACTION,
                         "VACUUM cannot run inside a transaction block",
@@ -472,7 +472,7 @@ impl Session {
             }
             Statement::Analyze(tables) => {
                 self.tables_named(tables)?;
-                if self.status == TxnStatus::Idle && last {
+                if self.block.status == TxnStatus::Idle && last {
                     self.analyze(tables).await?;
                 }
                 tag("ANALYZE")
@@ -533,15 +533,15 @@ impl Session {
         if !chain {
             return Ok(None);
         }
-        if self.status == TxnStatus::Idle {
+        if self.block.status == TxnStatus::Idle {
             return Err(Error::new(
                 SqlState::NO_ACTIVE_SQL_TRANSACTION,
                 "COMMIT AND CHAIN can only be used in transaction blocks",
             ));
         }
         Ok(Some(Modes {
-            isolation: Some(self.isolation()),
-            read_only: Some(self.read_only()),
+            isolation: Some(self.block.isolation(&self.settings)),
+            read_only: Some(self.block.read_only(&self.settings)),
             ..Modes::default()
         }))
     }
@@ -554,7 +554,7 @@ impl Session {
     }
 
     pub(super) fn show(&self, name: &str) -> Result<String, Error> {
-        match self.characteristics().get(name) {
+        match self.block.characteristics(&self.settings).get(name) {
             Some(value) => Ok(value.to_string()),
             None => self.settings.get(name),
         }
@@ -573,7 +573,7 @@ impl Session {
 
     /// SET and set_config().
     pub(super) fn set_to(&mut self, name: &str, value: Option<&str>, local: bool) -> Result<(), Error> {
-        let Some(before) = self.characteristics().get(name) else {
+        let Some(before) = self.block.characteristics(&self.settings).get(name) else {
             self.settings.set_checked(&self.snapshot().roles, name, value, local)?;
             self.settings_changed();
             return Ok(());
@@ -598,7 +598,7 @@ impl Session {
     fn discard(&mut self, what: Discard) -> Result<&'static str, Error> {
         match what {
             Discard::All => {
-                if self.status != TxnStatus::Idle {
+                if self.block.status != TxnStatus::Idle {
                     return Err(Error::new(
                         SqlState::ACTIVE_SQL_TRANSACTION,
                         "DISCARD ALL cannot run inside a transaction block",
@@ -710,7 +710,7 @@ impl Session {
         }
         if let ast::Statement::CreateIndex(create) = tree
             && last
-            && self.status == TxnStatus::Idle
+            && self.block.status == TxnStatus::Idle
             && self.txn.is_none()
         {
             return self.create_index_online(create).await;
@@ -867,7 +867,7 @@ impl Session {
         if (writes && explain.timing || waits.is_some())
             && explain.analyze
             && last
-            && self.status == TxnStatus::Idle
+            && self.block.status == TxnStatus::Idle
         {
             let began_ns = self.db.env().clock.monotonic_ns();
             self.commit().await?;

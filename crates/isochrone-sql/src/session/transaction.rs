@@ -15,7 +15,6 @@ use isochrone_base::{KeyRange, Timestamp};
 use isochrone_catalog::database::Database;
 use isochrone_catalog::gateways::{self, FREEZE_FOR};
 use isochrone_catalog::locks::{Owner, TABLE_LOCK_WAIT_MAX};
-use isochrone_catalog::session_state::Characteristics;
 use isochrone_catalog::settings::{Freshness, Mark};
 use isochrone_catalog::store::version_key;
 use isochrone_catalog::temporary::remove_sequence;
@@ -47,18 +46,6 @@ const SAVEPOINTS_MAX: usize = 10_000;
 /// Locks of a transaction whose outcome is unknown are kept no longer than this; above the time that a prepare may be
 /// under way. Matters in a cluster of one, where nothing else bounds its commit timestamp.
 const UNKNOWN_HOLD_MAX: Duration = Duration::from_secs(20);
-
-/// What a block asks for beside its level and whether it is read-only.
-#[derive(Clone, Copy, Default, Debug)]
-pub(super) struct BlockModes {
-    /// SET TRANSACTION has set the modes of an implicit block.
-    implicit: bool,
-    /// See [`Modes::uncommitted`].
-    uncommitted: bool,
-    deferrable: bool,
-    /// AS OF SYSTEM TIME, as it was written, and what it meant when it was said.
-    as_of: Option<(AsOf, Timestamp)>,
-}
 
 struct Save {
     name: String,
@@ -128,43 +115,13 @@ impl Txn {
 }
 
 impl Session {
-    pub(super) fn isolation(&self) -> Isolation {
-        match self.status {
-            TxnStatus::Idle if !self.block.implicit => self.settings.default_isolation(),
-            _ => self.modes.0,
-        }
-    }
-
-    /// Is the transaction, or the next one, read-only?
-    pub(super) fn read_only(&self) -> bool {
-        match self.status {
-            TxnStatus::Idle if !self.block.implicit => self.settings.default_read_only(),
-            _ => self.modes.1,
-        }
-    }
-
-    /// What the transaction is like, or the next one.
-    pub(super) fn characteristics(&self) -> Characteristics {
-        let (deferrable, uncommitted) = match self.status {
-            TxnStatus::Idle if !self.block.implicit => {
-                (self.settings.default_deferrable(), self.settings.default_uncommitted())
-            }
-            _ => (self.block.deferrable, self.block.uncommitted),
-        };
-        Characteristics { isolation: self.isolation(), uncommitted, read_only: self.read_only(), deferrable }
-    }
-
-    fn set_block_modes(&mut self, isolation: Isolation, read_only: bool) {
-        self.modes = (isolation, read_only);
-    }
-
     /// The transaction, begun if there is none.
     pub(super) fn transaction(&mut self) -> &mut Txn {
         if self.txn.is_none() {
-            let isolation = self.isolation();
+            let isolation = self.block.isolation(&self.settings);
             let snapshot = self.snapshot_to_read(isolation);
             let fixed = matches!(snapshot, Snapshot::At(_));
-            let read_only = self.read_only() || fixed;
+            let read_only = self.block.read_only(&self.settings) || fixed;
             let waits = (!fixed && self.settings.externally_consistent()).then(ClockWaits::default);
             let losses = self.next_txn.losses.take().unwrap_or_else(|| self.db.catalog().losses());
             let max_ts = self.db.store().schema_lease();
@@ -175,14 +132,14 @@ impl Session {
                 snapshot,
                 external: waits.clone(),
                 memory: Some(self.activity.memory().clone()),
-                interactive: self.status != TxnStatus::Idle,
+                interactive: self.block.status != TxnStatus::Idle,
                 ..TxnOptions::default()
             };
             let committed = options.committed.clone();
             if let Some(wait) = self.settings.lock_timeout() {
                 options.lock_wait_max = wait;
             }
-            if self.status == TxnStatus::Idle {
+            if self.block.status == TxnStatus::Idle {
                 self.settings.set_transaction_time(self.current.arrived);
             }
             self.txn = Some(Txn {
@@ -214,11 +171,8 @@ impl Session {
         if let Some((_, ts)) = self.block.as_of {
             return Snapshot::At(ts);
         }
-        let deferrable = match self.status {
-            TxnStatus::Idle if !self.block.implicit => self.settings.default_deferrable(),
-            _ => self.block.deferrable,
-        };
-        match deferrable && self.read_only() && isolation == Isolation::Serializable {
+        let deferrable = self.block.deferrable(&self.settings);
+        match deferrable && self.block.read_only(&self.settings) && isolation == Isolation::Serializable {
             true => Snapshot::Settled,
             false => Snapshot::Now,
         }
@@ -231,7 +185,7 @@ impl Session {
 
     /// Before a statement's transaction begins, or goes on: what AS OF SYSTEM TIME and `read_freshness` mean for it.
     pub(super) fn choose_snapshot(&mut self, planned: &Planned) -> Result<(), Error> {
-        let in_block = self.status != TxnStatus::Idle;
+        let in_block = self.block.status != TxnStatus::Idle;
         if let Some(as_of) = planned.as_of {
             let now = self.db.store().now();
             let (exact, ts) = match as_of {
@@ -278,8 +232,10 @@ impl Session {
             return Ok(());
         }
         let freshness = self.settings.read_freshness();
-        let may = planned.is_read_only() && !planned.tables().is_empty() && (!in_block || self.read_only());
-        if freshness == Freshness::Strong || !may || (in_block && self.block.deferrable) {
+        let may = planned.is_read_only()
+            && !planned.tables().is_empty()
+            && (!in_block || self.block.read_only(&self.settings));
+        if freshness == Freshness::Strong || !may || (in_block && self.block.modes.deferrable) {
             return Ok(());
         }
         if self.settings.require_historical_reads(&self.snapshot()).is_err() {
@@ -313,7 +269,7 @@ impl Session {
 
     /// Is the running transaction over with the statement that began it?
     pub(super) fn ends_with_its_statement(&self) -> bool {
-        self.status == TxnStatus::Idle && self.txn.as_ref().is_some_and(|t| t.own.is_some())
+        self.block.status == TxnStatus::Idle && self.txn.as_ref().is_some_and(|t| t.own.is_some())
     }
 
     /// The owner of the locks of the transaction that runs, or of the one that begins next.
@@ -358,7 +314,7 @@ impl Session {
     /// The session waits for its client from now on; resolves with the reason when it has waited for too long:
     /// `idle_in_transaction_session_timeout`, or `idle_session_timeout` outside of a transaction.
     pub fn idle_end(&self) -> Option<isochrone_kv::BoxFuture<'static, Error>> {
-        let (limit, state, text) = match self.status {
+        let (limit, state, text) = match self.block.status {
             TxnStatus::Idle => (
                 self.settings.idle_session_timeout()?,
                 SqlState::IDLE_SESSION_TIMEOUT,
@@ -390,20 +346,18 @@ impl Session {
 
     /// BEGIN.
     pub(super) fn begin_block(&mut self, modes: Modes) -> Result<(), Error> {
-        if self.status != TxnStatus::Idle {
+        if self.block.status != TxnStatus::Idle {
             self.warn(SqlState::ACTIVE_SQL_TRANSACTION, "there is already a transaction in progress");
             return self.set_modes(modes);
         }
         if self.txn.is_none() {
             self.settings.set_transaction_time(self.current.arrived);
         }
-        let Characteristics { isolation, uncommitted, read_only, deferrable } = self.characteristics();
-        self.status = TxnStatus::InBlock;
-        self.block = BlockModes { deferrable, uncommitted, as_of: self.block.as_of, implicit: false };
+        self.block.begin(&self.settings);
         // Within a script, the implicit transaction becomes the block's.
-        let running = self.txn.as_ref().map(|t| (t.isolation, t.read_only));
-        let (isolation, read_only) = running.unwrap_or((isolation, read_only));
-        self.set_block_modes(isolation, read_only);
+        if let Some(txn) = &self.txn {
+            (self.block.modes.isolation, self.block.modes.read_only) = (txn.isolation, txn.read_only);
+        }
         self.set_modes(modes)
     }
 
@@ -412,30 +366,26 @@ impl Session {
         if modes == Modes::default() {
             return Ok(());
         }
-        if self.status == TxnStatus::Idle {
-            let Characteristics { isolation, uncommitted, read_only, deferrable } = self.characteristics();
-            self.modes = (isolation, read_only);
-            self.block = BlockModes { deferrable, uncommitted, implicit: true, ..self.block };
-        }
+        self.block.override_defaults(&self.settings);
         let began = self.txn.is_some();
         if let Some(isolation) = modes.isolation {
-            if began && isolation != self.isolation() {
+            if began && isolation != self.block.isolation(&self.settings) {
                 return Err(Error::new(
                     SqlState::ACTIVE_SQL_TRANSACTION,
                     "SET TRANSACTION ISOLATION LEVEL must be called before any query",
                 ));
             }
-            self.set_block_modes(isolation, self.modes.1);
-            self.block.uncommitted = modes.uncommitted;
+            self.block.modes.isolation = isolation;
+            self.block.modes.uncommitted = modes.uncommitted;
         }
         if let Some(deferrable) = modes.deferrable {
-            if began && deferrable != self.block.deferrable {
+            if began && deferrable != self.block.modes.deferrable {
                 return Err(Error::new(
                     SqlState::ACTIVE_SQL_TRANSACTION,
                     "SET TRANSACTION [NOT] DEFERRABLE must be called before any query",
                 ));
             }
-            self.block.deferrable = deferrable;
+            self.block.modes.deferrable = deferrable;
         }
         if let Some(as_of) = modes.as_of {
             if began {
@@ -447,13 +397,13 @@ impl Session {
             self.settings.require_historical_reads(&self.snapshot())?;
             let (AsOf::Exact(moment) | AsOf::Since(moment)) = as_of;
             self.block.as_of = Some((as_of, moment.resolve(self.db.store().now())?));
-            self.set_block_modes(self.modes.0, true);
+            self.block.modes.read_only = true;
         }
         if modes.read_only == Some(false) && self.block.as_of.is_some() {
             return Err(Error::syntax("AS OF SYSTEM TIME specified with READ WRITE mode"));
         }
         if let Some(read_only) = modes.read_only {
-            if began && !read_only && self.read_only() {
+            if began && !read_only && self.block.read_only(&self.settings) {
                 return Err(Error::new(
                     SqlState::ACTIVE_SQL_TRANSACTION,
                     "transaction read-write mode must be set before any query",
@@ -462,7 +412,7 @@ impl Session {
             if let (true, Some(txn)) = (read_only, &mut self.txn) {
                 txn.read_only = true;
             }
-            self.set_block_modes(self.modes.0, read_only);
+            self.block.modes.read_only = read_only;
         }
         Ok(())
     }
@@ -477,11 +427,11 @@ impl Session {
             self.rollback();
             return Err(e);
         }
-        if self.status != TxnStatus::Failed
+        if self.block.status != TxnStatus::Failed
             && let Err(e) = self.prepare_commit().await
         {
             self.abandon();
-            self.status = TxnStatus::Idle;
+            self.block.status = TxnStatus::Idle;
             return Err(e);
         }
         let temporary = self.temporary().clone();
@@ -514,13 +464,13 @@ impl Session {
 
     /// In a transaction block, or among the statements of one message?
     pub(super) fn in_block(&self) -> bool {
-        self.status != TxnStatus::Idle || self.current.in_script || self.nesting.depth > 0
+        self.block.status != TxnStatus::Idle || self.current.in_script || self.nesting.depth > 0
     }
 
     /// Outside of a transaction: makes final what was done since the last one began.
     pub(super) fn end_implicit(&mut self) {
-        if self.status == TxnStatus::Idle && self.txn.is_none() {
-            self.block = BlockModes::default();
+        if self.block.status == TxnStatus::Idle && self.txn.is_none() {
+            self.block.reset();
             *self.shared.objects.transaction_number() = None;
             self.cursors.end_transaction(true);
             self.settings.commit();
@@ -529,11 +479,11 @@ impl Session {
     }
 
     async fn commit_transaction(&mut self) -> Result<&'static str, Error> {
-        if self.status == TxnStatus::Failed {
+        if self.block.status == TxnStatus::Failed {
             self.rollback();
             return Ok("ROLLBACK");
         }
-        self.status = TxnStatus::Idle;
+        self.block.status = TxnStatus::Idle;
         self.drop_early_locks();
         let Some(txn) = self.txn.take() else {
             self.end_implicit();
@@ -633,8 +583,8 @@ impl Session {
     /// ROLLBACK, or after an error outside of a block.
     pub(super) fn rollback(&mut self) {
         self.abandon();
-        self.status = TxnStatus::Idle;
-        self.block = BlockModes::default();
+        self.block.status = TxnStatus::Idle;
+        self.block.reset();
         self.settings.rollback();
         self.settings_changed_if_needed();
     }
@@ -662,10 +612,10 @@ impl Session {
         if self.claims.check().is_err() {
             return self.rollback();
         }
-        match self.status {
+        match self.block.status {
             TxnStatus::Idle => self.rollback(),
             TxnStatus::InBlock | TxnStatus::Failed => {
-                self.status = TxnStatus::Failed;
+                self.block.status = TxnStatus::Failed;
                 match &mut self.txn {
                     Some(txn) if let Some(at) = txn.saves.iter().rposition(|save| save.name != BLOCK) => {
                         // A conflict of a schema change may mean that other nodes no longer keep its tables.
@@ -744,12 +694,12 @@ impl Session {
         self.cursors.close_after(declared);
         self.settings.restore(&settings);
         self.settings_changed();
-        self.status = TxnStatus::InBlock;
+        self.block.status = TxnStatus::InBlock;
         Ok(())
     }
 
     fn need_block(&self, what: &str) -> Result<(), Error> {
-        if self.status == TxnStatus::Idle {
+        if self.block.status == TxnStatus::Idle {
             return Err(Error::new(
                 SqlState::NO_ACTIVE_SQL_TRANSACTION,
                 format!("{what} can only be used in transaction blocks"),
@@ -767,7 +717,7 @@ impl Session {
             && e.is_retryable()
             && attempt < RETRIES_MAX
             && !self.cancel.is_asked()
-            && self.status != TxnStatus::Failed
+            && self.block.status != TxnStatus::Failed
             && self.claims.may_retry()
     }
 
