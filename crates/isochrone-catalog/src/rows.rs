@@ -194,9 +194,10 @@ pub fn unique_violation(
     creating: bool,
 ) -> Error {
     let name = |n: usize| {
-        index.expression(n).map(|(text, _)| text).or(table.column(index.columns[n].0).map(|c| &c.name))
+        let expression = index.expression(n).map(|(text, _)| crate::stored::split(text).1);
+        expression.or(table.column(index.columns[n].0).map(|c| c.name.as_str()))
     };
-    let names: Vec<&str> = (0..index.columns.len()).filter_map(name).map(String::as_str).collect();
+    let names: Vec<&str> = (0..index.columns.len()).filter_map(name).collect();
     let values: Vec<String> =
         values.map(|(v, ty)| if v.is_null() { "null".into() } else { to_text(&v, &ty, settings) }).collect();
     let (message, verb) = if creating {

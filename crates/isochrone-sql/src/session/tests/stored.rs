@@ -55,3 +55,13 @@ async fn wrong_defaults_and_checks_are_refused_when_they_are_made() {
 async fn later_overloads_change_no_stored_expression() {
     definitions::replay("definitions/overloads", "serializable").await;
 }
+
+#[tokio::test]
+async fn a_unique_violation_shows_its_expression_without_the_stored_oids() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create schema s; create function s.f(int) returns int immutable language sql as 'select $1'").await;
+    c.ok("create table t (a int); create unique index on t (s.f(a))").await;
+    c.ok("insert into t values (1)").await;
+    let out = c.run("insert into t values (1)").await;
+    assert!(out.contains("DETAIL Key (s.f(a))=(1) already exists."), "{out}");
+}
