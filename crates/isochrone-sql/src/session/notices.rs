@@ -16,6 +16,13 @@ pub(super) struct Notices {
     raised_bytes: usize,
 }
 
+/// The state of the queue before an attempt.
+#[derive(Clone, Copy)]
+pub(super) struct NoticeMark {
+    length: usize,
+    raised_bytes: usize,
+}
+
 impl Notices {
     /// Queues a notice of the server's own.
     pub fn push(&mut self, notice: Notice) {
@@ -26,9 +33,6 @@ impl Notices {
 
     /// RAISE below the level of an error.
     pub fn raise(&mut self, severity: &'static str, fields: Error) {
-        if self.queue.is_empty() {
-            self.raised_bytes = 0;
-        }
         if self.raised_bytes > NOTICE_BYTES_MAX {
             return;
         }
@@ -49,13 +53,14 @@ impl Notices {
     }
 
     /// A mark for [`Notices::rollback_to`].
-    pub fn mark(&self) -> usize {
-        self.queue.len()
+    pub fn mark(&self) -> NoticeMark {
+        NoticeMark { length: self.queue.len(), raised_bytes: self.raised_bytes }
     }
 
     /// Forgets the notices of an attempt that is retried.
-    pub fn rollback_to(&mut self, mark: usize) {
-        self.queue.truncate(mark);
+    pub fn rollback_to(&mut self, mark: NoticeMark) {
+        self.queue.truncate(mark.length);
+        self.raised_bytes = mark.raised_bytes;
     }
 
     /// Empties the queue, and returns what `client_min_messages` lets through.
@@ -64,5 +69,47 @@ impl Notices {
         self.queue.retain(|n| !matches!(n.severity, "NOTICE" | "WARNING") || settings.sends(n.severity));
         self.raised_bytes = 0;
         std::mem::take(&mut self.queue)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn raise(notices: &mut Notices, text: &str) {
+        notices.raise("NOTICE", Error::new(SqlState::WARNING, text));
+    }
+
+    fn overflow(notices: &mut Notices) {
+        for _ in 0..9 {
+            raise(notices, &"x".repeat(NOTICE_BYTES_MAX / 8));
+        }
+        assert!(notices.raised_bytes > NOTICE_BYTES_MAX);
+    }
+
+    fn take(notices: &mut Notices) -> Vec<String> {
+        notices.take(&Settings::default()).into_iter().map(|notice| notice.message).collect()
+    }
+
+    #[test]
+    fn an_overflow_ends_when_the_notices_are_sent() {
+        let notices = &mut Notices::default();
+        overflow(notices);
+        raise(notices, "dropped");
+        assert_eq!(take(notices).last().unwrap(), "further notices of this statement are dropped");
+        notices.push(Notice::new("WARNING", SqlState::WARNING.code(), "own".into()));
+        raise(notices, "raised");
+        assert_eq!(take(notices), ["own", "raised"]);
+    }
+
+    #[test]
+    fn a_retry_is_not_charged_for_the_attempt_before_it() {
+        let notices = &mut Notices::default();
+        raise(notices, "before");
+        let mark = notices.mark();
+        overflow(notices);
+        notices.rollback_to(mark);
+        raise(notices, "retry");
+        assert_eq!(take(notices), ["before", "retry"]);
     }
 }

@@ -30,6 +30,7 @@ use sqlparser::ast;
 
 use super::Session;
 use super::engine::Ran;
+use super::notices::NoticeMark;
 use super::plans::Prepared;
 use super::portal::{Portal, PortalState};
 use super::utility::{Discard, Explain, Modes, Statement};
@@ -237,7 +238,7 @@ impl Session {
     }
 
     /// Undoes what the routines of an attempt did beside their transaction: notices, settings, cursors.
-    fn forget_attempt(&mut self, (notices, settings, cursors): &(usize, Mark, u64)) {
+    fn forget_attempt(&mut self, (notices, settings, cursors): &(NoticeMark, Mark, u64)) {
         if self.nesting.has_called {
             self.notices.rollback_to(*notices);
             self.settings.restore(settings);
