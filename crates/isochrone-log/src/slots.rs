@@ -153,11 +153,15 @@ impl Slot {
     }
 
     /// `wal_status`, given the spans that its consumer reads.
-    pub async fn status(&self, log: &Log, spans: &[KeyRange]) -> Result<&'static str, Error> {
+    pub async fn status(
+        &self,
+        log: &Log,
+        spans: impl FnOnce() -> Vec<KeyRange>,
+    ) -> Result<&'static str, Error> {
         let store = log.jobs.store();
         let (ts, is_reserved) = (self.position.prev(), self.is_reserved(store.now()));
         let is_lost = retention::is_collected(log, ts).await?
-            || !is_reserved && retention::rows_are_collected(store, spans, ts).await?;
+            || !is_reserved && retention::rows_are_collected(store, &spans(), ts).await?;
         Ok(if is_lost {
             "lost"
         } else if is_reserved {

@@ -59,9 +59,9 @@ pub(crate) async fn slots(s: &Source<'_>) -> Rows {
     for slot in Slot::all(store).await? {
         let catalog = s.names.catalog_of(slot.database);
         let spans =
-            Vec::from_iter(catalog.tables().filter(|t| t.is_logged()).map(|t| index_range(t.table_id, 0)));
+            || Vec::from_iter(catalog.tables().filter(|t| t.is_logged()).map(|t| index_range(t.table_id, 0)));
         let (holder, status) =
-            (slot.holder(s.names.db.jobs()).await?, slot.status(s.names.db.log(), &spans).await?);
+            (slot.holder(s.names.db.jobs()).await?, slot.status(s.names.db.log(), spans).await?);
         if slot.temporary && holder.is_none() {
             continue;
         }
