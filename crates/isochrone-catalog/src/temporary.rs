@@ -164,7 +164,10 @@ pub(crate) async fn keep_sweeping(db: Weak<Database>, timer: Arc<dyn Timer>) {
     loop {
         timer.sleep(wait).await;
         let Some(db) = db.upgrade() else { return };
-        wait = sweep_all(&db).await.map_or(RETRY, |()| EVERY);
+        wait = sweep_all(&db)
+            .await
+            .inspect_err(|error| tracing::debug!(%error, "a sweep of temporary tables will be retried"))
+            .map_or(RETRY, |()| EVERY);
     }
 }
 
