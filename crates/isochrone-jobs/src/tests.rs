@@ -120,7 +120,9 @@ async fn an_attempt_is_retried_when_it_fails_but_not_while_it_runs() {
 #[tokio::test(start_paused = true)]
 async fn supervision_ends_when_the_kind_is_dropped() {
     let (_stores, [jobs, _]) = gateways();
-    let Supervisor { kind, mut tasks, .. } = Supervisor::start(&jobs, Ownership::Claim(KEY.into()));
+    let mut supervisor = Supervisor::start(&jobs, Ownership::Claim(KEY.into()));
+    assert!(supervisor.next().await.is_some());
+    let Supervisor { kind, mut tasks, .. } = supervisor;
     drop(kind);
     assert!(tasks.join_next().await.unwrap().is_ok());
 }
