@@ -1,5 +1,6 @@
 //! The loop's thread: however it ends, nobody who asked it something waits for ever.
 
+use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,21 +16,22 @@ use isochrone_env::SplitMix64;
 const SHARD: ShardId = ShardId(7);
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A log that begins empty; entries are applied from the group's own cache.
-struct NoLog;
+/// A log that begins empty. It keeps its entries, because a burst of proposals outgrows the group's cache.
+#[derive(Clone, Default)]
+struct MemLog(Arc<Mutex<BTreeMap<LogIndex, LogEntry>>>);
 
-impl GroupLog for NoLog {
+impl GroupLog for MemLog {
     fn begin(&self, _: ShardId) -> Option<(LogIndex, Term)> {
         None
     }
     fn bounds(&self, _: ShardId) -> Option<(LogIndex, LogIndex)> {
         None
     }
-    fn term(&self, _: ShardId, _: LogIndex) -> Option<Term> {
-        None
+    fn term(&self, _: ShardId, index: LogIndex) -> Option<Term> {
+        Some(self.0.lock().unwrap().get(&index)?.term)
     }
-    fn entries(&self, _: ShardId, _: LogIndex, _: LogIndex, _: u64) -> Result<Vec<LogEntry>, String> {
-        Err("nothing here".into())
+    fn entries(&self, _: ShardId, low: LogIndex, high: LogIndex, _: u64) -> Result<Vec<LogEntry>, String> {
+        Ok(self.0.lock().unwrap().range(low..high).map(|(_, entry)| entry.clone()).collect())
     }
     fn hard_state(&self, _: ShardId) -> Option<HardState> {
         None
@@ -37,10 +39,9 @@ impl GroupLog for NoLog {
 }
 
 /// Everything is durable at once.
-struct Durable;
-
-impl LogSink for Durable {
-    fn submit(&mut self, _: LogBatch, _idle: bool, done: Box<dyn FnOnce(Result<(), String>) + Send>) {
+impl LogSink for MemLog {
+    fn submit(&mut self, batch: LogBatch, _idle: bool, done: Box<dyn FnOnce(Result<(), String>) + Send>) {
+        self.0.lock().unwrap().extend(batch.entries.into_iter().map(|(_, entry)| (entry.index, entry)));
         done(Ok(()));
     }
 }
@@ -85,7 +86,8 @@ fn start() -> (Handle, Running, Term, Receiver<String>) {
     let (fatal, reasons) = channel();
     let machine = Arc::new(Machine(Mutex::new(Some(leading))));
     let random = Arc::new(SplitMix64::new(1));
-    let mut store = Store::new(StoreConfig::new(NodeId(1)), Arc::new(NoLog), machine, random).unwrap();
+    let log = MemLog::default();
+    let mut store = Store::new(StoreConfig::new(NodeId(1)), Arc::new(log.clone()), machine, random).unwrap();
     store
         .create_group(NewGroup {
             shard: SHARD,
@@ -98,7 +100,7 @@ fn start() -> (Handle, Running, Term, Receiver<String>) {
     let (wiring, handle) = Wiring::new();
     let env = isochrone_env::os::env(0).unwrap();
     let fatal = Box::new(move |reason: String| drop(fatal.send(reason)));
-    let running = shell::run(store, wiring, Box::new(Durable), Box::new(NoPeers), env.clock, fatal).unwrap();
+    let running = shell::run(store, wiring, Box::new(log), Box::new(NoPeers), env.clock, fatal).unwrap();
     // The role is told when there is something to look at.
     let _status = handle.status();
     (handle, running, term.recv_timeout(PATIENCE).unwrap(), reasons)
