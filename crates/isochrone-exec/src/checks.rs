@@ -77,9 +77,9 @@ impl<'a> Checker<'a> {
     /// In the middle of a statement: removes the keys of children that have their parent. Gives their [`weight`].
     pub async fn check_early(&mut self, link: &Link, keys: &mut BTreeSet<Values>) -> Result<usize, Error> {
         let bytes = |keys: &BTreeSet<Values>| keys.iter().map(|values| weight(values)).sum::<usize>();
-        let (before, read_ts, uncertain_to) = (bytes(keys), self.txn.read_ts(), self.txn.uncertain_to());
+        let (before, snapshot) = (bytes(keys), self.txn.statement());
         *keys = self.hold_parents(link, std::mem::take(keys)).await?;
-        self.txn.resume_statement(read_ts, uncertain_to);
+        self.txn.resume_statement(snapshot);
         Ok(before - bytes(keys))
     }
 

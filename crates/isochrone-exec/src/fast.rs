@@ -26,6 +26,26 @@ fn scan_of(node: &Node) -> Option<&Scan> {
     }
 }
 
+/// Does the statement read at most one key at its snapshot? Then no earlier read can keep that from moving.
+pub fn reads_one_key_at_most(plan: &Plan) -> bool {
+    fn is_one_key(node: &Node) -> bool {
+        match &node.op {
+            NodeOp::Scan(scan) => point(scan),
+            NodeOp::Values { items, .. } => items.is_empty(),
+            NodeOp::Project { input, .. } => is_one_key(input),
+            _ => false,
+        }
+    }
+    let input = match &plan.kind {
+        PlanKind::Query { node, .. } => node,
+        PlanKind::Insert(insert) => &insert.source,
+        PlanKind::Update(update) => &update.input,
+        PlanKind::Delete(delete) => &delete.input,
+    };
+    let is_plain = !plan.calls && plan.subs.is_empty() && plan.ctes.is_empty() && plan.changes.is_empty();
+    is_plain && (plan.tables().is_empty() || plan.tables().len() == 1 && is_one_key(input))
+}
+
 /// The key; `None` when a part is NULL or not of the column's type: the long way decides.
 fn key_of(scan: &Scan, x: &Exec<'_>) -> Result<Option<Key>, Error> {
     let cx = x.cx();

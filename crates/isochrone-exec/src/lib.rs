@@ -77,6 +77,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use ops::Op;
 
+pub use fast::reads_one_key_at_most;
 pub use host::{Host, HostSession, Running};
 pub use triggers::AfterTriggers;
 

@@ -118,17 +118,17 @@ pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDe
         matches!(kind, PlanKind::Delete(p) if p.distinct_rows) || update.is_some_and(|p| p.distinct_rows);
     let (mut op, mut batches) = (Some(Op::new(source)), Vec::new());
     let (mut batch, mut row, mut keys) = (0, 0, Vec::new().into_iter());
-    let mut snapshot = (x.txn.read_ts(), x.txn.uncertain_to());
+    let mut snapshot = x.txn.statement();
     while batch < batches.len() || op.is_some() {
         if batch == batches.len() {
             batch = 0;
             // Routines may have moved the snapshot of READ COMMITTED.
-            let moved = snapshot.0 != x.txn.read_ts();
+            let moved = snapshot.read_ts != x.txn.read_ts();
             if moved {
-                x.txn.resume_statement(snapshot.0, snapshot.1);
+                x.txn.resume_statement(snapshot);
             }
             next_round(&mut op, source, &mut batches, x).await?;
-            snapshot = (x.txn.read_ts(), x.txn.uncertain_to());
+            snapshot = x.txn.statement();
             if moved {
                 x.txn.begin_statement();
             }

@@ -107,7 +107,7 @@ impl WriteBuffer {
 
     /// Reads do not see what was written since the mark, until [`WriteBuffer::show`].
     pub fn hide(&mut self, since: Savepoint) {
-        self.hidden = Some(since.0);
+        self.hidden = Some(since.writes);
     }
 
     /// Nothing is hidden any more.
@@ -151,13 +151,13 @@ impl WriteBuffer {
     /// Marks the current state. A mark taken before anything was written is free.
     pub fn savepoint(&mut self) -> Savepoint {
         self.marked = true;
-        Savepoint(self.last)
+        Savepoint { writes: self.last, locks: 0 }
     }
 
     /// Back to a mark (WB2). A mark from a later state than now changes nothing.
     pub fn rollback_to(&mut self, savepoint: Savepoint) {
         self.show();
-        let undone = self.last.saturating_sub(savepoint.0);
+        let undone = self.last.saturating_sub(savepoint.writes);
         self.last -= undone;
         for _ in 0..undone {
             let Some((key, old)) = self.undo.pop() else { break };

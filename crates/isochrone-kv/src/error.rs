@@ -2,14 +2,65 @@
 
 use std::time::Duration;
 
+use isochrone_base::Key;
 use isochrone_base::memory::OutOfMemory;
+
+/// Why a transaction could not be serialized.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Conflict {
+    /// Another transaction has changed this row, which this one wants to lock or write.
+    #[error("concurrent update")]
+    Updated(Key),
+    /// Another transaction has deleted it.
+    #[error("concurrent delete")]
+    Deleted(Key),
+    /// Another transaction has written in a span that this one has read. The span begins with this key.
+    #[error("read/write dependencies among transactions")]
+    ReadChanged(Key),
+    /// Another transaction is committing a write of this key, and its outcome is not known yet.
+    #[error("a concurrent commit")]
+    Pending(Key),
+    /// A cause that concerns no particular row.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl Conflict {
+    /// A key of the table concerned.
+    pub fn key(&self) -> Option<&Key> {
+        match self {
+            Conflict::Updated(key)
+            | Conflict::Deleted(key)
+            | Conflict::ReadChanged(key)
+            | Conflict::Pending(key) => Some(key),
+            Conflict::Other(_) => None,
+        }
+    }
+
+    /// PostgreSQL's messages have this before the cause.
+    fn connective(&self) -> &'static str {
+        if self.key().is_some() { " due to" } else { ":" }
+    }
+}
+
+impl From<String> for Conflict {
+    fn from(why: String) -> Conflict {
+        Conflict::Other(why)
+    }
+}
+
+impl From<&str> for Conflict {
+    fn from(why: &str) -> Conflict {
+        Conflict::Other(why.to_string())
+    }
+}
 
 /// Why a transaction could not go on; each kind has one SQLSTATE and says what the caller may do.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Error {
     /// 40001: certainly aborted (R22); a new attempt may succeed.
-    #[error("could not serialize access: {0}")]
-    Serialization(String),
+    #[error("could not serialize access{} {}", .0.connective(), .0)]
+    Serialization(Conflict),
     /// 40P01: certainly aborted; a new attempt may succeed.
     #[error("deadlock detected")]
     Deadlock,

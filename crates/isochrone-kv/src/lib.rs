@@ -25,7 +25,7 @@ mod txn;
 use std::pin::Pin;
 
 pub use counter::{counter_bytes, counter_value};
-pub use error::Error;
+pub use error::{Conflict, Error};
 pub use lock::{Lock, LockMode};
 pub use options::{ClockWaits, Committed, Isolation, LOCK_WAIT_MAX, Snapshot, TxnOptions};
 pub use read::{Computed, Offer, Page, ReadAs, ScanOptions};
@@ -33,7 +33,7 @@ pub use sort::by_key::{Sorted, Sorter};
 pub use status::{ClockInfo, LockRow, NodeInfo, ReplicaInfo, ShardInfo, TxnInfo, WalRow};
 pub use store::{Backfill, Gateway, KvStore, Told};
 pub use temp::{Extent, TempFile, TempSpace, damaged};
-pub use txn::{KvTxn, Savepoint};
+pub use txn::{Claim, KvTxn, Savepoint, StatementSnapshot};
 
 /// A boxed future, as trait objects need it. Ready at once when nothing has to be waited for.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

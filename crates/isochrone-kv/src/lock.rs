@@ -5,8 +5,9 @@ use crate::Error;
 
 /// Does a read also lock the row, and how strongly?
 ///
-/// A lock is taken first, waiting for it; the value returned is the newest committed one. Above READ
-/// COMMITTED, a row that changed since the snapshot ends in [`Error::Serialization`].
+/// A lock is taken first, waiting for it. If the row has changed since the snapshot, READ COMMITTED returns
+/// its newest value, REPEATABLE READ fails with [`Error::Serialization`], and SERIALIZABLE moves the snapshot
+/// if all earlier reads still hold. Below SERIALIZABLE, KEY SHARE minds only a deletion.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum Lock {
     /// No.

@@ -139,6 +139,21 @@ pub trait KvStore: Send + Sync {
     /// waited out and revoked first, after which it is not in the list: it reads the catalog again before it
     /// serves. `Err`: neither was possible within `wait_max`, and some may have heard it.
     fn tell_gateways<'a>(&'a self, message: Bytes, wait_max: Duration) -> BoxFuture<'a, Result<Told, Error>>;
+    /// The other nodes whose schema lease runs, in order.
+    fn gateways(&self) -> BoxFuture<'_, Result<Vec<NodeId>, Error>> {
+        Box::pin(async move {
+            let nodes = self.nodes().await?;
+            Ok(nodes.iter().filter(|n| n.live && n.node != self.node()).map(|n| n.node).collect())
+        })
+    }
+    /// Delivers a message to one other node ([`Gateway::told`]), in one attempt. `Err`: there is no answer
+    /// within `wait_max`, or a refusal; the node may have heard it all the same.
+    fn ask_gateway(
+        &self,
+        node: NodeId,
+        message: Bytes,
+        wait_max: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, Error>>;
     /// Sets the handler for `tell_gateways` of other nodes. Call it once, before anything is served.
     fn set_gateway(&self, handler: Arc<dyn Gateway>);
 }

@@ -8,9 +8,40 @@ use crate::{BoxFuture, Error, Isolation, Lock, Offer, Page, ScanOptions};
 #[cfg(doc)]
 use crate::{Snapshot, TxnOptions};
 
-/// A position in a transaction's write buffer.
+/// A position among a transaction's writes and locks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Savepoint(pub usize);
+pub struct Savepoint {
+    /// The number of writes before it.
+    pub writes: usize,
+    /// The number of locks and pins that a rollback to it keeps, of those that any rollback can undo.
+    pub locks: usize,
+}
+
+/// The snapshot of a statement that pauses while others run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StatementSnapshot {
+    /// See [`KvTxn::read_ts`].
+    pub read_ts: Timestamp,
+    /// See [`KvTxn::uncertain_to`].
+    pub uncertain_to: Timestamp,
+    /// When some of the nodes' clocks were observed for it ([`KvTxn::observe`]), or [`Timestamp::MIN`].
+    pub observed: Timestamp,
+}
+
+/// The answer to [`KvTxn::claim`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Claim {
+    /// Nobody has the key, and this transaction has locked it.
+    Free,
+    /// The key exists. The claim has left no lock on it.
+    Taken {
+        /// Its newest committed value, or the transaction's own.
+        value: Value,
+        /// That value is not in the snapshot. Never at SERIALIZABLE, where the snapshot moves or the claim
+        /// fails.
+        after_snapshot: bool,
+    },
+}
 
 /// A transaction. Dropping it unfinished rolls it back. After an error other than from `rollback_to`, only
 /// `rollback` makes sense (except where the error says that nothing happened: `ReadOnly`, `TooLarge`,
@@ -22,10 +53,24 @@ pub trait KvTxn: Send {
     fn read_ts(&self) -> Timestamp;
     /// A statement begins: at READ COMMITTED the snapshot moves to now.
     fn begin_statement(&mut self);
-    /// An earlier statement, a cursor, goes on: at READ COMMITTED the snapshot is again what
-    /// [`KvTxn::read_ts`] and [`KvTxn::uncertain_to`] said when it paused. [`KvTxn::begin_statement`] must
-    /// follow when it pauses again.
-    fn resume_statement(&mut self, read_ts: Timestamp, uncertain_to: Timestamp);
+    /// Makes a snapshot of which nothing was read yet certain: it moves above all that any node has
+    /// acknowledged, so that no read has to move it later, which could fail (OB1). It costs one round to the
+    /// other nodes of the region, and nothing on a single node. A statement that reads one key, or that can
+    /// be run again, can do without.
+    fn observe(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+    /// The snapshot of the running statement.
+    fn statement(&self) -> StatementSnapshot {
+        StatementSnapshot {
+            read_ts: self.read_ts(),
+            uncertain_to: self.uncertain_to(),
+            observed: Timestamp::MIN,
+        }
+    }
+    /// An earlier statement, such as a cursor, goes on: at READ COMMITTED the snapshot is again what
+    /// [`KvTxn::statement`] said when it paused. [`KvTxn::begin_statement`] must follow when it pauses again.
+    fn resume_statement(&mut self, snapshot: StatementSnapshot);
     /// Moves the snapshot to now at any level. Above READ COMMITTED it is [`Error::Serialization`] unless all
     /// that was read is still so (R5). Only for transactions that may write.
     fn refresh(&mut self) -> BoxFuture<'_, Result<(), Error>>;
@@ -36,9 +81,19 @@ pub trait KvTxn: Send {
     /// raises it to the end of a schema lease that was prolonged meanwhile, or lowers it to the end of what a
     /// schema change holds.
     fn set_max_ts(&mut self, max_ts: Timestamp);
-    /// The value of a key.
+    /// The value of a key. A lock is waited for and kept whether the key exists or not.
     fn get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>>;
-    /// The same, but it waits neither for the lock nor for a prepared write of the row. Then it
+    /// Locks a row as UPDATE, DELETE and SELECT FOR UPDATE do. It differs from [`KvTxn::get`] below
+    /// SERIALIZABLE: a row that the snapshot lacks is not waited for, and an absent row is not kept locked.
+    fn lock_row<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>>;
+    /// Locks a key and reads its newest committed value at any level. The snapshot stays, and earlier reads
+    /// of the key are forgotten: a write of it is validated from now on.
+    fn get_newest<'a>(&'a mut self, key: &'a [u8], lock: Lock)
+    -> BoxFuture<'a, Result<Option<Value>, Error>>;
+    /// Claims a unique key in order to insert it. Waits for who has claimed the key, or holds it with
+    /// [`Lock::Exclusive`], which is also the lock to announce for several claims.
+    fn claim<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<Claim, Error>>;
+    /// As [`KvTxn::lock_row`], but it waits neither for the lock nor for a prepared write of the row. Then it
     /// is [`Error::LockTimeout`], and nothing happened. A row that is not there (any more) is not kept
     /// locked.
     fn try_get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>>;
@@ -75,8 +130,8 @@ pub trait KvTxn: Send {
     /// Takes a row's lock without reading the row. It orders who waits for whom; nothing is validated for it.
     fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>>;
     /// Has COMMIT validate a range at every isolation level: the writes commit only if nobody else has
-    /// written there (deletions of absent keys count) above the present [`KvTxn::read_ts`]. Savepoints do not
-    /// undo it.
+    /// written there (deletions of absent keys count) above the present [`KvTxn::read_ts`]. A rollback to an
+    /// earlier savepoint undoes it.
     fn pin(&mut self, range: KeyRange) -> Result<(), Error>;
     /// Where the uncertainty window of the snapshot ends (R5): nothing above it was acknowledged before the
     /// snapshot was taken. Without a window, the snapshot itself.
@@ -95,13 +150,16 @@ pub trait KvTxn: Send {
     /// Buffers a write; `None` deletes. Sent only at commit. A key that this transaction read before (point
     /// or scan) is validated at commit: first committer wins.
     fn put(&mut self, key: Key, value: Option<Value>) -> Result<(), Error>;
+    /// As [`KvTxn::put`], for a key that belongs to a row which this transaction has locked or claimed, such
+    /// as an index entry. Below SERIALIZABLE, what was read of the key before does not count.
+    fn put_entry(&mut self, key: Key, value: Option<Value>) -> Result<(), Error>;
     /// Bytes buffered so far.
     fn buffered_bytes(&self) -> usize;
     /// Marks the buffer.
     fn savepoint(&mut self) -> Savepoint;
-    /// Drops writes since the mark. Reads stay in the read set. A read or lock that ended with a conflict or
-    /// a deadlock counts as abandoned: the transaction goes on at its snapshot, and COMMIT validates as
-    /// always.
+    /// Drops the writes, locks and pins since the mark. Reads stay in the read set. A read or lock that ended
+    /// with a conflict or a deadlock counts as abandoned: the transaction goes on at its snapshot, and COMMIT
+    /// validates as always.
     fn rollback_to(&mut self, savepoint: Savepoint);
     /// Releases the lock on a key and forgets the read of it. The transaction must have no write of the key,
     /// and none that depends on its value.

@@ -439,6 +439,19 @@ impl NodeServices for Services {
         Box::pin(self.cluster.liveness.tell(message, wait_max))
     }
 
+    fn gateways(&self) -> BoxFuture<'_, Result<Vec<NodeId>, Error>> {
+        Box::pin(self.cluster.liveness.others())
+    }
+
+    fn ask_gateway(
+        &self,
+        node: NodeId,
+        message: Bytes,
+        wait_max: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, Error>> {
+        Box::pin(self.cluster.liveness.ask(node, message, wait_max))
+    }
+
     fn set_gateway(&self, gateway: Arc<dyn Gateway>) {
         self.cluster.liveness.set_gateway(gateway);
     }

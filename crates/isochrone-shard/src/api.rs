@@ -329,6 +329,9 @@ pub trait ShardClient: Send + Sync {
     /// Gives back locks, by key. Never fails: locks are memory.
     fn unlock(&self, txn: TxnId, keys: &[Key]);
 
+    /// Lowers a lock to this mode. If that is lost, the lock stays as it is until it is given back.
+    fn downgrade(&self, _txn: TxnId, _key: &[u8], _mode: LockMode) {}
+
     /// R10: are these spans unchanged up to `ts`? Raises the cache. `Err(Conflict)`: they changed.
     fn validate<'a>(
         &'a self,

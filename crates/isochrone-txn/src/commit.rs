@@ -343,7 +343,9 @@ async fn run(coordinator: Arc<Coordinator>, request: Request) -> Result<Timestam
                 return Ok(candidate);
             }
             if candidate > max_ts {
-                return Err(Error::Serialization(format!("commit timestamp {candidate} is above {max_ts}")));
+                return Err(Error::Serialization(
+                    format!("commit timestamp {candidate} is above {max_ts}").into(),
+                ));
             }
             let Plan { mut pieces, all, elsewhere } =
                 plan(&coordinator, txn, candidate, max_ts, writes, validate, contended.as_ref());
@@ -439,19 +441,19 @@ pub(crate) struct GiveUp {
 
 impl GiveUp {
     fn refused(why: String) -> GiveUp {
-        GiveUp { error: Error::Serialization(why), certain: true }
+        GiveUp { error: Error::Serialization(why.into()), certain: true }
     }
 
     fn past_deadline() -> GiveUp {
         // Not final (R11.2): the tombstone may be gone.
         let certain = bank::has("past-deadline-is-abort");
-        GiveUp { error: Error::Serialization("a piece came after its deadline".to_string()), certain }
+        GiveUp { error: Error::Serialization("a piece came after its deadline".into()), certain }
     }
 
     fn unanswered(coordinator: &Coordinator, piece: &Piece, error: api::Error) -> GiveUp {
         let error = match error {
             api::Error::NotServed(_) | api::Error::NotLeader { .. } if moved(coordinator, piece) => {
-                Error::Serialization("a shard was split during the commit".to_string())
+                Error::Serialization("a shard was split during the commit".into())
             }
             e => not_committed(e),
         };
@@ -482,7 +484,7 @@ async fn commit_one(
             return Ok(Ok(c));
         }
         // Its own anchor: the refusal's record is the anchor's record.
-        Ok(Prepared::Refused(why)) => return Ok(Err(Error::Serialization(why))),
+        Ok(Prepared::Refused(why)) => return Ok(Err(Error::Serialization(why.into()))),
         Ok(Prepared::OutOfRange) => return Ok(Err(Error::Serialization(OUT_OF_RANGE.into()))),
         Ok(Prepared::Pushed(to)) => return Err(Pushed { to, piece, locks }),
         Ok(Prepared::PastDeadline) => GiveUp::past_deadline(),
@@ -547,9 +549,7 @@ async fn commit_many(
     match finish.decide(Decision::Commit(max)).await {
         Ok(AnchorReply::Decided(Decision::Commit(c))) => finish.committed(c, true).await,
         Ok(AnchorReply::Decided(Decision::Abort)) => {
-            finish
-                .aborted(Error::Serialization("recovered and aborted by another transaction".to_string()))
-                .await
+            finish.aborted(Error::Serialization("recovered and aborted by another transaction".into())).await
         }
         Ok(reply) => finish.unknown(format!("the anchor answers {reply:?}")).await,
         Err(e) => finish.give_up(GiveUp { error: not_committed(e), certain: false }).await,

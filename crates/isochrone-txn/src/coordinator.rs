@@ -382,8 +382,10 @@ impl Coordinator {
 /// committed.
 pub fn not_committed(error: api::Error) -> Error {
     match error {
-        api::Error::Conflict(why) => Error::Serialization(why),
-        api::Error::Uncertain(ts) => Error::Serialization(format!("a row changed at {ts} while it was read")),
+        api::Error::Conflict(why) => Error::Serialization(why.into()),
+        api::Error::Uncertain(ts) => {
+            Error::Serialization(format!("a row changed at {ts} while it was read").into())
+        }
         api::Error::Deadlock => Error::Deadlock,
         api::Error::LockTimeout(waited) => Error::LockTimeout(waited),
         e @ api::Error::BelowThreshold { .. } => Error::SnapshotTooOld(e.to_string()),

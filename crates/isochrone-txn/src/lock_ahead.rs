@@ -30,14 +30,27 @@ const KEYS_MAX: usize = 1_024;
 pub(crate) struct LockAhead {
     mode: Option<LockMode>,
     keys: VecDeque<Key>,
-    /// Of the first keys, which are locked: the snapshot above which the row had no version then.
-    unchanged: VecDeque<Option<Timestamp>>,
+    /// Of the first keys, which are locked.
+    unchanged: VecDeque<LockedAhead>,
+}
+
+#[derive(Clone, Copy)]
+struct LockedAhead {
+    /// The snapshot above which the row had no version when it was locked.
+    since: Option<Timestamp>,
+    /// The mode that was held before.
+    before: Option<LockMode>,
 }
 
 impl LockAhead {
     pub(crate) fn new(mut keys: Vec<Key>, mode: Option<LockMode>) -> LockAhead {
         keys.truncate(KEYS_MAX);
         LockAhead { mode, keys: keys.into(), unchanged: VecDeque::new() }
+    }
+
+    /// If the row was locked ahead and not asked for yet: the mode that was held before.
+    pub(crate) fn held_before(&self, key: &[u8]) -> Option<Option<LockMode>> {
+        self.keys.iter().zip(&self.unchanged).find(|(k, _)| *k == key).map(|(_, locked)| locked.before)
     }
 }
 
@@ -53,10 +66,17 @@ impl Txn {
             self.lock_announced(mode).await;
         }
         self.announced.keys.pop_front();
-        self.announced.unchanged.pop_front() == Some(Some(self.read_ts))
+        self.announced.unchanged.pop_front().is_some_and(|locked| locked.since == Some(self.read_ts))
+    }
+
+    /// LA3.
+    pub(crate) fn has_many_locks(&self) -> bool {
+        let config = &self.coordinator.config;
+        self.locks.len() >= config.staging.escalate_locks.min(config.memory.share() / 4 / LOCK_BYTES)
     }
 
     async fn lock_announced(&mut self, mode: LockMode) {
+        let escalate = self.has_many_locks();
         let client = &self.coordinator.client;
         let keys = self.announced.keys.make_contiguous();
         let shard = client.route_key(&keys[0]);
@@ -65,25 +85,25 @@ impl Txn {
         if keys.len() < 2 || !fits || !self.coordinator.config.version.has(version::STAGING) {
             return;
         }
-        let config = &self.coordinator.config;
-        let escalate =
-            self.locks.len() >= config.staging.escalate_locks.min(config.memory.share() / 4 / LOCK_BYTES);
         if escalate && mode >= LockMode::NoKeyUpdate {
             self.escalated = Some(self.escalated.map_or(mode, |held| held.min(mode)));
         }
         for key in if escalate { &keys[..1] } else { keys } {
-            self.locks.entry(key).or_default(); // X3
+            self.undo.lock(key, *self.locks.entry(key).or_default()); // X3
         }
         let Ok(granted) = client.lock_many(self.id, keys, mode, self.read_ts, escalate).await else {
             return self.announced.keys.clear();
         };
         for (key, locked) in keys.iter().zip(granted) {
+            let before = self.locks.get(key).copied().flatten();
             // A row that has changed is asked for again by itself, which moves the snapshot.
             if !locked.waited && (!escalate || *key == keys[0]) {
                 let held = self.locks.entry(key).or_default();
                 *held = Some(mode).max(*held);
             }
-            self.announced.unchanged.push_back((!locked.waited).then_some(self.read_ts));
+            self.announced
+                .unchanged
+                .push_back(LockedAhead { since: (!locked.waited).then_some(self.read_ts), before });
         }
     }
 }

@@ -61,6 +61,8 @@ pub(crate) struct Known {
 struct Point {
     seen: Timestamp,
     locked: bool,
+    /// No span that is read later raises `seen` (RS4).
+    written: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -139,13 +141,14 @@ impl ReadSet {
         self.bytes + self.pin_bytes + self.cut_bytes
     }
 
-    /// RS5.
-    pub fn pin(&mut self, KeyRange { start, end }: KeyRange, seen: Timestamp) {
-        let bytes = start.len() + end.len() + ITEM_BYTES;
+    /// RS5. False: the range was pinned before.
+    pub fn pin(&mut self, KeyRange { start, end }: KeyRange, seen: Timestamp) -> bool {
+        let (bytes, before) = (start.len() + end.len() + ITEM_BYTES, self.pin_bytes);
         self.pins.entry((start, end)).or_insert_with(|| {
             self.pin_bytes += bytes;
             seen
         });
+        let is_new = self.pin_bytes > before;
         if self.pin_bytes > self.bytes_max {
             self.joins += 1;
             let pins =
@@ -155,6 +158,15 @@ impl ReadSet {
                 .map(|(start, end, seen)| ((start, end), seen))
                 .collect();
             self.pin_bytes = self.pins.keys().map(|(start, end)| start.len() + end.len() + ITEM_BYTES).sum();
+        }
+        is_new
+    }
+
+    /// Undoes a pin. Once pins may have been joined (RS3), a range may stand for others, and all stay.
+    pub fn unpin(&mut self, KeyRange { start, end }: KeyRange) {
+        let bytes = start.len() + end.len() + ITEM_BYTES;
+        if self.joins == 0 && self.pins.remove(&(start, end)).is_some() {
+            self.pin_bytes -= bytes;
         }
     }
 
@@ -189,19 +201,27 @@ impl ReadSet {
         self.points.contains_key(key)
     }
 
-    /// A row was read.
-    pub fn point(&mut self, key: impl AsRef<[u8]>, seen: Timestamp, locked: bool) {
+    /// A row was read. True: it was not locked before.
+    pub fn point(&mut self, key: impl AsRef<[u8]>, seen: Timestamp, locked: bool) -> bool {
         self.pending = None;
         match self.points.entry(key.as_ref()) {
-            Entry::Occupied(point) if point.get().locked => {} // RS2
+            Entry::Occupied(point) if point.get().locked => return false, // RS2
             Entry::Occupied(mut point) => {
-                _ = point.insert(Point { seen: seen.max(point.get().seen), locked })
+                _ = point.insert(Point { seen: seen.max(point.get().seen), locked, written: false })
             }
             Entry::Vacant(point) => {
                 self.bytes += key.as_ref().len() + ITEM_BYTES;
-                point.insert(Point { seen, locked });
+                point.insert(Point { seen, locked, written: false });
                 self.keep_bound();
             }
+        }
+        true
+    }
+
+    /// The lock of a row was released or lowered. Its read stays, as one without a lock.
+    pub fn unlock(&mut self, key: &[u8]) {
+        if let Some(point) = self.points.get_mut(key) {
+            point.locked = false;
         }
     }
 
@@ -217,7 +237,10 @@ impl ReadSet {
     /// says nothing of what lies beneath: the row stays known as it is now (RS4).
     pub fn keep_as_known(&mut self, key: &[u8]) {
         if let Some(seen) = self.seen(key) {
-            self.point(key, seen, true);
+            self.point(key, seen, false);
+            if let Some(point) = self.points.get_mut(key) {
+                point.written = true;
+            }
         }
     }
 
@@ -228,7 +251,8 @@ impl ReadSet {
             return;
         }
         if range.is_point() {
-            return self.point(range.start, seen, false);
+            self.point(range.start, seen, false);
+            return;
         }
         self.assign(range, seen);
         self.keep_bound();
@@ -333,7 +357,7 @@ impl ReadSet {
 
     fn seen_with(&self, key: &[u8], point: Option<&Point>) -> Option<Timestamp> {
         if let Some(p) = point
-            && p.locked
+            && (p.locked || p.written)
         {
             return Some(p.seen.max(self.base));
         }
@@ -398,7 +422,7 @@ impl ReadSet {
     /// rows keep what they have (RS2): they are validated from there anyway.
     pub fn validated_from(&mut self, from: Timestamp, ts: Timestamp) {
         for point in self.points.values_mut() {
-            if point.seen >= from && !point.locked {
+            if point.seen >= from && !point.locked && !point.written {
                 point.seen = point.seen.max(ts);
             }
         }
@@ -427,7 +451,7 @@ impl ReadSet {
         let mut locked: Vec<(Key, Key, Timestamp)> = Vec::new();
         for (key, p) in std::mem::take(&mut self.points).into_entries() {
             let end = KeyRange::point(&key).end;
-            if p.locked { &mut locked } else { &mut items }.push((key, end, p.seen.max(base)));
+            if p.locked || p.written { &mut locked } else { &mut items }.push((key, end, p.seen.max(base)));
         }
         for (start, s) in std::mem::take(&mut self.spans) {
             items.push((start, s.end, s.seen.max(base)));
@@ -575,7 +599,7 @@ mod tests {
     #[test]
     fn pins_survive_joining() {
         let (mut set, key) = (ReadSet::with_bound(1_000), |n: u64| format!("one index {n:03}").into_bytes());
-        (0..200).for_each(|n| set.pin(KeyRange::point(&key(n)), ts(n)));
+        (0..200).for_each(|n| assert!(set.pin(KeyRange::point(&key(n)), ts(n))));
         assert!(set.memory_bytes() <= 1_000);
         assert!((0..200).all(|n| set.pinned().any(|s| s.range.contains(&key(n)) && s.seen <= ts(n))));
     }

@@ -106,7 +106,7 @@ mod tests {
     async fn repeats_only_what_is_certainly_aborted() {
         let store = FakeStore::new();
         for (error, times) in [
-            (Error::Serialization(String::new()), 5),
+            (Error::Serialization("".into()), 5),
             (Error::Deadlock, 5),
             (Error::SnapshotTooOld(String::new()), 5),
             (Error::Unknown(String::new()), 1),

@@ -146,7 +146,7 @@ async fn send(coordinator: &Coordinator, piece: Piece) -> Result<(usize, End), E
     drop(room);
     match answer {
         Ok(Prepared::Staged) => return Ok((at, End::Staged)),
-        Ok(Prepared::Refused(why)) => return Err(Error::Serialization(why)),
+        Ok(Prepared::Refused(why)) => return Err(Error::Serialization(why.into())),
         Ok(Prepared::PastDeadline) => {
             return Err(Error::Unavailable(
                 "its rows are written too slowly for a transaction of this size".into(),
@@ -259,7 +259,7 @@ pub(crate) async fn conclude(
         Ok(AnchorReply::Decided(Decision::Commit(c))) => finish.committed(c, true).await,
         Ok(AnchorReply::Decided(Decision::Abort)) => {
             let why = "recovered and aborted by another transaction".to_string();
-            finish.aborted(Error::Serialization(why)).await
+            finish.aborted(Error::Serialization(why.into())).await
         }
         Ok(reply) => finish.unknown(format!("the anchor answers {reply:?}")).await,
         Err(e) => finish.give_up(GiveUp { error: not_committed(e), certain: false }).await,
@@ -285,7 +285,7 @@ async fn fix(
     while let Some(answer) = answers.next().await {
         match answer {
             Ok(Prepared::At(p)) if p >= candidate => c = c.max(p),
-            Ok(Prepared::Refused(why)) => return Err(Error::Serialization(why)),
+            Ok(Prepared::Refused(why)) => return Err(Error::Serialization(why.into())),
             Ok(other) => return Err(Error::Internal(format!("a staged piece was answered with {other:?}"))),
             Err(e) => return Err(not_committed(e)),
         }

@@ -77,6 +77,15 @@ pub trait NodeServices: Send + Sync {
     fn transfer_leader<'a>(&'a self, shard: ShardId, to: NodeId) -> BoxFuture<'a, Result<(), Error>>;
     /// See [`KvStore::tell_gateways`].
     fn tell_gateways<'a>(&'a self, message: Bytes, wait_max: Duration) -> BoxFuture<'a, Result<Told, Error>>;
+    /// See [`KvStore::gateways`].
+    fn gateways(&self) -> BoxFuture<'_, Result<Vec<NodeId>, Error>>;
+    /// See [`KvStore::ask_gateway`].
+    fn ask_gateway(
+        &self,
+        node: NodeId,
+        message: Bytes,
+        wait_max: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, Error>>;
     /// See [`KvStore::set_gateway`].
     fn set_gateway(&self, handler: Arc<dyn Gateway>);
 }
@@ -299,6 +308,19 @@ impl KvStore for Store {
 
     fn tell_gateways<'a>(&'a self, message: Bytes, wait_max: Duration) -> BoxFuture<'a, Result<Told, Error>> {
         self.services.tell_gateways(message, wait_max)
+    }
+
+    fn gateways(&self) -> BoxFuture<'_, Result<Vec<NodeId>, Error>> {
+        self.services.gateways()
+    }
+
+    fn ask_gateway(
+        &self,
+        node: NodeId,
+        message: Bytes,
+        wait_max: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, Error>> {
+        self.services.ask_gateway(node, message, wait_max)
     }
 
     fn set_gateway(&self, handler: Arc<dyn Gateway>) {

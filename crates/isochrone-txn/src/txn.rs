@@ -35,9 +35,8 @@
 //! skipped are not in V, at no level; a row that is returned is, by its lock. With a wait of zero a row that
 //! is gone when its lock is granted is given back and forgotten as well.
 //!
-//! Every locked row is in V, whatever the mode. KEY SHARE lets others change the row (but for its key): who
-//! changes it and who holds it do not wait for each other, and if the change is committed first, the holder's
-//! COMMIT is a conflict.
+//! Every locked row is in V. KEY SHARE lets others change the row (but for its key), and neither waits for the
+//! other. If the change is committed first, the holder's COMMIT is a conflict at SERIALIZABLE only (X11).
 //!
 //! At READ COMMITTED a row read under its lock is read at a timestamp of its own, while the statement's
 //! snapshot stays: as in PostgreSQL, an UPDATE sees the newest version of the rows it waited for, and no new
@@ -46,7 +45,9 @@
 mod locking;
 mod pushdown;
 mod scan;
+mod undo;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,10 +56,13 @@ use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, Value, bank, versio
 use isochrone_kv::buffer::WriteBuffer;
 use isochrone_kv::key_map::KeyMap;
 use isochrone_kv::{
-    Error, Isolation, KvTxn, Lock, Offer, Page, Savepoint, ScanOptions, Snapshot, TxnOptions,
+    Claim, Error, Isolation, KvTxn, Lock, Offer, Page, Savepoint, ScanOptions, Snapshot, StatementSnapshot,
+    TxnOptions,
 };
 use isochrone_shard::api::{self, BoxFuture, LockMode, ReadAs, Seen};
 
+use self::locking::LockIf;
+use self::undo::UndoLog;
 use crate::commit::{stage_if_large, unlock};
 use crate::contention::Permits;
 use crate::coordinator::{Coordinator, not_committed};
@@ -99,6 +103,9 @@ pub(crate) struct Txn {
     prefetch: Option<Box<Prefetch>>,
     /// Asked for (X3), and the strongest mode granted.
     pub(crate) locks: KeyMap<Option<LockMode>>,
+    /// Rows that were read under KEY SHARE below SERIALIZABLE (X11).
+    pub(crate) key_shared: BTreeSet<Key>,
+    pub(crate) undo: UndoLog,
     /// The last row that another transaction held or had just changed.
     pub(crate) contended: Option<Key>,
     pub(crate) announced: LockAhead,
@@ -198,6 +205,8 @@ impl Txn {
             ahead: ReadAhead::default(),
             prefetch: None,
             locks: KeyMap::default(),
+            key_shared: BTreeSet::new(),
+            undo: UndoLog::default(),
             contended: None,
             announced: LockAhead::default(),
             failed,
@@ -261,6 +270,10 @@ impl Txn {
 
     fn who(&self, ts: Timestamp, uncertain_to: Timestamp) -> ReadAs {
         ReadAs { txn: self.id, ts, uncertain_to: uncertain_to.max(ts) }
+    }
+
+    fn at_snapshot(&self) -> ReadAs {
+        self.who(self.read_ts, self.uncertain_to)
     }
 
     /// An operation begins: a read that was abandoned before it goes into V (R7). At READ COMMITTED V holds
@@ -350,7 +363,8 @@ impl Txn {
         let now = self.buffer.memory_bytes()
             + self.spilled.memory_bytes()
             + self.reads.memory_bytes()
-            + self.locks.len() * LOCK_BYTES;
+            + self.undo.memory_bytes()
+            + (self.locks.len() + self.key_shared.len()) * LOCK_BYTES;
         let held = self.memory.held();
         if now <= held {
             self.memory.shrink(held - now);
@@ -390,45 +404,53 @@ impl Txn {
         &mut self,
         key: &[u8],
         mode: Option<LockMode>,
+        only_if: LockIf,
         wait_max: Duration,
     ) -> Result<Option<Value>, Error> {
-        if mode.is_some() && self.options.read_only {
-            return Err(Error::ReadOnly);
-        }
         if let Some(own) = self.own(key)? {
             if let Some(mode) = mode
                 && self.may_need_lock(key, mode)
                 && (wait_max.is_zero() || !self.lock_ahead(key, mode).await)
             {
-                self.lock(key, mode, wait_max).await?;
+                self.lock_within(key, mode, wait_max).await?;
             }
             return Ok(own);
+        }
+        if let Some(mode) = mode {
+            return self.get_locked(key, mode, only_if, wait_max).await;
         }
         let tracked = self.tracks_reads();
         if tracked {
             self.reads.begin(KeyRange::point(key)); // X1
         }
-        let held = mode.and_then(|_| *self.locks.get(key)?);
-        let (seen, at) = match mode {
-            None => self.read_at_snapshot(key).await?,
-            Some(mode) => self.read_locked(key, mode, wait_max).await?,
-        };
-        if seen.is_none() && mode.is_some() && held.is_none() && wait_max.is_zero() {
-            self.reads.forget_pending();
-            self.locks.remove(key);
-            self.coordinator.client.unlock(self.id, &[key.to_vec()]);
-            return Ok(None);
-        }
+        let (seen, at) = self.read_at_snapshot(key).await?;
         if tracked {
-            self.reads.point(key, at, mode.is_some());
-            // Under KEY SHARE others may have changed the row, which is there still.
-            if held == Some(LockMode::KeyShare) && mode > held && seen.is_some() {
-                self.reads.relocked(key, at);
-            }
+            self.reads.point(key, at, false);
         }
         // When an absent row was deleted is not told.
         self.seen(seen.as_ref().map_or(at, |s| s.ts)).await?;
         Ok(seen.map(|s| s.value))
+    }
+
+    /// As [`Txn::start`], for an operation on one key.
+    async fn start_on_key(&mut self, lock: Lock) -> Result<(), Error> {
+        self.start().await?;
+        self.count()?;
+        if lock != Lock::None && self.options.read_only { Err(Error::ReadOnly) } else { Ok(()) }
+    }
+
+    fn get_if<'a>(
+        &'a mut self,
+        key: &'a [u8],
+        lock: Lock,
+        only_if: LockIf,
+    ) -> BoxFuture<'a, Result<Option<Value>, Error>> {
+        Box::pin(async move {
+            self.start_on_key(lock).await?;
+            self.wait_for_permit(key, lock == Lock::None).await;
+            let wait_max = self.options.lock_wait_max;
+            self.get_at(key, lock.mode(), only_if, wait_max).await.map_err(|e| self.fail(e))
+        })
     }
 
     /// The row at the snapshot, if a scan that was or is now made for its neighbours as well can say.
@@ -471,7 +493,7 @@ impl Txn {
                 Err(e) => return Err(not_committed(e)),
             }
         }
-        Err(Error::Serialization("the row changed again and again while it was read".to_string()))
+        Err(Error::Serialization("the row changed again and again while it was read".into()))
     }
 
     async fn peek_at(&mut self, key: &[u8]) -> Result<Option<Value>, Error> {
@@ -522,7 +544,7 @@ impl KvTxn for Txn {
         }
     }
 
-    fn resume_statement(&mut self, read_ts: Timestamp, uncertain_to: Timestamp) {
+    fn resume_statement(&mut self, StatementSnapshot { read_ts, uncertain_to, .. }: StatementSnapshot) {
         if !self.above_read_committed() {
             (self.read_ts, self.statement_ts, self.uncertain_to) = (read_ts, read_ts, uncertain_to);
         }
@@ -543,6 +565,7 @@ impl KvTxn for Txn {
 
     fn restart(&mut self, isolation: Isolation) {
         (self.buffer, self.spilled, self.ahead, self.announced) = Default::default();
+        (self.key_shared, self.undo) = Default::default();
         self.reads = empty_read_set(&self.coordinator);
         self.options.isolation = isolation;
         self.take_snapshot();
@@ -565,20 +588,38 @@ impl KvTxn for Txn {
     }
 
     fn get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>> {
+        self.get_if(key, lock, LockIf::Always)
+    }
+
+    fn lock_row<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>> {
+        // At SERIALIZABLE the absence is validated, and waiting for who inserts the row saves a conflict.
+        let is_serializable = self.options.isolation == Isolation::Serializable;
+        self.get_if(key, lock, if is_serializable { LockIf::Always } else { LockIf::Present })
+    }
+
+    fn get_newest<'a>(
+        &'a mut self,
+        key: &'a [u8],
+        lock: Lock,
+    ) -> BoxFuture<'a, Result<Option<Value>, Error>> {
         Box::pin(async move {
-            self.start().await?;
-            self.count()?;
-            self.wait_for_permit(key, lock == Lock::None).await;
-            let wait_max = self.options.lock_wait_max;
-            self.get_at(key, lock.mode(), wait_max).await.map_err(|e| self.fail(e))
+            self.start_on_key(lock).await?;
+            self.get_newest_at(key, lock.mode()).await.map_err(|e| self.fail(e))
+        })
+    }
+
+    fn claim<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<Claim, Error>> {
+        Box::pin(async move {
+            self.start_on_key(Lock::Exclusive).await?;
+            self.wait_for_permit(key, false).await;
+            self.claim_at(key).await.map_err(|e| self.fail(e))
         })
     }
 
     fn try_get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>> {
         Box::pin(async move {
-            self.start().await?;
-            self.count()?;
-            self.get_at(key, lock.mode(), Duration::ZERO).await.map_err(|e| self.fail(e))
+            self.start_on_key(lock).await?;
+            self.get_at(key, lock.mode(), LockIf::Present, Duration::ZERO).await.map_err(|e| self.fail(e))
         })
     }
 
@@ -634,22 +675,19 @@ impl KvTxn for Txn {
 
     fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            self.start().await?;
-            self.count()?;
-            if self.options.read_only {
-                return Err(Error::ReadOnly);
-            }
+            self.start_on_key(lock).await?;
             let Some(mode) = lock.mode() else { return Ok(()) };
-            if self.own(key)?.is_some() && !self.may_need_lock(key, mode) || self.lock_ahead(key, mode).await
-            {
+            if self.own(key)?.is_some() && !self.may_need_lock(key, mode) {
                 return Ok(());
             }
-            self.lock(key, mode, self.options.lock_wait_max).await.map_err(|e| self.fail(e))
+            self.lock(key, mode).await.map_err(|e| self.fail(e))
         })
     }
 
     fn pin(&mut self, range: KeyRange) -> Result<(), Error> {
-        self.reads.pin(range, self.read_ts);
+        if self.reads.pin(range.clone(), self.read_ts) {
+            self.undo.pin(range);
+        }
         self.count()
     }
 
@@ -669,12 +707,20 @@ impl KvTxn for Txn {
         self.count()
     }
 
+    fn put_entry(&mut self, key: Key, value: Option<Value>) -> Result<(), Error> {
+        // Whoever wrote the entry last held the row's lock, and has committed below the clock.
+        if self.options.isolation != Isolation::Serializable && self.reads.seen(&key).is_some() {
+            self.reads.point(&key, self.coordinator.clock.last(), false);
+        }
+        self.put(key, value)
+    }
+
     fn buffered_bytes(&self) -> usize {
         if self.buffer.is_empty() { self.staged_bytes } else { self.buffer.bytes() + self.spilled.bytes }
     }
 
     fn savepoint(&mut self) -> Savepoint {
-        self.buffer.savepoint()
+        Savepoint { locks: self.undo.mark(), ..self.buffer.savepoint() }
     }
 
     fn rollback_to(&mut self, savepoint: Savepoint) {
@@ -685,14 +731,14 @@ impl KvTxn for Txn {
         }
         self.announced = LockAhead::default();
         self.buffer.rollback_to(savepoint);
-        self.spilled.rollback_to(savepoint.0);
+        self.spilled.rollback_to(savepoint.writes);
+        self.undo_locks(savepoint.locks);
     }
 
     fn release(&mut self, key: &[u8]) {
         self.reads.take(key);
-        if self.locks.remove(key).is_some() {
-            self.coordinator.client.unlock(self.id, &[key.to_vec()]);
-        }
+        self.key_shared.remove(key);
+        self.restore_lock(key, None);
     }
 
     fn hide(&mut self, since: Savepoint) {

@@ -257,6 +257,8 @@ pub struct ErrorFields {
     pub constraint: Option<String>,
     /// PostgreSQL's routine for this error, where drivers act on its name.
     pub routine: Option<&'static str>,
+    /// Of a 40001 from the store: its cause, with a key by which the session can name the table.
+    pub conflict: Option<isochrone_kv::Conflict>,
 }
 
 /// An SQL error: one word wide, so that results stay small.
@@ -313,6 +315,7 @@ impl Error {
             column: None,
             constraint: None,
             routine: None,
+            conflict: None,
         }))
     }
 

@@ -9,8 +9,11 @@ use crate::{Error, SqlState};
 pub fn kv_error(e: kv::Error) -> Error {
     let message = e.to_string();
     match e {
-        kv::Error::Serialization(_) => Error::new(SqlState::SERIALIZATION_FAILURE, message)
-            .with_hint("The transaction might succeed if retried."),
+        kv::Error::Serialization(conflict) => {
+            let mut error = Error::new(SqlState::SERIALIZATION_FAILURE, message);
+            error.conflict = Some(conflict);
+            error.with_hint("The transaction might succeed if retried.")
+        }
         kv::Error::Deadlock => Error::new(SqlState::DEADLOCK_DETECTED, message),
         kv::Error::LockTimeout(_) => {
             Error::new(SqlState::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")

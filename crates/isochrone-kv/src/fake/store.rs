@@ -261,6 +261,23 @@ impl KvStore for FakeStore {
         })
     }
 
+    fn ask_gateway(
+        &self,
+        node: NodeId,
+        message: Bytes,
+        wait_max: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, Error>> {
+        Box::pin(async move {
+            let silent = || Error::Unavailable(format!("node {node} does not answer"));
+            let is_cut_off = |node| self.shared.nodes().get(&node).is_none_or(|member| member.cut_off);
+            if is_cut_off(self.node) || is_cut_off(node) {
+                return Err(silent());
+            }
+            let (_, answer) = self.tell(node, message, wait_max).await.ok_or_else(silent)??;
+            answer.map_err(Error::Unavailable)
+        })
+    }
+
     fn set_gateway(&self, handler: Arc<dyn Gateway>) {
         if let Some(member) = self.shared.nodes().get_mut(&self.node) {
             member.gateway = Some(handler);

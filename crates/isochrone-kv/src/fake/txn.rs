@@ -10,7 +10,8 @@ use super::Shared;
 use super::state::State;
 use crate::buffer::{WriteBuffer, covered};
 use crate::{
-    BoxFuture, Error, Isolation, KvTxn, Lock, LockMode, Page, Savepoint, ScanOptions, Snapshot, TxnOptions,
+    BoxFuture, Claim, Conflict, Error, Isolation, KvTxn, Lock, LockMode, Page, Savepoint, ScanOptions,
+    Snapshot, StatementSnapshot, TxnOptions,
 };
 
 pub(super) struct FakeTxn {
@@ -23,6 +24,8 @@ pub(super) struct FakeTxn {
     spans: Vec<(KeyRange, Timestamp)>,
     locked: BTreeSet<Key>,
     pins: Vec<(KeyRange, Timestamp)>,
+    /// What a rollback undoes, in order: a lock with the mode that was held before, or else a pin.
+    taken: Vec<Option<(Key, Option<LockMode>)>>,
 }
 
 impl FakeTxn {
@@ -37,6 +40,7 @@ impl FakeTxn {
             spans: Vec::new(),
             locked: BTreeSet::new(),
             pins: Vec::new(),
+            taken: Vec::new(),
         }
     }
 
@@ -46,13 +50,12 @@ impl FakeTxn {
     }
 
     fn validate(&self, state: &State) -> Result<(), Error> {
-        let fail =
-            |key: &[u8]| Err(Error::Serialization(format!("key {key:02x?} changed since it was read")));
         for key in self.buffer.history().map(|(key, _)| key).chain(self.locked.iter().map(Vec::as_slice)) {
             if self.seen(key).is_some_and(|seen| state.newest(key) > seen) {
-                return fail(key);
+                return Err(Error::Serialization(Conflict::Updated(key.to_vec())));
             }
         }
+        let fail = |key: &Key| Err(Error::Serialization(Conflict::ReadChanged(key.clone())));
         if let Some((range, _)) = self.pins.iter().find(|(range, seen)| state.changed(range, *seen)) {
             return fail(&range.start);
         }
@@ -71,7 +74,45 @@ impl FakeTxn {
         Ok(())
     }
 
+    /// The mode in which it holds a key.
+    fn held(&self, key: &[u8]) -> Option<LockMode> {
+        self.shared.lock().locks.get(key)?.get(&self.id).copied()
+    }
+
+    /// Lowers a lock to this mode, or releases it.
+    fn restore_lock(&mut self, key: &[u8], mode: Option<LockMode>) {
+        let mut state = self.shared.lock();
+        if let Some(holders) = state.locks.get_mut(key) {
+            match mode {
+                Some(mode) => _ = holders.entry(self.id).and_modify(|held| *held = mode),
+                None => _ = holders.remove(&self.id),
+            }
+            if holders.is_empty() {
+                state.locks.remove(key);
+            }
+        }
+        if mode <= Some(LockMode::KeyShare) {
+            self.locked.remove(key);
+        }
+        self.shared.unlocked.notify_waiters();
+    }
+
+    /// Moves the snapshot to the present, if everything that was read is still so.
+    fn move_up(&mut self) -> Result<(), Error> {
+        let mut state = self.shared.lock();
+        let points = self.points.iter().filter(|(key, seen)| state.newest(key) > **seen).map(|(key, _)| key);
+        let spans = self.spans.iter().filter(|(range, seen)| state.changed(range, *seen));
+        if let Some(key) = points.chain(spans.map(|(range, _)| &range.start)).next() {
+            return Err(Error::Serialization(Conflict::ReadChanged(key.clone())));
+        }
+        self.read_ts = state.tick();
+        Ok(())
+    }
+
     async fn lock(&mut self, key: &[u8], mode: LockMode, wait_max: Duration) -> Result<(), Error> {
+        if self.options.read_only {
+            return Err(Error::ReadOnly);
+        }
         let mut timeout: BoxFuture<'static, ()> = match &self.shared.timer {
             Some(timer) => timer.sleep(wait_max),
             None => Box::pin(std::future::pending()),
@@ -85,8 +126,11 @@ impl FakeTxn {
                 state.waits.remove(&self.id);
                 if state.blockers(self.id, key, mode).next().is_none() {
                     let holders = state.locks.entry(key.to_vec()).or_default();
-                    let held = holders.entry(self.id).or_insert(mode);
-                    *held = mode.max(*held);
+                    let before = holders.get(&self.id).copied();
+                    if before < Some(mode) {
+                        holders.insert(self.id, mode);
+                        self.taken.push(Some((key.to_vec(), before)));
+                    }
                     return Ok(());
                 }
                 if wait_max.is_zero() {
@@ -108,52 +152,85 @@ impl FakeTxn {
         }
     }
 
+    /// `only_rows`: as [`KvTxn::lock_row`].
     async fn get_locked(
         &mut self,
         key: &[u8],
         lock: Lock,
         wait_max: Duration,
+        only_rows: bool,
     ) -> Result<Option<Value>, Error> {
-        if let Some(mode) = lock.mode() {
-            if self.options.read_only {
-                return Err(Error::ReadOnly);
+        let (own, held) = (self.buffer.get(key).cloned(), self.held(key));
+        let old = self.shared.lock().get(key, self.read_ts);
+        let Some(mode) =
+            lock.mode().filter(|_| self.options.read_only || !only_rows || own.is_some() || old.is_some())
+        else {
+            if own.is_none() && lock == Lock::None {
+                let seen = self.points.entry(key.to_vec()).or_insert(self.read_ts);
+                *seen = self.read_ts.max(*seen);
             }
-            self.lock(key, mode, wait_max).await?;
-            self.locked.insert(key.to_vec());
+            return Ok(own.unwrap_or(old));
+        };
+        self.lock(key, mode, wait_max).await?;
+        if let Some(own) = own {
+            return Ok(own);
+        }
+        let (now, changed) = {
             let mut state = self.shared.lock();
-            if state.newest(key) > self.read_ts {
-                if self.options.isolation != Isolation::ReadCommitted
-                    && !(wait_max.is_zero() && self.unchanged(&state))
-                {
-                    return Err(Error::Serialization("row changed since the snapshot was taken".to_string()));
-                }
-                self.read_ts = state.tick();
-                if self.options.isolation != Isolation::ReadCommitted {
-                    self.points.values_mut().for_each(|seen| *seen = self.read_ts);
-                    self.spans.iter_mut().for_each(|(_, seen)| *seen = self.read_ts);
-                }
-            }
+            (state.tick(), state.newest(key) > self.read_ts)
+        };
+        let mut value = self.shared.lock().get(key, now);
+        let is_serializable = self.options.isolation == Isolation::Serializable;
+        let minds_changes = mode > LockMode::KeyShare || is_serializable;
+        match (self.options.isolation, &value) {
+            _ if !changed => {}
+            (Isolation::Serializable, _) => self.move_up()?,
+            (_, Some(_)) if !minds_changes && old.is_some() => value = old,
+            (Isolation::ReadCommitted, _) => {}
+            (_, Some(_)) => return Err(Error::Serialization(Conflict::Updated(key.to_vec()))),
+            (_, None) if old.is_some() => return Err(Error::Serialization(Conflict::Deleted(key.to_vec()))),
+            (_, None) => {}
         }
-        if let Some(own) = self.buffer.get(key) {
-            return Ok(own.clone());
+        if value.is_none() && only_rows {
+            self.restore_lock(key, held);
+        } else if minds_changes {
+            self.locked.insert(key.to_vec());
+            self.points.insert(key.to_vec(), now);
         }
-        let value = self.shared.lock().get(key, self.read_ts);
-        if value.is_none() && lock != Lock::None && wait_max.is_zero() {
-            if let Some(holders) = self.shared.lock().locks.get_mut(key) {
-                holders.remove(&self.id);
-            }
-            self.locked.remove(key);
-            self.shared.unlocked.notify_waiters();
-            return Ok(None);
-        }
-        self.points.insert(key.to_vec(), self.read_ts);
         Ok(value)
     }
 
-    /// Is everything that was read still so?
-    fn unchanged(&self, state: &State) -> bool {
-        self.points.iter().all(|(key, seen)| state.newest(key) <= *seen)
-            && self.spans.iter().all(|(range, seen)| !state.changed(range, *seen))
+    async fn claim_key(&mut self, key: &[u8]) -> Result<Claim, Error> {
+        match self.buffer.get(key) {
+            Some(Some(value)) => return Ok(Claim::Taken { value: value.clone(), after_snapshot: false }),
+            Some(None) if self.held(key) == Some(LockMode::Update) => return Ok(Claim::Free),
+            _ => {}
+        }
+        let (held, is_own) = (self.held(key), self.buffer.get(key).is_some());
+        let exists = !is_own && self.shared.lock().get(key, Timestamp::MAX).is_some();
+        let is_serializable = self.options.isolation == Isolation::Serializable;
+        if exists {
+            self.lock(key, LockMode::KeyShare, self.options.lock_wait_max).await?;
+            self.restore_lock(key, held);
+        }
+        if is_own || self.shared.lock().get(key, Timestamp::MAX).is_none() {
+            self.lock(key, LockMode::Update, self.options.lock_wait_max).await?;
+        }
+        let now = self.shared.lock().tick();
+        let Some(value) = self.shared.lock().get(key, now).filter(|_| !is_own) else {
+            self.locked.insert(key.to_vec());
+            let seen = self.seen(key).filter(|_| is_serializable);
+            self.points.insert(key.to_vec(), seen.unwrap_or(now));
+            return Ok(Claim::Free);
+        };
+        self.restore_lock(key, held);
+        if is_serializable {
+            if self.shared.lock().newest(key) > self.read_ts {
+                self.move_up()?;
+            }
+            self.points.insert(key.to_vec(), self.read_ts);
+        }
+        Ok(Claim::Taken { value, after_snapshot: self.shared.lock().newest(key) > self.read_ts })
     }
 }
 
@@ -178,20 +255,16 @@ impl KvTxn for FakeTxn {
         }
     }
 
-    fn resume_statement(&mut self, read_ts: Timestamp, _: Timestamp) {
+    fn resume_statement(&mut self, snapshot: StatementSnapshot) {
         if self.options.isolation == Isolation::ReadCommitted {
-            self.read_ts = read_ts;
+            self.read_ts = snapshot.read_ts;
         }
     }
 
     fn refresh(&mut self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let mut state = self.shared.lock();
-            if self.options.isolation != Isolation::ReadCommitted && !self.unchanged(&state) {
-                return Err(Error::Serialization("a row that was read has changed".to_string()));
-            }
-            self.read_ts = state.tick();
-            Ok(())
+            self.begin_statement();
+            if self.options.isolation == Isolation::ReadCommitted { Ok(()) } else { self.move_up() }
         })
     }
 
@@ -206,11 +279,40 @@ impl KvTxn for FakeTxn {
     }
 
     fn get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>> {
-        Box::pin(self.get_locked(key, lock, self.options.lock_wait_max))
+        Box::pin(self.get_locked(key, lock, self.options.lock_wait_max, false))
+    }
+
+    fn lock_row<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>> {
+        let only_rows = self.options.isolation != Isolation::Serializable;
+        Box::pin(self.get_locked(key, lock, self.options.lock_wait_max, only_rows))
+    }
+
+    fn get_newest<'a>(
+        &'a mut self,
+        key: &'a [u8],
+        lock: Lock,
+    ) -> BoxFuture<'a, Result<Option<Value>, Error>> {
+        Box::pin(async move {
+            self.queue_for(key, lock).await?;
+            if let Some(own) = self.buffer.get(key) {
+                return Ok(own.clone());
+            }
+            let mut state = self.shared.lock();
+            let now = state.tick();
+            if lock > Lock::KeyShare {
+                self.locked.insert(key.to_vec());
+                self.points.insert(key.to_vec(), now);
+            }
+            Ok(state.get(key, now))
+        })
+    }
+
+    fn claim<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<Claim, Error>> {
+        Box::pin(self.claim_key(key))
     }
 
     fn try_get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>> {
-        Box::pin(self.get_locked(key, lock, Duration::ZERO))
+        Box::pin(self.get_locked(key, lock, Duration::ZERO, true))
     }
 
     fn peek<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Value>, Error>> {
@@ -237,6 +339,7 @@ impl KvTxn for FakeTxn {
 
     fn pin(&mut self, range: KeyRange) -> Result<(), Error> {
         self.pins.push((range, self.read_ts));
+        self.taken.push(None);
         Ok(())
     }
 
@@ -278,26 +381,34 @@ impl KvTxn for FakeTxn {
         self.buffer.put(key, value)
     }
 
+    fn put_entry(&mut self, key: Key, value: Option<Value>) -> Result<(), Error> {
+        if self.options.isolation != Isolation::Serializable && !self.locked.contains(&key) {
+            self.points.insert(key.clone(), self.shared.lock().tick());
+        }
+        self.put(key, value)
+    }
+
     fn buffered_bytes(&self) -> usize {
         self.buffer.bytes()
     }
 
     fn savepoint(&mut self) -> Savepoint {
-        self.buffer.savepoint()
+        Savepoint { locks: self.taken.len(), ..self.buffer.savepoint() }
     }
 
     fn rollback_to(&mut self, savepoint: Savepoint) {
         self.buffer.rollback_to(savepoint);
+        for taken in self.taken.split_off(savepoint.locks.min(self.taken.len())).into_iter().rev() {
+            match taken {
+                Some((key, before)) => self.restore_lock(&key, before),
+                None => _ = self.pins.pop(),
+            }
+        }
     }
 
     fn release(&mut self, key: &[u8]) {
         self.points.remove(key);
-        self.locked.remove(key);
-        self.shared.lock().locks.retain(|locked, holders| {
-            holders.retain(|holder, _| locked != key || *holder != self.id);
-            !holders.is_empty()
-        });
-        self.shared.unlocked.notify_waiters();
+        self.restore_lock(key, None);
     }
 
     fn hide(&mut self, since: Savepoint) {
@@ -317,10 +428,9 @@ impl KvTxn for FakeTxn {
             self.validate(&state)?;
             let ts = state.tick();
             if ts > self.options.max_ts {
-                return Err(Error::Serialization(format!(
-                    "commit timestamp {ts} is above {}",
-                    self.options.max_ts
-                )));
+                return Err(Error::Serialization(
+                    format!("commit timestamp {ts} is above {}", self.options.max_ts).into(),
+                ));
             }
             let writes: BTreeMap<_, _> =
                 self.buffer.take().into_entries().map(|(key, write)| (key, write.value)).collect();

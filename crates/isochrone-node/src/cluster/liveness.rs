@@ -316,6 +316,21 @@ impl Liveness {
         self.known.lock().expect("nothing panics while it is held").clone()
     }
 
+    /// The other nodes whose lease runs.
+    pub async fn others(&self) -> Result<Vec<NodeId>, Error> {
+        if self.is_alone() {
+            return Ok(Vec::new());
+        }
+        let (now, records) = self.records().await?;
+        Ok(records.iter().filter(|r| r.node != self.node && r.expires > now).map(|r| r.node).collect())
+    }
+
+    /// See `KvStore::ask_gateway`.
+    pub async fn ask(&self, node: NodeId, message: Bytes, wait_max: Duration) -> Result<Bytes, Error> {
+        let answer = self.network.call(node, Lane::Main, Kind::Gateway.wrap(&message), wait_max).await;
+        answer.map_err(|e| Error::Unavailable(format!("node {node}: {e}")))
+    }
+
     /// See the module, and `KvStore::tell_gateways`.
     pub async fn tell(
         &self,

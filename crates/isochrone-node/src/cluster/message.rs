@@ -682,7 +682,7 @@ impl<T: Message> Message for Answer<T> {
                 out.push(0);
                 return x.put(out);
             }
-            Err(Error::Serialization(why)) => (1, why.clone()),
+            Err(Error::Serialization(why)) => (1, why.to_string()),
             Err(Error::Unavailable(why)) => (2, why.clone()),
             Err(Error::Stopped(why)) => (3, why.clone()),
             Err(Error::Unknown(why)) => (4, why.clone()),
@@ -702,7 +702,7 @@ impl<T: Message> Message for Answer<T> {
     fn take(r: &mut Reader) -> Result<Self, DecodeError> {
         let error = match r.u8()? {
             0 => return Ok(Answer(Ok(T::take(r)?))),
-            1 => Error::Serialization,
+            1 => |why: String| Error::Serialization(why.into()),
             2 => Error::Unavailable,
             3 => Error::Stopped,
             4 => Error::Unknown,

@@ -15,11 +15,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use isochrone_base::Timestamp;
 use isochrone_base::memory::Account;
 use isochrone_catalog::session_objects::{CursorEntry, CursorOptions, Position};
 use isochrone_catalog::session_state::{NAMED_MAX, SessionShared};
-use isochrone_kv::{BoxFuture, Savepoint};
+use isochrone_kv::{BoxFuture, Savepoint, StatementSnapshot};
 use isochrone_pgwire::face::{Formats, Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_plan::batch::ROW_BYTES;
 use isochrone_types::{Datum, Error, SqlState};
@@ -42,8 +41,8 @@ pub(super) struct Cursor {
     formats: Formats,
     /// Which of the session's, counted as they are made.
     number: u64,
-    /// CU1: its place among the transaction's writes, its snapshot, and the end of its uncertainty window.
-    snapshot: Option<(Savepoint, Timestamp, Timestamp)>,
+    /// CU1: its place among the transaction's writes, and its snapshot.
+    snapshot: Option<(Savepoint, StatementSnapshot)>,
     window: Window,
     /// The current row: 0 is before the first, and one more than there are is behind the last.
     position: i64,
@@ -434,9 +433,9 @@ impl Session {
             return Ok(());
         }
         let mut rows = (to - cursor.window.end()) as usize;
-        if let (Some((writes, read_ts, uncertain_to)), Some(txn)) = (cursor.snapshot, &mut self.txn) {
-            rows = rows.max(txn.kv.savepoint().0.saturating_sub(writes.0) / WRITES_PER_ROW_AHEAD);
-            txn.kv.resume_statement(read_ts, uncertain_to);
+        if let (Some((writes, snapshot)), Some(txn)) = (cursor.snapshot, &mut self.txn) {
+            rows = rows.max(txn.kv.savepoint().writes.saturating_sub(writes.writes) / WRITES_PER_ROW_AHEAD);
+            txn.kv.resume_statement(snapshot);
             txn.kv.hide(writes);
         }
         // It stays so if this future is dropped. Only a rollback can follow then, which shows the writes again.
@@ -464,7 +463,7 @@ impl Session {
     fn note_snapshot(&mut self, cursor: &mut Cursor) {
         if let Some(txn) = &mut self.txn {
             let writes = cursor.snapshot.map_or_else(|| txn.kv.savepoint(), |(writes, ..)| writes);
-            cursor.snapshot = Some((writes, txn.kv.read_ts(), txn.kv.uncertain_to()));
+            cursor.snapshot = Some((writes, txn.kv.statement()));
         }
     }
 

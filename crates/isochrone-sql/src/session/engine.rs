@@ -201,6 +201,7 @@ impl Session {
         if self.transaction().fixed {
             self.settings.require_historical_reads(snapshot)?;
         }
+        let is_alone = self.nesting.is_alone() && self.current.window_end.is_none();
         let txn = self.transaction();
         if txn.read_only && planned.writes.is_some() {
             return Err(Error::new(
@@ -210,6 +211,10 @@ impl Session {
         }
         if !keeps_snapshot {
             txn.kv.begin_statement();
+            if needs_observation(planned, txn.isolation, is_alone) && txn.kv.uncertain_to() > txn.kv.read_ts()
+            {
+                txn.kv.observe().await;
+            }
         }
         if !nested {
             let window_end = txn.kv.uncertain_to();
@@ -479,6 +484,17 @@ impl Session {
         }
         Ok(text)
     }
+}
+
+/// Must the snapshot be certain before the statement reads (OB1)? `is_alone`: it is the first attempt of a
+/// statement that has a transaction to itself.
+fn needs_observation(plan: &Plan, isolation: Isolation, is_alone: bool) -> bool {
+    // A short statement sends nothing before its end, so it can be run again (SE2).
+    if is_alone && plan.is_short {
+        return false;
+    }
+    let is_snapshot_kept = !is_alone && isolation != Isolation::ReadCommitted;
+    is_snapshot_kept || !isochrone_exec::reads_one_key_at_most(plan)
 }
 
 /// 0A000 when a new plan gives other columns than the client was told.

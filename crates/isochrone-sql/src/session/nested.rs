@@ -66,6 +66,11 @@ impl Nesting {
         };
     }
 
+    /// Is it the client's statement that runs, in a transaction of its own?
+    pub(super) fn is_alone(&self) -> bool {
+        self.atomic == 0 && self.depth == 0
+    }
+
     /// NE2.
     pub(super) fn keeps_snapshot(&self) -> bool {
         self.running.plans.iter().any(|(_, reading)| *reading)

@@ -31,7 +31,7 @@ proptest! {
                 2 => marks.push((buffer.savepoint(), list.len())),
                 3 => if let Some((mark, length)) = marks.pop() {
                     buffer.rollback_to(mark);
-                    spilled.rollback_to(mark.0);
+                    spilled.rollback_to(mark.writes);
                     list.truncate(length);
                 },
                 4 => {

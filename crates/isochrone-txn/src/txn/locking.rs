@@ -1,38 +1,142 @@
-//! A transaction's row locks (X3), and its reads under them.
+//! A transaction's row locks (X3), its reads under them, and its claims of unique keys.
 //!
 //! A row that has not changed since the snapshot comes with its lock (LA2). Any other is read by a second
-//! request.
+//! request, and the level decides what follows:
+//!
+//! | level | the row has changed since the snapshot |
+//! |---|---|
+//! | READ COMMITTED | its newest version is read, at a timestamp of its own |
+//! | REPEATABLE READ | the first writer has won, and the read fails |
+//! | SERIALIZABLE | the snapshot moves up, if all earlier reads still hold (R5) |
+//!
+//! Invariants
+//!   X10  A claim answers `Free` only while it holds the key's strongest lock, and only after a read at or
+//!        above all commits of earlier holders. So claims of one key wait for each other. The key's write is
+//!        validated from that read, in case the lock is lost (T13). A transaction with very many locks
+//!        (LA3) takes no more for claims, and has only that validation.
+//!   X11  Below SERIALIZABLE, KEY SHARE promises only that the row stays. COMMIT reads the row again.
 
 use std::time::Duration;
 
-use isochrone_base::{Timestamp, version};
-use isochrone_kv::Error;
-use isochrone_shard::api::{self, LockMode, LockedRow, Seen};
+use isochrone_base::{Timestamp, Value, bank, version};
+use isochrone_kv::{Claim, Conflict, Error, Isolation};
+use isochrone_shard::api::{self, LockMode, LockedRow, ReadAs, Seen};
 
 use super::{LOCKS_MAX, MOVES_MAX, Txn};
 use crate::coordinator::not_committed;
 
+/// When a lock is wanted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum LockIf {
+    Always,
+    Present,
+    Absent,
+}
+
+/// A row, and the timestamp at which it was read.
+type Read = (Option<Seen>, Timestamp);
+
+/// What is known of a row when the request for its lock has ended.
+enum Granted {
+    /// Its newest version, which is not above the timestamp of the request.
+    Row(Option<Seen>),
+    /// It has no version above that timestamp.
+    Unchanged,
+    /// Somebody else held it or has changed it.
+    Waited,
+    /// No request was needed.
+    Held,
+}
+
 impl Txn {
-    /// Locks a row. Gives it, and the timestamp at which it was read.
-    pub(super) async fn read_locked(
+    fn is_serializable(&self) -> bool {
+        self.options.isolation == Isolation::Serializable
+    }
+
+    fn held(&self, key: &[u8]) -> Option<LockMode> {
+        self.announced.held_before(key).unwrap_or_else(|| *self.locks.get(key)?)
+    }
+
+    /// Locks a row that the transaction has not written, and reads it.
+    pub(super) async fn get_locked(
         &mut self,
         key: &[u8],
         mode: LockMode,
+        only_if: LockIf,
         wait_max: Duration,
-    ) -> Result<(Option<Seen>, Timestamp), Error> {
-        let unchanged = !wait_max.is_zero() && self.lock_ahead(key, mode).await;
-        let reads = self.coordinator.config.version.has(version::LOCKING_READS);
-        if !unchanged && let Some(seen) = self.request_lock(key, mode, wait_max, reads).await? {
-            return Ok((seen, self.read_ts));
+    ) -> Result<Option<Value>, Error> {
+        self.reads.begin(isochrone_base::KeyRange::point(key)); // X1
+        let held = self.held(key);
+        let (seen, at) = self.read_locked(key, mode, only_if, wait_max).await?;
+        if seen.is_none() && only_if == LockIf::Present {
+            self.reads.forget_pending();
+            self.restore_lock(key, held);
+        } else if mode == LockMode::KeyShare && !self.is_serializable() && seen.is_some() {
+            self.reads.point(key, at, false);
+            self.key_shared.insert(key.to_vec()); // X11
+        } else {
+            self.note_locked_read(key, at);
+            // Under KEY SHARE others may have changed the row, which is there still.
+            if held == Some(LockMode::KeyShare) && mode > LockMode::KeyShare && seen.is_some() {
+                self.reads.relocked(key, at);
+            }
         }
-        match unchanged || self.above_read_committed() {
-            true => self.read_at_snapshot(key).await,
-            false => self.read_newest(key).await,
+        // When an absent row was deleted is not told.
+        self.seen(seen.as_ref().map_or(at, |s| s.ts)).await?;
+        Ok(seen.map(|s| s.value))
+    }
+
+    fn note_locked_read(&mut self, key: &[u8], at: Timestamp) {
+        if self.reads.point(key, at, true) {
+            self.undo.locked_read(key);
         }
     }
 
-    /// READ COMMITTED under a lock: the newest version, at a timestamp of its own.
-    async fn read_newest(&mut self, key: &[u8]) -> Result<(Option<Seen>, Timestamp), Error> {
+    async fn read_locked(
+        &mut self,
+        key: &[u8],
+        mode: LockMode,
+        only_if: LockIf,
+        wait_max: Duration,
+    ) -> Result<Read, Error> {
+        let granted = match !wait_max.is_zero() && self.lock_ahead(key, mode).await {
+            true => Granted::Unchanged,
+            false => self.request_lock(self.at_snapshot(), key, mode, Some(only_if), wait_max).await?,
+        };
+        match (granted, self.options.isolation) {
+            (Granted::Row(seen), _) => return Ok((seen, self.read_ts)),
+            (Granted::Waited, Isolation::Serializable) => self.move_up_after_wait(key, mode).await?,
+            (Granted::Unchanged, _) | (Granted::Held, Isolation::Serializable) => {}
+            (Granted::Waited | Granted::Held, _) => {
+                return Box::pin(self.read_changed(key, mode, only_if)).await;
+            }
+        }
+        self.read_at_snapshot(key).await
+    }
+
+    /// Below SERIALIZABLE: a locked row that may have changed since the snapshot.
+    async fn read_changed(&mut self, key: &[u8], mode: LockMode, only_if: LockIf) -> Result<Read, Error> {
+        let (newest, at) = self.read_newest(key).await?;
+        let is_in_snapshot = |txn: &Txn| newest.as_ref().is_some_and(|seen| seen.ts <= txn.read_ts);
+        let takes_newest = !self.above_read_committed();
+        if is_in_snapshot(self) || takes_newest && (mode > LockMode::KeyShare || newest.is_none()) {
+            return Ok((newest, at));
+        }
+        let old = self.read_at_snapshot(key).await?;
+        match (&old.0, &newest) {
+            // The snapshot has moved, because the change lay in its uncertainty window.
+            _ if is_in_snapshot(self) => Ok((newest, at)),
+            (Some(_), Some(_)) if mode == LockMode::KeyShare => Ok(old),
+            (None, None) => Ok((None, at)),
+            _ if takes_newest => Ok((newest, at)),
+            (None, Some(_)) if only_if == LockIf::Present => Ok(old),
+            (_, Some(_)) => Err(Error::Serialization(Conflict::Updated(key.to_vec()))),
+            (_, None) => Err(Error::Serialization(Conflict::Deleted(key.to_vec()))),
+        }
+    }
+
+    /// The newest version, at a timestamp of its own.
+    async fn read_newest(&mut self, key: &[u8]) -> Result<Read, Error> {
         let (mut ts, uncertain_to) = self.now();
         for _ in 0..MOVES_MAX {
             let who = self.who(ts, uncertain_to);
@@ -45,47 +149,148 @@ impl Txn {
                 Err(e) => return Err(not_committed(e)),
             }
         }
-        Err(Error::Serialization("the row changed again and again while it was read".to_string()))
+        Err(Error::Serialization("the row changed again and again while it was read".into()))
     }
 
-    pub(super) async fn lock(&mut self, key: &[u8], mode: LockMode, wait_max: Duration) -> Result<(), Error> {
-        self.request_lock(key, mode, wait_max, false).await.map(drop)
+    /// Locks a key and reads its newest version, whatever the snapshot is.
+    async fn lock_newest(&mut self, key: &[u8], mode: LockMode, only_if: LockIf) -> Result<Read, Error> {
+        if self.lock_ahead(key, mode).await {
+            return self.read_at_snapshot(key).await;
+        }
+        let (ts, uncertain_to) = self.now();
+        let wait_max = self.options.lock_wait_max;
+        match self.request_lock(self.who(ts, uncertain_to), key, mode, Some(only_if), wait_max).await? {
+            Granted::Row(seen) => Ok((seen, ts)),
+            _ => self.read_newest(key).await,
+        }
     }
 
-    /// With `reads`, the answer may be the row at the snapshot.
-    async fn request_lock(
+    /// See [`isochrone_kv::KvTxn::get_newest`].
+    pub(super) async fn get_newest_at(
+        &mut self,
+        key: &[u8],
+        mode: Option<LockMode>,
+    ) -> Result<Option<Value>, Error> {
+        if self.own(key)?.is_some() {
+            return self.get_at(key, mode, LockIf::Always, self.options.lock_wait_max).await;
+        }
+        let (seen, at) = match mode {
+            Some(mode) => self.lock_newest(key, mode, LockIf::Always).await?,
+            None => self.read_newest(key).await?,
+        };
+        if mode > Some(LockMode::KeyShare) {
+            self.note_locked_read(key, at);
+        }
+        self.seen(seen.as_ref().map_or(at, |s| s.ts)).await?;
+        Ok(seen.map(|s| s.value))
+    }
+
+    /// X10.
+    pub(super) async fn claim_at(&mut self, key: &[u8]) -> Result<Claim, Error> {
+        let held = self.held(key);
+        match self.own(key)? {
+            Some(Some(value)) => return Ok(Claim::Taken { value, after_snapshot: false }),
+            Some(None) => return self.lock(key, LockMode::Update).await.map(|()| Claim::Free),
+            None => {}
+        }
+        // A span would keep all other inserts out of the index.
+        let is_load = self.has_many_locks() && self.announced.held_before(key).is_none();
+        let (seen, at) = match is_load || bank::has("claim-takes-no-lock") {
+            true => self.read_at_snapshot(key).await?,
+            false => self.lock_newest(key, LockMode::Update, LockIf::Absent).await?,
+        };
+        self.seen(seen.as_ref().map_or(at, |s| s.ts)).await?;
+        let Some(Seen { value, ts }) = seen else {
+            // What the client has seen of the key must still hold at COMMIT.
+            let earlier = self.reads.seen(key).filter(|_| self.is_serializable());
+            self.note_locked_read(key, earlier.unwrap_or(at));
+            return Ok(Claim::Free);
+        };
+        self.restore_lock(key, held);
+        if ts > self.read_ts
+            && (self.is_serializable() || self.above_read_committed() && ts <= self.uncertain_to)
+        {
+            self.move_up(ts).await?;
+        }
+        if self.is_serializable() {
+            self.reads.point(key, self.read_ts, false);
+        }
+        Ok(Claim::Taken { value, after_snapshot: ts > self.read_ts })
+    }
+
+    /// Locks a row without reading it.
+    pub(super) async fn lock(&mut self, key: &[u8], mode: LockMode) -> Result<(), Error> {
+        match self.lock_ahead(key, mode).await {
+            true => Ok(()),
+            false => self.lock_within(key, mode, self.options.lock_wait_max).await,
+        }
+    }
+
+    pub(super) async fn lock_within(
         &mut self,
         key: &[u8],
         mode: LockMode,
         wait_max: Duration,
-        reads: bool,
-    ) -> Result<Option<Option<Seen>>, Error> {
-        let granted = self.locks.get(key).copied().flatten();
-        if granted.is_some_and(|m| m >= mode) {
-            return Ok(None);
+    ) -> Result<(), Error> {
+        match self.request_lock(self.at_snapshot(), key, mode, None, wait_max).await? {
+            Granted::Waited if self.is_serializable() => self.move_up_after_wait(key, mode).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// R5, last sentence.
+    async fn move_up_after_wait(&mut self, key: &[u8], mode: LockMode) -> Result<(), Error> {
+        // A load would validate all its rows again for each parent that somebody has changed. COMMIT
+        // validates what it reads.
+        if mode == LockMode::KeyShare && !self.spilled.is_empty() {
+            return Ok(());
+        }
+        let (now, _) = self.now();
+        self.move_up(now).await.inspect_err(|_| {
+            if let Some(permits) = self.permits.as_mut().filter(|_| self.reads.has_point(key)) {
+                permits.lost(key);
+            }
+        })
+    }
+
+    /// With `reads`, the answer may be the row, and then the lock is held only if the condition is met.
+    async fn request_lock(
+        &mut self,
+        who: ReadAs,
+        key: &[u8],
+        mode: LockMode,
+        reads: Option<LockIf>,
+        wait_max: Duration,
+    ) -> Result<Granted, Error> {
+        let held = self.locks.get(key).copied().flatten();
+        if held >= Some(mode) {
+            return Ok(Granted::Held);
         }
         if self.locks.len() >= LOCKS_MAX {
             self.reads.forget_pending();
             return Err(Error::TooLarge(format!("transaction locks more than {LOCKS_MAX} rows")));
         }
-        self.locks.insert(key, granted); // X3
-        let (id, ts) = (self.id, self.read_ts);
-        let client = &self.coordinator.client;
-        let answer = match reads {
-            true => {
-                self.coordinator
-                    .attempts(|| client.lock_and_read(id, key, mode, ts, wait_max), || false)
+        self.locks.insert(key, held); // X3
+        self.undo.lock(key, held);
+        let (coordinator, client) = (&self.coordinator, &self.coordinator.client);
+        let answer = match reads.filter(|_| coordinator.config.version.has(version::LOCKING_READS)) {
+            Some(_) => {
+                coordinator
+                    .attempts(|| client.lock_and_read(who.txn, key, mode, who.ts, wait_max), || false)
                     .await
             }
-            false => self
-                .coordinator
-                .attempts(|| client.lock(id, key, mode, ts, wait_max), || false)
-                .await
-                .map(LockedRow::Unread),
+            None => {
+                let lock = || client.lock(who.txn, key, mode, who.ts, wait_max);
+                coordinator.attempts(lock, || false).await.map(LockedRow::Unread)
+            }
         };
-        let (waited, row) = match answer {
-            Ok(LockedRow::Newest(seen)) => (false, Some(seen)),
-            Ok(LockedRow::Unread(locked)) => (locked.waited, None),
+        let granted = match answer {
+            Ok(LockedRow::Newest(seen)) => Granted::Row(seen),
+            Ok(LockedRow::Unread(locked)) if locked.waited => {
+                self.contended = Some(key.to_vec());
+                Granted::Waited
+            }
+            Ok(LockedRow::Unread(_)) => Granted::Unchanged,
             Err(e) => {
                 if matches!(e, api::Error::LockTimeout(_)) {
                     // Nothing happened: the row was not read. It stays in `locks`, in case a copy of the
@@ -95,22 +300,7 @@ impl Txn {
                 return Err(not_committed(e));
             }
         };
-        if waited {
-            self.contended = Some(key.to_vec());
-        }
-        // A load would validate all its rows again for each parent that somebody has changed. COMMIT
-        // validates what it reads.
-        let stays = mode == LockMode::KeyShare && !self.spilled.is_empty();
-        if waited && self.above_read_committed() && !stays {
-            let (now, _) = self.now();
-            self.move_up(now).await.inspect_err(|_| {
-                if let Some(permits) = self.permits.as_mut().filter(|_| self.reads.has_point(key)) {
-                    permits.lost(key);
-                }
-            })?;
-        }
-        // Only now: after a rollback to a savepoint, the same request must meet the same conflict.
         self.locks.insert(key, Some(mode));
-        Ok(row)
+        Ok(granted)
     }
 }

@@ -93,6 +93,6 @@ impl Txn {
                 Err(e) => return Err(not_committed(e)),
             }
         }
-        Err(Error::Serialization("rows changed again and again while they were read".to_string()))
+        Err(Error::Serialization("rows changed again and again while they were read".into()))
     }
 }

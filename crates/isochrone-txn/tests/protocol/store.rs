@@ -51,6 +51,12 @@ impl NodeServices for NoServices {
     fn tell_gateways<'a>(&'a self, _: Bytes, _: Duration) -> BoxFuture<'a, Result<Told, Error>> {
         Box::pin(async { Ok(Vec::new()) })
     }
+    fn gateways(&self) -> BoxFuture<'_, Result<Vec<NodeId>, Error>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+    fn ask_gateway(&self, node: NodeId, _: Bytes, _: Duration) -> BoxFuture<'_, Result<Bytes, Error>> {
+        Box::pin(async move { Err(Error::NoSuch(format!("node {node}"))) })
+    }
     fn set_gateway(&self, _: Arc<dyn Gateway>) {}
 }
 

@@ -73,6 +73,14 @@ impl KvStore for Slow {
     fn transfer_leader<'a>(&'a self, shard: ShardId, to: NodeId) -> BoxFuture<'a, Result<(), KvError>> {
         self.0.transfer_leader(shard, to)
     }
+    fn ask_gateway(
+        &self,
+        node: isochrone_base::NodeId,
+        message: isochrone_base::Bytes,
+        wait_max: Duration,
+    ) -> BoxFuture<'_, Result<isochrone_base::Bytes, KvError>> {
+        self.0.ask_gateway(node, message, wait_max)
+    }
     fn tell_gateways<'a>(
         &'a self,
         message: Bytes,
@@ -104,8 +112,28 @@ impl KvTxn for SlowTxn {
     fn begin_statement(&mut self) {
         self.0.begin_statement();
     }
-    fn resume_statement(&mut self, read_ts: Timestamp, uncertain_to: Timestamp) {
-        self.0.resume_statement(read_ts, uncertain_to);
+    fn resume_statement(&mut self, snapshot: isochrone_kv::StatementSnapshot) {
+        self.0.resume_statement(snapshot);
+    }
+    fn lock_row<'a>(
+        &'a mut self,
+        key: &'a [u8],
+        lock: Lock,
+    ) -> BoxFuture<'a, Result<Option<Value>, KvError>> {
+        self.0.lock_row(key, lock)
+    }
+    fn get_newest<'a>(
+        &'a mut self,
+        key: &'a [u8],
+        lock: Lock,
+    ) -> BoxFuture<'a, Result<Option<Value>, KvError>> {
+        self.0.get_newest(key, lock)
+    }
+    fn claim<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<isochrone_kv::Claim, KvError>> {
+        self.0.claim(key)
+    }
+    fn put_entry(&mut self, key: Key, value: Option<Value>) -> Result<(), KvError> {
+        self.0.put_entry(key, value)
     }
     fn restart(&mut self, isolation: isochrone_kv::Isolation) {
         self.0.restart(isolation);
