@@ -79,6 +79,11 @@ impl WriteBuffer {
         if self.writes.is_empty() { None } else { self.shown(self.writes.get(key)?) }
     }
 
+    /// The number of the last write of a key, hidden or not.
+    pub fn last_write(&self, key: &[u8]) -> Option<usize> {
+        self.writes.get(key).map(|write| write.number)
+    }
+
     /// The number of the last write that reads see.
     pub fn visible(&self) -> usize {
         self.hidden.unwrap_or(self.last)

@@ -153,6 +153,8 @@ pub trait KvTxn: Send {
     /// As [`KvTxn::put`], for a key that belongs to a row which this transaction has locked or claimed, such
     /// as an index entry. Below SERIALIZABLE, what was read of the key before does not count.
     fn put_entry(&mut self, key: Key, value: Option<Value>) -> Result<(), Error>;
+    /// Has it written or deleted the key after the mark? Hidden writes count.
+    fn has_written(&mut self, key: &[u8], since: Savepoint) -> Result<bool, Error>;
     /// Bytes buffered so far.
     fn buffered_bytes(&self) -> usize;
     /// Marks the buffer.

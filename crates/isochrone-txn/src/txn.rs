@@ -715,6 +715,13 @@ impl KvTxn for Txn {
         self.put(key, value)
     }
 
+    fn has_written(&mut self, key: &[u8], since: Savepoint) -> Result<bool, Error> {
+        match self.buffer.last_write(key) {
+            Some(number) => Ok(number > since.writes),
+            None => self.spilled.has_written(key, since.writes),
+        }
+    }
+
     fn buffered_bytes(&self) -> usize {
         if self.buffer.is_empty() { self.staged_bytes } else { self.buffer.bytes() + self.spilled.bytes }
     }

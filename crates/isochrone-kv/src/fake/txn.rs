@@ -388,6 +388,10 @@ impl KvTxn for FakeTxn {
         self.put(key, value)
     }
 
+    fn has_written(&mut self, key: &[u8], since: Savepoint) -> Result<bool, Error> {
+        Ok(self.buffer.last_write(key) > Some(since.writes))
+    }
+
     fn buffered_bytes(&self) -> usize {
         self.buffer.bytes()
     }

@@ -27,7 +27,7 @@ use isochrone_base::{Bytes, Key, KeyRange, Timestamp, Value};
 use isochrone_kv::buffer::{WriteBuffer, covered, overlay, rest_after};
 use isochrone_kv::{Error, Page, ScanOptions, TempSpace};
 use isochrone_shard::api::{ReadSpan, Write};
-use run::{Merge, Run, UNDONE, Writer};
+use run::{Entry, Merge, Run, UNDONE, Writer};
 
 use crate::readset::{INDEX_BYTES, ReadKind, ReadSet};
 
@@ -160,6 +160,18 @@ impl Spilled {
 
     /// The last write of a key up to this number; `Some(None)` is a deletion.
     pub fn get(&mut self, key: &[u8], upto: usize) -> Result<Option<Option<Value>>, Error> {
+        self.last_write(key, upto)?.map(|entry| entry.value.load()).transpose()
+    }
+
+    /// Was the key written above this number?
+    pub fn has_written(&mut self, key: &[u8], since: usize) -> Result<bool, Error> {
+        let Some(upto) = self.runs.iter().map(|run| run.live_to).max().filter(|last| *last > since) else {
+            return Ok(false);
+        };
+        Ok(self.last_write(key, upto)?.is_some_and(|entry| entry.number > since))
+    }
+
+    fn last_write(&mut self, key: &[u8], upto: usize) -> Result<Option<Entry>, Error> {
         if self.ends.get(index_of(key)).is_none_or(|end| **end < *key) {
             return Ok(None);
         }
@@ -170,7 +182,7 @@ impl Spilled {
                 continue;
             }
             match Merge::new([run], &range, false)?.next_key(upto)? {
-                Some(entry) if entry.number != UNDONE => return entry.value.load().map(Some),
+                Some(entry) if entry.number != UNDONE => return Ok(Some(entry)),
                 _ => self.cost += SEEK_COST,
             }
         }

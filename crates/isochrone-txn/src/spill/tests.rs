@@ -53,6 +53,9 @@ proptest! {
             for k in (0..24).map(key) {
                 let got = buffer.get(&k).cloned().or_else(|| spilled.get(&k, buffer.visible()).unwrap());
                 prop_assert_eq!(got.as_ref(), own.get(&k));
+                let since = hidden.map_or(0, |h| h.1);
+                let written = buffer.last_write(&k).map_or_else(|| spilled.has_written(&k, since).unwrap(), |n| n > since);
+                prop_assert_eq!(written, list[since..].iter().any(|(key, _)| *key == k));
             }
             let range = KeyRange::new(key(k / 2), if n < 30 { key(k / 2 + 1 + n as u8) } else { Key::new() });
             let (mut got, mut rest, options) = (Vec::new(), Some(range.clone()), ScanOptions { reverse, rows_max });

@@ -176,6 +176,9 @@ impl KvTxn for SlowTxn {
     fn put(&mut self, key: Key, value: Option<Value>) -> Result<(), KvError> {
         self.0.put(key, value)
     }
+    fn has_written(&mut self, key: &[u8], since: isochrone_kv::Savepoint) -> Result<bool, KvError> {
+        self.0.has_written(key, since)
+    }
     fn buffered_bytes(&self) -> usize {
         self.0.buffered_bytes()
     }
