@@ -5,7 +5,7 @@
 //!   XC2  A row is updated or deleted once. A later change of WITH passes it by; in MERGE that is 21000.
 //!   XC3  Foreign keys act and are checked after the last change.
 //!
-//! XC1 holds for a statement that calls routines too; these see all that was written.
+//! XC1 holds for a statement that calls routines too; the volatile ones see all that was written.
 //!
 //! A row that MERGE has waited for, and that its clause no longer applies to, is 40001.
 
@@ -24,7 +24,7 @@ use crate::{Exec, cascade, collect, dml, spool};
 
 /// What such a statement has done so far.
 pub(crate) struct Changes {
-    before: Savepoint,
+    pub before: Savepoint,
     /// Oids of the tables whose scans could meet its writes.
     tables: BTreeSet<u32>,
     /// Keys of the rows that it has updated or deleted.
@@ -36,9 +36,9 @@ pub(crate) struct Changes {
 }
 
 impl Changes {
-    fn new(txn: &mut dyn KvTxn, tables: &[u32]) -> Box<Changes> {
+    pub fn new(before: Savepoint, tables: &[u32]) -> Box<Changes> {
         Box::new(Changes {
-            before: txn.savepoint(),
+            before,
             tables: tables.iter().copied().collect(),
             rows: FxHashSet::default(),
             reading: None,
@@ -51,7 +51,7 @@ impl crate::State {
     /// XC1 from now on, if the plan calls routines: for these tables, and those that the routines write.
     pub(crate) fn mark_for_calls(&mut self, plan: &Plan, txn: &mut dyn KvTxn, tables: &[u32]) {
         if plan.calls {
-            self.changes.get_or_insert_with(|| Changes::new(txn, tables));
+            self.changes.get_or_insert_with(|| Changes::new(txn.savepoint(), tables));
         }
     }
 }
@@ -79,17 +79,13 @@ async fn with_triggers(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<B
     if !x.state.copying
         && let Some(after) = x.state.after.take()
     {
-        let session = x.txn.session()?;
-        if let Some((_, reading)) = session.running().plans.last_mut() {
-            *reading = false;
-        }
-        after.fire(session).await?;
+        after.fire(x.txn.session()?).await?;
     }
     Ok(result)
 }
 
 async fn several(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
-    x.state.changes.get_or_insert_with(|| Changes::new(&mut *x.txn, &[])).several = true;
+    x.state.changes.get_or_insert_with(|| Changes::new(x.txn.savepoint(), &[])).several = true;
     let (mut changed, mut noted) = (0, Vec::new());
     for (id, kind) in &plan.changes {
         let (count, rows) = Box::pin(part(kind, x)).await?;

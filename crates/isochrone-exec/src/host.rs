@@ -23,8 +23,8 @@ pub struct Running {
     pub triggers: i32,
     /// The statement only locks its rows: no trigger fires, and a call ends it.
     pub dry_run: bool,
-    /// Whether each of the plans that run may still read tables, outermost first.
-    pub plans: Vec<(Arc<Plan>, bool)>,
+    /// The plans that run, outermost first.
+    pub plans: Vec<Arc<Plan>>,
 }
 
 /// What a plan that calls routines or fires triggers needs of its session.

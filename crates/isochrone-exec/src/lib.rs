@@ -53,6 +53,7 @@ mod spool;
 #[cfg(test)]
 mod tests;
 mod triggers;
+mod view;
 mod waiting;
 mod window;
 
@@ -446,11 +447,6 @@ impl Cursor {
     /// Counts rows, openings and time per node from now on.
     pub fn analyze(&mut self) {
         self.state.stats = Some(vec![NodeStats::default(); self.plan.nodes]);
-    }
-
-    /// For one that is read in parts: it sees none of the transaction's later writes, whatever its routines do.
-    pub fn keep_view(&mut self, txn: &mut dyn isochrone_kv::KvTxn) {
-        self.state.mark_for_calls(&self.plan, txn, self.plan.tables());
     }
 
     /// Makes it one row of a COPY, whose triggers it is handed before its run, and hands back after it.

@@ -136,6 +136,10 @@ pub struct Plan {
     pub extra_bytes: usize,
     /// It calls routines or fires triggers, and must be lent its session.
     pub calls: bool,
+    /// An expression of it calls a volatile routine, which must see the rows that were written before.
+    pub calls_volatile: bool,
+    /// It has a locking clause.
+    locks: bool,
     /// It is expected to read few rows, and calls no routine.
     pub is_short: bool,
     /// The tables whose statistics could give another plan, each with the version that it was made with.
@@ -192,6 +196,12 @@ impl Plan {
     /// Neither writes nor locks (sequences do not count).
     pub fn is_read_only(&self) -> bool {
         self.read_only
+    }
+
+    /// Is it a query that locks rows or calls volatile routines? Then it shows when each row is computed.
+    pub fn has_effects_by_row(&self) -> bool {
+        let is_query = self.kind.target().is_none() && self.changes.is_empty() && self.procedure.is_none();
+        is_query && (self.locks || self.calls_volatile)
     }
 
     /// A literal was read with the settings of the planning session (time zone, date order, or `now`): the plan must
@@ -275,6 +285,7 @@ fn prepare_here(
     let (calls, procedure) = (planner.binder.calls.need_session, planner.binder.calls.procedure.take());
     let columns = procedure.as_ref().map_or(columns.filter(|_| !is_merge), |p| p.columns.clone());
     let read_only = kind.target().is_none() && changes.is_empty() && !planner.locks && !calls;
+    let locks = planner.locks;
     let is_short = planner.cost_max < SHORT_COST && !calls && procedure.is_none();
     let statistics = planner.estimates.versions();
     let wants_constants =
@@ -288,6 +299,8 @@ fn prepare_here(
     Ok(Arc::new(Plan {
         tree: Tree::new(depth, || PlanTree { kind, ctes, subs, changes, is_merge, triggers, hoisted }),
         calls,
+        calls_volatile: binder.calls.volatile,
+        locks,
         is_short,
         statistics,
         wants_constants,

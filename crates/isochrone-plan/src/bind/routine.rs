@@ -47,6 +47,8 @@ pub struct Procedure {
 pub(crate) struct Calls {
     /// Some need the session.
     pub need_session: bool,
+    /// One of those is volatile.
+    pub volatile: bool,
     /// The statement calls `set_config`.
     pub sets_config: bool,
     pub procedure: Option<Procedure>,
@@ -177,6 +179,7 @@ impl Binder<'_> {
             && (self.catalog.variables().is_some_and(|v| v.detached)
                 || names.snapshot.routines.is_self_contained(routine));
         self.calls.need_session |= !call.detached;
+        self.calls.volatile |= !call.detached && routine.volatility == isochrone_types::Volatility::Volatile;
         let mut given: Vec<Vec<Expr>> = vec![Vec::new(); call.types.len()];
         for (argument, (at, ty)) in arguments.into_iter().zip(&fit.places) {
             given[*at].push(self.cast_to(argument.value, fit.concrete(*ty)?, CastContext::Implicit)?);

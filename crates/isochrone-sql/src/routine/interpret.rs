@@ -6,7 +6,6 @@ use std::sync::Arc;
 use isochrone_base::memory::Account;
 use isochrone_catalog::routines::Declared;
 use isochrone_catalog::routines::call::Call;
-use isochrone_catalog::session_objects::Position;
 use isochrone_catalog::variables::Transition;
 use isochrone_kv::BoxFuture;
 use isochrone_plan::batch::ROW_BYTES;
@@ -19,6 +18,7 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::frame::{Frame, members, mismatch, null};
 use super::program::{Handler, Op, Part, Query, Source, Target};
+use super::query_loop::QueryLoop;
 use super::statements::{Answer, CURSOR_ROWS, Runner};
 use super::{plpgsql, raise};
 use crate::session::Session;
@@ -68,8 +68,7 @@ enum Sequence {
         to: i64,
         step: i64,
     },
-    /// With a position if they are those of a cursor.
-    Rows(Answer, Fields, Option<Position>),
+    Rows(Box<QueryLoop>),
     /// With the dimensions of SLICE, and what pays for it.
     Array {
         array: Arc<Array>,
@@ -330,7 +329,7 @@ impl<'a> Frame<'a> {
         }
     }
 
-    async fn rows(&mut self, query: &Query, wanted: usize) -> Result<(Answer, Fields), Error> {
+    pub(super) async fn rows(&mut self, query: &Query, wanted: usize) -> Result<(Answer, Fields), Error> {
         let answer = self.query(query, wanted).await?;
         let columns = answer.columns.clone().ok_or_else(|| {
             Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open a statement without rows as cursor")
@@ -348,16 +347,7 @@ impl<'a> Frame<'a> {
                     by => Ok(Sequence::Range { from, to, step: if *reverse { -by } else { by } }),
                 }
             }
-            Source::Rows(query) => {
-                let cursor =
-                    if let Query::Bound(slot) = query { Some(self.values[*slot].0.clone()) } else { None };
-                let (answer, columns) =
-                    self.rows(query, if cursor.is_some() { CURSOR_ROWS } else { usize::MAX }).await?;
-                let position = cursor.and_then(|name| {
-                    Some(Position::new(&self.runner.session().ok()?.shared, name.as_str()?))
-                });
-                Ok(Sequence::Rows(answer, columns, position))
-            }
+            Source::Rows(query) => Ok(Sequence::Rows(QueryLoop::open(self, query).await?)),
             Source::Array(array, slice) => {
                 let ((value, ty), mut memory) = (self.value(array).await?, self.runner.account());
                 memory.grow(value.memory_bytes())?;
@@ -383,15 +373,11 @@ impl<'a> Frame<'a> {
                 i if (*to - i) * step.signum() < 0 => return Ok(false),
                 i => (Datum::Int4(i as i32), Type::Int4),
             },
-            Sequence::Rows(answer, columns, position) => {
-                let mut row = answer.rows.get_mut(n).map(std::mem::take);
-                let key = row.as_mut().map(|row| row.drain(columns.len()..).next().unwrap_or_default());
-                if let Some(position) = position {
-                    position.set(key);
-                }
+            Sequence::Rows(rows) => {
+                let row = rows.next(&mut self.runner).await?;
                 let more = row.is_some();
                 if more || n == 0 {
-                    self.assign_row(targets, columns, row).await?;
+                    self.assign_row(targets, &rows.columns, row).await?;
                 }
                 return Ok(more);
             }

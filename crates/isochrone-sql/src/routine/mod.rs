@@ -16,6 +16,7 @@ mod frame;
 mod interpret;
 pub(crate) mod plpgsql;
 pub(crate) mod program;
+mod query_loop;
 mod raise;
 mod statements;
 pub(crate) mod syntax;

@@ -1,6 +1,7 @@
 //! The SQL inside a routine: planned with its variables, kept while catalog, settings and the variables' types stay, and run.
 //!
 //! A query runs to its end, or to the rows that are wanted, before the routine goes on. Its rows are charged (53200).
+//! That of a cursor or a loop is only opened if it locks rows or calls volatile routines, as these effects show.
 
 use std::sync::{Arc, PoisonError};
 
@@ -21,10 +22,12 @@ use super::detached::{self, Detached};
 use super::frame::{Frame, convert, null};
 use super::program::{Query, Sql};
 use crate::session::utility::{Statement, parse_statement};
-use crate::session::{Planned, Session, statement_bytes};
+use crate::session::{Planned, Running, Session, statement_bytes};
 
 /// As [`Answer::wanted`]: all rows, planned for a cursor ([`isochrone_catalog::relation::CatalogView::is_for_cursor`]).
 pub(super) const CURSOR_ROWS: usize = usize::MAX - 1;
+/// As [`Answer::wanted`]: all rows, for a loop.
+pub(super) const LOOP_ROWS: usize = usize::MAX - 2;
 
 /// Who runs the statements of a routine.
 pub(super) enum Runner<'a> {
@@ -99,6 +102,8 @@ pub(crate) struct Answer {
     /// So many rows are kept, and a query stops there. With 0 it runs to its end.
     pub wanted: usize,
     pub memory: Account,
+    /// The query, if it was only opened.
+    pub rest: Option<Box<Running>>,
     pub(super) compiled: Option<Arc<Compiled>>,
 }
 
@@ -108,7 +113,7 @@ fn fields(columns: Option<&[OutputColumn]>) -> Option<Fields> {
 
 impl Answer {
     pub fn new(wanted: usize, memory: Account) -> Answer {
-        Answer { columns: None, rows: Vec::new(), count: 0, wanted, memory, compiled: None }
+        Answer { columns: None, rows: Vec::new(), count: 0, wanted, memory, rest: None, compiled: None }
     }
 
     pub fn describe(&mut self, columns: Option<&[OutputColumn]>) {
@@ -298,7 +303,13 @@ impl Frame<'_> {
                             *sql.compiled.lock().unwrap_or_else(PoisonError::into_inner) = None;
                             continue;
                         }
-                        session.run_nested(&compiled.planned, parameters, &mut answer).await?;
+                        let planned = &compiled.planned;
+                        if matches!(wanted, CURSOR_ROWS | LOOP_ROWS) && planned.has_effects_by_row() {
+                            answer.rest =
+                                Some(Box::pin(session.open_plan(planned.clone(), parameters)).await?);
+                        } else {
+                            session.run_nested(planned, parameters, &mut answer).await?;
+                        }
                     }
                 }
                 return Ok(Answer { columns: compiled.columns.clone(), compiled: Some(compiled), ..answer });
@@ -327,9 +338,12 @@ impl Frame<'_> {
             using.iter().map(|v| v.0.memory_bytes()).sum::<usize>(),
         );
         memory.grow(bytes + held)?;
-        for range in script::split(&text) {
+        let mut ranges = script::split(&text).into_iter().peekable();
+        while let Some(range) = ranges.next() {
             self.runner.settings().interrupt.check()?;
             let sql = Sql { text: text[range].to_owned(), scope: None, compiled: Default::default() };
+            // Only the last one may stay open.
+            let wanted = if ranges.peek().is_some() { wanted.min(1) } else { wanted };
             answer = self.statement(&sql, Some(&using), wanted).await?;
         }
         Ok(answer)

@@ -29,6 +29,7 @@ use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
 
 use super::engine::Planned;
+use super::snapshots::StatementView;
 use super::utility::{Copy, CopySource};
 use super::{Session, cursor};
 
@@ -57,6 +58,8 @@ pub struct CopyIn {
     way: Way,
     /// Of its rows so far.
     after: Option<Box<isochrone_exec::AfterTriggers>>,
+    /// What its routines start from, once a row has called them.
+    view: Option<StatementView>,
     /// Rows that triggers have left out.
     skipped: u64,
     /// WHERE.
@@ -187,6 +190,7 @@ impl Session {
             way,
             rows: 0,
             after: None,
+            view: None,
             skipped: 0,
             last,
             memory: self.activity.account(),
@@ -318,8 +322,8 @@ impl Session {
             }
         }
         self.check_deferred(false).await?;
-        if let Some(after) = copy.after.take() {
-            Box::pin(after.fire(self)).await?;
+        if let (Some(after), Some(view)) = (copy.after.take(), copy.view.take()) {
+            self.fire_with_view(view, |session| Box::pin(after.fire(session))).await?;
         } else if copy.rows == 0 && !copy.table.triggers.list.is_empty() {
             // Statement triggers fire without rows too.
             Box::pin(self.query_rows(&format!("INSERT INTO {} SELECT WHERE false", copy.table.sql_name())))
@@ -412,6 +416,10 @@ impl Session {
                     values,
                     self.activity.account(),
                 ));
+                let txn = &mut *self.transaction().kv;
+                let view = copy.view.get_or_insert_with(|| StatementView::current(txn));
+                txn.resume_statement(view.snapshot);
+                row.keep_view(view.writes);
                 row.swap_triggers(&mut copy.after);
                 copy.skipped += 1 - self.run_lent(&mut row, &mut cursor::Rows::default(), 0).await?.rows;
                 row.swap_triggers(&mut copy.after);

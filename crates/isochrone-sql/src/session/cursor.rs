@@ -5,7 +5,8 @@
 //!
 //! Invariants
 //!   CU1  A cursor reads the state in which its query began: neither later writes of its own transaction, nor at READ
-//!        COMMITTED later commits of others.
+//!        COMMITTED later commits of others. A locking clause locks a row when it is fetched, and skips it if the
+//!        transaction has changed it since.
 //!   CU2  A row is computed once. A cursor moves backward only within its window: all rows with SCROLL, none with NO
 //!        SCROLL, else about the last [`WINDOW_BYTES`]. Beyond it: 55000.
 //!   CU3  A cursor ends with its transaction or savepoint. One WITH HOLD computes its remaining rows at COMMIT and stays.
@@ -18,7 +19,7 @@ use std::sync::Arc;
 use isochrone_base::memory::Account;
 use isochrone_catalog::session_objects::{CursorEntry, CursorOptions, Position};
 use isochrone_catalog::session_state::{NAMED_MAX, SessionShared};
-use isochrone_kv::{BoxFuture, Savepoint, StatementSnapshot};
+use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Formats, Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_plan::batch::ROW_BYTES;
 use isochrone_types::{Datum, Error, SqlState};
@@ -31,8 +32,6 @@ use super::{Prepared, Session};
 pub const PORTALS_MAX: usize = 1_024;
 /// See CU2.
 const WINDOW_BYTES: usize = 256 << 10;
-/// A scan may pass over each of the transaction's later writes, so a cursor reads one row ahead for so many of them.
-const WRITES_PER_ROW_AHEAD: usize = 64;
 
 /// See the file's head.
 pub(super) struct Cursor {
@@ -41,8 +40,6 @@ pub(super) struct Cursor {
     formats: Formats,
     /// Which of the session's, counted as they are made.
     number: u64,
-    /// CU1: its place among the transaction's writes, and its snapshot.
-    snapshot: Option<(Savepoint, StatementSnapshot)>,
     window: Window,
     /// The current row: 0 is before the first, and one more than there are is behind the last.
     position: i64,
@@ -55,6 +52,21 @@ pub(super) struct Cursor {
     shared: Arc<SessionShared>,
     /// Pays for its name, text and parameters.
     memory: Account,
+}
+
+impl Cursor {
+    /// Is it a portal of something else than a query?
+    fn is_utility(&self) -> bool {
+        let is_open = matches!(self.portal.state, PortalState::Running(_));
+        self.portal.prepared.plan.is_none() && self.tag.is_none() && !is_open
+    }
+
+    fn note_outcome(&mut self, result: &Result<Outcome, Error>) {
+        self.failed = result.is_err();
+        if let Ok(Outcome::Complete(tag)) = result {
+            self.tag = Some(tag.clone());
+        }
+    }
 }
 
 impl Drop for Cursor {
@@ -188,12 +200,11 @@ impl Session {
         let portal = Portal { prepared, params: outer.params.clone(), state: PortalState::Start };
         let mut cursor = self.new_cursor(name, portal, options, outer.prepared.text.clone())?;
         Box::pin(self.open_query(&mut cursor.portal)).await?;
-        self.note_snapshot(&mut cursor);
         self.cursors.open.insert(name.to_string(), cursor);
         Ok(())
     }
 
-    /// OPEN in a routine: a cursor over rows that are computed already. Gives its name.
+    /// OPEN in a routine: a cursor over an open query, or over rows that are computed already. Gives its name.
     pub(crate) fn open_cursor(
         &mut self,
         name: Option<&str>,
@@ -220,15 +231,16 @@ impl Session {
             plan: None,
             memory: self.activity.account(),
         };
-        let portal = Portal { prepared: Arc::new(prepared), params: Arc::from([]), state: PortalState::Done };
+        let tag = answer.rest.is_none().then(|| format!("SELECT {}", answer.count));
+        let state = answer.rest.map_or(PortalState::Done, PortalState::Running);
+        let portal = Portal { prepared: Arc::new(prepared), params: Arc::from([]), state };
         let mut cursor = self.new_cursor(
             &name,
             portal,
             CursorOptions { scroll: Some(true), ..CursorOptions::default() },
             "".into(),
         )?;
-        (cursor.window.rows, cursor.window.memory, cursor.tag) =
-            (answer.rows.into(), answer.memory, Some(format!("SELECT {}", answer.count)));
+        (cursor.window.rows, cursor.window.memory, cursor.tag) = (answer.rows.into(), answer.memory, tag);
         self.cursors.open.insert(name.clone(), cursor);
         Ok(name)
     }
@@ -270,7 +282,6 @@ impl Session {
             options,
             formats: Formats::All(false),
             number: self.cursors.declared,
-            snapshot: None,
             window: Window {
                 rows: VecDeque::new(),
                 dropped: 0,
@@ -323,7 +334,7 @@ impl Session {
     ) -> Result<Outcome, Error> {
         self.check_failed(self.portal(name)?.0.statement.as_deref())?;
         let mut cursor = self.take_cursor(name)?;
-        let result = if cursor.portal.prepared.plan.is_none() && cursor.tag.is_none() {
+        let result = if cursor.is_utility() {
             let fresh = matches!(cursor.portal.state, PortalState::Start);
             let result = self.run_portal(&mut cursor.portal, rows_max, last, sink).await;
             match &cursor.portal.state {
@@ -337,7 +348,7 @@ impl Session {
             // The first run is a statement like any other, with its retries and its commit.
             let mut sink = Filling { window: &mut cursor.window, wanted: i64::MAX, sink: Some(sink) };
             let result = self.run_portal(&mut cursor.portal, rows_max, last, &mut sink).await;
-            self.note_outcome(&mut cursor, &result);
+            cursor.note_outcome(&result);
             cursor.position = cursor.window.end() + i64::from(cursor.tag.is_some());
             result
         } else {
@@ -362,7 +373,7 @@ impl Session {
         skip: bool,
         sink: &mut dyn RowSink,
     ) -> Result<i64, Error> {
-        if self.cursors.open.get(name).is_some_and(|c| c.portal.prepared.plan.is_none() && c.tag.is_none()) {
+        if self.cursors.open.get(name).is_some_and(|c| c.is_utility()) {
             return Err(cannot_run(name));
         }
         let mut cursor = self.take_cursor(name)?;
@@ -433,38 +444,16 @@ impl Session {
             return Ok(());
         }
         let mut rows = (to - cursor.window.end()) as usize;
-        if let (Some((writes, snapshot)), Some(txn)) = (cursor.snapshot, &mut self.txn) {
-            rows = rows.max(txn.kv.savepoint().writes.saturating_sub(writes.writes) / WRITES_PER_ROW_AHEAD);
-            txn.kv.resume_statement(snapshot);
-            txn.kv.hide(writes);
+        if let (PortalState::Running(query), Some(txn)) = (&cursor.portal.state, &mut self.txn) {
+            rows = rows.max(query.rows_ahead(&mut *txn.kv));
         }
         // It stays so if this future is dropped. Only a rollback can follow then, which shows the writes again.
         cursor.failed = true;
         let mut sink = Filling { window: &mut cursor.window, wanted, sink: sink.map(|s| s as _) };
         let work: BoxFuture<'_, _> = Box::pin(self.run_query(&mut cursor.portal, rows, &mut sink));
         let result = work.await;
-        self.note_outcome(cursor, &result);
-        if let Some(txn) = &mut self.txn {
-            txn.kv.show();
-            txn.kv.begin_statement();
-        }
+        cursor.note_outcome(&result);
         result.map(|_| ())
-    }
-
-    fn note_outcome(&mut self, cursor: &mut Cursor, result: &Result<Outcome, Error>) {
-        cursor.failed = result.is_err();
-        match result {
-            Ok(Outcome::Complete(tag)) => cursor.tag = Some(tag.clone()),
-            _ => self.note_snapshot(cursor),
-        }
-    }
-
-    /// CU1. An uncertain read may have moved the snapshot up.
-    fn note_snapshot(&mut self, cursor: &mut Cursor) {
-        if let Some(txn) = &mut self.txn {
-            let writes = cursor.snapshot.map_or_else(|| txn.kv.savepoint(), |(writes, ..)| writes);
-            cursor.snapshot = Some((writes, txn.kv.statement()));
-        }
     }
 
     /// Closes the cursor of this name (34000 if there is none), or all.

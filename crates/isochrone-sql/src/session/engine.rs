@@ -8,7 +8,7 @@ use isochrone_catalog::locks::lock_id;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::store::was_the_same;
 use isochrone_exec::{Cursor, ExecContext, run_to_sink};
-use isochrone_kv::Isolation;
+use isochrone_kv::{Isolation, StatementSnapshot};
 use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_plan::{Plan, PlanKind};
 use isochrone_sched::Wait;
@@ -24,6 +24,9 @@ use super::{Session, run};
 
 /// How often a statement is planned again because the catalog changed while it waited for its tables.
 const REPLANS_MAX: usize = 100;
+
+/// A scan may pass over each of the transaction's later writes, so a cursor reads one row ahead for so many of them.
+const WRITES_PER_ROW_AHEAD: usize = 64;
 
 /// A plan, and what the session wants to know of it.
 pub struct Planned {
@@ -49,12 +52,28 @@ pub struct Running {
     planned: Arc<Planned>,
     /// The transaction it belongs to.
     owner: u64,
+    /// CU1.
+    snapshot: StatementSnapshot,
+}
+
+impl Running {
+    /// How many rows to compute at least. None is computed early if that would show.
+    pub(super) fn rows_ahead(&self, txn: &mut dyn isochrone_kv::KvTxn) -> usize {
+        let start = self.cursor.view().filter(|_| !self.planned.has_effects_by_row());
+        start.map_or(0, |start| txn.savepoint().writes.saturating_sub(start.writes) / WRITES_PER_ROW_AHEAD)
+    }
 }
 
 /// How a run ended.
 pub enum Ran {
     Complete(String),
     Suspended,
+}
+
+impl Ran {
+    pub(crate) fn is_suspended(&self) -> bool {
+        matches!(self, Ran::Suspended)
+    }
 }
 
 /// Binds and plans.
@@ -181,7 +200,7 @@ impl Session {
     /// Checks that need the transaction: levels, snapshots, tables loaded in bulk.
     pub(super) async fn admit(&mut self, planned: &Planned, loading: bool) -> Result<(), Error> {
         planned.permitted()?;
-        let (nested, keeps_snapshot) = (self.nesting.depth > 0, self.nesting.keeps_snapshot());
+        let (nested, stable) = (self.nesting.depth > 0, self.nesting.snapshots.stable);
         if !nested || planned.as_of.is_some() {
             self.choose_snapshot(planned)?;
         }
@@ -209,7 +228,9 @@ impl Session {
                 format!("cannot execute {} in a read-only transaction", planned.tag()),
             ));
         }
-        if !keeps_snapshot {
+        if let Some(stable) = stable {
+            txn.kv.resume_statement(stable.snapshot); // NE4
+        } else {
             txn.kv.begin_statement();
             if needs_observation(planned, txn.isolation, is_alone) && txn.kv.uncertain_to() > txn.kv.read_ts()
             {
@@ -264,12 +285,50 @@ impl Session {
     /// Takes a query's locks and snapshot without running it.
     pub(super) async fn open_query(&mut self, portal: &mut Portal) -> Result<(), Error> {
         let planned = self.lock_plan(&portal.prepared).await?;
-        self.admit(&planned, false).await?;
-        let mut cursor = Cursor::new(planned.plan.clone(), portal.params.to_vec(), self.activity.account());
-        cursor.keep_view(&mut *self.transaction().kv);
-        self.transaction().kv.hold_snapshot();
-        portal.state = PortalState::Running(Box::new(Running { cursor, planned, owner: self.owner() }));
+        portal.state = PortalState::Running(self.open_plan(planned, portal.params.to_vec()).await?);
         Ok(())
+    }
+
+    /// The same for a plan whose tables are locked.
+    pub(crate) async fn open_plan(
+        &mut self,
+        planned: Arc<Planned>,
+        params: Vec<Datum>,
+    ) -> Result<Box<Running>, Error> {
+        self.admit(&planned, false).await?;
+        self.transaction().kv.hold_snapshot();
+        Ok(self.begin_query(planned, params))
+    }
+
+    /// After [`Session::admit`]: fixes what the query sees (CU1).
+    fn begin_query(&mut self, planned: Arc<Planned>, params: Vec<Datum>) -> Box<Running> {
+        let mut cursor = Cursor::new(planned.plan.clone(), params, self.activity.account());
+        let (owner, stable) = (self.owner(), self.nesting.snapshots.stable);
+        let txn = &mut *self.transaction().kv;
+        // A statement that writes runs to its end at once.
+        if planned.writes.is_none() {
+            cursor.keep_view(stable.map_or_else(|| txn.savepoint(), |view| view.writes));
+        }
+        Box::new(Running { cursor, planned, owner, snapshot: txn.statement() })
+    }
+
+    /// Computes all further rows of a query, or `rows_max` of them, at its own snapshot (CU1).
+    pub(crate) async fn go_on(
+        &mut self,
+        query: &mut Running,
+        rows_max: usize,
+        sink: &mut dyn RowSink,
+    ) -> Result<Ran, Error> {
+        if let Some(txn) = self.txn.as_mut().filter(|txn| txn.owner == query.owner) {
+            txn.kv.resume_statement(query.snapshot);
+        }
+        let ran = self.resume(query, rows_max, sink).await;
+        if let Some(txn) = &mut self.txn {
+            // An uncertain read may have moved it up.
+            query.snapshot = txn.kv.statement();
+            txn.kv.begin_statement();
+        }
+        ran
     }
 
     /// Runs a query's portal: all rows, or `rows_max` of them.
@@ -289,9 +348,7 @@ impl Session {
                     self.count_statement();
                     return Ok(run::outcome(ran));
                 }
-                let params = portal.params.to_vec();
-                let cursor = Cursor::new(planned.plan.clone(), params, self.activity.account());
-                Box::new(Running { cursor, planned, owner: self.owner() })
+                self.begin_query(planned, portal.params.to_vec())
             }
             PortalState::Running(running) => {
                 // A rollback to a savepoint may have released its locks.
@@ -308,8 +365,8 @@ impl Session {
                 return Ok(Outcome::Complete(format!("{} 0", "SELECT")));
             }
         };
-        let ran = self.resume(&mut running, rows_max, sink).await?;
-        if matches!(ran, Ran::Suspended) {
+        let ran = self.go_on(&mut running, rows_max, sink).await?;
+        if ran.is_suspended() {
             portal.state = PortalState::Running(running);
         }
         self.count_statement();
@@ -398,10 +455,7 @@ impl Session {
         rows_max: usize,
         sink: &mut dyn RowSink,
     ) -> Result<Ran, Error> {
-        if running.planned.calls
-            && let Some(txn) = self.txn.as_mut().filter(|t| t.owner == running.owner)
-        {
-            running.cursor.keep_view(&mut *txn.kv);
+        if running.planned.calls && self.txn.as_ref().is_some_and(|t| t.owner == running.owner) {
             let outcome = self.run_lent(&mut running.cursor, sink, rows_max as u64).await?;
             return Ok(if outcome.complete {
                 Ran::Complete(running.planned.command_tag(outcome.rows))
@@ -462,8 +516,7 @@ impl Session {
         }
         self.admit(&planned, false).await?;
         let (began, waited) = (self.db.env().clock.monotonic_ns(), self.activity.waited_ns());
-        let cursor = Cursor::new(planned.plan.clone(), params, self.activity.account());
-        let mut running = Running { cursor, planned: planned.clone(), owner: self.owner() };
+        let mut running = self.begin_query(planned.clone(), params);
         running.cursor.analyze();
         let mut nothing = Nothing;
         self.resume(&mut running, 0, &mut nothing).await?;

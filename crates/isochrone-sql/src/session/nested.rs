@@ -2,8 +2,9 @@
 //!
 //! Invariants
 //!   NE1  While a plan runs, its transaction does not end (2D000) and its tables keep their definitions (55006).
-//!   NE2  At READ COMMITTED an inner statement takes a new snapshot, unless an outer one may still read tables.
 //!   NE3  A statement that has committed in a routine is not run again.
+//!
+//! Not here: what each statement sees ([`super::snapshots`]).
 
 use std::sync::Arc;
 
@@ -28,6 +29,7 @@ use sqlparser::ast;
 use super::Session;
 use super::engine::Planned;
 use super::portal::{Portal, PortalState};
+use super::snapshots::{Outer, Snapshots, StatementView};
 use super::utility::Statement;
 use crate::routine::{Answer, DEEP_PLANS_MAX, DEPTH_MAX, Programs, invoke, too_deep};
 
@@ -41,6 +43,7 @@ const PAUSE_STEPS: u32 = 1_024;
 pub(crate) struct Nesting {
     pub programs: Programs,
     pub running: Running,
+    pub(super) snapshots: Snapshots,
     /// Of the statement that is being planned.
     pub(super) variables: Option<Arc<Variables>>,
     /// The next plan is a cursor's.
@@ -71,9 +74,9 @@ impl Nesting {
         self.atomic == 0 && self.depth == 0
     }
 
-    /// NE2.
-    pub(super) fn keeps_snapshot(&self) -> bool {
-        self.running.plans.iter().any(|(_, reading)| *reading)
+    /// May the routine that runs end its transaction?
+    pub fn may_commit(&self) -> bool {
+        self.atomic == 0 && self.running.plans.is_empty()
     }
 }
 
@@ -83,6 +86,7 @@ pub(crate) struct Entered {
     atomic: usize,
     settings: Vec<(String, Option<String>)>,
     variables: Option<Arc<Variables>>,
+    snapshots: Outer,
 }
 
 impl Session {
@@ -134,7 +138,9 @@ impl Session {
             }
             settings.push((name.clone(), old));
         }
+        let txn = self.txn.as_ref().ok_or_else(|| Error::internal("a routine runs in a transaction"))?;
         let entered = Entered {
+            snapshots: self.nesting.snapshots.enter(routine.volatility, &*txn.kv),
             definer,
             atomic: self.nesting.atomic,
             settings,
@@ -151,6 +157,7 @@ impl Session {
 
     pub(crate) fn leave_routine(&mut self, entered: Entered) -> Result<(), Error> {
         self.nesting.depth -= 1;
+        self.nesting.snapshots.leave(entered.snapshots, self.txn.as_mut().map(|txn| &mut *txn.kv));
         (self.nesting.atomic, self.nesting.variables) = (entered.atomic, entered.variables);
         for (name, old) in entered.settings.into_iter().rev() {
             if self.settings.get_opt(&name) != old {
@@ -188,7 +195,7 @@ impl Session {
     /// COMMIT, or else ROLLBACK; the next transaction begins.
     pub(crate) fn finish_in_routine(&mut self, commit: bool) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            if self.nesting.atomic > 0 || !self.nesting.running.plans.is_empty() {
+            if !self.nesting.may_commit() {
                 return Err(Error::new(
                     SqlState::INVALID_TRANSACTION_TERMINATION,
                     "invalid transaction termination",
@@ -271,7 +278,7 @@ impl Session {
         Box::pin(async move {
             let (plan, view, statement_time) = (cursor.plan().clone(), self.view(), self.statement_time());
             if plan.depth() == Depth::Deep
-                && self.nesting.running.plans.iter().filter(|p| p.0.depth() == Depth::Deep).count()
+                && self.nesting.running.plans.iter().filter(|p| p.depth() == Depth::Deep).count()
                     == DEEP_PLANS_MAX
             {
                 return Err(too_deep());
@@ -286,7 +293,15 @@ impl Session {
                 clock: &clock,
                 random: &random,
             };
-            self.nesting.running.plans.push((plan.clone(), !plan.tables().is_empty()));
+            if let Some(stable) = self.nesting.snapshots.stable {
+                cursor.keep_view(stable.writes);
+            }
+            let caller = plan.calls.then(|| {
+                let now = StatementView::current(&mut *self.transaction().kv);
+                StatementView { writes: cursor.view().unwrap_or(now.writes), ..now }
+            });
+            let outer = std::mem::replace(&mut self.nesting.snapshots.caller, caller);
+            self.nesting.running.plans.push(plan.clone());
             let mut context = ExecContext {
                 txn: Host::Session(self),
                 store: db.store(),
@@ -302,6 +317,7 @@ impl Session {
                 None => cursor.run_to_sink(&mut context, sink, rows_max).await,
             };
             self.nesting.running.plans.pop();
+            self.nesting.snapshots.caller = outer;
             let outcome = outcome?;
             self.after_query()?;
             if let (Some(procedure), Some(arguments)) = (&plan.procedure, arguments.rows.pop()) {
@@ -315,6 +331,18 @@ impl Session {
             }
             Ok(outcome)
         })
+    }
+
+    /// Fires triggers outside a plan, for a statement that has this view.
+    pub(super) async fn fire_with_view(
+        &mut self,
+        view: StatementView,
+        fire: impl for<'s> FnOnce(&'s mut Session) -> BoxFuture<'s, Result<(), Error>>,
+    ) -> Result<(), Error> {
+        let outer = self.nesting.snapshots.caller.replace(view);
+        let result = fire(self).await;
+        self.nesting.snapshots.caller = outer;
+        result
     }
 
     /// After [`Session::lock_nested`].
@@ -384,7 +412,7 @@ impl Session {
                 .running
                 .plans
                 .iter()
-                .flat_map(|p| p.0.tables())
+                .flat_map(|p| p.tables())
                 .filter_map(|oid| before.table_by_oid(*oid));
             match used.find(|e| {
                 view.snapshot()

@@ -7,15 +7,43 @@ use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::routines::{Event, Routine, Timing};
 use isochrone_ddl::routine_statement::{Action, RoutineStatement};
 use isochrone_exec::firing::Firing;
-use isochrone_kv::BoxFuture;
+use isochrone_kv::{BoxFuture, Savepoint, StatementSnapshot};
 use isochrone_plan::triggers::BoundTrigger;
 use isochrone_syntax::name::Name;
-use isochrone_types::{Error, Type};
+use isochrone_types::{Error, Type, Volatility};
 use sqlparser::ast;
 
 use super::Session;
 use super::run::{Job, Made};
+use super::snapshots::StatementView;
 use crate::routine;
+
+/// What stable triggers see of a statement that has no plan.
+struct Start {
+    writes: Savepoint,
+    /// Taken when the first of them fires.
+    snapshot: Option<StatementSnapshot>,
+}
+
+impl Start {
+    fn new(session: &mut Session) -> Start {
+        Start { writes: session.transaction().kv.savepoint(), snapshot: None }
+    }
+
+    async fn fire(&mut self, firing: Firing, session: &mut Session) -> Result<(), Error> {
+        if firing.bound.call.routine.volatility == Volatility::Volatile {
+            return firing.run(session, Vec::new()).await.map(drop);
+        }
+        let txn = &mut *session.transaction().kv;
+        if self.snapshot.is_none() {
+            txn.begin_statement();
+            txn.observe().await;
+        }
+        let view =
+            StatementView { snapshot: *self.snapshot.get_or_insert(txn.statement()), writes: self.writes };
+        session.fire_with_view(view, |s| Box::pin(async { firing.run(s, Vec::new()).await.map(drop) })).await
+    }
+}
 
 impl Session {
     pub(super) fn run_routine_statement<'a>(
@@ -83,12 +111,13 @@ impl Session {
             }
             let (before, after): (Vec<_>, Vec<_>) =
                 firings.into_iter().partition(|f| f.bound.trigger.timing == Timing::Before);
+            let mut start = Start::new(self);
             for firing in before {
-                firing.run(self, Vec::new()).await?;
+                start.fire(firing, self).await?;
             }
             let made = self.with_ddl(Job::Statement(tree)).await?;
             for firing in after {
-                firing.run(self, Vec::new()).await?;
+                start.fire(firing, self).await?;
             }
             Ok(made)
         })
@@ -98,10 +127,11 @@ impl Session {
     pub(super) fn fire_deferred(&mut self, all: bool) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let (mut at, cancel) = (0, self.cancel.clone());
+            let mut start = Start::new(self);
             while let Some(ddl) = self.txn.as_mut().map(|txn| &mut txn.ddl)
                 && let Some(firing) = ddl.triggers.take(&mut at, |t| all || !ddl.deferred.defers_trigger(t))
             {
-                cancel.guard_always(firing.run(self, Vec::new())).await?;
+                cancel.guard_always(start.fire(firing, self)).await?;
             }
             Ok(())
         })

@@ -745,7 +745,7 @@ impl Session {
                 format!("cannot execute {} in a read-only transaction", job.word()),
             ));
         }
-        if txn.isolation == isochrone_kv::Isolation::ReadCommitted && !self.nesting.keeps_snapshot() {
+        if txn.isolation == isochrone_kv::Isolation::ReadCommitted {
             txn.kv.begin_statement();
         }
         let mut ctx = DdlContext {

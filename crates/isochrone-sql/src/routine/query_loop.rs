@@ -1,0 +1,86 @@
+//! FOR over a query or a bound cursor.
+//!
+//! A query that locks rows or calls volatile routines is read as the loop goes, in PostgreSQL's portions. So the loop
+//! skips a row that its body has changed, and an early exit leaves the other rows unlocked. Any other query, and that
+//! of a loop which may end its transaction, is read at once.
+
+use isochrone_catalog::session_objects::Position;
+use isochrone_syntax::script;
+use isochrone_types::record::Fields;
+use isochrone_types::{Datum, Error};
+
+use super::frame::Frame;
+use super::program::{Op, Query, Step};
+use super::statements::{Answer, CURSOR_ROWS, LOOP_ROWS, Runner};
+
+/// Rows of the first portion, and of each further one.
+const PREFETCH_ROWS: [usize; 2] = [10, 50];
+
+/// A loop that runs.
+pub(super) struct QueryLoop {
+    pub columns: Fields,
+    answer: Answer,
+    /// The next row of the answer.
+    at: usize,
+    /// As [`PREFETCH_ROWS`]; 0 is all.
+    portions: [usize; 2],
+    /// Of a bound cursor.
+    position: Option<Position>,
+}
+
+impl QueryLoop {
+    /// Begins the loop of the frame's current step.
+    pub async fn open(frame: &mut Frame<'_>, query: &Query) -> Result<Box<QueryLoop>, Error> {
+        let cursor = if let Query::Bound(slot) = query { Some(frame.values[*slot].0.clone()) } else { None };
+        let (answer, columns) =
+            frame.rows(query, if cursor.is_some() { CURSOR_ROWS } else { LOOP_ROWS }).await?;
+        let (mut portions, mut position) = (PREFETCH_ROWS, None);
+        if let Runner::Session(session) = &frame.runner {
+            let may_commit = session.nesting.may_commit();
+            if may_commit && body(&frame.program.steps, frame.at).iter().any(may_end_transaction) {
+                portions = [0; 2];
+            } else if may_commit || cursor.is_some() {
+                portions = [1; 2];
+            }
+            position = cursor.and_then(|name| Some(Position::new(&session.shared, name.as_str()?)));
+        }
+        Ok(Box::new(QueryLoop { columns, answer, at: 0, portions, position }))
+    }
+
+    /// The next row, if there is one.
+    pub async fn next(&mut self, runner: &mut Runner<'_>) -> Result<Option<Vec<Datum>>, Error> {
+        if self.at == self.answer.rows.len()
+            && let Some(mut query) = self.answer.rest.take()
+        {
+            let [rows, later] = self.portions;
+            (self.answer, self.at, self.portions) =
+                (Answer::new(usize::MAX, runner.account()), 0, [later; 2]);
+            if Box::pin(runner.session()?.go_on(&mut query, rows, &mut self.answer)).await?.is_suspended() {
+                self.answer.rest = Some(query);
+            }
+        }
+        let mut row = self.answer.rows.get_mut(self.at).map(std::mem::take);
+        self.at += 1;
+        let key = row.as_mut().map(|row| row.drain(self.columns.len()..).next().unwrap_or_default());
+        if let Some(position) = &self.position {
+            position.set(key);
+        }
+        Ok(row)
+    }
+}
+
+/// The steps of the loop that begins at this place.
+fn body(steps: &[Step], begin: usize) -> &[Step] {
+    let rest = &steps[begin..];
+    &rest[..rest.iter().position(|step| matches!(step.op, Op::End(of) if of == begin)).unwrap_or(rest.len())]
+}
+
+fn may_end_transaction(step: &Step) -> bool {
+    match &step.op {
+        Op::Finish(_) | Op::Run { query: Query::Dynamic(..), .. } => true,
+        Op::Run { query: Query::Static(sql), .. } => {
+            matches!(script::first_word(&sql.text).as_str(), "call" | "do")
+        }
+        _ => false,
+    }
+}
