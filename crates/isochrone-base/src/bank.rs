@@ -356,6 +356,25 @@ pub const BUGS: &[Bug] = &[
         &["SIM13"],
     ),
     bug("clock-steps-add-up", "time ignores small backward steps of the clock, and runs ahead", &["CH6"]),
+    bug(
+        "sequence-lease-does-not-end",
+        "the owner of a sequence hands out values after its lease",
+        &["SIM61"],
+    ),
+    bug(
+        "deposed-owner-keeps-its-block",
+        "a sequence's owner goes on in its old block after another has drawn",
+        &["SIM60", "SIM61"],
+    ),
+    bug("claim-takes-no-lock", "an insert only reads its key, and fails at COMMIT", &["SIM70"]),
+    bug("locks-stay-behind", "a leader hands its shard over without the row locks", &["SIM70"]),
+    bug("split-aborts-the-commit", "a commit that meets a split is not tried again", &["SIM70"]),
+    bug("window-cut-anew", "an observed snapshot still moves when it meets a later write", &["SIM70"]),
+    bug(
+        "silent-node-counts-as-observed",
+        "a snapshot drops its window though a node did not answer",
+        &["CH6"],
+    ),
 ];
 
 thread_local! {

@@ -30,7 +30,7 @@ pub use lock::{Lock, LockMode};
 pub use options::{ClockWaits, Committed, Isolation, LOCK_WAIT_MAX, Snapshot, TxnOptions};
 pub use read::{Computed, Offer, Page, ReadAs, ScanOptions};
 pub use sort::by_key::{Sorted, Sorter};
-pub use status::{ClockInfo, LockRow, NodeInfo, ReplicaInfo, ShardInfo, TxnInfo, WalRow};
+pub use status::{ClockInfo, LockRow, NodeInfo, ReplicaInfo, RowWait, ShardInfo, TxnInfo, WalRow};
 pub use store::{Backfill, Gateway, KvStore, Told};
 pub use temp::{Extent, TempFile, TempSpace, damaged};
 pub use txn::{Claim, KvTxn, Savepoint, StatementSnapshot};

@@ -21,6 +21,9 @@ pub enum Lock {
     NoKeyUpdate,
     /// FOR UPDATE.
     Exclusive,
+    /// The key is about to be deleted or inserted. It conflicts as [`Lock::Exclusive`], and it alone makes a
+    /// claim of a key that exists wait.
+    Delete,
 }
 
 impl Lock {
@@ -32,6 +35,7 @@ impl Lock {
             Lock::Share => Some(LockMode::Share),
             Lock::NoKeyUpdate => Some(LockMode::NoKeyUpdate),
             Lock::Exclusive => Some(LockMode::Update),
+            Lock::Delete => Some(LockMode::Delete),
         }
     }
 }
@@ -53,14 +57,16 @@ pub enum LockMode {
     Share,
     /// It is about to be changed, but for its key.
     NoKeyUpdate,
-    /// It is about to be deleted, or to get another key.
+    /// Its holder may go on to delete it, or to give it another key.
     Update,
+    /// It is about to be deleted or inserted. It conflicts as UPDATE does. Since cluster version 3.
+    Delete,
 }
 
 impl LockMode {
     /// All, the weakest first.
-    pub const ALL: [LockMode; 4] =
-        [LockMode::KeyShare, LockMode::Share, LockMode::NoKeyUpdate, LockMode::Update];
+    pub const ALL: [LockMode; 5] =
+        [LockMode::KeyShare, LockMode::Share, LockMode::NoKeyUpdate, LockMode::Update, LockMode::Delete];
 
     /// May two transactions not hold these at a time?
     pub const fn conflicts_with(self, other: LockMode) -> bool {

@@ -44,6 +44,16 @@ pub struct ReadAs {
     /// Upper end of the uncertainty window (R5): a foreign version or prepare in `(ts, uncertain_to]` makes
     /// the read uncertain. Equal to `ts`: no window.
     pub uncertain_to: Timestamp,
+    /// The serving node's clock was at or below this at some moment after the transaction began, which
+    /// narrows the window (OB2). [`Timestamp::MIN`]: that is not known.
+    pub observed: Timestamp,
+}
+
+impl ReadAs {
+    /// A read without an uncertainty window.
+    pub fn exactly(txn: TxnId, ts: Timestamp) -> ReadAs {
+        ReadAs { txn, ts, uncertain_to: ts, observed: Timestamp::MIN }
+    }
 }
 
 /// What a program has made of the first rows of a range.

@@ -153,3 +153,16 @@ pub struct ClockInfo {
     /// Why not, or what is wrong with its source.
     pub reason: Option<String>,
 }
+
+/// A transaction's wait for a row lock.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RowWait {
+    /// Who waits.
+    pub txn: TxnId,
+    /// The row.
+    pub key: Key,
+    /// Differs between two waits for one row.
+    pub ticket: u64,
+    /// The holders whose modes conflict, then the earlier waiters whose modes do.
+    pub blockers: Vec<TxnId>,
+}

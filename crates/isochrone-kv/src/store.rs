@@ -1,15 +1,16 @@
 //! The interface of a node's store, and the callbacks by which it reaches the query layer.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, Value};
+use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId, Value};
 use isochrone_placement::{Spans, Target};
 
 use crate::changes::{Window, WindowRequest};
 use crate::{
-    BoxFuture, ClockInfo, Error, KvTxn, LockRow, NodeInfo, ReplicaInfo, ShardInfo, TempSpace, TxnInfo,
-    TxnOptions, WalRow,
+    BoxFuture, ClockInfo, Error, KvTxn, LockRow, NodeInfo, ReplicaInfo, RowWait, ShardInfo, TempSpace,
+    TxnInfo, TxnOptions, WalRow,
 };
 
 /// The timestamps of a [`KvStore::backfill`].
@@ -103,6 +104,10 @@ pub trait KvStore: Send + Sync {
     fn transactions<'a>(&'a self) -> BoxFuture<'a, Result<Vec<TxnInfo>, Error>>;
     /// The row locks held and waited for anywhere in the cluster, as far as its nodes answer.
     fn locks<'a>(&'a self) -> BoxFuture<'a, Result<Vec<LockRow>, Error>>;
+    /// What these transactions, each given with its gateway, wait for, as far as nodes answer.
+    fn row_waits(&self, _txns: BTreeMap<TxnId, NodeId>) -> BoxFuture<'_, Vec<RowWait>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
     /// The replicas of all shards; every node is asked.
     fn replicas<'a>(&'a self) -> BoxFuture<'a, Result<Vec<ReplicaInfo>, Error>>;
     /// The nodes of the cluster.

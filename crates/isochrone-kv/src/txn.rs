@@ -49,6 +49,8 @@ pub enum Claim {
 pub trait KvTxn: Send {
     /// The attempt's id.
     fn id(&self) -> TxnId;
+    /// Its level.
+    fn isolation(&self) -> Isolation;
     /// The timestamp reads run at now.
     fn read_ts(&self) -> Timestamp;
     /// A statement begins: at READ COMMITTED the snapshot moves to now.
@@ -90,13 +92,17 @@ pub trait KvTxn: Send {
     /// of the key are forgotten: a write of it is validated from now on.
     fn get_newest<'a>(&'a mut self, key: &'a [u8], lock: Lock)
     -> BoxFuture<'a, Result<Option<Value>, Error>>;
-    /// Claims a unique key in order to insert it. Waits for who has claimed the key, or holds it with
-    /// [`Lock::Exclusive`], which is also the lock to announce for several claims.
+    /// Claims a unique key in order to insert it. It waits for who inserts or deletes the key, that is for
+    /// a holder of [`Lock::Delete`], which is also the lock to announce for several claims.
     fn claim<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<Claim, Error>>;
     /// As [`KvTxn::lock_row`], but it waits neither for the lock nor for a prepared write of the row. Then it
     /// is [`Error::LockTimeout`], and nothing happened. A row that is not there (any more) is not kept
     /// locked.
     fn try_get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>>;
+    /// May the last read under a lock have met a committed version, or a deletion, above the snapshot?
+    fn found_newer(&self) -> bool;
+    /// Does it hold a lock on this key, in any mode? With very many locks it may say so wrongly.
+    fn holds_lock(&self, key: &[u8]) -> bool;
     /// As [`KvTxn::get`] without a lock, and not validated at any level: what SKIP LOCKED looks at before it
     /// locks.
     fn peek<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Value>, Error>>;
@@ -112,6 +118,13 @@ pub trait KvTxn: Send {
         range: &'a KeyRange,
         options: ScanOptions,
     ) -> BoxFuture<'a, Result<Page, Error>>;
+    /// As [`KvTxn::peek_scan`], but of the present at any level; the snapshot stays. It also gives a timestamp
+    /// at or above which the rows were read.
+    fn peek_scan_newest<'a>(
+        &'a mut self,
+        range: &'a KeyRange,
+        options: ScanOptions,
+    ) -> BoxFuture<'a, Result<(Page, Timestamp), Error>>;
     /// Has a shard run a program over the first rows of a range. Many may be under way, on any thread. An
     /// answer counts only after [`KvTxn::accept`]; without one, whatever the reason, a scan reads those rows.
     fn compute(&self, _range: KeyRange, _program: Bytes) -> BoxFuture<'static, Option<Offer>> {
@@ -132,7 +145,11 @@ pub trait KvTxn: Send {
     /// Has COMMIT validate a range at every isolation level: the writes commit only if nobody else has
     /// written there (deletions of absent keys count) above the present [`KvTxn::read_ts`]. A rollback to an
     /// earlier savepoint undoes it.
-    fn pin(&mut self, range: KeyRange) -> Result<(), Error>;
+    fn pin(&mut self, range: KeyRange) -> Result<(), Error> {
+        self.pin_since(range, self.read_ts())
+    }
+    /// As [`KvTxn::pin`], for writes above this timestamp.
+    fn pin_since(&mut self, range: KeyRange, since: Timestamp) -> Result<(), Error>;
     /// Where the uncertainty window of the snapshot ends (R5): nothing above it was acknowledged before the
     /// snapshot was taken. Without a window, the snapshot itself.
     fn uncertain_to(&self) -> Timestamp {

@@ -35,6 +35,7 @@ use isochrone_wal::{LogReader, Position};
 use crate::cluster::clocks::Clocks;
 use crate::cluster::healing::Healing;
 use crate::cluster::liveness::Liveness;
+use crate::cluster::observer::Observer;
 use crate::cluster::placement::Placing;
 use crate::cluster::router::Router;
 use crate::cluster::snapshots::Incoming;
@@ -309,7 +310,9 @@ impl Node {
         let routing = if alone { Routing::Alone } else { Routing::Cluster };
         let proposer = Arc::new(ToConsensus(groups.clone()));
         let local = Arc::new(LocalShards::new(shards, proposer, env.timer.clone(), routing));
-        let router = Arc::new(Router::new(id, local.clone(), clock.clone(), network.clone()));
+        let observer = Observer::new(id, &locality, clock.clone(), network.clone());
+        observer.know(identity.voters.iter().copied().chain(network.peers().into_iter().map(|p| p.node)));
+        let router = Arc::new(Router::new(id, local.clone(), clock.clone(), network.clone(), observer));
         let temp =
             isochrone_kv::TempSpace::for_node(&env, snapshots.with_file_name("tmp"), tuning.temp_files_max);
         let config = isochrone_txn::Config {

@@ -8,7 +8,9 @@ use std::time::Duration;
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId};
 use isochrone_consensus::Handle;
 use isochrone_kv::placement::Placement;
-use isochrone_kv::{ClockInfo, Error, Gateway, LockRow, NodeInfo, ReplicaInfo, ShardInfo, TxnInfo, WalRow};
+use isochrone_kv::{
+    ClockInfo, Error, Gateway, LockRow, NodeInfo, ReplicaInfo, RowWait, ShardInfo, TxnInfo, WalRow,
+};
 use isochrone_placement::leave_no_gap;
 use isochrone_shard::api::{BoxFuture, Record, ShardClient};
 use isochrone_shard::locks::LockInfo;
@@ -437,6 +439,10 @@ impl NodeServices for Services {
         wait_max: Duration,
     ) -> BoxFuture<'a, Result<Vec<(NodeId, Result<Bytes, String>)>, Error>> {
         Box::pin(self.cluster.liveness.tell(message, wait_max))
+    }
+
+    fn row_waits(&self, txns: BTreeMap<TxnId, NodeId>) -> BoxFuture<'_, Vec<RowWait>> {
+        Box::pin(self.cluster.row_waits(txns))
     }
 
     fn gateways(&self) -> BoxFuture<'_, Result<Vec<NodeId>, Error>> {

@@ -199,7 +199,7 @@ fn mode_words(mode: isochrone_kv::LockMode) -> &'static str {
         LockMode::KeyShare => "FOR KEY SHARE",
         LockMode::Share => "FOR SHARE",
         LockMode::NoKeyUpdate => "FOR NO KEY UPDATE",
-        LockMode::Update => "FOR UPDATE",
+        LockMode::Update | LockMode::Delete => "FOR UPDATE",
     }
 }
 

@@ -14,6 +14,7 @@ use crate::api::Error;
 use crate::command::{Command, Entry};
 use crate::merge::{MergeId, MergeStep};
 use crate::outcome::Outcome;
+use crate::overtaken::Overtaken;
 use crate::quiet::Epoch;
 use crate::service::LocalShards;
 use crate::shard::{Effect, Shard};
@@ -152,6 +153,7 @@ impl Shards {
             Admin::Merge(MergeStep::Commit, id) if g.repl.merge == Some((MergeStep::Begin, id)) => {
                 absorbed = g.absorb(id, &map, &mut batch)?;
                 if absorbed.is_some() {
+                    g.overtaken = Overtaken::since(self.clock.last());
                     Outcome::Done
                 } else {
                     Outcome::Rejected("an old prepare is in the way")

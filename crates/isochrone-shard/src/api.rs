@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, PieceNo, ShardId, Timestamp, TxnId, Value};
-pub use isochrone_kv::{BoxFuture, Computed, LockMode, ReadAs};
+pub use isochrone_kv::{BoxFuture, Computed, Conflict, LockMode, ReadAs};
 
 use crate::changes::{ChangePage, ChangeRequest};
 
@@ -149,7 +149,7 @@ pub enum Prepared {
     /// Committed at c: as one piece just now, or decided already.
     Committed(Timestamp),
     /// Refused for good: `aborted` stands in the log (R12).
-    Refused(String),
+    Refused(Conflict),
     /// Refused for good: the piece is not wholly in one shard. What its sender knows of where keys live is old.
     OutOfRange,
     /// Refused for good, for this reason alone: its timestamp would be this, and what it validated on other shards was
@@ -195,10 +195,31 @@ pub struct Locked {
     pub waited: bool,
 }
 
+/// When a request that locks a row and reads it wants the lock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LockIf {
+    /// Whether the row exists or not.
+    Always,
+    /// Not if the reader's snapshot lacks the row. Since cluster version 3.
+    Present,
+    /// Not if the row exists, and nobody is deleting it. Since cluster version 3.
+    Absent,
+}
+
+/// What a round to the other nodes' clocks has shown. This node's clock has been told of their answers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Observation {
+    /// This node's clock after the round, or [`Timestamp::MIN`] if there was none.
+    pub at: Timestamp,
+    /// Every node of the cluster has answered.
+    pub is_complete: bool,
+}
+
 /// How a request ends that locks a row and reads it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LockedRow {
     /// The row at the reader's timestamp (R4). It had no newer version when it was locked, and nobody was writing one.
+    /// If the row does not meet the request's [`LockIf`], it was not locked.
     Newest(Option<Seen>),
     /// It is locked, and has yet to be read.
     Unread(Locked),
@@ -212,7 +233,7 @@ pub enum Error {
     Uncertain(Timestamp),
     /// What was read has changed: start a new attempt. Certain: nothing of this attempt committed (R22).
     #[error("{0}")]
-    Conflict(String),
+    Conflict(Conflict),
     /// A cycle of waiting transactions; this one was chosen to give way.
     #[error("deadlock detected")]
     Deadlock,
@@ -283,6 +304,11 @@ pub trait ShardClient: Send + Sync {
         Box::pin(std::future::ready(Err(Error::Invalid("programs are not run here".into()))))
     }
 
+    /// OB1: asks the other nodes for their clocks, in a round that begins after this call.
+    fn observe(&self) -> BoxFuture<'_, Observation> {
+        Box::pin(std::future::ready(Observation { at: Timestamp::MIN, is_complete: false }))
+    }
+
     /// GL1: a page of the global log. Waits for prepares as a read does.
     fn changes<'a>(&'a self, request: &'a ChangeRequest) -> BoxFuture<'a, Result<ChangePage, Error>> {
         let _ = request;
@@ -301,16 +327,17 @@ pub trait ShardClient: Send + Sync {
         wait_max: Duration,
     ) -> BoxFuture<'a, Result<Locked, Error>>;
 
-    /// As [`ShardClient::lock`]. It also reads the row at `read_ts`, if nothing has to be waited for and the row has not changed since.
+    /// As [`ShardClient::lock`]. It also reads the row, if nothing has to be waited for and the row has not changed since the
+    /// reader's timestamp. Only then is `only_if` sure to be heeded.
     fn lock_and_read<'a>(
         &'a self,
-        txn: TxnId,
+        who: ReadAs,
         key: &'a [u8],
         mode: LockMode,
-        read_ts: Timestamp,
+        _only_if: LockIf,
         wait_max: Duration,
     ) -> BoxFuture<'a, Result<LockedRow, Error>> {
-        Box::pin(async move { self.lock(txn, key, mode, read_ts, wait_max).await.map(LockedRow::Unread) })
+        Box::pin(async move { self.lock(who.txn, key, mode, who.ts, wait_max).await.map(LockedRow::Unread) })
     }
 
     /// As [`ShardClient::lock`] for one key after the other, without waiting: it stops at the first key that somebody else holds,

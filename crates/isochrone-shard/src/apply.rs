@@ -651,6 +651,9 @@ impl Inner {
             }
             Decision::Commit(c) => {
                 self.repl.newest = self.repl.newest.max(c);
+                if self.term != 0 {
+                    self.overtaken.note(prepared.p(), c);
+                }
                 *versions = Versions::OfPrepared(prepared.clone(), c);
                 Some(c)
             }

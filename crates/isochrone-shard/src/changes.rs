@@ -140,7 +140,7 @@ impl Shard {
     pub(crate) fn changes(&self, request: &ChangeRequest) -> Result<Step<ChangePage>, Error> {
         let interval = &request.interval;
         let (before, ts) = (interval.start.ts.prev(), interval.end.ts);
-        let who = ReadAs { txn: TxnId(0), ts, uncertain_to: ts };
+        let who = ReadAs::exactly(TxnId(0), ts);
         let mut g = self.lock();
         let (range, spans) = (g.repl.range.clone(), request.spans_in(&g.repl.range));
         let Some(last) = spans.last().filter(|_| range.contains(request.key())) else {

@@ -16,7 +16,7 @@ use isochrone_base::limits::LOG_ENTRY_BYTES_MAX;
 use isochrone_base::{KeyRange, Term, Timestamp, bank};
 use isochrone_storage::mvcc;
 
-use crate::api::{AnchorReply, Decision, Error, Fix, Mode, Piece, PieceId, Prepared, Record};
+use crate::api::{AnchorReply, Conflict, Decision, Error, Fix, Mode, Piece, PieceId, Prepared, Record};
 use crate::body;
 use crate::command::{BodySize, Command, LoggedPiece, find_key};
 use crate::config::us;
@@ -96,7 +96,7 @@ fn check(piece: &Piece) -> Result<(), Error> {
 
 impl Shard {
     /// R12: a refusal that is final once applied.
-    fn refuse(&self, g: &mut Inner, piece: &Piece, why: String) -> Evaluated<Prepared> {
+    fn refuse(&self, g: &mut Inner, piece: &Piece, why: Conflict) -> Evaluated<Prepared> {
         self.refuse_with(g, piece, Prepared::Refused(why))
     }
 
@@ -204,11 +204,7 @@ impl Shard {
                     if patient {
                         return Ok(Evaluated::Blocked(g.blocked_by(key_hash(&w.key), Some(&by))));
                     }
-                    return Ok(self.refuse(
-                        g,
-                        piece,
-                        format!("transaction {} is writing the same key", by.txn()),
-                    ));
+                    return Ok(self.refuse(g, piece, Conflict::Pending(w.key.clone())));
                 }
             }
             let keys = piece.writes.iter().map(|w| w.key.clone()).collect();
@@ -223,7 +219,7 @@ impl Shard {
         for w in &piece.writes {
             let at = versions.ts(&w.key).map_err(storage)?.unwrap_or(Timestamp::MIN);
             if w.seen.is_some_and(|seen| at > seen) && !bank::has("pushed-over-newer-version") {
-                refused = Some("a row changed since it was read".to_string());
+                refused = Some(Conflict::Updated(w.key.clone()));
                 break;
             }
             newest = newest.max(at);
@@ -280,7 +276,7 @@ impl Shard {
             upto = if to_p { p } else { piece.candidate };
             if p > piece.max_ts {
                 refused.get_or_insert_with(|| {
-                    format!("{p} is above the highest timestamp allowed, {}", piece.max_ts)
+                    format!("{p} is above the highest timestamp allowed, {}", piece.max_ts).into()
                 });
             }
             let pushed = p != piece.candidate && !bank::has("one-step-pushed-after-validation");
@@ -290,9 +286,9 @@ impl Shard {
                 if v.seen < g.repl.gc_threshold {
                     refused.get_or_insert_with(|| "what was read may have been collected".into());
                 } else if !bank::has("validation-ignores-prepares")
-                    && g.pending_write_in(&v.range, piece.txn, |by| by.p() <= upto).is_some()
+                    && let Some((key, _)) = g.pending_write_in(&v.range, piece.txn, |by| by.p() <= upto)
                 {
-                    refused.get_or_insert_with(|| "another transaction is writing what was read".into());
+                    refused.get_or_insert_with(|| Conflict::Pending(key.to_vec()));
                 }
             }
             let refused = refused.map(Prepared::Refused).or(pushed.then_some(Prepared::Pushed(p)));
@@ -313,19 +309,20 @@ impl Shard {
         }
 
         // R11.7: versions. Stable, because the spans are recorded up to `upto`, or latched.
-        let mut changed = false;
+        let mut changed = None;
         for v in &piece.validate {
-            changed =
-                changed || mvcc::changed_between(&*self.engine, &v.range, v.seen, upto).map_err(storage)?;
+            if mvcc::changed_between(&*self.engine, &v.range, v.seen, upto).map_err(storage)? {
+                changed = Some(v);
+                break;
+            }
         }
         let mut g = self.lock();
         let g = &mut *g;
         latched.holds(g)?;
         // Versions may have been collected while they were looked at.
-        let changed = changed || piece.validate.iter().any(|v| v.seen < g.repl.gc_threshold);
-        if changed {
+        if let Some(v) = changed.or_else(|| piece.validate.iter().find(|v| v.seen < g.repl.gc_threshold)) {
             drop(g.unregister(latched.seq));
-            let out = self.refuse(g, piece, "what was read has changed".into());
+            let out = self.refuse(g, piece, Conflict::ReadChanged(v.range.start.clone()));
             latched.disarm();
             return Ok(out);
         }
@@ -352,7 +349,7 @@ impl Shard {
             (Record::Prepared(p), _) => return Ok(Evaluated::Answer(Prepared::At(p))),
             (Record::Committed(c), _) => return Ok(Evaluated::Answer(Prepared::Committed(c))),
             _ => {
-                let why = "a staged piece is not there any more".to_string();
+                let why = "a staged piece is not there any more".into();
                 return Ok(Evaluated::Answer(Prepared::Refused(why)));
             }
         };
@@ -368,7 +365,7 @@ impl Shard {
         let lowest = [fix.candidate, staged.piece.candidate, closed.next()];
         let p = reads.chain(lowest).max().expect("the candidate at least");
         if p > fix.max_ts {
-            let why = format!("{p} is above the highest timestamp allowed, {}", fix.max_ts);
+            let why = format!("{p} is above the highest timestamp allowed, {}", fix.max_ts).into();
             return Ok(Evaluated::Answer(Prepared::Refused(why)));
         }
         let seq = g.register(id.txn, Some((id.txn, id.piece)), Vec::new());

@@ -33,6 +33,7 @@ pub mod locks;
 mod memory_usage;
 pub mod merge;
 mod outcome;
+mod overtaken;
 mod pending_writes;
 pub mod proposer;
 pub mod quiet;

@@ -4,15 +4,19 @@
 
 use std::time::Duration;
 
-use isochrone_base::{Key, Timestamp, TxnId};
+use isochrone_base::{Key, NodeId, Timestamp, TxnId};
 use isochrone_storage::mvcc;
 
-use crate::api::{BoxFuture, Error, LockMode, Locked, LockedRow, ReadAs, Seen};
-use crate::locks::{Owner, TryLock};
+use crate::api::{BoxFuture, Error, LockIf, LockMode, Locked, LockedRow, ReadAs, Seen};
+use crate::locks::{MovedLock, Owner, TryLock};
 use crate::pending_writes::PendingWrite;
 use crate::read::{Step, storage};
 use crate::service::{LocalShards, ready};
 use crate::shard::Shard;
+
+fn wants(only_if: LockIf, row: Option<&Seen>) -> bool {
+    only_if == LockIf::Always || row.is_some() == (only_if == LockIf::Present)
+}
 
 impl LocalShards {
     /// [`crate::api::ShardClient::lock`] for a transaction that another node may coordinate.
@@ -24,59 +28,94 @@ impl LocalShards {
         read_ts: Timestamp,
         wait_max: Duration,
     ) -> BoxFuture<'a, Result<Locked, Error>> {
-        self.lock_then(owner, key, mode, read_ts, wait_max, move |shard, waited| {
-            Ok(Locked { waited: shard.moved_since(owner.txn, key, read_ts)? || waited })
-        })
+        self.lock_then(
+            owner,
+            key,
+            (mode, wait_max),
+            read_ts,
+            |_| None,
+            move |shard, waited, _| {
+                Ok(Locked { waited: shard.moved_since(owner.txn, key, read_ts)? || waited })
+            },
+        )
     }
 
     /// [`crate::api::ShardClient::lock_and_read`] for a transaction that another node may coordinate.
     pub fn lock_and_read_for<'a>(
         &'a self,
-        owner: Owner,
+        gateway: NodeId,
+        who: ReadAs,
         key: &'a [u8],
         mode: LockMode,
-        read_ts: Timestamp,
+        only_if: LockIf,
         wait_max: Duration,
     ) -> BoxFuture<'a, Result<LockedRow, Error>> {
-        self.lock_then(owner, key, mode, read_ts, wait_max, move |shard, waited| {
-            if !waited && let Some(row) = shard.get_if_newest(owner.txn, key, read_ts) {
-                return Ok(LockedRow::Newest(row));
+        let txn = who.txn;
+        let unwanted = move |shard: &Shard| {
+            let row = match only_if {
+                LockIf::Always => return None,
+                LockIf::Absent if self.locks().is_being_deleted(txn, key) => return None,
+                LockIf::Present | LockIf::Absent => shard.get(who, key),
+            };
+            match row {
+                Ok(Step::Done(row)) if !wants(only_if, row.as_ref()) => Some(LockedRow::Newest(row)),
+                _ => None,
             }
-            Ok(LockedRow::Unread(Locked { waited: shard.moved_since(owner.txn, key, read_ts)? || waited }))
-        })
+        };
+        self.lock_then(
+            Owner { txn, gateway },
+            key,
+            (mode, wait_max),
+            who.ts,
+            unwanted,
+            move |shard, waited, before| {
+                if !waited && let Some(row) = shard.get_if_newest(txn, key, who.ts) {
+                    if !wants(only_if, row.as_ref()) {
+                        self.locks().restore(txn, key, before);
+                    }
+                    return Ok(LockedRow::Newest(row));
+                }
+                Ok(LockedRow::Unread(Locked { waited: shard.moved_since(txn, key, who.ts)? || waited }))
+            },
+        )
     }
 
-    /// `answer` is called under the lock, and told whether that was waited for. If it fails, the lock is given back.
+    /// `instead` may answer in place of a wait. `answer` is called under the lock, and told whether that was waited for, and
+    /// the mode that was held before. If it fails, the lock goes back to that mode.
     fn lock_then<'a, T: Send + 'a>(
         &'a self,
         owner: Owner,
         key: &'a [u8],
-        mode: LockMode,
+        (mode, wait_max): (LockMode, Duration),
         read_ts: Timestamp,
-        wait_max: Duration,
-        answer: impl FnOnce(&Shard, bool) -> Result<T, Error> + Send + 'a,
+        instead: impl FnOnce(&Shard) -> Option<T>,
+        answer: impl FnOnce(&Shard, bool, Option<LockMode>) -> Result<T, Error> + Send + 'a,
     ) -> BoxFuture<'a, Result<T, Error>> {
         let txn = owner.txn;
-        let after = move |waited| {
-            self.heard(self.shard_of(key).and_then(|shard| answer(&shard, waited)))
-                .inspect_err(|_| self.locks().unlock(txn, &[key.to_vec()]))
-        };
         let shard = match self.heard(self.shard_of(key).and_then(|s| s.served(&s.lock()).map(|_| s.clone())))
         {
             Ok(shard) => shard,
             Err(e) => return ready(Err(e)), // what stands in the lock table belongs to an earlier leadership
         };
-        match self.locks().try_lock(owner, key, mode) {
+        let (tried, before) = self.locks().try_lock_from(owner, key, mode);
+        let after = move |waited| {
+            self.heard(self.shard_of(key).and_then(|shard| answer(&shard, waited, before)))
+                .inspect_err(|_| self.locks().restore(txn, key, before))
+        };
+        match tried {
             TryLock::Granted if wait_max.is_zero() && shard.written_by_other(txn, key, read_ts) => {
-                self.locks().unlock(txn, &[key.to_vec()]);
+                self.locks().restore(txn, key, before);
                 ready(Err(Error::LockTimeout(Duration::ZERO)))
             }
             TryLock::Granted | TryLock::AlreadyGranted => ready(after(false)),
-            TryLock::Busy if wait_max.is_zero() => ready(Err(Error::LockTimeout(Duration::ZERO))),
-            TryLock::Busy => Box::pin(async move {
-                let now = self.shards.clock.latest();
-                after(self.locks().lock(owner, key, mode, wait_max, now).await?)
-            }),
+            TryLock::Busy => match instead(&shard) {
+                Some(answer) => ready(Ok(answer)),
+                None if wait_max.is_zero() => ready(Err(Error::LockTimeout(Duration::ZERO))),
+                None => Box::pin(async move {
+                    let now = self.shards.clock.latest();
+                    after(self.locks().lock(owner, key, mode, wait_max, now).await?)
+                }),
+            },
         }
     }
 
@@ -106,6 +145,15 @@ impl LocalShards {
             .each_moved_since(owner.txn, keys, read_ts)
             .unwrap_or_else(|_| vec![Locked { waited: true }; keys.len()]))
     }
+
+    /// Takes over the locks of the shard that holds this key, from its leader (LH1).
+    pub fn adopt_locks(&self, key: &[u8], locks: &[MovedLock]) {
+        // The next tick would forget the new locks with those of an earlier leadership.
+        if let Some(shard) = self.shards.of_key(key).filter(|shard| shard.take_left()) {
+            self.locks().forget(&shard.range());
+        }
+        self.locks().adopt(locks);
+    }
 }
 
 impl Shard {
@@ -122,7 +170,7 @@ impl Shard {
         if self.lock().pending_write_on(key, txn, |_| true).is_some() {
             return None;
         }
-        match self.get(ReadAs { txn, ts, uncertain_to: Timestamp::MAX }, key) {
+        match self.get(ReadAs { txn, ts, uncertain_to: Timestamp::MAX, observed: Timestamp::MIN }, key) {
             Ok(Step::Done(row)) => Some(row),
             _ => None,
         }

@@ -8,9 +8,9 @@
 //! tables of all ([`LockManager::waiting`], [`LockManager::obstacles`]) and broken with [`LockManager::give_way`].
 //!
 //! Invariants
-//!   RW1  A request is granted when its mode conflicts with no other holder's, and with no mode that an earlier waiter
-//!        asks for. Who holds the key already and asks for more (an upgrade) stands before those who hold nothing.
-//!        A transaction holds a key once, in the strongest mode it was granted.
+//!   RW1  A request is granted at once if its mode conflicts with no other holder's, as in PostgreSQL. One that waits is
+//!        granted when it also conflicts with no mode that an earlier waiter asks for. Who holds the key already and asks
+//!        for more (an upgrade) stands before those who hold nothing. A transaction holds a key once, in the strongest mode it was granted.
 //!   RW2  Within this table the graph of waiting is free of cycles: a request that would close one answers
 //!        [`Error::Deadlock`]. Only a request adds edges (its own, and those of waiters that an upgrade passes, which
 //!        lead to it), so it is enough to look for cycles through it.
@@ -22,17 +22,18 @@
 //!        span, its owner is made a holder of that key, unless a holder conflicts; so RW1 to RW4 know rows only. A span and the
 //!        locks made for it go with the row lock that it began with.
 //!
-//! When the leadership of a shard moves, nothing of this goes with it. The old leaseholder forgets its locks at its next
+//! A planned change of leader copies the holders to the new one ([`MovedLock`]). The old leaseholder forgets its locks at its next
 //! tick ([`LockManager::forget`]): who waits there hears `NotServed`, asks the new leaseholder, where the queue begins anew, and
-//! reads the row again. Who held a lock is not told. If somebody else gets the lock at the new leaseholder and changes the
-//! row, the holder's COMMIT finds that out: a locked row is in V, a written one has its `seen_ts` (R11.5, R11.7). So two
-//! transactions may believe for a while that they hold one row; only one of them commits.
+//! reads the row again. When a leader fails, its locks are lost, and who held one is not told. If somebody else gets the lock at
+//! the new leaseholder and changes the row, the holder's COMMIT finds that out: a locked row is in V, a written one has its
+//! `seen_ts` (R11.5, R11.7). So two transactions may believe for a while that they hold one row; only one of them commits.
 //!
 //! Bounds: a queue holds [`QUEUE_MAX`] waiters, one more is answered `LockTimeout(0)`, and so is who asks when a key has
 //! that many holders (those who wait then may still become holders);
 //! a transaction holds any number of locks, its buffer bounds them. Locks of a gateway that died are given back by whoever
 //! notices; those of a shard whose leadership was lost by the next tick.
 
+mod moving;
 mod stripes;
 
 use std::collections::VecDeque;
@@ -47,6 +48,7 @@ use metrics::Counter;
 use rustc_hash::{FxHashMap, FxHashSet};
 use tokio::sync::{Notify, oneshot};
 
+pub use self::moving::MovedLock;
 use self::stripes::{AllStripes, Stripe, Stripes};
 use crate::api::{Error, LockMode};
 
@@ -271,7 +273,7 @@ impl Table<'_> {
         let Some(mut held) = self.held.of(key).remove(key) else { return };
         let mut ahead: Option<LockMode> = None;
         let mut at = 0;
-        while at < held.queue.len() && ahead != Some(LockMode::Update) {
+        while at < held.queue.len() && ahead < Some(LockMode::Update) {
             let w = &held.queue[at];
             if ahead.is_some_and(|m| m.conflicts_with(w.mode)) || !held.allows(w.owner.txn, w.mode) {
                 ahead = ahead.max(Some(w.mode));
@@ -398,6 +400,11 @@ impl LockManager {
 
     /// Takes the lock if nobody stands in the way. Never waits.
     pub fn try_lock(&self, owner: Owner, key: &[u8], mode: LockMode) -> TryLock {
+        self.try_lock_from(owner, key, mode).0
+    }
+
+    /// The same, with the mode that the transaction held before.
+    pub fn try_lock_from(&self, owner: Owner, key: &[u8], mode: LockMode) -> (TryLock, Option<LockMode>) {
         if let Some(mut stripe) = self.stripe(key) {
             return LockManager::try_in(&mut stripe, owner, key, mode);
         }
@@ -406,23 +413,49 @@ impl LockManager {
         LockManager::try_in(t.held.of(key), owner, key, mode)
     }
 
-    fn try_in(stripe: &mut Stripe, owner: Owner, key: &[u8], mode: LockMode) -> TryLock {
+    fn try_in(stripe: &mut Stripe, owner: Owner, key: &[u8], mode: LockMode) -> (TryLock, Option<LockMode>) {
         let Some(held) = stripe.get_mut(key) else {
             let first = Some(Holder { owner, mode, ticket: 0, before: None });
             stripe.insert(key, Box::new(LockHolders { first, ..LockHolders::default() }));
-            return TryLock::Granted;
+            return (TryLock::Granted, None);
         };
         let has = held.mode_of(owner.txn);
         if has.is_some_and(|m| m >= mode) {
-            return TryLock::AlreadyGranted;
+            return (TryLock::AlreadyGranted, has);
         }
-        let ahead = has.is_none() && held.queue.iter().any(|w| w.mode.conflicts_with(mode));
         let full = has.is_none() && held.more.len() >= QUEUE_MAX;
-        if ahead || full || !held.allows(owner.txn, mode) {
-            return TryLock::Busy;
+        if full || !held.allows(owner.txn, mode) {
+            return (TryLock::Busy, has);
         }
         held.add(owner, mode, 0);
-        TryLock::Granted
+        (TryLock::Granted, has)
+    }
+
+    /// Does another transaction hold the key in order to delete or insert it?
+    pub fn is_being_deleted(&self, txn: TxnId, key: &[u8]) -> bool {
+        let is_deleter = |h: &Holder| h.owner.txn != txn && h.mode == LockMode::Delete;
+        self.stripes.of(key).get(key).is_some_and(|held| held.holders().any(is_deleter))
+    }
+
+    /// Lowers a lock to this mode. A request for a stronger one that was given up leaves the queue.
+    pub fn downgrade(&self, txn: TxnId, key: &[u8], mode: LockMode) {
+        let mut t = self.lock_table();
+        let Some(held) = t.held.get_mut(key) else { return };
+        if let Some(holder) = held.holder_mut(txn) {
+            (holder.mode, holder.ticket, holder.before) = (holder.mode.min(mode), 0, None);
+        }
+        if held.position_of(txn).and_then(|at| held.queue.remove(at)).is_some() {
+            t.stop_waiting(txn, key);
+        }
+        t.settle(key);
+    }
+
+    /// Lowers a lock to the mode that was held before, or gives it back.
+    pub fn restore(&self, txn: TxnId, key: &[u8], before: Option<LockMode>) {
+        match before {
+            Some(mode) => self.downgrade(txn, key, mode),
+            None => self.unlock(txn, &[key.to_vec()]),
+        }
     }
 
     /// Locks the first key as a row and the others by a span (RW5), up to one that is busy or of another index. Says how many.

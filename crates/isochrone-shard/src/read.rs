@@ -19,7 +19,7 @@ use std::sync::Arc;
 use isochrone_base::{KeyRange, Timestamp, TxnId, bank};
 use isochrone_storage::{Counted, Reader, Snapshot, mvcc};
 
-use crate::api::{Error, Page, ReadAs, ReadSpan, Seen};
+use crate::api::{Conflict, Error, Page, ReadAs, ReadSpan, Seen};
 use crate::pending_writes::PendingWrite;
 use crate::shard::{Inner, Shard};
 use crate::tscache::key_hash;
@@ -46,6 +46,10 @@ pub(crate) fn storage(e: isochrone_storage::Error) -> Error {
     }
 }
 
+fn collected(span: &ReadSpan) -> Error {
+    Error::Conflict(format!("what was read at {} may have been collected", span.seen).into())
+}
+
 fn stops(who: ReadAs) -> impl Fn(&PendingWrite) -> bool {
     move |s| match s {
         PendingWrite::Prepared(_) if bank::has("reader-ignores-prepares") => false,
@@ -58,9 +62,13 @@ fn stops(who: ReadAs) -> impl Fn(&PendingWrite) -> bool {
 impl Shard {
     /// R5: the reader's window, without the part in which nothing can have been acknowledged yet. To be called
     /// under the mutex.
-    fn window(&self, mut who: ReadAs) -> ReadAs {
+    fn window(&self, g: &Inner, mut who: ReadAs) -> ReadAs {
         if who.uncertain_to > who.ts {
-            who.uncertain_to = who.uncertain_to.min(self.clock.last()).max(who.ts);
+            let mut end = self.clock.last();
+            if who.observed != Timestamp::MIN {
+                end = end.min(g.overtaken.window_end(who.observed));
+            }
+            who.uncertain_to = who.uncertain_to.min(end).max(who.ts);
         }
         who
     }
@@ -101,7 +109,7 @@ impl Shard {
         let (who, term) = {
             let mut g = self.lock();
             let g = &mut *g;
-            let who = self.window(who);
+            let who = self.window(g, who);
             if !g.repl.range.contains(key) {
                 return Err(self.not_here(key));
             }
@@ -176,14 +184,14 @@ impl Shard {
                 return Ok(step.retype());
             }
             g.meter.count(&range.start, None);
-            (g.repl.range.intersect(range), g.visible, self.window(who))
+            (g.repl.range.intersect(range), g.visible, self.window(g, who))
         };
         let mut page = read(window, &here)?;
         let looked_at = without(&here, page.rest.as_ref(), reverse);
         let (who, term, unchanged) = {
             let mut g = self.lock();
             let g = &mut *g;
-            let who = self.window(who);
+            let who = self.window(g, who);
             let term = match self.may_read(g, who.ts)? {
                 Ok(term) => term,
                 Err(step) => return Ok(step.retype()),
@@ -279,17 +287,11 @@ impl Shard {
             };
             for s in spans {
                 if s.seen < g.repl.gc_threshold {
-                    return Err(Error::Conflict(format!(
-                        "what was read at {} may have been collected",
-                        s.seen
-                    )));
+                    return Err(collected(s));
                 }
                 let ignored = bank::has("validation-ignores-prepares");
-                if let Some((_, by)) = g.pending_write_in(&s.range, txn, |by| by.p() <= ts && !ignored) {
-                    return Err(Error::Conflict(format!(
-                        "transaction {} is writing what was read",
-                        by.txn()
-                    )));
+                if let Some((key, _)) = g.pending_write_in(&s.range, txn, |by| by.p() <= ts && !ignored) {
+                    return Err(Error::Conflict(Conflict::Pending(key.to_vec())));
                 }
             }
             for s in spans.iter().filter(|_| !bank::has("validation-not-remembered")) {
@@ -299,13 +301,13 @@ impl Shard {
         };
         for s in spans {
             if mvcc::changed_between(&*self.engine, &s.range, s.seen, ts).map_err(storage)? {
-                return Err(Error::Conflict("what was read has changed".into()));
+                return Err(Error::Conflict(Conflict::ReadChanged(s.range.start.clone())));
             }
         }
         // Versions may have been collected while they were looked at.
         let threshold = self.lock().repl.gc_threshold;
         if let Some(s) = spans.iter().find(|s| s.seen < threshold) {
-            return Err(Error::Conflict(format!("what was read at {} may have been collected", s.seen)));
+            return Err(collected(s));
         }
         if let Some(blocked) = self.still_serving(term, ts)? {
             return Ok(Step::Blocked(blocked));

@@ -21,8 +21,8 @@ use isochrone_base::{Key, KeyRange, LogIndex, ShardId, Timestamp, TxnId};
 use isochrone_env::Timer;
 
 use crate::api::{
-    AnchorReply, BoxFuture, Decision, Error, Fix, LockMode, Locked, LockedRow, Mode, Page, Piece, PieceId,
-    Prepared, ReadAs, ReadSpan, Record, Recover, Seen, ShardClient,
+    AnchorReply, BoxFuture, Decision, Error, Fix, LockIf, LockMode, Locked, LockedRow, Mode, Page, Piece,
+    PieceId, Prepared, ReadAs, ReadSpan, Record, Recover, Seen, ShardClient,
 };
 use crate::changes::{ChangePage, ChangeRequest};
 use crate::command::{Command, LoggedPiece, find_key};
@@ -641,14 +641,13 @@ impl ShardClient for LocalShards {
 
     fn lock_and_read<'a>(
         &'a self,
-        txn: TxnId,
+        who: ReadAs,
         key: &'a [u8],
         mode: LockMode,
-        read_ts: Timestamp,
+        only_if: LockIf,
         wait_max: Duration,
     ) -> BoxFuture<'a, Result<LockedRow, Error>> {
-        let owner = Owner { txn, gateway: self.shards.node };
-        self.lock_and_read_for(owner, key, mode, read_ts, wait_max)
+        self.lock_and_read_for(self.shards.node, who, key, mode, only_if, wait_max)
     }
 
     fn lock_many<'a>(
@@ -664,6 +663,10 @@ impl ShardClient for LocalShards {
 
     fn unlock(&self, txn: TxnId, keys: &[Key]) {
         self.locks.unlock(txn, keys);
+    }
+
+    fn downgrade(&self, txn: TxnId, key: &[u8], mode: LockMode) {
+        self.locks.downgrade(txn, key, mode);
     }
 
     fn validate<'a>(

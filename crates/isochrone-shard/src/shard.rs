@@ -47,6 +47,7 @@ use crate::command::{Command, Entry};
 use crate::config::{Config, us};
 use crate::follower::Following;
 use crate::outcome::Outcome;
+use crate::overtaken::Overtaken;
 use crate::pending_writes::{Latch, PendingWrite, PendingWrites};
 use crate::proposer::{Applied, ProposeError};
 use crate::quiet::Quiet;
@@ -144,6 +145,7 @@ pub(crate) struct Inner {
     /// The leadership was lost, and the locks in memory have not been forgotten yet.
     pub(crate) left: bool,
     pub(crate) cache: TsCache,
+    pub(crate) overtaken: Overtaken,
     next_seq: u64,
     pub(crate) inflight: BTreeMap<u64, InFlight>,
     /// Of these, those that nobody waits for.
@@ -315,6 +317,7 @@ impl Inner {
         self.closed_logged = Timestamp::MIN;
         self.limit_proposed = Timestamp::MIN;
         self.cache = TsCache::default();
+        self.overtaken = Overtaken::default();
         self.waiters.clear();
     }
 }
@@ -340,6 +343,7 @@ impl Shard {
             retired: false,
             left: false,
             cache: TsCache::default(),
+            overtaken: Overtaken::default(),
             next_seq: 0,
             inflight: BTreeMap::new(),
             left_alone: Vec::new(),
@@ -479,6 +483,7 @@ impl Shard {
         if g.is_ready && free && self.clock.is_set() {
             let low = if bank::has("no-low-water-mark") { Timestamp::MIN } else { g.repl.read_limit };
             g.cache = TsCache::new(low);
+            g.overtaken = Overtaken::since(self.clock.last());
             self.start_serving(g);
         }
     }

@@ -19,7 +19,8 @@ use isochrone_base::{Bytes, Key, KeyRange, PieceNo, Timestamp, TxnId, Value};
 
 pub use self::response::Response;
 use crate::api::{
-    BoxFuture, Decision, Error, Fix, LockMode, Mode, Piece, PieceId, ReadAs, ReadSpan, ShardClient, Write,
+    BoxFuture, Decision, Error, Fix, LockIf, LockMode, Mode, Piece, PieceId, ReadAs, ReadSpan, ShardClient,
+    Write,
 };
 use crate::changes::{Change, ChangeKind, ChangeRequest, Position};
 use crate::command::{mode_byte, mode_of, put_pieces, take_pieces};
@@ -28,6 +29,8 @@ use crate::command::{mode_byte, mode_of, put_pieces, take_pieces};
 pub const VERSION: u8 = 1;
 /// That of messages which builds before staged transactions do not know.
 pub const VERSION_STAGED: u8 = 2;
+/// Version of the forms that cluster version 3 has added.
+pub const VERSION_OBSERVED: u8 = 3;
 
 /// A call of [`ShardClient`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -100,6 +103,21 @@ pub enum Request {
     },
     /// [`ShardClient::changes`].
     Changes(ChangeRequest),
+    /// [`ShardClient::lock_and_read`] with a condition.
+    LockIf {
+        /// The reader.
+        who: ReadAs,
+        /// The row.
+        key: Key,
+        /// How strongly.
+        mode: LockMode,
+        /// When the lock is wanted.
+        only_if: LockIf,
+        /// The longest wait.
+        wait_max: Duration,
+    },
+    /// [`ShardClient::downgrade`].
+    Downgrade(TxnId, Key, LockMode),
     /// [`ShardClient::prepare`].
     Prepare(Piece),
     /// [`ShardClient::commit1`].
@@ -238,14 +256,20 @@ pub fn take_change(r: &mut Reader) -> Result<Change, DecodeError> {
     Ok(Change { at: take_position(r)?, old: value(r)?, new: value(r)? })
 }
 
+/// `out` begins with the version of the request.
 fn put_who(out: &mut Vec<u8>, who: ReadAs) {
     put_txn(out, who.txn);
     put_ts(out, who.ts);
     put_ts(out, who.uncertain_to);
+    if out[0] == VERSION_OBSERVED {
+        put_ts(out, who.observed);
+    }
 }
 
-fn take_who(r: &mut Reader) -> Result<ReadAs, DecodeError> {
-    Ok(ReadAs { txn: r.txn()?, ts: r.ts()?, uncertain_to: r.ts()? })
+fn take_who(r: &mut Reader, version: u8) -> Result<ReadAs, DecodeError> {
+    let (txn, ts, uncertain_to) = (r.txn()?, r.ts()?, r.ts()?);
+    let observed = if version == VERSION_OBSERVED { r.ts()? } else { Timestamp::MIN };
+    Ok(ReadAs { txn, ts, uncertain_to, observed })
 }
 
 fn put_span(out: &mut Vec<u8>, span: &ReadSpan) {
@@ -325,7 +349,7 @@ fn take_piece(r: &mut Reader) -> Result<Piece, DecodeError> {
 fn begin(bytes: Bytes) -> Result<(u8, u8, Reader), DecodeError> {
     let mut r = Reader::new(bytes);
     let version = r.u8()?;
-    if !matches!(version, VERSION | VERSION_STAGED) {
+    if !matches!(version, VERSION | VERSION_STAGED | VERSION_OBSERVED) {
         return Err(DecodeError::Invalid("version of a shard request or answer"));
     }
     Ok((version, r.u8()?, r))
@@ -339,6 +363,15 @@ impl Request {
     /// The lowest version of the encoding that has it.
     fn version(&self) -> u8 {
         match self {
+            Request::Get { who, .. } | Request::Scan { who, .. } | Request::Compute(who, ..)
+                if who.observed != Timestamp::MIN =>
+            {
+                VERSION_OBSERVED
+            }
+            Request::Lock { mode: LockMode::Delete, .. }
+            | Request::LockMany { mode: LockMode::Delete, .. }
+            | Request::LockIf { .. }
+            | Request::Downgrade(..) => VERSION_OBSERVED,
             Request::Fix(_) | Request::Alive(_) | Request::LockMany { .. } => VERSION_STAGED,
             Request::Compute(..) | Request::Changes(_) | Request::Lock { reads: true, .. } => VERSION_STAGED,
             Request::Prepare(piece) | Request::Commit1(piece)
@@ -374,6 +407,20 @@ impl Request {
                 out.push(*mode as u8);
                 put_ts(&mut out, *read_ts);
                 put_duration(&mut out, *wait_max);
+            }
+            Request::LockIf { who, key, mode, only_if, wait_max } => {
+                out.push(0x60);
+                put_who(&mut out, *who);
+                put_bytes(&mut out, key);
+                out.push(*mode as u8);
+                out.push(*only_if as u8);
+                put_duration(&mut out, *wait_max);
+            }
+            Request::Downgrade(txn, key, mode) => {
+                out.push(0x61);
+                put_txn(&mut out, *txn);
+                put_bytes(&mut out, key);
+                out.push(*mode as u8);
             }
             Request::Unlock { txn, keys } => {
                 out.push(4);
@@ -459,9 +506,9 @@ impl Request {
         let (version, kind, mut r) = begin(bytes)?;
         let r = &mut r;
         let request = match kind {
-            1 => Request::Get { who: take_who(r)?, key: r.key()? },
+            1 => Request::Get { who: take_who(r, version)?, key: r.key()? },
             2 => Request::Scan {
-                who: take_who(r)?,
+                who: take_who(r, version)?,
                 range: take_range(r)?,
                 reverse: take_bool(r)?,
                 rows_max: r.u64()?,
@@ -471,6 +518,16 @@ impl Request {
                 let (txn, key, mode, read_ts) = (r.txn()?, r.key()?, take_lock_mode(r)?, r.ts()?);
                 Request::Lock { txn, key, mode, read_ts, wait_max: take_duration(r)?, reads: kind == 0x52 }
             }
+            0x60 => Request::LockIf {
+                who: take_who(r, version)?,
+                key: r.key()?,
+                mode: take_lock_mode(r)?,
+                only_if: *[LockIf::Always, LockIf::Present, LockIf::Absent]
+                    .get(usize::from(r.u8()?))
+                    .ok_or(DecodeError::Invalid("condition of a lock"))?,
+                wait_max: take_duration(r)?,
+            },
+            0x61 => Request::Downgrade(r.txn()?, r.key()?, take_lock_mode(r)?),
             4 => Request::Unlock { txn: r.txn()?, keys: take_list(r, 1, Reader::key)? },
             5 => Request::Validate { txn: r.txn()?, spans: take_list(r, 10, take_span)?, ts: r.ts()? },
             0x50 => Request::Changes(ChangeRequest {
@@ -478,7 +535,7 @@ impl Request {
                 interval: take_position(r)?..take_position(r)?,
                 resume: r.ts()?,
             }),
-            0x51 => Request::Compute(take_who(r)?, take_range(r)?, r.bytes()?),
+            0x51 => Request::Compute(take_who(r, version)?, take_range(r)?, r.bytes()?),
             6 => Request::Prepare(take_piece(r)?),
             7 => Request::Commit1(take_piece(r)?),
             8 => Request::Decide { anchor: take_id(r)?, decision: take_decision(r)? },
@@ -513,6 +570,7 @@ impl Request {
         let first = |p: &'_ Piece| p.pieces.iter().position(|x| x.piece == p.piece);
         match self {
             Request::Get { key, .. } | Request::Lock { key, .. } => key,
+            Request::LockIf { key, .. } | Request::Downgrade(_, key, _) => key,
             Request::Compute(_, range, _) | Request::Scan { range, .. } => &range.start,
             Request::Changes(request) => request.key(),
             Request::Unlock { keys, .. } | Request::LockMany { keys, .. } => {
@@ -533,6 +591,17 @@ impl Request {
         }
     }
 
+    /// Its reader, if it has an uncertainty window.
+    pub fn reader(&mut self) -> Option<&mut ReadAs> {
+        match self {
+            Request::Get { who, .. }
+            | Request::Scan { who, .. }
+            | Request::Compute(who, ..)
+            | Request::LockIf { who, .. } => Some(who),
+            _ => None,
+        }
+    }
+
     /// Does what is asked.
     pub fn run(self, client: &dyn ShardClient) -> BoxFuture<'_, Response> {
         fn answer<T>(result: Result<T, Error>, of: impl FnOnce(T) -> Response) -> Response {
@@ -547,7 +616,18 @@ impl Request {
                     answer(client.scan(who, &range, reverse, rows_max, bytes_max).await, Response::Page)
                 }
                 Request::Lock { txn, key, mode, read_ts, wait_max, reads: true } => {
-                    answer(client.lock_and_read(txn, &key, mode, read_ts, wait_max).await, Response::from)
+                    let who = ReadAs::exactly(txn, read_ts);
+                    answer(
+                        client.lock_and_read(who, &key, mode, LockIf::Always, wait_max).await,
+                        Response::from,
+                    )
+                }
+                Request::LockIf { who, key, mode, only_if, wait_max } => {
+                    answer(client.lock_and_read(who, &key, mode, only_if, wait_max).await, Response::from)
+                }
+                Request::Downgrade(txn, key, mode) => {
+                    client.downgrade(txn, &key, mode);
+                    Response::Done
                 }
                 Request::Lock { txn, key, mode, read_ts, wait_max, reads: false } => {
                     answer(client.lock(txn, &key, mode, read_ts, wait_max).await, Response::Locked)

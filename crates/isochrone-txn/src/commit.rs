@@ -20,6 +20,9 @@
 //!   CM5  The clock has been told of c before anybody hears of c or gets a lock (R25).
 //!   CM6  An attempt in one piece that was refused only because it was pushed (R13) is followed by a new one
 //!        (R22) with the same writes, which validates everything anew; at most [`PUSHED_MAX`] times.
+//!   CM7  The commit of a block, or at READ COMMITTED, is tried again in the same way after any certain abort
+//!        that no changed row has caused: a split, a recovery, another commit in the way. It keeps its locks
+//!        meanwhile. Once pushed, it prepares before it validates (R15), so readers cannot starve it.
 //!
 //! Failure: a dropped future goes on in the background (R19). What a background part cannot finish within its
 //! bounds is left to recovery (R18). Locks are given back in any case: they are memory and prove nothing.
@@ -33,15 +36,15 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::future::try_join_all;
-use futures_util::stream::{StreamExt, iter};
+use futures_util::stream::{StreamExt, TryStreamExt, iter};
 use isochrone_base::limits::LOG_ENTRY_BYTES_MAX;
-use isochrone_base::{Key, Timestamp, TxnId, Value, bank, version};
+use isochrone_base::{Key, KeyRange, Timestamp, TxnId, Value, bank, version};
 use isochrone_kv::buffer::Buffered;
 use isochrone_kv::key_map::KeyMap;
-use isochrone_kv::{Backfill, ClockWaits, Committed, Error, Isolation};
+use isochrone_kv::{Backfill, ClockWaits, Committed, Conflict, Error, Isolation, TxnOptions};
 use isochrone_shard::api::{
-    self, AnchorReply, BoxFuture, Decision, Mode, Piece, PieceId, PieceRef, Prepared, ReadSpan, ShardClient,
-    Write,
+    self, AnchorReply, BoxFuture, Decision, Mode, Piece, PieceId, PieceRef, Prepared, ReadAs, ReadSpan,
+    ShardClient, Write,
 };
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::OwnedSemaphorePermit;
@@ -61,6 +64,8 @@ const OUT_OF_RANGE: &str = "the piece is not wholly in one shard any more";
 /// Attempts that follow one that was pushed (CM6). Each was pushed by a read of what it writes, between its
 /// first step and its second.
 const PUSHED_MAX: u32 = 3;
+/// Attempts that follow other aborts (CM7). With their pauses they take about three seconds.
+const ABORTED_MAX: u32 = 24;
 /// Locks that one message gives back.
 const UNLOCKS_MAX: usize = 4_096;
 /// Bytes of keys and values that one transaction may write where large ones cannot be staged: they are kept
@@ -107,6 +112,11 @@ impl Locks {
     /// Of a transaction that has none, or gives them back by itself.
     pub(crate) fn none(client: Arc<dyn ShardClient>, txn: TxnId) -> Locks {
         Locks { client, txn, keys: BTreeSet::new() }
+    }
+
+    /// Moves them out, and leaves none.
+    fn take(&mut self) -> Locks {
+        Locks { client: self.client.clone(), txn: self.txn, keys: std::mem::take(&mut self.keys) }
     }
 
     fn unlock(&self, keys: &[Key]) {
@@ -170,6 +180,10 @@ pub(crate) struct Request {
     contended: Option<Key>,
     /// R33.
     is_backfill: bool,
+    /// Rows that must only stay (X11). They are not in `validate`.
+    key_shared: Vec<ReadSpan>,
+    /// The level, if CM7 applies.
+    retried_at: Option<Isolation>,
 }
 
 impl Request {
@@ -192,6 +206,8 @@ impl Request {
             locks: BTreeSet::new(),
             contended: None,
             is_backfill: backfill.is_some(),
+            key_shared: Vec::new(),
+            retried_at: None,
         }
     }
 }
@@ -204,6 +220,26 @@ fn to_validate(txn: &Txn, written: &KeyMap<Buffered>, wrote: bool) -> Vec<ReadSp
         Isolation::Serializable if wrote => txn.reads.all_but(is_written),
         _ => txn.reads.locked_but(is_written),
     }
+}
+
+/// X11: the rows that nothing else in W or V speaks for.
+fn key_shared(txn: &mut Txn, written: &KeyMap<Buffered>) -> Vec<ReadSpan> {
+    let rows = std::mem::take(&mut txn.key_shared).into_iter().filter(|key| !written.contains_key(key));
+    let span = |key: Key| Some(ReadSpan { seen: txn.reads.seen(&key)?, range: KeyRange::point(&key) });
+    rows.filter_map(span).collect()
+}
+
+/// X11: fails unless each of the rows exists at this timestamp. No later commit can change that (T5).
+pub(crate) async fn require_rows(
+    coordinator: &Coordinator,
+    who: ReadAs,
+    rows: BTreeSet<Key>,
+) -> Result<(), Error> {
+    let read = |key: Key| async move {
+        let row = coordinator.answer(|| coordinator.client.get(who, &key), || false).await;
+        row.map_err(not_committed)?.map(drop).ok_or(Error::Serialization(Conflict::Deleted(key)))
+    };
+    iter(rows.into_iter().map(read).collect::<Vec<_>>()).buffer_unordered(PARALLEL_MAX).try_collect().await
 }
 
 /// W.
@@ -272,7 +308,9 @@ pub(crate) fn commit(mut txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, 
     }
     let written = txn.buffer.take();
     let validate = to_validate(&txn, &written, !written.is_empty());
+    let key_shared = key_shared(&mut txn, &written);
     let writes = writes(&txn, written).collect();
+    let TxnOptions { isolation, interactive, .. } = txn.options;
     let request = Request {
         txn: txn.id,
         writes,
@@ -284,6 +322,8 @@ pub(crate) fn commit(mut txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, 
         locks: txn.take_locks().collect(),
         contended: txn.contended.take(),
         is_backfill: false,
+        key_shared,
+        retried_at: (interactive || isolation == Isolation::ReadCommitted).then_some(isolation),
     };
     commit_request(coordinator, request)
 }
@@ -293,7 +333,8 @@ async fn commit_staged(txn: &mut Txn, staged: stage::Staged) -> Result<Timestamp
     let keys = txn.take_locks().collect();
     let locks = Locks { client: coordinator.client.clone(), txn: txn.id, keys };
     let candidate = candidate(&coordinator, txn.read_ts, txn.options.external.is_some());
-    stage::conclude(staged, candidate, txn.options.max_ts, locks).await
+    let key_shared = std::mem::take(&mut txn.key_shared);
+    stage::conclude(staged, candidate, txn.options.max_ts, key_shared, locks).await
 }
 
 /// C: above everything the transaction has seen, and for R24 above everything that was acknowledged.
@@ -319,69 +360,117 @@ fn detached<T: Send + 'static>(
     Box::pin(Detached { runtime: coordinator.runtime.clone(), inner: Some(Box::pin(work)) })
 }
 
-async fn run(coordinator: Arc<Coordinator>, request: Request) -> Result<Timestamp, Error> {
-    let Request {
-        mut txn,
-        mut writes,
-        mut validate,
-        above,
-        max_ts,
-        external,
-        committed,
-        locks,
-        contended,
-        is_backfill,
-    } = request;
-    let mut locks = Locks { client: coordinator.client.clone(), txn, keys: locks };
-    let wrote = !writes.is_empty();
-    let result = async {
-        for left in (0..=PUSHED_MAX).rev() {
-            let candidate = candidate(&coordinator, above, external.is_some());
-            if writes.is_empty() {
-                // R8: only locked rows are left to validate.
-                coordinator.validate(txn, validate, candidate).await.map_err(not_committed)?;
-                return Ok(candidate);
+async fn run(coordinator: Arc<Coordinator>, mut request: Request) -> Result<Timestamp, Error> {
+    let keys = std::mem::take(&mut request.locks);
+    let mut locks = Locks { client: coordinator.client.clone(), txn: request.txn, keys };
+    let wrote = !request.writes.is_empty();
+    let (mut pushes, mut aborts) = (0, 0);
+    let result = loop {
+        let prepares = pushes > 0 && request.retried_at.is_some();
+        match attempt(&coordinator, &mut request, &mut locks, prepares, aborts > 0).await {
+            Ok(c) => break Ok(c),
+            Err(Failed::Pushed(to)) => {
+                coordinator.metrics.pushed.increment(1);
+                if pushes == PUSHED_MAX {
+                    let why = "what it writes was read again and again while it was committed";
+                    break Err(Error::Serialization(why.into()));
+                }
+                coordinator.clock.update(to); // CM6
+                pushes += 1;
             }
-            if candidate > max_ts {
-                return Err(Error::Serialization(
-                    format!("commit timestamp {candidate} is above {max_ts}").into(),
-                ));
+            Err(Failed::Error(e)) if aborts < ABORTED_MAX && request.may_succeed_after(&e, &coordinator) => {
+                coordinator.backoff.wait(aborts).await;
+                aborts += 1;
             }
-            let Plan { mut pieces, all, elsewhere } =
-                plan(&coordinator, txn, candidate, max_ts, writes, validate, contended.as_ref());
-            // R9.2: nothing has left yet, so a failure is an ABORT at once.
-            coordinator.validate(txn, elsewhere.clone(), candidate).await.map_err(not_committed)?;
-            if pieces.len() > 1 {
-                let ids = piece_ids(&pieces[0]);
-                let anchor = ids[0].clone();
-                let commit = pin!(commit_many(coordinator.clone(), pieces, ids, all, locks));
-                return Heartbeat::during(&coordinator, anchor, commit).await;
-            }
-            let Some(mut piece) = pieces.pop() else { break };
-            if is_backfill {
-                piece.mode = Mode::Backfill;
-            }
-            let pushed = match commit_one(coordinator.clone(), piece, locks).await {
-                Ok(result) => return result,
-                Err(pushed) => pushed,
-            };
-            coordinator.metrics.pushed.increment(1);
-            if left == 0 {
-                break;
-            }
-            // CM6.
-            coordinator.clock.update(pushed.to);
-            txn = coordinator.new_txn_id();
-            (writes, validate, locks) = (pushed.piece.writes, pushed.piece.validate, pushed.locks);
-            validate.extend(elsewhere);
+            Err(Failed::Error(e)) => break Err(e),
         }
-        Err(Error::Serialization("what it writes was read again and again while it was committed".into()))
-    }
-    .await;
+        request.txn = coordinator.new_txn_id();
+    };
+    drop(locks);
     if !wrote && result.is_ok() {
         return result;
     }
-    answer(&coordinator, result, external, &committed).await
+    answer(&coordinator, result, request.external, &request.committed).await
+}
+
+impl Request {
+    /// CM7, and X11.
+    fn may_succeed_after(&self, error: &Error, coordinator: &Coordinator) -> bool {
+        let Error::Serialization(conflict) = error else { return false };
+        let is_key_shared = |key| self.key_shared.binary_search_by(|span| span.range.start.cmp(key)).is_ok();
+        match conflict {
+            _ if coordinator.clock.last() >= self.max_ts => false,
+            Conflict::ReadChanged(key) | Conflict::Pending(key) if is_key_shared(key) => true,
+            Conflict::Updated(_) | Conflict::Deleted(_) | Conflict::ReadChanged(_) => false,
+            // At SERIALIZABLE the other one is likely to commit, and then this one cannot.
+            Conflict::Pending(_) => self.retried_at.is_some_and(|level| level != Isolation::Serializable),
+            Conflict::Other(_) => self.retried_at.is_some() && !bank::has("split-aborts-the-commit"),
+        }
+    }
+}
+
+/// Why an attempt has not committed.
+enum Failed {
+    /// It was refused only because its timestamp would have been this (CM6).
+    Pushed(Timestamp),
+    Error(Error),
+}
+
+impl From<Error> for Failed {
+    fn from(error: Error) -> Failed {
+        Failed::Error(error)
+    }
+}
+
+/// One attempt. If it fails, the request and its locks are as before. `prepares`: also if it has one piece.
+async fn attempt(
+    coordinator: &Arc<Coordinator>,
+    request: &mut Request,
+    locks: &mut Locks,
+    prepares: bool,
+    is_retry: bool,
+) -> Result<Timestamp, Failed> {
+    let Request { txn, max_ts, .. } = *request;
+    let candidate = candidate(coordinator, request.above, request.external.is_some());
+    if is_retry && !request.key_shared.is_empty() {
+        let rows = request.key_shared.iter().map(|span| span.range.start.clone()).collect();
+        Box::pin(require_rows(coordinator, ReadAs::exactly(txn, candidate), rows)).await?;
+        request.key_shared.iter_mut().for_each(|span| span.seen = candidate);
+    }
+    let validate = [&request.validate[..], &request.key_shared].concat();
+    if request.writes.is_empty() {
+        // R8: only locked rows are left to validate.
+        coordinator.validate(txn, validate, candidate).await.map_err(not_committed)?;
+        return Ok(candidate);
+    }
+    if candidate > max_ts {
+        return Err(
+            Error::Serialization(format!("commit timestamp {candidate} is above {max_ts}").into()).into()
+        );
+    }
+    let writes = std::mem::take(&mut request.writes);
+    let Plan { mut pieces, elsewhere } =
+        plan(coordinator, txn, candidate, max_ts, writes, validate, request.contended.as_ref());
+    let result = async {
+        // R9.2: nothing has left yet, so a failure is an ABORT at once.
+        coordinator.validate(txn, elsewhere, candidate).await.map_err(not_committed)?;
+        if let ([piece], false) = (&mut pieces[..], prepares) {
+            if request.is_backfill {
+                piece.mode = Mode::Backfill;
+            }
+            return commit_one(coordinator.clone(), piece, locks).await;
+        }
+        let ids = piece_ids(&pieces[0]);
+        let anchor = ids[0].clone();
+        let commit = pin!(commit_many(coordinator.clone(), &pieces, ids, request, locks));
+        Ok(Heartbeat::during(coordinator, anchor, commit).await?)
+    }
+    .await;
+    if result.is_err() {
+        pieces.sort_unstable_by(|a, b| first_key(a).cmp(first_key(b)));
+        request.writes = pieces.into_iter().flat_map(|piece| piece.writes).collect();
+    }
+    result
 }
 
 /// What is left to do once the outcome is known, before it is said.
@@ -440,8 +529,8 @@ pub(crate) struct GiveUp {
 }
 
 impl GiveUp {
-    fn refused(why: String) -> GiveUp {
-        GiveUp { error: Error::Serialization(why.into()), certain: true }
+    fn refused(why: Conflict) -> GiveUp {
+        GiveUp { error: Error::Serialization(why), certain: true }
     }
 
     fn past_deadline() -> GiveUp {
@@ -461,53 +550,46 @@ impl GiveUp {
     }
 }
 
-/// An attempt that was refused because it was pushed (CM6).
-struct Pushed {
-    to: Timestamp,
-    piece: Piece,
-    locks: Locks,
-}
-
 async fn commit_one(
     coordinator: Arc<Coordinator>,
-    piece: Piece,
-    mut locks: Locks,
-) -> Result<Result<Timestamp, Error>, Pushed> {
+    piece: &Piece,
+    locks: &mut Locks,
+) -> Result<Timestamp, Failed> {
     let client = &coordinator.client;
-    let answer = coordinator.answer(|| client.commit1(piece.clone()), || moved(&coordinator, &piece)).await;
+    let answer = coordinator.answer(|| client.commit1(piece.clone()), || moved(&coordinator, piece)).await;
     let give_up = match answer {
         Ok(Prepared::Committed(c)) => {
             coordinator.clock.update(c); // CM5
             locks.release_all();
             coordinator.metrics.commits_one.increment(1);
             coordinator.commits.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-            return Ok(Ok(c));
+            return Ok(c);
         }
         // Its own anchor: the refusal's record is the anchor's record.
-        Ok(Prepared::Refused(why)) => return Ok(Err(Error::Serialization(why.into()))),
-        Ok(Prepared::OutOfRange) => return Ok(Err(Error::Serialization(OUT_OF_RANGE.into()))),
-        Ok(Prepared::Pushed(to)) => return Err(Pushed { to, piece, locks }),
+        Ok(Prepared::Refused(why)) => return Err(Error::Serialization(why).into()),
+        Ok(Prepared::OutOfRange) => return Err(Error::Serialization(OUT_OF_RANGE.into()).into()),
+        Ok(Prepared::Pushed(to)) => return Err(Failed::Pushed(to)),
         Ok(Prepared::PastDeadline) => GiveUp::past_deadline(),
         Ok(other @ (Prepared::At(_) | Prepared::Staged)) => {
             let error = Error::Internal(format!("commit of one piece was answered with {other:?}"));
             GiveUp { error, certain: false }
         }
         Err(api::Error::Ambiguous(_)) if bank::has("unknown-retried-under-a-new-id") => {
-            let again = Piece { txn: coordinator.new_txn_id(), ..piece };
-            return Box::pin(commit_one(coordinator, again, locks)).await;
+            let again = Piece { txn: coordinator.new_txn_id(), ..piece.clone() };
+            return Box::pin(commit_one(coordinator, &again, locks)).await;
         }
-        Err(e) => GiveUp::unanswered(&coordinator, &piece, e),
+        Err(e) => GiveUp::unanswered(&coordinator, piece, e),
     };
-    let ids = piece_ids(&piece);
-    Ok(Finish::new(coordinator, ids, vec![], locks).give_up(give_up).await)
+    let none = Locks::none(client.clone(), piece.txn);
+    Ok(Finish::new(coordinator, piece_ids(piece), vec![], none).give_up(give_up).await?)
 }
 
 async fn commit_many(
     coordinator: Arc<Coordinator>,
-    pieces: Vec<Piece>,
+    pieces: &[Piece],
     ids: Vec<PieceId>,
-    validate: Vec<ReadSpan>,
-    locks: Locks,
+    request: &Request,
+    locks: &mut Locks,
 ) -> Result<Timestamp, Error> {
     let permit = coordinator.unfinished.clone().acquire_owned().await;
     let permit = permit.map_err(|_| Error::Unavailable("the node is shutting down".to_string()))?;
@@ -516,12 +598,14 @@ async fn commit_many(
     let sends = pieces.iter().map(|piece| prepare(&coordinator, piece));
     let answers = try_join_all(sends).await;
     let written = pieces.iter().map(|p| (first_key(p).clone(), last_key(p).clone())).collect();
-    let finish = Finish { _permit: Some(permit), ..Finish::new(coordinator.clone(), ids, written, locks) };
+    // The locks go to it only when it has committed (CM7).
+    let none = Locks::none(coordinator.client.clone(), txn);
+    let finish = Finish { _permit: Some(permit), ..Finish::new(coordinator.clone(), ids, written, none) };
+    let mut committed = |finish, c, decided| Finish { locks: locks.take(), ..finish }.committed(c, decided);
     let answers = match answers {
         Ok(answers) => answers,
         Err(give_up) => return finish.give_up(give_up).await,
     };
-    drop(pieces);
 
     // Somebody recovered it meanwhile: a piece commits only on the anchor's word.
     let decided = answers.iter().find_map(|a| match a {
@@ -529,25 +613,26 @@ async fn commit_many(
         Answer::At(_) => None,
     });
     if let Some(c) = decided {
-        return finish.committed(c, true).await;
+        return committed(finish, c, true).await;
     }
     let ps = || answers.iter().map(|(Answer::At(p) | Answer::Committed(p))| *p);
     let max = ps().max().expect("there are several pieces");
     if mode == Mode::AtMax || ps().all(|p| p == candidate) {
         // R14: from here on the transaction is committed.
-        return finish.committed(max, false).await;
+        return committed(finish, max, false).await;
     }
     // R15: pushed.
     coordinator.metrics.pushed.increment(1);
-    let validate = if bank::has("pushed-not-validated-again") { Vec::new() } else { validate };
+    let mut validate = [&request.validate[..], &request.key_shared].concat();
+    validate.retain(|_| !bank::has("pushed-not-validated-again"));
     if let Err(e) = coordinator.validate(txn, validate, max).await {
         return finish.give_up(GiveUp { error: not_committed(e), certain: false }).await;
     }
     if bank::has("pushed-answered-early") {
-        return finish.committed(max, false).await;
+        return committed(finish, max, false).await;
     }
     match finish.decide(Decision::Commit(max)).await {
-        Ok(AnchorReply::Decided(Decision::Commit(c))) => finish.committed(c, true).await,
+        Ok(AnchorReply::Decided(Decision::Commit(c))) => committed(finish, c, true).await,
         Ok(AnchorReply::Decided(Decision::Abort)) => {
             finish.aborted(Error::Serialization("recovered and aborted by another transaction".into())).await
         }
@@ -576,7 +661,7 @@ async fn prepare(coordinator: &Coordinator, piece: &Piece) -> Result<Answer, Giv
         Ok(Prepared::Committed(c)) => Ok(Answer::Committed(c)),
         Ok(Prepared::Refused(why)) => Err(GiveUp::refused(why)),
         Ok(Prepared::OutOfRange) => Err(GiveUp::refused(OUT_OF_RANGE.into())),
-        Ok(Prepared::Pushed(to)) => Err(GiveUp::refused(format!("pushed to {to}"))),
+        Ok(Prepared::Pushed(to)) => Err(GiveUp::refused(format!("pushed to {to}").into())),
         Ok(Prepared::PastDeadline) => Err(GiveUp::past_deadline()),
         Ok(Prepared::Staged) => {
             let error = Error::Internal("a prepare was answered as if it were staged".into());

@@ -382,7 +382,7 @@ impl Coordinator {
 /// committed.
 pub fn not_committed(error: api::Error) -> Error {
     match error {
-        api::Error::Conflict(why) => Error::Serialization(why.into()),
+        api::Error::Conflict(why) => Error::Serialization(why),
         api::Error::Uncertain(ts) => {
             Error::Serialization(format!("a row changed at {ts} while it was read").into())
         }

@@ -63,6 +63,8 @@ struct Point {
     locked: bool,
     /// No span that is read later raises `seen` (RS4).
     written: bool,
+    /// It was found absent under the lock of a claim.
+    claimed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -207,21 +209,38 @@ impl ReadSet {
         match self.points.entry(key.as_ref()) {
             Entry::Occupied(point) if point.get().locked => return false, // RS2
             Entry::Occupied(mut point) => {
-                _ = point.insert(Point { seen: seen.max(point.get().seen), locked, written: false })
+                _ = point.insert(Point {
+                    seen: seen.max(point.get().seen),
+                    locked,
+                    written: false,
+                    claimed: false,
+                })
             }
             Entry::Vacant(point) => {
                 self.bytes += key.as_ref().len() + ITEM_BYTES;
-                point.insert(Point { seen, locked, written: false });
+                point.insert(Point { seen, locked, written: false, claimed: false });
                 self.keep_bound();
             }
         }
         true
     }
 
+    /// A locked row was found absent by a claim.
+    pub fn claimed(&mut self, key: &[u8]) {
+        if let Some(point) = self.points.get_mut(key) {
+            point.claimed = true;
+        }
+    }
+
+    /// Was [`ReadSet::claimed`] called for it, and is it still locked?
+    pub fn is_claimed(&self, key: &[u8]) -> bool {
+        self.points.get(key).is_some_and(|point| point.claimed)
+    }
+
     /// The lock of a row was released or lowered. Its read stays, as one without a lock.
     pub fn unlock(&mut self, key: &[u8]) {
         if let Some(point) = self.points.get_mut(key) {
-            point.locked = false;
+            (point.locked, point.claimed) = (false, false);
         }
     }
 

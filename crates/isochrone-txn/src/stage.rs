@@ -19,7 +19,7 @@
 //! Failure: `Unavailable` when a piece finds no shard in time or comes after its deadline; `Serialization`
 //! when a row has changed. A transaction that was staged cannot go on: nothing but COMMIT follows.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,11 +27,11 @@ use futures_util::stream::{FuturesUnordered, StreamExt, iter};
 use isochrone_base::{Bytes, Key, Timestamp, TxnId};
 use isochrone_kv::Error;
 use isochrone_shard::api::{
-    self, AnchorReply, Decision, Fix, Mode, Piece, PieceId, PieceRef, Prepared, ReadSpan, Write,
+    self, AnchorReply, Decision, Fix, Mode, Piece, PieceId, PieceRef, Prepared, ReadAs, ReadSpan, Write,
 };
 use isochrone_shard::{BODY_KEY_BYTES, BODY_KEYS_BYTES_MAX};
 
-use crate::commit::{Finish, GiveUp, Locks, moved};
+use crate::commit::{Finish, GiveUp, Locks, moved, require_rows};
 use crate::coordinator::{Coordinator, not_committed};
 use crate::heartbeat::Heartbeat;
 use crate::spill::STEP_ENTRIES;
@@ -146,7 +146,7 @@ async fn send(coordinator: &Coordinator, piece: Piece) -> Result<(usize, End), E
     drop(room);
     match answer {
         Ok(Prepared::Staged) => return Ok((at, End::Staged)),
-        Ok(Prepared::Refused(why)) => return Err(Error::Serialization(why.into())),
+        Ok(Prepared::Refused(why)) => return Err(Error::Serialization(why)),
         Ok(Prepared::PastDeadline) => {
             return Err(Error::Unavailable(
                 "its rows are written too slowly for a transaction of this size".into(),
@@ -241,6 +241,7 @@ pub(crate) async fn conclude(
     mut staged: Staged,
     candidate: Timestamp,
     max_ts: Timestamp,
+    key_shared: BTreeSet<Key>,
     locks: Locks,
 ) -> Result<Timestamp, Error> {
     let coordinator = staged.coordinator.clone();
@@ -254,6 +255,11 @@ pub(crate) async fn conclude(
     // As R15: everything is prepared, so what is unchanged up to c now stays so.
     if let Err(e) = coordinator.validate_steps(finish.ids()[0].txn, validate, c).await {
         return finish.give_up(GiveUp { error: not_committed(e), certain: true }).await;
+    }
+    // Its own staged writes do not show in these reads.
+    if let Err(error) = require_rows(&coordinator, ReadAs::exactly(finish.ids()[0].txn, c), key_shared).await
+    {
+        return finish.give_up(GiveUp { error, certain: true }).await;
     }
     match finish.decide(Decision::Commit(c)).await {
         Ok(AnchorReply::Decided(Decision::Commit(c))) => finish.committed(c, true).await,
@@ -285,7 +291,7 @@ async fn fix(
     while let Some(answer) = answers.next().await {
         match answer {
             Ok(Prepared::At(p)) if p >= candidate => c = c.max(p),
-            Ok(Prepared::Refused(why)) => return Err(Error::Serialization(why.into())),
+            Ok(Prepared::Refused(why)) => return Err(Error::Serialization(why)),
             Ok(other) => return Err(Error::Internal(format!("a staged piece was answered with {other:?}"))),
             Err(e) => return Err(not_committed(e)),
         }

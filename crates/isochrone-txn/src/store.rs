@@ -3,15 +3,16 @@
 //! Transactions, bulk writes and counters are made here, on the coordinator; what needs the node's shards and
 //! log themselves is asked of [`NodeServices`], which the server implements.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{StreamExt, iter};
-use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, Value, bank};
+use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId, Value, bank};
 use isochrone_kv::changes::{Window, WindowRequest};
 use isochrone_kv::{
     Backfill, BoxFuture, ClockInfo, Error, Gateway, Isolation, KvStore, KvTxn, Lock, LockRow, NodeInfo,
-    ReplicaInfo, ShardInfo, Told, TxnInfo, TxnOptions, WalRow, counter_bytes, counter_value,
+    ReplicaInfo, RowWait, ShardInfo, Told, TxnInfo, TxnOptions, WalRow, counter_bytes, counter_value,
 };
 
 use crate::commit::{Request, commit_request};
@@ -40,6 +41,10 @@ pub trait NodeServices: Send + Sync {
     fn transactions<'a>(&'a self) -> BoxFuture<'a, Result<Vec<TxnInfo>, Error>>;
     /// See [`KvStore::locks`].
     fn locks<'a>(&'a self) -> BoxFuture<'a, Result<Vec<LockRow>, Error>>;
+    /// See [`KvStore::row_waits`].
+    fn row_waits(&self, _txns: BTreeMap<TxnId, NodeId>) -> BoxFuture<'_, Vec<RowWait>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
     /// See [`KvStore::node`].
     fn node(&self) -> NodeId;
     /// See [`KvStore::readable_here`].
@@ -256,6 +261,10 @@ impl KvStore for Store {
 
     fn locks<'a>(&'a self) -> BoxFuture<'a, Result<Vec<LockRow>, Error>> {
         self.services.locks()
+    }
+
+    fn row_waits(&self, txns: BTreeMap<TxnId, NodeId>) -> BoxFuture<'_, Vec<RowWait>> {
+        self.services.row_waits(txns)
     }
 
     fn node(&self) -> NodeId {

@@ -31,6 +31,10 @@
 //!       window may not cover what they had acknowledged. While this node's own time may be behind (H8), the
 //!       window is wider by as much, also for an external transaction.
 //!
+//!   OB1  An observed snapshot lies above the clock of every node that has answered a round which began after
+//!       the snapshot was asked for. If all nodes have answered, it has no window, so no read moves it: the
+//!       coordinator of an acknowledged commit has been told of its timestamp (CM5).
+//!
 //! SKIP LOCKED looks for rows without recording what it read (`peek`, `peek_scan`): gaps and rows that were
 //! skipped are not in V, at no level; a row that is returned is, by its lock. With a wait of zero a row that
 //! is gone when its lock is granted is given back and forgotten as well.
@@ -59,9 +63,8 @@ use isochrone_kv::{
     Claim, Error, Isolation, KvTxn, Lock, Offer, Page, Savepoint, ScanOptions, Snapshot, StatementSnapshot,
     TxnOptions,
 };
-use isochrone_shard::api::{self, BoxFuture, LockMode, ReadAs, Seen};
+use isochrone_shard::api::{self, BoxFuture, LockIf, LockMode, ReadAs, Seen};
 
-use self::locking::LockIf;
 use self::undo::UndoLog;
 use crate::commit::{stage_if_large, unlock};
 use crate::contention::Permits;
@@ -92,6 +95,10 @@ pub(crate) struct Txn {
     pub(crate) options: TxnOptions,
     pub(crate) read_ts: Timestamp,
     uncertain_to: Timestamp,
+    /// See [`StatementSnapshot::observed`].
+    observed: Timestamp,
+    /// Nothing was read or locked since the snapshot was taken, and it was not observed.
+    is_unused: bool,
     /// Where the running statement of READ COMMITTED began; its reads are those known at or above this.
     statement_ts: Timestamp,
     /// X8: the last snapshot that was taken, and when by the monotonic clock.
@@ -106,6 +113,7 @@ pub(crate) struct Txn {
     /// Rows that were read under KEY SHARE below SERIALIZABLE (X11).
     pub(crate) key_shared: BTreeSet<Key>,
     pub(crate) undo: UndoLog,
+    found_newer: bool,
     /// The last row that another transaction held or had just changed.
     pub(crate) contended: Option<Key>,
     pub(crate) announced: LockAhead,
@@ -194,6 +202,9 @@ impl Txn {
             staged: None,
             staged_bytes: 0,
             uncertain_to,
+            observed: Timestamp::MIN,
+            is_unused: true,
+            found_newer: false,
             coordinator,
             options,
             read_ts,
@@ -225,6 +236,23 @@ impl Txn {
         (self.read_ts, self.uncertain_to) = self.now();
         self.taken = (self.read_ts, taken_ns);
         self.statement_ts = self.read_ts;
+        (self.observed, self.is_unused) = (Timestamp::MIN, true);
+    }
+
+    /// OB1.
+    async fn observe_clocks(&mut self) {
+        let (window_end, behind_us) = (self.uncertain_to, self.coordinator.clock.behind_max_us());
+        let observation = self.coordinator.client.observe().await;
+        self.take_snapshot();
+        (self.observed, self.is_unused) = (observation.at, false);
+        if bank::has("window-cut-anew") {
+            self.observed = Timestamp::MIN;
+        } else if observation.is_complete {
+            self.uncertain_to = self.read_ts;
+        } else if behind_us == 0 {
+            // What was acknowledged before the round began lies in the first window.
+            self.cap_uncertainty(window_end);
+        }
     }
 
     /// X8. Every answer of a leaseholder has brought its clock along.
@@ -269,11 +297,11 @@ impl Txn {
     }
 
     fn who(&self, ts: Timestamp, uncertain_to: Timestamp) -> ReadAs {
-        ReadAs { txn: self.id, ts, uncertain_to: uncertain_to.max(ts) }
+        ReadAs { txn: self.id, ts, uncertain_to: uncertain_to.max(ts), observed: Timestamp::MIN }
     }
 
     fn at_snapshot(&self) -> ReadAs {
-        self.who(self.read_ts, self.uncertain_to)
+        ReadAs { observed: self.observed, ..self.who(self.read_ts, self.uncertain_to) }
     }
 
     /// An operation begins: a read that was abandoned before it goes into V (R7). At READ COMMITTED V holds
@@ -288,6 +316,7 @@ impl Txn {
 
     async fn start(&mut self) -> Result<(), Error> {
         self.fold_abandoned();
+        self.is_unused = false;
         if let Some(error) = &self.failed {
             return Err(error.clone());
         }
@@ -327,7 +356,7 @@ impl Txn {
     /// Of a row that it has written. A new one nobody else can lock; one that was changed is locked, perhaps
     /// not so strongly.
     fn may_need_lock(&self, key: &[u8], mode: LockMode) -> bool {
-        self.locks.contains_key(key) || self.escalated.is_some_and(|held| held < mode)
+        self.locks.contains_key(key) || self.escalated.is_some_and(|held| held < mode.min(LockMode::Update))
     }
 
     /// R5 for the reads that were spilled (SP2).
@@ -432,10 +461,17 @@ impl Txn {
         Ok(seen.map(|s| s.value))
     }
 
+    /// The mode of a lock, among those that the cluster's version has.
+    fn mode(&self, lock: Lock) -> Option<LockMode> {
+        let is_new = lock == Lock::Delete && !self.coordinator.config.version.has(version::CONCURRENCY);
+        if is_new { Some(LockMode::Update) } else { lock.mode() }
+    }
+
     /// As [`Txn::start`], for an operation on one key.
     async fn start_on_key(&mut self, lock: Lock) -> Result<(), Error> {
         self.start().await?;
         self.count()?;
+        self.found_newer = false;
         if lock != Lock::None && self.options.read_only { Err(Error::ReadOnly) } else { Ok(()) }
     }
 
@@ -449,7 +485,7 @@ impl Txn {
             self.start_on_key(lock).await?;
             self.wait_for_permit(key, lock == Lock::None).await;
             let wait_max = self.options.lock_wait_max;
-            self.get_at(key, lock.mode(), only_if, wait_max).await.map_err(|e| self.fail(e))
+            self.get_at(key, self.mode(lock), only_if, wait_max).await.map_err(|e| self.fail(e))
         })
     }
 
@@ -465,7 +501,7 @@ impl Txn {
     /// Reads at least so many rows ahead from a key, if that is worth it.
     async fn fill_window(&mut self, key: &[u8], rows_min: usize) -> Option<()> {
         let (range, rows) = self.ahead.plan(key, self.coordinator.config.staging.read_ahead_after())?;
-        let (who, rows) = (self.who(self.read_ts, self.uncertain_to), rows.max(rows_min));
+        let (who, rows) = (self.at_snapshot(), rows.max(rows_min));
         // An error may be about another row. If it is about a wanted one, its own read meets it too.
         let page =
             self.coordinator.client.scan(who, &range, false, rows, read_ahead::PAGE_BYTES_MAX).await.ok()?;
@@ -478,7 +514,7 @@ impl Txn {
             return Ok((seen, self.read_ts));
         }
         for _ in 0..MOVES_MAX {
-            let who = self.who(self.read_ts, self.uncertain_to);
+            let who = self.at_snapshot();
             let client = &self.coordinator.client;
             match client.get(who, key).await {
                 Ok(seen) => return Ok((seen, self.read_ts)),
@@ -544,10 +580,40 @@ impl KvTxn for Txn {
         }
     }
 
-    fn resume_statement(&mut self, StatementSnapshot { read_ts, uncertain_to, .. }: StatementSnapshot) {
-        if !self.above_read_committed() {
-            (self.read_ts, self.statement_ts, self.uncertain_to) = (read_ts, read_ts, uncertain_to);
+    fn observe(&mut self) -> BoxFuture<'_, ()> {
+        let has_window = self.uncertain_to > self.read_ts && self.options.external.is_none();
+        match self.is_unused && has_window && self.coordinator.config.version.has(version::CONCURRENCY) {
+            true => Box::pin(self.observe_clocks()),
+            false => Box::pin(std::future::ready(())),
         }
+    }
+
+    fn statement(&self) -> StatementSnapshot {
+        StatementSnapshot {
+            read_ts: self.read_ts,
+            uncertain_to: self.uncertain_to(),
+            observed: self.observed,
+        }
+    }
+
+    fn resume_statement(&mut self, snapshot: StatementSnapshot) {
+        if !self.above_read_committed() {
+            let StatementSnapshot { read_ts, uncertain_to, observed } = snapshot;
+            (self.read_ts, self.statement_ts, self.uncertain_to) = (read_ts, read_ts, uncertain_to);
+            (self.observed, self.is_unused) = (observed, false);
+        }
+    }
+
+    fn isolation(&self) -> Isolation {
+        self.options.isolation
+    }
+
+    fn found_newer(&self) -> bool {
+        self.found_newer
+    }
+
+    fn holds_lock(&self, key: &[u8]) -> bool {
+        self.escalated.is_some() || self.held(key).is_some()
     }
 
     fn refresh(&mut self) -> BoxFuture<'_, Result<(), Error>> {
@@ -557,7 +623,7 @@ impl KvTxn for Txn {
             if self.above_read_committed() {
                 let (now, uncertain_to) = self.now();
                 self.move_up(now).await.map_err(|e| self.fail(e))?;
-                self.uncertain_to = uncertain_to;
+                (self.uncertain_to, self.observed) = (uncertain_to, Timestamp::MIN);
             }
             Ok(())
         })
@@ -604,7 +670,7 @@ impl KvTxn for Txn {
     ) -> BoxFuture<'a, Result<Option<Value>, Error>> {
         Box::pin(async move {
             self.start_on_key(lock).await?;
-            self.get_newest_at(key, lock.mode()).await.map_err(|e| self.fail(e))
+            self.get_newest_at(key, self.mode(lock)).await.map_err(|e| self.fail(e))
         })
     }
 
@@ -619,7 +685,7 @@ impl KvTxn for Txn {
     fn try_get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>> {
         Box::pin(async move {
             self.start_on_key(lock).await?;
-            self.get_at(key, lock.mode(), LockIf::Present, Duration::ZERO).await.map_err(|e| self.fail(e))
+            self.get_at(key, self.mode(lock), LockIf::Present, Duration::ZERO).await.map_err(|e| self.fail(e))
         })
     }
 
@@ -653,6 +719,17 @@ impl KvTxn for Txn {
         })
     }
 
+    fn peek_scan_newest<'a>(
+        &'a mut self,
+        range: &'a KeyRange,
+        options: ScanOptions,
+    ) -> BoxFuture<'a, Result<(Page, Timestamp), Error>> {
+        Box::pin(async move {
+            self.start().await?;
+            self.scan_newest(range, options).await.map_err(|e| self.fail(e))
+        })
+    }
+
     fn compute(&self, range: KeyRange, program: Bytes) -> BoxFuture<'static, Option<Offer>> {
         Box::pin(self.offer(range, program))
     }
@@ -670,13 +747,13 @@ impl KvTxn for Txn {
                 })
                 .count(),
         );
-        self.announced = LockAhead::new(keys, lock.mode());
+        self.announced = LockAhead::new(keys, self.mode(lock));
     }
 
     fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             self.start_on_key(lock).await?;
-            let Some(mode) = lock.mode() else { return Ok(()) };
+            let Some(mode) = self.mode(lock) else { return Ok(()) };
             if self.own(key)?.is_some() && !self.may_need_lock(key, mode) {
                 return Ok(());
             }
@@ -684,8 +761,8 @@ impl KvTxn for Txn {
         })
     }
 
-    fn pin(&mut self, range: KeyRange) -> Result<(), Error> {
-        if self.reads.pin(range.clone(), self.read_ts) {
+    fn pin_since(&mut self, range: KeyRange, since: Timestamp) -> Result<(), Error> {
+        if self.reads.pin(range.clone(), since) {
             self.undo.pin(range);
         }
         self.count()

@@ -11,8 +11,8 @@ use super::FakeStore;
 use super::txn::FakeTxn;
 use crate::buffer::range_of;
 use crate::{
-    Backfill, BoxFuture, Error, Gateway, KvStore, KvTxn, LockMode, LockRow, NodeInfo, ReplicaInfo, ShardInfo,
-    Snapshot, TempSpace, Told, TxnInfo, TxnOptions, WalRow, counter_bytes, counter_value,
+    Backfill, BoxFuture, Error, Gateway, KvStore, KvTxn, LockMode, LockRow, NodeInfo, ReplicaInfo, RowWait,
+    ShardInfo, Snapshot, TempSpace, Told, TxnInfo, TxnOptions, WalRow, counter_bytes, counter_value,
 };
 
 impl KvStore for FakeStore {
@@ -259,6 +259,18 @@ impl KvStore for FakeStore {
             let all = others.into_iter().map(|to| self.tell(to, message.clone(), wait_max));
             join_all(all).await.into_iter().flatten().collect()
         })
+    }
+
+    fn row_waits(&self, txns: BTreeMap<TxnId, NodeId>) -> BoxFuture<'_, Vec<RowWait>> {
+        let state = self.shared.lock();
+        let waits =
+            state.waits.iter().filter(|(txn, _)| txns.contains_key(txn)).map(|(txn, (key, mode))| RowWait {
+                txn: *txn,
+                key: key.clone(),
+                ticket: 0,
+                blockers: state.blockers(*txn, key, *mode).collect(),
+            });
+        Box::pin(std::future::ready(waits.collect()))
     }
 
     fn ask_gateway(

@@ -26,6 +26,7 @@ pub(super) struct FakeTxn {
     pins: Vec<(KeyRange, Timestamp)>,
     /// What a rollback undoes, in order: a lock with the mode that was held before, or else a pin.
     taken: Vec<Option<(Key, Option<LockMode>)>>,
+    found_newer: bool,
 }
 
 impl FakeTxn {
@@ -41,6 +42,7 @@ impl FakeTxn {
             locked: BTreeSet::new(),
             pins: Vec::new(),
             taken: Vec::new(),
+            found_newer: false,
         }
     }
 
@@ -161,6 +163,7 @@ impl FakeTxn {
         only_rows: bool,
     ) -> Result<Option<Value>, Error> {
         let (own, held) = (self.buffer.get(key).cloned(), self.held(key));
+        self.found_newer = false;
         let old = self.shared.lock().get(key, self.read_ts);
         let Some(mode) =
             lock.mode().filter(|_| self.options.read_only || !only_rows || own.is_some() || old.is_some())
@@ -179,6 +182,7 @@ impl FakeTxn {
             let mut state = self.shared.lock();
             (state.tick(), state.newest(key) > self.read_ts)
         };
+        self.found_newer = changed;
         let mut value = self.shared.lock().get(key, now);
         let is_serializable = self.options.isolation == Isolation::Serializable;
         let minds_changes = mode > LockMode::KeyShare || is_serializable;
@@ -203,18 +207,19 @@ impl FakeTxn {
     async fn claim_key(&mut self, key: &[u8]) -> Result<Claim, Error> {
         match self.buffer.get(key) {
             Some(Some(value)) => return Ok(Claim::Taken { value: value.clone(), after_snapshot: false }),
-            Some(None) if self.held(key) == Some(LockMode::Update) => return Ok(Claim::Free),
+            Some(None) if self.held(key) == Some(LockMode::Delete) => return Ok(Claim::Free),
             _ => {}
         }
         let (held, is_own) = (self.held(key), self.buffer.get(key).is_some());
         let exists = !is_own && self.shared.lock().get(key, Timestamp::MAX).is_some();
         let is_serializable = self.options.isolation == Isolation::Serializable;
-        if exists {
+        let is_deleter = |(txn, mode): (&TxnId, &LockMode)| *txn != self.id && *mode == LockMode::Delete;
+        if exists && self.shared.lock().locks.get(key).into_iter().flatten().any(is_deleter) {
             self.lock(key, LockMode::KeyShare, self.options.lock_wait_max).await?;
             self.restore_lock(key, held);
         }
         if is_own || self.shared.lock().get(key, Timestamp::MAX).is_none() {
-            self.lock(key, LockMode::Update, self.options.lock_wait_max).await?;
+            self.lock(key, LockMode::Delete, self.options.lock_wait_max).await?;
         }
         let now = self.shared.lock().tick();
         let Some(value) = self.shared.lock().get(key, now).filter(|_| !is_own) else {
@@ -299,6 +304,7 @@ impl KvTxn for FakeTxn {
             }
             let mut state = self.shared.lock();
             let now = state.tick();
+            self.found_newer = state.newest(key) > self.read_ts;
             if lock > Lock::KeyShare {
                 self.locked.insert(key.to_vec());
                 self.points.insert(key.to_vec(), now);
@@ -337,8 +343,30 @@ impl KvTxn for FakeTxn {
         })
     }
 
-    fn pin(&mut self, range: KeyRange) -> Result<(), Error> {
-        self.pins.push((range, self.read_ts));
+    fn peek_scan_newest<'a>(
+        &'a mut self,
+        range: &'a KeyRange,
+        options: ScanOptions,
+    ) -> BoxFuture<'a, Result<(Page, Timestamp), Error>> {
+        let now = self.shared.lock().tick();
+        let page = self.shared.lock().scan(range, now, options);
+        Box::pin(std::future::ready(Ok((self.buffer.overlay(range, page, options), now))))
+    }
+
+    fn isolation(&self) -> Isolation {
+        self.options.isolation
+    }
+
+    fn found_newer(&self) -> bool {
+        self.found_newer
+    }
+
+    fn holds_lock(&self, key: &[u8]) -> bool {
+        self.held(key).is_some()
+    }
+
+    fn pin_since(&mut self, range: KeyRange, since: Timestamp) -> Result<(), Error> {
+        self.pins.push((range, since));
         self.taken.push(None);
         Ok(())
     }

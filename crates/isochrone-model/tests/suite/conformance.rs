@@ -254,7 +254,7 @@ impl<'a> World<'a> {
     }
 
     fn read(&self, who: TxnId, k: usize, ts: Ts) {
-        let who = ReadAs { txn: who, ts: real(ts), uncertain_to: real(ts) };
+        let who = ReadAs::exactly(who, real(ts));
         now(self.client.get(who, &self.key(k))).unwrap();
     }
 
@@ -467,7 +467,7 @@ impl<'a> World<'a> {
             // Below the read limit, so that the question leaves no trace.
             let limit = s.shards[self.model.config.shard_of[*k]].read_limit;
             if *ts <= limit && self.stands(s, *k, *ts) {
-                let who = ReadAs { txn: READER, ts: real(*ts), uncertain_to: real(*ts) };
+                let who = ReadAs::exactly(READER, real(*ts));
                 let answer = now(self.client.get(who, &self.key(*k)));
                 assert!(matches!(answer, Err(Error::NotServed(_))), "a read of key {k} at {ts}: {answer:?}");
             }

@@ -38,6 +38,11 @@ impl Cluster {
             }),
             self.every(OFTEN, |this| async move { this.locate(this.router.take_stale_keys()).await }),
             self.every(OFTEN, |this| async move { this.drive_merges().await }),
+            self.every(OFTEN, |this| async move {
+                if this.version().has(isochrone_base::version::CONCURRENCY) {
+                    this.router.observer.probe(|node| this.is_fenced(node)).await;
+                }
+            }),
             Box::pin(self.clone().fence_predecessors()),
             self.every(CLOSE_EVERY, |this| async move {
                 _ = tried("closing quiet shards", this.close_quiet().await)

@@ -7,11 +7,14 @@ use isochrone_base::{Bytes, Key, Members, NodeId, ShardId};
 use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, Health, Node, Reason, Settings, Shard, TargetReplicas};
 use isochrone_shard::Admin;
+use isochrone_shard::locks::MovedLock;
 
 use super::Cluster;
 use super::healing::stalls;
 use super::healing::witness::Mark;
-use super::message::{Answer, Kind, Message, put_range, put_text, take_bool, take_range, take_text};
+use super::message::{
+    Answer, HeldLock, Kind, Message, put_range, put_text, take_bool, take_range, take_text,
+};
 use super::routes::descriptor;
 use crate::services::error;
 
@@ -45,6 +48,14 @@ pub(super) enum Call {
     Undrain,
     /// These shards wait for missing voters, because my log was truncated. Since cluster version 3.
     Stalled(stalls::Report),
+    /// Your clock. Answer: `Reading`. This and the following are of cluster version 3.
+    Observe,
+    /// You are about to lead the shard that begins with this key: hold these locks.
+    AdoptLocks(Key, Vec<MovedLock>),
+    /// I hold these locks of your transactions. Answer: those that were given back, a `Vec<HeldLock>`.
+    LocksMoved(Vec<HeldLock>),
+    /// Send me the locks of the frozen shard that begins with this key.
+    SendLocks(Key),
 }
 
 impl Message for Call {
@@ -68,6 +79,20 @@ impl Message for Call {
             Call::MayRefill => out.push(9),
             Call::LogEnds => out.push(10),
             Call::Stalled(report) => (14, report.clone()).put(out),
+            Call::Observe => out.push(15),
+            Call::AdoptLocks(key, locks) => {
+                out.push(16);
+                put_bytes(out, key);
+                locks.put(out);
+            }
+            Call::LocksMoved(locks) => {
+                out.push(17);
+                locks.put(out);
+            }
+            Call::SendLocks(key) => {
+                out.push(18);
+                put_bytes(out, key);
+            }
             Call::Undrain => out.push(12),
             Call::Checkpoint(key) => {
                 out.push(13);
@@ -93,6 +118,10 @@ impl Message for Call {
             12 => Call::Undrain,
             13 => Call::Checkpoint(r.key()?),
             14 => Call::Stalled(Message::take(r)?),
+            15 => Call::Observe,
+            16 => Call::AdoptLocks(r.key()?, Vec::take(r)?),
+            17 => Call::LocksMoved(Vec::take(r)?),
+            18 => Call::SendLocks(r.key()?),
             _ => return Err(DecodeError::Invalid("call")),
         })
     }
@@ -247,6 +276,16 @@ impl Cluster {
                 self.router.stalls.hear(from, report, self.clock.monotonic_ns());
                 encode(Ok(()))
             }
+            Call::Observe => encode(self.router.observer.reading(from)),
+            Call::AdoptLocks(key, locks) => {
+                self.adopt_locks(key, locks).await;
+                encode(Ok(()))
+            }
+            Call::LocksMoved(locks) => encode(Ok(self.router.locks_moved(from, locks))),
+            Call::SendLocks(key) => {
+                self.send_locks(&key, from).await;
+                encode(Ok(()))
+            }
             Call::Survey => encode(Ok(self.report())),
             Call::Expect(shard) => {
                 if shards.ranges(&shard.range).is_empty() {
@@ -280,7 +319,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_bytes_are_refused_or_come_back(bytes in proptest::collection::vec(0u8..12, 0..40)) {
+        fn any_bytes_are_refused_or_come_back(bytes in proptest::collection::vec(0u8..19, 0..40)) {
             fn check<T: Message + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
                 if let Ok(x) = T::take(&mut Reader::new(Bytes::copy_from_slice(bytes))) {
                     assert_eq!(T::decode(x.encode().into()), Ok(x));

@@ -31,6 +31,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use isochrone_base::{NodeId, Timestamp, TxnId};
+use isochrone_kv::RowWait;
 use isochrone_net::BoxFuture;
 use isochrone_shard::locks::Owner;
 
@@ -189,6 +190,15 @@ impl Cluster {
             }
         }
         graph
+    }
+
+    /// See `KvStore::row_waits`.
+    pub(crate) async fn row_waits(&self, txns: BTreeMap<TxnId, NodeId>) -> Vec<RowWait> {
+        let wait = |(txn, edge): (TxnId, Edge)| {
+            let blockers = edge.obstacles(true).map(|owner| owner.txn).collect();
+            RowWait { txn, key: edge.way.lock.key, ticket: edge.way.ticket, blockers }
+        };
+        self.edges_of(&txns).await.into_iter().map(wait).collect()
     }
 
     /// DK2: is every edge of the cycle there still, under the same ticket?

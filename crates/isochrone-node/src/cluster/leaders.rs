@@ -88,6 +88,9 @@ impl Cluster {
         // With a clock that was never set, nothing was served that the next one would have to know of.
         if self.clock.is_set() {
             self.local.hand_over(shard).await.map_err(unavailable)?;
+            if let Some(leaving) = self.local.shards().get(shard) {
+                self.send_locks(&leaving.range().start, to).await;
+            }
         }
         let moved = self.groups.transfer(shard, to);
         let result = tokio::select! {

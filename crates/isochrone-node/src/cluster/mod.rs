@@ -37,8 +37,10 @@ pub mod deadlocks;
 pub(crate) mod healing;
 pub mod leaders;
 pub mod liveness;
+mod lock_transfer;
 pub mod members;
 pub mod message;
+pub mod observer;
 pub(crate) mod placement;
 mod pushdown;
 mod quiet;
@@ -61,7 +63,7 @@ use isochrone_env::Env;
 use isochrone_kv::{Error, KvStore, NodeInfo};
 use isochrone_net::{BoxFuture, Hello, Network};
 use isochrone_placement::{Health, Locality};
-use isochrone_shard::api::{Error as ShardError, Prepared, ShardClient};
+use isochrone_shard::api::{Error as ShardError, LockIf, LockMode, Prepared, ReadAs, ShardClient};
 use isochrone_shard::locks::Owner;
 use isochrone_shard::wire::{Request, Response};
 use isochrone_shard::{ClosedNews, LocalShards};
@@ -408,6 +410,7 @@ impl Cluster {
             }
             Ok((Kind::Unlock, body)) => match Request::decode(body) {
                 Ok(Request::Unlock { txn, keys }) => self.unlock(from, txn, &keys),
+                Ok(Request::Downgrade(txn, key, mode)) => self.local.downgrade(txn, &key, mode),
                 _ => tracing::warn!(%from, "an unlock that cannot be read was dropped"),
             },
             Ok((Kind::Closed, body)) => match ClosedNews::decode(body) {
@@ -491,6 +494,7 @@ impl Cluster {
             request,
             Request::Get { .. }
                 | Request::Lock { reads: true, .. }
+                | Request::LockIf { .. }
                 | Request::Scan { .. }
                 | Request::Compute(..)
                 | Request::Prepare(_)
@@ -502,7 +506,10 @@ impl Cluster {
         {
             shard.count_remote(from);
         }
-        let response = self.serve(from, request).await;
+        let mut response = self.serve(from, request).await;
+        if !self.version().has(isochrone_base::version::CONCURRENCY) {
+            response.drop_conflict_key();
+        }
         let is_misdirected = matches!(
             response,
             Response::Error(ShardError::NotServed(_) | ShardError::NotLeader { .. })
@@ -527,20 +534,18 @@ impl Cluster {
 
     async fn serve(&self, from: NodeId, request: Request) -> Response {
         match &request {
-            Request::Lock { txn, key, mode, read_ts, wait_max, reads } => {
-                let (owner, local) = (Owner { txn: *txn, gateway: from }, &self.local);
-                let granted = match reads {
-                    true => local
-                        .lock_and_read_for(owner, key, *mode, *read_ts, *wait_max)
-                        .await
-                        .map(Response::from),
-                    false => {
-                        local.lock_for(owner, key, *mode, *read_ts, *wait_max).await.map(Response::Locked)
-                    }
-                };
-                granted
-                    .inspect(|_| self.note_granted(owner, std::slice::from_ref(key)))
-                    .unwrap_or_else(Response::Error)
+            Request::Lock { txn, key, mode, read_ts, wait_max, reads: false } => {
+                let owner = Owner { txn: *txn, gateway: from };
+                let granted = self.local.lock_for(owner, key, *mode, *read_ts, *wait_max).await;
+                let granted = granted.inspect(|_| self.note_granted(owner, std::slice::from_ref(key)));
+                granted.map_or_else(Response::Error, Response::Locked)
+            }
+            Request::Lock { txn, key, mode, read_ts, wait_max, reads: true } => {
+                let who = ReadAs::exactly(*txn, *read_ts);
+                self.lock_and_read(from, who, key, *mode, LockIf::Always, *wait_max).await
+            }
+            Request::LockIf { who, key, mode, only_if, wait_max } => {
+                self.lock_and_read(from, *who, key, *mode, *only_if, *wait_max).await
             }
             Request::LockMany { txn, keys, mode, read_ts, escalate } => {
                 let owner = Owner { txn: *txn, gateway: from };
@@ -559,6 +564,21 @@ impl Cluster {
                 .map_or_else(Response::Error, Response::Computed),
             _ => request.run(&*self.local).await,
         }
+    }
+
+    async fn lock_and_read(
+        &self,
+        gateway: NodeId,
+        who: ReadAs,
+        key: &Key,
+        mode: LockMode,
+        only_if: LockIf,
+        wait_max: Duration,
+    ) -> Response {
+        let granted = self.local.lock_and_read_for(gateway, who, key, mode, only_if, wait_max).await;
+        let owner = Owner { txn: who.txn, gateway };
+        let granted = granted.inspect(|_| self.note_granted(owner, std::slice::from_ref(key)));
+        granted.map_or_else(Response::Error, Response::from)
     }
 
     fn note_granted(&self, Owner { txn, gateway }: Owner, keys: &[Key]) {
@@ -583,6 +603,7 @@ impl Cluster {
     /// A stream to this node is open.
     pub fn connected(&self, node: NodeId) {
         tracing::info!(%node, "connected");
+        self.router.observer.connected(node);
     }
 
     /// The stream to this node has ended.

@@ -28,14 +28,15 @@ use isochrone_net::{CallError, Lane, Network};
 use isochrone_placement::Descriptor;
 use isochrone_shard::LocalShards;
 use isochrone_shard::api::{
-    AnchorReply, BoxFuture, Computed, Decision, Error, Fix, LockMode, Locked, LockedRow, Page, Piece,
-    PieceId, Prepared, ReadAs, ReadSpan, Record, Seen, ShardClient,
+    AnchorReply, BoxFuture, Computed, Decision, Error, Fix, LockIf, LockMode, Locked, LockedRow, Observation,
+    Page, Piece, PieceId, Prepared, ReadAs, ReadSpan, Record, Seen, ShardClient,
 };
 use isochrone_shard::changes::{ChangePage, ChangeRequest};
 use isochrone_shard::wire::{Request, Response};
 
 use super::healing::stalls::Stalls;
 use super::message::{HeldLock, Kind, Message, Wait};
+use super::observer::Observer;
 use super::routes::{ROUTES_MAX, Routes, descriptor};
 
 /// Nodes asked for one request before it is "not served".
@@ -66,6 +67,7 @@ pub struct Router {
     waits: AtomicU64,
     /// Shards that are known to wait for a missing voter.
     pub(super) stalls: Stalls,
+    pub(super) observer: Arc<Observer>,
 }
 
 /// Takes a request for a lock off the list when it has ended or was dropped.
@@ -93,6 +95,7 @@ fn only_looks(request: &Request) -> bool {
             | Request::Compute(..)
             | Request::Changes(_)
             | Request::Lock { .. }
+            | Request::LockIf { .. }
             | Request::LockMany { .. }
             | Request::Validate { .. }
             | Request::Ask(_)
@@ -123,7 +126,13 @@ impl Router {
     }
 
     /// On this node's shards and the network.
-    pub fn new(node: NodeId, local: Arc<LocalShards>, clock: Arc<Hlc>, network: Arc<dyn Network>) -> Router {
+    pub fn new(
+        node: NodeId,
+        local: Arc<LocalShards>,
+        clock: Arc<Hlc>,
+        network: Arc<dyn Network>,
+        observer: Arc<Observer>,
+    ) -> Router {
         Router {
             node,
             local,
@@ -136,6 +145,7 @@ impl Router {
             waiting: Mutex::new(BTreeMap::new()),
             waits: AtomicU64::new(0),
             stalls: Stalls::default(),
+            observer,
         }
     }
 
@@ -174,6 +184,23 @@ impl Router {
                 nodes.push(node);
             }
         }
+    }
+
+    /// LH2: a node has taken over these locks of this node's transactions. Gives those that are not held any more.
+    pub(super) fn locks_moved(&self, to: NodeId, mut locks: Vec<HeldLock>) -> Vec<HeldLock> {
+        // Held throughout: `unlock` comes here after it has released the lock in this node's table.
+        let mut asked = self.asked();
+        locks.retain(|lock| {
+            let is_held =
+                asked.contains_key(lock) || to != self.node && self.local.locks().holds(lock.txn, &lock.key);
+            if is_held {
+                let nodes = asked.entry(lock.clone()).or_default();
+                nodes.retain(|node| *node != to);
+                nodes.push(to);
+            }
+            !is_held
+        });
+        locks
     }
 
     /// Those of these locks that no transaction of this node holds or waits for.
@@ -257,7 +284,7 @@ impl Router {
     }
 
     /// Where the request goes when it is not for this node; see the module.
-    async fn remote(&self, key: &[u8], request: Request, wait_max: Duration) -> Result<Response, Error> {
+    async fn remote(&self, key: &[u8], mut request: Request, wait_max: Duration) -> Result<Response, Error> {
         let Some((shard, _)) = self.shard_at(key) else {
             self.mark_stale(key);
             return Err(Error::NotServed(format!("where key {key:02x?} lives is not known")));
@@ -269,14 +296,19 @@ impl Router {
         let mut asked = Vec::new();
         let mut next = untried(&asked);
         let mut last = Error::NotServed(format!("no node of shard {shard} can be asked"));
-        let body = request.encode();
         while let Some(node) = next.take().filter(|_| asked.len() < HOPS_MAX) {
             asked.push(node);
             if node == self.node {
                 return Err(Error::NotServed(format!("this node is about to lead shard {shard}")));
             }
+            if let Some(who) = request.reader().filter(|who| who.observed != Timestamp::MIN)
+                && (who.uncertain_to == who.ts || !self.observer.covers(node, who.observed))
+            {
+                who.observed = Timestamp::MIN;
+            }
+            let body = request.encode();
             let _waiting = match &request {
-                Request::Lock { txn, key, .. } => {
+                Request::Lock { txn, key, .. } | Request::LockIf { who: ReadAs { txn, .. }, key, .. } => {
                     self.note_asked(*txn, std::slice::from_ref(key), node);
                     Some(self.begins_to_wait(HeldLock { txn: *txn, key: key.clone() }, node))
                 }
@@ -347,7 +379,7 @@ impl Router {
         who: ReadAs,
         read: impl FnOnce(&LocalShards) -> Result<T, Error>,
     ) -> Option<BoxFuture<'a, Result<T, Error>>> {
-        if who.uncertain_to > who.ts || self.local.is_alone() {
+        if who.uncertain_to > who.ts || who.observed != Timestamp::MIN || self.local.is_alone() {
             return None;
         }
         match read(&self.local) {
@@ -500,16 +532,20 @@ impl ShardClient for Router {
 
     fn lock_and_read<'a>(
         &'a self,
-        txn: TxnId,
+        who: ReadAs,
         key: &'a [u8],
         mode: LockMode,
-        read_ts: Timestamp,
+        only_if: LockIf,
         wait_max: Duration,
     ) -> BoxFuture<'a, Result<LockedRow, Error>> {
         if self.leads(key) {
-            return self.local.lock_and_read(txn, key, mode, read_ts, wait_max);
+            return self.local.lock_and_read(who, key, mode, only_if, wait_max);
         }
-        let request = Request::Lock { txn, key: key.to_vec(), mode, read_ts, wait_max, reads: true };
+        let ReadAs { txn, ts: read_ts, .. } = who;
+        let request = match only_if {
+            LockIf::Always => Request::Lock { txn, key: key.to_vec(), mode, read_ts, wait_max, reads: true },
+            _ => Request::LockIf { who, key: key.to_vec(), mode, only_if, wait_max },
+        };
         Box::pin(self.ask(key, request, wait_max.saturating_add(ANSWER_WAIT_MAX), |answer| match answer {
             Response::Seen(seen) => Some(LockedRow::Newest(seen)),
             Response::Locked(locked) => Some(LockedRow::Unread(locked)),
@@ -533,6 +569,7 @@ impl ShardClient for Router {
     }
 
     fn unlock(&self, txn: TxnId, keys: &[Key]) {
+        self.local.unlock(txn, keys);
         let mut remote: BTreeMap<NodeId, Vec<Key>> = BTreeMap::new();
         {
             let mut asked = self.asked();
@@ -543,12 +580,28 @@ impl ShardClient for Router {
                 }
             }
         }
-        self.local.unlock(txn, keys);
+        // They may have moved here meanwhile.
+        if let Some(keys) = remote.remove(&self.node) {
+            self.local.unlock(txn, &keys);
+        }
         for (node, keys) in remote {
             let body = Request::Unlock { txn, keys }.encode();
             // Lost: the leaseholder asks.
             let _sent = self.network.send(node, Kind::Unlock.wrap(&body));
         }
+    }
+
+    fn downgrade(&self, txn: TxnId, key: &[u8], mode: LockMode) {
+        self.local.downgrade(txn, key, mode);
+        let nodes = self.asked().get(&HeldLock { txn, key: key.to_vec() }).cloned().unwrap_or_default();
+        for node in nodes.into_iter().filter(|node| *node != self.node) {
+            let body = Request::Downgrade(txn, key.to_vec(), mode).encode();
+            let _sent = self.network.send(node, Kind::Unlock.wrap(&body));
+        }
+    }
+
+    fn observe(&self) -> BoxFuture<'_, Observation> {
+        Box::pin(self.observer.observe())
     }
 
     fn validate<'a>(

@@ -54,9 +54,10 @@ fn holders(m: &LockManager, key: &[u8]) -> Vec<(TxnId, LockMode)> {
 #[test]
 fn modes_conflict_as_in_postgresql() {
     let conflicts = [
-        (KeyShare, vec![Update]),
-        (Share, vec![NoKeyUpdate, Update]),
-        (NoKeyUpdate, vec![Share, NoKeyUpdate, Update]),
+        (KeyShare, vec![Update, LockMode::Delete]),
+        (Share, vec![NoKeyUpdate, Update, LockMode::Delete]),
+        (NoKeyUpdate, vec![Share, NoKeyUpdate, Update, LockMode::Delete]),
+        (LockMode::Delete, LockMode::ALL.to_vec()),
         (Update, LockMode::ALL.to_vec()),
     ];
     for (a, with) in conflicts {
@@ -89,24 +90,55 @@ fn fair_and_reentrant() {
 }
 
 #[test]
-fn shared_locks_do_not_pass_a_waiting_update() {
+fn who_conflicts_with_no_holder_passes_the_queue() {
     let m = LockManager::new(Arc::new(Never));
     assert_eq!(m.try_lock(owner(T[0]), b"k", Share), TryLock::Granted);
-    assert_eq!(m.try_lock(owner(T[1]), b"k", Share), TryLock::Granted);
     let mut update = ask_for(&m, T[2], b"k", NoKeyUpdate);
     assert!(poll(&mut update).is_pending());
-    // It conflicts with no holder, but with who waits before it; the weakest mode conflicts with neither.
-    let mut share = ask_for(&m, T[3], b"k", Share);
-    assert!(poll(&mut share).is_pending());
+    assert_eq!(m.try_lock(owner(T[1]), b"k", Share), TryLock::Granted);
     assert_eq!(m.try_lock(owner(T[4]), b"k", KeyShare), TryLock::Granted);
     m.unlock(T[0], &[b"k".to_vec()]);
     assert!(poll(&mut update).is_pending());
     m.unlock(T[1], &[b"k".to_vec()]);
     assert_eq!(poll(&mut update), Poll::Ready(Ok(true)));
-    assert!(poll(&mut share).is_pending());
     assert_eq!(holders(&m, b"k"), [(T[2], NoKeyUpdate), (T[4], KeyShare)]);
-    m.unlock(T[2], &[b"k".to_vec()]);
-    assert_eq!(poll(&mut share), Poll::Ready(Ok(true)));
+}
+
+#[test]
+fn a_waiter_does_not_pass_an_earlier_one() {
+    let m = LockManager::new(Arc::new(Never));
+    assert_eq!(m.try_lock(owner(T[0]), b"k", KeyShare), TryLock::Granted);
+    assert_eq!(m.try_lock(owner(T[1]), b"k", NoKeyUpdate), TryLock::Granted);
+    let (mut update, mut share) = (ask(&m, T[2], b"k"), ask_for(&m, T[3], b"k", Share));
+    assert!(poll(&mut update).is_pending() && poll(&mut share).is_pending());
+    m.unlock(T[1], &[b"k".to_vec()]);
+    assert!(poll(&mut share).is_pending());
+    m.unlock(T[0], &[b"k".to_vec()]);
+    assert_eq!(poll(&mut update), Poll::Ready(Ok(true)));
+}
+
+#[test]
+fn a_lowered_lock_admits_who_waits() {
+    let m = LockManager::new(Arc::new(Never));
+    assert!(take(&m, T[0], b"k"));
+    let mut update = ask_for(&m, T[1], b"k", NoKeyUpdate);
+    assert!(poll(&mut update).is_pending());
+    m.downgrade(T[0], b"k", KeyShare);
+    assert_eq!(poll(&mut update), Poll::Ready(Ok(true)));
+    assert_eq!(holders(&m, b"k"), [(T[0], KeyShare), (T[1], NoKeyUpdate)]);
+}
+
+#[test]
+fn copied_rows_and_spans_are_held_until_they_are_given_back() {
+    let (old, new) = (LockManager::new(Arc::new(Never)), LockManager::new(Arc::new(Never)));
+    let key = |n: u8| [&b"one index "[..], &[n]].concat();
+    assert!(take(&old, T[0], &key(5)) && take(&old, T[0], &key(50)));
+    assert_eq!(old.try_lock_span(owner(T[1]), &[key(0), key(2), key(4)], Update), 3);
+    new.adopt(&old.held_in(&KeyRange::new(key(1), key(10))));
+    assert_eq!([3, 5, 50].map(|n| take(&new, T[2], &key(n))), [false, false, true]);
+    new.unlock(T[0], &[key(5)]);
+    new.unlock(T[1], &[key(0)]);
+    assert_eq!([3, 5].map(|n| take(&new, T[2], &key(n))), [true, true]);
 }
 
 #[test]

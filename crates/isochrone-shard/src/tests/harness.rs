@@ -520,7 +520,7 @@ pub(super) fn now<T>(f: impl Future<Output = T> + Send) -> T {
 }
 
 pub(super) fn as_of(txn: u128, ts: Timestamp) -> ReadAs {
-    ReadAs { txn: TxnId(txn), ts, uncertain_to: ts }
+    ReadAs::exactly(TxnId(txn), ts)
 }
 
 pub(super) fn span(a: &str, b: &str, seen: Timestamp) -> ReadSpan {

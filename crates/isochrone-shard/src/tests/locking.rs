@@ -11,7 +11,13 @@ use crate::api::*;
 const CHANGED: LockedRow = LockedRow::Unread(Locked { waited: true });
 
 fn ask(w: &World, txn: u128, ts: Timestamp) -> BoxFuture<'_, Result<LockedRow, Error>> {
-    w.client.lock_and_read(TxnId(txn), b"a", LockMode::Update, ts, Duration::from_secs(1))
+    w.client.lock_and_read(
+        crate::api::ReadAs::exactly(TxnId(txn), ts),
+        b"a",
+        LockMode::Update,
+        crate::api::LockIf::Always,
+        Duration::from_secs(1),
+    )
 }
 
 #[test]

@@ -289,7 +289,8 @@ fn r5_versions_and_prepares_in_the_window_move_the_reader() {
     let w = World::new();
     let t = w.now();
     let c = w.put(1, "a", "1");
-    let who = ReadAs { txn: TxnId(2), ts: t, uncertain_to: w.now().plus_micros(1000) };
+    let who =
+        ReadAs { txn: TxnId(2), ts: t, uncertain_to: w.now().plus_micros(1000), observed: Timestamp::MIN };
     assert_eq!(now(w.client.get(who, b"a")), Err(Error::Uncertain(c)));
     let all = KeyRange::new("", "m");
     assert_eq!(now(w.client.scan(who, &all, false, 9, 999)), Err(Error::Uncertain(c)));
@@ -842,7 +843,7 @@ fn cost_of_a_point_read_and_of_a_commit() {
     let per = |from: u64, n: usize| (clock.monotonic_ns() - from) / n as u64;
     let from = clock.monotonic_ns();
     for i in 0..N {
-        let who = ReadAs { txn: TxnId(i as u128), ts: t, uncertain_to: t };
+        let who = ReadAs::exactly(TxnId(i as u128), t);
         assert!(now_boxed(w.client.get(who, &keys[i % 1_000])).is_some());
     }
     let whole = per(from, N);

@@ -5,11 +5,11 @@ use isochrone_base::memory::{Bound, OutOfMemory};
 use isochrone_base::{Bytes, NodeId, ShardId};
 
 use super::{
-    VERSION, VERSION_STAGED, begin, is_version, put_bool, put_change, put_decision, put_duration, put_list,
-    put_option, put_range, put_text, put_value, take_bool, take_change, take_decision, take_duration,
-    take_list, take_option, take_range, take_text,
+    VERSION, VERSION_OBSERVED, VERSION_STAGED, begin, is_version, put_bool, put_change, put_decision,
+    put_duration, put_list, put_option, put_range, put_text, put_value, take_bool, take_change,
+    take_decision, take_duration, take_list, take_option, take_range, take_text,
 };
-use crate::api::{AnchorReply, Computed, Error, Locked, LockedRow, Page, Prepared, Record, Seen};
+use crate::api::{AnchorReply, Computed, Conflict, Error, Locked, LockedRow, Page, Prepared, Record, Seen};
 use crate::changes::ChangePage;
 
 /// What a [`super::Request`] answers.
@@ -48,16 +48,36 @@ impl From<LockedRow> for Response {
     }
 }
 
+/// A cause without a key has the form of version 1, under the tag `plain`.
+fn put_conflict(out: &mut Vec<u8>, plain: u8, conflict: &Conflict) {
+    let (tag, bytes) = match conflict {
+        Conflict::Other(why) => (plain, why.as_bytes()),
+        Conflict::Updated(key) => (0x60, &key[..]),
+        Conflict::Deleted(key) => (0x61, &key[..]),
+        Conflict::ReadChanged(key) => (0x62, &key[..]),
+        Conflict::Pending(key) => (0x63, &key[..]),
+    };
+    out.push(tag);
+    put_bytes(out, bytes);
+}
+
+fn take_conflict(r: &mut Reader, tag: u8) -> Result<Conflict, DecodeError> {
+    Ok(match tag {
+        0x60 => Conflict::Updated(r.key()?),
+        0x61 => Conflict::Deleted(r.key()?),
+        0x62 => Conflict::ReadChanged(r.key()?),
+        0x63 => Conflict::Pending(r.key()?),
+        _ => Conflict::Other(take_text(r)?),
+    })
+}
+
 fn put_error(out: &mut Vec<u8>, e: &Error) {
     match e {
         Error::Uncertain(ts) => {
             out.push(1);
             put_ts(out, *ts);
         }
-        Error::Conflict(why) => {
-            out.push(2);
-            put_text(out, why);
-        }
+        Error::Conflict(why) => put_conflict(out, 2, why),
         Error::Deadlock => out.push(3),
         Error::LockTimeout(waited) => {
             out.push(4);
@@ -105,7 +125,7 @@ fn put_error(out: &mut Vec<u8>, e: &Error) {
 fn take_error(r: &mut Reader) -> Result<Error, DecodeError> {
     Ok(match r.u8()? {
         1 => Error::Uncertain(r.ts()?),
-        2 => Error::Conflict(take_text(r)?),
+        tag @ (2 | 0x60..=0x63) => Error::Conflict(take_conflict(r, tag)?),
         3 => Error::Deadlock,
         4 => Error::LockTimeout(take_duration(r)?),
         5 => Error::BelowThreshold { ts: r.ts()?, threshold: r.ts()? },
@@ -129,9 +149,21 @@ fn take_error(r: &mut Reader) -> Result<Error, DecodeError> {
 }
 
 impl Response {
+    /// Makes it an answer that a node of cluster version 2 can read: a conflict loses its key.
+    pub fn drop_conflict_key(&mut self) {
+        if let Response::Error(Error::Conflict(why)) | Response::Prepared(Prepared::Refused(why)) = self {
+            *why = Conflict::Other(why.to_string());
+        }
+    }
+
     /// The lowest version of the encoding that has it.
     fn version(&self) -> u8 {
         match self {
+            Response::Error(Error::Conflict(why)) | Response::Prepared(Prepared::Refused(why))
+                if why.key().is_some() =>
+            {
+                VERSION_OBSERVED
+            }
             Response::Prepared(Prepared::Staged)
             | Response::EachLocked(_)
             | Response::Changes(_)
@@ -205,10 +237,7 @@ impl Response {
                         out.push(2);
                         put_ts(&mut out, *c);
                     }
-                    Prepared::Refused(why) => {
-                        out.push(3);
-                        put_text(&mut out, why);
-                    }
+                    Prepared::Refused(why) => put_conflict(&mut out, 3, why),
                     Prepared::PastDeadline => out.push(4),
                     Prepared::Pushed(p) => {
                         out.push(5);
@@ -286,7 +315,7 @@ impl Response {
             5 => Response::Prepared(match r.u8()? {
                 1 => Prepared::At(r.ts()?),
                 2 => Prepared::Committed(r.ts()?),
-                3 => Prepared::Refused(take_text(r)?),
+                tag @ (3 | 0x60..=0x63) => Prepared::Refused(take_conflict(r, tag)?),
                 4 => Prepared::PastDeadline,
                 5 => Prepared::Pushed(r.ts()?),
                 6 => Prepared::OutOfRange,

@@ -30,7 +30,13 @@ fn range() -> impl Strategy<Value = KeyRange> {
 }
 
 fn who() -> impl Strategy<Value = ReadAs> {
-    (txn(), ts(), ts()).prop_map(|(txn, ts, uncertain_to)| ReadAs { txn, ts, uncertain_to })
+    let observed = prop_oneof![Just(Timestamp::MIN), ts()];
+    (txn(), ts(), ts(), observed).prop_map(|(txn, ts, uncertain_to, observed)| ReadAs {
+        txn,
+        ts,
+        uncertain_to,
+        observed,
+    })
 }
 
 fn id() -> impl Strategy<Value = PieceId> {
@@ -89,7 +95,7 @@ fn request() -> impl Strategy<Value = Request> {
             bytes_max,
         },
     );
-    let lock = (txn(), key(), 0..4usize, ts(), any::<u64>()).prop_map(|(txn, key, mode, read_ts, ns)| {
+    let lock = (txn(), key(), 0..5usize, ts(), any::<u64>()).prop_map(|(txn, key, mode, read_ts, ns)| {
         let (mode, wait_max) = (LockMode::ALL[mode], Duration::from_nanos(ns));
         Request::Lock { txn, key, mode, read_ts, wait_max, reads: ns % 2 == 0 }
     });
@@ -98,6 +104,14 @@ fn request() -> impl Strategy<Value = Request> {
         (who(), key()).prop_map(|(who, key)| Request::Get { who, key }),
         scan,
         lock,
+        (who(), key(), 0..3usize).prop_map(|(who, key, n)| Request::LockIf {
+            who,
+            key,
+            mode: LockMode::ALL[n + 2],
+            only_if: [LockIf::Always, LockIf::Present, LockIf::Absent][n],
+            wait_max: Duration::from_secs(n as u64)
+        }),
+        (txn(), key()).prop_map(|(txn, key)| Request::Downgrade(txn, key, LockMode::Share)),
         (txn(), vec(key(), 0..4), ts()).prop_map(|(txn, keys, read_ts)| Request::LockMany {
             escalate: keys.len() > 1,
             txn,
@@ -124,10 +138,18 @@ fn request() -> impl Strategy<Value = Request> {
     ]
 }
 
+fn conflict() -> impl Strategy<Value = crate::api::Conflict> {
+    use crate::api::Conflict::{Deleted, Other, Pending, ReadChanged, Updated};
+    prop_oneof![
+        ".*".prop_map(Other),
+        (key(), 0..4usize).prop_map(|(key, n)| [Updated, Deleted, ReadChanged, Pending][n](key))
+    ]
+}
+
 fn error() -> impl Strategy<Value = Error> {
     prop_oneof![
         ts().prop_map(Error::Uncertain),
-        ".*".prop_map(Error::Conflict),
+        conflict().prop_map(Error::Conflict),
         Just(Error::Deadlock),
         any::<(usize, usize)>().prop_map(|(asked, limit)| Error::OutOfMemory(OutOfMemory {
             asked,
@@ -162,7 +184,7 @@ fn response() -> impl Strategy<Value = Response> {
         Just(Response::Done),
         ts().prop_map(|p| Response::Prepared(Prepared::At(p))),
         ts().prop_map(|c| Response::Prepared(Prepared::Committed(c))),
-        ".*".prop_map(|why| Response::Prepared(Prepared::Refused(why))),
+        conflict().prop_map(|why| Response::Prepared(Prepared::Refused(why))),
         Just(Response::Prepared(Prepared::OutOfRange)),
         Just(Response::Prepared(Prepared::PastDeadline)),
         Just(Response::Prepared(Prepared::Staged)),

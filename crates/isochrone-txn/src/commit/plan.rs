@@ -15,8 +15,6 @@ const WRITE_BYTES: usize = 32;
 pub(super) struct Plan {
     /// The anchor first.
     pub pieces: Vec<Piece>,
-    /// All of V, for R15. Empty when there is one piece.
-    pub all: Vec<ReadSpan>,
     /// V on shards that hold no piece.
     pub elsewhere: Vec<ReadSpan>,
 }
@@ -74,7 +72,6 @@ pub(super) fn plan(
     }
     let refs: Vec<PieceRef> =
         pieces.iter().map(|p| PieceRef { piece: p.piece, key: first_key(p).clone() }).collect();
-    let all = if pieces.len() > 1 { validate.clone() } else { Vec::new() };
     let mut elsewhere = Vec::new();
     for (shard, spans) in coordinator.by_shard(validate) {
         match pieces.iter_mut().find(|p| shard.contains(first_key(p))) {
@@ -86,5 +83,5 @@ pub(super) fn plan(
         piece.pieces.clone_from(&refs);
         piece.validated_elsewhere = !elsewhere.is_empty();
     }
-    Plan { pieces, all, elsewhere }
+    Plan { pieces, elsewhere }
 }

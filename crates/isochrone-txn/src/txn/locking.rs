@@ -18,20 +18,12 @@
 
 use std::time::Duration;
 
-use isochrone_base::{Timestamp, Value, bank, version};
-use isochrone_kv::{Claim, Conflict, Error, Isolation};
-use isochrone_shard::api::{self, LockMode, LockedRow, ReadAs, Seen};
+use isochrone_base::{KeyRange, Timestamp, Value, bank, version};
+use isochrone_kv::{Claim, Conflict, Error, Isolation, Lock};
+use isochrone_shard::api::{self, BoxFuture, LockIf, LockMode, LockedRow, ReadAs, Seen};
 
 use super::{LOCKS_MAX, MOVES_MAX, Txn};
 use crate::coordinator::not_committed;
-
-/// When a lock is wanted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum LockIf {
-    Always,
-    Present,
-    Absent,
-}
 
 /// A row, and the timestamp at which it was read.
 type Read = (Option<Seen>, Timestamp);
@@ -53,7 +45,8 @@ impl Txn {
         self.options.isolation == Isolation::Serializable
     }
 
-    fn held(&self, key: &[u8]) -> Option<LockMode> {
+    /// The mode in which a key is held, not counting a lock that was only taken ahead.
+    pub(super) fn held(&self, key: &[u8]) -> Option<LockMode> {
         self.announced.held_before(key).unwrap_or_else(|| *self.locks.get(key)?)
     }
 
@@ -65,7 +58,7 @@ impl Txn {
         only_if: LockIf,
         wait_max: Duration,
     ) -> Result<Option<Value>, Error> {
-        self.reads.begin(isochrone_base::KeyRange::point(key)); // X1
+        self.reads.begin(KeyRange::point(key)); // X1
         let held = self.held(key);
         let (seen, at) = self.read_locked(key, mode, only_if, wait_max).await?;
         if seen.is_none() && only_if == LockIf::Present {
@@ -137,19 +130,32 @@ impl Txn {
 
     /// The newest version, at a timestamp of its own.
     async fn read_newest(&mut self, key: &[u8]) -> Result<Read, Error> {
+        let (newest, at) = self.at_present(|who| self.coordinator.client.get(who, key)).await?;
+        self.found_newer = newest.as_ref().is_none_or(|seen| seen.ts > self.read_ts);
+        Ok((newest, at))
+    }
+
+    /// Runs one read above all that was acknowledged before, and gives the timestamp that it ran at.
+    pub(super) async fn at_present<'a, T>(
+        &self,
+        read: impl Fn(ReadAs) -> BoxFuture<'a, Result<T, api::Error>>,
+    ) -> Result<(T, Timestamp), Error> {
         let (mut ts, uncertain_to) = self.now();
-        for _ in 0..MOVES_MAX {
+        let mut moves = 0;
+        loop {
+            moves += 1;
             let who = self.who(ts, uncertain_to);
-            match self.coordinator.attempts(|| self.coordinator.client.get(who, key), || false).await {
-                Ok(seen) => return Ok((seen, ts)),
-                Err(api::Error::Uncertain(at)) => {
-                    ts = at.max(ts.next());
+            match self.coordinator.attempts(|| read(who), || false).await {
+                Ok(answer) => return Ok((answer, ts)),
+                // Nothing is uncertain at the end of the window, however often the rows change.
+                Err(api::Error::Uncertain(at)) if moves <= MOVES_MAX => {
+                    ts = if moves == MOVES_MAX { uncertain_to } else { at.max(self.coordinator.clock.now()) };
+                    self.coordinator.wait_for(ts).await;
                     self.coordinator.clock.update(ts);
                 }
                 Err(e) => return Err(not_committed(e)),
             }
         }
-        Err(Error::Serialization("the row changed again and again while it was read".into()))
     }
 
     /// Locks a key and reads its newest version, whatever the snapshot is.
@@ -160,7 +166,10 @@ impl Txn {
         let (ts, uncertain_to) = self.now();
         let wait_max = self.options.lock_wait_max;
         match self.request_lock(self.who(ts, uncertain_to), key, mode, Some(only_if), wait_max).await? {
-            Granted::Row(seen) => Ok((seen, ts)),
+            Granted::Row(seen) => {
+                self.found_newer = seen.as_ref().is_none_or(|seen| seen.ts > self.read_ts);
+                Ok((seen, ts))
+            }
             _ => self.read_newest(key).await,
         }
     }
@@ -187,23 +196,25 @@ impl Txn {
 
     /// X10.
     pub(super) async fn claim_at(&mut self, key: &[u8]) -> Result<Claim, Error> {
-        let held = self.held(key);
+        let (held, mode) = (self.held(key), self.mode(Lock::Delete).unwrap_or(LockMode::Update));
         match self.own(key)? {
             Some(Some(value)) => return Ok(Claim::Taken { value, after_snapshot: false }),
-            Some(None) => return self.lock(key, LockMode::Update).await.map(|()| Claim::Free),
+            Some(None) => return self.lock(key, mode).await.map(|()| Claim::Free),
+            None if held == Some(mode) && self.reads.is_claimed(key) => return Ok(Claim::Free),
             None => {}
         }
         // A span would keep all other inserts out of the index.
         let is_load = self.has_many_locks() && self.announced.held_before(key).is_none();
         let (seen, at) = match is_load || bank::has("claim-takes-no-lock") {
             true => self.read_at_snapshot(key).await?,
-            false => self.lock_newest(key, LockMode::Update, LockIf::Absent).await?,
+            false => self.lock_newest(key, mode, LockIf::Absent).await?,
         };
         self.seen(seen.as_ref().map_or(at, |s| s.ts)).await?;
         let Some(Seen { value, ts }) = seen else {
             // What the client has seen of the key must still hold at COMMIT.
             let earlier = self.reads.seen(key).filter(|_| self.is_serializable());
             self.note_locked_read(key, earlier.unwrap_or(at));
+            self.reads.claimed(key);
             return Ok(Claim::Free);
         };
         self.restore_lock(key, held);
@@ -273,10 +284,12 @@ impl Txn {
         self.locks.insert(key, held); // X3
         self.undo.lock(key, held);
         let (coordinator, client) = (&self.coordinator, &self.coordinator.client);
-        let answer = match reads.filter(|_| coordinator.config.version.has(version::LOCKING_READS)) {
-            Some(_) => {
+        let has = |version| coordinator.config.version.has(version);
+        let answer = match reads.filter(|_| has(version::LOCKING_READS)) {
+            Some(only_if) => {
+                let only_if = if has(version::CONCURRENCY) { only_if } else { LockIf::Always };
                 coordinator
-                    .attempts(|| client.lock_and_read(who.txn, key, mode, who.ts, wait_max), || false)
+                    .attempts(|| client.lock_and_read(who, key, mode, only_if, wait_max), || false)
                     .await
             }
             None => {

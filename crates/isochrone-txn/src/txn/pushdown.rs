@@ -16,7 +16,7 @@ impl Txn {
         range: KeyRange,
         program: Bytes,
     ) -> impl Future<Output = Option<Offer>> + use<> {
-        let who = self.who(self.read_ts, self.uncertain_to);
+        let who = self.at_snapshot();
         let may = self.coordinator.config.version.has(version::PUSHDOWN)
             && self.not_before.is_none()
             && self.spilled.is_empty();
@@ -36,7 +36,7 @@ impl Txn {
     ) -> Result<bool, Error> {
         self.start().await?;
         let has_written = !self.spilled.is_empty() || self.buffer.range(covered).next().is_some();
-        if has_written || *who != self.who(self.read_ts, self.uncertain_to) {
+        if has_written || *who != self.at_snapshot() {
             return Ok(false);
         }
         if self.tracks_reads() {

@@ -1,7 +1,7 @@
 //! A transaction's scans: pages of the shards at its snapshot, under its own writes (R7), and into its read
 //! set (X1).
 
-use isochrone_base::KeyRange;
+use isochrone_base::{KeyRange, Timestamp};
 use isochrone_kv::buffer::covered;
 use isochrone_kv::{Error, Page, ScanOptions};
 use isochrone_shard::api;
@@ -46,7 +46,7 @@ impl Txn {
                 }
                 self.reads.span(covered, self.read_ts);
             }
-            let who = self.who(self.read_ts, self.uncertain_to);
+            let who = self.at_snapshot();
             self.prefetch = Prefetch::after(&page, who, options, &self.coordinator).or(self.prefetch.take());
             match page.rest {
                 Some(rest) if page.rows.is_empty() => range = rest,
@@ -55,6 +55,31 @@ impl Txn {
             // Millions of deleted rows may follow.
             tokio::task::yield_now().await;
         }
+    }
+
+    /// See [`isochrone_kv::KvTxn::peek_scan_newest`].
+    pub(super) async fn scan_newest(
+        &mut self,
+        range: &KeyRange,
+        options: ScanOptions,
+    ) -> Result<(Page, Timestamp), Error> {
+        let (mut range, since) = (range.clone(), self.now().0);
+        while !range.is_empty() {
+            let client = &self.coordinator.client;
+            let scan =
+                |who| client.scan(who, &range, options.reverse, options.rows_max.max(1), SCAN_BYTES_MAX);
+            let (page, _) = self.at_present(scan).await?;
+            self.seen(page.newest).await?;
+            let page = Page { rows: page.rows, rest: page.rest };
+            let page = self.spilled.overlay(&range, page, options, self.buffer.visible())?;
+            let page = self.buffer.overlay(&range, page, options);
+            match page.rest {
+                Some(rest) if page.rows.is_empty() => range = rest,
+                _ => return Ok((page, since)),
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok((Page::default(), since))
     }
 
     /// As [`Txn::read_ahead`], for a short range.
@@ -79,7 +104,7 @@ impl Txn {
             return Ok(page);
         }
         for _ in 0..MOVES_MAX {
-            let who = self.who(self.read_ts, self.uncertain_to);
+            let who = self.at_snapshot();
             let client = &self.coordinator.client;
             let options = ScanOptions { reverse, rows_max };
             let scan = || client.scan(who, range, reverse, rows_max, SCAN_BYTES_MAX);

@@ -4,7 +4,7 @@
 //!   X9  After a rollback, each lock has the mode that it had at the savepoint, and nothing is validated for
 //!       a lock or pin that was undone. Rows that a span holds (LA3) stay locked while the span does.
 
-use isochrone_base::{Key, KeyRange};
+use isochrone_base::{Key, KeyRange, version};
 use isochrone_shard::api::LockMode;
 
 use super::Txn;
@@ -82,7 +82,9 @@ impl Txn {
             }
             (Some(mode), Some(held)) => {
                 *held = before.min(*held);
-                client.downgrade(self.id, key, mode);
+                if self.coordinator.config.version.has(version::CONCURRENCY) {
+                    client.downgrade(self.id, key, mode);
+                }
             }
         }
     }

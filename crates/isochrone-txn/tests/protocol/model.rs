@@ -218,7 +218,8 @@ impl State {
 
     /// R10.
     fn unchanged(&self, txn: TxnId, span: &ReadSpan, ts: Timestamp) -> Result<(), Error> {
-        let conflict = |what: &str, key: &Key| Err(Error::Conflict(format!("{what} on {key:?} in the way")));
+        let conflict =
+            |what: &str, key: &Key| Err(Error::Conflict(format!("{what} on {key:?} in the way").into()));
         for (key, versions) in Self::keys_in(&self.rows, &span.range) {
             if versions.iter().any(|v| v.0 > span.seen && v.0 <= ts && v.2 != txn) {
                 return conflict("version", key);
@@ -248,11 +249,11 @@ impl State {
 
     fn refuse(&mut self, piece: &Piece, why: &str) -> Result<Prepared, Error> {
         if self.unrecorded_refusals {
-            return Err(Error::Conflict(why.to_string()));
+            return Err(Error::Conflict(why.into()));
         }
         self.end(piece.txn, piece.piece, Decision::Abort);
         self.records.insert((piece.txn, piece.piece), Rec::aborted(&piece.id(), piece.anchor == piece.piece));
-        Ok(Prepared::Refused(why.to_string()))
+        Ok(Prepared::Refused(why.into()))
     }
 
     /// R11 and R13.
@@ -263,7 +264,7 @@ impl State {
                 Record::Prepared(p) => Prepared::At(p),
                 Record::Staged => Prepared::Staged,
                 Record::Committed(c) => Prepared::Committed(c),
-                Record::Aborted => Prepared::Refused("aborted before".to_string()),
+                Record::Aborted => Prepared::Refused("aborted before".into()),
                 Record::None => unreachable!("never stored"),
             });
         }
@@ -344,7 +345,7 @@ impl State {
         let writes = match self.records.get(&id) {
             Some(Rec { state: Record::Staged, piece: Some(piece), .. }) => piece.writes.clone(),
             Some(Rec { state: Record::Prepared(p), .. }) => return Ok(Prepared::At(*p)),
-            _ => return Ok(Prepared::Refused("not staged".to_string())),
+            _ => return Ok(Prepared::Refused("not staged".into())),
         };
         let mut p = fix.candidate.max(self.closed_of(&fix.id.key).next());
         for w in &writes {

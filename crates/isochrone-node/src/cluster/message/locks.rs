@@ -3,7 +3,7 @@
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put_u64};
 use isochrone_base::{Key, NodeId, ShardId, Timestamp, TxnId};
 use isochrone_kv::LockRow;
-use isochrone_shard::locks::Owner;
+use isochrone_shard::locks::{MovedLock, Owner};
 use isochrone_shard::wire::take_lock_mode;
 
 use super::{Message, put_node, take_node};
@@ -102,5 +102,24 @@ impl Message for Blockers {
     fn take(r: &mut Reader) -> Result<Self, DecodeError> {
         let (lock, ticket) = (HeldLock::take(r)?, r.u64()?);
         Ok(Blockers { lock, ticket, holders: Vec::take(r)?, earlier: Vec::take(r)? })
+    }
+}
+
+impl Message for MovedLock {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.owner.put(out);
+        put_bytes(out, &self.key);
+        out.push(self.mode as u8);
+        self.span.is_some().put(out);
+        if let Some((first, last)) = &self.span {
+            put_bytes(out, first);
+            put_bytes(out, last);
+        }
+    }
+
+    fn take(r: &mut Reader) -> Result<Self, DecodeError> {
+        let (owner, key, mode) = (Owner::take(r)?, r.key()?, take_lock_mode(r)?);
+        let span = if bool::take(r)? { Some((r.key()?, r.key()?)) } else { None };
+        Ok(MovedLock { owner, key, mode, span })
     }
 }

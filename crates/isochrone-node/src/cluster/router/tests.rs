@@ -79,12 +79,13 @@ async fn reads_of_the_past_take_no_hop() {
     shards.apply_entries(ShardId(1), &[(11, 6, entry.encode())]).unwrap();
     let local = Arc::new(LocalShards::new(shards, Arc::new(Never), Arc::new(NoWait), Routing::Cluster));
     let network = Arc::new(Counting::default());
-    let router = Router::new(NodeId(2), local.clone(), clock, network.clone());
+    let observer = Observer::new(NodeId(2), &Default::default(), clock.clone(), network.clone());
+    let router = Router::new(NodeId(2), local.clone(), clock, network.clone(), observer);
     let closed = p.plus_micros(1_000);
     let told = Closed { shard: ShardId(1), index: 11, closed };
     local.hear_closed(&ClosedNews { closed: vec![told], wanted: vec![] });
 
-    let who = |ts| ReadAs { txn: TxnId(9), ts, uncertain_to: ts };
+    let who = |ts| ReadAs::exactly(TxnId(9), ts);
     assert_eq!(local.readable_here(&[KeyRange::all()]), Some(closed));
     for ts in [p, closed] {
         let seen = router.get(who(ts), b"k").await.unwrap().unwrap();
@@ -150,7 +151,8 @@ async fn who_has_no_replica_any_more_costs_a_hop() {
     let shards = Shards::open(engine, NodeId(5), clock.clone(), Config::default()).unwrap();
     let local = Arc::new(LocalShards::new(shards, Arc::new(Never), Arc::new(NoWait), Routing::Cluster));
     let network = Arc::new(Holders(Mutex::new((vec![NodeId(3)], Vec::new())), AtomicBool::new(false)));
-    let router = Router::new(NodeId(5), local, clock, network.clone());
+    let observer = Observer::new(NodeId(5), &Default::default(), clock.clone(), network.clone());
+    let router = Router::new(NodeId(5), local, clock, network.clone(), observer);
     let heard = Descriptor {
         shard: ShardId(1),
         range: KeyRange::all(),
@@ -160,7 +162,12 @@ async fn who_has_no_replica_any_more_costs_a_hop() {
         term: 6,
     };
     router.hear(vec![heard.clone()]);
-    let who = ReadAs { txn: TxnId(9), ts: Timestamp::from_micros(9), uncertain_to: Timestamp::MAX };
+    let who = ReadAs {
+        txn: TxnId(9),
+        ts: Timestamp::from_micros(9),
+        uncertain_to: Timestamp::MAX,
+        observed: Timestamp::MIN,
+    };
     let asked = || std::mem::take(&mut network.0.lock().unwrap().1);
     for expected in [vec![NodeId(1), NodeId(3)], vec![NodeId(3)]] {
         assert_eq!(router.get(who, b"k").await, Ok(None));

@@ -97,8 +97,24 @@ impl KvTxn for SlowTxn {
     fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), KvError>> {
         self.0.queue_for(key, lock)
     }
-    fn pin(&mut self, range: KeyRange) -> Result<(), KvError> {
-        self.0.pin(range)
+    fn pin_since(&mut self, range: KeyRange, since: Timestamp) -> Result<(), KvError> {
+        self.0.pin_since(range, since)
+    }
+    fn isolation(&self) -> isochrone_kv::Isolation {
+        self.0.isolation()
+    }
+    fn found_newer(&self) -> bool {
+        self.0.found_newer()
+    }
+    fn holds_lock(&self, key: &[u8]) -> bool {
+        self.0.holds_lock(key)
+    }
+    fn peek_scan_newest<'a>(
+        &'a mut self,
+        range: &'a KeyRange,
+        options: ScanOptions,
+    ) -> BoxFuture<'a, Result<(Page, Timestamp), KvError>> {
+        self.0.peek_scan_newest(range, options)
     }
     fn id(&self) -> isochrone_base::TxnId {
         self.0.id()

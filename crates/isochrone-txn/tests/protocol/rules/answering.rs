@@ -107,7 +107,7 @@ async fn r22_what_is_not_certain_is_unknown() {
     let anchor = |a| Action::Answer(Reply::Anchor(Ok(a)));
     for keys in [&[b"a".as_slice()][..], &[b"a".as_slice(), b"z".as_slice()][..]] {
         let kind = if keys.len() == 1 { Kind::Commit1 } else { Kind::Prepare };
-        let refused = || Action::Answer(Reply::Prepared(Ok(Prepared::Refused("no".to_string()))));
+        let refused = || Action::Answer(Reply::Prepared(Ok(Prepared::Refused("no".into()))));
         let cases = [
             // (the piece's answer, the anchor's answer, is ABORT said)
             (past(), Some(anchor(AnchorReply::Gone)), false),

@@ -10,7 +10,7 @@ async fn r14_implicit_commit_at_the_maximum() {
     let gate = Arc::new(Notify::new());
     world.script(Kind::Decide, None, 1, Action::Hold(gate.clone()));
     let future = n.clock.now().plus_micros(5_000);
-    let who = api::ReadAs { txn: isochrone_base::TxnId(9), ts: future, uncertain_to: future };
+    let who = api::ReadAs::exactly(isochrone_base::TxnId(9), future);
     api::ShardClient::get(&*n.net, who, b"z").await.unwrap();
     let mut txn = serializable(&n);
     txn.get(b"a", Lock::Exclusive).await.unwrap();

@@ -74,7 +74,7 @@ fn suspect_of(world: &World) -> Suspect {
 
 async fn pushed(world: &World, n: &Node) -> Box<dyn KvTxn> {
     let future = n.clock.now().plus_micros(5_000);
-    let who = api::ReadAs { txn: isochrone_base::TxnId(9), ts: future, uncertain_to: future };
+    let who = api::ReadAs::exactly(isochrone_base::TxnId(9), future);
     api::ShardClient::get(&*n.net, who, b"z").await.unwrap();
     let mut txn = serializable(n);
     get(&mut txn, b"a1").await.unwrap();

@@ -187,7 +187,7 @@ async fn r12_an_unrecorded_refusal_is_no_abort() {
         let gate = Arc::new(Notify::new());
         // The first copy is under way when the second one is refused without a record.
         world.script(kind, Some(0), 1, Action::Late(gate.clone()));
-        let refusal = Reply::Prepared(Err(api::Error::Conflict("busy".to_string())));
+        let refusal = Reply::Prepared(Err(api::Error::Conflict("busy".into())));
         world.script(kind, Some(0), 1, Action::Answer(refusal));
         let mut txn = serializable(&n);
         for key in keys {
@@ -209,7 +209,7 @@ async fn r12_an_unrecorded_refusal_is_no_abort() {
 async fn r12_r19_the_anchor_knows_better_than_a_refusal() {
     let (world, n) = setup(&[]);
     world.script(Kind::Commit1, None, 1, Action::LoseAnswer);
-    let refusal = Reply::Prepared(Err(api::Error::Conflict("busy".to_string())));
+    let refusal = Reply::Prepared(Err(api::Error::Conflict("busy".into())));
     world.script(Kind::Commit1, None, 1, Action::Answer(refusal));
     let mut txn = serializable(&n);
     put(&mut txn, b"a", "1");
@@ -248,7 +248,7 @@ async fn r13_a_pushed_commit_in_one_piece_is_tried_again_with_everything_validat
         put(&mut txn, b"a", "2");
         // Somebody reads `a` in the future: the piece is pushed above C.
         let future = n.clock.now().plus_micros(1_000);
-        let who = api::ReadAs { txn: isochrone_base::TxnId(9), ts: future, uncertain_to: future };
+        let who = api::ReadAs::exactly(isochrone_base::TxnId(9), future);
         api::ShardClient::get(&*n.net, who, b"a").await.unwrap();
         let gate = Arc::new(Notify::new());
         world.script(Kind::Commit1, None, 1, Action::Hold(gate.clone()));

@@ -1,0 +1,212 @@
+//! Rounds in which this node asks the others for their clocks, so that snapshots need no uncertainty window.
+//!
+//!     snapshot, snapshot .. ──▶ the next round ──▶ every node of the region: its clock, region and peers
+//!
+//! One round is under way at a time. Whoever comes meanwhile shares the next one.
+//!
+//! Invariants
+//!   OB3  A round is complete only if every node that this one or any answer knows of has answered it. A node
+//!        that has given a leadership to another knows of that one.
+//!   OB4  [`Observer::covers`] holds for a node only if it has answered every round since the observation.
+//!
+//! A round waits neither for another region nor for a node that missed the last one. Such nodes are probed in
+//! the background, and reads at them keep their window. A node that has just started does not answer, because
+//! its clock may not have reached what its earlier process acknowledged.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{Shared, join_all};
+use isochrone_base::codec::{DecodeError, Reader, put_ts};
+use isochrone_base::{NodeId, Timestamp, bank};
+use isochrone_clock::Hlc;
+use isochrone_kv::Error;
+use isochrone_net::{BoxFuture, Lane, Network};
+use isochrone_placement::Locality;
+use isochrone_shard::api::Observation;
+
+use super::calls::Call;
+use super::message::{Answer, Kind, Message, put_text, take_text};
+use super::{UNCERTAINTY, hear_clock};
+
+/// Longest wait for a node. By then the window has passed anyway.
+const ANSWER_WAIT_MAX: Duration = UNCERTAINTY.saturating_add(Duration::from_millis(25));
+
+/// A node's answer.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Reading {
+    clock: Timestamp,
+    region: String,
+    /// The nodes that it knows of.
+    peers: Vec<NodeId>,
+}
+
+impl Message for Reading {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_ts(out, self.clock);
+        put_text(out, &self.region);
+        self.peers.put(out);
+    }
+
+    fn take(r: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Reading { clock: r.ts()?, region: take_text(r)?, peers: Vec::take(r)? })
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Peer {
+    /// It has not answered yet, or missed its last question.
+    Silent,
+    /// It is in this region, and has answered every round that ended at or after this.
+    Near(Timestamp),
+    /// It is in another region.
+    Far,
+    Removed,
+}
+
+type Round = Shared<BoxFuture<'static, Observation>>;
+
+#[derive(Default)]
+struct Rounds {
+    /// The one that has not begun.
+    next: Option<Round>,
+    under_way: Option<Round>,
+}
+
+/// See the module.
+pub struct Observer {
+    node: NodeId,
+    region: String,
+    clock: Arc<Hlc>,
+    network: Arc<dyn Network>,
+    started_ns: u64,
+    peers: Mutex<BTreeMap<NodeId, Peer>>,
+    rounds: Mutex<Rounds>,
+}
+
+impl Observer {
+    /// For a node that has just started. Nodes whose localities name no region count as one region.
+    pub fn new(
+        node: NodeId,
+        locality: &Locality,
+        clock: Arc<Hlc>,
+        network: Arc<dyn Network>,
+    ) -> Arc<Observer> {
+        let region = locality.domain("region").unwrap_or_default().join(",");
+        let (started_ns, peers, rounds) = (clock.monotonic_ns(), Mutex::default(), Mutex::default());
+        Arc::new(Observer { node, region, clock, network, started_ns, peers, rounds })
+    }
+
+    fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, Peer>> {
+        self.peers.lock().expect("nothing panics while it is held")
+    }
+
+    fn rounds(&self) -> MutexGuard<'_, Rounds> {
+        self.rounds.lock().expect("nothing panics while it is held")
+    }
+
+    /// These nodes belong to the cluster.
+    pub(crate) fn know(&self, nodes: impl IntoIterator<Item = NodeId>) {
+        let mut peers = self.peers();
+        for node in nodes.into_iter().filter(|node| *node != self.node && node.0 != 0) {
+            peers.entry(node).or_insert(Peer::Silent);
+        }
+    }
+
+    /// A stream to the node has opened. It may have started again in another region.
+    pub(super) fn connected(&self, node: NodeId) {
+        self.know([node]);
+        if let Some(peer @ Peer::Far) = self.peers().get_mut(&node) {
+            *peer = Peer::Silent;
+        }
+    }
+
+    /// OB4.
+    pub(super) fn covers(&self, node: NodeId, observed: Timestamp) -> bool {
+        matches!(self.peers().get(&node), Some(Peer::Near(since)) if *since <= observed)
+    }
+
+    /// This node's answer to a round of another.
+    pub(super) fn reading(&self, from: NodeId) -> Result<Reading, Error> {
+        self.know([from]);
+        let uptime = Duration::from_nanos(self.clock.monotonic_ns().saturating_sub(self.started_ns));
+        if !self.clock.is_set() || uptime < UNCERTAINTY {
+            return Err(Error::Unavailable("this node is starting".into()));
+        }
+        let peers =
+            self.peers().iter().filter(|(_, peer)| **peer != Peer::Removed).map(|(n, _)| *n).collect();
+        Ok(Reading { clock: self.clock.last(), region: self.region.clone(), peers })
+    }
+
+    /// Asks one node, and tells the clock of its answer. Gives whether it is in this region.
+    async fn ask(&self, node: NodeId) -> Option<bool> {
+        let call = Kind::Call.wrap(&Call::Observe.encode());
+        let answer = self.network.call(node, Lane::Main, call, ANSWER_WAIT_MAX).await.ok()?;
+        let reading = Answer::<Reading>::decode(answer).ok()?.0.ok()?;
+        hear_clock(&self.clock, reading.clock).ok().filter(|()| self.clock.is_set())?;
+        self.know(reading.peers);
+        Some(reading.region == self.region)
+    }
+
+    /// Asks the nodes that a filter selects, all at once.
+    async fn ask_all(&self, selects: impl Fn(Peer) -> bool) -> Vec<(NodeId, Option<bool>)> {
+        let nodes = Vec::from_iter(self.peers().iter().filter(|(_, peer)| selects(**peer)).map(|(n, _)| *n));
+        join_all(nodes.into_iter().map(|node| async move { (node, self.ask(node).await) })).await
+    }
+
+    /// Asks the silent nodes, so that later rounds can count on them. To be called several times a second.
+    pub(super) async fn probe(&self, is_removed: impl Fn(NodeId) -> bool) {
+        self.know(self.network.peers().into_iter().map(|peer| peer.node));
+        self.peers().iter_mut().filter(|(n, _)| is_removed(**n)).for_each(|(_, peer)| *peer = Peer::Removed);
+        for (node, is_near) in self.ask_all(|peer| peer == Peer::Silent).await {
+            if let Some(is_near) = is_near {
+                self.peers().insert(node, if is_near { Peer::Near(Timestamp::MAX) } else { Peer::Far });
+            }
+        }
+    }
+
+    async fn round(&self) -> Observation {
+        metrics::counter!("isochrone_clock_observations_total").increment(1);
+        let answers = self.ask_all(|peer| matches!(peer, Peer::Near(_))).await;
+        let (at, mut peers, mut answered) = (self.clock.now(), self.peers(), 0);
+        for (node, is_near) in answers {
+            let Some(peer @ &mut Peer::Near(since)) = peers.get_mut(&node) else { continue };
+            answered += usize::from(is_near.is_some());
+            *peer = match is_near {
+                Some(true) => Peer::Near(since.min(at)),
+                Some(false) => Peer::Far,
+                None => Peer::Silent,
+            };
+        }
+        let members = peers.values().filter(|peer| **peer != Peer::Removed).count();
+        Observation { at, is_complete: answered == members || bank::has("silent-node-counts-as-observed") }
+    }
+
+    /// Joins the next round.
+    pub(super) fn observe(self: &Arc<Observer>) -> Round {
+        let mut rounds = self.rounds();
+        let (this, earlier) = (Arc::downgrade(self), rounds.under_way.clone());
+        let next = rounds.next.get_or_insert_with(|| {
+            let round: BoxFuture<'static, Observation> = Box::pin(async move {
+                if let Some(earlier) = earlier {
+                    earlier.await;
+                }
+                let Some(this) = this.upgrade() else {
+                    return Observation { at: Timestamp::MIN, is_complete: false };
+                };
+                this.begin_round();
+                this.round().await
+            });
+            round.shared()
+        });
+        next.clone()
+    }
+
+    /// Whoever comes from now on waits for another round.
+    fn begin_round(&self) {
+        let mut rounds = self.rounds();
+        rounds.under_way = rounds.next.take();
+    }
+}
