@@ -17,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 pub mod address;
+pub mod isolation;
 pub mod security;
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};

@@ -10,6 +10,8 @@
 //! Failure: while the system keys cannot be read a session begins with what its node has read last, and is warned; if that
 //! is nothing, it does not begin: it might silently be weaker than was asked for.
 
+pub mod isolation;
+
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::{Bytes, KeyRange, keyspace};
@@ -23,17 +25,25 @@ use crate::settings::Settings;
 pub const DEFAULTS_MAX: usize = 1_000;
 const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: DEFAULTS_MAX };
 
+/// The defaults that the system keys hold.
+#[derive(Clone)]
+pub struct Stored {
+    /// The cluster's isolation level.
+    pub isolation: Option<String>,
+    /// Those of the first database, by name.
+    pub first_database: Vec<(String, String)>,
+}
+
 /// What a node has read last.
 #[derive(Default)]
-pub struct Defaults(Mutex<Option<Vec<(String, String)>>>);
+pub struct Defaults(Mutex<Option<Stored>>);
 
 impl Defaults {
     /// The defaults as they are, or were when they could be read last, and why that is all.
-    pub async fn now(
-        &self,
-        store: &Arc<dyn KvStore>,
-    ) -> Result<(Vec<(String, String)>, Option<Error>), Error> {
-        let read = read(store).await;
+    pub async fn now(&self, store: &Arc<dyn KvStore>) -> Result<(Stored, Option<Error>), Error> {
+        let mut txn = store.begin(TxnOptions { read_only: true, ..TxnOptions::default() });
+        let read = tokio::try_join!(biased; isolation::read(&mut *txn), read(store))
+            .map(|(isolation, first_database)| Stored { isolation, first_database });
         let mut last = self.0.lock().expect("nothing panics while it is held");
         match (read, &*last) {
             (Ok(all), _) => {

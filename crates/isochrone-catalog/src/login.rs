@@ -5,6 +5,7 @@ use isochrone_pgwire::password::Verifier;
 use isochrone_types::{Error, SqlState};
 
 use crate::database::{CONNECT_WAIT_MAX, Database, lost_contact};
+use crate::defaults::isolation;
 use crate::roles::{MONITOR, NOBODY, Roles, SUPERUSER};
 use crate::session_state::InDatabase;
 
@@ -48,9 +49,14 @@ impl Database {
         let (role, all) = (root.roles.at_login(user)?, crate::roles::PUBLIC);
         let stronger =
             [(all, oid), (role, 0), (role, oid)].map(|(role, database)| root.roles.settings(role, database));
-        let first = defaults.into_iter().filter(|_| oid == root.database);
-        let defaults: Vec<_> =
-            root.roles.settings(all, 0).chain(first).chain(stronger.into_iter().flatten()).collect();
+        let cluster = defaults.isolation.map(|level| (isolation::NAME.to_string(), level));
+        let first = defaults.first_database.into_iter().filter(|_| oid == root.database);
+        let defaults: Vec<_> = cluster
+            .into_iter()
+            .chain(root.roles.settings(all, 0))
+            .chain(first)
+            .chain(stronger.into_iter().flatten())
+            .collect();
         Ok(Login { role, database, defaults, stale })
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use isochrone_api::isolation::DefaultIsolation;
 use isochrone_api::security::SecurityRequest;
 use isochrone_api::{Request, Response};
 use isochrone_base::Bytes;
@@ -23,7 +24,16 @@ pub enum Error {
 
 /// Asks the node at this cluster address.
 pub async fn call(address: &str, request: &Request) -> Result<Response, Error> {
-    Response::decode(exchange(address, request.encode()).await?)
+    ask(address, request.encode()).await
+}
+
+/// Asks it to store a default isolation level.
+pub async fn default_isolation(address: &str, request: &DefaultIsolation) -> Result<Response, Error> {
+    ask(address, request.encode()).await
+}
+
+async fn ask(address: &str, payload: Bytes) -> Result<Response, Error> {
+    Response::decode(exchange(address, payload).await?)
         .map_err(|e| Error::Refused(format!("cannot read the answer: {e}")))
 }
 

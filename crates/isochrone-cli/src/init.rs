@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use isochrone_api::isolation::{DefaultIsolation, LEVELS};
 use isochrone_api::{Request, Response};
 use isochrone_base::NodeId;
 
@@ -41,6 +42,10 @@ pub struct InitArgs {
     /// Give up when not enough nodes have answered after this many seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     pub wait: u64,
+    /// The isolation level of transactions that choose none; programs written for PostgreSQL expect read-committed.
+    /// Fails if SET CLUSTER SETTING has set another. [default: serializable]
+    #[arg(long, value_name = "LEVEL", value_parser = LEVELS)]
+    pub default_isolation: Option<String>,
 }
 
 /// clap's view of [`isochrone_api::address::check`].
@@ -73,7 +78,31 @@ async fn run_command(args: InitArgs) -> Result<i32> {
         ),
     }
     crate::cert::name_authority(&args.cluster).await;
+    if let Some(level) = args.default_isolation {
+        store_level(&args.cluster, &DefaultIsolation(level), Duration::from_secs(args.wait)).await?;
+    }
     Ok(0)
+}
+
+/// Asks until the node serves and has stored the level, at most for `wait`.
+async fn store_level(address: &str, level: &DefaultIsolation, wait: Duration) -> Result<()> {
+    let mut waited = Duration::ZERO;
+    loop {
+        let why = match admin::default_isolation(address, level).await {
+            Ok(Response::Lines(lines)) => {
+                println!("{}", lines.join("\n"));
+                return Ok(());
+            }
+            Ok(Response::NotYet { why }) | Err(admin::Error::Unreachable(why)) => why,
+            Ok(other) => return Err(admin::unexpected(other)),
+            Err(admin::Error::Refused(why)) => bail!("{address} did not take --default-isolation: {why}"),
+        };
+        if waited >= wait {
+            bail!("--default-isolation was not stored within {} s: {why}; run this again", wait.as_secs());
+        }
+        tokio::time::sleep(ASK_EVERY).await;
+        waited += ASK_EVERY;
+    }
 }
 
 /// How `Init` ended well.

@@ -15,6 +15,7 @@
 pub mod audit;
 pub mod config;
 mod console;
+mod default_isolation;
 mod disk_watch;
 pub mod file_budget;
 pub mod http;

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use isochrone_api::isolation::DefaultIsolation;
 use isochrone_api::security::SecurityRequest;
 use isochrone_base::{Bytes, NodeId, version};
 use isochrone_net::{Audit, BoxFuture, Caller, Hello, Security, Service, Token, Trust, certs, tls};
@@ -22,6 +23,7 @@ use isochrone_node::cluster::Cluster;
 use isochrone_node::cluster::bootstrap::Bootstrap;
 
 use crate::ServerConfig;
+use crate::default_isolation::IsolationRequests;
 
 /// Longest wait for one node's answer.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -81,6 +83,7 @@ pub(crate) struct Certificates {
     pub join: Vec<String>,
     pub token: Option<Token>,
     pub inner: Arc<dyn Service>,
+    pub isolation: IsolationRequests,
     /// The fields of the last `admin` event, until the next refresh.
     pub last_admin: Arc<Mutex<[String; 3]>>,
 }
@@ -271,6 +274,11 @@ impl Service for Certificates {
             && let Ok(request) = isochrone_api::Request::decode(payload.clone())
         {
             self.audit_admin(caller, format!("{request:?}"));
+        }
+        if let Some(request) = DefaultIsolation::decode(&payload) {
+            self.audit_admin(caller, format!("{request:?}"));
+            let isolation = self.isolation.clone();
+            return Box::pin(async move { Ok(isolation.answer(&request).await.encode()) });
         }
         let Some(request) = SecurityRequest::decode(&payload) else { return self.call(from, payload) };
         if !caller.trusted && request != SecurityRequest::HasCertificate {

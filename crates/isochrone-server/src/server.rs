@@ -30,6 +30,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::config::{ServerConfig, Source};
+use crate::default_isolation::IsolationRequests;
 use crate::file_budget::FileBudget;
 use crate::http;
 use crate::memory::Parts;
@@ -191,12 +192,14 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     let bootstrap =
         Arc::new(Bootstrap::new(env.clone(), dir.clone(), address.clone(), listed, security.clone())?);
     let admission = ConnectionAdmission::new(bootstrap.clone());
+    let isolation = IsolationRequests::default();
     let certificates = crate::security::Certificates {
         security: security.clone(),
         bootstrap: bootstrap.clone(),
         join: config.join.clone(),
         token: config.security.token.clone(),
         inner: admission.clone(),
+        isolation: isolation.clone(),
         last_admin: Arc::default(),
     };
     let net = isochrone_net::Config {
@@ -295,6 +298,16 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         },
     };
     let database = Frontend::with_options(node.store.clone(), node.env.clone(), DATABASE, options);
+    isolation.open(&database);
+    let mut level = None;
+    if let Some(flag) = &config.default_isolation {
+        level = tokio::select! {
+            biased;
+            line = isolation.apply(flag) => Some(line?),
+            _ = terminate.recv() => return Ok(1),
+            _ = interrupt.recv() => return Ok(1),
+        };
+    }
     access.open(&database);
     if let Some((_, total)) = node.env.disk.space(&config.node.data_dir) {
         database.log().set_disk_bytes(total);
@@ -337,6 +350,9 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
             "  TLS   sslmode=verify-full sslrootcert={}",
             security.dir().join(isochrone_net::certs::CA).display()
         );
+    }
+    if let Some(level) = level {
+        announce!("  {level}");
     }
     announce!("ready sql={sql_address} http={http_address} cluster={cluster_address}");
 

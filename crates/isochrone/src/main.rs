@@ -13,6 +13,7 @@ use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use isochrone_cli::terminal::{self, LogWriter};
 use isochrone_cli::{demo, eprintln, init, node, placement, println, sql, upgrade, wal};
 use isochrone_env::memory::Allocator;
+use isochrone_server::config::{DefaultIsolation, ISOLATION_LEVELS};
 use isochrone_server::{ServerConfig, Storage};
 use isochrone_sim::command::SimArgs;
 use tokio::signal::unix::{SignalKind, signal};
@@ -115,6 +116,11 @@ struct StartArgs {
     /// Where this node stands, widest first: region=eu,zone=a. Replicas are spread over these.
     #[arg(long, value_name = "KEY=VALUE,...")]
     locality: Option<String>,
+    /// The isolation level of transactions that choose none; programs written for PostgreSQL expect read-committed.
+    /// It is stored for the whole cluster, and stays when the flag is left out. A level that SET CLUSTER SETTING has
+    /// set is kept, with a warning. [default: serializable]
+    #[arg(long, value_name = "LEVEL", value_parser = ISOLATION_LEVELS)]
+    default_isolation: Option<String>,
     /// Trust every machine as this one: whoever reaches a port needs no TLS, and can read and change everything.
     /// The cluster port requires TLS all the same, once every member has joined with a token or has a certificate.
     #[arg(long)]
@@ -243,6 +249,7 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
     config.join = args.join;
     let locality = args.locality.unwrap_or_default();
     config.locality = locality.parse().map_err(|e| anyhow::anyhow!("--locality {locality}: {e}"))?;
+    config.default_isolation = args.default_isolation.map(DefaultIsolation);
     config.insecure = args.insecure;
     let token = args
         .token

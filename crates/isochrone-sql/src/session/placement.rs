@@ -5,10 +5,12 @@
 use std::collections::BTreeSet;
 
 use isochrone_base::{Key, KeyRange, keyspace, version};
+use isochrone_catalog::defaults::isolation;
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::settings::isolation_name;
 use isochrone_catalog::{Found, Object};
-use isochrone_kv::KvStore;
 use isochrone_kv::placement::Placement;
+use isochrone_kv::{Isolation, KvStore};
 use isochrone_placement::{CLUSTER_SETTINGS, Constraints, Settings, TableRef, Target, ZONE_SETTINGS};
 use isochrone_syntax::name::Name;
 use isochrone_types::key::encode_key;
@@ -37,6 +39,8 @@ pub enum Of {
 pub enum Statement {
     /// Values by name; `None` inherits.
     Configure(Of, Vec<(String, Option<String>)>),
+    /// The cluster's default isolation level; `None` resets it.
+    DefaultIsolation(Option<String>),
     /// A database is to survive the loss of a `zone` or a `region`.
     Survive(String, &'static str),
     /// All settings of a zone, or with a name one.
@@ -79,9 +83,9 @@ pub(super) fn parse(text: &str, word: &str) -> Result<Option<Statement>, Error> 
     }
     let t = &mut Tokens::new(text)?;
     let statement = if t.eat(&["set", "cluster", "setting"]) {
-        Statement::Configure(Of::Cluster, vec![assignment(t)?])
+        cluster_setting(assignment(t)?)
     } else if t.eat(&["reset", "cluster", "setting"]) {
-        Statement::Configure(Of::Cluster, vec![(setting(t)?, None)])
+        cluster_setting((setting(t)?, None))
     } else if t.eat(&["show", "cluster", "setting"]) {
         Statement::Show(Of::Cluster, Some(setting(t)?))
     } else if t.eat(&["show", "cluster", "settings"]) || t.eat(&["show", "all", "cluster", "settings"]) {
@@ -117,6 +121,13 @@ pub(super) fn parse(text: &str, word: &str) -> Result<Option<Statement>, Error> 
     };
     t.end()?;
     Ok(Some(statement))
+}
+
+fn cluster_setting((name, value): (String, Option<String>)) -> Statement {
+    match name == isolation::NAME {
+        true => Statement::DefaultIsolation(value),
+        false => Statement::Configure(Of::Cluster, vec![(name, value)]),
+    }
 }
 
 fn of(t: &mut Tokens) -> Result<Of, Error> {
@@ -255,14 +266,13 @@ impl Session {
             Statement::ShowPartitions(name) => return Ok(("SHOW", partitions(&*self.table_named(name)?))),
             Statement::Show(of, name) => {
                 let targets = self.targets(of)?;
-                return Ok((
-                    "SHOW",
-                    show(
-                        &placement(&*store)?.settings().await.map_err(kv_error)?,
-                        &targets,
-                        name.as_deref(),
-                    )?,
-                ));
+                let settings = placement(&*store)?.settings().await.map_err(kv_error)?;
+                let level = self.db.default_isolation().await?;
+                return Ok(("SHOW", show(&settings, level.as_deref(), &targets, name.as_deref())?));
+            }
+            Statement::DefaultIsolation(level) => {
+                self.db.set_default_isolation(level.as_deref()).await?;
+                "SET CLUSTER SETTING"
             }
             Statement::Configure(of, values) => {
                 let target = self.targets(of)?[0].0;
@@ -341,15 +351,21 @@ fn partitions(table: &TableDescriptor) -> Vec<Vec<Datum>> {
 
 fn show(
     settings: &Settings,
+    level: Option<&str>,
     targets: &[(Target, &str)],
     only: Option<&str>,
 ) -> Result<Vec<Vec<Datum>>, Error> {
     let names = ZONE_SETTINGS.into_iter().chain(CLUSTER_SETTINGS.into_iter().filter(|_| targets.len() == 1));
-    let mut rows = names.map(|(name, default)| {
+    let rows = names.map(|(name, default)| {
         let set =
             targets.iter().find_map(|(target, source)| Some([name, settings.get(*target, name)?, source]));
         set.unwrap_or([name, default, "default"])
     });
+    let level = match level {
+        Some(level) => [isolation::NAME, level, "cluster"],
+        None => [isolation::NAME, isolation_name(Isolation::default()), "default"],
+    };
+    let mut rows = rows.chain((targets.len() == 1).then_some(level));
     let Some(only) = only else { return Ok(rows.map(|row| row.map(Datum::text).to_vec()).collect()) };
     let missing = || Error::new(SqlState::UNDEFINED_OBJECT, format!("unrecognized setting \"{only}\""));
     Ok(vec![vec![Datum::text(rows.find(|row| row[0] == only).ok_or_else(missing)?[1])]])

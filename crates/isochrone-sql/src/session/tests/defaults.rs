@@ -32,3 +32,44 @@ async fn sessions_begin_with_the_defaults_of_the_database() {
     assert!(a.run("alter database other set lock_timeout = 1").await.contains("3D000"));
     assert!(a.run(&format!("alter database {name} rename to x")).await.contains("0A000"));
 }
+
+async fn level(db: &Arc<Frontend>, user: &str, database: &str) -> String {
+    let mut client = Client { session: db.connect(user, database).await.unwrap() };
+    client.rows("select current_setting('transaction_isolation')").await.remove(0)
+}
+
+#[tokio::test]
+async fn the_level_of_the_cluster_is_the_weakest_default() {
+    let db = database();
+    let mut c = Client::new(&db).await;
+    c.ok("set cluster setting default_transaction_isolation = 'READ COMMITTED'").await;
+    c.ok("create database later").await;
+    c.ok("create role ada login").await;
+    for database in ["isochrone", "later"] {
+        assert_eq!(level(&db, "ada", database).await, "read committed");
+    }
+    c.ok("alter database later set default_transaction_isolation = 'repeatable read'").await;
+    assert_eq!(level(&db, "ada", "later").await, "repeatable read");
+    c.ok("alter role ada set default_transaction_isolation = 'serializable'").await;
+    assert_eq!(level(&db, "ada", "isochrone").await, "serializable");
+    assert!(c.run("set cluster setting default_transaction_isolation = 'strict'").await.contains("22023"));
+    let mut ada = Client { session: db.connect("ada", "isochrone").await.unwrap() };
+    assert!(ada.run("reset cluster setting default_transaction_isolation").await.contains("42501"));
+    assert_eq!(level(&db, "root", "isochrone").await, "read committed");
+    c.ok("reset cluster setting default_transaction_isolation").await;
+    assert_eq!(level(&db, "root", "isochrone").await, "serializable");
+}
+
+#[tokio::test]
+async fn the_flag_replaces_a_flag_but_not_what_sql_has_set() {
+    let store = FakeStore::default();
+    let db = database_on(store.clone());
+    let offer = async |level| db.offer_default_isolation(level).await.map(Option::unwrap);
+    store.set_upgrading(true);
+    assert_eq!(offer("read committed").await.unwrap_err().sqlstate.code(), "55000");
+    store.set_upgrading(false);
+    assert_eq!(offer("read committed").await.unwrap(), "read committed");
+    assert_eq!(offer("repeatable read").await.unwrap(), "repeatable read");
+    Client::new(&db).await.ok("set cluster setting default_transaction_isolation = 'serializable'").await;
+    assert_eq!(offer("read committed").await.unwrap(), "serializable");
+}

@@ -617,7 +617,7 @@ async fn bad_messages_are_refused_and_harm_nobody() {
     let cluster = Cluster::new();
     let (mut a, mut b) = cluster.two().await;
     a.ok("create table t (id int primary key)").await;
-    let id = isochrone_base::TxnId(9);
+    let id = isochrone_base::TxnId(9 << 64);
     let now = cluster.stores[0].now();
     let oid: u32 = a.rows("select 't'::regclass::oid").await[0].parse().unwrap();
     let freeze = |held: Vec<u32>, until| {

@@ -4,6 +4,7 @@ mod addresses;
 mod advisory;
 mod bad_input;
 mod clocks;
+mod default_isolation;
 mod locks;
 mod members;
 mod not_ready;
