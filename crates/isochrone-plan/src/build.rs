@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use isochrone_catalog::relation::WaitingCall;
 use isochrone_kv::Lock;
 use isochrone_syntax::compile;
 use isochrone_syntax::parse::locks::RowWait;
@@ -236,7 +237,8 @@ impl<'p, 'a> Planner<'p, 'a> {
                 let node = self.node(op, out, rows, 100.0);
                 self.filter(node, rest)
             }
-            Rel::Values { cols, rows } => {
+            Rel::Values { cols, mut rows } => {
+                self.order_sequence_calls_of_rows(&mut rows);
                 let count = rows.len() as f64;
                 let mut physical = Vec::with_capacity(rows.len());
                 let (mut items, mut ranges) = (Vec::new(), Vec::new());
@@ -247,7 +249,7 @@ impl<'p, 'a> Planner<'p, 'a> {
                     items.extend(row.items);
                     physical.push(row.exprs);
                 }
-                let reserve = physical.iter().map(|r| reserve(r.iter())).fold(Vec::new(), max_reserve);
+                let reserve = reserve(physical.iter().take(1).flatten());
                 let node =
                     self.node(NodeOp::Values { rows: physical, reserve, items, ranges }, cols, count, count);
                 self.filter(node, predicates)
@@ -268,6 +270,7 @@ impl<'p, 'a> Planner<'p, 'a> {
             Rel::Function { mut calls, cols } => {
                 let (mut row, mut items) = (Vec::new(), Vec::new());
                 for e in calls.iter_mut().flat_map(|c| &mut c.args) {
+                    self.order_sequence_calls(std::slice::from_mut(e), true);
                     self.lift(e, &mut row, &mut items)?;
                 }
                 let reserve = reserve(calls.iter().flat_map(|c| &c.args));
@@ -650,7 +653,7 @@ impl<'p, 'a> Planner<'p, 'a> {
 
     /// Puts a projection on a node.
     pub fn project(&mut self, input: Node, cols: Vec<ColId>, mut exprs: Vec<Expr>) -> Result<Node, Error> {
-        let input = self.attach(input, &mut exprs)?;
+        let input = self.attach_reserving(input, &mut exprs)?;
         let order: Vec<(ColId, bool, bool)> =
             input.order.iter().copied().take_while(|(c, _, _)| cols.contains(c)).collect();
         let (rows, cost) = (input.rows, input.cost + input.rows * 0.1);
@@ -682,7 +685,7 @@ impl<'p, 'a> Planner<'p, 'a> {
             }
             let selectivity: f64 = group.iter().map(selectivity).product();
             let mut list = vec![Expr::and(group)];
-            node = self.attach(node, &mut list)?;
+            node = self.attach_reserving(node, &mut list)?;
             let predicate = list.pop().expect("one went in");
             let (cols, rows, cost, order) =
                 (node.cols.clone(), node.rows * selectivity, node.cost + node.rows * 0.1, node.order.clone());
@@ -694,20 +697,19 @@ impl<'p, 'a> Planner<'p, 'a> {
     }
 
     /// Makes expressions physical over a node, and gives the node the Apply that their subqueries need.
-    pub fn attach(&mut self, mut node: Node, exprs: &mut [Expr]) -> Result<Node, Error> {
+    pub fn attach(&mut self, node: Node, exprs: &mut [Expr]) -> Result<Node, Error> {
+        self.order_sequence_calls(exprs, false);
+        self.attach_reserving(node, exprs)
+    }
+
+    /// [`Planner::attach`] for an operator that reserves the values of sequences by itself.
+    fn attach_reserving(&mut self, mut node: Node, exprs: &mut [Expr]) -> Result<Node, Error> {
+        self.order_sequence_calls(exprs, true);
         self.order_set_config(exprs);
         let mut items = Vec::new();
         let mut cols = node.cols.clone();
         for e in exprs.iter_mut() {
             self.lift(e, &mut cols, &mut items)?;
-        }
-        // An Apply runs before the rest of the list: values that setval changes would be read too late.
-        if items.iter().any(|i| matches!(i, ApplyItem::SetVal { .. }))
-            && exprs
-                .iter()
-                .any(|e| e.any(&|e| matches!(e.kind, Kind::NextVal(_) | Kind::CurrVal(_) | Kind::LastVal)))
-        {
-            return Err(Error::unsupported("setval beside nextval, currval or lastval in one select list"));
         }
         if !items.is_empty() {
             let (rows, order) = (node.rows, node.order.clone());
@@ -720,6 +722,7 @@ impl<'p, 'a> Planner<'p, 'a> {
 
     /// Makes expressions physical over a row with these columns, with the subqueries that they need.
     pub fn exprs(&mut self, mut exprs: Vec<Expr>, cols: &[ColId]) -> Result<Exprs, Error> {
+        self.order_sequence_calls(&mut exprs, true);
         self.order_set_config(&mut exprs);
         let mut cols = cols.to_vec();
         let mut items = Vec::new();
@@ -798,6 +801,12 @@ impl<'p, 'a> Planner<'p, 'a> {
             Kind::SetVal(sequence, two) => {
                 let [value, called] = two.as_ref().clone();
                 let item = ApplyItem::SetVal { sequence: *sequence, value, called };
+                e.kind = Kind::Slot(self.new_item(item, e.ty, cols, items));
+            }
+            Kind::Waiting(WaitingCall::InOrder, args)
+                if matches!(args[..], [Expr { kind: Kind::NextVal(_), .. }]) =>
+            {
+                let item = crate::sequence_calls::draw(std::mem::take(args));
                 e.kind = Kind::Slot(self.new_item(item, e.ty, cols, items));
             }
             Kind::Waiting(call, args) => {
@@ -891,16 +900,6 @@ fn limited(rel: Rel, n: i64) -> Rel {
         offset: None,
         ties: Vec::new(),
     }
-}
-
-fn max_reserve(mut a: Reserve, b: Reserve) -> Reserve {
-    for (s, n) in b {
-        match a.iter_mut().find(|(x, _)| *x == s) {
-            Some((_, m)) => *m = (*m).max(n),
-            None => a.push((s, n)),
-        }
-    }
-    a
 }
 
 fn is_one_table(rel: &Rel) -> bool {

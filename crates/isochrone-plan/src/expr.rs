@@ -445,11 +445,14 @@ impl Expr {
         self.any(&|e| matches!(e.kind, Kind::Outer(_)))
     }
 
-    /// Does it contain a subquery (before or after physical planning), or another thing that needs an Apply?
+    /// Does it contain a subquery (before or after physical planning), or another thing that may need an Apply?
     pub fn has_subquery(&self) -> bool {
         self.any(&|e| match &e.kind {
             Kind::Call(f, _) => f.needs_session(),
-            kind => matches!(kind, Kind::Sub(_) | Kind::SubValue(..) | Kind::SetVal(..) | Kind::Waiting(..)),
+            kind => matches!(
+                kind,
+                Kind::Sub(_) | Kind::SubValue(..) | Kind::NextVal(_) | Kind::SetVal(..) | Kind::Waiting(..)
+            ),
         })
     }
 
@@ -479,6 +482,38 @@ impl Expr {
             }
             _ => false,
         })
+    }
+}
+
+impl Expr {
+    /// Equality in which volatile calls count too. GROUP BY, ORDER BY and DISTINCT ON find their items by it, so that
+    /// such a call is evaluated once.
+    pub(crate) fn is_written_like(&self, other: &Expr) -> bool {
+        /// Replaces each volatile call by a node that compares equal to its like: a list of its name and operands.
+        fn spell_out(e: &mut Expr) {
+            e.children_mut(&mut spell_out);
+            let name = match &e.kind {
+                Kind::Call(f, _) if f.volatility() == Volatility::Volatile => f.name().to_string(),
+                Kind::NextVal(oid) => format!("nextval {oid}"),
+                Kind::CurrVal(oid) => format!("currval {oid}"),
+                Kind::SetVal(oid, _) => format!("setval {oid}"),
+                Kind::LastVal => "lastval".to_string(),
+                Kind::Waiting(call, _) => format!("{call:?}"),
+                _ => return,
+            };
+            let mut parts = vec![Expr::constant(Datum::text(name), Type::Void)];
+            e.children(&mut |operand| parts.push(operand.clone()));
+            e.kind = Kind::Coalesce(parts);
+        }
+        if self == other {
+            return true;
+        }
+        let is_alike = std::mem::discriminant(&self.kind) == std::mem::discriminant(&other.kind);
+        is_alike && self.is_volatile() && {
+            let mut both = [self.clone(), other.clone()];
+            both.iter_mut().for_each(spell_out);
+            both[0] == both[1]
+        }
     }
 }
 

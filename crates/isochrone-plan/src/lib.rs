@@ -36,6 +36,7 @@ mod order;
 pub mod references;
 pub mod rel;
 mod semi;
+mod sequence_calls;
 mod set_config;
 mod simplify;
 pub mod table;

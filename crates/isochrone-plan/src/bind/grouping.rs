@@ -157,7 +157,7 @@ impl Binder<'_> {
                 continue;
             }
             let key = self.group_key(e, items)?;
-            numbers.insert(keys.iter().position(|k| *k == key).unwrap_or_else(|| {
+            numbers.insert(keys.iter().position(|k| k.is_written_like(&key)).unwrap_or_else(|| {
                 keys.push(key);
                 keys.len() - 1
             }));
@@ -226,7 +226,7 @@ impl Binder<'_> {
         }
         for (col, args) in groupings {
             let numbers: Option<Vec<usize>> =
-                args.iter().map(|a| keys[..written].iter().position(|(_, k)| k == a)).collect();
+                args.iter().map(|a| keys[..written].iter().position(|(_, k)| k.is_written_like(a))).collect();
             let Some(numbers) = numbers else {
                 let message =
                     "arguments to GROUPING must be grouping expressions of the associated query level";
@@ -269,7 +269,7 @@ impl Binder<'_> {
         keys: &mut Vec<(ColId, Expr)>,
         local: &BTreeSet<ColId>,
     ) -> Result<(), Error> {
-        if let Some((col, k)) = keys.iter().find(|(_, k)| k == e) {
+        if let Some((col, k)) = keys.iter().find(|(_, k)| k.is_written_like(e)) {
             *e = Expr::col(*col, k.ty);
             return Ok(());
         }

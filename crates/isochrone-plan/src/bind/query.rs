@@ -555,7 +555,7 @@ impl Binder<'_> {
         if project_first {
             let mut keys = Vec::new();
             for (k, item) in order {
-                let item = item.or_else(|| items.iter().position(|(_, e)| *e == k.expr));
+                let item = item.or_else(|| items.iter().position(|(_, e)| e.is_written_like(&k.expr)));
                 let expr = match item {
                     Some(i) => Expr::col(out[i].col, out[i].ty),
                     None if distinct => {
@@ -570,7 +570,7 @@ impl Binder<'_> {
             }
             let mut on = Vec::new();
             for e in distinct_on {
-                match items.iter().position(|(_, i)| *i == e) {
+                match items.iter().position(|(_, i)| i.is_written_like(&e)) {
                     Some(i) => on.push(out[i].col),
                     None => {
                         let e = self.extra_column(&mut exprs, e, &inside);
