@@ -79,7 +79,7 @@ impl Database {
         let started = env.clock.wall().now_us as i64 - EPOCH_2000_US;
         let jobs = Jobs::new(store.clone(), env.clone());
         let db = Arc::new(Database {
-            sequences: Arc::new(NodeSequences::new(store.clone())),
+            sequences: Arc::new(NodeSequences::new(store.clone(), env.timer.clone())),
             advisory: Arc::new(NodeAdvisory::new(store.clone(), env.timer.clone(), env.random.clone())),
             notifier: crate::notify::Notifier::new(store.clone(), env.timer.clone()),
             statistics: Statistics::new(env.memory.limit()),

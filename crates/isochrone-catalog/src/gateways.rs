@@ -372,6 +372,9 @@ impl Gateway for DatabaseGateway {
         let db = self.0.upgrade();
         Box::pin(async move {
             let db = db.ok_or("the node is going down")?;
+            if crate::sequences::is_request(&message) {
+                return db.sequences().answer(from, message).await;
+            }
             db.told(from, message).await.map(Answer::encode)
         })
     }

@@ -171,8 +171,8 @@ pub trait AdvisoryLocks: Send + Sync {
     fn call<'a>(&'a self, call: AdvisoryCall, args: Vec<Datum>) -> BoxFuture<'a, Result<Datum, Error>>;
 }
 
-/// Sequence values for one session. Values come from a cache of the node; the executor calls `reserve` before it
-/// evaluates a batch, so that `take` never has to wait.
+/// Sequence values for one session. The executor calls `reserve` before it evaluates a batch, so that `take` never
+/// has to wait. It reserves no more than it takes: values that came from another node cannot be given back.
 pub trait Sequences: Send + Sync {
     /// Makes sure that `n` calls of `take` succeed.
     fn reserve<'a>(&'a self, sequence: u32, n: usize) -> BoxFuture<'a, Result<(), Error>>;

@@ -1,33 +1,45 @@
-//! Sequences: counters outside transactions, taken in blocks per node.
+//! Sequences: counters outside transactions.
 //!
-//! A sequence's n-th value is `base + n * increment`; n comes from a counter of the store that only grows
-//! ([`KvStore::add_counter`]), so that no value is given out twice, whatever rolls back or crashes. `setval` writes a
-//! new base and a new epoch, and the counter of the new epoch starts at 0.
+//! A sequence's n-th value is `base + n * increment`; the index n comes from a counter of the store, which is logged
+//! ahead in blocks. `setval` writes a new base and a new epoch, and the counter of the new epoch starts at 0.
+//!
+//! In a cluster, a sequence with CACHE 1 is *ordered*: one gateway owns it (`owner`), and the others ask that one
+//! (`rounds`). Of every other sequence, and on a single node, each gateway takes blocks of its own.
 //!
 //! Invariants
-//!   SQ1  Within an epoch no value is given out twice.
-//!   SQ2  When `setval` has returned, a value of an epoch that it ended is not given out on any node any more: it tells
+//!   SQ1  Within an epoch no value is given out twice, whatever rolls back or crashes.
+//!   SQ2  When `setval` has returned, a value of an epoch that it ended is not drawn on any node any more: it tells
 //!        all gateways, and one that cannot be told has lost its schema lease and forgets what it knew.
+//!   SQ3  If one draw from an ordered sequence has ended before another began, at any gateways, its indexes are lower.
+//!        A statement draws for a batch of rows at once, and keeps nothing beyond its end (`session`).
 //!
-//! Gaps are normal: after a restart, after an error, between sessions. Failure: a `setval` that is committed and cannot
-//! be told succeeds, with a warning in the log: other nodes may give out the rest of their blocks.
+//! Gaps are normal: after a restart, and after an error. Failure: a `setval` that is committed and cannot be told
+//! succeeds, with a warning in the log: other nodes may give out the rest of their blocks.
 
-use std::collections::{BTreeMap, VecDeque};
+mod messages;
+mod owner;
+mod rounds;
+mod session;
+
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::keyspace::COUNTER;
-use isochrone_base::{Key, version};
-use isochrone_kv::{self as kv, BoxFuture, KvStore, Lock, TxnOptions, counter_value};
+use isochrone_base::{Key, NodeId, Timestamp, version};
+use isochrone_env::Timer;
+use isochrone_kv::{self as kv, KvStore, KvTxn, Lock, TxnOptions, counter_value};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
-use crate::advisory::SessionAdvisory;
+pub use self::messages::is_request;
+pub use self::owner::{LEASE, owner_key};
+use self::owner::{Lease, Owner};
+pub use self::rounds::HANDOVER_AFTER;
+pub use self::session::SessionSequences;
 use crate::descriptor::SequenceDescriptor;
 use crate::gateways::tell;
 use crate::messages::{Answer, Message};
-use crate::relation::{AdvisoryLocks, Sequences};
-use crate::snapshot::CatalogSnapshot;
 use crate::store::sequence_key;
 
 /// How often `setval` and the first use try again when they meet each other.
@@ -37,18 +49,55 @@ const TELL_ATTEMPTS_MAX: usize = 3;
 /// Values a node takes from the store at once when the sequence does not say more.
 pub const BLOCK: u32 = 32;
 
-#[derive(Clone, Debug, Default)]
+/// What a gateway knows of a sequence.
+#[derive(Debug)]
 struct State {
     base: i128,
     epoch: u64,
     /// Indexes n that this gateway may give out.
     free: Range<u64>,
+    /// It has drawn `free` as the owner, which it may have ceased to be.
+    lease: Option<Lease>,
+}
+
+impl State {
+    fn new(base: i128, epoch: u64) -> State {
+        State { base, epoch, free: 0..0, lease: None }
+    }
+
+    fn left(&self) -> u64 {
+        self.free.end - self.free.start
+    }
+
+    fn take(&mut self, count: u64) -> Option<Drawn> {
+        (self.left() >= count).then(|| {
+            self.free.start += count;
+            Drawn { epoch: self.epoch, base: self.base, indexes: self.free.start - count..self.free.start }
+        })
+    }
+}
+
+/// Values that belong to one session.
+#[derive(Debug)]
+struct Drawn {
+    epoch: u64,
+    base: i128,
+    indexes: Range<u64>,
+}
+
+impl Drawn {
+    fn split_first(&mut self, count: u64) -> Drawn {
+        self.indexes.start += count;
+        Drawn { indexes: self.indexes.start - count..self.indexes.start, ..*self }
+    }
 }
 
 /// The sequences of a gateway.
 pub struct NodeSequences {
     store: Arc<dyn KvStore>,
+    timer: Arc<dyn Timer>,
     states: Mutex<BTreeMap<u32, State>>,
+    queues: rounds::Queues,
 }
 
 /// What the keys of a sequence's counters begin with.
@@ -70,14 +119,31 @@ fn encode_state(base: i128, epoch: u64) -> Vec<u8> {
 /// given out.
 const CALLED: u8 = 1;
 
-fn decode_state(bytes: &[u8]) -> Result<(i128, u64), Error> {
+/// What `setval` has stored.
+struct StoredState {
+    base: i128,
+    epoch: u64,
+    called: bool,
+}
+
+fn decode_state(bytes: &[u8]) -> Result<StoredState, Error> {
     let bad = || Error::corrupted("the state of a sequence does not decode");
     let (base, rest) = bytes.split_first_chunk::<16>().ok_or_else(bad)?;
     let (epoch, flags) = rest.split_first_chunk::<8>().ok_or_else(bad)?;
     if !matches!(flags, [] | [CALLED]) {
         return Err(bad());
     }
-    Ok((i128::from_be_bytes(*base), u64::from_be_bytes(*epoch)))
+    Ok(StoredState {
+        base: i128::from_be_bytes(*base),
+        epoch: u64::from_be_bytes(*epoch),
+        called: !flags.is_empty(),
+    })
+}
+
+/// `None`: the sequence was never set. It is in epoch 0, whose base is its start.
+async fn read_state(txn: &mut dyn KvTxn, counter: u32) -> Result<Option<StoredState>, Error> {
+    let row = txn.get(&sequence_key(counter), Lock::None).await.map_err(kv_error)?;
+    row.as_deref().map(decode_state).transpose()
 }
 
 fn value_of(sequence: &SequenceDescriptor, base: i128, n: u64) -> Result<i64, Error> {
@@ -104,89 +170,103 @@ fn value_of(sequence: &SequenceDescriptor, base: i128, n: u64) -> Result<i64, Er
 
 impl NodeSequences {
     /// The sequences in this store.
-    pub fn new(store: Arc<dyn KvStore>) -> NodeSequences {
-        NodeSequences { store, states: Mutex::default() }
+    pub fn new(store: Arc<dyn KvStore>, timer: Arc<dyn Timer>) -> NodeSequences {
+        NodeSequences { store, timer, states: Mutex::default(), queues: Default::default() }
+    }
+
+    /// Do sequences have owners? A single node keeps the order by itself, and an older release cannot keep it.
+    fn has_owners(&self) -> bool {
+        self.store.schema_lease() != Timestamp::MAX && self.store.has_version(version::CONCURRENCY)
+    }
+
+    fn begin_read(&self) -> Box<dyn KvTxn> {
+        let isolation = kv::Isolation::ReadCommitted;
+        self.store.begin(TxnOptions { isolation, read_only: true, ..TxnOptions::default() })
     }
 
     fn with<R>(&self, f: impl FnOnce(&mut BTreeMap<u32, State>) -> R) -> R {
         f(&mut self.states.lock().expect("no panic while the lock is held"))
     }
 
-    /// Where the sequence stands, from the cache or the store.
-    async fn state(&self, sequence: &SequenceDescriptor) -> Result<(i128, u64), Error> {
-        if let Some(s) = self.with(|m| m.get(&sequence.counter).map(|s| (s.base, s.epoch))) {
-            return Ok(s);
+    /// The sequence's epoch, from the cache or the store.
+    async fn epoch(&self, sequence: &SequenceDescriptor) -> Result<u64, Error> {
+        if let Some(epoch) = self.known_epoch(sequence.counter) {
+            return Ok(epoch);
         }
-        let options =
-            TxnOptions { isolation: kv::Isolation::ReadCommitted, read_only: true, ..TxnOptions::default() };
-        let mut txn = self.store.begin(options);
-        let row = txn.get(&sequence_key(sequence.counter), Lock::None).await.map_err(kv_error)?;
-        let (base, epoch) = match row {
-            Some(row) => decode_state(&row)?,
-            None => (i128::from(sequence.start), 0),
-        };
-        Ok(self.with(|m| {
-            let s = m.entry(sequence.counter).or_insert(State { base, epoch, free: 0..0 });
-            (s.base, s.epoch)
-        }))
+        let stored = read_state(&mut *self.begin_read(), sequence.counter).await?;
+        let (base, epoch) = stored.map_or((sequence.start.into(), 0), |s| (s.base, s.epoch));
+        Ok(self.with(|m| m.entry(sequence.counter).or_insert(State::new(base, epoch)).epoch))
     }
 
-    /// Where sequences stand: the last value that was given out, or the next one and false if there was none. What other
-    /// nodes have taken counts as given out.
+    fn known_epoch(&self, counter: u32) -> Option<u64> {
+        self.with(|m| m.get(&counter).map(|s| s.epoch))
+    }
+
+    /// Where sequences stand: the last value that was given out, or the next one and false if there was none. The blocks
+    /// of other nodes count as given out, except that of an owner that answers.
     pub async fn positions(&self, sequences: &[&SequenceDescriptor]) -> Result<Vec<(i64, bool)>, Error> {
-        let options =
-            TxnOptions { isolation: kv::Isolation::ReadCommitted, read_only: true, ..TxnOptions::default() };
-        let mut txn = self.store.begin(options);
-        let mut out = Vec::with_capacity(sequences.len());
+        let mut txn = self.begin_read();
+        let mut stands = Vec::with_capacity(sequences.len());
+        let mut by_owner: BTreeMap<NodeId, Vec<u32>> = BTreeMap::new();
         for sequence in sequences {
-            let row = txn.get(&sequence_key(sequence.counter), Lock::None).await.map_err(kv_error)?;
-            let (base, epoch) = match &row {
-                Some(row) => decode_state(row)?,
-                None => (i128::from(sequence.start), 0),
-            };
-            let set_as_called = row.is_some_and(|r| r.get(24) == Some(&CALLED));
-            let counter =
-                txn.get(&counter_key(sequence.counter, epoch), Lock::None).await.map_err(kv_error)?;
-            let taken = counter_value(counter.as_ref()).map_err(kv_error)?;
+            let counter = sequence.counter;
+            let state = read_state(&mut *txn, counter).await?;
+            let state = state.unwrap_or(StoredState { base: sequence.start.into(), epoch: 0, called: false });
+            let logged = txn.get(&counter_key(counter, state.epoch), Lock::None).await.map_err(kv_error)?;
+            let logged = counter_value(logged.as_ref()).map_err(kv_error)?;
+            if self.has_owners()
+                && let Some(owner) =
+                    Owner::read(&mut *txn, counter).await?.filter(|o| o.until > Timestamp::MIN)
+            {
+                by_owner.entry(owner.node).or_default().push(counter);
+            }
             let mine = self.with(|m| {
-                m.get(&sequence.counter)
-                    .filter(|s| s.epoch == epoch && s.free.end == taken)
+                m.get(&counter)
+                    .filter(|s| s.epoch == state.epoch && s.free.end == logged)
                     .map(|s| s.free.start)
             });
-            out.push(match mine.unwrap_or(taken) {
-                0 if set_as_called => ((base - i128::from(sequence.increment)) as i64, true),
-                0 => (base as i64, false),
+            stands.push((state, mine.unwrap_or(logged)));
+        }
+        let mut exact = BTreeMap::new();
+        for (node, counters) in by_owner {
+            let positions = if node == self.store.node() {
+                self.positions_as_owner(&counters)
+            } else if let Some(messages::Answer::Positions(positions)) =
+                self.ask(node, &messages::Request::Positions(counters)).await
+            {
+                positions
+            } else {
+                continue;
+            };
+            exact.extend(positions.into_iter().map(|p| ((p.counter, p.epoch), p.next)));
+        }
+        let position = |(sequence, (state, next)): (&&SequenceDescriptor, (StoredState, u64))| {
+            match *exact.get(&(sequence.counter, state.epoch)).unwrap_or(&next) {
+                0 if state.called => ((state.base - i128::from(sequence.increment)) as i64, true),
+                0 => (state.base as i64, false),
                 // Past the end nothing was given out.
-                n => match value_of(sequence, base, n - 1) {
+                n => match value_of(sequence, state.base, n - 1) {
                     Ok(last) => (last, true),
                     Err(_) if sequence.increment > 0 => (sequence.max, true),
                     Err(_) => (sequence.min, true),
                 },
-            });
-        }
-        Ok(out)
+            }
+        };
+        Ok(sequences.iter().zip(stands).map(position).collect())
     }
 
-    /// Takes `n` indexes out of the node's block, and fetches a new block if need be.
-    async fn take_range(
+    /// Draws `n` values from the node's own block, and fetches a new block if need be.
+    async fn draw_local(
         &self,
         sequence: &SequenceDescriptor,
         n: u64,
         block_min: u64,
-    ) -> Result<(u64, Range<u64>), Error> {
+    ) -> Result<Drawn, Error> {
         loop {
-            let (_, epoch) = self.state(sequence).await?;
-            let got = self.with(|m| {
-                let s = m.get_mut(&sequence.counter)?;
-                (s.epoch == epoch && s.free.end - s.free.start >= n).then(|| {
-                    let r = s.free.start..s.free.start + n;
-                    s.free.start += n;
-                    r
-                })
-            });
-            if let Some(range) = got {
-                return Ok((epoch, range));
+            if let Some(drawn) = self.with(|m| m.get_mut(&sequence.counter)?.take(n)) {
+                return Ok(drawn);
             }
+            let epoch = self.epoch(sequence).await?;
             let block = n.max(block_min).max(u64::from(sequence.cache.max(BLOCK)));
             let first = self
                 .store
@@ -207,6 +287,16 @@ impl NodeSequences {
         }
     }
 
+    /// Takes back values that a statement did not use, if they are the last that were drawn here.
+    fn put_back(&self, counter: u32, unused: &Drawn) {
+        self.with(|m| {
+            let is_last = |s: &&mut State| s.epoch == unused.epoch && s.free.start == unused.indexes.end;
+            if let Some(state) = m.get_mut(&counter).filter(is_last) {
+                state.free.start = unused.indexes.start;
+            }
+        });
+    }
+
     /// setval: the next value is `value`, or the one after it.
     pub async fn set(&self, sequence: &SequenceDescriptor, value: i64, called: bool) -> Result<(), Error> {
         if value < sequence.min || value > sequence.max {
@@ -222,11 +312,13 @@ impl NodeSequences {
         let base = i128::from(value) + if called { i128::from(sequence.increment) } else { 0 };
         let key = sequence_key(sequence.counter);
         for attempt in 1.. {
-            let mut txn = self.store.begin(TxnOptions::default());
+            let mut txn = self
+                .store
+                .begin(TxnOptions { isolation: kv::Isolation::ReadCommitted, ..TxnOptions::default() });
             let result = async {
                 let row = txn.get(&key, Lock::Exclusive).await?;
                 let epoch = match &row {
-                    Some(row) => decode_state(row).map_err(|e| kv::Error::Internal(e.message.clone()))?.1,
+                    Some(row) => decode_state(row).map_err(|e| kv::Error::Internal(e.message.clone()))?.epoch,
                     None => 0,
                 };
                 let mut state = encode_state(base, epoch + 1);
@@ -269,7 +361,7 @@ impl NodeSequences {
     pub fn know(&self, oid: u32, base: i128, epoch: u64) {
         self.with(|m| {
             if m.get(&oid).is_none_or(|s| s.epoch < epoch) {
-                m.insert(oid, State { base, epoch, free: 0..0 });
+                m.insert(oid, State::new(base, epoch));
             }
         });
     }
@@ -279,150 +371,9 @@ impl NodeSequences {
         self.with(BTreeMap::clear);
     }
 
-    /// Back to the start (TRUNCATE .. RESTART IDENTITY).
-    pub async fn restart(&self, sequence: &SequenceDescriptor) -> Result<(), Error> {
-        self.set(sequence, sequence.start, false).await
-    }
-
     /// The sequence is gone: forgets it.
     pub fn forget(&self, oid: u32) {
         self.with(|m| m.remove(&oid));
-    }
-}
-
-#[derive(Default)]
-struct Mine {
-    /// Reserved by this session: epoch and indexes.
-    reserved: BTreeMap<u32, VecDeque<(u64, Range<u64>)>>,
-    current: BTreeMap<u32, i64>,
-    last: Option<u32>,
-    catalog: Option<Arc<CatalogSnapshot>>,
-}
-
-/// The sequences as one session sees them.
-pub struct SessionSequences {
-    node: Arc<NodeSequences>,
-    mine: Mutex<Mine>,
-    advisory: Arc<SessionAdvisory>,
-}
-
-impl SessionSequences {
-    /// For a new session.
-    pub fn new(node: Arc<NodeSequences>, advisory: Arc<SessionAdvisory>) -> SessionSequences {
-        SessionSequences { node, mine: Mutex::default(), advisory }
-    }
-
-    fn with<R>(&self, f: impl FnOnce(&mut Mine) -> R) -> R {
-        f(&mut self.mine.lock().expect("no panic while the lock is held"))
-    }
-
-    /// The catalog that sequences are looked up in from now on.
-    pub fn set_catalog(&self, catalog: &Arc<CatalogSnapshot>) {
-        self.with(|m| match &m.catalog {
-            Some(c) if c.stamp == catalog.stamp => {}
-            _ => m.catalog = Some(catalog.clone()),
-        });
-    }
-
-    /// DISCARD SEQUENCES.
-    pub fn discard(&self) {
-        self.with(|m| {
-            m.current.clear();
-            m.reserved.clear();
-            m.last = None;
-        });
-    }
-
-    fn descriptor(&self, oid: u32) -> Result<Arc<SequenceDescriptor>, Error> {
-        self.with(|m| m.catalog.as_ref().and_then(|c| c.sequence_by_oid(oid).cloned())).ok_or_else(|| {
-            Error::new(SqlState::UNDEFINED_TABLE, format!("sequence with OID {oid} does not exist"))
-        })
-    }
-
-    /// [`Sequences::reserve`]. If the node needs a new block for that, it takes at least `block_min` values.
-    pub async fn reserve_from_block(&self, sequence: u32, n: usize, block_min: u64) -> Result<(), Error> {
-        let descriptor = self.descriptor(sequence)?;
-        // SQ2: what was reserved before a setval does not count.
-        let epoch = self.node.with(|m| m.get(&descriptor.counter).map(|s| s.epoch));
-        let have: u64 = self.with(|m| {
-            let ranges = m.reserved.get(&descriptor.counter).into_iter().flatten();
-            ranges.filter(|(e, _)| Some(*e) == epoch).map(|(_, r)| r.end - r.start).sum()
-        });
-        let need = (n as u64).saturating_sub(have);
-        if need == 0 {
-            return Ok(());
-        }
-        let range = self.node.take_range(&descriptor, need, block_min).await?;
-        self.with(|m| m.reserved.entry(descriptor.counter).or_default().push_back(range));
-        Ok(())
-    }
-}
-
-impl Sequences for SessionSequences {
-    fn advisory(&self) -> Option<&dyn AdvisoryLocks> {
-        Some(&*self.advisory)
-    }
-
-    fn reserve<'a>(&'a self, sequence: u32, n: usize) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(self.reserve_from_block(sequence, n, 0))
-    }
-
-    fn take(&self, sequence: u32) -> Result<i64, Error> {
-        let descriptor = self.descriptor(sequence)?;
-        let (base, epoch) = self
-            .node
-            .with(|m| m.get(&descriptor.counter).map(|s| (s.base, s.epoch)))
-            // Forgotten between reserve and take (a lost lease, a drop): a new attempt reserves anew.
-            .ok_or_else(|| Error::new(SqlState::SERIALIZATION_FAILURE, "the sequence is read again"))?;
-        self.with(|m| {
-            let queue = m.reserved.entry(descriptor.counter).or_default();
-            while let Some((e, range)) = queue.front_mut() {
-                // SQ2: what was reserved before a setval is dropped.
-                if *e != epoch || range.is_empty() {
-                    queue.pop_front();
-                    continue;
-                }
-                let n = range.start;
-                range.start += 1;
-                let v = value_of(&descriptor, base, n)?;
-                m.current.insert(sequence, v);
-                m.last = Some(sequence);
-                return Ok(v);
-            }
-            // A setval of another session came between reserve and take: a new attempt reserves anew.
-            Err(Error::new(SqlState::SERIALIZATION_FAILURE, "the sequence was set by another session"))
-        })
-    }
-
-    fn current(&self, sequence: u32) -> Result<i64, Error> {
-        self.with(|m| m.current.get(&sequence).copied()).ok_or_else(|| {
-            let name = self.descriptor(sequence).map(|d| d.name.clone()).unwrap_or_default();
-            Error::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                format!("currval of sequence \"{name}\" is not yet defined in this session"),
-            )
-        })
-    }
-
-    fn last(&self) -> Result<i64, Error> {
-        self.with(|m| m.last.and_then(|s| m.current.get(&s).copied())).ok_or_else(|| {
-            Error::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "lastval is not yet defined in this session",
-            )
-        })
-    }
-
-    fn set<'a>(&'a self, sequence: u32, value: i64, called: bool) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            let descriptor = self.descriptor(sequence)?;
-            self.node.set(&descriptor, value, called).await?;
-            self.with(|m| {
-                if called {
-                    m.current.insert(sequence, value);
-                }
-            });
-            Ok(())
-        })
+        self.queues.forget(oid);
     }
 }

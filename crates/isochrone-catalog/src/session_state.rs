@@ -92,6 +92,11 @@ impl SessionShared {
         *self.transaction.lock().expect("no panic while the lock is held") = transaction;
     }
 
+    /// Is the running transaction READ ONLY?
+    pub fn is_read_only(&self) -> bool {
+        lock(&self.transaction).read_only
+    }
+
     /// All settings of the session: name, value.
     pub fn settings(&self) -> Vec<(String, String)> {
         let transaction = *self.transaction.lock().expect("no panic while the lock is held");

@@ -457,6 +457,8 @@ pub struct Settings {
     users: users::Users,
     /// Raised by every change.
     generation: u64,
+    /// The session, or a default that it began with, has ever named an isolation level.
+    pub level_chosen: bool,
 }
 
 impl Default for Settings {
@@ -473,6 +475,7 @@ impl Default for Settings {
             fingerprint: 0,
             users: Default::default(),
             generation: 0,
+            level_chosen: false,
         };
         settings.derive();
         settings
@@ -521,11 +524,13 @@ impl Settings {
         }
         let (key, value) = match find(name) {
             Some(s) => {
+                let named = value.is_some();
                 let value = match value {
                     Some(v) => Some(normalise(s, &self.get(name)?, v)?),
                     None if s.kind == Kind::Fixed => Some(normalise(s, "", "")?),
                     None => self.initial.get(s.name).cloned(),
                 };
+                self.level_chosen |= s.kind == Kind::Isolation && named;
                 (s.name.to_string(), value.filter(|v| v != s.default))
             }
             None => {

@@ -303,12 +303,7 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
                 if !ctx.catalog().is_row_id(oid) {
                     ctx.names().require_owner(oid, Kind::Sequence)?;
                     let restart = crate::SequenceChange { restart: Some(None), ..Default::default() };
-                    if ctx.is_temporary(oid) {
-                        crate::sequence::alter(ctx, oid, &restart).await?;
-                    } else {
-                        let counter = ctx.catalog().sequence_by_oid(oid).map(|s| s.counter);
-                        ctx.state.on_commit.extend(counter.map(Action::RestartSequence));
-                    }
+                    crate::sequence::alter(ctx, oid, &restart).await?;
                 }
             }
         }

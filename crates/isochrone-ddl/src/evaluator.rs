@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use isochrone_catalog::database::Database;
-use isochrone_catalog::relation::Sequences;
 use isochrone_catalog::sequences::SessionSequences;
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_catalog::{Names, SessionView};
@@ -47,7 +46,9 @@ impl Internal {
     ) -> Result<Datum, Error> {
         for oid in &formula.draws {
             self.sequences.set_catalog(&names.snapshot);
-            self.sequences.reserve(*oid, formula.draws.iter().filter(|o| *o == oid).count()).await?;
+            self.sequences
+                .reserve_from_block(*oid, formula.draws.iter().filter(|o| *o == oid).count(), 0)
+                .await?;
         }
         let (clock, random) = (|| self.db.now(), || self.db.env().random.next_u64());
         let context = EvalContext {

@@ -100,8 +100,6 @@ pub enum Action {
     ClearTable(u32),
     /// Remove the entries of an index nobody can see any more: table id, index id.
     ClearIndex(u32, u32),
-    /// Set a sequence back to its start, by its counter.
-    RestartSequence(u32),
     /// A sequence is gone.
     ForgetSequence(u32),
     /// A temporary sequence is gone.
@@ -367,6 +365,9 @@ impl DdlContext<'_> {
     fn remove_counter(&mut self, oid: u32) -> Result<(), Error> {
         if let Some(sequence) = self.catalog().sequence_by_oid(oid).filter(|_| !self.is_temporary(oid)) {
             self.txn.put(store::sequence_key(sequence.counter), None).map_err(kv_error)?;
+            self.txn
+                .put(isochrone_catalog::sequences::owner_key(sequence.counter), None)
+                .map_err(kv_error)?;
             self.state.on_commit.push(Action::ForgetSequence(sequence.counter));
         }
         Ok(())

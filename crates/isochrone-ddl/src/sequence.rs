@@ -234,8 +234,9 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceC
         }
         new.owned_by = owner_of(ctx, parts.clone())?;
     }
-    // Where it stands is counted in steps from a base: with other steps or bounds it needs a new base.
-    let course = |s: &SequenceDescriptor| (s.start, s.increment, s.min, s.max, s.cycle);
+    // Where it stands is counted in steps from a base: with other steps or bounds it needs a new base. With another
+    // CACHE, the blocks that nodes have must go.
+    let course = |s: &SequenceDescriptor| (s.start, s.increment, s.min, s.max, s.cycle, s.cache);
     if change.restart.is_some() || course(&old) != course(&new) {
         // Nobody draws from it until the transaction ends.
         ctx.lock(oid).await?;
@@ -251,7 +252,9 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, oid: u32, change: &SequenceC
         }
         // Under a new counter, so that it goes back with the transaction. Older releases know one only by a new oid.
         new.counter = store::new_oid(ctx.store()).await?;
-        ctx.db.sequences().set(&new, at, called).await?;
+        if (at, called) != (new.start, false) {
+            ctx.db.sequences().set(&new, at, called).await?;
+        }
         ctx.state.on_rollback.push(Action::ForgetSequence(new.counter));
         ctx.remove_counter(oid)?;
         if !ctx.store().has_version(CATALOG) {

@@ -321,6 +321,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     sessions.handle().spawn(crate::memory::trim_after_large_work(node.env.memory.clone()));
     sessions.handle().spawn(database.background_tasks());
     tokio::spawn(export_statement_times(Arc::downgrade(&database)));
+    let sequences = database.sequences().clone();
     let server = pgwire::Server::new(
         wire,
         SqlBackend(database),
@@ -377,6 +378,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         adopting.abort();
         finding.abort();
         requiring_tls.abort();
+        sequences.resign().await;
         node.cluster.give_all_away(LEADERS_DRAIN).await;
         running.close().await?;
         transport.shutdown().await;

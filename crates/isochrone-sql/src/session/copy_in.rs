@@ -293,6 +293,7 @@ impl Session {
         match result {
             Ok(rows) => Ok(Outcome::Complete(format!("COPY {rows}"))),
             Err(e) => {
+                let e = self.explain_conflict(e);
                 self.failed(&e);
                 Err(e)
             }

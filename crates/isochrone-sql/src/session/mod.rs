@@ -20,6 +20,7 @@ mod audit;
 mod authorize;
 mod block;
 mod compound;
+mod conflicts;
 mod copy_in;
 mod copy_out;
 mod cursor;
@@ -151,7 +152,11 @@ impl Session {
         let claims = db.advisory().session(cancel.clone());
         let advisory = Arc::new(SessionAdvisory::new(claims.clone(), database.oid));
         Session {
-            sequences: Arc::new(SessionSequences::new(db.sequences().clone(), advisory.clone())),
+            sequences: Arc::new(SessionSequences::new(
+                db.sequences().clone(),
+                advisory.clone(),
+                shared.clone(),
+            )),
             claims,
             advisory,
             admitted: Admitted::default(),

@@ -117,8 +117,14 @@ impl Session {
         if e.sqlstate == SqlState::INSUFFICIENT_PRIVILEGE {
             self.audit_failure(&e);
         }
+        let e = self.explain_conflict(e);
         self.failed(&e);
         self.cancel.explain(e)
+    }
+
+    /// Before the transaction is given up, with the tables that only it knows.
+    pub(super) fn explain_conflict(&self, e: Error) -> Error {
+        super::conflicts::explain(e, &self.snapshot(), self.settings.level_chosen)
     }
 
     /// Parses one statement within the bounds on time and memory.
@@ -327,7 +333,7 @@ impl Session {
     /// What follows from how a statement ended.
     async fn ended(&mut self, result: Result<Outcome, Error>, last: bool) -> Result<Outcome, Error> {
         self.current.in_script = false;
-        let result = result.map_err(|e| self.cancel.explain(e));
+        let result = result.map_err(|e| self.cancel.explain(self.explain_conflict(e)));
         if let Err(e) = &result {
             self.set_definer(None);
             self.audit_failure(e);

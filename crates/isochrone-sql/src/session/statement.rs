@@ -66,6 +66,7 @@ impl Session {
 
     pub(super) fn end_statement(&mut self) {
         self.current.deadline = None;
+        self.sequences.release();
     }
 
     /// COPY FROM STDIN waits for its client: resolves with the reason when the statement is broken off.

@@ -375,6 +375,7 @@ impl Session {
                     "SET TRANSACTION ISOLATION LEVEL must be called before any query",
                 ));
             }
+            self.settings.level_chosen = true;
             self.block.modes.isolation = isolation;
             self.block.modes.uncommitted = modes.uncommitted;
         }
@@ -692,6 +693,7 @@ impl Session {
         self.shared.objects.channels().rollback_to(save.channels);
         let (settings, declared) = (save.settings.clone(), save.declared);
         self.cursors.close_after(declared);
+        self.sequences.release();
         self.settings.restore(&settings);
         self.settings_changed();
         self.block.status = TxnStatus::InBlock;
@@ -779,7 +781,6 @@ pub(super) fn run_actions(db: &Arc<Database>, actions: Vec<Action>) {
                     }
                     continue;
                 }
-                Action::RestartSequence(_) => continue,
             };
             if let Err(e) = db.store().clear_range(range).await {
                 tracing::warn!(error = %e, "rows of a dropped table or index were not removed");
@@ -878,11 +879,6 @@ fn finish(
                 if let Some(overlay) = &overlay {
                     publish(&db, overlay, &ddl, *ts);
                 }
-                for action in &ddl.on_commit {
-                    if let Action::RestartSequence(oid) = action {
-                        restart_sequence(&db, *oid).await;
-                    }
-                }
                 if let Some(overlay) = &overlay
                     && !gateways::publish(&db, hold.as_ref().map_or(id, gateways::Hold::id), overlay.version)
                         .await
@@ -957,14 +953,4 @@ fn publish(
     let mut next = overlay.edit();
     next.set_valid_from(&|table| ddl.changed.contains(&table.table_id), ts);
     db.catalog().publish(Arc::new(next));
-}
-
-async fn restart_sequence(db: &Arc<Database>, counter: u32) {
-    let root = db.catalog().current();
-    let Some(sequence) = root.everywhere().flat_map(|c| c.sequences()).find(|s| s.counter == counter) else {
-        return;
-    };
-    if let Err(e) = db.sequences().restart(sequence).await {
-        tracing::warn!(error = %e, sequence = %sequence.name, "a sequence was not restarted");
-    }
 }

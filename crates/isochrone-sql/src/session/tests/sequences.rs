@@ -133,3 +133,89 @@ async fn an_implicit_sequence_is_a_debug_message() {
         "{out}"
     );
 }
+
+#[tokio::test]
+async fn truncate_restarts_within_its_transaction() {
+    let mut c = Client::new(&database()).await;
+    let insert = "insert into t default values returning id";
+    c.ok(
+        "create table t (id serial primary key); insert into t default values; insert into t default values",
+    )
+    .await;
+    c.ok("begin; truncate t restart identity").await;
+    assert_eq!(c.rows(insert).await, ["1"]);
+    c.ok("rollback").await;
+    assert_eq!(c.rows(insert).await, ["3"]);
+    c.ok("begin; truncate t restart identity; insert into t default values; commit").await;
+    assert_eq!(c.rows(insert).await, ["2"]);
+    c.ok("begin; truncate t restart identity; select setval('t_id_seq', 7); commit").await;
+    assert_eq!(c.rows(insert).await, ["8"]);
+    c.ok("begin; select setval('t_id_seq', 20); rollback").await;
+    assert_eq!(c.rows(insert).await, ["21"]);
+}
+
+/// The answers are PostgreSQL's.
+#[tokio::test]
+async fn nextval_works_in_every_place() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create sequence s; create table t (n int primary key); insert into t values (1), (2), (3)").await;
+    for (sql, want, next) in [
+        ("select array_agg(nextval('s')) from t", "{1,2,3}", "4"),
+        ("select nextval('s') from t group by 1 order by 1", "1 2 3", "4"),
+        ("select nextval('s') % 2, count(*) from t group by nextval('s') % 2 order by 1", "0|1 1|2", "4"),
+        ("select nextval('s') from t order by nextval('s') desc", "3 2 1", "4"),
+        ("select distinct on (nextval('s')) nextval('s') from t", "1 2 3", "4"),
+        ("select count(*) filter (where nextval('s') > 1) from t", "2", "4"),
+        ("select sum(nextval('s')) filter (where n > 1) from t", "3", "3"),
+        ("select array_agg(n order by -nextval('s')) from t", "{3,2,1}", "4"),
+        ("select n from t order by -nextval('s')", "3 2 1", "4"),
+        ("select sum(nextval('s')) over () from t", "6 6 6", "4"),
+        ("select n from t order by n limit nextval('s')", "1", "2"),
+        ("select count(*) from t a join t b on a.n = b.n and nextval('s') + a.n + b.n > 0", "3", "4"),
+        ("select count(b.n) from t a left join t b on a.n = b.n and nextval('s') + a.n + b.n < 0", "0", "4"),
+        ("select n from t where nextval('s') = 2", "2", "4"),
+        ("select nextval('s') in (select n from t b where b.n = a.n) from t a", "t t t", "4"),
+        (
+            "select nextval('s'), case when n = 2 then nextval('s') end, currval('s') from t",
+            "1|∅|1 2|3|3 4|∅|4",
+            "5",
+        ),
+        ("select nextval('s'), setval('s', nextval('s') + 10), nextval('s'), lastval()", "1|12|13|13", "14"),
+        ("select pg_try_advisory_xact_lock(nextval('s'))", "t", "2"),
+    ] {
+        c.ok("select setval('s', 1, false)").await;
+        assert_eq!(c.rows(sql).await.join(" "), want, "{sql}");
+        assert_eq!(c.rows("select nextval('s')").await, [next], "after {sql}");
+    }
+}
+
+#[tokio::test]
+async fn a_failed_statement_skips_only_the_values_that_it_reached() {
+    let db = database();
+    let (mut a, mut b) = (Client::new(&db).await, Client::new(&db).await);
+    a.ok("create table t (id serial, n int check (n <> 2))").await;
+    assert!(a.run("insert into t (n) select generate_series(1, 9)").await.contains("23514"));
+    assert_eq!(b.rows("insert into t (n) values (1) returning id").await, ["3"]);
+    a.ok("do $$ begin insert into t (n) select generate_series(1, 9); exception when check_violation then end $$").await;
+    assert_eq!(b.rows("insert into t (n) values (1) returning id").await, ["6"]);
+}
+
+#[tokio::test]
+async fn a_read_only_transaction_changes_only_temporary_sequences() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create sequence s; create temporary sequence mine; create table t (id serial, n int)").await;
+    for (call, function) in
+        [("nextval('s')", "nextval"), ("nextval('s' || '')", "nextval"), ("setval('s', 5)", "setval")]
+    {
+        let out = c.run(&format!("begin read only; select {call}")).await;
+        assert!(
+            out.contains(&format!("25006 cannot execute {function}() in a read-only transaction")),
+            "{out}"
+        );
+        c.ok("rollback").await;
+    }
+    c.ok("begin read only; select nextval('mine'), setval('mine', 5); select nextval('s') from t; commit")
+        .await;
+    c.ok("do $$ declare n int := nextval('s'); begin end $$").await;
+    assert_eq!(c.rows("select nextval('s')").await, ["2"]);
+}
