@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use isochrone_base::memory::Budget;
@@ -67,6 +67,8 @@ pub(crate) struct Life {
 /// How far a life has come.
 #[derive(Default)]
 struct State {
+    /// Its SQL side, which stays for scripts when its own work is done.
+    gateway: OnceLock<Arc<Gateway>>,
     /// What a check found.
     found: Mutex<Option<Found>>,
     /// What it is about.
@@ -186,6 +188,15 @@ impl Life {
         drop(entered);
         world.net.join(id, mailbox);
         Ok(Life { node, state, began: now, new_replicas_recover_votes, ran: (now, false), slept, tasks })
+    }
+
+    /// The node as SQL clients see it.
+    pub(crate) fn gateway(&self) -> Result<Arc<Gateway>, String> {
+        self.state
+            .gateway
+            .get()
+            .cloned()
+            .ok_or_else(|| format!("node {} has not begun to work", self.node.id))
     }
 
     /// Lets the node run up to a moment of the run. `Err`: a check failed.
@@ -360,7 +371,7 @@ fn track_vote_recovery(node: Arc<Node>, state: Arc<State>, mut recovering: bool)
 }
 
 async fn work(world: &Arc<World>, node: &Arc<Node>, life: u64, state: &State) -> Result<(), Found> {
-    let gateway = &Gateway::new(node);
+    let gateway = state.gateway.get_or_init(|| Gateway::new(node));
     let at = |stage| *state.stage.lock().expect("one thread") = stage;
     at("begins to serve");
     node.serve().await.map_err(|e| Found::new("SIM4", format!("node {} does not serve: {e:#}", node.id)))?;

@@ -265,6 +265,8 @@ pub enum Workload {
     Register,
     /// Consumers follow the global log of tables that are written, altered and truncated.
     Log,
+    /// Values are drawn from one sequence at all nodes, and it is set forward.
+    Sequence,
 }
 
 impl Workload {
@@ -274,6 +276,7 @@ impl Workload {
         (Workload::Append, "append"),
         (Workload::Register, "register"),
         (Workload::Log, "log"),
+        (Workload::Sequence, "sequence"),
     ];
 
     /// Its name on the command line.
@@ -507,11 +510,10 @@ impl Options {
     pub fn draw(seed: u64, nodes: u32, seconds: u64, wanted: &Wanted) -> Options {
         let random = SplitMix64::split(seed, "options");
         let mut options = Options { nodes, seconds, ..Options::quiet(seed) };
-        let log = SplitMix64::split(seed, "log").below(3) == 0;
-        let picked = Workload::ALL
-            .iter()
-            .map(|(w, _)| *w)
-            .filter(|w| if *w == Workload::Log { log } else { random.below(2) == 0 });
+        let picked = Workload::ALL.iter().map(|(w, _)| *w).filter(|w| match w {
+            Workload::Log | Workload::Sequence => SplitMix64::split(seed, w.name()).below(3) == 0,
+            _ => random.below(2) == 0,
+        });
         options.workloads = picked.filter(|w| wanted.workloads.contains(w)).collect();
         if options.workloads.is_empty() || wanted.exactly || wanted.every_workload {
             options.workloads = wanted.workloads.clone();

@@ -24,6 +24,7 @@ pub mod placement;
 pub mod races;
 pub mod registers;
 pub mod round_trips;
+pub mod sequences;
 pub mod steps;
 pub mod write_skew;
 

@@ -2,7 +2,7 @@
 
 use isochrone_base::bank::{self, Bug};
 
-use crate::script::{clock_steps, commits, lost_writes, races, write_skew};
+use crate::script::{clock_steps, commits, lost_writes, races, sequences, write_skew};
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
 pub type Schedule = fn(u64) -> Result<(), String>;
@@ -17,6 +17,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("lease-does-not-end", races::paused_leader),
     ("external-readers-do-not-wait", races::reads_during_commit_wait),
     ("recovery-commits-pushed", races::pushed_after_coordinator_died),
+    ("sequence-lease-does-not-end", sequences::deposed_owner),
+    ("deposed-owner-keeps-its-block", sequences::deposed_owner),
     ("later-decision-wins", commits::late_commit_answer),
     ("one-step-commit-leaves-no-record", commits::late_commit_answer),
     ("unknown-retried-under-a-new-id", commits::late_commit_answer),

@@ -9,6 +9,7 @@ pub mod custom;
 mod guests;
 mod log;
 mod register;
+pub(crate) mod sequence;
 mod split;
 mod sql;
 mod transfers;
@@ -44,6 +45,7 @@ pub(crate) struct Books {
     register: register::Book,
     custom: custom::Book,
     log: log::Book,
+    sequence: sequence::Book,
     /// How many workloads are set up, in the order of [`Workload::ALL`]; the user's own comes last.
     set_up: AtomicUsize,
 }
@@ -75,6 +77,7 @@ impl Books {
             register: register::Book::new(options),
             custom: custom::Book::default(),
             log: log::Book::default(),
+            sequence: sequence::Book::default(),
             set_up: AtomicUsize::new(0),
         }
     }
@@ -91,6 +94,7 @@ impl Books {
         sum += self.register.counts();
         sum += self.custom.counts();
         sum += self.log.counts();
+        sum += self.sequence.counts();
         sum
     }
 }
@@ -177,6 +181,11 @@ pub(crate) async fn load(world: &Arc<World>, node: &Arc<Gateway>, life: u64) -> 
                 }
                 tasks.push(Box::pin(log::consumer(world.clone(), node.clone(), life)));
             }
+            Workload::Sequence => {
+                for id in 0..world.options.clients {
+                    tasks.push(Box::pin(sequence::client(world.clone(), node.clone(), life, id)));
+                }
+            }
             Workload::Register => {
                 for id in 0..world.options.clients {
                     tasks.push(Box::pin(register::client(world.clone(), node.clone(), life, id)));
@@ -248,6 +257,7 @@ async fn set_up_all(world: &Arc<World>, node: &Arc<Gateway>) -> Result<(), Found
                 }
                 Workload::Append => append::set_up(world, node).await?,
                 Workload::Log => log::set_up(node).await?,
+                Workload::Sequence => sequence::set_up(node).await?,
                 Workload::Register => register::set_up(world, node).await?,
             }
         }
@@ -285,6 +295,10 @@ pub(crate) async fn settle(
         at("writes all registers");
         register::touch_all(world, node).await?;
     }
+    if is_there(world, Workload::Sequence) {
+        at("draws from the sequence");
+        sequence::draw_once(world, node).await?;
+    }
     if world.options.rate(Fault::Guests) > 0 {
         at("writes what guests wrote");
         guests::touch_all(node).await?;
@@ -315,6 +329,9 @@ pub(crate) async fn last_checks(world: &Arc<World>, node: &Arc<Gateway>) -> Resu
     }
     if is_there(world, Workload::Register) {
         register::last_checks(world, node).await?;
+    }
+    if is_there(world, Workload::Sequence) {
+        sequence::draw_once(world, node).await?;
     }
     if is_there(world, Workload::Log) {
         log::last_checks(world, node).await?;
