@@ -258,8 +258,12 @@ class Difference(NamedTuple):
 class Follower:
     """Runs the steps of a trace on Isochrone."""
 
-    def __init__(self, sessions: dict[str, Session], monitors: Sequence[Session]) -> None:
+    def __init__(
+        self, sessions: dict[str, Session], monitors: Sequence[Session], hasty: bool = False
+    ) -> None:
+        """A hasty follower takes a brief wait for a lock as a difference, which must then be confirmed."""
         self.sessions, self.monitors = sessions, monitors
+        self.wait_seconds_max = WAIT_SECONDS_MAX / 10 if hasty else WAIT_SECONDS_MAX
 
     def follow(self, trace: Sequence[Rest], shards: Callable[[str], None] | None = None) -> Difference | None:
         for at, rest in enumerate(trace):
@@ -297,14 +301,14 @@ class Follower:
     def await_answers(self, at: int, rest: Rest) -> Difference | None:
         for name, want in sorted(rest.answers.items(), key=lambda item: item[0] != rest.step.session):
             session, running_at = self.sessions[name], time.monotonic()
-            for pause in pauses(0.25):
+            for pause in pauses(0.1):
                 while receive([session], pause):
                     pass
                 if not session.busy:
                     break
                 if not self.is_blocked(session, self.sessions.values()):
                     running_at = time.monotonic()
-                elif time.monotonic() > running_at + WAIT_SECONDS_MAX:
+                elif time.monotonic() > running_at + self.wait_seconds_max:
                     return Difference(at, name, "waits", want, None)
             if session.busy:
                 return Difference(at, name, "hangs", want, None)

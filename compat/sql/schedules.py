@@ -337,7 +337,7 @@ class Worker:
         statements = Statements(rng, FAMILIES[family])
         return self.run(Schedule(family, clients, statements.rows(), []), statements)
 
-    def run(self, schedule: Schedule, statements: Statements | None = None) -> Outcome:
+    def run(self, schedule: Schedule, statements: Statements | None = None, hasty: bool = False) -> Outcome:
         """Runs the schedule's own steps, or draws them if `statements` is given."""
         tables = FAMILIES[schedule.family].tables
         with self.theirs.prepared(schedule) as sessions:
@@ -350,7 +350,7 @@ class Worker:
         with self.ours.prepared(schedule) as sessions:
             for table in tables:
                 self.shards.prepare(table)
-            found = Follower(sessions, self.ours.monitors).follow(trace, self.shards.change)
+            found = Follower(sessions, self.ours.monitors, hasty).follow(trace, self.shards.change)
         self.ours.note_ddl(schedule, trace)
         self.shards.spread -= {rest.step.text.removeprefix("TRUNCATE ") for rest in trace}
         steps = [rest.step for rest in trace[: found.at + 1 if found else None] if rest.step.session != FINAL]
@@ -358,21 +358,16 @@ class Worker:
 
     def shrink(self, outcome: Outcome) -> Outcome:
         """Removes sessions, steps and rows for as long as the same kind of difference remains."""
-        deadline, tried = time.monotonic() + SHRINK_SECONDS_MAX, set()
-        while True:
-            for smaller in reductions(outcome.schedule):
-                if time.monotonic() > deadline:
-                    return outcome
-                if repr(smaller) not in tried:
-                    tried.add(repr(smaller))
-                    attempt = self.run(smaller)
-                    if attempt.verdict() == outcome.verdict() and size(attempt.schedule) < size(
-                        outcome.schedule
-                    ):
-                        outcome = attempt
-                        break
-            else:
-                return outcome
+        deadline, best, tried = time.monotonic() + SHRINK_SECONDS_MAX, outcome, set()
+        candidates = reductions(best.schedule)
+        while time.monotonic() < deadline and (smaller := next(candidates, None)):
+            if repr(smaller) not in tried:
+                tried.add(repr(smaller))
+                attempt = self.run(smaller, hasty=True)
+                if attempt.verdict() == best.verdict() and size(attempt.schedule) < size(best.schedule):
+                    best, candidates = attempt, reductions(attempt.schedule)
+        confirmed = self.run(best.schedule)
+        return confirmed if confirmed.verdict() == outcome.verdict() else outcome
 
 
 def size(schedule: Schedule) -> int:
