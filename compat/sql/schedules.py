@@ -14,7 +14,8 @@ PostgreSQL's own answer is not always determined. These cases are avoided:
 These cases end the comparison of a schedule, and are counted:
 
 - "victim": both servers break a deadlock at the same step, but fail different sessions.
-- "order": a statement that visits several rows fails or waits on both servers, but at different obstacles.
+- "order": a statement that visits several rows fails or waits on both servers, but not alike, and PostgreSQL
+  does what Isochrone did when it is made to visit another of the rows first.
 """
 
 import argparse
@@ -34,6 +35,7 @@ from typing import NamedTuple
 
 from cluster import cluster
 from interleave import (
+    Answer,
     Difference,
     Failure,
     Follower,
@@ -50,6 +52,7 @@ from workload import (
     Statements,
     is_ddl,
     is_read,
+    other_orders,
     undo_ddl,
     visits_several_rows,
 )
@@ -59,6 +62,7 @@ LEVELS = ["read committed", "repeatable read"]
 FINAL = "final"  # The session that reads the final rows.
 SCHEDULES_PER_DATABASE = 1000  # Old row versions and dropped columns pile up.
 SHRINK_SECONDS_MAX = 60
+EXPLAINED = ("alike", "victim", "order")
 ENDS = ("COMMIT", "ROLLBACK")
 # Index scans make PostgreSQL visit rows in key order, as Isochrone does.
 POSTGRES_SETTINGS = {"deadlock_timeout": "5ms", "enable_seqscan": "off", "enable_bitmapscan": "off"}
@@ -282,31 +286,33 @@ class Shards:
             self.spread.add(table)
 
 
+def ending(answer: Answer | None) -> str:
+    return answer.state or "success" if answer else "wait"
+
+
+def last_statement(steps: list[Step], session: str) -> int:
+    return max(n for n, step in enumerate(steps) if step.session == session and step.action == "run")
+
+
 class Outcome(NamedTuple):
     schedule: Schedule
     trace: list[Rest]
     found: Difference | None
-
-    def statement(self, found: Difference) -> str:
-        """The statement whose answer differs."""
-        steps = [rest.step for rest in self.trace[: found.at + 1]]
-        return [step.text for step in steps if step.session == found.session and step.action == "run"][-1]
+    by_order: bool = False
 
     def verdict(self) -> str:
-        """`alike`, `victim`, `order`, or else a description that equal differences are likely to share."""
+        """One of `EXPLAINED`, or else a description that equal differences are likely to share."""
         if not (found := self.found):
             return "alike"
-        if found.kind == "victim":
-            return "victim"
-        sql, client = self.statement(found), self.schedule.clients.get(found.session)
-        want, got = (answer.state or "success" if answer else "wait" for answer in (found.want, found.got))
-        obstacles = {"wait", "23503", "23505", "23514", "55P03"}
-        obstacles |= {"40001"} if client and client.level == "repeatable read" else set()
-        if visits_several_rows(sql) and found.kind != "hangs" and {want, got} <= obstacles:
-            return "order"
+        if found.kind == "victim" or self.by_order:
+            return "order" if self.by_order else "victim"
+        if found.session == FINAL:
+            return "other final rows"
+        sql = self.schedule.steps[last_statement(self.schedule.steps, found.session)].text
         verb = "upsert" if "ON CONFLICT" in sql else "locking read" if " FOR " in sql else sql.split()[0]
+        want, got = ending(found.want), ending(found.got)
         got = "no answer" if found.kind == "hangs" else "other rows" if got == want else got
-        return f"{verb}{f' at {client.level}' if client else ''}: {got} instead of {want}"
+        return f"{verb} at {self.schedule.clients[found.session].level}: {got} instead of {want}"
 
     def __str__(self) -> str:
         if not self.found:
@@ -354,7 +360,27 @@ class Worker:
         self.ours.note_ddl(schedule, trace)
         self.shards.spread -= {rest.step.text.removeprefix("TRUNCATE ") for rest in trace}
         steps = [rest.step for rest in trace[: found.at + 1 if found else None] if rest.step.session != FINAL]
-        return Outcome(replace(schedule, steps=steps), trace, found)
+        schedule = replace(schedule, steps=steps)
+        return Outcome(schedule, trace, found, found is not None and self.depends_on_order(schedule, found))
+
+    def depends_on_order(self, schedule: Schedule, found: Difference) -> bool:
+        """Whether PostgreSQL fails or waits as Isochrone did if it visits another row first."""
+        if found.kind in ("hangs", "victim") or "success" in (ending(found.want), ending(found.got)):
+            return False
+        if found.session == FINAL:
+            return False
+        at = last_statement(schedule.steps, found.session)
+        for sql in other_orders(schedule.steps[at].text):
+            with self.theirs.prepared(schedule) as sessions:
+                determined = Determined(Recorder(sessions, self.theirs.monitors[0]))
+                for step in [*schedule.steps[:at], Step(found.session, sql), *schedule.steps[at + 1 :]]:
+                    determined.run(step)
+                session = sessions[found.session]
+                same = ending(None if session.busy else session.answer) == ending(found.got)
+            self.theirs.note_ddl(schedule, determined.recorder.trace)
+            if same:
+                return True
+        return False
 
     def shrink(self, outcome: Outcome) -> Outcome:
         """Removes sessions, steps and rows for as long as the same kind of difference remains."""
@@ -423,7 +449,7 @@ class Campaign:
             self.counts["errors"] += sum(bool(a.state) for rest in compared for a in rest.answers.values())
             self.verdicts[verdict].append(seed)
             number = len(self.verdicts[verdict])
-        if verdict not in ("alike", "victim", "order") and number <= self.args.examples:
+        if verdict not in EXPLAINED and number <= self.args.examples:
             shrunk = worker.shrink(outcome)
             print(f"-- seed {seed}: {verdict}\n{shrunk}\n", flush=True)
         worker.counts.clear()
@@ -431,7 +457,7 @@ class Campaign:
     def report(self) -> bool:
         """Prints the totals, and returns whether a schedule differs."""
         total = sum(map(len, self.verdicts.values()))
-        explained = {verdict: len(self.verdicts.pop(verdict, [])) for verdict in ("alike", "victim", "order")}
+        explained = {verdict: len(self.verdicts.pop(verdict, [])) for verdict in EXPLAINED}
         for verdict, seeds in sorted(self.verdicts.items(), key=lambda item: -len(item[1])):
             print(f"{len(seeds)} x {verdict}; seeds", *seeds[:5])
         print("compared:", ", ".join(f"{n} {what}" for what, n in sorted(self.counts.items())))
@@ -471,7 +497,7 @@ def main() -> bool:
                 ]
                 outcomes = [worker.run(Schedule.parse(text)) for text in texts if "family:" in text]
             print(*(f"-- {outcome.verdict()}\n{outcome}" for outcome in outcomes), sep="\n\n")
-            return any(outcome.verdict() not in ("alike", "victim", "order") for outcome in outcomes)
+            return any(outcome.verdict() not in EXPLAINED for outcome in outcomes)
         campaign = Campaign(args, postgres_port, ports)
         with ThreadPoolExecutor(args.jobs) as pool:
             try:

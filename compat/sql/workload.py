@@ -116,6 +116,15 @@ def visits_several_rows(sql: str) -> bool:
     return not is_read(sql) and bool(re.search(several, sql))
 
 
+def other_orders(sql: str) -> list[str]:
+    """Statements that show what `sql` would meet first if it visited its rows in another order."""
+    if found := re.search(r"id BETWEEN (\d) AND (\d)(?!.*ORDER BY)", sql):
+        return [sql.replace(found[0], f"id = {key}") for key in range(int(found[1]), int(found[2]) + 1)]
+    if found := re.search(r"VALUES (\([^)]*\)), (\([^)]*\))", sql):
+        return [sql.replace(found[0], f"VALUES {found[2]}, {found[1]}")]
+    return []
+
+
 def undo_ddl(table: str) -> str:
     """Restores the definition of an empty table."""
     return f"""
