@@ -1,204 +1,382 @@
-//! Table locks of a gateway: what keeps its transactions from committing on a table that has changed under them.
+//! The table locks of a gateway, in PostgreSQL's modes and queue order.
 //!
-//! Every transaction holds a shared lock on every table it used, until it ends; DDL that changes a table holds the
-//! exclusive lock, on every gateway ([`crate::gateways`]), until its transaction ends and its snapshot is published
-//! (PostgreSQL's ACCESS EXCLUSIVE; all weaker modes are one here). They live in memory only: a crash ends all
-//! transactions of the gateway anyway.
+//! A transaction holds a lock on every relation that it used until it ends ([`TxnLocks`]). A weak mode is
+//! taken at its own gateway only, and a strong one at all gateways ([`crate::gateways`]), so that any two
+//! conflicting locks meet in some lock table. Locks live in memory: a crash ends all transactions of the
+//! gateway anyway.
 //!
 //! Invariants
-//!   TL1  Exclusive excludes every other owner. An owner may hold both.
-//!   TL2  While somebody waits for exclusive, no new owner gets shared: DDL is not starved.
+//!   TL1  No two owners hold conflicting modes on a relation.
+//!   TL2  A request waits behind earlier requests that it conflicts with, so a strong one is not starved. It
+//!        goes ahead of those that wait for a lock of its own owner.
 //!
-//! Failure: a wait ends with 55P03 at its bound; two owners of shared who both want exclusive cannot both get it, and
-//! the second is told so at once (40P01). Missing: cycles through row locks; the bound breaks them.
+//! Failure: a wait ends with 55P03 at its bound. Two owners who each wait for the other's lock on one
+//! relation get 40P01 at once. Other cycles are for the wait graph, which reads [`TableLocks::waits`].
+
+mod mode;
+#[cfg(test)]
+mod tests;
+mod txn;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use isochrone_base::Timestamp;
 use isochrone_env::Timer;
 use isochrone_types::{Error, SqlState};
 use tokio::sync::Notify;
 
 use crate::snapshot::FIRST_DATABASE;
 
-/// Longest wait for a table lock when `lock_timeout` says nothing.
+pub use mode::{Mode, Modes};
+pub use txn::TxnLocks;
+
+/// The longest wait for a table lock without `lock_timeout`, where no wait graph ends deadlocks.
 pub const TABLE_LOCK_WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// A transaction of a session, as the lock table names it.
+/// A transaction, as the lock table names it.
 pub type Owner = u64;
 
-#[derive(Default, Debug)]
-struct State {
-    /// Owners and how often each took it.
-    shared: BTreeMap<Owner, u32>,
-    exclusive: Option<Owner>,
-    /// Owners that wait for exclusive.
-    waiting: Vec<Owner>,
+/// What is locked: a table, a view or a sequence.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Relation {
+    /// The oid of its database. 0 stands for every relation whose [`Relation::number`] is `oid`.
+    pub database: u32,
+    /// Its oid. A copy of a database has the oids of its template.
+    pub oid: u32,
 }
 
-/// What a relation is locked under, here and in freezes. A copy of a database has the oids of its template; two relations
-/// that meet under one number by chance only wait for each other.
-pub fn lock_id(database: u32, oid: u32) -> u32 {
-    oid ^ (database ^ FIRST_DATABASE).wrapping_mul(0x9e37_79b1)
+impl Relation {
+    /// What gateways call it at cluster version 2. Relations of two databases may have the same number.
+    pub(crate) fn number(self) -> u32 {
+        match self.database {
+            0 => self.oid,
+            database => self.oid ^ (database ^ FIRST_DATABASE).wrapping_mul(0x9e37_79b1),
+        }
+    }
+
+    /// Whether two relations of one number may be the same.
+    fn overlaps(self, other: Relation) -> bool {
+        self.database == other.database || self.database == 0 || other.database == 0
+    }
+}
+
+/// A request for a lock. It is the same at all gateways.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Request {
+    /// What to lock.
+    pub relation: Relation,
+    /// How.
+    pub mode: Mode,
+    /// The session that asks.
+    pub pid: i32,
+    /// When it first asked. With `pid`, this orders the queue.
+    pub since: Timestamp,
+    /// The modes that its transaction holds on the relation already.
+    pub holds: Modes,
+}
+
+/// A lock that is held or awaited at this gateway.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LockEntry {
+    /// What is locked.
+    pub relation: Relation,
+    /// How.
+    pub mode: Mode,
+    /// The session, which for a strong mode may be at another gateway.
+    pub pid: i32,
+    /// Whether it is held here.
+    pub granted: bool,
+    /// Names the wait at this gateway; 0 if the lock is granted.
+    pub ticket: u64,
+    /// When the wait began.
+    pub since: Timestamp,
+    /// The sessions whose locks it waits for.
+    pub holders: Vec<i32>,
+    /// The sessions that wait ahead of it for a conflicting mode.
+    pub ahead: Vec<i32>,
+}
+
+/// A strong lock, or a request that waits.
+#[derive(Debug)]
+struct Entry {
+    owner: Owner,
+    request: Request,
+    /// Orders the queue. A request that goes ahead of another takes over its rank.
+    rank: (Timestamp, i32),
+    ticket: u64,
+    granted: bool,
+    aborted: bool,
+}
+
+/// The locks on the relations of one number.
+#[derive(Default, Debug)]
+struct Queue {
+    /// The holders of weak modes, with their pids.
+    weak: BTreeMap<(Owner, Relation), (i32, Modes)>,
+    /// Usually empty.
+    entries: Vec<Entry>,
+}
+
+impl Queue {
+    fn position(&self, owner: Owner, relation: Relation, mode: Mode) -> Option<usize> {
+        let wanted = (owner, relation, mode);
+        self.entries.iter().position(|e| (e.owner, e.request.relation, e.request.mode) == wanted)
+    }
+
+    /// The entries of other owners among the first `count` that conflict with the one at `at`.
+    fn conflicting(&self, at: usize, count: usize) -> impl Iterator<Item = &Entry> {
+        let Entry { owner, request, .. } = &self.entries[at];
+        self.entries[..count].iter().filter(move |e| {
+            e.owner != *owner
+                && e.request.relation.overlaps(request.relation)
+                && request.mode.conflicts_with(e.request.mode)
+        })
+    }
+
+    fn holders(&self, at: usize) -> impl Iterator<Item = i32> {
+        let Entry { owner, request, .. } = &self.entries[at];
+        let weak = (!request.mode.is_weak()).then_some(&self.weak).into_iter().flatten();
+        let weak = weak.filter(move |((holder, relation), (_, modes))| {
+            holder != owner && relation.overlaps(request.relation) && request.mode.conflicts_with(*modes)
+        });
+        let strong = self.conflicting(at, self.entries.len()).filter(|e| e.granted);
+        weak.map(|(_, (pid, _))| *pid).chain(strong.map(|e| e.request.pid))
+    }
+
+    fn ahead(&self, at: usize) -> impl Iterator<Item = i32> {
+        self.conflicting(at, at).filter(|e| !e.granted).map(|e| e.request.pid)
+    }
+
+    fn is_free_for(&self, at: usize) -> bool {
+        self.conflicting(at, at).next().is_none() && self.holders(at).next().is_none()
+    }
+
+    fn can_advance(&self) -> bool {
+        (0..self.entries.len()).any(|at| !self.entries[at].granted && self.is_free_for(at))
+    }
+
+    /// Gives a request its place (TL2).
+    fn enqueue(&mut self, owner: Owner, request: Request, ticket: u64) -> usize {
+        let rank = (request.since, request.pid);
+        let waits_for_us = |e: &Entry| {
+            e.owner != owner
+                && e.request.relation.overlaps(request.relation)
+                && e.request.mode.conflicts_with(request.holds)
+        };
+        // A granted entry counts as well: it waits again if another gateway refuses it.
+        let next = self.entries.iter().position(|e| e.rank > rank || waits_for_us(e));
+        let rank = next.map_or(rank, |at| self.entries[at].rank.min(rank));
+        let at = next.unwrap_or(self.entries.len());
+        self.entries.insert(at, Entry { owner, request, rank, ticket, granted: false, aborted: false });
+        at
+    }
+
+    fn grant_weak(&mut self, owner: Owner, pid: i32, relation: Relation, mode: Mode) {
+        self.weak.entry((owner, relation)).or_insert((pid, Modes::default())).1.insert(mode);
+    }
+
+    fn list_waiters(&self) -> impl Iterator<Item = LockEntry> {
+        self.entries.iter().enumerate().filter(|(_, e)| !e.granted && !e.aborted).map(|(at, e)| LockEntry {
+            granted: false,
+            ticket: e.ticket,
+            since: e.request.since,
+            holders: self.holders(at).collect(),
+            ahead: self.ahead(at).collect(),
+            ..held(e.request.relation, e.request.mode, e.request.pid)
+        })
+    }
+
+    fn list_holders(&self) -> impl Iterator<Item = LockEntry> {
+        let weak = self.weak.iter().flat_map(|(&(_, relation), &(pid, modes))| {
+            Mode::ALL.into_iter().filter(move |m| modes.contains(*m)).map(move |m| held(relation, m, pid))
+        });
+        let strong = self.entries.iter().filter(|e| e.granted);
+        weak.chain(strong.map(|e| held(e.request.relation, e.request.mode, e.request.pid)))
+    }
+}
+
+fn held(relation: Relation, mode: Mode, pid: i32) -> LockEntry {
+    let (holders, ahead) = Default::default();
+    LockEntry { relation, mode, pid, granted: true, ticket: 0, since: Timestamp::MIN, holders, ahead }
 }
 
 /// The lock table.
 #[derive(Default, Debug)]
 pub struct TableLocks {
-    tables: Mutex<BTreeMap<u32, State>>,
+    queues: Mutex<BTreeMap<u32, Queue>>,
+    tickets: AtomicU64,
     changed: Notify,
+    wait_began: Arc<Notify>,
 }
 
 impl TableLocks {
-    fn with<R>(&self, oid: u32, f: impl FnOnce(&mut State) -> R) -> R {
-        // Short, never held across an await.
-        f(self.tables.lock().expect("no panic while the lock is held").entry(oid).or_default())
+    fn queues(&self) -> MutexGuard<'_, BTreeMap<u32, Queue>> {
+        // Never held across an await.
+        self.queues.lock().expect("no panic while the lock is held")
     }
 
-    fn try_shared(&self, oid: u32, owner: Owner) -> bool {
-        self.with(oid, |s| {
-            let mine = s.shared.contains_key(&owner) || s.exclusive == Some(owner);
-            let free = s.exclusive.is_none() && s.waiting.is_empty();
-            if mine || free {
-                *s.shared.entry(owner).or_default() += 1;
-            }
-            mine || free
+    /// Takes a weak lock if nobody has or wants a strong one.
+    fn try_weak(&self, owner: Owner, pid: i32, relation: Relation, mode: Mode) -> bool {
+        let mut queues = self.queues();
+        let queue = queues.entry(relation.number()).or_default();
+        if queue.entries.is_empty() {
+            queue.grant_weak(owner, pid, relation, mode);
+        }
+        queue.entries.is_empty()
+    }
+
+    /// Whether the request would wait for somebody who waits for its own transaction, on this relation.
+    fn would_deadlock(&self, request: &Request) -> bool {
+        let queues = self.queues();
+        let entries = queues.get(&request.relation.number()).into_iter().flat_map(|q| &q.entries);
+        entries.filter(|e| !e.granted && !e.aborted).any(|e| {
+            e.request.relation == request.relation
+                && e.request.mode.conflicts_with(request.holds)
+                && request.mode.conflicts_with(e.request.holds)
         })
     }
 
-    fn try_exclusive(&self, oid: u32, owner: Owner) -> Result<bool, Error> {
-        self.with(oid, |s| {
-            if s.exclusive == Some(owner) {
+    /// Queues a request if it is new, and tells whether nothing stands in its way. With `take` it is granted
+    /// then. Without, it waits at its place in the queue, even if it had been granted.
+    ///
+    /// The request stays until [`TableLocks::release`]. Fails with 40P01 if its wait was aborted.
+    pub(crate) fn ask(&self, owner: Owner, request: &Request, take: bool) -> Result<bool, Error> {
+        let mut queues = self.queues();
+        let queue = queues.entry(request.relation.number()).or_default();
+        let known = queue.position(owner, request.relation, request.mode);
+        let ticket = || self.tickets.fetch_add(1, Ordering::Relaxed) + 1;
+        let at = known.unwrap_or_else(|| queue.enqueue(owner, *request, ticket()));
+        if queue.entries[at].aborted {
+            return Err(deadlock());
+        }
+        let was_granted = queue.entries[at].granted;
+        let is_free = was_granted || queue.is_free_for(at);
+        queue.entries[at].granted = is_free && take;
+        if is_free && take && request.mode.is_weak() {
+            queue.entries.remove(at);
+            queue.grant_weak(owner, request.pid, request.relation, request.mode);
+        } else if was_granted && !take {
+            self.changed.notify_waiters();
+            self.wait_began.notify_one();
+            return Ok(queue.is_free_for(at));
+        } else if known.is_none() && !(is_free && take) {
+            self.wait_began.notify_one();
+        }
+        Ok(is_free)
+    }
+
+    /// Repeats [`TableLocks::ask`] until nothing stands in the way, for `wait_max` at most.
+    pub(crate) async fn wait(
+        &self,
+        owner: Owner,
+        request: &Request,
+        take: bool,
+        wait_max: Duration,
+        timer: &Arc<dyn Timer>,
+    ) -> Result<bool, Error> {
+        let mut timeout = timer.sleep(wait_max);
+        loop {
+            let changed = self.changed.notified();
+            tokio::pin!(changed);
+            changed.as_mut().enable();
+            if self.ask(owner, request, take)? {
                 return Ok(true);
             }
-            if s.exclusive.is_none() && s.shared.keys().all(|o| *o == owner) {
-                s.exclusive = Some(owner);
-                s.waiting.retain(|o| *o != owner);
-                return Ok(true);
+            tokio::select! {
+                biased;
+                () = &mut changed => {}
+                () = &mut timeout => return Ok(false),
             }
-            if s.shared.contains_key(&owner)
-                && s.waiting.iter().any(|w| *w != owner && s.shared.contains_key(w))
-            {
-                s.waiting.retain(|o| *o != owner);
-                return Err(Error::new(SqlState::DEADLOCK_DETECTED, "deadlock detected")
-                    .with_detail("Two transactions that use a table both want to change it."));
-            }
-            if !s.waiting.contains(&owner) {
-                s.waiting.push(owner);
-            }
-            Ok(false)
+        }
+    }
+
+    /// Resolves when a waiter may have become free to go on. It hears of what happens after this call.
+    pub(crate) fn changed(&self) -> tokio::sync::futures::Notified<'_> {
+        self.changed.notified()
+    }
+
+    /// Whether the owner holds this strong lock.
+    pub(crate) fn is_granted(&self, owner: Owner, request: &Request) -> bool {
+        self.queues().get(&request.relation.number()).is_some_and(|queue| {
+            queue.position(owner, request.relation, request.mode).is_some_and(|at| queue.entries[at].granted)
         })
     }
 
-    fn stop_waiting(&self, oid: u32, owner: Owner) {
-        self.with(oid, |s| s.waiting.retain(|o| *o != owner));
-        self.changed.notify_waiters();
-    }
-
-    /// Takes the shared lock; waits while the table is being changed.
-    pub async fn shared(
-        &self,
-        oid: u32,
-        owner: Owner,
-        wait_max: Duration,
-        timer: &Arc<dyn Timer>,
-    ) -> Result<(), Error> {
-        if self.try_shared(oid, owner) {
-            return Ok(());
-        }
-        let mut timeout = timer.sleep(wait_max);
-        loop {
-            let notified = self.changed.notified();
-            tokio::pin!(notified);
-            notified.as_mut().enable();
-            if self.try_shared(oid, owner) {
-                return Ok(());
-            }
-            tokio::select! {
-                biased;
-                () = &mut notified => {}
-                () = &mut timeout => return Err(timed_out()),
-            }
-        }
-    }
-
-    /// Takes the exclusive lock; waits for the transactions that use the table.
-    pub async fn exclusive(
-        &self,
-        oid: u32,
-        owner: Owner,
-        wait_max: Duration,
-        timer: &Arc<dyn Timer>,
-    ) -> Result<(), Error> {
-        if self.try_exclusive(oid, owner)? {
-            return Ok(());
-        }
-        // Dropped at any await (cancel), the request must not stand in the others' way.
-        let guard = Waiting { locks: self, oid, owner };
-        let mut timeout = timer.sleep(wait_max);
-        loop {
-            let notified = self.changed.notified();
-            tokio::pin!(notified);
-            notified.as_mut().enable();
-            if self.try_exclusive(oid, owner)? {
-                std::mem::forget(guard);
-                return Ok(());
-            }
-            tokio::select! {
-                biased;
-                () = &mut notified => {}
-                () = &mut timeout => return Err(timed_out()),
-            }
-        }
-    }
-
-    /// Turns an owner's exclusive lock into a shared one.
-    pub fn downgrade(&self, oid: u32, owner: Owner) {
-        self.with(oid, |s| {
-            if s.exclusive.take_if(|holder| *holder == owner).is_some() {
-                s.shared.entry(owner).or_insert(1);
-            }
-        });
-        self.changed.notify_waiters();
-    }
-
-    /// Gives back everything an owner holds on these tables.
-    pub fn release(&self, owner: Owner, oids: impl IntoIterator<Item = u32>) {
-        let mut wake = false;
-        {
-            let mut tables = self.tables.lock().expect("no panic while the lock is held");
-            for oid in oids {
-                let Some(s) = tables.get_mut(&oid) else { continue };
-                s.shared.remove(&owner);
-                wake |= !s.waiting.is_empty() || s.exclusive == Some(owner);
-                if s.exclusive == Some(owner) {
-                    s.exclusive = None;
-                }
-                if s.shared.is_empty() && s.exclusive.is_none() && s.waiting.is_empty() {
-                    tables.remove(&oid);
+    /// Releases locks of an owner, or withdraws its requests for them.
+    pub(crate) fn release(&self, owner: Owner, locks: impl IntoIterator<Item = (Relation, Mode)>) {
+        let (mut queues, mut wake) = (self.queues(), false);
+        for (relation, mode) in locks {
+            let Some(queue) = queues.get_mut(&relation.number()) else { continue };
+            if let Some(at) = queue.position(owner, relation, mode) {
+                queue.entries.remove(at);
+            } else if let Some((_, modes)) = queue.weak.get_mut(&(owner, relation)) {
+                modes.remove(mode);
+                if modes.is_empty() {
+                    queue.weak.remove(&(owner, relation));
                 }
             }
+            wake = wake || queue.can_advance();
+            if queue.weak.is_empty() && queue.entries.is_empty() {
+                queues.remove(&relation.number());
+            }
         }
+        drop(queues);
         if wake {
             self.changed.notify_waiters();
         }
     }
-}
 
-struct Waiting<'a> {
-    locks: &'a TableLocks,
-    oid: u32,
-    owner: Owner,
-}
+    /// All locks that are held or awaited here.
+    pub fn list(&self) -> Vec<LockEntry> {
+        self.queues().values().flat_map(|q| q.list_holders().chain(q.list_waiters())).collect()
+    }
 
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.locks.stop_waiting(self.oid, self.owner);
+    /// The requests that wait here. One without blockers is free here, and may wait at another gateway.
+    pub fn waits(&self) -> Vec<LockEntry> {
+        self.queues().values().flat_map(Queue::list_waiters).collect()
+    }
+
+    /// Gets a `notify_one` whenever a request begins to wait.
+    pub fn wait_began(&self) -> &Arc<Notify> {
+        &self.wait_began
+    }
+
+    /// Ends a wait with 40P01. False if it is over.
+    pub fn abort_wait(&self, ticket: u64) -> bool {
+        self.change_wait(ticket, |entries, at| entries[at].aborted = true)
+    }
+
+    /// Moves a waiter to the front of its queue. False if its wait is over.
+    pub fn skip_queue(&self, ticket: u64) -> bool {
+        self.change_wait(ticket, |entries, at| {
+            entries[at].rank = (Timestamp::MIN, 0);
+            entries[..=at].rotate_right(1);
+        })
+    }
+
+    fn change_wait(&self, ticket: u64, change: impl FnOnce(&mut [Entry], usize)) -> bool {
+        let mut queues = self.queues();
+        let found = queues.values_mut().find_map(|queue| {
+            let at = queue.entries.iter().position(|e| e.ticket == ticket && !e.granted)?;
+            Some((&mut queue.entries, at))
+        });
+        let Some((entries, at)) = found else { return false };
+        change(entries, at);
+        self.changed.notify_waiters();
+        true
     }
 }
 
 /// 55P03.
 pub(crate) fn timed_out() -> Error {
     Error::new(SqlState::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")
+}
+
+/// 40P01.
+pub(crate) fn deadlock() -> Error {
+    Error::new(SqlState::DEADLOCK_DETECTED, "deadlock detected")
+        .with_detail("The statement waits for a table that is locked by a transaction that waits for it.")
 }

@@ -6,7 +6,10 @@
 //!                                               4 Sequence oid, epoch, base
 //!                                               5 Notified commit timestamp (cluster version 2)
 //!                                              16 Vacate   oid of a database, force
-//!     answer    version, kind                  1 Frozen   2 Waiting   3 Lost   4 Done
+//!                                              17 Lock     id, step, until, wait_ms (cluster version 3)
+//!     answer    version, kind                  1 Frozen   2 Waiting   3 Lost   4 Done   17 Deadlock
+//!     step      number, held, u8 (0 no request, 1 queue, 2 take), then the request:
+//!               database, oid, mode u8, modes held u8, pid, since
 //!
 //! First byte: the version of the encoding ([`VERSION`]). Varints and length-checked fields of
 //! `isochrone_base::codec`; a reader that meets a version or a kind it does not know refuses the message. Bytes from
@@ -15,15 +18,41 @@
 use isochrone_base::codec::{DecodeError, Reader, put_ts, put_txn, put_u64};
 use isochrone_base::{Bytes, Timestamp, TxnId};
 
+use crate::locks::{Mode, Modes, Relation, Request};
+
 /// Version of the encoding written today.
 pub const VERSION: u8 = 1;
 /// Tables one message may name; more are refused.
 pub const TABLES_MAX: usize = 10_000;
 
+/// What a transaction wants of the other gateways' lock tables now.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct LockStep {
+    /// Rises with every step, so that a late message changes nothing.
+    pub number: u64,
+    /// So many of its locks must be held, from the first on. Later ones are released.
+    pub held: u32,
+    /// The next lock.
+    pub wanted: Option<Request>,
+    /// Grant it if it is free. Otherwise the request only keeps its place in the queue.
+    pub take: bool,
+}
+
 /// From one gateway to all others. `id` is the id of the DDL transaction's attempt.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Message {
-    /// Keep these tables (oids) from everybody until this timestamp is past. `held`: they must be frozen already.
+    /// Take, keep and release table locks. They are kept until this timestamp is past.
+    Lock {
+        /// Who locks.
+        id: TxnId,
+        /// What it wants.
+        step: LockStep,
+        /// The freeze's end.
+        until: Timestamp,
+        /// Answer after this many milliseconds, if not before.
+        wait_ms: u64,
+    },
+    /// At cluster version 2: keep these tables (by their numbers) from everybody until this timestamp is past.
     Freeze {
         /// Who freezes.
         id: TxnId,
@@ -80,6 +109,8 @@ pub enum Answer {
     Waiting,
     /// Freeze: what should be held is not; the transaction must not commit.
     Lost,
+    /// Lock: the wait was chosen to end a deadlock.
+    Deadlock,
     /// Everything else: done.
     Done,
 }
@@ -99,6 +130,32 @@ fn get_tables(r: &mut Reader) -> Result<Vec<u32>, DecodeError> {
     (0..n).map(|_| r.u32()).collect()
 }
 
+fn put_step(out: &mut Vec<u8>, step: &LockStep) {
+    put_u64(out, step.number);
+    put_u64(out, step.held.into());
+    let Some(request) = &step.wanted else { return out.push(0) };
+    out.push(1 + u8::from(step.take));
+    put_u64(out, request.relation.database.into());
+    put_u64(out, request.relation.oid.into());
+    out.extend([request.mode as u8, request.holds.0]);
+    put_u64(out, request.pid.cast_unsigned().into());
+    put_ts(out, request.since);
+}
+
+fn get_step(r: &mut Reader) -> Result<LockStep, DecodeError> {
+    let step = LockStep { number: r.u64()?, held: r.u32()?, wanted: None, take: false };
+    let take = match r.u8()? {
+        0 => return Ok(step),
+        kind @ (1 | 2) => kind == 2,
+        _ => return Err(DecodeError::Invalid("kind of step")),
+    };
+    let relation = Relation { database: r.u32()?, oid: r.u32()? };
+    let mode = Mode::ALL.get(usize::from(r.u8()?)).copied().filter(|mode| !mode.is_weak());
+    let (mode, holds) = (mode.ok_or(DecodeError::Invalid("lock mode"))?, Modes(r.u8()?));
+    let request = Request { relation, mode, holds, pid: r.u32()?.cast_signed(), since: r.ts()? };
+    Ok(LockStep { wanted: Some(request), take, ..step })
+}
+
 impl Message {
     /// As bytes.
     pub fn encode(&self) -> Bytes {
@@ -109,6 +166,13 @@ impl Message {
                 put_txn(&mut out, *id);
                 put_tables(&mut out, held);
                 put_tables(&mut out, more);
+                put_ts(&mut out, *until);
+                put_u64(&mut out, *wait_ms);
+            }
+            Message::Lock { id, step, until, wait_ms } => {
+                out.push(17);
+                put_txn(&mut out, *id);
+                put_step(&mut out, step);
                 put_ts(&mut out, *until);
                 put_u64(&mut out, *wait_ms);
             }
@@ -154,6 +218,7 @@ impl Message {
             },
             2 => Message::Publish { id: r.txn()?, version: r.u64()? },
             16 => Message::Vacate { database: r.u32()?, force: r.u8()? == 1 },
+            17 => Message::Lock { id: r.txn()?, step: get_step(&mut r)?, until: r.ts()?, wait_ms: r.u64()? },
             3 => Message::Release { id: r.txn()? },
             4 => {
                 let (oid, epoch) = (r.u32()?, r.u64()?);
@@ -176,6 +241,7 @@ impl Answer {
             Answer::Waiting => 2,
             Answer::Lost => 3,
             Answer::Done => 4,
+            Answer::Deadlock => 17,
         };
         vec![VERSION, kind].into()
     }
@@ -188,6 +254,7 @@ impl Answer {
             2 => Answer::Waiting,
             3 => Answer::Lost,
             4 => Answer::Done,
+            17 => Answer::Deadlock,
             _ => return Err(DecodeError::Invalid("kind of answer")),
         };
         r.finish()?;
@@ -209,7 +276,12 @@ mod tests {
 
     fn all() -> Vec<Message> {
         let id = TxnId(7 << 100);
+        let (relation, holds) = (Relation { database: 5, oid: 16_384 }, Mode::RowShare.into());
+        let request = Request { relation, mode: Mode::Share, pid: 1 << 20, since: Timestamp(98), holds };
+        let lock = |step| Message::Lock { id, step, until: Timestamp(99), wait_ms: 250 };
         vec![
+            lock(LockStep { number: 3, held: 1, wanted: Some(request), take: true }),
+            lock(LockStep::default()),
             Message::Freeze {
                 id,
                 held: vec![16_384, 5],
@@ -236,7 +308,7 @@ mod tests {
             other[0] = 9;
             assert!(Message::decode(other.into()).is_err());
         }
-        for a in [Answer::Frozen, Answer::Waiting, Answer::Lost, Answer::Done] {
+        for a in [Answer::Frozen, Answer::Waiting, Answer::Lost, Answer::Done, Answer::Deadlock] {
             assert_eq!(Answer::decode(a.encode()), Ok(a));
         }
         assert!(Answer::decode(vec![VERSION, 5].into()).is_err());
@@ -244,7 +316,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn garbage_never_panics(b: Vec<u8>, which in 0usize..5, at: usize, to: u8) {
+        fn garbage_never_panics(b: Vec<u8>, which in 0..all().len(), at: usize, to: u8) {
             let _ = Answer::decode(b.clone().into());
             let _ = Message::decode(b.into());
             let mut m = all()[which].encode().to_vec();

@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use isochrone_base::{Key, KeyRange, Timestamp, Value, bank, version};
 use isochrone_catalog::database::Database;
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::locks::{Owner, TABLE_LOCK_WAIT_MAX, lock_id};
+use isochrone_catalog::locks::{Mode, Relation, TxnLocks};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::{BATCH_ROWS, RowCodec, index_range};
 use isochrone_kv::{self as kv, Backfill, BoxFuture, Lock, ScanOptions, Snapshot, Sorter, TxnOptions};
@@ -49,11 +49,11 @@ pub fn build_index_online<'a>(
 ) -> BoxFuture<'a, Result<(), Error>> {
     Box::pin(async move {
         let progress = activity.begins_index(online.table_oid, online.index_id, true);
-        let (owner, database) = (db.next_owner(), catalog.names().ok_or_else(gone)?.snapshot.database);
+        let (pid, database) = (activity.entry().pid, catalog.names().ok_or_else(gone)?.snapshot.database);
         let (table, at) = find(db, database, online)?;
         let table_id = table.table_id;
         let builder =
-            Builder { db, online, catalog, settings, rows_done: &progress.rows, owner, database, table_id };
+            Builder { db, online, catalog, settings, rows_done: &progress.rows, pid, database, table_id };
         let Some(rest) = builder.index_some(&index_range(table_id, 0), &mut { FIRST_ROWS }).await? else {
             return Ok(());
         };
@@ -102,7 +102,7 @@ struct Builder<'a> {
     catalog: &'a dyn CatalogView,
     settings: &'a Settings,
     rows_done: &'a AtomicU64,
-    owner: Owner,
+    pid: i32,
     database: u32,
     table_id: u32,
 }
@@ -110,13 +110,12 @@ struct Builder<'a> {
 /// The shared lock on a table, for one batch.
 struct InUse<'a> {
     db: &'a Database,
-    owner: Owner,
-    lock: u32,
+    locks: TxnLocks,
 }
 
 impl Drop for InUse<'_> {
     fn drop(&mut self) {
-        self.db.locks().release(self.owner, [self.lock]);
+        self.locks.release(self.db);
     }
 }
 
@@ -131,14 +130,14 @@ struct Batch<'a> {
 impl Builder<'_> {
     /// `None` after TRUNCATE or a rewrite: whatever is under the new id was written with the index.
     async fn begin_batch(&self) -> Result<Option<Batch<'_>>, Error> {
-        let (db, owner, lock) = (self.db, self.owner, lock_id(self.database, self.online.table_oid));
+        let (db, relation) = (self.db, Relation { database: self.database, oid: self.online.table_oid });
         for _ in 0..ATTEMPTS_MAX {
             self.settings.interrupt.check()?;
             tokio::task::yield_now().await;
             let losses = db.catalog().losses();
             db.settle().await?;
-            db.locks().shared(lock, owner, TABLE_LOCK_WAIT_MAX, db.timer()).await?;
-            let in_use = InUse { db, owner, lock };
+            let mut in_use = InUse { db, locks: TxnLocks::new(self.pid) };
+            in_use.locks.acquire(db, relation, Mode::AccessShare, kv::LOCK_WAIT_MAX).await?;
             let max_ts = match db.lease_of(losses).await {
                 Ok(max_ts) if !db.catalog().is_stale() => max_ts,
                 Err(e) if !e.is_retryable() => return Err(e),

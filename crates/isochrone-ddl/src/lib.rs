@@ -62,7 +62,7 @@ use isochrone_catalog::descriptor::{
     ExtensionDescriptor, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
 use isochrone_catalog::gateways::Hold;
-use isochrone_catalog::locks::{Owner, lock_id};
+use isochrone_catalog::locks::{Mode, Relation, TxnLocks};
 use isochrone_catalog::rows::check_forms;
 use isochrone_catalog::session_state::InDatabase;
 use isochrone_catalog::snapshot::PUBLIC_OID;
@@ -115,10 +115,6 @@ pub struct DdlState {
     pub unchanged: Option<Arc<CatalogSnapshot>>,
     /// It holds the catalog lock, or has asked for it.
     pub catalog_locked: bool,
-    /// The table locks that it holds in exclusive mode and that `hold` covers at other gateways.
-    pub frozen: BTreeSet<u32>,
-    /// A rollback to a savepoint has released an earlier `hold`.
-    pub hold_released: bool,
     /// The session's temporary schema, as the transaction has it.
     pub temporary: Option<Arc<TemporarySchema>>,
     /// Temporary schemas that it discarded: their rows are removed after its end.
@@ -134,8 +130,6 @@ pub struct DdlState {
 
     /// Tables (oids) made by this transaction: no other gateway can use them.
     pub made: BTreeSet<u32>,
-    /// What other gateways keep for this transaction, once it locked a table.
-    pub hold: Option<Hold>,
     /// Tables (oids) that DML of this transaction wrote through its buffer.
     pub dirty: BTreeSet<u32>,
     /// Checks of foreign keys that wait for COMMIT.
@@ -201,10 +195,8 @@ pub struct DdlContext<'a> {
     pub txn: &'a mut dyn KvTxn,
     /// See [`DdlState`].
     pub state: &'a mut DdlState,
-    /// The owner of table locks.
-    pub owner: Owner,
-    /// Tables locked by this transaction.
-    pub locked: &'a mut BTreeSet<u32>,
+    /// Its table locks.
+    pub locks: &'a mut TxnLocks,
     /// What others see of the session.
     pub activity: &'a isochrone_sched::Activity,
     /// Longest wait for a table lock.
@@ -437,29 +429,18 @@ impl DdlContext<'_> {
             Box::pin(self.lock_catalog()).await?;
         }
         self.keep_overlay();
-        let lock = lock_id(self.database.oid, oid);
-        self.locked.insert(lock);
+        let (relation, mode) = (Relation { database: self.database.oid, oid }, Mode::AccessExclusive);
         let _wait = self.activity.waits_for(isochrone_sched::Wait::Table);
-        self.db.locks().exclusive(lock, self.owner, self.lock_wait, self.db.timer()).await?;
-        if !self.state.made.contains(&oid) {
-            self.state.frozen.insert(lock);
-            let hold = self.state.hold.get_or_insert_with(|| {
-                // Other gateways refuse the id of a hold that has ended (GW5).
-                let id = match self.state.hold_released {
-                    true => self.db.store().begin(Default::default()).id(),
-                    false => self.txn.id(),
-                };
-                Hold::new(self.db, id)
-            });
-            hold.add(lock, self.lock_wait).await?;
+        match self.state.made.contains(&oid) {
+            true => self.locks.acquire_here(self.db, relation, mode, self.lock_wait).await,
+            false => self.locks.acquire(self.db, relation, mode, self.lock_wait).await,
         }
-        Ok(())
     }
 
     /// In long work on locked tables, now and then: do other gateways still keep them, and is the statement to go on?
     pub(crate) fn check_hold(&self) -> Result<(), Error> {
         self.settings.interrupt.check()?;
-        self.state.hold.as_ref().map_or(Ok(()), Hold::check)
+        self.locks.hold().map_or(Ok(()), Hold::check)
     }
 
     /// A table as it is now.

@@ -4,14 +4,13 @@
 use std::sync::Arc;
 
 use isochrone_catalog::SessionView;
-use isochrone_catalog::locks::lock_id;
+use isochrone_catalog::locks::Mode;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::store::was_the_same;
 use isochrone_exec::{Cursor, ExecContext, run_to_sink};
 use isochrone_kv::{Isolation, StatementSnapshot};
 use isochrone_pgwire::face::{Outcome, OutputColumn, RowSink, TxnStatus};
 use isochrone_plan::{Plan, PlanKind};
-use isochrone_sched::Wait;
 use isochrone_syntax::stack::Tree;
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState, Type};
 use sqlparser::ast;
@@ -20,7 +19,7 @@ use super::as_of::{self, AsOf};
 use super::plans::{self, PlanRef, Prepared};
 use super::portal::{Portal, PortalState};
 use super::utility::{Explain, Statement};
-use super::{Session, run};
+use super::{Session, lock_table, run};
 
 /// How often a statement is planned again because the catalog changed while it waited for its tables.
 const REPLANS_MAX: usize = 100;
@@ -33,6 +32,8 @@ pub struct Planned {
     pub plan: Arc<Plan>,
     /// The table it writes.
     pub writes: Option<u32>,
+    /// The relations that it uses, each with the mode of its lock.
+    pub(super) locks: Vec<(u32, Mode)>,
     /// The time that it asks for.
     pub as_of: Option<AsOf>,
     /// The plan that has taken its place, under newer statistics.
@@ -88,7 +89,8 @@ pub fn make_plan(
     let writes = plan.kind.target().or_else(|| plan.changes.first()?.1.target());
     // The parser's tree comes from the text without the clause.
     let as_of = as_of::find(text)?.map(|(as_of, _)| as_of);
-    Ok(Arc::new(Planned { plan, writes, as_of, successor: Default::default() }))
+    let locks = lock_table::locks_of(&plan, view.snapshot());
+    Ok(Arc::new(Planned { plan, writes, locks, as_of, successor: Default::default() }))
 }
 
 impl Session {
@@ -170,19 +172,8 @@ impl Session {
             self.db.settle().await?;
             let mut reference = self.current_plan(prepared)?;
             reference.plan.permitted()?;
-            let wait = self.table_lock_wait();
-            let db = self.db.clone();
-            let owner = self.owner();
             // The transaction begins, and takes its snapshot, only when the tables are locked.
-            for oid in reference.plan.tables() {
-                let id = lock_id(self.database.oid, *oid);
-                if !self.holds(id) {
-                    let waiting = self.activity.waits_for(Wait::Table);
-                    db.locks().shared(id, owner, wait, db.timer()).await?;
-                    drop(waiting);
-                    self.keep_locks(id);
-                }
-            }
+            self.lock_relations(&reference.plan).await?;
             if !reference.plan.statistics.is_empty() {
                 reference.plan =
                     Box::pin(self.follow_statistics(prepared, reference.plan, reference.stamp)).await?;
@@ -352,7 +343,7 @@ impl Session {
             }
             PortalState::Running(running) => {
                 // A rollback to a savepoint may have released its locks.
-                let is_locked = |oid: &u32| self.holds(lock_id(self.database.oid, *oid));
+                let is_locked = |oid: &u32| self.locks.holds(self.relation(*oid));
                 if !running.planned.tables().iter().all(is_locked) {
                     return Err(Error::new(
                         SqlState::INVALID_CURSOR_STATE,

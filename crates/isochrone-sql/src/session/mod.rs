@@ -5,7 +5,7 @@
 //! Clients drive a session through `portal`: parse, bind, execute, sync, or a script step by step.
 //!
 //! Invariants
-//!   SE1  A transaction holds a shared lock on every table it used until it has ended, and its plans were made under
+//!   SE1  A transaction holds a lock on every table it used until it has ended, and its plans were made under
 //!        a catalog that still holds when the lock was got ([`isochrone_catalog::locks`]), under a schema lease that is
 //!        unbroken from before those plans to the transaction's commit timestamp ([`isochrone_catalog::gateways`]).
 //!   SE2  A statement is run again by the session only while nothing of it can have reached the client, and nothing
@@ -29,6 +29,7 @@ mod engine;
 pub(crate) mod frontend;
 mod host;
 mod listen;
+mod lock_table;
 mod log;
 mod login;
 mod nested;
@@ -44,6 +45,7 @@ mod redact;
 mod roles;
 mod routines;
 mod run;
+mod savepoints;
 mod select_into;
 mod shapes;
 mod snapshots;
@@ -62,6 +64,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::advisory::{Claims, SessionAdvisory};
 use isochrone_catalog::database::Database;
+use isochrone_catalog::locks::TxnLocks;
 use isochrone_catalog::notify::Listener;
 use isochrone_catalog::sequences::SessionSequences;
 use isochrone_catalog::session_state::{InDatabase, SessionShared};
@@ -111,6 +114,9 @@ pub struct Session {
     current: statement::CurrentStatement,
     txn: Option<Txn>,
     next_txn: next_txn::NextTxn,
+    /// Table locks and savepoints may come before `txn`, which takes the snapshot.
+    locks: TxnLocks,
+    saves: Vec<savepoints::Save>,
     /// As the last commit left it.
     temporary: Option<Arc<TemporarySchema>>,
     block: block::Block,
@@ -176,6 +182,8 @@ impl Session {
             current: Default::default(),
             txn: None,
             next_txn: Default::default(),
+            locks: TxnLocks::new(pid),
+            saves: Vec::new(),
             temporary: None,
             block: block::Block::new(),
             seen: isochrone_base::Timestamp::MIN,

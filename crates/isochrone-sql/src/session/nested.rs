@@ -9,7 +9,6 @@
 use std::sync::Arc;
 
 use isochrone_catalog::Names;
-use isochrone_catalog::locks::lock_id;
 use isochrone_catalog::routines::call::Call;
 use isochrone_catalog::settings::{Definer, parse_bool};
 use isochrone_catalog::variables::Variables;
@@ -17,10 +16,8 @@ use isochrone_exec::host::Running;
 use isochrone_exec::{Cursor, ExecContext, Host, HostSession, RunOutcome};
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Outcome, RowSink, TxnStatus};
-use isochrone_plan::Plan;
 use isochrone_plan::eval::{EvalCx, RowRef, eval};
 use isochrone_plan::expr::Expr;
-use isochrone_sched::Wait;
 use isochrone_syntax::script;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::{Datum, Error, EvalContext, Settings, SqlState};
@@ -230,18 +227,9 @@ impl Session {
     }
 
     /// SE1 for an inner statement. True if it has locked a table: the catalog may have changed before.
-    pub(crate) async fn lock_nested(&mut self, plan: &Plan) -> Result<bool, Error> {
+    pub(crate) async fn lock_nested(&mut self, plan: &Planned) -> Result<bool, Error> {
         plan.permitted()?;
-        let (db, activity, mut locked) = (self.db.clone(), self.activity.clone(), false);
-        for oid in plan.tables() {
-            let id = lock_id(self.database.oid, *oid);
-            if !self.holds(id) {
-                let _waiting = activity.waits_for(Wait::Table);
-                db.locks().shared(id, self.owner(), self.table_lock_wait(), db.timer()).await?;
-                self.keep_locks(id);
-                locked = true;
-            }
-        }
+        let (db, locked) = (self.db.clone(), self.lock_relations(plan).await?);
         db.settle().await?;
         self.same_lease(db.catalog().losses()).map(|()| locked)
     }

@@ -175,7 +175,7 @@ impl Session {
         let start = (self.notices.mark(), self.settings.mark(), self.cursors.declared);
         if let Statement::Query(_) = statement {
             let fresh = matches!(portal.state, PortalState::Start);
-            let first = fresh && self.txn.as_ref().is_none_or(|t| t.statements == 0);
+            let first = fresh && self.is_first_statement();
             let mut attempt = 0;
             loop {
                 let locked = if attempt > 0 { Box::pin(self.lock_rows_first(portal)).await } else { Ok(()) };
@@ -205,7 +205,7 @@ impl Session {
                 }
             }
         }
-        let first = self.txn.as_ref().is_none_or(|t| t.statements == 0);
+        let first = self.is_first_statement();
         let alone = last && self.block.status == TxnStatus::Idle;
         let mut attempt = 0;
         loop {
@@ -287,6 +287,7 @@ impl Session {
                 }
                 self.rollback();
                 self.claims.settled().await;
+                self.locks.released(&self.db).await;
                 self.begin_chained(modes)?;
                 tag("ROLLBACK")
             }
@@ -301,6 +302,7 @@ impl Session {
             Statement::RollbackTo(name) => {
                 self.rollback_to(name)?;
                 self.claims.settled().await;
+                self.locks.released(&self.db).await;
                 tag("ROLLBACK")
             }
             Statement::SetTransaction(modes) => {
@@ -380,7 +382,9 @@ impl Session {
                 let rows = work.await?;
                 self.start_rows(portal, rows, &statement.tag, rows_max, sink).await
             }
-            Statement::Lock(lock) => self.lock_tables(lock, last).await.and_then(|()| tag("LOCK TABLE")),
+            Statement::Lock(lock) => {
+                Box::pin(self.lock_tables(lock, last)).await.and_then(|()| tag("LOCK TABLE"))
+            }
             Statement::Access(access) => {
                 self.with_ddl(Job::Access(access)).await.and_then(|_| tag(&access.tag))
             }
@@ -753,8 +757,7 @@ impl Session {
             db: &db,
             txn: &mut *txn.kv,
             state: &mut txn.ddl,
-            owner: txn.owner,
-            locked: &mut txn.locked,
+            locks: &mut self.locks,
             lock_wait,
             notices: &mut notices,
             path: &path,
@@ -956,7 +959,7 @@ pub(super) enum Job<'a> {
     BeforeCommit,
     LockCatalog,
     Comment(&'a isochrone_ddl::Comment),
-    Lock(&'a Name),
+    BeforeLock(&'a Name),
     BeforeTruncate(&'a Name),
     Routine(&'a RoutineStatement, &'a Settings),
     Database(&'a isochrone_ddl::DatabaseStatement),
@@ -978,7 +981,10 @@ pub(super) enum Made {
 impl Job<'_> {
     /// Whether it is one step of a statement, which relies on the catalog lock even if it changes nothing.
     fn is_step(&self) -> bool {
-        matches!(self, Job::BeforeTruncate(_) | Job::FinishIndex(_) | Job::AbandonIndex(_))
+        matches!(
+            self,
+            Job::BeforeLock(_) | Job::BeforeTruncate(_) | Job::FinishIndex(_) | Job::AbandonIndex(_)
+        )
     }
 
     /// The statement's first words.
@@ -992,7 +998,7 @@ impl Job<'_> {
             Job::Comment(_) => "COMMENT".to_string(),
             Job::BeforeTruncate(_) => "TRUNCATE TABLE".to_string(),
             Job::Routine(statement, _) => statement.tag.clone(),
-            Job::Lock(_) => "LOCK TABLE".to_string(),
+            Job::BeforeLock(_) => "LOCK TABLE".to_string(),
             Job::BeforeCommit | Job::LockCatalog => "COMMIT".to_string(),
             Job::Access(access) => access.tag.clone(),
             Job::RowEstimate(..) => "ANALYZE".to_string(),
@@ -1034,9 +1040,8 @@ impl Job<'_> {
             Job::Routine(statement, settings) => {
                 Made::Routine(isochrone_ddl::routine::run(ctx, statement, settings).await?)
             }
-            Job::Lock(name) => {
-                ctx.begin_with(name, Need::Privilege("wdD")).await?;
-                ctx.lock_named(name).await.map(|_| Made::Nothing)?
+            Job::BeforeLock(name) => {
+                ctx.begin_with(name, Need::Privilege("wdD")).await.map(|()| Made::Nothing)?
             }
             Job::RowEstimate(oid, rows) => {
                 isochrone_ddl::set_row_estimate(ctx, oid, rows).await?;

@@ -1,13 +1,6 @@
-//! What a transaction says about its tables: SET CONSTRAINTS with the checks that it defers, and LOCK TABLE.
-//!
-//! Tables have two lock modes ([`isochrone_catalog::locks`]). ACCESS SHARE, ROW SHARE and ROW EXCLUSIVE are the shared one; all
-//! others are ACCESS EXCLUSIVE, and wait for schema changes as a schema change does.
-
-use std::time::Duration;
+//! What a transaction says about its tables: SET CONSTRAINTS with the checks that it defers.
 
 use isochrone_catalog::Names;
-use isochrone_catalog::grants::Kind;
-use isochrone_catalog::locks::lock_id;
 use isochrone_catalog::snapshot::index_oid;
 use isochrone_ddl::temporary;
 use isochrone_exec::checks::Checker;
@@ -20,17 +13,7 @@ use super::Session;
 use super::run::Job;
 use super::utility::{Statement, Tokens};
 
-/// LOCK TABLE.
-#[derive(Clone, Debug)]
-pub struct LockTables {
-    tables: Vec<Name>,
-    exclusive: bool,
-    /// Of a shared mode: one of these is needed.
-    privileges: &'static str,
-    nowait: bool,
-}
-
-fn names(t: &mut Tokens) -> Result<Vec<Name>, Error> {
+pub(super) fn names(t: &mut Tokens) -> Result<Vec<Name>, Error> {
     let mut names = Vec::new();
     loop {
         let _ = t.eat(&["only"]);
@@ -49,37 +32,6 @@ pub(super) fn set_constraints(t: &mut Tokens) -> Result<Statement, Error> {
         t.expect(&["immediate"])?;
     }
     Ok(Statement::SetConstraints(names, deferred))
-}
-
-/// `LOCK [TABLE] name, .. [IN mode MODE] [NOWAIT]`
-pub(super) fn lock(t: &mut Tokens) -> Result<Statement, Error> {
-    const SHARED: [&[&str]; 3] = [&["access", "share"], &["row", "share"], &["row", "exclusive"]];
-    const EXCLUSIVE: [&[&str]; 5] = [
-        &["share", "update", "exclusive"],
-        &["share", "row", "exclusive"],
-        &["share"],
-        &["exclusive"],
-        &["access", "exclusive"],
-    ];
-    let _ = t.eat(&["table"]);
-    let (tables, mut exclusive) = (names(t)?, true);
-    let privileges = match [t.word_at(1), t.word_at(2)].each_ref().map(Option::as_deref) {
-        [Some("access"), _] => "r",
-        [_, Some("exclusive")] => "awdD",
-        _ => "wdD",
-    };
-    if t.eat(&["in"]) {
-        exclusive = !SHARED.iter().any(|mode| t.eat(mode));
-        if exclusive && !EXCLUSIVE.iter().any(|mode| t.eat(mode)) {
-            return Err(t.unexpected());
-        }
-        t.expect(&["mode"])?;
-    }
-    let nowait = t.eat(&["nowait"]);
-    if nowait && exclusive {
-        return Err(Error::unsupported("LOCK TABLE .. NOWAIT in this mode"));
-    }
-    Ok(Statement::Lock(LockTables { tables, exclusive, privileges, nowait }))
 }
 
 /// Oids of the foreign keys and unique indexes of that name, in the first schema that has such a constraint.
@@ -116,7 +68,7 @@ fn constraints(names: &Names, name: &Name, deferred: bool) -> Result<Vec<u32>, E
 
 impl Session {
     /// Is the statement a transaction by itself?
-    fn is_alone(&self, last: bool) -> bool {
+    pub(super) fn is_alone(&self, last: bool) -> bool {
         last && !self.in_block() && self.txn.is_none()
     }
 
@@ -173,29 +125,5 @@ impl Session {
             return Ok(());
         }
         temporary::discard(&mut self.transaction().ddl)
-    }
-
-    pub(super) async fn lock_tables(&mut self, lock: &LockTables, last: bool) -> Result<(), Error> {
-        if self.is_alone(last) {
-            return Err(Error::new(
-                SqlState::NO_ACTIVE_SQL_TRANSACTION,
-                "LOCK TABLE can only be used in transaction blocks",
-            ));
-        }
-        let wait = if lock.nowait { Duration::ZERO } else { self.table_lock_wait() };
-        for name in &lock.tables {
-            self.settings.eval().interrupt.check()?;
-            if lock.exclusive {
-                self.with_ddl(Job::Lock(name)).await?;
-                continue;
-            }
-            let names = self.names();
-            names.require_usage(name)?;
-            names.require(names.get(name)?.oid(), Kind::Table, lock.privileges)?;
-            let (oid, owner) = (lock_id(self.database.oid, self.names().get(name)?.oid()), self.owner());
-            self.db.locks().shared(oid, owner, wait, self.db.timer()).await?;
-            self.keep_locks(oid);
-        }
-        Ok(())
     }
 }

@@ -1,9 +1,8 @@
-//! A session's transaction: begun at its first statement, retried, committed, rolled back, marked by savepoints.
+//! A session's transaction: begun at its first statement, retried, committed, rolled back.
 //!
 //! At COMMIT it gets the highest timestamp it may commit at: the end of the schema lease as it is then, if the lease
 //! was never lost since the transaction's first plan was made, and for DDL the end of what other gateways keep for it.
 
-use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -13,21 +12,19 @@ use std::time::Duration;
 use isochrone_base::keyspace::{index_prefix, table_range};
 use isochrone_base::{KeyRange, Timestamp};
 use isochrone_catalog::database::Database;
-use isochrone_catalog::gateways::{self, FREEZE_FOR};
-use isochrone_catalog::locks::{Owner, TABLE_LOCK_WAIT_MAX};
-use isochrone_catalog::settings::{Freshness, Mark};
-use isochrone_catalog::store::version_key;
+use isochrone_catalog::gateways::{self, FREEZE_FOR, Hold};
+use isochrone_catalog::locks::{Owner, TxnLocks};
+use isochrone_catalog::settings::Freshness;
 use isochrone_catalog::temporary::remove_sequence;
-use isochrone_ddl::{Action, DdlMark, DdlState};
-use isochrone_kv::{self as kv, BoxFuture, ClockWaits, Isolation, KvTxn, Savepoint, Snapshot, TxnOptions};
+use isochrone_ddl::{Action, DdlState};
+use isochrone_kv::{self as kv, BoxFuture, ClockWaits, Isolation, KvTxn, Snapshot, TxnOptions};
 use isochrone_log::retention::defer_clear;
 use isochrone_pgwire::face::TxnStatus;
 use isochrone_sched::{CancelHandle, Wait};
-use isochrone_types::store_error::{kv_error, survives_savepoint};
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use super::engine::Planned;
-use super::nested::BLOCK;
 use super::run::Job;
 use super::statement::COMMIT_PATIENCE;
 use super::{AsOf, Session};
@@ -40,29 +37,10 @@ pub const RETRIES_MAX: u32 = 40;
 const BACKOFF_MIN: Duration = Duration::from_micros(500);
 /// The longest wait before a retry.
 const BACKOFF_MAX: Duration = Duration::from_millis(100);
-/// Savepoints of one transaction; one more is refused with 54000.
-const SAVEPOINTS_MAX: usize = 10_000;
 
 /// Locks of a transaction whose outcome is unknown are kept no longer than this; above the time that a prepare may be
 /// under way. Matters in a cluster of one, where nothing else bounds its commit timestamp.
 const UNKNOWN_HOLD_MAX: Duration = Duration::from_secs(20);
-
-struct Save {
-    name: String,
-    kv: Savepoint,
-    ddl: DdlMark,
-    settings: Mark,
-    /// Advisory locks.
-    claims: usize,
-    /// Cursors that had been declared.
-    declared: u64,
-    channels: isochrone_catalog::notify::channels::Mark,
-    /// The table locks that were held.
-    locked: BTreeSet<u32>,
-    catalog_locked: bool,
-    /// Other gateways kept tables frozen for the transaction.
-    had_hold: bool,
-}
 
 /// What a transaction holds.
 pub(super) struct Txn {
@@ -72,8 +50,6 @@ pub(super) struct Txn {
     pub owner: Owner,
     /// How often the schema lease had been lost when the transaction's first plan was made.
     pub losses: u64,
-    /// Tables it holds locks on.
-    pub locked: BTreeSet<u32>,
     pub ddl: DdlState,
     /// R24: how long it waited for the clock.
     pub waits: Option<ClockWaits>,
@@ -82,36 +58,12 @@ pub(super) struct Txn {
     pub fixed: bool,
     /// An implicit transaction of one statement, which asked for what it reads; with its AS OF SYSTEM TIME, if it had one.
     own: Option<Option<AsOf>>,
-    saves: Vec<Save>,
     /// The highest commit timestamp that its notifications allow.
     pub notify_deadline: Timestamp,
     /// Statements that ran to their end.
     pub statements: u32,
     /// The store has given up on it.
-    dead: bool,
-}
-
-impl Txn {
-    /// Undoes the writes and the DDL since a savepoint, and releases the catalog and table locks taken since.
-    fn undo_to(&mut self, at: usize, db: &Database) -> &Save {
-        self.saves.truncate(at + 1);
-        let save = &self.saves[at];
-        self.kv.rollback_to(save.kv);
-        self.ddl.restore(save.ddl.clone());
-        // Other gateways release a hold only as a whole: an older one keeps the tables that were added to it.
-        if !save.had_hold {
-            self.ddl.hold_released |= self.ddl.hold.take().is_some();
-            for lock in std::mem::take(&mut self.ddl.frozen) {
-                db.locks().downgrade(lock, self.owner);
-            }
-        }
-        let is_newer = |lock: &u32| !save.locked.contains(lock) && !self.ddl.frozen.contains(lock);
-        db.locks().release(self.owner, self.locked.extract_if(.., is_newer));
-        if !save.catalog_locked && std::mem::take(&mut self.ddl.catalog_locked) {
-            self.kv.release(&version_key());
-        }
-        save
-    }
+    pub dead: bool,
 }
 
 impl Session {
@@ -127,7 +79,7 @@ impl Session {
             let max_ts = self.db.store().schema_lease();
             let mut options = TxnOptions {
                 isolation,
-                read_only,
+                read_only: fixed || self.stays_read_only(),
                 max_ts,
                 snapshot,
                 external: waits.clone(),
@@ -146,19 +98,18 @@ impl Session {
                 kv: self.db.store().begin(options),
                 isolation,
                 read_only,
-                owner: self.next_txn.owner.take().unwrap_or_else(|| self.db.next_owner()),
+                owner: self.locks.owner(&self.db),
                 losses,
-                locked: std::mem::take(&mut self.next_txn.locked),
                 ddl: DdlState { isolation, temporary: self.temporary.clone(), ..DdlState::default() },
                 waits,
                 committed,
                 fixed,
                 own: self.next_txn.own.take(),
-                saves: Vec::new(),
                 notify_deadline: Timestamp::MAX,
                 statements: 0,
                 dead: false,
             });
+            self.mark_early_savepoints();
         }
         self.txn.as_mut().expect("it was just begun")
     }
@@ -172,7 +123,7 @@ impl Session {
             return Snapshot::At(ts);
         }
         let deferrable = self.block.deferrable(&self.settings);
-        match deferrable && self.block.read_only(&self.settings) && isolation == Isolation::Serializable {
+        match deferrable && self.stays_read_only() && isolation == Isolation::Serializable {
             true => Snapshot::Settled,
             false => Snapshot::Now,
         }
@@ -232,9 +183,8 @@ impl Session {
             return Ok(());
         }
         let freshness = self.settings.read_freshness();
-        let may = planned.is_read_only()
-            && !planned.tables().is_empty()
-            && (!in_block || self.block.read_only(&self.settings));
+        let may =
+            planned.is_read_only() && !planned.tables().is_empty() && (!in_block || self.stays_read_only());
         if freshness == Freshness::Strong || !may || (in_block && self.block.modes.deferrable) {
             return Ok(());
         }
@@ -274,35 +224,26 @@ impl Session {
 
     /// The owner of the locks of the transaction that runs, or of the one that begins next.
     pub(super) fn owner(&mut self) -> Owner {
-        match &self.txn {
-            Some(txn) => txn.owner,
-            None => *self.next_txn.owner.get_or_insert_with(|| self.db.next_owner()),
-        }
+        self.locks.owner(&self.db)
     }
 
-    /// Does the transaction hold a lock on this table?
-    pub(super) fn holds(&self, oid: u32) -> bool {
-        match &self.txn {
-            Some(txn) => txn.locked.contains(&oid),
-            None => self.next_txn.locked.contains(&oid),
-        }
-    }
-
-    /// Locks that were got, for the transaction that runs or begins next.
-    pub(super) fn keep_locks(&mut self, oid: u32) {
-        match &mut self.txn {
-            Some(txn) => txn.locked.insert(oid),
-            None => self.next_txn.locked.insert(oid),
-        };
+    /// Whether nothing has run in the transaction that a retry would have to repeat (SE2).
+    pub(super) fn is_first_statement(&self) -> bool {
+        self.txn.as_ref().is_none_or(|txn| txn.statements == 0)
+            && self.saves.is_empty()
+            && !self.next_txn.has_locked
     }
 
     /// SE1: the running transaction, or the next one, uses plans made when the lease had been lost so often.
     pub(super) fn same_lease(&mut self, losses: u64) -> Result<(), Error> {
-        match &self.txn {
-            Some(txn) if txn.losses != losses => Err(Error::new(
+        let early = self.next_txn.losses.filter(|_| self.next_txn.has_locked);
+        if self.txn.as_ref().map(|txn| txn.losses).or(early).is_some_and(|then| then != losses) {
+            return Err(Error::new(
                 SqlState::SERIALIZATION_FAILURE,
                 "could not serialize access: the node lost contact with the cluster during the transaction",
-            )),
+            ));
+        }
+        match &self.txn {
             Some(txn) => txn.ddl.check_current(&self.db),
             None => {
                 self.next_txn.losses = Some(losses);
@@ -339,11 +280,6 @@ impl Session {
         Box::pin(async move { cancel.terminated().await })
     }
 
-    /// The longest wait for a table's lock.
-    pub(super) fn table_lock_wait(&self) -> Duration {
-        self.settings.lock_timeout().unwrap_or(TABLE_LOCK_WAIT_MAX)
-    }
-
     /// BEGIN.
     pub(super) fn begin_block(&mut self, modes: Modes) -> Result<(), Error> {
         if self.block.status != TxnStatus::Idle {
@@ -368,6 +304,9 @@ impl Session {
         }
         self.block.override_defaults(&self.settings);
         let began = self.txn.is_some();
+        if !began && !self.saves.is_empty() {
+            self.check_modes_in_savepoint(&modes)?;
+        }
         if let Some(isolation) = modes.isolation {
             if began && isolation != self.block.isolation(&self.settings) {
                 return Err(Error::new(
@@ -442,6 +381,7 @@ impl Session {
         }
         self.claims.back_to(0);
         self.claims.settled().await;
+        self.locks.released(&self.db).await;
         result
     }
 
@@ -485,8 +425,9 @@ impl Session {
             return Ok("ROLLBACK");
         }
         self.block.status = TxnStatus::Idle;
-        self.drop_early_locks();
+        self.forget_early_state();
         let Some(txn) = self.txn.take() else {
+            self.locks.release(&self.db);
             self.end_implicit();
             return Ok("COMMIT");
         };
@@ -509,7 +450,7 @@ impl Session {
             Ok(()) => self.finish(txn).await,
             Err(e) => {
                 txn.kv.rollback();
-                self.db.locks().release(txn.owner, txn.locked);
+                self.locks.release(&self.db);
                 run_actions(&self.db, txn.ddl.on_rollback);
                 Err(e)
             }
@@ -557,7 +498,7 @@ impl Session {
         // A change of the schema has more to wait for.
         let durable =
             if txn.ddl.overlay.is_none() { txn.committed.clone() } else { kv::Committed::default() };
-        let finishing = finish(self.db.clone(), cancel.clone(), txn, committed.clone());
+        let finishing = finish(self.db.clone(), cancel.clone(), txn, self.locks.take(), committed.clone());
         let patience = async {
             cancel.asked().await;
             timer.sleep(COMMIT_PATIENCE).await;
@@ -597,12 +538,7 @@ impl Session {
         self.cursors.end_transaction(false);
         self.rollback_channels();
         self.claims.back_to(0);
-        self.drop_early_locks();
-        if let Some(txn) = self.txn.take() {
-            txn.kv.rollback();
-            self.db.locks().release(txn.owner, txn.locked);
-            run_actions(&self.db, txn.ddl.on_rollback);
-        }
+        self.discard_transaction();
     }
 
     /// SE3: a statement failed with this error.
@@ -617,102 +553,22 @@ impl Session {
             TxnStatus::Idle => self.rollback(),
             TxnStatus::InBlock | TxnStatus::Failed => {
                 self.block.status = TxnStatus::Failed;
-                match &mut self.txn {
-                    Some(txn) if let Some(at) = txn.saves.iter().rposition(|save| save.name != BLOCK) => {
-                        // A conflict of a schema change may mean that other nodes no longer keep its tables.
-                        let conflict = e.is_retryable() && txn.ddl.hold.is_none();
-                        txn.dead |= !conflict && !survives_savepoint(e);
-                        // Now, because the client may never send its ROLLBACK TO.
-                        self.claims.back_to(txn.undo_to(at, &self.db).claims);
-                    }
+                if !self.undo_to_last_savepoint(e) {
                     // Nothing to come back to: locks go now.
-                    _ => self.abandon(),
+                    self.abandon();
                 }
             }
         }
     }
 
-    /// SAVEPOINT.
-    pub(super) fn savepoint(&mut self, name: &str) -> Result<(), Error> {
-        self.need_block("SAVEPOINT")?;
-        let mark = self.settings.mark();
-        let (claims, declared) = (self.claims.mark(), self.cursors.declared);
-        let channels = self.shared.objects.channels().mark();
-        let txn = self.transaction();
-        if txn.saves.len() >= SAVEPOINTS_MAX {
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many savepoints"));
-        }
-        let kv = txn.kv.savepoint();
-        let ddl = txn.ddl.mark();
-        txn.saves.push(Save {
-            name: name.to_string(),
-            kv,
-            ddl,
-            settings: mark,
-            claims,
-            declared,
-            channels,
-            locked: txn.locked.clone(),
-            catalog_locked: txn.ddl.catalog_locked,
-            had_hold: txn.ddl.hold.is_some(),
-        });
-        Ok(())
-    }
-
-    fn find_savepoint(&mut self, name: &str) -> Result<usize, Error> {
-        self.txn.as_ref().and_then(|t| t.saves.iter().rposition(|s| s.name == name)).ok_or_else(|| {
-            Error::new(
-                SqlState::INVALID_SAVEPOINT_SPECIFICATION,
-                format!("savepoint \"{name}\" does not exist"),
-            )
-        })
-    }
-
-    /// RELEASE SAVEPOINT.
-    pub(super) fn release(&mut self, name: &str) -> Result<(), Error> {
-        self.need_block("RELEASE SAVEPOINT")?;
-        let at = self.find_savepoint(name)?;
-        self.transaction().saves.truncate(at);
-        Ok(())
-    }
-
-    /// ROLLBACK TO SAVEPOINT.
-    pub(super) fn rollback_to(&mut self, name: &str) -> Result<(), Error> {
-        self.need_block("ROLLBACK TO SAVEPOINT")?;
-        let at = self.find_savepoint(name)?;
-        let txn = self.txn.as_mut().expect("it has savepoints");
-        if txn.dead {
-            return Err(Error::new(
-                SqlState::SERIALIZATION_FAILURE,
-                "the transaction was aborted by a conflict and cannot go back to a savepoint",
-            )
-            .with_hint("Roll back and run the transaction again."));
-        }
-        let save = txn.undo_to(at, &self.db);
-        self.claims.back_to(save.claims);
-        self.shared.objects.channels().rollback_to(save.channels);
-        let (settings, declared) = (save.settings.clone(), save.declared);
-        self.cursors.close_after(declared);
-        self.sequences.release();
-        self.settings.restore(&settings);
-        self.settings_changed();
-        self.block.status = TxnStatus::InBlock;
-        Ok(())
-    }
-
-    fn need_block(&self, what: &str) -> Result<(), Error> {
-        if self.block.status == TxnStatus::Idle {
-            return Err(Error::new(
-                SqlState::NO_ACTIVE_SQL_TRANSACTION,
-                format!("{what} can only be used in transaction blocks"),
-            ));
-        }
-        Ok(())
-    }
-
     /// SE2: may a statement that ended with this error be run again?
     pub(super) fn may_retry(&self, e: &Error, attempt: u32, sent: bool, first: bool) -> bool {
+        // PostgreSQL reports these even for the first statement of a block.
+        let is_reported = self.block.status != TxnStatus::Idle
+            && self.block.isolation(&self.settings) == Isolation::RepeatableRead
+            && matches!(e.conflict, Some(kv::Conflict::Updated(_) | kv::Conflict::Deleted(_)));
         first
+            && !is_reported
             && !sent
             && !self.nesting.committed
             && !self.shared.slots.changed.load(std::sync::atomic::Ordering::Relaxed)
@@ -723,23 +579,26 @@ impl Session {
             && self.claims.may_retry()
     }
 
-    fn drop_early_locks(&mut self) {
-        self.next_txn.losses = None;
-        if let Some(owner) = self.next_txn.owner.take() {
-            self.db.locks().release(owner, std::mem::take(&mut self.next_txn.locked));
+    /// Forgets what may have come before the transaction's snapshot.
+    fn forget_early_state(&mut self) {
+        (self.next_txn.losses, self.next_txn.has_locked) = (None, false);
+        self.saves.clear();
+    }
+
+    fn discard_transaction(&mut self) {
+        self.forget_early_state();
+        if let Some(txn) = self.txn.take() {
+            txn.kv.rollback();
+            run_actions(&self.db, txn.ddl.on_rollback);
         }
+        self.locks.release(&self.db);
     }
 
     /// Throws the attempt away and waits a little.
     pub(super) async fn before_retry(&mut self, attempt: u32) {
         self.rollback_channels();
         self.claims.undo_statement().await;
-        self.drop_early_locks();
-        if let Some(txn) = self.txn.take() {
-            txn.kv.rollback();
-            self.db.locks().release(txn.owner, txn.locked);
-            run_actions(&self.db, txn.ddl.on_rollback);
-        }
+        self.discard_transaction();
         let most = BACKOFF_MIN.saturating_mul(1 << attempt.min(16)).min(BACKOFF_MAX).as_micros() as u64;
         let wait = self.db.env().random.next_u64() % (most + 1);
         if attempt > 0 {
@@ -835,9 +694,14 @@ impl Drop for Finish {
 }
 
 /// The highest timestamp the transaction may commit at (SE1, and GW2 for DDL).
-async fn bound(db: &Arc<Database>, losses: u64, ddl: &DdlState) -> Result<Timestamp, Error> {
+async fn bound(
+    db: &Arc<Database>,
+    losses: u64,
+    ddl: &DdlState,
+    locks: &TxnLocks,
+) -> Result<Timestamp, Error> {
     // First, because a freeze may have to be prolonged, while the lease is prolonged by itself.
-    let held = match &ddl.hold {
+    let held = match locks.hold() {
         Some(hold) => hold.seal().await?,
         None if ddl.overlay.is_some() => after(db, FREEZE_FOR),
         None => Timestamp::MAX,
@@ -854,15 +718,16 @@ fn finish(
     db: Arc<Database>,
     cancel: Arc<CancelHandle>,
     txn: Txn,
+    mut locks: TxnLocks,
     committed: Arc<OnceLock<Option<Timestamp>>>,
 ) -> Finish {
     Finish(Some(Box::pin(async move {
-        let Txn { mut kv, owner, losses, locked, mut ddl, notify_deadline, .. } = txn;
-        let max_ts = match cancel.guard_always(bound(&db, losses, &ddl)).await {
+        let Txn { mut kv, losses, mut ddl, notify_deadline, .. } = txn;
+        let max_ts = match cancel.guard_always(bound(&db, losses, &ddl, &locks)).await {
             Ok(max_ts) => max_ts.min(notify_deadline),
             Err(e) => {
                 kv.rollback();
-                db.locks().release(owner, locked);
+                locks.release(&db);
                 run_actions(&db, ddl.on_rollback);
                 return Err(e);
             }
@@ -871,7 +736,6 @@ fn finish(
         let (id, writes) = (kv.id(), kv.buffered_bytes() > 0);
         let result = kv.commit().await;
         let overlay = ddl.overlay.take();
-        let hold = ddl.hold.take();
         let mut heard = Heard::All;
         match &result {
             Ok(ts) => {
@@ -879,16 +743,15 @@ fn finish(
                 if let Some(overlay) = &overlay {
                     publish(&db, overlay, &ddl, *ts);
                 }
-                if let Some(overlay) = &overlay
-                    && !gateways::publish(&db, hold.as_ref().map_or(id, gateways::Hold::id), overlay.version)
-                        .await
-                {
-                    heard = Heard::Late;
+                if let Some(overlay) = &overlay {
+                    let hold = locks.take_hold();
+                    if !gateways::publish(&db, hold.as_ref().map_or(id, Hold::id), overlay.version).await {
+                        heard = Heard::Late;
+                    }
+                    hold.into_iter().for_each(Hold::forget);
                 }
-                if let Some(hold) = hold {
-                    hold.forget();
-                }
-                db.locks().release(owner, locked);
+                locks.release(&db);
+                locks.released(&db).await;
                 if overlay.is_some() && db.store().has_log() {
                     let mut retired = Vec::new();
                     ddl.on_commit.retain(|action| {
@@ -903,16 +766,14 @@ fn finish(
             // It may have been committed, and may still be, but not above `max_ts`: until that is past nobody may
             // change the tables it wrote, or use those it changed. What must go depends on what is not known: it stays.
             Err(kv::Error::Unknown(_)) => {
-                if let Some(hold) = hold {
-                    hold.forget();
-                }
+                locks.take_hold().into_iter().for_each(Hold::forget);
                 if overlay.is_some() {
                     db.catalog().mark_stale();
                 }
-                drop(tokio::spawn(release_after(db, max_ts, owner, locked, overlay.is_some())));
+                drop(tokio::spawn(release_after(db, max_ts, locks, overlay.is_some())));
             }
             Err(_) => {
-                db.locks().release(owner, locked);
+                locks.release(&db);
                 run_actions(&db, ddl.on_rollback);
             }
         }
@@ -921,13 +782,7 @@ fn finish(
 }
 
 /// Gives back the locks of a transaction whose outcome is unknown when it cannot be committed any more.
-async fn release_after(
-    db: Arc<Database>,
-    max_ts: Timestamp,
-    owner: Owner,
-    locked: BTreeSet<u32>,
-    changed_catalog: bool,
-) {
+async fn release_after(db: Arc<Database>, max_ts: Timestamp, mut locks: TxnLocks, changed_catalog: bool) {
     let end = max_ts.min(after(&db, UNKNOWN_HOLD_MAX));
     loop {
         let now = db.store().now();
@@ -940,7 +795,7 @@ async fn release_after(
     if changed_catalog {
         db.catalog().mark_stale();
     }
-    db.locks().release(owner, locked);
+    locks.release(&db);
 }
 
 /// CAT3, here: the overlay becomes the gateway's catalog.

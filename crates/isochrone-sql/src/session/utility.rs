@@ -179,7 +179,7 @@ pub enum Statement {
     /// One of the global log.
     Log(Box<super::log::LogStatement>),
     /// LOCK TABLE.
-    Lock(super::tables::LockTables),
+    Lock(super::lock_table::LockTables),
     /// CREATE, ALTER and REFRESH of views.
     View(Box<ViewStatement>),
     /// Roles, owners, privileges, and defaults of settings.
@@ -483,7 +483,7 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
             Statement::Notify(channel, payload.ok_or_else(|| t.unexpected())?)
         }
         "reindex" => Statement::AlterRelation(Box::new(definitions::reindex(&mut t)?)),
-        "lock" => super::tables::lock(&mut t)?,
+        "lock" => super::lock_table::parse(&mut t)?,
         "comment" => Statement::Comment(Box::new(definitions::comment(&mut t)?)),
 
         "load" => return Err(Error::unsupported("LOAD")),

@@ -212,7 +212,6 @@ async fn what_is_not_supported_says_so() {
         ("comment on role root is 'x'", "COMMENT"),
         ("select xmin from t", "xmin"),
         ("load 'x'", "LOAD"),
-        ("lock table t nowait", "LOCK TABLE"),
         ("grant usage on language sql to root", "LANGUAGE"),
     ] {
         let out = c.run(sql).await;

@@ -392,7 +392,7 @@ async fn a_late_commit_stays_below_its_lease_and_its_freezes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_gateway_frees_itself_when_the_other_goes_silent() {
-    let cluster = Cluster::new();
+    let mut cluster = Cluster::new();
     let (mut a, mut b) = cluster.two().await;
     a.ok("create table t (id int primary key, n int)").await;
     b.ok("insert into t values (1, 1)").await;
@@ -410,9 +410,16 @@ async fn a_gateway_frees_itself_when_the_other_goes_silent() {
     assert_eq!(b.rows("select * from t order by id").await, ["1|1", "2|2"]);
     // The same, but the change is committed before nobody can be told: everybody else reads it after the end.
     cluster.stores[0].fail_tells(0);
+    let commit_ms = Arc::new(AtomicU64::new(0));
+    cluster.gateways[0] =
+        database_over(Arc::new(startup::Slow(Arc::new(cluster.stores[0].clone()), commit_ms.clone())));
+    let mut a = cluster.client(0).await;
     a.ok("begin; alter table t add column m int default 3; create index tn on t (n)").await;
-    cluster.stores[0].fail_tells(usize::MAX);
-    let out = a.run("commit").await;
+    commit_ms.store(200, Ordering::Relaxed);
+    let (out, ()) = tokio::join!(a.run("commit"), async {
+        pause(Duration::from_millis(100)).await;
+        cluster.stores[0].fail_tells(usize::MAX);
+    });
     assert!(out.contains("COMMIT") && out.contains("WARNING 01000"), "{out}");
     // A writer that waited writes to the index, and a script's query has the columns that there are then.
     let mut c = cluster.client(1).await;

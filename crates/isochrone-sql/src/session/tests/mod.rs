@@ -39,6 +39,7 @@ mod startup;
 mod statements;
 mod statistics;
 mod stored;
+mod table_locks;
 mod temporary;
 mod transactions;
 mod values;

@@ -1,0 +1,229 @@
+//! The locks that this gateway keeps for transactions of other gateways.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use isochrone_base::{NodeId, Timestamp, TxnId};
+use tracing::warn;
+
+use super::{ANSWER_WAIT, after};
+use crate::database::Database;
+use crate::locks::{Mode, Modes, Owner, Relation, Request};
+use crate::messages::{Answer, LockStep, TABLES_MAX};
+
+/// A freeze whose end is farther ahead of our clock is refused: a clock is wrong.
+const FREEZE_AHEAD_MAX: Duration = Duration::from_secs(60);
+/// Freezes of other gateways at once; one more is refused.
+const FREEZES_MAX: usize = 100_000;
+/// Ended freezes that are remembered for GW5; the oldest are forgotten (their messages are too late by then).
+const ENDED_MAX: usize = 1_000;
+
+struct Freeze {
+    from: NodeId,
+    owner: Owner,
+    until: Timestamp,
+    /// The newest step that was told.
+    step: u64,
+    /// In the order in which they were asked for. The last may still wait.
+    locks: Vec<Request>,
+}
+
+impl Freeze {
+    fn add(&mut self, request: Request) -> Result<(), String> {
+        if self.locks.len() >= TABLES_MAX {
+            return Err("too many table locks in one transaction".to_string());
+        }
+        self.locks.push(request);
+        Ok(())
+    }
+
+    fn truncate(&mut self, db: &Database, kept: usize) {
+        db.locks().release(self.owner, self.locks.drain(kept..).map(|r| (r.relation, r.mode)));
+    }
+
+    /// Does what a step says, unless a later one has overtaken it.
+    fn apply(&mut self, db: &Database, step: &LockStep) -> Result<Answer, String> {
+        if step.number < self.step {
+            return Ok(Answer::Waiting);
+        }
+        self.step = step.number;
+        let held = step.held as usize;
+        let is_held = |r: &Request| db.locks().is_granted(self.owner, r);
+        if self.locks.get(..held).is_none_or(|locks| !locks.last().is_none_or(is_held)) {
+            return Ok(Answer::Lost);
+        }
+        let is_known = step.wanted.is_some() && self.locks.get(held) == step.wanted.as_ref();
+        self.truncate(db, held + usize::from(is_known));
+        let Some(wanted) = step.wanted else { return Ok(Answer::Frozen) };
+        if !is_known {
+            self.add(wanted)?;
+        }
+        Ok(self.ask(db, &wanted, step.take))
+    }
+
+    /// The same for a gateway at cluster version 2, which names tables by their numbers.
+    fn apply_numbers(&mut self, db: &Database, held: &[u32], more: &[u32]) -> Result<Answer, String> {
+        let known: BTreeMap<u32, Request> = self.locks.iter().map(|r| (r.relation.oid, *r)).collect();
+        if !held.iter().all(|n| known.get(n).is_some_and(|r| db.locks().is_granted(self.owner, r))) {
+            return Ok(Answer::Lost);
+        }
+        for &oid in more {
+            let request = known.get(&oid).copied().unwrap_or_else(|| Request {
+                relation: Relation { database: 0, oid },
+                mode: Mode::AccessExclusive,
+                pid: 0,
+                since: db.store().now(),
+                holds: Modes::default(),
+            });
+            if !known.contains_key(&oid) {
+                self.add(request)?;
+            }
+            if self.ask(db, &request, true) != Answer::Frozen {
+                return Ok(Answer::Waiting);
+            }
+        }
+        Ok(Answer::Frozen)
+    }
+
+    fn ask(&self, db: &Database, request: &Request, take: bool) -> Answer {
+        match db.locks().ask(self.owner, request, take) {
+            Ok(true) => Answer::Frozen,
+            Ok(false) => Answer::Waiting,
+            Err(_) => Answer::Deadlock,
+        }
+    }
+}
+
+#[derive(Default)]
+struct FreezesState {
+    freezes: BTreeMap<TxnId, Freeze>,
+    ended: VecDeque<TxnId>,
+}
+
+impl FreezesState {
+    fn end(&mut self, id: TxnId) -> Option<Freeze> {
+        if self.ended.len() >= ENDED_MAX {
+            self.ended.pop_front();
+        }
+        self.ended.push_back(id);
+        self.freezes.remove(&id)
+    }
+}
+
+/// What other gateways have frozen here.
+#[derive(Default)]
+pub struct Freezes(Mutex<FreezesState>);
+
+impl Freezes {
+    fn lock(&self) -> MutexGuard<'_, FreezesState> {
+        // Never held across an await. The lock table is locked after it.
+        self.0.lock().expect("no panic while the lock is held")
+    }
+
+    /// The tables that other gateways have locked here, or wait for, by oid.
+    pub fn tables(&self) -> BTreeSet<u32> {
+        self.lock().freezes.values().flat_map(|f| &f.locks).map(|r| r.relation.oid).collect()
+    }
+}
+
+/// What a message asks of a freeze.
+pub(super) enum Wanted {
+    Step(LockStep),
+    Numbers { held: Vec<u32>, more: Vec<u32> },
+}
+
+impl Database {
+    /// Answers a message that takes, prolongs or releases locks. It waits a while for a lock that is not free.
+    pub(super) async fn freeze(
+        self: &Arc<Database>,
+        from: NodeId,
+        id: TxnId,
+        wanted: Wanted,
+        until: Timestamp,
+        wait_ms: u64,
+    ) -> Result<Answer, String> {
+        let now = self.store().now();
+        if until > after(now, FREEZE_AHEAD_MAX) {
+            return Err(format!("a freeze until {until} is too far ahead of this node's clock, {now}"));
+        }
+        let may_begin = match &wanted {
+            Wanted::Step(step) => step.held == 0,
+            Wanted::Numbers { held, .. } => held.is_empty(),
+        };
+        {
+            let mut state = self.freezes().lock();
+            if until <= now || state.ended.contains(&id) {
+                return Ok(Answer::Lost);
+            }
+            if may_begin && !state.freezes.contains_key(&id) {
+                if state.freezes.len() >= FREEZES_MAX {
+                    return Err("too many transactions lock tables at once".to_string());
+                }
+                let freeze = Freeze { from, owner: self.next_owner(), until, step: 0, locks: Vec::new() };
+                state.freezes.insert(id, freeze);
+                drop(tokio::spawn(end_of_freeze(self.clone(), id)));
+            }
+        }
+        let mut timeout = self.timer().sleep(Duration::from_millis(wait_ms).min(ANSWER_WAIT));
+        loop {
+            let changed = self.locks().changed();
+            let answer = match self.freezes().lock().freezes.get_mut(&id) {
+                None => Answer::Lost,
+                Some(freeze) => {
+                    freeze.until = freeze.until.max(until);
+                    match &wanted {
+                        Wanted::Step(step) => freeze.apply(self, step)?,
+                        Wanted::Numbers { held, more } => freeze.apply_numbers(self, held, more)?,
+                    }
+                }
+            };
+            if answer != Answer::Waiting || wait_ms == 0 {
+                return Ok(answer);
+            }
+            tokio::select! {
+                biased;
+                () = &mut timeout => return Ok(answer),
+                () = changed => {}
+            }
+        }
+    }
+
+    /// The other gateway says that its transaction has ended.
+    pub(super) fn let_go(&self, id: TxnId) {
+        let ended = self.freezes().lock().end(id);
+        if let Some(mut freeze) = ended {
+            freeze.truncate(self, 0);
+        }
+    }
+
+    /// Ends all freezes, after the catalog was invalidated.
+    pub(super) fn thaw_all(&self) {
+        let freezes = std::mem::take(&mut self.freezes().lock().freezes);
+        freezes.into_values().for_each(|mut freeze| freeze.truncate(self, 0));
+    }
+}
+
+/// GW2: lets go when the end of a freeze is past and nothing was heard.
+async fn end_of_freeze(db: Arc<Database>, id: TxnId) {
+    loop {
+        let now = db.store().now();
+        let (left, ended) = {
+            let mut state = db.freezes().lock();
+            let Some(freeze) = state.freezes.get(&id) else { return };
+            if freeze.until >= now {
+                (freeze.until.micros().saturating_sub(now.micros()), None)
+            } else {
+                // In the same step as the look at its end, which is moved by whoever prolongs it (GW5).
+                (0, state.end(id))
+            }
+        };
+        if let Some(mut freeze) = ended {
+            let (node, tables) = (freeze.from, freeze.locks.len());
+            warn!(%node, tables, "a schema change of another node was not ended in time; its tables are free");
+            db.catalog().mark_stale();
+            return freeze.truncate(&db, 0);
+        }
+        db.timer().sleep(Duration::from_micros(left + 1_000)).await;
+    }
+}

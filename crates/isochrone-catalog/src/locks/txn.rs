@@ -1,0 +1,224 @@
+//! The table locks of one transaction.
+//!
+//! A strong lock is granted at all gateways or at none: a request that is refused anywhere gives back what it
+//! got, and waits in every queue until it is first in all. If it kept a part, a transaction that it waits for
+//! could not strengthen its own lock, which PostgreSQL allows (TL2).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use isochrone_types::Error;
+use tokio::task::JoinHandle;
+
+use super::{Mode, Modes, Owner, Relation, Request, deadlock, timed_out};
+use crate::database::Database;
+use crate::gateways::Hold;
+
+/// How long a strong request waits at one gateway before it looks at the others again.
+const POLL: Duration = Duration::from_millis(250);
+/// How long the end of a transaction waits for other gateways to release its locks.
+const RELEASE_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// The locks in the order in which they were taken. They stay until [`TxnLocks::rollback_to`] releases them.
+#[derive(Default, Debug)]
+pub struct TxnLocks {
+    pid: i32,
+    owner: Option<Owner>,
+    /// True: it is part of `hold`.
+    taken: Vec<(Relation, Mode, bool)>,
+    modes: BTreeMap<Relation, Modes>,
+    hold: Option<Hold>,
+    /// Tells other gateways of the last release.
+    releasing: Option<JoinHandle<()>>,
+}
+
+impl TxnLocks {
+    /// No locks yet, for the session with this pid.
+    pub fn new(pid: i32) -> TxnLocks {
+        TxnLocks { pid, ..TxnLocks::default() }
+    }
+
+    /// The transaction's name in the lock table.
+    pub fn owner(&mut self, db: &Database) -> Owner {
+        *self.owner.get_or_insert_with(|| db.next_owner())
+    }
+
+    /// Whether the transaction has locked the relation in any mode.
+    pub fn holds(&self, relation: Relation) -> bool {
+        self.modes.contains_key(&relation)
+    }
+
+    /// Whether the transaction has locked the relation in this mode.
+    pub fn holds_in(&self, relation: Relation, mode: Mode) -> bool {
+        self.modes.get(&relation).is_some_and(|modes| modes.contains(mode))
+    }
+
+    /// What other gateways keep for the transaction.
+    pub fn hold(&self) -> Option<&Hold> {
+        self.hold.as_ref()
+    }
+
+    /// Leaves the locks at other gateways to the caller.
+    pub fn take_hold(&mut self) -> Option<Hold> {
+        self.hold.take()
+    }
+
+    /// Takes a weak lock if that needs no wait.
+    pub fn try_acquire(&mut self, db: &Database, relation: Relation, mode: Mode) -> bool {
+        let granted = mode.is_weak() && db.locks().try_weak(self.owner(db), self.pid, relation, mode);
+        if granted {
+            self.note(relation, mode, false);
+        }
+        granted
+    }
+
+    /// Takes a lock, a strong one at all gateways. Fails with 55P03 after `wait_max`.
+    pub async fn acquire(
+        &mut self,
+        db: &Arc<Database>,
+        relation: Relation,
+        mode: Mode,
+        wait_max: Duration,
+    ) -> Result<(), Error> {
+        self.acquire_at(db, relation, mode, wait_max, !mode.is_weak()).await
+    }
+
+    /// Takes a lock at this gateway only: on a relation that no other gateway can know.
+    pub async fn acquire_here(
+        &mut self,
+        db: &Arc<Database>,
+        relation: Relation,
+        mode: Mode,
+        wait_max: Duration,
+    ) -> Result<(), Error> {
+        self.acquire_at(db, relation, mode, wait_max, false).await
+    }
+
+    async fn acquire_at(
+        &mut self,
+        db: &Arc<Database>,
+        relation: Relation,
+        mode: Mode,
+        wait_max: Duration,
+        everywhere: bool,
+    ) -> Result<(), Error> {
+        if self.holds_in(relation, mode) || self.try_acquire(db, relation, mode) {
+            return Ok(());
+        }
+        let holds = self.modes.get(&relation).copied().unwrap_or_default();
+        let request = Request { relation, mode, pid: self.pid, since: db.store().now(), holds };
+        if !wait_max.is_zero() && db.locks().would_deadlock(&request) {
+            return Err(deadlock());
+        }
+        let (owner, mark) = (self.owner(db), self.mark());
+        // Noted first, so that one rollback withdraws the request, too.
+        self.note(relation, mode, everywhere);
+        let mut pending = Pending { locks: self, db, mark: Some(mark) };
+        if everywhere {
+            let hold = pending.locks.hold.get_or_insert_with(|| Hold::new(db));
+            acquire_everywhere(db, hold, owner, &request, wait_max).await?;
+        } else if !db.locks().wait(owner, &request, true, wait_max, db.timer()).await? {
+            return Err(timed_out());
+        }
+        pending.mark = None;
+        Ok(())
+    }
+
+    fn note(&mut self, relation: Relation, mode: Mode, everywhere: bool) {
+        self.taken.push((relation, mode, everywhere));
+        self.modes.entry(relation).or_default().insert(mode);
+    }
+
+    /// A mark to come back to; 0 while there are no locks.
+    pub fn mark(&self) -> usize {
+        self.taken.len()
+    }
+
+    /// Releases the locks that were taken since the mark. Other gateways are told in the background.
+    pub fn rollback_to(&mut self, db: &Database, mark: usize) {
+        let (Some(owner), Some(newer @ [_, ..])) = (self.owner, self.taken.get(mark..)) else { return };
+        db.locks().release(owner, newer.iter().map(|(relation, mode, _)| (*relation, *mode)));
+        let mut concerns_hold = false;
+        for (relation, mode, everywhere) in self.taken.drain(mark..) {
+            concerns_hold |= everywhere;
+            if let Some(modes) = self.modes.get_mut(&relation) {
+                modes.remove(mode);
+                if modes.is_empty() {
+                    self.modes.remove(&relation);
+                }
+            }
+        }
+        if concerns_hold {
+            self.releasing = match self.taken.iter().filter(|(.., everywhere)| *everywhere).count() {
+                0 => self.hold.take().and_then(Hold::release),
+                kept => self.hold.as_ref().and_then(|hold| hold.truncate(kept)),
+            };
+        }
+    }
+
+    /// Releases all locks. The next ones belong to another transaction.
+    pub fn release(&mut self, db: &Database) {
+        self.rollback_to(db, 0);
+        self.owner = None;
+    }
+
+    /// Hands the locks over to a commit, which may outlive the session.
+    pub fn take(&mut self) -> TxnLocks {
+        std::mem::replace(self, TxnLocks::new(self.pid))
+    }
+
+    /// Waits a short while until other gateways have released what was released here.
+    pub async fn released(&mut self, db: &Database) {
+        if let Some(releasing) = self.releasing.take() {
+            tokio::select! {
+                biased;
+                _ = releasing => {}
+                () = db.timer().sleep(RELEASE_WAIT_MAX) => {}
+            }
+        }
+    }
+}
+
+/// Withdraws a request that has failed or was cancelled.
+struct Pending<'a> {
+    locks: &'a mut TxnLocks,
+    db: &'a Database,
+    mark: Option<usize>,
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        if let Some(mark) = self.mark {
+            self.locks.rollback_to(self.db, mark);
+        }
+    }
+}
+
+async fn acquire_everywhere(
+    db: &Database,
+    hold: &Hold,
+    owner: Owner,
+    request: &Request,
+    wait_max: Duration,
+) -> Result<(), Error> {
+    let (table, began_ns) = (db.locks(), db.env().clock.monotonic_ns());
+    let next_wait = || {
+        let waited = Duration::from_nanos(db.env().clock.monotonic_ns().saturating_sub(began_ns));
+        Some(wait_max.saturating_sub(waited).min(POLL)).filter(|left| !left.is_zero()).ok_or_else(timed_out)
+    };
+    loop {
+        if table.ask(owner, request, true)? && hold.ask(request, true, Duration::ZERO).await? {
+            hold.keep();
+            return Ok(());
+        }
+        loop {
+            table.ask(owner, request, false)?;
+            if hold.ask(request, false, next_wait()?).await?
+                && table.wait(owner, request, false, next_wait()?, db.timer()).await?
+            {
+                break;
+            }
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! How a session locks tables: for a plan, and by LOCK TABLE. Neither takes the transaction's snapshot.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use isochrone_base::version::CONCURRENCY;
+use isochrone_catalog::grants::Kind;
+use isochrone_catalog::locks::{Mode, Relation, TABLE_LOCK_WAIT_MAX};
+use isochrone_catalog::settings::parse_bool;
+use isochrone_catalog::temporary::is_temporary;
+use isochrone_catalog::{CatalogSnapshot, Found, Names};
+use isochrone_pgwire::face::TxnStatus;
+use isochrone_plan::node::{Node, NodeOp};
+use isochrone_plan::{Plan, PlanKind};
+use isochrone_sched::Wait;
+use isochrone_syntax::name::Name;
+use isochrone_types::{Error, SqlState};
+
+use super::Session;
+use super::engine::Planned;
+use super::run::Job;
+use super::tables::names;
+use super::utility::{Statement, Tokens};
+
+/// How often LOCK TABLE follows a name that has come to mean another table while it waited; then 40001.
+const LOOKUPS_MAX: usize = 100;
+
+/// LOCK TABLE.
+#[derive(Clone, Debug)]
+pub struct LockTables {
+    tables: Vec<Name>,
+    mode: Mode,
+    nowait: bool,
+}
+
+/// `LOCK [TABLE] name, .. [IN mode MODE] [NOWAIT]`
+pub(super) fn parse(t: &mut Tokens) -> Result<Statement, Error> {
+    const MODES: [(&[&str], Mode); 8] = [
+        (&["access", "share"], Mode::AccessShare),
+        (&["row", "share"], Mode::RowShare),
+        (&["row", "exclusive"], Mode::RowExclusive),
+        (&["share", "update", "exclusive"], Mode::ShareUpdateExclusive),
+        (&["share", "row", "exclusive"], Mode::ShareRowExclusive),
+        (&["share"], Mode::Share),
+        (&["exclusive"], Mode::Exclusive),
+        (&["access", "exclusive"], Mode::AccessExclusive),
+    ];
+    let _ = t.eat(&["table"]);
+    let (tables, mut mode) = (names(t)?, Mode::AccessExclusive);
+    if t.eat(&["in"]) {
+        mode = MODES.iter().find(|(words, _)| t.eat(words)).ok_or_else(|| t.unexpected())?.1;
+        t.expect(&["mode"])?;
+    }
+    Ok(Statement::Lock(LockTables { tables, mode, nowait: t.eat(&["nowait"]) }))
+}
+
+/// The relations that a plan uses, each with the mode in which PostgreSQL would lock it.
+pub(super) fn locks_of(plan: &Plan, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
+    let kinds = || plan.changes.iter().map(|(_, change)| change).chain([&plan.kind]);
+    let written: BTreeSet<u32> = kinds().filter_map(PlanKind::target).chain(plan.cascades.clone()).collect();
+    let mut rows_locked = BTreeSet::new();
+    for writer in kinds().filter_map(PlanKind::writer) {
+        let links = writer.parents.iter().chain(&writer.children);
+        rows_locked.extend(links.flat_map(|link| [link.parent.oid, link.child.oid]));
+    }
+    if !plan.is_read_only() {
+        let roots = kinds().map(|kind| match kind {
+            PlanKind::Query { node, .. } => &**node,
+            PlanKind::Insert(insert) => &insert.source,
+            PlanKind::Update(update) => &update.input,
+            PlanKind::Delete(delete) => &delete.input,
+        });
+        let others = plan.ctes.iter().flatten().chain(plan.subs.iter().map(|sub| &sub.node));
+        let mut nodes: Vec<&Node> = roots.chain(others).collect();
+        while let Some(node) = nodes.pop() {
+            if let NodeOp::Lock { target, .. } = &node.op {
+                rows_locked.insert(target.table.oid);
+            }
+            nodes.extend(node.inputs());
+        }
+    }
+    let mode = |oid: u32| {
+        if written.contains(&oid) || catalog.sequence_by_oid(oid).is_some() {
+            Mode::RowExclusive
+        } else if rows_locked.contains(&oid) {
+            Mode::RowShare
+        } else {
+            Mode::AccessShare
+        }
+    };
+    plan.tables().iter().map(|&oid| (oid, mode(oid))).collect()
+}
+
+/// The relation of that name and, for a view, all that it reads. Fails unless they may be locked.
+fn targets(names: &Names, name: &Name, mode: Mode) -> Result<Vec<u32>, Error> {
+    let privileges = match mode {
+        Mode::AccessShare => "r",
+        Mode::RowExclusive => "awdD",
+        _ => "wdD",
+    };
+    let (catalog, oid) = (&names.snapshot, names.get(name)?.oid());
+    names.require(oid, Kind::Table, privileges)?;
+    let (mut found, mut seen, mut at) = (vec![oid], BTreeSet::from([oid]), 0);
+    while let Some(&oid) = found.get(at) {
+        at += 1;
+        let Some(view) = catalog.table_by_oid(oid).and_then(|e| e.table.plain_view()) else { continue };
+        let as_invoker = view.option("security_invoker").and_then(parse_bool) == Some(true);
+        let reader =
+            Names { role: if as_invoker { names.role } else { catalog.owner(oid) }, ..names.clone() };
+        for source in view.sources.iter().filter(|s| catalog.table_by_oid(s.oid).is_some()) {
+            reader.require(source.oid, Kind::Table, privileges)?;
+            found.extend(seen.insert(source.oid).then_some(source.oid));
+        }
+    }
+    Ok(found)
+}
+
+impl Session {
+    /// A relation of the session's database.
+    pub(super) fn relation(&self, oid: u32) -> Relation {
+        Relation { database: self.database.oid, oid }
+    }
+
+    /// The longest wait for a table's lock.
+    pub(super) fn table_lock_wait(&self) -> Duration {
+        self.settings.lock_timeout().unwrap_or(TABLE_LOCK_WAIT_MAX)
+    }
+
+    /// Locks what a plan uses. True if it has taken a new lock: the catalog may have changed before.
+    pub(super) async fn lock_relations(&mut self, planned: &Planned) -> Result<bool, Error> {
+        let before = self.locks.mark();
+        for &(oid, mode) in &planned.locks {
+            let relation = self.relation(oid);
+            if !self.locks.holds_in(relation, mode) && !self.locks.try_acquire(&self.db, relation, mode) {
+                let (wait_max, _waiting) = (self.table_lock_wait(), self.activity.waits_for(Wait::Table));
+                Box::pin(self.locks.acquire(&self.db, relation, mode, wait_max)).await?;
+            }
+        }
+        Ok(self.locks.mark() > before)
+    }
+
+    /// LOCK TABLE.
+    pub(super) async fn lock_tables(&mut self, lock: &LockTables, last: bool) -> Result<(), Error> {
+        if self.is_alone(last) {
+            return Err(Error::new(
+                SqlState::NO_ACTIVE_SQL_TRANSACTION,
+                "LOCK TABLE can only be used in transaction blocks",
+            ));
+        }
+        for name in &lock.tables {
+            if !lock.mode.is_weak() && !self.db.store().has_version(CONCURRENCY) {
+                if lock.nowait {
+                    return Err(Error::unsupported("NOWAIT in this mode before the upgrade is finished"));
+                }
+                // The catalog lock orders strong locks then.
+                self.with_ddl(Job::BeforeLock(name)).await?;
+            }
+            self.lock_named(name, lock).await?;
+        }
+        // Outside a block, nothing else would end the locks.
+        if self.block.status == TxnStatus::Idle {
+            self.transaction();
+        }
+        Ok(())
+    }
+
+    async fn lock_named(&mut self, name: &Name, lock: &LockTables) -> Result<(), Error> {
+        let (mark, mut locked) = (self.locks.mark(), Vec::new());
+        for _ in 0..LOOKUPS_MAX {
+            self.settings.eval().interrupt.check()?;
+            let losses = self.db.catalog().losses();
+            self.db.settle().await?;
+            self.same_lease(losses)?;
+            self.next_txn.has_locked = true;
+            let names = self.names();
+            names.require_usage(name)?;
+            if !lock.mode.is_weak() || !matches!(names.get(name)?, Found::Computed(_)) {
+                self.table_named(name)?;
+            }
+            let wanted = targets(&names, name, lock.mode)?;
+            if wanted == locked {
+                return Ok(());
+            }
+            self.locks.rollback_to(&self.db, mark);
+            for &oid in &wanted {
+                self.lock_one(&names, oid, lock).await?;
+            }
+            locked = wanted;
+        }
+        Err(Error::new(SqlState::SERIALIZATION_FAILURE, "the catalog changes too fast for this statement"))
+    }
+
+    async fn lock_one(&mut self, names: &Names, oid: u32, lock: &LockTables) -> Result<(), Error> {
+        let (schema, name) = names.name_of(oid).unwrap_or_default();
+        let is_private =
+            is_temporary(&schema) || self.txn.as_ref().is_some_and(|t| t.ddl.made.contains(&oid));
+        let wait_max = if lock.nowait { Duration::ZERO } else { self.table_lock_wait() };
+        let (relation, _waiting) = (self.relation(oid), self.activity.waits_for(Wait::Table));
+        let result = match is_private {
+            true => self.locks.acquire_here(&self.db, relation, lock.mode, wait_max).await,
+            false => self.locks.acquire(&self.db, relation, lock.mode, wait_max).await,
+        };
+        result.map_err(|error| match error.sqlstate {
+            state if lock.nowait && state == SqlState::LOCK_NOT_AVAILABLE => {
+                Error::new(state, format!("could not obtain lock on relation \"{name}\""))
+            }
+            _ => error,
+        })
+    }
+}
