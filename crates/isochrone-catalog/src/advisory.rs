@@ -1,6 +1,6 @@
 //! Advisory locks: locks on numbers that mean something to clients only, over all gateways.
 //!
-//!     key `a` class number [database]     the holders: node, epoch of its lease, session, modes
+//!     key `a` class number [database]     holders and waiters: node, epoch of its lease, session, modes
 //!
 //! A lock is a row in the system keys, read and written in transactions of its own, so that its safety is the commit
 //! protocol's. A session's claims are counted in its gateway's memory ([`Claims`]); the row says which sessions hold it and
@@ -8,9 +8,10 @@
 //!
 //!     session at node 1                          the row of lock 7                       session at node 2
 //!       pg_advisory_lock(7) ── txn: put ────────▶ (1, epoch 4, session s: exclusive)
-//!                                                          ◀── txn: get, blocked ─────── pg_advisory_lock(7)
-//!       pg_advisory_unlock(7) ── txn: delete ───▶ nobody                                   looks again and again
-//!                                                 (2, epoch 9, session t) ◀── txn: put ──  has it
+//!                                                 (2, epoch 9, session t waits) ◀── txn ── pg_advisory_lock(7)
+//!       pg_advisory_unlock(7) ── txn: put ──────▶ (2, epoch 9, session t waits)
+//!                             ── wakes t ────────────────────────────────────────────────▶ looks again
+//!                                                 (2, epoch 9, session t: exclusive) ◀──── has it
 //!
 //! Invariants
 //!   ADL1  Two sessions whose modes exclude each other are never in a row together, but for one whose holder is certainly
@@ -20,7 +21,9 @@
 //!   ADL3  A gateway whose lease was lost ends the claims of all its sessions before it gets another lease; a session whose
 //!         claims were ended that way does nothing any more: every statement of it fails with 57P01, COMMIT included.
 //!   ADL4  A claim that nobody was told of (the statement was cancelled, or its session is gone) is given back, and what is to be
-//!         given back is tried again until it is done or ADL3 has done it.
+//!         given back is tried again until it is done or ADL3 has done it. So is the place of a waiter that has left.
+//!   ADL5  A session gets a lock only after the earlier waiters whose modes exclude its own, unless it holds the lock
+//!         already or waiting for them is a deadlock. A waiter that is not woken looks again by itself.
 //!
 //! What is promised. Whatever a session commits while it holds an exclusive lock comes, in the order of commit timestamps,
 //! before everything that the next holder reads or commits: the session's transactions commit at or below the end of an
@@ -30,34 +33,38 @@
 //! asks, it hears 57P01.
 //!
 //! Failure: without a quorum for the system keys a claim fails or waits (57P03), and is not given back meanwhile. A wait ends
-//! with 55P03 at `lock_timeout` or [`WAIT_MAX`]; a circle of waits among the sessions of one gateway with 40P01. Missing: an
-//! order among those who wait, and circles over several gateways, which end by `lock_timeout`.
+//! with 55P03 at `lock_timeout` or [`WAIT_MAX`], and with 40P01 in a deadlock ([`crate::waits`]). Before cluster
+//! version 3 the row has no waiters, so they are not ordered.
+
+mod row;
+mod waiters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use isochrone_base::codec::{DecodeError, Reader, put_u64};
-use isochrone_base::{Bytes, Key, NodeId, Timestamp, keyspace};
-use isochrone_env::{Random, Timer};
-use isochrone_kv::{self as kv, BoxFuture, KvStore, Lock, TxnOptions};
-use isochrone_sched::CancelHandle;
+use isochrone_base::{Key, NodeId, Timestamp, keyspace};
+use isochrone_env::Env;
+use isochrone_kv::{self as kv, BoxFuture, KvStore, TxnOptions};
+use isochrone_sched::Activity;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
+use self::row::{Holder, encode, obstacles, read};
+use self::waiters::{Waiter, Waiting};
 use crate::relation::{AdvisoryCall, AdvisoryLocks};
 use crate::snapshot::FIRST_DATABASE;
 
 /// Locks that one session may hold; one more is refused with 53200.
 pub const LOCKS_MAX: usize = 10_000;
-/// Sessions that may hold one lock together; one more is refused with 53200.
+/// Sessions that may hold one lock or wait for it; one more is refused with 53200.
 pub const HOLDERS_MAX: usize = 10_000;
 /// Longest wait for a lock, when `lock_timeout` says nothing.
 pub const WAIT_MAX: Duration = Duration::from_secs(3_600);
-/// The first and the longest pause between two looks at a lock that somebody else holds. Who gives one back on the same
-/// gateway wakes up who waits.
+/// The first and the longest pause between two looks at a lock that somebody else holds. Who gives one back wakes
+/// the waiters that it knows of.
 const LOOK_MIN: Duration = Duration::from_millis(10);
 const LOOK_MAX: Duration = Duration::from_millis(200);
 /// Attempts of one look or change that meets others.
@@ -70,8 +77,6 @@ const ROW_WAIT_MAX: Duration = Duration::from_secs(5);
 const SETTLE_MAX: Duration = Duration::from_secs(1);
 /// Names of sessions that are gone are looked for when there are so many, and at every doubling.
 const SESSIONS_SWEPT_FROM: usize = 64;
-/// Version of the encoding of a row.
-const VERSION: u8 = 1;
 
 /// What a lock is on: one bigint, or two ints, which are different locks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -83,12 +88,27 @@ pub enum Tag {
 }
 
 impl Tag {
-    fn key(self) -> Key {
+    /// The database, how many numbers there are, and their bits.
+    pub fn parts(self) -> (u32, u8, u64) {
         let (class, number) = match self {
             Tag::One(_, n) => (1, n.cast_unsigned()),
             Tag::Two(_, a, b) => (2, u64::from(a.cast_unsigned()) << 32 | u64::from(b.cast_unsigned())),
         };
         let (Tag::One(database, _) | Tag::Two(database, ..)) = self;
+        (database, class, number)
+    }
+
+    /// The inverse of [`Tag::parts`].
+    pub(crate) fn from_parts(database: u32, class: u8, number: u64) -> Option<Tag> {
+        match class {
+            1 => Some(Tag::One(database, number.cast_signed())),
+            2 => Some(Tag::Two(database, (number >> 32) as i32, number as i32)),
+            _ => None,
+        }
+    }
+
+    fn key(self) -> Key {
+        let (database, class, number) = self.parts();
         let mut key = keyspace::advisory_key(class, number);
         if database != FIRST_DATABASE {
             key.extend(database.to_be_bytes());
@@ -129,72 +149,28 @@ impl Mode {
     }
 }
 
-/// A session in a row.
-#[derive(Clone, PartialEq, Eq, Debug)]
-struct Holder {
-    node: NodeId,
-    epoch: u64,
-    session: u128,
-    modes: u8,
-}
-
-fn encode(holders: &[Holder]) -> Bytes {
-    let mut out = vec![VERSION];
-    put_u64(&mut out, holders.len() as u64);
-    for h in holders {
-        put_u64(&mut out, u64::from(h.node.0));
-        put_u64(&mut out, h.epoch);
-        out.extend_from_slice(&h.session.to_be_bytes());
-        out.push(h.modes);
-    }
-    out.into()
-}
-
-fn decode(row: Bytes) -> Result<Vec<Holder>, DecodeError> {
-    let mut r = Reader::new(row);
-    if r.u8()? != VERSION {
-        return Err(DecodeError::Invalid("version of an advisory lock"));
-    }
-    let n = r.count(19)?;
-    let mut holders = Vec::with_capacity(n);
-    for _ in 0..n {
-        let (node, epoch) = (NodeId(r.u32()?), r.u64()?);
-        let session = r.take(16)?;
-        let session = session[..].try_into().map_err(|_| DecodeError::Invalid("session"))?;
-        holders.push(Holder { node, epoch, session: u128::from_be_bytes(session), modes: r.u8()? });
-    }
-    r.finish()?;
-    Ok(holders)
-}
-
-/// Do two sessions' modes exclude each other?
-fn exclude(a: u8, b: u8) -> bool {
-    (a | b) & Mode::Exclusive.bit() != 0
-}
-
 #[derive(Default)]
 struct NodeState {
     sessions: BTreeMap<u128, Weak<Claims>>,
     /// How often the lease was lost.
     losses: u64,
-    /// Sessions that wait, and for whom.
-    waits: BTreeMap<u128, BTreeSet<u128>>,
+    /// How many waits have begun.
+    tickets: u64,
 }
 
 /// The advisory locks of a gateway's sessions.
 pub struct NodeAdvisory {
     store: Arc<dyn KvStore>,
-    timer: Arc<dyn Timer>,
-    random: Arc<dyn Random>,
+    env: Env,
     state: Mutex<NodeState>,
-    /// Something was given back here.
-    changed: Notify,
+    /// Wakes the deadlock detector.
+    wait_began: Arc<Notify>,
 }
 
 impl NodeAdvisory {
     /// Over this store.
-    pub fn new(store: Arc<dyn KvStore>, timer: Arc<dyn Timer>, random: Arc<dyn Random>) -> NodeAdvisory {
-        NodeAdvisory { store, timer, random, state: Mutex::default(), changed: Notify::new() }
+    pub fn new(store: Arc<dyn KvStore>, env: Env, wait_began: Arc<Notify>) -> NodeAdvisory {
+        NodeAdvisory { store, env, state: Mutex::default(), wait_began }
     }
 
     fn lock(&self) -> MutexGuard<'_, NodeState> {
@@ -202,12 +178,13 @@ impl NodeAdvisory {
         self.state.lock().expect("no panic while the lock is held")
     }
 
-    /// The claims of a new session; `cancel` breaks off its statement when they are ended.
-    pub fn session(self: &Arc<NodeAdvisory>, cancel: Arc<CancelHandle>) -> Arc<Claims> {
+    /// The claims of a new session.
+    pub fn session(self: &Arc<NodeAdvisory>, activity: Arc<Activity>) -> Arc<Claims> {
         Arc::new(Claims {
-            id: self.random.next_u128(),
+            id: row::session_id(self.env.random.next_u128(), activity.pid()),
             node: self.clone(),
-            cancel,
+            activity,
+            woken: Notify::new(),
             inner: Mutex::default(),
             one: tokio::sync::Mutex::new(()),
         })
@@ -236,24 +213,8 @@ impl NodeAdvisory {
         };
         for claims in sessions {
             claims.end_of_lease();
+            claims.woken.notify_one();
         }
-        self.changed.notify_waiters();
-    }
-
-    /// Waiting for these, is this session in a circle?
-    fn waits_for(&self, id: u128, blockers: &BTreeSet<u128>) -> bool {
-        let mut state = self.lock();
-        state.waits.insert(id, blockers.clone());
-        let (mut seen, mut next) = (BTreeSet::new(), blockers.clone());
-        while let Some(session) = next.pop_first() {
-            if session == id {
-                return true;
-            }
-            if seen.insert(session) {
-                next.extend(state.waits.get(&session).into_iter().flatten());
-            }
-        }
-        false
     }
 }
 
@@ -298,12 +259,17 @@ struct Inner {
     lost: bool,
     /// What is being given back.
     pending: Vec<JoinHandle<()>>,
-    warnings: Vec<String>,
+    waiter: Option<Waiter>,
 }
 
 impl Inner {
     fn modes(&self, tag: Tag) -> u8 {
         self.held.get(&tag).map_or(0, Counts::modes)
+    }
+
+    /// The mode in which it waits for this lock, as a bit.
+    fn wants(&self, tag: Tag) -> u8 {
+        self.waiter.as_ref().filter(|waiter| waiter.tag == tag).map_or(0, |waiter| waiter.mode.bit())
     }
 
     /// Takes a claim back; true: the row must be changed.
@@ -324,7 +290,9 @@ impl Inner {
 pub struct Claims {
     id: u128,
     node: Arc<NodeAdvisory>,
-    cancel: Arc<CancelHandle>,
+    activity: Arc<Activity>,
+    /// Its wait may be over.
+    woken: Notify,
     inner: Mutex<Inner>,
     /// Rows are changed by one at a time in the name of a session: what a cancelled statement began, and the next statement.
     one: tokio::sync::Mutex<()>,
@@ -334,8 +302,8 @@ pub struct Claims {
 enum Looked {
     /// The claim is in the row; how often the lease had been lost before.
     Free { losses: u64 },
-    /// By these sessions of this gateway, among others.
-    Taken(BTreeSet<u128>),
+    /// Others are in the way.
+    Taken,
 }
 
 /// Why a look found nothing.
@@ -348,7 +316,7 @@ struct Failed {
 /// What a look came to for the statement.
 enum Look {
     Granted(Granted),
-    Blocked(BTreeSet<u128>),
+    Blocked,
 }
 
 /// A claim on its way to the statement that wants it; dropped before it arrives, it is given back (ADL4).
@@ -363,15 +331,6 @@ impl Drop for Granted {
         if !self.arrived {
             self.claims.give_back(&[self.claim]);
         }
-    }
-}
-
-/// No longer waits when it is dropped.
-struct Waiting<'a>(&'a Claims);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.node.lock().waits.remove(&self.0.id);
     }
 }
 
@@ -412,7 +371,7 @@ impl Claims {
         inner.transaction.clear();
         inner.statement.clear();
         drop(inner);
-        self.cancel.cancel();
+        self.activity.cancel().cancel();
     }
 
     /// A statement begins, or is tried again.
@@ -500,13 +459,8 @@ impl Claims {
         tokio::select! {
             biased;
             () = all => {}
-            () = self.node.timer.sleep(SETTLE_MAX) => {}
+            () = self.node.env.timer.sleep(SETTLE_MAX) => {}
         }
-    }
-
-    /// Warnings since the last call.
-    pub fn take_warnings(&self) -> Vec<String> {
-        std::mem::take(&mut self.lock().warnings)
     }
 
     /// Takes claims back, and the rows that change with them in the background (ADL4).
@@ -515,6 +469,10 @@ impl Claims {
             let mut inner = self.lock();
             claims.iter().filter(|c| inner.drop_claim(**c)).map(|c| c.tag).collect()
         };
+        self.write_later(changed);
+    }
+
+    fn write_later(self: &Arc<Claims>, changed: BTreeSet<Tag>) {
         if changed.is_empty() {
             return;
         }
@@ -540,47 +498,49 @@ impl Claims {
                 self.write(tag).await
             };
             match written {
-                Ok(()) => break,
+                Ok(next) => break self.node.wake_next(tag, &next),
                 Err(_) if self.lock().lost => break,
                 Err(error) => {
                     tracing::debug!(%error, "an advisory lock was not given back yet");
-                    self.node.timer.sleep(pause).await;
+                    self.node.env.timer.sleep(pause).await;
                     pause = (pause * 2).min(GIVE_BACK_PAUSE_MAX);
                 }
             }
         }
-        self.node.changed.notify_waiters();
     }
 
-    /// Makes the row say what this session holds, which is less than it said. Under `one`.
-    async fn write(&self, tag: Tag) -> Result<(), Error> {
+    /// Makes the row say what this session holds and wants, which is less than it said. Returns the waiters whose turn
+    /// it is then. Under `one`.
+    async fn write(&self, tag: Tag) -> Result<Vec<Holder>, Error> {
         for _ in 0..ATTEMPTS_MAX {
-            let modes = self.lock().modes(tag);
+            let (modes, wants) = {
+                let inner = self.lock();
+                (inner.modes(tag), inner.wants(tag))
+            };
             let options = TxnOptions { lock_wait_max: ROW_WAIT_MAX, ..TxnOptions::default() };
             let mut txn = self.node.store.begin(options);
             let key = tag.key();
             let changed = async {
                 let mut holders = read(&mut *txn, &key).await?;
-                match holders.iter().position(|h| self.is_mine(h)) {
-                    None => return Ok(false),
-                    Some(at) if modes == 0 => _ = holders.remove(at),
-                    // Only less: what is not in the row is not claimed by this.
-                    Some(at) => holders[at].modes &= modes,
-                }
+                let Some(mine) = holders.iter_mut().find(|h| self.is_mine(h)) else { return Ok(None) };
+                // Only less: what is not in the row is not claimed by this.
+                mine.modes &= modes;
+                mine.wants &= wants;
+                holders.retain(|h| h.modes | h.wants != 0);
                 txn.put(key.clone(), (!holders.is_empty()).then(|| encode(&holders)))?;
-                Ok::<bool, kv::Error>(true)
+                Ok::<_, kv::Error>(Some(row::next_in_turn(&holders)))
             }
             .await;
             let result = match changed {
-                Ok(true) => txn.commit().await.map(|_| ()),
-                Ok(false) => {
+                Ok(Some(next)) => txn.commit().await.map(|_| next),
+                Ok(None) => {
                     txn.rollback();
-                    Ok(())
+                    Ok(Vec::new())
                 }
                 Err(e) => Err(e),
             };
             match result {
-                Ok(()) => return Ok(()),
+                Ok(next) => return Ok(next),
                 // It says the same after another attempt, whatever became of this one.
                 Err(kv::Error::Serialization(_) | kv::Error::Deadlock | kv::Error::Unknown(_)) => {}
                 Err(e) => return Err(kv_error(e)),
@@ -617,7 +577,8 @@ impl Claims {
         holders.iter().filter(|h| !lives(h)).map(|h| (h.node, h.epoch)).collect()
     }
 
-    /// One look: claims the lock if nobody is in the way. Under `one`. `ask`: other nodes' records are looked at as well.
+    /// One look: claims the lock if nobody is in the way; otherwise a waiter joins the queue.
+    /// Under `one`. `ask`: other nodes' records are looked at as well.
     async fn look(&self, tag: Tag, mode: Mode, mut ask: bool) -> Result<Looked, Failed> {
         let store = &self.node.store;
         let mut over = BTreeSet::new();
@@ -631,27 +592,38 @@ impl Claims {
                 let error = kv_error(kv::Error::Unavailable("this node has no lease now".into()));
                 return Err(Failed { error, may_be_written });
             }
-            let modes = self.lock().modes(tag) | mode.bit();
+            let (held, queues, passes) = {
+                let inner = self.lock();
+                let queues = inner.wants(tag) == mode.bit() && self.node.has_queues();
+                (inner.modes(tag), queues, inner.waiter.as_ref().is_some_and(|waiter| waiter.passes))
+            };
             let options = TxnOptions { max_ts, lock_wait_max: ROW_WAIT_MAX, ..TxnOptions::default() };
             let mut txn = store.begin(options);
             let key = tag.key();
             let mut in_the_way = Vec::new();
             let found = async {
                 let mut holders = read(&mut *txn, &key).await?;
-                holders.retain(|h| !self.is_mine(h) && !self.is_over(h, epoch, &over));
-                in_the_way = holders.iter().filter(|h| exclude(h.modes, modes)).cloned().collect();
-                if in_the_way.is_empty() {
-                    if holders.len() >= HOLDERS_MAX {
-                        return Ok(None);
-                    }
-                    holders.push(Holder { node: store.node(), epoch, session: self.id, modes });
-                    txn.put(key.clone(), Some(encode(&holders)))?;
+                holders.retain(|h| self.is_mine(h) || !self.is_over(h, epoch, &over));
+                let me =
+                    Holder { node: store.node(), epoch, session: self.id, modes: held, wants: mode.bit() };
+                let (holding, earlier) = obstacles(&holders, &me);
+                in_the_way = holding.chain(earlier.filter(|_| !passes)).cloned().collect();
+                let me = match in_the_way.is_empty() {
+                    true => Holder { modes: held | mode.bit(), wants: 0, ..me },
+                    false if queues && !holders.contains(&me) => me,
+                    false => return Ok(Some(false)),
+                };
+                holders.retain(|h| !self.is_mine(h));
+                if holders.len() >= HOLDERS_MAX {
+                    return Ok(None);
                 }
-                Ok::<_, kv::Error>(Some(in_the_way.is_empty()))
+                holders.push(me);
+                txn.put(key.clone(), Some(encode(&holders)))?;
+                Ok::<_, kv::Error>(Some(true))
             }
             .await;
             let result = match found {
-                Ok(Some(true)) => txn.commit().await.map(|_| true),
+                Ok(Some(true)) => txn.commit().await.map(|_| in_the_way.is_empty()),
                 Ok(Some(false)) => {
                     txn.rollback();
                     Ok(false)
@@ -673,9 +645,7 @@ impl Claims {
                             continue;
                         }
                     }
-                    // Of other gateways' sessions nobody here knows for whom they wait.
-                    let here = in_the_way.into_iter().filter(|h| h.node == store.node());
-                    return Ok(Looked::Taken(here.map(|h| h.session).collect()));
+                    return Ok(Looked::Taken);
                 }
                 // The same again does no harm: the row names the session.
                 Err(kv::Error::Serialization(_) | kv::Error::Deadlock) => {}
@@ -694,7 +664,7 @@ impl Claims {
             // From here on this gateway knows the session (ADL1).
             this.node.know(&this);
             match this.look(claim.tag, claim.mode, ask).await {
-                Ok(Looked::Taken(by)) => Ok(Look::Blocked(by)),
+                Ok(Looked::Taken) => Ok(Look::Blocked),
                 Ok(Looked::Free { losses }) => {
                     let mut inner = this.lock();
                     // ADL3: from here on the end of the lease finds the claim, or it has come before and the epoch is over.
@@ -744,34 +714,31 @@ impl Claims {
                 return Err(too_many("too many advisory locks in one session".into()));
             }
         }
-        let mut timeout = wait_max.map(|wait| self.node.timer.sleep(wait));
-        let _waiting = Waiting(self);
+        let mut waiting = wait_max.map(|wait| (Waiting::new(self, claim), self.node.env.timer.sleep(wait)));
         let mut pause = LOOK_MIN;
         loop {
-            let changed = self.node.changed.notified();
-            tokio::pin!(changed);
-            changed.as_mut().enable();
-            let blockers = match self.look_safely(claim, pause == LOOK_MIN || pause == LOOK_MAX).await? {
-                Look::Granted(mut granted) => {
-                    granted.arrived = true;
-                    self.note(claim);
-                    return Ok(true);
+            let look = self.look_safely(claim, pause == LOOK_MIN || pause == LOOK_MAX).await?;
+            if let Look::Granted(mut granted) = look {
+                granted.arrived = true;
+                self.note(claim);
+                if let Some((waiting, _)) = &mut waiting {
+                    waiting.is_queued = false;
                 }
-                Look::Blocked(blockers) => blockers,
-            };
-            let Some(timeout) = &mut timeout else { return Ok(false) };
-            if self.node.waits_for(self.id, &blockers) {
-                return Err(Error::new(SqlState::DEADLOCK_DETECTED, "deadlock detected")
-                    .with_detail("Sessions of this node wait for each other's advisory locks."));
+                return Ok(true);
             }
-            let jitter = self.node.random.next_u64() % (pause.as_micros() as u64 / 2 + 1);
+            let Some((waiting, timeout)) = &mut waiting else { return Ok(false) };
+            waiting.goes_on()?;
+            if self.node.has_queues() {
+                pause = LOOK_MAX;
+            }
+            let jitter = self.node.env.random.next_u64() % (pause.as_micros() as u64 / 2 + 1);
             tokio::select! {
                 biased;
-                () = &mut changed => {}
-                () = self.node.timer.sleep(pause - Duration::from_micros(jitter)) => {}
+                () = self.woken.notified() => {}
                 () = timeout => {
                     return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
                 }
+                () = self.node.env.timer.sleep(pause - Duration::from_micros(jitter)) => {}
             }
             pause = (pause * 2).min(LOOK_MAX);
         }
@@ -784,7 +751,7 @@ impl Claims {
             let held = inner.held.get(&tag).is_some_and(|c| c.session[mode.at()] > 0);
             match held {
                 true => inner.gave_back = true,
-                false => inner.warnings.push(format!("you don't own a lock of type {}", mode.name())),
+                false => self.activity.warn(format!("you don't own a lock of type {}", mode.name())),
             }
             held
         };
@@ -793,15 +760,6 @@ impl Claims {
             self.settled().await;
         }
         held
-    }
-}
-
-async fn read(txn: &mut dyn kv::KvTxn, key: &[u8]) -> Result<Vec<Holder>, kv::Error> {
-    match txn.get(key, Lock::Exclusive).await? {
-        None => Ok(Vec::new()),
-        Some(row) => {
-            decode(row).map_err(|e| kv::Error::Internal(format!("the row of an advisory lock: {e}")))
-        }
     }
 }
 
@@ -863,20 +821,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_come_back() {
-        let holder = |n: u32| Holder { node: NodeId(n), epoch: 7, session: u128::MAX - 5, modes: 3 };
-        let row = encode(&[holder(1), holder(200)]);
-        for cut in 0..row.len() {
-            assert!(decode(row.slice(..cut)).is_err(), "cut at {cut}");
-        }
-        assert_eq!(decode(row).unwrap(), [holder(1), holder(200)]);
-        assert!(
-            decode(Bytes::from_static(&[VERSION, 0xff, 0xff, 0xff, 0xff, 0x0f])).is_err(),
-            "nothing is allocated"
-        );
-    }
-
-    #[test]
     fn numbers_are_different_locks() {
         let tags = [
             Tag::One(5, 1),
@@ -889,5 +833,9 @@ mod tests {
         ];
         let keys: BTreeSet<Key> = tags.iter().map(|t| t.key()).collect();
         assert_eq!(keys.len(), tags.len());
+        for tag in tags {
+            let (database, class, number) = tag.parts();
+            assert_eq!(Tag::from_parts(database, class, number), Some(tag));
+        }
     }
 }

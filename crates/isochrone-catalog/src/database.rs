@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use isochrone_base::Timestamp;
@@ -13,6 +13,7 @@ use isochrone_kv::{BoxFuture, KvStore, TxnOptions};
 use isochrone_log::Log;
 use isochrone_sched::{Activity, CancelHandle, Processors, SessionEntry};
 use isochrone_types::{EPOCH_2000_US, Error, SqlState};
+use sha2::{Digest, Sha256};
 
 use crate::advisory::NodeAdvisory;
 use crate::defaults::Defaults;
@@ -22,9 +23,11 @@ use crate::registry::Registry;
 use crate::routines::call::Interpreter;
 use crate::sequences::NodeSequences;
 use crate::session_state::InDatabase;
+use crate::sessions::Pids;
 use crate::statistics::Statistics;
 use crate::store::{CatalogCache, version_key};
 use crate::temporary::{LiveSchemas, keep_sweeping};
+use crate::waits::Detector;
 
 /// How long a statement waits for a schema lease before it fails with 57P03.
 pub const LEASE_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -54,7 +57,7 @@ pub struct Database {
     processors: Arc<Processors>,
     jobs: Arc<Jobs>,
     /// The audit log, if there is one.
-    pub audit: std::sync::OnceLock<crate::audit::Audit>,
+    pub audit: OnceLock<crate::audit::Audit>,
     temporary_schemas: LiveSchemas,
     log: Arc<Log>,
     /// Delivers notifications to this gateway's listeners.
@@ -63,7 +66,9 @@ pub struct Database {
     /// [`Database::statement_times`] of sessions that have ended. Locked after `sessions`.
     past_times: Mutex<BTreeMap<&'static str, u64>>,
     next_owner: AtomicU64,
-    next_pid: Mutex<i32>,
+    pids: Pids,
+    deadlocks: Detector,
+    hash_secret: OnceLock<u128>,
     started: i64,
 }
 
@@ -78,9 +83,10 @@ impl Database {
     ) -> Arc<Database> {
         let started = env.clock.wall().now_us as i64 - EPOCH_2000_US;
         let jobs = Jobs::new(store.clone(), env.clone());
+        let locks = TableLocks::default();
         let db = Arc::new(Database {
             sequences: Arc::new(NodeSequences::new(store.clone(), env.timer.clone())),
-            advisory: Arc::new(NodeAdvisory::new(store.clone(), env.timer.clone(), env.random.clone())),
+            advisory: Arc::new(NodeAdvisory::new(store.clone(), env.clone(), locks.wait_began().clone())),
             notifier: crate::notify::Notifier::new(store.clone(), env.timer.clone()),
             statistics: Statistics::new(env.memory.limit()),
             store,
@@ -90,7 +96,7 @@ impl Database {
             interpreter,
             catalog: CatalogCache::default(),
             defaults: Defaults::default(),
-            locks: TableLocks::default(),
+            locks,
             freezes: Freezes::default(),
             processors: Arc::default(),
             log: Log::new(jobs.clone(), version_key()),
@@ -100,10 +106,13 @@ impl Database {
             sessions: Mutex::default(),
             past_times: Mutex::default(),
             next_owner: AtomicU64::new(1),
-            next_pid: Mutex::new(1),
+            pids: Pids::default(),
+            deadlocks: Detector::default(),
+            hash_secret: OnceLock::new(),
             started,
         });
         db.store.set_gateway(Arc::new(DatabaseGateway(Arc::downgrade(&db))));
+        db.deadlocks.start(&db);
         db
     }
 
@@ -169,23 +178,18 @@ impl Database {
 
     /// Lists a new session until [`Database::forget_session`]. Fails with 53300 when there are too many.
     pub fn add_session(
-        &self,
+        self: &Arc<Database>,
         user: &str,
         role: u32,
         database: &InDatabase,
     ) -> Result<(i32, Arc<CancelHandle>, Arc<Activity>), Error> {
+        self.deadlocks.start(self);
         let pid = {
             let sessions = self.sessions.lock().expect("no panic while the lock is held");
             if sessions.len() >= SESSIONS_MAX {
                 return Err(Error::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already"));
             }
-            let mut next = self.next_pid.lock().expect("no panic while the lock is held");
-            while sessions.contains_key(&next) {
-                *next = next.checked_add(1).unwrap_or(1);
-            }
-            let pid = *next;
-            *next = next.checked_add(1).unwrap_or(1);
-            pid
+            self.pids.next(self.store.node(), self.env.clock.wall().now_us, |pid| sessions.contains_key(&pid))
         };
         let cancel = Arc::new(CancelHandle::default());
         let (clock, memory) = (self.env.clock.clone(), self.env.memory.clone());
@@ -290,6 +294,13 @@ impl Database {
         self.next_owner.fetch_add(1, Ordering::Relaxed)
     }
 
+    /// A hash that says nothing about the bytes to those who may not read them. It differs between gateways.
+    pub fn secret_hash(&self, bytes: &[u8]) -> u64 {
+        let secret = self.hash_secret.get_or_init(|| self.env.random.next_u128());
+        let digest = Sha256::new().chain_update(secret.to_be_bytes()).chain_update(bytes).finalize();
+        digest.iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte))
+    }
+
     /// The clock, in microseconds since 2000.
     pub fn now(&self) -> i64 {
         self.env.clock.wall().now_us as i64 - EPOCH_2000_US
@@ -300,21 +311,16 @@ impl Database {
         self.started
     }
 
-    /// The sessions there are, by number.
+    /// This gateway's sessions, by pid. [`crate::sessions`] has those of the cluster.
     pub fn sessions(&self) -> Vec<SessionEntry> {
         self.sessions.lock().expect("no panic while the lock is held").values().map(|a| a.entry()).collect()
-    }
-
-    /// Asks a session to break off its statement; false: there is no such session.
-    pub fn cancel(&self, pid: i32) -> bool {
-        self.session(pid).map(|s| s.cancel().cancel()).is_some()
     }
 
     /// Has a database no session at this gateway? With `force`, those that it has are told to end.
     pub fn vacate(&self, database: u32, force: bool) -> bool {
         let (root, mut sessions) = (self.catalog().current(), self.sessions());
         sessions.retain(|s| root.databases().any(|(name, oid)| oid == database && **name == *s.database));
-        sessions.iter().filter(|_| force).for_each(|s| s.cancel.terminate());
+        sessions.iter().filter(|_| force).for_each(|s| _ = self.terminate(s.pid));
         force || sessions.is_empty()
     }
 
@@ -323,7 +329,7 @@ impl Database {
         self.session(pid).map(|s| s.cancel().terminate()).is_some()
     }
 
-    /// The session with this process id.
+    /// This gateway's session with this process id.
     pub fn session(&self, pid: i32) -> Option<Arc<Activity>> {
         self.sessions.lock().expect("no panic while the lock is held").get(&pid).cloned()
     }

@@ -178,6 +178,9 @@ impl Gateway for DatabaseGateway {
             if crate::sequences::is_request(&message) {
                 return db.sequences().answer(from, message).await;
             }
+            if crate::sessions::is_request(&message) {
+                return crate::sessions::answer(&db, message).await;
+            }
             db.told(from, message).await.map(Answer::encode)
         })
     }

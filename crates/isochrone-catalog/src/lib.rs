@@ -4,6 +4,7 @@
 //! * [`names`] resolves names. [`registry`] adds the system tables and functions that higher crates implement.
 //! * [`locks`] keeps transactions and DDL apart on one node, and [`gateways`] does so between nodes.
 //! * [`roles`], [`grants`] and [`login`] control access. [`rows`] encodes and decodes the rows of tables.
+//! * [`sessions`] lists and signals the sessions of all nodes, and [`waits`] finds their deadlocks.
 //! * [`database::Database`] holds a gateway's caches, sequences, advisory locks and notifications.
 //!
 //! This crate knows no plans and runs no statement.
@@ -40,6 +41,7 @@ pub mod sequence_table;
 pub mod sequences;
 pub mod session_objects;
 pub mod session_state;
+pub mod sessions;
 pub mod settings;
 mod shared_map;
 pub mod snapshot;
@@ -52,6 +54,7 @@ pub mod type_names;
 pub mod types;
 pub mod variables;
 mod view;
+pub mod waits;
 
 pub use names::{Found, Names};
 pub use snapshot::{CatalogSnapshot, Object, TableEntry};

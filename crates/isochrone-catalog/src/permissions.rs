@@ -174,17 +174,15 @@ impl Names {
             || [user, MONITOR, READ_ALL_STATS].iter().any(|r| roles.has_privileges_of(self.role, *r))
     }
 
-    /// The current role may cancel or end this session. False: there is none.
-    pub fn require_signal(&self, pid: i32) -> Result<bool, Error> {
-        let Some(session) = self.db.session(pid) else { return Ok(false) };
+    /// The current role may cancel or end the sessions of the role `target`.
+    pub fn require_signal(&self, target: u32) -> Result<(), Error> {
         let roles = &self.snapshot.roles;
-        let target = session.entry().role;
         if roles.is_superuser(target)
             || ![target, SIGNAL_BACKEND].iter().any(|r| roles.has_privileges_of(self.role, *r))
         {
             self.require_attribute("superuser", "signal this session")?;
         }
-        Ok(true)
+        Ok(())
     }
 
     /// The current role may change this setting.

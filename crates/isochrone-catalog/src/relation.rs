@@ -125,8 +125,8 @@ pub enum WaitingCall {
     Advisory(AdvisoryCall),
     /// `pg_sleep`, `pg_sleep_for` or `pg_sleep_until`, by the type of the argument.
     Sleep,
-    /// `pg_terminate_backend` with a timeout.
-    Terminate,
+    /// One that concerns another session.
+    Backend(crate::sessions::BackendCall),
     /// `pg_relation_size` or one of its kin, by its name.
     Size(&'static str),
     /// A function of the global log, by its name.
@@ -201,7 +201,7 @@ impl WaitingCall {
             WaitingCall::UserName { of_session: false } => "current_user",
             WaitingCall::TriggerDepth => "pg_trigger_depth",
             WaitingCall::Sequence(name) | WaitingCall::Log(name) | WaitingCall::Size(name) => name,
-            WaitingCall::Terminate => "pg_terminate_backend",
+            WaitingCall::Backend(call) => call.name(),
         }
     }
 }

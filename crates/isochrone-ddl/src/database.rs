@@ -13,6 +13,7 @@ use isochrone_catalog::gateways::tell;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::messages::{Answer, Message};
 use isochrone_catalog::rows::BATCH_ROWS;
+use isochrone_catalog::sessions;
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::store;
 use isochrone_catalog::subscription::Subscription;
@@ -139,9 +140,8 @@ pub fn run<'a>(
                 if Subscription::all(&**ctx.db.store()).await?.iter().any(|s| s.database == oid) {
                     return Err(in_use(format!("database \"{name}\" is being used by a subscription")));
                 }
-                for session in ctx.db.sessions().iter().filter(|session| *force && session.database == *name)
-                {
-                    ctx.names().require_signal(session.pid)?;
+                if *force {
+                    require_signals(ctx, name).await?;
                 }
                 vacate(ctx, oid, name, *force).await?;
                 drop_database(ctx, oid).await?;
@@ -174,6 +174,16 @@ async fn vacate(ctx: &mut DdlContext<'_>, database: u32, name: &str, force: bool
         ctx.db.timer().sleep(LEAVING.1).await;
     }
     Err(in_use(format!("database \"{name}\" is being accessed by other users")))
+}
+
+/// The current role may end all sessions of a database, at whichever node they are.
+async fn require_signals(ctx: &mut DdlContext<'_>, name: &str) -> Result<(), Error> {
+    let (all, names) = (sessions::list(ctx.db).await, ctx.names());
+    if let Some(missing) = all.missing.first().filter(|_| !names.is_superuser()) {
+        return Err(in_use(format!("database \"{name}\" may have sessions that cannot be ended: {missing}")));
+    }
+    let mut inside = all.items.iter().filter(|(_, session)| session.database == name);
+    inside.try_for_each(|(_, session)| names.require_signal(session.role))
 }
 
 /// Fails with 42P04 if a database has this name.

@@ -20,6 +20,7 @@
 //!   OP5  Once the statement holds half of its share, a sort, grouping, DISTINCT or hash join that holds a sixteenth goes on in temporary
 //!        files ([`Exec::keep`]). It gives the same rows, and keeps every order that its plan counts on.
 
+mod backends;
 mod branches;
 mod cascade;
 mod changes;

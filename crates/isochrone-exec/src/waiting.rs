@@ -11,8 +11,6 @@ use crate::Exec;
 
 /// Longest sleep, in microseconds: a year. It also stands for infinity.
 const SLEEP_US_MAX: i128 = 365 * 86_400 * 1_000_000;
-/// How often `pg_terminate_backend` looks whether the session is gone, in milliseconds.
-const TERMINATE_POLL_MS: u64 = 10;
 
 pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -> Result<Datum, Error> {
     let no_session = || Error::unsupported(format!("{} in this place", call.name()));
@@ -30,6 +28,10 @@ pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
         }
         WaitingCall::Sequence(name) => return sequence(name, &args, x).await,
         WaitingCall::Size(name) => return Box::pin(crate::size::call(name, &args, x)).await,
+        WaitingCall::Backend(call) => {
+            let names = x.catalog.names().ok_or_else(no_session)?;
+            return Box::pin(crate::backends::call(call, &args, names, x.activity)).await;
+        }
         _ => {}
     }
     if let WaitingCall::Advisory(call) = call {
@@ -42,21 +44,6 @@ pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
         [Datum::Float8(seconds)] => (seconds * 1e6).ceil() as i128,
         [Datum::Interval(interval)] => interval.span(),
         [Datum::Timestamptz(until)] => i128::from(until) - i128::from(db.now()),
-        [Datum::Int4(pid), Datum::Int8(timeout_ms)] => {
-            let negative =
-                |_| Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "\"timeout\" must not be negative");
-            let polls = u64::try_from(timeout_ms).map_err(negative)?.div_ceil(TERMINATE_POLL_MS);
-            if !x.catalog.names().ok_or_else(no_session)?.require_signal(pid)? || !db.terminate(pid) {
-                return Ok(Datum::Bool(false));
-            }
-            for _ in 0..polls {
-                db.timer().sleep(Duration::from_millis(TERMINATE_POLL_MS)).await;
-                if db.session(pid).is_none() {
-                    return Ok(Datum::Bool(true));
-                }
-            }
-            return Ok(Datum::Bool(polls == 0));
-        }
         _ => return Ok(Datum::Null),
     };
     if micros > 0 {

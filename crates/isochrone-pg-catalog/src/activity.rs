@@ -1,11 +1,28 @@
 //! Sessions, settings and statistics as PostgreSQL's views show them. A counter that is not kept is NULL.
 
+use isochrone_base::NodeId;
+use isochrone_catalog::sessions::{self, Gathered};
 use isochrone_catalog::settings::Settings;
 use isochrone_catalog::snapshot::index_oid;
 use isochrone_sched::SessionEntry;
 use isochrone_types::{Datum, Type, text};
 
 use crate::{Rows, Source};
+
+impl Source<'_> {
+    /// The items, after warning the client of the nodes whose items are missing.
+    pub(crate) fn warn_of<T>(&self, gathered: Gathered<T>) -> Vec<(NodeId, T)> {
+        if let Some(activity) = self.context.catalog.session().and_then(|s| self.names.db.session(s.pid)) {
+            gathered.warn(&activity);
+        }
+        gathered.items
+    }
+
+    /// The sessions of all nodes.
+    pub(crate) async fn sessions(&self) -> impl Iterator<Item = SessionEntry> + use<> {
+        self.warn_of(sessions::list(&self.names.db).await).into_iter().map(|(_, entry)| entry)
+    }
+}
 
 pub(crate) fn pg_settings(s: &Source) -> Rows {
     let row = |(name, value): (String, String)| {
@@ -20,7 +37,7 @@ pub(crate) fn pg_settings(s: &Source) -> Rows {
     Ok(s.context.catalog.settings().into_iter().filter_map(row).collect())
 }
 
-pub(crate) fn pg_stat_activity(s: &Source) -> Rows {
+pub(crate) async fn pg_stat_activity(s: &Source<'_>) -> Rows {
     let row = |e: SessionEntry| {
         let user = s.names.snapshot.roles.name(e.role, Some(&e.user));
         if !s.names.sees_sessions_of(e.role) {
@@ -37,15 +54,13 @@ pub(crate) fn pg_stat_activity(s: &Source) -> Rows {
             client_port: e.client.map(|c| i32::from(c.port())), backend_start: at(e.started),
             xact_start: e.transaction_started.map(at), query_start: e.query_started.map(at),
             state_change: at(e.state_changed), wait_event_type: wait.map(|w| w.0), wait_event: wait.map(|w| w.1),
-            state: e.state, query: &*e.query, backend_type: "client backend")
+            state: e.state.name(), query: &*e.query, backend_type: "client backend")
     };
-    Ok(s.names.db.sessions().into_iter().map(row).collect())
+    Ok(s.sessions().await.map(row).collect())
 }
 
-pub(crate) fn pg_stat_ssl(s: &Source) -> Rows {
-    let encrypted =
-        |pid| s.names.db.session(pid).map(|a| a.encrypted.load(std::sync::atomic::Ordering::Relaxed));
-    Ok(s.names.db.sessions().into_iter().map(|e| row!(s; pid: e.pid, ssl: encrypted(e.pid))).collect())
+pub(crate) async fn pg_stat_ssl(s: &Source<'_>) -> Rows {
+    Ok(s.sessions().await.map(|e| row!(s; pid: e.pid, ssl: e.encrypted)).collect())
 }
 
 pub(crate) fn table_statistics(s: &Source) -> Rows {
@@ -66,8 +81,8 @@ pub(crate) fn sequence_statistics(s: &Source) -> Rows {
     Ok(s.sequences().map(|q| row!(s; relid: q.oid, schemaname: &q.schema, relname: &q.name)).collect())
 }
 
-pub(crate) fn database_statistics(s: &Source) -> Rows {
-    let sessions = s.names.db.sessions();
+pub(crate) async fn database_statistics(s: &Source<'_>) -> Rows {
+    let sessions = Vec::from_iter(s.sessions().await);
     let rows = s.names.databases().into_iter().map(|(name, oid)| {
         row!(s; datid: oid, datname: &*name, numbackends: sessions.iter().filter(|e| *e.database == *name).count() as i32)
     });

@@ -1,7 +1,8 @@
-//! The tables of the schema `isochrone`: nodes, shards, logs, transactions and locks. Their rows have all columns, in order.
+//! The tables of the schema `isochrone`: nodes, shards, logs, sessions and transactions. Their rows have all columns, in order.
 
 use std::time::Duration;
 
+use isochrone_base::NodeId;
 use isochrone_base::keyspace::table_of;
 use isochrone_sched::SessionEntry;
 use isochrone_types::Datum::{Bool, Int4, Int8, Null};
@@ -13,11 +14,12 @@ use crate::{Rows, Source, keys};
 /// Log records that `isochrone.wal` shows: the newest.
 const WAL_ROWS_MAX: usize = 100_000;
 
-/// The sessions of this node, with what they hold and what they wait for.
-pub(crate) fn sessions(s: &Source) -> Rows {
-    let (node, now) = (s.context.store.node(), s.names.db.now());
+/// The sessions of all nodes, with what they hold and what they wait for.
+pub(crate) async fn sessions(s: &Source<'_>) -> Rows {
+    let sessions = s.warn_of(isochrone_catalog::sessions::list(&s.names.db).await);
+    let now = s.names.db.now();
     let long = |d: Duration| span(i64::try_from(d.as_micros()).unwrap_or(i64::MAX));
-    let row = |e: SessionEntry| {
+    let row = |(node, e): (NodeId, SessionEntry)| {
         let wait = e.wait.map(|(wait, _)| wait.names());
         vec![
             Int4(node.0 as i32),
@@ -25,7 +27,7 @@ pub(crate) fn sessions(s: &Source) -> Rows {
             Datum::text(&e.user),
             Datum::text(&e.application),
             e.client.map_or(Null, |c| Datum::text(c.to_string())),
-            Datum::text(e.state),
+            Datum::text(e.state.name()),
             count(e.memory as u64),
             long(e.processor),
             wait.map_or(Null, |w| Datum::text(w.0)),
@@ -33,9 +35,10 @@ pub(crate) fn sessions(s: &Source) -> Rows {
             e.wait.map_or(Null, |(_, waited)| long(waited)),
             e.transaction_started.map_or(Null, |began| span(now - began)),
             Datum::text(&*e.query),
+            e.txn.map_or(Null, |txn| Datum::text(txn.to_string())),
         ]
     };
-    Ok(s.names.db.sessions().into_iter().map(row).collect())
+    Ok(sessions.into_iter().map(row).collect())
 }
 
 pub(crate) fn count(v: u64) -> Datum {
@@ -93,7 +96,7 @@ pub(crate) fn moment(ts: isochrone_base::Timestamp) -> Datum {
     Datum::Timestamptz(ts.micros() as i64 - EPOCH_2000_US)
 }
 
-fn span(micros: i64) -> Datum {
+pub(crate) fn span(micros: i64) -> Datum {
     Datum::Interval(Interval { months: 0, days: 0, micros })
 }
 
@@ -165,51 +168,4 @@ pub(crate) async fn transactions(s: &Source<'_>) -> Rows {
             ]
         })
         .collect::<Vec<_>>())
-}
-
-fn lock_table<'s>(s: &'s Source<'_>, key: &[u8]) -> Option<&'s isochrone_catalog::TableEntry> {
-    table_of(key).and_then(|id| s.names.snapshot.table_by_key_id(id))
-}
-
-/// Row locks in the memory of all leaseholders, held and waited for.
-pub(crate) async fn locks(s: &Source<'_>) -> Rows {
-    let rows = s.context.store.locks().await.map_err(kv_error)?;
-    let now = s.context.store.now();
-    let row = |l: isochrone_kv::LockRow| {
-        let waited = |since: isochrone_base::Timestamp| now.micros().saturating_sub(since.micros()) as i64;
-        vec![
-            l.shard.map_or(Null, |s| count(s.0)),
-            Int4(l.node.0 as i32),
-            lock_table(s, &l.key).map_or(Null, |e| Datum::text(&e.table.name)),
-            Datum::text(keys::show(&l.key, &s.names.snapshot, s.context.eval.settings)),
-            Datum::text(l.txn.to_string()),
-            Int4(l.gateway.0 as i32),
-            Datum::text(mode_words(l.mode)),
-            Bool(l.waiting_since.is_none()),
-            l.waiting_since.map_or(Null, moment),
-            l.waiting_since.map_or(Null, |ts| span(waited(ts))),
-        ]
-    };
-    Ok(rows.into_iter().map(row).collect())
-}
-
-fn mode_words(mode: isochrone_kv::LockMode) -> &'static str {
-    use isochrone_kv::LockMode;
-    match mode {
-        LockMode::KeyShare => "FOR KEY SHARE",
-        LockMode::Share => "FOR SHARE",
-        LockMode::NoKeyUpdate => "FOR NO KEY UPDATE",
-        LockMode::Update | LockMode::Delete => "FOR UPDATE",
-    }
-}
-
-/// The same as far as PostgreSQL's view has room for it: no transaction here has a number of 32 bits.
-pub(crate) async fn pg_locks(s: &Source<'_>) -> Rows {
-    let rows = s.context.store.locks().await.map_err(kv_error)?;
-    let row = |l: isochrone_kv::LockRow| {
-        row!(s; locktype: "tuple", relation: lock_table(s, &l.key).map(|e| e.table.oid),
-            virtualtransaction: l.txn.to_string(), mode: mode_words(l.mode), granted: l.waiting_since.is_none(),
-            fastpath: false, waitstart: l.waiting_since.map(moment))
-    };
-    Ok(rows.into_iter().map(row).collect())
 }

@@ -303,26 +303,6 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
         }
         ("pg_is_other_temp_schema", 1) => constant(vec![Oid], Bool, Datum::Bool(false)),
         ("pg_tablespace_location", 1) => constant(vec![Oid], Text, Datum::text("")),
-        ("pg_cancel_backend" | "pg_terminate_backend", 1) => {
-            let terminates = name == "pg_terminate_backend";
-            let names = names.clone();
-            let db = db.clone();
-            let mut f = found(
-                vec![Int4],
-                Bool,
-                true,
-                true,
-                Arc::new(move |a, _| {
-                    let pid = a[0].as_i64().and_then(|p| i32::try_from(p).ok()).unwrap_or(0);
-                    Ok(Datum::Bool(
-                        names.require_signal(pid)?
-                            && if terminates { db.terminate(pid) } else { db.cancel(pid) },
-                    ))
-                }),
-            )?;
-            f.function.stable = false;
-            Some(f)
-        }
         ("pg_get_viewdef", 1 | 2) => get_viewdef(args, names),
         ("pg_relation_is_updatable", 2) | ("pg_column_is_updatable", 3) => crate::views::updatable(
             n == 3,

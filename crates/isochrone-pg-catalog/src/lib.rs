@@ -22,6 +22,7 @@ mod depend;
 mod functions;
 mod index_faults;
 pub mod keys;
+mod locks;
 mod objects;
 mod opclass;
 mod placement;

@@ -41,9 +41,9 @@ pub(crate) fn pg_prepared_statements(s: &Source) -> Rows {
     Ok(rows.collect())
 }
 
-pub(crate) fn pg_stat_progress_copy(s: &Source) -> Rows {
+pub(crate) async fn pg_stat_progress_copy(s: &Source<'_>) -> Rows {
     let count = |counter: &AtomicU64| counter.load(Relaxed) as i64;
-    let rows = s.names.db.sessions().into_iter().filter_map(|e| {
+    let rows = s.sessions().await.filter_map(|e| {
         let copy = e.copy.filter(|_| s.names.sees_sessions_of(e.role))?;
         Some(row!(s; pid: e.pid, datid: s.names.database_oid(&e.database), datname: &e.database, relid: copy.table,
             command: if copy.from { "COPY FROM" } else { "COPY TO" }, type: "PIPE", bytes_processed: count(&copy.bytes),
@@ -52,8 +52,8 @@ pub(crate) fn pg_stat_progress_copy(s: &Source) -> Rows {
     Ok(rows.collect())
 }
 
-pub(crate) fn pg_stat_progress_create_index(s: &Source) -> Rows {
-    let rows = s.names.db.sessions().into_iter().filter_map(|e| {
+pub(crate) async fn pg_stat_progress_create_index(s: &Source<'_>) -> Rows {
+    let rows = s.sessions().await.filter_map(|e| {
         let build = e.index.filter(|_| s.names.sees_sessions_of(e.role))?;
         Some(row!(s; pid: e.pid, datid: s.names.database_oid(&e.database), datname: &e.database, relid: build.table,
             index_relid: index_oid(build.table, build.index),

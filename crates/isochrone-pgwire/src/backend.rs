@@ -74,6 +74,11 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Opens a session. An error is sent to the client as FATAL.
     fn connect(&self, client: &ClientInfo) -> impl Future<Output = Result<Self::Session, Error>> + Send;
+
+    /// Passes on a cancel request for a connection that this server does not have. True if it reached one.
+    fn forward_cancel(&self, _process_id: i32, _secret: u32) -> impl Future<Output = bool> + Send {
+        async { false }
+    }
 }
 
 /// A session of the query layer.
@@ -121,6 +126,8 @@ pub trait Session: Send + 'static {
     fn process_id(&self) -> i32;
     /// How to break off its statements.
     fn canceller(&self) -> Canceller;
+    /// The secret that its client was given, for cancel requests that other servers pass on.
+    fn set_cancel_secret(&mut self, _secret: u32) {}
     /// How to break off its statements for good, when its client is gone.
     fn terminator(&self) -> Canceller {
         self.canceller()

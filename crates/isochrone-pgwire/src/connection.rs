@@ -310,7 +310,10 @@ where
                 return Err(Failure::Fatal(protocol("encryption was asked for twice")));
             }
             Packet::Cancel { process_id, secret } => {
-                metrics::cancel(shared.keys.cancel(process_id, secret));
+                // The client waits for the connection to close before it sends its next statement.
+                let hit = shared.keys.cancel(process_id, secret)
+                    || shared.backend.forward_cancel(process_id, secret).await;
+                metrics::cancel(hit);
                 return Err(Failure::Closed);
             }
             Packet::Startup(startup) => break startup,
@@ -346,6 +349,7 @@ where
     let mut session = shared.backend.connect(&client).await.map_err(Failure::Fatal)?;
     let cancel: Canceller = session.canceller();
     let process_id = session.process_id();
+    session.set_cancel_secret(secret);
     let key = shared.keys.register(process_id, secret, cancel);
     let (address, tls) = (peer.address.ip().to_string(), if peer.tls.is_some() { "on" } else { "off" });
     shared.security.audit(

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
+use isochrone_base::TxnId;
 use isochrone_base::memory::{Account, Budget};
 use isochrone_env::{Clock, Env};
 use isochrone_types::EPOCH_2000_US;
@@ -27,6 +28,9 @@ use super::CancelHandle;
 
 /// Bytes of a statement's text that others see, as `track_activity_query_size` says; the rest is cut off.
 pub const QUERY_BYTES_MAX: usize = 1_023;
+
+/// Warnings of one statement that wait for its end; further ones are dropped.
+const WARNINGS_MAX: usize = 1_000;
 
 /// The role of work for which nobody has logged in.
 pub const NO_ROLE: u32 = u32::MAX;
@@ -60,7 +64,8 @@ pub enum Wait {
 }
 
 impl Wait {
-    const ALL: [Wait; 11] = [
+    /// All of them. Other nodes know a wait by its place here, so a new one goes last.
+    pub const ALL: [Wait; 11] = [
         Wait::ClientRead,
         Wait::ClientWrite,
         Wait::Table,
@@ -106,6 +111,9 @@ pub enum State {
 }
 
 impl State {
+    /// All of them. Other nodes know a state by its place here, so a new one goes last.
+    pub const ALL: [State; 4] = [State::Idle, State::Active, State::InTransaction, State::Aborted];
+
     /// As `pg_stat_activity.state` says it.
     pub fn name(self) -> &'static str {
         match self {
@@ -132,8 +140,14 @@ pub struct SessionEntry {
     pub application: String,
     /// Where the client is; `None` inside of this process.
     pub client: Option<SocketAddr>,
-    /// `idle`, `active`, `idle in transaction`, ...
-    pub state: &'static str,
+    /// The client uses TLS.
+    pub encrypted: bool,
+    /// Whether it runs a statement, and whether it is in a block.
+    pub state: State,
+    /// The owner of its row locks.
+    pub txn: Option<TxnId>,
+    /// `deadlock_timeout`.
+    pub deadlock_timeout: Duration,
     /// The statement that runs or ran last, cut to [`QUERY_BYTES_MAX`].
     pub query: Arc<str>,
     /// When the session began.
@@ -150,8 +164,6 @@ pub struct SessionEntry {
     pub processor: Duration,
     /// Bytes that its memory accounts hold.
     pub memory: usize,
-    /// How to break off its statement.
-    pub cancel: Arc<CancelHandle>,
     /// The COPY that it runs.
     pub copy: Option<Arc<CopyProgress>>,
     /// The index that it fills.
@@ -197,6 +209,9 @@ struct Shown {
     transaction_started: Option<i64>,
     query_started: Option<i64>,
     state_changed: i64,
+    deadlock_timeout: Duration,
+    cancel_secret: Option<u32>,
+    warnings: Vec<String>,
 }
 
 /// See the file's head.
@@ -222,6 +237,8 @@ pub struct Activity {
     wait_ns: AtomicU64,
     /// The wait in the lowest byte; above it a number that differs from wait to wait.
     wait: AtomicU64,
+    /// The halves of its transaction's id; zeros without one. Halves of two ids name no transaction.
+    txn: [AtomicU64; 2],
 }
 
 impl Activity {
@@ -251,6 +268,9 @@ impl Activity {
             transaction_started: None,
             query_started: None,
             state_changed: now,
+            deadlock_timeout: Duration::ZERO,
+            cancel_secret: None,
+            warnings: Vec::new(),
         };
         Arc::new(Activity {
             encrypted: false.into(),
@@ -268,7 +288,13 @@ impl Activity {
             waited_ns: Default::default(),
             poll_ns: AtomicU64::new(0),
             wait: AtomicU64::new(Wait::ClientRead as u64),
+            txn: Default::default(),
         })
+    }
+
+    /// The session's number.
+    pub fn pid(&self) -> i32 {
+        self.pid
     }
 
     fn shown(&self) -> MutexGuard<'_, Shown> {
@@ -303,6 +329,57 @@ impl Activity {
     /// Where the client is.
     pub fn set_client(&self, client: SocketAddr) {
         self.shown().client = Some(client);
+    }
+
+    /// `deadlock_timeout` was set.
+    pub fn set_deadlock_timeout(&self, timeout: Duration) {
+        self.shown().deadlock_timeout = timeout;
+    }
+
+    /// Records the secret that its client puts in cancel requests.
+    pub fn set_cancel_secret(&self, secret: u32) {
+        self.shown().cancel_secret = Some(secret);
+    }
+
+    /// Breaks off the running statement if this is the session's secret, and says whether it is.
+    pub fn cancel_with(&self, secret: u32) -> bool {
+        let is_right = self.shown().cancel_secret == Some(secret);
+        if is_right {
+            self.cancel.cancel();
+        }
+        is_right
+    }
+
+    /// Its transaction has begun or ended.
+    pub fn set_transaction(&self, txn: Option<TxnId>) {
+        let id = txn.map_or(0, |txn| txn.0);
+        self.txn[0].store((id >> 64) as u64, Relaxed);
+        self.txn[1].store(id as u64, Relaxed);
+    }
+
+    fn transaction(&self) -> Option<TxnId> {
+        let id = u128::from(self.txn[0].load(Relaxed)) << 64 | u128::from(self.txn[1].load(Relaxed));
+        (id != 0).then_some(TxnId(id))
+    }
+
+    /// Keeps a warning for the client until the statement ends.
+    pub fn warn(&self, message: String) {
+        let warnings = &mut self.shown().warnings;
+        if warnings.len() < WARNINGS_MAX {
+            warnings.push(message);
+        }
+    }
+
+    /// As [`Activity::warn`], unless the statement has given this warning already.
+    pub fn warn_once(&self, message: String) {
+        if !self.shown().warnings.contains(&message) {
+            self.warn(message);
+        }
+    }
+
+    /// The warnings since the last call.
+    pub fn take_warnings(&self) -> Vec<String> {
+        std::mem::take(&mut self.shown().warnings)
     }
 
     /// A COPY begins. Others see it for as long as the result lives.
@@ -443,7 +520,10 @@ impl Activity {
             database: self.database.clone(),
             application: shown.application.clone(),
             client: shown.client,
-            state: shown.state.name(),
+            encrypted: self.encrypted.load(Relaxed),
+            state: shown.state,
+            txn: self.transaction(),
+            deadlock_timeout: shown.deadlock_timeout,
             query: shown.query.clone(),
             started: self.started,
             transaction_started: shown.transaction_started,
@@ -452,7 +532,6 @@ impl Activity {
             wait: (poll_ns == 0).then_some((wait, waited)),
             processor: Duration::from_nanos(ran + running),
             memory: self.memory.load(Relaxed),
-            cancel: self.cancel.clone(),
             copy: shown.copy.upgrade(),
             index: shown.index.upgrade(),
         }
@@ -543,8 +622,8 @@ mod tests {
         a.begins(&long.as_str().into());
         let e = a.entry();
         assert_eq!((e.transaction_started, e.query_started), (Some(start + 5), Some(start + 10)));
-        assert_eq!((e.state, e.query.len()), ("active", QUERY_BYTES_MAX - 1));
+        assert_eq!((e.state, e.query.len()), (State::Active, QUERY_BYTES_MAX - 1));
         a.stands(State::Idle);
-        assert_eq!((a.entry().transaction_started, a.entry().state), (None, "idle"));
+        assert_eq!((a.entry().transaction_started, a.entry().state), (None, State::Idle));
     }
 }

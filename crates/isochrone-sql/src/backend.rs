@@ -43,6 +43,10 @@ impl Backend for SqlBackend {
         }
         Ok(session)
     }
+
+    async fn forward_cancel(&self, process_id: i32, secret: u32) -> bool {
+        isochrone_catalog::sessions::forward_cancel(&self.0, process_id, secret).await
+    }
 }
 
 impl Session for SqlSession {
@@ -124,6 +128,9 @@ impl Session for SqlSession {
     fn canceller(&self) -> Canceller {
         let handle = self.cancel_handle();
         Arc::new(move || handle.cancel())
+    }
+    fn set_cancel_secret(&mut self, secret: u32) {
+        self.activity().set_cancel_secret(secret);
     }
     fn terminator(&self) -> Canceller {
         let handle = self.cancel_handle();

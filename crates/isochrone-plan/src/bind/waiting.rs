@@ -2,6 +2,7 @@
 
 use isochrone_catalog::advisory::Mode;
 use isochrone_catalog::relation::{AdvisoryCall, WaitingCall};
+use isochrone_catalog::sessions::BackendCall;
 use isochrone_types::{CastContext, Error, Type, can_cast};
 use sqlparser::ast;
 use sqlparser::tokenizer::Span;
@@ -13,9 +14,12 @@ use crate::expr::{Expr, Kind};
 /// The call, its argument types and its result type.
 type Signature = (WaitingCall, &'static [Type], Type);
 
+const PIDS: Type = Type::Array(&Type::Int4);
+
 /// The waiting function of this name with so many arguments.
 pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
     let size = |name, types: &'static [Type]| (WaitingCall::Size(name), types, Type::Int8);
+    let backend = |call, types: &'static [Type], result| (WaitingCall::Backend(call), types, result);
     Some(match (name, args) {
         ("pg_trigger_depth", 0) => (WaitingCall::TriggerDepth, &[], Type::Int4),
         ("nextval", 1) => (WaitingCall::Sequence("nextval"), &[Type::Regclass], Type::Int8),
@@ -32,7 +36,17 @@ pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
         ("pg_sleep", 1) => (WaitingCall::Sleep, &[Type::Float8], Type::Void),
         ("pg_sleep_for", 1) => (WaitingCall::Sleep, &[Type::Interval(None)], Type::Void),
         ("pg_sleep_until", 1) => (WaitingCall::Sleep, &[Type::Timestamptz(None)], Type::Void),
-        ("pg_terminate_backend", 2) => (WaitingCall::Terminate, &[Type::Int4, Type::Int8], Type::Bool),
+        ("pg_cancel_backend", 1) => backend(BackendCall::Cancel, &[Type::Int4], Type::Bool),
+        ("pg_terminate_backend", 1 | 2) => {
+            backend(BackendCall::Terminate, &[Type::Int4, Type::Int8][..args], Type::Bool)
+        }
+        ("pg_blocking_pids", 1) => backend(BackendCall::BlockingPids, &[Type::Int4], PIDS),
+        ("pg_safe_snapshot_blocking_pids", 1) => {
+            backend(BackendCall::SafeSnapshotBlockingPids, &[Type::Int4], PIDS)
+        }
+        ("pg_isolation_test_session_is_blocked", 2) => {
+            backend(BackendCall::IsBlocked, &[Type::Int4, PIDS], Type::Bool)
+        }
         _ if let Some(f) =
             log_functions::find(name).filter(|f| f.columns.len() == 1 && f.args.len() == args) =>
         {

@@ -123,7 +123,9 @@ impl Session {
 
     /// The longest wait for a table's lock.
     pub(super) fn table_lock_wait(&self) -> Duration {
-        self.settings.lock_timeout().unwrap_or(TABLE_LOCK_WAIT_MAX)
+        let has_wait_graph = self.db.store().has_version(CONCURRENCY);
+        let bound = if has_wait_graph { isochrone_kv::LOCK_WAIT_MAX } else { TABLE_LOCK_WAIT_MAX };
+        self.settings.lock_timeout().unwrap_or(bound)
     }
 
     /// Locks what a plan uses. True if it has taken a new lock: the catalog may have changed before.

@@ -155,7 +155,7 @@ impl Session {
             current_schema: PUBLIC.to_string(),
         };
         let shared = Arc::new(SessionShared::new(pid, &settings));
-        let claims = db.advisory().session(cancel.clone());
+        let claims = db.advisory().session(activity.clone());
         let advisory = Arc::new(SessionAdvisory::new(claims.clone(), database.oid));
         Session {
             sequences: Arc::new(SessionSequences::new(
@@ -295,6 +295,8 @@ impl Session {
         [self.info.session_user, self.info.current_user] = self.settings.users();
         self.view = None;
         self.advisory.set_wait_max(self.settings.lock_timeout());
+        self.activity
+            .set_deadlock_timeout(self.settings.duration_or_default("deadlock_timeout").unwrap_or_default());
         let timeouts = self.settings.tcp_timeouts();
         self.tcp_timeouts.send_if_modified(|old| std::mem::replace(old, timeouts) != timeouts);
         self.activity.set_application(self.settings.get("application_name").unwrap_or_default());

@@ -142,7 +142,7 @@ impl Session {
         }
         // Its statement was broken off because its locks are gone.
         let result = if result.is_err() { self.claims.check().and(result) } else { result };
-        for message in self.claims.take_warnings() {
+        for message in self.activity.take_warnings() {
             self.warn(SqlState::WARNING, &message);
         }
         result
@@ -152,6 +152,7 @@ impl Session {
     pub(super) fn stands(&mut self) {
         if self.txn.is_none() {
             self.admitted.end();
+            self.activity.set_transaction(None);
         }
         self.activity.stands(match self.block.status {
             // The implicit transaction ends with the pipeline or script.

@@ -94,8 +94,10 @@ impl Session {
             if self.block.status == TxnStatus::Idle {
                 self.settings.set_transaction_time(self.current.arrived);
             }
+            let kv = self.db.store().begin(options);
+            self.activity.set_transaction(Some(kv.id()));
             self.txn = Some(Txn {
-                kv: self.db.store().begin(options),
+                kv,
                 isolation,
                 read_only,
                 owner: self.locks.owner(&self.db),

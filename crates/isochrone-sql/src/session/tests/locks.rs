@@ -292,7 +292,7 @@ async fn locks_can_be_seen() {
     let seen = "select shard, node, \"table\", key, gateway, mode, granted, waiting_since is null from isochrone.locks";
     assert_eq!(b.rows(seen).await, ["1|1|t|/t/primary/1|1|FOR NO KEY UPDATE|t|t"]);
     assert_eq!(
-        b.rows("select l.mode, c.relname from pg_locks l join pg_class c on c.oid = l.relation").await,
+        b.rows("select l.mode, c.relname from pg_locks l join pg_class c on c.oid = l.relation and l.locktype = 'tuple'").await,
         ["FOR NO KEY UPDATE|t"]
     );
     a.ok("rollback").await;

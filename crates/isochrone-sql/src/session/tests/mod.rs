@@ -10,6 +10,7 @@ mod advisory;
 mod as_of;
 mod bulk;
 mod catalog;
+mod cluster_sessions;
 mod concurrency;
 mod conflicts;
 mod copy;
@@ -43,6 +44,7 @@ mod table_locks;
 mod temporary;
 mod transactions;
 mod values;
+mod waits;
 
 use std::fmt::Write;
 use std::sync::Arc;

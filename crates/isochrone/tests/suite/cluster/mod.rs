@@ -9,5 +9,6 @@ mod locks;
 mod members;
 mod not_ready;
 mod schema;
+mod sessions;
 mod sql;
 mod upgrade;

@@ -1,0 +1,230 @@
+//! Who waits for whom: one graph of row, table and advisory locks over all nodes. Its vertices are sessions.
+//!
+//!     every gateway ──▶ its sessions with their transactions, its waits for tables and advisory locks ─┐
+//!     leaseholders  ──▶ the waits of those transactions for rows ──────────────────────────────────────┴─▶ Graph
+//!
+//! The graph is kept nowhere. It is gathered for `pg_blocking_pids`, and by the [`Detector`] of a gateway that has waiters.
+//! Its parts are of different moments, and those of a gateway that does not answer are missing.
+
+mod cycles;
+mod detector;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use isochrone_base::{NodeId, Timestamp, TxnId};
+use isochrone_kv as kv;
+use isochrone_sched::{self as sched, Activity, SessionEntry, State};
+use isochrone_types::EPOCH_2000_US;
+
+pub(crate) use self::detector::Detector;
+use crate::advisory::Tag;
+use crate::database::Database;
+use crate::locks::LockEntry;
+use crate::sessions::{self, Gathered, Request};
+
+/// The earlier waiters that a wait names: the first of the queue. Without a bound, a queue has quadratically many edges.
+pub(crate) const EARLIER_MAX: usize = 100;
+/// A gateway with more table and advisory locks than this refuses to list them.
+const LOCKS_MAX: usize = 500_000;
+/// Chains of waits for rows are followed this far.
+const ROW_LEVELS_MAX: usize = 64;
+
+/// What a gateway's lock is on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Object {
+    /// A table, a view or a sequence.
+    Relation {
+        /// The oid of its database.
+        database: u32,
+        /// Its oid.
+        oid: u32,
+    },
+    /// The numbers of an advisory lock.
+    Advisory(Tag),
+}
+
+/// A table or advisory lock that is held or waited for.
+#[derive(Debug)]
+pub struct Lock {
+    /// What it is on.
+    pub object: Object,
+    /// Whose it is.
+    pub pid: i32,
+    /// PostgreSQL's name of its mode.
+    pub mode: String,
+    /// In microseconds since 2000; `None` if it is held.
+    pub waiting_since: Option<i64>,
+}
+
+/// The kinds of locks.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Kind {
+    Table,
+    Advisory,
+    Row,
+}
+
+/// A session's wait at one node. A session that wants a table everywhere may have several.
+#[derive(Clone, Debug)]
+pub(crate) struct Wait {
+    pub pid: i32,
+    pub kind: Kind,
+    /// Tells it from the other waits of its kind at its node.
+    pub ticket: u64,
+    /// When it began, in microseconds since 2000. It is not known for rows.
+    pub since: i64,
+    /// The sessions that must give up a lock before it can go on.
+    pub holders: Vec<i32>,
+    /// The sessions that are only ahead in the queue. It can be moved past them.
+    pub earlier: Vec<i32>,
+}
+
+impl Wait {
+    fn blockers(&self) -> impl Iterator<Item = i32> {
+        self.holders.iter().chain(&self.earlier).copied()
+    }
+}
+
+/// What the graph needs to know of a session.
+#[derive(Clone, Debug)]
+pub(crate) struct Member {
+    pub pid: i32,
+    pub txn: Option<TxnId>,
+    pub state: State,
+    /// It does not wait for its client.
+    pub is_active: bool,
+    pub deadlock_timeout: Duration,
+}
+
+impl Member {
+    fn of(session: &SessionEntry) -> Member {
+        let &SessionEntry { pid, txn, state, deadlock_timeout, .. } = session;
+        let is_active = !matches!(session.wait, Some((sched::Wait::ClientRead, _)));
+        Member { pid, txn, state, is_active, deadlock_timeout }
+    }
+}
+
+/// One gateway's part of the graph.
+#[derive(Debug)]
+pub(crate) struct Report {
+    pub members: Vec<Member>,
+    pub waits: Vec<Wait>,
+}
+
+/// The sessions of the cluster, each with its gateway, and their waits, each with the node that keeps it.
+#[derive(Default)]
+struct Graph {
+    members: BTreeMap<i32, (NodeId, Member)>,
+    waits: Vec<(NodeId, Wait)>,
+}
+
+impl Graph {
+    /// Joins the gateways' reports. It leaves out requests and locks whose release is only under way.
+    fn new(reports: Vec<(NodeId, Report)>) -> Graph {
+        let mut graph = Graph::default();
+        for (node, report) in reports {
+            graph.members.extend(report.members.into_iter().map(|member| (member.pid, (node, member))));
+            graph.waits.extend(report.waits.into_iter().map(|wait| (node, wait)));
+        }
+        let is =
+            |pid: &i32, test: &dyn Fn(&Member) -> bool| graph.members.get(pid).is_some_and(|(_, m)| test(m));
+        graph.waits.retain_mut(|(_, wait)| {
+            let outlasts_transactions = wait.kind == Kind::Advisory;
+            wait.holders
+                .retain(|pid| is(pid, &|m| outlasts_transactions || m.is_active || m.state != State::Idle));
+            wait.earlier.retain(|pid| is(pid, &|m| m.is_active));
+            is(&wait.pid, &|m| m.is_active)
+        });
+        graph
+    }
+
+    /// Adds the waits of these sessions for rows.
+    async fn add_row_waits(&mut self, db: &Database, of: impl IntoIterator<Item = i32>) {
+        let members = of.into_iter().filter_map(|pid| self.members.get(&pid)).filter(|(_, m)| m.is_active);
+        let txns = BTreeMap::from_iter(members.filter_map(|(node, member)| Some((member.txn?, *node))));
+        if txns.is_empty() {
+            return;
+        }
+        let owners =
+            BTreeMap::from_iter(self.members.values().filter_map(|(node, m)| Some((m.txn?, (*node, m.pid)))));
+        for wait in db.store().row_waits(txns).await {
+            let Some(&(node, pid)) = owners.get(&wait.txn) else { continue };
+            // The queues of rows cannot be reordered, so those who are ahead count as holders.
+            let holders = wait.blockers.iter().filter_map(|txn| Some(owners.get(txn)?.1)).collect();
+            let (kind, ticket) = (Kind::Row, wait.ticket);
+            self.waits.push((node, Wait { pid, kind, ticket, since: 0, holders, earlier: Vec::new() }));
+        }
+    }
+
+    /// The graph, with those waits for rows that the waits for tables and advisory locks lead to.
+    async fn gather(db: &Database) -> Graph {
+        let mut graph = Graph::new(sessions::gather(db, &Request::Waits { of: None }).await.items);
+        let mut known = BTreeSet::from_iter(graph.waits.iter().map(|(_, wait)| wait.pid));
+        let mut followed = 0;
+        for _ in 0..ROW_LEVELS_MAX {
+            let blockers = graph.waits[followed..].iter().flat_map(|(_, wait)| wait.blockers());
+            let next = Vec::from_iter(blockers.filter(|pid| known.insert(*pid)));
+            if next.is_empty() {
+                break;
+            }
+            followed = graph.waits.len();
+            graph.add_row_waits(db, next).await;
+        }
+        graph
+    }
+}
+
+/// The sessions that keep this one from getting a lock, in order. `client` is warned of gateways that do not answer.
+pub async fn blockers(db: &Database, pid: i32, client: &Activity) -> Vec<i32> {
+    // Monitors ask about every session, and most of them are idle.
+    match sessions::find(db, pid).await {
+        Ok(Some(session)) if Member::of(&session).is_active => {}
+        Ok(_) => return Vec::new(),
+        Err(missing) => {
+            missing.warn(client);
+            return Vec::new();
+        }
+    }
+    let reports = sessions::gather(db, &Request::Waits { of: Some(pid) }).await;
+    reports.warn(client);
+    let mut graph = Graph::new(reports.items);
+    if graph.waits.is_empty() {
+        graph.add_row_waits(db, [pid]).await;
+    }
+    Vec::from_iter(BTreeSet::from_iter(graph.waits.iter().flat_map(|(_, wait)| wait.blockers())))
+}
+
+/// The table and advisory locks of all sessions.
+pub async fn locks(db: &Database) -> Gathered<Lock> {
+    sessions::gather(db, &Request::Locks).await
+}
+
+/// Those of this gateway's sessions.
+pub(crate) fn locks_here(db: &Database) -> Result<Vec<Lock>, String> {
+    let lock = |entry: LockEntry| Lock {
+        object: Object::Relation { database: entry.relation.database, oid: entry.relation.oid },
+        pid: entry.pid,
+        mode: entry.mode.name().to_string(),
+        waiting_since: (!entry.granted).then(|| since_2000(entry.since)),
+    };
+    // A strong lock is at every gateway; that of its session knows whether it is granted at all of them.
+    let tables = db.locks().list().into_iter().filter(|entry| db.session(entry.pid).is_some());
+    let all = Vec::from_iter(tables.map(lock).chain(db.advisory().locks()));
+    if all.len() > LOCKS_MAX { Err(format!("it has {} locks, too many to list", all.len())) } else { Ok(all) }
+}
+
+/// This gateway's part of the graph, with all its waits or with those of one session.
+pub(crate) async fn report(db: &Database, of: Option<i32>) -> Result<Report, kv::Error> {
+    let mut waits = db.advisory().waits(of).await?;
+    let tables = db.locks().waits().into_iter().filter(|entry| of.is_none_or(|pid| pid == entry.pid));
+    waits.extend(tables.map(|LockEntry { pid, ticket, since, holders, mut ahead, .. }| {
+        ahead.truncate(EARLIER_MAX);
+        Wait { pid, kind: Kind::Table, ticket, since: since_2000(since), holders, earlier: ahead }
+    }));
+    Ok(Report { members: db.sessions().iter().map(Member::of).collect(), waits })
+}
+
+fn since_2000(ts: Timestamp) -> i64 {
+    ts.micros() as i64 - EPOCH_2000_US
+}
