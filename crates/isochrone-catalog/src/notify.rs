@@ -336,6 +336,13 @@ impl Notifier {
         Some(subscription.position.subscribe())
     }
 
+    /// The part of [`INBOX_BYTES_MAX`] that waits for the slowest listener here.
+    pub fn usage(&self) -> f64 {
+        let inboxes = lock(&self.subscription).upgrade().map(|all| all.inboxes()).unwrap_or_default();
+        let bytes = inboxes.iter().map(|inbox| lock(inbox).memory.held()).max().unwrap_or(0);
+        bytes as f64 / INBOX_BYTES_MAX as f64
+    }
+
     /// Returns when the listeners here have all commits up to `at`; 57P03 after [`READ_WAIT_MAX`].
     pub async fn catch_up(&self, at: Timestamp) -> Result<(), Error> {
         let Some(mut position) = self.wake(at) else { return Ok(()) };

@@ -76,6 +76,12 @@ pub(crate) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
             f.function.stable = false;
             Some(f)
         }
+        ("pg_notification_queue_usage", 0) => {
+            let call = move |_: &[Datum], _: &EvalContext| Ok(Datum::Float8(db.notifier.usage()));
+            let mut f = found(vec![], Type::Float8, true, true, Arc::new(call))?;
+            f.function.stable = false;
+            Some(f)
+        }
         ("txid_current" | "pg_current_xact_id", 0) => {
             let call = move |_: &[Datum], _: &EvalContext| {
                 Ok(Datum::Int8(

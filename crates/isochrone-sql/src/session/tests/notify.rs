@@ -69,3 +69,17 @@ async fn a_listener_that_takes_nothing_is_ended_and_stops_nobody() {
     }
     assert_eq!(b.session.take_notification().unwrap_err().sqlstate.code(), "53200");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_queue_is_used_until_its_listeners_have_read() {
+    let (mut a, mut b) = two().await;
+    let is_used = "select pg_notification_queue_usage() between 1e-9 and 0.01";
+    assert_eq!(b.rows(is_used).await, ["f"]);
+    b.ok("listen c; commit; begin").await;
+    a.ok("select count(pg_notify('c', g::text)) from generate_series(1, 1000) g").await;
+    assert_eq!(heard(&mut b, 10).await, "");
+    assert_eq!(b.rows(is_used).await, ["t"]);
+    b.ok("commit").await;
+    assert!(heard(&mut b, 0).await.ends_with("9991000"));
+    assert_eq!(b.rows(is_used).await, ["f"]);
+}
