@@ -6,16 +6,17 @@
 //! Failure: 40001 if a table that seems to have faults was changed by DDL meanwhile; XX001 for a row that cannot be read.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 
 use isochrone_base::keyspace::index_prefix;
 use isochrone_base::{Bytes, Key, KeyRange, Value};
-use isochrone_catalog::SessionView;
-use isochrone_catalog::descriptor::IndexState;
+use isochrone_catalog::descriptor::{IndexState, TableDescriptor};
 use isochrone_catalog::rows::{BATCH_ROWS, RowCodec, index_range};
+use isochrone_catalog::{Names, SessionView};
 use isochrone_kv::{Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Datum, Error, SqlState};
+use isochrone_types::{Datum, Error, Settings, SqlState};
 
 use crate::{Rows, Source, keys};
 
@@ -24,15 +25,13 @@ const FAULTS_MAX: usize = 1_000;
 
 pub(crate) async fn index_faults(s: &Source<'_>) -> Rows {
     let committed = || s.names.db.catalog().current().of(s.names.snapshot.database);
-    let view = SessionView::detached(&isochrone_catalog::Names { snapshot: committed(), ..s.names.clone() });
-    let options =
-        TxnOptions { isolation: Isolation::RepeatableRead, read_only: true, ..TxnOptions::default() };
-    let (mut txn, mut out) = (s.context.store.begin(options), Vec::new());
+    let view = SessionView::detached(&Names { snapshot: committed(), ..s.names.clone() });
+    let (mut txn, mut out) = (begin(s.names).await, Vec::new());
     for table in Vec::from_iter(view.snapshot().tables()) {
         let before = out.len();
         for at in 0..table.indexes.len() {
             let (rows, index) = (RowCodec::new(table)?, IndexCodec::new(table, at, &view)?);
-            let check = Check { s, rows, index };
+            let check = Check { names: s.names, settings: s.context.eval.settings, rows, index };
             if table.indexes[at].state == IndexState::Public && !check.is_balanced(&mut *txn).await? {
                 check.list(&mut *txn, &mut out).await?;
             }
@@ -49,9 +48,35 @@ pub(crate) async fn index_faults(s: &Source<'_>) -> Rows {
     Ok(out)
 }
 
+/// Does any secondary index of the table differ from it? A table that DDL changes meanwhile may seem to have faults.
+pub async fn has_index_faults(
+    names: &Names,
+    table: &Arc<TableDescriptor>,
+    settings: &Settings,
+) -> Result<bool, Error> {
+    let (view, mut txn) = (SessionView::detached(names), begin(names).await);
+    for at in (0..table.indexes.len()).filter(|at| table.indexes[*at].state == IndexState::Public) {
+        let (rows, index) = (RowCodec::new(table)?, IndexCodec::new(table, at, &view)?);
+        if !(Check { names, settings, rows, index }).is_balanced(&mut *txn).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// A snapshot that no writer can abort.
+async fn begin(names: &Names) -> Box<dyn KvTxn> {
+    let options =
+        TxnOptions { isolation: Isolation::RepeatableRead, read_only: true, ..TxnOptions::default() };
+    let mut txn = names.db.store().begin(options);
+    txn.observe().await;
+    txn
+}
+
 /// Of one index.
 struct Check<'a> {
-    s: &'a Source<'a>,
+    names: &'a Names,
+    settings: &'a Settings,
     rows: RowCodec,
     index: IndexCodec,
 }
@@ -87,7 +112,7 @@ impl Check<'_> {
         key: &[u8],
         value: &[u8],
     ) -> Result<impl Iterator<Item = (Key, Value, bool)> + use<'_>, Error> {
-        let settings = self.s.context.eval.settings;
+        let settings = self.settings;
         settings.interrupt.check()?;
         self.index.entries(&self.rows, &self.rows.decode(key, value)?, settings)
     }
@@ -134,8 +159,7 @@ impl Check<'_> {
     }
 
     fn report(&self, problem: &str, row: &[u8], entry: &[u8], out: &mut Vec<Vec<Datum>>) {
-        let [row, entry] =
-            [row, entry].map(|key| keys::show(key, &self.s.names.snapshot, self.s.context.eval.settings));
+        let [row, entry] = [row, entry].map(|key| keys::show(key, &self.names.snapshot, self.settings));
         let table = self.rows.table();
         if out.len() < FAULTS_MAX {
             out.push(

@@ -49,6 +49,8 @@ use isochrone_catalog::session_state::SessionShared;
 use isochrone_kv::BoxFuture;
 use isochrone_types::Type;
 
+pub use index_faults::has_index_faults;
+
 pub(crate) use self::source::{Row, Rows, Source};
 
 pub(crate) type MakeRows = for<'a> fn(&'a Source<'a>) -> BoxFuture<'a, Rows>;

@@ -84,7 +84,14 @@ fn checks_itself(statement: &Statement) -> bool {
         ),
         _ => matches!(
             statement,
-            Database(_) | AlterRelation(_) | Type(_) | Comment(_) | Routine(_) | View(_) | Access(_)
+            Database(_)
+                | AlterRelation(_)
+                | Type(_)
+                | Comment(_)
+                | Routine(_)
+                | View(_)
+                | Access(_)
+                | Statement::Reindex(_)
         ),
     }
 }

@@ -397,19 +397,3 @@ pub(super) fn comment(t: &mut Tokens) -> Result<Comment, Error> {
     }
     Ok(Comment { on, text: text.filter(|text| !text.is_empty()) })
 }
-
-/// `REINDEX [(option, ..)] {INDEX | TABLE} name`
-pub(super) fn reindex(t: &mut Tokens) -> Result<AlterRelation, Error> {
-    if t.peek() == Some(&Token::LParen) {
-        t.bracketed()?;
-    }
-    let kind = match t.ident()?.as_str() {
-        "index" => "INDEX",
-        "table" => "TABLE",
-        other => return Err(Error::unsupported(format!("REINDEX {}", other.to_uppercase()))),
-    };
-    if t.eat(&["concurrently"]) {
-        return Err(Error::unsupported("REINDEX CONCURRENTLY"));
-    }
-    Ok(AlterRelation { kind, if_exists: false, name: t.name()?, change: RelationChange::Reindex })
-}

@@ -42,6 +42,7 @@ mod policies;
 mod portal;
 mod prepared;
 mod redact;
+mod reindex;
 mod roles;
 mod routines;
 mod run;

@@ -476,6 +476,11 @@ impl Session {
                 }
                 tag("VACUUM")
             }
+            Statement::Reindex(reindex) => {
+                let alone = last && self.block.status == TxnStatus::Idle && self.txn.is_none();
+                Box::pin(reindex.run(self, alone)).await?;
+                tag("REINDEX")
+            }
             Statement::Analyze(tables) => {
                 self.tables_named(tables)?;
                 if self.block.status == TxnStatus::Idle && last {

@@ -166,6 +166,8 @@ pub enum Statement {
     Database(DatabaseStatement),
     /// ALTER of a relation that the parser does not know.
     AlterRelation(Box<AlterRelation>),
+    /// The forms of REINDEX that commit as they go.
+    Reindex(super::reindex::Reindex),
     /// A domain, a composite type or a range; DROP of any type.
     Type(Box<TypeStatement>),
     /// One that holds others.
@@ -482,8 +484,8 @@ pub fn parse_statement(text: &str) -> Result<Statement, Error> {
             let payload = if t.eat_token(&Token::Comma) { t.string() } else { Some(String::new()) };
             Statement::Notify(channel, payload.ok_or_else(|| t.unexpected())?)
         }
-        "reindex" => Statement::AlterRelation(Box::new(definitions::reindex(&mut t)?)),
         "lock" => super::lock_table::parse(&mut t)?,
+        "reindex" => super::reindex::parse(&mut t)?,
         "comment" => Statement::Comment(Box::new(definitions::comment(&mut t)?)),
 
         "load" => return Err(Error::unsupported("LOAD")),

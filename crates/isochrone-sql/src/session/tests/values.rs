@@ -140,6 +140,46 @@ async fn an_index_that_differs_from_its_table_is_found() {
     );
     c.ok("REINDEX TABLE t").await;
     assert_eq!(c.rows(faults).await, [""; 0]);
+    let forms = [
+        "TABLE CONCURRENTLY t",
+        "(CONCURRENTLY) INDEX t_a_key",
+        "SCHEMA public",
+        "DATABASE CONCURRENTLY isochrone",
+    ];
+    for (form, id) in forms.into_iter().zip(100..) {
+        let codec = RowCodec::new(&db.catalog().current().table("public", "t").unwrap().table).unwrap();
+        let (mut txn, row) =
+            (db.store().begin(TxnOptions::default()), [Datum::Int4(id), Datum::Int4(id), Datum::Null]);
+        txn.put(codec.key(&row).unwrap(), codec.value(&row).ok()).unwrap();
+        txn.commit().await.unwrap();
+        assert_ne!(c.rows(faults).await, [""; 0]);
+        assert_eq!(c.run(&format!("REINDEX {form}")).await, "REINDEX\n");
+        assert_eq!(c.rows(faults).await, [""; 0], "{form}");
+    }
+}
+
+#[tokio::test]
+async fn reindex_concurrently_leaves_sound_tables_to_their_writers() {
+    let db = database();
+    let (mut a, mut b) = (Client::new(&db).await, Client::new(&db).await);
+    a.ok("CREATE TABLE t (id int PRIMARY KEY, a int UNIQUE); CREATE ROLE other; INSERT INTO t VALUES (1, 1)")
+        .await;
+    a.ok("BEGIN; UPDATE t SET a = 2").await;
+    b.ok("SET lock_timeout = 1").await;
+    b.ok("REINDEX SCHEMA CONCURRENTLY public").await;
+    assert!(b.run("REINDEX SCHEMA public").await.contains("ERROR 55P03"));
+    assert!(a.run("REINDEX TABLE CONCURRENTLY t").await.contains("ERROR 25001"));
+    b.ok("SET ROLE other").await;
+    for (form, code) in [
+        ("TABLE CONCURRENTLY t", "42501"),
+        ("SCHEMA CONCURRENTLY public", "42501"),
+        ("INDEX CONCURRENTLY t", "42809"),
+        ("SCHEMA missing", "3F000"),
+        ("DATABASE postgres", "0A000"),
+    ] {
+        let out = b.run(&format!("REINDEX {form}")).await;
+        assert!(out.contains(&format!("ERROR {code}")), "{form}: {out}");
+    }
 }
 
 #[tokio::test]
