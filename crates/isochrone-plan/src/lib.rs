@@ -139,6 +139,8 @@ pub struct Plan {
     pub calls: bool,
     /// An expression of it calls a volatile routine, which must see the rows that were written before.
     pub calls_volatile: bool,
+    /// An expression of it calls a stable or immutable routine, which reads at its snapshot.
+    pub calls_stable: bool,
     /// It has a locking clause.
     locks: bool,
     /// It is expected to read few rows, and calls no routine.
@@ -301,6 +303,7 @@ fn prepare_here(
         tree: Tree::new(depth, || PlanTree { kind, ctes, subs, changes, is_merge, triggers, hoisted }),
         calls,
         calls_volatile: binder.calls.volatile,
+        calls_stable: binder.calls.stable,
         locks,
         is_short,
         statistics,

@@ -49,6 +49,8 @@ pub(crate) struct Calls {
     pub need_session: bool,
     /// One of those is volatile.
     pub volatile: bool,
+    /// One of those is stable or immutable.
+    pub stable: bool,
     /// The statement calls `set_config`.
     pub sets_config: bool,
     pub procedure: Option<Procedure>,
@@ -179,7 +181,9 @@ impl Binder<'_> {
             && (self.catalog.variables().is_some_and(|v| v.detached)
                 || names.snapshot.routines.is_self_contained(routine));
         self.calls.need_session |= !call.detached;
-        self.calls.volatile |= !call.detached && routine.volatility == isochrone_types::Volatility::Volatile;
+        let is_volatile = routine.volatility == isochrone_types::Volatility::Volatile;
+        self.calls.volatile |= !call.detached && is_volatile;
+        self.calls.stable |= !call.detached && !is_volatile;
         let mut given: Vec<Vec<Expr>> = vec![Vec::new(); call.types.len()];
         for (argument, (at, ty)) in arguments.into_iter().zip(&fit.places) {
             given[*at].push(self.cast_to(argument.value, fit.concrete(*ty)?, CastContext::Implicit)?);

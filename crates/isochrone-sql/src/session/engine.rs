@@ -537,6 +537,10 @@ fn needs_observation(plan: &Plan, isolation: Isolation, is_alone: bool) -> bool 
     if is_alone && plan.is_short {
         return false;
     }
+    // Volatile routines take their own snapshots (NE2).
+    if isolation == Isolation::ReadCommitted && plan.tables().is_empty() && !plan.calls_stable {
+        return false;
+    }
     let is_snapshot_kept = !is_alone && isolation != Isolation::ReadCommitted;
     is_snapshot_kept || !isochrone_exec::reads_one_key_at_most(plan)
 }

@@ -155,6 +155,7 @@ impl Session {
     pub(crate) fn leave_routine(&mut self, entered: Entered) -> Result<(), Error> {
         self.nesting.depth -= 1;
         self.nesting.snapshots.leave(entered.snapshots, self.txn.as_mut().map(|txn| &mut *txn.kv));
+        self.txn.iter().for_each(|txn| self.shared.set_snapshot(txn.kv.read_ts()));
         (self.nesting.atomic, self.nesting.variables) = (entered.atomic, entered.variables);
         for (name, old) in entered.settings.into_iter().rev() {
             if self.settings.get_opt(&name) != old {
