@@ -11,21 +11,25 @@
 //! * [`invariants`] T1 to T12; [`mistake`] section 13; [`config`] the bounds; [`suite`] those that CI and the command search;
 //! * [`model`] the steps; [`state`] what a state holds; [`mod@search`] the search;
 //! * [`quiet`] R32, as a small model of its own.
+//! * [`observation`] and [`claims`]: observed snapshots, and locks that follow their leader, likewise.
 //!
 //! Messages are lost, duplicated and late; coordinator and recoverers crash at any step; leases move; floors pass. What is
 //! not modelled is listed in `docs/model.md`.
 #![forbid(unsafe_code)]
 
+pub mod claims;
 pub mod config;
 mod coordinator;
 pub mod invariants;
 pub mod mistake;
 pub mod model;
+pub mod observation;
 pub mod quiet;
 mod recovery;
 pub mod rules;
 pub mod search;
 mod shard;
+mod shortest;
 pub mod state;
 pub mod suite;
 

@@ -4,8 +4,6 @@
 //! A leader that was replaced does not know it, and goes on telling. Epochs are read at any timestamp, in any order: there are no
 //! clocks. The meta range keeps T5, which the main model shows. Fences and writes take the lowest timestamps that they may.
 
-use std::collections::{HashMap, VecDeque};
-
 const NODES: usize = 2;
 const LEADERS: usize = 3;
 /// Epochs are read at timestamps from 1 to this.
@@ -180,21 +178,12 @@ pub fn search(mistake: Option<Mistake>) -> Result<usize, Vec<Step>> {
         steps.extend((1..=READ_MAX).map(|ts| Step::Read(node, ts)));
         steps.extend([Step::Elect(node, false), Step::Elect(node, true)]);
     }
-    let mut parents: HashMap<State, Option<(State, Step)>> = HashMap::from([(State::default(), None)]);
-    let mut queue = VecDeque::from([State::default()]);
-    while let Some(state) = queue.pop_front() {
-        if state.is_broken {
-            let back = std::iter::successors(parents[&state], |(before, _)| parents[before]);
-            return Err(Vec::from_iter(back.map(|(_, step)| step)).into_iter().rev().collect());
-        }
-        for step in &steps {
-            if let Some(next) = state.after(*step, mistake).filter(|next| !parents.contains_key(next)) {
-                parents.insert(next, Some((state, *step)));
-                queue.push_back(next);
-            }
-        }
-    }
-    Ok(parents.len())
+    crate::shortest::search(
+        State::default(),
+        &steps,
+        |state, step| state.after(step, mistake),
+        |s| s.is_broken,
+    )
 }
 
 #[cfg(test)]
