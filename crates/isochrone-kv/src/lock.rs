@@ -21,8 +21,8 @@ pub enum Lock {
     NoKeyUpdate,
     /// FOR UPDATE.
     Exclusive,
-    /// The key is about to be deleted or inserted. It conflicts as [`Lock::Exclusive`], and it alone makes a
-    /// claim of a key that exists wait.
+    /// The key is about to be deleted or inserted. It conflicts as [`Lock::Exclusive`], but unlike that one
+    /// it makes a claim of a key that exists wait.
     Delete,
 }
 
@@ -67,6 +67,11 @@ impl LockMode {
     /// All, the weakest first.
     pub const ALL: [LockMode; 5] =
         [LockMode::KeyShare, LockMode::Share, LockMode::NoKeyUpdate, LockMode::Update, LockMode::Delete];
+
+    /// Is it what an INSERT, UPDATE or DELETE takes? A claim of a key that exists waits only for these.
+    pub const fn is_of_a_writer(self) -> bool {
+        matches!(self, LockMode::NoKeyUpdate | LockMode::Delete)
+    }
 
     /// May two transactions not hold these at a time?
     pub const fn conflicts_with(self, other: LockMode) -> bool {

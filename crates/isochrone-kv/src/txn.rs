@@ -92,8 +92,8 @@ pub trait KvTxn: Send {
     /// of the key are forgotten: a write of it is validated from now on.
     fn get_newest<'a>(&'a mut self, key: &'a [u8], lock: Lock)
     -> BoxFuture<'a, Result<Option<Value>, Error>>;
-    /// Claims a unique key in order to insert it. It waits for who inserts or deletes the key, that is for
-    /// a holder of [`Lock::Delete`], which is also the lock to announce for several claims.
+    /// Claims a unique key in order to insert it. It waits for who inserts, updates or deletes the key.
+    /// Several claims are announced with [`Lock::Delete`].
     fn claim<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<Claim, Error>>;
     /// As [`KvTxn::lock_row`], but it waits neither for the lock nor for a prepared write of the row. Then it
     /// is [`Error::LockTimeout`], and nothing happened. A row that is not there (any more) is not kept

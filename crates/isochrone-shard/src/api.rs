@@ -202,14 +202,14 @@ pub enum LockIf {
     Always,
     /// Not if the reader's snapshot lacks the row. Since cluster version 3.
     Present,
-    /// Not if the row exists, and nobody is deleting it. Since cluster version 3.
+    /// Not if the row exists, and nobody is writing it. Since cluster version 3.
     Absent,
 }
 
 /// What a round to the other nodes' clocks has shown. This node's clock has been told of their answers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Observation {
-    /// This node's clock after the round, or [`Timestamp::MIN`] if there was none.
+    /// At or above this node's clock and those of all answers, or [`Timestamp::MIN`] if there was none.
     pub at: Timestamp,
     /// Every node of the cluster has answered.
     pub is_complete: bool,

@@ -54,7 +54,7 @@ impl LocalShards {
         let unwanted = move |shard: &Shard| {
             let row = match only_if {
                 LockIf::Always => return None,
-                LockIf::Absent if self.locks().is_being_deleted(txn, key) => return None,
+                LockIf::Absent if self.locks().is_being_written(txn, key) => return None,
                 LockIf::Present | LockIf::Absent => shard.get(who, key),
             };
             match row {

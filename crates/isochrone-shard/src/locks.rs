@@ -431,10 +431,10 @@ impl LockManager {
         (TryLock::Granted, has)
     }
 
-    /// Does another transaction hold the key in order to delete or insert it?
-    pub fn is_being_deleted(&self, txn: TxnId, key: &[u8]) -> bool {
-        let is_deleter = |h: &Holder| h.owner.txn != txn && h.mode == LockMode::Delete;
-        self.stripes.of(key).get(key).is_some_and(|held| held.holders().any(is_deleter))
+    /// Does another transaction hold the key in one of the modes that writers take?
+    pub fn is_being_written(&self, txn: TxnId, key: &[u8]) -> bool {
+        let is_writer = |h: &Holder| h.owner.txn != txn && h.mode.is_of_a_writer();
+        self.stripes.of(key).get(key).is_some_and(|held| held.holders().any(is_writer))
     }
 
     /// Lowers a lock to this mode. A request for a stronger one that was given up leaves the queue.

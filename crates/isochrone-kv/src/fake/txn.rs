@@ -213,9 +213,9 @@ impl FakeTxn {
         let (held, is_own) = (self.held(key), self.buffer.get(key).is_some());
         let exists = !is_own && self.shared.lock().get(key, Timestamp::MAX).is_some();
         let is_serializable = self.options.isolation == Isolation::Serializable;
-        let is_deleter = |(txn, mode): (&TxnId, &LockMode)| *txn != self.id && *mode == LockMode::Delete;
-        if exists && self.shared.lock().locks.get(key).into_iter().flatten().any(is_deleter) {
-            self.lock(key, LockMode::KeyShare, self.options.lock_wait_max).await?;
+        let is_writer = |(txn, mode): (&TxnId, &LockMode)| *txn != self.id && mode.is_of_a_writer();
+        if exists && self.shared.lock().locks.get(key).into_iter().flatten().any(is_writer) {
+            self.lock(key, LockMode::Delete, self.options.lock_wait_max).await?;
             self.restore_lock(key, held);
         }
         if is_own || self.shared.lock().get(key, Timestamp::MAX).is_none() {
