@@ -37,7 +37,10 @@ const ANSWER_WAIT_MAX: Duration = UNCERTAINTY.saturating_add(Duration::from_mill
 /// A node's answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Reading {
+    /// Its clock, which has seen every p of its shards (S6).
     clock: Timestamp,
+    /// It has acknowledged nothing above this (R23). Its clock may be further ahead than others accept.
+    acknowledged: Timestamp,
     region: String,
     /// The nodes that it knows of.
     peers: Vec<NodeId>,
@@ -46,12 +49,13 @@ pub(super) struct Reading {
 impl Message for Reading {
     fn put(&self, out: &mut Vec<u8>) {
         put_ts(out, self.clock);
+        put_ts(out, self.acknowledged);
         put_text(out, &self.region);
         self.peers.put(out);
     }
 
     fn take(r: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Reading { clock: r.ts()?, region: take_text(r)?, peers: Vec::take(r)? })
+        Ok(Reading { clock: r.ts()?, acknowledged: r.ts()?, region: take_text(r)?, peers: Vec::take(r)? })
     }
 }
 
@@ -73,6 +77,8 @@ struct Rounds {
     /// The one that has not begun.
     next: Option<Round>,
     under_way: Option<Round>,
+    /// The highest clock of any answer, and above the observation of every round that has ended.
+    highest: Timestamp,
 }
 
 /// See the module.
@@ -137,7 +143,13 @@ impl Observer {
         }
         let peers =
             self.peers().iter().filter(|(_, peer)| **peer != Peer::Removed).map(|(n, _)| *n).collect();
-        Ok(Reading { clock: self.clock.last(), region: self.region.clone(), peers })
+        let clock = self.clock.last();
+        Ok(Reading {
+            clock,
+            acknowledged: clock.min(self.clock.latest()),
+            region: self.region.clone(),
+            peers,
+        })
     }
 
     /// Asks one node, and tells the clock of its answer. Gives whether it is in this region.
@@ -145,9 +157,17 @@ impl Observer {
         let call = Kind::Call.wrap(&Call::Observe.encode());
         let answer = self.network.call(node, Lane::Main, call, ANSWER_WAIT_MAX).await.ok()?;
         let reading = Answer::<Reading>::decode(answer).ok()?.0.ok()?;
-        hear_clock(&self.clock, reading.clock).ok().filter(|()| self.clock.is_set())?;
+        hear_clock(&self.clock, reading.acknowledged).ok().filter(|()| self.clock.is_set())?;
+        self.raise_highest(reading.clock);
         self.know(reading.peers);
         Some(reading.region == self.region)
+    }
+
+    /// Gives a timestamp at or above this one, and above all that it has given before.
+    fn raise_highest(&self, to: Timestamp) -> Timestamp {
+        let mut rounds = self.rounds();
+        rounds.highest = rounds.highest.next().max(to);
+        rounds.highest
     }
 
     /// Asks the nodes that a filter selects, all at once.
@@ -170,7 +190,8 @@ impl Observer {
     async fn round(&self) -> Observation {
         metrics::counter!("isochrone_clock_observations_total").increment(1);
         let answers = self.ask_all(|peer| matches!(peer, Peer::Near(_))).await;
-        let (at, mut peers, mut answered) = (self.clock.now(), self.peers(), 0);
+        let at = self.raise_highest(self.clock.now());
+        let (mut peers, mut answered) = (self.peers(), 0);
         for (node, is_near) in answers {
             let Some(peer @ &mut Peer::Near(since)) = peers.get_mut(&node) else { continue };
             answered += usize::from(is_near.is_some());
