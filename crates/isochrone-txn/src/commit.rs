@@ -277,6 +277,10 @@ pub(crate) async fn stage_if_large(txn: &mut Txn) -> Result<(), Error> {
         txn.spill()?;
         let (spilled, none) = (std::mem::take(&mut txn.spilled), txn.buffer.take());
         staged = stage::stage(&coordinator, txn.id, spilled.writes(&mut txn.reads)?, rows, bytes).await?;
+        // The reads of writes that were rolled back have returned from the files, but not their locks (X9).
+        if txn.escalated.is_none() {
+            txn.reads.unlock_unless(|key| txn.locks.contains_key(key));
+        }
         validate = to_validate(txn, &none, wrote);
     }
     // Otherwise all was rolled back, and only its reads were left in the files.
@@ -404,6 +408,8 @@ impl Request {
             Conflict::Updated(_) | Conflict::Deleted(_) | Conflict::ReadChanged(_) => false,
             // At SERIALIZABLE the other one is likely to commit, and then this one cannot.
             Conflict::Pending(_) => self.retried_at.is_some_and(|level| level != Isolation::Serializable),
+            // An earlier version does not tell a changed row from other causes.
+            Conflict::Other(_) if !coordinator.config.version.has(version::CONCURRENCY) => false,
             Conflict::Other(_) => self.retried_at.is_some() && !bank::has("split-aborts-the-commit"),
         }
     }

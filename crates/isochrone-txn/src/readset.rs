@@ -244,6 +244,14 @@ impl ReadSet {
         }
     }
 
+    /// As [`ReadSet::unlock`], for all rows but those that are still locked.
+    pub fn unlock_unless(&mut self, is_locked: impl Fn(&[u8]) -> bool) {
+        let locked = self.points.iter().filter(|(key, point)| point.locked && !is_locked(key));
+        for key in Vec::from_iter(locked.map(|(key, _)| key.to_vec())) {
+            self.unlock(&key);
+        }
+    }
+
     /// A row that was locked so weakly that others could change it was read under a stronger lock: what RS2
     /// says holds from there.
     pub fn relocked(&mut self, key: &[u8], seen: Timestamp) {

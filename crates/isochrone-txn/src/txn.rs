@@ -31,9 +31,9 @@
 //!       window may not cover what they had acknowledged. While this node's own time may be behind (H8), the
 //!       window is wider by as much, also for an external transaction.
 //!
-//!   OB1  An observed snapshot lies above the clock of every node that has answered a round which began after
-//!       the snapshot was asked for. If all nodes have answered, it has no window, so no read moves it: the
-//!       coordinator of an acknowledged commit has been told of its timestamp (CM5).
+//!   OB1  An observed snapshot lies above all that a node had acknowledged when it answered a round that began
+//!       after the snapshot was asked for (CM5). If all nodes have answered, it has no window, so no read
+//!       moves it.
 //!
 //! SKIP LOCKED looks for rows without recording what it read (`peek`, `peek_scan`): gaps and rows that were
 //! skipped are not in V, at no level; a row that is returned is, by its lock. With a wait of zero a row that

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use isochrone_base::{Bytes, Key, KeyRange, PieceNo, Timestamp, TxnId, Value};
 use isochrone_shard::api::{
-    AnchorReply, Decision, Error, Fix, Mode, Page, Piece, PieceId, Prepared, ReadAs, ReadSpan, Record, Seen,
-    Suspect,
+    AnchorReply, Conflict, Decision, Error, Fix, Mode, Page, Piece, PieceId, Prepared, ReadAs, ReadSpan,
+    Record, Seen, Suspect,
 };
 use tokio::time::Instant;
 
@@ -218,16 +218,14 @@ impl State {
 
     /// R10.
     fn unchanged(&self, txn: TxnId, span: &ReadSpan, ts: Timestamp) -> Result<(), Error> {
-        let conflict =
-            |what: &str, key: &Key| Err(Error::Conflict(format!("{what} on {key:?} in the way").into()));
-        for (key, versions) in Self::keys_in(&self.rows, &span.range) {
+        for (_, versions) in Self::keys_in(&self.rows, &span.range) {
             if versions.iter().any(|v| v.0 > span.seen && v.0 <= ts && v.2 != txn) {
-                return conflict("version", key);
+                return Err(Error::Conflict(Conflict::ReadChanged(span.range.start.clone())));
             }
         }
         for (key, (t, _, p)) in Self::keys_in(&self.prepares, &span.range) {
             if *t != txn && *p <= ts {
-                return conflict("prepare", key);
+                return Err(Error::Conflict(Conflict::Pending(key.clone())));
             }
         }
         Ok(())
@@ -247,7 +245,7 @@ impl State {
         Ok(())
     }
 
-    fn refuse(&mut self, piece: &Piece, why: &str) -> Result<Prepared, Error> {
+    fn refuse(&mut self, piece: &Piece, why: impl Into<Conflict>) -> Result<Prepared, Error> {
         if self.unrecorded_refusals {
             return Err(Error::Conflict(why.into()));
         }
@@ -281,10 +279,10 @@ impl State {
         let mut p = piece.candidate.max(self.closed_of(first).next());
         for w in &piece.writes {
             if self.prepares.get(&w.key).is_some_and(|(t, _, _)| *t != piece.txn) {
-                return self.refuse(&piece, "foreign prepare");
+                return self.refuse(&piece, Conflict::Pending(w.key.clone()));
             }
             if w.seen.is_some_and(|seen| self.newest(&w.key) > seen) {
-                return self.refuse(&piece, "a newer version");
+                return self.refuse(&piece, Conflict::Updated(w.key.clone()));
             }
             p = p.max(self.cache_high(&w.key, piece.txn).next()).max(self.newest(&w.key).next());
         }
@@ -309,8 +307,8 @@ impl State {
         let at_max = one || piece.mode == Mode::AtMax;
         let up_to = if at_max { p } else { piece.candidate };
         for span in &piece.validate {
-            if self.unchanged(piece.txn, span, up_to).is_err() {
-                return self.refuse(&piece, "what was read has changed");
+            if let Err(Error::Conflict(why)) = self.unchanged(piece.txn, span, up_to) {
+                return self.refuse(&piece, why);
             }
         }
         for span in piece.validate.clone() {

@@ -387,7 +387,7 @@ impl ShardClient for Net {
         wait_max: Duration,
     ) -> BoxFuture<'a, Result<Locked, Error>> {
         Box::pin(async move {
-            assert_eq!(mode, LockMode::Update, "this net knows no other");
+            assert!(mode != LockMode::Share, "this net gives a key to one holder, in any mode");
             self.trace(Kind::Lock, 0, None);
             let (owned, mut waited) = (key.to_vec(), false);
             let end = tokio::time::sleep(wait_max);

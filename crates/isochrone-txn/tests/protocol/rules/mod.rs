@@ -3,6 +3,7 @@
 
 mod answering;
 mod committing;
+mod locking;
 mod preparing;
 mod reading;
 mod recovery;

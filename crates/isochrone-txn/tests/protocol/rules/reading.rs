@@ -124,11 +124,11 @@ async fn r5_a_lock_that_waited_moves_up() {
     world.assert_clean();
 }
 
-/// A row that changed since the snapshot and is locked without waiting also moves T up.
+/// At SERIALIZABLE, a row that changed since the snapshot and is locked without waiting also moves T up.
 #[tokio::test(start_paused = true)]
 async fn r5_a_lock_on_a_newer_row_moves_up() {
     let (world, n) = setup(&[]);
-    let mut txn = begin(&n, Isolation::RepeatableRead);
+    let mut txn = serializable(&n);
     let c = write(&n, &[(b"k", "new")]).await;
     assert_eq!(txn.get(b"k", Lock::Exclusive).await.unwrap().unwrap().as_ref(), b"new");
     assert!(txn.read_ts() > c);
