@@ -17,6 +17,7 @@
 mod calls;
 pub mod clock_steps;
 pub mod commits;
+pub mod concurrency;
 pub mod deadlocks;
 mod filter;
 pub mod lost_writes;

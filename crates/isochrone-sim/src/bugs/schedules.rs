@@ -2,7 +2,7 @@
 
 use isochrone_base::bank::{self, Bug};
 
-use crate::script::{clock_steps, commits, lost_writes, races, sequences, write_skew};
+use crate::script::{clock_steps, commits, concurrency, lost_writes, races, sequences, write_skew};
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
 pub type Schedule = fn(u64) -> Result<(), String>;
@@ -45,6 +45,11 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("at-max-despite-reads", write_skew::with_two_pieces),
     ("pushed-not-validated-again", write_skew::with_two_pieces),
     ("no-low-water-mark", write_skew::across_a_lease_transfer),
+    ("claim-takes-no-lock", concurrency::inserts_of_one_key),
+    ("locks-stay-behind", concurrency::locks_across_transfers),
+    ("split-aborts-the-commit", concurrency::commit_across_a_split),
+    ("window-cut-anew", concurrency::reader_beside_a_writer),
+    ("silent-node-counts-as-observed", concurrency::reader_that_observes_nobody),
 ];
 
 /// The schedule that shows a bug, if it has one.

@@ -270,6 +270,10 @@ async fn replace(world: &Arc<World>, node: &Arc<Gateway>, writes: &[Write], lock
 async fn look(world: &Arc<World>, node: &Arc<Gateway>, key: u64) -> Result<(), Error> {
     let mut attempt = Attempt::begin(world, key, Op::Read);
     let mut txn = node.store.begin(TxnOptions { read_only: true, ..options() });
+    // Half of the readers rely on their window (R5), and half on other nodes' clocks (OB1).
+    if txn.id().0.is_multiple_of(2) {
+        txn.observe().await;
+    }
     match read(&mut *txn, key, Lock::None).await {
         Ok(content) => {
             attempt.end(Answer::Holds(content));

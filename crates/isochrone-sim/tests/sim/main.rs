@@ -3,6 +3,7 @@
 //! Tests that run by default use fixed seeds. Those ignored as `soak` take long, or use fresh seeds.
 
 mod bank;
+mod concurrency;
 mod deadlocks;
 mod faults;
 mod placement;

@@ -1,0 +1,294 @@
+//! Transactions on a healthy cluster, beside each other and beside splits, merges and leader transfers.
+//!
+//! Invariant SIM70: on a healthy cluster, a transaction gets no conflict that PostgreSQL would not report.
+//! Inserts of one key and writes of one row wait for each other instead.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use isochrone_base::{Key, KeyRange, NodeId};
+use isochrone_kv::{Claim, Error, Isolation, KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
+use isochrone_node::Node;
+use isochrone_shard::wire::Request::Commit1;
+use tokio::sync::oneshot;
+
+use super::calls::Action::{Hold, Pass};
+use super::{ACCOUNTS, Part, START_BALANCE, Stage, account_key, bytes, ledger_key, number};
+use crate::time::sleep;
+use crate::{Fault, Options, SETTLE_MAX};
+
+const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+/// Enough for a few round trips.
+const MOMENT: Duration = Duration::from_millis(40);
+/// Clocks that are as far apart as they may be.
+const SKEWED: [i64; 3] = [120_000, 0, -120_000];
+
+fn begin(node: &Node, isolation: Isolation) -> Box<dyn KvTxn> {
+    node.store.begin(TxnOptions { isolation, interactive: true, ..TxnOptions::default() })
+}
+
+/// Locks an account and adds to it.
+async fn add(txn: &mut dyn KvTxn, id: u64, amount: i64) -> Result<(), Error> {
+    let row = txn.lock_row(&account_key(id), Lock::NoKeyUpdate).await?;
+    let balance = number(&row.unwrap_or_default()).map_err(Error::Internal)?;
+    txn.put(account_key(id), Some(bytes(balance + amount)))
+}
+
+/// Inserts a key unless it exists. True: it did not.
+async fn insert(txn: &mut dyn KvTxn, key: Key) -> Result<bool, Error> {
+    let is_free = txn.claim(&key).await? == Claim::Free;
+    if is_free {
+        txn.put(key, Some(bytes(1)))?;
+    }
+    Ok(is_free)
+}
+
+impl Stage {
+    /// The result of a transaction that must not fail (SIM70).
+    fn succeeds<T>(&mut self, who: &str, part: Part<Result<T, Error>>) -> Result<T, String> {
+        self.until(SETTLE_MAX, who, |_| part.is_done())?;
+        part.take().expect("it is done").map_err(|e| format!("SIM70: {who} failed: {e}"))
+    }
+
+    /// A READ COMMITTED transaction that adds 1 to an account, and commits when the sender is dropped.
+    fn hold_account(&self, node: NodeId, id: u64) -> (oneshot::Sender<()>, Part<Result<(), Error>>) {
+        let (go, may_commit) = oneshot::channel();
+        let part = self.spawn(node, |node| async move {
+            let mut txn = begin(&node, Isolation::ReadCommitted);
+            add(&mut *txn, id, 1).await?;
+            let _dropped = may_commit.await;
+            txn.commit().await.map(drop)
+        });
+        (go, part)
+    }
+
+    fn balance(&mut self, id: u64) -> Result<Option<i64>, String> {
+        Ok(self.timed(NODES[0], TxnOptions::default(), account_key(id), None)?.1)
+    }
+}
+
+/// Two transactions at two nodes insert one key. The second waits for the first, and then finds the key.
+pub fn inserts_of_one_key(seed: u64) -> Result<(), String> {
+    let mut stage = Stage::open(seed, false, SKEWED)?;
+    let inserts = [(NODES[0], 10 * MOMENT), (NODES[2], Duration::ZERO)].map(|(node, pause)| {
+        let part = stage.spawn(node, |node| async move {
+            let mut txn = begin(&node, Isolation::ReadCommitted);
+            let inserted = insert(&mut *txn, ledger_key(1)).await?;
+            sleep(pause).await;
+            txn.commit().await.map(|_| inserted)
+        });
+        stage.wait(5 * MOMENT).map(|()| part)
+    });
+    let [first, second] = inserts;
+    match (stage.succeeds("the first insert", first?)?, stage.succeeds("the second insert", second?)?) {
+        (true, false) => Ok(()),
+        other => Err(format!("SIM70: the inserts found the key free: {other:?}")),
+    }
+}
+
+/// Transactions of all three gateways hold rows of a shard while `change` gives the rows other leaders. Who
+/// then asks for those rows must wait, for longer than it takes to find orphaned locks.
+fn locks_outlast(mut stage: Stage, change: fn(&mut Stage) -> Result<(), String>) -> Result<(), String> {
+    stage.place(&[(account_key(2), NODES[1]), (account_key(4), NODES[0])])?;
+    let holders = Vec::from_iter((4..).zip(NODES).map(|(id, node)| stage.hold_account(node, id)));
+    stage.wait(5 * MOMENT)?;
+    change(&mut stage)?;
+    stage.wait(Duration::from_secs(3))?;
+    let waiters = Vec::from_iter((4..7).map(|id| stage.hold_account(NODES[id as usize % 3], id).1));
+    stage.wait(10 * MOMENT)?;
+    for (go, holder) in holders {
+        drop(go);
+        stage.succeeds("a holder", holder)?;
+    }
+    let released = stage.now();
+    for waiter in waiters {
+        stage.succeeds("a waiter", waiter)?;
+    }
+    if stage.now() > released + 10 * MOMENT {
+        return Err("SIM70: a lock that had moved was not given back with its transaction".into());
+    }
+    match [stage.balance(4)?, stage.balance(5)?, stage.balance(6)?] {
+        balances if balances == [Some(START_BALANCE + 2); 3] => Ok(()),
+        other => Err(format!("SIM2: after two updates each, the balances are {other:?}")),
+    }
+}
+
+/// Row locks follow two transfers of the leadership (LH1, LH2).
+pub fn locks_across_transfers(seed: u64) -> Result<(), String> {
+    locks_outlast(Stage::open(seed, false, [0; 3])?, |stage| {
+        stage.place(&[(account_key(4), NODES[1])])?;
+        stage.place(&[(account_key(4), NODES[2])])
+    })
+}
+
+/// Row locks follow a merge into a shard that another node leads.
+pub fn locks_across_a_merge(seed: u64) -> Result<(), String> {
+    let options = Options { nodes: 3, faults: [(Fault::Merge, 1)].into(), ..Options::quiet(seed) };
+    locks_outlast(Stage::open_with(options, false, &[0; 3])?, |stage| {
+        stage.play(NODES[0], "a boundary is given up", |node| async move { unsplit(&node, 4).await })?;
+        let is_merged = |node: &Arc<Node>| {
+            node.local
+                .shards()
+                .of_key(&account_key(4))
+                .is_some_and(|shard| shard.range().start < account_key(4))
+        };
+        stage.until(SETTLE_MAX, "the shards merge", |stage| stage.node(NODES[1]).is_some_and(is_merged))
+    })
+}
+
+async fn unsplit(node: &Node, id: u64) {
+    if let Some(placement) = node.store.placement() {
+        let _may_be_gone = placement.unsplit(KeyRange::point(&account_key(id))).await;
+    }
+}
+
+/// A shard is split between the rows of a commit that is on its way (CM7).
+pub fn commit_across_a_split(seed: u64) -> Result<(), String> {
+    let mut stage = Stage::open(seed, false, [0; 3])?;
+    stage.place(&[(account_key(4), NODES[0])])?;
+    stage.intercept_calls(|_, _, request| if matches!(request, Commit1(_)) { Hold } else { Pass });
+    let writer = stage.spawn(NODES[2], |node| async move {
+        let mut txn = begin(&node, Isolation::ReadCommitted);
+        add(&mut *txn, 5, 1).await?;
+        add(&mut *txn, 7, -1).await?;
+        txn.commit().await
+    });
+    stage.until_held_from(NODES[2])?;
+    let split = stage.spawn(NODES[0], |node| async move { node.store.split_at(vec![account_key(6)]).await });
+    stage.succeeds("the split", split)?;
+    stage.release_calls();
+    stage.succeeds("the writer", writer)?;
+    match (stage.balance(5)?, stage.balance(7)?) {
+        (Some(a), Some(b)) if (a, b) == (START_BALANCE + 1, START_BALANCE - 1) => Ok(()),
+        other => Err(format!("SIM2: after one transfer, the balances are {other:?}")),
+    }
+}
+
+/// A reader reads one row, another transaction changes it and a second one, and the reader reads the second.
+fn read_around_a_write(mut stage: Stage) -> Result<(), String> {
+    stage.place(&[(account_key(2), NODES[0]), (account_key(4), NODES[2])])?;
+    stage.wait(Duration::from_secs(1))?;
+    let (go, may_go_on) = oneshot::channel::<()>();
+    let (has_read, first_read) = oneshot::channel::<()>();
+    let reader = stage.spawn(NODES[2], |node| async move {
+        let mut txn = begin(&node, Isolation::RepeatableRead);
+        txn.observe().await;
+        let first = txn.get(&account_key(2), Lock::None).await?;
+        drop(has_read);
+        let _dropped = may_go_on.await;
+        Ok([first, txn.get(&account_key(4), Lock::None).await?])
+    });
+    let writer = stage.spawn(NODES[0], |node| async move {
+        let _dropped = first_read.await;
+        let mut txn = begin(&node, Isolation::ReadCommitted);
+        add(&mut *txn, 2, 1).await?;
+        add(&mut *txn, 4, -1).await?;
+        txn.commit().await
+    });
+    stage.succeeds("the writer", writer)?;
+    drop(go);
+    match stage.succeeds("the reader", reader)? {
+        rows if rows == [Some(bytes(START_BALANCE)), Some(bytes(START_BALANCE))] => Ok(()),
+        other => Err(format!("SIM1: a snapshot from before a transfer shows {other:?}")),
+    }
+}
+
+/// The reader has observed all nodes (OB1).
+pub fn reader_beside_a_writer(seed: u64) -> Result<(), String> {
+    read_around_a_write(Stage::open(seed, false, SKEWED)?)
+}
+
+/// One node is down, so the reader has observed only the nodes that it reads from (OB2).
+pub fn reader_beside_a_dead_node(seed: u64) -> Result<(), String> {
+    let mut stage = Stage::open(seed, false, SKEWED)?;
+    stage.kill(NODES[1]);
+    stage.wait(Duration::from_secs(10))?;
+    read_around_a_write(stage)
+}
+
+/// A node whose clock is behind hears nothing for a while, and then reads what another has just committed.
+pub fn reader_that_observes_nobody(seed: u64) -> Result<(), String> {
+    let [writer, other, reader] = NODES;
+    let mut stage = Stage::open(seed, false, SKEWED)?;
+    stage.place(&[(account_key(0), writer)])?;
+    stage.wait(Duration::from_secs(1))?;
+    for from in [writer, other] {
+        stage.world.net.clog(from, reader, stage.now() + Duration::from_millis(700));
+    }
+    stage.play(reader, "a round is missed", |node| async move {
+        begin(&node, Isolation::RepeatableRead).observe().await;
+    })?;
+    stage.timed(writer, TxnOptions::default(), account_key(0), Some(2))?;
+    let read = stage.spawn(reader, |node| async move {
+        let mut txn = begin(&node, Isolation::RepeatableRead);
+        txn.observe().await;
+        txn.get(&account_key(0), Lock::None).await
+    });
+    match stage.succeeds("the reader", read)? {
+        Some(row) if row == bytes(2) => Ok(()),
+        other => Err(format!("CH6: 2 was acknowledged before the read began, and {other:?} is read")),
+    }
+}
+
+/// One client's transaction: a transfer, an insert that others race for, and a sum that must be the total.
+async fn transfer_and_sum(node: &Node, client: u64, round: u64) -> Result<bool, Error> {
+    let mut txn = begin(node, Isolation::ReadCommitted);
+    // In the order of keys, so that there is no deadlock.
+    let (from, to) = ((client + round) % (ACCOUNTS / 2), ACCOUNTS / 2 + (client * round) % (ACCOUNTS / 2));
+    add(&mut *txn, from, -1).await?;
+    add(&mut *txn, to, 1).await?;
+    let inserted = insert(&mut *txn, ledger_key(round)).await?;
+    txn.commit().await?;
+
+    let mut txn = begin(node, Isolation::RepeatableRead);
+    txn.observe().await;
+    let (mut rest, mut total) = (Some(KeyRange::new(account_key(0), account_key(ACCOUNTS))), 0);
+    while let Some(range) = rest {
+        let page = txn.scan(&range, ScanOptions { reverse: false, rows_max: 2 }).await?;
+        for (_, row) in &page.rows {
+            total += number(row).map_err(Error::Internal)?;
+        }
+        rest = page.rest;
+    }
+    match total == START_BALANCE * ACCOUNTS as i64 {
+        true => Ok(inserted),
+        false => Err(Error::Internal(format!("the balances add up to {total}"))),
+    }
+}
+
+/// Six clients contend for a few rows while their shards split, merge and change leaders. Nobody may fail.
+pub fn contention_while_shards_change(seed: u64) -> Result<(), String> {
+    const ROUNDS: u64 = 60;
+    let options = Options { nodes: 3, faults: [(Fault::Merge, 1)].into(), ..Options::quiet(seed) };
+    let mut stage = Stage::open_with(options, false, &SKEWED)?;
+    stage.wait(Duration::from_secs(1))?;
+    let clients = Vec::from_iter((0..6).map(|client| {
+        stage.spawn(NODES[client as usize % 3], |node| async move {
+            let mut inserted = 0;
+            for round in 0..ROUNDS {
+                inserted += u64::from(transfer_and_sum(&node, client, round).await?);
+            }
+            Ok(inserted)
+        })
+    }));
+    let _operator = stage.spawn(NODES[0], |node| async move {
+        for step in seed % 24.. {
+            let id = 1 + step * 3 % (ACCOUNTS - 1);
+            let _may_meet_a_prepare = node.store.split_at(vec![account_key(id)]).await;
+            unsplit(&node, 1 + step % (ACCOUNTS - 1)).await;
+            let key = if step % 4 == 0 { ledger_key(0) } else { account_key(step % ACCOUNTS) };
+            for shard in node.store.shards(KeyRange::point(&key)).await.unwrap_or_default() {
+                let _may_be_merging = node.store.transfer_leader(shard.shard, NODES[step as usize % 3]).await;
+            }
+            sleep(2 * MOMENT).await;
+        }
+    });
+    stage.until(10 * SETTLE_MAX, "the clients finish", |_| clients.iter().all(Part::is_done))?;
+    let inserted =
+        clients.into_iter().map(|client| stage.succeeds("a client", client)).sum::<Result<u64, _>>()?;
+    if inserted == ROUNDS {
+        Ok(())
+    } else {
+        Err(format!("SIM70: {ROUNDS} keys were inserted {inserted} times"))
+    }
+}
