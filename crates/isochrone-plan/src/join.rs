@@ -304,12 +304,17 @@ impl Planner<'_, '_> {
         if kind == JoinKind::Inner && hashable && left.invariant && !right.invariant {
             return self.join_by_row(kind, right, left, on);
         }
-        let correlated = || {
+        let needs_apply = || {
             on.iter().any(|p| {
-                p.any(&|e| matches!(&e.kind, Kind::Sub(s) if e.has_outer() || !s.rel.free().is_empty()))
+                p.any(&|e| match &e.kind {
+                    Kind::Sub(s) => e.has_outer() || !s.rel.free().is_empty(),
+                    // An inner join leaves these to a filter above it.
+                    Kind::NextVal(_) | Kind::SetVal(..) | Kind::Waiting(..) => kind != JoinKind::Inner,
+                    _ => false,
+                })
             })
         };
-        if kind != JoinKind::Full && (hashable && right.invariant && !left.invariant || correlated()) {
+        if kind != JoinKind::Full && (hashable && right.invariant && !left.invariant || needs_apply()) {
             return self.join_by_row(kind, left, right, on);
         }
         // Equalities between the sides become hash keys.

@@ -172,6 +172,7 @@ async fn nextval_works_in_every_place() {
         ("select sum(nextval('s')) over () from t", "6 6 6", "4"),
         ("select n from t order by n limit nextval('s')", "1", "2"),
         ("select count(*) from t a join t b on a.n = b.n and nextval('s') + a.n + b.n > 0", "3", "4"),
+        ("select count(b.n) from t a left join t b on a.n = b.n and nextval('s') + a.n + b.n < 0", "0", "4"),
         ("select n from t where nextval('s') = 2", "2", "4"),
         ("select nextval('s') in (select n from t b where b.n = a.n) from t a", "t t t", "4"),
         (
