@@ -10,6 +10,7 @@ mod placement;
 mod reads;
 mod round_trips;
 mod seeded;
+mod sequences;
 mod steps;
 
 use std::ops::Range;
