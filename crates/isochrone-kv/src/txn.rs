@@ -103,6 +103,13 @@ pub trait KvTxn: Send {
     fn found_newer(&self) -> bool;
     /// Does it hold a lock on this key, in any mode? With very many locks it may say so wrongly.
     fn holds_lock(&self, key: &[u8]) -> bool;
+    /// The deletions that were committed in a small range after a timestamp, each with its own. Those of absent keys
+    /// count. Not validated, and empty before [`isochrone_base::version::CONCURRENCY`].
+    fn deletions<'a>(
+        &'a mut self,
+        range: &'a KeyRange,
+        after: Timestamp,
+    ) -> BoxFuture<'a, Result<Vec<(Key, Timestamp)>, Error>>;
     /// As [`KvTxn::get`] without a lock, and not validated at any level: what SKIP LOCKED looks at before it
     /// locks.
     fn peek<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Value>, Error>>;

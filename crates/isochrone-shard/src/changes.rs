@@ -42,6 +42,8 @@ pub struct ChangeRequest {
     pub interval: Range<Position>,
     /// Versions of the very first key below this were in the page before.
     pub resume: Timestamp,
+    /// See [`ChangeScan::only_deletions`]. From cluster version 3.
+    pub only_deletions: bool,
 }
 
 impl ChangeRequest {
@@ -169,7 +171,8 @@ impl Shard {
                 g.cache.record_span(&hull, ts, who.txn);
             }
         }
-        let indexed = self.changed_keys(&mut g, interval);
+        // Deletions are asked for of a few keys, which need no index.
+        let indexed = if request.only_deletions { None } else { self.changed_keys(&mut g, interval) };
         drop(g);
 
         let snapshot = Counted(self.engine.snapshot(), self.config.memory.clone());
@@ -179,6 +182,7 @@ impl Shard {
             return Err(self.not_here(request.key()));
         }
         let mut scan = ChangeScan::new(&snapshot, interval, (request.key(), request.resume));
+        scan.only_deletions = request.only_deletions;
         if let Some(indexed) = indexed {
             let wanted = |key: &&Key| {
                 spans[..spans.partition_point(|s| s.start <= **key)].last().is_some_and(|s| s.contains(key))

@@ -371,6 +371,7 @@ impl Request {
             Request::Lock { mode: LockMode::Delete, .. }
             | Request::LockMany { mode: LockMode::Delete, .. }
             | Request::LockIf { .. }
+            | Request::Changes(ChangeRequest { only_deletions: true, .. })
             | Request::Downgrade(..) => VERSION_OBSERVED,
             Request::Fix(_) | Request::Alive(_) | Request::LockMany { .. } => VERSION_STAGED,
             Request::Compute(..) | Request::Changes(_) | Request::Lock { reads: true, .. } => VERSION_STAGED,
@@ -440,7 +441,7 @@ impl Request {
                 put_bytes(&mut out, program);
             }
             Request::Changes(request) => {
-                out.push(0x50);
+                out.push(if request.only_deletions { 0x5f } else { 0x50 });
                 put_list(&mut out, &request.spans, put_range);
                 put_position(&mut out, &request.interval.start);
                 put_position(&mut out, &request.interval.end);
@@ -530,10 +531,11 @@ impl Request {
             0x61 => Request::Downgrade(r.txn()?, r.key()?, take_lock_mode(r)?),
             4 => Request::Unlock { txn: r.txn()?, keys: take_list(r, 1, Reader::key)? },
             5 => Request::Validate { txn: r.txn()?, spans: take_list(r, 10, take_span)?, ts: r.ts()? },
-            0x50 => Request::Changes(ChangeRequest {
+            0x50 | 0x5f => Request::Changes(ChangeRequest {
                 spans: take_list(r, 2, take_range)?,
                 interval: take_position(r)?..take_position(r)?,
                 resume: r.ts()?,
+                only_deletions: kind == 0x5f,
             }),
             0x51 => Request::Compute(take_who(r, version)?, take_range(r)?, r.bytes()?),
             6 => Request::Prepare(take_piece(r)?),

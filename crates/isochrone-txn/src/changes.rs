@@ -136,7 +136,12 @@ impl Coordinator {
         cuts.sort();
         cuts.dedup();
         cuts.push(Vec::new());
-        let all = ChangeRequest { spans, interval: interval.clone(), resume: Timestamp::MIN };
+        let all = ChangeRequest {
+            spans,
+            interval: interval.clone(),
+            resume: Timestamp::MIN,
+            only_deletions: false,
+        };
         let parts = cuts.windows(2).map(|cut| {
             let spans = all.spans_in(&KeyRange::new(cut[0].clone(), cut[1].clone()));
             self.merge_part(ChangeRequest { spans, interval: interval.clone(), ..all }, &merge)

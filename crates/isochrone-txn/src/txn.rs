@@ -46,6 +46,7 @@
 //! snapshot stays: as in PostgreSQL, an UPDATE sees the newest version of the rows it waited for, and no new
 //! rows.
 
+mod history;
 mod locking;
 mod pushdown;
 mod scan;
@@ -686,6 +687,17 @@ impl KvTxn for Txn {
         Box::pin(async move {
             self.start_on_key(lock).await?;
             self.get_at(key, self.mode(lock), LockIf::Present, Duration::ZERO).await.map_err(|e| self.fail(e))
+        })
+    }
+
+    fn deletions<'a>(
+        &'a mut self,
+        range: &'a KeyRange,
+        after: Timestamp,
+    ) -> BoxFuture<'a, Result<Vec<(Key, Timestamp)>, Error>> {
+        Box::pin(async move {
+            self.start().await?;
+            self.deletions_after(range, after).await.map_err(|e| self.fail(e))
         })
     }
 

@@ -8,7 +8,7 @@ use isochrone_base::{Key, KeyRange, Timestamp, TxnId, Value};
 
 use super::Shared;
 use super::state::State;
-use crate::buffer::{WriteBuffer, covered};
+use crate::buffer::{WriteBuffer, covered, range_of};
 use crate::{
     BoxFuture, Claim, Conflict, Error, Isolation, KvTxn, Lock, LockMode, Page, Savepoint, ScanOptions,
     Snapshot, StatementSnapshot, TxnOptions,
@@ -319,6 +319,21 @@ impl KvTxn for FakeTxn {
 
     fn try_get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, Error>> {
         Box::pin(self.get_locked(key, lock, Duration::ZERO, true))
+    }
+
+    fn deletions<'a>(
+        &'a mut self,
+        range: &'a KeyRange,
+        after: Timestamp,
+    ) -> BoxFuture<'a, Result<Vec<(Key, Timestamp)>, Error>> {
+        let mut found = Vec::new();
+        if !self.shared.upgrading.load(std::sync::atomic::Ordering::Relaxed) {
+            for (key, versions) in range_of(&self.shared.lock().rows, range) {
+                let deleted = versions.iter().filter(|(ts, value)| *ts > after && value.is_none());
+                found.extend(deleted.map(|(ts, _)| (key.clone(), *ts)));
+            }
+        }
+        Box::pin(std::future::ready(Ok(found)))
     }
 
     fn peek<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Value>, Error>> {

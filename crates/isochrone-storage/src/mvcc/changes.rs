@@ -22,6 +22,8 @@ pub struct ChangeScan<'a> {
     /// Where the page before ended.
     begin: (&'a [u8], Timestamp),
     cost: usize,
+    /// It collects only deletions, those of absent keys too, and none of their values.
+    pub only_deletions: bool,
     /// What was found.
     pub changes: Vec<Change>,
     /// Set when the page is full: the first version that was not looked at.
@@ -31,7 +33,15 @@ pub struct ChangeScan<'a> {
 impl<'a> ChangeScan<'a> {
     /// Versions of the key in `begin` that are below its timestamp are left out.
     pub fn new(reader: &'a dyn Reader, interval: &'a Range<Position>, begin: (&'a [u8], Timestamp)) -> Self {
-        ChangeScan { reader, interval, begin, cost: 0, changes: Vec::new(), resume: None }
+        ChangeScan {
+            reader,
+            interval,
+            begin,
+            cost: 0,
+            only_deletions: false,
+            changes: Vec::new(),
+            resume: None,
+        }
     }
 
     /// Looks at every key of a range, until the page is full.
@@ -92,8 +102,9 @@ impl<'a> ChangeScan<'a> {
             }
             let old = std::mem::replace(&mut old, new.clone());
             let kind = match (&old, &new) {
-                (StoredValue::Deletion(_), StoredValue::Deletion(_)) => continue,
+                (StoredValue::Deletion(_), StoredValue::Deletion(_)) if !self.only_deletions => continue,
                 (_, StoredValue::Deletion(_)) => ChangeKind::Delete,
+                _ if self.only_deletions => continue,
                 (StoredValue::Deletion(_), _) => ChangeKind::Insert,
                 _ => ChangeKind::Update,
             };
@@ -102,7 +113,8 @@ impl<'a> ChangeScan<'a> {
             | StoredValue::Overflow(_, writer)) = new;
             let at = Position { ts, writer, kind, key: key.to_vec() };
             if self.interval.contains(&at) {
-                let change = Change { at, old: value(old)?, new: value(new)? };
+                let old = if self.only_deletions { None } else { value(old)? };
+                let change = Change { at, old, new: value(new)? };
                 self.cost += change.bytes();
                 self.changes.push(change);
             }

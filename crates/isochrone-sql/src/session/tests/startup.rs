@@ -176,6 +176,13 @@ impl KvTxn for SlowTxn {
     fn try_get<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<Option<Value>, KvError>> {
         self.0.try_get(key, lock)
     }
+    fn deletions<'a>(
+        &'a mut self,
+        range: &'a KeyRange,
+        after: Timestamp,
+    ) -> BoxFuture<'a, Result<Vec<(Key, Timestamp)>, KvError>> {
+        self.0.deletions(range, after)
+    }
     fn peek<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Value>, KvError>> {
         self.0.peek(key)
     }
